@@ -1,8 +1,8 @@
 //! Lets accepted messages wait while the code cannot decode their argument.
 //!
-//! A message that fails becomes a dead letter, although its sender has committed the other half of the work. So a message that was
-//! readable when it was accepted ([`Target::waits_for_code`]) waits like one for a missing handler. Any other bad argument fails, so
-//! that it cannot block a key.
+//! A message that fails becomes a dead letter, although its sender has committed the other half of the work. So a
+//! message that was readable when it was accepted ([`Target::waits_for_code`]) waits like one for a missing handler.
+//! Any other bad argument fails, so that it cannot block a key.
 
 use abide_model::command::{Invoke, Outcome, OutcomeKind, Target};
 use abide_model::effect::Work;

@@ -68,8 +68,8 @@ fn count_objects(view: &dyn RawView, service: String) -> Result<Option<StoredObj
     Ok(example.map(|example| StoredObjects { service, example, count: count as u64, is_cut: last.is_some() }))
 }
 
-/// Returns the schedules after the key `last` that match `is_wanted` and will be due again. Also returns the key of the last row if
-/// more may follow.
+/// Returns the schedules after the key `last` that match `is_wanted` and will be due again. Also returns the key of the
+/// last row if more may follow.
 ///
 /// # Errors
 /// [`ReadError`] when the view cannot be read.

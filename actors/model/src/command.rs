@@ -151,9 +151,9 @@ pub struct Target {
     /// not queue.
     #[prost(enumeration = "Priority", tag = "7")]
     pub priority: i32,
-    /// Whether the invocation waits for other code if its argument does not decode, instead of failing. Target resolution sets this
-    /// for a message whose argument the accepting code could read, because its sender cannot correct it later. The rules ignore it.
-    /// Never set before [`LEVEL_13`](crate::codec::LEVEL_13).
+    /// Whether the invocation waits for other code if its argument does not decode, instead of failing. Target
+    /// resolution sets this for a message whose argument the accepting code could read, because its sender cannot
+    /// correct it later. The rules ignore it. Never set before [`LEVEL_13`](crate::codec::LEVEL_13).
     #[prost(bool, tag = "8")]
     pub waits_for_code: bool,
 }

@@ -71,6 +71,7 @@
 //! # Versions
 //!
 //! A flow finishes on the code that it started on. Keep the old version next to the current one until no flow needs it.
+//! Flows that started before the type had a version run on the kept version 1.
 //!
 //! ```no_run
 //! use abide::prelude::*;

@@ -78,7 +78,7 @@ impl ServerBuilder {
         self
     }
 
-    /// Like [`ServerBuilder::keep`], but takes an executable. For `#[service(bound_with)]`, create it with [`abide_sdk::Executor::with`].
+    /// Like [`ServerBuilder::keep`], but takes an executable, such as one from [`abide_sdk::Executor::with`].
     #[must_use]
     pub fn keep_with(mut self, service: Arc<dyn Executable>) -> Self {
         self.registry = self.registry.keep_with(service);
@@ -86,8 +86,8 @@ impl ServerBuilder {
     }
 
     /// Declares a schedule, which the node creates or updates at every start. An unchanged schedule is left alone, so it catches up on
-    /// missed runs and stays paused if an operator paused it. A schedule that is no longer declared remains until it is deleted. If two
-    /// declarations have the same name, the last one wins.
+    /// missed runs and stays paused if an operator paused it. A schedule that is no longer declared remains until it is deleted,
+    /// and the node reports it as a problem. If two declarations have the same name, the last one wins.
     #[must_use]
     pub fn schedule(mut self, schedule: Schedule) -> Self {
         self.schedules.retain(|known| known.name != schedule.name);

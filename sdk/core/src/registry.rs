@@ -105,7 +105,8 @@ impl Registry {
         RegistryBuilder::default()
     }
 
-    /// Describes bindings that contradict each other, such as two types with one name. A node does not start with such a registry.
+    /// Describes bindings that contradict each other, such as two types with one name. A node does not start with such
+    /// a registry.
     #[must_use]
     pub fn conflict(&self) -> Option<&str> {
         self.0.conflict.as_deref()
@@ -118,7 +119,8 @@ impl Registry {
         catalog.services.get(catalog.stored_name(service)).cloned()
     }
 
-    /// Returns the name under which a service is stored. It differs from `service` only for a later name of a renamed type.
+    /// Returns the name under which a service is stored. It differs from `service` only for a later name of a renamed
+    /// type.
     #[must_use]
     pub fn stored_name<'a>(&'a self, service: &'a str) -> &'a str {
         self.0.bound.stored_name(service)
@@ -135,8 +137,8 @@ impl Registry {
         is(version).or_else(kept).or_else(|| is("")).cloned()
     }
 
-    /// Returns the kept code for flows of `handler` that began before the service had a version. If there is none, they continue on
-    /// the current code.
+    /// Returns the kept code for flows of `handler` that began before the service had a version. If there is none, they
+    /// continue on the current code.
     #[must_use]
     pub fn unversioned(&self, service: &str, handler: &str) -> Option<Arc<dyn Executable>> {
         let kept = self.0.bound.unversioned.get(self.stored_name(service))?;
@@ -340,11 +342,11 @@ impl RegistryBuilder {
         self
     }
 
-    /// Keeps the earlier version `T` for the flows that started on it. Version 1 also takes the flows that started without a
-    /// version, unless another version has `#[handlers(version = …, unversioned)]`.
+    /// Keeps the earlier version `T` for the flows that started on it. Version 1 also takes the flows that started
+    /// without a version, unless another version has `#[handlers(version = …, unversioned)]`.
     ///
-    /// Its instances come from the function that [`RegistryBuilder::bind_prepared`] or [`RegistryBuilder::bind_with`] gets for the
-    /// current version. The order of the calls does not matter.
+    /// Its instances come from the function that [`RegistryBuilder::bind_prepared`] or [`RegistryBuilder::bind_with`]
+    /// gets for the current version. The order of the calls does not matter.
     #[must_use]
     pub fn keep<T: KeptHandlers>(self) -> Self {
         self.reserve_name::<T>(Some(T::VERSION)).keep_binding(KeptBinding {

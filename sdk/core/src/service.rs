@@ -91,8 +91,8 @@ pub struct Options {
     pub lazy_state: Option<bool>,
     /// The author's annotations for tools. Handlers do not inherit them from their service.
     ///
-    /// The key `abide.require` holds the option `require`. On a service, it applies to all handlers without their own. The key
-    /// `abide.names` holds the later names of a renamed service or handler, separated by commas.
+    /// The key `abide.require` holds the option `require`. On a service, it applies to all handlers without their own.
+    /// The key `abide.names` holds the later names of a renamed service or handler, separated by commas.
     pub metadata: BTreeMap<String, String>,
 }
 
@@ -182,7 +182,8 @@ pub trait Executable: Send + Sync + 'static {
         Payload::Json
     }
 
-    /// Decodes the argument of the handler at index `handler`, and runs no handler. Code without types accepts every argument.
+    /// Decodes the argument of the handler at index `handler`, and runs no handler. Code without types accepts every
+    /// argument.
     ///
     /// # Errors
     /// The failure that the handler would return for this argument.

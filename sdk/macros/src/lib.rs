@@ -54,8 +54,9 @@ use proc_macro::TokenStream;
 /// | `rate = "100/s"`, `key_rate = "5/s"` | maximum request rate per node, in total and per key |
 ///
 /// # When the name changes
-/// With `was`, the type answers to all of its names. Everything stays stored under the first name, so state and work in flight
-/// continue, also beside a build that knows only that name. Lists, metrics and SQL show the first name. Never remove it from `was`.
+/// With `was`, the type answers to all of its names. Everything stays stored under the first name, so state and work in
+/// flight continue, also beside a build that knows only that name. Lists, metrics and SQL show the first name. Never
+/// remove it from `was`.
 ///
 /// # When the struct changes
 /// Stored state is read into the current struct:
@@ -118,17 +119,17 @@ pub fn workflow(options: TokenStream, item: TokenStream) -> TokenStream {
 /// Your own types may be named `Turn`, `Read` or `Flow`; write the context as `abide::Turn` then. A helper that borrows such a type
 /// exactly as a handler borrows its context belongs in another `impl` block.
 ///
-/// `#[handler(…)]` sets the options of one method. `name = "…"` sets its name, `was = "…"` lists earlier ones, and `private` allows
-/// calls only from other handlers. It also accepts the options of [`macro@object`], except
-/// `version`, `own_default`, `migrate`, `removed` and `state_ttl`.
+/// `#[handler(…)]` sets the options of one method. `name = "…"` sets its name, `was = "…"` lists earlier ones, and
+/// `private` allows calls only from other handlers. It also accepts the options of [`macro@object`], except `version`,
+/// `own_default`, `migrate`, `removed` and `state_ttl`.
 ///
 /// # Earlier versions
 /// Flows finish on the code that they started on. Put the old `async fn`s in another `impl` block under `#[handlers(version = 1)]`, and
 /// give them their original names with `#[handler(name = "…")]`. For `Account` this generates the type `AccountV1`; pass it to `keep` when
 /// building the server. All versions share the current struct.
 ///
-/// Flows that started before the type had a version run on the kept version 1, if it has their handler. To choose another version, write
-/// `#[handlers(version = "2026-11", unversioned)]`.
+/// Flows that started before the type had a version run on the kept version 1, if it has their handler. To choose
+/// another version, write `#[handlers(version = "2026-11", unversioned)]`.
 #[proc_macro_attribute]
 pub fn handlers(options: TokenStream, item: TokenStream) -> TokenStream {
     handlers::expand(options.into(), item.into()).unwrap_or_else(syn::Error::into_compile_error).into()

@@ -138,7 +138,8 @@ pub struct NodeStatus {
     /// The partitions whose objects its clients watch.
     #[prost(uint32, repeated, tag = "25")]
     pub watched: Vec<u32>,
-    /// The hashes of the names that its program defines ([`super::CodeName`]), in ascending order. Older builds report none.
+    /// The hashes of the names that its program defines ([`super::CodeName`]), in ascending order. Older builds report
+    /// none.
     #[prost(fixed64, repeated, tag = "26")]
     pub names: Vec<u64>,
 }

@@ -34,8 +34,8 @@ impl Engine {
         }
     }
 
-    /// Replaces [`Deployment::Latest`] with the current version if kept code takes the flows without a version. `Latest` only removes
-    /// the pin, which would move the flow `id` to that kept code.
+    /// Replaces [`Deployment::Latest`] with the current version if kept code takes the flows without a version.
+    /// `Latest` only removes the pin, which would move the flow `id` to that kept code.
     pub(super) async fn name_latest(&self, id: InvocationId, deployment: &mut Deployment) -> Result<(), EngineError> {
         let registry = self.registry();
         if *deployment == Deployment::Latest

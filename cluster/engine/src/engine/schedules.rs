@@ -107,8 +107,8 @@ impl Engine {
         self.inspect(partition, move |view| view.get::<Schedules>(&id)).await
     }
 
-    /// Stores a schedule that a program declares at startup. An identical schedule keeps its missed runs. A stored schedule whose
-    /// target the program has removed stays as it is, and is reported as a problem.
+    /// Stores a schedule that a program declares at startup. An identical schedule keeps its missed runs. A stored
+    /// schedule whose target the program has removed stays as it is, and is reported as a problem.
     ///
     /// # Errors
     /// As [`Engine::schedules_put`].

@@ -1,7 +1,8 @@
 //! The names of renamed services and handlers.
 //!
-//! Rows, invocation ids and journals contain the first name, and so does the descriptor. A rename therefore changes nothing that is
-//! stored, and a build that knows only the first name can run beside a later one. The later names are metadata.
+//! Rows, invocation ids and journals contain the first name, and so does the descriptor. A rename therefore changes
+//! nothing that is stored, and a build that knows only the first name can run beside a later one. The later names are
+//! metadata.
 
 use crate::service::{HandlerDescriptor, Options, ServiceDescriptor};
 

@@ -19,7 +19,8 @@ use crate::cluster::{CodeName, PeerPrograms};
 use crate::engine::{EDIT, Engine};
 use crate::shutdown::Stop;
 
-/// Time after the start at which a node first logs these problems. By then it has declared its schedules and knows the other nodes.
+/// Time after the start at which a node first logs these problems. By then it has declared its schedules and knows the
+/// other nodes.
 const FIRST_CHECK_DELAY: Duration = Duration::from_secs(3);
 /// Time between two searches for problems to log.
 const CHECK_INTERVAL: Duration = Duration::from_secs(300);
@@ -162,7 +163,8 @@ fn state_rows(partitions: impl Iterator<Item = StoredObjects>) -> Vec<ProblemRow
 }
 
 impl Engine {
-    /// Returns the problems of each kind. `work` has the counts of unfinished invocations. Skips partitions that do not respond.
+    /// Returns the problems of each kind. `work` has the counts of unfinished invocations. Skips partitions that do not
+    /// respond.
     pub(super) async fn stranded(&self, work: &[HandlerNow]) -> [Vec<ProblemRow>; 3] {
         let code = Arc::new(RunningCode::new(self));
         let partitions = self.cluster().availability((0..self.partitions()).map(PartitionId));
