@@ -25,3 +25,4 @@ pub(crate) mod start;
 pub(crate) mod state;
 pub(crate) mod state_size;
 pub(crate) mod trace;
+pub(crate) mod waiters;

@@ -23,6 +23,9 @@ use crate::table::{Entries, Table};
 const REFERENCE: (&str, &str) = (r#"{"$collection":""#, r#"","format":1}"#);
 /// Longest field value that can be a reference, in bytes. It leaves room for the whitespace of an operator's editor.
 const REFERENCE_BYTES_MAX: usize = 128;
+/// The text after the id in a field that also holds entries, which a conversion has not moved to rows. Since
+/// [`crate::codec::LEVEL_13`].
+const REST: &str = r#"","format":2,"rest":"#;
 /// The first byte of an encoded key that is an unsigned integer. Eight bytes follow, big endian.
 pub const UNSIGNED_KEY: u8 = 0x11;
 
@@ -50,9 +53,32 @@ impl CollectionId {
         format!("{}{self}{}", REFERENCE.0, REFERENCE.1).into()
     }
 
-    /// Returns the collection that a field value refers to.
+    /// Returns the field value that refers to this collection and holds the entries `rest`, which is JSON.
+    #[must_use]
+    pub fn reference_with_rest(self, rest: &str) -> String {
+        format!("{}{self}{REST}{rest}}}", REFERENCE.0)
+    }
+
+    /// Returns the collection that a field value refers to, with or without entries of its own.
     #[must_use]
     pub fn referred_by(value: &[u8]) -> Option<Self> {
+        Self::referred_without_rest_by(value).or_else(|| Self::referred_with_rest_by(value))
+    }
+
+    /// Returns the collection that a field value refers to, if the value also holds entries.
+    #[must_use]
+    pub fn referred_with_rest_by(value: &[u8]) -> Option<Self> {
+        let mut text = value.iter().take(REFERENCE_BYTES_MAX).copied().filter(|byte| !byte.is_ascii_whitespace());
+        if !text.by_ref().take(REFERENCE.0.len()).eq(REFERENCE.0.bytes()) {
+            return None;
+        }
+        let id: String = text.by_ref().take(32).map(char::from).collect();
+        Self::parse(&id).filter(|_| text.take(REST.len()).eq(REST.bytes()))
+    }
+
+    /// Returns the collection that a field value refers to, if the value holds no entries.
+    #[must_use]
+    pub fn referred_without_rest_by(value: &[u8]) -> Option<Self> {
         if value.len() > REFERENCE_BYTES_MAX {
             return None;
         }
@@ -77,6 +103,7 @@ pub struct CollectionHead {
     /// The index of a log's oldest entry. Rows below it may still exist, but are invisible.
     #[prost(uint64, tag = "3")]
     pub first: u64,
+    /// Whether a log is closed. For a map, see [`CollectionHead::is_rekeying`].
     #[prost(bool, tag = "4")]
     pub closed: bool,
     /// The number of entries that the latest execution of a streaming step has appended.
@@ -89,6 +116,12 @@ impl CollectionHead {
     #[must_use]
     pub fn end(&self) -> u64 {
         self.first.saturating_add(self.len)
+    }
+
+    /// Returns whether a migration has changed some keys of a map, but has not reached its end.
+    #[must_use]
+    pub fn is_rekeying(&self) -> bool {
+        !self.is_log && self.closed
     }
 }
 
@@ -132,6 +165,18 @@ pub struct EntryChange {
     pub key: Bytes,
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub value: Option<Bytes>,
+}
+
+/// An operator's changes to the entries of one collection. Since [`crate::codec::LEVEL_13`].
+///
+/// Its encoding follows that of a [`crate::command::StateEdit`] in the input of an edit, so its tags continue that message's.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct EntryEdit {
+    /// The field that refers to the collection.
+    #[prost(string, tag = "4")]
+    pub field: String,
+    #[prost(message, repeated, tag = "5")]
+    pub entries: Vec<EntryChange>,
 }
 
 /// Returns the failure for an entry that exceeds a limit.
@@ -378,6 +423,14 @@ mod tests {
         let edited = format!("{{\r\n  \"$collection\": \"{ID}\",\r\n  \"format\": 1\r\n}}\n");
         assert_eq!(CollectionId::referred_by(edited.as_bytes()), Some(ID));
         assert_eq!(CollectionId::referred_by(format!("\"{ID}\"").as_bytes()), None);
+    }
+
+    #[test]
+    fn reference_with_a_rest_is_recognized_at_any_length() {
+        let value = ID.reference_with_rest(&format!("{{\"0\":[{}1]}}", "1,".repeat(100))).replace(':', ": ");
+        assert_eq!(CollectionId::referred_by(value.as_bytes()), Some(ID));
+        assert_eq!(CollectionId::referred_without_rest_by(value.as_bytes()), None);
+        assert_eq!(CollectionId::referred_with_rest_by(&ID.reference()), None);
     }
 
     #[test]

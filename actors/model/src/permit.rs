@@ -11,7 +11,7 @@ use crate::id::{InvocationId, PartitionKey};
 use crate::limits::{KEY_BYTES_MAX, LIMIT_PERMITS_MAX, NAME_BYTES_MAX};
 use crate::protocol::Failure;
 
-/// A limit as the code declares it. The numbers of the latest request apply.
+/// A limit as the code declares it. The numbers of the latest request or update apply.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct LimitSpec {
     #[prost(string, tag = "1")]
@@ -95,6 +95,18 @@ pub struct StepRelease {
     pub rates_only: bool,
 }
 
+/// The limit that today's code names for a journaled `ACQUIRE`. Since [`crate::codec::LEVEL_13`].
+///
+/// It is a payload of [`crate::protocol::Code::STEP_RELEASE`], which older rules ignore for a completion that is not a step's.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct AcquireChange {
+    #[prost(uint32, tag = "1")]
+    pub completion: u32,
+    /// `None` if the code no longer acquires a permit here.
+    #[prost(message, optional, tag = "3")]
+    pub limit: Option<LimitSpec>,
+}
+
 /// A permit that an invocation holds or waits for.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct PermitClaim {
@@ -117,6 +129,8 @@ pub enum PermitAction {
     /// Returns a permit, or leaves the queue.
     Release = 1,
     Grant = 2,
+    /// Changes the numbers of the limit, and keeps the claimant's place. Since [`crate::codec::LEVEL_13`].
+    Update = 3,
 }
 
 /// A message between the partitions of an invocation and of a limit.
@@ -177,6 +191,26 @@ pub struct LimitRow {
     /// The position of the next claimant.
     #[prost(uint64, tag = "7")]
     pub tail: u64,
+    /// Expiries up to this number free no permit, because theirs were freed early. Since [`crate::codec::LEVEL_13`].
+    #[prost(uint64, tag = "8")]
+    pub void_up_to: u64,
+    /// Since [`crate::codec::LEVEL_13`].
+    #[prost(message, optional, tag = "9")]
+    pub early: Option<EarlyRelease>,
+}
+
+/// The expiry that frees the permits which were cooling when the period of their limit was shortened.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct EarlyRelease {
+    /// In ms of log time.
+    #[prost(uint64, tag = "1")]
+    pub due: u64,
+    /// The number of the expiry. Those of the permits are lower.
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+    /// The permits that are still cooling.
+    #[prost(uint32, tag = "3")]
+    pub permits: u32,
 }
 
 /// The key of [`crate::table::Permits`]. Holders sort before waiters, so they can be listed without a long scan.

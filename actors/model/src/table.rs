@@ -230,6 +230,7 @@ table! {
                 out.sized(&range.to);
             }
             Expiry::Permit(limit, number) => { out.u8(6); write_limit(limit, out); out.u64(*number); }
+            Expiry::Waiters(id) => { out.u8(7); out.invocation(*id); }
         }
     },
     |parts| {
@@ -245,6 +246,7 @@ table! {
                 Expiry::Entries(Box::new(EntryRange { object, id, from, to }))
             }
             6 => Expiry::Permit(Box::new(read_limit(parts)?), parts.u64()?),
+            7 => Expiry::Waiters(parts.invocation()?),
             _ => return None,
         };
         Some(ExpiryKey { due, what })
@@ -451,6 +453,8 @@ pub enum Expiry {
     Entries(Box<EntryRange>),
     /// The use of a rate limit's permit. The number distinguishes uses that end at the same time.
     Permit(Box<LimitId>, u64),
+    /// The pause before the flows that wait for permits are woken, from this id on. Since [`codec::LEVEL_13`].
+    Waiters(InvocationId),
 }
 
 /// The entries of a collection whose encoded keys are in `from..to`.

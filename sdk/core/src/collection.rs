@@ -4,10 +4,13 @@
 //! and the rows as of its load. A flow journals the answers of the last two, so a replay needs neither.
 
 mod cursor;
+pub(crate) mod fit;
 pub(crate) mod handle;
+pub(crate) mod inline;
 pub(crate) mod key;
 mod log;
 mod map;
+mod migrate;
 pub(crate) mod page;
 pub(crate) mod source;
 

@@ -111,7 +111,12 @@ pub use turn::{OutgoingSend, Read, Turn, TurnStart};
 pub mod __private {
     pub use abide_macros::test;
 
-    pub use crate::collection::key::{decode as decode_entry_key, encode as encode_entry_key};
+    pub use crate::collection::fit::{CollectionField, EntryFit, collection_fields};
+    pub use crate::collection::inline::needs_level_13;
+    pub use crate::collection::key::{
+        decode as decode_entry_key, encode as encode_entry_key, from_json as entry_key_from_json,
+        to_json as entry_key_json,
+    };
     pub use crate::collection::page::STREAM_METADATA;
     pub use crate::collection::source::EntrySource;
     pub use crate::macro_support;

@@ -71,6 +71,7 @@ pub(crate) struct PartitionModel {
     kept: BTreeMap<InvocationId, ResultModel>,
     promises: BTreeMap<(ObjectId, String), PromiseModel>,
     limits: BTreeMap<LimitId, LimitModel>,
+    void_expiries: Vec<permit::VoidExpiry>,
     /// The entries of all collections. The workload never trims or drops a collection.
     entries: BTreeMap<(ObjectId, CollectionId, Bytes), Bytes>,
     pub(crate) letters: BTreeMap<(String, u64), LetterRow>,
@@ -222,6 +223,7 @@ impl PartitionModel {
                     self.release_holding(id);
                     self.start(id);
                 }
+                self.wake_waiters();
             }
             Some(Body::Invoke(invoke)) => self.accept(&invoke),
             Some(Body::Turn(turn)) => return self.turn(turn),

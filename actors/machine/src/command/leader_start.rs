@@ -10,7 +10,7 @@ use abide_model::table::{
 };
 use abide_model::view::{ReadError, View};
 
-use crate::rule::{mailbox, permit, start};
+use crate::rule::{mailbox, permit, start, waiters};
 use crate::txn::Txn;
 
 pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
@@ -23,6 +23,7 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
         permit::release_holding_steps(txn, id, &mut row);
         start::start(txn, id, &mut row);
     }
+    waiters::wake_all(txn)?;
     let (from, to) = Outbox::whole();
     for ((to, seq), message) in txn.scan_before::<Outbox>(&from, &to, usize::MAX)? {
         txn.emit(Effect::Ship { to, seq, message });

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use abide_model::codec::LEVEL_13;
 use abide_model::collection::{
     CollectionChange, CollectionId, CollectionRow, EntryRow, KEY_END, entry_excess, index_key, row_key,
 };
@@ -101,18 +102,26 @@ fn trim<V: View>(
     Ok(())
 }
 
+/// Returns the collection that the new value of a field refers to.
+fn referred<V: View>(txn: &Txn<'_, V>, change: &FieldChange) -> Option<CollectionId> {
+    let value = change.value.as_deref()?;
+    match txn.has_level(LEVEL_13) {
+        true => CollectionId::referred_by(value),
+        false => CollectionId::referred_without_rest_by(value),
+    }
+}
+
 /// Returns the first changed field that refers to a collection which the object does not have.
-pub(crate) fn dangling<'a>(row: &ObjectRow, changes: &'a [FieldChange]) -> Option<&'a str> {
+pub(crate) fn dangling<'a, V: View>(txn: &Txn<'_, V>, row: &ObjectRow, changes: &'a [FieldChange]) -> Option<&'a str> {
     let is_missing = |id| !row.collections.iter().any(|collection| collection.id == id);
-    let refers =
-        |change: &&FieldChange| change.value.as_deref().and_then(CollectionId::referred_by).is_some_and(is_missing);
-    changes.iter().find(refers).map(|change| change.field.as_str())
+    changes.iter().find(|change| referred(txn, change).is_some_and(is_missing)).map(|change| change.field.as_str())
 }
 
 /// Updates the fields of the collections after `changes`.
-pub(crate) fn bind(collections: &mut [CollectionRow], changes: &[FieldChange]) {
-    for FieldChange { field, value } in changes {
-        let referred = value.as_deref().and_then(CollectionId::referred_by);
+pub(crate) fn bind<V: View>(txn: &Txn<'_, V>, collections: &mut [CollectionRow], changes: &[FieldChange]) {
+    for change in changes {
+        let field = &change.field;
+        let referred = referred(txn, change);
         for collection in &mut *collections {
             if referred == Some(collection.id) {
                 collection.field = Some(field.clone());

@@ -11,10 +11,14 @@
 //! | something is before it | waits in the mailbox, as a turn does; cancelled and killed as a turn is |
 //! | the state is not the expected one | ends with 409 |
 //! | grows the state past its limit | ends with 413 |
+//! | names entries that cannot be changed | ends with 404 or 409 |
 //! | otherwise | a new version of the state; ends with an empty success |
 //! | leaves no field of an object that becomes idle | the object's row goes as well |
 
+mod entries;
+
 use abide_model::codec::LEVEL_12;
+use abide_model::collection::EntryEdit;
 use abide_model::command::{Outcome, StateEdit, Target};
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::limits::SizeLimits;
@@ -86,10 +90,16 @@ pub(crate) fn carry_out<V: View>(
     if let Some(failure) = state_size::excess(txn, object, &stored, &edit.changes, edit.replace)? {
         return Ok(EditResult { outcome: complete::failed(failure), emptied: false });
     }
-    if let Some(field) = collection::dangling(&stored, &edit.changes).filter(|_| txn.has_level(LEVEL_12)) {
+    if let Some(field) = collection::dangling(txn, &stored, &edit.changes).filter(|_| txn.has_level(LEVEL_12)) {
         let text =
             format!("field `{field}` of {object} refers to a collection that no longer exists; read the state again");
         return Ok(EditResult { outcome: complete::failed(Failure::new(CONFLICT, text)), emptied: false });
+    }
+    // Nodes accept edits of entries only at level 13, so no older build applies one.
+    if let Some(edit) = EntryEdit::decode(input.clone()).ok().filter(|edit| !edit.entries.is_empty())
+        && let Err(failure) = entries::write(txn, object, stored, edit)?
+    {
+        return Ok(EditResult { outcome: complete::failed(failure), emptied: false });
     }
     if edit.replace {
         state::clear(txn, object)?;

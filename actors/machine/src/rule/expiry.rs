@@ -18,7 +18,7 @@ use abide_model::table::{
 };
 use abide_model::view::{ReadError, View};
 
-use super::{collection, limit, promise, state};
+use super::{collection, limit, promise, state, waiters};
 use crate::txn::Txn;
 
 /// Adds `key` to the expiry index and notifies the leader.
@@ -88,7 +88,8 @@ fn forget<V: View>(txn: &mut Txn<'_, V>, key: &ExpiryKey) -> Result<usize, ReadE
             Ok(1)
         }
         Expiry::Entries(range) => collection::sweep(txn, range),
-        Expiry::Permit(id, _) => limit::cooled(txn, id).map(|()| 1),
+        Expiry::Permit(id, number) => limit::cooled(txn, id, *number).map(|()| 1),
+        Expiry::Waiters(first) => waiters::wake_from(txn, *first),
     }
 }
 

@@ -2,9 +2,14 @@
 //!
 //! A returned permit of a rate limit becomes free one period later. Its holder returns it after the step has started, so no period
 //! contains more starts than the limit has permits, however long the messages take.
+//!
+//! A shortened period also applies to the permits that are cooling. No index leads from a limit to their expiries, so one further expiry
+//! frees them all after the new period, and their own then have no effect.
 
-use abide_model::permit::{Claimant, LimitId, LimitRow, LimitSpec, PermitAction, PermitKey, PermitRow};
-use abide_model::table::{Expiry, ExpiryKey, LimitQueues, Limits, Permits, Table as _};
+use abide_model::codec::LEVEL_13;
+use abide_model::id::Millis;
+use abide_model::permit::{Claimant, EarlyRelease, LimitId, LimitRow, LimitSpec, PermitAction, PermitKey, PermitRow};
+use abide_model::table::{Expiries, Expiry, ExpiryKey, LimitQueues, Limits, Permits, Table as _};
 use abide_model::view::{ReadError, View};
 
 use super::{expiry, permit};
@@ -16,13 +21,49 @@ const GRANTS_MAX: usize = 256;
 pub(crate) fn request<V: View>(txn: &mut Txn<'_, V>, spec: &LimitSpec, claimant: &Claimant) -> Result<(), ReadError> {
     let limit = spec.id();
     let Some(key) = key(&limit, claimant, true).filter(|_| spec.fault().is_none()) else { return Ok(()) };
-    let mut row = txn.get::<Limits>(&limit)?.unwrap_or_default();
-    (row.max, row.per_ms) = (spec.max, spec.per_ms);
+    // The void expiries of an earlier row may still be due.
+    let void_up_to = if txn.has_level(LEVEL_13) { txn.last_incarnation() } else { 0 };
+    let mut row = txn.get::<Limits>(&limit)?.unwrap_or(LimitRow { void_up_to, ..LimitRow::default() });
+    set_numbers(txn, &limit, &mut row, spec);
     txn.insert::<LimitQueues>(&(limit.clone(), row.tail), claimant);
     txn.put::<Permits>(&key, &PermitRow { position: row.tail, since: txn.now().0 });
     row.tail += 1;
     row.waiting += 1;
     grant(txn, &limit, row)
+}
+
+/// Applies the numbers that the code of a claimant now declares.
+pub(crate) fn update<V: View>(txn: &mut Txn<'_, V>, spec: &LimitSpec) -> Result<(), ReadError> {
+    let limit = spec.id();
+    if spec.fault().is_some() {
+        return Ok(());
+    }
+    let Some(mut row) = txn.get::<Limits>(&limit)? else { return Ok(()) };
+    set_numbers(txn, &limit, &mut row, spec);
+    grant(txn, &limit, row)
+}
+
+fn set_numbers<V: View>(txn: &mut Txn<'_, V>, limit: &LimitId, row: &mut LimitRow, spec: &LimitSpec) {
+    let is_shortened = spec.per_ms < row.per_ms;
+    row.max = spec.max;
+    row.per_ms = spec.per_ms;
+    if !is_shortened || row.cooling == 0 || !txn.has_level(LEVEL_13) {
+        return;
+    }
+    let expiry_of = |early: EarlyRelease| ExpiryKey {
+        due: Millis(early.due),
+        what: Expiry::Permit(Box::new(limit.clone()), early.number),
+    };
+    let due = txn.now().plus(spec.per_ms).0;
+    match row.early {
+        // Builds that alternate during a deploy must not postpone the release again and again.
+        Some(pending) if pending.due <= due => return,
+        Some(pending) => txn.delete::<Expiries>(&expiry_of(pending)),
+        None => {}
+    }
+    let early = EarlyRelease { due, number: txn.next_incarnation(), permits: row.cooling };
+    expiry::set(txn, expiry_of(early));
+    row.early = Some(early);
 }
 
 pub(crate) fn release<V: View>(txn: &mut Txn<'_, V>, spec: &LimitSpec, claimant: &Claimant) -> Result<(), ReadError> {
@@ -45,10 +86,17 @@ pub(crate) fn release<V: View>(txn: &mut Txn<'_, V>, spec: &LimitSpec, claimant:
     grant(txn, &limit, row)
 }
 
-/// Frees a permit whose period has passed.
-pub(crate) fn cooled<V: View>(txn: &mut Txn<'_, V>, limit: &LimitId) -> Result<(), ReadError> {
-    let Some(mut row) = txn.get::<Limits>(limit)? else { return Ok(()) };
-    row.cooling = row.cooling.saturating_sub(1);
+/// Frees the permits of the expiry with `number`, whose period has passed.
+pub(crate) fn cooled<V: View>(txn: &mut Txn<'_, V>, limit: &LimitId, number: u64) -> Result<(), ReadError> {
+    let Some(mut row) = txn.get::<Limits>(limit)?.filter(|row| number > row.void_up_to) else { return Ok(()) };
+    let mut freed = 1;
+    if let Some(early) = row.early.take_if(|early| early.number == number) {
+        freed = early.permits;
+        row.void_up_to = number;
+    } else if let Some(early) = row.early.as_mut().filter(|early| number < early.number) {
+        early.permits = early.permits.saturating_sub(1);
+    }
+    row.cooling = row.cooling.saturating_sub(freed);
     grant(txn, limit, row)
 }
 

@@ -5,6 +5,9 @@
 //! | the attempt suspends | stay if it awaits the step | stay |
 //! | the attempt fails or is paused | end | stay |
 //! | a new leader starts another attempt | end if one of them is granted | stay |
+//! | the code declares other numbers | stay, and update the limit | the same, unless granted |
+//! | the code names another limit | end from that limit on | move to its queue, unless granted |
+//! | the code has dropped the limit | end with the attempt | end |
 //! | the invocation ends | end | end |
 //!
 //! A step's permits are not journaled, because each retry is another call to the limited resource.
@@ -12,7 +15,9 @@
 use abide_model::command::{OutboxBody, OutboxMessage};
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, PartitionId};
-use abide_model::permit::{Claimant, LimitSpec, PermitAction, PermitClaim, PermitMessage, PermitRequest};
+use abide_model::permit::{
+    AcquireChange, Claimant, LimitSpec, PermitAction, PermitClaim, PermitMessage, PermitRequest,
+};
 use abide_model::protocol::{Code, Notification, NotificationId, NotificationResult, RawMessage, Void};
 use abide_model::table::{InvocationRow, Invocations, JournalRow, Status};
 use abide_model::view::{ReadError, View};
@@ -36,6 +41,7 @@ pub(crate) fn take<V: View>(txn: &mut Txn<'_, V>, message: Box<PermitMessage>) -
     match message.action() {
         PermitAction::Request => limit::request(txn, &message.limit, &message.claimant),
         PermitAction::Release => limit::release(txn, &message.limit, &message.claimant),
+        PermitAction::Update => limit::update(txn, &message.limit),
         PermitAction::Grant => granted(txn, &message.claimant),
     }
 }
@@ -50,6 +56,68 @@ pub(crate) fn claim<V: View>(
     let claim = PermitClaim { request, ticket: txn.next_incarnation(), for_step, granted: false };
     post_claim(txn, PermitAction::Request, id, &claim);
     row.permits.push(claim);
+}
+
+/// Makes the claims of a step follow `request`, which the code of a later attempt has made.
+pub(crate) fn follow_step<V: View>(
+    txn: &mut Txn<'_, V>,
+    id: InvocationId,
+    row: &mut InvocationRow,
+    request: &PermitRequest,
+) {
+    let is_of_step = |claim: &PermitClaim| claim.for_step && claim.request.completion == request.completion;
+    let claim = row.permits.iter_mut().find(|claim| is_of_step(claim) && claim.request.index == request.index);
+    let Some(claim) = claim.filter(|claim| is_replaced_by(claim, &request.limit)) else { return };
+    if claim.request.limit.id() == request.limit.id() {
+        claim.request.limit = request.limit.clone();
+        post_claim(txn, PermitAction::Update, id, claim);
+    } else {
+        // The later limits go too, because a step takes its limits in order.
+        release_steps(txn, id, row, |claim| is_of_step(claim) && claim.request.index >= request.index);
+    }
+}
+
+/// Makes the claim of a journaled `ACQUIRE` follow the code of a later attempt.
+pub(crate) fn follow_acquire<V: View>(
+    txn: &mut Txn<'_, V>,
+    id: InvocationId,
+    row: &mut InvocationRow,
+    change: AcquireChange,
+) {
+    let is_acquired = |claim: &PermitClaim| !claim.for_step && claim.request.completion == change.completion;
+    let Some(place) = row.permits.iter().position(is_acquired) else { return };
+    let Some(limit) = change.limit else {
+        let dropped = row.permits.remove(place);
+        post_claim(txn, PermitAction::Release, id, &dropped);
+        if !dropped.granted {
+            // After a rollback, the code waits for this result again.
+            notify_acquired(txn, id, row, change.completion);
+        }
+        return;
+    };
+    let current = &mut row.permits[place];
+    if current.granted || !is_replaced_by(current, &limit) {
+        return;
+    }
+    if current.request.limit.id() == limit.id() {
+        current.request.limit = limit;
+        post_claim(txn, PermitAction::Update, id, current);
+    } else {
+        let old = row.permits.remove(place);
+        post_claim(txn, PermitAction::Release, id, &old);
+        claim(txn, id, row, PermitRequest { limit, ..old.request }, false);
+    }
+}
+
+/// An invalid limit replaces none, so that a mistake in a release does not fail the whole backlog.
+fn is_replaced_by(claim: &PermitClaim, limit: &LimitSpec) -> bool {
+    claim.request.limit != *limit && limit.fault().is_none()
+}
+
+fn notify_acquired<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut InvocationRow, completion: u32) {
+    let id_of_result = Some(NotificationId::Completion(completion));
+    let notification = Notification { id: id_of_result, result: Some(NotificationResult::Void(Void {})) };
+    notify::notify(txn, id, row, Code::ACQUIRED, &notification);
 }
 
 fn post_claim<V: View>(txn: &mut Txn<'_, V>, action: PermitAction, id: InvocationId, claim: &PermitClaim) {
@@ -115,9 +183,7 @@ fn granted<V: View>(txn: &mut Txn<'_, V>, claimant: &Claimant) -> Result<(), Rea
         if request.limit.is_rate() {
             post_claim(txn, PermitAction::Release, id, &row.permits.remove(place));
         }
-        let id_of_result = Some(NotificationId::Completion(request.completion));
-        let notification = Notification { id: id_of_result, result: Some(NotificationResult::Void(Void {})) };
-        notify::notify(txn, id, &mut row, Code::ACQUIRED, &notification);
+        notify_acquired(txn, id, &mut row, request.completion);
     } else if matches!(row.status, Some(Status::Suspended(_))) {
         start::start(txn, id, &mut row);
     } else {

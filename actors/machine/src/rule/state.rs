@@ -63,7 +63,7 @@ pub(crate) fn write_of<V: View>(
     changes: &[FieldChange],
 ) -> Result<(), ReadError> {
     if !row.collections.is_empty() {
-        collection::bind(&mut row.collections, changes);
+        collection::bind(txn, &mut row.collections, changes);
     }
     let begins = row.is_stateless() && txn.has_level(LEVEL_8);
     let Some(mut fields) = row.fields_here()?.or_else(|| begins.then(Fields::new)) else {

@@ -166,7 +166,7 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
             Expiry::Journal(id) => journals.insert(id, key.due.0),
             Expiry::State(object) => states.insert(object, key.due.0),
             Expiry::Receipt(id) => receipts.insert(id, key.due.0),
-            Expiry::Entries(_) | Expiry::Permit(..) => None,
+            Expiry::Entries(_) | Expiry::Permit(..) | Expiry::Waiters(_) => None,
         };
         assert_eq!(twice, None, "two expiries of one thing");
     }

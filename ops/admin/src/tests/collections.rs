@@ -78,7 +78,7 @@ async fn entries_are_counted_and_paged_without_trimmed_ones() {
     assert_eq!(page, json!({ "collection": collections["stock"], "entries": [{ "key": ["b", 1], "value": "b" }] }));
     let long = format!("stock?from=%22{}%22", "k".repeat(2_000));
     for (query, status) in
-        [("note", 404), ("stock?from=a", 400), ("stock?from=0.5", 400), ("stock?after=_w", 400), (&long, 400)]
+        [("note", 404), ("stock?from=a", 400), ("stock?from=%7B%7D", 400), ("stock?after=_w", 400), (&long, 400)]
     {
         assert_eq!(api.send(Method::GET, &format!("{STATE}/entries/{query}"), "").await.0, status, "{query}");
     }

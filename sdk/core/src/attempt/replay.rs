@@ -1,5 +1,7 @@
 //! State shared by an attempt's operations: the journal left to replay, the issued commands and the awaited results.
 
+mod acquires;
+mod conversion;
 mod cursor;
 mod entries;
 mod failures;
@@ -136,6 +138,9 @@ impl Replay {
     }
 
     fn queue_command(&mut self, command: RecordedCommand) {
+        if command.message.code == Code::ACQUIRE {
+            self.note_acquire(&command);
+        }
         if command.message.code == Code::READ_ENTRIES {
             self.entries.push_read(command);
         } else {
@@ -192,7 +197,12 @@ impl Replay {
     }
 
     pub(crate) fn allocate_completion(&mut self) -> u32 {
-        self.ops.allocate_completion()
+        loop {
+            let completion = self.ops.allocate_completion();
+            if !self.skip_acquire(completion) {
+                return completion;
+            }
+        }
     }
 
     /// Returns the signal number of a new awakeable.
@@ -215,6 +225,7 @@ impl Replay {
             if self.failure.is_some() {
                 return;
             }
+            self.drop_passed_acquires();
             if !self.is_replaying() {
                 if message.code != Code::OUTPUT {
                     self.introduce();
@@ -278,8 +289,12 @@ impl Replay {
     }
 
     /// Returns a mismatch if the code waits at a point where the journal continues.
-    pub(super) fn stuck_in_replay(&self) -> Option<Failure> {
-        if self.is_replaying() && self.ops.is_blocked() { self.journal.mismatch(compare::waits_instead) } else { None }
+    pub(super) fn stuck_in_replay(&mut self) -> Option<Failure> {
+        if !self.is_replaying() || !self.ops.is_blocked() {
+            return None;
+        }
+        self.drop_passed_acquires();
+        self.journal.mismatch(compare::waits_instead)
     }
 
     pub(super) fn polled_by(&mut self, waker: &Waker) {

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::ops::{Bound, ControlFlow};
 
-use abide_model::collection::{EntryVisitor, QueryKind, scan_layered};
+use abide_model::collection::{EntryAnswer, EntryVisitor, QueryKind, scan_layered};
 use abide_model::limits::ENTRY_KEY_BYTES_MAX;
 use bytes::Bytes;
 
@@ -33,17 +33,16 @@ pub(super) fn key_after(key: &[u8]) -> Bytes {
 }
 
 impl<'a> EntryCursor<'a> {
-    pub(super) fn new(collection: &'a CollectionHandle, mut from: Bytes, mut to: Bytes) -> Self {
-        // The rest of a longer bound cannot change its order relative to a stored key.
-        from.truncate(ENTRY_KEY_BYTES_MAX + 1);
-        to.truncate(ENTRY_KEY_BYTES_MAX + 1);
+    pub(super) fn new(collection: &'a CollectionHandle, from: Bytes, to: Bytes) -> Self {
         Self { collection, from, to, front: VecDeque::new(), back: VecDeque::new(), page_entries: PAGE_ENTRIES_MIN }
     }
 
     fn read_page(&mut self, backward: bool) {
         let state = self.collection.lock();
         let kind = if backward { QueryKind::Backward } else { QueryKind::Forward };
-        let saved = state.query(kind, self.from.clone(), self.to.clone(), self.page_entries);
+        // The rest of a longer bound cannot change its order relative to the key of a row.
+        let [start, end] = [&self.from, &self.to].map(|bound| bound.slice(..bound.len().min(ENTRY_KEY_BYTES_MAX + 1)));
+        let saved = if start < end { state.query(kind, start, end, self.page_entries) } else { EntryAnswer::default() };
         self.page_entries = (self.page_entries * 4).min(PAGE_ENTRIES_MAX);
         let (mut from, mut to) = (self.from.clone(), self.to.clone());
         match saved.entries.last().filter(|_| saved.more) {

@@ -1,10 +1,10 @@
 //! The untyped state of one map or log: its id, its counters and its changes since the last save.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use abide_model::collection::{
-    CollectionChange, CollectionHead, CollectionId, EntryAnswer, EntryChange, EntryQuery, QueryKind, entry_excess,
+    CollectionChange, CollectionHead, CollectionId, EntryAnswer, EntryChange, EntryQuery, KEY_END, QueryKind,
+    entry_excess,
 };
 use abide_model::error::{STATE_MISMATCH, TOO_LARGE};
 use abide_model::limits::{ENTRY_CHANGES_MAX, ENTRY_KEY_BYTES_MAX};
@@ -14,11 +14,27 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
+use super::fit::{EntryCheck, EntryFit};
+use super::inline::{self, Conversion, InlineEntries, PendingEntries};
+use super::key;
 use super::source::EntrySource;
 use crate::attempt::scope;
 use crate::service::Fields;
 use crate::state::capture;
 use crate::wire::Encoded;
+
+/// Keys at each end of a map that are checked against its key type.
+const SAMPLED_KEYS: u32 = 8;
+/// Maximum characters of a key in a message.
+const SHOWN_KEY_CHARS_MAX: usize = 60;
+
+/// The entries in a stored field.
+pub(super) enum FieldEntries<'a> {
+    /// A plain map or list.
+    Plain(&'a str),
+    /// The entries that a conversion has not moved to rows.
+    Rest(&'a str),
+}
 
 /// Shared with the report of a save, which receives the object only by reference.
 #[derive(Clone)]
@@ -26,21 +42,26 @@ pub(crate) struct CollectionHandle(Arc<Mutex<CollectionState>>);
 
 #[derive(Default)]
 pub(crate) struct CollectionState {
-    is_log: bool,
+    pub(super) is_log: bool,
     /// `None` until the first save with entries.
     pub(crate) id: Option<CollectionId>,
     pub(crate) source: Option<EntrySource>,
     /// `None` until it is read.
     pub(crate) head: Option<CollectionHead>,
-    pub(super) pending: BTreeMap<Bytes, Option<Bytes>>,
+    pub(super) pending: PendingEntries,
+    /// The growth of the rows if all of `pending` were written.
     bytes_added: i64,
     pub(super) is_changed: bool,
     /// Whether the next save must assign an id even without entries.
     pub(crate) needs_id: bool,
-    /// The stored plain map or list. It is saved as it was until the first change.
-    plain: Option<Box<RawValue>>,
-    /// The number of entries in `pending` that came from `plain`.
-    converted: usize,
+    /// Present while the field holds entries itself. It is saved as it was until the first change.
+    inline: Option<InlineEntries>,
+    /// Replay sets this before a save.
+    pub(crate) conversion: Conversion,
+    /// Checks an entry against the declared types. Only a loaded collection has it.
+    pub(super) check: Option<EntryCheck>,
+    /// Whether the rows may have keys of another type.
+    has_unchecked_keys: bool,
     /// The collection that [`CollectionState::clear`] replaced.
     replaced: Option<CollectionId>,
     /// The first change that cannot be stored. The next save fails with it.
@@ -57,25 +78,34 @@ impl CollectionHandle {
         Self(Arc::new(Mutex::new(CollectionState { is_log, head, ..CollectionState::default() })))
     }
 
-    /// Reads a field. `convert` returns the encoded keys and values of a plain map or list.
+    /// Reads a field. `read` returns the encoded keys and values of the entries that it holds.
     pub(super) fn load<'de, D: Deserializer<'de>>(
         deserializer: D,
         is_log: bool,
-        convert: impl FnOnce(&str) -> Result<Vec<(Bytes, Bytes)>, String>,
+        check: EntryCheck,
+        read: impl FnOnce(FieldEntries<'_>) -> serde_json::Result<PendingEntries>,
     ) -> Result<Self, D::Error> {
-        let (json, handle) = (Box::<RawValue>::deserialize(deserializer)?, Self::new(is_log));
-        let mut state = handle.lock();
-        state.is_loadable = true;
-        if let Some(id) = CollectionId::referred_by(json.get().as_bytes()) {
-            (state.id, state.head, state.source) = (Some(id), None, EntrySource::loading());
-        } else {
-            for (key, value) in convert(json.get()).map_err(serde::de::Error::custom)? {
-                state.replace(key, Some(value));
-            }
-            (state.converted, state.is_changed, state.plain) = (state.pending.len(), false, Some(json));
+        let json = Box::<RawValue>::deserialize(deserializer)?;
+        let field = json.get();
+        let id = CollectionId::referred_by(field.as_bytes());
+        let mut state = CollectionState { is_log, id, check: Some(check), is_loadable: true, ..Default::default() };
+        let entries = match id {
+            None => Some(read(FieldEntries::Plain(field))),
+            Some(_) => CollectionId::referred_with_rest_by(field.as_bytes())
+                .map(|_| inline::rest_of(field).and_then(|rest| read(FieldEntries::Rest(rest)))),
+        };
+        if let Some(entries) = entries {
+            state.pending = entries.map_err(serde::de::Error::custom)?;
+            state.bytes_added = total_size(&state.pending);
+            state.inline = Some(InlineEntries::new(field.to_owned(), &state.pending));
         }
-        drop(state);
-        Ok(handle)
+        if id.is_some() {
+            state.source = EntrySource::loading();
+            state.has_unchecked_keys = true;
+        } else {
+            state.head = Some(CollectionHead { is_log, len: state.pending.len() as u64, ..CollectionHead::default() });
+        }
+        Ok(Self(Arc::new(Mutex::new(state))))
     }
 
     pub(super) fn save<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -116,18 +146,73 @@ pub(super) fn decode<T: DeserializeOwned>(json: &[u8]) -> T {
     serde_json::from_slice(json).unwrap_or_else(|error| misfit::<T>(&error))
 }
 
+/// Decodes an entry that was just overwritten or removed. Returns `None` if it does not fit `T`.
+pub(super) fn decode_replaced<T: DeserializeOwned>(json: &[u8]) -> Option<T> {
+    let decoded = serde_json::from_slice(json).ok();
+    if decoded.is_none() && !scope::is_replaying() {
+        let expected = std::any::type_name::<T>();
+        tracing::warn!(expected, "a handler overwrote or removed an entry that does not fit the type of its map");
+    }
+    decoded
+}
+
 pub(super) fn misfit<T>(error: &dyn std::fmt::Display) -> ! {
-    panic!("{STATE_MISMATCH}: a stored entry is not a `{}`: {error}", std::any::type_name::<T>())
+    let name = std::any::type_name::<T>();
+    panic!("{STATE_MISMATCH}: a stored entry is not a `{name}`: {error}; convert it with the collection's `migrate`")
+}
+
+pub(super) fn shown_key(key: &[u8]) -> String {
+    format!("`{:.SHOWN_KEY_CHARS_MAX$}`", key::to_json(key).unwrap_or_default())
 }
 
 impl CollectionState {
     /// Returns the value of the field.
     pub(crate) fn json(&self) -> String {
-        match (self.id, &self.plain) {
-            (Some(id), _) => String::from_utf8_lossy(&id.reference()).into_owned(),
-            (None, Some(plain)) if !self.is_changed => plain.get().to_owned(),
+        match (self.id, &self.inline) {
+            (Some(_), Some(inline)) => inline.json.clone(),
+            (Some(id), None) => String::from_utf8_lossy(&id.reference()).into_owned(),
+            (None, Some(inline)) if !self.is_changed => inline.json.clone(),
             (None, _) => if self.is_log { "[]" } else { "{}" }.to_owned(),
         }
+    }
+
+    /// Panics if the map has keys of another type than `K`, because a lookup would miss their entries.
+    ///
+    /// Keys of one type sort together, so the ends of the map show a changed type. Only a partial migration can hide the old keys
+    /// between new ones, and it marks the head. The check has no result, so a flow does not journal its reads.
+    pub(super) fn check_keys<K: Serialize + DeserializeOwned>(&mut self) {
+        let is_rekeying = self.head.is_some_and(|head| head.is_rekeying());
+        // The rows are ahead of a replay, and the first execution has passed this check.
+        if !(self.has_unchecked_keys || is_rekeying) || scope::is_replaying() {
+            return;
+        }
+        let name = std::any::type_name::<K>();
+        let stored = self.id.zip(self.source.as_ref());
+        let head = self.head.or_else(|| stored.and_then(|(id, source)| source.head(id)));
+        assert!(
+            !head.is_some_and(|head| head.is_rekeying()),
+            "{STATE_MISMATCH}: the keys of a map are only partly migrated to `{name}`; call `Map::migrate` until it returns `None`"
+        );
+        let Some((id, source)) = stored else { return };
+        let mut is_clean = true;
+        for kind in [QueryKind::Forward, QueryKind::Backward] {
+            let to = Bytes::from_static(KEY_END);
+            let query = EntryQuery { kind: kind.into(), id, from: Bytes::new(), to, limit: SAMPLED_KEYS };
+            let sample = source.answer(&query).unwrap_or_else(|error| panic!("{error}"));
+            for entry in sample.entries.iter().filter(|entry| super::fit::check_key::<K>(&entry.key) != EntryFit::Fits)
+            {
+                assert!(
+                    self.pending.contains_key(&entry.key),
+                    "{STATE_MISMATCH}: a map has the key {}, which a `{name}` cannot find; convert its keys with `Map::migrate`",
+                    shown_key(&entry.key)
+                );
+                is_clean = false;
+            }
+            if !sample.more {
+                break;
+            }
+        }
+        self.has_unchecked_keys = !is_clean;
     }
 
     /// Queries the saved entries. A flow journals the answer, or replays it.
@@ -169,13 +254,21 @@ impl CollectionState {
         let old = if self.is_log { None } else { self.get(&key) };
         // An equal value is written too: whether two encodings of a hash set are equal would differ in a replay.
         if old.is_some() || value.is_some() {
-            let mut head = self.head();
-            head.len = (head.len + u64::from(value.is_some())).saturating_sub(u64::from(old.is_some()));
-            self.bytes_added += size(&key, value.as_ref()) - size(&key, old.as_ref());
-            self.pending.insert(key, value);
-            self.set_head(head);
+            self.write(key, old.as_ref(), value);
         }
         old
+    }
+
+    /// Changes the entry at `key` from `old` to `value`.
+    pub(super) fn write(&mut self, key: Bytes, old: Option<&Bytes>, value: Option<Bytes>) {
+        let mut head = self.head();
+        head.len = (head.len + u64::from(value.is_some())).saturating_sub(u64::from(old.is_some()));
+        self.bytes_added += size(&key, value.as_ref()) - size(&key, old);
+        if let Some(inline) = &mut self.inline {
+            inline.changed.insert(key.clone());
+        }
+        self.pending.insert(key, value);
+        self.set_head(head);
     }
 
     pub(super) fn set_head(&mut self, head: CollectionHead) {
@@ -186,14 +279,19 @@ impl CollectionState {
     pub(super) fn discard_below(&mut self, key: &[u8]) {
         let kept = self.pending.split_off(key);
         let dropped = std::mem::replace(&mut self.pending, kept);
-        self.bytes_added -= dropped.iter().map(|(key, value)| size(key, value.as_ref())).sum::<i64>();
-        self.converted = self.converted.saturating_sub(dropped.len());
+        self.bytes_added -= total_size(&dropped);
+        if let Some(inline) = &mut self.inline {
+            inline.changed = inline.changed.split_off(key);
+        }
     }
 
     /// Starts over under a new id, so that the cost does not depend on the number of entries.
     pub(super) fn clear(&mut self) {
         self.replaced = self.replaced.or(self.id.take());
-        (self.pending, self.bytes_added, self.converted) = (BTreeMap::new(), 0, 0);
+        self.pending.clear();
+        self.bytes_added = 0;
+        self.inline = None;
+        self.has_unchecked_keys = false;
         self.set_head(CollectionHead { is_log: self.is_log, ..CollectionHead::default() });
     }
 
@@ -201,16 +299,63 @@ impl CollectionState {
         self.fault.get_or_insert(failure);
     }
 
-    fn is_due(&self) -> bool {
+    pub(crate) fn is_due(&self) -> bool {
         self.is_changed || self.needs_id
     }
 
+    /// Returns the number of entries that the handler has changed.
+    fn changed_count(&self) -> usize {
+        self.inline.as_ref().map_or(self.pending.len(), |inline| inline.changed.len())
+    }
+
     fn excess(&self) -> Option<Failure> {
-        let oversized = || self.pending.iter().find_map(|(key, value)| entry_excess(key, value.as_ref()));
+        let oversized = || match &self.inline {
+            None => self.pending.iter().find_map(|(key, value)| entry_excess(key, value.as_ref())),
+            Some(inline) => {
+                let mut checked = inline.changed.difference(&inline.oversized);
+                checked.find_map(|key| entry_excess(key, self.pending.get(key)?.as_ref()))
+            }
+        };
         let mut failure = self.fault.clone().or_else(|| self.is_due().then(oversized).flatten())?;
         failure.message = format!("field `{}`: {}", self.field.as_deref().unwrap_or_default(), failure.message);
         Some(failure)
     }
+
+    /// Saves the entries as a plain map or list, if the journal did so and a plain value can hold them.
+    fn save_plain(&mut self, fields: &mut Fields) {
+        let needs_rows = self.id.is_some() || self.needs_id || self.replaced.is_some();
+        let is_closed = self.head.is_some_and(|head| head.closed);
+        if !self.is_changed || needs_rows || is_closed {
+            return;
+        }
+        let json = if self.is_log { Some(inline::write_list(&self.pending)) } else { inline::write_map(&self.pending) };
+        let (Some(field), Some(json)) = (self.field.clone(), json) else { return };
+        self.pending.retain(|_, value| value.is_some());
+        fields.insert(field, json.clone().into());
+        self.inline = Some(InlineEntries::new(json, &self.pending));
+        self.is_changed = false;
+    }
+
+    /// Takes the entries that become rows, and leaves the others in the field. Moving inline entries uses up `budget`.
+    fn take_rows(&mut self, budget: &mut usize) -> Result<PendingEntries, Failure> {
+        let (Some(inline), Some(id)) = (self.inline.take(), self.id) else {
+            return Ok(std::mem::take(&mut self.pending));
+        };
+        let mut unbounded = usize::MAX;
+        let budget = if self.conversion == Conversion::Whole { &mut unbounded } else { budget };
+        let rows = inline.take_portion(&mut self.pending, budget);
+        if !self.pending.is_empty() {
+            let rest = if self.is_log { inline::write_runs(&self.pending) } else { inline::write_map(&self.pending) };
+            let text = "a key of a plain map does not serialize as a string, number or boolean";
+            let rest = rest.ok_or_else(|| Failure::coded(500, STATE_MISMATCH, text))?;
+            self.inline = Some(InlineEntries::new(id.reference_with_rest(&rest), &self.pending));
+        }
+        Ok(rows)
+    }
+}
+
+fn total_size(entries: &PendingEntries) -> i64 {
+    entries.iter().map(|(key, value)| size(key, value.as_ref())).sum()
 }
 
 fn size(key: &[u8], value: Option<&Bytes>) -> i64 {
@@ -227,15 +372,21 @@ pub(crate) fn take_changes(
     mut create: impl FnMut() -> CollectionId,
 ) -> Result<Vec<CollectionChange>, Failure> {
     let mut count = 0;
-    for state in collections.iter().map(CollectionHandle::lock) {
+    let mut inline_bytes = 0;
+    for mut state in collections.iter().map(CollectionHandle::lock) {
+        if state.conversion == Conversion::Plain {
+            state.save_plain(fields);
+        }
         state.excess().map_or(Ok(()), Err)?;
-        count += state.pending.len().saturating_sub(state.converted);
+        count += state.changed_count();
+        inline_bytes += state.inline.as_ref().filter(|_| state.is_due()).map_or(0, |inline| inline.json.len());
     }
     if count > ENTRY_CHANGES_MAX {
         let text = format!("one commit may change at most {ENTRY_CHANGES_MAX} entries of collections, not {count}");
         return Err(Failure::coded(413, TOO_LARGE, text));
     }
     let mut changes = Vec::new();
+    let mut budget = inline::portion_bytes(inline_bytes);
     for mut state in collections.iter().map(CollectionHandle::lock).filter(|state| state.is_due()) {
         let (Some(field), Some(head)) = (state.field.clone(), state.head) else {
             return Err(Failure::coded(500, STATE_MISMATCH, "a changed collection is not a field of the object"));
@@ -244,8 +395,9 @@ pub(crate) fn take_changes(
         if state.id.is_none() && (state.needs_id || head.end() > 0 || head.closed) {
             (state.id, state.source) = (Some(create()), Some(source.get_or_insert_default().clone()));
         }
-        let entries = std::mem::take(&mut state.pending).into_iter().map(|(key, value)| EntryChange { key, value });
-        let bytes_added = std::mem::take(&mut state.bytes_added);
+        let entries = state.take_rows(&mut budget)?.into_iter().map(|(key, value)| EntryChange { key, value });
+        let rest_bytes = total_size(&state.pending);
+        let bytes_added = std::mem::replace(&mut state.bytes_added, rest_bytes) - rest_bytes;
         changes.extend(state.id.map(|id| CollectionChange {
             id,
             head,
@@ -253,7 +405,8 @@ pub(crate) fn take_changes(
             entries: entries.collect(),
             removed: false,
         }));
-        (state.plain, state.converted, state.is_changed, state.needs_id) = (None, 0, false, false);
+        state.is_changed = false;
+        state.needs_id = false;
         fields.insert(field, state.json().into());
     }
     Ok(changes)

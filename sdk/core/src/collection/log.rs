@@ -13,12 +13,14 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
 use super::cursor::EntryCursor;
-use super::handle::{CollectionHandle, decode};
+use super::fit::check_log_entry;
+use super::handle::{CollectionHandle, FieldEntries, decode};
+use super::inline;
 
 /// An append-only list that stores each entry in a row of its own, for use as a field of an object or workflow.
 ///
 /// Entries are numbered from 0 and keep their index when older ones are trimmed. Commits, replay, limits and panics are those of
-/// [`crate::Map`]. A field that was stored as a `Vec` or `VecDeque` converts with its first change.
+/// [`crate::Map`]. A field that was stored as a `Vec` or `VecDeque` converts like a plain map.
 ///
 /// A read handler that returns `&Log<T>` or `Result<&Log<T>, E>` publishes the log as a stream. The ingress serves it with the read side of
 /// the Durable Streams protocol, and typed clients read it as [`crate::LogPage`]s.
@@ -190,14 +192,15 @@ impl<T> Serialize for Log<T> {
 
 impl<'de, T: DeserializeOwned> Deserialize<'de> for Log<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let convert = |json: &str| {
-            let entry = |(index, value): (u64, &RawValue)| {
-                serde_json::from_str::<T>(value.get())
-                    .map(|_| (key(index), Bytes::copy_from_slice(value.get().as_bytes())))
-            };
-            let entries = serde_json::from_str::<Vec<&RawValue>>(json);
-            entries.and_then(|entries| (0..).zip(entries).map(entry).collect()).map_err(|error| error.to_string())
+        let read = |entries: FieldEntries<'_>| match entries {
+            FieldEntries::Rest(rest) => inline::read_runs(rest),
+            FieldEntries::Plain(list) => {
+                let values = serde_json::from_str::<Vec<&RawValue>>(list)?;
+                values.iter().try_for_each(|value| serde_json::from_str::<T>(value.get()).map(drop))?;
+                Ok((0..).zip(values).map(inline::log_entry).collect())
+            }
         };
-        Ok(Self { handle: CollectionHandle::load(deserializer, true, convert)?, entries: PhantomData })
+        let handle = CollectionHandle::load(deserializer, true, check_log_entry::<T>, read)?;
+        Ok(Self { handle, entries: PhantomData })
     }
 }

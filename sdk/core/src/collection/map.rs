@@ -7,12 +7,14 @@ use std::ops::{Bound, RangeBounds};
 
 use abide_model::collection::KEY_END;
 use bytes::Bytes;
-use serde::de::{DeserializeOwned, Error as _, MapAccess, Visitor};
+use serde::de::{DeserializeOwned, Error as _, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
 use super::cursor::{EntryCursor, key_after};
-use super::handle::{CollectionHandle, decode, misfit};
+use super::fit::check_map_entry;
+use super::handle::{CollectionHandle, FieldEntries, decode, decode_replaced, misfit};
+use super::inline::PendingEntries;
 use super::key;
 
 /// An ordered map that stores each entry in a row of its own, for use as a field of an object or workflow.
@@ -45,19 +47,25 @@ use super::key;
 /// # fn main() {}
 /// ```
 ///
-/// Keys are strings, integers, booleans, or tuples and newtypes of them. They sort by their JSON: integers by value, strings by bytes
+/// Keys are strings, numbers, booleans, or tuples and newtypes of them. They sort by their JSON: numbers by value, strings by bytes
 /// and tuples by element. A unit enum therefore sorts by the names of its variants.
 ///
-/// A field that was stored as a `BTreeMap` or `HashMap` converts with its first change. A flow journals every read, so scan large ranges
-/// in turns. A shared flow may see newer entries after a wait.
+/// A flow journals every read, so scan large ranges in turns. A shared flow may see newer entries after a wait.
 ///
 /// A key may have 1 KiB and a value 1 MiB. One turn, or a flow between two awaits, may change 10,000 entries. Exceeding a limit fails the
 /// invocation with 413, and so does a key or value that does not encode, with 500.
 ///
+/// # Changed types
+/// A field that was stored as a `BTreeMap` or `HashMap` can become a `Map`. Each commit that changes it moves up to 8 MiB of its entries
+/// to rows. An entry that exceeds the limits above stays in the field, where handlers can still read, change and remove it.
+///
+/// A value that no longer fits `V` can be overwritten and removed. [`Map::migrate`] converts old keys and values.
+///
 /// # Panics
-/// The methods panic if a stored entry does not fit `K` or `V`.
+/// Reading an entry panics if it does not fit `K` or `V`. A bounded range, and a lookup that finds no entry, also panic if one of the first or
+/// last eight keys does not fit `K`, because the entry may be stored under an old key.
 pub struct Map<K, V> {
-    handle: CollectionHandle,
+    pub(super) handle: CollectionHandle,
     types: PhantomData<fn() -> (K, V)>,
 }
 
@@ -105,21 +113,18 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
         self.stored(key).is_some()
     }
 
-    /// Sets the value of `key`, and returns the previous one.
+    /// Sets the value of `key`, and returns the previous one. A previous value that does not fit `V` is logged, and yields `None`.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         let (key, value) = (self.handle.check(key::encode(&key))?, self.handle.encode(&value)?);
-        let old = self.handle.lock().replace(key, Some(value));
-        old.map(|old| decode(&old))
+        self.replace(key, Some(value))
     }
 
-    /// Removes an entry, and returns its value.
+    /// Removes an entry, and returns its value. A value that does not fit `V` is logged, and yields `None`.
     pub fn remove<Q: Serialize + ?Sized>(&mut self, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,
     {
-        let key = key::encode(key).ok()?;
-        let old = self.handle.lock().replace(key, None);
-        old.map(|old| decode(&old))
+        self.replace(key::encode(key).ok()?, None)
     }
 
     /// Iterates over a range of keys in order, reading entries as it goes. Use `rev` to start at the end.
@@ -143,10 +148,12 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
             Bound::Excluded(key) => encode(key),
             Bound::Unbounded => Bytes::from_static(KEY_END),
         };
-        EntryCursor::new(&self.handle, from, to).map(|(key, value)| {
-            let key = serde_json::from_value(key::decode(&key).unwrap_or_default());
-            (key.unwrap_or_else(|error| misfit::<K>(&error)), decode(&value))
-        })
+        // A scan of the whole map misses no entry.
+        if !from.is_empty() || to != KEY_END {
+            self.handle.lock().check_keys::<K>();
+        }
+        EntryCursor::new(&self.handle, from, to)
+            .map(|(key, value)| (key::decode_as(&key).unwrap_or_else(|reason| misfit::<K>(&reason)), decode(&value)))
     }
 
     /// Iterates over all entries, like [`Map::range`].
@@ -156,7 +163,22 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
 
     fn stored<Q: Serialize + ?Sized>(&self, key: &Q) -> Option<Bytes> {
         let key = key::encode(key).ok()?;
-        self.handle.lock().get(&key)
+        let mut state = self.handle.lock();
+        let value = state.get(&key);
+        if value.is_none() {
+            state.check_keys::<K>();
+        }
+        value
+    }
+
+    fn replace(&mut self, key: Bytes, value: Option<Bytes>) -> Option<V> {
+        let mut state = self.handle.lock();
+        let Some(old) = state.replace(key, value) else {
+            state.check_keys::<K>();
+            return None;
+        };
+        drop(state);
+        decode_replaced(&old)
     }
 }
 
@@ -190,11 +212,17 @@ impl<K, V> Serialize for Map<K, V> {
 
 impl<'de, K: Serialize + DeserializeOwned, V: DeserializeOwned> Deserialize<'de> for Map<K, V> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let convert = |json: &str| {
-            let entries = serde_json::Deserializer::from_str(json).deserialize_map(PlainMap::<K, V>(PhantomData));
-            entries.map_err(|error| error.to_string())
+        let read = |entries: FieldEntries<'_>| match entries {
+            FieldEntries::Plain(map) => {
+                serde_json::Deserializer::from_str(map).deserialize_map(PlainMap::<K, V>(PhantomData))
+            }
+            // These values may be overwritten or migrated like those in rows, so they need not fit.
+            FieldEntries::Rest(map) => {
+                serde_json::Deserializer::from_str(map).deserialize_map(PlainMap::<K, IgnoredAny>(PhantomData))
+            }
         };
-        Ok(Self { handle: CollectionHandle::load(deserializer, false, convert)?, types: PhantomData })
+        let handle = CollectionHandle::load(deserializer, false, check_map_entry::<K, V>, read)?;
+        Ok(Self { handle, types: PhantomData })
     }
 }
 
@@ -202,18 +230,18 @@ impl<'de, K: Serialize + DeserializeOwned, V: DeserializeOwned> Deserialize<'de>
 struct PlainMap<K, V>(PhantomData<(K, V)>);
 
 impl<'de, K: Serialize + DeserializeOwned, V: DeserializeOwned> Visitor<'de> for PlainMap<K, V> {
-    type Value = Vec<(Bytes, Bytes)>;
+    type Value = PendingEntries;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a map")
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let mut entries = Vec::new();
+        let mut entries = PendingEntries::new();
         while let Some((key, value)) = map.next_entry::<K, &RawValue>()? {
             serde_json::from_str::<V>(value.get()).map_err(A::Error::custom)?;
-            entries
-                .push((key::encode(&key).map_err(A::Error::custom)?, Bytes::copy_from_slice(value.get().as_bytes())));
+            let key = key::encode(&key).map_err(A::Error::custom)?;
+            entries.insert(key, Some(Bytes::copy_from_slice(value.get().as_bytes())));
         }
         Ok(entries)
     }

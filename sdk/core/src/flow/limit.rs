@@ -6,8 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use abide_model::limits::LIMITS_PER_STEP_MAX;
-use abide_model::permit::{LimitSpec, PermitRequest};
-use abide_model::protocol::{Code, RawMessage};
+use abide_model::permit::LimitSpec;
 
 use super::{Flow, Operation};
 use crate::attempt::replay::{OpId, Replay};
@@ -28,6 +27,9 @@ use crate::{Terminal, wire};
 ///
 /// All handlers that use the same name share the limit. If their numbers differ, those of the latest request apply. A limit has 1 to
 /// 1,000,000 permits, a name of up to 256 bytes and a tenant of up to 4 KiB.
+///
+/// A release may change the numbers of a limit, rename it or remove it. Flows that already wait follow the new code. A renamed limit starts
+/// with all its permits free.
 ///
 /// The permits of a node that is cut off return once another node leads its partitions. The cut-off node drops its steps at about the same
 /// time, but the requests that they have sent may still be in flight.
@@ -77,11 +79,7 @@ impl Flow {
         if let Some(fault) = limit.fault() {
             return Operation::refused(Terminal::of(&fault));
         }
-        let mut replay = self.replay.borrow_mut();
-        let completion = replay.allocate_completion();
-        replay.stage(RawMessage::new(Code::ACQUIRE, &PermitRequest { completion, index: 0, limit, is_first: false }));
-        let op = replay.begin_completion(completion);
-        drop(replay);
+        let op = self.replay.borrow_mut().begin_acquire(limit);
         Operation::new(&self.replay, op)
     }
 }

@@ -77,6 +77,7 @@ impl PartitionModel {
                 }
                 Code::STEP_RELEASE => {
                     self.release_step(id, decode(&raw)?);
+                    self.change_acquire(id, decode(&raw)?);
                     continue;
                 }
                 _ => {}

@@ -271,7 +271,12 @@ fn expiries<V: View>(view: &V, part: &PartitionModel, rows: &BTreeMap<ObjectId, 
         }
     }
     for (id, limit) in &part.limits {
-        limit.cooling.iter().for_each(|(due, number)| at(*due, Expiry::Permit(Box::new(id.clone()), *number)));
+        for (due, number) in limit.cooling.iter().chain(&limit.early) {
+            at(*due, Expiry::Permit(Box::new(id.clone()), *number));
+        }
+    }
+    for (due, id, number) in &part.void_expiries {
+        at(*due, Expiry::Permit(Box::new(id.clone()), *number));
     }
     expected.sort_unstable();
     let found = all::<Expiries, V>(view)?.into_iter().map(|(key, _)| key).collect();

@@ -4,7 +4,9 @@ use std::collections::VecDeque;
 
 use abide_model::command::{OutboxBody, OutboxMessage};
 use abide_model::id::{InvocationId, PartitionId};
-use abide_model::permit::{Claimant, LimitSpec, PermitAction, PermitClaim, PermitMessage, PermitRequest, StepRelease};
+use abide_model::permit::{
+    AcquireChange, Claimant, LimitId, LimitSpec, PermitAction, PermitClaim, PermitMessage, PermitRequest, StepRelease,
+};
 use abide_model::protocol::{Code, NotificationId, NotificationResult, Void};
 
 use super::append::note;
@@ -17,10 +19,19 @@ pub(super) struct LimitModel {
     pub(super) queue: VecDeque<Claimant>,
     /// The time at which each returned permit of a rate limit becomes free, and its number.
     pub(super) cooling: Vec<(u64, u64)>,
+    /// The time and the number of the expiry that frees all permits with lower numbers, after the period was shortened.
+    pub(super) early: Option<(u64, u64)>,
 }
+
+/// An expiry of a limit that frees no permit: its time, its limit and its number.
+pub(super) type VoidExpiry = (u64, LimitId, u64);
 
 impl PartitionModel {
     pub(super) fn claim(&mut self, id: InvocationId, request: PermitRequest, for_step: bool) {
+        let is_of_step = |claim: &PermitClaim| claim.for_step && claim.request.completion == request.completion;
+        if for_step && self.follow(id, &request.limit, |it| is_of_step(it) && it.request.index == request.index) {
+            self.release(id, |claim| is_of_step(claim) && claim.request.index >= request.index);
+        }
         let Some(inv) = self.invocations.get_mut(&id) else { return };
         if inv.claims.iter().any(|it| (it.request.completion, it.request.index) == (request.completion, request.index))
         {
@@ -30,6 +41,49 @@ impl PartitionModel {
         let claim = PermitClaim { request, ticket: self.lives, for_step, granted: false };
         inv.claims.push(claim.clone());
         self.post_claim(PermitAction::Request, id, claim);
+    }
+
+    /// Gives the selected claim the numbers of `limit`. Returns whether it belongs to another limit instead.
+    fn follow(&mut self, id: InvocationId, limit: &LimitSpec, selects: impl Fn(&PermitClaim) -> bool) -> bool {
+        let claim = self.invocations.get_mut(&id).and_then(|inv| inv.claims.iter_mut().find(|claim| selects(claim)));
+        let Some(claim) = claim.filter(|claim| claim.request.limit != *limit && limit.fault().is_none()) else {
+            return false;
+        };
+        if claim.request.limit.id() != limit.id() {
+            return true;
+        }
+        claim.request.limit = limit.clone();
+        let updated = claim.clone();
+        self.post_claim(PermitAction::Update, id, updated);
+        false
+    }
+
+    pub(super) fn change_acquire(&mut self, id: InvocationId, change: AcquireChange) {
+        let AcquireChange { completion, limit } = change;
+        let is_acquired = |claim: &PermitClaim| !claim.for_step && claim.request.completion == completion;
+        let is_waiting = |claim: &PermitClaim| is_acquired(claim) && !claim.granted;
+        let waits = self.invocations.get(&id).is_some_and(|inv| inv.claims.iter().any(is_waiting));
+        let Some(limit) = limit else {
+            self.release(id, is_acquired);
+            if waits {
+                self.note(id, Code::ACQUIRED, &note(completion, NotificationResult::Void(Void {})));
+            }
+            return;
+        };
+        if self.follow(id, &limit, is_waiting) {
+            self.release(id, is_waiting);
+            self.claim(id, PermitRequest { completion, index: 0, limit, is_first: false }, false);
+        }
+    }
+
+    /// Starts the suspended flows that wait for a permit. The workload has fewer than the machine wakes at once.
+    pub(super) fn wake_waiters(&mut self) {
+        let waiting = self.invocations.iter().filter(|(_, inv)| {
+            matches!(inv.status, ModelStatus::Suspended(_)) && inv.claims.iter().any(|claim| !claim.granted)
+        });
+        for id in waiting.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.start(id);
+        }
     }
 
     pub(super) fn release_step(&mut self, id: InvocationId, release: StepRelease) {
@@ -81,6 +135,12 @@ impl PartitionModel {
         if message.action() == PermitAction::Grant {
             return self.granted(&message.claimant);
         }
+        if message.action() != PermitAction::Release {
+            self.set_numbers(&message.limit);
+        }
+        if message.action() == PermitAction::Update {
+            return self.grant();
+        }
         let limit = self.limits.entry(message.limit.id()).or_default();
         if message.action() == PermitAction::Request {
             limit.spec = message.limit;
@@ -99,16 +159,36 @@ impl PartitionModel {
         self.grant();
     }
 
+    /// Changes the numbers of a limit that is in use.
+    fn set_numbers(&mut self, spec: &LimitSpec) {
+        let Some(limit) = self.limits.get_mut(&spec.id()) else { return };
+        let due = self.log_time + spec.per_ms;
+        let is_shortened = spec.per_ms < limit.spec.per_ms && !limit.cooling.is_empty();
+        if is_shortened && limit.early.is_none_or(|(pending, _)| due < pending) {
+            self.lives += 1;
+            limit.early = Some((due, self.lives));
+        }
+        limit.spec = spec.clone();
+    }
+
     /// Frees the permits of rate limits whose period has passed, oldest first.
     pub(super) fn free_cooled(&mut self) {
         let now = self.log_time;
         loop {
-            let cooled = self.limits.values_mut().filter(|limit| limit.cooling.first().is_some_and(|it| it.0 <= now));
-            let Some(limit) = cooled.min_by_key(|limit| limit.cooling[0].0) else { return };
-            limit.cooling.remove(0);
+            let expiries = self.limits.iter().flat_map(|(id, limit)| {
+                limit.cooling.iter().chain(&limit.early).map(move |(due, number)| (*due, id.clone(), *number))
+            });
+            let Some((due, id, number)) = expiries.filter(|(due, ..)| *due <= now).min() else { break };
+            let Some(limit) = self.limits.get_mut(&id) else { break };
+            limit.cooling.retain(|permit| *permit != (due, number));
+            if limit.early.take_if(|early| *early == (due, number)).is_some() {
+                let freed = limit.cooling.extract_if(.., |permit| permit.1 < number);
+                self.void_expiries.extend(freed.map(|(due, number)| (due, id.clone(), number)));
+            }
             self.counts.count("cooled permits");
             self.grant();
         }
+        self.void_expiries.retain(|(due, ..)| *due > now);
     }
 
     /// Gives all free permits to the first waiters, and forgets unused limits.
@@ -122,7 +202,9 @@ impl PartitionModel {
                 grants.push((limit.spec.clone(), first));
             }
         }
-        self.limits.retain(|_, limit| limit.holders.len() + limit.cooling.len() > 0);
+        for (id, unused) in self.limits.extract_if(.., |_, limit| limit.holders.len() + limit.cooling.len() == 0) {
+            self.void_expiries.extend(unused.early.map(|(due, number)| (due, id, number)));
+        }
         for (spec, claimant) in grants {
             self.post(PermitAction::Grant, spec, claimant);
         }

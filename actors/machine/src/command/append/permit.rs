@@ -1,9 +1,10 @@
 //! A flow's requests for the permits of cluster-wide limits.
 
+use abide_model::codec::LEVEL_13;
 use abide_model::command::Outcome;
 use abide_model::error::TOO_LARGE;
 use abide_model::limits::PERMITS_PER_INVOCATION_MAX;
-use abide_model::permit::{PermitClaim, PermitRequest, StepRelease};
+use abide_model::permit::{AcquireChange, PermitClaim, PermitRequest, StepRelease};
 use abide_model::protocol::{Code, Failure, RawMessage};
 use abide_model::view::View;
 
@@ -17,12 +18,18 @@ pub(super) fn request<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAtte
         return Ok(Err(Violation::new(format!("a {} does not decode", raw.code))));
     };
     let for_step = raw.code == Code::STEP_PERMIT;
+    if for_step && txn.has_level(LEVEL_13) {
+        permit::follow_step(txn, attempt.id, &mut attempt.row, &request);
+    }
     // An attempt repeats the requests of the suspended attempt before it.
     let is_same = |claim: &&PermitClaim| {
         claim.for_step && (claim.request.completion, claim.request.index) == (request.completion, request.index)
     };
     for claim in attempt.row.permits.iter().filter(|claim| claim.for_step && claim.granted) {
-        if for_step && (request.is_first || is_same(&claim)) {
+        if for_step && is_same(&claim) {
+            // A claim that could not follow the code still counts for it.
+            permit::notify_step(txn, attempt.id, attempt.row.attempt, &request);
+        } else if for_step && request.is_first {
             permit::notify_step(txn, attempt.id, attempt.row.attempt, &claim.request);
         }
     }
@@ -51,5 +58,10 @@ pub(super) fn release<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAtte
     permit::release_steps(txn, attempt.id, &mut attempt.row, |claim| {
         claim.request.completion == completion && (!rates_only || claim.request.limit.is_rate())
     });
+    if txn.has_level(LEVEL_13)
+        && let Ok(change) = raw.decode::<AcquireChange>()
+    {
+        permit::follow_acquire(txn, attempt.id, &mut attempt.row, change);
+    }
     Ok(Ok(AppendStep::Continue))
 }

@@ -112,3 +112,45 @@ fn raised_limit_grants_all_waiters_in_portions() {
     world.apply(fire());
     assert_eq!(holders(&world).len(), 271);
 }
+
+#[test]
+fn new_leader_wakes_waiting_flows_in_portions_and_keeps_their_order() {
+    let mut world = claiming(140, &request(Code::STEP_PERMIT, 1, 0));
+    world.append(id(1), vec![message(Code::STEP_RELEASE, &StepRelease { completion: 1, rates_only: false })]);
+    world.append(id(1), vec![suspend(&[9], &[])]);
+    for number in 3..=140 {
+        world.append(id(number), vec![suspend(&[1], &[])]);
+    }
+    let suspended = |world: &World| (1..=140).filter(|number| world.status(id(*number)) == "suspended").count();
+    world.at(2_000).apply(lead(2));
+    // The holder has lost its permit to the first waiter, and flow 1 waits for no permit.
+    assert_eq!((suspended(&world), holders(&world)), (11, vec![id(3)]));
+    world.at(2_100).apply(fire());
+    assert_eq!(suspended(&world), 1);
+}
+
+#[test]
+fn shortened_period_frees_cooling_permits_once() {
+    let started = || message(Code::STEP_RELEASE, &StepRelease { completion: 1, rates_only: true });
+    let mut world = claiming(3, &request(Code::STEP_PERMIT, 1, 1_000));
+    world.at(2_000).append(id(1), vec![started()]);
+    world.at(2_100).append(id(3), vec![request(Code::STEP_PERMIT, 1, 500)]);
+    world.at(2_599).apply(fire());
+    assert_eq!(holders(&world), []);
+    world.at(2_600).apply(fire());
+    assert_eq!(holders(&world), [id(2)]);
+    world.append(id(2), vec![started()]);
+    // The first permit's own expiry must not free the second one.
+    world.at(3_000).apply(fire());
+    assert_eq!(holders(&world), []);
+    world.at(3_100).apply(fire());
+    assert_eq!(holders(&world), [id(3)]);
+}
+
+#[test]
+fn invalid_limit_in_a_later_attempt_keeps_the_claim() {
+    let mut world = claiming(2, &request(Code::STEP_PERMIT, 1, 0));
+    world.append(id(2), vec![request(Code::STEP_PERMIT, 0, 0)]);
+    world.apply(order(id(1), Verb::Kill));
+    assert_eq!(holders(&world), [id(2)]);
+}

@@ -1,11 +1,12 @@
 //! The permits of steps with limits. They are not journaled and never reach the code, so they cannot affect a replay.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use abide_model::limits::{LIMITS_PER_STEP_MAX, PERMITS_PER_INVOCATION_MAX};
 use abide_model::permit::{LimitSpec, PermitRequest, StepRelease};
 use abide_model::protocol::{Code, RawMessage};
 
+use super::acquires::RecordedAcquires;
 use super::{OpId, Replay};
 
 /// Maximum steps of one flow that hold or await permits. Further ones wait in the attempt. Half of the limit is left for
@@ -16,9 +17,11 @@ const CLAIMING_STEPS_MAX: usize = PERMITS_PER_INVOCATION_MAX / LIMITS_PER_STEP_M
 pub(super) struct StepPermits {
     /// The index of the last requested limit of each step, by completion id.
     requested: BTreeMap<u32, u32>,
-    /// Completion ids and indices of limits. A grant may precede its request, because claims outlast a suspension.
-    granted: BTreeSet<(u32, u32)>,
+    /// The granted limits, by completion id and index. A grant may precede its request, because claims outlast a suspension. It may then
+    /// be for the limit of an earlier release.
+    granted: BTreeMap<(u32, u32), LimitSpec>,
     has_requested: bool,
+    pub(super) acquires: RecordedAcquires,
 }
 
 impl Replay {
@@ -27,7 +30,8 @@ impl Replay {
         if self.failure.is_some() || self.has_known_result(op) {
             return None;
         }
-        let missing = (0..).zip(limits).find(|(index, _)| !self.permits.granted.contains(&(completion, *index)));
+        let missing =
+            (0..).zip(limits).find(|(index, limit)| self.permits.granted.get(&(completion, *index)) != Some(*limit));
         let Some((index, limit)) = missing else { return Some(self.may_run(op)) };
         let waits = match self.permits.requested.get(&completion) {
             Some(requested) => *requested == index,
@@ -36,6 +40,8 @@ impl Replay {
         };
         if !waits && self.steps.is_starting() && self.is_quiet() {
             self.permits.requested.insert(completion, index);
+            // A request for a changed limit ends the step's later claims.
+            self.permits.granted.retain(|granted, _| granted.0 != completion || granted.1 < index);
             let is_first = !std::mem::replace(&mut self.permits.has_requested, true);
             let request = PermitRequest { completion, index, limit: limit.clone(), is_first };
             self.outgoing.emit_permit(RawMessage::new(Code::STEP_PERMIT, &request));
@@ -46,8 +52,10 @@ impl Replay {
     }
 
     pub(super) fn step_permitted(&mut self, message: &RawMessage) {
-        if let Ok(PermitRequest { completion, index, .. }) = message.decode() {
-            self.permits.granted.insert((completion, index));
+        let Ok(PermitRequest { completion, index, limit, .. }) = message.decode() else { return };
+        // The request that is in flight may end this claim. Otherwise, a later request finds it again.
+        if self.permits.requested.get(&completion).is_none_or(|requested| index <= *requested) {
+            self.permits.granted.insert((completion, index), limit);
             self.ops.wake_steps();
         }
     }
@@ -62,6 +70,6 @@ impl Replay {
             self.steps.request_start();
         }
         self.permits.requested.remove(&completion);
-        self.permits.granted.retain(|(granted, _)| *granted != completion);
+        self.permits.granted.retain(|(granted, _), _| *granted != completion);
     }
 }

@@ -1,0 +1,70 @@
+//! Wakes the flows that wait for permits after a change of leader. Since [`LEVEL_13`].
+//!
+//! Only a flow's code knows its limits, and every deploy gives a partition a new leader. A woken flow repeats its requests, so a changed
+//! limit applies although no new flow arrives. An unchanged request keeps its place in the queue.
+
+use abide_model::codec::LEVEL_13;
+use abide_model::id::InvocationId;
+use abide_model::table::{
+    Expiries, Expiry, ExpiryKey, Group, InvocationRow, Invocations, Listings, Status, StatusKind, Table,
+};
+use abide_model::view::{ReadError, View};
+
+use super::{expiry, start};
+use crate::txn::Txn;
+
+/// Maximum invocations that one command reads.
+const READ_ROWS_MAX: usize = 1_024;
+/// Maximum flows that one command wakes.
+const WOKEN_MAX: usize = 128;
+/// The pause between two portions, in ms. It leaves the handlers time for other work.
+const PAUSE_MS: u64 = 100;
+
+/// Wakes the first portion of the waiting flows.
+pub(crate) fn wake_all<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
+    let (from, to) = Group::listed(StatusKind::Suspended, None, None);
+    if txn.has_level(LEVEL_13) && !txn.scan_before::<Listings>(&from, &to, 1)?.is_empty() {
+        wake(txn, &Invocations::whole().0)?;
+    }
+    Ok(())
+}
+
+/// Wakes the portion that starts at `first`. Returns the number of rows read.
+pub(crate) fn wake_from<V: View>(txn: &mut Txn<'_, V>, first: InvocationId) -> Result<usize, ReadError> {
+    wake(txn, &Invocations::encode_key(&first))
+}
+
+fn wake<V: View>(txn: &mut Txn<'_, V>, from: &[u8]) -> Result<usize, ReadError> {
+    let mut waiting = Vec::new();
+    let mut read = 0;
+    let mut next = None;
+    txn.visit_before::<Invocations>(from, &Invocations::whole().1, |id, row| {
+        if read == READ_ROWS_MAX || waiting.len() == WOKEN_MAX {
+            next = Some(id);
+            return false;
+        }
+        read += 1;
+        if waits_for_permit(&row) {
+            waiting.push(id);
+        }
+        true
+    })?;
+    for id in waiting {
+        // The scan does not see the earlier writes of this command.
+        if let Some(mut row) = txn.get::<Invocations>(&id)?.filter(waits_for_permit) {
+            start::start(txn, id, &mut row);
+        }
+    }
+    if let Some(next) = next {
+        let key = ExpiryKey { due: txn.now().plus(PAUSE_MS), what: Expiry::Waiters(next) };
+        // The scan of an earlier leader may have reached the same place.
+        if txn.get::<Expiries>(&key)?.is_none() {
+            expiry::set(txn, key);
+        }
+    }
+    Ok(read)
+}
+
+fn waits_for_permit(row: &InvocationRow) -> bool {
+    matches!(row.status, Some(Status::Suspended(_))) && row.permits.iter().any(|claim| !claim.granted)
+}

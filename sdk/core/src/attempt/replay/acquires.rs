@@ -1,0 +1,93 @@
+//! Replays [`crate::Flow::acquire`] under code that has changed or removed its limit.
+//!
+//! A permit has no value, so the path of a flow never depends on its limit. The journal keeps the first request, and the partition
+//! receives the current one.
+
+use std::collections::BTreeMap;
+
+use abide_model::permit::{AcquireChange, LimitSpec, PermitRequest};
+use abide_model::protocol::{Code, NotificationId, RawMessage};
+
+use super::{OpId, RecordedCommand, Replay};
+
+/// The journaled requests that the code has not reached, by completion id. `None` marks one that the code is known to leave out.
+#[derive(Default)]
+pub(super) struct RecordedAcquires(BTreeMap<u32, Option<PermitRequest>>);
+
+impl RecordedAcquires {
+    fn is_for(&self, completion: u32, limit: &LimitSpec) -> bool {
+        self.0.get(&completion).and_then(Option::as_ref).is_some_and(|request| request.limit.id() == limit.id())
+    }
+}
+
+impl Replay {
+    /// Notes a journaled `ACQUIRE`. One that cannot be read fails its comparison later.
+    pub(super) fn note_acquire(&mut self, command: &RecordedCommand) {
+        if let Some(request) = self.journal.load(command).ok().and_then(|it| it.message.decode::<PermitRequest>().ok())
+        {
+            self.permits.acquires.0.insert(request.completion, Some(request));
+        }
+    }
+
+    pub(crate) fn begin_acquire(&mut self, limit: LimitSpec) -> OpId {
+        let completion = loop {
+            let completion = self.ops.allocate_completion();
+            let acquires = &self.permits.acquires;
+            // Of two requests in a row, the code may have kept only the second.
+            let is_left_out = matches!(acquires.0.get(&completion), Some(None))
+                || !acquires.is_for(completion, &limit) && acquires.is_for(completion + 1, &limit);
+            if !(is_left_out && self.skip_acquire(completion)) {
+                break completion;
+            }
+        };
+        let request = match self.permits.acquires.0.remove(&completion).flatten() {
+            Some(recorded) => {
+                // The claim may differ from the journal, so an equal limit is reported too.
+                if self.result_place(completion).is_none() {
+                    self.report_acquire(AcquireChange { completion, limit: Some(limit) });
+                }
+                recorded
+            }
+            None => PermitRequest { completion, index: 0, limit, is_first: false },
+        };
+        self.stage(RawMessage::new(Code::ACQUIRE, &request));
+        self.begin_completion(completion)
+    }
+
+    /// Drops the journaled request with the id `completion`, which the code wanted for another operation. Returns whether there is one.
+    pub(super) fn skip_acquire(&mut self, completion: u32) -> bool {
+        self.drop_acquire(completion);
+        self.permits.acquires.0.remove(&completion).is_some()
+    }
+
+    /// Drops the requests at the front of the journal that the code has not made. Call it when the code does something else instead.
+    pub(super) fn drop_passed_acquires(&mut self) {
+        while self.journal.code_at(0) == Some(Code::ACQUIRE)
+            && let Some(Ok(next)) = self.journal.peek(0)
+            && let Ok(request) = next.message.decode::<PermitRequest>()
+            && self.drop_acquire(request.completion)
+        {}
+    }
+
+    /// Removes a request that the code has not made from the replay, and returns its permit. Returns whether there was one.
+    fn drop_acquire(&mut self, completion: u32) -> bool {
+        let Some(request) = self.permits.acquires.0.get_mut(&completion).and_then(Option::take) else { return false };
+        if let Some(place) = self.journal.find_completion(completion) {
+            self.journal.remove(place..place + 1);
+        }
+        let was_granted = self.result_place(completion).and_then(|place| self.results.remove(place)).is_some();
+        // The permit of a rate limit returns with its grant.
+        if !(was_granted && request.limit.is_rate()) {
+            self.report_acquire(AcquireChange { completion, limit: None });
+        }
+        true
+    }
+
+    fn result_place(&self, completion: u32) -> Option<usize> {
+        self.results.find(|event| event.on == NotificationId::Completion(completion))
+    }
+
+    fn report_acquire(&mut self, change: AcquireChange) {
+        self.outgoing.emit_permit(RawMessage::new(Code::STEP_RELEASE, &change));
+    }
+}

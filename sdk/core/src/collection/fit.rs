@@ -1,0 +1,181 @@
+//! Checks stored entries against the types that the code declares for them.
+
+use std::collections::BTreeMap;
+
+use abide_model::collection::CollectionId;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
+
+use super::key;
+use crate::service::{Executable, Fields, StateError};
+use crate::state::capture::capture;
+
+/// Maximum members of one value that are tested for being ignored. Each test decodes the value.
+const PROBES_MAX: usize = 64;
+/// A value that only a type which skips it can pass: the string is not UTF-8, and the number is out of range.
+const PROBE: &[u8] = b"[\"\xFF\",1e999]";
+
+/// The result of reading a stored entry in today's types.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum EntryFit {
+    /// The code reads the whole entry.
+    Fits,
+    /// The key does not decode, for this reason.
+    UnreadableKey(String),
+    /// The key decodes but then encodes differently, so a lookup cannot find the entry.
+    ChangedKey,
+    /// The value does not decode, for this reason.
+    UnreadableValue(String),
+    /// The type ignores the members at these paths, so a rewrite of the entry drops them. Members that serde buffers, in internally
+    /// tagged enums and flattened structs, are not found.
+    DroppedMembers(Vec<String>),
+}
+
+/// Checks an encoded key and its JSON value.
+pub(super) type EntryCheck = fn(&[u8], &[u8]) -> EntryFit;
+
+/// A field of type `Map` or `Log`.
+#[derive(Clone, Debug)]
+pub struct CollectionField {
+    /// The name under which today's code stores the field.
+    pub name: String,
+    /// Whether today's code declares a `Log`.
+    pub is_log: bool,
+    /// `None` while the field is empty or holds a plain map or list.
+    pub id: Option<CollectionId>,
+    check: EntryCheck,
+}
+
+impl CollectionField {
+    /// Reads one entry, given by its encoded key and its JSON value. Runs user code.
+    #[must_use]
+    pub fn check(&self, key: &[u8], value: &[u8]) -> EntryFit {
+        (self.check)(key, value)
+    }
+}
+
+/// Returns the maps and logs that `service` reads from `fields`. Runs user code.
+///
+/// # Errors
+/// [`StateError`] when the fields do not fit the type.
+pub fn collection_fields(service: &dyn Executable, fields: &Fields) -> Result<Vec<CollectionField>, StateError> {
+    let (_, report) = capture(false, || service.instantiate(fields)?.fields())?;
+    let described = report.collections.iter().filter_map(|collection| {
+        let state = collection.lock();
+        Some(CollectionField { name: state.field.clone()?, is_log: state.is_log, id: state.id, check: state.check? })
+    });
+    Ok(described.collect())
+}
+
+pub(super) fn check_map_entry<K: Serialize + DeserializeOwned, V: DeserializeOwned>(
+    key: &[u8],
+    value: &[u8],
+) -> EntryFit {
+    match check_key::<K>(key) {
+        EntryFit::Fits => check_value::<V>(value),
+        misfit => misfit,
+    }
+}
+
+pub(super) fn check_log_entry<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> EntryFit {
+    check_map_entry::<u64, T>(key, value)
+}
+
+pub(super) fn check_key<K: Serialize + DeserializeOwned>(stored: &[u8]) -> EntryFit {
+    match key::decode_as::<K>(stored) {
+        Ok(decoded) if key::encode(&decoded).is_ok_and(|encoded| encoded == stored) => EntryFit::Fits,
+        Ok(_) => EntryFit::ChangedKey,
+        Err(reason) => EntryFit::UnreadableKey(reason),
+    }
+}
+
+fn check_value<V: DeserializeOwned>(value: &[u8]) -> EntryFit {
+    if let Err(error) = serde_json::from_slice::<V>(value) {
+        return EntryFit::UnreadableValue(error.to_string());
+    }
+    let decodes = |json: &[u8]| serde_json::from_slice::<V>(json).is_ok();
+    let mut search = MemberSearch { value, decodes, probes: 0, ignored: Vec::new() };
+    if let Ok(whole) = serde_json::from_slice(value) {
+        search.visit(whole, "");
+    }
+    if search.ignored.is_empty() { EntryFit::Fits } else { EntryFit::DroppedMembers(search.ignored) }
+}
+
+/// Finds the members of a value that its type ignores. It needs no `Serialize`, and does not mistake an alias for a lost member.
+struct MemberSearch<'a> {
+    value: &'a [u8],
+    decodes: fn(&[u8]) -> bool,
+    probes: usize,
+    ignored: Vec<String>,
+}
+
+impl MemberSearch<'_> {
+    /// `part` must be a slice of the value, and `path` is empty or ends with a dot.
+    fn visit(&mut self, part: &RawValue, path: &str) {
+        let json = part.get();
+        if json.starts_with('[') {
+            // An element counts as a probe, so that the depth is bounded too.
+            for (index, element) in serde_json::from_str::<Vec<&RawValue>>(json).into_iter().flatten().enumerate() {
+                if element.get().starts_with(['[', '{']) && self.may_probe() {
+                    self.visit(element, &format!("{path}{index}."));
+                }
+            }
+        } else if json.starts_with('{') {
+            for (name, member) in serde_json::from_str::<BTreeMap<String, &RawValue>>(json).unwrap_or_default() {
+                if !self.may_probe() {
+                    return;
+                }
+                if self.is_ignored(member.get()) {
+                    self.ignored.push(format!("{path}{name}"));
+                } else {
+                    self.visit(member, &format!("{path}{name}."));
+                }
+            }
+        }
+    }
+
+    fn may_probe(&mut self) -> bool {
+        self.probes += 1;
+        self.probes <= PROBES_MAX
+    }
+
+    fn is_ignored(&self, member: &str) -> bool {
+        let start = member.as_ptr().addr() - self.value.as_ptr().addr();
+        (self.decodes)(&[&self.value[..start], PROBE, &self.value[start + member.len()..]].concat())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::Deserialize;
+
+    use super::*;
+
+    #[derive(Serialize, Deserialize)]
+    enum Size {
+        #[serde(alias = "Small")]
+        Little,
+    }
+
+    #[derive(Serialize, Deserialize)]
+    struct Item {
+        #[serde(alias = "price")]
+        cents: u64,
+        #[serde(default)]
+        parts: Vec<Item>,
+        note: Option<Box<RawValue>>,
+    }
+
+    #[test]
+    fn check_of_an_entry_names_its_misfit() {
+        let check =
+            |key: &str, value: &str| check_map_entry::<Size, Item>(&key::encode(key).unwrap(), value.as_bytes());
+        assert_eq!(check("Little", r#"{"price":1,"note":{"any":1}}"#), EntryFit::Fits);
+        assert_eq!(check("Small", r#"{"cents":1}"#), EntryFit::ChangedKey);
+        assert!(matches!(check("Large", r#"{"cents":1}"#), EntryFit::UnreadableKey(_)));
+        assert!(matches!(check("Little", "{}"), EntryFit::UnreadableValue(_)));
+        let dropped = EntryFit::DroppedMembers(vec!["parts.0.tax".to_owned(), "unit".to_owned()]);
+        assert_eq!(check("Little", r#"{"cents":1,"unit":"kg","parts":[{"cents":2,"tax":{"a":1}}]}"#), dropped);
+    }
+}
