@@ -5,12 +5,18 @@ mod web;
 
 use std::collections::BTreeSet;
 
-use abide::Log;
 use abide::prelude::*;
+use abide::{Log, Server, ServerBuilder};
 
 const MEMBERS_MAX: usize = 500;
 /// Maximum messages in an inbox, and in the result of `said`.
 const MESSAGES_MAX: usize = 100;
+
+/// Returns the sample's bindings.
+#[must_use]
+pub fn server() -> ServerBuilder {
+    Server::builder().bind::<Room>().bind::<Inbox>()
+}
 
 /// A chat room, keyed by name.
 #[object]

@@ -1,12 +1,19 @@
 //! A signup workflow that waits up to a day for the user to follow an e-mailed link.
 
 use abide::prelude::*;
+use abide::{Server, ServerBuilder};
 
 const LINK_TIME: Duration = Duration::from_secs(24 * 60 * 60);
 /// The promise that holds the link's secret.
 const SECRET: &str = "secret";
 /// The promise that following the link resolves.
 const CONFIRMED: &str = "confirmed";
+
+/// Returns the sample's bindings.
+#[must_use]
+pub fn server() -> ServerBuilder {
+    Server::builder().bind::<Signup>().bind::<Letterbox>()
+}
 
 /// A signup, keyed by user name. The name stays taken while the workflow is retained.
 #[workflow(retention = "7d")]

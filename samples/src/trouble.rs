@@ -3,14 +3,27 @@
 //! The sample creates a held key with five queued messages, an endlessly failing step and a paused invocation. It also
 //! creates a chain of five calls that awaits approval, a delayed call, a fan-out and a slow checkout.
 
-use abide::RetryPolicy;
 use abide::prelude::*;
+use abide::{RetryPolicy, Schedule, Server, ServerBuilder};
 
 /// Time for which an audit holds an order's key.
 const AUDIT_TIME: Duration = Duration::from_secs(2 * 60 * 60);
 /// Approval levels after the first.
 const LEVELS: u8 = 4;
 const PARTS: u8 = 12;
+
+/// Returns the sample's bindings and its schedule.
+#[must_use]
+pub fn server() -> ServerBuilder {
+    Server::builder()
+        .bind::<Trouble>()
+        .bind::<Order>()
+        .bind::<Mail>()
+        .bind::<Contract>()
+        .bind::<Report>()
+        .bind::<Checkout>()
+        .schedule(Schedule::cron("monthly-report", "0 6 1 * *").call("Report", "make").input(&3))
+}
 
 #[service]
 pub struct Trouble;

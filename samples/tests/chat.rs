@@ -6,7 +6,7 @@ mod common;
 use abide::Server;
 use abide::prelude::*;
 use abide::testing::World;
-use samples::chat::{Inbox, Message, Room, RoomError, Say};
+use samples::chat::{Inbox, Message, Room, RoomError, Say, server};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -32,7 +32,7 @@ async fn read(client: &Client, name: &str) -> Vec<String> {
     lines(client.object::<Inbox>(name).read().await.unwrap())
 }
 
-#[abide::test(bind(Room, Inbox), crash_at_every_commit)]
+#[abide::test(world = server().into_world(), crash_at_every_commit)]
 async fn members_receive_all_messages_in_order(world: World) {
     let client = world.client();
     let lobby = client.object::<Room>("lobby");
@@ -53,7 +53,7 @@ async fn members_receive_all_messages_in_order(world: World) {
 }
 
 /// Lost messages are resent without duplicates or reordering.
-#[abide::test(bind(Room, Inbox))]
+#[abide::test(world = server().into_world())]
 async fn lossy_network_keeps_delivery_and_order(world: World) {
     world.faults().lose_messages(0.5);
     let client = world.client();
@@ -67,7 +67,7 @@ async fn lossy_network_keeps_delivery_and_order(world: World) {
     assert_eq!(read(&client, "cyd").await, expected);
 }
 
-#[abide::test(bind(Room, Inbox))]
+#[abide::test(world = server().into_world())]
 async fn non_member_cannot_post(world: World) {
     let client = world.client();
     join(&client, &["ada"]).await;
@@ -78,7 +78,7 @@ async fn non_member_cannot_post(world: World) {
 }
 
 /// Each message extends the inbox's lifetime to a month.
-#[abide::test(bind(Room, Inbox))]
+#[abide::test(world = server().into_world())]
 async fn idle_inbox_expires_after_a_month(world: World) {
     let client = world.client();
     join(&client, &["ada", "bob"]).await;
@@ -93,7 +93,7 @@ async fn idle_inbox_expires_after_a_month(world: World) {
 }
 
 /// The limit is 50 messages per second and room.
-#[abide::test(bind(Room, Inbox))]
+#[abide::test(world = server().into_world())]
 async fn rate_limit_applies_per_room(world: World) {
     let client = world.client();
     join(&client, &["ada"]).await;
@@ -108,7 +108,7 @@ async fn rate_limit_applies_per_room(world: World) {
     assert_eq!(lobby.say(say("ada", "sorry")).await.unwrap(), 51);
 }
 
-#[abide::test(bind(Room, Inbox))]
+#[abide::test(world = server().into_world())]
 async fn full_room_refuses_members(world: World) {
     let client = world.client();
     let lobby = client.object::<Room>("lobby");
@@ -120,7 +120,7 @@ async fn full_room_refuses_members(world: World) {
     assert_eq!(lobby.members().await.unwrap().len(), 500);
 }
 
-#[abide::test(bind(Room, Inbox))]
+#[abide::test(world = server().into_world())]
 async fn history_beyond_one_page_has_every_message(world: World) {
     let client = world.client();
     join(&client, &["ada"]).await;
@@ -135,7 +135,7 @@ async fn history_beyond_one_page_has_every_message(world: World) {
     assert_eq!(numbers(lobby.said().await.unwrap()), Vec::from_iter(911..=1_010));
 }
 
-#[abide::test(bind(Room, Inbox), crash_at_every_commit)]
+#[abide::test(world = server().into_world(), crash_at_every_commit)]
 async fn history_after_a_repeated_and_a_refused_message_has_one_entry(world: World) {
     let client = world.client();
     join(&client, &["ada"]).await;
@@ -147,7 +147,7 @@ async fn history_after_a_repeated_and_a_refused_message_has_one_entry(world: Wor
     assert_eq!(lines(lobby.history(0).await.unwrap().entries), ["1 ada: hello"]);
 }
 
-#[abide::test(bind(Room, Inbox), crash_at_every_commit)]
+#[abide::test(world = server().into_world(), crash_at_every_commit)]
 async fn members_watch_reports_joins_and_leaves_only(world: World) {
     let client = world.client();
     let lobby = client.object::<Room>("lobby");
@@ -192,7 +192,7 @@ async fn room_stored_as_a_list_keeps_its_messages_and_numbers() {
 
     // The first round converts the list, and the second loads the log.
     for last in [150, 151] {
-        let node = common::start(Server::builder().bind::<Room>().bind::<Inbox>(), dir.path()).await;
+        let node = common::start(server(), dir.path()).await;
         let lobby = node.client().object::<Room>("lobby");
         assert_eq!(numbers(lobby.history(0).await.unwrap().entries), Vec::from_iter(51..=last));
         assert_eq!(lobby.say(say("ada", "new")).await.unwrap(), last + 1);

@@ -8,9 +8,9 @@ use std::time::Instant;
 
 use abide::prelude::*;
 use abide::testing::{World, WorldBuilder, crash_at_every_commit};
-use abide::{AnyError, Running, Server};
-use samples::checkout::StockError;
-use samples::checkout::{Cart, CheckoutError, Confirmation, Delivery, Levels, Line, Order, Payments, Status, Stock};
+use abide::{AnyError, Running};
+use samples::checkout::{Cart, CheckoutError, Confirmation, Delivery, Levels, Line, Order, Status, Stock};
+use samples::checkout::{StockError, server};
 
 const LIMIT: u64 = 10_000;
 
@@ -76,9 +76,7 @@ impl Warehouse {
 }
 
 async fn start(dir: &Path) -> Running {
-    let book = dir.join("book");
-    let server = Server::builder().bind::<Stock>().bind::<Order>().bind::<Warehouse>();
-    let shop = common::start(server.bind_with(move || Payments::new(book.clone(), LIMIT)), dir).await;
+    let shop = common::start(server(dir.join("book"), LIMIT).bind::<Warehouse>(), dir).await;
     for (item, quantity, price) in [("lamp", 5, 2_000), ("chair", 3, 500)] {
         shop.client().object::<Stock>(item).restock(Delivery { quantity, price }).idempotency_key("d").await.unwrap();
     }
@@ -174,8 +172,7 @@ async fn cancelled_order_is_undone() {
 
 /// Builds the shop. Its payment book is a real file, so simulated crashes do not undo writes to it.
 fn shop(dir: &Path) -> WorldBuilder {
-    let book = dir.join("book");
-    World::builder().bind::<Stock>().bind::<Order>().bind_with(move || Payments::new(book.clone(), LIMIT))
+    server(dir.join("book"), LIMIT).into_world()
 }
 
 /// Stocks a new world and clears the previous payment book.

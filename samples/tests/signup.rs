@@ -3,7 +3,7 @@
 
 use abide::prelude::*;
 use abide::testing::World;
-use samples::signup::{Letterbox, Signup, SignupStatus};
+use samples::signup::{Letterbox, Signup, SignupStatus, server};
 
 const EMAIL: &str = "ada@example.org";
 const HOUR: Duration = Duration::from_secs(60 * 60);
@@ -25,7 +25,7 @@ async fn end(client: &Client) -> SignupStatus {
     client.workflow_handle::<Signup>("ada").attach().await.unwrap()
 }
 
-#[abide::test(bind(Signup, Letterbox), crash_at_every_commit)]
+#[abide::test(world = server().into_world(), crash_at_every_commit)]
 async fn following_link_completes_signup(world: World) {
     let client = world.client();
     let ada = client.workflow::<Signup>("ada");
@@ -42,7 +42,7 @@ async fn following_link_completes_signup(world: World) {
     assert!(world.unfinished().is_empty(), "{:?}", world.unfinished());
 }
 
-#[abide::test(bind(Signup, Letterbox), crash_at_every_commit)]
+#[abide::test(world = server().into_world(), crash_at_every_commit)]
 async fn link_expires_after_a_day(world: World) {
     let client = world.client();
     let secret = sign_up(&world).await;
@@ -53,14 +53,14 @@ async fn link_expires_after_a_day(world: World) {
     assert_eq!(letters(&client).await.len(), 1);
 }
 
-#[abide::test(bind(Signup, Letterbox))]
+#[abide::test(world = server().into_world())]
 async fn link_expires_during_downtime(world: World) {
     sign_up(&world).await;
     world.down_for(30 * HOUR).await;
     assert_eq!(world.client().workflow::<Signup>("ada").status().await.unwrap(), SignupStatus::Expired);
 }
 
-#[abide::test(bind(Signup, Letterbox), crash_at_every_commit)]
+#[abide::test(world = server().into_world(), crash_at_every_commit)]
 async fn taken_name_is_refused(world: World) {
     let client = world.client();
     let secret = sign_up(&world).await;
@@ -73,7 +73,7 @@ async fn taken_name_is_refused(world: World) {
 }
 
 /// The retention is one week.
-#[abide::test(bind(Signup, Letterbox))]
+#[abide::test(world = server().into_world())]
 async fn name_is_free_after_retention(world: World) {
     let client = world.client();
     sign_up(&world).await;

@@ -3,9 +3,9 @@
 
 use abide::prelude::*;
 use abide::testing::{Status, World};
-use samples::trouble::{Checkout, Contract, Mail, Order, Report, Trouble};
+use samples::trouble::{Order, Report, Trouble, server};
 
-#[abide::test(bind(Trouble, Order, Mail, Contract, Report, Checkout))]
+#[abide::test(world = server().into_world())]
 async fn order_is_held_until_audit_ends(world: World) {
     let client = world.client();
     client.service::<Trouble>().make().await.unwrap();

@@ -8,6 +8,10 @@ use card::Card;
 use tab::Tab;
 use till::Till;
 
+fn server() -> abide::ServerBuilder {
+    abide::Server::builder().bind::<Tab>().bind::<Till>().bind_with(|| Card::new("card.txt".into()))
+}
+
 fn main() -> std::process::ExitCode {
-    abide::Server::builder().bind::<Tab>().bind::<Till>().bind_with(|| Card::new("card.txt".into())).serve()
+    server().serve()
 }

@@ -9,11 +9,14 @@ use card::Card;
 use tab::Tab;
 use till::Till;
 
-fn main() -> std::process::ExitCode {
+fn server() -> abide::ServerBuilder {
     abide::Server::builder()
         .bind::<Tab>()
         .bind::<Till>()
         .bind_with(|| Card::new("card.txt".into()))
         .schedule(closing::closing())
-        .serve()
+}
+
+fn main() -> std::process::ExitCode {
+    server().serve()
 }

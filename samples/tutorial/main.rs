@@ -11,12 +11,15 @@ use room::Room;
 use tab::Tab;
 use till::Till;
 
-fn main() -> std::process::ExitCode {
+fn server() -> abide::ServerBuilder {
     abide::Server::builder()
         .bind::<Room>()
         .bind::<Tab>()
         .bind::<Till>()
         .bind_with(|| Card::new("card.txt".into()))
         .schedule(closing::closing())
-        .serve()
+}
+
+fn main() -> std::process::ExitCode {
+    server().serve()
 }

@@ -6,11 +6,10 @@ use abide::testing::{World, WorldBuilder, crash_at_every_commit};
 
 use super::card::Card;
 use super::tab::{Item, Tab};
-use super::till::Till;
 
 fn cafe(file: &Path) -> WorldBuilder {
     let file = file.to_owned();
-    World::builder().bind::<Tab>().bind::<Till>().bind_with(move || Card::new(file.clone()))
+    super::server().into_world().bind_with(move || Card::new(file.clone()))
 }
 
 async fn a_table_pays(world: World, file: &Path) {

@@ -3,8 +3,6 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use samples::checkout::{Order, Payments, Stock};
-
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -14,10 +12,7 @@ const LIMIT: u64 = 100_000;
 fn main() -> ExitCode {
     let book =
         std::env::var_os("CHECKOUT_PAYMENTS").map_or_else(|| PathBuf::from("checkout-payments.log"), PathBuf::from);
-    abide::Server::builder()
-        .bind::<Stock>()
-        .bind::<Order>()
-        .bind_with(move || Payments::new(book.clone(), LIMIT))
+    samples::checkout::server(book, LIMIT)
         .hint(|node| {
             let url = node.ingress_url();
             format!(

@@ -2,15 +2,11 @@
 
 use std::process::ExitCode;
 
-use samples::signup::{Letterbox, Signup};
-
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    abide::Server::builder()
-        .bind::<Signup>()
-        .bind::<Letterbox>()
+    samples::signup::server()
         .hint(|node| {
             let url = node.ingress_url();
             format!(

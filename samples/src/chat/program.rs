@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use super::{Inbox, Room, web};
+use super::{server, web};
 
 /// The environment variable for the page's address.
 const PAGE_ADDRESS: &str = "CHAT_PAGE";
@@ -15,9 +15,7 @@ pub fn serve() -> ExitCode {
         eprintln!("{PAGE_ADDRESS} must be an address such as 127.0.0.1:3000");
         return ExitCode::from(2);
     };
-    abide::Server::builder()
-        .bind::<Room>()
-        .bind::<Inbox>()
+    server()
         // `serve` passes the running node to this closure only, so the page starts here.
         .hint(move |node| {
             let page = match web::start(node, address) {
