@@ -18,6 +18,17 @@ pub struct AwaitPoint {
     pub(crate) step_running: bool,
 }
 
+/// A rule for changes of code that the simulator can break to test its own checks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeployRule {
+    /// A turn keeps the stored fields that its struct lacks.
+    KeepsUnknownFields,
+    /// A replay reads a recorded value in the current type before it reports a mismatch.
+    ComparesInCurrentTypes,
+    /// A recorded read of a collection answers only reads at its place in the journal.
+    ReadsKeepTheirPlace,
+}
+
 /// Receives events that the journal does not show. While one is installed, every written value is also read back.
 pub trait Observer {
     /// A flow returned an error, which dropped its latest changes of `fields`.
@@ -25,6 +36,11 @@ pub trait Observer {
 
     /// A flow waits at `point`. Returning `true` holds it there until it receives a cancellation.
     fn cancels_at(&self, point: AwaitPoint) -> bool;
+
+    /// Returns whether the handlers of this thread follow `rule`.
+    fn keeps(&self, _rule: DeployRule) -> bool {
+        true
+    }
 }
 
 /// Restores the previous observer when dropped.
@@ -46,6 +62,11 @@ pub fn install(observer: Rc<dyn Observer>) -> ObserverGuard {
 #[must_use]
 pub fn is_installed() -> bool {
     OBSERVER.with_borrow(Option::is_some)
+}
+
+/// Returns whether `rule` applies. It always does outside of the simulator.
+pub(crate) fn keeps(rule: DeployRule) -> bool {
+    current().is_none_or(|observer| observer.keeps(rule))
 }
 
 pub(crate) fn current() -> Option<Rc<dyn Observer>> {
