@@ -249,7 +249,10 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
         return attempt.map(Guarded::new).map_err(|reason| AttemptFault::error(Failure::new(500, reason)));
     }
     match catch(|| Attempt::start_stored(start, stored, collections, &service.executable, handler)) {
-        Ok(Ok(attempt)) => Ok(Guarded::new(Box::new(attempt.retrying(last_failure.as_ref())))),
+        Ok(Ok(attempt)) => {
+            let attempt = attempt.with_state_rules(env.settings.format.state_rules());
+            Ok(Guarded::new(Box::new(attempt.retrying(last_failure.as_ref()))))
+        }
         Ok(Err(error)) => {
             let failure = error.failure();
             let failure = Failure { message: format!("AB{:04}: {}", failure.code, failure.message), ..failure };

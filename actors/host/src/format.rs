@@ -8,6 +8,7 @@ use abide_model::command::Invoke;
 use abide_model::error::BUILD_TOO_OLD;
 use abide_model::limits::SizeLimits;
 use abide_model::protocol::{Failure, scope};
+use abide_sdk::__private::StateRules;
 
 use crate::admission::{Inadmissible, check_against};
 
@@ -36,6 +37,10 @@ impl LogFormat {
     #[must_use]
     pub fn has_code_marks(&self) -> bool {
         self.0.load(Ordering::Relaxed) >= LEVEL_13
+    }
+
+    pub(crate) fn state_rules(&self) -> StateRules {
+        if self.has_code_marks() { StateRules::Level13 } else { StateRules::BeforeLevel13 }
     }
 
     /// Checks that every node supports collections and cluster-wide limits.

@@ -10,7 +10,7 @@ use abide_model::id::InvocationId;
 use abide_model::limits;
 use abide_model::protocol::{Failure, Header};
 use abide_model::trace::{Span, SpanId, SpanKind, SpanOutcome, TraceContext};
-use abide_sdk::__private::{Baseline, EntrySource, SavedState, StateRules, state_after_turn};
+use abide_sdk::__private::{Baseline, EntrySource, SavedState, state_after_turn};
 use abide_sdk::service::{Fields, Instance};
 use abide_sdk::turn::{Read, Turn, TurnStart};
 use bytes::Bytes;
@@ -86,6 +86,13 @@ pub(crate) struct LoadedInstance {
     baseline: Baseline,
 }
 
+impl LoadedInstance {
+    /// Returns the memory that it needs besides the struct, in bytes.
+    pub(crate) fn baseline_bytes(&self) -> usize {
+        self.baseline.bytes()
+    }
+}
+
 pub(crate) fn instantiate(
     service: &BoundService,
     fields: &Fields,
@@ -123,7 +130,7 @@ fn run_turn<P: Port>(
     let executable = service.executable.as_ref();
     let ran = catch(|| {
         let broken = |error| TurnError::Broken(AttemptFault::state(&error));
-        baseline.take(executable, instance.as_ref(), before, StateRules::default()).map_err(broken)?;
+        baseline.take(executable, instance.as_ref(), before, env.settings.format.state_rules()).map_err(broken)?;
         let mut cx = Turn::new(start(env, request));
         let result = instance.turn(handler, &mut cx, request.input.clone());
         let cancels = cx.cancelled();

@@ -45,6 +45,7 @@ use crate::collection::source::EntrySource;
 use crate::service::{Executable, Fields, FlowFuture, HandlerResult, Instance};
 use crate::state::StateError;
 use crate::state::capture::capture;
+use crate::state::writer::StateRules;
 use replay::Replay;
 
 /// Name of the metadata in which the failure of an attempt carries the failure counts of its steps.
@@ -209,7 +210,7 @@ impl Attempt {
         let instance = EntrySource::attach(source.as_ref(), || service.instantiate(replay.initial_state()))?;
         replay.set_source(source);
         if replay.is_exclusive() {
-            replay.saw_state(instance.as_ref())?;
+            replay.saw_state(service, instance.as_ref())?;
         }
         let replay = Rc::new(RefCell::new(replay));
         let future = instance.flow(handler, Flow::new(Rc::clone(&replay)), input);
@@ -223,6 +224,14 @@ impl Attempt {
         if let Some(previous) = previous {
             self.replay.borrow_mut().restore_failures(previous);
         }
+        self
+    }
+
+    /// Sets the rules by which the flow stores its state.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_state_rules(self, rules: StateRules) -> Self {
+        self.replay.borrow_mut().set_state_rules(rules);
         self
     }
 

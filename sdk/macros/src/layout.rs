@@ -40,6 +40,9 @@ pub(crate) fn constant(item: &ItemStruct, removed: &[LitStr], migrate: Option<&T
             is_complete: #is_complete,
             removed: &[#(#removed),*],
             migrate: #migrate,
+            reload: ::core::option::Option::Some(|fields| {
+                #support::Entity::save(&<Self as #support::Entity>::load(fields)?)
+            }),
         };
     })
 }

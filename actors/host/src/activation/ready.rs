@@ -78,7 +78,8 @@ impl Ready {
     /// Bytes of the fields' names and values, and of the changed entries.
     pub(super) fn bytes(&self) -> usize {
         let entries = self.entries.as_ref().map_or(0, EntrySource::written_bytes);
-        entries + self.fields.iter().map(|(field, value)| field.len() + value.len()).sum::<usize>()
+        let baseline = self.instance.as_ref().map_or(0, LoadedInstance::baseline_bytes);
+        entries + baseline + self.fields.iter().map(|(field, value)| field.len() + value.len()).sum::<usize>()
     }
 
     /// Drops the entries. The next use loads the object again.

@@ -23,7 +23,11 @@ pub struct StateLayout {
     pub removed: &'static [&'static str],
     /// The option `migrate`.
     pub migrate: Option<fn(&mut Fields)>,
+    /// Decodes and encodes the struct without the function of `bind_prepared`, which may be costly or read entries.
+    pub reload: Option<Reload>,
 }
+
+type Reload = fn(&Fields) -> Result<Fields, StateError>;
 
 /// The names of one field.
 #[derive(Clone, Copy, Debug)]
@@ -59,7 +63,7 @@ pub(crate) struct StateView {
 
 impl StateLayout {
     /// The layout of a type that implements `Entity` by hand.
-    pub const UNKNOWN: Self = Self { fields: &[], is_complete: false, removed: &[], migrate: None };
+    pub const UNKNOWN: Self = Self { fields: &[], is_complete: false, removed: &[], migrate: None, reload: None };
 
     pub(super) fn has_aliases(&self) -> bool {
         self.fields.iter().any(|field| !field.aliases.is_empty())
@@ -77,6 +81,16 @@ impl StateLayout {
     /// Returns whether a field outside of `fields` may still affect the loaded struct.
     pub(super) fn may_read_others(&self) -> bool {
         !self.is_complete || self.migrate.is_some()
+    }
+
+    /// Returns another name under which `stored` holds the field `name`, if it has one.
+    pub(super) fn other_name(&self, stored: &Fields, name: &str) -> Option<String> {
+        let field = self.field(name)?;
+        let moved = || {
+            let moves: BTreeMap<String, String> = serde_json::from_slice(stored.get(MOVES)?).ok()?;
+            moves.get(name).filter(|new| self.field(new).is_none()).cloned()
+        };
+        field.all().map(str::to_owned).chain(moved()).find(|other| other != name && stored.contains_key(other))
     }
 
     /// Returns `stored` as the struct reads it. `defaults` returns the fields of a new object.

@@ -13,6 +13,7 @@ use super::capture::{StateReport, capture};
 use super::layout::{MOVES, StateLayout};
 use super::merge::StoredValue;
 use crate::json::{Sets, equivalent};
+use crate::observer::{self, DeployRule};
 use crate::service::{Executable, Fields, Instance};
 
 /// Most unknown members of one field that are tested one by one. Each test decodes the state.
@@ -21,7 +22,7 @@ const MEMBER_TESTS_MAX: usize = 32;
 /// The rules for stored fields that all nodes of the cluster follow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum StateRules {
-    /// Some nodes do not know the record of renames. A migration replaces the whole state, as it does on those nodes.
+    /// Some nodes do not know the record of renames. A rename or migration replaces the whole state, as on those nodes.
     #[default]
     BeforeLevel13,
     /// Renames are recorded, and a migration keeps the fields that it does not touch.
@@ -60,23 +61,24 @@ impl StateWriter {
         form: WriterForm,
         rules: StateRules,
     ) -> Result<Self, StateError> {
-        let view = layout.view(stored, || load_and_save(service, &Fields::new()))?;
+        let view = layout.view(stored, || layout.load_and_save(service, &Fields::new()))?;
         let is_unknown = |name: &&String| !seen.contains_key(*name) && layout.field(name).is_none();
         let mut unknown: Vec<_> = view.fields.keys().filter(is_unknown).cloned().collect();
         let moves =
             layout.moves_after_write(&view).filter(|_| rules == StateRules::Level13 || stored.contains_key(MOVES));
         let is_migrated = !view.migrated.is_empty() || view.removed.iter().any(|it| !layout.removed.contains(&&**it));
+        let is_outdated = is_migrated || !view.renamed.is_empty();
         let mut upgraded = view.fields;
-        if is_migrated && rules == StateRules::BeforeLevel13 {
+        if is_outdated && rules == StateRules::BeforeLevel13 {
             for name in unknown.drain(..) {
                 upgraded.remove(&name);
             }
         }
-        let stores_defaults = form == WriterForm::Turn || is_migrated || !view.renamed.is_empty();
+        let stores_defaults = form == WriterForm::Turn || is_outdated;
         if stores_defaults && seen.keys().any(|name| !upgraded.contains_key(name)) {
             // An unknown field may be a later form of a missing one. The later build would take a stored default for old
             // data and migrate it again. A random default must be stored anyway, or it would change with every load.
-            let again = if unknown.is_empty() { Fields::new() } else { load_and_save(service, stored)? };
+            let again = if unknown.is_empty() { Fields::new() } else { layout.load_and_save(service, stored)? };
             for (name, default) in seen.iter().filter(|(name, default)| again.get(*name) != Some(default)) {
                 upgraded.entry(name.clone()).or_insert_with(|| default.clone());
             }
@@ -114,19 +116,20 @@ impl StateWriter {
 
     /// Returns the new value of a field with the members of `stored` that the struct does not know, if there are any.
     fn merged(&self, service: &dyn Executable, name: &str, stored: Option<&Bytes>, after: &Fields) -> Option<Bytes> {
+        let layout = self.layout;
         let mut value = StoredValue { stored: text(stored)?, loaded: text(self.seen.get(name))?, default: None };
         if value.dropped_members(1).is_empty() {
             return None;
         }
-        let defaults = load_and_save(service, &Fields::new()).ok()?;
+        let defaults = layout.load_and_save(service, &Fields::new()).ok()?;
         value.default = text(defaults.get(name));
         let changed = text(after.get(name))?;
-        let expected = load_and_save(service, after).ok()?.remove(name)?;
+        let expected = layout.load_and_save(service, after).ok()?.remove(name)?;
         // A member that seems unknown may be an alias, and the elements of a set have another order after a load.
         let is_faithful = |merged: &Bytes| {
             let mut fields = after.clone();
             fields.insert(name.to_owned(), merged.clone());
-            let read = load_and_save(service, &fields).ok().and_then(|mut read| read.remove(name));
+            let read = layout.load_and_save(service, &fields).ok().and_then(|mut read| read.remove(name));
             read.is_some_and(|read| equivalent(&read, &expected, &Sets::ALL))
         };
         let mut count = 0;
@@ -148,11 +151,12 @@ impl StateWriter {
     /// Removes the unknown fields that would override `after` at the next load: aliases in flattened structs, and the
     /// inputs that a migration reads without removing them.
     fn drop_superseded(&mut self, service: &dyn Executable, next: &mut Fields, after: &Fields) {
-        let Ok(expected) = load_and_save(service, after) else { return };
+        let layout = self.layout;
+        let Ok(expected) = layout.load_and_save(service, after) else { return };
         let is_ignored = |names: &[String]| {
             let mut fields = after.clone();
             fields.extend(names.iter().filter_map(|name| Some((name.clone(), next.get(name)?.clone()))));
-            load_and_save(service, &fields).is_ok_and(|read| is_same_state(&read, &expected))
+            layout.load_and_save(service, &fields).is_ok_and(|read| is_same_state(&read, &expected))
         };
         if is_ignored(&self.unknown) {
             return;
@@ -162,7 +166,7 @@ impl StateWriter {
             next.remove(name);
         }
         // The fields that were read from them may not be stored yet.
-        let read = load_and_save(service, next).unwrap_or_default();
+        let read = layout.load_and_save(service, next).unwrap_or_default();
         for (name, value) in after {
             if !read.get(name).is_some_and(|read| equivalent(read, value, &Sets::ALL)) {
                 next.insert(self.stored_name(name).to_owned(), value.clone());
@@ -209,7 +213,8 @@ impl Baseline {
     /// Returns the fields to store in place of `stored`, after a turn left the struct encoding as `after`.
     #[inline]
     pub fn write(&mut self, service: &dyn Executable, stored: &Fields, after: Fields) -> Fields {
-        let Some(writer) = &mut self.writer else { return after };
+        let writer = self.writer.as_mut().filter(|_| observer::keeps(DeployRule::KeepsUnknownFields));
+        let Some(writer) = writer else { return after };
         let next = writer.write(service, stored, after);
         if next == writer.seen && writer.redirects.is_empty() {
             self.writer = None;
@@ -238,9 +243,26 @@ pub(crate) fn load_and_save(service: &dyn Executable, fields: &Fields) -> Result
     reload(service, fields).map(|(fields, _)| fields)
 }
 
+impl StateLayout {
+    /// Like [`load_and_save`], but prefers [`StateLayout::reload`].
+    pub(crate) fn load_and_save(&self, service: &dyn Executable, fields: &Fields) -> Result<Fields, StateError> {
+        match self.reload {
+            Some(reload) => guarded(service, || reload(fields)).map(|(fields, _)| fields),
+            None => load_and_save(service, fields),
+        }
+    }
+}
+
 /// Decodes `fields` and encodes them again. A panic of user code is an error.
 pub(super) fn reload(service: &dyn Executable, fields: &Fields) -> Result<(Fields, StateReport), StateError> {
-    catch_unwind(AssertUnwindSafe(|| capture(false, || service.instantiate(fields)?.fields()))).unwrap_or_else(|_| {
+    guarded(service, || service.instantiate(fields)?.fields())
+}
+
+pub(super) fn guarded(
+    service: &dyn Executable,
+    save: impl FnOnce() -> Result<Fields, StateError>,
+) -> Result<(Fields, StateReport), StateError> {
+    catch_unwind(AssertUnwindSafe(|| capture(false, save))).unwrap_or_else(|_| {
         let reason = "the code that reads it panicked".to_owned();
         Err(StateError { object: service.descriptor().name.clone(), field: None, found: None, reason })
     })

@@ -1,6 +1,9 @@
 //! Tracks a flow's view of its object: the initial state and the changes since.
 
+mod writes;
+
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use abide_model::command::Next;
 use abide_model::error::STATE_MISMATCH;
@@ -11,32 +14,64 @@ use abide_model::protocol::{
 use bytes::Bytes;
 
 use super::Replay;
+use crate::attempt::compare;
 use crate::collection::handle::CollectionHandle;
-use crate::json::{Sets, equivalent};
-use crate::service::{Fields, Instance, StateError};
+use crate::service::{Executable, Fields, Instance, StateError};
 use crate::state::capture::{StateReport, capture};
+use crate::state::layout::StateLayout;
+use crate::state::writer::{StateRules, StateWriter, WriterForm};
+use writes::{RecordedWrite, ReplayedState, changed_fields};
 
 #[derive(Default)]
 pub(super) struct StateTracker {
-    /// The state at the start of the first attempt.
-    initial: Fields,
-    /// The state as of the latest await.
+    /// The stored fields as of the latest await. They begin as those at the start of the first attempt.
+    stored: Fields,
+    /// The encoding of the struct as of the latest await.
     seen: Fields,
     /// The findings in `seen`.
     seen_report: StateReport,
     /// The position of the code when the state was seen last.
     seen_at: CodePosition,
-    /// Whether stored fields are missing from the struct or have another form there.
-    outdated: bool,
+    /// The struct of an exclusive flow.
+    code: Option<StateCode>,
+    rules: StateRules,
+    /// Created for the first change that the journal does not have.
+    writer: Option<StateWriter>,
     /// Fields whose initial value is in the journal. A shared flow records all of them at once and sets `introduced`.
     recorded: BTreeSet<String>,
     introduced: bool,
 }
 
+struct StateCode {
+    service: Arc<dyn Executable>,
+    layout: StateLayout,
+}
+
 impl StateTracker {
     /// Starts from the state as applied now. [`Replay::restore_state`] undoes the flow's own changes in it.
     pub(super) fn new(fields: Fields) -> Self {
-        Self { initial: fields, ..Self::default() }
+        Self { stored: fields, ..Self::default() }
+    }
+
+    /// Returns the commands that store `fields`.
+    fn write(&mut self, fields: &Fields) -> Result<Vec<RawMessage>, StateError> {
+        let Some(StateCode { service, layout }) = &self.code else { return Ok(Vec::new()) };
+        let service = service.as_ref();
+        let mut writer = match self.writer.take() {
+            Some(writer) => writer,
+            None => StateWriter::new(service, *layout, &self.stored, self.seen.clone(), WriterForm::Flow, self.rules)?,
+        };
+        let next = writer.write(service, &self.stored, fields.clone());
+        self.writer = Some(writer);
+        let mut messages = Vec::new();
+        for field in changed_fields(&self.stored, &next, None) {
+            if self.recorded.insert(field.clone()) {
+                messages.push(eager_state(&Bytes::from(field.clone().into_bytes()), &self.stored));
+            }
+            messages.push(set_state(&field, &next));
+        }
+        self.stored = next;
+        Ok(messages)
     }
 }
 
@@ -54,7 +89,7 @@ impl Replay {
 
     /// Returns the state at the start of the first attempt.
     pub(in crate::attempt) fn initial_state(&self) -> &Fields {
-        &self.state.initial
+        &self.state.stored
     }
 
     pub(in crate::attempt) fn is_exclusive(&self) -> bool {
@@ -62,25 +97,23 @@ impl Replay {
     }
 
     /// Records the state before the handler runs. Only differences from it are changes.
-    pub(in crate::attempt) fn saw_state(&mut self, instance: &dyn Instance) -> Result<(), StateError> {
+    pub(in crate::attempt) fn saw_state(
+        &mut self,
+        service: &Arc<dyn Executable>,
+        instance: &dyn Instance,
+    ) -> Result<(), StateError> {
         (self.state.seen, self.state.seen_report) = capture(false, || instance.fields())?;
-        if self.state.initial.iter().any(|(field, stored)| self.state.seen.get(field) != Some(stored)) {
-            // Hash collections have another order each time they are loaded.
-            let (fields, report) = capture(true, || instance.fields())?;
-            self.journal.add_sets(report.sets);
-            self.state.outdated =
-                self.state.initial.iter().any(|(field, stored)| !self.same_value(Some(stored), fields.get(field)));
-        }
+        self.state.code = Some(StateCode { service: Arc::clone(service), layout: instance.layout() });
         Ok(())
     }
 
-    fn same_value(&self, before: Option<&Bytes>, after: Option<&Bytes>) -> bool {
-        before.zip(after).is_some_and(|(before, after)| equivalent(before, after, self.journal.sets()))
+    pub(in crate::attempt) fn set_state_rules(&mut self, rules: StateRules) {
+        self.state.rules = rules;
     }
 
     pub(super) fn restore_state(&mut self) -> Result<(), String> {
         if self.facts.shared && self.journal.code_at(0) == Some(Code::GET_EAGER_STATE_KEYS) {
-            self.state.initial.clear();
+            self.state.stored.clear();
             self.state.introduced = true;
             self.journal.drop_next(1);
         }
@@ -91,8 +124,8 @@ impl Replay {
             let read: GetEagerState = message.decode().map_err(|error| error.to_string())?;
             let field = String::from_utf8_lossy(&read.key).into_owned();
             match read.result {
-                Some(EagerStateResult::Value(value)) => self.state.initial.insert(field, value.content),
-                Some(EagerStateResult::Void(_)) | None => self.state.initial.remove(&field),
+                Some(EagerStateResult::Value(value)) => self.state.stored.insert(field, value.content),
+                Some(EagerStateResult::Void(_)) | None => self.state.stored.remove(&field),
             };
         }
         if self.state.introduced {
@@ -115,21 +148,60 @@ impl Replay {
         if !report.collections.is_empty() {
             self.write_entries(&report.collections, &mut fields);
         }
-        if replaying {
-            self.journal.add_sets(report.sets.take());
-            self.skip_redundant_writes(&fields);
-        }
+        self.journal.add_sets(report.sets.take());
         self.state.seen_report = report;
-        let changes = match self.migration(&fields, replaying) {
-            Some(migration) => {
-                self.state.outdated = false;
-                migration
+        let is_stored = if replaying { self.replay_writes(&fields) } else { fields == self.state.seen };
+        if !is_stored {
+            // During a replay these commands differ from the journal, unless it ends among them.
+            match self.state.write(&fields) {
+                Ok(messages) => self.outgoing.stage_first(messages),
+                Err(error) => self.fail(Failure::new(u32::from(STATE_MISMATCH.0), error.to_string()), None),
             }
-            None => self.changes(&self.state.seen, &fields, replaying),
-        };
-        self.state.recorded.extend(changes.touched);
+        }
         self.state.seen = fields;
-        self.outgoing.stage_first(changes.messages);
+    }
+
+    /// Passes the recorded writes that lead to `fields`. Returns `false` if the journal lacks a change of the code.
+    fn replay_writes(&mut self, fields: &Fields) -> bool {
+        let mut changed = changed_fields(&self.state.seen, fields, Some(self.journal.sets()));
+        if !changed.is_empty() {
+            self.drop_passed_acquires();
+        }
+        // Further rounds pass the writes that change nothing in this struct, such as those of a removed field.
+        loop {
+            let writes = writes::upcoming(&self.journal);
+            let passed = match self.match_writes(&writes, fields, &changed) {
+                Some(0) => return true,
+                Some(count) => &writes[..count],
+                None => return self.has_failed(),
+            };
+            for write in passed {
+                write.apply(&mut self.state.stored);
+                self.state.recorded.insert(write.field.clone());
+            }
+            self.journal.drop_next(passed.last().map_or(0, |write| write.end));
+            changed.clear();
+        }
+    }
+
+    /// Returns the number of `writes` that match. Fails the attempt if they give a changed field another value.
+    fn match_writes(&mut self, writes: &[RecordedWrite], fields: &Fields, changed: &BTreeSet<String>) -> Option<usize> {
+        let code = self.state.code.as_ref();
+        let load = |stored: &Fields| code.and_then(|it| it.layout.load_and_save(it.service.as_ref(), stored).ok());
+        let sets = self.journal.sets();
+        let state = ReplayedState { stored: &self.state.stored, fields, changed, sets, load: &load };
+        if let Some(count) = state.matching(writes) {
+            return Some(count);
+        }
+        let index = writes.first()?.index;
+        let read = state.read_after(writes)?;
+        let is_written = changed_fields(&read, &self.state.seen, Some(sets));
+        let journal_continues = self.journal.code_at(writes.last()?.end).is_some();
+        let differences = state.differences(&read);
+        let field = differences.intersection(changed).find(|it| journal_continues || is_written.contains(*it))?;
+        let failure = compare::difference(index, &set_state(field, &read), &set_state(field, fields), sets)?;
+        self.fail(failure, None);
+        None
     }
 
     /// Saves one collection without the other fields.
@@ -144,38 +216,11 @@ impl Replay {
 
     /// Returns how many NaNs `field` may keep: those that are stored already, or are part of an unchanged default.
     fn allowed_non_finite(&self, field: &str, fields: &Fields) -> usize {
-        let is_stored = self.state.initial.contains_key(field) || self.state.recorded.contains(field);
+        let is_stored = self.state.stored.contains_key(field);
         if is_stored || self.state.seen.get(field) == fields.get(field) {
             self.state.seen_report.non_finite(field)
         } else {
             0
-        }
-    }
-
-    /// Removes the next writes from the replay if they change no value.
-    ///
-    /// A live attempt writes a field whenever its bytes change. For a rebuilt hash collection that depends on chance, so replay
-    /// ignores such writes both in the journal and in the code.
-    fn skip_redundant_writes(&mut self, fields: &Fields) {
-        let (mut place, mut changed) = (0, BTreeSet::new());
-        loop {
-            let is_first = self.journal.code_at(place) == Some(Code::GET_EAGER_STATE);
-            let last = place + usize::from(is_first);
-            // An entry that cannot be read fails the comparison that follows.
-            let next = self.journal.peek(last).and_then(Result::ok);
-            let Some((field, value)) = next.and_then(|next| written(&next.message)) else { return };
-            if changed.contains(&field) {
-                // A second write belongs to a later await.
-                return;
-            }
-            let current = fields.get(&field);
-            if self.same_value(self.state.seen.get(&field), current) && self.same_value(value.as_ref(), current) {
-                self.journal.remove(place..last + 1);
-                self.state.recorded.insert(field);
-            } else {
-                changed.insert(field);
-                place = last + 1;
-            }
         }
     }
 
@@ -199,55 +244,14 @@ impl Replay {
         self.state.seen_at != self.code_position()
     }
 
-    /// Returns changes that also migrate outdated fields. Like a turn, a flow migrates them all
-    /// with its first change, or a renamed field would be stored under both names. Returns `None`
-    /// if nothing is outdated, or if the journal has no migration here.
-    fn migration(&self, fields: &Fields, replaying: bool) -> Option<StateChanges> {
-        if !self.state.outdated || !self.is_replaying() && *fields == self.state.seen {
-            return None;
-        }
-        let mut stored = self.state.initial.clone();
-        for field in &self.state.recorded {
-            match self.state.seen.get(field) {
-                Some(value) => stored.insert(field.clone(), value.clone()),
-                None => stored.remove(field),
-            };
-        }
-        let changes = self.changes(&stored, fields, replaying);
-        let is_recorded = |(place, issued): (usize, &RawMessage)| {
-            self.journal.code_at(place).is_some() && self.journal.difference(place, issued).is_none()
-        };
-        (!self.is_replaying() || changes.messages.iter().enumerate().all(is_recorded)).then_some(changes)
-    }
-
-    /// Returns the commands that turn `before` into `after`.
-    fn changes(&self, before: &Fields, after: &Fields, replaying: bool) -> StateChanges {
-        let touched = changed_fields(before, after, replaying.then_some(self.journal.sets()));
-        let mut messages = Vec::new();
-        for field in &touched {
-            let key = Bytes::from(field.clone().into_bytes());
-            if !self.state.recorded.contains(field) {
-                messages.push(eager_state(&key, &self.state.initial));
-            }
-            messages.push(match after.get(field).cloned() {
-                Some(content) => RawMessage::new(
-                    Code::SET_STATE,
-                    &SetState { key, value: Some(Value { content }), name: String::new() },
-                ),
-                None => RawMessage::new(Code::CLEAR_STATE, &StateKeyCommand { key, ..StateKeyCommand::default() }),
-            });
-        }
-        StateChanges { touched, messages }
-    }
-
     /// Journals the whole state before the first command of a shared flow.
     pub(super) fn introduce(&mut self) {
         if self.state.introduced || !self.facts.shared || self.facts.key.is_none() {
             return;
         }
         self.state.introduced = true;
-        let keys = self.state.initial.keys().map(|field| Bytes::from(field.clone().into_bytes())).collect::<Vec<_>>();
-        let values: Vec<_> = keys.iter().map(|key| eager_state(key, &self.state.initial)).collect();
+        let keys = self.state.stored.keys().map(|field| Bytes::from(field.clone().into_bytes())).collect::<Vec<_>>();
+        let values: Vec<_> = keys.iter().map(|key| eager_state(key, &self.state.stored)).collect();
         let listing = GetEagerStateKeys { name: String::new(), value: Some(StateKeys { keys }) };
         self.outgoing.emit(RawMessage::new(Code::GET_EAGER_STATE_KEYS, &listing));
         for value in values {
@@ -256,27 +260,15 @@ impl Replay {
     }
 }
 
-struct StateChanges {
-    touched: BTreeSet<String>,
-    messages: Vec<RawMessage>,
-}
-
-/// Returns the names of the fields that differ: by value with `sets`, otherwise by bytes.
-fn changed_fields(before: &Fields, after: &Fields, sets: Option<&Sets>) -> BTreeSet<String> {
-    let same = |old: &Bytes, new: &Bytes| sets.map_or_else(|| old == new, |sets| equivalent(old, new, sets));
-    let gone = before.keys().filter(|field| !after.contains_key(*field));
-    let set = after.iter().filter(|(field, new)| !before.get(*field).is_some_and(|old| same(old, new)));
-    gone.chain(set.map(|(field, _)| field)).cloned().collect()
-}
-
-/// Returns the field that `message` sets or clears, and its new value.
-fn written(message: &RawMessage) -> Option<(String, Option<Bytes>)> {
-    let (key, value) = match message.code {
-        Code::SET_STATE => message.decode().ok().map(|SetState { key, value, .. }| (key, value))?,
-        Code::CLEAR_STATE => (message.decode::<StateKeyCommand>().ok()?.key, None),
-        _ => return None,
-    };
-    Some((String::from_utf8_lossy(&key).into_owned(), value.map(|value| value.content)))
+/// Returns the command that gives `field` its value in `fields`.
+fn set_state(field: &str, fields: &Fields) -> RawMessage {
+    let key = Bytes::copy_from_slice(field.as_bytes());
+    match fields.get(field).cloned() {
+        Some(content) => {
+            RawMessage::new(Code::SET_STATE, &SetState { key, value: Some(Value { content }), name: String::new() })
+        }
+        None => RawMessage::new(Code::CLEAR_STATE, &StateKeyCommand { key, ..StateKeyCommand::default() }),
+    }
 }
 
 fn eager_state(key: &Bytes, fields: &Fields) -> RawMessage {

@@ -1,0 +1,131 @@
+//! Matches the changes of a replayed flow with the writes in its journal.
+//!
+//! Another build may have recorded the writes. They match if today's struct reads the same values from them, whatever
+//! their names and members.
+
+use std::collections::BTreeSet;
+
+use abide_model::protocol::{Code, RawMessage, SetState, StateKeyCommand};
+use bytes::Bytes;
+
+use crate::attempt::replay::cursor::JournalCursor;
+use crate::json::{Sets, equivalent};
+use crate::service::Fields;
+
+/// A recorded change of one field.
+pub(super) struct RecordedWrite {
+    pub(super) field: String,
+    pub(super) value: Option<Bytes>,
+    /// The index of its entry.
+    pub(super) index: u32,
+    /// The number of remaining commands up to and including it.
+    pub(super) end: usize,
+}
+
+impl RecordedWrite {
+    pub(super) fn apply(&self, fields: &mut Fields) {
+        match &self.value {
+            Some(value) => fields.insert(self.field.clone(), value.clone()),
+            None => fields.remove(&self.field),
+        };
+    }
+}
+
+/// Returns the next writes of the journal that may belong to one await.
+///
+/// The journal does not mark where they end, because a wait for a signal has no command. A second write of a field
+/// always belongs to a later await.
+pub(super) fn upcoming(journal: &JournalCursor) -> Vec<RecordedWrite> {
+    let mut writes = Vec::<RecordedWrite>::new();
+    loop {
+        let start = writes.last().map_or(0, |write| write.end);
+        let place = start + usize::from(journal.code_at(start) == Some(Code::GET_EAGER_STATE));
+        if !matches!(journal.code_at(place), Some(Code::SET_STATE | Code::CLEAR_STATE)) {
+            return writes;
+        }
+        // An entry that cannot be read fails the comparison that follows.
+        let Some(Ok(command)) = journal.peek(place) else { return writes };
+        match written(&command.message) {
+            Some((field, value)) if writes.iter().all(|write| write.field != field) => {
+                writes.push(RecordedWrite { field, value, index: command.index, end: place + 1 });
+            }
+            _ => return writes,
+        }
+    }
+}
+
+/// The state of a replayed flow at one await.
+pub(super) struct ReplayedState<'a> {
+    /// The stored fields at the previous await.
+    pub(super) stored: &'a Fields,
+    /// The encoding of the struct now.
+    pub(super) fields: &'a Fields,
+    /// The fields that the code has changed since the previous await.
+    pub(super) changed: &'a BTreeSet<String>,
+    pub(super) sets: &'a Sets,
+    /// Returns stored fields as the struct encodes them, or `None` if it cannot read them.
+    pub(super) load: &'a dyn Fn(&Fields) -> Option<Fields>,
+}
+
+impl ReplayedState<'_> {
+    /// Returns the largest number of `writes` that lead to this state, or `None` if no number does.
+    pub(super) fn matching(&self, writes: &[RecordedWrite]) -> Option<usize> {
+        let is_literal = |write: &&RecordedWrite| self.has(&write.field, write.value.as_ref());
+        let literal = writes.iter().take_while(is_literal).count();
+        let covers = self.changed.iter().all(|field| writes[..literal].iter().any(|write| write.field == *field));
+        if covers && literal == writes.len() {
+            return Some(literal);
+        }
+        let unstable = self.unstable_fields();
+        let is_match = |count: &usize| {
+            let Some(read) = self.read_after(&writes[..*count]) else { return false };
+            self.differences(&read).iter().all(|field| unstable.contains(field))
+        };
+        let shortest = if covers { literal + 1 } else { 1 };
+        (shortest..=writes.len()).rev().find(is_match).or(covers.then_some(literal))
+    }
+
+    /// Returns the state after `writes`, as the struct encodes it.
+    pub(super) fn read_after(&self, writes: &[RecordedWrite]) -> Option<Fields> {
+        let mut stored = self.stored.clone();
+        for write in writes {
+            write.apply(&mut stored);
+        }
+        (self.load)(&stored)
+    }
+
+    pub(super) fn differences(&self, read: &Fields) -> BTreeSet<String> {
+        changed_fields(read, self.fields, Some(self.sets))
+    }
+
+    /// Returns the unchanged fields that have another value after each load, such as a random default.
+    fn unstable_fields(&self) -> BTreeSet<String> {
+        self.read_after(&[]).map(|read| &self.differences(&read) - self.changed).unwrap_or_default()
+    }
+
+    fn has(&self, field: &str, value: Option<&Bytes>) -> bool {
+        match (value, self.fields.get(field)) {
+            (Some(recorded), Some(current)) => equivalent(recorded, current, self.sets),
+            // Otherwise it may be the old name of a field that the next write sets.
+            (None, None) => self.changed.contains(field),
+            _ => false,
+        }
+    }
+}
+
+/// Returns the names of the fields that differ: by value with `sets`, otherwise by bytes.
+pub(super) fn changed_fields(before: &Fields, after: &Fields, sets: Option<&Sets>) -> BTreeSet<String> {
+    let same = |old: &Bytes, new: &Bytes| sets.map_or_else(|| old == new, |sets| equivalent(old, new, sets));
+    let gone = before.keys().filter(|field| !after.contains_key(*field));
+    let set = after.iter().filter(|(field, new)| !before.get(*field).is_some_and(|old| same(old, new)));
+    gone.chain(set.map(|(field, _)| field)).cloned().collect()
+}
+
+/// Returns the field that `message` sets or clears, and its new value.
+fn written(message: &RawMessage) -> Option<(String, Option<Bytes>)> {
+    let (key, value) = match message.code {
+        Code::SET_STATE => message.decode().ok().map(|SetState { key, value, .. }| (key, value))?,
+        _ => (message.decode::<StateKeyCommand>().ok()?.key, None),
+    };
+    Some((String::from_utf8_lossy(&key).into_owned(), value.map(|value| value.content)))
+}
