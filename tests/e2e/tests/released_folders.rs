@@ -2,13 +2,14 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use abide_storage::DataDir;
 use e2e::{Process, Program, report, wait};
 use serde_json::{Value, json};
 
 const BANK: &str = env!("CARGO_BIN_EXE_e2e-bank");
-const RELEASES: [&str; 5] = ["3afbe5d", "5a508b6", "de7fa5a", "fc3c317", "bd092dce"];
+const RELEASES: [&str; 6] = ["3afbe5d", "5a508b6", "de7fa5a", "fc3c317", "bd092dce", "be8915ac"];
 
 /// Returns the released programs `COMMIT/bank` that exist in the folder `E2E_RELEASED`.
 fn released_programs() -> Vec<String> {
@@ -118,6 +119,36 @@ async fn folder_of_fc3c317_upgraded_keeps_its_data_and_refuses_rollback() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn folder_of_bd092dce_upgraded_keeps_its_data_and_refuses_rollback() {
     upgrade(RELEASES[4], 11).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn folder_of_be8915ac_upgraded_keeps_its_data_and_refuses_rollback() {
+    upgrade(RELEASES[5], 12).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn chat_of_be8915ac_upgraded_keeps_its_log_offsets_and_tokens() {
+    // The inboxes expire on 25 January 2027.
+    let inboxes_exist = SystemTime::now() < UNIX_EPOCH + Duration::from_secs(1_800_800_000);
+    let program = unpack("be8915ac-chat", env!("CARGO_BIN_EXE_e2e-chat"));
+    let process = program.start();
+    let texts = async |offset: &str| {
+        let history: Vec<Value> = process.ingress.get(&format!("/Room/lobby/history?offset={offset}")).ok().await;
+        history.iter().map(|message| message["text"].as_str().unwrap().to_owned()).collect::<Vec<_>>()
+    };
+    let expected: Vec<_> = (1..=120).map(|number| format!("message {number}")).collect();
+    assert_eq!(process.ingress.get("/Room/lobby/members").ok::<Value>().await, json!(["ada", "bob"]));
+    assert_eq!(texts("-1").await, expected);
+    assert_eq!(texts("001798300214285_00000000000000000100").await, expected[100..]);
+    for member in ["bob", "eve"].into_iter().filter(|_| inboxes_exist) {
+        assert_eq!(process.ingress.get(&format!("/Inbox/{member}/count")).ok::<u64>().await, 100);
+    }
+    let tokens: Value = process.admin.get("/tokens").ok().await;
+    assert_eq!(tokens["tokens"][0]["name"], "reader", "{tokens}");
+
+    wait_for_newest_level(&process).await;
+    let said = process.ingress.json("/Room/lobby/say", json!({ "from": "bob", "text": "again" })).ok::<u64>().await;
+    assert_eq!(said, 121);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
