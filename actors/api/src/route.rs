@@ -6,11 +6,11 @@ use crate::Role::{self, Admin, Operate, Read, View};
 use crate::{
     AnswerBody, Audit, Batch, BatchDone, Cluster, CollectionPage, CreatedToken, Deployment, DeploymentBody,
     DeploymentChange, Deployments, Edited, Handler, Handlers, Hashes, Health, History, InvocationDetails,
-    InvocationOrder, Invocations, InvokeBody, Invoked, Journal, Keys, LetterDetails, Letters, NodeBody, NodeDetails,
-    Nodes, Now, Partition, PartitionMoved, Partitions, QueryBody, Quota, QuotaBody, Quotas, Recording, Redriven,
-    Renewed, RestartBody, ScheduleBody, ScheduleDetails, Schedules, SearchResults, Service, ServiceChange, Services,
-    Setting, SettingBody, Settings, SnapshotBody, Snapshots, SnapshotsMade, State, StateChange, StateReplacement,
-    TokenBody, TokenDetails, Tokens, Transfers, Verified, VerifyBody, Version, Whoami,
+    InvocationOrder, Invocations, InvokeBody, Invoked, Journal, Keys, LetterDetails, Letters, Migrated, NodeBody,
+    NodeDetails, Nodes, Now, Partition, PartitionMoved, Partitions, QueryBody, Quota, QuotaBody, Quotas, Recording,
+    Redriven, Renewed, RestartBody, ScheduleBody, ScheduleDetails, Schedules, SearchResults, Service, ServiceChange,
+    Services, Setting, SettingBody, Settings, SnapshotBody, Snapshots, SnapshotsMade, State, StateChange,
+    StateReplacement, TokenBody, TokenDetails, Tokens, Transfers, Verified, VerifyBody, Version, Whoami,
 };
 
 #[derive(Clone, Copy, Debug)]
@@ -179,6 +179,9 @@ pub const ROUTES: &[Route] = &[
         .statuses(&[(202, "The edit is applied or queued")])
         .takes(of::<StateReplacement>)
         .answers(of::<Edited>),
+    post("/services/{name}/migrate", Operate, "Rewrite a page of stored objects with the running code")
+        .query(&[LIMIT, AFTER])
+        .answers(of::<Migrated>),
     // Dead letters.
     get("/deadletters", View, "List failed one-way invocations")
         .query(&[("service", "List only this service's dead letters"), LIMIT, AFTER])

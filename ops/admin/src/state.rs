@@ -2,6 +2,7 @@
 
 mod content_version;
 mod entries;
+mod migrate;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,6 +38,7 @@ const EDIT_WAIT: Duration = Duration::from_secs(5);
 pub(super) fn routes() -> Router<Engine> {
     Router::new()
         .route("/services/{name}/keys", get(keys))
+        .route("/services/{name}/migrate", post(migrate::page))
         .route("/services/{name}/state", post(replace))
         .route("/services/{name}/state/{key}", get(read).patch(change).delete(clear))
         .route("/services/{name}/state/{key}/entries/{field}", get(entries::list))

@@ -8,6 +8,7 @@ mod idempotency;
 mod invocations;
 mod invoke;
 mod letters;
+mod migrate;
 mod node;
 mod orders;
 mod permits;

@@ -1,5 +1,7 @@
 //! `abide state`: the state of objects, key by key.
 
+mod migrate;
+
 use std::collections::BTreeMap;
 use std::io::Read;
 
@@ -78,6 +80,11 @@ pub(crate) enum StateCommand {
         #[command(flatten)]
         object: ObjectArgs,
     },
+    /// Rewrite all stored objects of a type with the running code, so that its `migrate`, `removed` and aliases can go.
+    Migrate {
+        /// Name of the object or workflow.
+        service: String,
+    },
 }
 
 /// The object to read or edit.
@@ -135,6 +142,7 @@ pub(crate) fn run(context: &CliContext, command: StateCommand) -> Result<(), Cli
             let summary = format!("{} cleared", count(fields.len() as u64, "field"));
             patch(context, &object, &StateChange { version: if_version, set: BTreeMap::new(), clear: fields }, &summary)
         }
+        StateCommand::Migrate { service } => migrate::run(context, &service),
         StateCommand::Edit { object } => edit_object(context, &object),
     }
 }

@@ -7,6 +7,7 @@ mod encode;
 pub(crate) mod fit;
 pub(crate) mod layout;
 mod merge;
+mod migration;
 mod nan;
 pub(crate) mod writer;
 

@@ -1,0 +1,125 @@
+//! Rewrites stored objects into the form of the running code, one page per request.
+//!
+//! Each object gets an edit that names the version from which it was computed, so a concurrent write is never lost.
+
+use std::fmt;
+use std::sync::Arc;
+
+use abide_api::{Migrated, SkippedObject};
+use abide_engine::engine::Engine;
+use abide_engine::request::EngineError;
+use abide_model::codec::LEVEL_13;
+use abide_model::command::{OutcomeKind, StateEdit};
+use abide_model::id::{InvocationId, ObjectId};
+use abide_model::protocol::Failure;
+use abide_sdk::__private::StateRules;
+use abide_sdk::StateError;
+use abide_sdk::service::{Executable, Kind};
+use axum::extract::{Path, RawQuery, State};
+use axum::response::Response;
+use futures_util::{StreamExt as _, stream};
+use tokio::time::timeout;
+
+use super::EDIT_WAIT;
+use crate::answer::{self, AdminError};
+use crate::request::Parameters;
+
+/// Most objects whose state one request holds in memory.
+const OBJECTS_IN_FLIGHT_MAX: usize = 32;
+
+enum ObjectMigration {
+    Migrated,
+    Current,
+}
+
+/// The reason why an object keeps its stored form.
+enum MigrationError {
+    Busy,
+    Unreadable(StateError),
+    Engine(EngineError),
+    Refused(Failure),
+    Unknown,
+}
+
+impl From<EngineError> for MigrationError {
+    fn from(error: EngineError) -> Self {
+        Self::Engine(error)
+    }
+}
+
+impl fmt::Display for MigrationError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Busy => f.write_str("an invocation is using it; repeat the migration after that has ended"),
+            Self::Unreadable(error) => error.fmt(f),
+            Self::Engine(error) => error.fmt(f),
+            Self::Refused(failure) => f.write_str(&failure.message),
+            Self::Unknown => f.write_str("the outcome is unknown; repeat the migration"),
+        }
+    }
+}
+
+pub(super) async fn page(
+    State(engine): State<Engine>,
+    Path(service): Path<String>,
+    RawQuery(query): RawQuery,
+) -> Result<Response, AdminError> {
+    let parameters = Parameters(query);
+    let service = super::object(&engine, service, String::new())?.service;
+    let Some(code) = engine.registry().get(&service).filter(|code| code.remote().is_none()) else {
+        return Err(AdminError::invalid(format!(
+            "this node has no Rust type for '{service}', so it cannot migrate it"
+        )));
+    };
+    let keys = engine.keys(&service, "", parameters.limit()?, parameters.get("after").as_deref()).await?;
+    let migrations = keys.items.into_iter().map(|key| {
+        let object = ObjectId { service: service.clone(), key: key.clone() };
+        let migration = migrate(engine.clone(), Arc::clone(&code), object);
+        async move { migration.await.map_err(|error| SkippedObject { key, reason: error.to_string() }) }
+    });
+    let mut outcomes = stream::iter(migrations.collect::<Vec<_>>()).buffered(OBJECTS_IN_FLIGHT_MAX);
+    let mut page = Migrated { next: keys.next, ..Migrated::default() };
+    while let Some(outcome) = outcomes.next().await {
+        match outcome {
+            Ok(ObjectMigration::Migrated) => page.migrated += 1,
+            Ok(ObjectMigration::Current) => page.current += 1,
+            Err(skipped) => page.skipped.push(skipped),
+        }
+    }
+    Ok(answer::json(&page))
+}
+
+async fn migrate(
+    engine: Engine,
+    code: Arc<dyn Executable>,
+    object: ObjectId,
+) -> Result<ObjectMigration, MigrationError> {
+    let is_workflow = code.descriptor().kind == Kind::Workflow;
+    let state = engine.state(object.clone()).await?;
+    // The object may have expired since the listing, and a migration must not create it again.
+    if state.fields.is_empty() {
+        return Ok(ObjectMigration::Current);
+    }
+    let has_level = engine.cluster().wanted().cluster.features >= u32::from(LEVEL_13);
+    let rules = if has_level { StateRules::Level13 } else { StateRules::BeforeLevel13 };
+    let changes = tokio::task::spawn_blocking(move || rules.migration(code.as_ref(), &state.fields));
+    let changes = changes.await.map_err(|_| MigrationError::Unknown)?.map_err(MigrationError::Unreadable)?;
+    if changes.is_empty() {
+        return Ok(ObjectMigration::Current);
+    }
+    // An edit would wait as long as a flow holds the key. In a workflow it would change the state under the run.
+    if state.queued > 0 || is_workflow && is_running(&engine, &object).await? {
+        return Err(MigrationError::Busy);
+    }
+    let (_, pending) = engine.edit(object, &StateEdit { expected: Some(state.version), replace: false, changes })?;
+    let Ok(Ok(Ok(completion))) = timeout(EDIT_WAIT, pending).await else { return Err(MigrationError::Unknown) };
+    match completion.outcome.kind {
+        Some(OutcomeKind::Failure(failure)) => Err(MigrationError::Refused(failure)),
+        Some(OutcomeKind::Success(_)) | None => Ok(ObjectMigration::Migrated),
+    }
+}
+
+async fn is_running(engine: &Engine, workflow: &ObjectId) -> Result<bool, EngineError> {
+    let run = engine.describe(InvocationId::workflow(&workflow.service, &workflow.key)).await?;
+    Ok(run.is_some_and(|run| run.status != abide_api::Status::Completed))
+}

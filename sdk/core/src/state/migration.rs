@@ -1,0 +1,44 @@
+//! Rewrites stored fields into today's form without running a handler.
+
+use abide_model::command::FieldChange;
+
+use super::StateError;
+use super::fit::state_fit;
+use super::writer::{StateRules, StateWriter, WriterForm, guarded};
+use crate::json::{Sets, equivalent};
+use crate::service::{Executable, Fields};
+
+impl StateRules {
+    /// Returns the changes after which `service` reads `stored` without `migrate`, `removed` or an alias. Runs user code.
+    ///
+    /// Unknown fields are kept. A field with unknown nested members keeps its stored form.
+    ///
+    /// # Errors
+    /// [`StateError`] when the struct cannot read the state, or its code panics.
+    pub fn migration(self, service: &dyn Executable, stored: &Fields) -> Result<Vec<FieldChange>, StateError> {
+        let mut changes = Vec::new();
+        guarded(service, || {
+            let instance = service.instantiate(stored)?;
+            let loaded = instance.fields()?;
+            let mut writer =
+                StateWriter::new(service, instance.layout(), stored, loaded.clone(), WriterForm::Flow, self)?;
+            let mut next = writer.write(service, stored, loaded.clone());
+            let unknown = state_fit(service, stored)?.unknown_members;
+            for (name, value) in &loaded {
+                let is_inside = |path: &str| path.strip_prefix(name).is_some_and(|rest| rest.starts_with(['.', '[']));
+                if let Some(current) = next.get_mut(name)
+                    && !equivalent(current, value, &Sets::ALL)
+                    && !unknown.iter().any(|member| is_inside(&member.path))
+                {
+                    current.clone_from(value);
+                }
+            }
+            let removed = stored.keys().filter(|name| !next.contains_key(*name));
+            changes.extend(removed.map(|name| FieldChange { field: name.clone(), value: None }));
+            let set = next.iter().filter(|(name, value)| stored.get(*name) != Some(value));
+            changes.extend(set.map(|(name, value)| FieldChange { field: name.clone(), value: Some(value.clone()) }));
+            Ok(next)
+        })?;
+        Ok(changes)
+    }
+}
