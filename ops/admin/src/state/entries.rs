@@ -20,7 +20,7 @@ pub(super) async fn list(
     RawQuery(query): RawQuery,
 ) -> Result<Response, AdminError> {
     let parameters = Parameters(query);
-    let object = super::object(&engine, service, key)?;
+    let object = super::stored_object(&engine, service, key).await?;
     let from = parameters.parse("from", first_key)?.max(parameters.parse("after", key_after)?).unwrap_or_default();
     let missing = format!("field `{field}` of {object} is not a stored map or log; the state shows its value");
     let page = engine.entries(object, field, from, parameters.limit()?).await?;

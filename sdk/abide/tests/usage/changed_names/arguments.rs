@@ -1,10 +1,11 @@
 //! Accepted messages whose argument a release cannot decode.
 
-use abide::Schedule;
 use abide::prelude::*;
 use abide::testing::{World, WorldBuilder};
+use abide::{Registry, Schedule};
 use serde_json::json;
 
+use crate::rolling::Trio;
 use crate::{SECOND, assert_fails};
 
 const DELAY: Duration = Duration::from_secs(10);
@@ -99,6 +100,20 @@ fn accepted_messages_with_unreadable_argument_wait_for_rollback() {
         world.deploy(old::builder()).await;
         world.advance(RETRY_TIME).await;
         assert_eq!(keys.map(|key| world.state::<old::Wallet>(key).balance), [5; 6]);
+    });
+}
+
+#[test]
+fn waiting_message_is_reported_after_its_first_attempt() {
+    Trio::run(Registry::builder().bind::<old::Wallet>().build(), async |trio| {
+        trio.deploy(1, Registry::builder().bind::<new::Wallet>().build()).await;
+        trio.lead(1).await;
+        trio.client(2).await.object::<old::Wallet>("a").credit(old::Amount { cents: 5 }).send().await.unwrap();
+        trio.advance(SECOND).await;
+        let problems = trio.engine(2).await.now().await.problems;
+        let [problem] = &problems[..] else { panic!("{problems:#?}") };
+        assert_eq!(problem.name, "Wallet/a/credit");
+        assert!(problem.why.as_ref().unwrap().text.contains("the argument no longer decodes"), "{problem:#?}");
     });
 }
 

@@ -58,11 +58,14 @@ fn yearly(service: &str, handler: &str) -> Schedule {
     Schedule::cron("yearly", "0 3 1 1 *").call(service, handler).key("ann").input("cake")
 }
 
-/// Leaves an object, a delayed message and a declared schedule of `Basket` in the folder.
+/// Leaves an object, a delayed message, a dead letter and a declared schedule of `Basket` in the folder.
 async fn fill(data: &Path) {
     let node = start(data, Server::builder().bind::<old::Basket>().schedule(yearly("Basket", "add"))).await;
     node.client().object::<old::Basket>("ann").add("tea".into()).idempotency_key("once").await.unwrap();
     node.client().object::<old::Basket>("bob").add("milk".into()).send_after(SECOND * 3600).await.unwrap();
+    node.client().call_raw("Basket", Some("ann"), "add", &7).send().await.unwrap();
+    // This call queues behind the bad message, which is a dead letter afterwards.
+    node.client().call_raw("Basket", Some("ann"), "add", &7).await.unwrap_err();
     node.stop().await;
 }
 
@@ -83,6 +86,10 @@ async fn renamed_type_answers_to_both_names() {
     assert_eq!(admin(&node, "GET /services/Cart/keys").await.body["keys"], json!(["ann"]));
     assert_eq!(admin(&node, "GET /services/Cart/state/ann").await.body["fields"]["items"][2], "new");
     assert_eq!(admin(&node, "GET /search?text=cart").await.body["services"], json!(["Basket"]));
+    let letters = admin(&node, "GET /deadletters?service=Cart").await.body;
+    assert_eq!(letters["deadletters"].as_array().unwrap().len(), 1, "{letters}");
+    let quota = request(node.admin(), "PUT /quotas/service/Cart", r#"{"requests_per_second":100}"#).await;
+    assert_eq!(quota.body["name"], "service/Basket");
     let delayed = admin(&node, "GET /invocations?filter=service%3DCart+handler%3Dput+status%3Dscheduled").await.body;
     assert_eq!(delayed["invocations"].as_array().unwrap().len(), 1, "{delayed}");
     for kind in ["state-without-code", "work-without-code", "stale-schedule"] {
