@@ -279,6 +279,10 @@ fn fill(message: &RawMessage, collections: &[CollectionRow], out: &mut JournalEn
         }
         Code::READ_ENTRIES => entries::read(&message.decode()?, collections, out),
         Code::WRITE_ENTRIES => entries::write(&message.decode()?, collections, out),
+        Code::GATE => {
+            out.name = some(message.decode::<PlainCommand>()?.name);
+            out.summary = Some("takes the new path".to_owned());
+        }
         Code::ACQUIRE => {
             let request: PermitRequest = message.decode()?;
             out.summary = Some(permits::limit(&request.limit).to_string());

@@ -90,6 +90,8 @@ codes! {
     WRITE_ENTRIES = 0x7F01, "WriteEntries";
     /// Waits for a permit that a native flow holds until it ends.
     ACQUIRE = 0x7F02, "Acquire";
+    /// A native flow took the new path of a named change. Every feature level stores it like a custom entry.
+    GATE = 0x7F03, "Gate";
     /// Answer to GetLazyState.
     GET_LAZY_STATE_DONE = 0x8002, "GetLazyStateCompletion";
     /// Answer to GetLazyStateKeys.

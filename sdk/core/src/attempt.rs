@@ -20,6 +20,8 @@ mod weight;
 pub(crate) use compare::other_type;
 #[doc(hidden)]
 pub use probe::StepProbe;
+#[doc(hidden)]
+pub use replay::RehearsalReport;
 pub use scope::at_await;
 #[doc(hidden)]
 pub use stored::StoredJournal;

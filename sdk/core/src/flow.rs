@@ -127,6 +127,31 @@ impl Flow {
         self.replay.borrow_mut().facts.random.u128()
     }
 
+    /// Returns whether this flow takes the new path of the change `name`. Use it to add, remove or replace operations while flows are
+    /// in flight.
+    ///
+    /// The result is `false` if older code has journaled an operation or a change of state after this place. Otherwise it is `true`, even
+    /// if the flow already waits for a signal further on, because that wait leaves no journal entry.
+    ///
+    /// ```
+    /// # use abide_sdk::{Flow, Terminal};
+    /// async fn pay(cx: &Flow) -> Result<(), Terminal> {
+    ///     if cx.changed("fraud check") {
+    ///         cx.run("check", || async { Ok(()) }).await?;
+    ///     }
+    ///     cx.run("charge", || async { Ok(()) }).await
+    /// }
+    /// ```
+    ///
+    /// The first call decides for the whole flow, so one name can guard several places. To switch a running loop at its next round,
+    /// put the number of the round into the name.
+    ///
+    /// Once no flow in flight gets `false`, delete the call and keep the new path. Flows that passed the gate continue without it.
+    #[must_use]
+    pub fn changed(&self, name: &str) -> bool {
+        self.replay.borrow_mut().pass_gate(name)
+    }
+
     /// A durable step: runs `action` once everything before it is durable, and journals its value.
     ///
     /// `action` runs again only if it fails, or if the process dies before its value is durable.

@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::attempt::scope;
-use crate::json::{Scan, Sets, equivalent};
+use crate::json::{Recode, Scan, Sets, ValueType, equivalent, recode};
 use crate::observer;
 
 /// The JSON of a value.
@@ -24,15 +24,25 @@ pub(crate) struct Encoded {
 impl Encoded {
     /// Encodes `value` and checks its numbers.
     pub(crate) fn new<T: Serialize>(value: &T) -> Result<Self, String> {
+        Self::of_type(value, None)
+    }
+
+    /// `recode` is present if `T` can be decoded.
+    fn of_type<T: Serialize>(value: &T, recode: Option<Recode>) -> Result<Self, String> {
         let json = to_json(value)?;
-        let scan = Scan::of(value, &json, scope::is_replaying());
+        let is_replaying = scope::is_replaying();
+        if is_replaying {
+            let encode_only = || ValueType::EncodeOnly(Scan::structs_of(value));
+            scope::encoded(&json, recode.map_or_else(encode_only, ValueType::Decodable));
+        }
+        let scan = Scan::of(value, &json, is_replaying);
         let loss = scan.as_ref().and_then(Scan::lost_number);
         Ok(Self { bytes: json.into(), loss, sets: scan.and_then(|scan| scan.sets) })
     }
 
     /// Like [`Encoded::new`], and checks the whole round trip in a test world.
     pub(crate) fn verified<T: Serialize + DeserializeOwned>(value: &T) -> Result<Self, String> {
-        let mut encoded = Self::new(value)?;
+        let mut encoded = Self::of_type(value, Some(recode::<T>))?;
         if encoded.loss.is_none() && observer::is_installed() {
             encoded.loss = round_trip(value).err();
         }

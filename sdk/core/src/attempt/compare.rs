@@ -1,7 +1,8 @@
-//! Compares replayed commands with the journal and describes mismatches.
+//! Compares replayed commands with the journal.
 
-use abide_model::collection::{CollectionChange, EntryChange, WriteEntries};
-use abide_model::error::JOURNAL_MISMATCH;
+pub(super) mod mismatch;
+
+use abide_model::collection::{CollectionChange, CollectionId, EntryChange, WriteEntries};
 use abide_model::permit::PermitRequest;
 use abide_model::protocol::{
     AwakeableResult, Call, Code, CompleteAwakeable, CompletePromise, Failure, GetEagerState, InvocationTarget,
@@ -10,113 +11,171 @@ use abide_model::protocol::{
 };
 use bytes::Bytes;
 
-use crate::json::{Sets, equivalent};
-
-const ADVICE: &str = "the code of a flow must do the same on every execution: keep side effects, time and randomness in \
-                      `cx.run`, `cx.now` and `cx.random`, give changed code another `version`, and keep the previous \
-                      code beside it with `#[handlers(version = …)]`; deploy the previous code again to let this \
-                      invocation finish";
+use crate::collection::key;
+use crate::json::{Difference, Sets, ValueTypes, equivalent};
+pub(crate) use mismatch::other_type;
+use mismatch::shortened;
 
 /// Returns a failure that describes how `issued` differs from journal entry `index`, or `None` if they match.
-pub(super) fn difference(index: u32, recorded: &RawMessage, issued: &RawMessage, sets: &Sets) -> Option<Failure> {
-    if same(recorded, issued, sets) {
+pub(super) fn typed_difference(
+    index: u32,
+    recorded: &RawMessage,
+    issued: &RawMessage,
+    types: &ValueTypes,
+) -> Option<Failure> {
+    if recorded == issued {
         return None;
     }
-    let (journal, code) = (describe(recorded), describe(issued));
-    let detail = if journal == code { " with other arguments" } else { "" };
-    Some(mismatch(index, &journal, &format!("the code did {code}{detail}")))
-}
-
-pub(super) fn ended_early(index: u32, recorded: &RawMessage) -> Failure {
-    mismatch(index, &describe(recorded), "the code ended")
-}
-
-pub(super) fn waits_instead(index: u32, recorded: &RawMessage) -> Failure {
-    mismatch(index, &describe(recorded), "the code waits for something that the journal does not have")
-}
-
-pub(super) fn reads_instead(index: u32, recorded: &RawMessage) -> Failure {
-    mismatch(index, &describe(recorded), "the code did another read of a collection")
-}
-
-pub(crate) fn other_type(what: &str, reason: &str) -> Failure {
-    let text = format!("journal mismatch: the recorded result of {what} does not fit its type: {reason}; {ADVICE}");
-    Failure::new(u32::from(JOURNAL_MISMATCH.0), text)
-}
-
-pub(super) fn unreadable(index: u32, reason: &str) -> Failure {
-    Failure::new(u32::from(JOURNAL_MISMATCH.0), format!("journal entry {index} cannot be read: {reason}"))
-}
-
-fn mismatch(index: u32, journal: &str, code: &str) -> Failure {
-    let text = format!("journal mismatch at entry {index}: the journal says {journal}, but {code}; {ADVICE}");
-    Failure::new(u32::from(JOURNAL_MISMATCH.0), text)
-}
-
-fn same(recorded: &RawMessage, issued: &RawMessage, sets: &Sets) -> bool {
-    if recorded.code != issued.code {
-        return false;
+    if issued.code == Code::SET_STATE {
+        return difference(index, recorded, issued, &types.sets);
     }
-    let both = [recorded, issued];
-    // Times and the answers to reads may differ between attempts.
-    recorded.payload == issued.payload
-        || match recorded.code {
-            Code::SLEEP => equal::<Sleep>(both, sets, |sleep| {
-                sleep.wake_up_time = 0;
-                None
-            }),
-            Code::GET_EAGER_STATE => equal::<GetEagerState>(both, sets, |read| {
-                read.result = None;
-                None
-            }),
-            Code::ONE_WAY_CALL => equal::<OneWayCall>(both, sets, |send| {
-                send.invoke_time = 0;
-                strip_raw_prefix(&mut send.handler_name);
-                Some(&mut send.parameter)
-            }),
-            Code::CALL => equal::<Call>(both, sets, |call| {
-                strip_raw_prefix(&mut call.handler_name);
-                Some(&mut call.parameter)
-            }),
-            Code::SET_STATE => equal::<SetState>(both, sets, |set| set.value.as_mut().map(|value| &mut value.content)),
-            Code::SEND_SIGNAL => equal::<SendSignal>(both, sets, |signal| match &mut signal.result {
-                Some(SignalResult::Value(value)) => Some(&mut value.content),
-                _ => None,
-            }),
-            Code::COMPLETE_AWAKEABLE => equal::<CompleteAwakeable>(both, sets, |complete| match &mut complete.result {
-                Some(AwakeableResult::Value(value)) => Some(&mut value.content),
-                _ => None,
-            }),
-            Code::COMPLETE_PROMISE => equal::<CompletePromise>(both, sets, |complete| match &mut complete.result {
-                Some(PromiseResult::Value(value)) => Some(&mut value.content),
-                _ => None,
-            }),
-            Code::ACQUIRE => equal::<PermitRequest>(both, sets, |request| {
-                (request.limit.max, request.limit.per_ms) = (0, request.limit.per_ms.min(1));
-                None
-            }),
-            Code::WRITE_ENTRIES => same_entries(both),
-            // Results are not scanned for sets. The caller receives the recorded one.
-            Code::OUTPUT => equal::<Output>(both, &Sets::ALL, |output| match &mut output.result {
-                Some(OutputResult::Value(value)) => Some(&mut value.content),
-                _ => None,
-            }),
-            _ => false,
+    if issued.code == Code::WRITE_ENTRIES {
+        return entries_difference(index, recorded, issued, types, &|_| None);
+    }
+    let Some([old, new]) = values([recorded, issued]) else {
+        return Some(mismatch::other_command(index, recorded, issued));
+    };
+    let (subject, difference) = match issued.code {
+        // Results are encoded without a scan. The caller receives the recorded one.
+        Code::OUTPUT => ("the result".to_owned(), Difference::untyped(&text(&old), &text(&new))?),
+        code => {
+            let difference = types.difference(&old, &new, &types.sets)?;
+            let part = if matches!(code, Code::CALL | Code::ONE_WAY_CALL) { "argument of the" } else { "value of the" };
+            (format!("the {part} {}", describe(issued)), difference)
         }
+    };
+    Some(mismatch::changed_value(index, &subject, &difference))
 }
 
-/// Compares the changes of collections. Their values are not scanned for sets, so the order within any array is ignored.
-fn same_entries(both: [&RawMessage; 2]) -> bool {
-    let [Some(recorded), Some(issued)] = both.map(WriteEntries::read) else { return false };
-    let same_entry = |(a, b): (&EntryChange, &EntryChange)| match (&a.value, &b.value) {
-        (Some(one), Some(other)) => a.key == b.key && equivalent(one, other, &Sets::ALL),
-        _ => a == b,
+/// Like [`typed_difference`], for two writes of a state field whose values have the same type.
+pub(super) fn difference(index: u32, recorded: &RawMessage, issued: &RawMessage, sets: &Sets) -> Option<Failure> {
+    let written = |message: &RawMessage| match message.code {
+        Code::SET_STATE => SetState::read(message).map(|set| (set.key, set.value.map(|value| value.content))),
+        Code::CLEAR_STATE => StateKeyCommand::read(message).map(|clear| (clear.key, None)),
+        _ => None,
     };
-    let same_change = |(a, b): (&CollectionChange, &CollectionChange)| {
-        (a.id, a.head, a.removed, a.entries.len()) == (b.id, b.head, b.removed, b.entries.len())
-            && a.entries.iter().zip(&b.entries).all(same_entry)
+    let same_field = written(recorded).zip(written(issued)).filter(|(old, new)| old.0 == new.0);
+    let Some(((field, old), (_, new))) = same_field else {
+        return Some(mismatch::other_command(index, recorded, issued));
     };
-    recorded.changes.len() == issued.changes.len() && recorded.changes.iter().zip(&issued.changes).all(same_change)
+    let is_same = match (&old, &new) {
+        (Some(old), Some(new)) => equivalent(old, new, sets),
+        _ => old == new,
+    };
+    (!is_same).then(|| mismatch::changed_field(index, &text(&field), old.as_deref(), new.as_deref(), sets))
+}
+
+/// Returns the JSON values of two commands that match in everything else. Commands without a value yield empty texts.
+fn values(both: [&RawMessage; 2]) -> Option<[Bytes; 2]> {
+    let [recorded, issued] = both;
+    if recorded.code != issued.code {
+        return None;
+    }
+    // Times and the answers to reads may differ between attempts.
+    match recorded.code {
+        Code::SLEEP => split::<Sleep>(both, |sleep| {
+            sleep.wake_up_time = 0;
+            None
+        }),
+        Code::GET_EAGER_STATE => split::<GetEagerState>(both, |read| {
+            read.result = None;
+            None
+        }),
+        Code::ONE_WAY_CALL => split::<OneWayCall>(both, |send| {
+            send.invoke_time = 0;
+            strip_raw_prefix(&mut send.handler_name);
+            Some(&mut send.parameter)
+        }),
+        Code::CALL => split::<Call>(both, |call| {
+            strip_raw_prefix(&mut call.handler_name);
+            Some(&mut call.parameter)
+        }),
+        Code::SEND_SIGNAL => split::<SendSignal>(both, |signal| match &mut signal.result {
+            Some(SignalResult::Value(value)) => Some(&mut value.content),
+            _ => None,
+        }),
+        Code::COMPLETE_AWAKEABLE => split::<CompleteAwakeable>(both, |complete| match &mut complete.result {
+            Some(AwakeableResult::Value(value)) => Some(&mut value.content),
+            _ => None,
+        }),
+        Code::COMPLETE_PROMISE => split::<CompletePromise>(both, |complete| match &mut complete.result {
+            Some(PromiseResult::Value(value)) => Some(&mut value.content),
+            _ => None,
+        }),
+        Code::ACQUIRE => split::<PermitRequest>(both, |request| {
+            (request.limit.max, request.limit.per_ms) = (0, request.limit.per_ms.min(1));
+            None
+        }),
+        Code::OUTPUT => split::<Output>(both, |output| match &mut output.result {
+            Some(OutputResult::Value(value)) => Some(&mut value.content),
+            _ => None,
+        }),
+        _ => None,
+    }
+}
+
+/// Like [`typed_difference`], for issued changes of collections. `field_of` returns the name of a collection.
+pub(super) fn entries_difference(
+    index: u32,
+    recorded: &RawMessage,
+    issued: &RawMessage,
+    types: &ValueTypes,
+    field_of: &dyn Fn(CollectionId) -> Option<String>,
+) -> Option<Failure> {
+    let other_command = || Some(mismatch::other_command(index, recorded, issued));
+    if recorded.code != issued.code {
+        return other_command();
+    }
+    let [Some(mut old), Some(mut new)] = [recorded, issued].map(WriteEntries::read) else { return other_command() };
+    // Changes are in the order of the struct's fields, which may have moved.
+    old.changes.sort_by_key(|change| change.id);
+    new.changes.sort_by_key(|change| change.id);
+    let target = |change: &CollectionChange| (change.id, change.removed);
+    if !old.changes.iter().map(target).eq(new.changes.iter().map(target)) {
+        return Some(mismatch::mismatch(index, "the code changed other collections than the journal"));
+    }
+    old.changes.iter().zip(&new.changes).find_map(|(old, new)| {
+        let name = || field_of(new.id).map_or("a collection".to_owned(), |field| format!("`{field}`"));
+        if let Some((changed, difference)) = changed_entry(&old.entries, &new.entries, types) {
+            let changed = key::decode(changed).unwrap_or_default().to_string();
+            let subject = format!("the written entry {} of {}", shortened(&changed), name());
+            return Some(mismatch::changed_value(index, &subject, &difference));
+        }
+        // `bytes_added` is not compared, because it follows the encoding of the values.
+        let counters = |change: &CollectionChange| {
+            let closed = if change.head.closed { " and is closed" } else { "" };
+            format!("{} entries from index {}{closed}", change.head.len, change.head.first)
+        };
+        (old.head != new.head).then(|| {
+            let finding =
+                format!("{} has {} in the journal, but {} in this code", name(), counters(old), counters(new));
+            mismatch::mismatch(index, &finding)
+        })
+    })
+}
+
+/// Returns the first key that two lists of changes treat differently. Both are sorted by key.
+fn changed_entry<'a>(
+    recorded: &'a [EntryChange],
+    issued: &'a [EntryChange],
+    types: &ValueTypes,
+) -> Option<(&'a Bytes, Difference)> {
+    let shown = |entry: &EntryChange| entry.value.as_deref().map_or("removed".to_owned(), text);
+    (0..recorded.len().max(issued.len())).find_map(|place| match (recorded.get(place), issued.get(place)) {
+        (Some(old), Some(new)) if old.key == new.key => {
+            let difference = match (&old.value, &new.value) {
+                // Entries are not scanned for sets, so the order within any array is ignored.
+                (Some(old), Some(new)) => types.difference(old, new, &Sets::ALL)?,
+                (None, None) => return None,
+                _ => Difference::whole(Some(&shown(old)), Some(&shown(new))),
+            };
+            Some((&new.key, difference))
+        }
+        (Some(old), new) if new.is_none_or(|new| old.key < new.key) => {
+            Some((&old.key, Difference::whole(Some(&shown(old)), None)))
+        }
+        (_, new) => new.map(|new| (&new.key, Difference::whole(None, Some(&shown(new))))),
+    })
 }
 
 /// Journals of earlier releases name the handler `fn r#type` with its prefix.
@@ -126,15 +185,15 @@ fn strip_raw_prefix(handler: &mut String) {
     }
 }
 
-/// Compares two messages. `normalize` clears the fields that may differ, and returns the JSON, which is compared by value.
-fn equal<M: DecodedMessage>(both: [&RawMessage; 2], sets: &Sets, normalize: fn(&mut M) -> Option<&mut Bytes>) -> bool {
+/// Returns the JSON of two messages if they match otherwise. `normalize` clears the fields that may differ, and returns the JSON.
+fn split<M: DecodedMessage>(both: [&RawMessage; 2], normalize: fn(&mut M) -> Option<&mut Bytes>) -> Option<[Bytes; 2]> {
     let read = |message: &RawMessage| {
         let mut decoded = M::read(message)?;
         let json = normalize(&mut decoded).map(std::mem::take).unwrap_or_default();
         Some((decoded, json))
     };
-    let [Some(recorded), Some(issued)] = both.map(read) else { return false };
-    recorded.0 == issued.0 && equivalent(&recorded.1, &issued.1, sets)
+    let [Some(recorded), Some(issued)] = both.map(read) else { return None };
+    (recorded.0 == issued.0).then_some([recorded.1, issued.1])
 }
 
 /// Completion ids that a command uses.
@@ -188,7 +247,6 @@ fn describe(message: &RawMessage) -> String {
         Code::GET_INVOCATION_OUTPUT => {
             InvocationTarget::read(message).map(|target| format!("look at the output of {}", target.invocation_id))
         }
-        Code::READ_ENTRIES => Some("a read of a collection".to_owned()),
         Code::WRITE_ENTRIES => Some("a change of a collection".to_owned()),
         Code::ACQUIRE => PermitRequest::read(message).map(|request| format!("wait for limit `{}`", request.limit.name)),
         Code::OUTPUT => Output::read(message).map(|output| match output.result {
@@ -207,15 +265,6 @@ fn target(service: &str, key: &str, handler: &str) -> String {
 
 fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
-}
-
-fn shortened(text: &str) -> String {
-    const SHOWN: usize = 60;
-    let mut shown: String = text.chars().take(SHOWN).collect();
-    if shown.len() < text.len() {
-        shown.push('…');
-    }
-    format!("`{shown}`")
 }
 
 trait DecodedMessage: PartialEq + Sized {
@@ -260,8 +309,8 @@ mod tests {
 
     #[test]
     fn sleep_matches_by_completion_but_not_time() {
-        assert_eq!(difference(1, &sleep(5, 1), &sleep(9, 1), &Sets::default()), None);
-        let failure = difference(1, &sleep(5, 1), &sleep(5, 2), &Sets::default()).unwrap();
+        assert_eq!(typed_difference(1, &sleep(5, 1), &sleep(9, 1), &ValueTypes::default()), None);
+        let failure = typed_difference(1, &sleep(5, 1), &sleep(5, 2), &ValueTypes::default()).unwrap();
         assert_eq!(failure.code, 570);
         assert!(failure.message.contains("entry 1") && failure.message.contains("sleep (completion 2)"), "{failure:?}");
     }

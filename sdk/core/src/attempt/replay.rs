@@ -5,9 +5,12 @@ mod conversion;
 mod cursor;
 mod entries;
 mod failures;
+mod gates;
+mod history;
 mod operations;
 mod outgoing;
 mod permits;
+mod reads;
 mod results;
 mod reveals;
 mod state;
@@ -26,13 +29,17 @@ use abide_model::protocol::{
 use abide_model::table::JournalRow;
 use bytes::Bytes;
 
+use super::compare::mismatch;
 use super::stored::StoredJournal;
-use super::{AttemptError, AttemptStart, Clock, compare};
+use super::{AttemptError, AttemptStart, Clock};
+use crate::json::ValueType;
 use crate::random::Random;
 use crate::service::{HandlerResult, Kind};
 use cursor::{JournalCursor, RecordedCommand};
 use entries::FlowEntries;
 use failures::StepFailures;
+use gates::Gates;
+pub use gates::RehearsalReport;
 pub(crate) use operations::{OpId, OpResult};
 use operations::{OpKind, Operations};
 use outgoing::Outgoing;
@@ -45,7 +52,7 @@ use steps::StepStarts;
 /// Checks that a body decodes as the type that an awakeable expects.
 pub(crate) type BodyCheck = fn(&[u8]) -> Result<(), String>;
 
-/// The values that a flow's context returns without a journal entry.
+/// The values that a flow's context returns without an operation.
 pub(crate) struct FlowFacts {
     pub(crate) key: Option<String>,
     pub(crate) headers: Vec<Header>,
@@ -55,6 +62,7 @@ pub(crate) struct FlowFacts {
     /// Whether promises are available.
     pub(crate) workflow: bool,
     shared: bool,
+    gates: Gates,
 }
 
 /// The findings of a replay in which no step starts.
@@ -104,6 +112,7 @@ impl Replay {
             random: Random::new(id.seed()),
             workflow: kind == Kind::Workflow,
             shared: start.shared,
+            gates: Gates::default(),
         };
         let mut replay = Self {
             id,
@@ -124,9 +133,9 @@ impl Replay {
         };
         for (message, index) in rows {
             if message.code.is_notification() {
-                replay.results.push(ResultEvent::decode(&message).map_err(malformed)?);
+                replay.results.push(ResultEvent::decode(index, &message).map_err(malformed)?);
             } else {
-                replay.queue_command(RecordedCommand { index, message });
+                replay.queue_command(RecordedCommand { index, message }).map_err(malformed)?;
             }
         }
         if let Some(stored) = stored {
@@ -137,15 +146,21 @@ impl Replay {
         Ok((replay, input.value.map(|value| value.content).unwrap_or_default()))
     }
 
-    fn queue_command(&mut self, command: RecordedCommand) {
-        if command.message.code == Code::ACQUIRE {
-            self.note_acquire(&command);
+    fn queue_command(&mut self, command: RecordedCommand) -> Result<(), String> {
+        match command.message.code {
+            Code::GATE => self.restore_gate(&command)?,
+            Code::ACQUIRE => {
+                self.note_acquire(&command);
+                self.journal.push(command);
+            }
+            Code::READ_ENTRIES => self.entries.push_read(command),
+            Code::WRITE_ENTRIES => {
+                self.entries.push_write(command.clone());
+                self.journal.push(command);
+            }
+            _ => self.journal.push(command),
         }
-        if command.message.code == Code::READ_ENTRIES {
-            self.entries.push_read(command);
-        } else {
-            self.journal.push(command);
-        }
+        Ok(())
     }
 
     /// Queues the entries of a stored journal from index `from` on, without their large payloads.
@@ -156,13 +171,13 @@ impl Replay {
             let message = self.journal.store().read(index)?;
             if !message.code.is_notification() {
                 let message = self.journal.store().unload(index, message);
-                self.queue_command(RecordedCommand { index, message });
+                self.queue_command(RecordedCommand { index, message })?;
                 continue;
             }
-            let mut event = ResultEvent::decode(&message)?;
+            let mut event = ResultEvent::decode(index, &message)?;
             if message.payload.len() > StoredJournal::KEPT_BYTES_MAX {
                 event.result = Ok(NotificationResult::Void(Void {}));
-                event.unloaded = Some(index);
+                event.is_unloaded = true;
             }
             self.results.push(event);
         }
@@ -172,9 +187,12 @@ impl Replay {
     /// Removes an event and loads its result. Fails the attempt if the result cannot be read.
     fn take_event(&mut self, place: usize) -> Option<ResultEvent> {
         let event = self.results.remove(place)?;
-        let Some(index) = event.unloaded else { return Some(event) };
-        let loaded = self.journal.store().read(index).and_then(|message| ResultEvent::decode(&message));
-        loaded.inspect_err(|reason| self.fail(compare::unreadable(index, reason), None)).ok()
+        if !event.is_unloaded {
+            return Some(event);
+        }
+        let index = event.index;
+        let loaded = self.journal.store().read(index).and_then(|message| ResultEvent::decode(index, &message));
+        loaded.inspect_err(|reason| self.fail(mismatch::unreadable(index, reason), None)).ok()
     }
 
     pub(super) fn rehearse(&mut self) {
@@ -190,6 +208,10 @@ impl Replay {
     /// Returns whether the journal has commands that the code has not issued yet.
     pub(super) fn is_replaying(&self) -> bool {
         self.journal.is_replaying()
+    }
+
+    pub(super) fn add_type(&mut self, json: &str, value_type: ValueType) {
+        self.journal.add_type(json, value_type);
     }
 
     pub(crate) fn now(&self) -> Millis {
@@ -230,6 +252,7 @@ impl Replay {
                 if message.code != Code::OUTPUT {
                     self.introduce();
                 }
+                self.journal.reach(u32::MAX);
                 self.outgoing.emit(message);
             } else if let Err(failure) = self.journal.advance(&message) {
                 self.fail(failure, None);
@@ -264,7 +287,7 @@ impl Replay {
         if self.failure.is_some() {
             return;
         }
-        match self.journal.mismatch(compare::ended_early) {
+        match self.journal.mismatch(mismatch::ended_early) {
             Some(failure) => self.fail(failure, None),
             None => self.outgoing.emit(RawMessage::new(Code::END, &End {})),
         }
@@ -294,7 +317,7 @@ impl Replay {
             return None;
         }
         self.drop_passed_acquires();
-        self.journal.mismatch(compare::waits_instead)
+        self.journal.mismatch(mismatch::waits_instead)
     }
 
     pub(super) fn polled_by(&mut self, waker: &Waker) {

@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use super::replay::Replay;
 use crate::entity::Entity;
+use crate::json::ValueType;
 use crate::state::capture::{capture, save};
 
 thread_local! {
@@ -47,6 +48,13 @@ pub fn at_await<T: Entity>(entity: &T) {
 /// Returns whether this thread is polling a flow that has journal entries left to replay.
 pub(crate) fn is_replaying() -> bool {
     CURRENT.with_borrow(|replay| replay.as_ref().is_some_and(|replay| replay.borrow().is_replaying()))
+}
+
+/// Reports the type of a value that a replaying flow has encoded as `json`.
+pub(crate) fn encoded(json: &str, value_type: ValueType) {
+    if let Some(replay) = CURRENT.with_borrow(Clone::clone) {
+        replay.borrow_mut().add_type(json, value_type);
+    }
 }
 
 /// Marks the code of a step until it is dropped.

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 /// Nesting depth below which only equal texts match. `serde_json` decodes no deeper.
-const DEPTH_MAX: usize = 128;
+pub(super) const DEPTH_MAX: usize = 128;
 
 /// Relative difference up to which floats match. Earlier releases decoded some floats with an error in the last digit, and
 /// their journals contain values computed from those.
@@ -35,12 +35,12 @@ impl Sets {
         }
     }
 
-    fn contains(&self, json: &str) -> bool {
+    pub(super) fn contains(&self, json: &str) -> bool {
         self.all || self.known.contains(&hash(json))
     }
 }
 
-fn hash(json: &str) -> u64 {
+pub(super) fn hash(json: &str) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(json)
 }
 

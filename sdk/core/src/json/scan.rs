@@ -5,6 +5,7 @@ use serde::ser::{self, Serializer};
 use serde_json::{Error, Result};
 
 use super::Sets;
+use super::difference::Structs;
 
 /// The occurrences of one kind of value.
 #[derive(Default)]
@@ -32,6 +33,8 @@ pub(crate) struct Scan {
     null_somes: Occurrences,
     /// The hash sets, if requested.
     pub(crate) sets: Option<Sets>,
+    /// The structs, if requested.
+    structs: Option<Structs>,
 }
 
 impl Scan {
@@ -43,6 +46,17 @@ impl Scan {
         let mut scan = Self { sets: with_sets.then(Sets::default), ..Self::default() };
         value.serialize(&mut scan).ok()?;
         Some(scan)
+    }
+
+    /// Returns the structs in `value`.
+    pub(crate) fn structs_of<T: Serialize + ?Sized>(value: &T) -> Structs {
+        let mut scan = Self { structs: Some(Structs::default()), ..Self::default() };
+        value.serialize(&mut scan).ok().and(scan.structs).unwrap_or_default()
+    }
+
+    fn container(&mut self, is_struct: bool) -> Container<'_> {
+        let members = (is_struct && self.structs.is_some()).then(Box::default);
+        Container { scan: self, index: 0, members }
     }
 
     /// Describes the first number that JSON cannot hold.
@@ -83,10 +97,10 @@ macro_rules! leaves {
 }
 
 macro_rules! containers {
-    ($($kind:ident $method:ident($($type:ty),*))*) => {$(
+    ($is_struct:literal: $($kind:ident $method:ident($($type:ty),*))*) => {$(
         type $kind = Container<'a>;
 
-        fn $method(self, $(_: $type),*) -> Result<Container<'a>> { Ok(Container { scan: self, index: 0 }) }
+        fn $method(self, $(_: $type),*) -> Result<Container<'a>> { Ok(self.container($is_struct)) }
     )*};
 }
 
@@ -105,13 +119,22 @@ impl<'a> Serializer for &'a mut Scan {
     leaves! { true: serialize_none() serialize_unit() serialize_unit_struct(&'static str) }
 
     containers! {
-        SerializeSeq serialize_seq(Option<usize>)
+        false: SerializeSeq serialize_seq(Option<usize>)
         SerializeTuple serialize_tuple(usize)
         SerializeTupleStruct serialize_tuple_struct(&'static str, usize)
         SerializeTupleVariant serialize_tuple_variant(&'static str, u32, &'static str, usize)
-        SerializeMap serialize_map(Option<usize>)
-        SerializeStruct serialize_struct(&'static str, usize)
+    }
+
+    containers! {
+        true: SerializeStruct serialize_struct(&'static str, usize)
         SerializeStructVariant serialize_struct_variant(&'static str, u32, &'static str, usize)
+    }
+
+    type SerializeMap = Container<'a>;
+
+    /// A struct with `#[serde(flatten)]` is written as a map of unknown length.
+    fn serialize_map(self, len: Option<usize>) -> Result<Container<'a>> {
+        Ok(self.container(len.is_none()))
     }
 
     fn serialize_f32(self, value: f32) -> Result<bool> {
@@ -166,15 +189,40 @@ impl<'a> Serializer for &'a mut Scan {
 pub(crate) struct Container<'a> {
     scan: &'a mut Scan,
     index: usize,
+    /// Present for a struct, if the scan collects them.
+    members: Option<Box<StructMembers>>,
+}
+
+#[derive(Default)]
+struct StructMembers {
+    written: Vec<String>,
+    skipped: Vec<&'static str>,
 }
 
 impl Container<'_> {
+    fn finish(self) -> Result<bool> {
+        if let (Some(members), Some(structs)) = (self.members, &mut self.scan.structs) {
+            structs.insert(members.written, members.skipped);
+        }
+        Ok(false)
+    }
+
+    fn skip(&mut self, name: &'static str) -> Result<()> {
+        if let Some(members) = &mut self.members {
+            members.skipped.push(name);
+        }
+        Ok(())
+    }
+
     fn element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
         self.index += 1;
         self.scan.nested(value, || format!("[{}]", self.index - 1))
     }
 
     fn field<T: Serialize + ?Sized>(&mut self, name: &str, value: &T) -> Result<()> {
+        if let Some(members) = &mut self.members {
+            members.written.push(name.to_owned());
+        }
         self.scan.nested(value, || format!(".{name}"))
     }
 }
@@ -189,8 +237,12 @@ macro_rules! members {
                 self.$target($($name,)? value)
             }
 
+            $(fn skip_field(&mut self, $name: &'static str) -> Result<()> {
+                self.skip($name)
+            })?
+
             fn end(self) -> Result<bool> {
-                Ok(false)
+                self.finish()
             }
         }
     )*};
@@ -219,10 +271,15 @@ impl ser::SerializeMap for Container<'_> {
     }
 
     fn serialize_entry<K: Serialize + ?Sized, V: Serialize + ?Sized>(&mut self, key: &K, value: &V) -> Result<()> {
+        if let Some(members) = &mut self.members
+            && let Ok(serde_json::Value::String(name)) = serde_json::to_value(key)
+        {
+            members.written.push(name);
+        }
         self.scan.nested(value, || format!("[{}]", serde_json::to_string(key).unwrap_or_default()))
     }
 
     fn end(self) -> Result<bool> {
-        Ok(false)
+        self.finish()
     }
 }

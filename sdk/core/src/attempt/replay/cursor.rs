@@ -5,11 +5,12 @@ use std::ops::Range;
 
 use abide_model::protocol::{Code, Failure, RawMessage};
 
-use crate::attempt::compare;
+use crate::attempt::compare::{self, mismatch};
 use crate::attempt::stored::{StoredJournal, UnloadedEntries};
-use crate::json::Sets;
+use crate::json::{Sets, ValueType, ValueTypes};
 
 /// A command and its index in the journal.
+#[derive(Clone)]
 pub(super) struct RecordedCommand {
     pub(super) index: u32,
     pub(super) message: RawMessage,
@@ -21,8 +22,9 @@ pub(super) struct JournalCursor {
     /// Large commands of a stored journal have no payload here.
     remaining: VecDeque<RecordedCommand>,
     unloaded: UnloadedEntries,
-    /// The hash sets in the values that were encoded during replay.
-    sets: Sets,
+    types: ValueTypes,
+    /// The index of the latest entry whose command the code has issued, or whose result it has seen.
+    reached: u32,
 }
 
 impl JournalCursor {
@@ -44,12 +46,35 @@ impl JournalCursor {
         !self.remaining.is_empty()
     }
 
+    /// Returns the index of the next command, or `u32::MAX` if none remains.
+    pub(super) fn next_index(&self) -> u32 {
+        self.remaining.front().map_or(u32::MAX, |command| command.index)
+    }
+
+    /// Records that the code has passed entry `index`.
+    pub(super) fn reach(&mut self, index: u32) {
+        self.reached = self.reached.max(index);
+    }
+
+    /// Returns the indices at which an earlier attempt has journaled the reads that the code makes now.
+    pub(super) fn current_span(&self) -> Range<u32> {
+        self.reached..self.next_index()
+    }
+
     pub(super) fn sets(&self) -> &Sets {
-        &self.sets
+        &self.types.sets
+    }
+
+    pub(super) fn types(&self) -> &ValueTypes {
+        &self.types
+    }
+
+    pub(super) fn add_type(&mut self, json: &str, value_type: ValueType) {
+        self.types.insert(json, value_type);
     }
 
     pub(super) fn add_sets(&mut self, sets: Option<Sets>) {
-        self.sets.extend(sets);
+        self.types.sets.extend(sets);
     }
 
     /// Iterates over the remaining commands without loading them. Small commands and reads of state have their payload.
@@ -70,7 +95,7 @@ impl JournalCursor {
         let index = command.index;
         match self.unloaded.whole(index, &command.message) {
             Ok(message) => Ok(RecordedCommand { index, message }),
-            Err(reason) => Err(compare::unreadable(index, &reason)),
+            Err(reason) => Err(mismatch::unreadable(index, &reason)),
         }
     }
 
@@ -97,7 +122,7 @@ impl JournalCursor {
     /// Describes how `issued` differs from the command at `place`. Returns `None` if they match, and past the end.
     pub(super) fn difference(&self, place: usize, issued: &RawMessage) -> Option<Failure> {
         match self.peek(place)? {
-            Ok(recorded) => compare::difference(recorded.index, &recorded.message, issued, &self.sets),
+            Ok(recorded) => compare::typed_difference(recorded.index, &recorded.message, issued, &self.types),
             Err(failure) => Some(failure),
         }
     }
@@ -105,6 +130,7 @@ impl JournalCursor {
     /// Drops the next command, and fails if `issued` differs from it.
     pub(super) fn advance(&mut self, issued: &RawMessage) -> Result<(), Failure> {
         let difference = self.difference(0, issued);
+        self.reach(self.next_index());
         self.drop_next(1);
         difference.map_or(Ok(()), Err)
     }

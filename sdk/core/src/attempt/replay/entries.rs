@@ -1,19 +1,25 @@
 //! Journals a flow's reads and writes of collections.
 //!
 //! A read enters the journal before every command that is not emitted yet, so a journaled command never depends on a read that is
-//! missing. Replay takes the first recorded read with the same query, because code that iterates a hash set reads in another order each time.
+//! missing. A recorded read is valid only at its place: between the same two writes in an exclusive flow, and between the same
+//! commands and results in a shared one. Replay ignores the reads that the code no longer makes.
+//!
+//! A read that the code has gained is answered from the [`EntryHistory`] in an exclusive flow, and with newer entries in a shared
+//! one. The answers that it needs from the store are journaled *late*, before the flow can change them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
+use std::ops::Range;
 
 use abide_model::collection::{
     CollectionChange, CollectionId, EntryAnswer, EntryQuery, QueryKind, ReadEntries, WriteEntries,
 };
 use abide_model::command::Next;
 use abide_model::protocol::{Code, Failure, RawMessage};
-use bytes::Bytes;
 
+use super::history::{EntryHistory, Unanswered};
+use super::reads::{LATE_READ_LIMIT, QueryKey, RecordedReads, key_of};
 use super::{RecordedCommand, Replay};
-use crate::attempt::compare;
+use crate::attempt::compare::{self, mismatch};
 use crate::collection::handle::{CollectionHandle, take_changes};
 use crate::collection::source::EntrySource;
 use crate::random::Random;
@@ -23,25 +29,38 @@ use crate::service::Fields;
 pub(super) struct FlowEntries {
     /// Includes every journaled write, so replayed writes are not applied again.
     source: Option<EntrySource>,
-    /// Journaled reads that the code has not repeated yet.
-    recorded: VecDeque<RecordedCommand>,
-    /// The reads that a search has passed in `recorded`.
-    passed: BTreeMap<QueryKey, VecDeque<RecordedCommand>>,
-    /// The number of reads so far.
-    reads: u64,
+    reads: RecordedReads,
+    /// The journaled writes, in order.
+    writes: Vec<RecordedCommand>,
+    /// Built for the first read that the journal lacks.
+    history: Option<EntryHistory>,
+    /// The answers that this attempt has taken from the store during replay.
+    late: BTreeMap<QueryKey, EntryAnswer>,
+    /// Whether this attempt has emitted a write, which outdates all recorded reads.
+    has_written: bool,
+    /// The number of collections that this attempt has created.
+    created: u64,
 }
 
 impl FlowEntries {
     pub(super) fn push_read(&mut self, read: RecordedCommand) {
-        self.recorded.push_back(read);
+        self.reads.push(read);
+    }
+
+    pub(super) fn push_write(&mut self, write: RecordedCommand) {
+        self.writes.push(write);
+    }
+
+    /// Returns the journal indices between the two writes around entry `now`.
+    fn between_writes(&self, now: u32) -> Range<u32> {
+        let (earlier, later) = self.writes.split_at(self.writes.partition_point(|write| write.index < now));
+        earlier.last().map_or(0, |write| write.index)..later.first().map_or(u32::MAX, |write| write.index)
     }
 }
 
-/// A query without the size of its page. That size may differ between builds, and the answer states where it ends.
-type QueryKey = (i32, CollectionId, Bytes, Bytes);
-
-fn key_of(query: &EntryQuery) -> QueryKey {
-    (query.kind, query.id, query.from.clone(), query.to.clone())
+fn read_source(source: Option<&EntrySource>, query: &EntryQuery) -> Result<EntryAnswer, Failure> {
+    let Some(source) = source else { return Ok(EntryAnswer::default()) };
+    source.answer(query).map_err(|error| Failure::new(500, error.to_string()))
 }
 
 impl Replay {
@@ -51,50 +70,77 @@ impl Replay {
 
     /// Returns the recorded answer, or reads and journals it. After a failure, every answer is empty.
     pub(crate) fn read_entries(&mut self, query: EntryQuery) -> EntryAnswer {
-        self.entries.reads += 1;
         if self.failure.is_some() {
             return EntryAnswer::default();
         }
-        let answer =
-            self.replay_read(&query).and_then(|recorded| recorded.map_or_else(|| self.journal_read(query), Ok));
-        answer.map_err(|failure| self.fail(failure, None)).unwrap_or_default()
+        self.answer(query).map_err(|failure| self.fail(failure, None)).unwrap_or_default()
     }
 
-    /// Returns `None` once all recorded reads are used.
-    fn replay_read(&mut self, query: &EntryQuery) -> Result<Option<EntryAnswer>, Failure> {
-        let wanted = key_of(query);
-        if let Some(recorded) = self.entries.passed.get_mut(&wanted).and_then(VecDeque::pop_front) {
-            return Ok(Some(self.decode_read(&recorded)?.answer));
+    fn answer(&mut self, query: EntryQuery) -> Result<EntryAnswer, Failure> {
+        if self.entries.has_written {
+            return self.journal_read(query);
         }
-        let mut mismatch = None;
-        while let Some(recorded) = self.entries.recorded.pop_front() {
-            let read = self.decode_read(&recorded)?;
-            let key = key_of(&read.query);
-            if key == wanted {
-                return Ok(Some(read.answer));
+        let is_head = query.kind() == QueryKind::Head;
+        let window = if is_head {
+            // A collection reads its head before its first write and after each streaming step, wherever the code first uses it.
+            0..u32::MAX
+        } else if self.facts.shared {
+            self.journal.current_span()
+        } else {
+            self.entries.between_writes(self.journal.next_index())
+        };
+        let with_late = is_head || !self.facts.shared;
+        if let Some(answer) = self.entries.reads.take(&self.journal, &query, &window, with_late)? {
+            return Ok(answer);
+        }
+        if !self.is_replaying() {
+            return self.journal_read(query);
+        }
+        let is_creation = query.kind() == QueryKind::Create;
+        let describe = if is_creation { mismatch::creates_instead } else { mismatch::reads_lost_entries };
+        self.answer_new_read(&query, &window).map_err(|unanswered| match unanswered {
+            Unanswered::Failed(failure) => failure,
+            Unanswered::Lost => self.journal.mismatch(describe).expect("a command remains during replay"),
+        })
+    }
+
+    /// Answers a read that the journal does not have in `window`.
+    fn answer_new_read(&mut self, query: &EntryQuery, window: &Range<u32>) -> Result<EntryAnswer, Unanswered> {
+        let FlowEntries { source, reads, writes, history, late, .. } = &mut self.entries;
+        let stored_head = source.as_ref().and_then(|source| source.head(query.id));
+        let mut read_store = |query: &EntryQuery| -> Result<EntryAnswer, Failure> {
+            if let Some(answer) = late.get(&key_of(query)) {
+                return Ok(answer.clone());
             }
-            mismatch.get_or_insert_with(|| compare::reads_instead(recorded.index, &recorded.message));
-            self.entries.passed.entry(key).or_default().push_back(recorded);
+            let answer = read_source(source.as_ref(), query)?;
+            let read = ReadEntries { query: EntryQuery { limit: LATE_READ_LIMIT, ..query.clone() }, answer };
+            self.outgoing.defer(RawMessage::new(Code::READ_ENTRIES, &read));
+            late.insert(key_of(query), read.answer.clone());
+            Ok(read.answer)
+        };
+        if self.facts.shared {
+            return match reads.nearest(&self.journal, query, window)? {
+                Some(answer) => Ok(answer),
+                None if stored_head.is_some() => Ok(read_store(query)?),
+                None => Err(Unanswered::Lost),
+            };
         }
-        mismatch.map_or(Ok(None), Err)
-    }
-
-    fn decode_read(&self, recorded: &RecordedCommand) -> Result<ReadEntries, Failure> {
-        let whole = self.journal.load(recorded)?.message;
-        whole.decode().map_err(|error| compare::unreadable(recorded.index, &error.to_string()))
+        let history = match history {
+            Some(history) => history,
+            None => history.insert(EntryHistory::new(&self.journal, [reads.all(), writes].concat())?),
+        };
+        history.answer(&self.journal, query, self.journal.next_index(), stored_head, &mut read_store)
     }
 
     fn journal_read(&mut self, query: EntryQuery) -> Result<EntryAnswer, Failure> {
-        if let Some(failure) = self.journal.mismatch(compare::reads_instead) {
-            return Err(failure);
-        }
-        let answer = match (query.kind(), &self.entries.source) {
-            (QueryKind::Create, _) => {
-                let nonce = Random::new(self.id.seed().wrapping_add(self.entries.reads)).u64();
-                EntryAnswer { id: Some(CollectionId { created_at: self.now().0, nonce }), ..EntryAnswer::default() }
-            }
-            (_, Some(source)) => source.answer(&query).map_err(|error| Failure::new(500, error.to_string()))?,
-            (_, None) => EntryAnswer::default(),
+        let answer = if query.kind() == QueryKind::Create {
+            // Each creation adds a read to the journal, so no two of them get the same number.
+            self.entries.created += 1;
+            let number = self.entries.reads.all().len() as u64 + self.entries.created;
+            let nonce = Random::new(self.id.seed().wrapping_add(number)).u64();
+            EntryAnswer { id: Some(CollectionId { created_at: self.now().0, nonce }), ..EntryAnswer::default() }
+        } else {
+            read_source(self.entries.source.as_ref(), &query)?
         };
         self.introduce();
         let read = ReadEntries { query, answer };
@@ -120,9 +166,24 @@ impl Replay {
         };
         if !self.is_replaying() {
             self.emit_entries(Code::WRITE_ENTRIES, &write);
-        } else if let Err(failure) = self.journal.advance(&RawMessage::new(Code::WRITE_ENTRIES, &write)) {
+        } else if let Some(failure) = self.replay_write(&write, collections) {
             self.fail(failure, None);
         }
+    }
+
+    /// Drops the next command of the journal, and returns the failure if it differs from `write`.
+    fn replay_write(&mut self, write: &WriteEntries, collections: &[CollectionHandle]) -> Option<Failure> {
+        let recorded = match self.journal.peek(0)? {
+            Ok(recorded) => recorded,
+            Err(failure) => return Some(failure),
+        };
+        self.journal.drop_next(1);
+        let field_of = |id| {
+            let mut states = collections.iter().map(CollectionHandle::lock);
+            states.find(|state| state.id == Some(id))?.field.clone()
+        };
+        let issued = RawMessage::new(Code::WRITE_ENTRIES, write);
+        compare::entries_difference(recorded.index, &recorded.message, &issued, self.journal.types(), &field_of)
     }
 
     /// Emits the output of a running step.
@@ -131,6 +192,7 @@ impl Replay {
     }
 
     fn emit_entries(&mut self, code: Code, write: &WriteEntries) {
+        self.entries.has_written = true;
         self.entries.source.get_or_insert_default().apply(&write.changes);
         self.outgoing.emit(RawMessage::new(code, write));
     }

@@ -1,6 +1,6 @@
 //! The messages of an attempt on their way to the journal: staged, emitted, flushed and committed.
 
-use abide_model::protocol::RawMessage;
+use abide_model::protocol::{Code, RawMessage};
 
 #[derive(Default)]
 pub(super) struct Outgoing {
@@ -9,6 +9,8 @@ pub(super) struct Outgoing {
     staged_count: u64,
     /// Messages for the next flush.
     emitted: Vec<RawMessage>,
+    /// Late reads and open gates. They are needed only once the journal grows.
+    deferred: Vec<RawMessage>,
     /// Requests and releases of permits. They are apart from `emitted`, so that one request does not delay the next.
     permits: Vec<RawMessage>,
     flushed: u64,
@@ -35,7 +37,17 @@ impl Outgoing {
         std::mem::take(&mut self.staged)
     }
 
+    /// Holds `message` back until another message is emitted.
+    pub(super) fn defer(&mut self, message: RawMessage) {
+        self.deferred.push(message);
+    }
+
     pub(super) fn emit(&mut self, message: RawMessage) {
+        if !self.deferred.is_empty() {
+            // A read does not commit the flow to the path after a gate.
+            let is_due = |held: &mut RawMessage| message.code != Code::READ_ENTRIES || held.code == Code::READ_ENTRIES;
+            self.emitted.extend(self.deferred.extract_if(.., is_due));
+        }
         self.emitted.push(message);
     }
 

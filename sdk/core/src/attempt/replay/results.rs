@@ -11,12 +11,14 @@ pub(super) struct ResultEvent {
     pub(super) on: NotificationId,
     pub(super) code: Code,
     pub(super) result: OpResult,
-    /// The index of its entry, if the result was left in the store.
-    pub(super) unloaded: Option<u32>,
+    /// The index of its entry. It is `u32::MAX` for a step of this attempt.
+    pub(super) index: u32,
+    /// Whether the result was left in the store.
+    pub(super) is_unloaded: bool,
 }
 
 impl ResultEvent {
-    pub(super) fn decode(message: &RawMessage) -> Result<Self, String> {
+    pub(super) fn decode(index: u32, message: &RawMessage) -> Result<Self, String> {
         let Notification { id, result } = message.decode().map_err(|error| error.to_string())?;
         let on = id.ok_or_else(|| format!("{} without an id", message.code))?;
         let result = match result {
@@ -24,7 +26,7 @@ impl ResultEvent {
             Some(result) => Ok(result),
             None => Ok(NotificationResult::Void(Void {})),
         };
-        Ok(Self { on, code: message.code, result, unloaded: None })
+        Ok(Self { on, code: message.code, result, index, is_unloaded: false })
     }
 
     pub(super) fn is_cancel(&self) -> bool {

@@ -6,7 +6,7 @@ use abide_model::protocol::Code;
 use abide_model::table::{Awaiting, JournalRow};
 
 use super::{OpId, Replay, ResultEvent, cancel_message};
-use crate::attempt::compare;
+use crate::attempt::compare::mismatch;
 use crate::observer::{self, AwaitPoint, Observer};
 
 /// The test world's view of the flow.
@@ -38,12 +38,12 @@ impl Replay {
         if !message.code.is_notification() || message.code == Code::RUN_DONE {
             return;
         }
-        match ResultEvent::decode(&message) {
+        match ResultEvent::decode(index, &message) {
             Ok(event) => {
                 self.observation.held &= !event.is_cancel();
                 self.results.push(event);
             }
-            Err(reason) => self.fail(compare::unreadable(index, &reason), None),
+            Err(reason) => self.fail(mismatch::unreadable(index, &reason), None),
         }
     }
 
@@ -64,6 +64,7 @@ impl Replay {
 
     fn reveal_event(&mut self, place: usize) {
         let Some(event) = self.take_event(place) else { return };
+        self.journal.reach(event.index);
         if let Some(op) = self.ops.pending_on(&event.on) {
             self.resolve(op, event.result);
         }

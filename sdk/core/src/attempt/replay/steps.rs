@@ -114,7 +114,7 @@ impl Replay {
         self.stage(proposal(completion, took_ms, result.clone()));
         let on = NotificationId::Completion(completion);
         let result = result.map(|content| NotificationResult::Value(Value { content }));
-        let event = ResultEvent { on, code: Code::RUN_DONE, result, unloaded: None };
+        let event = ResultEvent { on, code: Code::RUN_DONE, result, index: u32::MAX, is_unloaded: false };
         self.results.push_local(LocalStep { op, staged_at: self.outgoing.staged_count(), flush: None, event });
     }
 
