@@ -53,7 +53,7 @@ use crate::deployments::Deployments;
 use crate::metrics::{Completions, DriverMetrics};
 use crate::schedule::Runner;
 use attempts::{AttemptBudgets, Attempts};
-pub(crate) use attempts::{AttemptEvent, Lender, Loan, LoanEvent, attempt_of};
+pub(crate) use attempts::{AttemptEvent, Lender, LentCollections, Loan, LoanEvent, attempt_of};
 use disk::{Disk, LogFetch, LogWriter};
 use due::Due;
 pub(crate) use event::Event;

@@ -9,9 +9,9 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use abide_model::command::{Append, AttemptFailed, Body, FlowMessage, HandlerForm, Next};
-use abide_model::error::JOURNAL_MISMATCH;
+use abide_model::error::{BUILD_TOO_OLD, JOURNAL_MISMATCH};
 use abide_model::id::{InvocationId, PartitionId};
-use abide_model::protocol::{Code, Failure, PLACE_METADATA, RawMessage, STACK_METADATA, Suspension};
+use abide_model::protocol::{CODE_METADATA, Code, Failure, PLACE_METADATA, RawMessage, STACK_METADATA, Suspension};
 use abide_model::quota::{JOURNAL_ENTRY_OVERHEAD_BYTES, Quotas, journal_entry_bytes};
 use abide_model::table::Awaiting;
 use abide_sdk::attempt::{Progress, STEP_FAILURES_METADATA, Weight};
@@ -134,12 +134,12 @@ impl<P: Port> AttemptTask<P> {
                     Appended::Yes => {}
                     Appended::GivenUp => return,
                     Appended::Failed(failure, next) => {
-                        return self.fail(AttemptFault::error(failure), next, alive).await;
+                        return self.fail(fault_of(failure), next, alive).await;
                     }
                 },
                 PollOutcome::Done(messages) => {
                     if let Appended::Failed(failure, next) = self.append(slot, messages).await {
-                        self.fail(AttemptFault::error(failure), next, alive).await;
+                        self.fail(fault_of(failure), next, alive).await;
                     }
                     return;
                 }
@@ -154,7 +154,7 @@ impl<P: Port> AttemptTask<P> {
                         Appended::Yes => next,
                         Appended::GivenUp => return,
                         Appended::Failed(failure, next) => {
-                            return self.fail(AttemptFault::error(failure), next, alive).await;
+                            return self.fail(fault_of(failure), next, alive).await;
                         }
                     };
                     if !self.pin(slot).await {
@@ -164,17 +164,13 @@ impl<P: Port> AttemptTask<P> {
                         // The handler's policy applies to each step, whatever other steps did meanwhile.
                         self.failures = count.saturating_sub(1);
                     }
-                    let fault = match failure.code == u32::from(JOURNAL_MISMATCH.0) {
-                        true => AttemptFault::mismatch(failure),
-                        false => AttemptFault::error(failure),
-                    };
-                    return self.fail(fault, next, alive).await;
+                    return self.fail(fault_of(failure), next, alive).await;
                 }
                 PollOutcome::Panicked { messages, panic } => {
                     let (fault, next) = match self.append(slot, messages).await {
                         Appended::Yes => (AttemptFault::panic(&panic), None),
                         Appended::GivenUp => return,
-                        Appended::Failed(failure, next) => (AttemptFault::error(failure), next),
+                        Appended::Failed(failure, next) => (fault_of(failure), next),
                     };
                     return self.fail(fault, next, alive).await;
                 }
@@ -367,6 +363,19 @@ impl<P: Port> AttemptTask<P> {
             Some((service, number))
         });
         self.env.next(handler, self.failures + 1)
+    }
+}
+
+/// Classifies the failure of an attempt. A feature level that is not in force counts like missing code: the flow waits for the
+/// upgrade and keeps its retries.
+fn fault_of(failure: Failure) -> AttemptFault {
+    let level_code = BUILD_TOO_OLD.to_string();
+    if failure.code == u32::from(JOURNAL_MISMATCH.0) {
+        AttemptFault::mismatch(failure)
+    } else if failure.metadata.iter().any(|fact| fact.key == CODE_METADATA && fact.value == level_code) {
+        AttemptFault::missing(failure)
+    } else {
+        AttemptFault::error(failure)
     }
 }
 

@@ -14,7 +14,7 @@ use abide_sdk::service::{
     Executable, Fields, FlowFuture, HandlerDescriptor, HandlerResult, Instance, Kind, Options, Payload, Registry,
     ServiceDescriptor,
 };
-use abide_sdk::{Entity, Flow, Handlers, NoError, Object, Read, Service, StateError, StepError, Turn};
+use abide_sdk::{Entity, Flow, Handlers, Limit, NoError, Object, Read, Service, StateError, StepError, Turn};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -253,6 +253,7 @@ impl Handlers for Greeter {
             handler("ask", Access::Shared, Form::Flow),
             handler("lost", Access::Shared, Form::Flow),
             handler("block", Access::Shared, Form::Turn),
+            handler("limited", Access::Shared, Form::Flow),
         ]
     }
 
@@ -271,7 +272,7 @@ impl Handlers for Greeter {
     }
 
     /// `steps` runs two steps around a sleep, and may panic at the end. `ask` adds to the object
-    /// named by its argument. `lost` runs a step and calls an unbound service.
+    /// named by its argument. `lost` runs a step and calls an unbound service. `limited` waits for a permit.
     fn flow<'a>(
         &'a mut self,
         handler: usize,
@@ -281,6 +282,9 @@ impl Handlers for Greeter {
         let id = cx.id();
         let failed = |error: &dyn std::fmt::Display| Failure::new(500, error.to_string());
         Box::pin(async move {
+            if handler == 6 {
+                cx.acquire(Limit::concurrency("desk", 1)).await.map_err(|error| failed(&error))?;
+            }
             if handler == 3 {
                 let sum = cx.object::<Counter>(argument(&input)).add(5).await;
                 return text(sum.map_err(|error| failed(&error))?);

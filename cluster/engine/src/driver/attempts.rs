@@ -30,7 +30,7 @@ use crate::cluster::wire::CodeStatus;
 use crate::metrics::DriverMetrics;
 pub(super) use budgets::{AttemptBudgets, SharedBudgets};
 use loans::Loans;
-pub(crate) use loans::{AttemptEvent, Lender, Loan, LoanEvent, attempt_of};
+pub(crate) use loans::{AttemptEvent, Lender, LentCollections, Loan, LoanEvent, attempt_of};
 
 /// Attempts whose journals one pass reads, so that a restart with many flows does not delay other requests.
 const STARTS_PER_PASS_MAX: usize = 256;
@@ -138,7 +138,7 @@ impl Attempts {
             let has_memory = self.budgets.lock().memory.admit(&mut attempt);
             self.lacks_memory |= !has_memory;
             if has_memory {
-                self.run_or_lend(attempt, host);
+                self.run_or_lend(attempt, replicas, host)?;
             }
         } else {
             self.end(invocation);

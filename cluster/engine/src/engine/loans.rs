@@ -6,7 +6,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::Engine;
 use crate::cluster::wire::{AttemptCommands, AttemptEvents, PeerResponse, WireAttempt};
-use crate::driver::{AttemptEvent, LoanEvent, attempt_of};
+use crate::driver::{AttemptEvent, LentCollections, LoanEvent, attempt_of};
 use crate::transport::loan;
 
 /// Maximum number of an attempt's commands queued for the leader.
@@ -14,13 +14,15 @@ const COMMANDS_MAX: usize = 4_096;
 
 impl Engine {
     /// Runs an attempt for a leader and responds when it ends. Drops the attempt if the leader stops waiting.
-    pub(super) async fn serve_run(&self, attempt: WireAttempt) -> Result<PeerResponse, Refusal> {
+    pub(super) async fn serve_run(&self, mut attempt: WireAttempt) -> Result<PeerResponse, Refusal> {
         let lender = NodeId(attempt.lender);
+        let changes = std::mem::take(&mut attempt.collections);
+        let collections = LentCollections { changes, in_replica: attempt.entries_in_replica };
         let start = attempt.read().ok_or(Refusal::NotFound)?;
         let others = self.0.others.as_ref().ok_or(Refusal::NotLeader)?;
         let (id, partition, number) = (start.work.id, start.partition, start.attempt);
         let (sender, commands) = mpsc::channel(COMMANDS_MAX);
-        self.0.driver.loan(partition, LoanEvent::Borrow { start: Box::new(start), commands: sender })?;
+        self.0.driver.loan(partition, LoanEvent::Borrow { start: Box::new(start), collections, commands: sender })?;
         loan::forward_commands(&*others.requester, lender, partition, id, number, commands).await;
         Ok(PeerResponse::Noted(true))
     }

@@ -39,10 +39,15 @@ pub fn over(transport: Transport, runtime: Handle, node: NodeId) -> Lender {
 }
 
 pub(crate) fn lender(runtime: Tasks, requester: Arc<dyn PeerRequester>, node: NodeId) -> Lender {
-    Arc::new(move |to, Loan { start, mut events }| {
+    Arc::new(move |to, Loan { start, collections, mut events }| {
         let requester = Arc::clone(&requester);
         let (id, attempt) = (start.work.id, start.attempt);
-        let run = Request { ask: Some(PeerRequest::Run(WireAttempt::new(node, start))) };
+        let wire = WireAttempt {
+            collections: collections.changes,
+            entries_in_replica: collections.in_replica,
+            ..WireAttempt::new(node, start)
+        };
+        let run = Request { ask: Some(PeerRequest::Run(wire)) };
         runtime.spawn(async move {
             tokio::select! {
                 biased;

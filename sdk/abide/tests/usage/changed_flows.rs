@@ -1,6 +1,7 @@
 //! Flows in flight under builds whose handlers differ.
 
 mod gates;
+mod loans;
 mod reads;
 mod values;
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use abide_host::StartAttempt;
+use abide_model::collection::CollectionChange;
 use abide_model::command::{Command, Target};
 use abide_model::effect::Work;
 use abide_model::id::{InvocationId, NodeId, PartitionId};
@@ -63,6 +64,12 @@ pub(crate) struct WireAttempt {
     pub(crate) awaited: bool,
     #[prost(message, optional, tag = "16")]
     pub(crate) last_failure: Option<Failure>,
+    /// The collections of the object, each as the change that would create it. Builds before feature level 13 ignore them.
+    #[prost(message, repeated, tag = "17")]
+    pub(crate) collections: Vec<CollectionChange>,
+    /// Whether `collections` omits the entries, which the borrower reads from its own replica.
+    #[prost(bool, tag = "18")]
+    pub(crate) entries_in_replica: bool,
 }
 
 /// Events for one attempt that the receiver runs, in log order.
@@ -113,6 +120,8 @@ impl WireAttempt {
             headers,
             work_failures,
             last_failure: start.last_failure,
+            collections: Vec::new(),
+            entries_in_replica: false,
             incarnation,
             awaited,
             term,

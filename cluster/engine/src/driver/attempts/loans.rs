@@ -8,13 +8,16 @@
 //! A loan lasts as long as its two tasks ([`crate::transport::loan`]). If either ends or lags too far, its channel closes. The
 //! leader then starts a new attempt, and the borrower drops the old one.
 
+mod entries;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use abide_host::{HostEvent, Refusal, StartAttempt};
+use abide_model::codec::LEVEL_13;
 use abide_model::command::{AttemptFailed, Body, Command, Form, Next};
 use abide_model::error::NO_CODE;
-use abide_model::id::{InvocationId, NodeId};
+use abide_model::id::{InvocationId, NodeId, PartitionId};
 use abide_model::protocol::Failure;
 use abide_model::table::JournalRow;
 use abide_sdk::Registry;
@@ -26,17 +29,18 @@ use tokio::time::Instant;
 use super::Attempts;
 use crate::cluster::Cluster;
 use crate::cluster::wire::{CodeStatus, NodeStatus};
-use crate::driver::fatal::Fatal;
+use crate::driver::fatal::{Fatal, check_read};
 use crate::driver::host::HostQueue;
 use crate::driver::load::journal;
 use crate::driver::replicas::Replicas;
+pub(crate) use entries::LentCollections;
 
 /// Maximum number of queued messages to or from one attempt. Exceeding it ends the loan.
 const QUEUED_MAX: usize = 4_096;
 /// Maximum number of attempts lent to one node. Each holds a request open, and two nodes allow only 4,096 of those. Further
 /// attempts wait as if no node had their code.
 const LENT_MAX: usize = 1_024;
-/// Largest attempt that is lent, with its journal and state: it travels as one request. A larger one waits for its code here.
+/// Largest attempt that is lent, with its journal, state and entries: it travels as one request. A larger one waits for its code here.
 /// Builds before log format 9 accept requests of up to 32 MiB.
 const LOAN_BYTES_MAX: usize = 30 << 20;
 /// Delay before the attempt that follows a broken loan.
@@ -54,6 +58,7 @@ pub(crate) enum AttemptEvent {
 /// An attempt for another node and its later events. Dropping the receiver ends the loan.
 pub struct Loan {
     pub(crate) start: StartAttempt,
+    pub(crate) collections: LentCollections,
     pub(crate) events: mpsc::Receiver<AttemptEvent>,
 }
 
@@ -63,7 +68,7 @@ pub(crate) type Lender = Arc<dyn Fn(NodeId, Loan) + Send + Sync>;
 /// An event from another node or from a loan's task.
 pub(crate) enum LoanEvent {
     /// Runs an attempt and sends its commands to `commands`. Closing that channel ends the loan.
-    Borrow { start: Box<StartAttempt>, commands: mpsc::Sender<Body> },
+    Borrow { start: Box<StartAttempt>, collections: LentCollections, commands: mpsc::Sender<Body> },
     /// Events from the leader's log for a borrowed attempt.
     AttemptEvent {
         id: InvocationId,
@@ -144,8 +149,8 @@ impl Loans {
         if self.lender.is_none() || start.work.target.form() != Form::Flow || self.has_code(service, version) {
             return None;
         }
-        // Another node cannot read the journal or the collections in this node's store.
-        if start.stored.is_some() || start.collections.is_some() || bytes(start) > LOAN_BYTES_MAX {
+        // Another node cannot read the journal in this node's store.
+        if start.stored.is_some() || bytes(start) > LOAN_BYTES_MAX {
             return None;
         }
         let has_code = |status: &NodeStatus| {
@@ -156,29 +161,41 @@ impl Loans {
         };
         let has_room = |node: NodeId| self.lent.values().filter(|lent| lent.to == node).count() < self.lent_max;
         let (reports, now) = (cluster.statuses(), Instant::now());
-        let able: Vec<NodeId> = reports
+        // Earlier builds would ignore the collections of a loan.
+        let reads_entries = |status: &NodeStatus| start.collections.is_none() || status.features >= u32::from(LEVEL_13);
+        let mut able: Vec<NodeId> = reports
             .iter()
             .filter(|(node, report)| {
                 **node != cluster.node()
                     && report.is_alive(now)
                     && !report.status.stopping
                     && has_code(&report.status)
+                    && reads_entries(&report.status)
                     && has_room(**node)
             })
             .map(|(node, _)| *node)
             .collect();
+        let mut number = start.work.id.unique;
+        if start.collections.is_some() {
+            let replicates = |node: &NodeId| has_replica(&reports[node].status, start.partition);
+            if able.iter().any(replicates) {
+                able.retain(replicates);
+            }
+            // A borrower refuses while its replica lags, so the next attempt tries another one.
+            number = number.wrapping_add(start.attempt.into());
+        }
         // Spread the attempts over the candidates.
-        let number = start.work.id.unique % u128::try_from(able.len().max(1)).unwrap_or(1);
+        let number = number % u128::try_from(able.len().max(1)).unwrap_or(1);
         able.get(usize::try_from(number).unwrap_or(0)).copied()
     }
 
-    fn lend(&mut self, to: NodeId, start: StartAttempt) {
+    fn lend(&mut self, to: NodeId, start: StartAttempt, collections: LentCollections) {
         let Some(lender) = &self.lender else { return };
         let (sender, events) = mpsc::channel(QUEUED_MAX);
         let StartAttempt { term, attempt, .. } = start;
         let lent = Lent { to, term, attempt, incarnation: start.work.incarnation, events: Some(sender) };
         self.lent.insert(start.work.id, lent);
-        lender(to, Loan { start, events });
+        lender(to, Loan { start, collections, events });
     }
 
     /// Forwards an event to the borrower of its attempt. Returns `false` if the event is for a local thread.
@@ -228,6 +245,10 @@ impl Loans {
     }
 }
 
+fn has_replica(status: &NodeStatus, partition: PartitionId) -> bool {
+    status.replicas.iter().any(|replica| replica.partition == partition.0)
+}
+
 /// Returns the invocation and the attempt that produced a command, if an attempt did.
 pub(crate) fn attempt_of(body: &Body) -> Option<(InvocationId, u32)> {
     let (id, attempt) = match body {
@@ -248,7 +269,12 @@ pub(super) fn bytes(start: &StartAttempt) -> usize {
 
 impl Attempts {
     /// Runs an attempt here, or lends it if only another node has its code.
-    pub(super) fn run_or_lend(&mut self, mut start: StartAttempt, host: &mut HostQueue) {
+    pub(super) fn run_or_lend(
+        &mut self,
+        mut start: StartAttempt,
+        replicas: &Replicas<impl StateStore>,
+        host: &mut HostQueue,
+    ) -> Result<(), Fatal> {
         if start.stored.is_some() && !self.loans.has_code(&start.work.target.service, start.version.as_deref()) {
             // Another node cannot read this node's store.
             journal::load_whole(&mut start, LOAN_BYTES_MAX);
@@ -256,13 +282,21 @@ impl Attempts {
         let invocation = start.work.id;
         self.loans.end(invocation);
         if let Some(node) = self.loans.choose_borrower(&self.cluster, &start) {
-            tracing::debug!(%invocation, %node, version = start.version, "lending an attempt to a node with its code");
-            self.metrics.attempt_lent();
-            return self.loans.lend(node, start);
+            let partition = start.partition;
+            let has_replica = start.collections.is_some()
+                && self.cluster.statuses().get(&node).is_some_and(|report| has_replica(&report.status, partition));
+            let collections = LentCollections::read(replicas.view(partition), &start, has_replica);
+            if let Some(collections) = check_read(partition, collections)? {
+                tracing::debug!(%invocation, %node, version = start.version, "lending an attempt to a node with its code");
+                self.metrics.attempt_lent();
+                self.loans.lend(node, start, collections);
+                return Ok(());
+            }
         }
         // This attempt replaces one that was borrowed from the previous leader.
         self.loans.borrowed.remove(&invocation);
         host.push(invocation.partition_key, HostEvent::Start(Box::new(start)));
+        Ok(())
     }
 
     /// Sends a command to the leader that lent its attempt. Drops other commands.
@@ -312,7 +346,13 @@ impl Attempts {
         host: &mut HostQueue,
     ) -> Result<(), Fatal> {
         match event {
-            LoanEvent::Borrow { start, commands } => self.borrow(start, commands, replicas, host),
+            LoanEvent::Borrow { mut start, collections, commands } => {
+                let partition = start.partition;
+                let replica = replicas.is_readable(partition).then(|| replicas.view(partition));
+                if check_read(partition, collections.attach(&mut start, replica))? {
+                    self.borrow(start, commands, replicas, host);
+                }
+            }
             LoanEvent::AttemptEvent { id, attempt, events, responder } => {
                 let _ = responder.send(self.notify_borrowed(id, attempt, events, host));
             }

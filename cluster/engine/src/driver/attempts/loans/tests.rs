@@ -149,7 +149,7 @@ fn loans_per_borrower_are_limited() {
     for unique in 0..LENT_MAX as u128 {
         let start = start(unique, Some("1"), Form::Flow);
         assert_eq!(loans.choose_borrower(&cluster, &start), Some(OTHER));
-        loans.lend(OTHER, start);
+        loans.lend(OTHER, start, LentCollections::default());
     }
     let next = start(u128::MAX, Some("1"), Form::Flow);
     assert_eq!(loans.choose_borrower(&cluster, &next), None);
@@ -160,7 +160,7 @@ fn loans_per_borrower_are_limited() {
 #[test]
 fn events_of_a_lent_attempt_reach_its_borrower() {
     let (mut loans, lent) = loans();
-    loans.lend(OTHER, start(7, Some("1"), Form::Flow));
+    loans.lend(OTHER, start(7, Some("1"), Form::Flow), LentCollections::default());
     let durable = |attempt| HostEvent::Appended { invocation: id(7), attempt };
     assert!(loans.forward(id(7), &durable(2)));
     assert!(loans.forward(id(7), &durable(1)), "events of an earlier attempt are dropped");
@@ -177,7 +177,7 @@ fn events_of_a_lent_attempt_reach_its_borrower() {
 fn closed_or_full_channel_breaks_the_loan() {
     let (mut loans, lent) = loans();
     for unique in [1, 2, 3] {
-        loans.lend(OTHER, start(unique, Some("1"), Form::Flow));
+        loans.lend(OTHER, start(unique, Some("1"), Form::Flow), LentCollections::default());
     }
     let mut carried = std::mem::take(&mut *lent.lock().unwrap());
     assert!(loans.take_broken().0.is_empty());

@@ -1,0 +1,137 @@
+//! Gives a lent attempt the entries of its object's collections.
+//!
+//! Handlers read entries synchronously, so a borrower cannot fetch them from the leader on demand. Small collections travel with the
+//! attempt. For large ones, the borrower reads its own replica once that has the same entries.
+
+use std::collections::BTreeMap;
+use std::ops::{Bound, ControlFlow};
+
+use abide_host::StartAttempt;
+use abide_model::collection::{
+    CollectionChange, CollectionRow, EntryChange, EntryRow, EntryView, EntryVisitor, KEY_END, StoredCollections,
+    index_key, row_key,
+};
+use abide_model::id::ObjectId;
+use abide_model::protocol::Code;
+use abide_model::table::{Entries, Invocations, Objects, Table as _};
+use abide_model::view::{ReadError, View};
+use abide_storage::{Overlay, StateStore};
+use bytes::Bytes;
+
+use super::{LOAN_BYTES_MAX, bytes};
+
+/// Bytes of entries up to which they travel even to a node with a replica, which may lag.
+const ALWAYS_SENT_BYTES_MAX: u64 = 64 << 10;
+/// Bytes that a request needs for an entry beside its key and value, at most.
+const ENTRY_OVERHEAD_BYTES: u64 = 16;
+
+/// The collections of a lent attempt's object.
+#[derive(Default)]
+pub(crate) struct LentCollections {
+    /// Each collection as the change that would create it.
+    pub(crate) changes: Vec<CollectionChange>,
+    /// Whether the changes omit their entries, because the borrower has a replica.
+    pub(crate) in_replica: bool,
+}
+
+impl LentCollections {
+    /// Reads the collections on the leader. Returns `None` if they are too large for a borrower without a replica.
+    pub(super) fn read(view: &impl View, start: &StartAttempt, has_replica: bool) -> Result<Option<Self>, ReadError> {
+        let (Some(object), Some(stored)) = (&start.object, &start.collections) else {
+            return Ok(Some(Self::default()));
+        };
+        let rows = view.get::<Objects>(object)?.unwrap_or_default().collections;
+        let size: u64 = rows.iter().map(|row| row.bytes + row.head.len * ENTRY_OVERHEAD_BYTES).sum();
+        let fits = size + bytes(start) as u64 <= LOAN_BYTES_MAX as u64;
+        let in_replica = has_replica && (size > ALWAYS_SENT_BYTES_MAX || !fits);
+        if !in_replica && !fits {
+            return Ok(None);
+        }
+        let mut changes = Vec::new();
+        for CollectionRow { id, head, .. } in rows {
+            let mut entries = Vec::new();
+            if !in_replica {
+                // The trimmed rows of a log may linger, and are not part of `size`.
+                let first = index_key(head.first);
+                let from: &[u8] = if head.is_log { &first } else { &[] };
+                stored.scan(id, (from, KEY_END), false, &mut |key, value| {
+                    entries.push(EntryChange { key: Bytes::copy_from_slice(key), value: Some(value.clone()) });
+                    ControlFlow::Continue(())
+                })?;
+            }
+            changes.push(CollectionChange { id, head, entries, ..CollectionChange::default() });
+        }
+        Ok(Some(Self { changes, in_replica }))
+    }
+
+    /// Connects a borrowed attempt to its entries. Returns `false` if it needs `replica`, and that is missing or lags.
+    pub(super) fn attach<S: StateStore>(
+        self,
+        start: &mut StartAttempt,
+        replica: Option<&Overlay<S>>,
+    ) -> Result<bool, ReadError> {
+        let Some(object) = start.object.clone().filter(|_| !self.changes.is_empty()) else { return Ok(true) };
+        start.collections = match replica {
+            _ if !self.in_replica => Some(self.into_stored(object)),
+            Some(replica) => self.find_in(replica, start, object)?,
+            None => None,
+        };
+        Ok(start.collections.is_some())
+    }
+
+    fn into_stored(self, object: ObjectId) -> StoredCollections {
+        let mut collections = Vec::new();
+        let mut rows = BTreeMap::new();
+        for CollectionChange { id, head, entries, .. } in self.changes {
+            collections.push(CollectionRow { id, head, ..CollectionRow::default() });
+            for EntryChange { key, value } in entries {
+                let row = EntryRow { value: value.unwrap_or_default() };
+                rows.insert(row_key(&object, id, &key).to_vec(), Entries::encode_value(&row));
+            }
+        }
+        StoredCollections::new(object, collections, Box::new(ReceivedRows(rows)))
+    }
+
+    fn find_in<S: StateStore>(
+        &self,
+        replica: &Overlay<S>,
+        start: &StartAttempt,
+        object: ObjectId,
+    ) -> Result<Option<StoredCollections>, ReadError> {
+        let Some(row) = replica.get::<Invocations>(&start.work.id)? else { return Ok(None) };
+        let collections = replica.get::<Objects>(&object)?.unwrap_or_default().collections;
+        let has_started = row.incarnation == start.work.incarnation && row.attempt > 0;
+        let is_current = if start.work.target.writable_object().is_some() {
+            // Since its start, only the flow has changed the entries: in its journal, or in steps that move the end of a log.
+            let last_write = start.journal.iter().rposition(|entry| entry.message().code == Code::WRITE_ENTRIES);
+            let heads = collections.iter().map(|row| (row.id, row.head));
+            last_write.is_none_or(|index| index < row.journal_len as usize)
+                && heads.eq(self.changes.iter().map(|change| (change.id, change.head)))
+        } else {
+            // A shared flow must see the effects of the calls that have returned to it.
+            start.journal.len() <= row.journal_len as usize
+        };
+        if !has_started || !is_current {
+            return Ok(None);
+        }
+        // The view is pinned, because a follower's tables can be replaced or removed while the attempt runs.
+        let entries = replica.entries(&object)?;
+        Ok(Some(StoredCollections::new(object, collections, entries)))
+    }
+}
+
+/// The rows that came with an attempt.
+struct ReceivedRows(BTreeMap<Vec<u8>, Bytes>);
+
+impl EntryView for ReceivedRows {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
+        Ok(self.0.get(key).cloned())
+    }
+
+    fn scan(&self, from: &[u8], to: &[u8], backward: bool, visit: &mut EntryVisitor<'_>) -> Result<(), ReadError> {
+        let mut rows = self.0.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to.max(from))));
+        let next = || if backward { rows.next_back() } else { rows.next() };
+        let _ = std::iter::from_fn(next).try_for_each(|(key, row)| visit(key, row));
+        Ok(())
+    }
+}
