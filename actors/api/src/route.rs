@@ -5,12 +5,12 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use crate::Role::{self, Admin, Operate, Read, View};
 use crate::{
     AnswerBody, Audit, Batch, BatchDone, Cluster, CollectionPage, CreatedToken, Deployment, DeploymentBody,
-    DeploymentChange, Deployments, Edited, Handler, Handlers, Hashes, Health, History, InvocationDetails,
-    InvocationOrder, Invocations, InvokeBody, Invoked, Journal, Keys, LetterDetails, Letters, Migrated, NodeBody,
-    NodeDetails, Nodes, Now, Partition, PartitionMoved, Partitions, QueryBody, Quota, QuotaBody, Quotas, Recording,
-    Redriven, Renewed, RestartBody, ScheduleBody, ScheduleDetails, Schedules, SearchResults, Service, ServiceChange,
-    Services, Setting, SettingBody, Settings, SnapshotBody, Snapshots, SnapshotsMade, State, StateChange,
-    StateReplacement, TokenBody, TokenDetails, Tokens, Transfers, Verified, VerifyBody, Version, Whoami,
+    DeploymentChange, Deployments, Edited, EntriesChange, Handler, Handlers, Hashes, Health, History,
+    InvocationDetails, InvocationOrder, Invocations, InvokeBody, Invoked, Journal, Keys, LetterDetails, Letters,
+    Migrated, NodeBody, NodeDetails, Nodes, Now, Partition, PartitionMoved, Partitions, QueryBody, Quota, QuotaBody,
+    Quotas, Recording, Redriven, Renewed, RestartBody, ScheduleBody, ScheduleDetails, Schedules, SearchResults,
+    Service, ServiceChange, Services, Setting, SettingBody, Settings, SnapshotBody, Snapshots, SnapshotsMade, State,
+    StateChange, StateReplacement, TokenBody, TokenDetails, Tokens, Transfers, Verified, VerifyBody, Version, Whoami,
 };
 
 #[derive(Clone, Copy, Debug)]
@@ -167,6 +167,10 @@ pub const ROUTES: &[Route] = &[
     get("/services/{name}/state/{key}/entries/{field}", Read, "List the entries of a map or log")
         .query(&[("from", "Start at this key or index, as JSON"), LIMIT, AFTER])
         .answers(of::<CollectionPage>),
+    patch("/services/{name}/state/{key}/entries/{field}", Operate, "Set or remove entries of a map or log")
+        .statuses(EDIT_STATUSES)
+        .takes(of::<EntriesChange>)
+        .answers(of::<Edited>),
     patch("/services/{name}/state/{key}", Operate, "Set or clear state fields")
         .statuses(EDIT_STATUSES)
         .takes(of::<StateChange>)

@@ -131,6 +131,31 @@ pub struct StateChange {
     pub clear: Vec<String>,
 }
 
+/// Some entries of a map or log to change.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct EntriesChange {
+    /// The version of the state that was read. The edit is refused if the state has changed since.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+    /// New entries or values. In a log, the index must exist.
+    #[serde(default)]
+    pub set: Vec<EntryValue>,
+    /// The keys to remove from a map.
+    #[serde(default)]
+    pub remove: Vec<Box<RawValue>>,
+}
+
+/// The new value of an entry.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct EntryValue {
+    /// The key in a map, or the index in a log.
+    pub key: Box<RawValue>,
+    /// The value to store.
+    pub value: Box<RawValue>,
+}
+
 /// A complete state in Restate's format.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

@@ -2,12 +2,14 @@
 
 mod size;
 
-use abide_model::collection::WriteEntries;
+use abide_model::collection::{CollectionChange, WriteEntries};
 use abide_model::command::{FlowMessage, Invoke};
+use abide_model::error::BUILD_TOO_OLD;
 use abide_model::id::{InvocationId, Millis};
 use abide_model::limits::REPEATED_ARGUMENT_BYTES_MAX;
 use abide_model::protocol::scope::{self, Scope};
-use abide_model::protocol::{Call, Code, Failure, OneWayCall, RawMessage};
+use abide_model::protocol::{Call, Code, Failure, OneWayCall, RawMessage, SetState};
+use abide_sdk::__private::needs_level_13;
 use abide_sdk::service::Kind;
 use abide_sdk::turn::OutgoingSend;
 use bytes::Bytes;
@@ -15,6 +17,7 @@ use bytes::Bytes;
 use crate::admission::{HandlerRequest, admit};
 use crate::argument;
 use crate::env::{Env, not_registered};
+use crate::format::LogFormat;
 use crate::port::Port;
 
 #[derive(Clone, Copy)]
@@ -108,8 +111,16 @@ pub(crate) fn message<P: Port>(
         code if code.needs_level_12() => {
             env.settings.format.check_level_12()?;
             if let Code::WRITE_ENTRIES | Code::STEP_OUTPUT = code {
-                env.metrics.count_entries(&message.decode::<WriteEntries>().map_err(malformed)?.changes);
+                let WriteEntries { changes } = message.decode().map_err(malformed)?;
+                check_collections(&env.settings.format, &changes, [])?;
+                env.metrics.count_entries(&changes);
             }
+            None
+        }
+        Code::SET_STATE if !env.settings.format.has_code_marks() => {
+            // The machine reports a message that does not decode.
+            let value = message.decode::<SetState>().ok().and_then(|set| set.value);
+            check_collections(&env.settings.format, &[], value.iter().map(|value| &value.content))?;
             None
         }
         _ => None,
@@ -118,6 +129,20 @@ pub(crate) fn message<P: Port>(
         callee.input = Bytes::new();
     }
     Ok(FlowMessage { callee: callee.map(Box::new), ..FlowMessage::from(message) })
+}
+
+/// Checks that every node can read the keys in `changes`, and the references among the values of `fields`.
+pub(crate) fn check_collections<'a>(
+    format: &LogFormat,
+    changes: &[CollectionChange],
+    fields: impl IntoIterator<Item = &'a Bytes>,
+) -> Result<(), Failure> {
+    if format.has_code_marks() || !needs_level_13(changes, fields) {
+        return Ok(());
+    }
+    let text = "some nodes run a build that cannot convert this field in portions, or cannot read floats and 128-bit integers in \
+                keys: upgrade them first";
+    Err(Failure::coded(503, BUILD_TOO_OLD, text))
 }
 
 fn resolve<P: Port>(
@@ -158,4 +183,29 @@ fn resolve<P: Port>(
         argument::wait_for_code(&mut invoke);
     }
     Ok(Invoke { invoked_by: Bytes::copy_from_slice(&caller.to_bytes()), ..invoke })
+}
+
+#[cfg(test)]
+mod tests {
+    use abide_model::collection::{CollectionId, EntryChange};
+    use abide_sdk::__private::encode_entry_key;
+
+    use super::*;
+
+    #[test]
+    fn wide_keys_and_partial_conversions_need_level_13() {
+        let keyed = |key: u128| {
+            let entries = vec![EntryChange { key: encode_entry_key(&key).unwrap(), value: None }];
+            [CollectionChange { entries, ..CollectionChange::default() }]
+        };
+        let whole = CollectionId::default().reference();
+        let partial = Bytes::from(CollectionId::default().reference_with_rest("{}"));
+        let format = LogFormat::default();
+        for (level, accepted) in [(12, false), (13, true)] {
+            format.set_features(level);
+            assert_eq!(check_collections(&format, &keyed(7), [&whole]), Ok(()));
+            assert_eq!(check_collections(&format, &keyed(u128::MAX), []).is_ok(), accepted);
+            assert_eq!(check_collections(&format, &[], [&partial]).is_ok(), accepted);
+        }
+    }
 }

@@ -148,7 +148,10 @@ fn run_turn<P: Port>(
         Err(panic) => return Err(TurnError::Broken(AttemptFault::panic(&panic))),
     };
     if !collections.is_empty() {
-        env.settings.format.check_level_12().map_err(|failure| TurnError::Broken(AttemptFault::missing(failure)))?;
+        let format = &env.settings.format;
+        let supported =
+            format.check_level_12().and_then(|()| outgoing::check_collections(format, &collections, fields.values()));
+        supported.map_err(|failure| TurnError::Broken(AttemptFault::missing(failure)))?;
         env.metrics.count_entries(&collections);
     }
     let count = sends.len() + cancels.len();

@@ -6,6 +6,7 @@
 mod access;
 mod code;
 mod deployments;
+mod entries;
 mod find;
 mod gather;
 mod inspection;
@@ -311,15 +312,23 @@ impl Engine {
     ///
     /// Removing all state needs no code, because the type may have been removed. Any other edit does.
     pub fn edit(&self, object: ObjectId, edit: &StateEdit) -> Result<(InvocationId, Pending), EngineError> {
+        self.queue_edit(object, edit.encode_to_vec().into(), edit.replace && edit.changes.is_empty())
+    }
+
+    /// A reset removes all state, so it needs no code.
+    fn queue_edit(
+        &self,
+        object: ObjectId,
+        input: Bytes,
+        is_reset: bool,
+    ) -> Result<(InvocationId, Pending), EngineError> {
         let service = self.0.registry.get(&object.service);
-        let is_reset = edit.replace && edit.changes.is_empty();
         let descriptor = match service.as_ref().map(|service| service.descriptor()) {
             Some(descriptor) if descriptor.kind.is_keyed() => Some(descriptor),
             _ if is_reset => None,
             Some(_) => return Err(EngineError::invalid(format!("`{}` is a service: it has no state", object.service))),
             None => return Err(self.unknown_target(UnknownTarget::Service { name: object.service })),
         };
-        let input = Bytes::from(edit.encode_to_vec());
         check_lengths(Some(&object.key), None, input.len()).map_err(|error| EngineError::invalid(error.to_string()))?;
         let id = self.fresh(PartitionKey::of(&object.key));
         let invoke = Invoke {

@@ -2,6 +2,7 @@
 
 mod content_version;
 mod entries;
+mod entry_edit;
 mod migrate;
 
 use std::collections::BTreeMap;
@@ -41,7 +42,7 @@ pub(super) fn routes() -> Router<Engine> {
         .route("/services/{name}/migrate", post(migrate::page))
         .route("/services/{name}/state", post(replace))
         .route("/services/{name}/state/{key}", get(read).patch(change).delete(clear))
-        .route("/services/{name}/state/{key}/entries/{field}", get(entries::list))
+        .route("/services/{name}/state/{key}/entries/{field}", get(entries::list).patch(entry_edit::change))
 }
 
 async fn read(

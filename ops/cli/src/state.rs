@@ -5,7 +5,7 @@ mod migrate;
 use std::collections::BTreeMap;
 use std::io::Read;
 
-use abide_api::{CollectionPage, Edited, Keys, State, StateChange, input};
+use abide_api::{CollectionPage, Edited, EntriesChange, EntryValue, Keys, State, StateChange, input};
 use clap::{Args, Subcommand};
 use serde_json::value::RawValue;
 use ureq::http::Method;
@@ -46,6 +46,19 @@ pub(crate) enum StateCommand {
         from: Option<String>,
         #[command(flatten)]
         page: PageArgs,
+    },
+    /// Set one entry of a map, or overwrite one of a log.
+    SetEntry {
+        #[command(flatten)]
+        entry: EntryArgs,
+        /// The new value, as JSON.
+        #[arg(value_name = "JSON", allow_negative_numbers = true)]
+        value: String,
+    },
+    /// Delete one entry of a map.
+    ClearEntry {
+        #[command(flatten)]
+        entry: EntryArgs,
     },
     /// Set fields of one key and keep the others. The edit queues with the key's exclusive invocations.
     Set {
@@ -96,6 +109,21 @@ pub(crate) struct ObjectArgs {
     key: String,
 }
 
+/// The entry to edit.
+#[derive(Args)]
+pub(crate) struct EntryArgs {
+    #[command(flatten)]
+    object: ObjectArgs,
+    /// Name of the field.
+    field: String,
+    /// The entry's index or key, as JSON: `7` or `'"alice"'`.
+    #[arg(value_name = "ENTRY", allow_negative_numbers = true)]
+    entry_key: String,
+    /// Fail if the state no longer has this version, which `get` shows.
+    #[arg(long, value_name = "VERSION")]
+    if_version: Option<String>,
+}
+
 impl ObjectArgs {
     fn path(&self) -> Path {
         Path::of(["services", &self.service, "state", &self.key])
@@ -121,6 +149,18 @@ pub(crate) fn run(context: &CliContext, command: StateCommand) -> Result<(), Cli
             let path = || Path::of(["services", &object.service, "state", &object.key, "entries", &field]);
             let fetch = || context.admin.get::<CollectionPage>(&page.of(path().with("from", from.as_deref())));
             context.output.watch(page.watch.watch, fetch, |page, style| entries(page, style))
+        }
+        StateCommand::SetEntry { entry, value } => {
+            let set = vec![EntryValue { key: json_argument(&entry.entry_key)?, value: json_argument(&value)? }];
+            let change = EntriesChange { version: entry.if_version.clone(), set, remove: Vec::new() };
+            patch_entries(context, &entry, &change, "1 entry set")
+        }
+        StateCommand::ClearEntry { entry } => {
+            let remove = vec![json_argument(&entry.entry_key)?];
+            let (key, field) = (clean(&entry.entry_key), clean(&entry.field));
+            context.output.confirm(&format!("Delete {key} in {field} of {}?", entry.object.shown()))?;
+            let change = EntriesChange { version: entry.if_version.clone(), set: Vec::new(), remove };
+            patch_entries(context, &entry, &change, "1 entry cleared")
         }
         StateCommand::Set { object, fields, from, if_version } => {
             let set = members(&fields, from.as_deref())?;
@@ -162,6 +202,18 @@ fn edit_object(context: &CliContext, object: &ObjectArgs) -> Result<(), CliError
 fn patch(context: &CliContext, object: &ObjectArgs, body: &StateChange, summary: &str) -> Result<(), CliError> {
     let answer = context.admin.request_with(&Method::PATCH, &object.path(), body)?;
     done(context, object, &answer, summary)
+}
+
+fn patch_entries(context: &CliContext, entry: &EntryArgs, body: &EntriesChange, summary: &str) -> Result<(), CliError> {
+    let object = &entry.object;
+    let path = Path::of(["services", &object.service, "state", &object.key, "entries", &entry.field]);
+    let answer = context.admin.request_with(&Method::PATCH, &path, body)?;
+    done(context, object, &answer, summary)
+}
+
+fn json_argument(text: &str) -> Result<Box<RawValue>, CliError> {
+    serde_json::from_str(text)
+        .map_err(|error| CliError::Usage(format!("`{text}` is not JSON: {error}; strings need quotes: '\"{text}\"'")))
 }
 
 fn done(

@@ -8,11 +8,10 @@ use abide_model::collection::{CollectionRow, row_key};
 use abide_model::id::{ObjectId, PartitionKey};
 use abide_model::limits::ENTRY_KEY_BYTES_MAX;
 use abide_model::table::{Entries, Objects, Table as _};
-use abide_sdk::__private::{decode_entry_key, encode_entry_key};
+use abide_sdk::__private::{decode_entry_key, entry_key_from_json, entry_key_json};
 use abide_sql::ColumnType::{Text, U64};
 use abide_sql::{Scan, Table};
 use bytes::Bytes;
-use serde_json::Value;
 
 use super::source::{ColumnSpec, KeyRange, ScanResult, TableSource, push, rows, scope_cell, services, utf8_cell};
 
@@ -30,7 +29,7 @@ const COLUMNS: &[ColumnSpec<EntryRecord>] = &[
     ("service_name", Text, |it| (&it.object.service).into()),
     ("service_key", Text, |it| (&it.object.key).into()),
     ("field", Text, |it| (&it.field).into()),
-    ("entry_key", Text, |it| decode_entry_key(&it.key).map(|key| key.to_string()).into()),
+    ("entry_key", Text, |it| entry_key_json(&it.key).into()),
     ("entry_index", U64, |it| it.is_log.then(|| decode_entry_key(&it.key)?.as_u64()).flatten().into()),
     ("value_utf8", Text, |it| utf8_cell(&it.value)),
     ("value_length", U64, |it| it.value.len().into()),
@@ -60,7 +59,7 @@ fn read(source: &TableSource, scan: &mut Scan) -> ScanResult {
 }
 
 fn encoded(json: &str) -> Option<Bytes> {
-    encode_entry_key(&serde_json::from_str::<Value>(json).ok()?).ok().filter(|key| key.len() <= ENTRY_KEY_BYTES_MAX)
+    entry_key_from_json(json).ok().filter(|key| key.len() <= ENTRY_KEY_BYTES_MAX)
 }
 
 /// Returns the ranges of a collection's visible entries, or of those among `keys`.

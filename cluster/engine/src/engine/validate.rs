@@ -159,7 +159,7 @@ fn check_json(body: &Bytes) -> Result<Bytes, String> {
 }
 
 /// Runs `work` where it may block. Returns `None` if it panics or the node stops.
-async fn run_user_code<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+pub(super) async fn run_user_code<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
     let work = move || catch_unwind(AssertUnwindSafe(work)).ok();
     // A test world stays on one thread, so that equal seeds give equal runs.
     if abide_sdk::observer::is_installed() { work() } else { tasks::blocking(work).await? }

@@ -12,6 +12,7 @@ struct Shelf {
     stock: Map<(String, i64), String>,
     history: Log<u64>,
     note: String,
+    visits: Map<String, u64>,
 }
 
 #[handlers]
@@ -24,6 +25,10 @@ impl Shelf {
     fn end(&mut self, _cx: &mut Turn) {
         self.history.trim(195);
         self.history.close();
+    }
+
+    fn visit(&mut self, _cx: &mut Turn) {
+        self.visits.insert("/".into(), 1);
     }
 
     fn add(&mut self, _cx: &mut Turn) -> u64 {
@@ -113,6 +118,66 @@ async fn edit_keeps_a_collection_only_with_its_reference() {
     assert_eq!(edit(Method::DELETE, STATE, Value::Null).await["collections"], Value::Null);
     call(&api, "add").await;
     assert_eq!(pages(&api, "history?limit=9").await, json!([[0]]));
+}
+
+async fn edit_entries(api: &TestApi, field: &str, body: Value) -> u16 {
+    api.send(Method::PATCH, &format!("{STATE}/entries/{field}"), &body.to_string()).await.0
+}
+
+#[tokio::test]
+async fn edit_of_entries_changes_all_or_none() {
+    let api = filled().await;
+    call(&api, "end").await;
+    let before = api.get(STATE).await;
+    let set = |key: Value, value: Value| json!({ "set": [{ "key": key, "value": value }] });
+    for (field, body, status) in [
+        ("stock", json!({}), 400),
+        ("stock", set(json!("a"), json!("x")), 400),
+        ("stock", set(json!(["a", 1]), json!(5)), 400),
+        ("stock", set(json!(["a".repeat(2_000), 1]), json!("x")), 413),
+        ("stock", json!({ "remove": [["b", 1], ["c", 1]] }), 404),
+        ("stock", json!({ "remove": [["b", 1], ["b", 1]] }), 409),
+        ("stock", json!({ "remove": [["b", 1]], "version": "999.0" }), 409),
+        ("history", json!({ "remove": [196] }), 409),
+        ("history", set(json!(194), json!(1)), 404),
+        ("history", set(json!(200), json!(1)), 404),
+        ("note", set(json!(0), json!(1)), 404),
+    ] {
+        assert_eq!(edit_entries(&api, field, body.clone()).await, status, "{field}: {body}");
+    }
+    assert_eq!(api.get(STATE).await["version"], before["version"]);
+
+    let changes = json!({ "set": [{ "key": ["c", 1], "value": "new" }], "remove": [["a", 10], ["a", -2]] });
+    assert_eq!(edit_entries(&api, "stock", changes).await, 200);
+    assert_eq!(edit_entries(&api, "history", set(json!(199), json!(1))).await, 200);
+    call(&api, "store").await;
+    assert_eq!(pages(&api, "stock?limit=9").await, json!([[["SECRET-KEY", 1], ["b", 1], ["c", 1]]]));
+    let stock = json!({ "kind": "map", "entries": 3, "bytes": (24 + 14) + (15 + 3) + (15 + 5) });
+    assert_eq!(api.get(STATE).await["collections"]["stock"], stock);
+    let page = api.get(&format!("{STATE}/entries/history?from=199")).await;
+    assert_eq!(page["entries"], json!([{ "key": 199, "value": 1 }]));
+}
+
+#[tokio::test]
+async fn edit_of_a_partly_converted_field_cannot_falsify_its_length() {
+    let api = filled().await;
+    let long = "k".repeat(1_100);
+    let set_field =
+        async |value: Value| api.send(Method::PATCH, STATE, &json!({ "set": { "visits": value } }).to_string()).await.0;
+    assert_eq!(set_field(json!({ &long: 1, "short": 2 })).await, 200);
+    call(&api, "visit").await;
+    let mut state = api.get(STATE).await;
+    assert_eq!(state["collections"]["visits"], json!({ "kind": "map", "entries": 3, "bytes": (4 + 1) + (8 + 1) }));
+    assert_eq!(pages(&api, "visits?limit=9").await, json!([["/", "short"]]));
+
+    assert_eq!(edit_entries(&api, "visits", json!({ "set": [{ "key": "new", "value": 1 }] })).await, 409);
+    assert_eq!(edit_entries(&api, "visits", json!({ "remove": ["short"] })).await, 200);
+    let mut field = state["fields"]["visits"].take();
+    field["rest"][&long] = json!(5);
+    assert_eq!(set_field(field.clone()).await, 200);
+    field["rest"] = json!({});
+    assert_eq!(set_field(field).await, 400);
+    assert_eq!(api.get(STATE).await["collections"]["visits"]["entries"], 2);
 }
 
 #[tokio::test]

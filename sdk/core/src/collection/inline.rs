@@ -96,6 +96,22 @@ pub(super) fn rest_of(field: &str) -> serde_json::Result<&str> {
     serde_json::from_str::<Reference<'_>>(field).map(|reference| reference.rest.get())
 }
 
+/// Returns whether two references to one collection hold entries with the same keys. The collection's length counts those entries, so an
+/// operator may change only their values.
+pub(crate) fn has_same_keys(stored: &[u8], edited: &[u8]) -> bool {
+    // The lengths of lists tell the indices of a log.
+    let outline = |field: &[u8]| -> Option<BTreeMap<String, Option<usize>>> {
+        if CollectionId::referred_with_rest_by(field).is_none() {
+            return Some(BTreeMap::new());
+        }
+        let rest = rest_of(str::from_utf8(field).ok()?).ok()?;
+        let entries = serde_json::from_str::<BTreeMap<String, &RawValue>>(rest).ok()?;
+        let length = |value: &RawValue| serde_json::from_str::<Vec<&RawValue>>(value.get()).ok().map(|list| list.len());
+        Some(entries.into_iter().map(|(key, value)| (key, length(value))).collect())
+    };
+    outline(stored) == outline(edited)
+}
+
 /// Reads the rest of a log.
 pub(super) fn read_runs(rest: &str) -> serde_json::Result<PendingEntries> {
     let runs = serde_json::from_str::<BTreeMap<u64, Vec<&RawValue>>>(rest)?;
@@ -156,4 +172,36 @@ pub fn needs_level_13<'a>(changes: &[CollectionChange], fields: impl IntoIterato
     let mut entries = changes.iter().filter(|change| !change.head.is_log).flat_map(|change| &change.entries);
     entries.any(|entry| key::needs_level_13(&entry.key))
         || fields.into_iter().any(|value| CollectionId::referred_with_rest_by(value).is_some())
+}
+
+#[cfg(test)]
+mod tests {
+    use abide_model::collection::{EntryChange, WriteEntries};
+    use abide_model::limits::TURN_BYTES_MAX;
+    use abide_model::protocol::{Code, RawMessage};
+
+    use super::*;
+
+    #[test]
+    fn portion_of_tiny_entries_fits_in_a_turn_beside_the_largest_field() {
+        let value = RawValue::from_string("0".to_owned()).unwrap();
+        let mut pending: PendingEntries = (0..20_000).map(|index| log_entry((index, &value))).collect();
+        let inline = InlineEntries::new(String::new(), &pending);
+        let portion = inline.take_portion(&mut pending, &mut portion_bytes(STATE_VALUE_BYTES_MAX));
+        assert!(!pending.is_empty());
+        assert_eq!(portion.len() + pending.len(), 20_000);
+        assert_eq!(read_runs(&write_runs(&pending).unwrap()).unwrap(), pending);
+
+        let entries = portion.into_iter().map(|(key, value)| EntryChange { key, value }).collect();
+        let changes = vec![CollectionChange { entries, ..CollectionChange::default() }];
+        let bytes = RawMessage::new(Code::WRITE_ENTRIES, &WriteEntries { changes }).payload.len();
+        assert!(bytes <= PORTION_BYTES_MIN && bytes + STATE_VALUE_BYTES_MAX < TURN_BYTES_MAX, "{bytes}");
+    }
+
+    #[test]
+    fn portion_fits_in_a_flow_beside_the_old_and_the_new_field() {
+        for field in (1..=16).map(|mebibytes| mebibytes << 20) {
+            assert!(2 * field + portion_bytes(field) < TURN_BYTES_MAX, "{field}");
+        }
+    }
 }

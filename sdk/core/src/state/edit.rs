@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::StateError;
 use super::writer::{is_same_state, reload};
+use crate::collection::inline::has_same_keys;
 use crate::service::{Executable, Fields};
 
 /// Most members of one field that are tested for being unknown. Each test decodes the state twice.
@@ -34,6 +35,9 @@ pub fn check_edit(service: &dyn Executable, stored: &Fields, edit: &StateEdit) -
             return Err(format!(
                 "field `{field}` cannot refer to another collection; give its entries, or remove the field"
             ));
+        }
+        if referred.is_some() && stored.get(field).is_some_and(|stored| !has_same_keys(stored, value)) {
+            return Err(format!("field `{field}` must keep the keys and the lengths of lists in its `rest`"));
         }
     }
     let (read, report) = loop {
