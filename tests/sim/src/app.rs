@@ -1,13 +1,20 @@
 //! The handlers that the simulated nodes run.
 
 pub(crate) mod bank;
+pub(crate) mod basket;
 pub(crate) mod book;
 pub(crate) mod scripts;
 pub(crate) mod tally;
 pub(crate) mod visit;
 
-pub(crate) fn registry() -> abide::Registry {
-    abide::Registry::builder()
+use basket::Build;
+
+pub(crate) fn registry(build: Build) -> abide::Registry {
+    let changed = match build {
+        Build::Old => abide::Registry::builder().bind::<basket::old::Basket>().bind::<basket::old::Courier>(),
+        Build::New => abide::Registry::builder().bind::<basket::new::Basket>().bind::<basket::new::Courier>(),
+    };
+    changed
         .bind::<bank::Account>()
         .bind::<bank::Counter>()
         .bind::<scripts::Cart>()

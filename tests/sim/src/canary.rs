@@ -43,6 +43,11 @@ pub enum Canary {
     IgnoreAbort,
     IgnoreLimit,
 
+    // In `deploys`.
+    DropFields,
+    CompareTexts,
+    MisplaceReads,
+
     // In `backup`.
     PointerFirst,
     BlindUpload,
@@ -87,6 +92,9 @@ const NAMES: &[(&str, Canary)] = &[
     ("lose-releases", Canary::LoseReleases),
     ("swap-waiters", Canary::SwapWaiters),
     ("drop-entries", Canary::DropEntries),
+    ("drop-fields", Canary::DropFields),
+    ("compare-texts", Canary::CompareTexts),
+    ("misplace-reads", Canary::MisplaceReads),
     ("pointer-first", Canary::PointerFirst),
     ("blind-upload", Canary::BlindUpload),
     ("blind-pointer", Canary::BlindPointer),

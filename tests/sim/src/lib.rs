@@ -10,6 +10,7 @@
 //! | `clients`, `workload`, `operator` | tallied requests; payments, reads and random flows; orders |
 //! | `watchers`, `books` | clients of watches and of collections, with their checks |
 //! | `storm`, `membership` | faults of processes, links and clocks; lost disks and changes of members |
+//! | `deploys` | switches between two builds of the handlers, with its checks |
 //! | `monitor` | hooks that observe the nodes and inject faults into disks and frames |
 //! | `history`, `consensus`, `steps`, `holders` | checks of committed entries, of raft messages, of running steps and of limits |
 //! | `model` | the reference interpreter of committed entries |
@@ -24,6 +25,7 @@ mod canary;
 mod clients;
 mod consensus;
 mod counts;
+mod deploys;
 mod history;
 mod holders;
 mod membership;

@@ -37,9 +37,6 @@ use permit::LimitModel;
 use promise::PromiseModel;
 pub(crate) use schedule::ScheduleModel;
 
-/// The error codes of a journal mismatch and of a protocol violation.
-const REPLAY_ERRORS: [u32; 2] = [570, 571];
-
 /// A timer: due, kind (1 start, 2 wake, 3 retry, 5 schedule), invocation or schedule, completion.
 type Timer = (u64, u8, InvocationId, u32);
 /// A journal entry.
@@ -229,10 +226,7 @@ impl PartitionModel {
             Some(Body::Turn(turn)) => return self.turn(turn),
             Some(Body::Append(append)) => return self.append(append),
             Some(Body::AttemptFailed(failed)) => {
-                let code = failed.failure.as_ref().map_or(0, |failure| failure.code);
-                check(!REPLAY_ERRORS.contains(&code), Invariant::I5JournalAppendOnly, || {
-                    format!("a replay failed: {failed:?}")
-                })?;
+                self.check_replay(&failed)?;
                 self.counts.count("failed attempts");
                 self.failed(failed);
             }

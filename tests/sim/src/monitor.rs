@@ -20,6 +20,7 @@ use crate::backup::Capture;
 use crate::books::BookRequests;
 use crate::consensus::ConsensusChecker;
 use crate::counts::EventCounts;
+use crate::deploys::DeployRequests;
 use crate::history::CommitHistory;
 use crate::scenario::Scenario;
 use crate::violation::{Check, Violation, stopped};
@@ -37,6 +38,7 @@ pub(crate) struct Observations {
     pub(crate) counts: EventCounts,
     pub(crate) captures: Vec<Capture>,
     pub(crate) books: BookRequests,
+    pub(crate) deploy_requests: DeployRequests,
     /// Machines whose process exited and awaits a restart.
     pub(crate) exited: Vec<usize>,
     pub(crate) is_calm: bool,
@@ -60,6 +62,7 @@ impl Monitor {
             counts: EventCounts::default(),
             captures: Vec::new(),
             books: BookRequests::new(),
+            deploy_requests: DeployRequests::default(),
             exited: Vec::new(),
             is_calm: false,
             scenario,

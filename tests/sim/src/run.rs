@@ -7,9 +7,11 @@ use std::time::Duration;
 use abide::testing::cluster::{ClusterPlan, SimulatedCluster, now};
 use tokio::time::{Instant, sleep};
 
+use crate::app::basket::Build;
 use crate::canary::Canary;
 use crate::clients::Clients;
 use crate::counts::EventCounts;
+use crate::deploys::{self, Deploys};
 use crate::monitor::{Monitor, Observations};
 use crate::operator::SimulatedOperator;
 use crate::rng::Rng;
@@ -60,11 +62,12 @@ pub fn aim(seed: u64, canary: Canary, is_active: bool) -> SeedReport {
 
 fn play(scenario: Scenario) -> SeedReport {
     let monitor = Arc::new(Monitor::new(scenario));
-    let mut plan = ClusterPlan::new(app::registry(), scenario.seed);
+    let mut plan = ClusterPlan::new(app::registry(Build::Old), scenario.seed);
     scenario.configure(&mut plan);
     plan.hooks = monitor.clone();
     steps::reset(scenario);
     holders::reset(scenario);
+    let _broken_rule = deploys::break_rule(scenario);
     let result = catch_unwind(AssertUnwindSafe(|| {
         SimulatedCluster::run(plan, async |cluster| simulate(scenario, &cluster, &monitor).await)?;
         let Observations { history, captures, counts, .. } = &mut *monitor.lock();
@@ -115,6 +118,7 @@ async fn simulate(scenario: Scenario, cluster: &SimulatedCluster, monitor: &Moni
         wait_until(|| watchers.check_current().is_ok()).await;
         clients.audit().await?;
         books::audit(cluster, monitor).await?;
+        Deploys { scenario, cluster, monitor }.audit().await?;
         monitor.lock().request_comparisons();
         wait_until(|| check_replicas(monitor).is_ok()).await;
         Ok(())

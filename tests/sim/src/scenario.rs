@@ -78,6 +78,8 @@ pub(crate) struct Scenario {
     pub(crate) late_record: u64,
     pub(crate) disk_loss: u64,
     pub(crate) member_change: u64,
+    /// A node restarts with the other build.
+    pub(crate) deploy: u64,
 
     /// The first snapshot for a joining node is interrupted.
     pub(crate) cut_snapshot: u64,
@@ -228,6 +230,7 @@ impl Scenario {
             sync_ms: rng.pick(&[0, 2, 8, 40]),
             block_ms: class(3_000),
             late_record: class(ALWAYS),
+            deploy: class(ALWAYS),
             ..Self::quiet(seed)
         }
     }
@@ -252,6 +255,9 @@ impl Scenario {
                 Self { activities: &[Visit], partition_count: 1, storm_ms: 500, ..single }
             }
             Canary::DropEntries => Self { activities: &[Record], storm_ms: 1_000, ..single },
+            Canary::DropFields | Canary::CompareTexts | Canary::MisplaceReads => {
+                Self { deploy: ALWAYS, worker_count: 0, storm_ms: 4_000, ..single }
+            }
             Canary::Wire(wire) => quiet.aim_at_retries(wire),
             Canary::SkipFsync | Canary::CutLog => Self { kill: ALWAYS, checkpoint_ms: 60_000, ..single },
             Canary::TrimUndurable => Self { kill: ALWAYS, tail_bytes: 0, ..single },
@@ -356,7 +362,7 @@ impl Scenario {
 
     /// Returns whether every partition regains a leader before requests time out.
     pub(crate) fn keeps_leaders(&self) -> bool {
-        let node_faults = self.kill + self.pause + self.wrong_clock + self.member_change;
+        let node_faults = self.kill + self.pause + self.wrong_clock + self.member_change + self.deploy;
         let disk_faults = self.disk_loss + self.log_failure + self.state_failure;
         let link_faults = self.cut + self.slow + self.cut_snapshot + self.message_fault;
         self.settles && self.leader_timeout_ms >= 1_000 && node_faults + disk_faults + link_faults == 0

@@ -9,6 +9,7 @@ use abide_model::protocol::Code;
 use tokio::time::{Instant, sleep};
 
 use crate::canary::Canary;
+use crate::deploys::Deploys;
 use crate::history::commands;
 use crate::monitor::Monitor;
 use crate::rng::Rng;
@@ -32,7 +33,14 @@ impl Storm<'_> {
         cluster.disturb_forwarding(scenario.broken_request, canary);
         self.add_nodes().await;
         let until = Instant::now() + Duration::from_millis(scenario.storm_ms);
-        tokio::join!(biased; self.disturb_nodes(until), self.disturb_links(until), self.begin_cuts(until));
+        let deploys = Deploys { scenario: *scenario, cluster, monitor: self.monitor };
+        tokio::join!(
+            biased;
+            self.disturb_nodes(until),
+            self.disturb_links(until),
+            self.begin_cuts(until),
+            deploys.run(until),
+        );
         self.monitor.stop_faults();
         cluster.disturb_forwarding(0, None);
         for place in 0..cluster.len() {

@@ -79,6 +79,11 @@ canaries! {
         "swap-waiters",
         "drop-entries" => I27Collections,
     }
+    deploy_bugs_are_detected {
+        "drop-fields" => I28Fields,
+        "compare-texts" => I29Replays,
+        "misplace-reads" => I30Reads,
+    }
     backup_bugs_are_detected {
         "pointer-first" => I23Bucket,
         "blind-upload" => I23Bucket,

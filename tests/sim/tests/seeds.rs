@@ -11,7 +11,8 @@ const EVENTS: &str = "turns, sends, flows, sends by objects, sends by services, 
     pauses, failed writes, lost writes, lost disks, cut links, disturbed frames, member changes, installed snapshots, comparisons, \
     uploads, failed uploads, reused parts, collected snapshots, collected parts, store failures, damaged objects, restored cuts, \
     mixed restores, watched values, broken watches, permits, waits for permits, withdrawn claims, cooled permits, \
-    permits for suspended steps, passes with shared limits, collection writes";
+    permits for suspended steps, passes with shared limits, collection writes, deploys, rollbacks, \
+    stamped purchases, deliveries, flows across builds";
 
 #[test]
 fn random_scenarios_keep_invariants_and_reach_all_events() {

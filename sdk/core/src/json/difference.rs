@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
 use super::compare::{DEPTH_MAX, Sets, equivalent, hash};
+use crate::observer::{self, DeployRule};
 
 /// Most members of a set with changed texts that are paired up, because the search is quadratic.
 const PAIRED_MEMBERS_MAX: usize = 2_000;
@@ -81,7 +82,8 @@ impl ValueTypes {
         };
         let exact = Comparison { sets, objects: Objects::Exact };
         let unchanged_type = exact.of(&recorded, &issued, DEPTH_MAX)?;
-        let Some(translated) = recode(&recorded) else { return Some(unchanged_type) };
+        let translated = recode(&recorded).filter(|_| observer::keeps(DeployRule::ComparesInCurrentTypes));
+        let Some(translated) = translated else { return Some(unchanged_type) };
         let difference = exact.of(&translated, &issued, DEPTH_MAX)?;
         // Some members do not survive decoding, so no reader could observe a change in them.
         let reads_alike = recode(&issued).is_some_and(|read| exact.of(&translated, &read, DEPTH_MAX).is_none());

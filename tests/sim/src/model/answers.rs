@@ -37,6 +37,10 @@ impl Model {
         active.map(|(id, _)| *id).chain(completed.map(|(id, _)| *id)).collect()
     }
 
+    pub(crate) fn last_outcome(&self, id: InvocationId) -> Option<Outcome> {
+        self.part(id).ends.get(&id)?.last().cloned()
+    }
+
     pub(crate) fn check_accepted(&self, id: InvocationId) -> Check {
         check(self.part(id).ends.contains_key(&id), Invariant::I1NoLostWork, || {
             format!("{id} was acknowledged, but no committed entry accepts it")

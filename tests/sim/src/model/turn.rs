@@ -3,12 +3,18 @@
 use abide_model::command::{AttemptFailed, Form, Invoke, Next, OutboxBody, Outcome, Target, Turn};
 use abide_model::id::InvocationId;
 use abide_model::limits::FAILURES_KEPT;
+use abide_model::protocol::{Code, PlainCommand};
 use abide_model::table::FailedAttempt;
+use prost::Message as _;
 
 use super::end::EndCause;
-use super::{ModelOptions, ModelStatus, PartitionModel, binary};
+use super::{InvocationModel, ModelOptions, ModelStatus, PartitionModel, binary};
 use crate::app::bank::OPENING_BALANCE;
+use crate::app::basket::GATED_STEP;
 use crate::violation::{Check, Invariant, check};
+
+/// The error codes of a journal mismatch and of a protocol violation.
+const REPLAY_ERRORS: [u32; 2] = [570, 571];
 
 impl PartitionModel {
     pub(super) fn turn(&mut self, turn: Turn) -> Check {
@@ -74,6 +80,9 @@ impl PartitionModel {
             let obj = self.objects.entry(object.clone()).or_default();
             let before = obj.value();
             obj.change(&turn.changes);
+            check(keeps_fields(target, turn), Invariant::I28Fields, || {
+                format!("{id} on {object} deleted a field: {:?}", turn.changes)
+            })?;
             check(is_serial(target, input, before, obj.value(), turn), Invariant::I2Linearizable, || {
                 format!("{id} on {object} with the value {before} produced {turn:?}")
             })?;
@@ -87,6 +96,19 @@ impl PartitionModel {
             self.send(OutboxBody::Invoke(Box::new(Invoke { invoked_by: binary(id), ..send.clone() })));
         }
         Ok(())
+    }
+
+    /// Checks that an attempt did not fail because of its journal.
+    pub(super) fn check_replay(&self, failed: &AttemptFailed) -> Check {
+        let code = failed.failure.as_ref().map_or(0, |failure| failure.code);
+        let invocation = InvocationId::from_bytes(&failed.id).and_then(|id| self.invocations.get(&id));
+        let invariant = match invocation.map(|inv| inv.target.service.as_str()) {
+            // After a rollback, such a flow has to wait for the new build. It must still succeed in the calm.
+            Some("Courier") if invocation.is_some_and(has_gated_step) => return Ok(()),
+            Some("Basket" | "Courier") => Invariant::I29Replays,
+            _ => Invariant::I5JournalAppendOnly,
+        };
+        check(!REPLAY_ERRORS.contains(&code), invariant, || format!("a replay failed: {failed:?}"))
     }
 
     pub(super) fn failed(&mut self, failed: AttemptFailed) {
@@ -147,6 +169,16 @@ impl PartitionModel {
         }
         inv.history.total += 1;
     }
+}
+
+/// Returns whether a turn of a basket deleted no field, except for the old name of the renamed one. Other turns pass.
+fn keeps_fields(target: &Target, turn: &Turn) -> bool {
+    target.service != "Basket" || turn.changes.iter().all(|change| change.value.is_some() || change.field == "total")
+}
+
+fn has_gated_step(invocation: &InvocationModel) -> bool {
+    let steps = invocation.journal.iter().filter(|(code, _)| *code == Code::RUN);
+    steps.filter_map(|(_, payload)| PlainCommand::decode(payload.clone()).ok()).any(|step| step.name == GATED_STEP)
 }
 
 /// Returns whether a turn of `app::bank` ran on the committed value `before`. Other turns pass.

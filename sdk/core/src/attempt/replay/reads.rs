@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use super::{JournalCursor, RecordedCommand};
 use crate::attempt::compare::mismatch;
+use crate::observer::{self, DeployRule};
 
 /// The `limit` of a read that was answered during a replay. Its entry follows the entries of that replay, so its place in the
 /// journal is not its place in the code.
@@ -62,7 +63,8 @@ impl RecordedReads {
         }
         let wanted = key_of(query);
         let applies = |recorded: &RecordedCommand, read: &ReadEntries| {
-            recorded.index >= window.start && (with_late || read.query.limit != LATE_READ_LIMIT)
+            let is_current = recorded.index >= window.start || !observer::keeps(DeployRule::ReadsKeepTheirPlace);
+            is_current && (with_late || read.query.limit != LATE_READ_LIMIT)
         };
         if let Some(unused) = self.unused.get_mut(&wanted) {
             while let Some(recorded) = unused.front().map(|place| &self.reads[*place])
