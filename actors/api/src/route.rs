@@ -186,6 +186,14 @@ pub const ROUTES: &[Route] = &[
     post("/services/{name}/migrate", Operate, "Rewrite a page of stored objects with the running code")
         .query(&[LIMIT, AFTER])
         .answers(of::<Migrated>),
+    // The check before a deploy.
+    get("/export", Read, "Get the number of partitions and the types of this node's code, for `--check`"),
+    get(
+        "/export/{partition}",
+        Read,
+        "Export a page of a partition's data and unfinished work as protobuf, for `--check`",
+    )
+    .query(&[("from", "The cursor of the page, in base64url")]),
     // Dead letters.
     get("/deadletters", View, "List failed one-way invocations")
         .query(&[("service", "List only this service's dead letters"), LIMIT, AFTER])

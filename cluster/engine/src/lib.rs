@@ -9,6 +9,7 @@ extern crate abide_sdk as abide;
 
 pub mod activity;
 pub mod archive;
+pub mod check;
 pub mod client;
 pub mod clock;
 pub mod cluster;

@@ -10,6 +10,7 @@
 //! | `disk` | the log, with a crash at a chosen sync |
 //! | `transport` | a client that retries after crashes |
 //! | `rehearsal` | replays recorded flows against changed code |
+//! | `check` | runs the check before a deploy against a world |
 //! | `crashes` | repeats a test with a crash at every commit |
 //! | `deploys` | changes the code of a world, and repeats a test with a deploy at every commit |
 //! | `cancellations`, `observer` | repeats a test with a cancellation at every await |
@@ -20,6 +21,7 @@
 //! [`crate::clock`] follows tokio's paused clock, and `random` is reseeded for every process. The rest of the engine is unchanged.
 
 mod cancellations;
+mod check;
 pub mod cluster;
 mod crashes;
 mod deploys;
@@ -52,6 +54,7 @@ use abide_sdk::service::Executable;
 use abide_sdk::{Client, Entity, Handlers, KeptHandlers, Keyed, Registry, RegistryBuilder, Service};
 use serde::Serialize;
 
+pub use crate::check::{CheckReport, Finding, FindingKind, ReadCounts, Rollback, Verdict};
 pub use crate::request::EngineError;
 pub use abide_api::{InvocationDetails, Status};
 pub use cancellations::cancel_at_every_await;

@@ -13,6 +13,7 @@ mod answer;
 mod bulk;
 mod cluster;
 mod deployments;
+mod export;
 mod history;
 mod idempotency;
 mod invocations;
@@ -68,6 +69,7 @@ pub fn router(
     let ingress_url = format!("{}://{ingress}/", if config.ingress.has_tls() { "https" } else { "http" });
     let api = Router::new()
         .merge(bulk::routes())
+        .merge(export::routes())
         .merge(history::routes())
         .merge(invocations::routes())
         .merge(invoke::routes())

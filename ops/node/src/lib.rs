@@ -6,6 +6,7 @@
 #[cfg(test)]
 extern crate abide_sdk as abide;
 
+pub mod check;
 pub mod ingress;
 pub mod listener;
 pub mod node;

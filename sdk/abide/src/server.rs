@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use abide_node::Node;
+use abide_node::check::{self, NewBuild};
 use abide_node::config::{Parsed, usage};
 use abide_node::node::{EXIT_REMOVED, removal_message};
 use abide_node::schedule::Schedule;
@@ -138,6 +139,9 @@ impl ServerBuilder {
     /// Once the node is ready, this prints its addresses and notifies systemd (`Type=notify`). SIGTERM and Ctrl-C stop the node, or exit
     /// the process if the node is still starting. SIGHUP reloads the certificates and `admin.log_filter`. These signals do not regain
     /// their default action when this returns. The exit code is 69 if the node was removed from its cluster.
+    ///
+    /// With `--check ADMIN_URL` or `--check SNAPSHOT_LOCATION`, this starts no node. It checks the bound code against the stored data
+    /// and the unfinished work there. The exit code is 0 if a deploy is safe, 1 if it is not, and 2 if the check could not finish.
     #[must_use]
     pub fn serve(self) -> ExitCode {
         self.serve_with(std::env::args_os().skip(1))
@@ -147,6 +151,11 @@ impl ServerBuilder {
     #[must_use]
     pub fn serve_with(self, flags: impl IntoIterator<Item = OsString>) -> ExitCode {
         let flags: Vec<_> = flags.into_iter().collect();
+        if check::is_requested(&flags) {
+            let schedules = Some(self.schedules.into_iter().map(|schedule| schedule.name).collect());
+            let build = NewBuild { registry: self.registry.build(), schedules };
+            return ExitCode::from(check::run(&build, &flags, &mut std::io::stdout()));
+        }
         let config = match Config::parse(flags.iter().cloned(), std::env::vars_os()) {
             Ok(Parsed::Run(config)) => *config,
             Ok(Parsed::Help) => {

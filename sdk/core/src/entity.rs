@@ -270,6 +270,13 @@ pub trait Handlers: Entity {
         Ok(())
     }
 
+    /// See [`Executable::outline`].
+    #[doc(hidden)]
+    #[must_use]
+    fn __outline() -> Option<crate::outline::ServiceOutline> {
+        None
+    }
+
     /// Runs an exclusive turn or a service's turn.
     fn turn(&mut self, handler: usize, cx: &mut Turn, input: Bytes) -> HandlerResult {
         let _ = (cx, input);
@@ -341,6 +348,10 @@ impl<T: Handlers> Executable for Executor<T> {
 
     fn state_schema(&self) -> Payload {
         T::__state_schema()
+    }
+
+    fn outline(&self) -> Option<crate::outline::ServiceOutline> {
+        T::__outline()
     }
 
     fn check_argument(&self, handler: usize, input: &Bytes) -> Result<(), Failure> {

@@ -71,6 +71,8 @@ pub mod client;
 pub mod macro_support;
 #[doc(hidden)]
 pub mod observer;
+#[doc(hidden)]
+pub mod outline;
 pub mod service;
 pub mod turn;
 
@@ -120,6 +122,7 @@ pub mod __private {
     pub use crate::collection::page::STREAM_METADATA;
     pub use crate::collection::source::EntrySource;
     pub use crate::macro_support;
+    pub use crate::outline;
     pub use crate::state::capture::{SavedState, default_fields, state_after_turn};
     pub use crate::state::edit::check_edit;
     pub use crate::state::fit::{StateFit, UnknownMember, state_fit};

@@ -192,6 +192,12 @@ pub trait Executable: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Describes the types and operations of the code, if the macros generated it.
+    #[doc(hidden)]
+    fn outline(&self) -> Option<crate::outline::ServiceOutline> {
+        None
+    }
+
     /// Returns the executor of a service whose code runs in another process. Such a service has no instances.
     fn remote(&self) -> Option<&dyn Remote> {
         None

@@ -86,7 +86,7 @@ pub(crate) fn encode_result<T: Serialize + 'static>(value: &T) -> Result<Bytes, 
 /// The value in a body. An empty body is `null`; `()` is read from any body.
 pub(crate) fn decode<T: DeserializeOwned + 'static>(bytes: &[u8]) -> Result<T, String> {
     let nothing = bytes.is_empty() || TypeId::of::<T>() == TypeId::of::<()>();
-    serde_json::from_slice(if nothing { b"null" } else { bytes }).map_err(|error| error.to_string())
+    serde_json::from_slice(if nothing { b"null" } else { bytes }).map_err(|error| crate::outline::undecoded(&error))
 }
 
 /// Rounds up to milliseconds, so that no timer fires early.

@@ -9,7 +9,7 @@ use syn::{Error, ImplItemFn, LitStr, Result, parse_quote};
 use crate::names::Names;
 use crate::options::{self, HandlerArgs, documentation};
 use crate::signature::{self, Argument, Returns, Shape, Signature};
-use crate::{awaits, stream};
+use crate::{awaits, outline, stream};
 
 /// A method that is a handler.
 pub(crate) struct HandlerMethod {
@@ -24,6 +24,7 @@ pub(crate) struct HandlerMethod {
     is_stream: bool,
     /// The predicates of its `#[cfg]` attributes.
     pub(crate) conditions: Vec<TokenStream>,
+    pub(crate) context_calls: Vec<outline::ContextCall>,
 }
 
 impl HandlerMethod {
@@ -32,6 +33,7 @@ impl HandlerMethod {
         let options = HandlerArgs::take(&mut method.attrs)?;
         let Some(mut signature) = signature::read(method, options.is_some())? else { return Ok(None) };
         let is_stream = stream::rewrite(&mut signature)?;
+        let context_calls = outline::context_calls(method);
         if signature.shape == Shape::ExclusiveFlow {
             awaits::rewrite(&mut method.block);
         }
@@ -50,7 +52,17 @@ impl HandlerMethod {
         options.run.later_names = later;
         let docs = documentation(&method.attrs);
         let conditions = options::conditions(&method.attrs);
-        Ok(Some(Self { entity: entity.clone(), ident, name, docs, options, signature, is_stream, conditions }))
+        Ok(Some(Self {
+            entity: entity.clone(),
+            ident,
+            name,
+            docs,
+            options,
+            signature,
+            is_stream,
+            conditions,
+            context_calls,
+        }))
     }
 
     /// Returns the names under which the handler is registered. Earlier releases registered `fn r#type` as `r#type`, and stored
@@ -261,6 +273,7 @@ pub(crate) fn implementation(entity: &Ident, receiver: &TokenStream, handlers: &
             (&handler.conditions, number_pattern(&named[..index]), handler.read_argument());
         quote!(#(#[cfg(#conditions)])* #pattern => { #read })
     });
+    let outline = outline::method(entity, &named);
     let turn = (!turns.is_empty()).then(|| {
         quote! {
             fn turn(&mut self, handler: usize, cx: &mut #support::Turn, input: #support::Bytes) -> #support::HandlerResult {
@@ -305,6 +318,7 @@ pub(crate) fn implementation(entity: &Ident, receiver: &TokenStream, handlers: &
                 ::core::result::Result::Ok(())
             }
 
+            #outline
             #turn
             #read
             #flow

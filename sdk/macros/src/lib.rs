@@ -18,6 +18,7 @@ mod layout;
 mod names;
 mod namesakes;
 mod options;
+mod outline;
 mod own_default;
 mod signature;
 mod state_schema;

@@ -71,6 +71,7 @@ pub fn usage() -> String {
          --admin ADDR       address for operators\n  \
          --partitions N     number of partitions of a new data folder\n  \
          --config FILE      read settings from a TOML file\n  \
+         --check SOURCE     check this build against a cluster or its snapshots, and exit; see --check --help\n  \
          --help, -h         print this text\n  \
          --version, -V      print the version\n\n\
          Every setting can be given in the file, as ABIDE_SECTION__KEY in the environment, or as --section.key VALUE:\n",

@@ -114,7 +114,7 @@ impl Engine {
             return Ok(Registered { id, row, known: true });
         }
         let Discovered { manifest, json, sdk } = self.discover(&uri, new.http1, &new.headers).await?;
-        self.check(&manifest, new.breaking)?;
+        self.check_registration(&manifest, new.breaking)?;
         let (id, known) = match known {
             Some((id, row)) => (id, Some(row)),
             None => (new_id(&uri, &wanted.deployments), None),
@@ -145,7 +145,7 @@ impl Engine {
         let headers = change.headers.unwrap_or_else(|| before.headers.clone());
         let http1 = change.http1.unwrap_or(before.http1);
         let Discovered { manifest, json, sdk } = self.discover(&uri, http1, &headers).await?;
-        self.check(&manifest, change.overwrite)?;
+        self.check_registration(&manifest, change.overwrite)?;
         if let (Ok(old), false) = (Manifest::parse(&before.manifest), change.overwrite) {
             manifest.replaces(&old).map_err(DeploymentError::Incomplete)?;
         }
@@ -245,7 +245,7 @@ impl Engine {
     }
 
     /// Checks the manifest for conflicts with existing services.
-    fn check(&self, manifest: &Manifest, breaking: bool) -> Result<(), DeploymentError> {
+    fn check_registration(&self, manifest: &Manifest, breaking: bool) -> Result<(), DeploymentError> {
         for (name, kind, _) in manifest.services() {
             if self.is_bound(name) {
                 let text = format!("`{name}` is already a native service of this node: rename one of them");

@@ -64,6 +64,12 @@ impl FolderStore {
         Ok(store)
     }
 
+    /// Opens the folder without touching it. Use it only to read.
+    #[must_use]
+    pub fn for_reading(root: &Path) -> Self {
+        Self { root: Arc::new(root.to_path_buf()), is_created: Arc::default() }
+    }
+
     async fn create_once(&self) -> Result<(), StoreError> {
         if !self.is_created.load(Ordering::Relaxed) {
             self.blocking("create", &self.root.display().to_string(), |root, place| {

@@ -200,7 +200,8 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for Log<T> {
                 Ok((0..).zip(values).map(inline::log_entry).collect())
             }
         };
-        let handle = CollectionHandle::load(deserializer, true, check_log_entry::<T>, read)?;
+        let handle = CollectionHandle::load(deserializer, true, check_log_entry::<T>, read)
+            .inspect_err(|_| crate::outline::saw_log::<T>())?;
         Ok(Self { handle, entries: PhantomData })
     }
 }

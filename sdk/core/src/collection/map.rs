@@ -221,7 +221,8 @@ impl<'de, K: Serialize + DeserializeOwned, V: DeserializeOwned> Deserialize<'de>
                 serde_json::Deserializer::from_str(map).deserialize_map(PlainMap::<K, IgnoredAny>(PhantomData))
             }
         };
-        let handle = CollectionHandle::load(deserializer, false, check_map_entry::<K, V>, read)?;
+        let handle = CollectionHandle::load(deserializer, false, check_map_entry::<K, V>, read)
+            .inspect_err(|_| crate::outline::saw_map::<K, V>())?;
         Ok(Self { handle, types: PhantomData })
     }
 }

@@ -1,0 +1,225 @@
+//! The check before a deploy: compares stored data and unfinished work with a new build. It runs no step and changes nothing.
+//!
+//! | file | contents |
+//! |---|---|
+//! | `export` | turns the tables of a partition into pages, on a node or from a snapshot |
+//! | `snapshot` | reads snapshots as tables |
+//! | `checker`, `state`, `work`, `leftovers` | check the pages against the new code |
+//! | `code`, `rollback` | describe a build, and compare the new one with the running one |
+//! | `tally`, `report`, `render` | count the findings and present them |
+
+mod checker;
+mod code;
+mod export;
+mod leftovers;
+mod render;
+mod report;
+mod rollback;
+mod snapshot;
+mod state;
+mod tally;
+mod work;
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+
+use abide_model::id::PartitionId;
+use abide_sdk::Registry;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use self::checker::Checker;
+use self::code::BuildCode;
+pub use self::export::{EXPORT_PAGE_BYTES_MAX, ExportPage};
+pub use self::report::{CheckReport, Finding, FindingKind, ReadCounts, Rollback, Verdict};
+pub use self::snapshot::SnapshotSource;
+use self::tally::Tally;
+use crate::engine::Engine;
+use crate::request::Freshness;
+
+/// Maximum number of partitions that are checked at once. Each holds one page in memory.
+const WORKERS_MAX: usize = 8;
+
+/// The reason why a check could not read everything.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum CheckError {
+    /// Two types of the new build have one name.
+    #[error("{0}")]
+    Conflict(String),
+    /// The cluster or the snapshot store cannot be used.
+    #[error("{0}")]
+    Source(String),
+    /// A partition cannot be read to its end.
+    #[error("cannot read {partition}: {reason}")]
+    Partition {
+        /// The partition.
+        partition: PartitionId,
+        /// The cause.
+        reason: String,
+    },
+}
+
+impl CheckError {
+    /// Creates the error for a partition that cannot be read.
+    pub fn partition(partition: PartitionId, reason: impl ToString) -> Self {
+        Self::Partition { partition, reason: reason.to_string() }
+    }
+}
+
+/// The build that is about to be deployed.
+#[derive(Clone, Debug)]
+pub struct NewBuild {
+    pub registry: Registry,
+    /// The names of the schedules that it declares, or `None` if they are not known.
+    pub schedules: Option<BTreeSet<String>>,
+}
+
+/// The facts about a cluster that a check needs besides its rows. `GET /export` returns them.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ExportIndex {
+    partitions: u32,
+    /// The services of deployments, which the check skips.
+    deployed: BTreeSet<String>,
+    /// The code of the node that answered. A snapshot has none.
+    code: Option<BuildCode>,
+}
+
+/// A cluster or its snapshots.
+pub trait CheckSource: Sync {
+    fn index(&self) -> &ExportIndex;
+
+    /// Passes all pages of `partition` to `visit`. It runs on a thread of its own, and may block.
+    ///
+    /// # Errors
+    /// [`CheckError`] unless the last page was visited.
+    fn read(&self, partition: PartitionId, visit: &mut dyn FnMut(ExportPage)) -> Result<(), CheckError>;
+}
+
+/// The progress of a check.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CheckProgress {
+    pub partitions: u32,
+    pub partitions_done: u32,
+    /// The number of objects, entries, messages and flows so far.
+    pub items: u64,
+}
+
+/// Checks all partitions of `source` on several threads, and blocks until they finish.
+///
+/// # Errors
+/// [`CheckError`] if any part cannot be read.
+pub fn check_source(
+    build: &NewBuild,
+    source: &dyn CheckSource,
+    show: &(dyn Fn(CheckProgress) + Sync),
+) -> Result<CheckReport, CheckError> {
+    let index = source.index();
+    let checker = Checker::new(build, index)?;
+    let next = AtomicU32::new(0);
+    let has_failed = AtomicBool::new(false);
+    let progress = Mutex::new(CheckProgress { partitions: index.partitions, ..CheckProgress::default() });
+    let advance = |partitions: u32, items: u64| {
+        let mut progress = progress.lock();
+        progress.partitions_done += partitions;
+        progress.items += items;
+        show(*progress);
+    };
+    let work = || -> Result<Tally, CheckError> {
+        let mut tally = Tally::default();
+        loop {
+            let partition = PartitionId(next.fetch_add(1, Ordering::Relaxed));
+            if partition.0 >= index.partitions || has_failed.load(Ordering::Relaxed) {
+                return Ok(tally);
+            }
+            let read = source.read(partition, &mut |page| {
+                let before = tally.read.total();
+                checker.check(page, &mut tally);
+                advance(0, tally.read.total() - before);
+            });
+            read.inspect_err(|_| has_failed.store(true, Ordering::Relaxed))?;
+            advance(1, 0);
+        }
+    };
+    // A worker waits for its next page about half of the time.
+    let workers = std::thread::available_parallelism().map_or(2, |cores| 2 * cores.get()).min(WORKERS_MAX);
+    let tallies: Vec<Result<Tally, CheckError>> = std::thread::scope(|scope| {
+        let threads: Vec<_> = (0..workers).map(|_| scope.spawn(work)).collect();
+        let panicked = |_| Err(CheckError::Source("a thread of the check panicked".to_owned()));
+        threads.into_iter().map(|thread| thread.join().unwrap_or_else(panicked)).collect()
+    });
+    let mut total = Tally::default();
+    for tally in tallies {
+        total.merge(tally?);
+    }
+    Ok(checker.finish(total))
+}
+
+impl Engine {
+    /// Checks the code in `registry` against the data of this node's cluster, and against this node's code for a rollback.
+    ///
+    /// # Errors
+    /// [`CheckError`] if a partition cannot be read.
+    pub async fn check(&self, registry: &Registry) -> Result<CheckReport, CheckError> {
+        self.check_build(&NewBuild { registry: registry.clone(), schedules: None }).await
+    }
+
+    /// Like [`Engine::check`], for a build that also declares schedules.
+    ///
+    /// # Errors
+    /// [`CheckError`] if a partition cannot be read.
+    pub async fn check_build(&self, build: &NewBuild) -> Result<CheckReport, CheckError> {
+        let index = self.export_index();
+        let checker = Checker::new(build, &index)?;
+        let mut tally = Tally::default();
+        for partition in (0..index.partitions).map(PartitionId) {
+            let mut from = Some(Bytes::new());
+            while let Some(cursor) = from {
+                let page = self.read_page(partition, cursor, Reader::Caller).await?;
+                from = page.next();
+                checker.check(page, &mut tally);
+            }
+        }
+        Ok(checker.finish(tally))
+    }
+
+    /// Describes the cluster and this node's code. Runs the `Deserialize` of the bound types.
+    #[must_use]
+    pub fn export_index(&self) -> ExportIndex {
+        let registry = self.registry();
+        let remote = registry.services().chain(registry.kept()).filter(|service| service.remote().is_some());
+        ExportIndex {
+            partitions: self.partitions(),
+            deployed: remote.map(|service| service.descriptor().name.clone()).collect(),
+            code: Some(BuildCode::of(registry)),
+        }
+    }
+
+    /// Returns the page of `partition` that starts at the cursor `from`, which is empty for the first page.
+    ///
+    /// # Errors
+    /// [`CheckError`] if the partition has no leader or cannot be read.
+    pub async fn export(&self, partition: PartitionId, from: Bytes) -> Result<ExportPage, CheckError> {
+        self.read_page(partition, from, Reader::BlockingThread).await
+    }
+
+    async fn read_page(&self, partition: PartitionId, from: Bytes, reader: Reader) -> Result<ExportPage, CheckError> {
+        let tables = self.tables(partition, export::TABLES, Freshness::Linear).await;
+        let tables = tables.map_err(|error| CheckError::partition(partition, error))?;
+        let is_inline = reader == Reader::Caller && tables.is_local;
+        let read =
+            move || export::page(&*tables.view, &from).map_err(|error| CheckError::partition(partition, error.0));
+        if is_inline {
+            return read();
+        }
+        tokio::task::spawn_blocking(read).await.map_err(|error| CheckError::partition(partition, error))?
+    }
+}
+
+/// The thread that reads a local replica. A simulation must not start other threads.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reader {
+    Caller,
+    BlockingThread,
+}

@@ -1,0 +1,122 @@
+//! Describes the types and handlers of a build. A node publishes this, and a newer build reads it.
+
+use abide_model::command::{Access, Form};
+use abide_sdk::__private::outline::Shape;
+use abide_sdk::Registry;
+use abide_sdk::service::{Executable, Kind};
+use serde::{Deserialize, Serialize};
+
+/// The context method of a gate.
+const GATE: &str = "changed";
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct BuildCode {
+    pub(super) current: Vec<ServiceCode>,
+    pub(super) kept: Vec<ServiceCode>,
+}
+
+impl BuildCode {
+    pub(super) fn of(registry: &Registry) -> Self {
+        Self {
+            current: registry.bound().map(|service| ServiceCode::of(&**service)).collect(),
+            kept: registry.bound_kept().map(|service| ServiceCode::of(&**service)).collect(),
+        }
+    }
+
+    pub(super) fn service(&self, name: &str) -> Option<&ServiceCode> {
+        self.current.iter().find(|service| service.name == name)
+    }
+
+    /// Returns the current or kept code with exactly this version.
+    pub(super) fn version(&self, name: &str, version: &str) -> Option<&ServiceCode> {
+        self.current.iter().chain(&self.kept).find(|service| service.name == name && service.version == version)
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct ServiceCode {
+    pub(super) name: String,
+    pub(super) kind: String,
+    /// Empty for code without versions.
+    pub(super) version: String,
+    pub(super) state: Shape,
+    pub(super) handlers: Vec<HandlerCode>,
+}
+
+impl ServiceCode {
+    fn of(service: &dyn Executable) -> Self {
+        let descriptor = service.descriptor();
+        // Handlers that were written without the macros have no outline.
+        let outline = service.outline();
+        let handlers = descriptor.handlers.iter().map(|handler| {
+            let outline = outline.as_ref().and_then(|outline| outline.handler(&handler.name));
+            let operations = outline.iter().flat_map(|outline| outline.operations);
+            HandlerCode {
+                name: handler.name.clone(),
+                is_flow: handler.form == Form::Flow,
+                is_shared: handler.access == Access::Shared,
+                argument: outline
+                    .map_or(Shape::Opaque, |outline| outline.argument.map_or(Shape::Unit, |it| it.shape())),
+                operations: operations
+                    .map(|&(method, name)| FlowCall { method: method.into(), name: name.into() })
+                    .collect(),
+            }
+        });
+        let state = || outline.as_ref().and_then(|outline| outline.state).map_or(Shape::Opaque, |state| state.shape());
+        let (kind, state) = match descriptor.kind {
+            Kind::Service => ("service", Shape::Unit),
+            Kind::Object => ("object", state()),
+            Kind::Workflow => ("workflow", state()),
+        };
+        Self {
+            name: descriptor.name.clone(),
+            kind: kind.to_owned(),
+            version: descriptor.version.clone(),
+            state,
+            handlers: handlers.collect(),
+        }
+    }
+
+    pub(super) fn handler(&self, name: &str) -> Option<&HandlerCode> {
+        self.handlers.iter().find(|handler| handler.name == name)
+    }
+
+    pub(super) fn flows(&self) -> impl Iterator<Item = &HandlerCode> {
+        self.handlers.iter().filter(|handler| handler.is_flow)
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct HandlerCode {
+    pub(super) name: String,
+    pub(super) is_flow: bool,
+    pub(super) is_shared: bool,
+    pub(super) argument: Shape,
+    /// The calls of context methods in the text of a flow.
+    pub(super) operations: Vec<FlowCall>,
+}
+
+impl HandlerCode {
+    /// Returns the gates that the handler's own text names with a literal.
+    pub(super) fn gates(&self) -> impl Iterator<Item = &str> {
+        let gates = self.operations.iter().filter(|call| call.method == GATE && !call.name.is_empty());
+        gates.map(|call| call.name.as_str())
+    }
+}
+
+/// A call of a method of `Flow`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct FlowCall {
+    method: String,
+    /// The literal name of a step, gate, signal or promise, or else empty.
+    name: String,
+}
+
+impl std::fmt::Display for FlowCall {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.name.as_str() {
+            "" => write!(f, "`cx.{}(…)`", self.method),
+            name => write!(f, "`cx.{}({name:?})`", self.method),
+        }
+    }
+}

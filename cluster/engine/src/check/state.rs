@@ -1,0 +1,122 @@
+//! Checks the fields and the entries of stored objects.
+
+use abide_sdk::__private::{EntryFit, StateFit, collection_fields, entry_key_json, state_fit};
+use abide_sdk::service::Executable;
+
+use super::FindingKind::{Hidden, Lost, Migrated, Removed, Unreadable};
+use super::checker::guarded;
+use super::export::{ExportedEntries, ExportedObject};
+use super::tally::{Item, Place, Tally};
+
+const CONVERT_FIELD: &str = "keep a type that reads the stored value, or convert it with `#[object(migrate = …)]`";
+const CONVERT_ENTRIES: &str = "keep types that read the stored entries, for example with `#[serde(alias = \"…\")]` or \
+    `#[serde(default)]`; or convert them with `Map::migrate` or `Log::migrate`, and accept this finding";
+const KEEP_MEMBER: &str = "if the member was renamed, add `#[serde(alias = \"…\")]` with its old name; if its data is no \
+    longer needed, accept this finding";
+
+/// Checks an object against `code`, which is `None` if the new build lacks its type.
+pub(super) fn check_object(code: Option<&dyn Executable>, object: &ExportedObject, tally: &mut Tally) {
+    tally.read.objects += 1;
+    let service = object.service.as_str();
+    let item = Item { unit: "object", name: &object.key };
+    let whole = Place { service, subject: "" };
+    let Some(code) = code.filter(|code| code.descriptor().kind.is_keyed()) else {
+        let remedy = format!(
+            "bind the type; if it was renamed, add `was = \"{service}\"` to its attribute; if it is obsolete, delete its \
+             state or accept this finding"
+        );
+        return tally.add(Hidden, whole, item, "the new build has no object or workflow of this name", &remedy);
+    };
+    match guarded(|| state_fit(code, &object.fields)) {
+        Ok(Ok(fit)) => add_differences(&fit, service, item, tally),
+        Ok(Err(error)) => {
+            let place = Place { service, subject: error.field.as_deref().unwrap_or_default() };
+            return tally.add(Unreadable, place, item, &error.to_string(), CONVERT_FIELD);
+        }
+        Err(panic) => return tally.add(Unreadable, whole, item, &panic, CONVERT_FIELD),
+    }
+    if !object.collections.is_empty() {
+        check_collection_kinds(code, object, tally);
+    }
+}
+
+fn add_differences(fit: &StateFit, service: &str, item: Item<'_>, tally: &mut Tally) {
+    for field in &fit.hidden {
+        let remedy = format!(
+            "if it was renamed, add `#[serde(alias = \"{field}\")]` to the new field; to delete it, add \
+             `removed = [\"{field}\"]` to the type's attribute"
+        );
+        let message = "the new code does not read this field; its value is kept";
+        tally.add(Hidden, Place { service, subject: field }, item, message, &remedy);
+    }
+    for member in &fit.unknown_members {
+        let (kind, message) = match member.is_kept {
+            true => (Hidden, "the new code does not read this member; its value is kept"),
+            false => (Lost, "the new code does not read this member, and drops it when it changes the value around it"),
+        };
+        tally.add(kind, Place { service, subject: &member.path }, item, message, KEEP_MEMBER);
+    }
+    for field in &fit.removed {
+        let message = "the next change of each object deletes this field";
+        tally.add(Removed, Place { service, subject: field }, item, message, "none, if its data is no longer needed");
+    }
+    for field in &fit.migrated {
+        let remedy = "keep `migrate` until no object needs it";
+        tally.add(Migrated, Place { service, subject: field }, item, "`migrate` rewrites this field", remedy);
+    }
+}
+
+fn check_collection_kinds(code: &dyn Executable, object: &ExportedObject, tally: &mut Tally) {
+    let Ok(Ok(fields)) = guarded(|| collection_fields(code, &object.fields)) else { return };
+    for row in &object.collections {
+        let place = |subject| Place { service: &object.service, subject };
+        let item = Item { unit: "object", name: &object.key };
+        if let Some(field) = fields.iter().find(|field| field.id == Some(row.id) && field.is_log != row.head.is_log) {
+            let remedy = "add a field of the new kind under another name, and copy the entries in a handler";
+            tally.add(Unreadable, place(&field.name), item, "a field cannot change between `Map` and `Log`", remedy);
+        }
+    }
+}
+
+/// Checks entries against the field that refers to their collection. [`check_object`] reports the cases without such a field.
+pub(super) fn check_entries(code: Option<&dyn Executable>, batch: &ExportedEntries, tally: &mut Tally) {
+    tally.read.entries += batch.entries.len() as u64;
+    let object = &batch.object;
+    let Some(code) = code.filter(|_| !batch.entries.is_empty()) else { return };
+    let Ok(Ok(fields)) = guarded(|| collection_fields(code, &object.fields)) else { return };
+    let Some(field) = fields.iter().find(|field| field.id == Some(batch.id)) else { return };
+    for entry in &batch.entries {
+        let mut add = |kind, subject: &str, message: &str, remedy| {
+            let name = format!("{}[{}]", object.key, entry_key_json(&entry.key).unwrap_or_default());
+            tally.add(
+                kind,
+                Place { service: &object.service, subject },
+                Item { unit: "entry", name: &name },
+                message,
+                remedy,
+            );
+        };
+        let fit = guarded(|| field.check(&entry.key, entry.value.as_deref().unwrap_or_default()));
+        match fit.unwrap_or_else(EntryFit::UnreadableValue) {
+            EntryFit::Fits => {}
+            EntryFit::UnreadableKey(reason) => {
+                add(Unreadable, &field.name, &format!("the key does not decode: {reason}"), CONVERT_ENTRIES);
+            }
+            EntryFit::UnreadableValue(reason) => {
+                add(Unreadable, &field.name, &format!("the value does not decode: {reason}"), CONVERT_ENTRIES);
+            }
+            EntryFit::ChangedKey => {
+                add(
+                    Hidden,
+                    &field.name,
+                    "the new code encodes the key differently, so lookups miss it",
+                    CONVERT_ENTRIES,
+                );
+            }
+            EntryFit::DroppedMembers(paths) => {
+                let message = "the new code does not read this member, and drops it when it writes the entry";
+                paths.iter().for_each(|path| add(Lost, &format!("{}[].{path}", field.name), message, KEEP_MEMBER));
+            }
+        }
+    }
+}

@@ -1,0 +1,236 @@
+//! Checks messages, schedules and dead letters, and rehearses flows.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use abide_api::{RecordedEntry, Recording};
+use abide_model::collection::{EntryView, EntryVisitor, StoredCollections};
+use abide_model::command::{Access, Form};
+use abide_model::id::{InvocationId, Millis, ObjectId};
+use abide_model::view::ReadError;
+use abide_sdk::__private::outline::first_undecoded;
+use abide_sdk::attempt::{Attempt, AttemptStart, Clock, Weight};
+use abide_sdk::service::{Executable, Kind};
+use bytes::Bytes;
+
+use super::FindingKind::{Needed, Stuck, Unchecked, Unneeded};
+use super::checker::guarded;
+use super::export::{ExportedWork, JOURNAL_BYTES_MAX, WorkKind};
+use super::tally::{Item, Place, Tally};
+use super::{FindingKind, NewBuild, leftovers};
+use crate::engine::replay;
+
+const KEEP_STEPS: &str = "put the change behind a gate, `if cx.changed(\"name\")`; or raise `version` and keep the old \
+    handler; or wait until these flows have finished";
+const KEEP_TYPE: &str =
+    "keep a type that reads the stored value, for example with `#[serde(alias = \"…\")]` or `#[serde(default)]`";
+
+/// The reason why work cannot run.
+struct Obstacle {
+    kind: FindingKind,
+    message: String,
+    remedy: String,
+}
+
+impl Obstacle {
+    fn stuck(message: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { kind: Stuck, message: message.into(), remedy: remedy.into() }
+    }
+}
+
+pub(super) fn check(build: &NewBuild, work: ExportedWork, tally: &mut Tally) {
+    let kind = work.kind();
+    let read = &mut tally.read;
+    let (unit, count) = match kind {
+        WorkKind::Message => ("message", &mut read.messages),
+        WorkKind::Flow | WorkKind::OmittedFlow => ("flow", &mut read.flows),
+        WorkKind::Schedule | WorkKind::DeclaredSchedule => ("schedule", &mut read.schedules),
+        WorkKind::Letter | WorkKind::RefusedLetter => ("dead letter", &mut read.dead_letters),
+    };
+    *count += 1;
+    let item = Item { unit, name: &work.name };
+    let place = Place { service: &work.target.service, subject: &work.target.handler };
+    if let Some(declared) = &build.schedules {
+        // The new build replaces the schedules that it declares.
+        if unit == "schedule" && declared.contains(&work.name) {
+            return;
+        }
+        if kind == WorkKind::DeclaredSchedule {
+            let message = "the new build no longer declares this schedule, which keeps running";
+            tally.add(Unneeded, place, item, message, "run `abide schedules delete NAME`, or declare it again");
+        }
+    }
+    if let Err(Obstacle { kind, message, remedy }) = examine(build, &work, item, tally) {
+        tally.add(kind, place, item, &message, &remedy);
+    }
+}
+
+fn examine(build: &NewBuild, work: &ExportedWork, item: Item<'_>, tally: &mut Tally) -> Result<(), Obstacle> {
+    let (kind, target) = (work.kind(), &work.target);
+    let code = find_code(build, work)?;
+    let descriptor = code.descriptor();
+    if !build.registry.get(&target.service).is_some_and(|current| Arc::ptr_eq(&current, &code)) {
+        let place = Place { service: &target.service, subject: &leftovers::version_subject(&descriptor.version) };
+        tally.add(Needed, place, item, "flows still run on this kept version", "keep it until they have finished");
+    }
+    let handler = descriptor.handlers.iter().position(|known| known.name == target.handler).ok_or_else(|| {
+        let remedy = format!(
+            "keep the handler until this work has run; if it was renamed, add `#[handler(was = \"{}\")]`",
+            target.handler
+        );
+        Obstacle::stuck("the new build has no handler of this name", remedy)
+    })?;
+    let is_invocation = matches!(kind, WorkKind::Message | WorkKind::Flow | WorkKind::OmittedFlow);
+    let is_workflow = descriptor.kind == Kind::Workflow;
+    if descriptor.kind.is_keyed() != target.key.is_some() || (is_invocation && is_workflow != target.workflow) {
+        let message = "the type has changed between object, workflow and service";
+        return Err(Obstacle::stuck(
+            message,
+            "give the new type another name, and keep the old one until its work has run",
+        ));
+    }
+    if kind != WorkKind::RefusedLetter {
+        let decoded = guarded(|| code.check_argument(handler, &work.input).map_err(|failure| failure.message));
+        decoded.and_then(|decoded| decoded).map_err(|reason| Obstacle::stuck(reason, KEEP_TYPE))?;
+    }
+    match kind {
+        WorkKind::Flow => rehearse(&code, handler, work, item, tally),
+        WorkKind::OmittedFlow => Err(Obstacle {
+            kind: Unchecked,
+            message: format!("the journal has more than {JOURNAL_BYTES_MAX} bytes, or grew during every read"),
+            remedy: "check again through a node that has a replica of its partition, or wait for the flow".to_owned(),
+        }),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the current or kept code that a node of the new build would run.
+fn find_code(build: &NewBuild, work: &ExportedWork) -> Result<Arc<dyn Executable>, Obstacle> {
+    let service = &work.target.service;
+    let current = build.registry.get(service);
+    if work.version.is_none() && work.kind() != WorkKind::Flow || current.is_none() && work.version.is_none() {
+        let remedy = format!("bind the type until this work has run; if it was renamed, add `was = \"{service}\"`");
+        return current.ok_or_else(|| Obstacle::stuck("the new build has no type of this name", remedy));
+    }
+    let entry = |row: &abide_model::table::JournalRow| RecordedEntry { code: row.code, ..RecordedEntry::default() };
+    let recording = Recording {
+        service: service.clone(),
+        handler: work.target.handler.clone(),
+        version: work.version.clone(),
+        journal: work.journal.iter().map(entry).collect(),
+        ..Recording::default()
+    };
+    replay::code(&build.registry, &recording).map_err(|reason| {
+        Obstacle::stuck(reason, "keep the old flows in `#[handlers(version = …)]`, and bind that type with `keep`")
+    })
+}
+
+fn rehearse(
+    code: &Arc<dyn Executable>,
+    handler: usize,
+    work: &ExportedWork,
+    item: Item<'_>,
+    tally: &mut Tally,
+) -> Result<(), Obstacle> {
+    let descriptor = &code.descriptor().handlers[handler];
+    let is_shared = descriptor.access == Access::Shared;
+    if descriptor.form != Form::Flow || is_shared != (work.target.access() == Access::Shared) {
+        let message = "the handler has changed between `async fn` and `fn`, or between `&self` and `&mut self`";
+        return Err(Obstacle::stuck(message, "raise `version` and keep the old handler, or wait for these flows"));
+    }
+    let id = work.name.parse::<InvocationId>().map_err(|error| Obstacle::stuck(error.to_string(), KEEP_STEPS))?;
+    let start = AttemptStart {
+        id,
+        key: work.target.key.clone(),
+        shared: is_shared,
+        fields: work.object.as_ref().map(|object| object.fields.clone()).unwrap_or_default(),
+        journal: work.journal.clone(),
+        failures: 0,
+        clock: Rc::new(StoppedClock(crate::clock::now())),
+        idempotency_key: None,
+        weight: Weight::default(),
+    };
+    let has_missed_entries = Arc::new(AtomicBool::new(false));
+    let collections = collections(work, &has_missed_entries);
+    let (outcome, undecoded) = first_undecoded(|| {
+        guarded(|| {
+            let attempt = Attempt::start_stored(start, None, collections, code, handler);
+            let report = attempt.map_err(|error| error.to_string())?.rehearse_report();
+            report.result.map(|()| report.gates).map_err(|failure| failure.message)
+        })
+    });
+    if let Some(reason) = undecoded {
+        return Err(Obstacle::stuck(
+            format!("a recorded result, signal or promise does not decode: {reason}"),
+            KEEP_TYPE,
+        ));
+    }
+    let gates =
+        outcome.and_then(|outcome| outcome).map_err(|reason| match has_missed_entries.load(Ordering::Relaxed) {
+            false => Obstacle::stuck(reason, KEEP_STEPS),
+            true => Obstacle {
+                kind: Unchecked,
+                message: format!("the flow failed after it read entries beyond those that the check holds: {reason}"),
+                remedy: "wait for these flows, or accept this finding if their reads have not changed".to_owned(),
+            },
+        })?;
+    for (gate, _) in gates.iter().filter(|(_, is_changed)| !**is_changed) {
+        let place = Place { service: &work.target.service, subject: &leftovers::gate_subject(gate) };
+        tally.add(Needed, place, item, "flows passed this place before the gate existed", "keep both of its branches");
+    }
+    Ok(())
+}
+
+struct StoppedClock(Millis);
+
+impl Clock for StoppedClock {
+    fn now(&self) -> Millis {
+        self.0
+    }
+}
+
+/// Returns the collections of a flow's object, for the reads that its journal does not answer.
+fn collections(work: &ExportedWork, has_missed: &Arc<AtomicBool>) -> Option<StoredCollections> {
+    let object = work.object.as_ref().filter(|object| !object.collections.is_empty())?;
+    let rows = work.entry_rows.iter().map(|row| (row.key.clone(), row.value.clone().unwrap_or_default()));
+    let entries =
+        FirstEntries { rows: rows.collect(), has_more: work.has_more_entries, has_missed: Arc::clone(has_missed) };
+    let id = ObjectId { service: object.service.clone(), key: object.key.clone() };
+    Some(StoredCollections::new(id, object.collections.clone(), Box::new(entries)))
+}
+
+/// The first entries of an object.
+struct FirstEntries {
+    rows: BTreeMap<Bytes, Bytes>,
+    has_more: bool,
+    /// Set by a read whose answer may be incomplete.
+    has_missed: Arc<AtomicBool>,
+}
+
+impl FirstEntries {
+    fn reach(&self, key: &[u8]) {
+        if self.has_more && self.rows.last_key_value().is_none_or(|(last, _)| last[..] < *key) {
+            self.has_missed.store(true, Ordering::Relaxed);
+        }
+    }
+}
+
+impl EntryView for FirstEntries {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
+        self.reach(key);
+        Ok(self.rows.get(key).cloned())
+    }
+
+    fn scan(&self, from: &[u8], to: &[u8], backward: bool, visit: &mut EntryVisitor<'_>) -> Result<(), ReadError> {
+        if from < to {
+            self.reach(to);
+            let mut rows = self.rows.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to)));
+            let mut next = || if backward { rows.next_back() } else { rows.next() };
+            while next().is_some_and(|(key, value)| visit(key, value).is_continue()) {}
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,38 @@
+//! The `/export` routes, which a new build reads with `--check`.
+
+use abide_engine::engine::Engine;
+use abide_model::error;
+use abide_model::id::PartitionId;
+use axum::Router;
+use axum::extract::{Path, RawQuery, State};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::get;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+
+use super::answer::{self, AdminError};
+use super::request::Parameters;
+
+pub(super) fn routes() -> Router<Engine> {
+    Router::new().route("/export", get(index)).route("/export/{partition}", get(page))
+}
+
+async fn index(State(engine): State<Engine>) -> Response {
+    answer::json(&engine.export_index())
+}
+
+async fn page(
+    State(engine): State<Engine>,
+    Path(partition): Path<String>,
+    RawQuery(query): RawQuery,
+) -> Result<Response, AdminError> {
+    let number = partition.parse().ok().filter(|number| *number < engine.partitions());
+    let number = number.ok_or_else(|| AdminError::not_found(format!("there is no partition `{partition}`")))?;
+    let from =
+        Parameters(query).parse("from", |text| URL_SAFE_NO_PAD.decode(text).map_err(|error| error.to_string()))?;
+    let page = engine.export(PartitionId(number), from.unwrap_or_default().into()).await;
+    let page =
+        page.map_err(|cause| AdminError::new(StatusCode::SERVICE_UNAVAILABLE, error::NO_LEADER, cause.to_string()))?;
+    Ok(([(header::CONTENT_TYPE, "application/x-protobuf")], page.to_bytes()).into_response())
+}

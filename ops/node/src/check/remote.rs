@@ -1,0 +1,184 @@
+//! Reads a running cluster through the `/export` routes of one node. The client follows no redirects.
+
+use std::error::Error;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use abide_engine::check::{CheckError, CheckSource, EXPORT_PAGE_BYTES_MAX, ExportIndex, ExportPage};
+use abide_model::id::PartitionId;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use http::{Request, StatusCode, header};
+use http_body_util::{BodyExt as _, Empty, Limited};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioExecutor;
+use tokio::runtime::Handle;
+use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
+
+use super::flags::CheckFlags;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
+/// Attempts per page. With [`RETRY_PAUSE`] they outlast an election.
+const ATTEMPTS: u32 = 8;
+const RETRY_PAUSE: Duration = Duration::from_millis(750);
+
+#[derive(Debug, thiserror::Error)]
+enum RequestError {
+    #[error("{0}")]
+    Connection(String),
+    #[error("the node answered {status}: {message}")]
+    Status { status: StatusCode, message: String },
+}
+
+impl RequestError {
+    fn connection(error: &(dyn Error + 'static)) -> Self {
+        let causes = std::iter::successors(Some(error), |&error| error.source());
+        Self::Connection(causes.map(ToString::to_string).collect::<Vec<_>>().join(": "))
+    }
+
+    fn is_transient(&self) -> bool {
+        match self {
+            Self::Connection(_) => true,
+            Self::Status { status, .. } => status.is_server_error() || *status == StatusCode::TOO_MANY_REQUESTS,
+        }
+    }
+}
+
+pub(super) struct ClusterSource {
+    admin: AdminClient,
+    index: ExportIndex,
+}
+
+impl ClusterSource {
+    pub(super) fn open(flags: &CheckFlags, runtime: &Handle) -> Result<Self, CheckError> {
+        let admin = AdminClient::new(flags, runtime).map_err(CheckError::Source)?;
+        let explain = |error: RequestError| {
+            let advice = match &error {
+                RequestError::Status { status: StatusCode::NOT_FOUND, .. } => {
+                    "; either this is not the admin port, or the cluster runs an Abide without `GET /export`. In that \
+                     case, first deploy the unchanged application with this version of Abide, or pass the location of \
+                     its snapshots to `--check`"
+                }
+                RequestError::Status { status: StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, .. } => {
+                    "; set ABIDE_TOKEN to a token with the role `read`"
+                }
+                _ => "",
+            };
+            CheckError::Source(format!("{}: {error}{advice}", admin.base))
+        };
+        let index = serde_json::from_slice(&admin.get("/export").map_err(explain)?)
+            .map_err(|error| CheckError::Source(format!("{} is not the admin API of Abide: {error}", admin.base)))?;
+        Ok(Self { admin, index })
+    }
+
+    fn page(&self, partition: PartitionId, from: &[u8]) -> Result<ExportPage, CheckError> {
+        let query = if from.is_empty() { String::new() } else { format!("?from={}", URL_SAFE_NO_PAD.encode(from)) };
+        let path = format!("/export/{}{query}", partition.0);
+        let mut attempts = 1;
+        let body = loop {
+            match self.admin.get(&path) {
+                Ok(body) => break body,
+                Err(error) if error.is_transient() && attempts < ATTEMPTS => std::thread::sleep(RETRY_PAUSE),
+                Err(error) => return Err(CheckError::partition(partition, error)),
+            }
+            attempts += 1;
+        };
+        let advances = |page: &ExportPage| page.next().is_none_or(|next| next[..] > *from);
+        let page = ExportPage::from_bytes(body).filter(advances);
+        page.ok_or_else(|| CheckError::partition(partition, "a page is malformed or incomplete"))
+    }
+}
+
+impl CheckSource for ClusterSource {
+    fn index(&self) -> &ExportIndex {
+        &self.index
+    }
+
+    fn read(&self, partition: PartitionId, visit: &mut dyn FnMut(ExportPage)) -> Result<(), CheckError> {
+        let mut from = Some(Bytes::new());
+        while let Some(cursor) = from {
+            let page = self.page(partition, &cursor)?;
+            from = page.next();
+            visit(page);
+        }
+        Ok(())
+    }
+}
+
+struct AdminClient {
+    base: String,
+    token: Option<String>,
+    http: Client<HttpsConnector<HttpConnector>, Empty<Bytes>>,
+    runtime: Handle,
+}
+
+impl AdminClient {
+    fn new(flags: &CheckFlags, runtime: &Handle) -> Result<Self, String> {
+        if flags.source.contains(['@', '?', '#']) {
+            return Err("the admin URL must have no credentials and no query; use ABIDE_TOKEN".to_owned());
+        }
+        let roots =
+            if flags.source.starts_with("https://") { roots(flags.ca.as_deref())? } else { RootCertStore::empty() };
+        let tls = ClientConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()))
+            .with_safe_default_protocol_versions()
+            .map_err(|error| error.to_string())?
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        let mut tcp = HttpConnector::new();
+        tcp.enforce_http(false);
+        tcp.set_nodelay(true);
+        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
+        let connector =
+            HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().wrap_connector(tcp);
+        Ok(Self {
+            base: flags.source.trim_end_matches('/').to_owned(),
+            token: flags.token.clone(),
+            http: Client::builder(TokioExecutor::new()).build(connector),
+            runtime: runtime.clone(),
+        })
+    }
+
+    /// Blocks until the whole body of a 200 has arrived.
+    fn get(&self, path: &str) -> Result<Bytes, RequestError> {
+        let mut request = Request::get(format!("{}{path}", self.base));
+        if let Some(token) = &self.token {
+            request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
+        }
+        let request = request.body(Empty::new()).map_err(|error| RequestError::connection(&error))?;
+        let exchange = async {
+            let response = self.http.request(request).await.map_err(|error| RequestError::connection(&error))?;
+            let status = response.status();
+            let body = Limited::new(response.into_body(), EXPORT_PAGE_BYTES_MAX).collect().await;
+            let body = body.map_err(|error| RequestError::connection(&*error))?.to_bytes();
+            if status == StatusCode::OK {
+                return Ok(body);
+            }
+            let refusal: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+            Err(RequestError::Status {
+                status,
+                message: refusal["message"].as_str().unwrap_or("no message").to_owned(),
+            })
+        };
+        let timed = self.runtime.block_on(async { tokio::time::timeout(REQUEST_TIMEOUT, exchange).await });
+        timed.unwrap_or_else(|_| Err(RequestError::Connection(format!("no response within {REQUEST_TIMEOUT:?}"))))
+    }
+}
+
+/// Returns the authorities in the PEM file `ca`, or else those of the system.
+fn roots(ca: Option<&Path>) -> Result<RootCertStore, String> {
+    let mut roots = RootCertStore::empty();
+    let Some(path) = ca else {
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        return Ok(roots);
+    };
+    let pem = std::fs::read_to_string(path).map_err(|error| format!("cannot read `{}`: {error}", path.display()))?;
+    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.replace('\u{feff}', "").as_bytes()).flatten());
+    if roots.is_empty() { Err(format!("`{}` holds no certificate in PEM format", path.display())) } else { Ok(roots) }
+}

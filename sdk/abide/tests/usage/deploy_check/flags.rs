@@ -1,0 +1,184 @@
+//! `--check` against a node on loopback and against its snapshots.
+
+use std::ffi::OsString;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::ExitCode;
+
+use abide::prelude::*;
+use abide::{Config, Handlers, Registry, Running, Server};
+use abide_node::check::NewBuild;
+use abide_peer::certs::{CertOptions, create_ca, create_node};
+use axum::Router;
+use axum::routing::get;
+use serde_json::{Value, json};
+use tokio::runtime::Runtime;
+
+mod old {
+    use super::*;
+
+    #[object]
+    pub(super) struct Meter {
+        value: i64,
+        marks: abide::Log<i64>,
+    }
+
+    #[handlers]
+    impl Meter {
+        pub(super) fn set(&mut self, _cx: &mut Turn, value: i64) {
+            self.value = value;
+            for mark in 0..value {
+                self.marks.push(mark);
+            }
+        }
+
+        pub(super) async fn wait(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
+            cx.signal("go").await
+        }
+    }
+}
+
+mod new {
+    use super::*;
+
+    #[object]
+    pub(super) struct Meter {
+        value: u64,
+        marks: abide::Log<i64>,
+    }
+
+    #[handlers]
+    impl Meter {
+        fn set(&mut self, _cx: &mut Turn, _value: u64) {}
+    }
+}
+
+fn start(runtime: &Runtime, folder: &Path, configure: impl FnOnce(&mut Config)) -> Running {
+    let mut config = Config { data: folder.join("data"), partitions: 2, ..Config::default() };
+    [config.ingress.addr, config.admin.addr, config.peer.addr] = ["127.0.0.1:0".parse().unwrap(); 3];
+    configure(&mut config);
+    runtime.block_on(Server::builder().bind::<old::Meter>().config(config).start()).unwrap()
+}
+
+/// Returns the exit code and the output of a build with `T`.
+fn check<T: Handlers>(flags: &[&str]) -> (u8, String) {
+    let build = NewBuild { registry: Registry::builder().bind::<T>().build(), schedules: None };
+    let flags: Vec<_> = flags.iter().map(OsString::from).collect();
+    let mut out = Vec::new();
+    let code = abide_node::check::run(&build, &flags, &mut out);
+    (code, String::from_utf8(out).unwrap())
+}
+
+fn check_json<T: Handlers>(source: &str, flags: &[&str]) -> (u8, Value) {
+    let (code, out) = check::<T>(&[&["--check", source, "--json"][..], flags].concat());
+    (code, serde_json::from_str(&out).unwrap())
+}
+
+#[track_caller]
+fn assert_unchecked((code, report): (u8, Value), expected: &str) {
+    assert!(code == 2 && report["error"].as_str().unwrap().contains(expected), "{code}: {report}");
+}
+
+fn create_snapshots(node: &Running) {
+    let mut admin = TcpStream::connect(node.admin()).unwrap();
+    let request =
+        "POST /cluster/snapshots HTTP/1.1\r\nhost: localhost\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
+    admin.write_all(request.as_bytes()).unwrap();
+    let mut response = String::new();
+    admin.read_to_string(&mut response).unwrap();
+    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+}
+
+/// Overwrites the start of each snapshot part below `folder`, and keeps its size.
+fn damage_parts(folder: &Path) {
+    for path in std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+        if path.is_dir() {
+            damage_parts(&path);
+        } else if std::fs::metadata(&path).unwrap().len() > 4_000 {
+            std::fs::File::options().write(true).open(&path).unwrap().write_all(&[0; 64]).unwrap();
+        }
+    }
+}
+
+#[test]
+fn node_and_its_snapshots_give_the_same_findings() {
+    let runtime = Runtime::new().unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let backup = folder.path().join("backup");
+    let location = backup.to_str().unwrap();
+    let node = start(&runtime, folder.path(), |config| config.snapshot.to = location.to_owned());
+    runtime.block_on(async {
+        let meter = |key| node.client().object::<old::Meter>(key);
+        meter("a").set(5_000).await.unwrap();
+        meter("b").set(-1).await.unwrap();
+        meter("c").wait().send().await.unwrap();
+    });
+    let url = node.admin_url();
+    let (code, live) = check_json::<new::Meter>(&url, &[]);
+    let ids: Vec<_> = live["findings"].as_array().unwrap().iter().map(|finding| &finding["id"]).collect();
+    assert_eq!((code, json!(ids)), (1, json!(["unreadable:Meter.value", "stuck:Meter.wait"])), "{live}");
+    assert_eq!((&live["read"]["entries"], &live["rollback"]["verdict"]), (&json!(5_000), &json!("unsafe")));
+
+    let (code, text) = check::<old::Meter>(&["--check", &url]);
+    assert!(code == 0 && text.contains("Deploy:   safe"), "{text}");
+    assert_eq!(check_json::<old::Meter>(&url, &["--require-rollback"]).0, 1);
+    assert_eq!(check_json::<old::Meter>(&url, &["--require-rollback", "--accept", "unknown:Meter.flows"]).0, 0);
+    let serve = Server::builder().bind::<new::Meter>().serve_with([format!("--check={url}").into()]);
+    assert_eq!(serve, ExitCode::from(1));
+
+    create_snapshots(&node);
+    runtime.block_on(node.stop());
+    let (code, saved) = check_json::<new::Meter>(location, &[]);
+    assert_eq!((code, &saved["findings"], &saved["read"]), (1, &live["findings"], &live["read"]));
+    assert_eq!(saved["rollback"]["verdict"], "unknown");
+    assert_eq!(check_json::<old::Meter>(location, &[]).0, 0);
+    damage_parts(&backup);
+    assert_unchecked(check_json::<old::Meter>(location, &[]), "cannot read p");
+}
+
+#[test]
+fn closed_node_needs_its_authority_and_a_token() {
+    let runtime = Runtime::new().unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let certs = folder.path().join("certs");
+    create_ca(&certs, CertOptions::for_ca()).unwrap();
+    let files = create_node(&certs, &certs, None, &["127.0.0.1".to_owned()], CertOptions::for_node()).unwrap();
+    let node = start(&runtime, folder.path(), |config| {
+        config.auth_mut().required = true;
+        config.admin.tls_cert.clone_from(&files.certificate);
+        config.admin.tls_key.clone_from(&files.key);
+    });
+    let url = node.admin_url();
+    let ca = files.ca.to_str().unwrap();
+    let token_file = folder.path().join("data/admin-token");
+    assert_unchecked(check_json::<old::Meter>(&url, &[]), "certificate");
+    assert_unchecked(check_json::<old::Meter>(&url, &["--ca", ca, "--token", "wrong"]), "role `read`");
+    let (code, report) = check_json::<old::Meter>(&url, &["--ca", ca, "--token-file", token_file.to_str().unwrap()]);
+    assert_eq!(code, 0, "{report}");
+    runtime.block_on(node.stop());
+}
+
+#[test]
+fn unusable_source_or_flag_exits_with_2() {
+    let runtime = Runtime::new().unwrap();
+    let serve = |router: Router| {
+        let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        runtime.spawn(async { axum::serve(listener, router).await });
+        url
+    };
+    let earlier_release = serve(Router::new());
+    assert_unchecked(check_json::<old::Meter>(&earlier_release, &[]), "first deploy the unchanged application");
+    let index = async || r#"{"partitions":1,"deployed":[],"code":null}"#;
+    let empty_pages = serve(Router::new().route("/export", get(index)).route("/export/0", get(async || "")));
+    assert_unchecked(check_json::<old::Meter>(&empty_pages, &[]), "incomplete");
+
+    let folder = tempfile::tempdir().unwrap();
+    let missing = folder.path().join("missing");
+    assert_unchecked(check_json::<old::Meter>(missing.to_str().unwrap(), &[]), "no snapshots");
+    assert!(!missing.exists());
+    assert_unchecked(check_json::<old::Meter>("x", &["--data", "y"]), "`--data` is not a flag");
+    assert_eq!(check::<old::Meter>(&["--check"]).0, 2);
+    assert!(check::<old::Meter>(&["--check", "--help"]).1.contains("--require-rollback"));
+}

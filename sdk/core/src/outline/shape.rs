@@ -1,0 +1,61 @@
+//! The structure of the JSON that a type accepts. Nodes publish it, so its serialized form must stay readable.
+
+use serde::{Deserialize, Serialize};
+
+/// The JSON that a type accepts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Shape {
+    /// Any JSON.
+    Any,
+    /// `null`, or a variant without content.
+    Unit,
+    /// A boolean.
+    Bool,
+    /// An integer of this many bits, with a sign.
+    Signed(u8),
+    /// An integer of this many bits, without a sign.
+    Unsigned(u8),
+    /// A float of this many bits.
+    Float(u8),
+    /// A string, which the named type parses.
+    Text(String),
+    /// `null` or a value.
+    Option(Box<Shape>),
+    /// An array of any length.
+    List(Box<Shape>),
+    /// An array with one element per shape.
+    Tuple(Vec<Shape>),
+    /// An object with any keys: the shapes of its keys and values.
+    Map(Box<Shape>, Box<Shape>),
+    /// An object with named members.
+    Struct {
+        /// The members, in the order of their declaration.
+        members: Vec<Member>,
+        /// Whether unknown members are an error.
+        is_strict: bool,
+    },
+    /// One of these variants.
+    Enum(Vec<Member>),
+    /// A [`Map`](crate::Map): the shapes of its keys and values.
+    DurableMap(Box<Shape>, Box<Shape>),
+    /// A [`Log`](crate::Log): the shape of its entries.
+    DurableLog(Box<Shape>),
+    /// The struct or enum that encloses this place, this many structs and enums further out.
+    Recursive(usize),
+    /// A type that hides its structure, such as an untagged enum or a struct with `flatten`.
+    Opaque,
+}
+
+/// A member of a struct, or a variant of an enum.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Member {
+    /// The names that are accepted, including aliases. Never empty.
+    pub names: Vec<String>,
+    /// The name that is written, if it can be told from the aliases.
+    pub written: Option<String>,
+    /// Whether a struct without this member is an error.
+    pub is_required: bool,
+    /// The value of the member, or the content of the variant.
+    pub shape: Shape,
+}

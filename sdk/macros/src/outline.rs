@@ -1,0 +1,97 @@
+//! Generates `Handlers::__outline`, which describes the arguments and operations of handlers for the check before a deploy.
+
+use proc_macro2::{Delimiter, Ident, TokenStream, TokenTree};
+use quote::{ToTokens as _, quote};
+use syn::{FnArg, ImplItemFn, LitStr, Pat};
+
+use crate::dispatch::HandlerMethod;
+
+/// Methods of `Flow` that add nothing to a journal.
+const UNJOURNALED: &[&str] =
+    &["key", "key_str", "id", "caller", "headers", "random", "random_u128", "join", "join_all", "race", "select_all"];
+/// Methods of `Flow` whose first argument names the operation.
+const NAMED: &[&str] = &["run", "run_streaming", "changed", "signal", "promise"];
+
+/// A call of a context method.
+pub(crate) struct ContextCall {
+    method: String,
+    /// The name of the step, gate, signal or promise. Empty unless it is a literal.
+    name: String,
+}
+
+/// Returns the calls on the context in the text of `method`, in order. Calls in other functions are not visible.
+pub(crate) fn context_calls(method: &ImplItemFn) -> Vec<ContextCall> {
+    let mut calls = Vec::new();
+    if let Some(FnArg::Typed(parameter)) = method.sig.inputs.iter().nth(1)
+        && let Pat::Ident(context) = &*parameter.pat
+    {
+        // Tokens also cover the arguments of macros such as `join!`.
+        collect(method.block.to_token_stream(), &context.ident, &mut calls);
+    }
+    calls
+}
+
+fn collect(tokens: TokenStream, context: &Ident, calls: &mut Vec<ContextCall>) {
+    let tokens: Vec<_> = tokens.into_iter().collect();
+    for start in 0..tokens.len() {
+        match &tokens[start..] {
+            [TokenTree::Group(group), ..] => collect(group.stream(), context, calls),
+            [TokenTree::Ident(receiver), TokenTree::Punct(dot), TokenTree::Ident(method), rest @ ..]
+                if receiver == context && dot.as_char() == '.' =>
+            {
+                let method = method.to_string();
+                let name = NAMED.contains(&method.as_str()).then(|| literal_argument(rest)).flatten();
+                if !UNJOURNALED.contains(&method.as_str()) {
+                    calls.push(ContextCall { method, name: name.unwrap_or_default() });
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Returns the first argument of the call whose type parameters or arguments begin `tokens`, if it is a string literal.
+fn literal_argument(tokens: &[TokenTree]) -> Option<String> {
+    // A type parameter such as `()` has parentheses too.
+    let mut open_angles = 0;
+    let arguments = tokens.iter().find_map(|token| {
+        match token {
+            TokenTree::Punct(punct) if punct.as_char() == '<' => open_angles += 1,
+            TokenTree::Punct(punct) if punct.as_char() == '>' => open_angles -= 1,
+            TokenTree::Group(group) if group.delimiter() == Delimiter::Parenthesis && open_angles == 0 => {
+                return Some(group.stream());
+            }
+            _ => {}
+        }
+        None
+    })?;
+    let first = arguments.into_iter().next()?;
+    syn::parse2::<LitStr>(first.into()).ok().map(|literal| literal.value())
+}
+
+/// Generates the method for `entity`. `named` pairs each handler with a name under which it is registered.
+pub(crate) fn method(entity: &Ident, named: &[(&HandlerMethod, LitStr)]) -> TokenStream {
+    let outline = quote!(::abide::__private::outline);
+    let value_type = |ty: TokenStream| quote!((&#outline::TypeOf::<#ty>(::core::marker::PhantomData)).value_type());
+    let handlers = named.iter().map(|(handler, name)| {
+        let conditions = &handler.conditions;
+        let argument = match &handler.signature.argument {
+            Some(argument) => value_type(argument.ty.to_token_stream()),
+            None => quote!(::core::option::Option::None),
+        };
+        let calls = handler.context_calls.iter().filter(|_| handler.signature.is_flow());
+        let operations = calls.map(|ContextCall { method, name }| quote!((#method, #name)));
+        quote! {
+            #(#[cfg(#conditions)])*
+            #outline::HandlerOutline { name: #name, argument: #argument, operations: &[#(#operations),*] }
+        }
+    });
+    let state = value_type(quote!(#entity));
+    quote! {
+        fn __outline() -> ::core::option::Option<#outline::ServiceOutline> {
+            #[allow(unused_imports)]
+            use #outline::{Decodable as _, NotDecodable as _};
+            ::core::option::Option::Some(#outline::ServiceOutline { state: #state, handlers: ::std::vec![#(#handlers),*] })
+        }
+    }
+}
