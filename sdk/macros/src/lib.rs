@@ -143,6 +143,8 @@ pub fn handlers(options: TokenStream, item: TokenStream) -> TokenStream {
 /// builder()`, an expression for a `WorldBuilder` to begin with; `seed = 7`; `partitions = 1`; and
 /// `crash_at_every_commit`, which runs the test once as it is, and then with a crash before and after every commit.
 /// `cancel_at_every_await` likewise repeats the test with a cancellation at every point where a flow waits.
+/// `deploy_at_every_commit = builder()` repeats it with a deploy of that builder's code at every commit, and with that
+/// deploy and a rollback.
 ///
 /// The function takes the `World`, and returns nothing or a `Result`.
 #[proc_macro_attribute]
