@@ -480,6 +480,9 @@ impl World {
         if row.attempt != append.attempt || append.term != TERM || row.status != Status::Running {
             return;
         }
+        if !append.version.is_empty() {
+            self.pinned.entry(id).or_insert(append.version);
+        }
         let object = row.work.target.object();
         let exclusive = row.work.target.access() == Access::Exclusive;
         let mut notifications = Vec::new();

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde_json::Value;
 
 use super::StateError;
+use super::layout::StateLayout;
 use super::writer::{is_same_state, reload};
 use crate::collection::inline::has_same_keys;
 use crate::service::{Executable, Fields};
@@ -29,7 +30,11 @@ pub fn check_edit(service: &dyn Executable, stored: &Fields, edit: &StateEdit) -
     }
     let mut changed = fields.clone();
     changed.retain(|field, value| stored.get(field) != Some(value));
+    let layout = service.instantiate(&Fields::new()).map_or(StateLayout::UNKNOWN, |instance| instance.layout());
     for (field, value) in &changed {
+        if let Some(other) = layout.other_name(&fields, field) {
+            return Err(format!("duplicate field `{other}`: `{field}` is another name of it, so set only one of them"));
+        }
         let referred = CollectionId::referred_by(value);
         if referred.is_some() && referred != stored.get(field).and_then(|stored| CollectionId::referred_by(stored)) {
             return Err(format!(
