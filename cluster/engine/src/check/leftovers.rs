@@ -15,6 +15,11 @@ pub(super) fn gate_subject(gate: &str) -> String {
     format!("gate({gate})")
 }
 
+/// Returns the gate that a [`gate_subject`] names.
+pub(super) fn gate_of(subject: &str) -> Option<&str> {
+    subject.strip_prefix("gate(")?.strip_suffix(')')
+}
+
 /// Adds a note for each gate and kept version of `new` that `notes` does not list as needed by a flow.
 pub(super) fn add_notes(running: Option<&BuildCode>, new: &BuildCode, findings: &[Finding], notes: &mut Vec<Finding>) {
     let mut add = |service: &str, subject: &str, is_still_started: bool, remedy: &str| {

@@ -6,7 +6,7 @@ mod shapes;
 use abide_sdk::__private::outline::Shape;
 
 use self::shapes::{Effect, Root, differences};
-use super::FindingKind::{Migrated, Removed, Rollback, Unknown};
+use super::FindingKind::{Migrated, Needed, Removed, Rollback, Unknown};
 use super::code::{BuildCode, HandlerCode, ServiceCode};
 use super::tally::Place;
 use super::{Finding, FindingKind};
@@ -45,11 +45,24 @@ pub(super) fn risks(running: Option<&BuildCode>, new: &BuildCode, notes: &[Findi
             }
         }
     }
+    risks.extend(notes.iter().filter_map(|note| unlisted_gate(running, new, note)));
     for old in running.current.iter().filter(|old| new.service(&old.name).is_none()) {
         let message = "the new build lacks this type, but the running build accepts work for it until the deploy ends";
         risks.push(Finding::new(Rollback, Place { service: &old.name, subject: "" }, message, STOP_USE_FIRST));
     }
     risks
+}
+
+/// Returns the risk of a gate in a function that a flow calls. Only rehearsals find it, because builds describe the
+/// text of their handlers alone.
+fn unlisted_gate(running: &BuildCode, new: &BuildCode, note: &Finding) -> Option<Finding> {
+    let gate = super::leftovers::gate_of(&note.subject).filter(|_| note.kind == Needed)?;
+    let services = [running, new].into_iter().filter_map(|build| build.service(&note.service));
+    if services.flat_map(ServiceCode::flows).any(|flow| flow.gates().any(|known| known == gate)) {
+        return None;
+    }
+    let message = "new flows pass this gate, and the running build cannot replay them unless it has the gate too";
+    Some(Finding::new(Rollback, Place { service: &note.service, subject: &note.subject }, message, FINISH_FLOWS))
 }
 
 /// Returns the risk of a field that `removed` or `migrate` changes in stored objects.
