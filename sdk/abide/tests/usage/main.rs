@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
 
 mod callers;
+mod change_table;
 mod changed_entries;
 mod changed_flows;
 mod changed_names;

@@ -3,6 +3,7 @@
 use std::future::ready;
 
 use abide::prelude::*;
+use abide::testing::CheckReport;
 use abide::testing::cluster::{ClusterPlan, SimulatedCluster};
 use abide::{Client, Registry};
 use abide_node::engine::Engine;
@@ -45,6 +46,12 @@ impl Trio {
     /// Returns the engine of the node's current process.
     pub(crate) async fn engine(&self, node: usize) -> Engine {
         self.0.with_engine(node, ready).await.unwrap()
+    }
+
+    /// Runs the check before a deploy of `registry` on a node.
+    pub(crate) async fn check(&self, node: usize, registry: Registry) -> CheckReport {
+        let check = move |engine: Engine| async move { engine.check(&registry).await };
+        self.0.with_engine(node, check).await.unwrap().unwrap()
     }
 
     /// Restarts a node with other code, and returns once it serves. Call [`Trio::lead`] next to choose the leader.
