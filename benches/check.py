@@ -25,7 +25,7 @@ def check(program: Path, admin: str, objects: int) -> tuple[float, float]:
     start = time.perf_counter()
     # The program exits when its standard input closes.
     with subprocess.Popen(command, env=NODE_ENV, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
-        report = json.load(process.stdout)
+        report = json.loads(b"".join(process.stdout or ()))
         _, _, usage = os.wait4(process.pid, 0)
     seconds = time.perf_counter() - start
     if not report["safe"] or report["read"]["objects"] != objects:
