@@ -63,7 +63,13 @@ pub fn run(build: &NewBuild, flags: &[OsString], out: &mut dyn Write) -> u8 {
             return EXIT_UNCHECKED;
         }
     };
-    flags.accepted.iter().for_each(|id| report.accept(id));
+    for id in &flags.accepted {
+        // A script may keep an id after its data is gone, so this is no error.
+        if report.findings.iter().chain(&report.rollback.risks).all(|finding| finding.id != *id) {
+            let _ = writeln!(std::io::stderr(), "`--accept` matches no finding or risk: {}", id.escape_debug());
+        }
+        report.accept(id);
+    }
     let safe = report.is_safe() && (!flags.requires_rollback || report.rollback.verdict == Verdict::Safe);
     if flags.is_json {
         let json = serde_json::to_string_pretty(&JsonReport { safe, snapshot_time, report: &report });

@@ -2,8 +2,10 @@
 
 mod compare;
 mod difference;
+mod ignored;
 mod scan;
 
 pub(crate) use compare::{Sets, equivalent};
 pub(crate) use difference::{Difference, Recode, ValueType, ValueTypes, recode};
+pub(crate) use ignored::ignored_members;
 pub(crate) use scan::Scan;

@@ -4,7 +4,8 @@ mod probe;
 mod shape;
 mod trace;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::marker::PhantomData;
 
 use serde::de::DeserializeOwned;
@@ -81,6 +82,31 @@ impl<T> NotDecodable for &TypeOf<T> {}
 thread_local! {
     /// The first decoding error since [`first_undecoded`] began.
     static UNDECODED: RefCell<Option<String>> = const { RefCell::new(None) };
+    /// Whether this thread is inside [`ignored_members`]. Every decoding reads it, so it has no destructor.
+    static FINDS_IGNORED: Cell<bool> = const { Cell::new(false) };
+    static IGNORED: RefCell<BTreeSet<String>> = const { RefCell::new(BTreeSet::new()) };
+}
+
+/// Runs `work`, and also returns the paths of the members that the arguments and results which it decodes have lost.
+/// `work` must not panic.
+pub fn ignored_members<T>(work: impl FnOnce() -> T) -> (T, BTreeSet<String>) {
+    FINDS_IGNORED.set(true);
+    let result = work();
+    FINDS_IGNORED.set(false);
+    (result, IGNORED.take())
+}
+
+/// Records the members of `json` that `T` skips, for [`ignored_members`].
+#[inline]
+pub(crate) fn decoded<T: DeserializeOwned>(json: &[u8]) {
+    if FINDS_IGNORED.get() {
+        record_ignored(crate::json::ignored_members::<T>(json));
+    }
+}
+
+#[cold]
+fn record_ignored(paths: Vec<String>) {
+    IGNORED.with_borrow_mut(|ignored| ignored.extend(paths));
 }
 
 /// Runs `work`, and also returns the first error from decoding a result, a signal or a promise.

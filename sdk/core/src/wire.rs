@@ -86,7 +86,10 @@ pub(crate) fn encode_result<T: Serialize + 'static>(value: &T) -> Result<Bytes, 
 /// The value in a body. An empty body is `null`; `()` is read from any body.
 pub(crate) fn decode<T: DeserializeOwned + 'static>(bytes: &[u8]) -> Result<T, String> {
     let nothing = bytes.is_empty() || TypeId::of::<T>() == TypeId::of::<()>();
-    serde_json::from_slice(if nothing { b"null" } else { bytes }).map_err(|error| crate::outline::undecoded(&error))
+    let json = if nothing { b"null" } else { bytes };
+    let value = serde_json::from_slice(json).map_err(|error| crate::outline::undecoded(&error))?;
+    crate::outline::decoded::<T>(json);
+    Ok(value)
 }
 
 /// Rounds up to milliseconds, so that no timer fires early.

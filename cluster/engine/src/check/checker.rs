@@ -38,7 +38,7 @@ impl<'a> Checker<'a> {
             state::check_entries(owner(&batch.object.service).as_deref(), batch, tally);
         }
         for item in page.work.into_iter().filter(|item| is_native(&item.target.service)) {
-            work::check(self.build, item, tally);
+            work::check(self.build, self.index.code.as_ref(), item, tally);
         }
     }
 
@@ -47,9 +47,11 @@ impl<'a> Checker<'a> {
         let is_note = |kind| {
             matches!(kind, FindingKind::Removed | FindingKind::Migrated | FindingKind::Needed | FindingKind::Unneeded)
         };
-        let (mut notes, findings): (Vec<_>, Vec<_>) = tally.into_findings().partition(|found| is_note(found.kind));
+        let (mut notes, mut findings): (Vec<_>, Vec<_>) = tally.into_findings().partition(|found| is_note(found.kind));
         let new = BuildCode::of(&self.build.registry);
         let running = self.index.code.as_ref();
+        findings.extend(running.iter().flat_map(|running| work::renamed_signals(running, &new)));
+        findings.sort_by(|one, other| one.service.cmp(&other.service));
         let mut risks = rollback::risks(running, &new, &notes);
         risks.sort_by(|one, other| one.service.cmp(&other.service));
         leftovers::add_notes(running, &new, &findings, &mut notes);

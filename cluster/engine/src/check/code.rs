@@ -97,10 +97,33 @@ pub(super) struct HandlerCode {
 }
 
 impl HandlerCode {
+    /// Returns whether the argument may have the member at `path`, such as `parts.0.tax`.
+    pub(super) fn may_read(&self, path: &str) -> bool {
+        may_have_member(&self.argument, path.rsplit('.').next().unwrap_or(path))
+    }
+
+    /// Returns the signals that the handler's own text names with a literal.
+    pub(super) fn signals(&self) -> impl Iterator<Item = &str> {
+        let signals = self.operations.iter().filter(|call| call.method == "signal" && !call.name.is_empty());
+        signals.map(|call| call.name.as_str())
+    }
+
     /// Returns the gates that the handler's own text names with a literal.
     pub(super) fn gates(&self) -> impl Iterator<Item = &str> {
         let gates = self.operations.iter().filter(|call| call.method == GATE && !call.name.is_empty());
         gates.map(|call| call.name.as_str())
+    }
+}
+
+fn may_have_member(shape: &Shape, name: &str) -> bool {
+    match shape {
+        Shape::Any | Shape::Opaque | Shape::Map(..) => true,
+        Shape::Option(inner) | Shape::List(inner) => may_have_member(inner, name),
+        Shape::Tuple(elements) => elements.iter().any(|element| may_have_member(element, name)),
+        Shape::Struct { members, .. } | Shape::Enum(members) => members
+            .iter()
+            .any(|member| member.names.iter().any(|known| known == name) || may_have_member(&member.shape, name)),
+        _ => false,
     }
 }
 

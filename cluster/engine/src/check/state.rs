@@ -1,14 +1,17 @@
 //! Checks the fields and the entries of stored objects.
 
-use abide_sdk::__private::{EntryFit, StateFit, collection_fields, entry_key_json, state_fit};
-use abide_sdk::service::Executable;
+use std::borrow::Cow;
+
+use abide_sdk::__private::{CollectionField, EntryFit, StateFit, collection_fields, entry_key_json, state_fit};
+use abide_sdk::service::{Executable, Fields, StateError};
 
 use super::FindingKind::{Hidden, Lost, Migrated, Removed, Unreadable};
 use super::checker::guarded;
 use super::export::{ExportedEntries, ExportedObject};
 use super::tally::{Item, Place, Tally};
 
-const CONVERT_FIELD: &str = "keep a type that reads the stored value, or convert it with `#[object(migrate = …)]`";
+const CONVERT_FIELD: &str =
+    "keep a type that reads the stored value, convert it with `#[object(migrate = …)]`, or edit the state";
 const CONVERT_ENTRIES: &str = "keep types that read the stored entries, for example with `#[serde(alias = \"…\")]` or \
     `#[serde(default)]`; or convert them with `Map::migrate` or `Log::migrate`, and accept this finding";
 const KEEP_MEMBER: &str = "if the member was renamed, add `#[serde(alias = \"…\")]` with its old name; if its data is no \
@@ -27,17 +30,40 @@ pub(super) fn check_object(code: Option<&dyn Executable>, object: &ExportedObjec
         );
         return tally.add(Hidden, whole, item, "the new build has no object or workflow of this name", &remedy);
     };
-    match guarded(|| state_fit(code, &object.fields)) {
-        Ok(Ok(fit)) => add_differences(&fit, service, item, tally),
-        Ok(Err(error)) => {
-            let place = Place { service, subject: error.field.as_deref().unwrap_or_default() };
-            return tally.add(Unreadable, place, item, &error.to_string(), CONVERT_FIELD);
-        }
+    let unreadable = |error: &StateError| {
+        let place = Place { service, subject: error.field.as_deref().unwrap_or_default() };
+        tally.add(Unreadable, place, item, &error.to_string(), CONVERT_FIELD);
+    };
+    match guarded(|| without_unreadable(&object.fields, |fields| state_fit(code, fields), unreadable)) {
+        Ok(Some(fit)) => add_differences(&fit, service, item, tally),
+        Ok(None) => return,
         Err(panic) => return tally.add(Unreadable, whole, item, &panic, CONVERT_FIELD),
     }
     if !object.collections.is_empty() {
         check_collection_kinds(code, object, tally);
     }
+}
+
+/// Returns the result of `read` on the fields that decode, so that one unreadable field does not hide other findings.
+fn without_unreadable<T>(
+    fields: &Fields,
+    read: impl Fn(&Fields) -> Result<T, StateError>,
+    mut unreadable: impl FnMut(&StateError),
+) -> Option<T> {
+    let mut fields = Cow::Borrowed(fields);
+    loop {
+        match read(&fields) {
+            Ok(result) => return Some(result),
+            Err(error) => {
+                unreadable(&error);
+                fields.to_mut().remove(&error.field?)?;
+            }
+        }
+    }
+}
+
+fn collections(code: &dyn Executable, object: &ExportedObject) -> Option<Vec<CollectionField>> {
+    guarded(|| without_unreadable(&object.fields, |fields| collection_fields(code, fields), |_| {})).ok()?
 }
 
 fn add_differences(fit: &StateFit, service: &str, item: Item<'_>, tally: &mut Tally) {
@@ -60,6 +86,16 @@ fn add_differences(fit: &StateFit, service: &str, item: Item<'_>, tally: &mut Ta
         let message = "the next change of each object deletes this field";
         tally.add(Removed, Place { service, subject: field }, item, message, "none, if its data is no longer needed");
     }
+    for field in &fit.unstable {
+        let message = "`migrate` changes its own result, so the value would change again at every load";
+        let remedy = "make `migrate` leave current state unchanged, for example by moving the value to a new field";
+        tally.add(Lost, Place { service, subject: field }, item, message, remedy);
+    }
+    for field in &fit.overwritten {
+        let message = "`migrate` replaces a stored value; old code may have written the old field after a rollback";
+        let remedy = "make `migrate` combine the two values, or edit the state of these objects";
+        tally.add(Lost, Place { service, subject: field }, item, message, remedy);
+    }
     for field in &fit.migrated {
         let remedy = "keep `migrate` until no object needs it";
         tally.add(Migrated, Place { service, subject: field }, item, "`migrate` rewrites this field", remedy);
@@ -67,7 +103,7 @@ fn add_differences(fit: &StateFit, service: &str, item: Item<'_>, tally: &mut Ta
 }
 
 fn check_collection_kinds(code: &dyn Executable, object: &ExportedObject, tally: &mut Tally) {
-    let Ok(Ok(fields)) = guarded(|| collection_fields(code, &object.fields)) else { return };
+    let Some(fields) = collections(code, object) else { return };
     for row in &object.collections {
         let place = |subject| Place { service: &object.service, subject };
         let item = Item { unit: "object", name: &object.key };
@@ -83,7 +119,7 @@ pub(super) fn check_entries(code: Option<&dyn Executable>, batch: &ExportedEntri
     tally.read.entries += batch.entries.len() as u64;
     let object = &batch.object;
     let Some(code) = code.filter(|_| !batch.entries.is_empty()) else { return };
-    let Ok(Ok(fields)) = guarded(|| collection_fields(code, &object.fields)) else { return };
+    let Some(fields) = collections(code, object) else { return };
     let Some(field) = fields.iter().find(|field| field.id == Some(batch.id)) else { return };
     for entry in &batch.entries {
         let mut add = |kind, subject: &str, message: &str, remedy| {

@@ -1,6 +1,6 @@
 //! Checks messages, schedules and dead letters, and rehearses flows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -11,22 +11,25 @@ use abide_model::collection::{EntryView, EntryVisitor, StoredCollections};
 use abide_model::command::{Access, Form};
 use abide_model::id::{InvocationId, Millis, ObjectId};
 use abide_model::view::ReadError;
-use abide_sdk::__private::outline::first_undecoded;
+use abide_sdk::__private::outline::{first_undecoded, ignored_members};
 use abide_sdk::attempt::{Attempt, AttemptStart, Clock, Weight};
 use abide_sdk::service::{Executable, Kind};
 use bytes::Bytes;
 
-use super::FindingKind::{Needed, Stuck, Unchecked, Unneeded};
+use super::FindingKind::{Lost, Needed, Stuck, Unchecked, Unneeded};
 use super::checker::guarded;
+use super::code::BuildCode;
 use super::export::{ExportedWork, JOURNAL_BYTES_MAX, WorkKind};
 use super::tally::{Item, Place, Tally};
-use super::{FindingKind, NewBuild, leftovers};
+use super::{Finding, FindingKind, NewBuild, leftovers};
 use crate::engine::replay;
 
-const KEEP_STEPS: &str = "put the change behind a gate, `if cx.changed(\"name\")`; or raise `version` and keep the old \
-    handler; or wait until these flows have finished";
+const KEEP_STEPS: &str = "if a field or variant was renamed, add `#[serde(alias = \"…\")]`; put any other change behind \
+    a gate, `if cx.changed(\"name\")`, or raise `version` and keep the old handler, or wait until these flows have finished";
 const KEEP_TYPE: &str =
     "keep a type that reads the stored value, for example with `#[serde(alias = \"…\")]` or `#[serde(default)]`";
+const KEEP_MEMBER: &str = "if the member was renamed, add `#[serde(alias = \"…\")]` with its old name; if this work does \
+    not need it, accept this finding";
 
 /// The reason why work cannot run.
 struct Obstacle {
@@ -41,7 +44,7 @@ impl Obstacle {
     }
 }
 
-pub(super) fn check(build: &NewBuild, work: ExportedWork, tally: &mut Tally) {
+pub(super) fn check(build: &NewBuild, running: Option<&BuildCode>, work: ExportedWork, tally: &mut Tally) {
     let kind = work.kind();
     let read = &mut tally.read;
     let (unit, count) = match kind {
@@ -63,12 +66,18 @@ pub(super) fn check(build: &NewBuild, work: ExportedWork, tally: &mut Tally) {
             tally.add(Unneeded, place, item, message, "run `abide schedules delete NAME`, or declare it again");
         }
     }
-    if let Err(Obstacle { kind, message, remedy }) = examine(build, &work, item, tally) {
+    if let Err(Obstacle { kind, message, remedy }) = examine(build, running, &work, item, tally) {
         tally.add(kind, place, item, &message, &remedy);
     }
 }
 
-fn examine(build: &NewBuild, work: &ExportedWork, item: Item<'_>, tally: &mut Tally) -> Result<(), Obstacle> {
+fn examine(
+    build: &NewBuild,
+    running: Option<&BuildCode>,
+    work: &ExportedWork,
+    item: Item<'_>,
+    tally: &mut Tally,
+) -> Result<(), Obstacle> {
     let (kind, target) = (work.kind(), &work.target);
     let code = find_code(build, work)?;
     let descriptor = code.descriptor();
@@ -92,12 +101,29 @@ fn examine(build: &NewBuild, work: &ExportedWork, item: Item<'_>, tally: &mut Ta
             "give the new type another name, and keep the old one until its work has run",
         ));
     }
+    let mut ignored_in_argument = BTreeSet::new();
     if kind != WorkKind::RefusedLetter {
-        let decoded = guarded(|| code.check_argument(handler, &work.input).map_err(|failure| failure.message));
+        let decode = || guarded(|| code.check_argument(handler, &work.input).map_err(|failure| failure.message));
+        let (decoded, ignored) = ignored_members(decode);
         decoded.and_then(|decoded| decoded).map_err(|reason| Obstacle::stuck(reason, KEEP_TYPE))?;
+        ignored_in_argument = ignored;
+    }
+    // A request from outside may have members that no build reads.
+    let running = running.and_then(|running| running.service(&target.service)?.handler(&target.handler));
+    for path in ignored_in_argument.iter().filter(|path| running.is_none_or(|running| running.may_read(path))) {
+        let place = Place { service: &target.service, subject: &format!("{}().{path}", target.handler) };
+        tally.add(Lost, place, item, "the new code does not read this member of the argument", KEEP_MEMBER);
     }
     match kind {
-        WorkKind::Flow => rehearse(&code, handler, work, item, tally),
+        WorkKind::Flow => {
+            let (rehearsed, ignored) = ignored_members(|| rehearse(&code, handler, work, item, tally));
+            let message = "the new code does not read this member of a recorded result, signal or promise";
+            for path in ignored.difference(&ignored_in_argument) {
+                let place = Place { service: &target.service, subject: &format!("{}.{path}", target.handler) };
+                tally.add(Lost, place, item, message, KEEP_MEMBER);
+            }
+            rehearsed
+        }
         WorkKind::OmittedFlow => Err(Obstacle {
             kind: Unchecked,
             message: format!("the journal has more than {JOURNAL_BYTES_MAX} bytes, or grew during every read"),
@@ -182,6 +208,25 @@ fn rehearse(
         tally.add(Needed, place, item, "flows passed this place before the gate existed", "keep both of its branches");
     }
     Ok(())
+}
+
+/// Returns a finding for each flow that waits for a signal under another name. A journal does not show such a wait.
+pub(super) fn renamed_signals(running: &BuildCode, new: &BuildCode) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for service in &new.current {
+        // Flows of another version continue on their own code.
+        let Some(old) = running.service(&service.name).filter(|old| old.version == service.version) else { continue };
+        for (before, after) in old.flows().filter_map(|flow| Some((flow, service.handler(&flow.name)?))) {
+            let dropped = before.signals().find(|name| after.signals().all(|other| other != *name));
+            let added = after.signals().find(|name| before.signals().all(|other| other != *name));
+            let Some((dropped, added)) = dropped.zip(added) else { continue };
+            let place = Place { service: &service.name, subject: &format!("{}.signal({dropped})", after.name) };
+            let message = format!("the flow waits for the signal `{added}`, so `{dropped}` no longer wakes it");
+            let remedy = "wait for both names with `cx.race`; or accept this finding once all senders use the new name";
+            findings.push(Finding::new(Stuck, place, &message, remedy));
+        }
+    }
+    findings
 }
 
 struct StoppedClock(Millis);

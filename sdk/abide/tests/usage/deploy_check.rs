@@ -1,6 +1,7 @@
 //! The check before a deploy.
 
 mod flags;
+mod losses;
 mod rollback;
 mod state;
 mod work;

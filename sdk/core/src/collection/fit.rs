@@ -1,20 +1,13 @@
 //! Checks stored entries against the types that the code declares for them.
 
-use std::collections::BTreeMap;
-
 use abide_model::collection::CollectionId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::value::RawValue;
 
 use super::key;
+use crate::json::ignored_members;
 use crate::service::{Executable, Fields, StateError};
 use crate::state::capture::capture;
-
-/// Maximum members of one value that are tested for being ignored. Each test decodes the value.
-const PROBES_MAX: usize = 64;
-/// A value that only a type which skips it can pass: the string is not UTF-8, and the number is out of range.
-const PROBE: &[u8] = b"[\"\xFF\",1e999]";
 
 /// The result of reading a stored entry in today's types.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,61 +87,14 @@ fn check_value<V: DeserializeOwned>(value: &[u8]) -> EntryFit {
     if let Err(error) = serde_json::from_slice::<V>(value) {
         return EntryFit::UnreadableValue(error.to_string());
     }
-    let decodes = |json: &[u8]| serde_json::from_slice::<V>(json).is_ok();
-    let mut search = MemberSearch { value, decodes, probes: 0, ignored: Vec::new() };
-    if let Ok(whole) = serde_json::from_slice(value) {
-        search.visit(whole, "");
-    }
-    if search.ignored.is_empty() { EntryFit::Fits } else { EntryFit::DroppedMembers(search.ignored) }
-}
-
-/// Finds the members of a value that its type ignores. It needs no `Serialize`, and does not mistake an alias for a lost member.
-struct MemberSearch<'a> {
-    value: &'a [u8],
-    decodes: fn(&[u8]) -> bool,
-    probes: usize,
-    ignored: Vec<String>,
-}
-
-impl MemberSearch<'_> {
-    /// `part` must be a slice of the value, and `path` is empty or ends with a dot.
-    fn visit(&mut self, part: &RawValue, path: &str) {
-        let json = part.get();
-        if json.starts_with('[') {
-            // An element counts as a probe, so that the depth is bounded too.
-            for (index, element) in serde_json::from_str::<Vec<&RawValue>>(json).into_iter().flatten().enumerate() {
-                if element.get().starts_with(['[', '{']) && self.may_probe() {
-                    self.visit(element, &format!("{path}{index}."));
-                }
-            }
-        } else if json.starts_with('{') {
-            for (name, member) in serde_json::from_str::<BTreeMap<String, &RawValue>>(json).unwrap_or_default() {
-                if !self.may_probe() {
-                    return;
-                }
-                if self.is_ignored(member.get()) {
-                    self.ignored.push(format!("{path}{name}"));
-                } else {
-                    self.visit(member, &format!("{path}{name}."));
-                }
-            }
-        }
-    }
-
-    fn may_probe(&mut self) -> bool {
-        self.probes += 1;
-        self.probes <= PROBES_MAX
-    }
-
-    fn is_ignored(&self, member: &str) -> bool {
-        let start = member.as_ptr().addr() - self.value.as_ptr().addr();
-        (self.decodes)(&[&self.value[..start], PROBE, &self.value[start + member.len()..]].concat())
-    }
+    let ignored = ignored_members::<V>(value);
+    if ignored.is_empty() { EntryFit::Fits } else { EntryFit::DroppedMembers(ignored) }
 }
 
 #[cfg(test)]
 mod tests {
     use serde::Deserialize;
+    use serde_json::value::RawValue;
 
     use super::*;
 

@@ -1,15 +1,19 @@
 //! Describes how a struct reads and rewrites stored fields, for the check before a deploy.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
 use serde_json::Value;
 
 use super::StateError;
 use super::capture::capture;
 use super::merge::{DroppedMember, Segment, StoredValue};
 use super::writer::{is_same_state, load_and_save, text};
+use crate::json::{Sets, equivalent};
 use crate::service::{Executable, Fields};
 
 /// Most unknown members that are examined in one field.
 const MEMBERS_MAX: usize = 64;
+const EMPTY_VALUES: [&str; 4] = ["null", "[]", "{}", "\"\""];
 
 /// The differences between the stored fields of one object and a struct that can read them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,6 +24,10 @@ pub struct StateFit {
     pub removed: Vec<String>,
     /// The fields that `migrate` adds or changes.
     pub migrated: Vec<String>,
+    /// The migrated fields whose stored value is replaced with one from removed fields, whatever it was.
+    pub overwritten: Vec<String>,
+    /// The fields that `migrate` changes again in its own result.
+    pub unstable: Vec<String>,
     /// The old and new names of renamed fields. A build that knows only the old name follows the value.
     pub renamed: Vec<(String, String)>,
     /// The paths of the values that the struct reads through an alias inside a nested or flattened struct. A build that
@@ -52,6 +60,9 @@ pub fn state_fit(service: &dyn Executable, stored: &Fields) -> Result<StateFit, 
     let view = layout.view(stored, || load_and_save(service, &Fields::new()))?;
     let mut fit =
         StateFit { removed: view.removed, migrated: view.migrated, renamed: view.renamed, ..StateFit::default() };
+    if let Some(migrate) = layout.migrate.filter(|_| !fit.migrated.is_empty()) {
+        examine_migration(&mut fit, migrate, stored, &view.fields);
+    }
     for (name, value) in &view.fields {
         if let (Some(stored), Some(encoded)) = (text(Some(value)), text(loaded.get(name))) {
             let value = StoredValue { stored, loaded: encoded, default: None };
@@ -65,6 +76,29 @@ pub fn state_fit(service: &dyn Executable, stored: &Fields) -> Result<StateFit, 
         }
     }
     Ok(fit)
+}
+
+fn examine_migration(fit: &mut StateFit, migrate: fn(&mut Fields), stored: &Fields, migrated: &Fields) {
+    // The function may rely on the fields that the tests below leave out.
+    let run_without = |fields: &Fields, missing: &[String]| {
+        let mut fields = fields.clone();
+        fields.retain(|name, _| !missing.contains(name));
+        catch_unwind(AssertUnwindSafe(|| migrate(&mut fields))).map(|()| fields).ok()
+    };
+    let agrees = |fields: &Option<Fields>, name: &String| {
+        let value = fields.as_ref().and_then(|fields| fields.get(name));
+        value.zip(migrated.get(name)).is_some_and(|(value, migrated)| equivalent(value, migrated, &Sets::ALL))
+    };
+    let again = run_without(migrated, &[]);
+    fit.unstable
+        .extend(fit.migrated.iter().filter(|name| migrated.contains_key(*name) && !agrees(&again, name)).cloned());
+    let is_overwritten = |name: &&String| {
+        text(stored.get(*name)).is_some_and(|value| value != "0" && !EMPTY_VALUES.contains(&value))
+            && !fit.removed.is_empty()
+            && agrees(&run_without(stored, std::slice::from_ref(*name)), name)
+            && !agrees(&run_without(stored, &fit.removed), name)
+    };
+    fit.overwritten = fit.migrated.iter().filter(is_overwritten).cloned().collect();
 }
 
 fn is_ignored(service: &dyn Executable, stored: &Fields, name: &str) -> bool {
@@ -92,7 +126,7 @@ fn add_members(fit: &mut StateFit, service: &dyn Executable, loaded: &Fields, fi
         }
         let is_listed = fit.renamed_members.contains(&path) || fit.unknown_members.iter().any(|it| it.path == path);
         // An empty value holds no data, and `skip_serializing_if` may be the reason why it is missing.
-        if is_listed || ["null", "[]", "{}", "\"\""].contains(&member.value) {
+        if is_listed || EMPTY_VALUES.contains(&member.value) {
             continue;
         }
         if is_alias(service, loaded, field, &member).unwrap_or(false) {

@@ -14,7 +14,7 @@ impl StateRules {
     /// Unknown fields are kept. A field with unknown nested members keeps its stored form.
     ///
     /// # Errors
-    /// [`StateError`] when the struct cannot read the state, or its code panics.
+    /// [`StateError`] when the struct cannot read the state, its code panics, or `migrate` does not leave its own result unchanged.
     pub fn migration(self, service: &dyn Executable, stored: &Fields) -> Result<Vec<FieldChange>, StateError> {
         let mut changes = Vec::new();
         guarded(service, || {
@@ -23,12 +23,17 @@ impl StateRules {
             let mut writer =
                 StateWriter::new(service, instance.layout(), stored, loaded.clone(), WriterForm::Flow, self)?;
             let mut next = writer.write(service, stored, loaded.clone());
-            let unknown = state_fit(service, stored)?.unknown_members;
+            let fit = state_fit(service, stored)?;
+            if let Some(field) = fit.unstable.into_iter().next() {
+                let reason = "`migrate` changes its own result, so each write would change the value again".to_owned();
+                let object = service.descriptor().name.clone();
+                return Err(StateError { object, field: Some(field), found: None, reason });
+            }
             for (name, value) in &loaded {
                 let is_inside = |path: &str| path.strip_prefix(name).is_some_and(|rest| rest.starts_with(['.', '[']));
                 if let Some(current) = next.get_mut(name)
                     && !equivalent(current, value, &Sets::ALL)
-                    && !unknown.iter().any(|member| is_inside(&member.path))
+                    && !fit.unknown_members.iter().any(|member| is_inside(&member.path))
                 {
                     current.clone_from(value);
                 }
