@@ -22,10 +22,13 @@ const MEMBER_TESTS_MAX: usize = 32;
 /// The rules for stored fields that all nodes of the cluster follow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum StateRules {
-    /// Some nodes do not know the record of renames. A rename or migration replaces the whole state, as on those nodes.
+    /// The rules of an attempt that no node has configured. A rename or migration replaces the whole state, as programs
+    /// that call `Attempt::start` expect.
     #[default]
+    Standalone,
+    /// Some nodes may not know the record of renames, so none is created.
     BeforeLevel13,
-    /// Renames are recorded, and a migration keeps the fields that it does not touch.
+    /// Renames are recorded.
     Level13,
 }
 
@@ -69,7 +72,7 @@ impl StateWriter {
         let is_migrated = !view.migrated.is_empty() || view.removed.iter().any(|it| !layout.removed.contains(&&**it));
         let is_outdated = is_migrated || !view.renamed.is_empty();
         let mut upgraded = view.fields;
-        if is_outdated && rules == StateRules::BeforeLevel13 {
+        if is_outdated && rules == StateRules::Standalone {
             for name in unknown.drain(..) {
                 upgraded.remove(&name);
             }
