@@ -119,11 +119,14 @@ async fn state_is_read_by_the_struct_of_a_later_build() {
     let process = program.start();
     let renewed = |balance: i64| json!({ "balance": balance, "owner": "alice", "currency": null, "cents": 700 });
     assert_eq!(process.ingress.get("/Order/s/look").ok::<Value>().await, renewed(100));
-    // A read leaves stored state unchanged. The next write migrates all of it.
+    // A read leaves stored state unchanged. The next write migrates it.
     let stored = || async { process.admin.get("/services/Order/state/s").expect().await.field("fields") };
     assert_eq!(stored().await, json!({ "total": 100, "owner": "alice", "audited": true, "price": 7 }));
     assert_eq!(process.ingress.json("/Order/s/pay", 30).ok::<i64>().await, 70);
-    assert_eq!(stored().await, renewed(70));
+    // `audited` stays, because neither `migrate` nor `removed` names it.
+    let moves = json!({ "total": "balance" });
+    let migrated = json!({ "$abide.moved": moves, "audited": true, "balance": 70, "cents": 700, "owner": "alice" });
+    assert_eq!(stored().await, migrated);
     process.kill();
     let process = program.start();
     assert_eq!(process.ingress.get("/Order/s/look").ok::<Value>().await, renewed(70));

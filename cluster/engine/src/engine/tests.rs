@@ -229,6 +229,8 @@ fn state_edit_queues_as_exclusive_invocation() {
     );
     for (service, code) in [("Plain", error::INVALID_REQUEST), ("Nobody", error::NOT_FOUND)] {
         let object = ObjectId { service: service.into(), key: "k".into() };
-        assert_eq!(fixture.engine.edit(object, &edit).unwrap_err().code(), code);
+        assert_eq!(fixture.engine.edit(object.clone(), &StateEdit::default()).unwrap_err().code(), code);
+        // The state of a removed type can still be deleted.
+        assert!(fixture.engine.edit(object, &edit).is_ok());
     }
 }
