@@ -1,0 +1,1 @@
+//! Restarts, early signals and the ends of flows that stream.

@@ -1,0 +1,1 @@
+//! A map iterates in the order of its key type.

@@ -1,0 +1,1 @@
+//! Permits that meet timeouts, operators and deadlocks.

@@ -1,0 +1,1 @@
+//! Shared flows that read collections.
