@@ -5,6 +5,7 @@
 //! - [`command`], [`effect`]: commands of a partition's log and the effects of applying them
 //! - [`table`], [`view`]: persistent tables and read access to them
 //! - [`collection`], [`permit`]: durable maps and logs; limits for the whole cluster
+//! - [`restart`]: the origin of a restarted or redriven flow
 //! - [`limits`], [`setting`]: limits and cluster settings
 //! - [`error`]: codes of public errors
 //! - [`trace`]: trace context and spans
@@ -23,6 +24,7 @@ pub mod limits;
 pub mod permit;
 pub mod protocol;
 pub mod quota;
+pub mod restart;
 pub mod setting;
 pub mod table;
 pub mod testing;

@@ -57,6 +57,7 @@ use serde::Serialize;
 pub use crate::check::{CheckReport, Finding, FindingKind, ReadCounts, Rollback, Verdict};
 pub use crate::request::EngineError;
 pub use abide_api::{InvocationDetails, Status};
+pub use abide_model::effect::Answer as OrderAnswer;
 pub use cancellations::cancel_at_every_await;
 pub use crashes::{Crashes, crash_at_every_commit};
 pub use deploys::deploy_at_every_commit;

@@ -73,8 +73,11 @@
 //! once, and their results stay available for [`WorldBuilder::retention`]. As in production, the side effects of a step
 //! ([`Flow::run`](crate::Flow::run)) can happen twice, but its result is recorded once.
 //!
-//! **Cancellations.** [`cancel_at_every_await`] repeats a test and cancels a flow at each point where one waits. Use it to check
-//! that a saga undoes its work. A `dropped` line in the trace names the fields whose changes a returned error discarded.
+//! **Cancellations.** [`cancel_at_every_await`] repeats a test and cancels a flow at each point where one waits.
+//! Use it to check that a saga undoes its work. A `dropped`
+//! line in the trace names the fields whose changes a returned error discarded.
+//!
+//! **Orders.** [`World::control`] carries out an [`OperatorOrder`], such as a pause, a kill or a restart.
 //!
 //! **Deploys.** [`World::deploy`] restarts the node with other code on the same disks. [`deploy_at_every_commit`]
 //! repeats a test with a deploy, and with a deploy and a rollback, at each commit. As an option, it takes the new
@@ -88,8 +91,9 @@
 //!
 //! **Before a release**, [`rehearse`] replays the journals of the cluster's unfinished flows on the new code.
 
+pub use abide_node::engine::{Deployment as OrderDeployment, Order as OperatorOrder};
 pub use abide_node::testing::{CheckReport, Finding, FindingKind, ReadCounts, Rollback, Verdict};
 pub use abide_node::testing::{
-    Crashes, EngineError, Faults, InvocationDetails, Side, Status, Stranded, TestOutcome, World, WorldBuilder,
-    cancel_at_every_await, cluster, crash_at_every_commit, deploy_at_every_commit, rehearse,
+    Crashes, EngineError, Faults, InvocationDetails, OrderAnswer, Side, Status, Stranded, TestOutcome, World,
+    WorldBuilder, cancel_at_every_await, cluster, crash_at_every_commit, deploy_at_every_commit, rehearse,
 };

@@ -56,7 +56,7 @@ pub(super) struct AttemptTask<P> {
     is_pinned: bool,
     /// Whether the code runs in a deployment, where an invalid message leads to a retry.
     is_remote: bool,
-    /// The handler's form, if it has changed and the flow has no journal yet.
+    /// The handler's form, if it has changed and the journal has no command yet.
     registered: Option<Box<HandlerForm>>,
     /// A lower bound of the size of its journal: notifications and unloaded payloads are missing.
     journal_bytes: u64,
@@ -93,8 +93,7 @@ impl<P: Port> AttemptTask<P> {
             Some(pinned) => pinned.clone(),
             None => code.as_ref().map(|current| current.version().to_owned()).unwrap_or_default(),
         };
-        let registered =
-            code.as_ref().filter(|_| start.journal_len() <= 1).and_then(|code| env.changed_form(code, target));
+        let registered = code.as_ref().and_then(|code| env.changed_form(code, target)).filter(|_| !start.has_begun());
         let is_remote = code.is_some_and(|code| code.executable.remote().is_some());
         Self {
             trace: Propagation::new(env.settings.tracer.as_ref(), start.work.id, &start.work.headers),

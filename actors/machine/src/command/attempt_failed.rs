@@ -6,7 +6,8 @@
 //! | brings its request, the id is known | answered from the earlier one; the failure does not count |
 //! | not the current attempt, or a turn that does not hold its key | nothing |
 //! | a turn that the host ran ahead and that another class has overtaken | its activation is invalid; it is offered again |
-//! | the handler has another form, and the journal has only the input | starts again in that form ([`form`]) |
+//! | the handler has another form, and the journal has no command | starts again in that form ([`form`]) |
+//! | a restart does not match its kept entries | it fails ([`kept`]) |
 //! | the policy says retry | backing off, a timer tries it again |
 //! | the policy says pause | paused, for an operator |
 //! | the policy says fail | the failure is the outcome |
@@ -28,6 +29,7 @@ use abide_model::view::{ReadError, View};
 
 use crate::rule::accept::{self, First};
 use crate::rule::complete::By;
+use crate::rule::control::kept;
 use crate::rule::{complete, mailbox, start, trace};
 use crate::txn::Txn;
 
@@ -56,8 +58,14 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, failed: Attempt
     if let Some(registered) = &failed.registered
         && txn.changes_forms()
         && form::can_change(&row, registered)
+        && form::has_no_command(txn, id, &row)?
     {
         return form::change(txn, id, row, registered);
+    }
+    if let Some(cause) = &failed.failure
+        && let Some(failure) = kept::failure_of_replay(txn, id, &row, cause)?
+    {
+        return complete::complete(txn, id, &row, complete::failed(failure), By::Order, true);
     }
     if !failed.uncounted {
         row.failures += 1;

@@ -12,7 +12,7 @@
 //! | exclusive, the mailbox is full | refused, unless its sender has committed it |
 //! | otherwise | its attempt is due |
 
-use abide_model::codec::LEVEL_8;
+use abide_model::codec::{LEVEL_8, LEVEL_13};
 use abide_model::command::{Access, Form, Invoke, Target};
 use abide_model::effect::{Answer, Effect, Work};
 use abide_model::error::{INVALID_REQUEST, MAILBOX_FULL};
@@ -20,12 +20,14 @@ use abide_model::id::{InvocationId, Millis};
 use abide_model::limits;
 use abide_model::protocol::{Code, Failure, Input, RawMessage, Value};
 use abide_model::quota::journal_entry_bytes;
+use abide_model::restart::RestartOrigin;
 use abide_model::table::{
     Completions, InvocationRow, Invocations, JournalRow, Journals, Objects, Status, TimerKey, TimerKind,
 };
 use abide_model::trace::SpanOutcome;
 use abide_model::view::{ReadError, View};
 use bytes::Bytes;
+use prost::Message as _;
 
 use super::{complete, edit, letter, mailbox, notify, start, trace};
 use crate::txn::Txn;
@@ -244,7 +246,11 @@ pub(crate) fn record<V: View>(
     };
     let now = txn.now();
     let incarnation = txn.next_incarnation();
-    let entry = JournalRow::new(RawMessage::new(Code::INPUT, &input), now);
+    let mut entry = JournalRow::new(RawMessage::new(Code::INPUT, &input), now);
+    if !invoke.restarted_from.is_empty() && target.form() == Form::Flow && txn.has_level(LEVEL_13) {
+        let origin = RestartOrigin { repeats: invoke.restarted_from.clone(), copied: 1 };
+        entry.payload = [&entry.payload[..], &origin.encode_to_vec()].concat().into();
+    }
     txn.insert::<Journals>(&(id, 0), &entry);
     let is_counted = txn.has_quotas() && target.form() == Form::Flow;
     InvocationRow {

@@ -17,6 +17,7 @@
 //! *ends* means that the invocation and all its callees fail with 409. Ending frees the key. In every state, cancel or kill ends a
 //! turn, and kill ends a flow.
 
+pub(crate) mod kept;
 mod kill;
 mod pause;
 mod purge;
@@ -99,7 +100,7 @@ fn completed<V: View>(
     })
 }
 
-fn has_started(row: &InvocationRow) -> bool {
+pub(crate) fn has_started(row: &InvocationRow) -> bool {
     !matches!(row.status, Some(Status::Scheduled(_) | Status::Queued(_)) | None)
 }
 

@@ -23,6 +23,7 @@ use abide_model::view::{ReadError, View};
 use bytes::Bytes;
 
 use super::complete::{self, By};
+use super::control::kept;
 use super::{edit, start};
 use crate::txn::Txn;
 
@@ -139,7 +140,16 @@ pub(crate) fn leave<V: View>(
             .get::<Invocations>(&id)?
             .ok_or_else(|| ReadError(format!("invocation {id} is in the mailbox of {object} but has no row")))?;
         match row.target.as_ref().map(|target| target.form()) {
-            Some(Form::Flow) => start::start(txn, id, &mut row),
+            Some(Form::Flow) => {
+                if let Some(failure) = kept::failure_at_key(txn, id, &row, object)? {
+                    complete::end(txn, id, &row, complete::failed(failure), By::Order, true)?;
+                    remove(txn, object, next);
+                    // The end has invalidated the host's copy of the mailbox.
+                    by_turn = false;
+                    continue;
+                }
+                start::start(txn, id, &mut row);
+            }
             Some(Form::Turn) | None if !by_turn => {
                 let work = start::work(txn, id, &row)?;
                 txn.emit(Effect::Enqueued { object: object.clone(), work });

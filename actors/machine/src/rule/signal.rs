@@ -6,28 +6,29 @@
 //! | backing off | appended | appended, and the next attempt begins; a turn ends |
 //! | suspended | appended; started when it waits for it | as left |
 //! | paused | appended | appended and resumed; a turn ends |
-//! | queued, scheduled | dropped | ends with 409, nothing is kept |
+//! | queued, scheduled | appended; before level 13, refused with 425 | ends with 409, nothing is kept |
 //! | completed, unknown | dropped | dropped |
 //! | with a journal that is nearly full | refused, unless a handler has committed it | refused when it is full; kill ends it |
 //!
 //! Completing an awakeable sends a numbered signal. If the sender lacks the awakeable's token, the invocation is treated as unknown.
 
-use abide_model::codec::LEVEL_8;
-use abide_model::command::Signal;
+use abide_model::codec::{LEVEL_8, LEVEL_13};
+use abide_model::command::{Form, Signal};
 use abide_model::effect::Answer;
 use abide_model::error::{CANCELLED, OVERLOADED};
 use abide_model::id::{AwakeableId, InvocationId, Millis};
 use abide_model::limits;
 use abide_model::protocol::{
-    Code, Failure, Input, Notification, NotificationId, NotificationResult, SIGNAL_CANCEL, SignalId, SignalResult, Void,
+    Code, Failure, Input, Notification, NotificationId, NotificationResult, RawMessage, SIGNAL_CANCEL, SignalId,
+    SignalResult, Void,
 };
-use abide_model::quota::JOURNAL_BYTES;
+use abide_model::quota::{JOURNAL_BYTES, journal_entry_bytes};
 use abide_model::table::{Completions, InvocationRow, Invocations, Journals, Status, TimerKey, TimerKind, Timers};
 use abide_model::view::{ReadError, View};
 use subtle::ConstantTimeEq as _;
 
 use super::complete::{self, By};
-use super::{accept, notify, start};
+use super::{accept, control, notify, refusal, start};
 use crate::txn::Txn;
 
 /// Journal length at which external signals are refused, so that they cannot starve the flow.
@@ -79,7 +80,12 @@ fn deliver_with<V: View>(txn: &mut Txn<'_, V>, signal: &Signal, may_refuse: bool
         }),
     };
     let is_cancel = signal.signal == Some(SignalId::Index(SIGNAL_CANCEL));
-    if may_refuse && !has_room(txn, &row, is_cancel) && accept::can_listen(&row) {
+    let is_early = !control::has_started(&row);
+    // A turn keeps early signals too, because its handler may be a flow by the time it starts.
+    let is_edit = row.target.as_ref().is_some_and(|target| target.form() == Form::Edit);
+    let keeps_early = is_early && !is_edit && txn.has_level(LEVEL_13);
+    let needs_room = if keeps_early { !is_cancel } else { accept::can_listen(&row) };
+    if may_refuse && needs_room && !has_room(txn, &row, is_cancel) {
         let size = match row.journal_bytes {
             0 => format!("{} entries", row.journal_len),
             bytes => format!("{bytes} of {} bytes (`{}`)", txn.quotas.journal_bytes, JOURNAL_BYTES.name),
@@ -90,8 +96,30 @@ fn deliver_with<V: View>(txn: &mut Txn<'_, V>, signal: &Signal, may_refuse: bool
     if is_cancel {
         return cancel(txn, id, row, &notification);
     }
-    notify::notify(txn, id, &mut row, Code::SIGNAL, &notification);
+    if keeps_early {
+        store_early(txn, id, row, &notification)?;
+    } else if is_early {
+        return Ok(refusal::not_started(format!("invocation {id} has not started, and cannot store a signal yet")));
+    } else {
+        notify::notify(txn, id, &mut row, Code::SIGNAL, &notification);
+    }
     Ok(Answer::Appended)
+}
+
+/// Appends a signal to the journal of an invocation that has not started. Its first attempt finds it there.
+fn store_early<V: View>(
+    txn: &mut Txn<'_, V>,
+    id: InvocationId,
+    mut row: InvocationRow,
+    signal: &Notification,
+) -> Result<(), ReadError> {
+    if row.journal_bytes == 0 && row.journal_len == 1 {
+        // Acceptance does not count the journal of a turn.
+        row.journal_bytes = txn.get::<Journals>(&(id, 0))?.map_or(0, |input| journal_entry_bytes(&input.payload));
+    }
+    notify::append(txn, id, &mut row, RawMessage::new(Code::SIGNAL, signal));
+    txn.put::<Invocations>(&id, &row);
+    Ok(())
 }
 
 /// Returns the signal that cancels an invocation.

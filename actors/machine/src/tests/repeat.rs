@@ -3,7 +3,7 @@
 use abide_model::command::{Body, Control, Invoke, Next, Verb};
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::{InvocationId, Millis};
-use abide_model::protocol::RawMessage;
+use abide_model::protocol::{Input, RawMessage};
 use abide_model::table::{Completions, Invocations, Journals, Status};
 use proptest::prelude::*;
 
@@ -47,7 +47,7 @@ proptest! {
         let effects = world.apply_request(5, Body::Control(control));
         prop_assert_eq!(journal(&world, id(1), old.journal_len), before.clone());
         let Some(new) = world.rows.row::<Invocations>(&id(50)) else {
-            prop_assert_eq!(refusal(&effects), Some(400));
+            prop_assert!(matches!(refusal(&effects), Some(400 | 409)));
             prop_assert!(keep > 1);
             return Ok(());
         };
@@ -55,7 +55,8 @@ proptest! {
         prop_assert_eq!(answer, Some(Effect::Answered { request: 5, answer: Answer::Created(id(50)) }));
         let kept = keep.max(1) as usize;
         let after = journal(&world, id(50), new.journal_len);
-        prop_assert_eq!(&after[..kept], &before[..kept]);
+        prop_assert_eq!(after[0].decode::<Input>(), before[0].decode::<Input>());
+        prop_assert_eq!(&after[1..kept], &before[1..kept]);
         prop_assert!(after[kept..].iter().all(|message| message.code.is_notification()));
         // The restart queues after the flow's messages to its own key.
         prop_assert!(matches!(new.status, Some(Status::Running(_) | Status::Queued(_))));

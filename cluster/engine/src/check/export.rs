@@ -290,7 +290,8 @@ fn invocation(view: &dyn RawView, id: InvocationId, mut row: InvocationRow) -> R
     let Some(first) = view.get::<Journals>(&(id, 0))? else { return Ok(None) };
     let input: Input = first.message().decode().map_err(|error| ReadError(format!("the input of {id}: {error}")))?;
     let input = input.value.map(|value| value.content).unwrap_or_default();
-    if row.journal_len <= 1 || target.form() != Form::Flow {
+    let has_only_signals = row.attempt == 0 && row.restarted_from.is_empty();
+    if row.journal_len <= 1 || has_only_signals || target.form() != Form::Flow {
         return Ok(Some(work(WorkKind::Message, &row, input)));
     }
     for _ in 0..FLOW_READS_MAX {

@@ -7,6 +7,7 @@
 //! | shared | exclusive | takes the last place in the mailbox; fails with 508 if its caller holds the key |
 //! | shared | shared | starts |
 
+use abide_model::codec::LEVEL_13;
 use abide_model::command::{Access, Form, HandlerForm, Target};
 use abide_model::effect::Effect;
 use abide_model::error::DEADLOCK;
@@ -21,16 +22,28 @@ use crate::rule::complete::{self, By};
 use crate::rule::{mailbox, start};
 use crate::txn::Txn;
 
-/// Returns whether the invocation has no journal yet, and `new` is another form that is valid for its target.
+/// Returns whether the journal has only the input, and signals that arrived before the start.
+pub(super) fn has_no_command<V: View>(
+    txn: &Txn<'_, V>,
+    id: InvocationId,
+    row: &InvocationRow,
+) -> Result<bool, ReadError> {
+    for index in 1..row.journal_len {
+        let is_signal = txn.get::<Journals>(&(id, index))?.is_some_and(|entry| entry.message().code == Code::SIGNAL);
+        if !is_signal || !txn.has_level(LEVEL_13) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Returns whether `new` is another form that is valid for the invocation's target.
 pub(super) fn can_change(row: &InvocationRow, new: &HandlerForm) -> bool {
     let Some(old) = &row.target else { return false };
     let forms = [(old.access(), old.form()), (new.access(), new.form())];
     // The id of a workflow's run derives from its access.
     let is_plain = |(access, form)| access != Access::Workflow && form != Form::Edit;
-    row.journal_len == 1
-        && forms[0] != forms[1]
-        && forms.into_iter().all(is_plain)
-        && !(old.workflow && new.access() == Access::Exclusive)
+    forms[0] != forms[1] && forms.into_iter().all(is_plain) && !(old.workflow && new.access() == Access::Exclusive)
 }
 
 /// Starts the invocation again in the form `new`. If it is exclusive, it must hold its key.
@@ -61,6 +74,10 @@ pub(super) fn change<V: View>(
     row.target = Some(target);
     if new.form() == Form::Flow {
         row.journal_bytes = add_token(txn, id, &new.awakeable_token)?;
+        for index in 1..row.journal_len {
+            let signal = txn.get::<Journals>(&(id, index))?;
+            row.journal_bytes += signal.map_or(0, |entry| journal_entry_bytes(&entry.payload));
+        }
     } else {
         // Turns always run on the current version.
         row.version = None;
@@ -86,7 +103,7 @@ pub(super) fn change<V: View>(
 }
 
 /// Stores the token unless the input has one. Without it, the invocation id would be enough to complete the flow's awakeables.
-/// Returns the size of the journal in bytes.
+/// Returns the size of the input's entry in bytes.
 fn add_token<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, token: &Bytes) -> Result<u64, ReadError> {
     let Some(mut entry) = txn.get::<Journals>(&(id, 0))? else { return Ok(0) };
     let input = entry.message().decode::<Input>()?;

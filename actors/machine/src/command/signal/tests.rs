@@ -1,10 +1,13 @@
 //! The cases of [`crate::rule::signal`].
 
+use abide_model::codec::LEVEL_12;
 use abide_model::command::{Body, Form, Invoke, Signal};
 use abide_model::effect::{Answer, Effect};
 use abide_model::protocol::{
     Code, Failure, Notification, NotificationId, NotificationResult, SIGNAL_CANCEL, SignalId, SignalResult, Value, Void,
 };
+use abide_model::quota::Quotas;
+use abide_model::table::Journals;
 use bytes::Bytes;
 
 use crate::testing::*;
@@ -37,10 +40,11 @@ fn signal_reaches_its_target_in_every_place() {
                     assert!(effects.iter().any(notified), "{effects:?}");
                 }
                 "suspended" => assert_eq!((effects[0].clone(), world.status(id(1))), (start(id(1)), "running")),
-                "backing-off" | "paused" => assert_eq!((effects.len(), world.status(id(1))), (1, place)),
-                _ => assert_eq!((effects.len(), &world.rows), (1, &before)),
+                "completed" | "unknown" => assert_eq!((effects.len(), &world.rows), (1, &before)),
+                "first" => assert_eq!((effects.len(), world.status(id(1))), (1, "pending")),
+                _ => assert_eq!((effects.len(), world.status(id(1))), (1, place)),
             }
-            if ["running", "suspended", "backing-off", "paused"].contains(&place) {
+            if expected == Answer::Appended {
                 assert_eq!(world.codes(id(1)), [Code::INPUT, Code::SIGNAL]);
             }
         }
@@ -166,4 +170,32 @@ fn cancel_may_be_repeated() {
     world.apply(signal(flow, SignalId::Index(SIGNAL_CANCEL)));
     world.apply(signal(flow, SignalId::Index(SIGNAL_CANCEL)));
     assert_eq!(world.codes(flow), [Code::INPUT, Code::SIGNAL, Code::SIGNAL]);
+}
+
+#[test]
+fn early_signals_are_bounded_and_end_with_their_invocation() {
+    for form in FORMS {
+        for place in ["scheduled", "pending"] {
+            let mut world = placed(form, place).unwrap();
+            world.machine.set_quotas(Quotas { mailbox: 100, state_bytes: 10_000, journal_bytes: 10_000 });
+            let result = Some(SignalResult::Value(Value { content: vec![0; 4_000].into() }));
+            let large =
+                Signal { target: bytes(id(1)), signal: Some(SignalId::Name("s".into())), result, ..Signal::default() };
+            for _ in 0..2 {
+                assert_eq!(answer(&world.apply_request(5, Body::Signal(large.clone()))), Answer::Appended);
+            }
+            assert_eq!(refusal(&world.changes_nothing(5, Body::Signal(large))), Some(429), "{form:?} {place}");
+
+            let effects = world.apply_request(5, signal(id(1), SignalId::Index(SIGNAL_CANCEL)));
+            assert_eq!(answer(&effects), Answer::Done);
+            assert!(world.rows.all::<Journals>().iter().all(|((owner, _), _)| *owner != id(1)));
+        }
+    }
+}
+
+#[test]
+fn early_signal_before_level_13_is_refused() {
+    let mut world = placed(Form::Flow, "pending").unwrap();
+    world.machine.set_version(LEVEL_12);
+    assert_eq!(refusal(&world.changes_nothing(5, signal(id(1), SignalId::Name("s".into())))), Some(425));
 }

@@ -8,7 +8,8 @@
 //! | the new id is known | 409 |
 //! | more entries are to be kept than there are | 400 |
 //! | a command that is kept has no answer in the journal | 400, naming it |
-//! | a command that is kept took a permit | 400, naming it |
+//! | a command that is kept took a permit or used a collection | 400, naming it |
+//! | the kept entries rest on outdated state | 409, as [`kept`] says |
 //! | the mailbox is full | refused as an acceptance is |
 //! | otherwise | the new invocation is accepted with a journal of the kept entries and the answers to them |
 //!
@@ -28,7 +29,7 @@ use abide_model::table::{CompletionRow, InvocationRow, Invocations, JournalRow, 
 use abide_model::view::{ReadError, View};
 use bytes::Bytes;
 
-use super::resume;
+use super::{kept, resume};
 use crate::rule::sleeps::{self, OpenSleeps};
 use crate::rule::{accept, fresh, refusal, start};
 use crate::txn::Txn;
@@ -67,6 +68,9 @@ pub(super) fn restart<V: View>(
         Ok(copy) => copy,
         Err(text) => return Ok(refusal::invalid(text)),
     };
+    if let Some(failure) = kept::refusal(txn, &target, &copy.entries)? {
+        return Ok(Answer::Refused(failure));
+    }
     let again = again(txn, id, row, target, control);
     begin(txn, new, copy, again)?;
     Ok(Answer::Created(new))
@@ -114,9 +118,10 @@ fn begin<V: View>(
             entries.push(JournalRow::new(RawMessage::new(Code::SLEEP_DONE, &sleeps::slept(completion)), txn.now()));
         }
     }
+    row.journal_len = u32::try_from(entries.len()).unwrap_or(u32::MAX);
+    kept::note_origin(txn, &row, &mut entries[0], row.journal_len)?;
     for (index, entry) in (0..).zip(&entries) {
         txn.insert::<Journals>(&(new, index), entry);
-        row.journal_len = index + 1;
     }
     if txn.has_quotas() && accept::can_listen(&row) {
         row.journal_bytes = entries.iter().map(|entry| journal_entry_bytes(&entry.payload)).sum();

@@ -1,10 +1,11 @@
 //! The cases of [`crate::rule::control::restart`].
 
-use abide_model::command::{Access, Body, Control, Form, Invoke, Target, Verb};
+use abide_model::codec::LEVEL_12;
+use abide_model::command::{Access, Body, Control, FlowMessage, Form, Invoke, Next, Target, Verb};
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::InvocationId;
-use abide_model::protocol::{Code, Notification, NotificationId, SignalId};
-use abide_model::table::{CompletionRow, Completions, Journals, Mailboxes, Table};
+use abide_model::protocol::{Code, Failure, Notification, NotificationId, PlainCommand, SignalId, StateKeyCommand};
+use abide_model::table::{CompletionRow, Completions, Journals, Letters, Mailboxes, Table};
 use bytes::Bytes;
 
 use crate::testing::*;
@@ -22,7 +23,7 @@ fn refused(world: &mut World, control: Control) -> (u32, String) {
 }
 
 /// Builds a completed flow whose journal has commands and their results. `extra` precedes its end.
-fn ended(extra: Vec<abide_model::command::FlowMessage>) -> World {
+fn ended(extra: Vec<FlowMessage>) -> World {
     let mut world = World::new();
     let target = Target { access: Access::Exclusive as i32, ..flow_on("k") };
     world.apply(invoked(Invoke { one_way: true, state_ttl_ms: 9, ..keyed(1, target) }));
@@ -214,4 +215,70 @@ fn restart_can_be_repeated() {
     assert_eq!(world.codes(id(51)).len(), 7);
     assert_eq!(world.row(id(51)).restarted_from, bytes(id(50)));
     assert!(world.rows.row::<Journals>(&(id(51), 6)).is_some());
+}
+
+/// Lets another flow of the object send `change`.
+fn change_state(world: &mut World, change: FlowMessage) {
+    let other = world.start_flow(2, flow_on("k"));
+    world.append(other, vec![change, output("x"), end()]);
+}
+
+/// Deployments also read single fields, list them and clear them all.
+#[test]
+fn prefix_that_knows_outdated_state_is_refused() {
+    let get = StateKeyCommand { key: "m".into(), result_completion_id: 9, ..StateKeyCommand::default() };
+    let get = message(Code::GET_LAZY_STATE, &get);
+    let list = message(Code::GET_LAZY_STATE_KEYS, &PlainCommand { result_completion_id: 9, name: String::new() });
+    for (kept, change, cause) in [
+        (set_state("m", "1"), set_state("n", "6"), Some("field `n` has changed")),
+        (set_state("m", "1"), clear("m"), Some("field `m` has changed")),
+        (set_state("m", "1"), set_state("m", "1"), None),
+        (set_state("m", "1"), set_state("other", "1"), None),
+        (clear("n"), set_state("n", "5"), Some("field `n` has changed")),
+        (get.clone(), set_state("m", "1"), Some("field `m` has changed")),
+        (get, set_state("other", "1"), None),
+        (list.clone(), set_state("other", "1"), Some("field `other` has changed")),
+        (list, clear("other"), None),
+        (clear_all(), set_state("other", "1"), Some("field `other` has changed")),
+        (clear_all(), clear("other"), None),
+    ] {
+        let mut world = ended(vec![kept]);
+        change_state(&mut world, change);
+        if let Some(cause) = cause {
+            let (code, text) = refused(&mut world, restart(9));
+            assert!(code == 409 && text.contains(cause), "{text}");
+        }
+        world.apply(Body::Control(restart(if cause.is_some() { 3 } else { 9 })));
+        assert_eq!(world.status(id(50)), "running");
+    }
+}
+
+#[test]
+fn outdated_restart_that_gets_the_key_passes_it_on_without_a_letter() {
+    let mut world = ended(vec![]);
+    world.start_flow(2, flow_on("k"));
+    world.apply(Body::Control(restart(4)));
+    world.apply(invoked(invoke(3, flow_on("k"))));
+    let mut older = world.clone();
+    world.append(id(2), vec![set_state("n", "6"), output("x"), end()]);
+    assert_eq!([50, 3].map(|n| world.status(id(n))), ["completed", "running"]);
+    assert!(world.completion(id(50)).outcome.unwrap().is_failure() && world.rows.all::<Letters>().is_empty());
+
+    older.machine.set_version(LEVEL_12);
+    older.append(id(2), vec![set_state("n", "6"), output("x"), end()]);
+    assert_eq!(older.status(id(50)), "running", "older builds apply such entries too");
+}
+
+#[test]
+fn mismatch_ends_a_restart_only_before_its_first_own_command() {
+    for (keep, own, expected) in [(4, vec![], "completed"), (4, vec![run(9)], "paused"), (1, vec![run(9)], "paused")] {
+        let mut world = ended(vec![]);
+        world.apply(Body::Control(restart(keep)));
+        world.apply(signal(id(50), SignalId::Index(18)));
+        world.append(id(50), own);
+        let Body::AttemptFailed(mut mismatch) = failed(id(50), 1, 1, Next::Pause(true)) else { unreachable!() };
+        mismatch.failure = Some(Failure::new(570, "other code"));
+        world.apply(Body::AttemptFailed(mismatch));
+        assert_eq!(world.status(id(50)), expected);
+    }
 }

@@ -1,0 +1,31 @@
+//! The origin of a flow that repeats another one, since [`crate::codec::LEVEL_13`].
+
+use bytes::Bytes;
+use prost::Message;
+
+use crate::id::InvocationId;
+
+/// Follows the [`crate::protocol::Input`] in entry 0 of a restarted or redriven flow, so its tags continue that
+/// message's. Deployments skip them.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct RestartOrigin {
+    /// Binary id of the invocation that this one repeats; empty for other flows.
+    #[prost(bytes = "bytes", tag = "1001")]
+    pub repeats: Bytes,
+    /// The number of entries with which the journal began, including the input.
+    #[prost(uint32, tag = "1002")]
+    pub copied: u32,
+}
+
+impl RestartOrigin {
+    /// Reads the origin from the payload of entry 0. It is empty for a flow that repeats none.
+    #[must_use]
+    pub fn of_input(payload: &Bytes) -> Self {
+        Self::decode(payload.clone()).unwrap_or_default()
+    }
+
+    #[must_use]
+    pub fn repeated(&self) -> Option<InvocationId> {
+        InvocationId::from_bytes(&self.repeats)
+    }
+}
