@@ -3,6 +3,7 @@
 pub(crate) mod bank;
 pub(crate) mod basket;
 pub(crate) mod book;
+pub(crate) mod feed;
 pub(crate) mod scripts;
 pub(crate) mod tally;
 pub(crate) mod visit;
@@ -25,6 +26,7 @@ pub(crate) fn registry(build: Build) -> abide::Registry {
         .bind::<tally::Once>()
         .bind::<tally::Brief>()
         .bind::<book::Book>()
+        .bind::<feed::Feed>()
         .bind::<visit::Visit>()
         .build()
 }

@@ -4,10 +4,12 @@
 
 mod answers;
 mod append;
+mod collection;
 mod compare;
 mod edit;
 mod end;
 mod keep;
+mod kept;
 mod letter;
 mod order;
 mod permit;
@@ -32,6 +34,7 @@ use prost::Message as _;
 
 use crate::counts::EventCounts;
 use crate::violation::{Check, Invariant, check};
+use collection::CollectionModel;
 pub(crate) use compare::compare;
 use permit::LimitModel;
 use promise::PromiseModel;
@@ -69,8 +72,8 @@ pub(crate) struct PartitionModel {
     promises: BTreeMap<(ObjectId, String), PromiseModel>,
     limits: BTreeMap<LimitId, LimitModel>,
     void_expiries: Vec<permit::VoidExpiry>,
-    /// The entries of all collections. The workload never trims or drops a collection.
-    entries: BTreeMap<(ObjectId, CollectionId, Bytes), Bytes>,
+    /// The log time of the last command that removed expired rows.
+    swept_at: u64,
     pub(crate) letters: BTreeMap<(String, u64), LetterRow>,
     /// Per service: the next letter's number, the count of evicted letters, and the first number that may be evicted.
     letter_counts: BTreeMap<String, (u64, u64, u64)>,
@@ -170,6 +173,7 @@ pub(crate) enum ModelStatus {
 pub(crate) struct ObjectModel {
     pub(crate) version: (u64, u64),
     pub(crate) fields: BTreeMap<String, Bytes>,
+    collections: BTreeMap<CollectionId, CollectionModel>,
     queue: VecDeque<InvocationId>,
     next_seq: u64,
     /// The state's TTL in ms, or 0 if it never expires.
@@ -324,11 +328,15 @@ impl PartitionModel {
             value: Some(Value { content: invoke.input.clone() }),
             awakeable_token: invoke.awakeable_token.clone(),
         };
+        let mut input = Bytes::from(input.encode_to_vec());
+        if target.form() == Form::Flow && !invoke.restarted_from.is_empty() {
+            input = kept::with_origin(&input, invoke.restarted_from.clone(), 1);
+        }
         let inv = InvocationModel {
             target,
             status: ModelStatus::Queued,
             attempt: 0,
-            journal: vec![(Code::INPUT, input.encode_to_vec().into())],
+            journal: vec![(Code::INPUT, input)],
             sinks: invoke.sink.iter().cloned().collect(),
             chain: invoke.chain.clone(),
             terms: ModelOptions::of(invoke),
@@ -385,7 +393,10 @@ impl PartitionModel {
         let Some(inv) = self.invocations.get_mut(&id) else { return };
         let repeated_sleep = inv.status == ModelStatus::Queued && code == Code::SLEEP_DONE;
         if matches!(inv.status, ModelStatus::Scheduled(_) | ModelStatus::Queued) && !repeated_sleep {
-            return;
+            if code != Code::SIGNAL {
+                return;
+            }
+            self.counts.count("early signals");
         }
         inv.journal.push((code, note.encode_to_vec().into()));
         if let (ModelStatus::Suspended(ids), Some(id_of_note)) = (&inv.status, &note.id)

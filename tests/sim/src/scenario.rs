@@ -137,6 +137,8 @@ pub(crate) enum Activity {
     Visit,
     /// A write to collections.
     Record,
+    /// Streaming steps, and changes that trim or drop collections.
+    Feed,
 }
 
 impl Scenario {
@@ -176,7 +178,7 @@ impl Scenario {
 
     /// Draws a scenario in which each class of faults is on with a probability of one half.
     pub(crate) fn draw(seed: u64) -> Self {
-        use Activity::{Count, Edit, Flow, Letter, Order, Pay, Poke, Read, Record, Schedule, Visit, Workflow};
+        use Activity::{Count, Edit, Feed, Flow, Letter, Order, Pay, Poke, Read, Record, Schedule, Visit, Workflow};
         let mut rates = Rng::stream(seed, "rates");
         let mut class = |most: u64| if rates.chance(5_000) { rates.range(most / 3, most) } else { 0 };
         let mut rng = Rng::stream(seed, "scenario");
@@ -204,7 +206,7 @@ impl Scenario {
             worker_count: rng.range(1, 5),
             activities: &[
                 Count, Read, Pay, Poke, Flow, Flow, Workflow, Order, Order, Order, Edit, Letter, Schedule, Visit,
-                Record,
+                Record, Feed, Feed,
             ],
             watcher_count: Rng::stream(seed, "watchers").pick(&[0, 1, 2, 3]),
             watch_ms: Rng::stream(seed, "watches").pick(&[2_000, 10_000]),

@@ -32,6 +32,7 @@ pub enum Invariant {
     I28Fields,
     I29Replays,
     I30Reads,
+    I31Streams,
     L1Leaders,
     L4Converges,
     L5NotJoint,

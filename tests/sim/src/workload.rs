@@ -65,6 +65,7 @@ impl Workload<'_> {
             Activity::Flow => request("Errand", None, "run", &script),
             Activity::Workflow => request("Deal", Some(key), rng.pick(&["run", "watch"]), &script),
             Activity::Visit => return self.send_visits(rng).await,
+            Activity::Feed => return self.use_feed(place, key, rng).await,
             Activity::Record => return books::write(self.cluster, self.monitor, rng).await,
             Activity::Read => return self.read(place, key, rng).await,
             Activity::Order => return operator.order(rng).await,
@@ -80,6 +81,11 @@ impl Workload<'_> {
             2 => self.send(place, InvokeRequest { execute_at: Some(now().plus(rng.range(1, 1_500))), ..request }).await,
             _ => self.send(place, request).await,
         }
+    }
+
+    async fn use_feed(&self, place: usize, key: String, rng: &mut Rng) {
+        let handler = rng.pick(&["run", "tidy"]);
+        self.send(place, request("Feed", Some(key), handler, &rng.next())).await;
     }
 
     /// Starts several flows at once, so that they wait for each other's permits.

@@ -12,6 +12,8 @@ const EVENTS: &str = "turns, sends, flows, sends by objects, sends by services, 
     uploads, failed uploads, reused parts, collected snapshots, collected parts, store failures, damaged objects, restored cuts, \
     mixed restores, watched values, broken watches, permits, waits for permits, withdrawn claims, cooled permits, \
     permits for suspended steps, passes with shared limits, collection writes, deploys, rollbacks, \
+    restarts from entries, outdated restarts, early signals, streamed entries, retry marks, trims, \
+    cleared collections, dropped collections, expired collections, \
     stamped purchases, deliveries, flows across builds";
 
 #[test]

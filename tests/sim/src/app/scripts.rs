@@ -10,7 +10,7 @@ use crate::rng::Rng;
 use crate::steps;
 
 /// The services whose invocations operators may kill without breaking a tally or a payment.
-pub(crate) const SCRIPTED: [&str; 4] = ["Cart", "Errand", "Deal", "Visit"];
+pub(crate) const SCRIPTED: [&str; 5] = ["Cart", "Errand", "Deal", "Visit", "Feed"];
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Script {
@@ -139,7 +139,10 @@ async fn start_child(cx: &Flow, parent: Script, rng: &mut Rng) -> Result<(), Ter
         1 => drop(cx.service::<Errand>().run(script).idempotency_key(format!("{levels}{}", any_key(rng))).await),
         2 => drop(cx.workflow::<Deal>(any_key(rng)).run(script).await),
         action => {
-            let child = cx.invocation(cx.service::<Errand>().run(script).send().invocation_id().await?);
+            // A signal to a delayed child arrives before its start.
+            let request = cx.service::<Errand>().run(script);
+            let sent = if action == 5 { request.send_after(rng.millis(0, 200)) } else { request.send() };
+            let child = cx.invocation(sent.invocation_id().await?);
             match action {
                 3 => drop(child.attach::<Vec<u64>>().await),
                 4 => drop(child.output::<Vec<u64>>().await),

@@ -71,6 +71,13 @@ impl PartitionModel {
                     self.write(id, Code::RUN_DONE, &note(run.result_completion_id, result));
                     continue;
                 }
+                Code::STEP_OUTPUT => {
+                    changed = object.as_ref();
+                    if let (Some(object), [change]) = (changed, &decode::<WriteEntries>(&raw)?.changes[..]) {
+                        self.stream(id, object, change)?;
+                    }
+                    continue;
+                }
                 Code::STEP_PERMIT => {
                     self.claim(id, decode(&raw)?, true);
                     continue;
@@ -82,10 +89,13 @@ impl PartitionModel {
                 }
                 _ => {}
             }
+            let state = object.as_ref().and_then(|object| self.objects.get(object));
+            let has_collections = state.is_some_and(|state| !state.collections.is_empty());
             if let Some(inv) = self.invocations.get_mut(&id) {
                 inv.failures = 0;
                 inv.journal.push((raw.code, raw.payload.clone()));
                 inv.has_written_entries |= raw.code == Code::WRITE_ENTRIES;
+                inv.has_written_entries |= has_collections && matches!(raw.code, Code::SET_STATE | Code::CLEAR_STATE);
             }
             if matches!(raw.code, Code::SET_STATE | Code::CLEAR_STATE | Code::CLEAR_ALL_STATE | Code::WRITE_ENTRIES) {
                 changed = object.as_ref();

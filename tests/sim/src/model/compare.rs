@@ -9,10 +9,10 @@ use abide_model::id::{InvocationId, Millis, ObjectId, PartitionId};
 use abide_model::protocol::NotificationId;
 use abide_model::quota::JOURNAL_ENTRY_OVERHEAD_BYTES;
 use abide_model::table::{
-    self, Applied, Awaiting, CompletionRow, Completions, Counts, Direction, Empty, Entries, Expiries, Expiry,
-    ExpiryKey, Failures, Group, InvocationRow, Invocations, Journals, LetterBounds, LetterBoundsRow, Letters,
-    LimitQueues, Limits, Listing, Listings, Mailboxes, ObjectRow, Objects, Outbox, Permits, PromiseRow, Promises,
-    Ready, Schedules, Sequences, Status as RowStatus, Table, Timers,
+    self, Applied, Awaiting, CompletionRow, Completions, Counts, Direction, Empty, Expiries, Expiry, ExpiryKey,
+    Failures, Group, InvocationRow, Invocations, Journals, LetterBounds, LetterBoundsRow, Letters, LimitQueues, Limits,
+    Listing, Listings, Mailboxes, ObjectRow, Objects, Outbox, Permits, PromiseRow, Promises, Ready, Schedules,
+    Sequences, Status as RowStatus, Table, Timers,
 };
 use abide_model::view::View;
 
@@ -38,8 +38,7 @@ pub(crate) fn compare<V: View>(view: &V, part: &PartitionModel) -> Check {
         }
     }
     same(Invariant::I2Linearizable, part, "state", &found, &pairs(&expected))?;
-    let found = all::<Entries, V>(view)?.into_iter().map(|(key, row)| (key, row.value)).collect();
-    same(Invariant::I27Collections, part, "entries", &found, &pairs(&part.entries))?;
+    super::collection::compare(view, part)?;
     let rows = objects(view, part)?;
     expiries(view, part, &rows)?;
 
@@ -279,7 +278,9 @@ fn expiries<V: View>(view: &V, part: &PartitionModel, rows: &BTreeMap<ObjectId, 
         at(*due, Expiry::Permit(Box::new(id.clone()), *number));
     }
     expected.sort_unstable();
-    let found = all::<Expiries, V>(view)?.into_iter().map(|(key, _)| key).collect();
+    let mut found: Vec<_> = all::<Expiries, V>(view)?.into_iter().map(|(key, _)| key).collect();
+    // The comparison of collections has checked these.
+    found.retain(|key| !matches!(key.what, Expiry::Entries(_)));
     same(Invariant::I20Expiry, part, "expiries", &found, &expected)
 }
 
@@ -326,7 +327,7 @@ fn number(len: usize) -> u32 {
     u32::try_from(len).unwrap_or(u32::MAX)
 }
 
-fn all<T: Table, V: View>(view: &V) -> Check<Vec<(T::Key, T::Value)>> {
+pub(super) fn all<T: Table, V: View>(view: &V) -> Check<Vec<(T::Key, T::Value)>> {
     let (from, to) = T::whole();
     let mut rows = Vec::new();
     view.scan_bytes::<T>(&from, &to, &mut |key, value| {
@@ -341,7 +342,7 @@ fn pairs<K: Clone, V: Clone>(map: &BTreeMap<K, V>) -> Vec<(K, V)> {
     map.iter().map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
-fn same<T: PartialEq + Debug>(
+pub(super) fn same<T: PartialEq + Debug>(
     invariant: Invariant,
     part: &PartitionModel,
     table: &str,

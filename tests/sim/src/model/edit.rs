@@ -1,6 +1,5 @@
 //! State versions and operators' edits.
 
-use abide_model::collection::CollectionChange;
 use abide_model::command::{FieldChange, Outcome, StateEdit};
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::protocol::Failure;
@@ -37,19 +36,12 @@ impl PartitionModel {
         self.name(object);
     }
 
-    pub(super) fn change_entries(&mut self, object: &ObjectId, changes: &[CollectionChange]) {
-        for (id, entry) in changes.iter().flat_map(|change| change.entries.iter().map(|entry| (change.id, entry))) {
-            let key = (object.clone(), id, entry.key.clone());
-            match &entry.value {
-                Some(value) => self.entries.insert(key, value.clone()),
-                None => self.entries.remove(&key),
-            };
-        }
-    }
-
     pub(super) fn forget_object(&mut self, object: &ObjectId) {
         if let Some(obj) = self.objects.remove(object) {
             self.highest = self.highest.max(obj.version.0);
+            if !obj.collections.is_empty() {
+                self.counts.count("expired collections");
+            }
         }
     }
 

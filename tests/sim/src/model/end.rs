@@ -1,7 +1,7 @@
 //! Completes invocations and advances their mailboxes.
 
 use abide_model::command::{Form, Outcome};
-use abide_model::id::InvocationId;
+use abide_model::id::{InvocationId, ObjectId};
 
 use super::{InvocationModel, PartitionModel};
 
@@ -27,6 +27,9 @@ impl PartitionModel {
         self.release(id, |_| true);
         let inv = self.invocations.remove(&id)?;
         self.timers.retain(|timer| timer.2 != id);
+        if let Some(object) = inv.target.writable_object().filter(|_| inv.has_written_entries) {
+            self.drop_unbound(&object);
+        }
         self.ends.entry(id).or_default().push(outcome.clone());
         self.letter_of(id, &inv, outcome, by);
         if keep {
@@ -38,6 +41,18 @@ impl PartitionModel {
             self.respond(id, sink, Some(outcome.clone()));
         }
         Some(inv)
+    }
+
+    /// Ends the flow `id`, which is first in the mailbox of `object`, if it is a restart whose state is outdated.
+    fn fail_if_outdated(&mut self, id: InvocationId, object: &ObjectId) -> bool {
+        let inv = &self.invocations[&id];
+        let Some(failure) = self.outdated(&inv.target, &inv.journal) else { return false };
+        self.counts.count("restarts outdated in the mailbox");
+        self.end_of(id, &Outcome::failure(failure), EndCause::Order, true);
+        if let Some(obj) = self.objects.get_mut(object) {
+            obj.queue.pop_front();
+        }
+        true
     }
 
     /// Frees the key that `inv` held or waited for.
@@ -52,6 +67,7 @@ impl PartitionModel {
         let mut emptied = false;
         while let Some(next) = self.objects.get(&object).and_then(|obj| obj.queue.front().copied()) {
             match self.invocations.get(&next).map(|inv| inv.target.form()) {
+                Some(Form::Flow) if self.fail_if_outdated(next, &object) => continue,
                 Some(Form::Flow) => return self.start(next),
                 Some(Form::Edit) => {}
                 Some(Form::Turn) | None => return,

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::append::note;
+use super::kept::with_origin;
 use super::{InvocationModel, JournalItem, ModelOptions, ModelStatus, PartitionModel, ResultModel, binary};
 
 impl PartitionModel {
@@ -26,6 +27,9 @@ impl PartitionModel {
         else {
             return;
         };
+        if self.outdated(&kept.target, &journal).is_some() {
+            return self.counts.count("outdated restarts");
+        }
         for (completion, due) in sleeps {
             if due > self.log_time {
                 self.timers.insert((due, 2, new, completion));
@@ -33,6 +37,12 @@ impl PartitionModel {
                 let slept = note(completion, NotificationResult::Void(Void {}));
                 journal.push((Code::SLEEP_DONE, slept.encode_to_vec().into()));
             }
+        }
+        if kept.target.form() == Form::Flow {
+            journal[0].1 = with_origin(&journal[0].1, binary(id), journal.len());
+        }
+        if keep > 1 {
+            self.counts.count("restarts from entries");
         }
         self.lives += 1;
         self.counts.count("restarts");
@@ -122,6 +132,6 @@ fn answered_by((code, payload): &JournalItem) -> Vec<u32> {
     }
 }
 
-fn decoded<M: Message + Default>(payload: &Bytes) -> M {
+pub(super) fn decoded<M: Message + Default>(payload: &Bytes) -> M {
     M::decode(payload.clone()).unwrap_or_default()
 }

@@ -8,6 +8,7 @@ use abide_model::table::FailedAttempt;
 use prost::Message as _;
 
 use super::end::EndCause;
+use super::kept::refused_replay;
 use super::{InvocationModel, ModelOptions, ModelStatus, PartitionModel, binary};
 use crate::app::bank::OPENING_BALANCE;
 use crate::app::basket::GATED_STEP;
@@ -90,6 +91,7 @@ impl PartitionModel {
                 obj.changed((obj.version.0 + 1, turn.activation), now, ttl);
                 self.name(&object);
                 self.change_entries(&object, &turn.collections);
+                self.drop_unbound(&object);
             }
         }
         for send in &turn.sends {
@@ -102,7 +104,11 @@ impl PartitionModel {
     pub(super) fn check_replay(&self, failed: &AttemptFailed) -> Check {
         let code = failed.failure.as_ref().map_or(0, |failure| failure.code);
         let invocation = InvocationId::from_bytes(&failed.id).and_then(|id| self.invocations.get(&id));
+        let is_restarting = invocation.is_some_and(InvocationModel::has_only_kept_commands);
+        let names_awakeable = failed.failure.as_ref().is_some_and(|failure| failure.message.contains("awakeable"));
         let invariant = match invocation.map(|inv| inv.target.service.as_str()) {
+            // Moving an empty log changes nothing, but the log may have entries by the time of the restart.
+            Some(service) if is_restarting && (names_awakeable || service == "Feed") => return Ok(()),
             // After a rollback, such a flow has to wait for the new build. It must still succeed in the calm.
             Some("Courier") if invocation.is_some_and(has_gated_step) => return Ok(()),
             Some("Basket" | "Courier") => Invariant::I29Replays,
@@ -136,6 +142,11 @@ impl PartitionModel {
         if !current {
             self.counts.count("fenced records");
             return;
+        }
+        let mismatch = failed.failure.as_ref().filter(|failure| failure.code == REPLAY_ERRORS[0]);
+        if let Some(mismatch) = mismatch.filter(|_| inv.has_only_kept_commands()) {
+            self.counts.count("restarts refused in replay");
+            return self.complete(id, &Outcome::failure(refused_replay(mismatch)), EndCause::Order, true);
         }
         self.remember(id, &failed);
         match failed.next {
