@@ -163,13 +163,14 @@ pub struct Handler {
     /// Metadata for tools.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub metadata: BTreeMap<String, String>,
-    /// Retention of results, if the handler overrides its service's.
+    /// Retention of results. Absent for the `run` handler of a workflow.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idempotency_retention: Option<String>,
     /// Retention of the result and the state of the workflow that it runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub workflow_completion_retention: Option<String>,
-    /// Retention of journals, if the handler overrides its service's.
+    /// Retention of journals. Restate's command receives only the retentions that the handler itself sets.
+    #[schemars(required)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub journal_retention: Option<String>,
     /// The time after which a waiting attempt suspends, if the handler overrides it.

@@ -42,9 +42,9 @@ impl From<&Config> for ServiceDefaults {
 /// The program that reads a service's description.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ClientKind {
-    /// The `abide` command. Its earlier releases fail on a handler without `journal_retention`.
-    AbideCommand,
-    /// Any other program. Restate's tools show each retention of a handler as an override.
+    /// Restate's command, which shows each retention of a handler as an override of its service's.
+    RestateCommand,
+    /// Any other program. It receives the retentions that apply to a handler, whoever sets them.
     Other,
 }
 
@@ -52,8 +52,8 @@ impl<S: Sync> FromRequestParts<S> for ClientKind {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
-        let is_command = parts.headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"abide-cli/"));
-        Ok(if is_command { Self::AbideCommand } else { Self::Other })
+        let is_command = parts.headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"restate"));
+        Ok(if is_command { Self::RestateCommand } else { Self::Other })
     }
 }
 
@@ -104,12 +104,17 @@ pub(super) fn handler(
 ) -> Handler {
     let handler = &service.handlers[number];
     let (options, own, runs) = (service.options_of(number), &handler.options, handler.access == Access::Workflow);
-    // A deployment's `run` handler carries the node's default unless it sets a retention.
-    let kept = own.retention.filter(|kept| !runs || *kept != defaults.deployments.workflow).map(friendly);
-    let journal = match client {
-        ClientKind::AbideCommand => options.journal_retention.or(Some(defaults.retention.journal)),
-        ClientKind::Other => own.journal_retention,
+    let (kept, journal) = match client {
+        // A deployment's `run` handler carries the node's default unless it sets a retention.
+        ClientKind::RestateCommand => {
+            (own.retention.filter(|kept| !runs || *kept != defaults.deployments.workflow), own.journal_retention)
+        }
+        ClientKind::Other => {
+            let default = if runs { defaults.retention.workflow } else { defaults.retention.completed };
+            (options.retention.or(Some(default)), options.journal_retention.or(Some(defaults.retention.journal)))
+        }
     };
+    let kept = kept.map(friendly);
     Handler {
         name: handler.name.clone(),
         kind: service.kind.is_keyed().then_some(match handler.access {

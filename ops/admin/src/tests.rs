@@ -12,6 +12,7 @@ mod migrate;
 mod node;
 mod orders;
 mod permits;
+mod released;
 mod services;
 mod sorted;
 mod state;
@@ -78,7 +79,7 @@ impl TestApi {
         Self { engine, health, router, headless: Some(headless) }
     }
 
-    /// Sends a request, and asserts that the OpenAPI route table lists the status if it is a success.
+    /// Sends a request, and asserts that a success matches the OpenAPI documents of this build and of all releases.
     async fn response(&self, method: Method, path: &str, body: Body) -> Response {
         let request = Request::builder().method(&method).uri(path).body(body).unwrap();
         let uri = request.uri().clone();
@@ -88,6 +89,7 @@ impl TestApi {
             let route = request::routes(&method, unprefixed.unwrap_or(uri.path())).next().unwrap();
             let mut listed = route.statuses.iter().chain(&route.empty_status);
             assert!(listed.any(|(status, _)| response.status() == *status), "{method} {path}: {}", response.status());
+            return released::check_response(route, response).await;
         }
         response
     }

@@ -53,5 +53,17 @@ async fn service_options_override_the_defaults() {
     }
     let (_, run) = api.send(Method::GET, "/services/Signup/handlers/run", "").await;
     assert_eq!((&run["ty"], &run["idempotency_retention"]), (&json!("Workflow"), &Value::Null));
-    assert_eq!(run["journal_retention"], Value::Null, "only its service sets one");
+}
+
+#[tokio::test]
+async fn handlers_report_their_effective_retentions() {
+    let api = TestApi::with_desk();
+    for prefix in ["", "/v2"] {
+        let run = api.get(&format!("{prefix}/services/Signup/handlers/run")).await;
+        assert_fields(&run, &json!({ "journal_retention": "1h", "workflow_completion_retention": "1m" }));
+        let desk = api.get(&format!("{prefix}/services/Desk")).await;
+        assert_fields(&desk["handlers"][0], &json!({ "journal_retention": "0s", "idempotency_retention": "1d" }));
+    }
+    let run = TestApi::default().get("/services/Signup/handlers/run").await;
+    assert_eq!(run["workflow_completion_retention"], "1d");
 }
