@@ -5,7 +5,7 @@ use abide_model::command::StateVersion;
 use abide_model::effect::Work;
 use abide_model::id::{ActivationId, InvocationId, ObjectId, PartitionId};
 use abide_model::table::JournalRow;
-use abide_sdk::attempt::{StoredJournal, Weight};
+use abide_sdk::attempt::{LatestState, StoredJournal, Weight};
 
 use crate::port::DirectCall;
 
@@ -96,6 +96,8 @@ pub struct StartAttempt {
     pub fields: Fields,
     /// The object's maps and logs, if it has any.
     pub collections: Option<StoredCollections>,
+    /// The later versions of the object, for a shared flow on its leader.
+    pub latest: Option<LatestState>,
     /// The idempotency key of the request that made the invocation.
     pub idempotency_key: Option<String>,
     /// Counts the attempt's memory until it is sent to its deployment, or until native code ends.

@@ -230,6 +230,7 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
         stored,
         fields,
         collections,
+        latest,
         version,
         idempotency_key,
         weight,
@@ -250,7 +251,7 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
     }
     match catch(|| Attempt::start_stored(start, stored, collections, &service.executable, handler)) {
         Ok(Ok(attempt)) => {
-            let attempt = attempt.with_state_rules(env.settings.format.state_rules());
+            let attempt = attempt.with_state_rules(env.settings.format.state_rules()).with_latest_state(latest);
             Ok(Guarded::new(Box::new(attempt.retrying(last_failure.as_ref()))))
         }
         Ok(Err(error)) => {

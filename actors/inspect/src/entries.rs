@@ -1,15 +1,20 @@
 //! Reads pages of maps and logs.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use abide_api::{Collection, CollectionKind};
-use abide_model::collection::{CollectionRow, KEY_END, index_key, row_key};
+use abide_model::collection::{CollectionId, CollectionRow, KEY_END, index_key, row_key};
 use abide_model::id::ObjectId;
-use abide_model::table::{Entries, Objects};
+use abide_model::table::{Entries, ObjectRow, Objects, States};
 use abide_model::view::{RawView, ReadError, RowKey, View};
+use abide_sdk::__private::inline_entries;
 use bytes::Bytes;
 
 use crate::{Budget, visit};
+
+/// A page with unconverted entries ends after the entry that reaches this size, in bytes.
+const MERGED_BYTES_SOFT_MAX: usize = 4 << 20;
 
 /// Consecutive entries of a collection.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +45,33 @@ pub fn entry_range(object: &ObjectId, row: &CollectionRow) -> (RowKey, RowKey) {
     (row_key(object, row.id, if row.head.is_log { &first } else { &[] }), row_key(object, row.id, KEY_END))
 }
 
+/// Returns the entries that a conversion has not moved from the field to rows.
+///
+/// # Errors
+/// [`ReadError`] when the view cannot be read.
+pub fn unconverted_entries<V: RawView + ?Sized>(
+    view: &V,
+    object: &ObjectId,
+    row: &ObjectRow,
+    collection: &CollectionRow,
+) -> Result<BTreeMap<Bytes, Bytes>, ReadError> {
+    let Some(field) = &collection.field else { return Ok(BTreeMap::new()) };
+    let value = match row.fields_here()? {
+        Some(mut fields) => fields.remove(field),
+        None => view.get::<States>(&(object.clone(), field.clone()))?.map(|stored| stored.value),
+    };
+    let Some(value) = value.filter(|value| CollectionId::referred_with_rest_by(value).is_some()) else {
+        return Ok(BTreeMap::new());
+    };
+    let (from, to) = entry_range(object, collection);
+    let mut first_key = None;
+    view.scan_bytes::<Entries>(&from, &to, &mut |(_, _, key), _| {
+        first_key = Some(key);
+        ControlFlow::Break(())
+    })?;
+    Ok(inline_entries(&value, collection.head.is_log, first_key.as_deref()))
+}
+
 /// Returns up to `limit` entries from the encoded key `from` on, or fewer if they are large. Returns `None` unless `field` is a
 /// collection.
 ///
@@ -52,8 +84,9 @@ pub fn entries(
     from: &[u8],
     limit: usize,
 ) -> Result<Option<EntryPage>, ReadError> {
-    let rows = view.get::<Objects>(object)?.unwrap_or_default().collections;
-    let Some(row) = rows.iter().find(|row| row.field.as_deref() == Some(field)) else { return Ok(None) };
+    let stored = view.get::<Objects>(object)?.unwrap_or_default();
+    let Some(row) = stored.collections.iter().find(|row| row.field.as_deref() == Some(field)) else { return Ok(None) };
+    let unconverted = unconverted_entries(view, object, &stored, row)?.split_off(from);
     let (first, end) = entry_range(object, row);
     let (from, mut entries) = (first.max(row_key(object, row.id, from)), Vec::new());
     let last = visit::<Entries>(view, &from, &end, &mut Budget::default(), |(_, _, key), entry| {
@@ -63,16 +96,61 @@ pub fn entries(
         entries.push((key, entry.value));
         Ok(ControlFlow::Continue(()))
     })?;
-    Ok(Some(EntryPage { collection: collection(row), entries, more: last.is_some() }))
+    let mut page = EntryPage { collection: collection(row), entries, more: last.is_some() };
+    if !unconverted.is_empty() {
+        page.merge(unconverted, limit);
+    }
+    Ok(Some(page))
+}
+
+impl EntryPage {
+    /// Adds the `entries` that lie within the page, and shortens it to `limit` entries or about [`MERGED_BYTES_SOFT_MAX`].
+    fn merge(&mut self, mut entries: BTreeMap<Bytes, Bytes>, limit: usize) {
+        if let Some((last, _)) = self.entries.last().filter(|_| self.more) {
+            entries.split_off(last);
+        }
+        entries.extend(self.entries.drain(..));
+        let mut bytes = 0;
+        for (key, value) in entries {
+            if self.entries.len() == limit || bytes >= MERGED_BYTES_SOFT_MAX {
+                self.more = true;
+                break;
+            }
+            bytes += key.len() + value.len();
+            self.entries.push((key, value));
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use abide_model::collection::{CollectionHead, CollectionId, EntryRow};
-    use abide_model::table::ObjectRow;
+    use abide_model::collection::{CollectionHead, EntryRow};
+    use abide_model::table::StateRow;
     use abide_model::testing::MemoryView;
 
     use super::*;
+
+    #[test]
+    fn entries_of_a_partly_converted_map_include_those_in_the_field() {
+        let (mut view, object) = (MemoryView::default(), ObjectId { service: "S".into(), key: "k".into() });
+        let map = CollectionRow { field: Some("map".into()), ..CollectionRow::default() };
+        for key in [1, 3, 11] {
+            view.put::<Entries>(
+                &(object.clone(), map.id, index_key(key).to_vec().into()),
+                &EntryRow { value: "0".into() },
+            );
+        }
+        let value = map.id.reference_with_rest(r#"{"10":0,"2":0,"12":0}"#).into();
+        view.put::<States>(&(object.clone(), "map".to_owned()), &StateRow { value });
+        view.put::<Objects>(&object, &ObjectRow { collections: vec![map], ..ObjectRow::default() });
+        let page = |from, limit| {
+            let page = entries(&view, &object, "map", &index_key(from), limit).unwrap().unwrap();
+            (page.entries.iter().map(|(key, _)| key[8]).collect::<Vec<_>>(), page.more)
+        };
+        assert_eq!(page(0, 100), (vec![1, 2, 3, 10, 11, 12], false));
+        assert_eq!(page(0, 2), (vec![1, 2], true));
+        assert_eq!(page(3, 3), (vec![3, 10, 11], true));
+    }
 
     #[test]
     fn entries_of_a_trimmed_log_start_at_its_first_index_and_end_at_the_budget() {

@@ -31,7 +31,7 @@ use std::ops::ControlFlow;
 use abide_model::table::Table;
 use abide_model::view::{RawView, ReadError, RowKey};
 
-pub use entries::{EntryPage, collection, entries, entry_range};
+pub use entries::{EntryPage, collection, entries, entry_range, unconverted_entries};
 pub use faults::{Fault, FaultPage, letter_faults, schedule_faults};
 pub use filter::{Filter, FilterError};
 pub use invocation::{active, completed, describe, outcome, target};

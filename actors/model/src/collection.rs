@@ -218,6 +218,9 @@ pub enum QueryKind {
     Forward = 3,
     /// Reads entries from below `to` down to `from`.
     Backward = 4,
+    /// Reads the id, the counters and the inline entries of the field named `from`. The answer omits the entries and sets `more` if
+    /// they are those of the flow's start. Only shared flows use it, since [`crate::codec::LEVEL_13`].
+    Field = 5,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

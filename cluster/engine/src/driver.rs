@@ -117,6 +117,13 @@ struct DriverInputs {
     ended: bool,
 }
 
+impl Drop for DriverInputs {
+    fn drop(&mut self) {
+        // A bounded channel keeps its messages while a sender exists, so their callers would wait for good.
+        self.events.try_iter().for_each(drop);
+    }
+}
+
 impl<L: LogStore, S: StateStore> Driver<L, S> {
     /// Opens one driver for each queue of [`Surroundings::events`], with the replicas that `log` and `state` hold. The founding
     /// node starts with a replica of every group.
@@ -435,7 +442,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         match output {
             Output::Persist { .. } => unreachable!("`drain` takes all writes"),
             Output::Send(message) => peers.send(id, *message),
-            Output::Effect(effect) => self.on_effect(id, effect),
+            Output::Effect(effect) => self.on_effect(id, effect)?,
             Output::Deliver { to, delivery } => peers.propose(to, Body::Deliver(delivery), replicas)?,
             Output::Acknowledge { to, ack } => due.add_ack(to, ack),
             Output::Applied { index, commands } => replicas.on_applied(id, index, commands),
@@ -466,15 +473,17 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         Ok(())
     }
 
-    fn on_effect(&mut self, id: PartitionId, effect: Effect) {
+    fn on_effect(&mut self, id: PartitionId, effect: Effect) -> Result<(), Fatal> {
         let Self { replicas, requests, attempts, due, host, .. } = self;
         match effect {
             Effect::Enqueued { object, work } => host.push_work(object, work),
             Effect::Start { invocation } => attempts.push_due(invocation),
             Effect::Notify { invocation, attempt, index, entry } => {
+                attempts.refresh(invocation, replicas)?;
                 attempts.notify(invocation, HostEvent::Notify { invocation, attempt, index, entry }, host);
             }
             Effect::Appended { invocation, attempt } => {
+                attempts.refresh(invocation, replicas)?;
                 attempts.notify(invocation, HostEvent::Appended { invocation, attempt }, host);
             }
             Effect::Abort { invocation, object } => {
@@ -509,6 +518,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
                 unreachable!("the partition handles these effects")
             }
         }
+        Ok(())
     }
 
     /// Returns whether `replica` exists on this node. Creates it when its group addresses it for the first time.

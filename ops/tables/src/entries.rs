@@ -3,17 +3,19 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use abide_inspect::entry_range;
+use abide_inspect::{entry_range, unconverted_entries};
 use abide_model::collection::{CollectionRow, row_key};
 use abide_model::id::{ObjectId, PartitionKey};
 use abide_model::limits::ENTRY_KEY_BYTES_MAX;
-use abide_model::table::{Entries, Objects, Table as _};
+use abide_model::table::{Entries, Objects, States, Table as _};
 use abide_sdk::__private::{decode_entry_key, entry_key_from_json, entry_key_json};
 use abide_sql::ColumnType::{Text, U64};
 use abide_sql::{Scan, Table};
 use bytes::Bytes;
 
-use super::source::{ColumnSpec, KeyRange, ScanResult, TableSource, push, rows, scope_cell, services, utf8_cell};
+use super::source::{
+    ColumnSpec, KeyRange, ScanResult, TableSource, push, rows, scope_cell, services, unavailable, utf8_cell,
+};
 
 struct EntryRecord {
     object: ObjectId,
@@ -44,7 +46,7 @@ fn read(source: &TableSource, scan: &mut Scan) -> ScanResult {
     let objects = source.object_ranges(scan, Objects::TAG, services(scan, "service_name"));
     let (object_keys, fields) = (scan.domain("service_key"), scan.domain("field"));
     let keys = scan.domain("entry_key").values().map(|texts| texts.iter().filter_map(|json| encoded(json)).collect());
-    source.read::<Objects>(scan, &[Objects::TAG, Entries::TAG], objects, |scan, view, object, row| {
+    source.read::<Objects>(scan, &[Objects::TAG, States::TAG, Entries::TAG], objects, |scan, view, object, row| {
         for collection in row.collections.iter().filter(|_| object_keys.allows(&object.key)) {
             let Some(field) = collection.field.as_ref().filter(|field| fields.allows(field)) else { continue };
             let is_log = collection.head.is_log;
@@ -52,6 +54,9 @@ fn read(source: &TableSource, scan: &mut Scan) -> ScanResult {
                 rows::<Entries>(scan, view, &range, |scan, (object, _, key), entry| {
                     push(scan, COLUMNS, &EntryRecord { object, field: field.clone(), is_log, key, value: entry.value })
                 })?;
+            }
+            for (key, value) in unconverted_entries(view, &object, &row, collection).map_err(unavailable)? {
+                push(scan, COLUMNS, &EntryRecord { object: object.clone(), field: field.clone(), is_log, key, value })?;
             }
         }
         Ok(())

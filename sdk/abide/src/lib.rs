@@ -227,8 +227,8 @@ pub use abide_sdk::{
     Exhausted, Flow, HandlerError, Handlers, Header, InvocationHandle, Join, JoinAll, KeptHandlers, Keyed, Limit, Log,
     LogPage, LogWriter, Map, NoError, Object, Operation, OrDomain, OrTerminal, OutgoingSend, Priority, Promise, Race,
     Read, Registry, RegistryBuilder, RetryPolicy, SelectAll, Sent, Service, Slept, State, StateError, Step, StepError,
-    Terminal, Timeout, Transport, TransportError, Turn, TurnStart, UnknownTarget, Workflow, attempt, client,
-    decode_fields, encode_fields, handlers, object, prelude, service, turn, workflow,
+    StoredOrder, Terminal, Timeout, Transport, TransportError, Turn, TurnStart, UnknownTarget, Workflow, attempt,
+    client, decode_fields, encode_fields, handlers, object, prelude, service, turn, workflow,
 };
 
 #[cfg(feature = "server")]

@@ -11,6 +11,7 @@
 //! the next result and repeats until none is left.
 
 mod compare;
+mod latest;
 pub(crate) mod probe;
 pub(crate) mod replay;
 pub(crate) mod scope;
@@ -18,6 +19,8 @@ mod stored;
 mod weight;
 
 pub(crate) use compare::other_type;
+#[doc(hidden)]
+pub use latest::{LatestState, ObjectVersion, StateSender};
 #[doc(hidden)]
 pub use probe::StepProbe;
 #[doc(hidden)]
@@ -205,14 +208,16 @@ impl Attempt {
         service: &Arc<dyn Executable>,
         handler: usize,
     ) -> Result<Self, AttemptError> {
+        let applied = (start.shared && start.key.is_some()).then(|| start.fields.clone());
         let (mut replay, input) = Replay::new(start, stored, service.descriptor().kind)?;
-        // The journal of a shared flow may refer to collections that are gone.
-        let may_refer = !replay.is_exclusive() && !replay.initial_state().is_empty();
-        let source = collections.map(EntrySource::new).or_else(|| may_refer.then(EntrySource::default));
+        // The object of a shared flow may gain collections, and its journal may refer to some that are gone.
+        let source = collections.map(EntrySource::new).or_else(|| applied.is_some().then(EntrySource::default));
         let instance = EntrySource::attach(source.as_ref(), || service.instantiate(replay.initial_state()))?;
-        replay.set_source(source);
+        replay.set_source(source.clone());
         if replay.is_exclusive() {
             replay.saw_state(service, instance.as_ref())?;
+        } else if let Some((fields, source)) = applied.zip(source) {
+            replay.follow_collections(service, instance.as_ref(), fields, source);
         }
         let replay = Rc::new(RefCell::new(replay));
         let future = instance.flow(handler, Flow::new(Rc::clone(&replay)), input);
@@ -234,6 +239,14 @@ impl Attempt {
     #[must_use]
     pub fn with_state_rules(self, rules: StateRules) -> Self {
         self.replay.borrow_mut().set_state_rules(rules);
+        self
+    }
+
+    /// Gives a shared flow the later versions of its object.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_latest_state(self, latest: Option<LatestState>) -> Self {
+        self.replay.borrow_mut().set_latest_state(latest);
         self
     }
 

@@ -11,9 +11,16 @@ pub(crate) mod key;
 mod log;
 mod map;
 mod migrate;
+mod order;
 pub(crate) mod page;
+mod range;
+mod samples;
+mod sorted;
 pub(crate) mod source;
+mod spellings;
+mod stored_order;
 
 pub use log::Log;
 pub use map::Map;
 pub use page::LogPage;
+pub use stored_order::StoredOrder;

@@ -93,7 +93,7 @@ pub use abide_model::command::Priority;
 #[doc(inline)]
 pub use abide_model::protocol::Header;
 pub use client::{Client, Transport, TransportError};
-pub use collection::{Log, LogPage, Map};
+pub use collection::{Log, LogPage, Map, StoredOrder};
 pub use entity::{Entity, Executor, Handlers, KeptHandlers, Keyed, Object, Service, Workflow};
 pub use error::{
     AnyError, CODE_METADATA, CallError, ERROR_METADATA, HandlerError, NoError, OrDomain, OrTerminal, StepError,
@@ -114,7 +114,7 @@ pub mod __private {
     pub use abide_macros::test;
 
     pub use crate::collection::fit::{CollectionField, EntryFit, collection_fields};
-    pub use crate::collection::inline::needs_level_13;
+    pub use crate::collection::inline::{inline_entries, needs_level_13};
     pub use crate::collection::key::{
         decode as decode_entry_key, encode as encode_entry_key, from_json as entry_key_from_json,
         to_json as entry_key_json,

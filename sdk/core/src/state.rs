@@ -8,7 +8,7 @@ pub(crate) mod fit;
 pub(crate) mod layout;
 mod merge;
 mod migration;
-mod nan;
+pub(crate) mod nan;
 pub(crate) mod writer;
 
 use serde::Serialize;

@@ -321,6 +321,7 @@ impl World {
         let fields = object.as_ref().and_then(|object| self.objects.get(object)).map(|object| object.fields.clone());
         self.events.push(HostEvent::Start(Box::new(StartAttempt {
             collections: None,
+            latest: None,
             stored: None,
             partition: PartitionId::of(id.partition_key, PARTITIONS),
             work: row.work.clone(),

@@ -18,6 +18,10 @@ pub(super) fn read(read: &ReadEntries, collections: &[CollectionRow], out: &mut 
         QueryKind::Head => {
             (format!("the length of {name}"), content(answer.head.unwrap_or_default().len.to_string().as_bytes()))
         }
+        QueryKind::Field => {
+            let len = answer.head.unwrap_or_default().len.to_string();
+            (format!("the current length of `{}`", String::from_utf8_lossy(&query.from)), content(len.as_bytes()))
+        }
         QueryKind::Get => {
             let value = answer.entries.first().and_then(|entry| entry.value.as_ref());
             (format!("an entry of {name}"), listed([(&query.from, value)]))

@@ -6,6 +6,7 @@ mod budgets;
 mod limits;
 mod loans;
 mod memory;
+mod shared;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -31,6 +32,7 @@ use crate::metrics::DriverMetrics;
 pub(super) use budgets::{AttemptBudgets, SharedBudgets};
 use loans::Loans;
 pub(crate) use loans::{AttemptEvent, Lender, LentCollections, Loan, LoanEvent, attempt_of};
+use shared::{Freshness, SharedFlows};
 
 /// Attempts whose journals one pass reads, so that a restart with many flows does not delay other requests.
 const STARTS_PER_PASS_MAX: usize = 256;
@@ -46,6 +48,7 @@ pub(super) struct Attempts {
     /// The revision of the cluster's settings that set the memory of flows.
     meta_revision: u64,
     loans: Loans,
+    shared_flows: SharedFlows,
     /// Cleared when the node begins to stop.
     may_borrow: bool,
     cluster: Cluster,
@@ -63,6 +66,7 @@ impl Attempts {
             lacks_memory: false,
             meta_revision: 0,
             loans: Loans::new(registry, lender, driver.count),
+            shared_flows: SharedFlows::default(),
             may_borrow: true,
             cluster: cluster.clone(),
             metrics: Arc::clone(metrics),
@@ -146,6 +150,24 @@ impl Attempts {
         Ok(())
     }
 
+    /// Gives a shared flow the current version of its object. Call it before each event of the attempt.
+    pub(super) fn refresh(
+        &mut self,
+        invocation: InvocationId,
+        replicas: &Replicas<impl StateStore>,
+    ) -> Result<(), Fatal> {
+        if !self.shared_flows.contains(invocation) {
+            return Ok(());
+        }
+        let partition = replicas.partition_of(invocation.partition_key);
+        if check_read(partition, self.shared_flows.refresh(invocation, replicas.view(partition)))?
+            == Freshness::Outdated
+        {
+            self.loans.recall(invocation);
+        }
+        Ok(())
+    }
+
     /// Sends an event to the thread or the node that runs the attempt.
     pub(super) fn notify(&mut self, invocation: InvocationId, event: HostEvent, host: &mut HostQueue) {
         if !self.loans.forward(invocation, &event) {
@@ -156,6 +178,7 @@ impl Attempts {
     /// Releases an attempt's resources. Attempts that waited for its slot become due.
     pub(super) fn end(&mut self, invocation: InvocationId) {
         self.loans.end(invocation);
+        self.shared_flows.end(invocation);
         let mut budgets = self.budgets.lock();
         budgets.memory.forget(|waiting| waiting == invocation);
         let started = budgets.limits.end(invocation);
@@ -167,6 +190,7 @@ impl Attempts {
         let is_lost = |invocation: InvocationId| replicas.partition_of(invocation.partition_key) == id;
         self.due.retain(|invocation| !is_lost(*invocation));
         self.loans.abandon(is_lost);
+        self.shared_flows.abandon(is_lost);
         let mut budgets = self.budgets.lock();
         budgets.memory.forget(is_lost);
         budgets.granted[self.driver.number].retain(|invocation| !is_lost(*invocation));

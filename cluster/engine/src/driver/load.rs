@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 
 use abide_host::{HostEvent, Queued, StartAttempt};
 use abide_model::collection::StoredCollections;
-use abide_model::command::{Form, Priority};
+use abide_model::command::{Access, Form, Priority};
 use abide_model::effect::Work;
 use abide_model::id::{ActivationId, InvocationId, ObjectId, PartitionId};
 use abide_model::table::{
@@ -116,7 +116,7 @@ pub(super) fn attempt<S: StateStore>(
     let len = if is_flow { row.journal_len } else { 1 };
     let (journal, stored) = journal::load(view, id, len)?;
     let (fields, collections) = match &object {
-        Some(object) => state(view, object, is_flow)?,
+        Some(object) => state(view, object, is_flow && target.access() != Access::Shared)?,
         None => (Fields::new(), None),
     };
     let work = Work::read(id, &row, journal.first())?;
@@ -137,31 +137,32 @@ pub(super) fn attempt<S: StateStore>(
         stored,
         fields,
         collections,
+        latest: None,
     }))
 }
 
 /// Loads an object's applied state.
 ///
-/// A flow may run for days, so its view pins no rows and may show later writes. An exclusive flow is the only writer anyway.
+/// An exclusive flow may run for days and is the only writer, so its view pins no rows. A shared flow gets a new view after each wait.
 pub(super) fn state<S: StateStore>(
     view: &Overlay<S>,
     object: &ObjectId,
-    is_flow: bool,
+    is_exclusive_flow: bool,
 ) -> Result<(Fields, Option<StoredCollections>), ReadError> {
     let row = view.get::<Objects>(object)?.unwrap_or_default();
-    Ok((fields(view, object, &row)?, collections(view, object, row, is_flow)?))
+    Ok((fields(view, object, &row)?, collections(view, object, row, is_exclusive_flow)?))
 }
 
 fn collections<S: StateStore>(
     view: &Overlay<S>,
     object: &ObjectId,
     row: ObjectRow,
-    is_flow: bool,
+    is_exclusive_flow: bool,
 ) -> Result<Option<StoredCollections>, ReadError> {
     if row.collections.is_empty() {
         return Ok(None);
     }
-    let entries = if is_flow { view.live_entries(object) } else { view.entries(object)? };
+    let entries = if is_exclusive_flow { view.live_entries(object) } else { view.entries(object)? };
     Ok(Some(StoredCollections::new(object.clone(), row.collections, entries)))
 }
 

@@ -11,8 +11,10 @@ mod operations;
 mod outgoing;
 mod permits;
 mod reads;
+mod removed;
 mod results;
 mod reveals;
+mod shared;
 mod state;
 mod steps;
 
@@ -46,6 +48,8 @@ use outgoing::Outgoing;
 use permits::StepPermits;
 use results::{PendingResults, ResultEvent};
 use reveals::Observation;
+use shared::SharedEntries;
+pub(crate) use shared::entries_gone;
 use state::StateTracker;
 use steps::StepStarts;
 
@@ -84,6 +88,7 @@ pub(crate) struct Replay {
     permits: StepPermits,
     state: StateTracker,
     entries: FlowEntries,
+    shared: Option<Box<SharedEntries>>,
     outgoing: Outgoing,
     failure: Option<(Failure, Option<Next>)>,
     observation: Observation,
@@ -126,6 +131,7 @@ impl Replay {
             permits: StepPermits::default(),
             state: StateTracker::new(start.fields),
             entries: FlowEntries::default(),
+            shared: None,
             outgoing: Outgoing::default(),
             failure: None,
             observation: Observation::current(),
@@ -370,6 +376,7 @@ impl Replay {
         if self.ops.resolve(id, result) {
             self.failures.expire_probe();
         }
+        self.end_wait();
     }
 }
 

@@ -76,6 +76,17 @@ pub(crate) fn is_in_step() -> bool {
     IS_IN_STEP.get()
 }
 
+/// Returns the attempt that this thread is polling.
+pub(crate) fn current() -> Option<Rc<RefCell<Replay>>> {
+    CURRENT.with_borrow(Clone::clone)
+}
+
+/// Runs user code that must not reach the current attempt.
+pub(super) fn outside<T>(run: impl FnOnce() -> T) -> T {
+    let _scope = Scope { previous: CURRENT.take() };
+    run()
+}
+
 /// Returns the current attempt, unless this thread runs a step or no flow.
 pub(crate) fn journaling() -> Option<Rc<RefCell<Replay>>> {
     CURRENT.with_borrow(Clone::clone).filter(|_| !is_in_step())

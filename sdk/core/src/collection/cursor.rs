@@ -4,11 +4,14 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::ops::{Bound, ControlFlow};
 
-use abide_model::collection::{EntryAnswer, EntryVisitor, QueryKind, scan_layered};
+use abide_model::collection::{CollectionId, EntryAnswer, EntryVisitor, QueryKind, index_key, scan_layered};
+use abide_model::command::Next;
 use abide_model::limits::ENTRY_KEY_BYTES_MAX;
 use bytes::Bytes;
 
-use super::handle::CollectionHandle;
+use super::handle::{CollectionHandle, CollectionState};
+use crate::attempt::replay::entries_gone;
+use crate::attempt::scope;
 
 /// Entries of the first page. Pages start small, because many callers take only a few entries.
 const PAGE_ENTRIES_MIN: u32 = 8;
@@ -25,6 +28,8 @@ pub(super) struct EntryCursor<'a> {
     /// Entries from `to` on, descending.
     back: VecDeque<(Bytes, Bytes)>,
     page_entries: u32,
+    /// The collection of the earlier pages. A shared flow may find another one in the field after a wait.
+    id: Option<CollectionId>,
 }
 
 /// Returns the smallest key after `key`.
@@ -34,11 +39,39 @@ pub(super) fn key_after(key: &[u8]) -> Bytes {
 
 impl<'a> EntryCursor<'a> {
     pub(super) fn new(collection: &'a CollectionHandle, from: Bytes, to: Bytes) -> Self {
-        Self { collection, from, to, front: VecDeque::new(), back: VecDeque::new(), page_entries: PAGE_ENTRIES_MIN }
+        let id = collection.current().lock().id;
+        Self { collection, from, to, front: VecDeque::new(), back: VecDeque::new(), page_entries: PAGE_ENTRIES_MIN, id }
+    }
+
+    /// Continues with another range of the same collection.
+    pub(super) fn restart(&mut self, from: Bytes, to: Bytes) {
+        self.from = from;
+        self.to = to;
+        self.front.clear();
+        self.back.clear();
+    }
+
+    /// Follows the changes during a wait of a shared flow. Returns `false` if the next page would skip entries without a trace.
+    fn follow(&mut self, state: &CollectionState, backward: bool) -> bool {
+        let previous = std::mem::replace(&mut self.id, state.id);
+        if previous.is_some() && previous != state.id {
+            return false;
+        }
+        let first = state.head.filter(|head| head.is_log).map(|head| index_key(head.first));
+        let Some(first) = first.filter(|first| first[..] > self.from[..]) else { return true };
+        self.from = Bytes::copy_from_slice(&first).min(self.to.clone());
+        backward
     }
 
     fn read_page(&mut self, backward: bool) {
-        let state = self.collection.lock();
+        let collection = self.collection.current();
+        let state = collection.lock();
+        if !self.follow(&state, backward) {
+            self.from = self.to.clone();
+            let failure = entries_gone(state.field.as_deref());
+            let Some(replay) = scope::journaling() else { panic!("{}", failure.message) };
+            return replay.borrow_mut().fail(failure, Some(Next::Fail(true)));
+        }
         let kind = if backward { QueryKind::Backward } else { QueryKind::Forward };
         // The rest of a longer bound cannot change its order relative to the key of a row.
         let [start, end] = [&self.from, &self.to].map(|bound| bound.slice(..bound.len().min(ENTRY_KEY_BYTES_MAX + 1)));

@@ -84,7 +84,7 @@ pub(super) fn check_key<K: Serialize + DeserializeOwned>(stored: &[u8]) -> Entry
 }
 
 fn check_value<V: DeserializeOwned>(value: &[u8]) -> EntryFit {
-    if let Err(error) = serde_json::from_slice::<V>(value) {
+    if let Err(error) = crate::state::nan::from_slice::<V>(value) {
         return EntryFit::UnreadableValue(error.to_string());
     }
     let ignored = ignored_members::<V>(value);

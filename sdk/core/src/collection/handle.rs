@@ -1,5 +1,6 @@
 //! The untyped state of one map or log: its id, its counters and its changes since the last save.
 
+use std::borrow::Cow;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use abide_model::collection::{
@@ -18,9 +19,10 @@ use super::fit::{EntryCheck, EntryFit};
 use super::inline::{self, Conversion, InlineEntries, PendingEntries};
 use super::key;
 use super::source::EntrySource;
+use super::spellings::other_spellings;
 use crate::attempt::scope;
 use crate::service::Fields;
-use crate::state::capture;
+use crate::state::{capture, nan};
 use crate::wire::Encoded;
 
 /// Keys at each end of a map that are checked against its key type.
@@ -70,6 +72,8 @@ pub(crate) struct CollectionState {
     pub(crate) is_loadable: bool,
     /// The field in which the last save found it.
     pub(crate) field: Option<String>,
+    /// Whether it belongs to the struct of a shared flow, which reads [`CollectionHandle::current`] in its place.
+    pub(crate) is_followed: bool,
 }
 
 impl CollectionHandle {
@@ -126,6 +130,41 @@ impl CollectionHandle {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns the collection that a read uses. In a shared flow, that is the field's content after the latest wait.
+    pub(super) fn current(&self) -> Cow<'_, Self> {
+        let is_followed = self.lock().is_followed;
+        match is_followed.then(scope::current).flatten() {
+            Some(replay) => Cow::Owned(replay.borrow_mut().current_collection(self)),
+            None => Cow::Borrowed(self),
+        }
+    }
+
+    /// Returns the answer to [`QueryKind::Field`] for this later version of `initial`.
+    pub(crate) fn describe_version(&self, initial: &Self) -> EntryAnswer {
+        let state = self.lock();
+        let head = state.head.or_else(|| state.source.as_ref()?.head(state.id?));
+        let has_initial_entries = state.pending == initial.lock().pending;
+        let entries = state.pending.iter().filter(|_| !has_initial_entries);
+        let entries = entries.map(|(key, value)| EntryChange { key: key.clone(), value: value.clone() }).collect();
+        EntryAnswer { id: state.id, head, entries, more: has_initial_entries }
+    }
+
+    /// Returns the version of this collection that [`CollectionHandle::describe_version`] has described.
+    pub(crate) fn at_version(&self, answer: EntryAnswer, source: EntrySource) -> Self {
+        let initial = self.lock();
+        let changed = || answer.entries.into_iter().map(|entry| (entry.key, entry.value)).collect();
+        Self(Arc::new(Mutex::new(CollectionState {
+            is_log: initial.is_log,
+            id: answer.id,
+            source: Some(source),
+            head: answer.head.filter(|head| head.is_log == initial.is_log),
+            pending: if answer.more { initial.pending.clone() } else { changed() },
+            has_unchecked_keys: answer.id.is_some(),
+            field: initial.field.clone(),
+            ..CollectionState::default()
+        })))
+    }
+
     pub(crate) fn is(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
@@ -143,12 +182,17 @@ impl CollectionHandle {
 
 /// Panics if the stored entry does not fit `T`.
 pub(super) fn decode<T: DeserializeOwned>(json: &[u8]) -> T {
-    serde_json::from_slice(json).unwrap_or_else(|error| misfit::<T>(&error))
+    nan::from_slice(json).unwrap_or_else(|error| misfit::<T>(&error))
+}
+
+/// Panics if the stored key does not fit `K`.
+pub(super) fn decode_key<K: DeserializeOwned>(stored: &[u8]) -> K {
+    key::decode_as(stored).unwrap_or_else(|reason| misfit::<K>(&reason))
 }
 
 /// Decodes an entry that was just overwritten or removed. Returns `None` if it does not fit `T`.
 pub(super) fn decode_replaced<T: DeserializeOwned>(json: &[u8]) -> Option<T> {
-    let decoded = serde_json::from_slice(json).ok();
+    let decoded = nan::from_slice(json).ok();
     if decoded.is_none() && !scope::is_replaying() {
         let expected = std::any::type_name::<T>();
         tracing::warn!(expected, "a handler overwrote or removed an entry that does not fit the type of its map");
@@ -163,6 +207,13 @@ pub(super) fn misfit<T>(error: &dyn std::fmt::Display) -> ! {
 
 pub(super) fn shown_key(key: &[u8]) -> String {
     format!("`{:.SHOWN_KEY_CHARS_MAX$}`", key::to_json(key).unwrap_or_default())
+}
+
+fn hidden_key<K>(stored: &[u8]) -> ! {
+    let (key, name) = (shown_key(stored), std::any::type_name::<K>());
+    panic!(
+        "{STATE_MISMATCH}: a map has the key {key}, which a `{name}` cannot find; convert its keys with `Map::migrate`"
+    )
 }
 
 impl CollectionState {
@@ -201,11 +252,9 @@ impl CollectionState {
             let sample = source.answer(&query).unwrap_or_else(|error| panic!("{error}"));
             for entry in sample.entries.iter().filter(|entry| super::fit::check_key::<K>(&entry.key) != EntryFit::Fits)
             {
-                assert!(
-                    self.pending.contains_key(&entry.key),
-                    "{STATE_MISMATCH}: a map has the key {}, which a `{name}` cannot find; convert its keys with `Map::migrate`",
-                    shown_key(&entry.key)
-                );
+                if !self.pending.contains_key(&entry.key) {
+                    hidden_key::<K>(&entry.key);
+                }
                 is_clean = false;
             }
             if !sample.more {
@@ -213,6 +262,22 @@ impl CollectionState {
             }
         }
         self.has_unchecked_keys = !is_clean;
+    }
+
+    /// Panics if the entry that a lookup of `key` has missed may be stored under an old key.
+    pub(super) fn check_miss<K: Serialize + DeserializeOwned>(&mut self, key: &[u8]) {
+        self.check_keys::<K>();
+        let Some((id, source)) = self.id.zip(self.source.as_ref()) else { return };
+        for other in other_spellings::<K>(key) {
+            if self.pending.contains_key(&other) || other.len() > ENTRY_KEY_BYTES_MAX || scope::is_replaying() {
+                continue;
+            }
+            let query = EntryQuery { kind: QueryKind::Get.into(), id, from: other, ..EntryQuery::default() };
+            let answer = source.answer(&query).unwrap_or_else(|error| panic!("{error}"));
+            if answer.entries.iter().any(|entry| entry.value.is_some()) {
+                hidden_key::<K>(&query.from);
+            }
+        }
     }
 
     /// Queries the saved entries. A flow journals the answer, or replays it.

@@ -112,6 +112,22 @@ pub(crate) fn has_same_keys(stored: &[u8], edited: &[u8]) -> bool {
     outline(stored) == outline(edited)
 }
 
+/// Returns the encoded keys and values of the entries that `field` holds beside the id of its collection.
+///
+/// A plain map writes all keys as strings. `row_key`, the key of any row of the map, shows whether they are numbers or booleans.
+#[must_use]
+pub fn inline_entries(field: &[u8], is_log: bool, row_key: Option<&[u8]>) -> BTreeMap<Bytes, Bytes> {
+    let has_quoted_keys = row_key.is_some_and(key::is_scalar_without_quotes);
+    let read_map = |rest| -> Option<PendingEntries> {
+        let encode = |name: &str| if has_quoted_keys { key::from_json(name) } else { key::encode(name) };
+        let entries = serde_json::from_str::<BTreeMap<String, &RawValue>>(rest).ok()?.into_iter();
+        entries.map(|(name, value)| Some((encode(&name).ok()?, Some(value.get().to_owned().into())))).collect()
+    };
+    let rest = CollectionId::referred_with_rest_by(field).and_then(|_| rest_of(str::from_utf8(field).ok()?).ok());
+    let entries = rest.and_then(|rest| if is_log { read_runs(rest).ok() } else { read_map(rest) });
+    entries.into_iter().flatten().filter_map(|(key, value)| Some((key, value?))).collect()
+}
+
 /// Reads the rest of a log.
 pub(super) fn read_runs(rest: &str) -> serde_json::Result<PendingEntries> {
     let runs = serde_json::from_str::<BTreeMap<u64, Vec<&RawValue>>>(rest)?;

@@ -125,6 +125,25 @@ pub(super) fn decode_as<K: DeserializeOwned>(key: &[u8]) -> Result<K, String> {
     serde_json::from_str(&to_json(key).ok_or("the key is malformed")?).map_err(|error| error.to_string())
 }
 
+/// Returns the offset after each element of a key. A key that is not an array has one element.
+pub(super) fn element_ends(key: &[u8]) -> Vec<usize> {
+    let Some(rest) = key.strip_prefix(&[ARRAY]) else { return vec![key.len()] };
+    let mut reader = KeyReader { rest, wide_quote: "", json: String::new(), needs_level_13: false };
+    // The end of the array is not a value.
+    std::iter::from_fn(|| reader.value().map(|()| key.len() - reader.rest.len())).collect()
+}
+
+/// Returns the length of the first `elements` elements of a key, or of the whole key if it has fewer.
+pub(super) fn prefix_len(key: &[u8], elements: usize) -> usize {
+    let Some(last) = elements.checked_sub(1) else { return 0 };
+    element_ends(key).get(last).copied().unwrap_or(key.len())
+}
+
+/// Returns whether a stored key is a number or a boolean.
+pub(super) fn is_scalar_without_quotes(key: &[u8]) -> bool {
+    key.first().is_some_and(|tag| (FALSE..STRING).contains(tag))
+}
+
 /// Returns whether builds before feature level 13 cannot decode `key`.
 pub(super) fn needs_level_13(key: &[u8]) -> bool {
     KeyReader::read(key, "").is_some_and(|reader| reader.needs_level_13)

@@ -16,6 +16,7 @@ use super::cursor::EntryCursor;
 use super::fit::check_log_entry;
 use super::handle::{CollectionHandle, FieldEntries, decode};
 use super::inline;
+use crate::state::nan;
 
 /// An append-only list that stores each entry in a row of its own, for use as a field of an object or workflow.
 ///
@@ -109,7 +110,7 @@ impl<T> Log<T> {
     }
 
     pub(super) fn head(&self) -> CollectionHead {
-        self.handle.lock().head()
+        self.handle.current().lock().head()
     }
 
     /// Returns the stored entries from index `from` up to `to`.
@@ -137,7 +138,8 @@ impl<T: Serialize + DeserializeOwned> Log<T> {
     #[must_use]
     pub fn get(&self, index: u64) -> Option<T> {
         let head = self.head();
-        let value = (head.first..head.end()).contains(&index).then(|| self.handle.lock().get(&key(index)))??;
+        let value =
+            (head.first..head.end()).contains(&index).then(|| self.handle.current().lock().get(&key(index)))??;
         Some(decode(&value))
     }
 
@@ -196,7 +198,7 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for Log<T> {
             FieldEntries::Rest(rest) => inline::read_runs(rest),
             FieldEntries::Plain(list) => {
                 let values = serde_json::from_str::<Vec<&RawValue>>(list)?;
-                values.iter().try_for_each(|value| serde_json::from_str::<T>(value.get()).map(drop))?;
+                values.iter().try_for_each(|value| nan::from_slice::<T>(value.get().as_bytes()).map(drop))?;
                 Ok((0..).zip(values).map(inline::log_entry).collect())
             }
         };

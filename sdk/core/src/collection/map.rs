@@ -3,19 +3,20 @@
 use std::borrow::Borrow;
 use std::fmt;
 use std::marker::PhantomData;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Deref, RangeBounds};
 
-use abide_model::collection::KEY_END;
 use bytes::Bytes;
 use serde::de::{DeserializeOwned, Error as _, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
-use super::cursor::{EntryCursor, key_after};
 use super::fit::check_map_entry;
-use super::handle::{CollectionHandle, FieldEntries, decode, decode_replaced, misfit};
+use super::handle::{CollectionHandle, FieldEntries, decode, decode_replaced};
 use super::inline::PendingEntries;
 use super::key;
+use super::range::MapRange;
+use super::stored_order::{StoredOrder, encode_bound};
+use crate::state::nan;
 
 /// An ordered map that stores each entry in a row of its own, for use as a field of an object or workflow.
 ///
@@ -47,13 +48,25 @@ use super::key;
 /// # fn main() {}
 /// ```
 ///
-/// Keys are strings, numbers, booleans, or tuples and newtypes of them. They sort by their JSON: numbers by value, strings by bytes
-/// and tuples by element. A unit enum therefore sorts by the names of its variants.
+/// Keys are strings, numbers, booleans, unit enums, or tuples and newtypes of them.
 ///
-/// A flow journals every read, so scan large ranges in turns. A shared flow may see newer entries after a wait.
+/// A flow journals every read, so scan large ranges in turns. After each wait, a shared flow reads the current entries. An iteration
+/// that spans a wait continues with them, and fails the invocation with 409 if the map was cleared meanwhile.
 ///
 /// A key may have 1 KiB and a value 1 MiB. One turn, or a flow between two awaits, may change 10,000 entries. Exceeding a limit fails the
 /// invocation with 413, and so does a key or value that does not encode, with 500.
+///
+/// # Order
+/// [`Map::range`] and [`Map::iter`] follow the key's `Ord`. The rows are stored in the order of the key's JSON, so their cost depends on the type:
+///
+/// | key | a range reads |
+/// |---|---|
+/// | numbers, strings, `Millis`, UUIDs, dates, their tuples and newtypes, and `Reverse` of any of these | the entries that it yields |
+/// | a tuple that starts with such elements, such as `(Reverse<u64>, String)` | also the entries that share those elements |
+/// | other keys, such as enums whose variants are not in alphabetical order, IP addresses, decimals and formatted times | the whole map |
+///
+/// The map compares sample keys to find the case. It panics if it reads keys that contradict the samples, which takes a handwritten `Ord`
+/// or `Serialize` that treats a few values specially.
 ///
 /// # Changed types
 /// A field that was stored as a `BTreeMap` or `HashMap` can become a `Map`. Each commit that changes it moves up to 8 MiB of its entries
@@ -63,23 +76,21 @@ use super::key;
 ///
 /// # Panics
 /// Reading an entry panics if it does not fit `K` or `V`. A bounded range, and a lookup that finds no entry, also panic if one of the first or
-/// last eight keys does not fit `K`, because the entry may be stored under an old key.
-pub struct Map<K, V> {
-    pub(super) handle: CollectionHandle,
-    types: PhantomData<fn() -> (K, V)>,
-}
+/// last eight keys does not fit `K`, because the entry may be stored under an old key. So does a lookup whose entry is
+/// stored under an alias of a variant.
+pub struct Map<K, V>(StoredOrder<K, V>);
 
 impl<K, V> Map<K, V> {
     /// Creates an empty map.
     #[must_use]
     pub fn new() -> Self {
-        Self { handle: CollectionHandle::new(false), types: PhantomData }
+        Self(StoredOrder { handle: CollectionHandle::new(false), types: PhantomData })
     }
 
     /// Returns the number of entries without reading them.
     #[must_use]
     pub fn len(&self) -> u64 {
-        self.handle.lock().head().len
+        self.handle.current().lock().head().len
     }
 
     /// Returns whether the map has no entries.
@@ -127,7 +138,36 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
         self.replace(key::encode(key).ok()?, None)
     }
 
-    /// Iterates over a range of keys in order, reading entries as it goes. Use `rev` to start at the end.
+    /// Returns the entries in the order of their JSON, which never needs a sort.
+    #[must_use]
+    pub fn stored_order(&self) -> &StoredOrder<K, V> {
+        self
+    }
+
+    fn stored<Q: Serialize + ?Sized>(&self, key: &Q) -> Option<Bytes> {
+        let key = key::encode(key).ok()?;
+        let current = self.handle.current();
+        let mut state = current.lock();
+        let value = state.get(&key);
+        if value.is_none() {
+            state.check_miss::<K>(&key);
+        }
+        value
+    }
+
+    fn replace(&mut self, key: Bytes, value: Option<Bytes>) -> Option<V> {
+        let mut state = self.handle.lock();
+        let Some(old) = state.replace(key.clone(), value) else {
+            state.check_miss::<K>(&key);
+            return None;
+        };
+        drop(state);
+        decode_replaced(&old)
+    }
+}
+
+impl<K: Ord + Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V> {
+    /// Iterates over a range of keys in [order](Map#order), reading entries as it goes. Use `rev` to start at the end.
     ///
     /// # Panics
     /// Panics if a bound is not a valid key.
@@ -137,48 +177,22 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
         Q: Serialize + ?Sized,
         R: RangeBounds<Q>,
     {
-        let encode = |key: &Q| key::encode(key).unwrap_or_else(|reason| panic!("the bound of a range: {reason}"));
-        let from = match range.start_bound() {
-            Bound::Included(key) => encode(key),
-            Bound::Excluded(key) => key_after(&encode(key)),
-            Bound::Unbounded => Bytes::new(),
-        };
-        let to = match range.end_bound() {
-            Bound::Included(key) => key_after(&encode(key)),
-            Bound::Excluded(key) => encode(key),
-            Bound::Unbounded => Bytes::from_static(KEY_END),
-        };
-        // A scan of the whole map misses no entry.
-        if !from.is_empty() || to != KEY_END {
-            self.handle.lock().check_keys::<K>();
-        }
-        EntryCursor::new(&self.handle, from, to)
-            .map(|(key, value)| (key::decode_as(&key).unwrap_or_else(|reason| misfit::<K>(&reason)), decode(&value)))
+        let entries = MapRange::new(&self.handle, encode_bound(range.start_bound()), encode_bound(range.end_bound()));
+        entries.map(|(key, value)| (key, decode(&value)))
     }
 
     /// Iterates over all entries, like [`Map::range`].
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (K, V)> {
         self.range::<K, _>(..)
     }
+}
 
-    fn stored<Q: Serialize + ?Sized>(&self, key: &Q) -> Option<Bytes> {
-        let key = key::encode(key).ok()?;
-        let mut state = self.handle.lock();
-        let value = state.get(&key);
-        if value.is_none() {
-            state.check_keys::<K>();
-        }
-        value
-    }
+/// Method calls fall back to the target if `K` is not `Ord`, so such maps have `range` and `iter` too.
+impl<K, V> Deref for Map<K, V> {
+    type Target = StoredOrder<K, V>;
 
-    fn replace(&mut self, key: Bytes, value: Option<Bytes>) -> Option<V> {
-        let mut state = self.handle.lock();
-        let Some(old) = state.replace(key, value) else {
-            state.check_keys::<K>();
-            return None;
-        };
-        drop(state);
-        decode_replaced(&old)
+    fn deref(&self) -> &Self::Target {
+        &self.0
     }
 }
 
@@ -223,7 +237,7 @@ impl<'de, K: Serialize + DeserializeOwned, V: DeserializeOwned> Deserialize<'de>
         };
         let handle = CollectionHandle::load(deserializer, false, check_map_entry::<K, V>, read)
             .inspect_err(|_| crate::outline::saw_map::<K, V>())?;
-        Ok(Self { handle, types: PhantomData })
+        Ok(Self(StoredOrder { handle, types: PhantomData }))
     }
 }
 
@@ -240,7 +254,7 @@ impl<'de, K: Serialize + DeserializeOwned, V: DeserializeOwned> Visitor<'de> for
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
         let mut entries = PendingEntries::new();
         while let Some((key, value)) = map.next_entry::<K, &RawValue>()? {
-            serde_json::from_str::<V>(value.get()).map_err(A::Error::custom)?;
+            nan::from_slice::<V>(value.get().as_bytes()).map_err(A::Error::custom)?;
             let key = key::encode(&key).map_err(A::Error::custom)?;
             entries.insert(key, Some(Bytes::copy_from_slice(value.get().as_bytes())));
         }

@@ -65,6 +65,11 @@ impl EntrySource {
         LOADING.with_borrow(Clone::clone)
     }
 
+    /// Moves to a later version of the rows.
+    pub(crate) fn replace(&self, stored: Option<StoredCollections>) {
+        self.lock().stored = stored;
+    }
+
     /// Makes proposed changes visible to later reads.
     pub fn apply(&self, changes: &[CollectionChange]) {
         let mut saved = self.lock();
@@ -95,7 +100,7 @@ impl EntrySource {
 
     pub(crate) fn answer(&self, query: &EntryQuery) -> Result<EntryAnswer, ReadError> {
         match query.kind() {
-            QueryKind::Create | QueryKind::Head => {
+            QueryKind::Create | QueryKind::Head | QueryKind::Field => {
                 Ok(EntryAnswer { head: self.head(query.id), ..EntryAnswer::default() })
             }
             QueryKind::Get => {

@@ -9,6 +9,13 @@ use serde::de::{
     Deserialize, DeserializeSeed, Deserializer, EnumAccess, Error, MapAccess, SeqAccess, VariantAccess, Visitor,
 };
 
+/// Decodes `json`, with NaN for each `null` that stands for a float.
+pub(crate) fn from_slice<T: serde::de::DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
+    // Nearly all values fit without the adapter, and its errors say less.
+    serde_json::from_slice(json)
+        .or_else(|error| T::deserialize(NullAsNan(&mut serde_json::Deserializer::from_slice(json))).map_err(|_| error))
+}
+
 /// Wraps a deserializer, and every serde type through which it reaches nested values.
 pub(super) struct NullAsNan<T>(pub(super) T);
 

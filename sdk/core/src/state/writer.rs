@@ -249,9 +249,17 @@ pub(crate) fn load_and_save(service: &dyn Executable, fields: &Fields) -> Result
 impl StateLayout {
     /// Like [`load_and_save`], but prefers [`StateLayout::reload`].
     pub(crate) fn load_and_save(&self, service: &dyn Executable, fields: &Fields) -> Result<Fields, StateError> {
+        self.load_and_report(service, fields).map(|(fields, _)| fields)
+    }
+
+    pub(crate) fn load_and_report(
+        &self,
+        service: &dyn Executable,
+        fields: &Fields,
+    ) -> Result<(Fields, StateReport), StateError> {
         match self.reload {
-            Some(reload) => guarded(service, || reload(fields)).map(|(fields, _)| fields),
-            None => load_and_save(service, fields),
+            Some(reload) => guarded(service, || reload(fields)),
+            None => reload(service, fields),
         }
     }
 }

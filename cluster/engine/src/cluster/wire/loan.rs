@@ -157,6 +157,7 @@ impl WireAttempt {
         let (idempotency_key, weight) = (None, Weight::default());
         Some(StartAttempt {
             collections: None,
+            latest: None,
             stored: None,
             last_failure: self.last_failure,
             partition,
@@ -196,6 +197,7 @@ mod tests {
         let entry = JournalRow { code: 7, payload: "x".into(), appended_at: 9, took_ms: 0 };
         let start = StartAttempt {
             collections: None,
+            latest: None,
             stored: None,
             partition: PartitionId(3),
             object: target.object(),

@@ -91,7 +91,7 @@ struct Lent {
     term: u64,
     attempt: u32,
     incarnation: u64,
-    /// `None` after the channel overflowed.
+    /// `None` after the channel overflowed, or the attempt was recalled.
     events: Option<mpsc::Sender<AttemptEvent>>,
 }
 
@@ -219,6 +219,13 @@ impl Loans {
         self.lent.remove(&invocation);
     }
 
+    /// Stops a lent attempt. The next tick starts another one.
+    pub(super) fn recall(&mut self, invocation: InvocationId) {
+        if let Some(lent) = self.lent.get_mut(&invocation) {
+            lent.events = None;
+        }
+    }
+
     /// Ends the loans that match `of`, in both directions.
     pub(super) fn abandon(&mut self, of: impl Fn(InvocationId) -> bool) {
         self.lent.retain(|id, _| !of(*id));
@@ -281,20 +288,25 @@ impl Attempts {
         }
         let invocation = start.work.id;
         self.loans.end(invocation);
+        let partition = start.partition;
         if let Some(node) = self.loans.choose_borrower(&self.cluster, &start) {
-            let partition = start.partition;
             let has_replica = start.collections.is_some()
                 && self.cluster.statuses().get(&node).is_some_and(|report| has_replica(&report.status, partition));
             let collections = LentCollections::read(replicas.view(partition), &start, has_replica);
             if let Some(collections) = check_read(partition, collections)? {
                 tracing::debug!(%invocation, %node, version = start.version, "lending an attempt to a node with its code");
                 self.metrics.attempt_lent();
+                check_read(
+                    partition,
+                    self.shared_flows.add_lent(&start, replicas.view(partition), collections.in_replica),
+                )?;
                 self.loans.lend(node, start, collections);
                 return Ok(());
             }
         }
         // This attempt replaces one that was borrowed from the previous leader.
         self.loans.borrowed.remove(&invocation);
+        check_read(partition, self.shared_flows.add_local(&mut start, replicas.view(partition)))?;
         host.push(invocation.partition_key, HostEvent::Start(Box::new(start)));
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! The commands of the journal that the code has not issued yet.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 
 use abide_model::protocol::{Code, Failure, RawMessage};
@@ -112,6 +112,11 @@ impl JournalCursor {
     /// Drops every command with `code`.
     pub(super) fn remove_all(&mut self, code: Code) {
         self.remaining.retain(|command| command.message.code != code);
+    }
+
+    /// Drops the commands at the journal indices `indices`.
+    pub(super) fn remove_indices(&mut self, indices: &BTreeSet<u32>) {
+        self.remaining.retain(|command| !indices.contains(&command.index));
     }
 
     /// Returns the place of the command that uses `completion`.

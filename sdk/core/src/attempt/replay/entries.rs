@@ -7,7 +7,7 @@
 //! A read that the code has gained is answered from the [`EntryHistory`] in an exclusive flow, and with newer entries in a shared
 //! one. The answers that it needs from the store are journaled *late*, before the flow can change them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use abide_model::collection::{
@@ -40,6 +40,8 @@ pub(super) struct FlowEntries {
     has_written: bool,
     /// The number of collections that this attempt has created.
     created: u64,
+    /// The journaled collections whose fields the code no longer has.
+    removed: BTreeSet<CollectionId>,
 }
 
 impl FlowEntries {
@@ -49,6 +51,10 @@ impl FlowEntries {
 
     pub(super) fn push_write(&mut self, write: RecordedCommand) {
         self.writes.push(write);
+    }
+
+    pub(super) fn has_writes(&self) -> bool {
+        !self.writes.is_empty()
     }
 
     /// Returns the journal indices between the two writes around entry `now`.
@@ -66,6 +72,31 @@ fn read_source(source: Option<&EntrySource>, query: &EntryQuery) -> Result<Entry
 impl Replay {
     pub(in crate::attempt) fn set_source(&mut self, source: Option<EntrySource>) {
         self.entries.source = source;
+    }
+
+    /// Drops the journaled writes that change only `removed` collections.
+    pub(super) fn ignore_collections(&mut self, removed: BTreeSet<CollectionId>) {
+        if removed.is_empty() {
+            return;
+        }
+        let is_ignored = |command: &mut RecordedCommand| {
+            let write = self.journal.load(command).ok().and_then(|whole| whole.message.decode::<WriteEntries>().ok());
+            write.is_some_and(|write| write.changes.iter().all(|change| removed.contains(&change.id)))
+        };
+        let ignored = self.entries.writes.extract_if(.., is_ignored).map(|command| command.index).collect();
+        self.journal.remove_indices(&ignored);
+        self.entries.removed = removed;
+    }
+
+    /// Returns whether the journal has read a range of collection `id` up to the code's position.
+    pub(super) fn has_read_range(&mut self, id: CollectionId) -> bool {
+        let found = self.entries.reads.has_range(&self.journal, id, self.journal.next_index());
+        found.map_err(|failure| self.fail(failure, None)).unwrap_or_default()
+    }
+
+    /// Takes the answer that a shared flow has recorded since its latest wait.
+    pub(super) fn take_shared_read(&mut self, query: &EntryQuery) -> Result<Option<EntryAnswer>, Failure> {
+        self.entries.reads.take(&self.journal, query, &self.journal.current_span(), false)
     }
 
     /// Returns the recorded answer, or reads and journals it. After a failure, every answer is empty.
@@ -90,8 +121,10 @@ impl Replay {
             self.entries.between_writes(self.journal.next_index())
         };
         let with_late = is_head || !self.facts.shared;
-        if let Some(answer) = self.entries.reads.take(&self.journal, &query, &window, with_late)? {
-            return Ok(answer);
+        while let Some(answer) = self.entries.reads.take(&self.journal, &query, &window, with_late)? {
+            if !answer.id.is_some_and(|created| self.entries.removed.contains(&created)) {
+                return Ok(answer);
+            }
         }
         if !self.is_replaying() {
             return self.journal_read(query);
@@ -140,12 +173,17 @@ impl Replay {
             let nonce = Random::new(self.id.seed().wrapping_add(number)).u64();
             EntryAnswer { id: Some(CollectionId { created_at: self.now().0, nonce }), ..EntryAnswer::default() }
         } else {
+            self.require_collection(query.id)?;
             read_source(self.entries.source.as_ref(), &query)?
         };
+        Ok(self.emit_read(query, answer))
+    }
+
+    pub(super) fn emit_read(&mut self, query: EntryQuery, answer: EntryAnswer) -> EntryAnswer {
         self.introduce();
         let read = ReadEntries { query, answer };
         self.outgoing.emit(RawMessage::new(Code::READ_ENTRIES, &read));
-        Ok(read.answer)
+        read.answer
     }
 
     /// Emits or replays the changes of `collections`, and updates their values in `fields`. They precede the changes of the fields.
@@ -173,11 +211,18 @@ impl Replay {
 
     /// Drops the next command of the journal, and returns the failure if it differs from `write`.
     fn replay_write(&mut self, write: &WriteEntries, collections: &[CollectionHandle]) -> Option<Failure> {
-        let recorded = match self.journal.peek(0)? {
+        let mut recorded = match self.journal.peek(0)? {
             Ok(recorded) => recorded,
             Err(failure) => return Some(failure),
         };
         self.journal.drop_next(1);
+        if !self.entries.removed.is_empty()
+            && recorded.message.code == Code::WRITE_ENTRIES
+            && let Ok(mut known) = recorded.message.decode::<WriteEntries>()
+        {
+            known.changes.retain(|change| !self.entries.removed.contains(&change.id));
+            recorded.message = RawMessage::new(Code::WRITE_ENTRIES, &known);
+        }
         let field_of = |id| {
             let mut states = collections.iter().map(CollectionHandle::lock);
             states.find(|state| state.id == Some(id))?.field.clone()

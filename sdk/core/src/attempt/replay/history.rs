@@ -108,7 +108,7 @@ impl EntryHistory {
         let sighting = |place| Sighting { index, place, kind: SightingKind::Read };
         match query.kind() {
             QueryKind::Create => collection.is_new = true,
-            QueryKind::Head => answer.head.into_iter().for_each(|head| collection.saw_head(head)),
+            QueryKind::Head | QueryKind::Field => answer.head.into_iter().for_each(|head| collection.saw_head(head)),
             QueryKind::Get => collection.saw(&query.from, sighting(0)),
             QueryKind::Forward | QueryKind::Backward => {
                 for (place, entry) in answer.entries.iter().enumerate() {
@@ -157,7 +157,7 @@ impl EntryHistory {
             read_store,
         };
         match query.kind() {
-            QueryKind::Create => Err(Unanswered::Lost),
+            QueryKind::Create | QueryKind::Field => Err(Unanswered::Lost),
             QueryKind::Head if past.history.last_write.is_some_and(|write| write >= now) => Err(Unanswered::Lost),
             QueryKind::Head => past.read(query),
             QueryKind::Get => {

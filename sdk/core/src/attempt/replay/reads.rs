@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use abide_model::collection::{CollectionId, EntryAnswer, EntryQuery, ReadEntries};
+use abide_model::collection::{CollectionId, EntryAnswer, EntryQuery, QueryKind, ReadEntries};
 use abide_model::protocol::Failure;
 use bytes::Bytes;
 
@@ -88,6 +88,18 @@ impl RecordedReads {
             self.unused.entry(key).or_default().push_back(place);
         }
         Ok(None)
+    }
+
+    /// Returns whether the code has read a range of collection `id` before journal entry `end`. Late reads do not count.
+    pub(super) fn has_range(&self, journal: &JournalCursor, id: CollectionId, end: u32) -> Result<bool, Failure> {
+        for recorded in self.reads.iter().take_while(|recorded| recorded.index < end) {
+            let query = decode_read(journal, recorded)?.query;
+            let is_range = matches!(query.kind(), QueryKind::Forward | QueryKind::Backward);
+            if is_range && query.id == id && query.limit != LATE_READ_LIMIT {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Returns the last answer to `query` in `window`, used or not, or else the first one after it.

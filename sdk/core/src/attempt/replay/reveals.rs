@@ -59,7 +59,8 @@ impl Replay {
             }
             return true;
         }
-        !self.ops.has_outstanding() && self.reveal_local(0)
+        // A shared flow with collections receives the changes during its step together with the step's commit.
+        !self.ops.has_outstanding() && self.shared.is_none() && self.reveal_local(0)
     }
 
     fn reveal_event(&mut self, place: usize) {

@@ -1,6 +1,6 @@
 //! Tracks a flow's view of its object: the initial state and the changes since.
 
-mod writes;
+pub(super) mod writes;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use abide_model::protocol::{
 use bytes::Bytes;
 
 use super::Replay;
+use super::removed::removed_collections;
 use crate::attempt::compare;
 use crate::collection::handle::CollectionHandle;
 use crate::service::{Executable, Fields, Instance, StateError};
@@ -103,12 +104,25 @@ impl Replay {
         instance: &dyn Instance,
     ) -> Result<(), StateError> {
         (self.state.seen, self.state.seen_report) = capture(false, || instance.fields())?;
-        self.state.code = Some(StateCode { service: Arc::clone(service), layout: instance.layout() });
+        let layout = instance.layout();
+        self.state.code = Some(StateCode { service: Arc::clone(service), layout });
+        if self.entries.has_writes() {
+            let read_ids = |stored: &Fields| {
+                let (_, report) = layout.load_and_report(service.as_ref(), stored).ok()?;
+                Some(report.collections.iter().filter_map(|collection| collection.lock().id).collect())
+            };
+            let removed = removed_collections(&self.journal, &self.state.stored, &self.state.seen, read_ids);
+            self.ignore_collections(removed);
+        }
         Ok(())
     }
 
     pub(in crate::attempt) fn set_state_rules(&mut self, rules: StateRules) {
         self.state.rules = rules;
+    }
+
+    pub(super) fn state_rules(&self) -> StateRules {
+        self.state.rules
     }
 
     pub(super) fn restore_state(&mut self) -> Result<(), String> {

@@ -110,6 +110,7 @@ impl LentCollections {
         } else {
             // A shared flow must see the effects of the calls that have returned to it.
             start.journal.len() <= row.journal_len as usize
+                && collections.iter().map(|row| row.id).eq(self.changes.iter().map(|change| change.id))
         };
         if !has_started || !is_current {
             return Ok(None);

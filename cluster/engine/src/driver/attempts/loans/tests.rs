@@ -55,6 +55,7 @@ fn start(unique: u128, version: Option<&str>, form: Form) -> StartAttempt {
     };
     StartAttempt {
         collections: None,
+        latest: None,
         stored: None,
         last_failure: None,
         partition: PartitionId(0),

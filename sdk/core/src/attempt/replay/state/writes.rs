@@ -122,7 +122,7 @@ pub(super) fn changed_fields(before: &Fields, after: &Fields, sets: Option<&Sets
 }
 
 /// Returns the field that `message` sets or clears, and its new value.
-fn written(message: &RawMessage) -> Option<(String, Option<Bytes>)> {
+pub(in crate::attempt::replay) fn written(message: &RawMessage) -> Option<(String, Option<Bytes>)> {
     let (key, value) = match message.code {
         Code::SET_STATE => message.decode().ok().map(|SetState { key, value, .. }| (key, value))?,
         _ => (message.decode::<StateKeyCommand>().ok()?.key, None),

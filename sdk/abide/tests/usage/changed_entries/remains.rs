@@ -1,0 +1,127 @@
+//! Entries that an earlier build has left under a field, a spelling or a number that the code no longer has.
+
+use abide::prelude::*;
+use abide::testing::{World, crash_at_every_commit};
+use abide::{Log, Map};
+
+use crate::{SECOND, assert_fails};
+
+mod old {
+    use super::*;
+
+    #[derive(Serialize, Deserialize)]
+    enum Size {
+        Small,
+        Large,
+    }
+
+    #[object]
+    pub(super) struct Stock {
+        audit: Log<u64>,
+        counts: Map<(u64, Size), u64>,
+        notes: Map<u64, u64>,
+        readings: Vec<Option<f64>>,
+    }
+
+    #[handlers]
+    impl Stock {
+        pub(super) fn fill(&mut self, _cx: &mut Turn) {
+            self.counts.extend((0..40).map(|shelf| ((shelf, Size::Large), 1)));
+            self.counts.insert((20, Size::Small), 7);
+        }
+
+        pub(super) fn measure(&mut self, _cx: &mut Turn) {
+            // The first releases stored NaN as `null`.
+            self.readings = vec![Some(1.5), None];
+        }
+
+        pub(super) async fn restock(&mut self, cx: &mut Flow) -> Result<u64, Terminal> {
+            for round in 0..3 {
+                self.audit.push(round);
+                self.notes.insert(round, self.notes.len());
+                cx.sleep(60 * SECOND).await?;
+                self.audit.push(round);
+                cx.sleep(60 * SECOND).await?;
+                self.audit = Log::new();
+            }
+            Ok(self.notes.iter().map(|(_, note)| note).sum())
+        }
+    }
+}
+
+mod new {
+    use super::*;
+
+    #[derive(Serialize, Deserialize)]
+    pub(super) enum Size {
+        #[serde(alias = "Small")]
+        Little,
+        Large,
+    }
+
+    #[object]
+    pub(super) struct Stock {
+        counts: Map<(u64, Size), u64>,
+        pub(super) notes: Map<u64, u64>,
+        pub(super) readings: Log<f64>,
+    }
+
+    #[handlers]
+    impl Stock {
+        pub(super) fn count_little(&self, _cx: &Read, shelf: u64) -> Option<u64> {
+            self.counts.get(&(shelf, Size::Little))
+        }
+
+        pub(super) fn migrate(&mut self, _cx: &mut Turn) -> Option<String> {
+            self.counts.migrate(None, |key: (u64, Size), count: u64| Some((key, count)))
+        }
+
+        pub(super) fn measure(&mut self, _cx: &mut Turn) {
+            self.readings.push(2.5);
+        }
+
+        async fn restock(&mut self, cx: &mut Flow) -> Result<u64, Terminal> {
+            for round in 0..3 {
+                self.notes.insert(round, self.notes.len());
+                cx.sleep(60 * SECOND).await?;
+                cx.sleep(60 * SECOND).await?;
+            }
+            Ok(self.notes.iter().map(|(_, note)| note).sum())
+        }
+    }
+}
+
+#[abide::test(bind(old::Stock))]
+async fn lookup_of_a_key_under_its_old_variant_fails_until_it_is_migrated(world: World) {
+    world.client().object::<old::Stock>("a").fill().await.unwrap();
+    world.deploy(World::builder().bind::<new::Stock>()).await;
+    let stock = world.client().object::<new::Stock>("a");
+    assert_eq!(stock.count_little(21).await.unwrap(), None);
+    assert_fails(stock.count_little(20).await, r#"a map has the key `[20,"Small"]`"#);
+    assert_eq!(stock.migrate().await.unwrap(), None);
+    assert_eq!(stock.count_little(20).await.unwrap(), Some(7));
+}
+
+#[abide::test(bind(old::Stock))]
+async fn list_with_a_stored_nan_converts_to_a_log(world: World) {
+    world.client().object::<old::Stock>("a").measure().await.unwrap();
+    world.deploy(World::builder().bind::<new::Stock>()).await;
+    world.client().object::<new::Stock>("a").measure().await.unwrap();
+    let readings: Vec<_> = world.state::<new::Stock>("a").readings.iter().collect();
+    assert_eq!(format!("{readings:?}"), "[1.5, NaN, 2.5]");
+}
+
+#[test]
+fn flow_that_wrote_a_removed_collection_continues() {
+    for seconds in [30, 90, 270] {
+        let before = || World::builder().bind::<old::Stock>();
+        crash_at_every_commit(before, async |world| {
+            let (sum, ()) = tokio::join!(world.client().object::<old::Stock>("a").restock(), async {
+                world.advance(seconds * SECOND).await;
+                world.deploy(World::builder().bind::<new::Stock>()).await;
+            });
+            assert_eq!(sum.unwrap(), 3);
+            assert!(world.state::<new::Stock>("a").notes.iter().eq([(0, 0), (1, 1), (2, 2)]));
+        });
+    }
+}

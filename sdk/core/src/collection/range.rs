@@ -1,0 +1,123 @@
+//! Reads a range of a map in the order of its key type.
+
+use std::ops::Bound;
+
+use abide_model::collection::KEY_END;
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::cursor::{EntryCursor, key_after};
+use super::handle::{CollectionHandle, decode_key};
+use super::key;
+use super::order::{KeyOrder, disorder};
+use super::sorted::SortedCursor;
+use crate::attempt::scope;
+
+/// Yields keys with their encoded values.
+pub(super) enum MapRange<'a, K> {
+    /// The keys need no check.
+    Plain(EntryCursor<'a>),
+    /// Each key must lie between the bounds, or the last keys that were read from each end.
+    Checked {
+        rows: EntryCursor<'a>,
+        front: Option<K>,
+        back: Option<K>,
+    },
+    Sorted(Box<SortedCursor<'a, K>>),
+}
+
+/// Returns the entries between two encoded keys, in stored order.
+pub(super) fn stored_range<K: Serialize + DeserializeOwned>(
+    map: &CollectionHandle,
+    start: Bound<Bytes>,
+    end: Bound<Bytes>,
+) -> EntryCursor<'_> {
+    let from = match start {
+        Bound::Included(key) => key,
+        Bound::Excluded(key) => key_after(&key),
+        Bound::Unbounded => Bytes::new(),
+    };
+    let to = match end {
+        Bound::Included(key) => key_after(&key),
+        Bound::Excluded(key) => key,
+        Bound::Unbounded => Bytes::from_static(KEY_END),
+    };
+    // A scan of the whole map misses no entry.
+    if !from.is_empty() || to != KEY_END {
+        map.current().lock().check_keys::<K>();
+    }
+    EntryCursor::new(map, from, to)
+}
+
+impl<'a, K: Ord + Serialize + DeserializeOwned> MapRange<'a, K> {
+    /// `start` and `end` are encoded keys.
+    pub(super) fn new(map: &'a CollectionHandle, start: Bound<Bytes>, end: Bound<Bytes>) -> Self {
+        match KeyOrder::of::<K>() {
+            KeyOrder::Stored => {
+                // A borrowed form may have values that are not valid keys.
+                let [front, back] = [&start, &end].map(|bound| match bound {
+                    Bound::Included(stored) | Bound::Excluded(stored) => key::decode_as(stored).ok(),
+                    Bound::Unbounded => None,
+                });
+                Self::Checked { rows: stored_range::<K>(map, start, end), front, back }
+            }
+            KeyOrder::Grouped(grouping) if may_sort(map) => {
+                if grouping.elements > 0 && (start != Bound::Unbounded || end != Bound::Unbounded) {
+                    map.current().lock().check_keys::<K>();
+                }
+                Self::Sorted(Box::new(SortedCursor::new(map, grouping, start, end)))
+            }
+            KeyOrder::Plain | KeyOrder::Grouped(_) => Self::Plain(stored_range::<K>(map, start, end)),
+        }
+    }
+}
+
+/// Returns `false` while a flow replays a range that it first read in stored order.
+fn may_sort(map: &CollectionHandle) -> bool {
+    let id = map.current().lock().id;
+    scope::journaling().is_none_or(|replay| replay.borrow_mut().sorts_keys(id))
+}
+
+/// Decodes a key and makes it the `last` one. Panics unless it lies between `last` and `other_end`.
+fn advance<K: Ord + DeserializeOwned>(
+    stored: &[u8],
+    last: &mut Option<K>,
+    other_end: Option<&K>,
+    is_ordered: fn(&K, &K) -> bool,
+) -> K {
+    let key = decode_key(stored);
+    if last.as_ref().is_some_and(|last| !is_ordered(last, &key)) || other_end.is_some_and(|end| !is_ordered(&key, end))
+    {
+        disorder::<K>(stored);
+    }
+    // A key type need not be `Clone`.
+    *last = Some(decode_key(stored));
+    key
+}
+
+impl<K: Ord + DeserializeOwned> Iterator for MapRange<'_, K> {
+    type Item = (K, Bytes);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        match self {
+            Self::Plain(rows) => rows.next().map(|(stored, value)| (decode_key(&stored), value)),
+            Self::Checked { rows, front, back } => {
+                rows.next().map(|(stored, value)| (advance(&stored, front, back.as_ref(), K::le), value))
+            }
+            Self::Sorted(cursor) => cursor.next(),
+        }
+    }
+}
+
+impl<K: Ord + DeserializeOwned> DoubleEndedIterator for MapRange<'_, K> {
+    fn next_back(&mut self) -> Option<Self::Item> {
+        match self {
+            Self::Plain(rows) => rows.next_back().map(|(stored, value)| (decode_key(&stored), value)),
+            Self::Checked { rows, front, back } => {
+                rows.next_back().map(|(stored, value)| (advance(&stored, back, front.as_ref(), K::ge), value))
+            }
+            Self::Sorted(cursor) => cursor.next_back(),
+        }
+    }
+}
