@@ -19,8 +19,7 @@ pub(crate) struct PlanContext<'a> {
 
 impl<'a> PlanContext<'a> {
     pub(crate) fn new(wanted: &'a Wanted, seen: &'a Seen, limits: &'a PlanLimits) -> Self {
-        let factor = usize::try_from(wanted.number(&REPLICATION_FACTOR)).unwrap_or(usize::MAX).max(1);
-        Self { wanted, seen, limits, factor, replace_after_ms: wanted.number(&REPLACE_AFTER) }
+        Self { wanted, seen, limits, factor: factor(wanted), replace_after_ms: wanted.number(&REPLACE_AFTER) }
     }
 
     pub(crate) fn state(&self, node: NodeId) -> NodeState {
@@ -76,6 +75,11 @@ impl<'a> PlanContext<'a> {
     pub(crate) fn can_lead(&self, group: &GroupSeen, replica: ReplicaId) -> bool {
         group.voters.contains(&replica) && self.is_open(replica.node) && self.is_caught_up(group, replica)
     }
+}
+
+/// Returns the replication factor.
+pub(crate) fn factor(wanted: &Wanted) -> usize {
+    usize::try_from(wanted.number(&REPLICATION_FACTOR)).unwrap_or(usize::MAX).max(1)
 }
 
 /// Rounds down to an odd number; 0 stays 0.

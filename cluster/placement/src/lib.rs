@@ -30,7 +30,8 @@
 //!
 //! The planner skips a group that has no known leader, is changing members or lacks a reachable majority. No change leaves
 //! a group without a reachable majority or demotes its leader. A replica never joins while its node holds another member of
-//! the group.
+//! the group. The planner completes a move before it reverses it, unless a node of that move is lost. Drains and a
+//! replication factor of three or more therefore never leave a healthy group with two voters.
 //!
 //! This crate reads no clock: callers pass in durations.
 
@@ -50,6 +51,7 @@ mod testing;
 mod tests;
 
 pub use action::{Action, PlanLimits};
+pub use members::voters_wanted;
 pub use plan::{is_empty, plan};
 pub use seen::{GroupSeen, Liveness, ReplicaProgress, Seen};
 pub use wanted::Wanted;

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | no majority is reachable | none |
 //! | a wanted replica is missing, and its node is reachable and holds no other member | add it as a learner |
+//! | an old learner occupies the node of a wanted replica | remove the unwanted learners |
 //! | a future voter has not caught up | wait, and remove unwanted learners |
 //! | all future voters have caught up and include the leader | change to the wanted members |
 //! | the same, but the leader will lose its vote | transfer leadership first; without another voter, promote the others first |
@@ -14,9 +15,9 @@ use std::collections::BTreeSet;
 use abide_model::id::{NodeId, PartitionId, ReplicaId};
 use abide_model::table::PlacementRow;
 
-use crate::GroupSeen;
-use crate::context::{PlanContext, odd};
+use crate::context::{PlanContext, factor, odd};
 use crate::spread::in_zone;
+use crate::{GroupSeen, Wanted};
 
 const META_VOTERS_MAX: usize = 5;
 
@@ -62,6 +63,10 @@ pub(crate) fn step(
     }
 
     let waits = |node: NodeId| missing.iter().any(|replica| replica.node == node) && group.on(node).is_some();
+    if group.learners.iter().any(|learner| waits(learner.node)) {
+        // The old learner has no vote to hold for its successor, so a change of voters would lose that vote.
+        return MembershipStep::Change { voters: group.voters.clone(), learners: followers };
+    }
     let mut goal = goal(cx, partition, &wanted, (group, leader), waits);
     let in_place: BTreeSet<ReplicaId> = group.voters.iter().copied().filter(|voter| waits(voter.node)).collect();
     if !in_place.is_empty() && (goal == group.voters || (goal.len() == 1 && goal.is_subset(&in_place))) {
@@ -123,8 +128,7 @@ fn voters(
     wanted: &BTreeSet<ReplicaId>,
     (group, leader): (&GroupSeen, ReplicaId),
 ) -> BTreeSet<ReplicaId> {
-    let most = if partition == PartitionId::META { META_VOTERS_MAX } else { cx.factor };
-    let most = odd(most.min(wanted.len()));
+    let most = voters_wanted(cx.wanted, partition, wanted.len());
     let votes = |replica: &ReplicaId| group.voters.contains(replica);
     let can = |replica: &&ReplicaId| votes(replica) || (cx.is_usable(replica.node) && cx.is_alive(replica.node));
     // Do not reduce the number of voters because a successor is unreachable.
@@ -141,6 +145,13 @@ fn voters(
         chosen.insert(*best);
     }
     chosen
+}
+
+/// Returns the number of voters that `partition` has once it has settled on a cluster of `nodes`.
+#[must_use]
+pub fn voters_wanted(wanted: &Wanted, partition: PartitionId, nodes: usize) -> usize {
+    let most = if partition == PartitionId::META { META_VOTERS_MAX } else { factor(wanted) };
+    odd(most.min(nodes))
 }
 
 /// Returns whether a replica that joined is still catching up.

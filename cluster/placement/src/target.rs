@@ -10,6 +10,9 @@ use crate::GroupSeen;
 use crate::context::{PlanContext, odd};
 use crate::spread::{ReplicaCounts, in_zone};
 
+/// The fewest voters that survive a failure.
+const TOLERANT_VOTERS_MIN: usize = 3;
+
 /// The nodes on which `partition` is wanted.
 pub(crate) fn nodes(
     cx: &PlanContext<'_>,
@@ -57,7 +60,16 @@ pub(crate) fn nodes(
         }
         nodes.insert(node);
     }
-    nodes
+    // A node that returns to the placement gets a new replica, and its old voter must leave before that one can join. The group
+    // would lack a vote meanwhile, so it first completes the move that it has begun.
+    let displaces_voter = nodes.difference(&holders).any(|node| group.voters.iter().any(|voter| voter.node == *node));
+    if displaces_voter && can_complete_move(cx, &holders) { holders } else { nodes }
+}
+
+/// Returns whether the replicas on `holders` can take over all votes, and would then survive a failure.
+fn can_complete_move(cx: &PlanContext<'_>, holders: &BTreeSet<NodeId>) -> bool {
+    let is_lost = |node: &NodeId| !cx.is_alive(*node) && !cx.is_usable(*node);
+    holders.len() >= TOLERANT_VOTERS_MIN && !holders.iter().any(is_lost)
 }
 
 /// Returns whether the group's only voter is on `node`. Its successor must then be on another node.

@@ -193,3 +193,43 @@ fn new_zone_receives_replicas() {
         assert!(nodes.contains(&3) && nodes.contains(&4), "{nodes:?}");
     }
 }
+
+/// The drain arrives after the placements have dropped the nodes that stay, and before their replicas have left.
+#[test]
+fn lower_factor_then_two_drains_survives_one_failure() {
+    for rounds_before_kill in 0..8 {
+        let mut world = ModelCluster::settled(8, 5);
+        world.set("replication_factor", 5);
+        world.settle();
+        world.set("replication_factor", 3);
+        world.round();
+        world.set_state(4, NodeState::Draining);
+        world.set_state(5, NodeState::Draining);
+        for _ in 0..rounds_before_kill {
+            world.round();
+        }
+        world.kill(3);
+        assert!(world.groups.values().all(|group| world.works(group)), "after {rounds_before_kill} rounds");
+        world.settle();
+        world.revive(3);
+        world.settle();
+        for partition in 0..8 {
+            assert_eq!(members(&world, partition), (vec![1, 2, 3], vec![]));
+        }
+    }
+}
+
+#[test]
+fn move_to_lost_node_is_given_up() {
+    let mut world = ModelCluster::settled(1, 3);
+    world.join(4, "");
+    world.set_state(3, NodeState::Draining);
+    world.round();
+    assert!(world.row(PartitionId(0)).on(NodeId(4)).is_some());
+    world.kill(4);
+    world.set_state(4, NodeState::Draining);
+    world.set_state(3, NodeState::Active);
+    world.settle();
+    assert_eq!(members(&world, 0), (vec![1, 2, 3], vec![]));
+    assert!(is_empty(&world.wanted(), &world.seen(), NodeId(4)));
+}

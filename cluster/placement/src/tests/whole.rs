@@ -41,6 +41,18 @@ fn events() -> impl Strategy<Value = ClusterEvent> {
     ]
 }
 
+/// An operator's orders that never ask for fewer than three replicas, and short runs of the planner between them.
+fn resizes() -> impl Strategy<Value = ClusterEvent> {
+    let node = || 1..7u32;
+    prop_oneof![
+        1 => Just(ClusterEvent::Join("")),
+        4 => node().prop_map(|node| ClusterEvent::State(node, NodeState::Draining)),
+        3 => node().prop_map(|node| ClusterEvent::State(node, NodeState::Active)),
+        3 => (3..6u64).prop_map(ClusterEvent::Factor),
+        8 => Just(ClusterEvent::Rounds(1)),
+    ]
+}
+
 fn numbers() -> impl Strategy<Value = u64> {
     prop_oneof![
         4 => 1..8u64,
@@ -168,6 +180,22 @@ proptest! {
             prop_assert_eq!(world.round(), []);
         }
         prop_assert_eq!(world.joined.len(), joined);
+    }
+
+    /// A group of two voters stops at the next failure.
+    #[test]
+    fn planner_without_failures_keeps_three_voters(events in prop::collection::vec(resizes(), 1..40)) {
+        let mut world = ModelCluster::settled(4, 5);
+        world.set("replication_factor", 5);
+        world.settle();
+        for event in events.into_iter().chain(vec![ClusterEvent::Rounds(1); 30]) {
+            happen(&mut world, event);
+            for (partition, group) in &world.groups {
+                prop_assert!(group.voters.len() >= 3, "{}: {:?}", partition, group);
+            }
+        }
+        world.settle();
+        is_as_wanted(&world);
     }
 
     /// Starts from arbitrary members with a reachable majority.
