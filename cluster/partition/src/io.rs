@@ -148,7 +148,7 @@ pub struct FollowerProgress {
     pub replica: u64,
     /// Last index it has acknowledged.
     pub matched: u64,
-    /// Whether it responded recently.
+    /// Whether it responded within the last one to two election timeouts.
     pub active: bool,
     /// Whether it is being sent a snapshot.
     pub snapshot: bool,

@@ -94,6 +94,8 @@ pub struct Partition<S> {
     changed: Option<Vec<u64>>,
     /// Ticks until this replica stands for election, because the leader is gone.
     campaign_in: Option<u32>,
+    /// The followers that responded in the period before the last check of the quorum.
+    responded: Vec<u64>,
     /// The generation of the snapshot that raft-rs is about to install.
     restoring: Option<u8>,
     outputs: VecDeque<Output>,
@@ -177,6 +179,7 @@ impl<S: StateStore> Partition<S> {
             hashes: VecDeque::new(),
             changed: None,
             campaign_in: None,
+            responded: Vec::new(),
             restoring: None,
             outputs: VecDeque::new(),
             queued: 0,
@@ -411,12 +414,25 @@ impl<S: StateStore> Partition<S> {
             .map(|(replica, progress)| FollowerProgress {
                 replica: *replica,
                 matched: progress.matched,
-                active: progress.recent_active,
+                active: progress.recent_active || self.responded.contains(replica),
                 snapshot: progress.state == raft::ProgressState::Snapshot,
             })
             .collect();
         all.sort_unstable_by_key(|progress| progress.replica);
         all
+    }
+
+    /// Advances raft-rs by one tick. Its check of the quorum marks every follower as inactive until the next response, so this
+    /// keeps the marks for one more period. Healthy followers would otherwise seem unable to lead at random moments.
+    fn tick_raft(&mut self) {
+        let raft = &self.raft.raft;
+        if raft.state != StateRole::Leader {
+            self.responded.clear();
+        } else if raft.election_elapsed + 1 >= raft.election_timeout() {
+            let active = raft.prs().iter().filter(|(_, progress)| progress.recent_active);
+            self.responded = active.map(|(replica, _)| *replica).collect();
+        }
+        self.raft.tick();
     }
 
     fn advance(&mut self) -> Result<(), PartitionError> {
@@ -445,7 +461,7 @@ impl<S: StateStore> Partition<S> {
             match input {
                 Input::Campaign => self.raft.campaign().map_err(|error| self.consensus(&error))?,
                 Input::Tick => {
-                    self.raft.tick();
+                    self.tick_raft();
                     self.campaign_early()?;
                     self.finish_change()?;
                     self.tick_shipping()?;

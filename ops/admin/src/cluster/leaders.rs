@@ -12,15 +12,18 @@ use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use axum::routing::{post, put};
+use tokio::time::Instant;
 
 use super::super::answer::{self, AdminError};
 use super::control::ClusterControl;
 use super::view::ClusterView;
 use super::{orders, render};
+use abide_engine::cluster::Cluster;
 use abide_engine::cluster::wire::GroupChange;
 
-/// The timeout of a transfer, including the time until this node learns of it.
-const TRANSFER_TIME: Duration = Duration::from_secs(3);
+/// The timeout of a transfer, including the time until the target has caught up and until this node learns of the result.
+const TRANSFER_TIME: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The interval for resending a transfer request, which may be lost.
 const RESEND_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -39,52 +42,84 @@ async fn transfer<H: ClusterControl>(
 ) -> Result<Response, AdminError> {
     let partition = orders::partition(&id)?;
     let to = orders::node(&orders::body::<NodeBody>(body).await?.node)?;
-    let view = ClusterView::of(control.cluster());
-    let (from, successor) = successor(&view, partition, to)?;
-    let leads =
-        || ClusterView::of(control.cluster()).group(partition).and_then(|group| group.leader) == Some(successor);
-    let change = GroupChange { partition: partition.0, transfer_to: successor.to_u64(), ..GroupChange::default() };
-    let (mut done, mut waited) = (from == to, Duration::ZERO);
-    while !done && waited < TRANSFER_TIME {
-        let leader = ClusterView::of(control.cluster()).group(partition).and_then(|group| group.leader);
-        control.change_group(leader.map_or(from, |leader| leader.node), change.clone());
-        done = orders::wait_until(control.cluster(), |_| leads(), RESEND_INTERVAL).await;
-        waited += RESEND_INTERVAL;
+    let deadline = Instant::now() + TRANSFER_TIME;
+    let mut first_leader = None;
+    loop {
+        let view = ClusterView::of(control.cluster());
+        let is_late = Instant::now() >= deadline;
+        match next_step(&view, partition, to)? {
+            TransferStep::Done => {
+                let from = first_leader.unwrap_or(to).to_string();
+                return Ok(answer::json(&PartitionMoved { partition: render::partition(&view, partition), from }));
+            }
+            TransferStep::Wait(reason) if is_late => return Err(cannot_lead(partition, to, reason)),
+            TransferStep::Wait(_) => tokio::time::sleep(POLL_INTERVAL).await,
+            TransferStep::Request { leader, .. } if is_late => {
+                return Err(AdminError::conflict(format!(
+                    "{leader} did not transfer {partition} to {to} within {TRANSFER_TIME:?}; check the leader and retry"
+                )));
+            }
+            TransferStep::Request { leader, successor } => {
+                first_leader.get_or_insert(leader);
+                let transfer_to = successor.to_u64();
+                control.change_group(
+                    leader,
+                    GroupChange { partition: partition.0, transfer_to, ..GroupChange::default() },
+                );
+                let leads = |cluster: &Cluster| {
+                    ClusterView::of(cluster).group(partition).and_then(|group| group.leader) == Some(successor)
+                };
+                orders::wait_until(control.cluster(), leads, RESEND_INTERVAL).await;
+            }
+        }
     }
-    if !done {
-        return Err(AdminError::conflict(format!(
-            "{from} did not transfer {partition} to {to} within {TRANSFER_TIME:?}; check the leader and retry"
-        )));
-    }
-    let partition = render::partition(&ClusterView::of(control.cluster()), partition);
-    Ok(answer::json(&PartitionMoved { partition, from: from.to_string() }))
 }
 
-/// Returns the leading node and the replica on `to` that can take over. Fails with the reason if there is none.
-fn successor(view: &ClusterView, partition: PartitionId, to: NodeId) -> Result<(NodeId, ReplicaId), AdminError> {
+enum TransferStep {
+    /// The target leads.
+    Done,
+    /// The obstacle usually ends by itself. Requesting the transfer now would block writes while the target catches up.
+    Wait(&'static str),
+    Request {
+        leader: NodeId,
+        successor: ReplicaId,
+    },
+}
+
+/// Returns the next step of a transfer to `to`. Fails with the reason if that node cannot lead.
+fn next_step(view: &ClusterView, partition: PartitionId, to: NodeId) -> Result<TransferStep, AdminError> {
     let placement = view.placement(partition)?;
     let state = view.row(to)?.state();
-    let refuse = |why: &str| Err(AdminError::conflict(format!("{to} cannot lead {partition}: {why}")));
+    let refuse = |reason: &str| Err(cannot_lead(partition, to, reason));
     if state != NodeState::Active {
         return refuse(&format!("it is {}, and only active nodes can lead", state.word()));
     }
     if let Some(pinned) = placement.pinned_node().filter(|pinned| *pinned != to) {
         return refuse(&format!("the leader is pinned to {pinned}; unpin it first"));
     }
-    let Some((group, leader)) = view.group(partition).and_then(|group| Some((group, group.leader?))) else {
-        return refuse("the partition has no leader; an election is in progress, or a majority is unreachable");
-    };
-    let Some(replica) = group.voters.iter().copied().find(|voter| voter.node == to) else {
-        let follows = group.learners.iter().any(|learner| learner.node == to);
-        return refuse(if follows { "its replica has no vote yet" } else { "it has no replica of this partition" });
-    };
     if !view.is_alive(to) {
         return refuse("it is unreachable");
     }
-    if !view.can_lead(group, replica) {
-        return refuse("its replica has not caught up");
+    let Some((group, leader)) = view.group(partition).and_then(|group| Some((group, group.leader?))) else {
+        return Ok(TransferStep::Wait(
+            "the partition has no leader, because a majority is unreachable or cannot elect one",
+        ));
+    };
+    if leader.node == to {
+        return Ok(TransferStep::Done);
     }
-    Ok((leader.node, replica))
+    let Some(successor) = group.voters.iter().copied().find(|voter| voter.node == to) else {
+        let follows = group.learners.iter().any(|learner| learner.node == to);
+        return refuse(if follows { "its replica has no vote yet" } else { "it has no replica of this partition" });
+    };
+    if !view.can_lead(group, successor) {
+        return Ok(TransferStep::Wait("its replica has not caught up"));
+    }
+    Ok(TransferStep::Request { leader: leader.node, successor })
+}
+
+fn cannot_lead(partition: PartitionId, node: NodeId, reason: &str) -> AdminError {
+    AdminError::conflict(format!("{node} cannot lead {partition}: {reason}"))
 }
 
 /// Makes a node the leader whenever it is able to lead.

@@ -666,6 +666,22 @@ fn leader_with_stalled_disk_transfers() {
     group.agree(&[1, 2, 3]);
 }
 
+/// raft-rs clears its own marks of activity at every check of the quorum.
+#[test]
+fn follower_counts_as_active_until_it_stops_responding() {
+    let mut group = Group::of(&[1, 2, 3]).elected();
+    let leader = group.leader().unwrap();
+    let active = |group: &Group| group.stats(leader).progress.iter().filter(|follower| follower.active).count();
+    for tick in 0..40 {
+        group.handle(leader, Input::Tick);
+        assert_eq!(active(&group), 2, "at tick {tick}");
+        group.settle();
+    }
+    group.isolate(leader % 3 + 1);
+    group.tick(40);
+    assert_eq!(active(&group), 1);
+}
+
 /// Only a leader can transfer leadership, and only to a voter.
 #[test]
 fn transfer_needs_leader_and_voter() {

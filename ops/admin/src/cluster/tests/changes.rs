@@ -125,13 +125,10 @@ async fn leaders_are_transferred_pinned_and_unpinned() {
     let (status, freed) = fake.send(Method::DELETE, "/cluster/partitions/p0/pin", "").await;
     assert_eq!((status, &freed["pinned"]), (200, &Value::Null));
 
-    // n2 leads p1. The target lags, is a learner, has no replica, or is draining.
+    // n2 leads p1. The target is a learner, has no replica, or is draining.
     let leader = |change: fn(&mut ReplicaStatus)| {
         move |status: &mut NodeStatus| change(status.replicas.iter_mut().find(|of| of.partition == 1).unwrap())
     };
-    fake.report(2, leader(|replica| replica.last = 5_000));
-    let (status, body) = fake.send(Method::POST, "/cluster/partitions/p1/leader", &to("n3")).await;
-    assert!(status == 409 && refused(&body).contains("not caught up"), "{body}");
     fake.report(2, leader(|replica| replica.members = Some(Members { learners: vec![3], ..Members::of([1, 2]) })));
     let (_, body) = fake.send(Method::POST, "/cluster/partitions/p1/leader", &to("n3")).await;
     assert!(refused(&body).contains("no vote yet"), "{body}");
@@ -154,6 +151,35 @@ async fn leaders_are_transferred_pinned_and_unpinned() {
             "{path} {body}"
         );
     }
+}
+
+/// Requests a transfer of p0 to n2, whose replica lags for `lags_for` reports.
+async fn transfer_to_lagging_replica(lags_for: usize) -> (u16, Value) {
+    let fake = three();
+    let set_last = |last| fake.report(1, |status| status.replicas[0].last = last);
+    set_last(5_000);
+    let reports = async {
+        for number in 1.. {
+            tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+            (1..=3).for_each(|node| fake.report(node, |_| {}));
+            if number == lags_for {
+                assert!(fake.group_changes.lock().unwrap().is_empty(), "a transfer blocks writes until it ends");
+                set_last(100);
+            }
+        }
+    };
+    tokio::select! {
+        answer = fake.send(Method::POST, "/cluster/partitions/p0/leader", r#"{"node": "n2"}"#) => answer,
+        () = reports => unreachable!("the reports never end"),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn transfer_to_lagging_replica_waits_until_it_has_caught_up() {
+    let (status, moved) = transfer_to_lagging_replica(20).await;
+    assert_eq!((status, &moved["leader"], &moved["from"]), (200, &json!("n2"), &json!("n1")), "{moved}");
+    let (status, refused) = transfer_to_lagging_replica(usize::MAX).await;
+    assert!(status == 409 && refused["message"].as_str().unwrap().contains("not caught up"), "{refused}");
 }
 
 #[tokio::test]
