@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! <data>/IDENTITY   JSON, see [`Identity`]
+//! <data>/IDENTITY.tmp  the id of the disk while the node joins; see [`PendingDataDir`]
 //! <data>/LOCK       locked while a process uses the directory
 //! <data>/START      number of the node's last start
 //! <data>/FOUNDED-AT peer address at which the node founded a cluster from an empty directory
@@ -157,21 +158,17 @@ impl DataDir {
     /// # Errors
     /// A refusal writes nothing. The next call completes an interrupted initialization.
     pub fn open_or_create(path: &Path, expected: &Expected) -> Result<Self, DataDirError> {
-        if !(1..=PARTITIONS_MAX).contains(&expected.partitions) {
-            return Err(DataDirError::PartitionCountInvalid {
-                path: path.to_path_buf(),
-                expected: expected.partitions,
-            });
-        }
+        check_partitions(path, expected)?;
         let found = inspect(path)?;
         if let Some(identity) = &found {
             check(path, identity, expected)?;
         } else {
             create_dir(path).map_err(|error| io_error("create", path, error))?;
         }
-        let lock_path = path.join("LOCK");
-        let lock = files::try_lock(&lock_path).map_err(|error| io_error("lock", &lock_path, error))?;
-        let lock = lock.ok_or_else(|| DataDirError::InUse { path: path.to_path_buf() })?;
+        Self::open_locked(path, expected, lock(path)?)
+    }
+
+    fn open_locked(path: &Path, expected: &Expected, lock: File) -> Result<Self, DataDirError> {
         // Another process may have initialized the directory before this one took the lock.
         let found = inspect(path)?;
         let is_new = found.is_none();
@@ -272,6 +269,74 @@ impl DataDir {
     pub fn state_dir(&self) -> PathBuf {
         self.path.join("state")
     }
+}
+
+/// An empty, locked directory of a node that has yet to join or found a cluster.
+///
+/// The cluster recognizes a node by the id of its disk. That id is durable before the cluster sees it, so a node that fails during
+/// its join returns as the same member.
+#[derive(Debug)]
+pub struct PendingDataDir {
+    path: PathBuf,
+    store_uuid: String,
+    lock: File,
+}
+
+#[derive(Serialize, Deserialize)]
+struct PendingIdentity {
+    store_uuid: String,
+    address: String,
+}
+
+impl PendingDataDir {
+    /// Creates and locks the directory, and stores `store_uuid` unless an earlier start at the peer address `address` stored one.
+    ///
+    /// # Errors
+    /// Fails if the directory is not empty, is in use or cannot be written.
+    pub fn reserve(path: &Path, store_uuid: &str, address: &str) -> Result<Self, DataDirError> {
+        DataDir::prepare(path)?;
+        let lock = lock(path)?;
+        // Another process may have initialized the directory before this one took the lock.
+        DataDir::prepare(path)?;
+        // Writing `IDENTITY` consumes this file, so a node that loses its data later cannot return as the same member.
+        let file = path.join("IDENTITY.tmp");
+        let content = files::read_optional(&file).map_err(|error| io_error("read", &file, error))?;
+        let stored = content.and_then(|content| serde_json::from_slice::<PendingIdentity>(&content).ok());
+        // Machines that are cloned from one image have the same file, but must not become the same member.
+        let pending = stored
+            .filter(|stored| stored.address == address)
+            .unwrap_or_else(|| PendingIdentity { store_uuid: store_uuid.to_owned(), address: address.to_owned() });
+        let content = serde_json::to_vec(&pending).expect("strings are valid JSON");
+        files::write_synced(&file, &content).map_err(|error| io_error("write", &file, error))?;
+        Ok(Self { path: path.to_path_buf(), store_uuid: pending.store_uuid, lock })
+    }
+
+    #[must_use]
+    pub fn store_uuid(&self) -> &str {
+        &self.store_uuid
+    }
+
+    /// Writes the identity, with the reserved id in place of [`Expected::store_uuid_if_new`].
+    ///
+    /// # Errors
+    /// See [`DataDir::open_or_create`].
+    pub fn open(self, expected: Expected) -> Result<DataDir, DataDirError> {
+        check_partitions(&self.path, &expected)?;
+        DataDir::open_locked(&self.path, &Expected { store_uuid_if_new: self.store_uuid, ..expected }, self.lock)
+    }
+}
+
+fn lock(path: &Path) -> Result<File, DataDirError> {
+    let file = path.join("LOCK");
+    let lock = files::try_lock(&file).map_err(|error| io_error("lock", &file, error))?;
+    lock.ok_or_else(|| DataDirError::InUse { path: path.to_path_buf() })
+}
+
+fn check_partitions(path: &Path, expected: &Expected) -> Result<(), DataDirError> {
+    if (1..=PARTITIONS_MAX).contains(&expected.partitions) {
+        return Ok(());
+    }
+    Err(DataDirError::PartitionCountInvalid { path: path.to_path_buf(), expected: expected.partitions })
 }
 
 /// Makes builds below feature level `level` refuse the directory at `path`, durably. Never lowers the format.

@@ -22,6 +22,14 @@ pub(crate) fn write_atomic(path: &Path, content: &[u8]) -> io::Result<()> {
     sync_parent(path)
 }
 
+/// Durably writes a file in place. A crash may leave it incomplete.
+pub(crate) fn write_synced(path: &Path, content: &[u8]) -> io::Result<()> {
+    let mut file = File::create(path)?;
+    file.write_all(content)?;
+    file.sync_all()?;
+    sync_parent(path)
+}
+
 /// Durably creates a missing directory with [`PRIVATE_MODE`]. Missing parents get the default mode.
 pub(crate) fn create_dir(path: &Path) -> io::Result<()> {
     create_dir_with_mode(path, PRIVATE_MODE)

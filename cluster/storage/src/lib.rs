@@ -36,7 +36,9 @@ mod watermark;
 mod data_dir;
 mod format_guard;
 
-pub use data_dir::{DataDir, DataDirError, Expected, IDENTITY_FORMAT, Identity, mark_second_cluster, raise_format};
+pub use data_dir::{
+    DataDir, DataDirError, Expected, IDENTITY_FORMAT, Identity, PendingDataDir, mark_second_cluster, raise_format,
+};
 pub use database::OPEN_FILES_MAX;
 pub use error::StorageError;
 pub use fjall_log::{FjallLog, FjallLogSettings};

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, fs, os::unix::fs::PermissionsExt, path::Path};
 
-use abide_storage::{DataDir, DataDirError, Expected};
+use abide_storage::{DataDir, DataDirError, Expected, PendingDataDir};
 
 fn expected() -> Expected {
     Expected {
@@ -127,4 +127,20 @@ fn errors_name_cause_path_and_remedy() {
     for part in [dir.path().to_str().unwrap(), "`new-cluster`", "`mine`", "correct the directory"] {
         assert!(error.contains(part), "{error}");
     }
+}
+
+#[test]
+fn pending_directory_keeps_its_id_until_it_has_an_identity() {
+    let folder = tempfile::tempdir().unwrap();
+    let dir = folder.path().join("data");
+    let reserve = |store_uuid, address| PendingDataDir::reserve(&dir, store_uuid, address);
+    assert_eq!(reserve("first", "a:1").unwrap().store_uuid(), "first");
+    assert_eq!(reserve("clone", "b:1").unwrap().store_uuid(), "clone");
+    let pending = reserve("restart", "b:1").unwrap();
+    assert_eq!(reserve("concurrent", "c:1").unwrap_err().code(), "DD001");
+    assert_eq!(pending.open(expected()).unwrap().identity().store_uuid, "clone");
+    assert_eq!(reserve("late", "b:1").unwrap_err().code(), "DD007");
+
+    fs::remove_file(dir.join("IDENTITY")).unwrap();
+    assert_eq!(reserve("wiped", "b:1").unwrap().store_uuid(), "wiped");
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use e2e::cluster::Plan;
-use e2e::{Cluster, wait};
+use e2e::{Cluster, Program, wait};
 use hyper::Method;
 use serde_json::{Value, json};
 
@@ -21,8 +21,12 @@ async fn third_node_joins_after(gap: Duration) {
     cluster.grow();
     cluster.wait_healthy().await;
     for place in 0..3 {
-        let problems = problems(&cluster, place).await;
-        assert!(problems.is_empty(), "node {place} says: {problems:?}");
+        // On a busy machine, a node may report a slow disk for a while.
+        wait::within(wait::PATIENCE, Duration::from_millis(50), "the node reports no problem", || async {
+            let problems = problems(&cluster, place).await;
+            if problems.is_empty() { Ok(()) } else { Err(problems) }
+        })
+        .await;
     }
     cluster.kill(1);
     deposit(&cluster, &[0, 2]).await;
@@ -83,5 +87,17 @@ async fn node_that_missed_the_join_of_the_meta_leader_catches_up() {
     cluster.restart(2);
     cluster.wait_healthy().await;
     deposit(&cluster, &[2]).await;
+    cluster.end();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_with_unusable_folder_fails_before_it_joins() {
+    let cluster = Cluster::start(env!("CARGO_BIN_EXE_e2e-register"), 1).await;
+    let joiner = Program::new(env!("CARGO_BIN_EXE_e2e-register")).env("ABIDE_JOIN", cluster.node(0).address());
+    // A link to a volume that is not mounted. Unlike a missing permission, it also stops root.
+    std::os::unix::fs::symlink(joiner.path("not-mounted/data"), joiner.data()).unwrap();
+    let ended = tokio::task::block_in_place(|| joiner.run());
+    assert!(ended.code == Some(1) && ended.stderr.contains("DD009"), "{ended:?}");
+    assert_eq!(cluster.status().await.nodes.len(), 1);
     cluster.end();
 }

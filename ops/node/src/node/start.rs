@@ -42,7 +42,8 @@ use abide_peer::{PeerSettings, Peers, ProtocolRange, TlsFiles, TlsMode, TlsSetti
 use abide_remote::{CallerSettings, SigningIdentity};
 use abide_sdk::Registry;
 use abide_storage::{
-    DataDir, Expected, FjallLog, FjallLogSettings, FjallState, FjallStateSettings, FormatGuard, Identity, next_start,
+    DataDir, Expected, FjallLog, FjallLogSettings, FjallState, FjallStateSettings, FormatGuard, Identity,
+    PendingDataDir, next_start,
 };
 
 use super::disk::DataDisk;
@@ -140,11 +141,12 @@ fn identify(
     let (service, transport) =
         (PeerService::new(driver.clone(), health.clone(), known.is_none()), Transport::default());
     let store_uuid = known.as_ref().map_or_else(|| format!("{:032x}", random::u128()), |of| of.store_uuid.clone());
-    // The number of this start must be durable before peers see it. A joining node has no directory or id yet.
+    // The number of this start must be durable before peers see it. A joining node has no id yet.
     let clock = clock::system().0;
     let (opened, start) = match &known {
         Some(_) => {
-            let data = open_data(config, None, &store_uuid)?;
+            let data =
+                DataDir::open_or_create(&config.data, &expected_data(config, None, known.as_ref(), &store_uuid))?;
             data.check_may_serve()?;
             DataDisk::new(config).make_room();
             let start = data.begin_start(clock)?;
@@ -164,15 +166,16 @@ fn identify(
     let peers =
         start_peers(peer_settings, runtimes.peers.handle(), at_peer, &info, known.as_ref(), start, service.clone())?;
     transport.set(peers.clone());
-    let joined = match &known {
-        None => join_or_found(config, runtimes, &peers, service.callers(), &info)?,
-        Some(_) => None,
-    };
-    service.settle();
+    let mut joined = None;
     let data = match opened {
         Some(data) => data,
         None => {
-            let data = open_data(config, joined.as_ref(), &info.store_uuid)?;
+            // The folder comes first, because each start that joins and then fails would leave a member behind.
+            let pending = PendingDataDir::reserve(&config.data, &info.store_uuid, &info.address)?;
+            info.store_uuid = pending.store_uuid().to_owned();
+            joined = join_or_found(config, runtimes, &peers, service.callers(), &info)?;
+            service.settle();
+            let data = pending.open(expected_data(config, joined.as_ref(), None, &info.store_uuid))?;
             if joined.is_none() {
                 data.record_founding(&info.address)?;
             }
@@ -458,24 +461,22 @@ fn introduction(info: &NodeInfo) -> Join {
     Join { store_uuid, address, zone, build, features }
 }
 
-fn open_data(config: &Config, joined: Option<&Joined>, store_uuid: &str) -> Result<DataDir, StartError> {
-    let known = DataDir::peek_identity(&config.data)?;
-    let partitions = match (joined, &known) {
+fn expected_data(config: &Config, joined: Option<&Joined>, known: Option<&Identity>, store_uuid: &str) -> Expected {
+    let partitions = match (joined, known) {
         (Some(joined), _) => joined.partitions,
         // A joined node has the partitions of its cluster.
         (None, Some(known)) if known.node_id != u64::from(FOUNDER.0) => known.partitions,
         (None, Some(known)) => config.required_partitions().unwrap_or(known.partitions),
         (None, None) => config.partitions,
     };
-    let expected = Expected {
+    Expected {
         cluster: joined.map(|joined| joined.cluster_id.clone()),
         node: joined.map(|joined| u64::from(joined.node)),
         partitions,
         cluster_id_if_new: format!("cl_{:032x}", random::u128()),
         node_id_if_new: u64::from(FOUNDER.0),
         store_uuid_if_new: store_uuid.to_owned(),
-    };
-    Ok(DataDir::open_or_create(&config.data, &expected)?)
+    }
 }
 
 fn host_settings(config: &Config, partitions: u32) -> HostSettings {
