@@ -65,6 +65,9 @@ pub struct NodeRow {
     /// Log time at which it joined.
     #[prost(uint64, tag = "3")]
     pub joined_at: u64,
+    /// Whether the cluster removes this draining node once it is dead and empty.
+    #[prost(bool, tag = "4")]
+    pub replaced: bool,
 }
 
 impl NodeRow {

@@ -5,10 +5,12 @@
 
 mod access;
 mod addresses;
+mod caught_up;
 mod connect;
 mod gauges;
 mod lookups;
 mod names;
+mod published;
 mod quotas;
 mod ready;
 mod space;
@@ -17,7 +19,7 @@ pub mod wire;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
@@ -117,6 +119,8 @@ struct ClusterInner {
     names: names::OwnNames,
     space: space::SpaceState,
     leader_reports: ready::LeaderReports,
+    /// Whether [`Cluster::check_caught_up`] has passed since the start.
+    has_caught_up: AtomicBool,
     /// The expiry of each listener's certificate, in ms since the Unix epoch.
     certificates: Mutex<BTreeMap<String, u64>>,
     changes: Changes,
@@ -236,6 +240,7 @@ impl Cluster {
             names: names::OwnNames::default(),
             space: space::SpaceState::default(),
             leader_reports: ready::LeaderReports::default(),
+            has_caught_up: AtomicBool::new(false),
             certificates: Mutex::default(),
             changes: Changes::new(),
         }))
@@ -533,6 +538,10 @@ impl Cluster {
         let pace = pace.collect();
         all.insert(node, LastStatus { at, status: Arc::new(status), connected, clock, pace });
         self.0.space.note(&all);
+    }
+
+    pub(crate) fn is_alive(&self, node: NodeId) -> bool {
+        node == self.0.node || self.all_statuses().get(&node).is_some_and(|report| report.is_alive(Instant::now()))
     }
 
     /// Returns the last status report of every node.

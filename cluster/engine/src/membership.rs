@@ -6,7 +6,8 @@
 //!
 //! The first node founds the cluster as the only voter of every partition and of meta. A node with an empty folder founds a
 //! cluster only if no node that it contacts knows of one ([`join`]). Further nodes start with `--join` and an empty folder. They
-//! contact any member and receive a node id and the addresses of the other members.
+//! contact any member and receive a node id and the addresses of the other members. A node that joins at the address of a dead member
+//! takes its place ([`replace`]).
 //!
 //! Nodes exchange addresses several times a second. An address from a node's latest process overrides the meta tables, because
 //! meta may need the moved nodes to elect a leader. A node also connects to members that joined while it was away, because one
@@ -60,6 +61,7 @@ pub mod announce;
 pub mod controller;
 pub mod fitness;
 pub mod join;
+pub mod replace;
 mod service;
 mod wildcard;
 

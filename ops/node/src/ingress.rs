@@ -268,7 +268,8 @@ impl IngressState {
         let mut answer = match answered {
             Ok(answer) => answer,
             Err(error) => {
-                let error = error.during_deploy(&self.engine);
+                // Boxed, so that the future of every other request stays small.
+                let error = Box::pin(error.during_deploy(&self.engine, &self.directories)).await;
                 if let Some(rejection) = error.class().rejection {
                     self.rejections.count(rejection);
                 }

@@ -146,6 +146,16 @@ impl Load {
         (0..ACCOUNTS).map(|account| self.office.account(account)).collect()
     }
 
+    /// Waits until more than `count` operations were acknowledged. The time that this takes depends on the machine.
+    pub async fn until_acknowledged(&self, count: usize) {
+        wait::within(wait::PATIENCE, Duration::from_millis(100), "the load is large enough", || async {
+            let operations = self.recorder().history().operations;
+            let done = operations.iter().filter(|operation| matches!(operation.outcome, Outcome::Done(_))).count();
+            if done > count { Ok(()) } else { Err(done) }
+        })
+        .await;
+    }
+
     /// Lets clients finish their operations and returns the history.
     ///
     /// Transfers with an unknown outcome are retried so that balances can be checked. Panics if one remains unknown.

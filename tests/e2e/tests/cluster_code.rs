@@ -1,10 +1,11 @@
-//! After an upgrade drops their code, flows finish on a node that still has it, regardless of the partition leader.
+//! Code that only some nodes have: the old code of flows after an upgrade, and a deployment that was just registered.
 
 use std::time::Duration;
 
 use e2e::cluster::Plan;
-use e2e::{Cli, Cluster, ledger, wait};
-use serde_json::Value;
+use e2e::played::Played;
+use e2e::{Cli, Cluster, Http, ledger, wait};
+use serde_json::{Value, json};
 
 const FIRST: &str = env!("CARGO_BIN_EXE_e2e-build-1");
 const SECOND: &str = env!("CARGO_BIN_EXE_e2e-build-2");
@@ -98,5 +99,38 @@ async fn flows_finish_on_the_node_that_has_their_code() {
         let _ = cli.run(&format!("invocations resume {id}"));
     }
     tokio::time::timeout(Duration::from_secs(60), finish(&cluster, &later)).await.unwrap();
+    cluster.end();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn registered_service_gets_404_on_no_node() {
+    let mut cluster = Plan::new(FIRST).env("ABIDE_PARTITIONS", "1").start(3).await;
+    let register = async |admin: &Http, name: &str| {
+        let services = [json!({ "name": name, "ty": "VIRTUAL_OBJECT", "handlers": [{ "name": "add" }] })];
+        let manifest = json!({ "protocolMode": "BIDI_STREAM", "minProtocolVersion": 5, "maxProtocolVersion": 6, "services": services });
+        let played = Played::start(&manifest).await;
+        assert_eq!(admin.json("/deployments", json!({ "uri": played.uri })).expect().await.status, 201);
+    };
+    let send = |ingress: &Http, name: &str| ingress.json(&format!("/{name}/k/add/send?delay=1h"), 1).expect();
+
+    let leader = cluster.leader_of("meta").await;
+    let follower = (leader + 1) % 3;
+    let (admin, ingress) = (cluster.node(leader).admin.clone(), cluster.node(follower).ingress.clone());
+    for name in ["First", "Second", "Third"] {
+        register(&admin, name).await;
+        assert_eq!(send(&ingress, name).await.status, 202, "{name}");
+    }
+
+    // A node that was away during the registration may ask its clients to retry.
+    cluster.pause(follower);
+    register(&admin, "Paused").await;
+    let early = tokio::spawn(send(&ingress, "Paused"));
+    cluster.resume(follower);
+    assert!(matches!(early.await.unwrap().status, 202 | 503));
+    cluster.kill(follower);
+    register(&admin, "Killed").await;
+    cluster.restart(follower);
+    assert!(matches!(send(&ingress, "Killed").await.status, 202 | 503));
+    assert_eq!(send(&ingress, "Unknown").await.status, 404);
     cluster.end();
 }

@@ -1,44 +1,67 @@
-//! A node that lost its disk joins as a new node, and the CLI replaces the old one.
+//! A node that lost its disk joins as a new node and replaces the old one.
 
 use std::time::Duration;
 
+use e2e::cluster::Plan;
 use e2e::load::{Load, Mix};
 use e2e::random::Random;
 use e2e::{Cli, Cluster, verdict, wait};
 
+async fn until_removed(cluster: &Cluster, id: &str) {
+    wait::until(&format!("{id} is removed"), || async {
+        let nodes = cluster.status_of(0).await?.nodes;
+        if nodes.iter().any(|node| node.id == id && node.is_removed()) { Ok(()) } else { Err(format!("{nodes:?}")) }
+    })
+    .await;
+}
+
+/// A rollout stops the next node as soon as the restarted one is ready.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn wiped_node_joins_as_new_one() {
+async fn wiped_node_is_ready_once_it_has_replaced_the_old_one() {
     let mut random = Random::from_environment();
     let mut cluster = Cluster::start(env!("CARGO_BIN_EXE_e2e-register"), 3).await;
     let load = Load::start(cluster.doors(), Mix::default(), &mut random).await;
-    tokio::time::sleep(Duration::from_secs(2)).await;
-    let status = cluster.status().await;
-    let old = cluster.id(&status, 2).unwrap();
+    load.until_acknowledged(50).await;
+    let old = cluster.id(&cluster.status().await, 2).unwrap();
     cluster.stop(2);
     cluster.wipe(2);
     cluster.restart(2);
-    let new = wait::until("the wiped node is a new one", || async {
-        let status = cluster.status_of(0).await?;
-        cluster.id(&status, 2).filter(|id| *id != old).ok_or(format!("{:?}", status.nodes))
+    wait::within(wait::PATIENCE, Duration::from_millis(20), "the wiped node is ready", || async {
+        let answer = cluster.node(2).admin.get("/ready").expect().await;
+        if answer.status == 200 { Ok(()) } else { Err(answer) }
     })
     .await;
-    let cli = Cli::at(env!("CARGO_BIN_EXE_e2e-abide"), &cluster.node(0).admin, &cluster.node(0).ingress);
-    cli.ok(&format!("cluster nodes replace {old} --wait --yes"));
-    let healthy = cluster.wait_healthy().await;
-    let status = cluster.status().await;
-    assert!(status.nodes.iter().all(|node| node.id != old || node.is_removed()), "{:?}", status.nodes);
-    for partition in &status.partitions {
-        assert!(partition.members.voters.contains(&new), "{partition:?}");
+    cluster.kill(1);
+    for partition in cluster.status_of(2).await.unwrap().partitions {
         assert!(!partition.members.voters.contains(&old), "{partition:?}");
     }
-    e2e::report(&format!("cluster_wipe: {old} became {new}; complete {healthy:?} after the old one was replaced"));
-    // With another node down, the quorum needs the new node.
-    cluster.kill(1);
-    tokio::time::sleep(Duration::from_secs(3)).await;
+    for account in 0..32 {
+        let path = format!("/Account/late-{account}/deposit");
+        assert_eq!(cluster.node(2).ingress.json(&path, 1).key("once").ok::<i64>().await, 1);
+    }
+    until_removed(&cluster, &old).await;
     cluster.restart(1);
     cluster.wait_healthy().await;
     let (history, verdict) = verdict::conclude(load, &cluster.node(2).ingress, &cluster.ledger()).await;
     e2e::report(&format!("{}\n{:#?}", verdict.summary(), history.failures_by_kind()));
     assert!(verdict.is_good());
+    cluster.end();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dead_node_is_removed_after_one_request_to_replace_it() {
+    let plan = Plan::new(env!("CARGO_BIN_EXE_e2e-register")).env("ABIDE_PARTITIONS", "2");
+    let mut cluster = plan.start(3).await;
+    let old = cluster.id(&cluster.status().await, 2).unwrap();
+    cluster.kill(2);
+    let cli = Cli::at(env!("CARGO_BIN_EXE_e2e-abide"), &cluster.node(0).admin, &cluster.node(0).ingress);
+    wait::until("the node counts as dead", || async {
+        let told = cli.run(&format!("cluster nodes replace {old} --yes"));
+        if told.code == 0 { Ok(()) } else { Err(told) }
+    })
+    .await;
+    cluster.grow();
+    until_removed(&cluster, &old).await;
+    cluster.wait_healthy().await;
     cluster.end();
 }

@@ -52,7 +52,7 @@ impl MemberChanges<'_> {
         }
     }
 
-    /// The machine returns as a new node, and the operator removes the old one.
+    /// The machine returns as a new node, which replaces the old one. In half of the seeds, the operator removes the old one too.
     async fn lose_disks(&mut self, place: usize) {
         let lost = self.cluster.replace_disks(place, self.scenario.has(Canary::AmnesiacVote));
         self.cluster.start(place);
@@ -60,6 +60,12 @@ impl MemberChanges<'_> {
         tracing::info!(place, %node, "disks lost");
         self.monitor.count("lost disks");
         self.monitor.lock().consensus.lose(node);
+        if self.scenario.seed.is_multiple_of(2) && !self.scenario.has(Canary::AmnesiacVote) {
+            while !self.is_removed(node) {
+                sleep(RETRY_INTERVAL).await;
+            }
+            return;
+        }
         self.set_state(node, NodeState::Draining).await;
         while self.monitor.lock().holds_data(node) {
             sleep(RETRY_INTERVAL).await;
@@ -107,7 +113,16 @@ impl MemberChanges<'_> {
     }
 
     async fn set_state(&mut self, node: NodeId, state: NodeState) {
-        self.order(MetaAction::SetNodeState(SetNodeState { node: node.0, state: state as i32 })).await;
+        let action = MetaAction::SetNodeState(SetNodeState { node: node.0, state: state as i32 });
+        // The cluster may remove a lost node first, and then refuses every other state.
+        while !self.is_removed(node) && !self.try_order(action.clone()).await {
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    fn is_removed(&self, node: NodeId) -> bool {
+        let mut views = (0..self.cluster.len()).filter_map(|place| self.cluster.known(place));
+        views.any(|view| view.wanted().nodes.get(&node).is_some_and(|row| row.state() == NodeState::Removed))
     }
 
     async fn order(&mut self, action: MetaAction) {
@@ -124,3 +139,6 @@ impl MemberChanges<'_> {
         matches!(answer.await, Ok(Ok(Answer::Done)))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -55,6 +55,7 @@ fn carry_out<V: View>(txn: &mut Txn<'_, V>, action: MetaAction) -> Result<Answer
         (Some(cluster), MetaAction::Join(order)) => join::carry_out(txn, cluster, order),
         (Some(cluster), MetaAction::Announce(order)) => announce::carry_out(txn, &cluster, order),
         (Some(_), MetaAction::SetNodeState(order)) => node_state::carry_out(txn, order),
+        (Some(_), MetaAction::ReplaceNode(node)) => node_state::replace(txn, NodeId(node)),
         (Some(_), MetaAction::Place(order)) => place::carry_out(txn, &order),
         (Some(_), MetaAction::Pin(order)) => pin::carry_out(txn, order),
         (Some(_), MetaAction::SetSetting(order)) => setting::carry_out(txn, order),

@@ -8,7 +8,7 @@ use crate::cluster::{DeploymentRow, NodeInfo, NodeState};
 /// An order that changes the cluster's nodes, placements or settings.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct MetaOrder {
-    #[prost(oneof = "MetaAction", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(oneof = "MetaAction", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
     pub action: Option<MetaAction>,
 }
 
@@ -43,6 +43,9 @@ pub enum MetaAction {
     Undeploy(Undeploy),
     #[prost(message, tag = "11")]
     Access(AccessOrder),
+    /// Drains the node with this number, and marks it as [replaced](crate::table::NodeRow::replaced). Needs feature level 13.
+    #[prost(uint32, tag = "12")]
+    ReplaceNode(u32),
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -196,6 +199,7 @@ mod tests {
                 vec![0x4a, 5, 0x0a, 1, b'd', 24, 2],
             ),
             (MetaAction::Undeploy(Undeploy { id: "d".into() }), vec![0x52, 3, 0x0a, 1, b'd']),
+            (MetaAction::ReplaceNode(3), vec![0x60, 3]),
         ] {
             let order = MetaOrder::new(action);
             assert_eq!(order.encode_to_vec(), expected);

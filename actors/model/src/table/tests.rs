@@ -327,7 +327,7 @@ fn golden_cluster() {
     let cluster = ClusterRow { cluster_id: "c".into(), partitions: 8, last_node: 3, features: 2, created_at: 9 };
     assert_eq!(Cluster::encode_value(&cluster).as_ref(), [1, 0x0a, 1, b'c', 16, 8, 24, 3, 32, 2, 40, 9]);
     let info = NodeInfo { store_uuid: "u".into(), features: 2, ..NodeInfo::default() };
-    let node = NodeRow { info: Some(info), state: NodeState::Removed as i32, joined_at: 9 };
+    let node = NodeRow { info: Some(info), state: NodeState::Removed as i32, joined_at: 9, replaced: false };
     assert_eq!(Nodes::encode_value(&node).as_ref(), [1, 0x0a, 5, 0x0a, 1, b'u', 56, 2, 16, 2, 24, 9]);
     let placement = PlacementRow {
         replicas: vec![1, (1 << 32) | 2],

@@ -67,6 +67,10 @@ pub async fn until_known(cluster: &Cluster, partitions: u32) {
         // Poll, because status reports do not wake watchers.
         tokio::time::sleep(KNOWN_POLL_INTERVAL).await;
     }
+    // Deployments may have been registered while the node was away.
+    if !cluster.is_alone() {
+        cluster.until_published_here(until).await;
+    }
 }
 
 #[cfg(test)]

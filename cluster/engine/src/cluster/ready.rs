@@ -82,11 +82,17 @@ impl Cluster {
         partitions.map(|id| (id, leaders.get(&id).map_or_else(|| unreported(id), assess))).collect()
     }
 
-    /// Checks that each of the cluster's `partitions` would accept a new invocation from this node.
+    /// Checks that each of the cluster's `partitions` would accept a new invocation from this node, and that the node has caught up
+    /// since its start.
     ///
     /// # Errors
     /// Returns the reason why requests would fail. It names no nodes, because probes need no credentials.
     pub fn check_ready(&self, partitions: u32) -> Result<(), String> {
+        self.check_serving(partitions)?;
+        self.check_caught_up(partitions)
+    }
+
+    fn check_serving(&self, partitions: u32) -> Result<(), String> {
         let all = || (0..partitions).map(PartitionId);
         let stopped = self.availability(all()).iter().filter(|(_, state)| !state.serves).count();
         if stopped > 0 {
@@ -114,7 +120,7 @@ mod tests {
     /// Returns the view of n1 in a cluster of three nodes with one partition.
     fn led_by(leader: u32) -> Cluster {
         let cluster = Cluster::new(NodeId(1));
-        assert!(cluster.check_ready(1).is_err());
+        assert!(cluster.check_serving(1).is_err());
         (1..=3).for_each(|node| report(&cluster, node, node == leader));
         cluster
     }
@@ -124,9 +130,9 @@ mod tests {
         for leader in 1..=3 {
             let cluster = led_by(leader);
             cluster.silent(NodeId(2));
-            assert_eq!(cluster.check_ready(1), Ok(()));
+            assert_eq!(cluster.check_serving(1), Ok(()));
             cluster.silent(NodeId(3));
-            assert!(cluster.check_ready(1).unwrap_err().contains("1 of 1 partitions"));
+            assert!(cluster.check_serving(1).unwrap_err().contains("1 of 1 partitions"));
         }
     }
 
@@ -136,10 +142,10 @@ mod tests {
         for is_ready in [true, false] {
             tokio::time::advance(ELECTION_MAX / 2).await;
             report(&cluster, 3, false);
-            assert_eq!(cluster.check_ready(1).is_ok(), is_ready);
+            assert_eq!(cluster.check_serving(1).is_ok(), is_ready);
         }
         report(&cluster, 3, true);
-        assert_eq!(cluster.check_ready(1), Ok(()));
+        assert_eq!(cluster.check_serving(1), Ok(()));
     }
 
     #[tokio::test(start_paused = true)]
@@ -147,7 +153,7 @@ mod tests {
         for (leader, is_ready) in [(1, false), (2, true)] {
             let cluster = led_by(leader);
             cluster.set_space(DiskSpace { free: 1, reserve: 100, total: 400 });
-            assert_eq!(cluster.check_ready(1).is_ok(), is_ready);
+            assert_eq!(cluster.check_serving(1).is_ok(), is_ready);
         }
     }
 }

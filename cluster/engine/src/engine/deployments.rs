@@ -14,12 +14,12 @@ use abide_model::table::{DeploymentRow, ServiceOverrides};
 use abide_remote::discovery::{Discovered, DiscoveryError, discover};
 use abide_remote::{Endpoint, InvalidUri, Manifest, ManifestError};
 use abide_sdk::service::Kind;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::Engine;
 use crate::request::EngineError;
 
-/// Maximum time a registration waits for this node to publish the new services.
+/// Maximum time a registration waits for this node to publish the new services, and then again for the other nodes.
 const PUBLISH_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -102,7 +102,7 @@ impl Engine {
         self.0.cluster.wanted().deployments.get(deployment).map(|row| row.revision)
     }
 
-    /// Registers a deployment and waits until this node offers its services. A known deployment changes only with
+    /// Registers a deployment and waits until all live nodes offer its services. A known deployment changes only with
     /// `force`.
     pub async fn register(&self, new: NewDeployment) -> Result<Registered, DeploymentError> {
         let wanted = self.0.cluster.wanted();
@@ -111,6 +111,8 @@ impl Engine {
         let known =
             wanted.deployments.iter().find(|(_, row)| row.uri == uri).map(|(id, row)| (id.clone(), row.clone()));
         if let Some((id, row)) = known.clone().filter(|_| !new.force) {
+            // The first request may still be waiting.
+            self.until_in_effect_elsewhere().await;
             return Ok(Registered { id, row, known: true });
         }
         let Discovered { manifest, json, sdk } = self.discover(&uri, new.http1, &new.headers).await?;
@@ -213,7 +215,7 @@ impl Engine {
         Ok(discover(&endpoint).await?)
     }
 
-    /// Stores the deployment in the meta group and waits until this node has applied it.
+    /// Stores the deployment in the meta group and waits until all live nodes have applied it.
     async fn deploy(
         &self,
         id: String,
@@ -234,6 +236,7 @@ impl Engine {
         let row = row.ok_or_else(|| {
             refused(CONFLICT.0, "the change is stored, but this node has not applied it yet: check again later")
         })?;
+        self.until_in_effect_elsewhere().await;
         Ok(Registered { id, row, known })
     }
 
@@ -241,7 +244,30 @@ impl Engine {
     pub async fn unregister(&self, id: &str) -> Result<(), EngineError> {
         self.order_meta(MetaAction::Undeploy(Undeploy { id: id.to_owned() })).await?;
         self.until(|rows| (!rows.contains_key(id)).then_some(())).await;
+        self.until_in_effect_elsewhere().await;
         Ok(())
+    }
+
+    /// Waits until this node offers the services of all registrations that returned before this call. A request for an unknown
+    /// service must call this first, because a registration does not wait for a node that is unreachable.
+    ///
+    /// # Errors
+    /// Fails if no quorum of the meta group confirms that this node is up to date.
+    pub async fn confirm_deployments(&self) -> Result<(), EngineError> {
+        let cluster = &self.0.cluster;
+        if cluster.contacts().is_empty() {
+            return Ok(());
+        }
+        self.read_meta(|_| Ok(())).await?;
+        let is_published = cluster.until_published_here(Instant::now() + PUBLISH_TIME).await;
+        if is_published { Ok(()) } else { Err(Refusal::NotLeader.into()) }
+    }
+
+    /// Waits until the other live nodes have this node's deployments, for at most [`PUBLISH_TIME`].
+    async fn until_in_effect_elsewhere(&self) {
+        if !self.0.cluster.until_published_elsewhere(Instant::now() + PUBLISH_TIME).await {
+            tracing::warn!("a node lags behind the latest change of deployments; see `abide cluster status`");
+        }
     }
 
     /// Checks the manifest for conflicts with existing services.

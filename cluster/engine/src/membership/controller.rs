@@ -6,12 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use abide_model::codec;
-use abide_model::command::{Body, MetaAction, MetaOrder, PlaceReplicas, RaiseFeatures};
+use abide_model::command::{Body, MetaAction, MetaOrder, PlaceReplicas, RaiseFeatures, SetNodeState};
+use abide_model::effect::Answer;
 use abide_model::id::{Millis, NodeId, PartitionId, ReplicaId};
 use abide_model::table::NodeState;
 use abide_placement::{Action, GroupSeen, Liveness, PlanLimits, ReplicaProgress, Seen, Wanted, plan};
 use tokio::time::Instant;
 
+use super::replace;
 use crate::cluster::wire::{Frame, GroupChange, ReplicaStatus};
 use crate::cluster::{Cluster, FrameSender, LastStatus, Route};
 use crate::driver::PeerInput;
@@ -31,6 +33,8 @@ pub async fn run(engine: Engine, sender: Arc<dyn FrameSender>, stop: Stop) {
         }
         renew(&engine).await;
         let cluster = engine.cluster();
+        // A node may get its first probe long after its start, during an unrelated change of members.
+        let _ = cluster.check_caught_up(engine.partitions());
         let seen = tracker.observe(cluster, Instant::now());
         if cluster.route(PartitionId::META) != Route::Here {
             continue;
@@ -40,7 +44,18 @@ pub async fn run(engine: Engine, sender: Arc<dyn FrameSender>, stop: Stop) {
             tracing::debug!(?action, "placement step");
             execute(&engine, &*sender, action, &seen).await;
         }
+        remove_replaced(&engine, &wanted, &seen).await;
         raise_features(&engine, &wanted, &seen).await;
+    }
+}
+
+async fn remove_replaced(engine: &Engine, wanted: &Wanted, seen: &Seen) {
+    for node in replace::removable(wanted, seen) {
+        let order = SetNodeState { node: node.0, state: NodeState::Removed as i32 };
+        match engine.order_in(PartitionId::META, Body::Meta(MetaOrder::new(MetaAction::SetNodeState(order)))).await {
+            Ok(Answer::Done) => tracing::info!(%node, "removed a replaced node"),
+            result => tracing::debug!(%node, ?result, "the replaced node is not removed yet"),
+        }
     }
 }
 

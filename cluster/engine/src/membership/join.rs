@@ -15,7 +15,8 @@ use abide_peer::{Declined, Peers, RequestError};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::wildcard;
+use super::{replace, wildcard};
+use crate::cluster::Cluster;
 use crate::cluster::wire::{Join, Joined, NodeAddress, PeerRequest, PeerResponse, Request};
 use crate::engine::Engine;
 use crate::request::EngineError;
@@ -26,6 +27,8 @@ pub(super) const EMPTY: u32 = 4;
 
 /// Timeout of one join request.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time that an admitting node waits for its own tables to list the new member.
+const LISTING_TIMEOUT: Duration = Duration::from_secs(5);
 /// Total time a node tries to join.
 const JOIN_TIME: Duration = Duration::from_secs(60);
 pub(super) const PAUSE: Duration = Duration::from_millis(300);
@@ -221,10 +224,10 @@ pub(crate) async fn admit_node(engine: &Engine, join: Join) -> Result<Joined, Re
         return Err(Refusal::NotLeader);
     }
     let info = NodeInfo {
-        store_uuid: join.store_uuid,
-        address: join.address,
-        zone: join.zone,
-        build: join.build,
+        store_uuid: join.store_uuid.clone(),
+        address: join.address.clone(),
+        zone: join.zone.clone(),
+        build: join.build.clone(),
         features: join.features,
         ..NodeInfo::default()
     };
@@ -234,6 +237,8 @@ pub(crate) async fn admit_node(engine: &Engine, join: Join) -> Result<Joined, Re
         Answer::Refused(failure) => return Err(Refusal::Invalid(failure)),
         _ => return Err(Refusal::OutcomeUnknown),
     };
+    // The joining node repeats its request until it has a response, so a failure here cannot leave the replacement out.
+    replace_predecessors(engine, node, &join).await?;
     let wanted = engine.cluster().wanted();
     let cluster = &wanted.cluster;
     let others = wanted.nodes.keys().filter(|other| **other != node);
@@ -244,6 +249,31 @@ pub(crate) async fn admit_node(engine: &Engine, join: Join) -> Result<Joined, Re
         partitions: cluster.partitions,
         nodes: others.map(|other| NodeAddress { node: other.0, address: address(other), boot: 0 }).collect(),
     })
+}
+
+/// Returns a live member that has the address of the joining node. A lost machine counts as alive for its first two seconds.
+pub(super) fn live_member_at(cluster: &Cluster, join: &Join) -> Option<NodeId> {
+    replace::members_at(cluster, &join.address, &join.store_uuid).into_iter().find(|member| cluster.is_alive(*member))
+}
+
+/// Starts the replacement of the dead members at the address at which `node` has joined.
+async fn replace_predecessors(engine: &Engine, node: NodeId, join: &Join) -> Result<(), Refusal> {
+    let cluster = engine.cluster();
+    // Tables that list the new member also list all earlier ones.
+    let mut changes = cluster.changes();
+    let listed = async {
+        while !cluster.wanted().nodes.contains_key(&node) {
+            changes.changed().await.map_err(|_| Refusal::ShuttingDown)?;
+        }
+        Ok::<(), Refusal>(())
+    };
+    tokio::time::timeout(LISTING_TIMEOUT, listed).await.map_err(|_| Refusal::NotLeader)??;
+    let members = replace::members_at(cluster, &join.address, &join.store_uuid);
+    for dead in members.into_iter().filter(|member| *member < node && !cluster.is_alive(*member)) {
+        tracing::warn!(%node, %dead, address = join.address, "an empty node replaces the dead member at its address");
+        meta(engine, replace::order(&cluster.wanted(), dead)).await.map_err(refusal_of)?;
+    }
+    Ok(())
 }
 
 fn refusal_of(error: EngineError) -> Refusal {
@@ -284,7 +314,6 @@ mod tests {
     use abide_sdk::Registry;
 
     use super::*;
-    use crate::cluster::Cluster;
     use crate::driver::{DriverHandle, Event, Query};
     use crate::request::Retention;
 
@@ -300,6 +329,27 @@ mod tests {
         let engine = Engine::new(registry, driver, host.handle(), 1, retention, cluster, None);
         assert_eq!(admit_node(&engine, Join::default()).await.unwrap_err(), Refusal::NotLeader);
         assert!(events.events[0].try_recv().is_err(), "the request must not reach the driver");
+    }
+
+    #[tokio::test]
+    async fn address_of_live_member_is_taken_only_by_its_own_folder() {
+        let cluster = Cluster::new(NodeId(1));
+        let info = NodeInfo { store_uuid: "old".into(), address: "b:1".into(), ..NodeInfo::default() };
+        let nodes = [(NodeId(2), NodeRow { info: Some(info), ..NodeRow::default() })].into();
+        cluster.set_wanted(Wanted { nodes, ..Wanted::default() });
+        cluster.record_status(NodeId(2), crate::cluster::wire::NodeStatus::default());
+        let obstacle = |store_uuid: &str, address: &str| {
+            live_member_at(
+                &cluster,
+                &Join { store_uuid: store_uuid.into(), address: address.into(), ..Join::default() },
+            )
+        };
+        assert_eq!(
+            [obstacle("new", "b:1"), obstacle("old", "b:1"), obstacle("new", "c:1")],
+            [Some(NodeId(2)), None, None]
+        );
+        cluster.silent(NodeId(2));
+        assert_eq!(obstacle("new", "b:1"), None);
     }
 
     /// A founder may be killed between founding the cluster and storing the setting.

@@ -77,6 +77,14 @@ impl PeerService {
             return Err(decline(EMPTY, "the node belongs to no cluster yet"));
         }
         let engine = self.engine.get().ok_or_else(|| decline(NOT_READY, "the node is starting"))?;
+        if let PeerRequest::Join(join) = &ask
+            && let Some(member) = join::live_member_at(engine.cluster(), join)
+        {
+            return Err(decline(
+                NOT_READY,
+                &format!("{member} is alive and has the same peer address as the joining node"),
+            ));
+        }
         match ask {
             PeerRequest::Join(join) => Ok(join::admit_node(engine, join)
                 .await

@@ -119,9 +119,14 @@ fn of_node(view: &ClusterView, node: NodeId) -> Option<Problem> {
     if !view.is_alive(node) {
         let since = view.silent(node).map_or_else(String::new, |silent| format!(" for {}", span(silent)));
         let next = match state {
+            NodeState::Draining if view.is_empty(node) && view.wanted.nodes[&node].replaced => {
+                "it is replaced, and the cluster removes it".to_owned()
+            }
             NodeState::Draining if view.is_empty(node) => "it is empty: remove it".to_owned(),
             _ if is_needed_for_quorum(view, node) => {
-                "restart or reconnect it, because its replicas cannot be rebuilt without a quorum".to_owned()
+                "restart or reconnect it, because its replicas cannot be rebuilt without a quorum. If its disk is lost, stop the \
+                 other nodes, save each with `abide snapshot create --data`, and restore with `--newest-of-each`"
+                    .to_owned()
             }
             NodeState::Draining => view.stuck(node).unwrap_or_else(|| {
                 format!("its replicas are moving to other nodes: {} left", named(&view.left_on(node)))

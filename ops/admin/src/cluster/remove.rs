@@ -5,11 +5,12 @@
 //! | removed | done | done | done |
 //! | empty | removed | removed | removed, if it is dead; else 409 |
 //! | alive, not empty | 409: drain it first | 409 | 409: drain it |
-//! | dead, not empty | 409 | removed: its groups continue with their other replicas | drained; 202 while partitions remain |
+//! | dead, not empty | 409 | removed: its groups continue with their other replicas | drained, and removed in the background; 202 |
 //!
 //! A node cannot be removed while one of its groups has no leader, because data that only this node holds would be lost. The meta group
 //! makes the final decision and never removes the last active node.
 
+use abide_engine::membership;
 use abide_model::command::{MetaAction, PlaceReplicas};
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::table::{NodeState, PlacementRow};
@@ -57,7 +58,8 @@ async fn remove<H: ClusterControl>(
     Ok(answer::json(&details(&ClusterView::of(control.cluster()), node)))
 }
 
-/// Moves a dead node's replicas to other nodes, and removes it once it is empty. The client must repeat the request until then.
+/// Moves a dead node's replicas to other nodes, and removes it once it is empty. Below feature level 13, the client must repeat
+/// the request until then.
 async fn replace<H: ClusterControl>(State(control): State<H>, Path(id): Path<String>) -> Result<Response, AdminError> {
     let node = orders::node(&id)?;
     let view = ClusterView::of(control.cluster());
@@ -71,11 +73,16 @@ async fn replace<H: ClusterControl>(State(control): State<H>, Path(id): Path<Str
     match state {
         NodeState::Removed => {}
         _ if empty => set_state(&control, node, NodeState::Removed).await?,
-        NodeState::Active => set_state(&control, node, NodeState::Draining).await?,
-        NodeState::Draining => {}
+        NodeState::Draining if view.row(node)?.replaced => {}
+        NodeState::Active | NodeState::Draining => {
+            let shows = |wanted: &abide_placement::Wanted| {
+                wanted.nodes.get(&node).is_some_and(|row| row.state() != NodeState::Active)
+            };
+            orders::apply(&control, membership::replace::order(&view.wanted, node), shows).await?;
+        }
     }
     let view = ClusterView::of(control.cluster());
-    let done = empty || state == NodeState::Removed;
+    let done = empty || view.state(node) == Some(NodeState::Removed);
     let status = if done { StatusCode::OK } else { StatusCode::ACCEPTED };
     Ok(answer::json_with(status, &details(&view, node)))
 }
@@ -103,7 +110,7 @@ fn may_be_forced(view: &ClusterView, node: NodeId, force: bool) -> Result<(), Ad
     if !leaderless.is_empty() {
         return Err(AdminError::conflict(format!(
             "{node} cannot be removed: {} without a leader. Data that only {node} holds would be lost; restart it, \
-             or restore the cluster from a snapshot",
+             or save the other nodes with `abide snapshot create --data` and restore the cluster",
             named(&leaderless)
         )));
     }

@@ -175,7 +175,10 @@ fn replaced(details: &NodeDetails, style: &Style) -> String {
     if is_removed(&details.node) {
         return format!("{id} is removed\n");
     }
-    let how = format!("{}\nTo remove the node once it is empty, repeat this command or add --wait.", left(details));
+    let how = format!(
+        "{}\nFrom feature level 13, the cluster removes the node once it is empty. --wait does so at any level.",
+        left(details)
+    );
     format!("{id} is being replaced\n{}\n", style.paint(Tone::Faint, &how))
 }
 

@@ -7,6 +7,7 @@ use abide_model::id::InvocationId;
 use abide_model::limits;
 use http::StatusCode;
 
+use super::directory::DirectoryCache;
 use super::path::PathError;
 use crate::origin::OriginError;
 use crate::upload::UploadError;
@@ -138,14 +139,24 @@ pub(super) struct ErrorClass {
 }
 
 impl IngressError {
-    /// Turns the error for an unknown name into one that clients retry, if another node has that name.
-    pub(super) fn during_deploy(self, engine: &Engine) -> Self {
-        let refusal = match &self {
-            Self::UnknownService(service) => engine.code_elsewhere(service, None),
-            Self::UnknownHandler { service, handler } => engine.code_elsewhere(service, Some(handler)),
-            _ => None,
+    /// Turns the error for an unknown name into one that clients retry, if another node has that name, or if this node had not
+    /// learned of its deployment yet.
+    pub(super) async fn during_deploy(self, engine: &Engine, directories: &DirectoryCache) -> Self {
+        let (service, handler) = match &self {
+            Self::UnknownService(service) => (service, None),
+            Self::UnknownHandler { service, handler } => (service, Some(handler.as_str())),
+            _ => return self,
         };
-        refusal.map_or(self, |refusal| Self::Engine(refusal.into()))
+        if let Some(refusal) = engine.code_elsewhere(service, handler) {
+            return Self::Engine(refusal.into());
+        }
+        if let Err(error) = engine.confirm_deployments().await {
+            return Self::Engine(error);
+        }
+        let directory = directories.now();
+        let is_known_now =
+            directory.get(service).is_some_and(|found| handler.is_none_or(|name| found.handler(name).is_some()));
+        if is_known_now { Self::Engine(Refusal::code_elsewhere(service).into()) } else { self }
     }
 
     pub(super) fn class(&self) -> ErrorClass {

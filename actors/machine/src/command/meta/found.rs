@@ -50,7 +50,7 @@ pub(super) fn carry_out<V: View>(
     }
     let (created_at, features) = (txn.now().0, info.features);
     txn.insert::<Cluster>(&(), &ClusterRow { cluster_id, partitions, last_node: FIRST.0, features, created_at });
-    let node = NodeRow { info: Some(info), state: NodeState::Active as i32, joined_at: created_at };
+    let node = NodeRow { info: Some(info), state: NodeState::Active as i32, joined_at: created_at, replaced: false };
     txn.insert::<Nodes>(&FIRST, &node);
     let placement = PlacementRow {
         replicas: vec![ReplicaId::first(FIRST).to_u64()],
@@ -77,7 +77,7 @@ mod tests {
         assert_eq!(submit(&mut world, found(2)), Answer::Done);
         let cluster = ClusterRow { cluster_id: "c".into(), partitions: 2, last_node: 1, features: 3, created_at: 1000 };
         assert_eq!(world.rows.all::<Cluster>(), [((), cluster)]);
-        let row = NodeRow { info: Some(info(1)), state: 0, joined_at: 1000 };
+        let row = NodeRow { info: Some(info(1)), state: 0, joined_at: 1000, replaced: false };
         assert_eq!(world.rows.all::<Nodes>(), [(FIRST, row)]);
         let partitions: Vec<_> =
             world.rows.all::<Placements>().into_iter().map(|(id, row)| (id, row.replicas)).collect();

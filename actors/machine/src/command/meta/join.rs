@@ -66,7 +66,7 @@ pub(super) fn carry_out<V: View>(
     }
     cluster.last_node = next.0;
     txn.put::<Cluster>(&(), &cluster);
-    let row = NodeRow { info: Some(info), state: NodeState::Active as i32, joined_at: txn.now().0 };
+    let row = NodeRow { info: Some(info), state: NodeState::Active as i32, joined_at: txn.now().0, replaced: false };
     txn.insert::<Nodes>(&next, &row);
     Ok(Answer::Node(next))
 }

@@ -1,4 +1,4 @@
-//! Drains, reactivates or removes a node.
+//! Drains, reactivates, replaces or removes a node.
 //!
 //! | it is | active | draining | removed |
 //! |---|---|---|---|
@@ -9,6 +9,8 @@
 //!
 //! Removal is permanent. It fails with 409 if a partition is still placed on the node or no other node is active. It also drops the
 //! leader pins to the node and its meta replica, which every node keeps until then.
+//!
+//! Replacing drains a node and marks it for removal by the controller. Any other change of its state clears the mark.
 
 use abide_model::command::SetNodeState;
 use abide_model::effect::Answer;
@@ -38,7 +40,17 @@ pub(super) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: SetNodeState) -> R
         }
         NodeState::Active | NodeState::Draining => {}
     }
-    txn.put::<Nodes>(&node, &NodeRow { state: state as i32, ..row });
+    txn.put::<Nodes>(&node, &NodeRow { state: state as i32, replaced: false, ..row });
+    Ok(Answer::Done)
+}
+
+pub(super) fn replace<V: View>(txn: &mut Txn<'_, V>, node: NodeId) -> Result<Answer, ReadError> {
+    let Some(row) = txn.get::<Nodes>(&node)? else {
+        return Ok(refusal::not_found(format!("there is no node {node}")));
+    };
+    if row.state() != NodeState::Removed && !row.replaced {
+        txn.put::<Nodes>(&node, &NodeRow { state: NodeState::Draining as i32, replaced: true, ..row });
+    }
     Ok(Answer::Done)
 }
 
@@ -99,6 +111,22 @@ mod tests {
         for to in [NodeState::Active, NodeState::Draining] {
             assert_eq!(code(unchanged(&mut world, state(2, to))), 480);
         }
+    }
+
+    #[test]
+    fn replaced_node_drains_until_it_is_activated_or_removed() {
+        let replace = abide_model::command::MetaAction::ReplaceNode;
+        let mut world = cluster(2);
+        submit(&mut world, join(2));
+        for next in [NodeState::Active, NodeState::Removed] {
+            assert_eq!(submit(&mut world, replace(2)), Answer::Done);
+            assert_eq!(unchanged(&mut world, replace(2)), Answer::Done);
+            assert_eq!((node(&world, 2).state(), node(&world, 2).replaced), (NodeState::Draining, true));
+            submit(&mut world, state(2, next));
+            assert_eq!((node(&world, 2).state(), node(&world, 2).replaced), (next, false));
+        }
+        assert_eq!(unchanged(&mut world, replace(2)), Answer::Done);
+        assert_eq!(code(unchanged(&mut world, replace(3))), 404);
     }
 
     #[test]
