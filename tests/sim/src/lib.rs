@@ -4,7 +4,7 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `run` | the phases of a run: storm, calm and audit |
+//! | `run`, `progress` | the phases of a run: storm, calm and audit; the time limit of the calm |
 //! | `scenario`, `canary` | the parameters that a seed selects, and deliberate bugs |
 //! | `app` | the handlers |
 //! | `clients`, `workload`, `operator` | tallied requests; payments, reads and random flows; orders |
@@ -32,6 +32,7 @@ mod membership;
 mod model;
 mod monitor;
 mod operator;
+mod progress;
 mod rng;
 mod run;
 mod scenario;

@@ -1,5 +1,6 @@
 //! The phases of a run: storm, calm, audit and backup.
 
+use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use crate::counts::EventCounts;
 use crate::deploys::{self, Deploys};
 use crate::monitor::{Monitor, Observations};
 use crate::operator::SimulatedOperator;
+use crate::progress::{self, CalmProgress};
 use crate::rng::Rng;
 use crate::scenario::Scenario;
 use crate::storm::Storm;
@@ -98,6 +100,8 @@ async fn simulate(scenario: Scenario, cluster: &SimulatedCluster, monitor: &Moni
     cluster.add(Duration::ZERO);
     let clients = Clients::new(scenario, cluster, monitor);
     let watchers = Watchers::new(scenario, cluster, monitor);
+    let calm = RefCell::new(CalmProgress::default());
+    let await_active_work = || calm.borrow_mut().await_ends(progress::active(&monitor.lock().history.model));
     let phases = async {
         clients.fill().await;
         let (storm, workload) = (Storm { scenario, cluster, monitor }, Workload { scenario, cluster, monitor });
@@ -106,9 +110,16 @@ async fn simulate(scenario: Scenario, cluster: &SimulatedCluster, monitor: &Moni
             // The clients go on meanwhile, because replicas must also catch up under load.
             wait_until(|| check_health(cluster).is_ok()).await;
             clients.stop();
+            // A client's last request may wait behind a backlog.
+            await_active_work();
         };
         tokio::join!(biased; faults, clients.run());
+        let mut has_sources = true;
         while check_work(monitor).is_err() {
+            if has_sources && monitor.lock().history.model.parts.iter().all(|part| part.schedules.is_empty()) {
+                has_sources = false;
+                await_active_work();
+            }
             SimulatedOperator { cluster, monitor, place: 0 }.wind_down().await;
             sleep(POLL_INTERVAL).await;
         }
@@ -125,7 +136,7 @@ async fn simulate(scenario: Scenario, cluster: &SimulatedCluster, monitor: &Moni
     };
     let result = tokio::select! {
         biased;
-        result = supervise(scenario, cluster, monitor, &clients, &watchers) => result,
+        result = supervise(scenario, cluster, monitor, &clients, &watchers, &calm) => result,
         result = watchers.run() => result,
         result = phases => result,
     };
@@ -133,13 +144,14 @@ async fn simulate(scenario: Scenario, cluster: &SimulatedCluster, monitor: &Moni
     result
 }
 
-/// Restarts processes that have exited. Returns only with a violation, at the latest when the calm has lasted too long.
+/// Restarts processes that have exited. Returns only with a violation, at the latest when the calm has made no progress for too long.
 async fn supervise(
     scenario: Scenario,
     cluster: &SimulatedCluster,
     monitor: &Monitor,
     clients: &Clients<'_>,
     watchers: &Watchers<'_>,
+    calm: &RefCell<CalmProgress>,
 ) -> Check {
     let (mut rng, mut calm_since) = (Rng::stream(scenario.seed, "restarts"), None);
     loop {
@@ -154,7 +166,8 @@ async fn supervise(
         }
         let since = *calm_since.get_or_insert_with(Instant::now);
         monitor.lock().check_liveness(since)?;
-        if since.elapsed() > Duration::from_millis(scenario.calm_ms) {
+        let stalled = calm.borrow_mut().stalled_for(&progress::active(&monitor.lock().history.model));
+        if stalled > Duration::from_millis(scenario.calm_ms) {
             check_health(cluster)
                 .and(clients.check_answered())
                 .and(check_work(monitor))
@@ -191,4 +204,26 @@ fn check_work(monitor: &Monitor) -> Check {
 fn check_replicas(monitor: &Monitor) -> Check {
     let seen = monitor.lock();
     check(seen.has_converged() && seen.are_all_compared(), Invariant::L4Converges, || "a member lacks entries".into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scenario::{Activity, WRONG_CLOCK_MS};
+
+    /// After a jump of the clock, a schedule queues more runs for one key than the calm has time for.
+    #[test]
+    fn backlog_that_outlasts_the_calm_is_no_violation() {
+        let outlasts = |seed| {
+            let mut scenario = Scenario::aim(seed, Canary::FireTwice);
+            scenario.activities = &[Activity::Schedule];
+            scenario.clock_jump = 5_000;
+            scenario.skew_ms = WRONG_CLOCK_MS;
+            scenario.calm_ms = 20_000;
+            let report = play(scenario);
+            assert!(report.violation.is_none(), "{report:?}");
+            report.counts.get("simulated seconds") * 1_000 > scenario.storm_ms + scenario.calm_ms + 3_000
+        };
+        assert!((0..40).any(outlasts), "no seed built a backlog");
+    }
 }
