@@ -72,8 +72,10 @@ async fn cli_inspects_and_resizes_cluster() {
     }
 
     // Leaders move to the requested node and stay there.
-    let partitions = first.ok("cluster partitions");
-    let leader = partition(&partitions, "p0")["leader"].as_str().unwrap().to_owned();
+    // Balancing would move a leader that has led for ten seconds, so the test first makes a new one.
+    let new_leader = (cluster.leader_of("p0").await + 1) % 3;
+    let leader = cluster.id(&cluster.status().await, new_leader).unwrap();
+    second.ok(&format!("cluster leader transfer p0 {leader}"));
     let other = ["n1", "n2", "n3"].into_iter().find(|node| *node != leader).unwrap();
     let moved = second.ok(&format!("cluster leader transfer p0 {other}"));
     assert_eq!((&moved["leader"], &moved["from"]), (&json!(other), &json!(leader)), "{moved}");

@@ -19,8 +19,8 @@ async fn removed_node_refuses_requests_and_ends() {
         if cluster.id(&status, 2).is_none() { Ok(()) } else { Err(format!("{:?}", status.nodes)) }
     })
     .await;
-    let leaders = ["meta", "p0", "p7"];
-    for partition in leaders {
+    // The removal needs a leader in every partition.
+    for partition in cluster.partitions().await.iter().map(String::as_str).chain(["meta"]) {
         assert_ne!(cluster.leader_of(partition).await, 2);
     }
     let cli = Cli::at(env!("CARGO_BIN_EXE_e2e-abide"), &cluster.node(0).admin, &cluster.node(0).ingress);

@@ -13,7 +13,8 @@ async fn killing_all_nodes_keeps_acknowledged_writes() {
     let mut random = Random::from_environment();
     let mut cluster = Cluster::start(env!("CARGO_BIN_EXE_e2e-register"), 3).await;
     let load = Load::start(cluster.doors(), Mix::default(), &mut random).await;
-    for _ in 0..ROUNDS {
+    for round in 1..=ROUNDS {
+        load.until_acknowledged(round * 70).await;
         tokio::time::sleep(Duration::from_millis(1_000 + random.below(1_000))).await;
         let from = load.recorder().now();
         for place in 0..cluster.len() {
@@ -28,6 +29,5 @@ async fn killing_all_nodes_keeps_acknowledged_writes() {
     let (history, verdict) = verdict::conclude(load, &cluster.node(0).ingress, &cluster.ledger()).await;
     e2e::report(&format!("{}\n{:#?}", verdict.summary(), history.failures_by_kind()));
     assert!(verdict.is_good());
-    assert!(verdict.acknowledged > 200, "too little to tell anything");
     cluster.end();
 }

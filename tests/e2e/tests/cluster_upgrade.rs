@@ -1,15 +1,21 @@
 //! A rolling upgrade under load. The new format is written only once all nodes can read it. Old builds are then
 //! refused.
 
-use std::time::{Duration, Instant};
-
 use e2e::load::{Load, Mix};
 use e2e::random::Random;
-use e2e::{Cluster, Program, verdict};
+use e2e::{Cluster, Program, verdict, wait};
 
 async fn features(cluster: &Cluster) -> u64 {
     let told: serde_json::Value = cluster.node(0).admin.get("/cluster").ok().await;
     told["features"].as_u64().unwrap()
+}
+
+async fn until_features(cluster: &Cluster, level: u64) {
+    wait::until(&format!("level {level} is in force"), || async {
+        let found = features(cluster).await;
+        if found == level { Ok(()) } else { Err(found) }
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -17,7 +23,10 @@ async fn nodes_are_upgraded_one_by_one() {
     let mut random = Random::from_environment();
     let mut cluster = Cluster::start(env!("CARGO_BIN_EXE_e2e-register"), 3).await;
     let load = Load::start(cluster.doors(), Mix::default(), &mut random).await;
-    let before = features(&cluster).await;
+    // A new cluster raises its level in the background.
+    let status: serde_json::Value = cluster.node(0).admin.get("/cluster").ok().await;
+    let before = status["nodes"][0]["features"].as_u64().unwrap();
+    until_features(&cluster, before).await;
     for place in 0..3 {
         cluster.stop(place);
         cluster.set_exe(place, env!("CARGO_BIN_EXE_e2e-register-next"));
@@ -29,13 +38,9 @@ async fn nodes_are_upgraded_one_by_one() {
             assert!(identity.is_ok(), "the old build can still open the folder: {identity:?}");
         }
     }
-    let until = Instant::now() + Duration::from_secs(20);
-    while features(&cluster).await != before + 1 {
-        assert!(Instant::now() < until, "the new features are not in force");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    until_features(&cluster, before + 1).await;
     // Let the load write entries in the new format.
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    load.until_acknowledged(load.recorder().count() + 100).await;
     let (history, verdict) = verdict::conclude(load, &cluster.node(0).ingress, &cluster.ledger()).await;
     e2e::report(&format!("cluster_upgrade: {}; {:#?}", verdict.summary(), history.failures_by_kind()));
     assert!(verdict.is_good(), "{}", verdict.summary());

@@ -53,9 +53,13 @@ async fn missed_runs_follow_catch_up_policy() {
     }
     let killed = Instant::now();
     process.kill();
+    let ran_before = POLICIES.map(|policy| ledger::read(&program.ledger(), policy).len());
     tokio::time::sleep(ON_TIME + Duration::from_millis(3_500)).await;
     let process = program.start();
-    // The number of missed runs depends on the restart time.
+    // The number of missed runs depends on the time at which the schedules continue.
+    for (policy, count) in POLICIES.into_iter().zip(ran_before) {
+        lines(&program, policy, count + 2).await;
+    }
     let most = (killed.elapsed() - ON_TIME).as_secs() as usize + 2;
     let cli = Cli::new(env!("CARGO_BIN_EXE_e2e-abide"), &process);
     for policy in POLICIES {
@@ -159,8 +163,13 @@ async fn cli_pauses_triggers_and_deletes_schedules() {
     assert_eq!(cli.ok("schedules describe s")["runs"], before);
     // A one-time schedule must be in the future.
     assert_eq!(cli.run("schedules create once Clock/tick --at 2000-01-01T00:00:00Z").code, 2);
-    let soon = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() + 1_000;
-    cli.ok(&format!("schedules create once Clock/tick --at {soon}"));
+    // On a busy machine, the time may pass before the request arrives.
+    wait::until("the schedule is accepted", || async {
+        let soon = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() + 1_000;
+        let told = cli.run(&format!("schedules create once Clock/tick --at {soon}"));
+        if told.code == 0 { Ok(()) } else { Err(told) }
+    })
+    .await;
     lines(&program, "once", 1).await;
     assert_eq!(cli.ok("schedules describe once")["status"], "over");
     assert_eq!(cli.run("schedules delete s").code, 2, "nobody was asked");

@@ -29,7 +29,7 @@ async fn leaders_leave_a_slow_disk() {
     }
     let mut random = Random::from_environment();
     let load = Load::start(cluster.doors(), Mix::default(), &mut random).await;
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    load.until_acknowledged(100).await;
     let mut blows = Vec::new();
     for delay in DELAYS {
         let victim = cluster.leader_of("p0").await;
@@ -42,7 +42,10 @@ async fn leaders_leave_a_slow_disk() {
         .await;
         // Leadership does not return, and a slow follower delays no requests.
         tokio::time::sleep(Duration::from_secs(1)).await;
-        assert_eq!(led_by(&cluster, victim).await, Vec::<String>::new(), "{delay:?}");
+        // A busy machine causes elections, so a partition may have no leader here.
+        let status = cluster.status_of((victim + 1) % cluster.len()).await.unwrap();
+        let mut leaders = status.partitions.iter().filter_map(|partition| partition.leader.as_deref());
+        assert!(leaders.all(|leader| cluster.place(&status, leader) != Some(victim)), "{delay:?}: {status:?}");
         assert!(cluster.slow_disk(victim, Duration::ZERO));
         cluster.wait_healthy().await;
         blows.push((delay, from, load.recorder().now()));
@@ -53,6 +56,5 @@ async fn leaders_leave_a_slow_disk() {
     }
     e2e::report(&format!("{}\n{:#?}", verdict.summary(), history.failures_by_kind()));
     assert!(verdict.is_good());
-    assert!(verdict.acknowledged > 100, "too little to tell anything");
     cluster.end();
 }
