@@ -1,5 +1,7 @@
 //! The resources that one query may use.
 
+use std::hash::{Hash, Hasher};
+use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
@@ -36,6 +38,8 @@ pub(crate) struct QueryBudget {
     scanned_rows: AtomicU64,
     /// Bytes that functions have produced for the current batch. DataFusion's memory pool does not count them.
     computed_bytes: AtomicUsize,
+    /// Bytes that windows may hold. The memory pool does not count them either.
+    window_bytes: AtomicUsize,
     /// Whether the plan can copy one value into every row of a batch.
     repeats_values: AtomicBool,
     /// The most columns that one step of the plan computes.
@@ -53,6 +57,7 @@ impl QueryBudget {
             cancelled: false.into(),
             scanned_rows: 0.into(),
             computed_bytes: 0.into(),
+            window_bytes: 0.into(),
             repeats_values: false.into(),
             columns: 1.into(),
             _slot: slot,
@@ -102,6 +107,17 @@ impl QueryBudget {
         self.check()
     }
 
+    /// Reserves `bytes` for a window, until the query ends.
+    pub(crate) fn keep_in_window(&self, bytes: usize) -> Result<(), SqlError> {
+        let total = self.window_bytes.fetch_add(bytes, Relaxed).saturating_add(bytes);
+        if total > self.limits.memory_bytes { Err(SqlError::out_of_memory()) } else { Ok(()) }
+    }
+
+    /// Checks an upper bound for the memory that one step needs while it handles one batch.
+    pub(crate) fn check_transient(&self, bytes: usize) -> Result<(), SqlError> {
+        if bytes / COPIES_ALLOWANCE > self.limits.memory_bytes { Err(SqlError::out_of_memory()) } else { Ok(()) }
+    }
+
     pub(crate) fn expect_repeated_values(&self) {
         self.repeats_values.store(true, Relaxed);
     }
@@ -112,8 +128,7 @@ impl QueryBudget {
 
     /// Checks the size of one column of a batch. Casts and `CASE` can copy it without calling a function.
     pub(crate) fn check_column(&self, bytes: usize) -> Result<(), SqlError> {
-        let copied = bytes.saturating_mul(self.columns.load(Relaxed));
-        if copied / COPIES_ALLOWANCE > self.limits.memory_bytes { Err(SqlError::out_of_memory()) } else { Ok(()) }
+        self.check_transient(bytes.saturating_mul(self.columns.load(Relaxed)))
     }
 
     /// Checks the size of one row or value.
@@ -122,6 +137,30 @@ impl QueryBudget {
         let bytes = bytes.saturating_mul(copies);
         if bytes > self.limits.memory_bytes { Err(SqlError::out_of_memory()) } else { self.check_column(bytes) }
     }
+}
+
+/// The budget as a part of a function. DataFusion compares functions, and all those of one plan share their budget.
+#[derive(Clone, Debug)]
+pub(crate) struct SharedBudget(pub(crate) Arc<QueryBudget>);
+
+impl Deref for SharedBudget {
+    type Target = QueryBudget;
+
+    fn deref(&self) -> &QueryBudget {
+        &self.0
+    }
+}
+
+impl PartialEq for SharedBudget {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for SharedBudget {}
+
+impl Hash for SharedBudget {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
 /// Charges the CPU time of one thread to a query.

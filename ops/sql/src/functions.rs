@@ -1,19 +1,22 @@
-//! Selects the scalar functions of queries.
+//! Selects the functions of queries, and holds them to the budget.
 
 mod bounded;
 mod json;
+mod patterns;
+mod windows;
 
 use std::sync::Arc;
 
 use datafusion::common::{DFSchema, Result};
 use datafusion::execution::SessionStateDefaults;
 use datafusion::functions::{core, encoding, regex, string, unicode};
-use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
+use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr, RawWindowExpr};
 use datafusion::logical_expr::{Expr, Operator, ScalarUDF, binary_expr};
 use datafusion::sql::sqlparser::ast::BinaryOperator;
 
 use self::bounded::bounded;
-use crate::budget::QueryBudget;
+use self::patterns::CountedPatterns;
+use crate::budget::{QueryBudget, SharedBudget};
 
 /// Functions whose time or memory can far exceed the size of their arguments.
 const REMOVED: [&str; 5] = ["arrow_cast", "arrow_try_cast", "levenshtein", "regexp_match", "regexp_replace"];
@@ -35,7 +38,17 @@ pub(crate) fn planners(budget: &Arc<QueryBudget>) -> Vec<Arc<dyn ExprPlanner>> {
     planners
 }
 
-/// Applies the memory limit to the syntax that builds text without a function call.
+/// Makes each evaluation of `expr` check the budget.
+pub(crate) fn checkpoint(expr: Expr, budget: &Arc<QueryBudget>) -> Expr {
+    bounded(None, budget).call(vec![expr])
+}
+
+/// Applies the memory limit to the regular expressions that `pattern` computes.
+pub(crate) fn counted_patterns(pattern: Expr, budget: &Arc<QueryBudget>) -> Expr {
+    ScalarUDF::from(CountedPatterns::new(SharedBudget(Arc::clone(budget)))).call(vec![pattern])
+}
+
+/// Applies the budget to windows, and to the syntax that builds text without a function call.
 #[derive(Debug)]
 struct BoundedOperators(Arc<QueryBudget>);
 
@@ -45,7 +58,11 @@ impl ExprPlanner for BoundedOperators {
             return Ok(PlannerResult::Original(expr));
         }
         let joined = binary_expr(expr.left, Operator::StringConcat, expr.right);
-        Ok(PlannerResult::Planned(bounded(None, &self.0).call(vec![joined])))
+        Ok(PlannerResult::Planned(checkpoint(joined, &self.0)))
+    }
+
+    fn plan_window(&self, window: RawWindowExpr) -> Result<PlannerResult<RawWindowExpr>> {
+        Ok(PlannerResult::Original(windows::interruptible(window, SharedBudget(Arc::clone(&self.0)))))
     }
 
     fn plan_overlay(&self, arguments: Vec<Expr>) -> Result<PlannerResult<Vec<Expr>>> {

@@ -1,17 +1,20 @@
 //! Plans a statement in a session that has only the caller's tables and no access to files.
 
+mod checkpoints;
+mod growth;
+mod rules;
+
 use std::sync::Arc;
 
 use datafusion::catalog::{CatalogProvider as _, MemoryCatalogProvider};
 use datafusion::common::Result;
-use datafusion::common::tree_node::{Transformed, TreeNode as _, TreeNodeRecursion};
+use datafusion::common::tree_node::{TreeNode as _, TreeNodeRecursion};
 use datafusion::execution::context::SQLOptions;
 use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
 use datafusion::execution::runtime_env::RuntimeEnvBuilder;
 use datafusion::execution::{SendableRecordBatchStream, SessionState, SessionStateBuilder, SessionStateDefaults};
-use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder};
-use datafusion::physical_plan::coop::CooperativeExec;
-use datafusion::physical_plan::{ExecutionPlan, execute_stream};
+use datafusion::logical_expr::{Expr, GroupingSet, LogicalPlan, LogicalPlanBuilder};
+use datafusion::physical_plan::execute_stream;
 use datafusion::prelude::SessionConfig;
 
 use crate::budget::QueryBudget;
@@ -21,6 +24,8 @@ use crate::{BATCH_ROWS, SqlError, SqlErrorKind, SqlQuery, Table, functions, stat
 const CATALOG: &str = "abide";
 const SCHEMA: &str = "public";
 const PLAN_NODES_MAX: usize = 512;
+/// Maximum windows with different partitions or orders. Planning each one takes longer than the last.
+const WINDOWS_MAX: usize = 32;
 /// Maximum copies of one expression after the optimizer has merged nested `SELECT`s.
 const COPIES_MAX: usize = 4_096;
 
@@ -34,22 +39,18 @@ pub(crate) async fn execute(
     let mut plan = session.statement_to_plan(statement).await?;
     let read_only = SQLOptions::new().with_allow_ddl(false).with_allow_dml(false).with_allow_statements(false);
     read_only.verify_plan(&plan).map_err(|_| statement::read_only())?;
-    PlanCheck { budget, nodes: 0 }.visit(&plan, false, 1)?;
+    PlanCheck { budget, nodes: 0, windows: 0 }.visit(&plan, false, 1)?;
+    growth::check(&plan)?;
     // A limit lets a sort keep only its first rows. The extra row reveals whether the result is truncated.
     if let Some(rows) = query.max_rows.filter(|rows| u32::try_from(*rows).is_ok())
         && matches!(plan, LogicalPlan::Projection(_) | LogicalPlan::Sort(_))
     {
         plan = LogicalPlanBuilder::from(plan).limit(0, Some(rows + 1))?.build()?;
     }
-    // A join can produce rows for hours without reading a table, so it must yield to the deadline by itself.
-    let plan = session.create_physical_plan(&plan).await?.transform_up(|node| {
-        if node.name().contains("Join") {
-            return Ok(Transformed::yes(Arc::new(CooperativeExec::new(node)) as Arc<dyn ExecutionPlan>));
-        }
-        Ok(Transformed::no(node))
-    })?;
+    let plan = rules::check_expressions(session.optimize(&plan)?, budget)?;
+    let plan = checkpoints::insert(session.query_planner().create_physical_plan(&plan, &session).await?, budget)?;
     budget.begin_batch();
-    Ok(execute_stream(plan.data, session.task_ctx())?)
+    Ok(execute_stream(plan, session.task_ctx())?)
 }
 
 fn session(tables: Vec<Table>, budget: &Arc<QueryBudget>) -> Result<SessionState> {
@@ -72,6 +73,8 @@ fn session(tables: Vec<Table>, budget: &Arc<QueryBudget>) -> Result<SessionState
     let mut session = SessionStateBuilder::new()
         .with_config(config)
         .with_runtime_env(runtime.build_arc()?)
+        .with_optimizer_rules(rules::interruptible(budget))
+        .with_type_planner(Arc::new(rules::UnsizedTypes))
         .with_expr_planners(functions::planners(budget))
         .with_scalar_functions(functions::scalar(budget))
         .with_aggregate_functions(SessionStateDefaults::default_aggregate_functions())
@@ -88,6 +91,7 @@ fn session(tables: Vec<Table>, budget: &Arc<QueryBudget>) -> Result<SessionState
 struct PlanCheck<'a> {
     budget: &'a QueryBudget,
     nodes: usize,
+    windows: usize,
 }
 
 impl PlanCheck<'_> {
@@ -97,6 +101,10 @@ impl PlanCheck<'_> {
         self.nodes += 1;
         if self.nodes > PLAN_NODES_MAX {
             return refuse(format!("a plan may have at most {PLAN_NODES_MAX} steps"));
+        }
+        self.windows += usize::from(matches!(plan, LogicalPlan::Window(_)));
+        if self.windows > WINDOWS_MAX {
+            return refuse(format!("a statement may have at most {WINDOWS_MAX} different windows"));
         }
         if copies > COPIES_MAX {
             return refuse(format!("nested SELECTs may use a value at most {COPIES_MAX} times"));
@@ -111,7 +119,7 @@ impl PlanCheck<'_> {
         }
         let (expressions, mut uses) = (plan.expressions(), 1);
         if !matches!(plan, LogicalPlan::Values(_)) {
-            self.budget.expect_columns(expressions.len());
+            self.budget.expect_columns(expressions.len() * grouping_sets(plan));
         }
         for expr in expressions {
             // A filter compares with its literals, while other steps copy them into every row.
@@ -133,6 +141,18 @@ impl PlanCheck<'_> {
         }
         plan.apply_subqueries(|subquery| self.visit(subquery, true, 1))
     }
+}
+
+/// Returns the number of groups that `plan` adds each row to. [`statement::parse`] bounds it.
+fn grouping_sets(plan: &LogicalPlan) -> usize {
+    let LogicalPlan::Aggregate(aggregate) = plan else { return 1 };
+    let sets = aggregate.group_expr.iter().map(|expr| match expr {
+        Expr::GroupingSet(GroupingSet::Cube(items)) => 1 << items.len(),
+        Expr::GroupingSet(GroupingSet::Rollup(items)) => items.len() + 1,
+        Expr::GroupingSet(GroupingSet::GroupingSets(sets)) => sets.len(),
+        _ => 1,
+    });
+    sets.product()
 }
 
 /// Returns whether `expr` builds one value that can be as large as all its input.

@@ -1,10 +1,12 @@
-//! Parses a statement, and refuses it unless it is read-only and small enough to plan. Planning cannot be interrupted.
+//! Parses a statement, and refuses it unless it is read-only and small enough to plan. Most of the planning cannot be interrupted.
+
+mod expansion;
 
 use std::collections::HashMap;
 use std::ops::ControlFlow;
 
 use datafusion::sql::parser::{DFParser, Statement};
-use datafusion::sql::sqlparser::ast::{self, Expr, ObjectName, Query, Select, Visit as _, Visitor};
+use datafusion::sql::sqlparser::ast::{self, Expr, ObjectName, Query, Select, SetExpr, Visit as _, Visitor};
 use datafusion::sql::sqlparser::dialect::GenericDialect;
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
@@ -20,6 +22,8 @@ const DEPTH_MAX: usize = 128;
 const CALL_DEPTH: usize = 12;
 /// Maximum expressions other than literals.
 const EXPRESSIONS_MAX: usize = 2_000;
+/// Maximum items of select lists and of a `VALUES` row, counting a `WITH` query again for each use.
+const COLUMNS_MAX: usize = 2_000;
 
 pub(crate) fn check_size(text: &str) -> Result<(), SqlError> {
     if text.len() > STATEMENT_BYTES_MAX {
@@ -41,7 +45,11 @@ pub(crate) fn parse(text: &str) -> Result<Statement, SqlError> {
         other => other,
     };
     let Statement::Statement(inner) = explained else { return Err(read_only()) };
-    match inner.visit(&mut StatementCheck::default()) {
+    let check = || {
+        inner.visit(&mut StatementCheck::default())?;
+        expansion::check(inner)
+    };
+    match check() {
         ControlFlow::Continue(()) => Ok(statement),
         ControlFlow::Break(error) => Err(error),
     }
@@ -79,20 +87,43 @@ pub(crate) fn read_only() -> SqlError {
 struct StatementCheck {
     depth: usize,
     expressions: usize,
-    sources: usize,
-    /// The value of `sources` at the start of each open query.
-    starts: Vec<usize>,
+    size: QuerySize,
+    /// The value of `size` at the start of each open query.
+    starts: Vec<QuerySize>,
     /// The names of `WITH` queries, by address.
     names: HashMap<*const Query, String>,
-    /// The sources of each `WITH` query, by name.
-    sizes: HashMap<String, usize>,
+    /// The size of each `WITH` query, by name.
+    sizes: HashMap<String, QuerySize>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct QuerySize {
+    sources: usize,
+    columns: usize,
 }
 
 impl StatementCheck {
-    fn add_sources(&mut self, count: usize) -> ControlFlow<SqlError> {
-        self.sources += count;
-        limit(self.sources, SOURCES_MAX, "tables and SELECTs")
+    fn add(&mut self, size: QuerySize) -> ControlFlow<SqlError> {
+        self.size.sources += size.sources;
+        self.size.columns += size.columns;
+        limit(self.size.sources, SOURCES_MAX, "tables and SELECTs")?;
+        limit(self.size.columns, COLUMNS_MAX, "columns")
     }
+}
+
+/// Returns the columns of the `VALUES` lists that make up `body`.
+fn value_columns(body: &SetExpr) -> usize {
+    let mut columns = 0;
+    // The chain of `UNION`s is not bounded yet, so this function must not recurse.
+    let mut parts = vec![body];
+    while let Some(part) = parts.pop() {
+        match part {
+            SetExpr::Values(values) => columns += values.rows.first().map_or(0, |row| row.len()),
+            SetExpr::SetOperation { left, right, .. } => parts.extend([&**left, &**right]),
+            _ => {}
+        }
+    }
+    columns
 }
 
 impl Visitor for StatementCheck {
@@ -112,25 +143,27 @@ impl Visitor for StatementCheck {
         for named in query.with.iter().flat_map(|with| &with.cte_tables) {
             self.names.insert(&raw const *named.query, named.alias.name.value.to_lowercase());
         }
-        self.starts.push(self.sources);
-        self.add_sources(query.pipe_operators.len())
+        self.starts.push(self.size);
+        self.add(QuerySize { sources: query.pipe_operators.len(), columns: value_columns(&query.body) })
     }
 
     fn post_visit_query(&mut self, query: &Query) -> ControlFlow<SqlError> {
-        let size = self.sources - self.starts.pop().unwrap_or_default();
+        let start = self.starts.pop().unwrap_or_default();
         if let Some(name) = self.names.remove(&std::ptr::from_ref(query)) {
-            *self.sizes.entry(name).or_default() += size.max(1);
+            let size = self.sizes.entry(name).or_default();
+            size.sources += (self.size.sources - start.sources).max(1);
+            size.columns += self.size.columns - start.columns;
         }
         ControlFlow::Continue(())
     }
 
-    fn pre_visit_select(&mut self, _: &Select) -> ControlFlow<SqlError> {
-        self.add_sources(1)
+    fn pre_visit_select(&mut self, select: &Select) -> ControlFlow<SqlError> {
+        self.add(QuerySize { sources: 1, columns: select.projection.len() })
     }
 
     fn pre_visit_relation(&mut self, relation: &ObjectName) -> ControlFlow<SqlError> {
         let name = relation.0.last().and_then(|part| part.as_ident()).map(|name| name.value.to_lowercase());
-        self.add_sources(name.and_then(|name| self.sizes.get(&name).copied()).unwrap_or(1))
+        self.add(name.and_then(|name| self.sizes.get(&name).copied()).unwrap_or(QuerySize { sources: 1, columns: 0 }))
     }
 
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<SqlError> {

@@ -1,5 +1,7 @@
 //! Queries over generated tables.
 
+mod costly;
+
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 

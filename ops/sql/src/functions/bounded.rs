@@ -1,6 +1,5 @@
 //! Checks the size of a function's result against the memory limit before the function runs.
 
-use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use datafusion::arrow::array::{ArrayRef, AsArray as _};
@@ -12,24 +11,26 @@ use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 
-use crate::BATCH_ROWS;
-use crate::budget::QueryBudget;
+use crate::budget::{QueryBudget, SharedBudget};
+use crate::{BATCH_ROWS, SqlErrorKind};
 
 const CHARACTER_BYTES_MAX: usize = 4;
 /// Most bytes that one byte of a date format produces.
 const FORMAT_GROWTH_MAX: usize = 20;
+/// Maximum comparisons of bytes that one call may need for a batch, because it cannot be interrupted.
+const COMPARISONS_MAX: usize = 1 << 35;
 
 /// Wraps `function`. Without one, the result counts its only argument and returns it.
 pub(super) fn bounded(function: Option<Arc<ScalarUDF>>, budget: &Arc<QueryBudget>) -> ScalarUDF {
     let function =
         function.unwrap_or_else(|| Arc::new(IdentityFunction(Signature::any(1, Volatility::Immutable)).into()));
-    BoundedFunction { function, budget: Arc::clone(budget) }.into()
+    BoundedFunction { function, budget: SharedBudget(Arc::clone(budget)) }.into()
 }
 
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq, Hash)]
 struct BoundedFunction {
     function: Arc<ScalarUDF>,
-    budget: Arc<QueryBudget>,
+    budget: SharedBudget,
 }
 
 impl BoundedFunction {
@@ -39,6 +40,15 @@ impl BoundedFunction {
         // A constant result is later copied into every row of a batch.
         let is_constant = arguments.iter().all(|argument| matches!(argument, ColumnarValue::Scalar(_)));
         let (rows, copies) = if is_constant { (1, BATCH_ROWS) } else { (rows, 1) };
+        let comparisons = (0..rows).map(|row| match self.name() {
+            "btrim" | "ltrim" | "rtrim" => size(0, row).saturating_mul(size(1, row)),
+            // The search for each match can read the rest of the text.
+            "regexp_count" | "regexp_instr" => size(0, row).saturating_mul(size(0, row)) / 2,
+            _ => 0,
+        });
+        if comparisons.fold(0, usize::saturating_add) > COMPARISONS_MAX {
+            return Err(SqlErrorKind::Limit.because(format!("the texts are too long for `{}`", self.name())).into());
+        }
         let mut total = 0_usize;
         for row in 0..rows {
             let texts: usize = sizes.iter().filter(|sizes| sizes.is_text).map(|sizes| sizes.at(row)).sum();
@@ -114,20 +124,6 @@ impl ScalarUDFImpl for BoundedFunction {
     fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
         self.reserve(&call.args, call.number_rows)?;
         self.function.invoke_with_args(call)
-    }
-}
-
-impl PartialEq for BoundedFunction {
-    fn eq(&self, other: &Self) -> bool {
-        self.function == other.function
-    }
-}
-
-impl Eq for BoundedFunction {}
-
-impl Hash for BoundedFunction {
-    fn hash<H: Hasher>(&self, hasher: &mut H) {
-        self.function.hash(hasher);
     }
 }
 
