@@ -7,7 +7,8 @@ mod parameter;
 mod shell;
 mod time;
 
-pub use encoding::{decode, json_body};
+pub use abide_model::text::{unquote, variable, without_comment};
+pub use encoding::{decode, json_body, read_pem};
 pub use parameter::is_near_miss;
-pub use shell::{quote, unquote};
+pub use shell::{environment, quote};
 pub use time::{duration, time, time_or_utc};

@@ -77,7 +77,7 @@ impl<T> Drop for Guarded<T> {
     fn drop(&mut self) {
         let value = self.0.take();
         if let Err(panic) = catch(|| drop(value)) {
-            tracing::warn!(%panic, "a handler's value panicked while it was dropped");
+            tracing::warn!(panic, "a handler's value panicked while it was dropped");
         }
     }
 }

@@ -9,6 +9,7 @@
 //! - [`limits`], [`setting`]: limits and cluster settings
 //! - [`error`]: codes of public errors
 //! - [`trace`]: trace context and spans
+//! - [`text`]: decoding of saved files and environment variables
 //! - [`testing`]: in-memory tables for tests
 //!
 //! This crate uses no clock, randomness, threads or `async`.
@@ -28,6 +29,7 @@ pub mod restart;
 pub mod setting;
 pub mod table;
 pub mod testing;
+pub mod text;
 pub mod trace;
 pub mod view;
 

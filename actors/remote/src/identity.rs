@@ -34,7 +34,8 @@ impl SigningIdentity {
     /// # Errors
     /// [`InvalidKey`] when there is none, or one of another kind.
     pub fn from_pem(pem: &[u8]) -> Result<Self, InvalidKey> {
-        let der = PrivatePkcs8KeyDer::from_pem_slice(pem).map_err(|error| InvalidKey(error.to_string()))?;
+        let pem = abide_model::text::decode_pem(pem).map_err(|error| InvalidKey(error.to_string()))?;
+        let der = PrivatePkcs8KeyDer::from_pem_slice(pem.as_bytes()).map_err(|error| InvalidKey(error.to_string()))?;
         // Keys from openssl do not include the public key.
         let key = Ed25519KeyPair::from_pkcs8_maybe_unchecked(der.secret_pkcs8_der())
             .map_err(|error| InvalidKey(error.to_string()))?;

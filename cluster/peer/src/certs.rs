@@ -34,7 +34,7 @@ use crate::{
     identity::NodeId,
     settings::TlsFiles,
     subject::{ANY_NODE, name_of},
-    tls::check_chain,
+    tls::{check_chain, read_pem},
 };
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -104,8 +104,9 @@ pub fn create_node(
 
     let (ca_path, ca_key_path) = (ca.join("ca.pem"), ca.join("ca-key.pem"));
     let broken = |path: &Path, reason: String| PeerError::Material { path: path.to_path_buf(), reason };
-    let ca_pem = read(&ca_path)?;
-    let ca_key = KeyPair::from_pem(&read(&ca_key_path)?).map_err(|error| broken(&ca_key_path, error.to_string()))?;
+    let ca_pem = read_pem(&ca_path)?;
+    let ca_key =
+        KeyPair::from_pem(&read_pem(&ca_key_path)?).map_err(|error| broken(&ca_key_path, error.to_string()))?;
 
     let key = KeyPair::generate().map_err(failed)?;
     let mut params = node_params(node, hosts)?;
@@ -189,10 +190,6 @@ fn make_dir(dir: &Path) -> Result<(), PeerError> {
     fs::create_dir_all(dir).map_err(|error| PeerError::file("create", dir, error))
 }
 
-fn read(path: &Path) -> Result<String, PeerError> {
-    fs::read_to_string(path).map_err(|error| PeerError::file("read", path, error))
-}
-
 /// Writes atomically, so that a reloading node never reads a partial file.
 fn write(path: &Path, content: &str, mode: u32, options: CertOptions) -> Result<(), PeerError> {
     let new = path.with_extension("pem.tmp");
@@ -250,11 +247,11 @@ mod tests {
     fn existing_files_are_kept_unless_forced() {
         let dir = tempfile::tempdir().unwrap();
         create_ca(dir.path(), CertOptions::for_ca()).unwrap();
-        let first = read(&dir.path().join("ca.pem")).unwrap();
+        let first = read_pem(&dir.path().join("ca.pem")).unwrap();
         assert_eq!(create_ca(dir.path(), CertOptions::for_ca()).unwrap_err().code(), "PE011");
-        assert_eq!(read(&dir.path().join("ca.pem")).unwrap(), first);
+        assert_eq!(read_pem(&dir.path().join("ca.pem")).unwrap(), first);
         create_ca(dir.path(), CertOptions { force: true, ..CertOptions::for_ca() }).unwrap();
-        assert_ne!(read(&dir.path().join("ca.pem")).unwrap(), first);
+        assert_ne!(read_pem(&dir.path().join("ca.pem")).unwrap(), first);
 
         let node = dir.path().join("node");
         create_node(&node, dir.path(), None, &[], CertOptions::for_node()).unwrap();

@@ -72,8 +72,9 @@ impl Material {
         let roots_der = certificates(&files.ca)?;
         let ca_end = roots_der.iter().filter_map(certificate_end).max();
         let chain = certificates(&files.certificate)?;
-        let key = fs::read(&files.key).map_err(|error| PeerError::file("read", &files.key, error))?;
-        let key = PrivateKeyDer::from_pem_slice(&key).map_err(|error| broken(&files.key, error.to_string()))?;
+        let key = read_pem(&files.key)?;
+        let key =
+            PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|error| broken(&files.key, error.to_string()))?;
         let mut roots = RootCertStore::empty();
         for root in roots_der {
             roots.add(root).map_err(|error| broken(&files.ca, error.to_string()))?;
@@ -117,10 +118,15 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
+pub(crate) fn read_pem(path: &Path) -> Result<String, PeerError> {
+    let text = fs::read(path).and_then(|bytes| Ok(abide_model::text::decode_pem(&bytes)?));
+    text.map_err(|error| PeerError::file("read", path, error))
+}
+
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, PeerError> {
     let broken = |reason: String| PeerError::Material { path: path.to_path_buf(), reason };
-    let content = fs::read(path).map_err(|error| PeerError::file("read", path, error))?;
-    let all = CertificateDer::pem_slice_iter(&content)
+    let content = read_pem(path)?;
+    let all = CertificateDer::pem_slice_iter(content.as_bytes())
         .collect::<Result<Vec<_>, _>>()
         .map_err(|error| broken(error.to_string()))?;
     if all.is_empty() { Err(broken("it holds no certificate".to_owned())) } else { Ok(all) }

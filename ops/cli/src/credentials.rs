@@ -21,6 +21,10 @@ use crate::error::CliError;
 
 /// Maximum size of a file with credentials, in bytes.
 const FILE_BYTES_MAX: u64 = 16 << 20;
+/// The permission bits that a token file must not have. Kubernetes makes a mounted Secret readable for the pod's group.
+const TOKEN_FILE_FORBIDDEN: u32 = 0o037;
+/// The permission bits that the file with stored logins must not have.
+const LOGIN_FILE_FORBIDDEN: u32 = 0o077;
 
 // The variables are not left to clap, because a flag must override both of them, and an empty one counts as unset.
 #[derive(Args)]
@@ -28,7 +32,7 @@ pub(crate) struct CredentialArgs {
     /// A token or JWT. Prefer the variable ABIDE_TOKEN or a file, because other users can read flags.
     #[arg(long, global = true, help_heading = GLOBAL_HEADING, conflicts_with = "token_file")]
     token: Option<String>,
-    /// A file with the token, readable only by its owner. The variable is ABIDE_TOKEN_FILE.
+    /// A file with the token, which only its owner and group may read. The variable is ABIDE_TOKEN_FILE.
     #[arg(long, global = true, help_heading = GLOBAL_HEADING, value_name = "FILE")]
     token_file: Option<PathBuf>,
     /// A PEM file with the certificate authorities to trust instead of the system's. The variable is ABIDE_CA.
@@ -47,11 +51,9 @@ pub(crate) struct Credentials {
 
 impl Credentials {
     pub(crate) fn load(args: CredentialArgs) -> Result<Self, CliError> {
-        let variable = |name| {
-            let value = std::env::var(name).ok()?;
-            Some(input::unquote(&value).to_owned()).filter(|value| !value.is_empty())
-        };
-        let from_file = |path: &Path| parse_token(&read_private(path)?, &format!("`{}`", path.display()));
+        let variable = input::environment;
+        let from_file =
+            |path: &Path| parse_token(&read_private(path, TOKEN_FILE_FORBIDDEN)?, &format!("`{}`", path.display()));
         let token = match (args.token, args.token_file, variable("ABIDE_TOKEN")) {
             (Some(token), ..) => Some(parse_token(&token, "--token")),
             (_, Some(path), _) => Some(from_file(&path)),
@@ -98,16 +100,17 @@ fn certificates(pem: &str) -> Vec<CertificateDer<'static>> {
 }
 
 fn read_ca(path: &Path) -> Result<String, CliError> {
-    let pem = read(path, File::open(path).map_err(|error| unusable(path, error))?)?;
+    let text = read(path, File::open(path).map_err(|error| unusable(path, error))?)?;
+    let pem = abide_model::text::decode_pem(text.as_bytes()).map_err(|error| unusable(path, error))?;
     if certificates(&pem).is_empty() { Err(unusable(path, "it holds no certificate in PEM format")) } else { Ok(pem) }
 }
 
-/// Reads a file that only its owner can access, or a pipe.
-fn read_private(path: &Path) -> Result<String, CliError> {
+/// Reads a pipe, or a file that has none of the permission bits in `forbidden`.
+fn read_private(path: &Path, forbidden: u32) -> Result<String, CliError> {
     let file = File::open(path).map_err(|error| unusable(path, error))?;
     let metadata = file.metadata().map_err(|error| unusable(path, error))?;
     let mode = metadata.permissions().mode() & 0o777;
-    if metadata.is_file() && mode & 0o077 != 0 {
+    if metadata.is_file() && mode & forbidden != 0 {
         return Err(unusable(
             path,
             format!("its permissions {mode:04o} give other users access; run `chmod 600` on it"),

@@ -65,6 +65,11 @@ struct Cli {
     command: CliCommand,
 }
 
+/// Removes the comment from a list of addresses. Clap has split the list, and the comment too if it has commas.
+fn addresses(parts: &[String]) -> Vec<String> {
+    abide_api::input::without_comment(&parts.join(",")).split(',').map(str::to_owned).collect()
+}
+
 #[derive(Args)]
 struct Global {
     /// Address of the admin API. With several, separated by commas, the first that responds is used.
@@ -185,8 +190,10 @@ fn run(global: Global, command: CliCommand) -> Result<(), CliError> {
         return output.write(&String::from_utf8_lossy(&script));
     }
     let credentials = Credentials::load(global.credentials)?;
-    let admin = HttpClient::new(ListenerKind::Admin, &global.admin, Some(global.request_timeout), &credentials)?;
-    let context = CliContext { admin, ingress: global.ingress, credentials, timeout: global.request_timeout, output };
+    let admin =
+        HttpClient::new(ListenerKind::Admin, &addresses(&global.admin), Some(global.request_timeout), &credentials)?;
+    let context =
+        CliContext { admin, ingress: addresses(&global.ingress), credentials, timeout: global.request_timeout, output };
     match command {
         CliCommand::Status => status::run(&context),
         CliCommand::Cluster(command) => cluster::run(&context, command),

@@ -20,7 +20,7 @@ pub(crate) fn location(text: &str) -> Result<Location, LocationError> {
 }
 
 pub(crate) async fn open(location: &Location) -> Result<Arc<dyn ObjectStore>, CliError> {
-    let variable = |name| std::env::var(name).ok().filter(|value: &String| !value.is_empty());
+    let variable = abide_api::input::environment;
     let credentials = match (variable(KEY), variable(SECRET)) {
         (Some(access_key_id), Some(secret_access_key)) => {
             S3Credentials::Static { access_key_id, secret_access_key, session_token: variable(TOKEN) }

@@ -18,6 +18,7 @@ mod origin;
 mod shares;
 mod upload;
 
+pub use abide_api::input::environment;
 #[cfg(feature = "testing")]
 pub use abide_engine::testing;
 pub use abide_engine::{config, engine, request, schedule};

@@ -57,7 +57,7 @@ struct Variables<'a>(&'a dyn Fn(&str) -> Option<String>);
 
 impl Variables<'_> {
     fn text(&self, name: &str) -> Option<String> {
-        trimmed(&(self.0)(name)?)
+        abide_model::text::variable(&(self.0)(name)?)
     }
 
     fn keyword(&self, name: &str) -> Option<String> {
@@ -199,6 +199,12 @@ mod tests {
             assert_eq!(url_of("", &[BASE, variable]).unwrap(), expected);
         }
         assert!(url_of("", &[BASE, ("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc")]).unwrap_err().contains("gRPC"));
+    }
+
+    #[test]
+    fn variable_with_quotes_and_a_comment_selects_the_collector() {
+        let quoted = format!("\"{}\" # the collector\r", BASE.1);
+        assert_eq!(url_of("", &[(BASE.0, &quoted)]), url_of("", &[BASE]));
     }
 
     #[test]

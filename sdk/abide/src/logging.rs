@@ -1,6 +1,7 @@
 //! Logs to standard error. The filter is the first of these that is set: the cluster setting `log_level`, `admin.log_filter`, `RUST_LOG`.
 
 mod console;
+mod escape;
 mod ids;
 
 use std::io::{IsTerminal as _, stderr};
@@ -12,6 +13,7 @@ use tracing_subscriber::prelude::*;
 use tracing_subscriber::{Registry, fmt, reload};
 
 pub(crate) use console::Console;
+use escape::EscapedFields;
 use ids::IdFormatter;
 
 /// The environment variable with the log filter, for example `info` or `warn,abide_peer=debug`.
@@ -47,15 +49,17 @@ impl Logging {
         let layer = fmt::layer().with_writer(stderr);
         let layer = match format {
             LineFormat::Text => {
-                layer.with_ansi(colour).event_format(IdFormatter(fmt::format().with_ansi(colour), format)).boxed()
+                let layer = layer.with_ansi(colour).fmt_fields(EscapedFields);
+                layer.event_format(IdFormatter(fmt::format().with_ansi(colour), format)).boxed()
             }
             LineFormat::Json => {
                 layer.json().event_format(IdFormatter(fmt::format().json().with_current_span(false), format)).boxed()
             }
         };
         let handle = tracing_subscriber::registry().with(filter).with(layer).try_init().ok().map(|()| handle);
-        if format == LineFormat::Json {
-            console::print_panics_as_json();
+        match format {
+            LineFormat::Text => console::escape_panics(),
+            LineFormat::Json => console::print_panics_as_json(),
         }
         Self { handle, node, cluster: None }
     }
@@ -89,7 +93,7 @@ fn without_invocation_span(filter: &Targets) -> Targets {
 pub(crate) fn node_filter(setting: &str) -> Result<Targets, String> {
     let mut filter = Targets::new().with_default(DEFAULT);
     if setting.is_empty() {
-        return Ok(std::env::var(VARIABLE).ok().and_then(|text| text.parse().ok()).unwrap_or(filter));
+        return Ok(abide_node::environment(VARIABLE).and_then(|text| text.parse().ok()).unwrap_or(filter));
     }
     // The parser of `Targets` would read a misspelled level as a module name and silence the log.
     let parse = |level: &str| {

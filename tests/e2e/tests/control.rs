@@ -238,6 +238,8 @@ async fn poison_message_blocks_only_its_key() {
     // Its backtrace is printed once, and not for every attempt.
     let said = process.said();
     assert_eq!(said.matches("panicked at").count(), 1, "{said}");
+    // The message can hold a caller's text, which must not forge lines or reach a terminal.
+    assert!(said.contains(r"poison\nERROR forged \u{1b}[31m") && !said.contains('\u{1b}'), "{said}");
     process.kill();
     let process = program.start();
     let cli = Cli::new(env!("CARGO_BIN_EXE_e2e-abide"), &process);

@@ -1,5 +1,8 @@
 //! Byte-order marks and UTF-16, which Windows editors and PowerShell write.
 
+use std::io;
+use std::path::Path;
+
 const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
 
 /// Decodes a text file: UTF-8 with or without a byte-order mark, or UTF-16 with one.
@@ -7,18 +10,15 @@ const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
 /// # Errors
 /// Fails for any other encoding.
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = bytes.as_chunks();
-        let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-        String::from_utf16(&units).ok().filter(|_| rest.is_empty())
-    };
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        _ => String::from_utf8(bytes.strip_prefix(UTF8_BOM).unwrap_or(bytes).to_vec()).ok(),
-    };
-    // UTF-16 without a mark can be valid UTF-8 with NUL characters.
-    text.filter(|text| !text.contains('\0')).ok_or_else(|| "its encoding is not UTF-8; save it as UTF-8".to_owned())
+    abide_model::text::decode(bytes).map_err(|error| error.to_string())
+}
+
+/// Reads a text file with keys or certificates.
+///
+/// # Errors
+/// Fails if the file cannot be read or decoded.
+pub fn read_pem(path: impl AsRef<Path>) -> io::Result<String> {
+    Ok(abide_model::text::decode_pem(&std::fs::read(path)?)?)
 }
 
 /// Returns a JSON request body without its byte-order mark.

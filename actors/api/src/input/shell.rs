@@ -26,14 +26,10 @@ pub fn quote(text: &str) -> String {
     word + "'"
 }
 
-/// Removes surrounding white space and one pair of quotes.
-///
-/// `docker run --env-file` and similar tools pass the quotes and the `\r` of an environment file on as part of the value.
+/// Returns the meaning of the environment variable `name`, or `None` if it is unset or empty.
 #[must_use]
-pub fn unquote(value: &str) -> &str {
-    let value = value.trim();
-    let inner = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote).filter(|inner| !inner.contains(quote));
-    ['"', '\''].into_iter().find_map(inner).unwrap_or(value)
+pub fn environment(name: &str) -> Option<String> {
+    abide_model::text::variable(&std::env::var(name).ok()?)
 }
 
 #[cfg(all(test, unix))]

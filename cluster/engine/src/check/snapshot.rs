@@ -107,7 +107,7 @@ async fn repository(location: &str, cluster: Option<&str>) -> Result<Repository,
 
 /// Returns the access key in the variables that nodes read, or else the provider chain.
 fn credentials() -> S3Credentials {
-    let variable = |name| std::env::var(format!("ABIDE_SNAPSHOT__{name}")).ok().filter(|value| !value.is_empty());
+    let variable = |name| abide_api::input::environment(&format!("ABIDE_SNAPSHOT__{name}"));
     match (variable("ACCESS_KEY_ID"), variable("SECRET_ACCESS_KEY")) {
         (Some(access_key_id), Some(secret_access_key)) => {
             S3Credentials::Static { access_key_id, secret_access_key, session_token: variable("SESSION_TOKEN") }

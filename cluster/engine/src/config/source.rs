@@ -237,7 +237,7 @@ fn read_environment(env: impl Iterator<Item = (OsString, OsString)>, faults: &mu
         };
         let short = name[PREFIX.len()..].to_ascii_lowercase();
         // `ABIDE_COMMIT` is an input of the build.
-        if short == "commit" || is_for_cli(&short, &value) {
+        if short == "commit" || is_for_cli(&short, input::without_comment(&value)) {
             continue;
         }
         if short == "config" {
@@ -248,6 +248,9 @@ fn read_environment(env: impl Iterator<Item = (OsString, OsString)>, faults: &mu
             Some((_, key)) => (*key).to_owned(),
             None => short.replace("__", "."),
         };
+        // A path is refused instead, because a node may already keep its data in a folder with that name.
+        let is_path = value::PATHS.contains(&key.as_str());
+        let value = if is_path { value } else { input::without_comment(&value).to_owned() };
         source.settings.push(Assignment { key, value: RawSetting::Text(value), origin: name });
     }
     source

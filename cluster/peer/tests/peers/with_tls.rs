@@ -178,3 +178,19 @@ async fn unsafe_settings_fail_to_start() {
     let files = issue(dir.path(), Some(2));
     assert_eq!(refused("127.0.0.1:0", settings(TlsMode::Require, &files)).code(), "PE009");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn files_with_a_byte_order_mark_or_in_utf16_are_read() {
+    let dir = tempfile::tempdir().unwrap();
+    let (first, second) = (issue(dir.path(), Some(1)), issue(dir.path(), Some(2)));
+    let marked = |path: &Path| format!("\u{feff}{}", std::fs::read_to_string(path).unwrap());
+    std::fs::write(&first.certificate, marked(&first.certificate)).unwrap();
+    for path in [&first.key, &first.ca, &dir.path().join("ca/ca.pem")] {
+        let utf16: Vec<u8> = marked(path).encode_utf16().flat_map(u16::to_le_bytes).collect();
+        std::fs::write(path, utf16).unwrap();
+    }
+    let (one, two) = (start_tls(1, TlsMode::Require, &first), start_tls(2, TlsMode::Require, &second));
+    one.aim(&[(2, two.addr)]);
+    one.until_connected(2).await;
+    assert!(issue(dir.path(), Some(3)).certificate.exists());
+}

@@ -105,12 +105,12 @@ impl KeyStore {
 }
 
 fn read(path: &str) -> Result<Vec<PublicKey>, String> {
-    let text = std::fs::read_to_string(path).map_err(|error| error.to_string());
+    let text = abide_api::input::read_pem(path).map_err(|error| error.to_string());
     text.and_then(|text| parse(&text)).map_err(|reason| format!("`auth.jwt.keys`: cannot use `{path}`: {reason}"))
 }
 
 fn parse(text: &str) -> Result<Vec<PublicKey>, String> {
-    let text = text.trim_start_matches('\u{feff}').trim();
+    let text = text.trim();
     if text.starts_with('{') {
         return usable(from_jwks(&serde_json::from_str(text).map_err(|error| error.to_string())?));
     }

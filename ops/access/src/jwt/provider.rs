@@ -125,8 +125,8 @@ fn roots(settings: &config::Jwt) -> Result<RootCertStore, String> {
         return Ok(roots);
     }
     let unusable = |reason: &str| format!("`auth.jwt.ca`: cannot use `{}`: {reason}", settings.ca.display());
-    let pem = std::fs::read_to_string(&settings.ca).map_err(|error| unusable(&error.to_string()))?;
-    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.replace('\u{feff}', "").as_bytes()).flatten());
+    let pem = abide_api::input::read_pem(&settings.ca).map_err(|error| unusable(&error.to_string()))?;
+    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
     if roots.is_empty() { Err(unusable("it holds no certificate in PEM format")) } else { Ok(roots) }
 }
 

@@ -38,7 +38,7 @@ fn settings() -> config::Jwt {
 }
 
 /// Returns a verifier whose key file is already deleted, so it keeps the keys of its start.
-fn with_keys(keys: &str, settings: config::Jwt) -> Result<JwtVerifier, String> {
+fn with_keys(keys: impl AsRef<[u8]>, settings: config::Jwt) -> Result<JwtVerifier, String> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, keys).unwrap();
     JwtVerifier::new(&config::Jwt { keys: file.path().display().to_string(), ..settings }).map(Option::unwrap)
@@ -52,7 +52,7 @@ async fn skip(time: Duration) {
 
 #[tokio::test]
 async fn jwt_with_a_fault_is_refused_with_the_cause() {
-    let verifier = with_keys(&jwks(1), settings()).unwrap();
+    let verifier = with_keys(jwks(1), settings()).unwrap();
     let valid = sign(1, &json!({"aud": ["other", "abide"]}));
     assert_eq!(verifier.verify(&valid).await.ok(), Some(verifier.cached(&valid).unwrap()));
     for (jwt, cause) in [
@@ -82,10 +82,18 @@ async fn jwt_with_a_fault_is_refused_with_the_cause() {
 #[tokio::test]
 async fn pem_file_with_bom_and_crlf_verifies_rsa_and_ecdsa() {
     let pem = format!("\u{feff}{}", include_str!("fixtures/public.pem").replace('\n', "\r\n"));
-    let verifier = with_keys(&pem, settings()).unwrap();
+    let verifier = with_keys(pem, settings()).unwrap();
     for jwt in include_str!("fixtures/signed.txt").lines() {
         assert_eq!(verifier.verify(jwt).await.unwrap().name, "ada");
     }
+}
+
+#[tokio::test]
+async fn pem_file_in_utf16_verifies() {
+    let pem = format!("\u{feff}{}", include_str!("fixtures/public.pem"));
+    let verifier = with_keys(pem.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>(), settings()).unwrap();
+    let jwt = include_str!("fixtures/signed.txt").lines().next().unwrap();
+    assert_eq!(verifier.verify(jwt).await.unwrap().name, "ada");
 }
 
 #[test]

@@ -29,7 +29,7 @@ impl LoginStore {
         let path = folder().map(|folder| folder.join(FILE_NAME));
         let Some(path) = path.filter(|path| path.exists()) else { return Ok(Self::default()) };
         // The parser's message could quote a token.
-        serde_json::from_str(&read_private(&path)?)
+        serde_json::from_str(&read_private(&path, super::LOGIN_FILE_FORBIDDEN)?)
             .map_err(|error| unusable(&path, format!("line {} is damaged; delete the file and log in", error.line())))
     }
 

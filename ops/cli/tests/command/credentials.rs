@@ -36,9 +36,30 @@ fn token_from_a_flag_overrides_the_variables() {
 
     let ran = CommandOutput::of(&mut list("secret\nsecret"));
     assert!(ran.code == 2 && ran.err.contains("ABIDE_TOKEN") && !ran.err.contains("secret"), "{ran:?}");
-    fs::set_permissions(&file, Permissions::from_mode(0o640)).unwrap();
-    let ran = CommandOutput::of(&mut list(""));
-    assert!(ran.code == 2 && ran.err.contains("chmod 600"), "{ran:?}");
+}
+
+#[test]
+fn token_file_may_be_read_by_its_group_but_not_by_others() {
+    let (fake, file) = (server(), tempfile::NamedTempFile::new().unwrap());
+    fs::write(&file, "mounted\n").unwrap();
+    let list = |mode| {
+        fs::set_permissions(&file, Permissions::from_mode(mode)).unwrap();
+        let mut command = fake.command(&LIST);
+        command.arg("--token-file").arg(file.path());
+        command
+    };
+    assert_eq!(sent(&fake, &mut list(0o440)), "mounted");
+    for mode in [0o444, 0o660] {
+        let ran = CommandOutput::of(&mut list(mode));
+        assert!(ran.code == 2 && ran.err.contains("chmod 600"), "{ran:?}");
+    }
+}
+
+#[test]
+fn variables_lose_their_comments() {
+    let fake = server();
+    let mut command = fake.command(&LIST);
+    assert_eq!(sent(&fake, command.env("ABIDE_TOKEN", "secret # of the CI job")), "secret");
 }
 
 #[test]

@@ -72,14 +72,14 @@ impl CheckFlags {
             }
             previous = name;
         }
-        let variable = |name| Some(input::unquote(&variable(name)?).to_owned()).filter(|value| !value.is_empty());
+        let variable = |name| input::variable(&variable(name)?);
         flags.ca = flags.ca.or_else(|| variable("ABIDE_CA").map(PathBuf::from));
         if flags.token.is_none() && token_file.is_none() {
             flags.token = variable("ABIDE_TOKEN");
             token_file = variable("ABIDE_TOKEN_FILE");
         }
         if let (None, Some(path)) = (&flags.token, token_file) {
-            let text = std::fs::read_to_string(&path);
+            let text = std::fs::read(&path).and_then(|bytes| Ok(abide_model::text::decode(&bytes)?));
             flags.token = Some(text.map_err(|source| FlagError::TokenFile { path: path.into(), source })?);
         }
         flags.token = flags.token.as_deref().map(bare_token).transpose()?;

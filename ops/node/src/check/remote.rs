@@ -178,7 +178,7 @@ fn roots(ca: Option<&Path>) -> Result<RootCertStore, String> {
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         return Ok(roots);
     };
-    let pem = std::fs::read_to_string(path).map_err(|error| format!("cannot read `{}`: {error}", path.display()))?;
-    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.replace('\u{feff}', "").as_bytes()).flatten());
+    let pem = abide_api::input::read_pem(path).map_err(|error| format!("cannot read `{}`: {error}", path.display()))?;
+    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
     if roots.is_empty() { Err(format!("`{}` holds no certificate in PEM format", path.display())) } else { Ok(roots) }
 }

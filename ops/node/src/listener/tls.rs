@@ -115,7 +115,7 @@ impl CertificateFiles {
 
 fn read(path: &Path) -> Result<String, String> {
     let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
-    abide_api::input::decode(&bytes).map_err(|_| "it is a binary file; convert it to PEM".to_owned())
+    abide_model::text::decode_pem(&bytes).map_err(|_| "it is a binary file; convert it to PEM".to_owned())
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ impl Exporter {
         if !config.endpoint.trim().is_empty() {
             return Err(format!("`tracing.endpoint` is set, but {ADVICE}"));
         }
-        let is_set = |name: &&str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+        let is_set = |name: &&str| abide_api::input::environment(name).is_some();
         if let Some(name) =
             ["OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_ENDPOINT"].into_iter().find(is_set)
         {

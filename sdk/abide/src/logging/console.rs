@@ -10,6 +10,8 @@ use serde_json::{Value, json};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
 
+use super::escape::{Escaped, needs_escape};
+
 /// Prints in the format of the log, and ignores a closed pipe.
 #[derive(Clone, Copy)]
 pub(crate) struct Console(pub(crate) LineFormat);
@@ -30,6 +32,27 @@ impl Console {
             LineFormat::Json => stderr().write_all(&json_line("ERROR", json!({ "message": error.to_string() }))),
         };
     }
+}
+
+/// Prints a panic whose message has control characters on one line, because a handler's panic can quote a caller's input.
+///
+/// The previous hook receives all other panics. It cannot receive these, because the default one would print them unchanged.
+pub(super) fn escape_panics() {
+    let previous = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        let Some(message) = panic.payload_as_str().filter(|message| message.contains(needs_escape)) else {
+            return previous(panic);
+        };
+        let thread = std::thread::current();
+        let place = panic.location().map(ToString::to_string).unwrap_or_default();
+        let name = thread.name().unwrap_or("<unnamed>");
+        let mut text = format!("thread '{name}' panicked at {place}: {}\n", Escaped(message));
+        let backtrace = Backtrace::capture();
+        if backtrace.status() == BacktraceStatus::Captured {
+            text += &backtrace.to_string();
+        }
+        let _ = stderr().write_all(text.as_bytes());
+    }));
 }
 
 /// Replaces the process's panic hook with one that prints JSON.

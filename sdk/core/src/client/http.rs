@@ -91,9 +91,9 @@ fn private_connector(pem: &[u8]) -> Result<Connector, String> {
     use rustls::pki_types::CertificateDer;
     use rustls::pki_types::pem::PemObject as _;
 
-    let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem);
+    let pem = abide_model::text::decode_pem(pem).unwrap_or_default();
     let mut roots = rustls::RootCertStore::empty();
-    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem).flatten());
+    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
     if roots.is_empty() {
         return Err("its authority is not a certificate in PEM format".to_owned());
     }

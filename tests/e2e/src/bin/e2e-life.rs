@@ -93,7 +93,7 @@ impl Poison {
     #[handler(retry(initial = "10ms", factor = 1.0, max_interval = "10ms", max_attempts = 1000000))]
     fn swallow(&mut self, cx: &mut Turn) {
         ledger::write(&format!("{} swallowed", cx.key())).expect("the ledger can be written");
-        panic!("poison");
+        panic!("poison\nERROR forged \u{1b}[31m");
     }
 
     fn add(&mut self, _cx: &mut Turn, amount: u64) -> u64 {

@@ -96,6 +96,21 @@ fn environment_with_quotes_and_line_ends_gives_the_same_settings() {
 }
 
 #[test]
+fn environment_with_comments_gives_the_values_without_them() {
+    for (value, zone) in [
+        ("eu-1 # the zone", "eu-1"),
+        ("eu-1\t#zone\r", "eu-1"),
+        ("\"eu-1\" # it's \"west\"", "eu-1"),
+        ("'rack #1' # quoted", "rack #1"),
+        ("rack#1", "rack#1"),
+    ] {
+        assert_eq!(config(&[], &[("ABIDE_CLUSTER__ZONE", value)]).cluster.zone, zone, "{value}");
+    }
+    assert_eq!(config(&[], &[("ABIDE_ADMIN", "9071 # local, see http://wiki")]).admin.addr.port(), 9071);
+    assert_eq!(config(&["--cluster.zone", "rack #1"], &[]).cluster.zone, "rack #1");
+}
+
+#[test]
 fn environment_with_unclear_values_gives_an_example() {
     for (name, value, cause) in [
         ("ABIDE_DATA", "~/abide", "HOME is not set"),
