@@ -42,6 +42,8 @@ const RETRY_MAX: Duration = Duration::from_secs(1);
 pub(crate) enum ActivationInput {
     Call(Box<DirectCall>),
     Enqueued(Work),
+    /// The mailbox has work from before this leadership.
+    StillQueued,
     Activated(Box<LoadedObject>),
     /// A turn that failed before is due again.
     Start(Box<StartAttempt>),
@@ -112,6 +114,11 @@ impl<P: Port> Activation<P> {
         match input {
             ActivationInput::Call(call) => self.call(call, now),
             ActivationInput::Enqueued(work) => self.enqueued(work, now),
+            ActivationInput::StillQueued => {
+                if matches!(self.phase, ActivationPhase::Unloaded) {
+                    self.load(now);
+                }
+            }
             ActivationInput::Activated(snapshot) => self.activated(*snapshot, now),
             ActivationInput::Start(start) => self.start(&start, now),
             ActivationInput::Ended(id) => self.ended(id, now),
@@ -145,7 +152,7 @@ impl<P: Port> Activation<P> {
         }
     }
 
-    /// Returns the delay until the next [`ActivationInput::Tick`], if the partition's queue was full.
+    /// Returns the delay until the next [`ActivationInput::Tick`], if the partition's queue was full or senders are slowed.
     pub(crate) fn retry_after(&self) -> Option<Duration> {
         self.retry
     }

@@ -29,6 +29,8 @@ pub(crate) struct BoundService {
     pub(crate) metrics: ServiceMetrics,
     /// The effective options of each handler.
     options: Vec<Options>,
+    /// Whether each handler has sent a message in a turn on this thread.
+    senders: Vec<Cell<bool>>,
     /// The earliest time of the next warning about an argument that does not decode.
     pub(crate) next_warning: Cell<Millis>,
 }
@@ -40,6 +42,7 @@ impl BoundService {
             executable: Arc::clone(executable),
             metrics: ServiceMetrics::new(descriptor),
             options: (0..descriptor.handlers.len()).map(|handler| descriptor.options_of(handler)).collect(),
+            senders: vec![Cell::new(false); descriptor.handlers.len()],
             next_warning: Cell::default(),
         }
     }
@@ -47,6 +50,10 @@ impl BoundService {
     /// Returns the options of the handler at index `handler`, merged with those of the service.
     pub(crate) fn options(&self, handler: usize) -> &Options {
         &self.options[handler]
+    }
+
+    pub(crate) fn note_sender(&self, handler: usize) {
+        self.senders[handler].set(true);
     }
 
     pub(crate) fn version(&self) -> &str {
@@ -228,6 +235,11 @@ impl<P: Port> Env<P> {
             false => Bytes::new(),
         };
         Some(Box::new(HandlerForm { access: handler.access.into(), form: handler.form.into(), awakeable_token }))
+    }
+
+    /// Returns whether an accepted turn must wait for disk space, because its handler has sent messages before.
+    pub(crate) fn slows(&self, service: &BoundService, target: &Target) -> bool {
+        self.settings.sends.is_spent() && service.resolve(target).is_ok_and(|handler| service.senders[handler].get())
     }
 
     pub(crate) fn partition_of(&self, key: &str) -> PartitionId {

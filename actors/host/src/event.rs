@@ -29,6 +29,8 @@ pub enum HostEvent {
     },
     /// An exclusive invocation entered a mailbox, after all others of its priority.
     Enqueued { object: ObjectId, work: Work },
+    /// A turn from before this leadership holds its key. An object that is already loaded knows it.
+    StillQueued { object: ObjectId, work: Work },
     /// An attempt is due: a flow, a shared or service turn, or the retry of an exclusive turn.
     Start(Box<StartAttempt>),
     /// The machine appended an entry to the journal of a running attempt.

@@ -24,6 +24,7 @@ use crate::metrics::{SpanMetrics, overloaded_mailbox};
 use crate::port::{DirectCall, Port, Refusal};
 use crate::settings::HostSettings;
 use crate::shard::{Inbound, Shard};
+use crate::throttle::SendAllowance;
 use crate::trace::Tracer;
 
 /// Owns the handler threads. Dropping it stops them without waiting.
@@ -149,6 +150,7 @@ struct HostChannels {
     partitions: u32,
     overloaded: Counter,
     format: LogFormat,
+    sends: SendAllowance,
     tracer: Option<Tracer>,
 }
 
@@ -176,6 +178,7 @@ impl HostHandle {
             partitions,
             overloaded: overloaded_mailbox(),
             format: settings.format.clone(),
+            sends: settings.sends.clone(),
             tracer: settings.tracer.clone(),
         }))
     }
@@ -184,6 +187,12 @@ impl HostHandle {
     #[must_use]
     pub fn format(&self) -> &LogFormat {
         &self.0.format
+    }
+
+    /// Returns the allowance that limits the messages of handlers.
+    #[must_use]
+    pub fn sends(&self) -> &SendAllowance {
+        &self.0.sends
     }
 
     /// Returns the tracer, if the node exports traces.

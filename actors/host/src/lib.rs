@@ -42,6 +42,7 @@ mod random;
 mod service;
 mod settings;
 mod shard;
+mod throttle;
 pub mod trace;
 mod turn;
 
@@ -54,3 +55,4 @@ pub use guard::print_panics_once;
 pub use host::{Host, HostHandle, StartError};
 pub use port::{Completion, DirectCall, HostRequest, Job, Port, Refusal, Refused, Responder, Waiter};
 pub use settings::HostSettings;
+pub use throttle::SendAllowance;

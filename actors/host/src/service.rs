@@ -13,9 +13,9 @@ use crate::argument;
 use crate::env::{BoundService, Env, not_registered};
 use crate::event::{Fields, StartAttempt};
 use crate::fault::AttemptFault;
-use crate::flow;
 use crate::port::{Completion, DirectCall, HostRequest, Job, Port, Refusal, Waiter};
 use crate::turn::{self, Messages, TurnError, TurnRequest};
+use crate::{flow, throttle};
 
 /// Runs a direct call of an un-keyed service under `leadership`.
 pub(crate) fn call<P: Port>(env: &Env<P>, service: &BoundService, id: InvocationId, call: DirectCall, leadership: u64) {
@@ -137,6 +137,22 @@ pub(crate) fn fail_call<P: Port>(
 
 /// Runs an attempt of a durable turn that is not exclusive.
 pub(crate) fn start<P: Port>(env: &Rc<Env<P>>, start: StartAttempt) {
+    let target = &start.work.target;
+    let is_slowed = env.settings.sends.is_spent()
+        && env.service(&target.service).is_some_and(|service| env.slows(&service, target));
+    if !is_slowed {
+        return run_attempt(env, start);
+    }
+    let env = Rc::clone(env);
+    // A turn acts only through its record, and the log ignores the record if the attempt has ended meanwhile.
+    actix::spawn(async move {
+        if throttle::wait(&env, || true).await {
+            run_attempt(&env, start);
+        }
+    });
+}
+
+fn run_attempt<P: Port>(env: &Rc<Env<P>>, start: StartAttempt) {
     let StartAttempt { partition, work, term, attempt, failures, fields, collections, .. } = start;
     let service = env.service(&work.target.service);
     let resolved = match &service {

@@ -8,6 +8,7 @@ use abide_sdk::service::RetryPolicy;
 
 use crate::admission::Retention;
 use crate::format::LogFormat;
+use crate::throttle::SendAllowance;
 use crate::trace::Tracer;
 
 /// Settings for running handlers. Limits apply per thread or per object, so memory use grows with `threads`.
@@ -45,6 +46,8 @@ pub struct HostSettings {
     pub turn_bytes: usize,
     /// The cluster's log format, which decides the size limits.
     pub format: LogFormat,
+    /// Slows the handlers that send messages while a disk is almost full.
+    pub sends: SendAllowance,
     /// The clock for sleeps and delays. It must be the node's clock.
     pub clock: fn() -> Millis,
     /// Makes ids and jitter repeatable in tests.
@@ -76,6 +79,7 @@ impl Default for HostSettings {
             object_bytes: 64 << 20,
             turn_bytes: TURN_BYTES_MAX,
             format: LogFormat::default(),
+            sends: SendAllowance::default(),
             clock: crate::clock::system,
             seed: None,
             tracer: None,

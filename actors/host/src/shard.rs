@@ -158,6 +158,10 @@ impl<P: Port> Shard<P> {
                 self.send_active(&object, ActivationInput::Activated(Box::new(snapshot)));
             }
             HostEvent::Enqueued { object, work } => self.enqueued(object, work),
+            HostEvent::StillQueued { object, work } => match self.env.service(&object.service) {
+                Some(service) => self.send(object, &service, ActivationInput::StillQueued),
+                None => self.fail_unregistered(&work, None),
+            },
             HostEvent::Start(start) => self.start(start),
             HostEvent::Notify { invocation, attempt, index, entry } => {
                 self.flows.notify(invocation, attempt, index, entry);

@@ -167,6 +167,10 @@ fn run_turn<P: Port>(
     }
     let sends = sends.into_iter().map(|send| outgoing::send(env, request.id, send));
     let mut sends = sends.collect::<Result<Vec<_>, _>>().map_err(TurnError::Failed)?;
+    if !sends.is_empty() {
+        service.note_sender(handler);
+        env.settings.sends.spend(sends.iter(), 0);
+    }
     if !sends.is_empty()
         && let Some(trace) = Propagation::new(env.settings.tracer.as_ref(), request.id, request.headers)
     {

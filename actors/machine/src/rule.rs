@@ -24,5 +24,6 @@ pub(crate) mod sleeps;
 pub(crate) mod start;
 pub(crate) mod state;
 pub(crate) mod state_size;
+pub(crate) mod takeover;
 pub(crate) mod trace;
 pub(crate) mod waiters;

@@ -6,6 +6,7 @@ mod formats;
 mod incarnations;
 mod network;
 mod older;
+mod portions;
 mod quotas;
 mod repeat;
 mod scans;

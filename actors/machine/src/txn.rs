@@ -48,6 +48,8 @@ pub(crate) struct Txn<'v, V> {
     fleeting: Vec<(RowKey, Bytes)>,
     /// Messages to this partition, handled before the command ends.
     pub(crate) local: VecDeque<OutboxMessage>,
+    /// The journal entries of the invocations that this command has killed.
+    pub(crate) killed_entries: usize,
 }
 
 impl<'v, V: View> Txn<'v, V> {
@@ -70,6 +72,7 @@ impl<'v, V: View> Txn<'v, V> {
             effects: Vec::new(),
             fleeting: Vec::new(),
             local: VecDeque::new(),
+            killed_entries: 0,
         }
     }
 

@@ -17,6 +17,9 @@ pub enum Effect {
     /// turn for which [`Effect::AttemptStopped`] follows. The effect repeats for a new leader, for a turn that failed before it
     /// held the key, and for a turn that receives the key other than through a turn's record.
     Enqueued { object: ObjectId, work: Work },
+    /// A turn from before this leadership holds its key. The host ignores this if it has loaded the object meanwhile, because the
+    /// turn's record may then be in flight.
+    StillQueued { object: ObjectId, work: Work },
     /// An attempt is due for a flow, a non-exclusive turn or a turn that failed before.
     Start { invocation: InvocationId },
     /// Delivers a notification to a running attempt. Entries arrive in journal order.
@@ -73,6 +76,9 @@ pub enum Effect {
     },
     /// A message for another partition is in the outbox.
     Ship { to: PartitionId, seq: u64, message: OutboxMessage },
+    /// The outbox holds the messages `first..=last` for another partition. A new leader reads them as the target acknowledges
+    /// earlier ones.
+    ShipStored { to: PartitionId, first: u64, last: u64 },
     /// Acknowledges another partition's messages, so that it can remove them.
     Acknowledge {
         to: PartitionId,

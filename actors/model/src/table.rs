@@ -16,7 +16,7 @@
 //! | 08 | [`Timers`] | due u64, kind u8, invocation, completion u32 | – |
 //! | 09 | [`Outbox`] | target partition u32, seq u64 | a message for that partition |
 //! | 0A | [`Sequences`] | direction u8, partition u32 | last sequence number |
-//! | 0B | [`Ready`] | invocation | – (its attempt is due or active) |
+//! | 0B | [`Ready`] | invocation | the term in which its attempt became due |
 //! | 0C | [`Promises`] | workflow, key, name | a promise: its result, or its waiters |
 //! | 0D | [`Expiries`] | due u64, kind u8, subject | – (expiry index) |
 //! | 0E | [`Failures`] | invocation | the last failed attempts |
@@ -32,6 +32,7 @@
 //! | 18 | [`Counts`] | status u8, service, handler, code u32, detail | how many are listed there |
 //! | 19 | [`Deployments`] | id | services that run elsewhere; in [`PartitionId::META`] only |
 //! | 1A | [`CrowdedMailboxes`] | service, key | – (its mailbox is at least half full) |
+//! | 1B | [`Takeovers`] | – | how far the leader has searched for the work of earlier ones |
 //! | 20 | [`AccessPolicy`] | – | whether tokens are required; this and all below in [`PartitionId::META`] only |
 //! | 21 | [`AccessTokens`] | name | a token, with the hash of its secret |
 //! | 22 | [`AuditEntries`] | class u8, seq u64 | an entry of the audit log |
@@ -46,6 +47,7 @@ mod fields;
 pub mod key;
 mod listing;
 mod row;
+mod takeover;
 
 use bytes::Bytes;
 use prost::Message;
@@ -63,6 +65,7 @@ use crate::raw::{ReadError, RowKey};
 pub use fields::*;
 pub use listing::*;
 pub use row::*;
+pub use takeover::{ReadyRow, TakeoverRow};
 
 /// A table: how its keys and values become bytes.
 pub trait Table {
@@ -203,8 +206,13 @@ table! {
 }
 table! {
     /// Invocations whose attempt is due or running. A new leader starts them again.
-    Ready, 0x0B, "ready", InvocationId => Empty,
+    Ready, 0x0B, "ready", InvocationId => ReadyRow,
     |key, out| { out.invocation(*key); }, |parts| { parts.invocation() }
+}
+table! {
+    /// The row exists while a new leader has work of earlier ones left to find. Since [`codec::LEVEL_13`].
+    Takeovers, 0x1B, "takeovers", () => TakeoverRow,
+    |_key, _out| {}, |_parts| { Some(()) }
 }
 
 table! {

@@ -154,7 +154,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
                 requests: Requests::new(Completions::new(registry, &activity)),
                 attempts: Attempts::new(&shared, index, registry, lender.clone()),
                 peers: Peers::new(&shared, index, post.clone(), unsaved.clone(), now),
-                due: Due::new(runner, cluster, metrics, now),
+                due: Due::new(runner, &shared, index, now),
                 gauges: Gauges::new(cluster, metrics, now),
                 replicas: Replicas::new(&shared, index, state, snapshots.clone(), deployments.clone(), now),
                 #[cfg(feature = "testing")]
@@ -274,6 +274,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         self.replicas.retry_fetches(&mut self.disk)?;
         self.requests.drop_abandoned();
         self.replicas.check_disk(&mut self.disk)?;
+        self.due.pace_senders(&self.host);
         self.replicas.poll_snapshots()?;
         self.peers.continue_retirement(&mut self.replicas)?;
         self.attempts.end_broken_loans(&mut self.replicas, &mut self.host)
@@ -477,6 +478,9 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         let Self { replicas, requests, attempts, due, host, .. } = self;
         match effect {
             Effect::Enqueued { object, work } => host.push_work(object, work),
+            Effect::StillQueued { object, work } => {
+                host.push_for(object, |object| HostEvent::StillQueued { object, work });
+            }
             Effect::Start { invocation } => attempts.push_due(invocation),
             Effect::Notify { invocation, attempt, index, entry } => {
                 attempts.refresh(invocation, replicas)?;
@@ -514,7 +518,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
                     tracer.end(*span);
                 }
             }
-            Effect::Ship { .. } | Effect::Acknowledge { .. } | Effect::TimerSet { .. } => {
+            Effect::Ship { .. } | Effect::ShipStored { .. } | Effect::Acknowledge { .. } | Effect::TimerSet { .. } => {
                 unreachable!("the partition handles these effects")
             }
         }

@@ -84,6 +84,16 @@ impl Shipping {
         }
     }
 
+    /// Ships the messages `first..=last`, which stay in the tables, window by window.
+    pub(crate) fn ship_stored(&mut self, to: PartitionId, first: u64, last: u64) {
+        let before = first.saturating_sub(1);
+        let route = self.routes.entry(to).or_insert(OutboxRoute { acknowledged: before, ..OutboxRoute::default() });
+        // The messages that are already shipped form the first window.
+        route.window = route.shipped;
+        route.shipped = last;
+        route.doubtful = last;
+    }
+
     pub(crate) fn ship_again(&mut self, to: PartitionId, seq: u64, message: OutboxMessage) {
         self.messages.entry(to).or_default().push((seq, message));
     }
@@ -217,6 +227,19 @@ mod tests {
         assert_eq!((shipping.lost(), ticks_until_lost(&mut shipping)), (vec![], Some(RESEND_TICKS)));
         shipping.acknowledged(p2, 6);
         assert_eq!((shipping.lost(), ticks_until_lost(&mut shipping)), (vec![], None));
+    }
+
+    #[test]
+    fn stored_messages_follow_the_shipped_ones() {
+        let (mut shipping, p2, p3) = (Shipping::default(), PartitionId(2), PartitionId(3));
+        shipping.ship(p2, 5, OutboxMessage::default());
+        shipping.ship_stored(p2, 6, 90);
+        shipping.ship_stored(p3, 3, 7);
+        assert_eq!((shipping.lost(), shipping.unacknowledged()), (vec![(p3, 3, 7)], 91));
+        shipping.shipped_again(p3, 7);
+        shipping.ship(p2, 91, OutboxMessage::default());
+        shipping.acknowledged(p2, 5);
+        assert_eq!(shipping.lost(), [(p2, 6, 91)]);
     }
 
     #[test]

@@ -331,6 +331,9 @@ impl<P: Port> Activation<P> {
             if ready.stale {
                 return self.load(now);
             }
+            if self.env.slows(&self.service, &head.work.target) {
+                return self.back_off(&Refusal::Overloaded);
+            }
             let Some(item) = ready.queue.pop() else { return };
             let due = self.due.take_if(|due| due.id == item.work.id);
             if !self.run_item(item, due) {

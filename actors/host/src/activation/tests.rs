@@ -736,3 +736,14 @@ fn due_turn_survives_a_slow_load() {
     assert_eq!((panicking.try_reply(), behind.try_reply()), (value("1"), value("11")));
     assert_eq!(bench.stored(), "11");
 }
+
+#[test]
+fn late_offer_of_a_turn_in_flight_does_not_run_it_again() {
+    let mut bench = Bench::ready();
+    let queued = bench.enqueue_elsewhere("add", "1");
+    bench.deliver();
+    assert_eq!(runs(queued, "turn"), 1);
+    bench.send(ActivationInput::StillQueued);
+    bench.apply();
+    assert_eq!((runs(queued, "turn"), bench.applied("activate")), (1, 1));
+}

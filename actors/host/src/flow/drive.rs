@@ -25,9 +25,9 @@ use crate::event::StartAttempt;
 use crate::fault::AttemptFault;
 use crate::guard::catch;
 use crate::metrics::FailureKind;
-use crate::outgoing;
 use crate::port::{HostRequest, Job, Port};
 use crate::trace::Propagation;
+use crate::{outgoing, throttle};
 
 /// Size of a journal at which the log warns, in bytes: half of the default limit.
 const JOURNAL_BYTES_WARNED: u64 = Quotas::IMPLIED.journal_bytes / 2;
@@ -205,6 +205,14 @@ impl<P: Port> AttemptTask<P> {
             for message in &mut resolved {
                 trace.apply_to_message(message, || self.env.random.u128());
             }
+        }
+        let calls = || resolved.iter().filter(|message| message.callee.is_some());
+        if calls().next().is_some() {
+            if !throttle::wait(&self.env, || slot.is_alive()).await {
+                return Appended::GivenUp;
+            }
+            let journaled = calls().map(|message| message.payload.len()).sum();
+            self.env.settings.sends.spend(calls().filter_map(|message| message.callee.as_deref()), journaled);
         }
         self.count(&resolved);
         self.is_pinned |= !resolved.is_empty();

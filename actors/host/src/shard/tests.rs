@@ -466,3 +466,32 @@ fn throughput() {
     let rate = u128::from(CALLS) * 1_000_000 / elapsed.as_micros();
     eprintln!("{CALLS} turns in {elapsed:?}: {rate}/s");
 }
+
+#[test]
+fn senders_wait_for_the_allowance_while_other_handlers_run() {
+    let bench = Bench::new(HostSettings::default());
+    let handle = bench.host.handle();
+    let senders = |number| {
+        let ids = [id("slowed", number), id("slowed-service", number), id("slowed-flow", number)];
+        bench.start(ids[0], COUNTER, Some("slowed"), "relay", "b");
+        bench.start(ids[1], GREETER, None, "announce", "b");
+        bench.start(ids[2], GREETER, None, "ask", "b");
+        ids
+    };
+    let first = senders(1);
+    eventually("all have sent once", || first[..2].iter().all(|id| bench.outcome(*id).is_some()));
+
+    handle.sends().refill(0, Duration::ZERO);
+    let [turn, service_turn, flow] = senders(2);
+    for number in 1..20 {
+        let consumer = id("consumer", number);
+        bench.start(consumer, COUNTER, Some("consumer"), "add", "1");
+        eventually("a handler without messages runs", || bench.outcome(consumer).is_some());
+    }
+    assert_eq!([turn, service_turn].map(|id| bench.outcome(id)), [None, None]);
+    assert_eq!(bench.journal(flow), [Code::INPUT]);
+
+    handle.sends().lift();
+    eventually("the turns run", || [turn, service_turn].iter().all(|id| bench.outcome(*id).is_some()));
+    eventually("the flow calls", || bench.outcome(flow).is_some() || bench.journal(flow).contains(&Code::CALL));
+}

@@ -571,6 +571,7 @@ fn key_of(event: &HostEvent) -> PartitionKey {
     match event {
         HostEvent::Activated { object, .. }
         | HostEvent::Enqueued { object, .. }
+        | HostEvent::StillQueued { object, .. }
         | HostEvent::Rejected { object, .. }
         | HostEvent::NotLeading { object }
         | HostEvent::StateChanged { object } => PartitionKey::of(&object.key),

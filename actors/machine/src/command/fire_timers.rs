@@ -9,10 +9,11 @@ use abide_model::table::{Completions, Invocations, Status, Table, TimerKey, Time
 use abide_model::view::{ReadError, View};
 
 use crate::rule::sleeps::slept;
-use crate::rule::{accept, expiry, notify, schedule, start, trace};
+use crate::rule::{accept, expiry, notify, schedule, start, takeover, trace};
 use crate::txn::Txn;
 
 pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
+    takeover::proceed(txn)?;
     let (from, to) = txn.floors.due::<Timers>(txn.now());
     let due = txn.scan_before::<Timers>(&from, &to, TIMERS_PER_COMMAND_MAX)?;
     let more = due.len() == TIMERS_PER_COMMAND_MAX;

@@ -1,7 +1,7 @@
 //! Routes messages to other invocations: directly within this partition, otherwise through the outbox.
 
-use abide_model::codec::LEVEL_8;
-use abide_model::command::{OutboxBody, OutboxMessage};
+use abide_model::codec::{LEVEL_8, LEVEL_13};
+use abide_model::command::{OutboxBody, OutboxMessage, Verb};
 use abide_model::effect::Effect;
 use abide_model::id::PartitionId;
 use abide_model::table::{Direction, Outbox, SequenceRow, Sequences};
@@ -9,6 +9,9 @@ use abide_model::view::{ReadError, View};
 
 use super::{accept, control, notify, permit, signal};
 use crate::txn::Txn;
+
+/// Journal entries of killed invocations after which a command postpones further kills.
+const KILLED_ENTRIES_SOFT_MAX: usize = 4_096;
 
 /// Sends `body` to its partition. Drops malformed messages, which only a bug can produce.
 pub(crate) fn send<V: View>(txn: &mut Txn<'_, V>, mut body: OutboxBody) -> Result<(), ReadError> {
@@ -25,6 +28,11 @@ pub(crate) fn send<V: View>(txn: &mut Txn<'_, V>, mut body: OutboxBody) -> Resul
         txn.local.push_back(message);
         return Ok(());
     }
+    store(txn, to, message)
+}
+
+/// Puts `message` into the outbox.
+fn store<V: View>(txn: &mut Txn<'_, V>, to: PartitionId, message: OutboxMessage) -> Result<(), ReadError> {
     let sequence = (Direction::Sent, to);
     let seq = txn.get::<Sequences>(&sequence)?.unwrap_or_default().last + 1;
     txn.put::<Sequences>(&sequence, &SequenceRow { last: seq });
@@ -39,6 +47,12 @@ pub(crate) fn take<V: View>(txn: &mut Txn<'_, V>, message: OutboxMessage) -> Res
         Some(OutboxBody::Invoke(invoke)) => accept::accept_committed(txn, *invoke),
         Some(OutboxBody::Response(response)) => notify::respond_here(txn, response),
         Some(OutboxBody::Signal(it)) => signal::deliver_committed(txn, &it),
+        // A call tree has no bound, so the partition sends the rest of a kill to itself.
+        Some(OutboxBody::Control(it))
+            if it.verb() == Verb::Kill && txn.killed_entries >= KILLED_ENTRIES_SOFT_MAX && txn.has_level(LEVEL_13) =>
+        {
+            store(txn, txn.partition(), OutboxMessage::new(OutboxBody::Control(it)))
+        }
         Some(OutboxBody::Control(it)) => control::carry_out(txn, &it).map(drop),
         Some(OutboxBody::Attach(it)) => notify::attach(txn, it),
         Some(OutboxBody::Peek(it)) => notify::peek(txn, it),

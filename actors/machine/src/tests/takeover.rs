@@ -6,7 +6,7 @@ use abide_model::command::{Form, Priority};
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::table::{
-    Expiries, Invocations, Lanes, MailboxRow, Mailboxes, Objects, Outbox, Schedules, Status, Timers,
+    Expiries, Invocations, Lanes, MailboxRow, Mailboxes, Objects, Outbox, Schedules, Status, Table as _, Timers,
 };
 use proptest::prelude::*;
 
@@ -36,7 +36,9 @@ fn expected(world: &World) -> Vec<Effect> {
     let lanes = world.rows.all::<Lanes>();
     let plain = world.rows.all::<Mailboxes>().into_iter();
     let plain = plain.filter(|((object, _), _)| lanes.iter().all(|((other, _, _), _)| other != object));
-    let firsts: Vec<_> = plain.map(|((object, _), slot)| (object, slot)).chain(holders(world)).collect();
+    let mut firsts: Vec<_> = plain.map(|((object, _), slot)| (object, slot)).chain(holders(world)).collect();
+    let is_normal = |object: &ObjectId| world.rows.row::<Objects>(object).unwrap().holding() == Priority::Normal;
+    firsts.sort_by_key(|(object, _)| (!is_normal(object), Objects::encode_key(object)));
     for (object, slot) in firsts {
         let id = InvocationId::from_bytes(&slot.invocation).unwrap();
         let row = &invocations[&id];
@@ -58,10 +60,10 @@ fn expected(world: &World) -> Vec<Effect> {
     }
     let running = invocations.iter().filter(|(_, row)| matches!(row.status, Some(Status::Running(_))));
     effects.extend(running.map(|(id, _)| start(*id)));
-    let outbox = world.rows.all::<Outbox>();
-    effects.extend(outbox.into_iter().map(|((to, seq), message)| Effect::Ship { to, seq, message }));
     let firing = world.rows.all::<Schedules>().into_iter().filter(|(_, row)| row.firing);
     effects.extend(firing.map(|(schedule, row)| Effect::ScheduleDue { schedule, row: Box::new(row) }));
+    let outbox = world.rows.all::<Outbox>();
+    effects.extend(outbox.into_iter().map(|((to, seq), message)| Effect::Ship { to, seq, message }));
     effects.extend(world.rows.all::<Timers>().first().map(|(timer, _)| Effect::TimerSet { due: timer.due }));
     effects.extend(world.rows.all::<Expiries>().first().map(|(key, _)| Effect::TimerSet { due: key.due }));
     effects

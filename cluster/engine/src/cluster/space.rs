@@ -91,6 +91,16 @@ impl Cluster {
         self.full_voter(group.members.as_ref()?)
     }
 
+    /// Returns the space of the node that makes `partition` refuse new invocations. This node's reserve stands in for another's.
+    pub(crate) fn scarce_space(&self, partition: PartitionId) -> Option<DiskSpace> {
+        let node = self.full_node(partition)?;
+        if node == self.node() {
+            return Some(self.space());
+        }
+        let status = Arc::clone(&self.all_statuses().get(&node)?.status);
+        Some(DiskSpace { free: status.disk_free, total: status.disk_total, ..self.space() })
+    }
+
     /// Returns a node with low space if the voters with room are no quorum.
     pub(crate) fn full_voter(&self, members: &Members) -> Option<NodeId> {
         [&members.voters, &members.voters_outgoing].into_iter().find_map(|voters| {

@@ -2,6 +2,7 @@
 
 mod acks;
 mod schedules;
+mod senders;
 mod timers;
 
 use std::sync::Arc;
@@ -13,15 +14,18 @@ use abide_storage::StateStore;
 use tokio::time::Instant;
 
 use super::fatal::Fatal;
+use super::host::HostQueue;
+use super::index::DriverIndex;
 use super::peers::Peers;
 use super::periodic::Periodic;
 use super::replicas::Replicas;
+use super::shared::Shared;
 use crate::clock;
-use crate::cluster::Cluster;
 use crate::metrics::DriverMetrics;
 use crate::schedule::Runner;
 use acks::Acks;
 use schedules::DueSchedules;
+use senders::SenderPacer;
 use timers::TimerPacer;
 
 /// Length of a raft tick. An election begins after 8 to 14 of them without a leader.
@@ -32,16 +36,20 @@ pub(super) struct Due {
     timers: TimerPacer,
     schedules: DueSchedules,
     acks: Acks,
+    /// Only the first driver has one, because all share the handlers.
+    senders: Option<SenderPacer>,
     metrics: Arc<DriverMetrics>,
 }
 
 impl Due {
-    pub(super) fn new(runner: Runner, cluster: &Cluster, metrics: &Arc<DriverMetrics>, now: Instant) -> Self {
+    pub(super) fn new(runner: Runner, shared: &Shared, driver: DriverIndex, now: Instant) -> Self {
+        let Shared { cluster, metrics, settings, .. } = shared;
         Self {
             tick: Periodic::new(TICK, now),
             timers: TimerPacer::new(now),
             schedules: DueSchedules::new(runner, cluster.clone()),
             acks: Acks::default(),
+            senders: (driver.number == 0).then(|| SenderPacer::new(cluster.clone(), settings.partitions)),
             metrics: Arc::clone(metrics),
         }
     }
@@ -81,6 +89,13 @@ impl Due {
         replicas: &mut Replicas<impl StateStore>,
     ) -> Result<(), Fatal> {
         self.timers.fire(backlog, replicas)
+    }
+
+    /// Sets the rate at which handlers may send messages. Call this once per tick.
+    pub(super) fn pace_senders(&self, host: &HostQueue) {
+        if let Some(senders) = &self.senders {
+            senders.tick(host.handle().sends());
+        }
     }
 
     pub(super) fn count_fired_timer(&self, due: Millis, at: Millis) {

@@ -111,6 +111,7 @@ impl Trace {
                 self.targets.insert(work.id, work.target.to_string());
                 format!("queued      {} {}", work.target, work.id)
             }
+            Effect::StillQueued { work, .. } => format!("recovered   {} {}", work.target, work.id),
             Effect::Start { invocation } => format!("attempt     {} {invocation}", self.target(&invocation.to_bytes())),
             Effect::Notify { invocation, entry, .. } => {
                 let what = entry.message().code.name();

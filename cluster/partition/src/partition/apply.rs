@@ -186,6 +186,7 @@ impl<S: StateStore> Partition<S> {
     fn emit(&mut self, effect: Effect) {
         match effect {
             Effect::Ship { to, seq, message } => self.shipping.ship(to, seq, message),
+            Effect::ShipStored { to, first, last } => self.shipping.ship_stored(to, first, last),
             Effect::Acknowledge { to, up_to } => self.shipping.acknowledge(to, up_to),
             Effect::TimerSet { due } => {
                 if let Some(leadership) = &mut self.leadership {

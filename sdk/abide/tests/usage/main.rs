@@ -1,6 +1,7 @@
 //! Ordinary Rust in handlers, tested against the real engine.
 #![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
 
+mod backlogs;
 mod callers;
 mod change_table;
 mod changed_entries;

@@ -1,4 +1,4 @@
-//! Kills an invocation and all its callees immediately, without compensation.
+//! Kills an invocation and all its callees without compensation. [`route::take`] spreads a large call tree over several commands.
 
 use abide_model::command::{Control, OutboxBody, Verb};
 use abide_model::effect::Answer;
@@ -16,6 +16,7 @@ use crate::txn::Txn;
 const KILLED: u32 = 409;
 
 pub(super) fn kill<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: InvocationRow) -> Result<Answer, ReadError> {
+    txn.killed_entries += row.journal_len as usize;
     for child in children(txn, id, &row)? {
         route::send(txn, OutboxBody::Control(Control::new(child, Verb::Kill)))?;
     }

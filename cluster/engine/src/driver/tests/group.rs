@@ -248,3 +248,19 @@ fn full_disk_refuses_invocations_only_when_the_quorum_needs_it() {
     group.tick(1);
     assert_eq!(refusing(&group), 0);
 }
+
+#[test]
+fn full_disk_slows_senders_only_when_the_quorum_needs_it() {
+    let full = crate::cluster::DiskSpace { free: 1, reserve: 100, total: 400 };
+    let mut group = Group::new(3, 0);
+    let slowed = |group: &mut Group| {
+        group.tick(10);
+        group.drivers.iter().filter(|driver| driver.host.handle().sends().is_limited()).count()
+    };
+    group.clusters[2].set_space(full);
+    assert_eq!(slowed(&mut group), 0);
+    group.clusters[0].set_space(full);
+    assert_eq!(slowed(&mut group), 3);
+    group.clusters[0].set_space(crate::cluster::DiskSpace { free: 100, ..full });
+    assert_eq!(slowed(&mut group), 0);
+}

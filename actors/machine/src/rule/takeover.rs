@@ -1,0 +1,195 @@
+//! Finds the work that the previous leader left: queued turns, running attempts and due schedules.
+//!
+//! From [`LEVEL_13`] on, one command handles a portion of each table. [`Takeovers`] stores the positions, and each `FireTimers`
+//! continues from there. New requests run meanwhile, so later portions skip the work that this leader has already begun.
+
+use abide_model::codec::LEVEL_13;
+use abide_model::command::{Form, Priority};
+use abide_model::effect::Effect;
+use abide_model::id::ObjectId;
+use abide_model::table::{
+    Invocations, Lanes, MailboxPosition, MailboxRow, Mailboxes, Objects, Ready, Schedules, Status, Table, TakeoverRow,
+    Takeovers,
+};
+use abide_model::view::{ReadError, RowKey, View};
+use bytes::Bytes;
+
+use super::{mailbox, permit, start};
+use crate::txn::Txn;
+
+/// Maximum rows of one table in a portion.
+const PORTION_ROWS_MAX: usize = 256;
+/// Bytes of inputs after which a portion of mailboxes ends.
+const PORTION_BYTES_SOFT_MAX: usize = 8 << 20;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Portion {
+    /// All rows, as builds before [`LEVEL_13`] apply a leader's start.
+    Whole,
+    First,
+    Later,
+}
+
+impl Portion {
+    fn is_full(self, rows: usize, bytes: usize) -> bool {
+        self != Self::Whole && (rows >= PORTION_ROWS_MAX || bytes >= PORTION_BYTES_SOFT_MAX)
+    }
+}
+
+/// Handles the first portion for a new leader. It replaces the unfinished takeover of an earlier one.
+pub(crate) fn begin<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
+    if txn.get::<Takeovers>(&())?.is_some() {
+        txn.delete::<Takeovers>(&());
+    }
+    let positions = TakeoverRow {
+        mailboxes: position(&Mailboxes::whole().0),
+        lanes: position(&Lanes::whole().0),
+        ready: position(&Ready::whole().0),
+        schedules: position(&Schedules::whole().0),
+    };
+    advance(txn, positions, if txn.has_level(LEVEL_13) { Portion::First } else { Portion::Whole })
+}
+
+/// Handles the next portion, if there is one. Call this before the command writes, because the scans do not see its writes.
+pub(crate) fn proceed<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
+    let Some(positions) = txn.get::<Takeovers>(&())? else { return Ok(()) };
+    txn.delete::<Takeovers>(&());
+    advance(txn, positions, Portion::Later)
+}
+
+fn position(key: &RowKey) -> Option<Bytes> {
+    Some(Bytes::copy_from_slice(key))
+}
+
+fn advance<V: View>(txn: &mut Txn<'_, V>, from: TakeoverRow, portion: Portion) -> Result<(), ReadError> {
+    let mut next = TakeoverRow::default();
+    if let Some(from) = from.mailboxes {
+        next.mailboxes = offer_turns::<Mailboxes, V>(txn, &from, portion)?;
+    }
+    if let Some(from) = from.lanes {
+        next.lanes = offer_turns::<Lanes, V>(txn, &from, portion)?;
+    }
+    if let Some(from) = from.ready {
+        next.ready = restart_attempts(txn, &from, portion)?;
+    }
+    if let Some(from) = from.schedules {
+        next.schedules = report_schedules(txn, &from, portion)?;
+    }
+    if next != TakeoverRow::default() {
+        txn.put::<Takeovers>(&(), &next);
+        txn.emit(Effect::TimerSet { due: txn.now() });
+    }
+    Ok(())
+}
+
+/// A table of mailbox slots.
+trait SlotTable: Table<Value = MailboxRow> {
+    fn split(key: Self::Key) -> (ObjectId, MailboxPosition);
+
+    /// Returns a key between the slots of this lane and those of the next one.
+    fn after_lane(object: ObjectId, class: Priority) -> RowKey;
+}
+
+impl SlotTable for Mailboxes {
+    fn split((object, seq): Self::Key) -> (ObjectId, MailboxPosition) {
+        (object, MailboxPosition { class: Priority::Normal, seq })
+    }
+
+    fn after_lane(object: ObjectId, _: Priority) -> RowKey {
+        Self::encode_key(&(object, u64::MAX))
+    }
+}
+
+impl SlotTable for Lanes {
+    fn split((object, class, seq): Self::Key) -> (ObjectId, MailboxPosition) {
+        (object, MailboxPosition { class, seq })
+    }
+
+    fn after_lane(object: ObjectId, class: Priority) -> RowKey {
+        Self::encode_key(&(object, class, u64::MAX))
+    }
+}
+
+/// Offers each turn that holds its key to the host, which loads the rest of the mailbox. Returns the position of the next portion.
+fn offer_turns<T: SlotTable, V: View>(
+    txn: &mut Txn<'_, V>,
+    from: &[u8],
+    portion: Portion,
+) -> Result<Option<Bytes>, ReadError> {
+    let mut from = RowKey::from(from);
+    let mut rows = 0;
+    let mut bytes = 0;
+    // Mailboxes can be very long, so each scan reads one slot and skips to the next lane.
+    while let Some((key, slot)) = txn.scan_before::<T>(&from, &T::whole().1, 1)?.pop() {
+        if portion.is_full(rows, bytes) {
+            return Ok(position(&from));
+        }
+        rows += 1;
+        let (object, place) = T::split(key);
+        from = T::after_lane(object.clone(), place.class);
+        if txn.get::<Objects>(&object)?.and_then(|row| row.holder()) != Some(place) {
+            continue;
+        }
+        let id = mailbox::read(&object, &slot)?;
+        let row = txn
+            .get::<Invocations>(&id)?
+            .ok_or_else(|| ReadError(format!("invocation {id} is in the mailbox of {object} but has no row")))?;
+        let is_turn = row.target.as_ref().is_some_and(|target| target.form() == Form::Turn);
+        // Flows and retried turns restart through their ready rows.
+        if is_turn && matches!(row.status, Some(Status::Queued(_))) {
+            let work = start::work(txn, id, &row)?;
+            bytes += work.input.len();
+            txn.emit(match portion {
+                Portion::Whole | Portion::First => Effect::Enqueued { object, work },
+                Portion::Later => Effect::StillQueued { object, work },
+            });
+        }
+    }
+    Ok(None)
+}
+
+/// Starts the attempts of earlier leaders again. Returns the position of the next portion.
+fn restart_attempts<V: View>(txn: &mut Txn<'_, V>, from: &[u8], portion: Portion) -> Result<Option<Bytes>, ReadError> {
+    let mut stale = Vec::new();
+    let mut rows = 0;
+    let mut next = None;
+    txn.visit_before::<Ready>(from, &Ready::whole().1, |id, ready| {
+        if portion.is_full(rows, 0) {
+            next = position(&Ready::encode_key(&id));
+            return false;
+        }
+        rows += 1;
+        if portion != Portion::Later || ready.term != txn.leader_term() {
+            stale.push(id);
+        }
+        true
+    })?;
+    for id in stale {
+        let mut row = txn
+            .get::<Invocations>(&id)?
+            .ok_or_else(|| ReadError(format!("invocation {id} is ready but has no row")))?;
+        permit::release_holding_steps(txn, id, &mut row);
+        start::start(txn, id, &mut row);
+    }
+    Ok(next)
+}
+
+/// Reports the schedules that wait for their runs. A repeated report is harmless. Returns the position of the next portion.
+fn report_schedules<V: View>(txn: &mut Txn<'_, V>, from: &[u8], portion: Portion) -> Result<Option<Bytes>, ReadError> {
+    let mut due = Vec::new();
+    let mut rows = 0;
+    let mut next = None;
+    txn.visit_before::<Schedules>(from, &Schedules::whole().1, |schedule, row| {
+        if portion.is_full(rows, 0) {
+            next = position(&Schedules::encode_key(&schedule));
+            return false;
+        }
+        rows += 1;
+        if row.firing {
+            due.push(Effect::ScheduleDue { schedule, row: Box::new(row) });
+        }
+        true
+    })?;
+    due.into_iter().for_each(|effect| txn.emit(effect));
+    Ok(next)
+}
