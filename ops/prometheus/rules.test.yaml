@@ -38,7 +38,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: abide, instance: a}
             exp_annotations:
-              summary: "Requests to a fail."
+              summary: "a is not ready."
               runbook: ops/runbooks/alerts.md#abidenodenotready
 
   - interval: 1m

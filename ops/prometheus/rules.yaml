@@ -37,7 +37,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Requests to {{ $labels.instance }} fail."
+          summary: "{{ $labels.instance }} is not ready."
           runbook: ops/runbooks/alerts.md#abidenodenotready
 
       - alert: AbidePartitionWithoutLeader

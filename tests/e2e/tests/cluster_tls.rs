@@ -99,7 +99,7 @@ async fn peer_without_cluster_certificate_is_rejected() {
         })
         .await;
         assert_eq!(process.has_ended(), None);
-        assert!(!program.data().exists(), "it belongs to nothing");
+        assert!(!program.data().join("IDENTITY").exists(), "it belongs to nothing");
     }
     // Inconsistent certificates are refused before any peer is contacted.
     let own = folder.path().join("mixed");

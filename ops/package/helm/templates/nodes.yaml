@@ -9,7 +9,7 @@ spec:
   replicas: {{ int .Values.replicas }}
   # The first node founds the cluster only after all others have reported an empty folder.
   podManagementPolicy: Parallel
-  # A restarted node gets time to catch up before the next one stops.
+  # A restarted node is ready once it has caught up. Load balancers then get time to add it before the next one stops.
   minReadySeconds: 10
   selector:
     matchLabels: {{- include "abide.selector" . | nindent 6 }}
