@@ -9,14 +9,12 @@ import json
 import os
 import statistics
 import subprocess
-import tempfile
 import time
 from pathlib import Path
 
-from sql import Node
+from sql import NODE_ENV, Node, start_node
 
 SCAN = "SELECT count(*), max(value_utf8) FROM state WHERE service_name = 'Counter'"
-NODE_ENV = {**os.environ, "BENCH_ROLE": "node"}
 
 
 def check(program: Path, admin: str, objects: int) -> tuple[float, float]:
@@ -59,19 +57,8 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3, help="pairs of a scan and a check")
     options = parser.parse_args()
     program = options.programs.resolve() / "bench-load"
-    # The data lies next to the program, because /tmp may be in memory.
-    with tempfile.TemporaryDirectory(dir=program.parent) as folder:
-        command = [str(program), "--data", f"{folder}/node"]
-        for listener in ("ingress", "admin", "peer"):
-            command += [f"--{listener}", "127.0.0.1:0"]
-        with subprocess.Popen(command, env=NODE_ENV, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
-            addresses = {}
-            for line in process.stdout or ():
-                name, _, address = line.partition("http://")
-                addresses[name.strip()] = address.strip()
-                if {"ingress", "admin"} <= addresses.keys():
-                    break
-            measure(program, Node(program, addresses["ingress"], addresses["admin"]), options)
+    with start_node(program) as (node, _):
+        measure(program, node, options)
 
 
 if __name__ == "__main__":

@@ -13,12 +13,14 @@ import subprocess
 import tempfile
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
 PACKAGES = Path(__file__).resolve().parents[1] / "samples/services/typescript/node_modules/@restatedev"
+NODE_ENV = {**os.environ, "BENCH_ROLE": "node"}
 BY_STATUS = "SELECT status, count(*) FROM sys_invocation GROUP BY 1"
 NEWEST = "SELECT id FROM sys_invocation WHERE status != 'completed' ORDER BY created_at DESC, id LIMIT 100"
 BY_TARGET = "SELECT target_service_name, max(created_at) FROM sys_invocation GROUP BY 1"
@@ -64,6 +66,25 @@ class Node:
             finally:
                 stop.set()
             return rate, queries.result()
+
+
+@contextmanager
+def start_node(program: Path) -> Iterator[tuple[Node, str]]:
+    """Runs a node until the block ends. Yields the node and a temporary folder."""
+    # The data lies next to the program, because /tmp may be in memory.
+    with tempfile.TemporaryDirectory(dir=program.parent) as folder:
+        command = [str(program), "--data", f"{folder}/node"]
+        for listener in ("ingress", "admin", "peer"):
+            command += [f"--{listener}", "127.0.0.1:0"]
+        # The node stops when its standard input closes.
+        with subprocess.Popen(command, env=NODE_ENV, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+            addresses = {}
+            for line in process.stdout or ():
+                name, _, address = line.partition("http://")
+                addresses[name.strip()] = address.strip()
+                if {"ingress", "admin"} <= addresses.keys():
+                    break
+            yield Node(program, addresses["ingress"], addresses["admin"]), folder
 
 
 def report_latency(name: str, action: Callable[[], object]) -> None:
@@ -117,22 +138,8 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=2.5, help="duration of each run")
     parser.add_argument("--rounds", type=int, default=4, help="pairs of runs per query")
     options = parser.parse_args()
-    program = options.programs.resolve() / "bench-load"
-    # The data lies next to the program, because /tmp may be in memory.
-    with tempfile.TemporaryDirectory(dir=program.parent) as folder:
-        command = [str(program), "--data", f"{folder}/node"]
-        for listener in ("ingress", "admin", "peer"):
-            command += [f"--{listener}", "127.0.0.1:0"]
-        env = {**os.environ, "BENCH_ROLE": "node"}
-        # The node stops when its standard input closes.
-        with subprocess.Popen(command, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
-            addresses = {}
-            for line in process.stdout or ():
-                name, _, address = line.partition("http://")
-                addresses[name.strip()] = address.strip()
-                if {"ingress", "admin"} <= addresses.keys():
-                    break
-            measure(Node(program, addresses["ingress"], addresses["admin"]), folder, options)
+    with start_node(options.programs.resolve() / "bench-load") as (node, folder):
+        measure(node, folder, options)
 
 
 if __name__ == "__main__":
