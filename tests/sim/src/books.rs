@@ -23,7 +23,15 @@ pub(crate) async fn write(cluster: &SimulatedCluster, monitor: &Monitor, rng: &m
     note(None);
     let answer = cluster.ask(rng.index(cluster.len()), |client| {
         let book = client.object::<Book>(key.clone());
-        async move { if is_slow { book.write_slowly(request).await.ok() } else { book.write(request).await.ok() } }
+        async move {
+            if is_slow {
+                book.write_slowly(request).await.ok()
+            } else if request.is_multiple_of(3) {
+                book.write_and_look(request).await.ok()
+            } else {
+                book.write(request).await.ok()
+            }
+        }
     });
     if let Ok(Some(place)) = answer.await {
         note(Some(place));

@@ -33,6 +33,14 @@ impl Book {
         Ok(place)
     }
 
+    /// Calls `write` from a shared flow, and returns the place that the flow then reads itself. It is `u64::MAX` if the flow misses the write.
+    async fn write_and_look(&self, cx: &mut Flow, request: u64) -> Result<u64, Terminal> {
+        let earlier = self.requests.len();
+        cx.object::<Self>(cx.key()).write(request).await?;
+        let is_in_log = |place: &u64| *place >= earlier && self.requests.get(*place) == Some(request);
+        Ok(self.places.get(&request).filter(is_in_log).unwrap_or(u64::MAX))
+    }
+
     fn contents(&self, _cx: &Read) -> BookContents {
         (self.requests.iter().collect(), self.places.iter().collect())
     }
