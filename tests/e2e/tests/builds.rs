@@ -1,8 +1,12 @@
 //! Flows, state and dead letters across several builds that share a data directory.
 
+use std::process::Command;
+
+use e2e::cluster::Plan;
 use e2e::look::{becomes, lines};
 use e2e::{Cli, Process, Program, wait};
 use serde_json::{Value, json};
+use test_s3::TestS3;
 
 const FIRST: &str = env!("CARGO_BIN_EXE_e2e-build-1");
 const SECOND: &str = env!("CARGO_BIN_EXE_e2e-build-2");
@@ -131,6 +135,53 @@ async fn state_is_read_by_the_struct_of_a_later_build() {
     let process = program.start();
     assert_eq!(process.ingress.get("/Order/s/look").ok::<Value>().await, renewed(70));
     process.stop();
+}
+
+/// Runs `--check` of the second build, and returns its exit code and report.
+fn check(source: &str) -> (Option<i32>, Value) {
+    let mut command = Command::new(SECOND);
+    command.args(["--check", source, "--json"]);
+    command.env("ABIDE_SNAPSHOT__ACCESS_KEY_ID", test_s3::ACCESS_KEY_ID);
+    command.env("ABIDE_SNAPSHOT__SECRET_ACCESS_KEY", test_s3::SECRET_ACCESS_KEY);
+    let output = command.output().unwrap();
+    (output.status.code(), serde_json::from_slice(&output.stdout).unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn check_through_any_node_or_s3_finds_the_same_until_the_state_is_migrated() {
+    const ORDERS: u64 = 20;
+    let s3 = TestS3::start();
+    let bucket = s3.location("orders");
+    let plan = Plan::new(FIRST).env("ABIDE_PARTITIONS", "2").env("ABIDE_SNAPSHOT__TO", &bucket);
+    let plan = plan.env("ABIDE_SNAPSHOT__ACCESS_KEY_ID", test_s3::ACCESS_KEY_ID);
+    // Four nodes share six replicas, so some lack a partition.
+    let mut cluster = plan.env("ABIDE_SNAPSHOT__SECRET_ACCESS_KEY", test_s3::SECRET_ACCESS_KEY).start(4).await;
+    for order in 0..ORDERS {
+        e2e::http::call_once::<()>(&cluster.doors(), &format!("/Order/{order}/open"), "alice", "open").await;
+    }
+    let command = |node: &e2e::cluster::Node| Cli::at(env!("CARGO_BIN_EXE_e2e-abide"), &node.admin, &node.ingress);
+    command(cluster.node(0)).ok("snapshot create");
+    let (code, saved) = check(&bucket);
+    let found = (code, &saved["findings"][0]["id"], &saved["read"]["objects"]);
+    assert_eq!(found, (Some(1), &json!("hidden:Order.audited"), &json!(ORDERS)), "{saved}");
+    let is_migration = |note: &Value| note["id"] == "migrated:Order.cents";
+    for place in 0..4 {
+        let (_, live) = check(cluster.node(place).admin.base());
+        assert_eq!((&live["findings"][0]["count"], &live["read"]), (&json!(ORDERS), &saved["read"]), "{live}");
+        assert!(live["notes"].as_array().unwrap().iter().any(is_migration), "{live}");
+    }
+
+    for place in 0..4 {
+        cluster.stop(place);
+        cluster.set_exe(place, SECOND);
+        cluster.restart(place);
+        cluster.wait_healthy().await;
+    }
+    let cli = command(cluster.node(3));
+    assert_eq!(cli.ok("state migrate Order -y"), json!({ "migrated": ORDERS, "current": 0, "skipped": 0 }));
+    assert_eq!(cli.ok("state migrate Order -y"), json!({ "migrated": 0, "current": ORDERS, "skipped": 0 }));
+    let (_, after) = check(cluster.node(3).admin.base());
+    assert!(!after["notes"].as_array().unwrap().iter().any(is_migration), "{after}");
 }
 
 #[tokio::test]

@@ -101,5 +101,13 @@ async fn map_after_kill_snapshot_transfer_and_restore_keeps_its_entries() {
     model.check(&process.ingress, "a restore").await;
     model.change(&process.ingress, 1).await;
     model.check(&process.ingress, "a change of the restored map").await;
+
+    let cli = Cli::new(env!("CARGO_BIN_EXE_e2e-abide"), &process);
+    let (removed, _) = model.items.pop_first().unwrap();
+    cli.ok(&format!("state clear-entry Catalog c items {removed} -y"));
+    model.items.insert(KEYS, "edited".to_owned());
+    cli.ok(&format!("state set-entry Catalog c items {KEYS} \"edited\""));
+    model.check(&process.ingress, "an operator's edits").await;
+    model.change(&process.ingress, 1).await;
     process.stop();
 }

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use abide_model::collection::EntryChange;
 use abide_sdk::__private::{CollectionField, EntryFit, StateFit, collection_fields, entry_key_json, state_fit};
 use abide_sdk::service::{Executable, Fields, StateError};
 
@@ -40,7 +41,7 @@ pub(super) fn check_object(code: Option<&dyn Executable>, object: &ExportedObjec
         Err(panic) => return tally.add(Unreadable, whole, item, &panic, CONVERT_FIELD),
     }
     if !object.collections.is_empty() {
-        check_collection_kinds(code, object, tally);
+        check_collections(code, object, tally);
     }
 }
 
@@ -102,8 +103,13 @@ fn add_differences(fit: &StateFit, service: &str, item: Item<'_>, tally: &mut Ta
     }
 }
 
-fn check_collection_kinds(code: &dyn Executable, object: &ExportedObject, tally: &mut Tally) {
+/// Checks the kinds of the collections, and the entries that have no rows.
+fn check_collections(code: &dyn Executable, object: &ExportedObject, tally: &mut Tally) {
     let Some(fields) = collections(code, object) else { return };
+    for field in &fields {
+        tally.read.entries += field.unconverted.len() as u64;
+        check_fit(object, field, &field.unconverted, tally);
+    }
     for row in &object.collections {
         let place = |subject| Place { service: &object.service, subject };
         let item = Item { unit: "object", name: &object.key };
@@ -121,7 +127,11 @@ pub(super) fn check_entries(code: Option<&dyn Executable>, batch: &ExportedEntri
     let Some(code) = code.filter(|_| !batch.entries.is_empty()) else { return };
     let Some(fields) = collections(code, object) else { return };
     let Some(field) = fields.iter().find(|field| field.id == Some(batch.id)) else { return };
-    for entry in &batch.entries {
+    check_fit(object, field, &batch.entries, tally);
+}
+
+fn check_fit(object: &ExportedObject, field: &CollectionField, entries: &[EntryChange], tally: &mut Tally) {
+    for entry in entries {
         let mut add = |kind, subject: &str, message: &str, remedy| {
             let name = format!("{}[{}]", object.key, entry_key_json(&entry.key).unwrap_or_default());
             tally.add(

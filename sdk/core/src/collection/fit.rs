@@ -1,6 +1,6 @@
 //! Checks stored entries against the types that the code declares for them.
 
-use abide_model::collection::CollectionId;
+use abide_model::collection::{CollectionId, EntryChange};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -37,6 +37,8 @@ pub struct CollectionField {
     pub is_log: bool,
     /// `None` while the field is empty or holds a plain map or list.
     pub id: Option<CollectionId>,
+    /// The entries that a conversion has not moved from the field to rows.
+    pub unconverted: Vec<EntryChange>,
     check: EntryCheck,
 }
 
@@ -56,7 +58,16 @@ pub fn collection_fields(service: &dyn Executable, fields: &Fields) -> Result<Ve
     let (_, report) = capture(false, || service.instantiate(fields)?.fields())?;
     let described = report.collections.iter().filter_map(|collection| {
         let state = collection.lock();
-        Some(CollectionField { name: state.field.clone()?, is_log: state.is_log, id: state.id, check: state.check? })
+        let unconverted = state.pending.iter().filter(|_| state.id.is_some());
+        let unconverted =
+            unconverted.map(|(key, value)| EntryChange { key: key.clone(), value: value.clone() }).collect();
+        Some(CollectionField {
+            name: state.field.clone()?,
+            is_log: state.is_log,
+            id: state.id,
+            unconverted,
+            check: state.check?,
+        })
     });
     Ok(described.collect())
 }

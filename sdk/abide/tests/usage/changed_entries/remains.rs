@@ -111,6 +111,41 @@ async fn list_with_a_stored_nan_converts_to_a_log(world: World) {
     assert_eq!(format!("{readings:?}"), "[1.5, NaN, 2.5]");
 }
 
+/// Declares a `Pages` whose field has the given type.
+macro_rules! pages {
+    ($module:ident, $field:ty) => {
+        mod $module {
+            use super::*;
+
+            #[object]
+            pub(super) struct Pages {
+                visits: $field,
+            }
+
+            #[handlers]
+            impl Pages {
+                pub(super) fn visit(&mut self, _cx: &mut Turn, (url, visits): (String, u8)) {
+                    self.visits.insert(url, visits.to_string().parse().unwrap());
+                }
+            }
+        }
+    };
+}
+
+pages!(plain, std::collections::BTreeMap<String, u16>);
+pages!(converted, Map<String, u16>);
+pages!(narrowed, Map<String, i8>);
+
+#[abide::test(bind(plain::Pages))]
+async fn check_reads_the_entries_that_a_conversion_left_in_the_field(world: World) {
+    world.client().object::<plain::Pages>("a").visit(("k".repeat(1_100), 200)).await.unwrap();
+    world.deploy(World::builder().bind::<converted::Pages>()).await;
+    world.client().object::<converted::Pages>("a").visit(("/".to_owned(), 1)).await.unwrap();
+    let report = world.check(World::builder().bind::<narrowed::Pages>()).await;
+    assert_eq!(Vec::from_iter(report.findings.iter().map(|it| it.id.as_str())), ["unreadable:Pages.visits"]);
+    assert_eq!(report.read.entries, 2);
+}
+
 #[test]
 fn flow_that_wrote_a_removed_collection_continues() {
     for seconds in [30, 90, 270] {
