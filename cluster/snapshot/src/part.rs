@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! raw    = version (one byte, now 1) · protobuf message { repeated Row { bytes key = 1; bytes value = 2 } = 1 }
-//! stored = zstd(raw), one frame
+//! stored = zstd(raw), one frame · any number of empty skippable frames, which only change the name
 //! name   = BLAKE3(stored)
 //! ```
 //!
@@ -35,6 +35,9 @@ pub const PART_FORMAT: u8 = 1;
 /// Higher levels cost more time than they save space on rows that are mostly protobuf and JSON.
 const ZSTD_LEVEL: i32 = 3;
 
+/// A skippable zstd frame without content (RFC 8878, section 3.1.2). Decoders ignore it.
+const EMPTY_FRAME: [u8; 8] = [0x50, 0x2A, 0x4D, 0x18, 0, 0, 0, 0];
+
 /// The metadata needed to fetch and verify a part.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartDescriptor {
@@ -53,6 +56,25 @@ pub struct PartDescriptor {
 pub struct Part {
     pub descriptor: PartDescriptor,
     pub bytes: Bytes,
+}
+
+impl Part {
+    /// Returns the same rows under the first name that is not taken. Equal parts get equal names.
+    pub(crate) fn renamed_while(self, is_taken: impl Fn(PartHash) -> bool) -> Self {
+        let Self { mut descriptor, bytes } = self;
+        if !is_taken(descriptor.hash) {
+            return Self { descriptor, bytes };
+        }
+        let mut stored = Vec::from(bytes);
+        let mut hasher = blake3::Hasher::new();
+        hasher.update(&stored);
+        while is_taken(descriptor.hash) {
+            stored.extend_from_slice(&EMPTY_FRAME);
+            descriptor.hash = PartHash(*hasher.update(&EMPTY_FRAME).finalize().as_bytes());
+        }
+        descriptor.stored_bytes = stored.len() as u64;
+        Self { descriptor, bytes: stored.into() }
+    }
 }
 
 /// Part sizes in raw bytes. They affect the reuse of parts, but not their format.

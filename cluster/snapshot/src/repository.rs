@@ -4,6 +4,7 @@
 //! <cluster id>/cluster                     identifies the cluster, see [`ClusterDescriptor`]
 //! <cluster id>/probe                       shows that the store honours conditions
 //! <cluster id>/p0003/parts/<name>          parts, by content; shared by the snapshots of the partition
+//! <cluster id>/p0003/marks/<name>          a part that is being collected; `<name>.deleted` once it is gone
 //! <cluster id>/p0003/snapshots/<id>        manifests
 //! <cluster id>/p0003/latest                pointer to the newest snapshot that was verified after its upload
 //! <cluster id>/p0003/checked               time of the last full check, unless a later one found damage
@@ -34,6 +35,7 @@ mod check;
 mod collect;
 mod create;
 mod cuts;
+mod marks;
 mod read;
 
 pub use collect::Collected;

@@ -13,12 +13,16 @@ use std::{
     time::Duration,
 };
 
-use abide_snapshot::{MemoryStore, ObjectStore, PointerMove, Repository, SnapshotId};
-use futures_util::future::join_all;
+use abide_model::id::Millis;
+use abide_snapshot::{Collected, MemoryStore, ObjectStore, PointerMove, Repository, SnapshotId};
+use futures_util::{FutureExt as _, future::join_all};
+use tokio::task::unconstrained;
 
 use crate::common::{Fate, Faulty, P3, create, read, repository, rows};
 
 const LATEST: &str = "c1/p0003/latest";
+const GRACE: Duration = Duration::from_hours(12);
+const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// Simulates a crash at the `n`th operation. All later ones are lost.
 fn die_at(faulty: &Faulty, n: u64, fate: Fate) {
@@ -33,8 +37,12 @@ fn die_at(faulty: &Faulty, n: u64, fate: Fate) {
     });
 }
 
-/// Everything in the store belongs to a snapshot that is kept.
+/// Asserts that everything in the store belongs to a kept snapshot, once the marked parts have passed all their steps.
 async fn is_clean(memory: &MemoryStore, repository: &Repository) {
+    for day in 100..103 {
+        memory.set_now(day * DAY_MS);
+        repository.collect(P3, usize::MAX, GRACE, day * DAY_MS).await.unwrap();
+    }
     let mut expected: BTreeSet<String> = ["c1/cluster", "c1/probe", LATEST].map(str::to_owned).into();
     for listed in repository.list(P3).await.unwrap() {
         expected.insert(format!("c1/p0003/snapshots/{}", listed.id));
@@ -120,7 +128,11 @@ async fn collection_survives_crash_at_any_step() {
                 create(&repository, index * 10, rows(150, u32::try_from(index).unwrap())).await.unwrap();
             }
             die_at(&faulty, steps, fate);
-            let result = repository.collect(P3, 2, Duration::from_secs(1), 10_000_000).await;
+            // The rounds mark the parts, delete them, and remove the marks.
+            let mut result = Ok(Collected::default());
+            for _ in 0..3 {
+                result = repository.collect(P3, 2, Duration::from_secs(1), 10_000_000).await;
+            }
             faulty.set_rule(|_, _| Fate::Done);
             for listed in repository.list(P3).await.unwrap() {
                 assert!(repository.verify(listed.id, true).await.unwrap().is_sound(), "step {steps}");
@@ -147,11 +159,14 @@ async fn young_parts_are_not_collected() {
     let orphan = format!("c1/p0003/parts/{}", abide_snapshot::PartHash::of(b"orphan"));
     memory.overwrite(&orphan, "orphan");
     memory.overwrite("c1/p0003/parts/README", "not a part");
-    let collect = async |now_ms| repository.collect(P3, 1, Duration::from_secs(60), now_ms).await.unwrap();
-    for now_ms in [0, 1_000_000, 1_060_000] {
+    let collect = async |now_ms| {
+        memory.set_now(now_ms);
+        repository.collect(P3, 1, Duration::from_secs(60), now_ms).await.unwrap()
+    };
+    for now_ms in [0, 1_000_000, 1_060_000, 1_060_001, 1_120_001] {
         assert_eq!(collect(now_ms).await.removed_parts, 0, "{now_ms}");
     }
-    let collected = collect(1_060_001).await;
+    let collected = collect(1_120_002).await;
     assert_eq!((collected.removed_parts, collected.removed_bytes), (1, 6));
     assert!(memory.content(&orphan).is_none());
     assert!(memory.content("c1/p0003/parts/README").is_some(), "foreign objects stay");
@@ -177,7 +192,7 @@ async fn parts_of_damaged_snapshot_are_not_collected() {
     memory.overwrite(&damaged, content);
     let collected = collect(2).await;
     assert_eq!(collected.kept, [created[3].id, created[2].id]);
-    assert!(collected.removed_parts > 0);
+    assert!(collect(2).await.removed_parts > 0);
     assert!(repository.verify(created[2].id, true).await.unwrap().is_sound());
     // Damage to an obsolete snapshot does not block the collection.
     memory.overwrite(&damaged, "damaged");
@@ -209,6 +224,73 @@ async fn collection_keeps_parts_of_concurrent_snapshot() {
     let collected = collecting.collect(P3, 1, Duration::ZERO, 10_000_000).await.unwrap();
     assert_eq!(collected.removed, [old.id]);
     assert!(other.verify(manifest.id(), true).await.unwrap().is_sound());
+}
+
+/// The state returns to an earlier one, and another node saves it just before the collector deletes the old parts.
+#[tokio::test]
+async fn snapshot_during_deletion_of_equal_parts_stays_sound() {
+    let memory = MemoryStore::new();
+    let store: Arc<dyn ObjectStore> = Arc::new(memory.clone());
+    let uploader = repository(&store).await.on_calling_thread();
+    create(&uploader, 10, rows(500, 1)).await.unwrap();
+    create(&uploader, 20, rows(20, 0)).await.unwrap();
+    let created = Arc::new(Mutex::new(None));
+    let faulty = Faulty::new(memory.clone());
+    faulty.set_rule({
+        let created = Arc::clone(&created);
+        move |action, key| {
+            if action == "delete" && key.contains("/parts/") {
+                let upload = || unconstrained(create(&uploader, 30, rows(500, 1))).now_or_never().unwrap().unwrap();
+                created.lock().unwrap().get_or_insert_with(upload);
+            }
+            Fate::Done
+        }
+    });
+    let collector = Repository::open(Arc::new(faulty), "c1").await.unwrap();
+    for day in 1..=5 {
+        memory.set_now(day * DAY_MS);
+        collector.collect(P3, 1, GRACE, day * DAY_MS).await.unwrap();
+    }
+    let created = created.lock().unwrap().take().expect("the old parts were deleted");
+    assert_eq!(read(&collector, &created.manifest).await.unwrap(), rows(500, 1));
+    is_clean(&memory, &collector).await;
+}
+
+#[tokio::test]
+async fn marked_name_is_not_used_until_late_deletions_have_ended() {
+    let memory = MemoryStore::new();
+    let store: Arc<dyn ObjectStore> = Arc::new(memory.clone());
+    let repository = repository(&store).await;
+    let first = create(&repository, 10, rows(500, 1)).await.unwrap().manifest.parts;
+    create(&repository, 20, rows(20, 0)).await.unwrap();
+    let collect_and_create = async |day: u64| {
+        memory.set_now(day * DAY_MS);
+        repository.collect(P3, 1, GRACE, day * DAY_MS).await.unwrap();
+        create(&repository, 20 + day, rows(500, 1)).await.unwrap()
+    };
+    let while_marked = collect_and_create(1).await;
+    assert!(while_marked.manifest.parts.iter().all(|part| first.iter().all(|old| old.hash != part.hash)));
+    let after_deletion = collect_and_create(2).await;
+    assert_eq!((after_deletion.manifest.parts, after_deletion.uploaded_parts), (while_marked.manifest.parts, 0));
+    assert_eq!(collect_and_create(3).await.manifest.parts, first);
+}
+
+/// A reader or an upload may still rely on an old snapshot when it is removed.
+#[tokio::test]
+async fn old_part_stays_for_the_grace_after_its_last_reference() {
+    let memory = MemoryStore::new();
+    let store: Arc<dyn ObjectStore> = Arc::new(memory.clone());
+    let repository = repository(&store).await;
+    let old = create(&repository, 10, rows(500, 1)).await.unwrap();
+    create(&repository, 20, rows(20, 0)).await.unwrap();
+    let collect = async |now_ms| {
+        memory.set_now(now_ms);
+        repository.collect(P3, 1, GRACE, now_ms).await.unwrap()
+    };
+    assert_eq!(collect(30 * DAY_MS).await.removed, [old.id]);
+    collect(30 * DAY_MS + Millis::of(GRACE)).await;
+    assert_eq!(read(&repository, &old.manifest).await.unwrap(), rows(500, 1));
+    assert_eq!(collect(31 * DAY_MS).await.removed_parts, old.manifest.parts.len() as u64);
 }
 
 /// Two nodes save the same index. One collects when the other has written its manifest, and moves the pointer next.
@@ -255,7 +337,7 @@ async fn damaged_snapshots_do_not_count_for_retention() {
     let collected = repository.collect(P3, 2, Duration::ZERO, 10_000_000).await.unwrap();
     assert_eq!((collected.kept, collected.damaged), (vec![ids[3], ids[1]], vec![ids[2]]));
     assert_eq!(collected.removed, [ids[0]]);
-    assert!(collected.removed_parts > 0);
+    assert!(repository.collect(P3, 2, Duration::ZERO, 10_000_000).await.unwrap().removed_parts > 0);
     // Nothing is removed while the pointer's target is damaged.
     memory.overwrite(&part_of(3, 2), "short");
     let collected = repository.collect(P3, 1, Duration::ZERO, 10_000_000).await.unwrap();

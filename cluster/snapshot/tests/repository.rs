@@ -113,7 +113,8 @@ async fn come_back(store: Arc<dyn ObjectStore>) {
     let now_ms = 4_000_000_000_000;
     let collected = repository.collect(P3, 1, Duration::from_hours(1), now_ms).await.unwrap();
     assert_eq!((collected.kept, collected.removed), (vec![second.id], vec![first.id]));
-    assert!(collected.removed_parts > 0);
+    assert_eq!(collected.removed_parts, 0, "the first collection only marks them");
+    assert!(repository.collect(P3, 1, Duration::from_hours(1), now_ms).await.unwrap().removed_parts > 0);
     assert!(repository.verify(second.id, true).await.unwrap().is_sound());
     assert_eq!(repository.manifest(first.id).await.unwrap_err().code(), "SN001");
 }

@@ -6,6 +6,8 @@
 mod bucket;
 mod restore;
 mod store;
+#[cfg(test)]
+mod tests;
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -16,7 +16,7 @@ use crate::cluster::wire::SavedPartition;
 use crate::driver::FinishedExport;
 
 const PAGE_BYTES: usize = 1 << 20;
-/// Age at which unreferenced parts are removed. It far exceeds the duration of an upload and
+/// Time from a part's last reference to its removal. It far exceeds the duration of an upload and
 /// [`abide_snapshot::REUSE_AGE`].
 const GRACE: Duration = Duration::from_hours(24);
 

@@ -25,19 +25,16 @@ pub struct Collected {
 }
 
 impl Repository {
-    /// Keeps the newest `keep` sound snapshots, at least one, and removes older ones. Then removes unreferenced parts
-    /// older than `grace`. `now_ms` must be close to the store's clock.
+    /// Keeps the newest `keep` sound snapshots, at least one, and removes older ones. Then marks the unreferenced
+    /// parts, and removes those that were marked more than `grace` ago. `now_ms` must be close to the store's clock.
     ///
     /// The newest cut that every partition has is never removed, nor are the later cuts that may still become whole.
     ///
     /// The snapshot that the pointer names is never removed. If it is damaged, nothing is removed. A snapshot with an equal
     /// or higher index stays until it is older than [`REUSE_AGE`], because another node may be about to point to it.
-    /// `grace` protects uploads in flight, so it must be longer than [`REUSE_AGE`] and the longest upload. A reader of a
-    /// removed snapshot may find parts missing.
     ///
-    /// Prefer to collect on the node that creates the partition's snapshots, between creations. A snapshot that another
-    /// node finishes during a collection can lose the parts that the collection found old and unreferenced, even if that
-    /// node uploaded them again. The next creation restores them.
+    /// Any nodes may create and collect concurrently. `grace` must exceed [`REUSE_AGE`] plus the longest creation or
+    /// collection. The parts of a removed snapshot stay readable for that time.
     ///
     /// # Errors
     /// Any store error, or [`SnapshotError::Damaged`] or similar if the pointer is unreadable. The next creation repairs
@@ -90,11 +87,11 @@ impl Repository {
             return Ok(collection.done);
         }
         self.delete(collection.done.removed.iter().map(|id| self.manifest_key(*id)).collect()).await?;
-        self.collect_parts(partition, old_before_ms, &mut collection).await?;
+        self.collect_parts(partition, AgeLimits { old_before_ms, young_since_ms }, &mut collection).await?;
         Ok(collection.done)
     }
 
-    /// Marks a snapshot's parts as referenced.
+    /// Counts a snapshot's parts as referenced.
     async fn keep(&self, id: SnapshotId, collection: &mut Collection) -> Result<(), SnapshotError> {
         match self.manifest(id).await {
             Ok(manifest) => {
@@ -114,7 +111,7 @@ impl Repository {
     async fn collect_parts(
         &self,
         partition: PartitionId,
-        old_before_ms: u64,
+        ages: AgeLimits,
         collection: &mut Collection,
     ) -> Result<(), SnapshotError> {
         // A snapshot finished since the first listing may reference old parts.
@@ -127,14 +124,39 @@ impl Repository {
         if !collection.names_all {
             return Ok(());
         }
-        let is_surplus = |(hash, part): &(&PartHash, &ObjectInfo)| {
-            part.modified_ms < old_before_ms && !collection.named.contains(hash)
-        };
-        let surplus: Vec<_> = collection.parts.iter().filter(is_surplus).map(|(_, part)| part).collect();
-        let (count, bytes) = (surplus.len() as u64, surplus.iter().map(|part| part.bytes).sum());
-        self.delete(surplus.into_iter().map(|part| part.key.clone()).collect()).await?;
-        (collection.done.removed_parts, collection.done.removed_bytes) = (count, bytes);
-        Ok(())
+        let marks = self.list_marks(partition).await?;
+        let is_old = |time_ms: Option<u64>| time_ms.is_some_and(|time_ms| time_ms < ages.old_before_ms);
+        let mut to_mark = Vec::new();
+        let mut to_delete = Vec::new();
+        let mut tombstones = Vec::new();
+        let mut bytes = 0;
+        for (hash, part) in collection.parts.iter().filter(|(hash, _)| !collection.named.contains(hash)) {
+            let marked_ms = marks.get(hash).and_then(|mark| mark.marked_ms);
+            if marked_ms.is_none() && part.modified_ms < ages.young_since_ms {
+                to_mark.push(self.mark_key(partition, *hash));
+            }
+            // The part's own age matters, because older builds ignore marks and upload a part again.
+            if is_old(marked_ms) && is_old(Some(part.modified_ms)) {
+                to_delete.push(part.key.clone());
+                tombstones.push(self.tombstone_key(partition, *hash));
+                bytes += part.bytes;
+            }
+        }
+        let mut expired = Vec::new();
+        for (hash, mark) in marks.iter().filter(|(hash, _)| !collection.parts.contains_key(hash)) {
+            if is_old(mark.deleted_ms()) {
+                expired.extend([self.mark_key(partition, *hash), self.tombstone_key(partition, *hash)]);
+            } else if mark.deleted_ms().is_none() && is_old(mark.marked_ms) {
+                // An earlier collection stopped between the deletion and the tombstone.
+                tombstones.push(self.tombstone_key(partition, *hash));
+            }
+        }
+        collection.done.removed_parts = to_delete.len() as u64;
+        collection.done.removed_bytes = bytes;
+        self.write_marks(to_mark).await?;
+        self.delete(to_delete).await?;
+        self.write_marks(tombstones).await?;
+        self.delete(expired).await
     }
 
     /// Ignores objects that are not parts.
@@ -149,6 +171,15 @@ impl Repository {
         let deletions = stream::iter(keys).map(|key| async move { self.store.delete(&key).await });
         Ok(deletions.buffer_unordered(REQUESTS_MAX).try_collect().await?)
     }
+}
+
+/// Times in ms since the Unix epoch.
+#[derive(Clone, Copy)]
+struct AgeLimits {
+    /// The grace period of earlier objects has ended.
+    old_before_ms: u64,
+    /// Later parts probably belong to an upload in flight.
+    young_since_ms: u64,
 }
 
 /// The working state of a collection.

@@ -7,14 +7,14 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::mpsc;
 
-use super::{PARTS_HELD_MAX, Repository};
+use super::{PARTS_HELD_MAX, Repository, marks::MarkedParts};
 use crate::{
     Manifest, Part, PartBuilder, PartDescriptor, PartHash, PartSizes, SnapshotError, SnapshotId, SnapshotMeta,
     StoreError, limits::PARTS_MAX, pointer::Pointer,
 };
 
 /// Maximum age at which an unreferenced part is reused. The grace of [`collect`](Repository::collect) must exceed this
-/// plus the longest upload.
+/// plus the longest upload. Collectors before feature level 13 write no marks, and rely on this age alone.
 pub const REUSE_AGE: Duration = Duration::from_mins(15);
 
 /// Maximum attempts to move the pointer under contention. Each failure means that another writer completed a whole snapshot.
@@ -109,7 +109,8 @@ impl Repository {
     /// Returns the parts that [`collect`](Self::collect) will keep during this creation.
     async fn known_parts(&self, new: &Manifest) -> Result<ReusableParts, SnapshotError> {
         let partition = new.meta.partition;
-        let mut known = ReusableParts { hashes: Vec::new(), young_since_ms: 0 };
+        let marked = self.list_marks(partition).await?;
+        let mut known = ReusableParts { hashes: Vec::new(), young_since_ms: 0, marked };
         let age = u64::try_from(REUSE_AGE.as_millis()).expect("REUSE_AGE fits a u64");
         known.young_since_ms = new.meta.created_at.0.saturating_sub(age);
         let newest = match self.pointer(partition).await? {
@@ -164,7 +165,7 @@ impl Repository {
     ) -> Result<UploadTotals, SnapshotError> {
         let upload = Mutex::new(UploadTotals::default());
         let sent = parts.map(|part| async {
-            let part = part?;
+            let part = part?.renamed_while(|hash| known.marked.contains_key(&hash));
             let is_there = match self.check_part_size(partition, &part.descriptor).await {
                 Ok(_) if self.damaged.contains(partition, part.descriptor.hash) => false,
                 Ok(modified_ms) => known.has(part.descriptor.hash) || modified_ms >= known.young_since_ms,
@@ -235,6 +236,8 @@ struct ReusableParts {
     /// Those of the newest snapshot, sorted.
     hashes: Vec<PartHash>,
     young_since_ms: u64,
+    /// The names that a collector may delete at any time.
+    marked: MarkedParts,
 }
 
 impl ReusableParts {
