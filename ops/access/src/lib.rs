@@ -4,6 +4,7 @@ mod audit;
 mod authenticator;
 mod denial;
 mod exposure;
+mod former_nodes;
 mod index;
 pub mod jwt;
 mod lease;

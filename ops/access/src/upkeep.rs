@@ -58,7 +58,8 @@ impl Authenticator {
         Ok(())
     }
 
-    /// Renews the lease, and stores audit entries and the last uses of tokens, until the node stops.
+    /// Renews the lease, revokes the tokens of former nodes, and stores audit entries and the last uses of tokens, until
+    /// the node stops.
     pub async fn run(self, stop: Stop) {
         tokio::select! {
             () = self.0.lease.renew(&self.0.engine) => {}
@@ -87,7 +88,12 @@ impl Authenticator {
                 continue;
             }
             self.0.audit.close_windows(clock::wall().0);
-            let mut results = vec![self.register().await, self.store_audit().await, self.store_uses().await];
+            let mut results = vec![
+                self.register().await,
+                self.revoke_former_nodes().await,
+                self.store_audit().await,
+                self.store_uses().await,
+            ];
             if expired.elapsed() >= EXPIRY_INTERVAL {
                 expired = Instant::now();
                 results.push(self.expire_audit().await);

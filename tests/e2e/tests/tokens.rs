@@ -101,6 +101,49 @@ async fn restored_cluster_keeps_its_tokens_and_stays_closed() {
     process.stop();
 }
 
+async fn until_refused(process: &Process, token: &str) {
+    wait::until("the token is refused", || async {
+        let status = status(&process.admin, "/services", token).await;
+        if status == 401 { Ok(()) } else { Err(status) }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn admin_token_of_removed_or_lost_node_is_revoked() {
+    let closed = || Program::new(ACTORS).env(REQUIRED, "true").env("ABIDE_PARTITIONS", "1");
+    let founder = closed();
+    let store = founder.path("snapshots").display().to_string();
+    let founder = founder.env("ABIDE_SNAPSHOT__TO", &store);
+    let first = founder.start();
+    let abide = cli(&first, &node_token(&founder.data()));
+    let joiner = closed().env("ABIDE_JOIN", first.peer.clone());
+    let second = joiner.start();
+    let token = node_token(&joiner.data());
+    wait::until("the second node's token works", || async {
+        let status = status(&first.admin, "/services", &token).await;
+        if status == 200 { Ok(()) } else { Err(status) }
+    })
+    .await;
+    abide.ok("cluster nodes drain n2 --wait");
+    abide.ok("snapshot create");
+    assert_eq!(status(&first.admin, "/services", &token).await, 200, "a draining node is still a member");
+    abide.ok("cluster nodes remove n2 -y");
+    until_refused(&first, &token).await;
+    wait::until("the audit log has the revocation", || async {
+        let entries = abide.ok("audit").to_string();
+        if entries.contains("is not a member") { Ok(()) } else { Err(entries) }
+    })
+    .await;
+    drop(second);
+    first.kill();
+
+    // The snapshot has the token, but the restored cluster has no second node.
+    fs::remove_dir_all(founder.data()).unwrap();
+    abide.ok(&format!("cluster restore --from {store} --data {}", founder.data().display()));
+    until_refused(&founder.start(), &token).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn revoked_token_is_refused_during_failover_and_without_quorum() {
     let mut cluster = Plan::new(ACTORS).env("ABIDE_PARTITIONS", "1").start(3).await;
