@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use abide_model::id::PartitionId;
 use abide_model::view::ReadError;
+use abide_partition::PartitionError;
 use abide_snapshot::{SnapshotError, SnapshotId, StoreError};
 use abide_storage::{DataDirError, StorageError};
 
@@ -34,11 +35,10 @@ pub enum RestoreError {
     #[error("the state of {partition} is invalid: {source}")]
     Rows { partition: PartitionId, source: ReadError },
     #[error(
-        "{partition} has {entries} entries in its log that are not in its tables, so a copy would lack them: the node was not \
-         stopped properly. Start it and stop it again, or let the running node make the snapshot; `--allow-incomplete` copies \
-         what is in the tables"
+        "the last {entries} entries in the log of {partition} cannot be applied, so a copy would lack them: {source}. \
+         `--allow-incomplete` copies the tables without them"
     )]
-    Incomplete { partition: PartitionId, entries: u64 },
+    Incomplete { partition: PartitionId, entries: u64, source: Box<PartitionError> },
     #[error("`{}` is not the data folder of a node", path.display())]
     NoNode { path: PathBuf },
     /// A partition to leave out does not exist, or none would remain.

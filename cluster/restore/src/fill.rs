@@ -12,7 +12,7 @@ use crate::candidates::Candidates;
 use crate::cuts::StoredCuts;
 use crate::exchange::SequencePairs;
 use crate::load::{LoadedPartition, SnapshotFilter, blocking, load};
-use crate::{FillOrder, Gap, PassedOver, RestoreError, applied, error, settings};
+use crate::{FillOrder, Gap, PassedOver, RestoreError, SavedDeployment, applied, error, meta};
 
 /// The result of filling a store.
 #[derive(Clone, Debug)]
@@ -41,6 +41,10 @@ pub struct Report {
     pub gaps: Vec<Gap>,
     /// Settings of the cluster that were carried over.
     pub settings: usize,
+    /// The deployments in the snapshot of the meta group.
+    pub deployments: Vec<SavedDeployment>,
+    /// The time of the meta group's snapshot. Without one, the cluster has no settings, deployments or tokens.
+    pub meta_created_at: Option<Millis>,
     /// Snapshots of the meta group that were passed over.
     pub passed: Vec<PassedOver>,
 }
@@ -56,6 +60,8 @@ pub struct Restored {
     pub bytes: u64,
     /// Newer ones that were passed over.
     pub passed: Vec<PassedOver>,
+    /// Whether the store has a later state outside of the restored cut, such as the copy of a surviving node.
+    pub has_newer: bool,
 }
 
 impl Report {
@@ -92,7 +98,7 @@ pub async fn fill<S: StateStore>(
     let loaded = load_all(repository, order, cuts, store).await?;
     let gaps = settle(&loaded, &**store, |partition| Overlay::new(partition.0, Arc::clone(store)))?;
     let keeps_id = order.cluster_id == repository.cluster().cluster_id;
-    let carried = settings::carry_over(repository, order.as_of, keeps_id, store).await?;
+    let carried = meta::carry_over(repository, order, keeps_id, store).await?;
     let mut log = Vec::new();
     for partition in &loaded {
         log.push(found(&**store, partition, newest_cut, keeps_id)?);
@@ -117,6 +123,8 @@ pub async fn fill<S: StateStore>(
         left_out: order.without.iter().copied().collect(),
         gaps,
         settings: carried.settings,
+        deployments: carried.deployments,
+        meta_created_at: carried.created_at,
         passed: carried.passed,
     };
     Ok(Filled { log, report, level })
@@ -216,9 +224,11 @@ fn found<S: StateStore>(
 
 impl From<LoadedPartition> for Restored {
     fn from(loaded: LoadedPartition) -> Self {
-        let LoadedPartition { id, manifest, passed, .. } = loaded;
+        let LoadedPartition { id, manifest, passed, of_other_cuts, .. } = loaded;
+        let is_damaged = |other: &SnapshotId| passed.iter().any(|passed| passed.id == *other);
+        let has_newer = of_other_cuts.iter().any(|other| other.index > id.index && !is_damaged(other));
         let (rows, bytes) = (manifest.rows(), manifest.raw_bytes());
         let meta = manifest.meta;
-        Self { id, log_time: meta.log_time, created_at: meta.created_at, rows, bytes, passed }
+        Self { id, log_time: meta.log_time, created_at: meta.created_at, rows, bytes, passed, has_newer }
     }
 }

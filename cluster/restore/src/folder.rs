@@ -32,20 +32,22 @@ pub struct RestoreOrder {
     pub features: u32,
     /// As [`FillOrder::without`].
     pub without: BTreeSet<PartitionId>,
+    /// As [`FillOrder::without_deployments`].
+    pub without_deployments: bool,
 }
 
 /// Fills a folder with snapshots of all partitions ([`fill`]), as node 1 of a new cluster. The next start of a node on
 /// it founds the cluster; others join as always.
 ///
 /// Membership is reset: each group has one replica, on node 1. Message numbers between partitions are reconciled
-/// ([`crate::exchange`]). Only the settings, tokens and audit log of the meta group are restored.
+/// ([`crate::exchange`]). The settings, deployments, tokens and audit log of the meta group are restored.
 ///
 /// # Errors
 /// [`RestoreError::NotEmpty`] and [`RestoreError::InvalidLeftOut`] before anything is written.
 /// Anything else may leave a folder on which no node starts.
 pub async fn restore(repository: &Repository, order: &RestoreOrder) -> Result<Report, RestoreError> {
-    let RestoreOrder { as_of, newest_of_each, features, cluster_id, without, .. } = order.clone();
-    let order_of_rows = FillOrder { as_of, newest_of_each, cluster_id, features, without };
+    let RestoreOrder { as_of, newest_of_each, features, cluster_id, without, without_deployments, .. } = order.clone();
+    let order_of_rows = FillOrder { as_of, newest_of_each, cluster_id, features, without, without_deployments };
     order_of_rows.partitions(repository.cluster().partitions)?;
     DataDir::prepare(&order.data).map_err(|error| match error {
         DataDirError::NotADataDir { path, reason } => RestoreError::NotEmpty { path, reason: reason.to_owned() },

@@ -19,14 +19,15 @@ pub mod exchange;
 mod fill;
 mod folder;
 mod load;
+mod meta;
 mod order;
 mod repository;
-mod settings;
 
-pub use copy::{Copied, CopyOrder, copy};
+pub use copy::{Copied, CopiedFolder, CopyOrder, copy};
 pub use error::{PassedOver, RestoreError};
 pub use exchange::Gap;
 pub use fill::{Filled, Report, Restored, fill};
 pub use folder::{RestoreOrder, restore};
+pub use meta::SavedDeployment;
 pub use order::FillOrder;
 pub use repository::{clusters, open_cluster};

@@ -19,6 +19,8 @@ pub(crate) struct LoadedPartition {
     /// The highest index that any snapshot of the partition claims.
     pub(crate) highest: u64,
     pub(crate) passed: Vec<PassedOver>,
+    /// The snapshots that were skipped because they do not belong to the cut.
+    pub(crate) of_other_cuts: Vec<SnapshotId>,
 }
 
 /// Which snapshots count.
@@ -42,8 +44,10 @@ pub(crate) async fn load<S: StateStore>(
     let SnapshotFilter { as_of, cut, features } = choice;
     let mut candidates = Candidates::of(repository, partition, as_of).await?;
     let highest = candidates.highest();
+    let mut of_other_cuts = Vec::new();
     while let Some((id, manifest)) = candidates.next().await? {
         if cut.is_some_and(|cut| manifest.meta.cut != cut) {
+            of_other_cuts.push(id);
             continue;
         }
         // Do not fall back to an older snapshot: an operator who upgraded expects the newer data.
@@ -51,7 +55,16 @@ pub(crate) async fn load<S: StateStore>(
             return Err(RestoreError::NewerFeatures { found: manifest.meta.features, known: features });
         }
         match load_one(repository, &manifest, store).await {
-            Ok(applied) => return Ok(LoadedPartition { id, manifest, applied, highest, passed: candidates.passed }),
+            Ok(applied) => {
+                return Ok(LoadedPartition {
+                    id,
+                    manifest,
+                    applied,
+                    highest,
+                    passed: candidates.passed,
+                    of_other_cuts,
+                });
+            }
             Err(RestoreError::Snapshot(error)) if error.is_about_snapshot() => {
                 candidates.pass(id, &error);
                 let store = Arc::clone(store);

@@ -20,6 +20,8 @@ pub struct FillOrder {
     pub features: u32,
     /// Partitions that start empty instead of being restored.
     pub without: BTreeSet<PartitionId>,
+    /// Leaves out the deployments, so that a copy of a cluster cannot call the services of the original.
+    pub without_deployments: bool,
 }
 
 impl FillOrder {

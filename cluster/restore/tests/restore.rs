@@ -11,9 +11,12 @@ use abide_model::id::{Millis, PartitionId};
 use abide_model::table::{Applied, AppliedRow, Direction, Outbox, SequenceRow, Sequences, SettingRow, Settings, Table};
 use abide_model::view::View;
 use abide_partition::{Partition, PartitionSettings};
-use abide_restore::{Gap, RestoreOrder, restore};
+use abide_restore::{CopyOrder, Gap, RestoreOrder, copy, open_cluster, restore};
 use abide_snapshot::{MemoryStore, ObjectStore, Repository, SnapshotId, SnapshotKind, SnapshotMeta};
-use abide_storage::{DataDir, FjallLog, FjallLogSettings, FjallState, FjallStateSettings, LogStore, Overlay};
+use abide_storage::{
+    DataDir, EntryKind, FjallLog, FjallLogSettings, FjallState, FjallStateSettings, LogBatch, LogEntry, LogStore,
+    LogWrite, Overlay,
+};
 use bytes::Bytes;
 
 const P0: PartitionId = PartitionId(0);
@@ -87,6 +90,7 @@ fn order(data: &Path) -> RestoreOrder {
         store_uuid: "disk".into(),
         features: codec::features(),
         without: [].into(),
+        without_deployments: false,
     }
 }
 
@@ -294,4 +298,45 @@ async fn restored_folder_has_the_format_of_its_snapshots() {
         restore(&repository, &order(folder.path())).await.unwrap();
         assert_eq!(DataDir::peek_identity(folder.path()).unwrap().unwrap().format, format);
     }
+}
+
+#[tokio::test]
+async fn store_with_several_clusters_lists_them_by_date() {
+    let store: Arc<dyn ObjectStore> = Arc::new(MemoryStore::default());
+    let refusal = async || open_cluster(Arc::clone(&store), None).await.err();
+    assert_eq!(refusal().await.unwrap().code(), "RS003");
+    let create = async |id| Repository::open_or_create(Arc::clone(&store), id, 2).await.unwrap();
+    save(&create("b").await, P0, 60, codec::features(), vec![]).await;
+    assert!(refusal().await.is_none(), "one cluster needs no choice");
+    create("a").await;
+    save(&create("c").await, P1, 86_400, codec::features(), vec![]).await;
+    let text = refusal().await.unwrap().to_string();
+    let choices = "c (last saved 1970-01-02T00:00:00Z), b (last saved 1970-01-01T00:01:00Z), a (no snapshot)";
+    assert!(text.ends_with(choices), "{text}");
+}
+
+#[tokio::test]
+async fn copy_applies_uncommitted_entries_or_reports_them() {
+    let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());
+    for id in [P0, P1] {
+        save(&repository, id, 70, codec::features(), vec![]).await;
+    }
+    restore(&repository, &order(folder.path())).await.unwrap();
+    let append = |index, data: &'static [u8]| {
+        let entries = vec![LogEntry { index, term: 4, kind: EntryKind::Normal, data: data.into() }];
+        let writes = vec![LogWrite { partition: P0.0, entries, ..LogWrite::default() }];
+        Found::open(folder.path()).log.commit(&LogBatch { writes, sync: true }).unwrap();
+    };
+    let store: Arc<dyn ObjectStore> = Arc::new(MemoryStore::default());
+    let strict = CopyOrder { data: folder.path().into(), allow_incomplete: false, now: Millis(1), features: 1 };
+    append(71, b"");
+    let copied = copy(Arc::clone(&store), &strict).await.unwrap();
+    assert_eq!(copied.snapshots.iter().map(|copied| copied.created.id.index).collect::<Vec<_>>(), [71, 70]);
+
+    append(72, b"\xFF from a newer build");
+    assert_eq!(copy(Arc::clone(&store), &strict).await.unwrap_err().code(), "RS006");
+    let lenient = CopyOrder { allow_incomplete: true, ..strict };
+    assert_eq!(copy(store, &lenient).await.unwrap().superseded, [P0], "the tables alone are older than the copy");
+    let copied = copy(Arc::new(MemoryStore::default()), &lenient).await.unwrap();
+    assert_eq!((copied.snapshots[0].created.id.index, copied.snapshots[0].missing), (70, 2));
 }

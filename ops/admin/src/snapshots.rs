@@ -55,7 +55,8 @@ async fn list(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Result
 async fn verify(State(engine): State<Engine>, body: Bytes) -> Result<Response, AdminError> {
     let VerifyBody { id, deep } = request::json(&body)?;
     let id: SnapshotId = id.parse().map_err(|error| AdminError::invalid(format!("{error}")))?;
-    let repository = archive(&engine)?.repository().await.map_err(refuse)?;
+    let archive = archive(&engine)?;
+    let repository = archive.repository().await.map_err(refuse)?;
     let (manifest, faults) = match repository.verify(id, deep).await {
         Ok(verified) => (Some(verified.manifest), verified.faults),
         Err(SnapshotError::Store(abide_snapshot::StoreError::NotFound { .. })) => {
@@ -64,6 +65,7 @@ async fn verify(State(engine): State<Engine>, body: Bytes) -> Result<Response, A
         Err(error) if error.is_about_snapshot() => (None, vec![error]),
         Err(error) => return Err(refuse(error)),
     };
+    archive.report_damage(id, &faults).await;
     Ok(answer::json(&snapshot_report::verification(id, deep, manifest.as_ref(), &faults)))
 }
 

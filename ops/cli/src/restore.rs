@@ -6,7 +6,7 @@ use std::time::Duration;
 use abide_api::{Time, span};
 use abide_model::codec;
 use abide_model::id::{Millis, PartitionId};
-use abide_restore::{Gap, PassedOver, Report, RestoreOrder, Restored, open_cluster, restore};
+use abide_restore::{Gap, PassedOver, Report, RestoreOrder, Restored, SavedDeployment, open_cluster, restore};
 use abide_snapshot::Location;
 use serde_json::{Value, json};
 
@@ -14,7 +14,7 @@ use crate::context::CliContext;
 use crate::error::CliError;
 use crate::store::{location, now, open, wait_for};
 use crate::table::{self, TableCell, TableColumn};
-use crate::text::{Style, Tone, date};
+use crate::text::{Style, Tone, clean, date};
 
 /// Snapshots further apart than this are reported as taken at different times.
 const APART: Duration = Duration::from_secs(5);
@@ -42,6 +42,9 @@ pub(crate) struct Args {
     /// schedules are lost. May be repeated.
     #[arg(long, value_name = "P", value_delimiter = ',')]
     without_partition: Vec<PartitionId>,
+    /// Leave out the registered deployments, so that a copy for tests cannot call the services of production.
+    #[arg(long)]
+    without_deployments: bool,
     /// Keep the cluster id. Use this only if no old node will ever start again, because it would be accepted as a node of the new cluster.
     #[arg(long)]
     keep_cluster_id: bool,
@@ -75,6 +78,7 @@ pub(crate) fn run(context: &CliContext, args: &Args) -> Result<(), CliError> {
             store_uuid: format!("{:032x}", random()?),
             features: codec::features(),
             without: args.without_partition.iter().copied().collect(),
+            without_deployments: args.without_deployments,
         };
         Ok(restore(&repository, &order).await?)
     })?;
@@ -108,6 +112,14 @@ fn render(report: &Report, now: Millis) -> Value {
         })
     };
     let gap = |gap: &Gap| json!({ "from": gap.from.to_string(), "to": gap.to.to_string(), "lost": gap.lost, "unknown": gap.unknown });
+    let deployment = |deployment: &SavedDeployment| {
+        json!({
+            "id": deployment.id,
+            "uri": deployment.uri,
+            "services": services(deployment),
+            "restored": deployment.is_restored,
+        })
+    };
     let (first, last) = report.span();
     json!({
         "from_cluster_id": report.from,
@@ -125,8 +137,29 @@ fn render(report: &Report, now: Millis) -> Value {
             "between": report.gaps.iter().map(gap).collect::<Vec<_>>(),
         },
         "settings": report.settings,
+        "deployments": report.deployments.iter().map(deployment).collect::<Vec<_>>(),
+        "meta_created_at": report.meta_created_at.map(|at| date(Time(at))),
         "meta_passed_over": passed(&report.passed),
+        "newer_outside_cut": newer_outside_cut(report),
     })
+}
+
+/// Returns the names of the services in a deployment's manifest.
+fn services(deployment: &SavedDeployment) -> Vec<String> {
+    let manifest: Value = serde_json::from_slice(&deployment.manifest).unwrap_or_default();
+    let services = manifest["services"].as_array().into_iter().flatten();
+    services.filter_map(|service| service["name"].as_str().map(str::to_owned)).collect()
+}
+
+fn newer_outside_cut(report: &Report) -> Vec<String> {
+    let outdated = report.partitions.iter().filter(|restored| restored.has_newer);
+    outdated.map(|restored| restored.id.partition.to_string()).collect()
+}
+
+fn describe_deployment(deployment: &SavedDeployment) -> String {
+    let SavedDeployment { id, uri, is_restored, .. } = deployment;
+    let outcome = if *is_restored { "is restored, and the new cluster will call it" } else { "is left out" };
+    clean(&format!("The deployment {id} at {uri} ({}) {outcome}.", services(deployment).join(", ")))
 }
 
 const COLUMNS: &[TableColumn] = &[
@@ -171,6 +204,15 @@ fn describe(report: &Report, args: &Args, now: Millis, style: &Style) -> String 
         );
         line(style.paint(Tone::Warning, &text));
     }
+    let outdated = newer_outside_cut(report);
+    if !outdated.is_empty() {
+        let text = format!(
+            "The store has later states of {}, which belong to no whole cut. To use them, empty the folder and add \
+             --newest-of-each.",
+            outdated.join(", ")
+        );
+        line(style.paint(Tone::Warning, &text));
+    }
     if report.gaps.is_empty() {
         line("No messages between partitions are lost or duplicated.".into());
     }
@@ -196,7 +238,15 @@ fn describe(report: &Report, args: &Args, now: Millis, style: &Style) -> String 
         let text = format!("Skipped {}: {} [{}]", passed.id, passed.reason, passed.code);
         line(style.paint(Tone::Warning, &text));
     }
-    line(format!("{} cluster settings were restored.", report.settings));
+    if report.meta_created_at.is_some() {
+        line(format!("{} cluster settings were restored.", report.settings));
+    } else {
+        let text = "meta has no usable snapshot: the settings, deployments, tokens and audit log are lost.";
+        line(style.paint(Tone::Bad, text));
+    }
+    for deployment in &report.deployments {
+        line(describe_deployment(deployment));
+    }
     let (old, new) = (&report.from, &report.cluster_id);
     line(format!("The cluster {old} is restored as {new} in {}.", args.data.display()));
     line(format!(
@@ -223,6 +273,7 @@ mod tests {
             rows: 3,
             bytes: 100,
             passed: Vec::new(),
+            has_newer: partition.0 == 1,
         }
     }
 
@@ -235,6 +286,13 @@ mod tests {
             left_out: vec![PartitionId(2)],
             gaps,
             settings: 2,
+            deployments: vec![SavedDeployment {
+                id: "dp_1".into(),
+                uri: "http://a/".into(),
+                manifest: r#"{"services":[{"name":"Cart"},{"name":"Mail"}]}"#.into(),
+                is_restored: true,
+            }],
+            meta_created_at: Some(Millis(1_700_000_000_000)),
             passed: Vec::new(),
         }
     }
@@ -249,6 +307,7 @@ mod tests {
             as_of: None,
             newest_of_each: false,
             without_partition: Vec::new(),
+            without_deployments: false,
             keep_cluster_id: false,
         };
         let gap = Gap { from: PartitionId(0), to: PartitionId(1), lost: 2, unknown: 0 };
@@ -260,10 +319,14 @@ mod tests {
             "2 messages from p0 to p1 are lost",
             "2 cluster settings were restored.",
             "p2 starts empty",
+            "The deployment dp_1 at http://a/ (Cart, Mail) is restored",
+            "The store has later states of p1,",
             "--data d --partitions 3; others join",
         ] {
             assert!(text.contains(part), "{part}\nis missing in\n{text}");
         }
+        let without_meta = Report { meta_created_at: None, ..report.clone() };
+        assert!(describe(&without_meta, &args, now, &style).contains("tokens and audit log are lost"));
         let document = render(&report, now);
         assert_eq!((&document["loss_window_ms"], &document["messages"]["lost"]), (&json!(120_000), &json!(2)));
         assert!(

@@ -7,7 +7,7 @@ use abide_api::{Snapshot, SnapshotBody, SnapshotMade, Snapshots, SnapshotsMade, 
 use abide_model::codec;
 use abide_model::id::PartitionId;
 use abide_restore::{CopyOrder, copy, open_cluster};
-use abide_snapshot::{Created, Location, Repository, SnapshotId};
+use abide_snapshot::{Created, Location, Repository, SnapshotError, SnapshotId};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use ureq::http::Method;
@@ -58,7 +58,7 @@ pub(crate) enum SnapshotCommand {
         /// The destination: a folder, or s3://bucket/prefix?region=… A running node uses its own setting.
         #[arg(long, value_name = "URL", requires = "data", value_parser = location)]
         to: Option<Location>,
-        /// Copy the tables of a killed node, without the changes that are only in its log.
+        /// If the node's log cannot be applied, copy its tables without the changes that are only in the log.
         #[arg(long, requires = "data")]
         allow_incomplete: bool,
     },
@@ -177,13 +177,20 @@ struct OfflineSnapshots {
     made: SnapshotsMade,
     /// Entries that are only in the log.
     missing_entries: u64,
+    /// Partitions of which the store already has a later state.
+    superseded: Vec<String>,
 }
 
 fn create_offline(context: &CliContext, to: &Location, order: &CopyOrder) -> Result<(), CliError> {
     let copied = wait_for(async { Ok(copy(open(to).await?, order).await?) })?;
-    let missing_entries = copied.iter().map(|copied| copied.missing).sum();
-    let snapshots = copied.iter().map(|copied| made(&copied.created)).collect();
-    let copies = OfflineSnapshots { made: SnapshotsMade { snapshots, failed: Vec::new() }, missing_entries };
+    let missing_entries = copied.snapshots.iter().map(|copied| copied.missing).sum();
+    let snapshots = copied.snapshots.iter().map(|copied| made(&copied.created)).collect();
+    let superseded: Vec<_> = copied.superseded.iter().map(ToString::to_string).collect();
+    if !superseded.is_empty() {
+        context.output.note(&format!("{}: not copied, because the store has a later state", superseded.join(", ")));
+    }
+    let made = SnapshotsMade { snapshots, failed: Vec::new() };
+    let copies = OfflineSnapshots { made, missing_entries, superseded };
     if missing_entries > 0 {
         context.output.note(&format!("{missing_entries} log entries are not in the copy"));
     }
@@ -223,7 +230,16 @@ async fn list_offline(repository: &Repository, limit: u32) -> Result<Snapshots, 
 }
 
 async fn verify_offline(repository: &Repository, id: SnapshotId, deep: bool) -> Result<Verified, CliError> {
-    let checked = repository.verify(id, deep).await?;
+    let checked = repository.verify(id, deep).await;
+    let is_damaged = match &checked {
+        Ok(checked) => !checked.is_sound(),
+        Err(error) => matches!(error, SnapshotError::Damaged { .. }),
+    };
+    if is_damaged {
+        // A running cluster then finds, reports and repairs the damage.
+        repository.request_check(id.partition).await;
+    }
+    let checked = checked?;
     Ok(snapshot_report::verification(id, deep, Some(&checked.manifest), &checked.faults))
 }
 

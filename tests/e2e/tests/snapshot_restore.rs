@@ -1,5 +1,7 @@
 //! Snapshots and restores with folders and buckets, under load, and with unavailable or damaged stores.
 
+mod recovery;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -405,18 +407,20 @@ async fn folder_of_stopped_node_is_backed_up() {
     process.stop();
     let (code, document, stderr) = offline(&["snapshot", "create", "--data", &data, "--to", &place]);
     assert_eq!((code, made(&document).len()), (0, 9), "{document} {stderr}");
-    // After a kill, the backup must not silently omit writes that are only in the log.
+    // After a kill, the backup includes the writes that are only in the log.
     let process = program.start();
     for number in 0..20 {
         transfer(&process.ingress, number, number + 1, 5).await;
     }
+    wait_sum(&process.ingress, OPENING * ACCOUNTS as i64).await;
+    let expected = balances(&process.ingress).await;
     process.kill();
     let (code, document, _) = offline(&["snapshot", "create", "--data", &data, "--to", &place]);
-    assert_eq!((code, &document["error"]["code"]), (4, &json!("RS006")), "{document}");
+    assert_eq!((code, &document["missing_entries"]), (0, &json!(0)), "{document}");
     let restored = restore(&program, &place, &[]);
     assert_eq!(restored["messages"]["between"], json!([]));
     let process = program.start();
-    assert_eq!(balances(&process.ingress).await, vec![OPENING; ACCOUNTS as usize]);
+    assert_eq!(balances(&process.ingress).await, expected);
     process.stop();
 }
 

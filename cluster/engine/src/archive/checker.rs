@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use abide_model::id::{Millis, PartitionId};
 use abide_model::setting::SNAPSHOT_INTERVAL;
-use abide_snapshot::{SnapshotError, WholeCut};
+use abide_snapshot::{SnapshotError, SnapshotId, WholeCut};
 use tokio::time::{Instant, sleep};
 
 use super::Archive;
@@ -33,6 +33,8 @@ struct Findings {
 struct CheckState {
     /// The time of the last check that found no damage.
     passed_at: Option<Millis>,
+    /// The newest snapshot when `passed_at` was read from the store.
+    read_on: Saved,
     /// The newest snapshot and the whole cut at the last check, if it found damage. It is repeated when either changes.
     failed_on: Option<(Saved, Option<u64>)>,
 }
@@ -47,6 +49,18 @@ impl Archive {
     pub(super) async fn check_store(&self) {
         let checker = Checker { archive: self, findings: Mutex::default() };
         tokio::join!(checker.track_whole_cut(), checker.check_led(), checker.report());
+    }
+
+    /// Counts the `faults` that an operator's verification found in a snapshot, and begins their repair.
+    pub async fn report_damage(&self, id: SnapshotId, faults: &[SnapshotError]) {
+        let Some(error) = faults.first() else { return };
+        tracing::error!(snapshot = %id, faults = faults.len(), code = error.code(), %error, "a snapshot is damaged");
+        self.0.metrics.damaged(faults.len());
+        // Another node may lead the partition. It learns of the damage by checking the snapshot of the new cut.
+        if let Some(repository) = self.0.repository.get() {
+            repository.request_check(id.partition).await;
+        }
+        self.begin_cut(self.0.cluster.cut() + 1);
     }
 }
 
@@ -106,8 +120,9 @@ impl Checker<'_> {
         let repository = self.archive.repository().await?;
         let known = self.findings().checks.get(&partition).copied();
         let mut state = match known {
-            Some(state) => state,
-            None => CheckState { passed_at: repository.checked_at(partition).await?, failed_on: None },
+            Some(state) if state.read_on == saved || state.failed_on.is_some() => state,
+            // A verification elsewhere may have requested a check since the last snapshot.
+            _ => CheckState { passed_at: repository.checked_at(partition).await?, read_on: saved, failed_on: None },
         };
         self.findings().checks.insert(partition, state);
         let whole = self.findings().whole.as_ref().and_then(|cut| Some((cut.number, *cut.snapshots.get(&partition)?)));
@@ -132,7 +147,7 @@ impl Checker<'_> {
                 self.archive.begin_cut(cluster.cut() + 1);
             }
         } else {
-            state = CheckState { passed_at: Some(now), failed_on: None };
+            state = CheckState { passed_at: Some(now), read_on: saved, failed_on: None };
         }
         self.findings().checks.insert(partition, state);
         Ok(())

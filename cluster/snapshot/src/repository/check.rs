@@ -64,13 +64,20 @@ impl Repository {
             }
             faults.append(&mut found);
         }
-        let key = self.checked_key(partition);
         if faults.is_empty() {
-            self.store.put(&key, now.0.to_string().into()).await?;
-        } else if let Err(error) = self.store.delete(&key).await {
-            tracing::warn!(%partition, %error, "the store still records the previous check as passed");
+            self.store.put(&self.checked_key(partition), now.0.to_string().into()).await?;
+        } else {
+            self.request_check(partition).await;
         }
         Ok(faults)
+    }
+
+    /// Deletes the record of the last [`check`](Self::check), so that the partition's leader checks its next snapshot.
+    /// A failure is only logged, because the caller may lack the right to delete.
+    pub async fn request_check(&self, partition: PartitionId) {
+        if let Err(error) = self.store.delete(&self.checked_key(partition)).await {
+            tracing::warn!(%partition, %error, "the store still records the previous check as passed");
+        }
     }
 
     /// Returns the time of the last [`check`](Self::check) by any node; `None` if there was none or it found damage.

@@ -52,7 +52,14 @@ pub(super) async fn rehearse(
     let cut = bucket.newest_whole_cut(history.partition_count).filter(|_| !newest_of_each);
     let expected: Vec<_> = (0..history.partition_count).map(|p| bucket.newest_sound(p, cut)).collect();
     let store = Arc::new(MemState::new());
-    let order = FillOrder { as_of: None, newest_of_each, cluster_id, features: codec::features(), without: [].into() };
+    let order = FillOrder {
+        as_of: None,
+        newest_of_each,
+        cluster_id,
+        features: codec::features(),
+        without: [].into(),
+        without_deployments: false,
+    };
     let Filled { log, report, .. } = match fill(&repository, &order, &store).await {
         Ok(filled) => filled,
         Err(RestoreError::NothingSound { partition, .. }) if expected[partition.0 as usize].is_none() => {

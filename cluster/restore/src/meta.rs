@@ -1,0 +1,161 @@
+//! Restores the tables of the meta group that outlive a cluster.
+
+use std::sync::Arc;
+
+use abide_model::id::{Millis, PartitionId};
+use abide_model::table::{
+    AccessPolicy, AccessTokens, AppliedRow, AuditBounds, AuditEntries, Cluster, Deployments, Nodes, Placements,
+    Settings, Table,
+};
+use abide_model::view::ReadError;
+use abide_snapshot::Repository;
+use abide_storage::{LogPosition, LogWrite, StateStore, load_rows};
+use bytes::Bytes;
+use futures_util::TryStreamExt as _;
+
+use crate::candidates::Candidates;
+use crate::load::blocking;
+use crate::{FillOrder, PassedOver, RestoreError, applied, error};
+
+/// The restored rows count as the first entry of the meta log.
+const START: LogPosition = LogPosition { index: 1, term: 1 };
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum TableDecision {
+    Restore,
+    Drop,
+}
+
+/// The decision for each table of the meta group, by its tag. A test fails for a table that is missing here.
+const TABLES: &[(u8, TableDecision)] = &[
+    // The founding order of the new cluster writes these three.
+    (Cluster::TAG, TableDecision::Drop),
+    (Nodes::TAG, TableDecision::Drop),
+    (Placements::TAG, TableDecision::Drop),
+    (Settings::TAG, TableDecision::Restore),
+    (Deployments::TAG, TableDecision::Restore),
+    // Without the policy, a restore would open a protected cluster.
+    (AccessPolicy::TAG, TableDecision::Restore),
+    (AccessTokens::TAG, TableDecision::Restore),
+    (AuditEntries::TAG, TableDecision::Restore),
+    (AuditBounds::TAG, TableDecision::Restore),
+];
+
+/// A deployment in the snapshot of the meta group. Its headers are omitted, because they may be secret.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SavedDeployment {
+    pub id: String,
+    pub uri: String,
+    /// The JSON manifest, which names the services.
+    pub manifest: Bytes,
+    /// `false` after [`FillOrder::without_deployments`].
+    pub is_restored: bool,
+}
+
+/// The result of restoring the meta group.
+pub(crate) struct RestoredMeta {
+    /// The time of the snapshot; `None` if there was no sound one.
+    pub(crate) created_at: Option<Millis>,
+    pub(crate) settings: usize,
+    pub(crate) deployments: Vec<SavedDeployment>,
+    /// Beginning of the meta group's log, if it does not begin empty.
+    pub(crate) log: Option<LogWrite>,
+    pub(crate) passed: Vec<PassedOver>,
+}
+
+/// Restores the newest sound snapshot of the meta group, if any. With `keeps_id`, the log starts above all saved
+/// indexes, because the store refuses older snapshots.
+pub(crate) async fn carry_over<S: StateStore>(
+    repository: &Repository,
+    order: &FillOrder,
+    keeps_id: bool,
+    store: &Arc<S>,
+) -> Result<RestoredMeta, RestoreError> {
+    let mut candidates = Candidates::of(repository, PartitionId::META, order.as_of).await?;
+    let highest = if keeps_id { candidates.highest() } else { 0 };
+    let start = LogPosition { index: START.index.max(highest), ..START };
+    let mut rows = Vec::new();
+    let mut created_at = None;
+    while let Some((id, manifest)) = candidates.next().await? {
+        match read(repository, &manifest).await {
+            Ok(found) => {
+                rows = found;
+                created_at = Some(manifest.meta.created_at);
+                break;
+            }
+            Err(RestoreError::Snapshot(error)) if error.is_about_snapshot() => candidates.pass(id, &error),
+            Err(error) => return Err(error),
+        }
+    }
+    let settings = rows.iter().filter(|(key, _)| is_in::<Settings>(key)).count();
+    let deployments = deployments(&rows, order).map_err(error::rows(PartitionId::META))?;
+    if order.without_deployments {
+        rows.retain(|(key, _)| !is_in::<Deployments>(key));
+    }
+    let mut carried = RestoredMeta { created_at, settings, deployments, log: None, passed: candidates.passed };
+    if !rows.is_empty() || start != START {
+        let store = Arc::clone(store);
+        let store = blocking(move || load_rows(&*store, PartitionId::META.0, 0, rows).map(|()| store)).await?;
+        applied::write(&*store, PartitionId::META, &applied::alone(AppliedRow::default(), start))?;
+        carried.log = Some(applied::log(PartitionId::META, start));
+    }
+    Ok(carried)
+}
+
+fn is_in<T: Table>(key: &[u8]) -> bool {
+    key.first() == Some(&T::TAG)
+}
+
+fn deployments(rows: &[(Bytes, Bytes)], order: &FillOrder) -> Result<Vec<SavedDeployment>, ReadError> {
+    let mut found = Vec::new();
+    for (key, value) in rows.iter().filter(|(key, _)| is_in::<Deployments>(key)) {
+        let row = Deployments::decode_value(value)?;
+        found.push(SavedDeployment {
+            id: Deployments::decode_key(key)?,
+            uri: row.uri,
+            manifest: row.manifest,
+            is_restored: !order.without_deployments,
+        });
+    }
+    Ok(found)
+}
+
+async fn read(
+    repository: &Repository,
+    manifest: &abide_snapshot::Manifest,
+) -> Result<Vec<(Bytes, Bytes)>, RestoreError> {
+    let mut rows = Vec::new();
+    let mut parts = std::pin::pin!(repository.read(manifest));
+    while let Some(part) = parts.try_next().await? {
+        rows.extend(
+            part.filter(|(key, _)| key.first().is_some_and(|tag| TABLES.contains(&(*tag, TableDecision::Restore)))),
+        );
+    }
+    Ok(rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::fs;
+    use std::path::Path;
+
+    /// Returns the tables that the sources at `path` write.
+    fn written_tables(path: &Path) -> BTreeSet<String> {
+        if path.is_dir() {
+            return fs::read_dir(path).unwrap().flat_map(|entry| written_tables(&entry.unwrap().path())).collect();
+        }
+        let text = fs::read_to_string(path).unwrap();
+        let writes = ["txn.put::<", "txn.insert::<"].into_iter().flat_map(|call| text.split(call).skip(1));
+        writes.map(|rest| rest.split('>').next().unwrap().to_owned()).collect()
+    }
+
+    #[test]
+    fn every_table_of_meta_has_a_decision() {
+        let rules = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../actors/machine/src/command");
+        let written = &written_tables(&rules.join("meta")) | &written_tables(&rules.join("meta.rs"));
+        let lines = include_str!("meta.rs").lines().map(str::trim);
+        let decided = lines.filter_map(|line| Some(line.strip_prefix('(')?.split_once("::TAG, ")?.0.to_owned()));
+        assert_eq!(written, decided.collect(), "decide in `TABLES` whether a restore keeps the new table");
+    }
+}
