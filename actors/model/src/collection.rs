@@ -11,7 +11,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::error::TOO_LARGE;
-use crate::id::ObjectId;
+use crate::id::{InvocationId, ObjectId};
 use crate::limits::{ENTRY_BYTES_MAX, ENTRY_KEY_BYTES_MAX};
 use crate::protocol::Failure;
 use crate::raw::{ReadError, RowKey};
@@ -109,9 +109,24 @@ pub struct CollectionHead {
     /// The number of entries that the latest execution of a streaming step has appended.
     #[prost(uint64, tag = "5")]
     pub streamed: u64,
+    /// Identifies the invocation of that step, together with the end of the log after its last entry. A later append
+    /// therefore voids it. Since [`crate::codec::LEVEL_13`].
+    #[prost(fixed64, tag = "15")]
+    pub stream_tag: u64,
 }
 
 impl CollectionHead {
+    /// Records that a step of `writer` has appended the last entry.
+    pub fn tag_stream(&mut self, writer: InvocationId) {
+        self.stream_tag = writer.seed().wrapping_add(self.end());
+    }
+
+    /// Returns whether a step of `writer` has appended the last entry.
+    #[must_use]
+    pub fn ends_with_stream_of(&self, writer: InvocationId) -> bool {
+        self.stream_tag == writer.seed().wrapping_add(self.end())
+    }
+
     /// Returns the index of a log's next entry.
     #[must_use]
     pub fn end(&self) -> u64 {
@@ -320,12 +335,25 @@ struct LoadedRows {
     object: ObjectId,
     rows: Vec<CollectionRow>,
     view: Box<dyn EntryView>,
+    is_final: bool,
 }
 
 impl StoredCollections {
     #[must_use]
     pub fn new(object: ObjectId, rows: Vec<CollectionRow>, view: Box<dyn EntryView>) -> Self {
-        Self(Arc::new(LoadedRows { object, rows, view }))
+        Self(Arc::new(LoadedRows { object, rows, view, is_final: false }))
+    }
+
+    /// Creates the collections of a workflow whose run has ended. `rows` may be empty.
+    #[must_use]
+    pub fn after_run(object: ObjectId, rows: Vec<CollectionRow>, view: Box<dyn EntryView>) -> Self {
+        Self(Arc::new(LoadedRows { object, rows, view, is_final: true }))
+    }
+
+    /// Returns whether no handler can change the collections any more.
+    #[must_use]
+    pub fn is_final(&self) -> bool {
+        self.0.is_final
     }
 
     #[must_use]

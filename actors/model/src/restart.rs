@@ -15,6 +15,9 @@ pub struct RestartOrigin {
     /// The number of entries with which the journal began, including the input.
     #[prost(uint32, tag = "1002")]
     pub copied: u32,
+    /// Binary id of the invocation that wrote the first kept entry; empty after a restart from the beginning.
+    #[prost(bytes = "bytes", tag = "1003")]
+    pub begun_by: Bytes,
 }
 
 impl RestartOrigin {
@@ -27,5 +30,11 @@ impl RestartOrigin {
     #[must_use]
     pub fn repeated(&self) -> Option<InvocationId> {
         InvocationId::from_bytes(&self.repeats)
+    }
+
+    /// Returns the id that seeds the random numbers of the flow `own`. Kept entries may have used those numbers.
+    #[must_use]
+    pub fn random_source(&self, own: InvocationId) -> InvocationId {
+        InvocationId::from_bytes(&self.begun_by).unwrap_or(own)
     }
 }

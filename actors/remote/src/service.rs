@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use abide_model::command::Access;
+use abide_model::id::InvocationId;
 use abide_model::protocol::scope::{self, Scope};
 use abide_model::protocol::{Code, Input, RawMessage};
+use abide_model::restart::RestartOrigin;
 use abide_model::table::JournalRow;
 use abide_model::trace::TraceParent;
 use abide_sdk::attempt::{AttemptStart, Execution, StoredJournal};
@@ -245,7 +247,7 @@ fn write(
         key: start.key.clone().unwrap_or_default(),
         retry_count_since_last_stored_entry: start.failures,
         duration_since_last_stored_entry: start.clock.now().0.saturating_sub(end.appended_at),
-        random_seed: seed(&bytes),
+        random_seed: flow_seed(start.id, start.journal.first()),
         scope: scope.filter(|_| protocol >= FUTURES),
         idempotency_key: start.idempotency_key.clone().filter(|_| protocol >= FUTURES),
     };
@@ -253,6 +255,12 @@ fn write(
     for (index, entry) in (1..).zip(&start.journal) {
         outbox.push(start.weight.hold(frame::encode(&for_protocol(entry.message(), protocol))), index);
     }
+}
+
+/// Returns the random seed of the flow `id`, whose journal begins with `input`.
+fn flow_seed(id: InvocationId, input: Option<&JournalRow>) -> u64 {
+    let origin = input.map(|input| RestartOrigin::of_input(&input.payload)).unwrap_or_default();
+    seed(&origin.random_source(id).to_bytes())
 }
 
 /// Derives the random seed from the invocation id. Without a seed, some SDKs give all invocations
@@ -267,6 +275,16 @@ fn seed(id: &[u8]) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn restart_from_an_entry_has_the_seed_of_the_original() {
+        let [original, restart] = ["a", "b"].map(|key| InvocationId::workflow("Cart", key));
+        let begun_by = Bytes::copy_from_slice(&original.to_bytes());
+        let origin = RawMessage::new(Code::INPUT, &RestartOrigin { begun_by, ..RestartOrigin::default() });
+        let input = JournalRow::new(origin, abide_model::id::Millis(0));
+        assert_eq!(flow_seed(restart, Some(&input)), flow_seed(original, None));
+        assert_ne!(flow_seed(restart, None), flow_seed(original, None));
+    }
 
     #[test]
     fn seeds_differ_where_ids_do() {

@@ -7,6 +7,8 @@ use std::pin::Pin;
 use abide_model::protocol::Failure;
 use bytes::Bytes;
 
+use crate::collection::page::ClosedStreams;
+use crate::collection::source::EntrySource;
 use crate::service::{
     Executable, Fields, FlowFuture, HandlerDescriptor, HandlerResult, Instance, Kind, Options, Payload,
     ServiceDescriptor,
@@ -359,16 +361,20 @@ impl<T: Handlers> Executable for Executor<T> {
     }
 
     fn instantiate(&self, fields: &Fields) -> Result<Box<dyn Instance>, StateError> {
-        (self.make)(fields).map(|entity| Box::new(EntityInstance(entity)) as Box<dyn Instance>)
+        Ok(Box::new(EntityInstance { entity: (self.make)(fields)?, is_final: EntrySource::is_loading_final() }))
     }
 }
 
 /// [`Instance`] of a typed entity.
-struct EntityInstance<T>(T);
+struct EntityInstance<T> {
+    entity: T,
+    /// Whether it is a workflow whose run has ended.
+    is_final: bool,
+}
 
 impl<T: Handlers> Instance for EntityInstance<T> {
     fn fields(&self) -> Result<Fields, StateError> {
-        crate::state::capture::save(&self.0)
+        crate::state::capture::save(&self.entity)
     }
 
     fn layout(&self) -> StateLayout {
@@ -376,7 +382,7 @@ impl<T: Handlers> Instance for EntityInstance<T> {
     }
 
     fn turn(&mut self, handler: usize, cx: &mut Turn, input: Bytes) -> HandlerResult {
-        let result = self.0.turn(handler, cx, input);
+        let result = self.entity.turn(handler, cx, input);
         match cx.refused() {
             None => result,
             Some(reason) => Err(Failure::new(500, reason)),
@@ -384,12 +390,13 @@ impl<T: Handlers> Instance for EntityInstance<T> {
     }
 
     fn read(&self, handler: usize, cx: &Read, input: Bytes) -> HandlerResult {
-        self.0.read(handler, cx, input)
+        let _streams = self.is_final.then(ClosedStreams::enter);
+        self.entity.read(handler, cx, input)
     }
 
     fn flow(mut self: Box<Self>, handler: usize, mut cx: Flow, input: Bytes) -> FlowFuture {
         Box::pin(async move {
-            let result = self.0.flow(handler, &mut cx, input).await;
+            let result = self.entity.flow(handler, &mut cx, input).await;
             (self as Box<dyn Instance>, result)
         })
     }

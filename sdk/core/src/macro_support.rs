@@ -10,7 +10,7 @@ pub use serde;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub use crate::attempt::scope::{after_await, at_await};
+pub use crate::attempt::scope::{after_await, after_streaming, at_await};
 pub use crate::client::{Callable, Caller, InsideCaller, Request};
 pub use crate::collection::LogPage;
 pub use crate::collection::page::{answer_page, as_stream};

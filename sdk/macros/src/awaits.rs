@@ -5,14 +5,18 @@
 //! (`self.helper(cx).await`), the state is passed before the operand is evaluated.
 //!
 //! If the operand cannot have changed `self`, the generated code marks the state as seen after the `.await`. When the handler fails, this
-//! mark determines whether later changes can be undone.
+//! mark determines whether later changes can be undone. The operand of a streaming step borrows only its log, so it
+//! gets the mark too.
 
 use proc_macro2::Span;
 use quote::{quote, quote_spanned};
 use syn::punctuated::Punctuated;
 use syn::visit::Visit;
 use syn::visit_mut::{self, VisitMut};
-use syn::{Block, Expr, ExprAsync, ExprAwait, ExprClosure, ExprField, ExprReference, Item, Macro, Token};
+use syn::{
+    Block, Expr, ExprAsync, ExprAwait, ExprClosure, ExprField, ExprMethodCall, ExprReference, Item, Macro, Token,
+    parse_quote,
+};
 
 /// Rewrites the `.await`s written directly in `body`.
 pub(crate) fn rewrite(body: &mut Block) {
@@ -28,7 +32,17 @@ impl VisitMut for Rewriter {
         // Report compile errors at the `.await` rather than at `#[handlers]`.
         let span = Span::call_site().located_at(await_token.span);
         let hand_over = quote_spanned!(span=> ::abide::__private::macro_support::at_await(&*self));
-        let rewritten = if borrows_self(base) {
+        let rewritten = if borrows_only_streamed_logs(base) {
+            quote_spanned!(span=> #(#attrs)* {
+                #hand_over;
+                match #base.await {
+                    __abide_result => {
+                        ::abide::__private::macro_support::after_streaming(&*self);
+                        __abide_result
+                    }
+                }
+            })
+        } else if borrows_self(base) {
             quote_spanned!(span=> #(#attrs)* { #hand_over; #base.await })
         } else {
             // A `match` keeps the operand's temporaries alive as long as `.await` would.
@@ -77,6 +91,24 @@ fn borrows_self(operand: &Expr) -> bool {
     let mut search = SelfSearch { found: false };
     search.visit_expr_mut(&mut operand.clone());
     search.found || is_self(root(operand))
+}
+
+/// Whether `operand` borrows `self`, but only for the `log` arguments of `run_streaming`.
+fn borrows_only_streamed_logs(operand: &Expr) -> bool {
+    let mut rest = operand.clone();
+    LogRemover.visit_expr_mut(&mut rest);
+    borrows_self(operand) && !borrows_self(&rest)
+}
+
+struct LogRemover;
+
+impl VisitMut for LogRemover {
+    fn visit_expr_method_call_mut(&mut self, call: &mut ExprMethodCall) {
+        if call.method == "run_streaming" && call.args.len() == 4 {
+            call.args[1] = parse_quote!(());
+        }
+        visit_mut::visit_expr_method_call_mut(self, call);
+    }
 }
 
 /// Returns the first receiver in a chain of method calls and field accesses.

@@ -248,7 +248,7 @@ pub(crate) fn record<V: View>(
     let incarnation = txn.next_incarnation();
     let mut entry = JournalRow::new(RawMessage::new(Code::INPUT, &input), now);
     if !invoke.restarted_from.is_empty() && target.form() == Form::Flow && txn.has_level(LEVEL_13) {
-        let origin = RestartOrigin { repeats: invoke.restarted_from.clone(), copied: 1 };
+        let origin = RestartOrigin { repeats: invoke.restarted_from.clone(), copied: 1, begun_by: Bytes::new() };
         entry.payload = [&entry.payload[..], &origin.encode_to_vec()].concat().into();
     }
     txn.insert::<Journals>(&(id, 0), &entry);

@@ -74,6 +74,10 @@ pub(crate) fn write<V: View>(
         }
         collection.bytes = collection.bytes.saturating_add_signed(change.bytes_added);
         let before = std::mem::replace(&mut collection.head, change.head);
+        if !txn.has_level(LEVEL_13) {
+            // Older replicas drop this field.
+            collection.head.stream_tag = 0;
+        }
         trim(txn, object, collection, before.first, change.head.first.min(before.end()))?;
     }
     Ok(())

@@ -10,8 +10,8 @@ use abide_model::command::{Access, Form, Priority};
 use abide_model::effect::Work;
 use abide_model::id::{ActivationId, InvocationId, ObjectId, PartitionId};
 use abide_model::table::{
-    self, Fields, InvocationRow, Invocations, Journals, Lane, Lanes, MailboxRow, Mailboxes, ObjectRow, Objects, Status,
-    Table,
+    self, Completions, Fields, InvocationRow, Invocations, Journals, Lane, Lanes, MailboxRow, Mailboxes, ObjectRow,
+    Objects, Status, Table,
 };
 use abide_model::view::{ReadError, View};
 use abide_sdk::attempt::Weight;
@@ -116,6 +116,7 @@ pub(super) fn attempt<S: StateStore>(
     let len = if is_flow { row.journal_len } else { 1 };
     let (journal, stored) = journal::load(view, id, len)?;
     let (fields, collections) = match &object {
+        Some(object) if target.workflow && !is_flow => workflow_state(view, object)?,
         Some(object) => state(view, object, is_flow && target.access() != Access::Shared)?,
         None => (Fields::new(), None),
     };
@@ -151,6 +152,20 @@ pub(super) fn state<S: StateStore>(
 ) -> Result<(Fields, Option<StoredCollections>), ReadError> {
     let row = view.get::<Objects>(object)?.unwrap_or_default();
     Ok((fields(view, object, &row)?, collections(view, object, row, is_exclusive_flow)?))
+}
+
+/// Loads the applied state of a workflow for a read handler. Its collections are final once the run has ended.
+pub(super) fn workflow_state<S: StateStore>(
+    view: &Overlay<S>,
+    object: &ObjectId,
+) -> Result<(Fields, Option<StoredCollections>), ReadError> {
+    let run = InvocationId::workflow(&object.service, &object.key);
+    if view.get::<Completions>(&run)?.is_none() {
+        return state(view, object, false);
+    }
+    let row = view.get::<Objects>(object)?.unwrap_or_default();
+    let fields = fields(view, object, &row)?;
+    Ok((fields, Some(StoredCollections::after_run(object.clone(), row.collections, view.entries(object)?))))
 }
 
 fn collections<S: StateStore>(

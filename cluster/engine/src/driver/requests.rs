@@ -366,7 +366,10 @@ fn run_shared_turn(
         let _ = responder.send(Err(Refusal::NotLeader));
         return Ok(());
     };
-    let (fields, collections) = check_read(partition, load::state(replicas.view(partition), &object, false))?;
+    let view = replicas.view(partition);
+    let is_workflow = invoke.target.as_ref().is_some_and(|target| target.workflow);
+    let loaded = if is_workflow { load::workflow_state(view, &object) } else { load::state(view, &object, false) };
+    let (fields, collections) = check_read(partition, loaded)?;
     let call = Box::new(DirectCall { partition, invoke: Box::new(invoke), leadership: None, responder });
     host.push(PartitionKey::of(&object.key), HostEvent::Read { call, fields, collections });
     Ok(())

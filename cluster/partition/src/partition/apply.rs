@@ -118,6 +118,7 @@ impl<S: StateStore> Partition<S> {
             self.finished.feed.record(&transition.writes);
             if let Some(changed) = &mut self.changed {
                 super::changes::record(changed, &transition.writes);
+                super::changes::record_ended_runs(changed, &transition.effects);
             }
             if leads {
                 inputs::attach(&self.overlay, &mut transition, commands)

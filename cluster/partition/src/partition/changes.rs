@@ -1,5 +1,6 @@
 //! Reports the objects that applied entries have changed, on leaders and followers alike.
 
+use abide_model::effect::Effect;
 use abide_model::id::ObjectId;
 use abide_model::table::{Objects, Table as _};
 use abide_model::view::Write;
@@ -19,6 +20,15 @@ pub(super) fn record(changed: &mut Vec<u64>, writes: &[Write]) {
     changed.extend(
         writes.iter().filter(|write| write.key.first() == Some(&Objects::TAG)).map(|write| xxh3_64(&write.key)),
     );
+}
+
+/// The end of a run closes the streams of its workflow, even if it writes no state.
+pub(super) fn record_ended_runs(changed: &mut Vec<u64>, effects: &[Effect]) {
+    for effect in effects {
+        if let Effect::Completed { target, .. } = effect {
+            changed.extend(target.run_object().as_ref().map(object_hash));
+        }
+    }
 }
 
 impl<S: StateStore> Partition<S> {

@@ -2,6 +2,7 @@
 
 mod restarts;
 mod signals;
+mod streams;
 
 use abide::prelude::*;
 use abide::testing::{OperatorOrder, OrderAnswer, OrderDeployment, World};

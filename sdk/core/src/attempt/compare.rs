@@ -2,7 +2,7 @@
 
 pub(super) mod mismatch;
 
-use abide_model::collection::{CollectionChange, CollectionId, EntryChange, WriteEntries};
+use abide_model::collection::{CollectionChange, CollectionHead, CollectionId, EntryChange, WriteEntries};
 use abide_model::permit::PermitRequest;
 use abide_model::protocol::{
     AwakeableResult, Call, Code, CompleteAwakeable, CompletePromise, Failure, GetEagerState, InvocationTarget,
@@ -146,7 +146,8 @@ pub(super) fn entries_difference(
             let closed = if change.head.closed { " and is closed" } else { "" };
             format!("{} entries from index {}{closed}", change.head.len, change.head.first)
         };
-        (old.head != new.head).then(|| {
+        // Older builds drop the tag.
+        (CollectionHead { stream_tag: new.head.stream_tag, ..old.head } != new.head).then(|| {
             let finding =
                 format!("{} has {} in the journal, but {} in this code", name(), counters(old), counters(new));
             mismatch::mismatch(index, &finding)

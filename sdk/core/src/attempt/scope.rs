@@ -97,6 +97,17 @@ pub fn after_await() {
     CURRENT.with_borrow(|replay| replay.iter().for_each(|replay| replay.borrow_mut().saw_all()));
 }
 
+/// Like [`after_await`], for a streaming step. The step borrows a field, so the state was seen before the operand was
+/// evaluated. Changes by the step's arguments precede the step, so an error must not undo them.
+pub fn after_streaming<T: Entity>(entity: &T) {
+    let Some(replay) = CURRENT.with_borrow(Clone::clone) else { return };
+    let Ok((fields, report)) = capture(false, || save(entity)) else { return };
+    let mut replay = replay.borrow_mut();
+    if replay.has_seen(&fields) && !report.collections.iter().any(|collection| collection.lock().is_due()) {
+        replay.saw_all();
+    }
+}
+
 /// Records that the code took the result at position `order`.
 pub(crate) fn took(order: u64) {
     TAKEN.set(order);

@@ -1,5 +1,7 @@
 //! Serves a log through the read handler that returns it.
 
+use std::cell::Cell;
+
 use abide_model::protocol::Failure;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -14,6 +16,27 @@ const PAGE_ENTRIES_MAX: usize = 1_000;
 /// A page ends after the entry that reaches this size, in bytes.
 const PAGE_BYTES_SOFT_MAX: usize = 256 << 10;
 
+thread_local! {
+    static ARE_CLOSED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Makes this thread serve every log as closed, until it is dropped. It covers logs that have never had an entry.
+pub(crate) struct ClosedStreams(());
+
+impl ClosedStreams {
+    /// Begins a read of a workflow whose run has ended.
+    pub(crate) fn enter() -> Self {
+        ARE_CLOSED.set(true);
+        Self(())
+    }
+}
+
+impl Drop for ClosedStreams {
+    fn drop(&mut self) {
+        ARE_CLOSED.set(false);
+    }
+}
+
 /// The result of a handler that returns `&Log<T>`. The handler's argument is the index of the first wanted entry.
 ///
 /// A page has at most 1,000 entries or about 256 KiB. The next one starts at `start + entries.len()`.
@@ -27,7 +50,7 @@ pub struct LogPage<T> {
     pub entries: Vec<T>,
     /// The index that the log's next entry gets.
     pub end: u64,
-    /// Whether the log is closed.
+    /// Whether no entry will follow, because the log is closed or the run of its workflow has ended.
     pub closed: bool,
     /// The time of the log's first write, in ms since the Unix epoch, or 0 before it. It changes when the log is replaced or expires.
     pub created_at: u64,
@@ -45,7 +68,8 @@ pub fn as_stream(mut options: Options) -> Options {
 /// # Errors
 /// A 500 if an entry is not JSON.
 pub fn answer_page<T>(log: &Log<T>, from: Option<u64>) -> HandlerResult {
-    let head = log.head();
+    let mut head = log.head();
+    head.closed |= ARE_CLOSED.get();
     let start = from.unwrap_or(0).clamp(head.first, head.end());
     let (mut cursor, mut values, mut bytes) = (log.cursor(start, u64::MAX), Vec::new(), 0);
     while values.len() < PAGE_ENTRIES_MAX

@@ -65,6 +65,12 @@ impl EntrySource {
         LOADING.with_borrow(Clone::clone)
     }
 
+    /// Returns whether this thread is loading a workflow whose run has ended.
+    pub(crate) fn is_loading_final() -> bool {
+        let is_final = |source: &Self| source.lock().stored.as_ref().is_some_and(StoredCollections::is_final);
+        LOADING.with_borrow(|source| source.as_ref().is_some_and(is_final))
+    }
+
     /// Moves to a later version of the rows.
     pub(crate) fn replace(&self, stored: Option<StoredCollections>) {
         self.lock().stored = stored;

@@ -15,7 +15,12 @@ use super::{InvocationModel, JournalItem, PartitionModel};
 
 /// Returns entry 0 of a flow that repeats another one and begins with `copied` entries.
 pub(super) fn with_origin(input: &Bytes, repeats: Bytes, copied: usize) -> Bytes {
-    let origin = RestartOrigin { repeats, copied: u32::try_from(copied).unwrap_or(u32::MAX) };
+    let begun_by = match decoded::<RestartOrigin>(input).begun_by {
+        _ if copied == 1 => Bytes::new(),
+        earlier if earlier.is_empty() => repeats.clone(),
+        earlier => earlier,
+    };
+    let origin = RestartOrigin { repeats, copied: u32::try_from(copied).unwrap_or(u32::MAX), begun_by };
     [decoded::<Input>(input).encode_to_vec(), origin.encode_to_vec()].concat().into()
 }
 

@@ -39,9 +39,14 @@ pub(super) fn note_origin<V: View>(
     copied: u32,
 ) -> Result<(), ReadError> {
     if txn.has_level(LEVEL_13) && accept::can_listen(row) {
+        let mut origin = RestartOrigin { repeats: row.restarted_from.clone(), copied, begun_by: Bytes::new() };
+        if copied > 1 {
+            let earlier = RestartOrigin::of_input(&input.payload).begun_by;
+            origin.begun_by = if earlier.is_empty() { row.restarted_from.clone() } else { earlier };
+        }
         // Decoding drops the origin of the repeated invocation.
         let mut payload = input.message().decode::<Input>()?.encode_to_vec();
-        payload.extend(RestartOrigin { repeats: row.restarted_from.clone(), copied }.encode_to_vec());
+        payload.extend(origin.encode_to_vec());
         input.payload = payload.into();
     }
     Ok(())

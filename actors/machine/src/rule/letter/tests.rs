@@ -5,6 +5,7 @@ use abide_model::effect::{Answer, Effect};
 use abide_model::id::InvocationId;
 use abide_model::limits::{LETTERS_MAX, MAILBOX_MAX};
 use abide_model::protocol::{Code, Failure, Header, Output, OutputResult};
+use abide_model::restart::RestartOrigin;
 use abide_model::table::{LetterBounds, LetterBoundsRow, LetterRow, Letters, ObjectRow, Objects, Table};
 use bytes::Bytes;
 
@@ -145,6 +146,8 @@ fn redrive_invokes_and_removes_letter() {
     assert_eq!(others(&effects), [accepted(0, id(50)), start(id(50)), answered(5, Answer::Created(id(50)))]);
     assert!(letters(&world).is_empty());
     assert_eq!(bounds(&world), LetterBoundsRow { next: 1, count: 0, ..LetterBoundsRow::default() });
+    // A streaming step needs this to mark the output of the failed invocation.
+    assert_eq!(RestartOrigin::of_input(&world.journal(id(50))[0].payload).repeated(), Some(id(1)));
     let row = world.row(id(50));
     assert!(row.one_way);
     assert_eq!((row.target, row.restarted_from), (Some(flow_on("k")), bytes(id(1))));

@@ -248,6 +248,11 @@ impl Replay {
         }
     }
 
+    /// Returns whether the struct had these `fields` when it was last seen.
+    pub(in crate::attempt) fn has_seen(&self, fields: &Fields) -> bool {
+        self.state.seen == *fields
+    }
+
     /// Records that `seen` is the state as of the latest operation.
     pub(in crate::attempt) fn saw_all(&mut self) {
         self.state.seen_at = self.code_position();
