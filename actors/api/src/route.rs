@@ -7,10 +7,11 @@ use crate::{
     AnswerBody, Audit, Batch, BatchDone, Cluster, CollectionPage, CreatedToken, Deployment, DeploymentBody,
     DeploymentChange, Deployments, Edited, EntriesChange, Handler, Handlers, Hashes, Health, History,
     InvocationDetails, InvocationOrder, Invocations, InvokeBody, Invoked, Journal, Keys, LetterDetails, Letters,
-    Migrated, NodeBody, NodeDetails, Nodes, Now, Partition, PartitionMoved, Partitions, QueryBody, Quota, QuotaBody,
-    Quotas, Recording, Redriven, Renewed, RestartBody, ScheduleBody, ScheduleDetails, Schedules, SearchResults,
-    Service, ServiceChange, Services, Setting, SettingBody, Settings, SnapshotBody, Snapshots, SnapshotsMade, State,
-    StateChange, StateReplacement, TokenBody, TokenDetails, Tokens, Transfers, Verified, VerifyBody, Version, Whoami,
+    LimitReport, LimitUsages, Migrated, NodeBody, NodeDetails, Nodes, Now, Partition, PartitionMoved, Partitions,
+    PermitsReleased, QueryBody, Quota, QuotaBody, Quotas, Recording, Redriven, Renewed, RestartBody, ScheduleBody,
+    ScheduleDetails, Schedules, SearchResults, Service, ServiceChange, Services, Setting, SettingBody, Settings,
+    SnapshotBody, Snapshots, SnapshotsMade, State, StateChange, StateReplacement, TokenBody, TokenDetails, Tokens,
+    Transfers, Verified, VerifyBody, Version, Whoami,
 };
 
 #[derive(Clone, Copy, Debug)]
@@ -42,6 +43,7 @@ pub type Document = fn(&mut SchemaGenerator) -> Schema;
 
 const LIMIT: (&str, &str) = ("limit", "The page size, 1 to 1,000");
 const AFTER: (&str, &str) = ("after", "The `next` cursor of the previous page");
+const TENANT: (&str, &str) = ("tenant", "The tenant; none by default");
 const FILTER: (&str, &str) =
     ("filter", "Conditions that must all match, such as `status=paused service=Account older=1h`");
 const SORT: (&str, &str) = (
@@ -207,6 +209,16 @@ pub const ROUTES: &[Route] = &[
     post("/deadletters/{service}/{partition}/{seq}/redrive", Operate, "Send a dead letter again")
         .query(&[IDEMPOTENCY_KEY])
         .answers(of::<Renewed>),
+    // Cluster-wide limits.
+    get("/limits", View, "List the cluster-wide limits that are in use")
+        .query(&[("name", "List only the limits with this name"), LIMIT, AFTER])
+        .answers(of::<LimitUsages>),
+    get("/limits/{name}", View, "Get the holders and the queue of a limit")
+        .query(&[TENANT, ("limit", "The maximum number of holders, and of waiting requests; 1 to 1,000")])
+        .answers(of::<LimitReport>),
+    delete("/limits/{name}/holders/{id}", Operate, "Release an invocation's permits; it continues without them")
+        .query(&[TENANT])
+        .answers(of::<PermitsReleased>),
     // Schedules.
     get("/schedules", View, "List schedules")
         .query(&[("limit", "The page size, 1 to 100"), AFTER])

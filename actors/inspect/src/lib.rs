@@ -5,12 +5,15 @@
 //!
 //! Results use the document types of the admin API ([`abide_api`]) where one exists.
 
+mod blocked;
+mod deadlocks;
 mod entries;
 mod faults;
 mod filter;
 mod invocation;
 mod journal;
 mod letters;
+mod limits;
 mod list;
 mod mailboxes;
 mod permits;
@@ -31,12 +34,15 @@ use std::ops::ControlFlow;
 use abide_model::table::Table;
 use abide_model::view::{RawView, ReadError, RowKey};
 
+pub use blocked::{Blocked, Reading, Waiter, long_suspended, read_waiter};
+pub use deadlocks::{Deadlock, WaitGraph};
 pub use entries::{EntryPage, collection, entries, entry_range, unconverted_entries};
 pub use faults::{Fault, FaultPage, letter_faults, schedule_faults};
 pub use filter::{Filter, FilterError};
 pub use invocation::{active, completed, describe, outcome, target};
 pub use journal::{entry, page as journal, recording};
 pub use letters::{Letter, LetterAddress, LetterCursor, LetterPage, letter, letters};
+pub use limits::{LimitCursor, LimitPage, has_claim, held_permits, limit_details, limit_usage, limits, permit_holders};
 pub use list::{Cursor, ListCursor, ScanPlan, ScanStep, documents, ids, is_listed, rows, step};
 pub use mailboxes::crowded_mailboxes;
 pub use permits::limit_queue;

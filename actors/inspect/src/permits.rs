@@ -6,7 +6,7 @@ use abide_api::{ClusterLimit, LimitQueue, PermitHolder, Time};
 use abide_model::id::{InvocationId, PartitionKey};
 use abide_model::permit::{LimitId, LimitRow, LimitSpec, PermitClaim, PermitKey};
 use abide_model::table::{LimitQueues, Limits, Permits, Table as _};
-use abide_model::view::{RawView, ReadError, View};
+use abide_model::view::{RawView, ReadError, RowKey, View};
 
 use crate::invocation::time;
 use crate::{Budget, visit};
@@ -33,19 +33,19 @@ pub fn limit_queue(
     invocation: InvocationId,
     claim: &PermitClaim,
 ) -> Result<Option<(ClusterLimit, Time, LimitQueue)>, ReadError> {
-    let spec = &claim.request.limit;
-    let own = PermitKey { limit: spec.id(), is_waiting: true, invocation, ticket: claim.ticket };
-    let (Some(row), Some(request)) = (view.get::<Limits>(&own.limit)?, view.get::<Permits>(&own)?) else {
-        return Ok(None);
-    };
-    let queue = LimitQueue {
-        place: ahead(view, &own.limit, &row, request.position)? + 1,
-        waiting: row.waiting,
-        held: row.held,
-        holders: holders(view, &own.limit)?,
-    };
-    let current = limit(&LimitSpec { max: row.max, per_ms: row.per_ms, ..spec.clone() });
-    Ok(Some((current, time(request.since), queue)))
+    for id in claim.request.limit.windows() {
+        let Some(row) = view.get::<Limits>(&id)? else { continue };
+        let own = PermitKey { limit: id, is_waiting: true, invocation, ticket: claim.ticket };
+        let Some(request) = view.get::<Permits>(&own)? else { continue };
+        let queue = LimitQueue {
+            place: ahead(view, &own.limit, &row, request.position)? + 1,
+            waiting: row.waiting,
+            held: row.held,
+            holders: holders(view, &own.limit)?,
+        };
+        return Ok(Some((limit(&own.limit.spec(&row)), time(request.since), queue)));
+    }
+    Ok(None)
 }
 
 /// Counts the requests before `position`. Withdrawn requests leave holes, which count only beyond the budget of a query.
@@ -60,10 +60,15 @@ fn ahead(view: &dyn RawView, limit: &LimitId, row: &LimitRow, position: u64) -> 
     Ok((budget.used() as u64 + unread).min(row.waiting.saturating_sub(1)))
 }
 
-fn holders(view: &dyn RawView, limit: &LimitId) -> Result<Vec<PermitHolder>, ReadError> {
+/// Returns the range of [`Permits`] that has the holders of a limit.
+pub(crate) fn holder_range(limit: &LimitId) -> [RowKey; 2] {
     let invocation = InvocationId { partition_key: PartitionKey(0), unique: 0 };
-    let [from, to] = [false, true]
-        .map(|is_waiting| Permits::encode_key(&PermitKey { limit: limit.clone(), is_waiting, invocation, ticket: 0 }));
+    [false, true]
+        .map(|is_waiting| Permits::encode_key(&PermitKey { limit: limit.clone(), is_waiting, invocation, ticket: 0 }))
+}
+
+fn holders(view: &dyn RawView, limit: &LimitId) -> Result<Vec<PermitHolder>, ReadError> {
+    let [from, to] = holder_range(limit);
     let mut holders: Vec<PermitHolder> = Vec::new();
     visit::<Permits>(view, &from, &to, &mut Budget::default(), |key, permit| {
         let invocation_id = key.invocation.to_string();

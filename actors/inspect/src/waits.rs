@@ -21,13 +21,13 @@ use crate::permits;
 use crate::value::failure;
 
 /// Maximum number of journal entries searched for pending commands, newest first. Older commands are not reported.
-const SEARCHED_MAX: u32 = 1_000;
+pub(crate) const SEARCHED_MAX: u32 = 1_000;
 /// Maximum journal entries searched per invocation in a list.
 const SEARCHED_BRIEFLY_MAX: u32 = 20;
 /// Maximum awaited invocations that are reported.
 const NAMED_MAX: usize = 16;
 /// The cancellation signal, which every flow awaits.
-const SIGNAL_CANCEL: u32 = 1;
+pub(crate) const SIGNAL_CANCEL: u32 = 1;
 
 /// The reason an invocation waits.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -106,7 +106,11 @@ pub fn holder(view: &dyn RawView, object: &ObjectId) -> Result<Option<Invocation
 }
 
 /// Returns the holder of the invocation's key and the number of invocations ahead in the mailbox.
-fn queue(view: &dyn RawView, of: &Target, row: &InvocationRow) -> Result<(Cause, Option<InvocationId>), ReadError> {
+pub(crate) fn queue(
+    view: &dyn RawView,
+    of: &Target,
+    row: &InvocationRow,
+) -> Result<(Cause, Option<InvocationId>), ReadError> {
     let unknown = (Cause::Key { holder: None, ahead: 0 }, None);
     let (Some(object), Some(seq)) = (of.exclusive_object(), row.mailbox_seq) else { return Ok(unknown) };
     let Some(queues) = view.get::<Objects>(&object)? else { return Ok(unknown) };
@@ -185,6 +189,16 @@ impl AwaitedResults {
         let claim = self.claim.filter(|_| matches!(first, Cause::Limit { .. }));
         Wait { link: WhyLink { others, ..link(first) }, on, in_memory: false, claim }
     }
+}
+
+/// Returns each event that a flow awaits, with the awaited invocation if there is one.
+pub(crate) fn awaited_causes(
+    view: &dyn RawView,
+    id: InvocationId,
+    row: &InvocationRow,
+    awaiting: &Awaiting,
+) -> Result<Vec<(Cause, Option<InvocationId>)>, ReadError> {
+    Ok(awaited(view, id, row, awaiting, SEARCHED_MAX)?.all)
 }
 
 /// Finds the commands in the journal whose completions are missing.

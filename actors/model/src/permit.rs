@@ -11,6 +11,9 @@ use crate::id::{InvocationId, PartitionKey};
 use crate::limits::{KEY_BYTES_MAX, LIMIT_PERMITS_MAX, NAME_BYTES_MAX};
 use crate::protocol::Failure;
 
+/// Maximum periods that rate limits with one name and tenant count separately. Further ones share the last window.
+pub const RATE_WINDOWS_MAX: u8 = 8;
+
 /// A limit as the code declares it. The numbers of the latest request or update apply.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct LimitSpec {
@@ -27,9 +30,16 @@ pub struct LimitSpec {
 }
 
 impl LimitSpec {
+    /// Returns the id of the first window. It is the same for all numbers that a release may give the limit.
     #[must_use]
     pub fn id(&self) -> LimitId {
-        LimitId { name: self.name.clone(), tenant: self.tenant.clone(), is_rate: self.is_rate() }
+        LimitId { name: self.name.clone(), tenant: self.tenant.clone(), is_rate: self.is_rate(), window: 0 }
+    }
+
+    /// Returns the ids under which the limit may be stored.
+    pub fn windows(&self) -> impl Iterator<Item = LimitId> {
+        let count = if self.is_rate() { RATE_WINDOWS_MAX } else { 1 };
+        (0..count).map(|window| LimitId { window, ..self.id() })
     }
 
     #[must_use]
@@ -43,9 +53,19 @@ impl LimitSpec {
         PartitionKey::of(&format!("{}/{}", self.name, self.tenant))
     }
 
-    /// Returns the failure for a limit that cannot be stored or could never grant a permit.
+    /// Returns the failure for a limit that cannot be stored.
     #[must_use]
     pub fn fault(&self) -> Option<Failure> {
+        self.fault_with_minimum(0)
+    }
+
+    /// Like [`LimitSpec::fault`], under the rules that refused a limit without permits.
+    #[must_use]
+    pub fn fault_before_level_13(&self) -> Option<Failure> {
+        self.fault_with_minimum(1)
+    }
+
+    fn fault_with_minimum(&self, min: u32) -> Option<Failure> {
         for (subject, bytes, max) in
             [("name", self.name.len(), NAME_BYTES_MAX), ("tenant", self.tenant.len(), KEY_BYTES_MAX)]
         {
@@ -54,8 +74,9 @@ impl LimitSpec {
                 return Some(Failure::coded(413, TOO_LARGE, text));
             }
         }
-        (!(1..=LIMIT_PERMITS_MAX).contains(&self.max)).then(|| {
-            let text = format!("limit `{}` has {} permits, but needs 1 to {LIMIT_PERMITS_MAX}", self.name, self.max);
+        (!(min..=LIMIT_PERMITS_MAX).contains(&self.max)).then(|| {
+            let text =
+                format!("limit `{}` has {} permits, but needs {min} to {LIMIT_PERMITS_MAX}", self.name, self.max);
             Failure::coded(400, INVALID_REQUEST, text)
         })
     }
@@ -67,6 +88,17 @@ pub struct LimitId {
     pub name: String,
     pub tenant: String,
     pub is_rate: bool,
+    /// Distinguishes rate limits with different periods. The limit's partition assigns it, so a window can change its period and keep
+    /// its queue. Always 0 for a concurrency limit, and before [`crate::codec::LEVEL_13`].
+    pub window: u8,
+}
+
+impl LimitId {
+    /// Returns the limit with the numbers that apply now.
+    #[must_use]
+    pub fn spec(&self, row: &LimitRow) -> LimitSpec {
+        LimitSpec { name: self.name.clone(), tenant: self.tenant.clone(), max: row.max, per_ms: row.per_ms }
+    }
 }
 
 /// A flow's request for a permit: the payload of the codes `ACQUIRE`, `STEP_PERMIT` and `STEP_PERMITTED`.
@@ -85,6 +117,16 @@ pub struct PermitRequest {
     pub is_first: bool,
 }
 
+/// A payload of [`crate::protocol::Code::STEP_PERMITTED`] that refuses a step's request. Since [`crate::codec::LEVEL_13`].
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct StepRefusal {
+    #[prost(uint32, tag = "1")]
+    pub completion: u32,
+    /// `None` if the payload is a [`PermitRequest`].
+    #[prost(message, optional, tag = "5")]
+    pub failure: Option<Failure>,
+}
+
 /// The payload of [`crate::protocol::Code::STEP_RELEASE`].
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct StepRelease {
@@ -93,6 +135,9 @@ pub struct StepRelease {
     /// Whether the step has only started, so that it keeps its permits of concurrency limits.
     #[prost(bool, tag = "2")]
     pub rates_only: bool,
+    /// Whether the step has not started, so that its permits of rate limits are free at once. Since [`crate::codec::LEVEL_13`].
+    #[prost(bool, tag = "4")]
+    pub is_unused: bool,
 }
 
 /// The limit that today's code names for a journaled `ACQUIRE`. Since [`crate::codec::LEVEL_13`].
@@ -105,6 +150,9 @@ pub struct AcquireChange {
     /// `None` if the code no longer acquires a permit here.
     #[prost(message, optional, tag = "3")]
     pub limit: Option<LimitSpec>,
+    /// Whether the code has made the request, and has since dropped it or returned its permit.
+    #[prost(bool, tag = "5")]
+    pub is_withdrawn: bool,
 }
 
 /// A permit that an invocation holds or waits for.
@@ -125,12 +173,15 @@ pub struct PermitClaim {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
 pub enum PermitAction {
+    /// Joins the queue. From [`crate::codec::LEVEL_13`] on, a repeated request only repeats its grant.
     Request = 0,
     /// Returns a permit, or leaves the queue.
     Release = 1,
     Grant = 2,
     /// Changes the numbers of the limit, and keeps the claimant's place. Since [`crate::codec::LEVEL_13`].
     Update = 3,
+    /// Like `Release`, for a permit that was not used: a rate limit frees it at once. Since [`crate::codec::LEVEL_13`].
+    Withdraw = 4,
 }
 
 /// A message between the partitions of an invocation and of a limit.

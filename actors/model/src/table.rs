@@ -413,11 +413,14 @@ fn read_collection(parts: &mut key::KeyReader<'_>) -> Option<(ObjectId, Collecti
 fn write_limit(limit: &LimitId, out: &mut key::KeyWriter) {
     out.text(&limit.name);
     out.text(&limit.tenant);
-    out.u8(limit.is_rate.into());
+    out.u8(u8::from(limit.is_rate) + limit.window);
 }
 
 fn read_limit(parts: &mut key::KeyReader<'_>) -> Option<LimitId> {
-    Some(LimitId { name: parts.text()?, tenant: parts.text()?, is_rate: parts.u8()? == 1 })
+    let name = parts.text()?;
+    let tenant = parts.text()?;
+    let kind = parts.u8()?;
+    Some(LimitId { name, tenant, is_rate: kind > 0, window: kind.saturating_sub(1) })
 }
 
 fn write_group(group: &Group, out: &mut key::KeyWriter) {

@@ -12,6 +12,7 @@ mod gather;
 mod inspection;
 mod keys;
 mod limiter;
+mod limits;
 mod loans;
 mod now;
 mod once;

@@ -66,6 +66,11 @@ pub fn started(step: &'static str, took: Duration) {
     metrics::gauge!("abide_start_seconds", "step" => step).set(took.as_secs_f64());
 }
 
+/// Sets the number of deadlocks that this node's last search has found.
+pub(crate) fn set_deadlocks(count: usize) {
+    metrics::gauge!("abide_deadlocks").set(count as f64);
+}
+
 /// Folds samples into the histograms until `stop` is requested. Without it their memory grows between two scrapes.
 pub async fn upkeep(stop: Stop) {
     let handle = recorder();

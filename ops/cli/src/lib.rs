@@ -13,6 +13,7 @@ mod deployments;
 mod editor;
 mod error;
 mod invocations;
+mod limits;
 mod output;
 mod paging;
 mod quotas;
@@ -121,6 +122,9 @@ enum CliCommand {
     /// Manage one-way invocations that failed permanently.
     #[command(subcommand, visible_alias = "dl")]
     Deadletters(deadletters::LettersCommand),
+    /// Inspect cluster-wide limits, and release permits.
+    #[command(subcommand)]
+    Limits(limits::LimitsCommand),
     /// Create, list and revoke access tokens.
     #[command(subcommand)]
     Tokens(tokens::TokensCommand),
@@ -204,6 +208,7 @@ fn run(global: Global, command: CliCommand) -> Result<(), CliError> {
         CliCommand::Sql(command) => sql::run(&context, command),
         CliCommand::State(command) => state::run(&context, command),
         CliCommand::Deadletters(command) => deadletters::run(&context, command),
+        CliCommand::Limits(command) => limits::run(&context, command),
         CliCommand::Tokens(command) => tokens::run(&context, command),
         CliCommand::Audit(args) => audit::run(&context, args),
         CliCommand::Quotas(command) => quotas::run(&context, command),

@@ -156,6 +156,7 @@ fn render_problem(row: &ProblemRow, now: &Now, style: &Style) -> String {
     };
     let name = clean(&row.name);
     let sentence = match &row.why {
+        _ if row.kind == ProblemKind::Deadlock => format!("Deadlock: {}", clean(&row.cause)),
         Some(why) if row.kind == ProblemKind::Held => format!("{name} holds its key and {}", style.why(why)),
         Some(why) => format!("{name} {}", style.why(why)),
         None if row.kind == ProblemKind::Cluster && row.cause.contains(&row.name) => clean(&row.cause),

@@ -239,6 +239,7 @@ impl Attempt {
     #[must_use]
     pub fn with_state_rules(self, rules: StateRules) -> Self {
         self.replay.borrow_mut().set_state_rules(rules);
+        self.replay.borrow_mut().set_permit_rules(rules);
         self
     }
 
@@ -326,6 +327,7 @@ impl Execution for Attempt {
                     return Progress::Pending { messages: Vec::new(), waiting: None };
                 }
                 Poll::Pending if replay.start_steps() || replay.probe_running_steps() => {}
+                Poll::Pending if replay.probe_limited_steps() => {}
                 Poll::Pending => {
                     let stuck = replay.stuck_in_replay().map(|failure| (failure, None));
                     if let Some((failure, next)) = stuck.or_else(|| replay.step_failure()) {
@@ -334,6 +336,7 @@ impl Execution for Attempt {
                         drop(future);
                         return Progress::Failed { messages, failure, next };
                     }
+                    replay.send_withdrawals();
                     let messages = replay.flush();
                     let waiting = replay.waiting();
                     drop(replay);

@@ -11,6 +11,7 @@ const EVENTS: &str = "turns, sends, flows, sends by objects, sends by services, 
     pauses, failed writes, lost writes, lost disks, cut links, disturbed frames, member changes, installed snapshots, comparisons, \
     uploads, failed uploads, reused parts, collected snapshots, collected parts, store failures, damaged objects, restored cuts, \
     mixed restores, watched values, broken watches, permits, waits for permits, withdrawn claims, cooled permits, \
+    dropped requests, returned permits, repeated requests, unpolled steps, \
     permits for suspended steps, passes with shared limits, collection writes, deploys, rollbacks, \
     restarts from entries, outdated restarts, early signals, streamed entries, retry marks, trims, \
     cleared collections, dropped collections, expired collections, \

@@ -47,6 +47,8 @@ pub struct ProblemRow {
 pub enum ProblemKind {
     /// A problem of `GET /cluster`, or partitions that do not respond. Counts nodes or partitions.
     Cluster,
+    /// Invocations wait for each other in a cycle. Counts the invocations of the cycle.
+    Deadlock,
     /// Invocations are paused. Counts invocations.
     Paused,
     /// No node has the version of the code that invocations need. Counts invocations.
@@ -63,6 +65,8 @@ pub enum ProblemKind {
     Mailbox,
     /// A handler holds keys that other invocations need. Counts keys.
     Held,
+    /// Requests wait for a cluster-wide limit of 0. Counts requests.
+    ClosedLimit,
     /// No node has the type of stored state. Counts objects.
     StateWithoutCode,
     /// No node has the handler of unfinished invocations. Counts invocations.
@@ -81,6 +85,8 @@ impl ProblemKind {
     pub const fn unit(self) -> Option<&'static str> {
         match self {
             Self::Paused | Self::Version | Self::Failing | Self::Mailbox | Self::WorkWithoutCode => Some("invocation"),
+            Self::Deadlock => Some("invocation"),
+            Self::ClosedLimit => Some("request"),
             Self::StateWithoutCode => Some("object"),
             Self::FailureRate => Some("failure"),
             Self::Schedule => Some("failed run"),

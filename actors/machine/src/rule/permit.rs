@@ -3,7 +3,10 @@
 //! | event | a step's claims | the flow's claims |
 //! |---|---|---|
 //! | the attempt suspends | stay if it awaits the step | stay |
-//! | the attempt fails or is paused | end | stay |
+//! | the attempt fails | end | stay |
+//! | the invocation is paused | end | stay if granted; the others leave their queues until an attempt repeats them |
+//! | the code stops polling the step | end once one of them is granted | – |
+//! | the code drops the future, or returns the permit | end | end |
 //! | a new leader starts another attempt | end if one of them is granted | stay |
 //! | the code declares other numbers | stay, and update the limit | the same, unless granted |
 //! | the code names another limit | end from that limit on | move to its queue, unless granted |
@@ -12,17 +15,19 @@
 //!
 //! A step's permits are not journaled, because each retry is another call to the limited resource.
 
+use abide_model::codec::LEVEL_13;
 use abide_model::command::{OutboxBody, OutboxMessage};
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::permit::{
-    AcquireChange, Claimant, LimitSpec, PermitAction, PermitClaim, PermitMessage, PermitRequest,
+    AcquireChange, Claimant, LimitSpec, PermitAction, PermitClaim, PermitMessage, PermitRequest, StepRefusal,
 };
-use abide_model::protocol::{Code, Notification, NotificationId, NotificationResult, RawMessage, Void};
+use abide_model::protocol::{Code, Failure, Notification, NotificationId, NotificationResult, RawMessage, Void};
 use abide_model::table::{InvocationRow, Invocations, JournalRow, Status};
 use abide_model::view::{ReadError, View};
 use bytes::Bytes;
 
+use super::limit::PermitUse;
 use super::{limit, notify, route, start};
 use crate::txn::Txn;
 
@@ -40,9 +45,10 @@ pub(crate) fn take<V: View>(txn: &mut Txn<'_, V>, message: Box<PermitMessage>) -
     }
     match message.action() {
         PermitAction::Request => limit::request(txn, &message.limit, &message.claimant),
-        PermitAction::Release => limit::release(txn, &message.limit, &message.claimant),
-        PermitAction::Update => limit::update(txn, &message.limit),
-        PermitAction::Grant => granted(txn, &message.claimant),
+        PermitAction::Release => limit::release(txn, &message.limit, &message.claimant, PermitUse::Used),
+        PermitAction::Withdraw => limit::release(txn, &message.limit, &message.claimant, PermitUse::Unused),
+        PermitAction::Update => limit::update(txn, &message.limit, &message.claimant),
+        PermitAction::Grant => granted(txn, *message),
     }
 }
 
@@ -91,21 +97,43 @@ pub(crate) fn follow_acquire<V: View>(
         post_claim(txn, PermitAction::Release, id, &dropped);
         if !dropped.granted {
             // After a rollback, the code waits for this result again.
-            notify_acquired(txn, id, row, change.completion);
+            let refusal = change.is_withdrawn.then(|| Failure::new(409, "the flow has withdrawn this request"));
+            notify_acquired(txn, id, row, change.completion, refusal);
         }
         return;
     };
     let current = &mut row.permits[place];
-    if current.granted || !is_replaced_by(current, &limit) {
+    if current.granted {
         return;
     }
-    if current.request.limit.id() == limit.id() {
+    if is_replaced_by(current, &limit) {
+        if current.request.limit.id() != limit.id() {
+            let old = row.permits.remove(place);
+            post_claim(txn, PermitAction::Release, id, &old);
+            return claim(txn, id, row, PermitRequest { limit, ..old.request }, false);
+        }
         current.request.limit = limit;
         post_claim(txn, PermitAction::Update, id, current);
-    } else {
-        let old = row.permits.remove(place);
-        post_claim(txn, PermitAction::Release, id, &old);
-        claim(txn, id, row, PermitRequest { limit, ..old.request }, false);
+    }
+    repeat(txn, id, current);
+}
+
+/// Sends the request of a waiting claim again. The limit lacks it after a pause, and may lack it after a restore.
+pub(crate) fn repeat<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, claim: &PermitClaim) {
+    if !claim.granted && txn.has_level(LEVEL_13) {
+        post_claim(txn, PermitAction::Request, id, claim);
+    }
+}
+
+/// Takes a paused flow out of the queues, so that it gets no permit that it cannot use.
+pub(crate) fn leave_queues<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut InvocationRow) {
+    if !txn.has_level(LEVEL_13) {
+        return;
+    }
+    for claim in row.permits.iter_mut().filter(|claim| !claim.granted) {
+        post_claim(txn, PermitAction::Withdraw, id, claim);
+        // A grant that is in flight must not count.
+        claim.ticket = txn.next_incarnation();
     }
 }
 
@@ -114,9 +142,16 @@ fn is_replaced_by(claim: &PermitClaim, limit: &LimitSpec) -> bool {
     claim.request.limit != *limit && limit.fault().is_none()
 }
 
-fn notify_acquired<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut InvocationRow, completion: u32) {
-    let id_of_result = Some(NotificationId::Completion(completion));
-    let notification = Notification { id: id_of_result, result: Some(NotificationResult::Void(Void {})) };
+/// Completes an `ACQUIRE`, with its permit or with `refusal`.
+pub(crate) fn notify_acquired<V: View>(
+    txn: &mut Txn<'_, V>,
+    id: InvocationId,
+    row: &mut InvocationRow,
+    completion: u32,
+    refusal: Option<Failure>,
+) {
+    let result = refusal.map_or(NotificationResult::Void(Void {}), NotificationResult::Failure);
+    let notification = Notification { id: Some(NotificationId::Completion(completion)), result: Some(result) };
     notify::notify(txn, id, row, Code::ACQUIRED, &notification);
 }
 
@@ -137,6 +172,13 @@ pub(crate) fn release_steps<V: View>(
     }
     for claim in row.permits.extract_if(.., |claim| claim.for_step && ends(claim)) {
         post_claim(txn, PermitAction::Release, id, &claim);
+    }
+}
+
+/// Ends the claims of a step that has not started.
+pub(crate) fn withdraw_step<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut InvocationRow, completion: u32) {
+    for claim in row.permits.extract_if(.., |claim| claim.for_step && claim.request.completion == completion) {
+        post_claim(txn, PermitAction::Withdraw, id, &claim);
     }
 }
 
@@ -166,24 +208,46 @@ pub(crate) fn is_step_permitted(row: &InvocationRow, completion: u32) -> bool {
 
 /// Reports a step's permit to the running attempt.
 pub(crate) fn notify_step<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, attempt: u32, request: &PermitRequest) {
-    let entry = JournalRow::new(RawMessage::new(Code::STEP_PERMITTED, request), txn.now());
+    answer_step(txn, id, attempt, RawMessage::new(Code::STEP_PERMITTED, request));
+}
+
+/// Reports to the running attempt that a step gets no permit. The attempt journals the failure as the step's result.
+pub(crate) fn refuse_step<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, attempt: u32, refusal: &StepRefusal) {
+    answer_step(txn, id, attempt, RawMessage::new(Code::STEP_PERMITTED, refusal));
+}
+
+fn answer_step<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, attempt: u32, message: RawMessage) {
+    let entry = JournalRow::new(message, txn.now());
     // The entry is not in the journal. Index 0 leaves the attempt's position there unchanged.
     txn.emit(Effect::Notify { invocation: id, attempt, index: 0, entry });
 }
 
-fn granted<V: View>(txn: &mut Txn<'_, V>, claimant: &Claimant) -> Result<(), ReadError> {
-    let Some(id) = claimant.id() else { return Ok(()) };
-    let Some(mut row) = txn.get::<Invocations>(&id)? else { return Ok(()) };
-    // The release of a missing claim is on its way to the limit.
-    let is_granted = |claim: &PermitClaim| claim.ticket == claimant.ticket && !claim.granted;
-    let Some(place) = row.permits.iter().position(is_granted) else { return Ok(()) };
+fn granted<V: View>(txn: &mut Txn<'_, V>, grant: PermitMessage) -> Result<(), ReadError> {
+    let Some(id) = grant.claimant.id() else { return Ok(()) };
+    let mut row = txn.get::<Invocations>(&id)?.unwrap_or_default();
+    let Some(place) = row.permits.iter().position(|claim| claim.ticket == grant.claimant.ticket) else {
+        // The release of a missing claim is on its way to the limit, unless a restore has lost it.
+        if txn.has_level(LEVEL_13) {
+            post(txn, PermitAction::Release, grant.limit, grant.claimant);
+        }
+        return Ok(());
+    };
+    if row.permits[place].granted {
+        return Ok(());
+    }
+    // A flow that was paused under the older rules is still in its queues.
+    if matches!(row.status, Some(Status::Paused(_))) && txn.has_level(LEVEL_13) {
+        leave_queues(txn, id, &mut row);
+        txn.put::<Invocations>(&id, &row);
+        return Ok(());
+    }
     row.permits[place].granted = true;
     let PermitClaim { request, for_step, .. } = row.permits[place].clone();
     if !for_step {
         if request.limit.is_rate() {
             post_claim(txn, PermitAction::Release, id, &row.permits.remove(place));
         }
-        notify_acquired(txn, id, &mut row, request.completion);
+        notify_acquired(txn, id, &mut row, request.completion, None);
     } else if matches!(row.status, Some(Status::Suspended(_))) {
         start::start(txn, id, &mut row);
     } else {

@@ -43,6 +43,9 @@ pub(crate) fn rest<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut In
         row,
         |claim| !matches!(&status, Status::Suspended(awaiting) if awaiting.completions.contains(&claim.request.completion)),
     );
+    if matches!(status, Status::Paused(_)) {
+        permit::leave_queues(txn, id, row);
+    }
     row.status = Some(status);
     row.modified_at = txn.now().0;
     txn.delete::<Ready>(&id);

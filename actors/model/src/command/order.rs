@@ -4,6 +4,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::id::InvocationId;
+use crate::permit::PermitMessage;
 
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Control {
@@ -28,6 +29,9 @@ pub struct Control {
     /// Makes a restart idempotent. An order without a target only stores its receipt, which reserves the key for a batch.
     #[prost(message, optional, boxed, tag = "20")]
     pub receipt: Option<Box<Receipt>>,
+    /// A permit to release in its limit's partition, in an order without a target. Since [`crate::codec::LEVEL_13`].
+    #[prost(message, optional, boxed, tag = "21")]
+    pub release: Option<Box<PermitMessage>>,
 }
 
 impl Control {

@@ -34,7 +34,7 @@ const REMOTE_ROWS: u32 = 200;
 /// Maximum time a query waits for a quorum.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout of each query that explains a wait. It is short because operators use these queries on unhealthy clusters.
-const WHY_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const WHY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of running flows per page whose leaders are queried for the awaited events.
 const IN_MEMORY_MAX: usize = 100;
 /// Largest journal that is recorded for a test.
@@ -107,13 +107,7 @@ impl Engine {
         let partition = PartitionId::of(claim.request.limit.partition_key(), self.partitions());
         let seen = self.inspect(partition, move |view| inspect::limit_queue(view, id, &claim));
         let (limit, since, mut queue) = timeout(WHY_TIMEOUT, seen).await.ok()?.ok()??;
-        let targets = queue.holders.iter_mut().map(|holder| async move {
-            let Ok(id) = holder.invocation_id.parse() else { return };
-            if let Ok(Ok(Some(target))) = timeout(WHY_TIMEOUT, self.target(id)).await {
-                holder.target = Some(target.to_string());
-            }
-        });
-        join_all(targets).await;
+        self.add_targets(&mut queue.holders).await;
         Some(Cause::Limit { limit, since, queue: Some(queue) })
     }
 
@@ -150,7 +144,7 @@ impl Engine {
     }
 
     /// Queries the partition's leader for the events that a flow's code awaits.
-    async fn waiting(&self, partition: PartitionId, id: InvocationId) -> Option<Awaiting> {
+    pub(super) async fn waiting(&self, partition: PartitionId, id: InvocationId) -> Option<Awaiting> {
         match self.0.cluster.route(partition) {
             Route::Here => self.0.host.waiting(id).await,
             Route::There(node) => match self.request(node, PeerRequest::Waiting(known(id)), WHY_TIMEOUT).await {
@@ -419,12 +413,12 @@ impl Engine {
     }
 
     /// Returns the next partition to scan, unless the scan is restricted to `only`.
-    fn next_partition(&self, partition: PartitionId, only: Option<PartitionId>) -> Option<PartitionId> {
+    pub(super) fn next_partition(&self, partition: PartitionId, only: Option<PartitionId>) -> Option<PartitionId> {
         let next = PartitionId(partition.0 + 1);
         (only.is_none() && next.0 < self.partitions()).then_some(next)
     }
 
-    fn check_partition(&self, partition: PartitionId) -> Result<(), EngineError> {
+    pub(super) fn check_partition(&self, partition: PartitionId) -> Result<(), EngineError> {
         if partition.0 < self.partitions() {
             return Ok(());
         }

@@ -1,5 +1,6 @@
 //! Summarizes current problems and activity across all partitions.
 
+mod deadlocks;
 mod failures;
 mod held;
 mod stranded;
@@ -50,7 +51,15 @@ impl Engine {
         let causes = truncated(&mut now, tally.causes(), ROWS_MAX);
         let causes = join_all(causes.into_iter().map(|(cause, affected)| self.trouble(cause, affected))).await;
         (now.troubles, now.problems) = causes.into_iter().flatten().unzip();
-        self.add_held_keys(&mut now, tally.queues(usize::MAX)).await;
+        let queues = tally.queues(usize::MAX);
+        let partitions = (0..self.partitions()).map(PartitionId);
+        let responsive = partitions.filter(|partition| !silent.contains(&partition.to_string())).collect();
+        let (stuck, ()) =
+            join(self.stuck_waits(responsive, &queues), self.add_held_keys(&mut now, queues.clone())).await;
+        for rows in [stuck.deadlocks, stuck.closed_limits] {
+            let rows = truncated(&mut now, rows, ROWS_MAX);
+            now.problems.extend(rows);
+        }
 
         mailboxes.sort_by_key(|mailbox| Reverse(mailbox.queued));
         now.mailboxes = truncated(&mut now, mailboxes, QUEUES_MAX);

@@ -97,6 +97,7 @@ pub const INVENTORY: &[MetricDoc] = &[
     doc("abide_outbox_messages", Gauge, PARTITION, "messages", "Messages that other partitions have not acknowledged yet."),
     doc("abide_limit_permits_held", Gauge, &["partition", "limit"], "permits", "Permits of a cluster-wide limit in use by all tenants, where this node leads. A permit of a rate limit counts until its period ends."),
     doc("abide_limit_permits_waiting", Gauge, &["partition", "limit"], "permits", "Requests of all tenants that wait for a permit of a cluster-wide limit, where this node leads."),
+    doc("abide_deadlocks", Gauge, &[], "cycles", "Cycles of waits that block work where this node leads, counted every 30 s. Several nodes may count the same cycle: `GET /now` names them."),
     doc("abide_mailboxes_crowded", Gauge, PARTITION, "mailboxes", "Mailboxes that are at least half full, where this node leads: `GET /now` names them."),
     doc("abide_mailboxes_full", Gauge, PARTITION, "mailboxes", "Mailboxes that refuse clients, where this node leads."),
     doc("abide_flow_memory_bytes", Gauge, &[], "bytes", "Arguments, state and journals loaded for running native flows of 64 KiB or more."),

@@ -51,6 +51,7 @@ fn handles_and_inventory_agree() {
     // Starting an engine registers its metrics.
     Headless::default().stop().unwrap();
     set_version("0.1.0 (abc1234)");
+    set_deadlocks(1);
     started("replay", Duration::from_millis(120));
     let view = crate::cluster::Cluster::new(abide_model::id::NodeId(1));
     view.set_certificate_expiry("admin", abide_model::id::Millis(1_000));

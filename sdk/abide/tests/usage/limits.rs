@@ -22,7 +22,7 @@ struct Calls {
 }
 
 #[derive(Clone, Default)]
-struct Provider(Arc<Mutex<Calls>>);
+pub(crate) struct Provider(Arc<Mutex<Calls>>);
 
 struct ActiveCall(Provider);
 
@@ -34,7 +34,7 @@ impl Drop for ActiveCall {
 
 impl Provider {
     /// Returns how often `job` has called.
-    async fn call(&self, job: u32, takes: Duration) -> Result<usize, StepError> {
+    pub(crate) async fn call(&self, job: u32, takes: Duration) -> Result<usize, StepError> {
         let count = {
             let mut calls = self.0.lock().unwrap();
             calls.active += 1;
@@ -47,11 +47,11 @@ impl Provider {
         Ok(count)
     }
 
-    fn peak(&self) -> usize {
+    pub(crate) fn peak(&self) -> usize {
         self.0.lock().unwrap().peak
     }
 
-    fn jobs(&self) -> Vec<u32> {
+    pub(crate) fn jobs(&self) -> Vec<u32> {
         self.0.lock().unwrap().starts.iter().map(|(job, _)| *job).collect()
     }
 
@@ -117,10 +117,6 @@ impl Jobs {
         cx.acquire(SINGLE).await?;
         cx.run("call", || self.provider.call(job, SECOND)).await?;
         cx.sleep(seconds * SECOND).await
-    }
-
-    async fn without_permits(&self, cx: &mut Flow) -> Result<usize, Terminal> {
-        cx.run("call", || self.provider.call(0, SECOND)).limit(Limit::concurrency("none", 0)).await
     }
 }
 
@@ -218,12 +214,5 @@ fn permit_of_a_killed_or_timed_out_claimant_goes_to_the_next() {
         client.invocation(holder).kill().await.unwrap();
         world.advance(SECOND).await;
         assert_eq!(provider.jobs(), [0, 3]);
-    });
-}
-
-#[test]
-fn limit_without_permits_fails_the_flow() {
-    Provider::default().world().run(async |world| {
-        assert_fails(world.client().service::<Jobs>().without_permits().await, "limit `none` has 0 permits");
     });
 }

@@ -17,6 +17,8 @@ mod reveals;
 mod shared;
 mod state;
 mod steps;
+mod unpolled;
+mod withdrawals;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -269,6 +271,7 @@ impl Replay {
     /// Takes the messages that are ready to propose.
     pub(super) fn flush(&mut self) -> Vec<RawMessage> {
         let messages = self.outgoing.flush();
+        self.permits.live.flushed();
         if !messages.is_empty() {
             self.results.flushed(self.outgoing.last_flush());
         }
@@ -364,17 +367,21 @@ impl Replay {
 
     /// Takes an operation's result and its position in the order of reveals, or registers `waker`.
     pub(crate) fn poll_op(&mut self, id: OpId, waker: &Waker) -> Option<(u64, OpResult)> {
-        self.ops.poll(id, waker)
+        let (order, result) = self.ops.poll(id, waker)?;
+        self.permits.live.completed(id, result.is_ok());
+        Some((order, result))
     }
 
     /// Forgets an operation whose future was dropped.
     pub(crate) fn abandon(&mut self, id: OpId) {
         self.ops.abandon(id);
+        self.permits.live.completed(id, false);
     }
 
     fn resolve(&mut self, id: OpId, result: OpResult) {
         if self.ops.resolve(id, result) {
             self.failures.expire_probe();
+            self.permits.polls.expire_probe();
         }
         self.end_wait();
     }

@@ -5,7 +5,6 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use abide_model::limits::LIMITS_PER_STEP_MAX;
 use abide_model::permit::LimitSpec;
 
 use super::{Flow, Operation};
@@ -25,8 +24,11 @@ use crate::{Terminal, wire};
 /// }
 /// ```
 ///
-/// All handlers that use the same name share the limit. If their numbers differ, those of the latest request apply. A limit has 1 to
-/// 1,000,000 permits, a name of up to 256 bytes and a tenant of up to 4 KiB.
+/// All handlers that use the same name share the limit. If their numbers differ, those of the latest request apply. Rates with different
+/// periods count separately, so one name can have a rate per second and one per hour.
+///
+/// A limit has up to 1,000,000 permits, a name of up to 256 bytes and a tenant of up to 4 KiB. A limit of 0 holds all work until a
+/// release or a later request raises it.
 ///
 /// A release may change the numbers of a limit, rename it or remove it. Flows that already wait follow the new code. A renamed limit starts
 /// with all its permits free.
@@ -67,20 +69,39 @@ impl Limit {
 }
 
 impl Flow {
-    /// Waits for a permit of `limit`. The flow holds the permit of a concurrency limit until it ends or is killed, also while it sleeps,
-    /// backs off or moves to another node. Use [`crate::Step::limit`] to hold one only while a step runs.
+    /// Waits for a permit of `limit`. The flow holds the permit of a concurrency limit until it ends or calls [`Flow::release`], also while
+    /// it sleeps, backs off or moves to another node. Use [`crate::Step::limit`] to hold one only while a step runs.
     ///
-    /// Dropping the future does not withdraw the request.
+    /// Each call takes another permit. Dropping the future withdraws the request, and so does a cancellation.
     ///
     /// # Errors
-    /// The future returns a [`Terminal`] if the limit is invalid or the flow is cancelled.
+    /// The future returns a [`Terminal`] if the limit is invalid, the flow already holds or awaits 1,024 permits, or it is cancelled.
     pub fn acquire(&self, limit: Limit) -> Operation<()> {
-        let limit = limit.into_spec();
-        if let Some(fault) = limit.fault() {
-            return Operation::refused(Terminal::of(&fault));
+        let begun = self.replay.borrow_mut().begin_acquire(limit.into_spec());
+        match begun {
+            Ok(op) => Operation::new(&self.replay, op),
+            Err(fault) => Operation::refused(Terminal::of(&fault)),
         }
-        let op = self.replay.borrow_mut().begin_acquire(limit);
-        Operation::new(&self.replay, op)
+    }
+
+    /// Returns one permit of `limit` that [`Flow::acquire`] has taken. Does nothing if the flow holds none, as for a rate limit.
+    ///
+    /// The permit returns when the flow next waits. The call is not journaled, so a release of the code may add it freely.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use abide_sdk::{Flow, Limit, Terminal};
+    /// const VAN: Limit = Limit::concurrency("van", 1);
+    ///
+    /// async fn deliver(cx: &Flow) -> Result<(), Terminal> {
+    ///     cx.acquire(VAN).await?;
+    ///     cx.sleep(Duration::from_secs(3_600)).await?;
+    ///     cx.release(VAN);
+    ///     cx.signal::<()>("paid").await
+    /// }
+    /// ```
+    pub fn release(&self, limit: Limit) {
+        self.replay.borrow_mut().release_acquired(&limit.into_spec().id());
     }
 }
 
@@ -99,8 +120,17 @@ impl StepLimits {
     }
 
     pub(super) fn add(&mut self, limit: Limit) {
-        assert!(self.limits.len() < LIMITS_PER_STEP_MAX, "a step may have at most {LIMITS_PER_STEP_MAX} limits");
-        self.limits.push(limit.into_spec());
+        let limit = limit.into_spec();
+        // A step that took two permits of one limit could wait for itself.
+        match self.limits.iter_mut().find(|known| known.per_ms == limit.per_ms && known.id() == limit.id()) {
+            Some(known) => known.max = known.max.min(limit.max),
+            None => self.limits.push(limit),
+        }
+    }
+
+    /// Returns the error that the step has as its result, instead of running.
+    pub(super) fn refusal(&self) -> Option<Terminal> {
+        self.replay.borrow().step_refusal(self.claiming?).as_ref().map(Terminal::of)
     }
 
     pub(super) fn may_run(&mut self, op: OpId, completion: u32) -> bool {
@@ -111,13 +141,14 @@ impl StepLimits {
         may_run
     }
 
-    /// Returns the permits of rate limits once the step's code has begun.
+    /// Records a poll of the step's code. The first one returns the permits of rate limits.
     pub(super) fn started(&mut self) {
-        if !std::mem::replace(&mut self.has_started, true)
-            && let Some(completion) = self.claiming.filter(|_| self.limits.iter().any(LimitSpec::is_rate))
-        {
-            self.replay.borrow_mut().release_step(completion, true);
+        let Some(completion) = self.claiming else { return };
+        let mut replay = self.replay.borrow_mut();
+        if !std::mem::replace(&mut self.has_started, true) && self.limits.iter().any(LimitSpec::is_rate) {
+            replay.release_step(completion, true);
         }
+        replay.polled_limited(completion, !self.limits.iter().all(LimitSpec::is_rate));
     }
 }
 

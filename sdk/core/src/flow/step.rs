@@ -105,10 +105,10 @@ where
     /// can be suspended without losing its place.
     ///
     /// A step with several limits takes them in the given order, and holds the earlier ones while it waits. Use the same order everywhere.
-    /// An invalid limit fails the invocation. Drop a step that has lost a race, because it keeps its claim while it exists.
+    /// An invalid limit or a fifth one makes the step return a [`Terminal`] without running.
     ///
-    /// # Panics
-    /// Panics if the step already has four limits.
+    /// A step that the flow stops polling, as in a `buffered` stream, returns its permits and waits again later. If it has started, it keeps
+    /// them until the flow is suspended, and then runs again like a step that a crash has interrupted.
     pub fn limit(mut self, limit: Limit) -> Self {
         self.limits.get_or_insert_with(|| StepLimits::new(&self.replay)).add(limit);
         self
@@ -208,6 +208,12 @@ where
                     }
                     let since = self.replay.borrow().now();
                     let running = StepInFlight { replay: Rc::clone(&self.replay) };
+                    if let Some(refusal) = self.limits.as_ref().and_then(|limits| limits.refusal()) {
+                        self.journal(&begun, since, Err(refusal.into()));
+                        self.limits = None;
+                        self.state = StepState::Ended { begun };
+                        return Poll::Pending;
+                    }
                     self.state = StepState::Running {
                         begun,
                         since,

@@ -31,14 +31,14 @@ impl Visit {
     async fn run(&self, cx: &mut Flow, seed: u64) -> Result<(), Terminal> {
         let (id, mut rng) = (cx.id(), Rng::stream(seed, "visit"));
         let attempt = holders::begin_attempt(id);
-        let _seat = if rng.chance(4_000) {
-            cx.acquire(SEATS.limit()).await?;
-            Some(PermitHolder::new(SEATS, id, attempt))
-        } else {
-            None
-        };
+        let mut seat = None;
+        if rng.chance(5_000) && take_seat(cx, &mut rng).await? {
+            seat = Some(PermitHolder::new(SEATS, id, attempt));
+        }
         if rng.chance(1_500) {
             cx.acquire(CALLS).await?;
+        } else if rng.chance(1_500) {
+            let _ = cx.timeout(rng.millis(1, 100), cx.acquire(CALLS)).await;
         }
         let call = |rng: &mut Rng| {
             let (line, span) = (rng.pick(&LINES), rng.millis(1, 200));
@@ -47,14 +47,38 @@ impl Visit {
             if holders::are_limits_ignored() { step } else { step.limit(line.limit()) }
         };
         for _ in 0..rng.range(1, 2) {
-            match rng.below(6) {
+            match rng.below(8) {
                 0 => drop(cx.join(call(&mut rng), call(&mut rng)).await),
                 1 => drop(cx.timeout(rng.millis(1, 300), call(&mut rng)).await),
                 2 => cx.sleep(rng.millis(1, 400)).await?,
+                3 => {
+                    // The flow does not poll the first step for a while, and needs a permit meanwhile.
+                    let mut early = call(&mut rng);
+                    if cx.timeout(rng.millis(1, 100), &mut early).await.is_err() {
+                        call(&mut rng).await?;
+                        early.await?;
+                    }
+                }
                 _ => drop(call(&mut rng).await?),
+            }
+            if rng.chance(3_000) && seat.take().is_some() {
+                cx.release(SEATS.limit());
             }
         }
         Ok(())
+    }
+}
+
+/// Returns whether the flow has a seat. It may give up on its request.
+async fn take_seat(cx: &Flow, rng: &mut Rng) -> Result<bool, Terminal> {
+    let request = cx.acquire(SEATS.limit());
+    match rng.below(5) {
+        0 => {
+            drop(request);
+            Ok(false)
+        }
+        1 | 2 => Ok(cx.timeout(rng.millis(1, 200), request).await.ok().transpose()?.is_some()),
+        _ => request.await.map(|()| true),
     }
 }
 

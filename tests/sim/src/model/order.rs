@@ -61,11 +61,11 @@ impl PartitionModel {
             Verb::Pause => {
                 let Some(inv) = self.invocations.get_mut(&id) else { return };
                 match inv.status {
-                    ModelStatus::Scheduled(_) | ModelStatus::Queued => return,
+                    ModelStatus::Scheduled(_) | ModelStatus::Queued | ModelStatus::Paused => return,
                     ModelStatus::BackingOff(due) => {
                         self.timers.remove(&(due, 3, id, 0));
                     }
-                    ModelStatus::Running | ModelStatus::Suspended(_) | ModelStatus::Paused => {}
+                    ModelStatus::Running | ModelStatus::Suspended(_) => {}
                 }
                 inv.status = ModelStatus::Paused;
                 self.release_stopped(id);

@@ -7,7 +7,7 @@ use abide_model::id::{InvocationId, PartitionId};
 use abide_model::permit::{
     AcquireChange, Claimant, LimitId, LimitSpec, PermitAction, PermitClaim, PermitMessage, PermitRequest, StepRelease,
 };
-use abide_model::protocol::{Code, NotificationId, NotificationResult, Void};
+use abide_model::protocol::{Code, Failure, NotificationId, NotificationResult, Void};
 
 use super::append::note;
 use super::{ModelStatus, PartitionModel, binary};
@@ -33,8 +33,12 @@ impl PartitionModel {
             self.release(id, |claim| is_of_step(claim) && claim.request.index >= request.index);
         }
         let Some(inv) = self.invocations.get_mut(&id) else { return };
-        if inv.claims.iter().any(|it| (it.request.completion, it.request.index) == (request.completion, request.index))
-        {
+        let is_same =
+            |it: &&PermitClaim| (it.request.completion, it.request.index) == (request.completion, request.index);
+        if let Some(known) = inv.claims.iter().find(is_same).cloned() {
+            if !known.granted {
+                self.post_claim(PermitAction::Request, id, known);
+            }
             return;
         }
         self.lives += 1;
@@ -59,19 +63,28 @@ impl PartitionModel {
     }
 
     pub(super) fn change_acquire(&mut self, id: InvocationId, change: AcquireChange) {
-        let AcquireChange { completion, limit } = change;
+        let AcquireChange { completion, limit, is_withdrawn } = change;
         let is_acquired = |claim: &PermitClaim| !claim.for_step && claim.request.completion == completion;
         let is_waiting = |claim: &PermitClaim| is_acquired(claim) && !claim.granted;
         let waits = self.invocations.get(&id).is_some_and(|inv| inv.claims.iter().any(is_waiting));
         let Some(limit) = limit else {
+            let holds = self.invocations.get(&id).is_some_and(|inv| inv.claims.iter().any(is_acquired)) && !waits;
+            self.counts.add("returned permits", u64::from(holds));
             self.release(id, is_acquired);
             if waits {
-                self.note(id, Code::ACQUIRED, &note(completion, NotificationResult::Void(Void {})));
+                self.counts.count("dropped requests");
+                let result = match is_withdrawn {
+                    true => NotificationResult::Failure(Failure::new(409, "the flow has withdrawn this request")),
+                    false => NotificationResult::Void(Void {}),
+                };
+                self.note(id, Code::ACQUIRED, &note(completion, result));
             }
             return;
         };
         if self.follow(id, &limit, is_waiting) {
             self.release(id, is_waiting);
+        }
+        if waits {
             self.claim(id, PermitRequest { completion, index: 0, limit, is_first: false }, false);
         }
     }
@@ -87,6 +100,12 @@ impl PartitionModel {
     }
 
     pub(super) fn release_step(&mut self, id: InvocationId, release: StepRelease) {
+        if release.is_unused {
+            self.counts.count("unpolled steps");
+            self.end_claims(id, PermitAction::Withdraw, |it| {
+                it.for_step && it.request.completion == release.completion
+            });
+        }
         self.release(id, |claim| {
             let is_due = !release.rates_only || claim.request.limit.per_ms > 0;
             claim.for_step && claim.request.completion == release.completion && is_due
@@ -100,6 +119,23 @@ impl PartitionModel {
             _ => Vec::new(),
         };
         self.release(id, |it| it.for_step && !awaited.contains(&NotificationId::Completion(it.request.completion)));
+        self.leave_queues(id);
+    }
+
+    /// Takes a paused flow out of the queues. Its claims stay, with new tickets.
+    fn leave_queues(&mut self, id: InvocationId) {
+        let Some(inv) = self.invocations.get_mut(&id).filter(|inv| matches!(inv.status, ModelStatus::Paused)) else {
+            return;
+        };
+        let mut left = Vec::new();
+        for claim in inv.claims.iter_mut().filter(|claim| !claim.granted) {
+            left.push(claim.clone());
+            self.lives += 1;
+            claim.ticket = self.lives;
+        }
+        for claim in left {
+            self.post_claim(PermitAction::Withdraw, id, claim);
+        }
     }
 
     /// Ends the claims of the steps that hold any permit.
@@ -110,11 +146,15 @@ impl PartitionModel {
     }
 
     pub(super) fn release(&mut self, id: InvocationId, ends: impl Fn(&PermitClaim) -> bool) {
+        self.end_claims(id, PermitAction::Release, ends);
+    }
+
+    fn end_claims(&mut self, id: InvocationId, action: PermitAction, ends: impl Fn(&PermitClaim) -> bool) {
         let Some(inv) = self.invocations.get_mut(&id) else { return };
         let ended: Vec<_>;
         (ended, inv.claims) = std::mem::take(&mut inv.claims).into_iter().partition(ends);
         for claim in ended {
-            self.post_claim(PermitAction::Release, id, claim);
+            self.post_claim(action, id, claim);
         }
     }
 
@@ -132,23 +172,32 @@ impl PartitionModel {
         if message.partition_key().is_some_and(|key| PartitionId::of(key, self.count).0 != self.number) {
             return self.send(OutboxBody::Permit(message));
         }
-        if message.action() == PermitAction::Grant {
-            return self.granted(&message.claimant);
+        let action = message.action();
+        if action == PermitAction::Grant {
+            return self.granted(*message);
         }
-        if message.action() != PermitAction::Release {
+        if let Some(limit) = self.limits.get(&message.limit.id()).filter(|_| action == PermitAction::Request) {
+            if limit.holders.contains(&message.claimant) {
+                return self.post(PermitAction::Grant, limit.spec.clone(), message.claimant);
+            }
+            if limit.queue.contains(&message.claimant) {
+                return self.counts.count("repeated requests");
+            }
+        }
+        if matches!(action, PermitAction::Request | PermitAction::Update) {
             self.set_numbers(&message.limit);
         }
-        if message.action() == PermitAction::Update {
+        if action == PermitAction::Update {
             return self.grant();
         }
         let limit = self.limits.entry(message.limit.id()).or_default();
-        if message.action() == PermitAction::Request {
+        if action == PermitAction::Request {
             limit.spec = message.limit;
             limit.queue.push_back(message.claimant);
             self.counts.add("waits for permits", u64::from(limit.queue.len() > 1));
         } else if let Some(place) = limit.holders.iter().position(|holder| *holder == message.claimant) {
             limit.holders.remove(place);
-            if limit.spec.per_ms > 0 {
+            if limit.spec.per_ms > 0 && action == PermitAction::Release {
                 self.lives += 1;
                 limit.cooling.push((self.log_time + limit.spec.per_ms, self.lives));
             }
@@ -210,9 +259,14 @@ impl PartitionModel {
         }
     }
 
-    fn granted(&mut self, claimant: &Claimant) {
-        let Some((id, inv)) = claimant.id().and_then(|id| Some((id, self.invocations.get_mut(&id)?))) else { return };
-        let Some(claim) = inv.claims.iter_mut().find(|claim| claim.ticket == claimant.ticket) else { return };
+    fn granted(&mut self, grant: PermitMessage) {
+        let claimant = &grant.claimant;
+        let Some(id) = claimant.id() else { return };
+        let is_claimed = |claim: &PermitClaim| claim.ticket == claimant.ticket;
+        let Some(inv) = self.invocations.get_mut(&id).filter(|inv| inv.claims.iter().any(is_claimed)) else {
+            return self.post(PermitAction::Release, grant.limit, claimant.clone());
+        };
+        let Some(claim) = inv.claims.iter_mut().find(|claim| is_claimed(claim) && !claim.granted) else { return };
         claim.granted = true;
         self.counts.count("permits");
         if !claim.for_step {

@@ -4,13 +4,13 @@ use abide_model::codec::LEVEL_13;
 use abide_model::command::Outcome;
 use abide_model::error::TOO_LARGE;
 use abide_model::limits::PERMITS_PER_INVOCATION_MAX;
-use abide_model::permit::{AcquireChange, PermitClaim, PermitRequest, StepRelease};
+use abide_model::permit::{AcquireChange, PermitClaim, PermitRequest, StepRefusal, StepRelease};
 use abide_model::protocol::{Code, Failure, RawMessage};
 use abide_model::view::View;
 
 use super::{AppendStep, AppendingAttempt, StepResult, Violation, finish};
 use crate::rule::complete::By;
-use crate::rule::permit;
+use crate::rule::{limit, permit};
 use crate::txn::Txn;
 
 pub(super) fn request<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
@@ -33,28 +33,40 @@ pub(super) fn request<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAtte
             permit::notify_step(txn, attempt.id, attempt.row.attempt, &claim.request);
         }
     }
-    if for_step && attempt.row.permits.iter().any(|claim| is_same(&claim)) {
+    if for_step && let Some(claim) = attempt.row.permits.iter().find(is_same) {
+        permit::repeat(txn, attempt.id, claim);
         return Ok(Ok(AppendStep::Continue));
     }
     let too_many = (attempt.row.permits.len() >= PERMITS_PER_INVOCATION_MAX).then(|| {
         let text = format!("a flow may hold and await at most {PERMITS_PER_INVOCATION_MAX} permits");
         Failure::coded(413, TOO_LARGE, text)
     });
-    if let Some(failure) = request.limit.fault().or(too_many) {
+    let refusal = limit::fault(txn, &request.limit).or(too_many);
+    if let Some(failure) = refusal.clone().filter(|_| !txn.has_level(LEVEL_13)) {
         finish(txn, attempt, Outcome::failure(failure), By::Flow)?;
         return Ok(Ok(AppendStep::Over));
     }
     if !for_step {
         attempt.append(txn, raw);
     }
-    permit::claim(txn, attempt.id, &mut attempt.row, request, for_step);
+    let completion = request.completion;
+    if refusal.is_none() {
+        permit::claim(txn, attempt.id, &mut attempt.row, request, for_step);
+    } else if for_step {
+        permit::refuse_step(txn, attempt.id, attempt.row.attempt, &StepRefusal { completion, failure: refusal });
+    } else {
+        permit::notify_acquired(txn, attempt.id, &mut attempt.row, completion, refusal);
+    }
     Ok(Ok(AppendStep::Continue))
 }
 
 pub(super) fn release<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, raw: &RawMessage) -> StepResult {
-    let Ok(StepRelease { completion, rates_only }) = raw.decode() else {
+    let Ok(StepRelease { completion, rates_only, is_unused }) = raw.decode() else {
         return Ok(Err(Violation::new(format!("a {} does not decode", raw.code))));
     };
+    if is_unused && txn.has_level(LEVEL_13) {
+        permit::withdraw_step(txn, attempt.id, &mut attempt.row, completion);
+    }
     permit::release_steps(txn, attempt.id, &mut attempt.row, |claim| {
         claim.request.completion == completion && (!rates_only || claim.request.limit.is_rate())
     });

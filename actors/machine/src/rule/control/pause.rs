@@ -32,6 +32,7 @@ pub(super) fn pause<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, mut row: In
             ));
         }
     }
+    permit::leave_queues(txn, id, &mut row);
     row.status = Some(Status::Paused(Empty {}));
     row.modified_at = txn.now().0;
     txn.put::<Invocations>(&id, &row);

@@ -1,5 +1,5 @@
-use abide_model::command::{FlowMessage, Next, Verb};
-use abide_model::permit::StepRelease;
+use abide_model::command::{Body, Deliver, FlowMessage, Next, Verb};
+use abide_model::permit::{RATE_WINDOWS_MAX, StepRelease};
 use abide_model::table::{LimitQueues, Limits, Permits};
 
 use super::*;
@@ -8,6 +8,10 @@ use crate::testing::*;
 fn request(code: Code, max: u32, per_ms: u64) -> FlowMessage {
     let limit = LimitSpec { name: "provider".into(), tenant: String::new(), max, per_ms };
     message(code, &PermitRequest { completion: 1, index: 0, limit, is_first: false })
+}
+
+fn release(rates_only: bool) -> FlowMessage {
+    message(Code::STEP_RELEASE, &StepRelease { completion: 1, rates_only, is_unused: false })
 }
 
 /// Starts `count` flows that each send `request`.
@@ -34,9 +38,7 @@ fn is_unused(world: &World) -> bool {
 #[test]
 fn permit_of_a_step_returns_whenever_its_attempt_ends() {
     let ends: [fn(&mut World) -> Vec<Effect>; 5] = [
-        |world| {
-            world.append(id(1), vec![message(Code::STEP_RELEASE, &StepRelease { completion: 1, rates_only: false })])
-        },
+        |world| world.append(id(1), vec![release(false)]),
         |world| world.fail(id(1), Next::RetryAfter(1_000)),
         |world| world.apply(order(id(1), Verb::Pause)),
         |world| world.apply(order(id(1), Verb::Kill)),
@@ -93,7 +95,7 @@ fn suspension_that_races_with_the_grant_starts_again() {
 #[test]
 fn permit_of_a_rate_is_free_one_period_after_its_return() {
     let mut world = claiming(2, &request(Code::STEP_PERMIT, 1, 500));
-    world.at(2_000).append(id(1), vec![message(Code::STEP_RELEASE, &StepRelease { completion: 1, rates_only: true })]);
+    world.at(2_000).append(id(1), vec![release(true)]);
     world.at(2_499).apply(fire());
     assert_eq!(holders(&world), []);
     world.at(2_500).apply(fire());
@@ -116,7 +118,7 @@ fn raised_limit_grants_all_waiters_in_portions() {
 #[test]
 fn new_leader_wakes_waiting_flows_in_portions_and_keeps_their_order() {
     let mut world = claiming(140, &request(Code::STEP_PERMIT, 1, 0));
-    world.append(id(1), vec![message(Code::STEP_RELEASE, &StepRelease { completion: 1, rates_only: false })]);
+    world.append(id(1), vec![release(false)]);
     world.append(id(1), vec![suspend(&[9], &[])]);
     for number in 3..=140 {
         world.append(id(number), vec![suspend(&[1], &[])]);
@@ -131,7 +133,7 @@ fn new_leader_wakes_waiting_flows_in_portions_and_keeps_their_order() {
 
 #[test]
 fn shortened_period_frees_cooling_permits_once() {
-    let started = || message(Code::STEP_RELEASE, &StepRelease { completion: 1, rates_only: true });
+    let started = || release(true);
     let mut world = claiming(3, &request(Code::STEP_PERMIT, 1, 1_000));
     world.at(2_000).append(id(1), vec![started()]);
     world.at(2_100).append(id(3), vec![request(Code::STEP_PERMIT, 1, 500)]);
@@ -150,7 +152,63 @@ fn shortened_period_frees_cooling_permits_once() {
 #[test]
 fn invalid_limit_in_a_later_attempt_keeps_the_claim() {
     let mut world = claiming(2, &request(Code::STEP_PERMIT, 1, 0));
-    world.append(id(2), vec![request(Code::STEP_PERMIT, 0, 0)]);
+    world.append(id(2), vec![request(Code::STEP_PERMIT, u32::MAX, 0)]);
     world.apply(order(id(1), Verb::Kill));
     assert_eq!(holders(&world), [id(2)]);
+}
+
+#[test]
+fn changed_period_moves_a_waiter_to_the_window_that_has_it() {
+    let mut world = claiming(2, &request(Code::STEP_PERMIT, 1, 1_000));
+    let flow = world.start_flow(3, plain_flow());
+    world.append(flow, vec![request(Code::STEP_PERMIT, 1, 500)]);
+    assert_eq!(holders(&world), [id(1), id(3)]);
+    world.append(id(2), vec![request(Code::STEP_PERMIT, 1, 500)]);
+    let windows: Vec<_> = world.rows.all::<Limits>().iter().map(|(_, row)| (row.per_ms, row.waiting)).collect();
+    assert_eq!(windows, [(1_000, 0), (500, 1)]);
+}
+
+#[test]
+fn more_periods_than_windows_share_the_strictest_numbers() {
+    let mut world = World::new();
+    for number in 1..=u32::from(RATE_WINDOWS_MAX) + 1 {
+        let flow = world.start_flow(number.into(), plain_flow());
+        world.append(flow, vec![request(Code::STEP_PERMIT, number, u64::from(number) * 100)]);
+    }
+    let windows = world.rows.all::<Limits>();
+    let (_, last) = windows.last().unwrap();
+    assert_eq!((windows.len(), last.max, last.per_ms, last.held), (8, 8, 900, 2));
+}
+
+/// Delivers message `seq` of another partition.
+fn deliver(world: &mut World, seq: u64, action: PermitAction, claimant: Claimant) -> Vec<PermitAction> {
+    // The limit must live in the world's partition, or outside of it for a grant.
+    let specs = (0..).map(|tenant: u32| LimitSpec { name: "a".into(), tenant: tenant.to_string(), max: 1, per_ms: 0 });
+    let is_local = |spec: &LimitSpec| PartitionId::of(spec.partition_key(), 2) == PartitionId(0);
+    let limit = specs.into_iter().find(|spec| is_local(spec) != (action == PermitAction::Grant)).unwrap();
+    let body = OutboxBody::Permit(Box::new(PermitMessage { action: action.into(), limit, claimant }));
+    let delivery = Deliver { from: 1, first: seq, messages: vec![OutboxMessage::new(body)], ..Deliver::default() };
+    let shipped = |effect| match effect {
+        Effect::Ship { message: OutboxMessage { body: Some(OutboxBody::Permit(permit)) }, .. } => Some(permit.action()),
+        _ => None,
+    };
+    world.apply(Body::Deliver(delivery)).into_iter().filter_map(shipped).collect()
+}
+
+#[test]
+fn request_that_a_restore_repeats_counts_once_and_repeats_its_grant() {
+    let mut world = World::of(0, 2);
+    let claimant = |number| Claimant { invocation: bytes(far(number)), ticket: 1 };
+    for (seq, number, grants) in [(1, 1, 1), (2, 2, 0), (3, 1, 1), (4, 2, 0)] {
+        assert_eq!(deliver(&mut world, seq, PermitAction::Request, claimant(number)).len(), grants);
+    }
+    assert_eq!(deliver(&mut world, 5, PermitAction::Release, claimant(1)), [PermitAction::Grant]);
+    deliver(&mut world, 6, PermitAction::Release, claimant(2));
+    assert!(is_unused(&world));
+}
+
+#[test]
+fn grant_without_a_claim_is_returned() {
+    let claimant = Claimant { invocation: bytes(id(1)), ticket: 1 };
+    assert_eq!(deliver(&mut World::of(0, 2), 1, PermitAction::Grant, claimant), [PermitAction::Release]);
 }

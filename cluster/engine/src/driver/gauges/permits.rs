@@ -74,7 +74,7 @@ mod tests {
     fn refresh_with_many_tenants_sums_them_in_slices_and_resets_an_unused_limit() {
         let mut view = CountingView::default();
         for tenant in 0..300 {
-            let limit = LimitId { name: "smtp".into(), tenant: tenant.to_string(), is_rate: true };
+            let limit = LimitId { name: "smtp".into(), tenant: tenant.to_string(), is_rate: true, window: 0 };
             view.rows.put::<Limits>(&limit, &LimitRow { held: 1, cooling: 1, waiting: 3, ..LimitRow::default() });
         }
         let (mut counts, smtp) = (PermitCounts::default(), |sums| Totals::from([("smtp".to_owned(), sums)]));

@@ -37,7 +37,9 @@ fn example(problem: &ProblemRow) -> Option<&WhyLink> {
 fn row(visit: &Visit, problem: &ProblemRow) -> Markup {
     let kind = match problem.kind {
         ProblemKind::Cluster => "Cluster",
+        ProblemKind::Deadlock => "Deadlock",
         ProblemKind::Paused => "Paused",
+        ProblemKind::ClosedLimit => "Limit of 0",
         ProblemKind::Version | ProblemKind::StateWithoutCode | ProblemKind::WorkWithoutCode => "No code",
         ProblemKind::FailureRate => "Error rate",
         ProblemKind::Failing => "Failing",
@@ -79,6 +81,11 @@ fn explanation(problem: &ProblemRow) -> Markup {
             (cause::target(holder)) " " (cause::clause(holder)) (cause::root(why))
             @if problem.count > 1 { small { "1 of " (text::number(problem.count)) " holders" } }
         },
+        (Some(why), _) if problem.kind == ProblemKind::Deadlock => html! {
+            ol class="chain" aria-label="Cycle of waits" {
+                @for link in &why.links { li { (cause::target(link)) " " (cause::clause(link)) } }
+            }
+        },
         (Some(why), Some(_)) if problem.kind != ProblemKind::Mailbox => cause::summary(why),
         _ if has_advice(problem.kind) => html! {
             (text::sentence(&problem.cause))
@@ -102,6 +109,7 @@ fn destination(problem: &ProblemRow) -> Address {
         (ProblemKind::DeadLetters, _) => {
             Address::new("/ui/deadletters").with("service", problem.service.as_deref().unwrap_or_default())
         }
+        (ProblemKind::Deadlock, Some(first)) => Address::invocation(&first.invocation_id),
         (_, Some(only)) if problem.count == 1 => Address::invocation(&only.invocation_id),
         _ => Address::list(problem.filter.as_deref().unwrap_or_default()),
     }
@@ -109,14 +117,15 @@ fn destination(problem: &ProblemRow) -> Address {
 
 fn actions(visit: &Visit, problem: &ProblemRow) -> Markup {
     use InvocationOrder::{Cancel, Kill, Resume};
-    use ProblemKind::{Failing, Held, Paused};
-    let only = example(problem).filter(|_| problem.count == 1);
+    use ProblemKind::{Deadlock, Failing, Held, Paused};
+    // The end of one invocation breaks a cycle.
+    let only = example(problem).filter(|_| problem.count == 1 || problem.kind == Deadlock);
     match (problem.kind, only, &problem.filter) {
-        (Held | Paused | Failing, Some(only), _) => {
+        (Deadlock | Held | Paused | Failing, Some(only), _) => {
             let order = |order| invocation::action(visit, order, &only.invocation_id);
             let (cancel, kill) = (order(Cancel).opens("Cancel"), order(Kill).opens("Kill"));
             let resume = order(Resume).submits(if problem.kind == Failing { "Retry now" } else { "Resume" });
-            html! { @if problem.kind == Held { (cancel) (widget::more(kill)) } @else { (resume) (widget::more(html! { (cancel) (kill) })) } }
+            html! { @if matches!(problem.kind, Deadlock | Held) { (cancel) (widget::more(kill)) } @else { (resume) (widget::more(html! { (cancel) (kill) })) } }
         }
         (Paused | Failing, None, Some(filter)) => {
             let all = |order, label| batch::action(visit, order, filter).submits(label);

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use abide_model::permit::{AcquireChange, LimitSpec, PermitRequest};
-use abide_model::protocol::{Code, NotificationId, RawMessage};
+use abide_model::protocol::{Code, Failure, NotificationId, RawMessage};
 
 use super::{OpId, RecordedCommand, Replay};
 
@@ -29,7 +29,14 @@ impl Replay {
         }
     }
 
-    pub(crate) fn begin_acquire(&mut self, limit: LimitSpec) -> OpId {
+    /// Requests a permit, or returns the reason why the limit is invalid.
+    pub(crate) fn begin_acquire(&mut self, limit: LimitSpec) -> Result<OpId, Failure> {
+        // Earlier releases refused a limit of 0 without a journal entry.
+        let was_refused = self.is_replaying() && !self.permits.acquires.0.contains_key(&self.ops.next_completion());
+        if let Some(fault) = if was_refused { limit.fault_before_level_13() } else { limit.fault() } {
+            return Err(fault);
+        }
+        let id = limit.id();
         let completion = loop {
             let completion = self.ops.allocate_completion();
             let acquires = &self.permits.acquires;
@@ -44,14 +51,20 @@ impl Replay {
             Some(recorded) => {
                 // The claim may differ from the journal, so an equal limit is reported too.
                 if self.result_place(completion).is_none() {
-                    self.report_acquire(AcquireChange { completion, limit: Some(limit) });
+                    self.report_acquire(AcquireChange { completion, limit: Some(limit), is_withdrawn: false });
                 }
                 recorded
             }
-            None => PermitRequest { completion, index: 0, limit, is_first: false },
+            None => {
+                self.check_closed(&limit);
+                self.permits.live.requested(completion);
+                PermitRequest { completion, index: 0, limit, is_first: false }
+            }
         };
         self.stage(RawMessage::new(Code::ACQUIRE, &request));
-        self.begin_completion(completion)
+        let op = self.begin_completion(completion);
+        self.permits.live.begin(op, completion, id);
+        Ok(op)
     }
 
     /// Drops the journaled request with the id `completion`, which the code wanted for another operation. Returns whether there is one.
@@ -78,7 +91,7 @@ impl Replay {
         let was_granted = self.result_place(completion).and_then(|place| self.results.remove(place)).is_some();
         // The permit of a rate limit returns with its grant.
         if !(was_granted && request.limit.is_rate()) {
-            self.report_acquire(AcquireChange { completion, limit: None });
+            self.report_acquire(AcquireChange { completion, limit: None, is_withdrawn: false });
         }
         true
     }
@@ -87,7 +100,7 @@ impl Replay {
         self.results.find(|event| event.on == NotificationId::Completion(completion))
     }
 
-    fn report_acquire(&mut self, change: AcquireChange) {
+    pub(super) fn report_acquire(&mut self, change: AcquireChange) {
         self.outgoing.emit_permit(RawMessage::new(Code::STEP_RELEASE, &change));
     }
 }

@@ -69,6 +69,7 @@ impl Replay {
 
     pub(crate) fn set_polled_running(&mut self) {
         self.failures.polled_running = true;
+        self.permits.polls.set_polled_running();
     }
 
     /// Wakes the steps after a failure, so the next poll shows whether the code still awaits a running one. Returns whether to poll.

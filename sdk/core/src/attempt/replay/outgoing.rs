@@ -13,6 +13,8 @@ pub(super) struct Outgoing {
     deferred: Vec<RawMessage>,
     /// Requests and releases of permits. They are apart from `emitted`, so that one request does not delay the next.
     permits: Vec<RawMessage>,
+    /// Whether `permits` withdraws a step's claims. The step may request them again only after the commit.
+    has_withdrawal: bool,
     flushed: u64,
     committed: u64,
 }
@@ -55,10 +57,16 @@ impl Outgoing {
         self.permits.push(message);
     }
 
+    pub(super) fn emit_withdrawal(&mut self, message: RawMessage) {
+        self.has_withdrawal = true;
+        self.permits.push(message);
+    }
+
     /// Takes the messages that are ready to propose.
     pub(super) fn flush(&mut self) -> Vec<RawMessage> {
         let mut messages = std::mem::take(&mut self.emitted);
         if !self.permits.is_empty() {
+            self.has_withdrawal = false;
             // They go first, because the machine ignores everything after End.
             messages.splice(0..0, self.permits.drain(..));
         }
@@ -83,6 +91,6 @@ impl Outgoing {
 
     /// Returns whether every issued command is durable.
     pub(super) fn is_durable(&self) -> bool {
-        self.staged.is_empty() && self.emitted.is_empty() && !self.has_flush_in_flight()
+        self.staged.is_empty() && self.emitted.is_empty() && !self.has_withdrawal && !self.has_flush_in_flight()
     }
 }

@@ -2,12 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use abide_model::limits::{LIMITS_PER_STEP_MAX, PERMITS_PER_INVOCATION_MAX};
-use abide_model::permit::{LimitSpec, PermitRequest, StepRelease};
-use abide_model::protocol::{Code, RawMessage};
+use abide_model::command::Next;
+use abide_model::error::{BUILD_TOO_OLD, INVALID_REQUEST};
+use abide_model::limits::{LIMIT_PERMITS_MAX, LIMITS_PER_STEP_MAX, PERMITS_PER_INVOCATION_MAX};
+use abide_model::permit::{LimitSpec, PermitRequest, StepRefusal, StepRelease};
+use abide_model::protocol::{Code, Failure, RawMessage};
 
 use super::acquires::RecordedAcquires;
+use super::unpolled::StepPolls;
+use super::withdrawals::LiveAcquires;
 use super::{OpId, Replay};
+use crate::state::writer::StateRules;
+
+/// The delay between the attempts of a flow that waits for the upgrade of the cluster, in ms.
+const UPGRADE_RETRY_MS: u64 = 5_000;
 
 /// Maximum steps of one flow that hold or await permits. Further ones wait in the attempt. Half of the limit is left for
 /// [`crate::Flow::acquire`].
@@ -21,14 +29,66 @@ pub(super) struct StepPermits {
     /// be for the limit of an earlier release.
     granted: BTreeMap<(u32, u32), LimitSpec>,
     has_requested: bool,
+    /// The failures of the steps whose limits are refused, by completion id.
+    refused: BTreeMap<u32, Failure>,
+    /// Whether the partition would end the invocation for a limit that it refuses, as it does for a limit of 0.
+    is_before_level_13: bool,
+    pub(super) polls: StepPolls,
     pub(super) acquires: RecordedAcquires,
+    pub(super) live: LiveAcquires,
+}
+
+impl StepPermits {
+    /// Returns whether the claims of a step that is not polled can delay other work. Otherwise it keeps its place in the queue.
+    pub(super) fn may_block_others(&self, completion: u32) -> bool {
+        let holds_permit = self.granted.contains_key(&(completion, 0));
+        // The attempt learns of the permits of earlier attempts only with its first request.
+        let may_hold_permit = !self.has_requested;
+        let fills_last_slot = self.requested.len() >= CLAIMING_STEPS_MAX && self.requested.contains_key(&completion);
+        holds_permit || may_hold_permit || fills_last_slot
+    }
+
+    /// Returns the failure of a step whose limits need no request to be refused.
+    fn fault(&self, limits: &[LimitSpec]) -> Option<Failure> {
+        if limits.len() > LIMITS_PER_STEP_MAX {
+            let text = format!("a step may have at most {LIMITS_PER_STEP_MAX} limits");
+            return Some(Failure::coded(400, INVALID_REQUEST, text));
+        }
+        // The partition judges a number that is too large, because a step that already waits then keeps its old limit.
+        let is_judged_here = |limit: &&LimitSpec| limit.max <= LIMIT_PERMITS_MAX || self.is_before_level_13;
+        limits.iter().filter(is_judged_here).find_map(LimitSpec::fault)
+    }
 }
 
 impl Replay {
+    pub(in crate::attempt) fn set_permit_rules(&mut self, rules: StateRules) {
+        self.permits.is_before_level_13 = rules == StateRules::BeforeLevel13;
+    }
+
+    /// Fails the attempt if the partition cannot hold work under a limit of 0 yet.
+    pub(super) fn check_closed(&mut self, limit: &LimitSpec) {
+        if limit.max == 0 && self.permits.is_before_level_13 {
+            let text = format!("limit `{}` has 0 permits, which some nodes do not support: upgrade them", limit.name);
+            self.fail(Failure::coded(503, BUILD_TOO_OLD, text), Some(Next::RetryAfter(UPGRADE_RETRY_MS)));
+        }
+    }
+
+    /// Returns the failure that a step has as its result, instead of running.
+    pub(crate) fn step_refusal(&self, completion: u32) -> Option<Failure> {
+        self.permits.refused.get(&completion).cloned()
+    }
+
     /// Like [`Replay::may_run`], but first requests a permit of each limit, one after another. Returns `None` if the step will not run.
     pub(crate) fn may_run_limited(&mut self, op: OpId, completion: u32, limits: &[LimitSpec]) -> Option<bool> {
         if self.failure.is_some() || self.has_known_result(op) {
             return None;
+        }
+        self.permits.polls.set_polled(completion);
+        if let Some(fault) = self.permits.fault(limits) {
+            self.permits.refused.insert(completion, fault);
+        }
+        if self.permits.refused.contains_key(&completion) {
+            return Some(self.may_run(op));
         }
         let missing =
             (0..).zip(limits).find(|(index, limit)| self.permits.granted.get(&(completion, *index)) != Some(*limit));
@@ -39,6 +99,11 @@ impl Replay {
             None => index == 0 && self.permits.requested.len() >= CLAIMING_STEPS_MAX,
         };
         if !waits && self.steps.is_starting() && self.is_quiet() {
+            self.check_closed(limit);
+            if self.failure.is_some() {
+                return None;
+            }
+            self.permits.polls.set_claiming(completion);
             self.permits.requested.insert(completion, index);
             // A request for a changed limit ends the step's later claims.
             self.permits.granted.retain(|granted, _| granted.0 != completion || granted.1 < index);
@@ -52,7 +117,15 @@ impl Replay {
     }
 
     pub(super) fn step_permitted(&mut self, message: &RawMessage) {
+        if let Ok(StepRefusal { completion, failure: Some(failure) }) = message.decode() {
+            self.permits.refused.insert(completion, failure);
+            return self.ops.wake_steps();
+        }
         let Ok(PermitRequest { completion, index, limit, .. }) = message.decode() else { return };
+        if self.permits.polls.is_withdrawn(completion) {
+            return;
+        }
+        self.permits.polls.expire_probe();
         // The request that is in flight may end this claim. Otherwise, a later request finds it again.
         if self.permits.requested.get(&completion).is_none_or(|requested| index <= *requested) {
             self.permits.granted.insert((completion, index), limit);
@@ -61,10 +134,23 @@ impl Replay {
     }
 
     pub(crate) fn release_step(&mut self, completion: u32, rates_only: bool) {
-        self.outgoing.emit_permit(RawMessage::new(Code::STEP_RELEASE, &StepRelease { completion, rates_only }));
-        if rates_only {
-            return;
+        let release = StepRelease { completion, rates_only, is_unused: false };
+        self.outgoing.emit_permit(RawMessage::new(Code::STEP_RELEASE, &release));
+        if !rates_only {
+            self.forget_claims(completion);
+            self.permits.refused.remove(&completion);
+            self.permits.polls.forget(completion);
         }
+    }
+
+    /// Ends the claims of a step that has not started and may request them again.
+    pub(super) fn withdraw_step(&mut self, completion: u32) {
+        let release = StepRelease { completion, rates_only: false, is_unused: true };
+        self.outgoing.emit_withdrawal(RawMessage::new(Code::STEP_RELEASE, &release));
+        self.forget_claims(completion);
+    }
+
+    fn forget_claims(&mut self, completion: u32) {
         // A step that waits in the attempt may request its permits now.
         if self.permits.requested.len() >= CLAIMING_STEPS_MAX {
             self.steps.request_start();

@@ -135,9 +135,10 @@ impl Replay {
 
     /// Returns the results that the code awaits, if nothing else can wake it.
     pub(in crate::attempt) fn waiting(&self) -> Option<Awaiting> {
-        if self.outgoing.has_flush_in_flight() || self.runs_step() {
+        let polls = &self.permits.polls;
+        if self.outgoing.has_flush_in_flight() || self.runs_step() && !polls.is_stalled_with_permit() {
             return None;
         }
-        self.ops.awaiting()
+        polls.without_unpolled(self.ops.awaiting()?)
     }
 }

@@ -1,0 +1,156 @@
+//! Shows cluster-wide limits to operators, and releases permits for them and after a restore.
+
+use std::collections::BTreeMap;
+
+use abide_api::{LimitDetails, LimitUsage, PermitHolder};
+use abide_inspect::{self as inspect, LimitCursor, Page};
+use abide_model::codec::LEVEL_13;
+use abide_model::command::{Body, Control};
+use abide_model::effect::Answer;
+use abide_model::id::{InvocationId, PartitionId};
+use abide_model::permit::{Claimant, LimitSpec, PermitAction, PermitKey, PermitMessage};
+use abide_model::view::{RawView, RowKey};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use tokio::time::timeout;
+
+use super::Engine;
+use super::inspection::WHY_TIMEOUT;
+use crate::request::EngineError;
+
+/// Maximum invocations that one query, or one round of concurrent queries, reads.
+const INVOCATIONS_PER_READ: usize = 100;
+
+fn named(name: &str, tenant: &str) -> LimitSpec {
+    LimitSpec { name: name.to_owned(), tenant: tenant.to_owned(), ..LimitSpec::default() }
+}
+
+impl Engine {
+    /// Returns a page of the limits that are in use, optionally only those called `name`.
+    pub async fn limits(
+        &self,
+        name: Option<&str>,
+        limit: usize,
+        after: Option<&str>,
+    ) -> Result<Page<LimitUsage, String>, EngineError> {
+        let mut at = match after {
+            Some(text) => text.parse().map_err(|error| EngineError::invalid(format!("{error}")))?,
+            None => LimitCursor { partition: PartitionId(0), last: None },
+        };
+        self.check_partition(at.partition)?;
+        let mut items = Vec::new();
+        while items.len() < limit.max(1) {
+            let name = name.map(str::to_owned);
+            let last = at.last.take();
+            let left = limit.max(1) - items.len();
+            let read = move |view: &dyn RawView| inspect::limits(view, name.as_deref(), last.as_deref(), left);
+            let page = self.inspect(at.partition, read).await?;
+            items.extend(page.items.iter().map(|(id, row)| inspect::limit_usage(id, row)));
+            match (page.next, self.next_partition(at.partition, None)) {
+                (Some(last), _) => at.last = Some(last),
+                (None, Some(partition)) => at.partition = partition,
+                (None, None) => return Ok(Page { items, next: None }),
+            }
+        }
+        Ok(Page { items, next: Some(at.to_string()) })
+    }
+
+    /// Describes the limits with one name and tenant, each with up to `max` holders and waiters.
+    pub async fn limit_details(&self, name: &str, tenant: &str, max: usize) -> Result<Vec<LimitDetails>, EngineError> {
+        let named = named(name, tenant);
+        let partition = PartitionId::of(named.partition_key(), self.partitions());
+        let mut all = self.inspect(partition, move |view| inspect::limit_details(view, &named, max)).await?;
+        for details in &mut all {
+            self.add_targets(&mut details.holders).await;
+            self.add_targets(&mut details.queue).await;
+        }
+        Ok(all)
+    }
+
+    /// Adds the targets of the invocations whose partitions respond.
+    pub(super) async fn add_targets(&self, holders: &mut [PermitHolder]) {
+        for some in holders.chunks_mut(INVOCATIONS_PER_READ) {
+            let reads = some.iter_mut().map(|holder| async move {
+                let Ok(id) = holder.invocation_id.parse() else { return };
+                if let Ok(Ok(Some(target))) = timeout(WHY_TIMEOUT, self.target(id)).await {
+                    holder.target = Some(target.to_string());
+                }
+            });
+            join_all(reads).await;
+        }
+    }
+
+    /// Returns whether every node applies the release of a permit.
+    #[must_use]
+    pub fn can_release_permits(&self) -> bool {
+        self.cluster().wanted().cluster.features >= u32::from(LEVEL_13)
+    }
+
+    /// Releases the permits that `holder` has of the limits with one name and tenant, and returns their number. The holder is not notified.
+    pub async fn release_permits(&self, name: &str, tenant: &str, holder: InvocationId) -> Result<usize, EngineError> {
+        let named = named(name, tenant);
+        let partition = PartitionId::of(named.partition_key(), self.partitions());
+        let held = self.inspect(partition, move |view| inspect::held_permits(view, &named, holder)).await?;
+        let mut released = 0;
+        for permit in held {
+            released += usize::from(self.release_permit(permit).await?);
+        }
+        Ok(released)
+    }
+
+    /// Returns whether the partition has applied the release.
+    async fn release_permit(&self, permit: PermitKey) -> Result<bool, EngineError> {
+        // A release depends on the kind of the limit, but not on its numbers.
+        let limit =
+            LimitSpec { per_ms: permit.limit.is_rate.into(), ..named(&permit.limit.name, &permit.limit.tenant) };
+        let key = limit.partition_key();
+        let claimant =
+            Claimant { invocation: Bytes::copy_from_slice(&permit.invocation.to_bytes()), ticket: permit.ticket };
+        let release = PermitMessage { action: PermitAction::Release.into(), limit, claimant };
+        let order = Control { release: Some(Box::new(release)), ..Control::default() };
+        Ok(matches!(self.control_with(key, Body::Control(order)).await?, Answer::Done))
+    }
+
+    /// Releases the permits of a partition's limits whose holders do not know of them, and returns their number.
+    ///
+    /// Only a restore from snapshots of different times leaves such permits. A claim exists before its request and never returns once it
+    /// has ended, so a release that is still in flight is merely repeated.
+    pub async fn release_orphaned_permits(&self, partition: PartitionId) -> Result<usize, EngineError> {
+        let mut released = 0;
+        let mut last = None::<RowKey>;
+        loop {
+            let page = self.inspect(partition, move |view| inspect::permit_holders(view, last.as_deref())).await?;
+            for orphan in self.unclaimed(page.items).await? {
+                released += usize::from(self.release_permit(orphan).await?);
+            }
+            last = page.next;
+            if last.is_none() {
+                return Ok(released);
+            }
+        }
+    }
+
+    async fn unclaimed(&self, permits: Vec<PermitKey>) -> Result<Vec<PermitKey>, EngineError> {
+        let mut by_partition: BTreeMap<PartitionId, Vec<PermitKey>> = BTreeMap::new();
+        for permit in permits {
+            by_partition.entry(self.partition(permit.invocation)).or_default().push(permit);
+        }
+        let mut unclaimed = Vec::new();
+        for (partition, permits) in by_partition {
+            for some in permits.chunks(INVOCATIONS_PER_READ) {
+                let some = some.to_vec();
+                let read = move |view: &dyn RawView| {
+                    let mut found = Vec::new();
+                    for permit in some {
+                        if !inspect::has_claim(view, &permit)? {
+                            found.push(permit);
+                        }
+                    }
+                    Ok(found)
+                };
+                unclaimed.extend(self.inspect(partition, read).await?);
+            }
+        }
+        Ok(unclaimed)
+    }
+}

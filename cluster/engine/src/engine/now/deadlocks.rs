@@ -1,0 +1,237 @@
+//! Reports the waits that cannot end by themselves: deadlocks, and requests for a limit of 0.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use abide_api::input::quote;
+use abide_api::{ProblemKind, ProblemRow, Severity, Why};
+use abide_inspect::{self as inspect, Blocked, Deadlock, Reading, WaitGraph, Waiter};
+use abide_model::id::{Millis, ObjectId, PartitionId};
+use abide_model::permit::{LimitId, LimitRow};
+use abide_model::table::Awaiting;
+use abide_model::view::{RawView, RowKey};
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::READ_TIMEOUT;
+use crate::cluster::Route;
+use crate::engine::Engine;
+use crate::metrics;
+use crate::shutdown::Stop;
+
+/// The time without a change after which a wait can be part of a deadlock, in ms.
+const SETTLED_MS: u64 = 1_000;
+/// Waiters that one round of a search reads concurrently. It also bounds the work of one query.
+const WAITERS_PER_ROUND: usize = 100;
+/// Pages of limits that one search reads in each partition.
+const LIMIT_PAGES_MAX: usize = 25;
+/// Maximum links in the `why` of a deadlock.
+const LINKS_MAX: usize = 32;
+/// The bounds of a search for `/now`, which a client awaits.
+const QUICK_SEARCH: SearchBounds = SearchBounds { waiters: 5_000, time: Duration::from_secs(1) };
+/// The bounds of a search for the metric.
+const FULL_SEARCH: SearchBounds = SearchBounds { waiters: 50_000, time: Duration::from_secs(20) };
+/// The pause between two searches for the metric.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(30);
+/// Time after the start at which a node first searches. By then it usually leads its partitions.
+const FIRST_SEARCH_DELAY: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Copy)]
+struct SearchBounds {
+    waiters: usize,
+    time: Duration,
+}
+
+pub(super) struct StuckWaits {
+    pub(super) deadlocks: Vec<ProblemRow>,
+    pub(super) closed_limits: Vec<ProblemRow>,
+}
+
+impl Engine {
+    /// Searches from the limits of `partitions`, and from the keys of `queues`, which are sorted by descending length.
+    pub(super) async fn stuck_waits(&self, partitions: Vec<PartitionId>, queues: &[(ObjectId, u64)]) -> StuckWaits {
+        self.search_waits(partitions, queues, QUICK_SEARCH).await
+    }
+
+    /// Keeps the metric of deadlocks current until `stop` is requested. Also frees the permits that a restore has left without a holder.
+    pub async fn watch_waits(self, stop: Stop) {
+        let rounds = async {
+            metrics::set_deadlocks(0);
+            sleep(FIRST_SEARCH_DELAY).await;
+            let mut swept = BTreeSet::new();
+            loop {
+                self.sweep_permits(&mut swept).await;
+                metrics::set_deadlocks(self.count_deadlocks().await);
+                sleep(SEARCH_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            () = stop.requested() => {}
+            () = rounds => {}
+        }
+    }
+
+    /// Counts the deadlocks that block work in the partitions that this node leads.
+    pub async fn count_deadlocks(&self) -> usize {
+        let led = self.led_partitions();
+        let mut queues = Vec::new();
+        for partition in &led {
+            queues.extend(self.tally(*partition).await.unwrap_or_default().queues(usize::MAX));
+        }
+        self.search_waits(led, &queues, FULL_SEARCH).await.deadlocks.len()
+    }
+
+    fn led_partitions(&self) -> Vec<PartitionId> {
+        let partitions = (0..self.partitions()).map(PartitionId);
+        partitions.filter(|partition| self.cluster().route(*partition) == Route::Here).collect()
+    }
+
+    /// Checks each led partition once, because a restore is always followed by the start of a node.
+    async fn sweep_permits(&self, swept: &mut BTreeSet<PartitionId>) {
+        for partition in self.led_partitions() {
+            if swept.contains(&partition) || !self.can_release_permits() {
+                continue;
+            }
+            // The next round retries a partition that cannot be read.
+            let Ok(released) = self.release_orphaned_permits(partition).await else { continue };
+            swept.insert(partition);
+            if released > 0 {
+                tracing::info!(%partition, released, "released permits whose holders have ended");
+            }
+        }
+    }
+
+    async fn search_waits(
+        &self,
+        partitions: Vec<PartitionId>,
+        queues: &[(ObjectId, u64)],
+        bounds: SearchBounds,
+    ) -> StuckWaits {
+        let settled = Millis(self.clock().0.saturating_sub(SETTLED_MS));
+        let suspended = join_all(partitions.iter().map(|id| self.inspect_briefly(*id, inspect::long_suspended))).await;
+        let limits: Vec<_> = join_all(partitions.iter().map(|id| self.full_limits(*id))).await.concat();
+
+        // The graph reads the last additions first.
+        let mut graph = WaitGraph::default();
+        suspended.into_iter().flatten().flatten().for_each(|id| graph.add(Waiter::Invocation(id)));
+        queues.iter().rev().for_each(|(object, _)| graph.add(Waiter::Key(object.clone())));
+        limits.iter().for_each(|(id, row)| graph.add(Waiter::limit(&id.spec(row))));
+
+        let deadline = Instant::now() + bounds.time;
+        for _ in 0..bounds.waiters / WAITERS_PER_ROUND {
+            let open = graph.take_open(WAITERS_PER_ROUND);
+            if open.is_empty() || Instant::now() >= deadline {
+                break;
+            }
+            let mut by_partition: BTreeMap<PartitionId, Vec<Waiter>> = BTreeMap::new();
+            for waiter in open {
+                by_partition
+                    .entry(PartitionId::of(waiter.partition_key(), self.partitions()))
+                    .or_default()
+                    .push(waiter);
+            }
+            by_partition.retain(|partition, _| self.cluster().route(*partition) != Route::NoLeader);
+            let reads =
+                by_partition.into_iter().map(|(partition, waiters)| self.read_blocked(partition, waiters, settled));
+            for (waiter, blocked) in join_all(reads).await.into_iter().flatten() {
+                graph.record(waiter, blocked);
+            }
+        }
+        StuckWaits {
+            deadlocks: graph.deadlocks().into_iter().map(deadlock_row).collect(),
+            closed_limits: closed_rows(&limits),
+        }
+    }
+
+    /// Returns the limits whose waiters depend on the holders, or on a release of the code.
+    async fn full_limits(&self, partition: PartitionId) -> Vec<(LimitId, LimitRow)> {
+        let mut full = Vec::new();
+        let mut last = None::<RowKey>;
+        for _ in 0..LIMIT_PAGES_MAX {
+            let read = move |view: &dyn RawView| inspect::limits(view, None, last.as_deref(), usize::MAX);
+            let Some(page) = self.inspect_briefly(partition, read).await else { break };
+            full.extend(page.items.into_iter().filter(|(_, row)| row.waiting > 0 && row.held >= row.max));
+            last = page.next;
+            if last.is_none() {
+                break;
+            }
+        }
+        full
+    }
+
+    /// Returns those of `waiters` that are blocked.
+    async fn read_blocked(
+        &self,
+        partition: PartitionId,
+        waiters: Vec<Waiter>,
+        settled: Millis,
+    ) -> Vec<(Waiter, Blocked)> {
+        let unreported = waiters.into_iter().map(|waiter| (waiter, None)).collect();
+        let mut readings = self.read_waiters(partition, unreported, settled).await;
+        let reports = readings.iter().map(|(waiter, reading)| async move {
+            let (Waiter::Invocation(id), Reading::InMemory) = (waiter, reading) else { return None };
+            let awaiting = timeout(READ_TIMEOUT, self.waiting(partition, *id)).await.ok()??;
+            Some((waiter.clone(), Some(awaiting)))
+        });
+        let reported: Vec<_> = join_all(reports).await.into_iter().flatten().collect();
+        if !reported.is_empty() {
+            readings.extend(self.read_waiters(partition, reported, settled).await);
+        }
+        let blocked = |(waiter, reading)| match reading {
+            Reading::Blocked(blocked) => Some((waiter, blocked)),
+            Reading::Free | Reading::InMemory => None,
+        };
+        readings.into_iter().filter_map(blocked).collect()
+    }
+
+    /// Returns nothing if the partition does not respond.
+    async fn read_waiters(
+        &self,
+        partition: PartitionId,
+        waiters: Vec<(Waiter, Option<Awaiting>)>,
+        settled: Millis,
+    ) -> Vec<(Waiter, Reading)> {
+        let read = move |view: &dyn RawView| {
+            let mut readings = Vec::new();
+            for (waiter, reported) in waiters {
+                let reading = inspect::read_waiter(view, &waiter, reported.as_ref(), settled)?;
+                readings.push((waiter, reading));
+            }
+            Ok(readings)
+        };
+        self.inspect_briefly(partition, read).await.unwrap_or_default()
+    }
+}
+
+fn deadlock_row(deadlock: Deadlock) -> ProblemRow {
+    let first = deadlock.links.first().cloned().unwrap_or_default();
+    ProblemRow {
+        kind: ProblemKind::Deadlock,
+        severity: Severity::Bad,
+        name: first.target,
+        cause: deadlock.sentence(),
+        count: deadlock.links.len() as u64,
+        since: Some(deadlock.since),
+        action: Some(format!("abide inv cancel {}", first.invocation_id)),
+        why: Some(Why::new(deadlock.links.into_iter().take(LINKS_MAX).collect())),
+        ..ProblemRow::default()
+    }
+}
+
+/// Returns one row for all tenants of each limit of 0.
+fn closed_rows(limits: &[(LimitId, LimitRow)]) -> Vec<ProblemRow> {
+    let mut waiting: BTreeMap<&str, u64> = BTreeMap::new();
+    for (id, row) in limits.iter().filter(|(_, row)| row.max == 0) {
+        *waiting.entry(&id.name).or_default() += row.waiting;
+    }
+    let row = |(name, count): (&str, u64)| ProblemRow {
+        kind: ProblemKind::ClosedLimit,
+        severity: Severity::Warning,
+        name: name.to_owned(),
+        cause: "the limit has 0 permits, so its requests wait until the code raises it".to_owned(),
+        count,
+        action: Some(format!("abide limits list --name {}", quote(name))),
+        ..ProblemRow::default()
+    };
+    waiting.into_iter().map(row).collect()
+}

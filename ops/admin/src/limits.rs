@@ -1,0 +1,68 @@
+//! Cluster-wide limits: their use, their holders and queues, and the release of permits.
+
+use abide_api::{LimitReport, LimitUsages, PermitsReleased};
+use abide_engine::engine::Engine;
+use abide_model::error::BUILD_TOO_OLD;
+use axum::Router;
+use axum::extract::{Path, RawQuery, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use axum::routing::{delete, get};
+
+use super::answer::{self, AdminError};
+use super::request::{self, Parameters};
+
+pub(super) fn routes() -> Router<Engine> {
+    Router::new()
+        .route("/limits", get(list))
+        .route("/limits/{name}", get(describe))
+        .route("/limits/{name}/holders/{id}", delete(release))
+}
+
+async fn list(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Result<Response, AdminError> {
+    let parameters = Parameters(query);
+    let name = parameters.get("name");
+    let after = parameters.get("after");
+    let page = engine.limits(name.as_deref(), parameters.limit()?, after.as_deref()).await?;
+    Ok(answer::json(&LimitUsages { limits: page.items, next: page.next }))
+}
+
+async fn describe(
+    State(engine): State<Engine>,
+    Path(name): Path<String>,
+    RawQuery(query): RawQuery,
+) -> Result<Response, AdminError> {
+    let parameters = Parameters(query);
+    let tenant = parameters.get("tenant").unwrap_or_default();
+    let limits = engine.limit_details(&name, &tenant, parameters.limit()?).await?;
+    if limits.is_empty() {
+        let subject = subject(&name, &tenant);
+        return Err(AdminError::not_found(format!("{subject} is not in use; `GET /limits` lists names and tenants")));
+    }
+    Ok(answer::json(&LimitReport { limits }))
+}
+
+async fn release(
+    State(engine): State<Engine>,
+    Path((name, id)): Path<(String, String)>,
+    RawQuery(query): RawQuery,
+) -> Result<Response, AdminError> {
+    let id = request::id(&id)?;
+    let parameters = Parameters(query);
+    let tenant = parameters.get("tenant").unwrap_or_default();
+    if !engine.can_release_permits() {
+        let message = "some nodes run a build that cannot release permits: upgrade them first";
+        return Err(AdminError::new(StatusCode::SERVICE_UNAVAILABLE, BUILD_TOO_OLD, message));
+    }
+    match engine.release_permits(&name, &tenant, id).await? {
+        0 => Err(AdminError::not_found(format!("{id} holds no permit of {}", subject(&name, &tenant)))),
+        released => Ok(answer::json(&PermitsReleased { released })),
+    }
+}
+
+fn subject(name: &str, tenant: &str) -> String {
+    match tenant {
+        "" => format!("limit `{name}` without a tenant"),
+        tenant => format!("limit `{name}` for tenant `{tenant}`"),
+    }
+}
