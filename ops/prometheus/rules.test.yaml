@@ -300,6 +300,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'abide_deadlocks{job="abide", instance="a"}', values: 0x9 1x80}
+      - {series: 'abide_deadlocks{job="abide", instance="b"}', values: 0x9 2x80}
+    alert_rule_test:
+      - {alertname: AbideDeadlock, eval_time: 11m, exp_alerts: []}
+      - alertname: AbideDeadlock
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide}
+            exp_annotations:
+              summary: "Invocations wait for each other. Cycles: at least 2."
+              runbook: ops/runbooks/alerts.md#abidedeadlock
+
+  - interval: 1m
+    input_series:
       - {series: 'abide_dead_letters{job="abide", instance="a", partition="p0"}', values: 0x9 2x80}
       - {series: 'abide_dead_letters{job="abide", instance="b", partition="p0"}', values: 0x9 2x80}
       - {series: 'abide_dead_letters{job="abide", instance="b", partition="p1"}', values: 0x9 2x80}

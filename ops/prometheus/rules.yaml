@@ -186,6 +186,14 @@ groups:
           summary: "Invocations keep failing and retrying."
           runbook: ops/runbooks/alerts.md#abideinvocationsretrying
 
+      - alert: AbideDeadlock
+        expr: max by (job) (abide_deadlocks) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Invocations wait for each other. Cycles: at least {{ $value }}."
+          runbook: ops/runbooks/alerts.md#abidedeadlock
+
       - alert: AbideDeadLetters
         expr: sum by (job) (max by (job, partition) (abide_dead_letters)) > 0
         for: 5m
