@@ -16,7 +16,7 @@ use crate::limits::{ENTRY_BYTES_MAX, ENTRY_KEY_BYTES_MAX};
 use crate::protocol::Failure;
 use crate::raw::{ReadError, RowKey};
 use crate::table::key::KeyWriter;
-use crate::table::{Entries, Table};
+use crate::table::{Entries, RestoredLogRow, RestoredLogs, Table};
 
 /// The text around the id in a field that refers to a collection. The two members differ in type, so code that still declares the field as a
 /// plain map fails to load it, instead of overwriting it.
@@ -366,6 +366,15 @@ impl StoredCollections {
     pub fn get(&self, id: CollectionId, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
         let row = self.0.view.get(&row_key(&self.0.object, id, key))?;
         row.map(|row| Ok(Entries::decode_value(&row)?.value)).transpose()
+    }
+
+    /// Returns the restores of a log. Their row never changes while a node runs, so every view of a replica finds it.
+    ///
+    /// # Errors
+    /// [`ReadError`] when the store fails.
+    pub fn restores(&self, id: CollectionId) -> Result<RestoredLogRow, ReadError> {
+        let row = self.0.view.get(&RestoredLogs::encode_key(&id))?;
+        Ok(row.as_ref().map(RestoredLogs::decode_value).transpose()?.unwrap_or_default())
     }
 
     /// As [`EntryView::scan`], with the keys and values of one collection.

@@ -42,10 +42,12 @@
 //! | 2A | [`Limits`] | limit | the counts of a cluster-wide limit |
 //! | 2B | [`LimitQueues`] | limit, position u64 | a claimant that waits |
 //! | 2C | [`Permits`] | limit, waiting u8, invocation, ticket u64 | a holder or waiter |
+//! | 30 | [`RestoredLogs`] | collection | the ends at which restores left a log |
 
 mod fields;
 pub mod key;
 mod listing;
+mod restored;
 mod row;
 mod takeover;
 
@@ -64,6 +66,7 @@ use crate::permit::{Claimant, LimitId, LimitRow, PermitKey, PermitRow};
 use crate::raw::{ReadError, RowKey};
 pub use fields::*;
 pub use listing::*;
+pub use restored::*;
 pub use row::*;
 pub use takeover::{ReadyRow, TakeoverRow};
 
@@ -403,6 +406,13 @@ table! {
         let (limit, is_waiting) = (read_limit(parts)?, parts.u8()? == 1);
         Some(PermitKey { limit, is_waiting, invocation: parts.invocation()?, ticket: parts.u64()? })
     }
+}
+
+table! {
+    /// The restores of each log. The row of a deleted log stays until the next restore.
+    RestoredLogs, 0x30, "restored logs", CollectionId => RestoredLogRow,
+    |key, out| { out.u64(key.created_at); out.u64(key.nonce); },
+    |parts| { Some(CollectionId { created_at: parts.u64()?, nonce: parts.u64()? }) }
 }
 
 fn read_collection(parts: &mut key::KeyReader<'_>) -> Option<(ObjectId, CollectionId)> {

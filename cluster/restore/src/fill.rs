@@ -12,7 +12,7 @@ use crate::candidates::Candidates;
 use crate::cuts::StoredCuts;
 use crate::exchange::SequencePairs;
 use crate::load::{LoadedPartition, SnapshotFilter, blocking, load};
-use crate::{FillOrder, Gap, PassedOver, RestoreError, SavedDeployment, applied, error, meta};
+use crate::{FillOrder, Gap, PassedOver, RestoreError, SavedDeployment, applied, error, logs, meta};
 
 /// The result of filling a store.
 #[derive(Clone, Debug)]
@@ -97,6 +97,9 @@ pub async fn fill<S: StateStore>(
     let newest_cut = cuts.newest;
     let loaded = load_all(repository, order, cuts, store).await?;
     let gaps = settle(&loaded, &**store, |partition| Overlay::new(partition.0, Arc::clone(store)))?;
+    for partition in &loaded {
+        logs::mark_ends(store, partition.id.partition, order.nonce)?;
+    }
     let keeps_id = order.cluster_id == repository.cluster().cluster_id;
     let carried = meta::carry_over(repository, order, keeps_id, store).await?;
     let mut log = Vec::new();

@@ -1,6 +1,7 @@
 //! Builds a data folder from snapshots.
 
 use std::collections::BTreeSet;
+use std::hash::{BuildHasher as _, RandomState};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -47,7 +48,8 @@ pub struct RestoreOrder {
 /// Anything else may leave a folder on which no node starts.
 pub async fn restore(repository: &Repository, order: &RestoreOrder) -> Result<Report, RestoreError> {
     let RestoreOrder { as_of, newest_of_each, features, cluster_id, without, without_deployments, .. } = order.clone();
-    let order_of_rows = FillOrder { as_of, newest_of_each, cluster_id, features, without, without_deployments };
+    let nonce = RandomState::new().hash_one(&order.store_uuid);
+    let order_of_rows = FillOrder { as_of, newest_of_each, cluster_id, features, without, without_deployments, nonce };
     order_of_rows.partitions(repository.cluster().partitions)?;
     DataDir::prepare(&order.data).map_err(|error| match error {
         DataDirError::NotADataDir { path, reason } => RestoreError::NotEmpty { path, reason: reason.to_owned() },

@@ -19,6 +19,7 @@ pub mod exchange;
 mod fill;
 mod folder;
 mod load;
+mod logs;
 mod meta;
 mod order;
 mod repository;

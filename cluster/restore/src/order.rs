@@ -22,6 +22,8 @@ pub struct FillOrder {
     pub without: BTreeSet<PartitionId>,
     /// Leaves out the deployments, so that a copy of a cluster cannot call the services of the original.
     pub without_deployments: bool,
+    /// A random number that distinguishes this restore from others, also of the same snapshots.
+    pub nonce: u64,
 }
 
 impl FillOrder {

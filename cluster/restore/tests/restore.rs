@@ -6,9 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use abide_model::codec;
+use abide_model::collection::{CollectionHead, CollectionId, CollectionRow, EntryAnswer, ReadEntries};
 use abide_model::command::OutboxMessage;
-use abide_model::id::{Millis, PartitionId};
-use abide_model::table::{Applied, AppliedRow, Direction, Outbox, SequenceRow, Sequences, SettingRow, Settings, Table};
+use abide_model::id::{InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
+use abide_model::protocol::{Code, RawMessage};
+use abide_model::table::{
+    Applied, AppliedRow, Direction, InvocationRow, Invocations, JournalRow, Journals, LogRestore, ObjectRow, Objects,
+    Outbox, RestoredLogRow, RestoredLogs, SequenceRow, Sequences, SettingRow, Settings, Table,
+};
 use abide_model::view::View;
 use abide_partition::{Partition, PartitionSettings};
 use abide_restore::{CopyOrder, Gap, RestoreOrder, copy, open_cluster, restore};
@@ -313,6 +318,46 @@ async fn store_with_several_clusters_lists_them_by_date() {
     let text = refusal().await.unwrap().to_string();
     let choices = "c (last saved 1970-01-02T00:00:00Z), b (last saved 1970-01-01T00:01:00Z), a (no snapshot)";
     assert!(text.ends_with(choices), "{text}");
+}
+
+#[tokio::test]
+async fn restored_logs_record_their_ends() {
+    /// More than one page of objects.
+    const LOGS: u64 = 5_000;
+    let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());
+    let id = |nonce| CollectionId { created_at: 1, nonce };
+    let object = |nonce: u64| {
+        let head = CollectionHead { is_log: true, first: 2, len: nonce, ..CollectionHead::default() };
+        let collections = vec![CollectionRow { id: id(nonce), head, ..CollectionRow::default() }];
+        let key = ObjectId { service: "Feed".into(), key: nonce.to_string() };
+        row::<Objects>(&key, &ObjectRow { collections, ..ObjectRow::default() })
+    };
+    let mut rows: Rows = (0..LOGS).map(object).collect();
+    // A flow has created one log with entries, and one that has none yet.
+    let unwritten = id(LOGS);
+    let flow = InvocationId { partition_key: PartitionKey(1), unique: 1 };
+    rows.push(row::<Invocations>(&flow, &InvocationRow::default()));
+    for (index, created) in [(1, id(7)), (2, unwritten)] {
+        let answer = EntryAnswer { id: Some(created), ..EntryAnswer::default() };
+        let message = RawMessage::new(Code::READ_ENTRIES, &ReadEntries { answer, ..ReadEntries::default() });
+        rows.push(row::<Journals>(&(flow, index), &JournalRow::new(message, Millis(1))));
+    }
+    let deleted = id(LOGS + 1);
+    let earlier = RestoredLogRow { restores: vec![LogRestore { end: 1, epoch: 5 }] };
+    rows.extend([row::<RestoredLogs>(&deleted, &earlier), row::<RestoredLogs>(&id(0), &earlier)]);
+    save(&repository, P0, 70, codec::LEVEL_12.into(), rows).await;
+    save(&repository, P1, 70, codec::LEVEL_12.into(), vec![]).await;
+
+    restore(&repository, &order(folder.path())).await.unwrap();
+    let found = Found::open(folder.path());
+    let view = found.view(P0);
+    let ends = |id| -> Vec<u64> {
+        let history = view.get::<RestoredLogs>(&id).unwrap().unwrap_or_default();
+        history.restores.iter().map(|restore| restore.end).collect()
+    };
+    assert_eq!(ends(id(0)), [1, 2]);
+    assert!((1..LOGS).all(|nonce| ends(id(nonce)) == [2 + nonce]));
+    assert_eq!((ends(unwritten), ends(deleted)), (vec![0], vec![]));
 }
 
 #[tokio::test]

@@ -2,6 +2,8 @@
 //!
 //! An offset is the log's creation time and an index. Both are replicated state, so every node accepts the offsets of every other. A log
 //! that has no rows yet has the time 0, and such offsets stay valid once it has.
+//!
+//! After a restore, new entries reuse the indices of lost ones. Their offsets also name the restore (`LogPage::epoch_at`).
 
 use std::fmt;
 use std::net::IpAddr;
@@ -39,12 +41,15 @@ const CURSOR_JUMP_MAX: u64 = 180;
 struct Offset {
     created_at: u64,
     index: u64,
+    /// The restore after which the previous entry was written, or 0.
+    epoch: u64,
 }
 
 impl fmt::Display for Offset {
-    /// Both numbers are padded, because clients compare offsets as text.
+    /// The numbers are padded, because clients compare offsets as text.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:015}_{:020}", self.created_at, self.index)
+        write!(f, "{:015}_{:020}", self.created_at, self.index)?;
+        if self.epoch == 0 { Ok(()) } else { write!(f, "_{:015}", self.epoch) }
     }
 }
 
@@ -58,8 +63,13 @@ enum Position {
 impl Position {
     fn parse(text: &str) -> Result<Self, IngressError> {
         let offset = || {
-            let (created_at, index) = text.split_once('_')?;
-            Some(Self::At(Offset { created_at: created_at.parse().ok()?, index: index.parse().ok()? }))
+            let (created_at, rest) = text.split_once('_')?;
+            let (index, epoch) = rest.split_once('_').unwrap_or((rest, "0"));
+            Some(Self::At(Offset {
+                created_at: created_at.parse().ok()?,
+                index: index.parse().ok()?,
+                epoch: epoch.parse().ok()?,
+            }))
         };
         match text {
             "-1" => Ok(Self::Oldest),
@@ -138,7 +148,8 @@ impl LogReader {
         if let Position::At(offset) = self.position {
             check_offset(offset, &page).map_err(ReadError::Ingress)?;
         }
-        let next = Offset { created_at: page.created_at, index: page.start + page.entries.len() as u64 };
+        let index = page.start + page.entries.len() as u64;
+        let next = Offset { created_at: page.created_at, index, epoch: page.epoch_at(index) };
         self.position = Position::At(next);
         self.subscription.set_input(self.position.input());
         let (entries, is_at_tail) = (serde_json::to_vec(&page.entries).map_err(malformed)?, next.index == page.end);
@@ -157,7 +168,10 @@ impl LogReader {
 }
 
 fn check_offset(offset: Offset, page: &LogPage<&RawValue>) -> Result<(), IngressError> {
-    if ![0, page.created_at].contains(&offset.created_at) || offset.index > page.end {
+    let is_same_log = [0, page.created_at].contains(&offset.created_at);
+    if is_same_log && offset.epoch != page.epoch_at(offset.index) {
+        Err(IngressError::OffsetGone("entries before this offset were lost in a restore"))
+    } else if !is_same_log || offset.index > page.end {
         Err(IngressError::OffsetGone("the log of this offset was replaced or has expired"))
     } else if offset.index < page.start {
         Err(IngressError::OffsetGone("the entries at this offset were trimmed"))

@@ -54,6 +54,34 @@ pub struct LogPage<T> {
     pub closed: bool,
     /// The time of the log's first write, in ms since the Unix epoch, or 0 before it. It changes when the log is replaced or expires.
     pub created_at: u64,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    epochs: Vec<EpochStart>,
+}
+
+/// The first index that a log assigned after a restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct EpochStart {
+    from: u64,
+    epoch: u64,
+}
+
+impl<T> LogPage<T> {
+    /// Returns a number that identifies the history of the entries below `index`. It is 0 if none of them follows a restore.
+    ///
+    /// After a restore from snapshots, new entries reuse the indices of lost ones. A reader that keeps its position
+    /// outside of the cluster should keep this number with it. If a later page returns another one for that position,
+    /// some of the entries that it has read are lost.
+    #[must_use]
+    pub fn epoch_at(&self, index: u64) -> u64 {
+        self.epochs.iter().rfind(|start| start.from < index).map_or(0, |start| start.epoch)
+    }
+}
+
+fn epochs<T>(log: &Log<T>) -> Result<Vec<EpochStart>, Failure> {
+    let state = log.handle.lock();
+    let (Some(id), Some(source)) = (state.id, &state.source) else { return Ok(Vec::new()) };
+    let history = source.restores(id).map_err(|error| Failure::new(500, error.to_string()))?;
+    Ok(history.restores.iter().map(|restore| EpochStart { from: restore.end, epoch: restore.epoch }).collect())
 }
 
 /// Adds the mark of a stream.
@@ -80,8 +108,10 @@ pub fn answer_page<T>(log: &Log<T>, from: Option<u64>) -> HandlerResult {
         values.push(value);
     }
     let created_at = log.handle.lock().id.map_or(0, |id| id.created_at);
+    let epochs = epochs(log)?;
     let entries: Result<Vec<&RawValue>, _> = values.iter().map(|value| serde_json::from_slice(value)).collect();
-    let page =
-        |entries| serde_json::to_vec(&LogPage { start, entries, end: head.end(), closed: head.closed, created_at });
+    let page = |entries| {
+        serde_json::to_vec(&LogPage { start, entries, end: head.end(), closed: head.closed, created_at, epochs })
+    };
     entries.and_then(page).map(Into::into).map_err(|error| Failure::new(500, format!("an entry of the log: {error}")))
 }

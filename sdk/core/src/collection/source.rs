@@ -9,6 +9,7 @@ use abide_model::collection::{
     CollectionChange, CollectionHead, CollectionId, EntryAnswer, EntryChange, EntryQuery, EntryVisitor, QueryKind,
     StoredCollections, scan_layered,
 };
+use abide_model::table::RestoredLogRow;
 use abide_model::view::ReadError;
 use bytes::Bytes;
 
@@ -102,6 +103,10 @@ impl EntrySource {
     pub(crate) fn head(&self, id: CollectionId) -> Option<CollectionHead> {
         let saved = self.lock();
         saved.written.get(&id).map(|written| written.head).or_else(|| saved.stored.as_ref()?.head(id))
+    }
+
+    pub(super) fn restores(&self, id: CollectionId) -> Result<RestoredLogRow, ReadError> {
+        self.lock().stored.as_ref().map_or_else(|| Ok(RestoredLogRow::default()), |stored| stored.restores(id))
     }
 
     pub(crate) fn answer(&self, query: &EntryQuery) -> Result<EntryAnswer, ReadError> {

@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use e2e::cluster::Plan;
 use e2e::played::Played;
-use e2e::{Cli, Http, Program, wait};
+use e2e::{Answer, Cli, Http, Program, wait};
 use hyper::Method;
 use serde_json::{Value, json};
 
 use super::{ABIDE, VAULT, flip, metric, objects, offline, restore};
+
+const LIVE: &str = env!("CARGO_BIN_EXE_e2e-live");
 
 /// Returns a program with one partition, and the folder of its snapshots.
 fn with_store(exe: &str) -> (Program, String) {
@@ -65,6 +67,78 @@ async fn deployment_after_restore_keeps_its_options_and_finishes_its_work() {
     assert!(played.rests_for(Duration::from_millis(100)).await, "the copy called the deployment");
 }
 
+async fn append(http: &Http, numbers: &[u64]) {
+    for number in numbers {
+        assert_eq!(http.json("/Feed/f/append", number).expect().await.status, 200);
+    }
+}
+
+async fn read_from(http: &Http, offset: &str) -> Answer {
+    http.get(&format!("/Feed/f/entries?offset={offset}")).expect().await
+}
+
+fn next_offset(answer: &Answer) -> &str {
+    answer.header("stream-next-offset")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stream_after_restore_refuses_only_offsets_of_the_lost_period() {
+    let (program, store) = with_store(LIVE);
+    let process = program.start();
+    append(&process.ingress, &[1, 2]).await;
+    let saved = read_from(&process.ingress, "-1").await;
+    Cli::new(ABIDE, &process).ok("snapshot create");
+    append(&process.ingress, &[3, 4]).await;
+    let lost = read_from(&process.ingress, "-1").await;
+    process.kill();
+
+    let source = restore(&program, &store, &[])["from_cluster_id"].as_str().unwrap().to_owned();
+    let process = program.start();
+    let http = &process.ingress;
+    let revalidate = async |known: &Answer| {
+        let request = http.get("/Feed/f/entries?offset=-1").header("if-none-match", known.header("etag"));
+        request.expect().await.status
+    };
+    assert_eq!(revalidate(&saved).await, 304);
+    // The last entry equals the lost one, so only its history tells the two logs apart.
+    append(http, &[30, 4]).await;
+    assert_eq!(revalidate(&lost).await, 200);
+    append(http, &[5]).await;
+    for mode in ["", "&live=long-poll", "&live=sse"] {
+        let refused = read_from(http, &format!("{}{mode}", next_offset(&lost))).await;
+        assert_eq!(refused.status, 410, "{mode}: {}", refused.text());
+    }
+    let rewritten = read_from(http, next_offset(&saved)).await;
+    assert_eq!(rewritten.json::<Vec<Value>>().len(), 3);
+    assert!(next_offset(&rewritten) > next_offset(&saved), "clients compare offsets as text");
+    Cli::new(ABIDE, &process).ok("snapshot create");
+    append(http, &[6]).await;
+    let lost_again = read_from(http, next_offset(&rewritten)).await;
+    let restored_id = cluster_id(&process.admin).await;
+    process.kill();
+
+    // Each restore adds to the history of the log.
+    restore(&program, &store, &["--cluster", &restored_id]);
+    let process = program.start();
+    append(&process.ingress, &[60, 70]).await;
+    for (answer, status) in [(&saved, 200), (&lost, 410), (&rewritten, 200), (&lost_again, 410)] {
+        assert_eq!(read_from(&process.ingress, next_offset(answer)).await.status, status);
+    }
+    process.kill();
+
+    // A second restore of the first snapshot loses the period after the first restore, too.
+    restore(&program, &store, &["--cluster", &source]);
+    let process = program.start();
+    append(&process.ingress, &[300, 400, 500]).await;
+    for (answer, status) in [(&saved, 200), (&lost, 410), (&rewritten, 410)] {
+        assert_eq!(read_from(&process.ingress, next_offset(answer)).await.status, status);
+    }
+}
+
+async fn cluster_id(admin: &Http) -> String {
+    admin.get("/cluster/snapshots").expect().await.field("cluster_id").as_str().unwrap().to_owned()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn survivor_of_two_lost_disks_yields_work_after_the_last_snapshot() {
     let (restored, store) = with_store(VAULT);
@@ -79,7 +153,7 @@ async fn survivor_of_two_lost_disks_yields_work_after_the_last_snapshot() {
     Cli::at(ABIDE, &admin, &ingress).ok("snapshot create");
     assert_eq!(ingress.json("/Account/a/deposit", 100).ok::<i64>().await, 101);
     (0..3).filter(|place| *place != survivor).for_each(|place| cluster.kill(place));
-    wait::until("the status reports the lost quorum", || async {
+    let status = wait::until("the status reports the lost quorum", || async {
         let status = admin.get("/cluster").expect().await.text();
         if status.contains("without a quorum") { Ok(status) } else { Err(status) }
     })
@@ -96,6 +170,7 @@ async fn survivor_of_two_lost_disks_yields_work_after_the_last_snapshot() {
     let (_, report, _) = offline(&["cluster", "restore", "--from", &store, "--data", &data, "--newest-of-each"]);
     assert_eq!(report["newer_outside_cut"], json!([]), "{report}");
     assert_eq!(restored.start().ingress.get("/Account/a/balance").ok::<i64>().await, 101);
+    assert!(status.contains("abide snapshot create --data"), "{status}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

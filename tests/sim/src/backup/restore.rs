@@ -7,7 +7,7 @@ use std::sync::Arc;
 use abide_model::codec;
 use abide_model::command::{Body, Command};
 use abide_model::id::{Millis, PartitionId};
-use abide_model::table::{Applied, Direction, Outbox, Sequences, Table};
+use abide_model::table::{Applied, Direction, Outbox, RestoredLogs, Sequences, Table};
 use abide_model::view::{RawView, ReadError, View};
 use abide_partition::{Input, Output, Partition, PartitionSettings};
 use abide_restore::{FillOrder, Filled, Gap, Report, RestoreError, fill};
@@ -59,6 +59,7 @@ pub(super) async fn rehearse(
         features: codec::features(),
         without: [].into(),
         without_deployments: false,
+        nonce: 1,
     };
     let Filled { log, report, .. } = match fill(&repository, &order, &store).await {
         Ok(filled) => filled,
@@ -199,9 +200,11 @@ fn partition(p: usize) -> PartitionId {
     PartitionId(u32::try_from(p).unwrap_or(0))
 }
 
-/// Checks that the restored rows equal the replayed ones, except for the members and for adjusted sequence numbers.
+/// Checks that the restored rows equal the replayed ones, except for the members, adjusted sequence numbers and the
+/// histories of logs.
 fn same_rows(p: u32, report: &Report, before: &Rows, view: &Overlay<MemState>) -> Check {
     let mut found = rows(view).map_err(stopped)?;
+    found.retain(|key, _| key.first() != Some(&RestoredLogs::TAG));
     let mut expected = before.clone();
     let gap = |direction: Direction, other: PartitionId| {
         report.gaps.iter().any(|gap| match direction {

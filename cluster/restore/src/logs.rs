@@ -1,0 +1,81 @@
+//! Records where each restored log ends, so that streams can refuse the offsets of lost entries.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use abide_model::collection::{CollectionId, ReadEntries};
+use abide_model::id::PartitionId;
+use abide_model::protocol::Code;
+use abide_model::table::{Invocations, Journals, LogRestore, Objects, RestoredLogs, Table};
+use abide_model::view::{ReadError, View, Write, WriteOp};
+use abide_storage::{Overlay, StateStore};
+
+use crate::{RestoreError, error};
+
+/// Rows that are read before their writes are stored.
+const PAGE_ROWS: usize = 4_096;
+
+/// Adds a restore to the history of every log of a loaded partition, and removes the histories of logs that are gone.
+pub(crate) fn mark_ends<S: StateStore>(store: &Arc<S>, partition: PartitionId, nonce: u64) -> Result<(), RestoreError> {
+    let epoch = LogRestore::epoch_from(nonce);
+    update::<S, Objects>(store, partition, |view, _, object| {
+        let logs = object.collections.iter().filter(|collection| collection.head.is_log);
+        logs.map(|log| mark(view, log.id, LogRestore { end: log.head.end(), epoch })).collect()
+    })?;
+    // A flow journals the id of a new log before its first entries. It keeps that id when it repeats the lost work.
+    update::<S, Journals>(store, partition, |view, (invocation, _), entry| {
+        let message = entry.message();
+        let read = (message.code == Code::READ_ENTRIES).then(|| message.decode::<ReadEntries>()).transpose()?;
+        let Some(id) = read.and_then(|read| read.answer.id) else { return Ok(Vec::new()) };
+        let is_marked = view.get::<RestoredLogs>(&id)?.is_some_and(|row| row.latest_epoch() == epoch);
+        if is_marked || view.get::<Invocations>(&invocation)?.is_none() {
+            return Ok(Vec::new());
+        }
+        Ok(vec![mark(view, id, LogRestore { end: 0, epoch })?])
+    })?;
+    update::<S, RestoredLogs>(store, partition, |_, id, row| {
+        let is_gone = row.latest_epoch() != epoch;
+        Ok(Vec::from_iter(is_gone.then(|| Write { key: RestoredLogs::encode_key(&id), op: WriteOp::Delete })))
+    })
+}
+
+fn mark(view: &impl View, id: CollectionId, restore: LogRestore) -> Result<Write, ReadError> {
+    let mut row = view.get::<RestoredLogs>(&id)?.unwrap_or_default();
+    row.push(restore);
+    Ok(Write { key: RestoredLogs::encode_key(&id), op: WriteOp::Put(RestoredLogs::encode_value(&row)) })
+}
+
+/// Stores the writes that `change` returns for each row of a table.
+fn update<S: StateStore, T: Table>(
+    store: &Arc<S>,
+    partition: PartitionId,
+    change: impl Fn(&Overlay<S>, T::Key, T::Value) -> Result<Vec<Write>, ReadError>,
+) -> Result<(), RestoreError> {
+    let mut view = Overlay::new(partition.0, Arc::clone(store));
+    let (first, end) = T::whole();
+    let mut next = Some(first);
+    while let Some(from) = next.take() {
+        let mut writes = Vec::new();
+        let mut rows = 0;
+        let mut failure = None;
+        let scanned = view.scan_bytes::<T>(&from, &end, &mut |key, value| {
+            rows += 1;
+            if rows > PAGE_ROWS {
+                next = Some(T::encode_key(&key));
+                return ControlFlow::Break(());
+            }
+            match change(&view, key, value) {
+                Ok(more) => writes.extend(more),
+                Err(error) => failure = Some(error),
+            }
+            if failure.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
+        scanned.and(failure.map_or(Ok(()), Err)).map_err(error::rows(partition))?;
+        view.apply(writes);
+        if let Some(checkpoint) = view.freeze() {
+            store.write(checkpoint.writes())?;
+            view.checkpointed();
+        }
+    }
+    Ok(())
+}
