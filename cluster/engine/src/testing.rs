@@ -116,7 +116,7 @@ pub struct WorldBuilder {
     epoch: Millis,
     patience: u64,
     seed: Option<u64>,
-    cancel_at: Option<usize>,
+    cancel_at: Option<observer::CancelPoint>,
     deploys: Vec<PlannedDeploy>,
 }
 

@@ -74,8 +74,8 @@
 //! ([`Flow::run`](crate::Flow::run)) can happen twice, but its result is recorded once.
 //!
 //! **Cancellations.** [`cancel_at_every_await`] repeats a test and cancels a flow at each point where one waits.
-//! Use it to check that a saga undoes its work. A `dropped`
-//! line in the trace names the fields whose changes a returned error discarded.
+//! It also cancels each caller after its callee has committed. Use it to check that a saga undoes its work.
+//! A `dropped` line in the trace names the fields whose changes a returned error discarded.
 //!
 //! **Orders.** [`World::control`] carries out an [`OperatorOrder`], such as a pause, a kill or a restart.
 //!

@@ -301,7 +301,7 @@ impl Attempt {
 impl Execution for Attempt {
     fn poll(&mut self, cx: &mut Context<'_>) -> Progress {
         let Some(mut future) = self.future.take_if(|_| !self.replay.borrow().is_held()) else {
-            return Progress::Pending { messages: Vec::new(), waiting: None };
+            return Progress::Pending { messages: self.replay.borrow_mut().flush_held(), waiting: None };
         };
         self.replay.borrow_mut().polled_by(cx.waker());
         loop {
@@ -319,9 +319,19 @@ impl Execution for Attempt {
                 drop(future);
                 return Progress::Failed { messages, failure, next };
             }
+            if polled.is_pending() {
+                if replay.reveal_next() {
+                    continue;
+                }
+                if let Some(failure) = replay.outdated_awakeable() {
+                    drop(replay);
+                    drop(future);
+                    // The restart is refused, so none of its own commands may reach the journal.
+                    return Progress::Failed { messages: Vec::new(), failure, next: None };
+                }
+            }
             match polled {
                 Poll::Ready((instance, result)) => return finish(&mut replay, instance.as_ref(), result),
-                Poll::Pending if replay.reveal_next() => {}
                 Poll::Pending if replay.hold_for_cancellation() => {
                     self.future = Some(future);
                     return Progress::Pending { messages: Vec::new(), waiting: None };

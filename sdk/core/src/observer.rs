@@ -15,7 +15,17 @@ pub struct AwaitPoint {
     /// The flow.
     pub invocation: InvocationId,
     pub(crate) operation: u64,
+    /// The number of operations that the flow waits for at once.
+    pub(crate) awaited: usize,
     pub(crate) step_running: bool,
+}
+
+impl AwaitPoint {
+    /// Returns whether the action of a step is pending.
+    #[must_use]
+    pub fn runs_step(&self) -> bool {
+        self.step_running
+    }
 }
 
 /// A rule for changes of code that the simulator can break to test its own checks.
@@ -36,6 +46,14 @@ pub trait Observer {
 
     /// A flow waits at `point`. Returning `true` holds it there until it receives a cancellation.
     fn cancels_at(&self, point: AwaitPoint) -> bool;
+
+    /// A flow has received the result of its call with this completion id.
+    fn call_returned(&self, _invocation: InvocationId, _completion: u32) {}
+
+    /// Returns the completion id of a call that must return before the held flow sees its cancellation.
+    fn cancels_after_call(&self) -> Option<u32> {
+        None
+    }
 
     /// Returns whether the handlers of this thread follow `rule`.
     fn keeps(&self, _rule: DeployRule) -> bool {

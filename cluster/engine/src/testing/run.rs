@@ -17,7 +17,7 @@ use tokio::task::LocalSet;
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::machine::{Stepped, WorldPlan};
-use super::observer::FlowObserver;
+use super::observer::{CancelPoint, FlowObserver};
 use super::shared::Shared;
 use super::{Crash, Inner, World, stuck};
 use crate::clock;
@@ -30,8 +30,8 @@ pub(super) struct RunResult<T> {
     pub(super) trace: String,
     /// Synced batches of the log.
     pub(super) commits: u64,
-    /// Distinct points at which flows waited.
-    pub(super) awaits: usize,
+    /// The points at which a repetition can cancel a flow.
+    pub(super) cancel_points: Vec<CancelPoint>,
 }
 
 pub(super) enum Failed {
@@ -46,7 +46,7 @@ pub(super) fn run<T>(
     epoch: Millis,
     passes_max: u64,
     crashes: Vec<Crash>,
-    cancel_at: Option<usize>,
+    cancel_at: Option<CancelPoint>,
     body: impl AsyncFnOnce(World) -> T,
 ) -> RunResult<T> {
     let shared = Shared::new(plan.seed, crashes);
@@ -77,7 +77,7 @@ pub(super) fn run<T>(
         Ok(Err(report)) => Err(Failed::Stuck(report)),
         Err(panic) => Err(Failed::Panic(panic)),
     };
-    RunResult { result, trace: shared.trace_text(), commits: shared.commits(), awaits: observer.awaits() }
+    RunResult { result, trace: shared.trace_text(), commits: shared.commits(), cancel_points: observer.cancel_points() }
 }
 
 /// Runs the test until it ends or is stuck.

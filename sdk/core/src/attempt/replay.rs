@@ -12,6 +12,7 @@ mod outgoing;
 mod permits;
 mod reads;
 mod removed;
+mod restart;
 mod results;
 mod reveals;
 mod shared;
@@ -48,6 +49,7 @@ pub(crate) use operations::{OpId, OpResult};
 use operations::{OpKind, Operations};
 use outgoing::Outgoing;
 use permits::StepPermits;
+use restart::Repetition;
 use results::{PendingResults, ResultEvent};
 use reveals::Observation;
 use shared::SharedEntries;
@@ -95,6 +97,7 @@ pub(crate) struct Replay {
     failure: Option<(Failure, Option<Next>)>,
     observation: Observation,
     rehearsal: Option<RehearsalNotes>,
+    repetition: Repetition,
 }
 
 impl Replay {
@@ -112,11 +115,12 @@ impl Replay {
             return Err(malformed(format!("entry 0 is {}, not Input", first.code)));
         }
         let input: Input = first.decode().map_err(|error| malformed(error.to_string()))?;
+        let repetition = Repetition::of_input(&first.payload);
         let facts = FlowFacts {
             key: start.key,
             headers: input.headers,
             awakeable_token: (&*input.awakeable_token).try_into().ok(),
-            random: Random::new(id.seed()),
+            random: Random::new(repetition.origin.random_source(id).seed()),
             workflow: kind == Kind::Workflow,
             shared: start.shared,
             gates: Gates::default(),
@@ -138,6 +142,7 @@ impl Replay {
             failure: None,
             observation: Observation::current(),
             rehearsal: None,
+            repetition,
         };
         for (message, index) in rows {
             if message.code.is_notification() {
@@ -238,6 +243,7 @@ impl Replay {
     /// Returns the signal number of a new awakeable.
     pub(crate) fn allocate_signal(&mut self, check: BodyCheck) -> u32 {
         let signal = self.ops.allocate_signal();
+        self.note_awakeable(signal);
         if let Some(rehearsal) = &mut self.rehearsal {
             rehearsal.awakeables.insert(signal, check);
         }

@@ -25,6 +25,7 @@ impl Flow {
     ///
     /// A retry of the step starts over. If the earlier execution has left entries, the retry first appends `retry_mark(n)`, where `n` is
     /// their number. Readers should then discard the `n` entries before the mark. A step that fails for good leaves its entries.
+    /// A restart or redrive of the flow marks them in the same way, unless the log has grown since.
     ///
     /// Await the step in the expression that creates it. The step borrows `log`, and every other `.await` of the flow needs the whole state.
     ///
@@ -92,10 +93,12 @@ impl Flow {
                     let mut state = log.handle.lock();
                     (state.id.unwrap_or_default(), state.head())
                 };
+                let is_retry = head.end() > start;
+                let is_restart = replay.borrow().repeats().is_some_and(|earlier| head.ends_with_stream_of(earlier));
                 let output = StepOutput { replay, id, head: CollectionHead { streamed: 0, ..head }, bytes: 0 };
                 // Only this future owns the output, so a writer that outlives the step changes nothing.
                 let output = Rc::new(RefCell::new(output));
-                if head.end() > start && head.streamed > 0 {
+                if (is_retry || is_restart) && head.streamed > 0 {
                     let mark = encode(&retry_mark(head.streamed))?;
                     output.borrow_mut().append(mark, 0)?;
                 }
@@ -152,6 +155,7 @@ impl StepOutput {
         }
         self.bytes += bytes;
         self.head = CollectionHead { len: self.head.len + 1, streamed, ..self.head };
+        self.head.tag_stream(self.replay.borrow().id);
         self.replay.borrow_mut().stream(CollectionChange {
             id: self.id,
             head: self.head,

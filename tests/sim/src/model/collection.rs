@@ -72,7 +72,8 @@ impl PartitionModel {
         let log = self.objects.get(object).and_then(|obj| obj.collections.get(&change.id));
         let end = log.map(|log| index_key(log.head.end()));
         let earlier = log.and_then(|log| log.output);
-        let replaced = earlier.filter(|output| output.writer == id);
+        let repeated = InvocationId::from_bytes(&self.invocations[&id].terms.repeats);
+        let replaced = earlier.filter(|output| output.writer == id || Some(output.writer) == repeated);
         let entry = change.entries.first().cloned().unwrap_or_default();
         let event = serde_json::from_slice(&entry.value.unwrap_or_default()).ok();
         let fits = match event {
@@ -90,8 +91,10 @@ impl PartitionModel {
         if let (Some(FeedEvent::Word(word)), Some(log)) = (event, log) {
             log.output = Some(StepOutput { writer: id, words: word + 1 });
             self.counts.count("streamed entries");
-        } else {
+        } else if replaced.is_some_and(|output| output.writer == id) {
             self.counts.count("retry marks");
+        } else {
+            self.counts.count("marks of restarts and redrives");
         }
         Ok(())
     }

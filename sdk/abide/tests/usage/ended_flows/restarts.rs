@@ -72,6 +72,15 @@ impl Till {
         self.report(cx).await
     }
 
+    /// Returns the number that its step has used, and the number in its variable.
+    #[handler(journal_retention = "1d")]
+    async fn draw(&mut self, cx: &mut Flow) -> Result<(u64, u64), Terminal> {
+        let number = cx.random();
+        let printed = cx.run("print", || async move { Ok(number) }).await?;
+        self.report(cx).await?;
+        Ok((printed, number))
+    }
+
     /// Hands out the id of an awakeable in a step or in a message.
     #[handler(journal_retention = "1d")]
     async fn await_bank(&mut self, cx: &mut Flow, in_step: bool) -> Result<(), Terminal> {
@@ -179,10 +188,40 @@ async fn restart_whose_kept_assignment_now_changes_a_field_fails_and_frees_the_k
 }
 
 #[abide::test(bind(Till))]
+async fn restart_after_an_awakeable_was_handed_out_fails_instead_of_waiting(world: World) {
+    let till = world.client().object::<Till>("t");
+    let in_step = till.await_bank(true).send().await.unwrap().id;
+    let in_message = till.await_bank(false).send().await.unwrap().id;
+    fail_and_repair(&world, in_message).await;
+    for (id, cause) in [(in_step, "awakeable"), (in_message, "send to Till/bank/sell")] {
+        let new = restart_at(&world, id, "report").await.unwrap();
+        world.advance(SECOND).await;
+        let failure = failure_of(&world, new).unwrap();
+        assert!(failure.contains("changed nothing") && failure.contains(cause), "{failure}");
+    }
+
+    let before_the_id_is_sent = restart_at(&world, in_step, "notify").await.unwrap();
+    world.advance(3_600 * SECOND).await;
+    assert_eq!(world.invocation(before_the_id_is_sent).unwrap().status, abide::testing::Status::Suspended);
+}
+
+#[abide::test(bind(Till))]
 async fn restart_after_an_awakeable_timed_out_continues(world: World) {
     let id = world.client().object::<Till>("t").give_up_on_bank().send().await.unwrap().id;
     fail_and_repair(&world, id).await;
     let new = restart_at(&world, id, "report").await.unwrap();
     world.advance(SECOND).await;
     assert_eq!(failure_of(&world, new), None);
+}
+
+#[abide::test(bind(Till))]
+async fn restarts_from_an_entry_keep_the_random_numbers(world: World) {
+    let first = world.client().object::<Till>("t").draw().send().await.unwrap().id;
+    world.advance(SECOND).await;
+    let second = restart_at(&world, first, "report").await.unwrap();
+    fail_and_repair(&world, second).await;
+    let result = async |id| world.client().invocation(id).attach::<(u64, u64)>().await.unwrap();
+    let (printed, number) = result(restart_at(&world, second, "report").await.unwrap()).await;
+    assert_eq!(printed, number);
+    assert_ne!(result(restart(&world, second, 0).await.unwrap()).await.0, printed);
 }

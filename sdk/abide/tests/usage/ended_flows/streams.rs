@@ -97,6 +97,16 @@ async fn failed_answer(world: &World) -> InvocationId {
 }
 
 #[abide::test(bind(Chat))]
+async fn restarts_of_a_streaming_flow_mark_the_earlier_output(world: World) {
+    let second = restart(&world, failed_answer(&world).await, 0).await.unwrap();
+    world.client().object::<Chat>("a").repair().await.unwrap();
+    restart(&world, second, 0).await.unwrap();
+    world.advance(SECOND).await;
+    let expected = [Word(0), Word(1), Discard(2), Word(0), Word(1), Discard(2), Word(0), Word(1), Word(2)];
+    assert_eq!(events(&world, "a").await, expected);
+}
+
+#[abide::test(bind(Chat))]
 async fn restart_marks_no_entries_of_other_invocations(world: World) {
     let first = failed_answer(&world).await;
     let second = failed_answer(&world).await;

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use abide_model::protocol::Code;
+use abide_model::protocol::{Code, NotificationId, RawMessage};
 use abide_model::table::{Awaiting, JournalRow};
 
 use super::{OpId, Replay, ResultEvent, cancel_message};
@@ -16,6 +16,8 @@ pub(super) struct Observation {
     observer: Option<Rc<dyn Observer>>,
     /// The observer holds the flow until its cancellation arrives.
     held: bool,
+    /// The result of a call that must arrive too. It follows the cancellation in the journal.
+    held_for_call: Option<NotificationId>,
     cancelled: bool,
 }
 
@@ -41,6 +43,7 @@ impl Replay {
         match ResultEvent::decode(index, &message) {
             Ok(event) => {
                 self.observation.held &= !event.is_cancel();
+                self.observation.held_for_call.take_if(|call| *call == event.on);
                 self.results.push(event);
             }
             Err(reason) => self.fail(mismatch::unreadable(index, &reason), None),
@@ -66,6 +69,11 @@ impl Replay {
     fn reveal_event(&mut self, place: usize) {
         let Some(event) = self.take_event(place) else { return };
         self.journal.reach(event.index);
+        if let (Some(observer), Code::CALL_DONE, NotificationId::Completion(completion)) =
+            (self.observation.observer(), event.code, &event.on)
+        {
+            observer.call_returned(self.id, *completion);
+        }
         if let Some(op) = self.ops.pending_on(&event.on) {
             self.resolve(op, event.result);
         }
@@ -124,13 +132,25 @@ impl Replay {
             return false;
         }
         let Some(operation) = self.ops.interruptible().next_back() else { return false };
-        self.observation.held =
-            observer.cancels_at(AwaitPoint { invocation: self.id, operation, step_running: self.runs_step() });
-        self.observation.held
+        let awaited = self.ops.interruptible().count();
+        if !observer.cancels_at(AwaitPoint { invocation: self.id, operation, awaited, step_running: self.runs_step() })
+        {
+            return false;
+        }
+        let call = observer.cancels_after_call().map(NotificationId::Completion);
+        self.observation.held_for_call = call.filter(|call| self.results.find(|event| event.on == *call).is_none());
+        self.observation.held = true;
+        true
     }
 
     pub(in crate::attempt) fn is_held(&self) -> bool {
-        self.observation.held
+        self.observation.held || self.observation.held_for_call.is_some()
+    }
+
+    /// Takes the messages that a held flow may propose. It sends its calls only after the cancellation has arrived.
+    pub(in crate::attempt) fn flush_held(&mut self) -> Vec<RawMessage> {
+        let awaits_only_call = !self.observation.held && self.observation.held_for_call.is_some();
+        if awaits_only_call { self.flush() } else { Vec::new() }
     }
 
     /// Returns the results that the code awaits, if nothing else can wake it.
