@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use abide_model::codec::LEVEL_12;
 use abide_model::command::{Body, Command, Deliver, Invoke, OutboxAck, Turn, Verb};
 use abide_model::effect::Effect;
-use abide_model::id::{InvocationId, PartitionId};
-use abide_model::table::{Invocations, Outbox};
+use abide_model::id::{InvocationId, PartitionId, ScheduleId};
+use abide_model::table::{Invocations, Outbox, ScheduleRow, Schedules};
 
 use super::quotas::delivery;
 use crate::testing::*;
@@ -91,6 +91,28 @@ fn new_leader_offers_each_mailbox_once_in_portions() {
 }
 
 #[test]
+fn new_leader_offers_large_inputs_in_smaller_portions() {
+    let mut world = World::of(0, 2);
+    let large = |n: u128| Invoke { input: vec![0; 3 << 20].into(), ..invoke(n, turn_on(&n.to_string())) };
+    apply(&mut world, delivery(1, (0..4).map(large)));
+    let first = apply(&mut world, lead(2));
+    assert_eq!(enqueued(&first), [id(0), id(1), id(2)]);
+    assert!(matches!(&apply(&mut world, fire())[..], [Effect::StillQueued { work, .. }] if work.id == id(3)));
+}
+
+#[test]
+fn new_leader_reports_due_schedules_in_portions() {
+    let mut world = World::new();
+    for n in 0..600 {
+        let row = ScheduleRow { firing: true, ..ScheduleRow::default() };
+        world.rows.put::<Schedules>(&ScheduleId::of(&n.to_string()), &row);
+    }
+    let first = apply(&mut world, lead(2));
+    let due = |effects: &Vec<Effect>| effects.iter().filter(|it| matches!(it, Effect::ScheduleDue { .. })).count();
+    assert_eq!(continue_after(&mut world, first).iter().map(due).collect::<Vec<_>>(), [256, 256, 88]);
+}
+
+#[test]
 fn new_leader_reads_only_the_start_of_a_long_outbox() {
     let mut world = World::of(0, 2);
     for turn in 0..3 {
@@ -114,6 +136,11 @@ fn kill_ends_a_large_call_tree_in_portions() {
     }
     let all: BTreeSet<_> = world.rows.all::<Invocations>().into_iter().map(|(id, _)| id).collect();
     assert_eq!(all.len(), 1 + 80 + 80 * 80);
+
+    let mut older = world.clone();
+    older.machine.set_version(LEVEL_12);
+    apply(&mut older, order(id(0), Verb::Kill));
+    assert!(older.rows.all::<Invocations>().is_empty(), "older builds apply the same entry in one step");
 
     let mut ended = BTreeSet::new();
     let mut next = Some(order(id(0), Verb::Kill));

@@ -59,6 +59,7 @@ fn token_file_may_be_read_by_its_group_but_not_by_others() {
 fn variables_lose_their_comments() {
     let fake = server();
     let mut command = fake.command(&LIST);
+    command.env("ABIDE_ADMIN", format!("\"{}\" # staging, for now", fake.addr));
     assert_eq!(sent(&fake, command.env("ABIDE_TOKEN", "secret # of the CI job")), "secret");
 }
 

@@ -151,7 +151,7 @@ fn new_leader_offers_key_holder() {
     world.apply(invoked(invoke(10, low(turn_on("q")))));
     world.apply(invoked(invoke(11, high(turn_on("q")))));
     world.apply(invoked(invoke(12, turn_on("r"))));
-    assert_eq!(enqueued(&world.apply(lead(2))), [id(12), id(1), id(10)]);
+    assert_eq!(enqueued(&world.apply(lead(2))), [id(1), id(12), id(10)]);
     world.apply(done(1));
     world.apply(done(10));
     assert_eq!(enqueued(&world.apply(lead(3))), [id(12), id(2), id(11)]);
