@@ -398,6 +398,7 @@ fn controls() -> impl Strategy<Value = Control> {
             version,
             execute_at,
             receipt: None,
+            release: None,
         },
     )
 }

@@ -48,6 +48,7 @@ fn golden_bytes_of_orders() {
         version: Some(String::new()),
         execute_at: 3,
         receipt: None,
+        release: None,
     };
     assert_eq!(control.encode_to_vec(), [0x0a, 1, 9, 16, 6, 0x1a, 1, 8, 32, 2, 0x2a, 0, 48, 3]);
     let letter = LetterOrder {
