@@ -140,7 +140,12 @@ fn read_invocation(
         (Some(Status::Running(_)), None) if target.form() == Form::Flow => return Ok(Reading::InMemory),
         _ => Vec::new(),
     };
-    let tickets = row.permits.iter().filter(|claim| claim.granted).map(|claim| claim.ticket).collect();
+    // The suspension will return the permits of steps that the flow has stopped polling.
+    let is_unpolled = |claim: &PermitClaim| {
+        claim.for_step && reported.is_some_and(|awaiting| !awaiting.completions.contains(&claim.request.completion))
+    };
+    let kept = row.permits.iter().filter(|claim| claim.granted && !is_unpolled(claim));
+    let tickets = kept.map(|claim| claim.ticket).collect();
     Ok(reading(Blocked { target: target.to_string(), since: row.modified_at, edges, tickets }))
 }
 
