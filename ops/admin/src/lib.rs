@@ -12,6 +12,7 @@ mod access;
 mod answer;
 mod bulk;
 mod cluster;
+mod cluster_limits;
 mod deployments;
 mod export;
 mod history;
@@ -19,7 +20,6 @@ mod idempotency;
 mod invocations;
 mod invoke;
 mod letters;
-mod limits;
 mod metadata;
 mod node;
 mod orders;
@@ -42,6 +42,7 @@ use abide_engine::config::Config;
 use abide_engine::engine::Engine;
 use abide_engine::health::Health;
 use abide_engine::transport::Transport;
+use abide_model::limits;
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Request};
 use axum::http::Uri;
@@ -54,7 +55,7 @@ pub use self::query::install_sql;
 pub use self::request::json as parse_json;
 
 /// Largest request body, in bytes: the largest input or state field with the JSON around it.
-pub const BODY_BYTES_MAX: usize = abide_model::limits::BODY_BYTES_MAX + (1 << 20);
+pub const BODY_BYTES_MAX: usize = limits::BODY_BYTES_MAX + (1 << 20);
 
 /// Returns the router of the admin API and the web UI. `/version` reports the address `ingress`.
 pub fn router(
@@ -74,7 +75,7 @@ pub fn router(
         .merge(invocations::routes())
         .merge(invoke::routes())
         .merge(letters::routes())
-        .merge(limits::routes())
+        .merge(cluster_limits::routes())
         .merge(orders::routes())
         .merge(schedules::routes())
         .merge(search::routes())
