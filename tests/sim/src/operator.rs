@@ -89,6 +89,20 @@ impl SimulatedOperator<'_> {
         }
     }
 
+    /// Restarts a recent flow that has state or a stream. Random orders meet such a flow too rarely.
+    pub(crate) async fn restart(&self, rng: &mut Rng) {
+        let (service, from) = rng.pick(&[("Feed", 0), ("Feed", 0), ("Feed", 2), ("Cart", 2)]);
+        let candidates = self
+            .monitor
+            .lock()
+            .history
+            .model
+            .select(|target, status| status.is_none() && target.service == service && target.handler == "run");
+        if !candidates.is_empty() {
+            self.control(rng.pick(&candidates), Order::Restart { from, deployment: Deployment::Keep }).await;
+        }
+    }
+
     pub(crate) async fn edit(&self, rng: &mut Rng) {
         let object = ObjectId { service: rng.pick(&["Cart", "Cart", "Deal"]).into(), key: any_key(rng) };
         let (version, writer) = self.monitor.lock().history.model.object(&object).map_or((0, 0), |it| it.version);

@@ -65,6 +65,7 @@ impl Workload<'_> {
             Activity::Flow => request("Errand", None, "run", &script),
             Activity::Workflow => request("Deal", Some(key), rng.pick(&["run", "watch"]), &script),
             Activity::Visit => return self.send_visits(rng).await,
+            Activity::Feed if rng.chance(3_000) => return operator.restart(rng).await,
             Activity::Feed => return self.use_feed(place, key, rng).await,
             Activity::Record => return books::write(self.cluster, self.monitor, rng).await,
             Activity::Read => return self.read(place, key, rng).await,

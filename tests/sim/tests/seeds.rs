@@ -14,7 +14,7 @@ const EVENTS: &str = "turns, sends, flows, sends by objects, sends by services, 
     dropped requests, returned permits, repeated requests, unpolled steps, \
     permits for suspended steps, passes with shared limits, collection writes, deploys, rollbacks, \
     restarts from entries, outdated restarts, early signals, streamed entries, retry marks, trims, \
-    cleared collections, dropped collections, expired collections, \
+    marks of restarts and redrives, cleared collections, dropped collections, expired collections, \
     stamped purchases, deliveries, flows across builds";
 
 #[test]
