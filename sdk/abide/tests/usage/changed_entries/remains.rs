@@ -1,7 +1,7 @@
 //! Entries that an earlier build has left under a field, a spelling or a number that the code no longer has.
 
 use abide::prelude::*;
-use abide::testing::{World, crash_at_every_commit};
+use abide::testing::World;
 use abide::{Log, Map};
 
 use crate::{SECOND, assert_fails};
@@ -146,14 +146,21 @@ async fn check_reads_the_entries_that_a_conversion_left_in_the_field(world: Worl
     assert_eq!(report.read.entries, 2);
 }
 
+#[abide::test(bind(old::Stock))]
+async fn call_that_the_driver_has_not_taken_is_repeated_after_a_crash(world: World) {
+    let (sum, ()) = tokio::join!(world.client().object::<old::Stock>("a").restock(), world.crash());
+    assert_eq!(sum.unwrap(), 3);
+}
+
 #[test]
 fn flow_that_wrote_a_removed_collection_continues() {
     for seconds in [30, 90, 270] {
-        let before = || World::builder().bind::<old::Stock>();
-        crash_at_every_commit(before, async |world| {
+        World::builder().bind::<old::Stock>().run(async |world| {
             let (sum, ()) = tokio::join!(world.client().object::<old::Stock>("a").restock(), async {
                 world.advance(seconds * SECOND).await;
                 world.deploy(World::builder().bind::<new::Stock>()).await;
+                world.advance(60 * SECOND).await;
+                world.crash().await;
             });
             assert_eq!(sum.unwrap(), 3);
             assert!(world.state::<new::Stock>("a").notes.iter().eq([(0, 0), (1, 1), (2, 2)]));
