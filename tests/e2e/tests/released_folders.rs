@@ -189,3 +189,20 @@ async fn released_cluster_partly_upgraded_allows_rollback() {
         cluster.end();
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn released_folder_saved_and_restored_keeps_its_content() {
+    let abide = |arguments: &[&str]| {
+        let output = Command::new(env!("CARGO_BIN_EXE_e2e-abide")).args(arguments).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    };
+    for commit in [RELEASES[0], RELEASES[5]] {
+        let program = unpack(commit, BANK);
+        let data = program.data().display().to_string();
+        let store = program.path("snapshots").display().to_string();
+        abide(&["snapshot", "create", "--data", &data, "--to", &store]);
+        std::fs::remove_dir_all(&data).unwrap();
+        abide(&["cluster", "restore", "--from", &store, "--data", &data]);
+        check_content(&program.start()).await;
+    }
+}
