@@ -31,16 +31,16 @@ async fn dry_run_answers_with_the_status_and_revision_of_a_registration() {
 }
 
 #[tokio::test]
-async fn handlers_list_only_their_own_retentions() {
+async fn handlers_list_inherited_retentions_except_to_restates_command() {
     let handlers = json!([{ "name": "add", "journalRetention": 60_000 }, { "name": "show" }]);
     let (process, _played) = play(6, object(json!({ "handlers": handlers }))).await;
-    for (agent, inherited) in [("restate-cli", Value::Null), ("abide-cli/0.1.0", json!("1d"))] {
+    for (agent, inherited) in [("restate-cli", Value::Null), ("curl", json!("1d")), ("abide-cli/0.1.0", json!("1d"))] {
         let service: Value = process.admin.get("/services/Cart").header("user-agent", agent).ok().await;
         let (add, show) = (&service["handlers"][0], &service["handlers"][1]);
         assert_eq!((&add["journal_retention"], &show["journal_retention"]), (&json!("1m"), &inherited));
         assert_eq!(
             (&add["idempotency_retention"], &add["output_description"]),
-            (&Value::Null, &json!("application/json"))
+            (&inherited, &json!("application/json"))
         );
     }
 }
