@@ -159,7 +159,8 @@ async fn deadlock_through_a_limit_is_reported_once_no_holder_can_continue() {
     let own = problems(&api, "deadlock", 1).await.remove(0);
     let cause = "Port/rounds waits for limit `docks` for tenant `<rounds>` (2 at a time), held by Port/rounds";
     assert_eq!((&own["cause"], &own["severity"]), (&json!(cause), &json!("bad")));
-    let page = api.send_raw(Method::GET, "/ui", "").await.1;
+    let request = Request::get("/ui").body(Body::empty()).unwrap();
+    let (_, page) = text(api.router.clone().oneshot(request).await.unwrap()).await;
     assert!(page.contains("Deadlock") && page.contains(&format!("/ui/invocations/{rounds}")), "{page}");
     assert!(!page.contains("<rounds>"));
 
