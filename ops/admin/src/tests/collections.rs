@@ -168,7 +168,7 @@ async fn edit_of_a_partly_converted_field_cannot_falsify_its_length() {
     call(&api, "visit").await;
     let mut state = api.get(STATE).await;
     assert_eq!(state["collections"]["visits"], json!({ "kind": "map", "entries": 3, "bytes": (4 + 1) + (8 + 1) }));
-    assert_eq!(pages(&api, "visits?limit=9").await, json!([["/", "short"]]));
+    assert_eq!(pages(&api, "visits?limit=9").await, json!([["/", long, "short"]]));
 
     assert_eq!(edit_entries(&api, "visits", json!({ "set": [{ "key": "new", "value": 1 }] })).await, 409);
     assert_eq!(edit_entries(&api, "visits", json!({ "remove": ["short"] })).await, 200);
