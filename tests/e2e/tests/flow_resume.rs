@@ -107,9 +107,10 @@ async fn flow_survives_any_number_of_kills() {
     let result: u64 = process.ingress.get(&format!("/restate/invocation/{id}/attach")).ok().await;
     assert_eq!(result, SUM);
     let lines = ledger::read(&program.ledger(), "often");
-    for step in 0..STEPS {
-        let times = lines.iter().filter(|line| **line == step.to_string()).count();
-        assert!((1..=2).contains(&times), "step {step} ran {times} times: {lines:?}");
-    }
+    // Each kill repeats at most the running step. A late kill hits the next step, so two kills can hit the same one.
+    assert!(lines.len() as u64 <= 2 * STEPS, "{lines:?}");
+    let mut steps: Vec<u64> = lines.iter().map(|line| line.parse().unwrap()).collect();
+    steps.dedup();
+    assert!(steps.into_iter().eq(0..STEPS), "{lines:?}");
     process.stop();
 }
