@@ -8,6 +8,7 @@ mod changed_entries;
 mod changed_flows;
 mod changed_names;
 mod changed_state;
+mod changed_state_events;
 mod collections;
 mod deploy_check;
 mod deploys;
