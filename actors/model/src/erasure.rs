@@ -266,6 +266,9 @@ pub struct ErasureRow {
     pub finished_at: u64,
     #[prost(message, required, tag = "3")]
     pub removed: ErasedCounts,
+    /// Invocations that have had to wait for the end.
+    #[prost(uint64, tag = "4")]
+    pub held: u64,
 }
 
 /// An invocation that waits for the end of an erasure.

@@ -135,7 +135,7 @@ pub(crate) fn admit<V: View>(
     row: &mut InvocationRow,
     work: Work,
 ) -> Result<(), ReadError> {
-    if erasure::hold(txn, id, row) { Ok(()) } else { queue_or_start(txn, id, row, work) }
+    if erasure::hold(txn, id, row)? { Ok(()) } else { queue_or_start(txn, id, row, work) }
 }
 
 pub(crate) fn queue_or_start<V: View>(
@@ -296,6 +296,9 @@ pub(crate) fn record<V: View>(
 
 /// Returns the refusal for a further invocation of `target`, if its mailbox is full.
 pub(crate) fn mailbox_full<V: View>(txn: &mut Txn<'_, V>, target: &Target) -> Result<Option<Failure>, ReadError> {
+    if let Some(failure) = erasure::hold_full(txn, target)? {
+        return Ok(Some(failure));
+    }
     let Some(object) = target.exclusive_object() else { return Ok(None) };
     let mut state = txn.get::<Objects>(&object)?.unwrap_or_default();
     let limit = txn.quotas.mailbox;

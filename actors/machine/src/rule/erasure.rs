@@ -25,7 +25,9 @@ use abide_model::erasure::{
     ActiveErasureRow, ErasedCounts, Erasure, ErasureId, ErasureMessage, ErasureOrder, ErasureRow, HeldRow,
     KeySelection, UnauditedRow, erased,
 };
+use abide_model::error::MAILBOX_FULL;
 use abide_model::id::{InvocationId, ObjectId, PartitionId};
+use abide_model::protocol::Failure;
 use abide_model::table::{
     ActiveErasures, Completions, Empty, Erasures, HeldInvocations, InvocationRow, Invocations, Objects, Status,
     UnauditedErasures,
@@ -179,20 +181,45 @@ fn erase_invocation<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &Invoc
 }
 
 /// Holds a due invocation back if its key is being erased, and writes its row. Returns whether it did.
-pub(crate) fn hold<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut InvocationRow) -> bool {
+pub(crate) fn hold<V: View>(
+    txn: &mut Txn<'_, V>,
+    id: InvocationId,
+    row: &mut InvocationRow,
+) -> Result<bool, ReadError> {
     let fence = row.target.as_ref().and_then(|target| txn.erasures.latest(target, |_| true));
     if let Some(fence) = fence {
-        hold_at(txn, fence, id, row);
+        hold_at(txn, fence, id, row)?;
     }
-    fence.is_some()
+    Ok(fence.is_some())
 }
 
-fn hold_at<V: View>(txn: &mut Txn<'_, V>, fence: Fence, id: InvocationId, row: &mut InvocationRow) {
+/// Returns the refusal for a further invocation of `target`, if its erasure holds as many as a mailbox may.
+pub(crate) fn hold_full<V: View>(txn: &Txn<'_, V>, target: &Target) -> Result<Option<Failure>, ReadError> {
+    let Some(fence) = txn.erasures.latest(target, |_| true) else { return Ok(None) };
+    let limit = txn.quotas.mailbox;
+    if txn.get::<Erasures>(&fence.id)?.is_none_or(|record| record.held < limit) {
+        return Ok(None);
+    }
+    let text = format!("the key is being erased, and too many invocations wait for the end ({limit}); retry later");
+    Ok(Some(Failure::new(u32::from(MAILBOX_FULL.0), text)))
+}
+
+fn hold_at<V: View>(
+    txn: &mut Txn<'_, V>,
+    fence: Fence,
+    id: InvocationId,
+    row: &mut InvocationRow,
+) -> Result<(), ReadError> {
     let held = HeldRow { invocation: Bytes::copy_from_slice(&id.to_bytes()), incarnation: row.incarnation };
     let position = txn.next_incarnation();
     txn.insert::<HeldInvocations>(&(fence.number, position), &held);
     row.status = Some(Status::Queued(Empty {}));
     txn.put::<Invocations>(&id, row);
+    if let Some(mut record) = txn.get::<Erasures>(&fence.id)? {
+        record.held += 1;
+        txn.put::<Erasures>(&fence.id, &record);
+    }
+    Ok(())
 }
 
 fn count<V: View>(txn: &mut Txn<'_, V>, id: ErasureId, removed: ErasedCounts) -> Result<(), ReadError> {

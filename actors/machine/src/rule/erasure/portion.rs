@@ -244,7 +244,7 @@ impl Portion {
                 .as_ref()
                 .and_then(|target| txn.erasures.latest(target, |fence| fence.is_removing || fence.number < number));
             if let Some(fence) = other {
-                super::hold_at(txn, fence, id, &mut row);
+                super::hold_at(txn, fence, id, &mut row)?;
             } else {
                 let work = start::work(txn, id, &row)?;
                 self.work += work.input.len() / ROW_BYTES;

@@ -12,6 +12,7 @@ use abide_model::erasure::{RECORD_RETENTION_MS, Removal};
 use abide_model::id::{Millis, PartitionKey, ScheduleId};
 use abide_model::permit::{LimitSpec, PermitRequest};
 use abide_model::protocol::{Code, NotificationResult};
+use abide_model::quota::Quotas;
 use abide_model::table::{AppliedRow, Entries, ErasedRequests, Letters, Limits, Outbox, Schedules};
 use abide_model::testing::CountingView;
 use abide_model::view::RawView;
@@ -167,6 +168,21 @@ fn erasure_leaves_the_key_in_no_table_and_keeps_other_keys() {
         let removed = world.rows.row::<Erasures>(&erasure_id(1)).unwrap().removed;
         assert_eq!(removed, ErasedCounts { objects: 1, invocations: 4, results: 4, letters: 1, schedules: 1 });
     }
+}
+
+#[test]
+fn requests_beyond_the_mailbox_quota_are_refused_during_an_erasure() {
+    let mut world = World::new();
+    world.machine.set_quotas(Quotas { mailbox: 2, state_bytes: 10_000, journal_bytes: 10_000 });
+    write(&mut world, ADA, 1);
+    world.apply(erase_ada());
+    for unique in [2, 3] {
+        assert_eq!(refusal(&world.apply_request(1, invoked(request(unique, flow_on(ADA))))), None);
+    }
+    assert_eq!(refusal(&world.changes_nothing(1, invoked(request(4, flow_on(ADA))))), Some(430));
+    assert_eq!(refusal(&world.apply_request(1, invoked(request(5, flow_on("adam"))))), None);
+    finish(&mut world);
+    assert_eq!((world.status(id_of(ADA, 2)), world.status(id_of(ADA, 3))), ("running", "pending"));
 }
 
 fn start_effect(key: &str, unique: u128) -> Effect {
