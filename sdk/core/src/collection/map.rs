@@ -77,6 +77,9 @@ use crate::state::nan;
 ///
 /// A value that no longer fits `V` can be overwritten and removed. [`Map::migrate`] converts old keys and values.
 ///
+/// A key type that begins to rewrite some keys, for example to lowercase, also needs [`Map::migrate`]. Until then,
+/// lookups can miss those entries. `--check` names them before the deploy.
+///
 /// # Panics
 /// Reading an entry panics if it does not fit `K` or `V`. A bounded range, and a lookup that finds no entry, also panic
 /// if one of the first or last eight keys does not fit `K`, because the entry may be stored under an old key. So does a

@@ -45,6 +45,8 @@ const LENT_MAX: usize = 1_024;
 const LOAN_BYTES_MAX: usize = 30 << 20;
 /// Delay before the attempt that follows a broken loan.
 const PAUSE_MS: u64 = 500;
+/// Attempts of a flow per warning about a recall. A flow that polls a busy object is recalled in every attempt.
+const ATTEMPTS_PER_WARNING: u32 = 16;
 
 /// An event from the leader's log for a lent attempt.
 #[derive(Clone, Debug, PartialEq)]
@@ -93,6 +95,24 @@ struct Lent {
     incarnation: u64,
     /// `None` after the channel overflowed, or the attempt was recalled.
     events: Option<mpsc::Sender<AttemptEvent>>,
+    /// Whether the leader stopped the attempt because it would use old entries.
+    is_recalled: bool,
+}
+
+impl Lent {
+    /// Returns the failure that records the end of the loan in the invocation's history.
+    fn failure(&self, partition: PartitionId) -> Failure {
+        let to = self.to;
+        let text = if self.is_recalled {
+            format!(
+                "{NO_CODE}: the object changed, so this shared flow restarts on {to} and aborts its running steps; \
+                 if a step never ends, let a node with its code lead: `abide cluster leader pin {partition} {to}`"
+            )
+        } else {
+            format!("{NO_CODE}: {to}, which has the code of the attempt, let go of it; another one begins")
+        };
+        Failure::new(u32::from(NO_CODE.0), text)
+    }
 }
 
 /// An attempt that runs here for another node.
@@ -197,7 +217,8 @@ impl Loans {
         let Some(lender) = &self.lender else { return };
         let (sender, events) = mpsc::channel(QUEUED_MAX);
         let StartAttempt { term, attempt, .. } = start;
-        let lent = Lent { to, term, attempt, incarnation: start.work.incarnation, events: Some(sender) };
+        let incarnation = start.work.incarnation;
+        let lent = Lent { to, term, attempt, incarnation, events: Some(sender), is_recalled: false };
         self.lent.insert(start.work.id, lent);
         lender(to, Loan { start, collections, events });
     }
@@ -223,10 +244,11 @@ impl Loans {
         self.lent.remove(&invocation);
     }
 
-    /// Stops a lent attempt. The next tick starts another one.
+    /// Stops a lent attempt that would use old entries. The next tick starts another one.
     fn recall(&mut self, invocation: InvocationId) {
         if let Some(lent) = self.lent.get_mut(&invocation) {
             lent.events = None;
+            lent.is_recalled = true;
         }
     }
 
@@ -330,20 +352,24 @@ impl Attempts {
             }
         }
         let (lent, borrowed) = self.loans.take_broken();
-        for (invocation, Lent { to, term, attempt, incarnation, .. }) in lent {
-            let text = format!("{NO_CODE}: {to}, which has the code of the attempt, let go of it; another one begins");
+        for (invocation, loan) in lent {
+            let Lent { term, attempt, incarnation, is_recalled, .. } = loan;
+            let partition = replicas.partition_of(invocation.partition_key);
+            let failure = loan.failure(partition);
+            if is_recalled && attempt.is_multiple_of(ATTEMPTS_PER_WARNING) {
+                tracing::warn!(%invocation, attempt, cause = %failure.message, "restarted a lent shared flow");
+            }
             let body = Body::AttemptFailed(AttemptFailed {
                 id: Bytes::copy_from_slice(&invocation.to_bytes()),
                 accept: None,
                 term,
                 attempt,
-                failure: Some(Failure::new(u32::from(NO_CODE.0), text)),
+                failure: Some(failure),
                 next: Some(Next::RetryAfter(PAUSE_MS)),
                 incarnation,
                 uncounted: true,
                 registered: None,
             });
-            let partition = replicas.partition_of(invocation.partition_key);
             replicas.propose(partition, Command::new(body))?;
         }
         for invocation in borrowed {

@@ -102,6 +102,66 @@ async fn lookup_of_a_key_under_its_old_variant_fails_until_it_is_migrated(world:
     assert_eq!(stock.count_little(20).await.unwrap(), Some(7));
 }
 
+mod any_case {
+    use super::*;
+
+    #[object]
+    pub(super) struct Members {
+        points: Map<String, u64>,
+    }
+
+    #[handlers]
+    impl Members {
+        pub(super) fn fill(&mut self, _cx: &mut Turn) {
+            // The keys at both ends, which a lookup checks, are in lowercase.
+            self.points.extend((0..20).map(|number| (format!("a{number}"), 1)));
+            self.points.extend((0..20).map(|number| (format!("z{number}"), 1)));
+            self.points.insert("mAx".to_owned(), 7);
+        }
+    }
+}
+
+mod lowercase {
+    use super::*;
+
+    #[derive(Serialize, Deserialize)]
+    #[serde(from = "String")]
+    struct Email(String);
+
+    impl From<String> for Email {
+        fn from(text: String) -> Self {
+            Self(text.to_lowercase())
+        }
+    }
+
+    #[object]
+    pub(super) struct Members {
+        points: Map<Email, u64>,
+    }
+
+    #[handlers]
+    impl Members {
+        pub(super) fn points_of(&self, _cx: &Read, email: String) -> Option<u64> {
+            self.points.get(&Email::from(email))
+        }
+
+        pub(super) fn migrate(&mut self, _cx: &mut Turn) -> Option<String> {
+            self.points.migrate(None, |key: Email, points: u64| Some((key, points)))
+        }
+    }
+}
+
+#[abide::test(bind(any_case::Members))]
+async fn key_that_its_type_rewrites_fails_the_check_and_is_found_after_migrate(world: World) {
+    world.client().object::<any_case::Members>("a").fill().await.unwrap();
+    let report = world.check(World::builder().bind::<lowercase::Members>()).await;
+    assert!(report.findings.iter().any(|it| it.id == "hidden:Members.points"));
+    world.deploy(World::builder().bind::<lowercase::Members>()).await;
+    let members = world.client().object::<lowercase::Members>("a");
+    assert_eq!(members.migrate().await.unwrap(), None);
+    assert_eq!(members.points_of("mAx".to_owned()).await.unwrap(), Some(7));
+}
+
 #[abide::test(bind(old::Stock))]
 async fn list_with_a_stored_nan_converts_to_a_log(world: World) {
     world.client().object::<old::Stock>("a").measure().await.unwrap();

@@ -195,6 +195,21 @@ fn closed_or_full_channel_breaks_the_loan() {
 }
 
 #[test]
+fn failure_of_a_recalled_attempt_names_its_cause_and_remedy() {
+    let (mut loans, lent) = loans();
+    for unique in [1, 2] {
+        loans.lend(OTHER, start(unique, Some("1"), Form::Flow), LentCollections::default());
+    }
+    loans.recall(id(1));
+    lent.lock().unwrap().clear();
+    let (broken, _) = loans.take_broken();
+    let texts: Vec<_> = broken.iter().map(|(_, loan)| loan.failure(PartitionId(3)).message).collect();
+    assert!(texts[0].contains("aborts its running steps"), "{texts:?}");
+    assert!(texts[0].contains("`abide cluster leader pin p3 n2`"), "{texts:?}");
+    assert!(texts[1].contains("let go of it"), "{texts:?}");
+}
+
+#[test]
 fn commands_of_a_borrowed_attempt_reach_its_lender() {
     let (mut loans, _) = loans();
     let (sender, mut commands) = mpsc::channel(1);
