@@ -32,7 +32,8 @@ use crate::{Terminal, wire};
 /// work until a release or a later request raises it.
 ///
 /// A release may change the numbers of a limit, rename it or remove it. Flows that already wait follow the new code. A
-/// renamed limit starts with all its permits free.
+/// renamed limit starts with all its permits free, and so does a new period that a new flow requests first. During a
+/// rolling deploy, a request of the old build restores the old number, also after a limit of 0.
 ///
 /// The permits of a node that is cut off return once another node leads its partitions. The cut-off node drops its
 /// steps at about the same time, but the requests that they have sent may still be in flight.

@@ -193,6 +193,31 @@ fn repeated_request_opens_a_limit_that_another_build_has_closed() {
 }
 
 #[test]
+fn limit_reopened_by_an_old_build_closes_when_its_waiter_follows_the_new_one() {
+    let closed = request(Code::STEP_PERMIT, 0, 0);
+    let mut world = claiming(2, &closed);
+    let old = world.start_flow(3, plain_flow());
+    world.append(old, vec![request(Code::STEP_PERMIT, 1, 0)]);
+    assert_eq!(holders(&world), [id(1)]);
+    world.append(old, vec![closed]);
+    world.apply(order(id(1), Verb::Kill));
+    assert_eq!(holders(&world), []);
+}
+
+#[test]
+fn limit_reopened_by_an_old_build_stays_open_until_a_new_request() {
+    let closed = request(Code::STEP_PERMIT, 0, 0);
+    let mut world = claiming(3, &closed);
+    world.append(id(1), vec![request(Code::STEP_PERMIT, 1, 0)]);
+    world.apply(order(id(1), Verb::Kill));
+    assert_eq!(holders(&world), [id(2)]);
+    let closer = world.start_flow(4, plain_flow());
+    world.append(closer, vec![closed]);
+    world.apply(order(id(2), Verb::Kill));
+    assert_eq!(holders(&world), []);
+}
+
+#[test]
 fn invalid_limit_in_a_later_attempt_keeps_the_claim() {
     let mut world = claiming(2, &request(Code::STEP_PERMIT, 1, 0));
     world.append(id(2), vec![request(Code::STEP_PERMIT, u32::MAX, 0)]);

@@ -8,6 +8,7 @@ use super::{Ending, HOUR, MINUTE, RESUME, order};
 use crate::SECOND;
 
 const VAN: Limit = Limit::concurrency("van", 1);
+const HOURLY: Limit = Limit::rate("mails", 2, HOUR);
 
 #[service(bound_with, journal_retention = "1d")]
 struct Depot {
@@ -20,6 +21,11 @@ impl Depot {
     async fn hold(&self, cx: &mut Flow, span: Duration) -> Result<(), Terminal> {
         cx.acquire(self.limit.clone()).await?;
         cx.sleep(span).await
+    }
+
+    /// Keeps the rate of the first release beside the configured one.
+    async fn mail(&self, cx: &mut Flow) -> Result<(), Terminal> {
+        cx.run("mail", || async { Ok(()) }).limit(HOURLY).limit(self.limit.clone()).await
     }
 
     /// Ends while its request is still in the queue.
@@ -135,6 +141,24 @@ fn changed_period_requested_by_a_new_flow_counts_from_the_deploy() {
             hold(&world, SECOND).await;
         }
         for (span, waiting) in [(MINUTE, 3), (HOUR, 3), (HOUR, 1), (2 * HOUR, 0)] {
+            world.advance(span).await;
+            assert_eq!(world.unfinished().len(), waiting, "after {:?}", world.elapsed());
+        }
+    });
+}
+
+#[test]
+fn changed_period_beside_the_old_rate_keeps_both_rates() {
+    release(HOURLY).run(async |world| {
+        for _ in 0..2 {
+            world.client().service::<Depot>().mail().await.unwrap();
+        }
+        world.advance(MINUTE).await;
+        world.deploy(release(Limit::rate("mails", 2, 2 * HOUR))).await;
+        for _ in 0..3 {
+            world.client().service::<Depot>().mail().send().await.unwrap();
+        }
+        for (span, waiting) in [(MINUTE, 3), (HOUR, 1), (HOUR, 1), (HOUR, 0)] {
             world.advance(span).await;
             assert_eq!(world.unfinished().len(), waiting, "after {:?}", world.elapsed());
         }
