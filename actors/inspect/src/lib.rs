@@ -8,6 +8,7 @@
 mod blocked;
 mod deadlocks;
 mod entries;
+mod erasures;
 mod faults;
 mod filter;
 mod invocation;
@@ -37,6 +38,7 @@ use abide_model::view::{RawView, ReadError, RowKey};
 pub use blocked::{Blocked, Reading, Waiter, long_suspended, read_waiter};
 pub use deadlocks::{Deadlock, WaitGraph};
 pub use entries::{EntryPage, collection, entries, entry_range, unconverted_entries};
+pub use erasures::{UnfinishedErasure, unfinished_erasures};
 pub use faults::{Fault, FaultPage, letter_faults, schedule_faults};
 pub use filter::{Filter, FilterError};
 pub use invocation::{active, completed, describe, outcome, target};

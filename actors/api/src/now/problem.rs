@@ -67,6 +67,8 @@ pub enum ProblemKind {
     Held,
     /// Requests wait for a cluster-wide limit of 0. Counts requests.
     ClosedLimit,
+    /// Erasures of a service's keys have not finished. Counts erasures.
+    Erasure,
     /// No node has the type of stored state. Counts objects.
     StateWithoutCode,
     /// No node has the handler of unfinished invocations. Counts invocations.
@@ -94,6 +96,7 @@ impl ProblemKind {
             Self::DeadLetters => "ops/manual/src/guides/errors.md#redrive-a-dead-letter",
             Self::Mailbox => "ops/manual/src/reference/limits.md#mailboxes",
             Self::ClosedLimit => "ops/manual/src/guides/limits.md",
+            Self::Erasure => "ops/manual/src/operate/erasure.md#unfinished-erasures",
             Self::StateWithoutCode | Self::WorkWithoutCode => {
                 "ops/manual/src/guides/deploys.md#add-or-remove-a-type-or-handler"
             }
@@ -108,6 +111,7 @@ impl ProblemKind {
             Self::Paused | Self::Version | Self::Failing | Self::Mailbox | Self::WorkWithoutCode => Some("invocation"),
             Self::Deadlock => Some("invocation"),
             Self::ClosedLimit => Some("request"),
+            Self::Erasure => Some("erasure"),
             Self::StateWithoutCode => Some("object"),
             Self::FailureRate => Some("failure"),
             Self::Schedule => Some("failed run"),

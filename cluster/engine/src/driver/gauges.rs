@@ -86,6 +86,8 @@ impl Gauges {
             self.metrics.set_follower_lag(id, follower_lag(id, &stats, &reports));
             self.metrics.set_timers_due(id, count_due_timers(view, stats.timers_from, clock::now()));
             self.metrics.set_letters(id, count_dead_letters(view));
+            let erasures = abide_inspect::unfinished_erasures(view).unwrap_or_default();
+            self.metrics.set_erasures(id, erasures.len() as u64);
             let (counts, pending) = self.invocations.entry(id).or_default();
             if stats.leading {
                 counts.refresh(view);

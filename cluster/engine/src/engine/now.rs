@@ -1,6 +1,7 @@
 //! Summarizes current problems and activity across all partitions.
 
 mod deadlocks;
+mod erasures;
 mod failures;
 mod held;
 mod stranded;
@@ -11,12 +12,12 @@ use std::time::Duration;
 
 use abide_api::input::quote;
 use abide_api::{CrowdedMailbox, HandlerNow, Now, ProblemKind, ProblemRow, Severity, Time, Trouble, TroubleKind};
-use abide_inspect::{self as inspect, Affected, Fault, FaultPage, Tally};
+use abide_inspect::{self as inspect, Affected, Fault, FaultPage, Tally, UnfinishedErasure};
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::quota;
 use abide_model::view::{RawView, ReadError, RowKey};
 use abide_sdk::Registry;
-use futures_util::future::{join, join_all, join4};
+use futures_util::future::{join, join_all, join5};
 use tokio::time::{Instant, timeout};
 
 use super::read::PartitionReader;
@@ -43,6 +44,7 @@ struct Survey {
     mailboxes: Vec<CrowdedMailbox>,
     letters: Vec<Fault>,
     schedules: Vec<Fault>,
+    erasures: Vec<UnfinishedErasure>,
 }
 
 /// Finds the problems of the work in a cluster, for `/now`, the log and the metrics.
@@ -71,7 +73,7 @@ impl Overview {
     /// Returns the work in progress and its problems. The admin API adds the problems of the cluster and sorts them.
     pub async fn now(&self) -> Now {
         let ((survey, silent), activity) = join(self.survey_all(), self.activity()).await;
-        let Survey { tally, mut mailboxes, letters, schedules } = survey;
+        let Survey { tally, mut mailboxes, letters, schedules, erasures } = survey;
         let mut now = Now { at: Time(clock::now()), ..Now::default() };
 
         let causes = truncated(&mut now, tally.causes(), ROWS_MAX);
@@ -91,7 +93,8 @@ impl Overview {
         now.mailboxes = truncated(&mut now, mailboxes, QUEUES_MAX);
         now.problems.extend(now.mailboxes.iter().map(mailbox_row));
         let failed = [failures::rates(&activity, now.at), failures::letters(letters), failures::schedules(schedules)];
-        for mut rows in failed.into_iter().chain(self.stranded(&tally.handlers()).await) {
+        let unfinished = erasures::rows(erasures, now.at);
+        for mut rows in failed.into_iter().chain([unfinished]).chain(self.stranded(&tally.handlers()).await) {
             rows.sort_by_key(|row| (row.severity, Reverse(row.count)));
             let rows = truncated(&mut now, rows, ROWS_MAX);
             now.problems.extend(rows);
@@ -131,20 +134,28 @@ impl Overview {
             all.mailboxes.extend(survey.mailboxes);
             all.letters.extend(survey.letters);
             all.schedules.extend(survey.schedules);
+            all.erasures.extend(survey.erasures);
         }
         (all, silent)
     }
 
     async fn survey(&self, partition: PartitionId) -> Option<Survey> {
         let limit = self.router.cluster().wanted().number(&quota::MAILBOX);
-        let (tally, mailboxes, letters, schedules) = join4(
+        let (tally, mailboxes, letters, schedules, erasures) = join5(
             self.tally(partition),
             self.inspect_briefly(partition, move |view| inspect::crowded_mailboxes(view, limit)),
             self.faults(partition, inspect::letter_faults),
             self.faults(partition, inspect::schedule_faults),
+            self.inspect_briefly(partition, inspect::unfinished_erasures),
         )
         .await;
-        Some(Survey { tally: tally?, mailboxes: mailboxes?, letters: letters?, schedules: schedules? })
+        Some(Survey {
+            tally: tally?,
+            mailboxes: mailboxes?,
+            letters: letters?,
+            schedules: schedules?,
+            erasures: erasures?,
+        })
     }
 
     /// Returns `None` if the partition does not respond within [`READ_TIMEOUT`].

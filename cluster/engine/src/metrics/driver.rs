@@ -44,6 +44,7 @@ struct PartitionMetrics {
     timers_due: Gauge,
     outbox: Gauge,
     letters: Gauge,
+    erasures: Gauge,
     mailboxes_crowded: Gauge,
     mailboxes_full: Gauge,
     /// By status, in the order of [`StatusKind::ALL`].
@@ -69,6 +70,7 @@ impl DriverMetrics {
                 mailboxes_crowded: gauge!("abide_mailboxes_crowded", "partition" => partition.clone()),
                 mailboxes_full: gauge!("abide_mailboxes_full", "partition" => partition.clone()),
                 letters: gauge!("abide_dead_letters", "partition" => partition.clone()),
+                erasures: gauge!("abide_erasures_unfinished", "partition" => partition.clone()),
                 invocations: StatusKind::ALL.map(
                     |status| gauge!("abide_invocations", "partition" => partition.clone(), "status" => status.word()),
                 ),
@@ -177,6 +179,7 @@ impl DriverMetrics {
         self.set_pending_age(partition, 0);
         self.set_timers_due(partition, 0);
         self.set_letters(partition, 0);
+        self.set_erasures(partition, 0);
         self.set_invocations(partition, &BTreeMap::new());
     }
 
@@ -210,6 +213,10 @@ impl DriverMetrics {
 
     pub fn set_letters(&self, partition: PartitionId, letters: u64) {
         self.set(partition, |metrics| &metrics.letters, letters);
+    }
+
+    pub fn set_erasures(&self, partition: PartitionId, erasures: u64) {
+        self.set(partition, |metrics| &metrics.erasures, erasures);
     }
 
     pub fn set_invocations(&self, partition: PartitionId, counts: &BTreeMap<StatusKind, u64>) {

@@ -43,6 +43,7 @@ fn row(visit: &Visit, problem: &ProblemRow) -> Markup {
         ProblemKind::Deadlock => "Deadlock",
         ProblemKind::Paused => "Paused",
         ProblemKind::ClosedLimit => "Limit of 0",
+        ProblemKind::Erasure => "Erasing",
         ProblemKind::Version | ProblemKind::StateWithoutCode | ProblemKind::WorkWithoutCode => "No code",
         ProblemKind::FailureRate => "Error rate",
         ProblemKind::Failing => "Failing",
