@@ -61,6 +61,10 @@ async fn refunded_cents(world: &World, name: &str) -> u64 {
 
 async fn assert_erased(world: &World, name: &str, key: &str) {
     world.advance(ANSWER_TIME).await;
+    assert_gone(world, name, key).await;
+}
+
+async fn assert_gone(world: &World, name: &str, key: &str) {
     assert_eq!(world.client().object::<Customer>(name).account().await.unwrap(), None);
     assert_eq!(summary(world, key).await, None);
     assert_eq!(authors(world, key).await, []);
@@ -224,6 +228,28 @@ async fn erasure_removes_one_customer_only(world: World) {
     let key = open(&ada, "ada", "Hello again").await;
     world.advance(ANSWER_TIME).await;
     assert_eq!(authors(&world, &key).await, [Author::Customer, Author::Assistant]);
+}
+
+/// Lost messages let an erasure reach the partition of an answer before that of its ticket.
+#[abide::test(world = server().into_world())]
+async fn erasure_with_lost_messages_leaves_no_answer(world: World) {
+    world.faults().lose_messages(0.3);
+    let mut erased = Vec::new();
+    for number in 0..16 {
+        let name = format!("customer{number}");
+        let client = register(&world, &name).await;
+        let key = open(&client, &name, "Hello").await;
+        client.object::<Customer>(&name).erase().await.unwrap();
+        // A ticket that outlived this call could start an answer that no erasure covers.
+        let refused = client.object::<Ticket>(&key).ask("Are you there?".to_owned()).await.unwrap_err();
+        assert!([404, 410].contains(&refused.code()), "{refused}");
+        erased.push((name, key));
+    }
+    world.faults().lose_messages(0.0);
+    world.advance(ANSWER_TIME).await;
+    for (name, key) in erased {
+        assert_gone(&world, &name, &key).await;
+    }
 }
 
 #[abide::test(world = server().into_world(), crash_at_every_commit)]

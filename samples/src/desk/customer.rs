@@ -4,7 +4,6 @@ use abide::prelude::*;
 use schemars::JsonSchema;
 
 use super::access;
-use super::answer::Answer;
 use super::list::{ALL_TICKETS, ListEntry, TicketList};
 use super::text::{LINE_CHARS_MAX, MESSAGE_CHARS_MAX, checked};
 use super::ticket::{Opening, Ticket};
@@ -81,12 +80,17 @@ impl Customer {
     }
 
     /// Erases the customer with all tickets and answers, including their results, journals and pending messages.
-    fn erase(&mut self, cx: &mut Turn) {
-        let prefix = format!("{}/", cx.key());
+    async fn erase(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
+        // An erasure covers only the messages that its own partition sent before, so each ticket erases its answers.
+        // The flow waits for the tickets, because the erasure of their prefix would drop these calls.
+        for entry in &self.tickets {
+            cx.object::<Ticket>(&entry.ticket).erase().await?;
+        }
         cx.object::<TicketList>(ALL_TICKETS).remove(std::mem::take(&mut self.tickets)).send();
-        cx.erase_prefix::<Ticket>(prefix.clone());
-        cx.erase_prefix::<Answer>(prefix);
+        // The prefix also covers refused requests for tickets that never existed.
+        cx.erase_prefix::<Ticket>(format!("{}/", cx.key()));
         cx.erase();
+        Ok(())
     }
 
     /// Returns nothing before the registration and after an erasure.

@@ -95,7 +95,7 @@ impl Ticket {
     #[handler(private)]
     fn add_answer(&mut self, cx: &mut Turn, answer: FinishedAnswer) {
         let Some(summary) = &mut self.summary else {
-            // The customer was erased while the question or its answer was in flight.
+            // The ticket was erased while this message was in flight, and the message must leave no trace either.
             cx.erase_key::<Answer>(answer.key);
             cx.erase();
             return;
@@ -136,6 +136,13 @@ impl Ticket {
     fn close(&mut self, _cx: &mut Turn) -> Result<(), Terminal> {
         self.summary.as_mut().ok_or_else(no_ticket)?.is_closed = true;
         Ok(())
+    }
+
+    /// Erases the ticket and its answers. The erasure follows the ticket's messages, so it covers questions in flight.
+    #[handler(private)]
+    fn erase(&mut self, cx: &mut Turn) {
+        cx.erase_prefix::<Answer>(format!("{}/", cx.key()));
+        cx.erase();
     }
 
     /// Returns nothing before the ticket is created and after an erasure.
