@@ -183,6 +183,8 @@ pub struct DirectCall {
     /// The leadership that found no earlier copy of the request. Under another one a copy may have been executed
     /// elsewhere, so the request is refused. Absent when there is no other copy.
     pub leadership: Option<u64>,
+    /// Whether the thread only runs `authorize`, and then proposes the request without running it.
+    pub is_logged_first: bool,
     pub responder: Responder,
 }
 

@@ -62,6 +62,9 @@ pub(crate) fn call<P: Port>(env: &Env<P>, service: &BoundService, id: Invocation
         Ok(handler) => handler,
         Err(refusal) => return unresolved(env, service, call, leadership, refusal),
     };
+    if call.is_logged_first {
+        return place(env, id, call, leadership);
+    }
     let ended = run(env, service, handler, state, &TurnRequest::of_invoke(id, &call.invoke));
     let keyed = call.invoke.idempotency_key.is_some();
     match ended {
@@ -138,14 +141,19 @@ pub(crate) fn unresolved<P: Port>(
         target.access = new.access;
         target.form = new.form;
         call.invoke.awakeable_token = new.awakeable_token;
-        env.metrics.calls_queued.increment(1);
-        let job =
-            Job::Propose { body: Body::Invoke(call.invoke), waiter: Some(Waiter { id, responder: call.responder }) };
-        env.submit_or_refuse(HostRequest { partition: call.partition, leadership, job });
+        place(env, id, call, leadership);
     } else {
         env.metrics.calls_refused.increment(1);
         call.refuse(refusal);
     }
+}
+
+/// Proposes the request without running it.
+fn place<P: Port>(env: &Env<P>, id: InvocationId, call: DirectCall, leadership: u64) {
+    env.metrics.calls_queued.increment(1);
+    let DirectCall { partition, invoke, responder, .. } = call;
+    let job = Job::Propose { body: Body::Invoke(invoke), waiter: Some(Waiter { id, responder }) };
+    env.submit_or_refuse(HostRequest { partition, leadership, job });
 }
 
 /// Proposes a failed direct call together with its retry decision. Returns `None` if the proposal was refused.

@@ -203,7 +203,7 @@ impl<P: Port> Activation<P> {
         let target = call.invoke.target.as_ref();
         let (access, form) = target.map_or((Access::Exclusive, Form::Flow), |target| (target.access(), target.form()));
         let keyed = call.invoke.idempotency_key.is_some();
-        if form == Form::Flow || call.invoke.execute_at > 0 {
+        if form == Form::Flow || call.invoke.execute_at > 0 || call.is_logged_first {
             self.place(id, call);
         } else if access == Access::Shared {
             // A recorded read may see only committed turns, because its record would outlive

@@ -385,7 +385,13 @@ fn run_shared_turn(
     let is_workflow = invoke.target.as_ref().is_some_and(|target| target.workflow);
     let loaded = if is_workflow { load::workflow_state(view, &object) } else { load::state(view, &object, false) };
     let (fields, collections) = check_read(partition, loaded)?;
-    let call = Box::new(DirectCall { partition, invoke: Box::new(invoke), leadership: None, responder });
+    let call = Box::new(DirectCall {
+        partition,
+        invoke: Box::new(invoke),
+        leadership: None,
+        is_logged_first: false,
+        responder,
+    });
     host.push(PartitionKey::of(&object.key), HostEvent::Read { call, fields, collections });
     Ok(())
 }

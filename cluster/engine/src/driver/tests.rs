@@ -31,6 +31,16 @@ fn open_driver<S: StateStore>(
     frames: Option<Arc<dyn FrameSender>>,
 ) -> (Driver<MemLog, S>, Host, DriverHandle) {
     let registry = Registry::builder().bind::<Counter>().bind::<Signup>().build();
+    open_driver_with(&registry, state, settings, cluster, frames)
+}
+
+fn open_driver_with<S: StateStore>(
+    registry: &Registry,
+    state: S,
+    settings: DriverSettings,
+    cluster: Cluster,
+    frames: Option<Arc<dyn FrameSender>>,
+) -> (Driver<MemLog, S>, Host, DriverHandle) {
     let (handle, events) = DriverHandle::new(1024);
     let host_settings = HostSettings { partitions: 1, ..HostSettings::default() };
     let host = Host::start(registry.clone(), handle.clone(), host_settings).unwrap();
@@ -45,7 +55,7 @@ fn open_driver<S: StateStore>(
         deployments: None,
     };
     let mut driver =
-        Driver::open_all(MemLog::new(), &Arc::new(state), settings, surroundings, &registry).unwrap().remove(0);
+        Driver::open_all(MemLog::new(), &Arc::new(state), settings, surroundings, registry).unwrap().remove(0);
     driver.lead().unwrap();
     (driver, host, handle)
 }

@@ -231,7 +231,8 @@ impl RequestRouter {
     ) -> Result<(), Refusal> {
         // A turn runs first and enters the log with its result, which saves a commit.
         if form == Form::Turn {
-            let call = DirectCall { partition, invoke: Box::new(invoke), leadership: None, responder };
+            let call =
+                DirectCall { partition, invoke: Box::new(invoke), leadership: None, is_logged_first: false, responder };
             self.0.host.call(call).map_err(|refused| refused.1)
         } else {
             self.0.driver.query(Query::Call { partition, invoke, leadership: None, responder })

@@ -14,6 +14,10 @@
 //! A sender that still waits for its first copy has sent no other, so it starts over with a newer `since`.
 //! A stored result of an earlier request is answered through the log, because a deposed leader may have missed its
 //! purge.
+//!
+//! A retry enters the log before it runs, so that even a turn without effects leaves a result for a late first copy to
+//! find. A retry or duplicate of a turn with `authorize` first goes to its handler thread, which runs only that
+//! function.
 
 use abide_host::{Completion, DirectCall, HostEvent, Refusal, Responder};
 use abide_model::command::{Body, Command, Form, Invoke, Target};
@@ -83,11 +87,14 @@ impl Requests {
         let Err(responder) = self.waiters.join(id, run_caller(&invoke), responder) else { return Ok(()) };
         let may_attach = is_known && is_same_caller(partition, id, &invoke, replicas)?;
         let is_turn = invoke.target.as_ref().map_or(Form::Turn, Target::form) == Form::Turn;
+        let is_logged_first = is_retry || is_known;
         match (recent, start_over) {
             // A second proposal could be applied after the end of the first, and would then run again.
             _ if is_active && may_attach => self.waiters.attach(id, responder),
-            (RecentRequest::NotDone, Some(_)) if is_turn && !is_known => {
-                run_directly(partition, id, invoke, responder, replicas, host);
+            (RecentRequest::NotDone, _) if is_turn && (!is_logged_first || invoke.needs_authorize) => {
+                let leadership = replicas.leadership(partition);
+                let call = DirectCall { partition, invoke: Box::new(invoke), leadership, is_logged_first, responder };
+                pass_to_host(id, call, host);
             }
             (RecentRequest::NotDone, _) => return self.propose_call(partition, invoke, responder, replicas),
             (_, Some(start_over)) => drop(start_over.send(applied)),
@@ -151,20 +158,11 @@ impl Requests {
     }
 }
 
-fn run_directly(
-    partition: PartitionId,
-    id: InvocationId,
-    invoke: Invoke,
-    responder: Responder,
-    replicas: &Replicas<impl StateStore>,
-    host: &mut HostQueue,
-) {
+fn pass_to_host(id: InvocationId, call: DirectCall, host: &mut HostQueue) {
     if !host.handle().has_room(id.partition_key) {
-        let _ = responder.send(Err(Refusal::Overloaded));
+        let _ = call.responder.send(Err(Refusal::Overloaded));
         return;
     }
-    let call =
-        DirectCall { partition, invoke: Box::new(invoke), leadership: replicas.leadership(partition), responder };
     // This queue orders the call after the event that announces the leadership to the handler thread.
     host.push(id.partition_key, HostEvent::Call(Box::new(call)));
 }

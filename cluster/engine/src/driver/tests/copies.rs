@@ -1,5 +1,7 @@
 //! Copies of one request, and handler output from an earlier leadership.
 
+mod authorized;
+
 use abide_host::{Completion, DirectCall, Job, Refusal};
 use abide_model::command::{Access, Control, Form, Invoke, Outcome, Target, Verb};
 use abide_model::table::{Invocations, Table as _};
@@ -101,7 +103,13 @@ impl Steps {
     /// Hands a call to the handler threads.
     fn call_directly(&self, invoke: &Invoke) -> Answer {
         let (responder, answer) = oneshot::channel();
-        let call = DirectCall { partition: P0, invoke: Box::new(invoke.clone()), leadership: None, responder };
+        let call = DirectCall {
+            partition: P0,
+            invoke: Box::new(invoke.clone()),
+            leadership: None,
+            is_logged_first: false,
+            responder,
+        };
         self.host.handle().call(call).unwrap();
         answer
     }
@@ -228,7 +236,8 @@ fn output_of_an_earlier_leadership_is_refused() {
     steps.submit(abide_host::HostRequest { leadership: before, ..order });
 
     let (responder, mut read) = oneshot::channel();
-    let call = DirectCall { partition: P0, invoke: Box::new(add(2)), leadership: None, responder };
+    let call =
+        DirectCall { partition: P0, invoke: Box::new(add(2)), leadership: None, is_logged_first: false, responder };
     let job =
         Job::Answer { activation: abide_model::id::ActivationId(0), outcome: Outcome::default(), call: Box::new(call) };
     steps.submit(abide_host::HostRequest { partition: P0, leadership: before, job });
