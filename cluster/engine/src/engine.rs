@@ -65,6 +65,7 @@ use prost::Message as _;
 use tokio::runtime::Handle;
 
 pub use self::access::Access;
+use self::authorize::ResolvedHandler;
 pub use self::authorize::{Authorizer, Requester};
 pub use self::compaction::{CompactionReport, Compactor};
 pub use self::deployments::{DeploymentChange, DeploymentError, Deployments, NewDeployment, Registered};
@@ -320,9 +321,9 @@ impl Engine {
         }
         let freshness =
             Freshness::of_headers(&request.headers).map_err(|error| EngineError::invalid(error.to_string()))?;
-        let Prepared { id, partition, invoke, form } = self.prepare(request, Delivery::Call)?;
+        let Prepared { id, partition, invoke, form, handler } = self.prepare(request, Delivery::Call)?;
         let receiver = match freshness {
-            _ if Authorizer::intercepts(form, &invoke) => self.0.authorizer.call(partition, form, invoke)?,
+            _ if Authorizer::intercepts(form, &invoke) => self.0.authorizer.call(partition, form, invoke, handler)?,
             Some(freshness) => self.0.router.invoke_read(partition, form, invoke, freshness)?,
             None => self.0.router.invoke(partition, form, invoke)?,
         };
@@ -575,7 +576,7 @@ impl Engine {
             // distinguishes retries of this call from other calls.
             invoke.idempotency_key = Some(format!("{:032x}", random::u128()));
         }
-        Ok(Prepared { id, partition: self.0.router.partition(id), invoke, form })
+        Ok(Prepared { id, partition: self.0.router.partition(id), invoke, form, handler: (executable, index) })
     }
 }
 
@@ -598,6 +599,7 @@ struct Prepared {
     partition: PartitionId,
     invoke: Invoke,
     form: Form,
+    handler: ResolvedHandler,
 }
 
 fn fresh_id(partition_key: PartitionKey) -> InvocationId {

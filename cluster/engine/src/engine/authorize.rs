@@ -3,23 +3,28 @@
 //! The host checks turns, reads and watches itself. For sends, flows, results and signals, this component first sends
 //! it a probe: a read that runs only the `authorize` function. It also withholds stored results from other callers.
 
+use std::sync::Arc;
+
 use abide_api::Identity;
 use abide_host::authorize::HAS_STATE;
 use abide_host::{Completion, Refusal};
-use abide_model::authorization::AccessOperation;
+use abide_model::authorization::{AccessOperation, ResultOwner};
 use abide_model::command::{Access, Form, Invoke, OutcomeKind, Target};
 use abide_model::error::BUILD_TOO_OLD;
 use abide_model::id::{InvocationId, PartitionId, PartitionKey};
 use abide_model::limits::CLAIMS_BYTES_MAX;
 use abide_model::protocol::{Failure, Header, caller};
 use abide_sdk::Registry;
-use abide_sdk::service::Kind;
+use abide_sdk::service::{Executable, Kind};
 use bytes::Bytes;
 
 use super::route::RequestRouter;
 use super::{found, fresh_id};
-use crate::cluster::CodeName;
+use crate::cluster::{Cluster, CodeName};
 use crate::request::{EngineError, Pending, permission};
+
+/// A service and the index of one of its handlers.
+pub(super) type ResolvedHandler = (Arc<dyn Executable>, usize);
 
 /// A caller that is not trusted: a verified one, or a client of an ingress without access control.
 #[derive(Clone, Debug)]
@@ -139,19 +144,27 @@ impl Authorizer {
     }
 
     /// Submits an outside call of a flow, or one that may receive the result of an earlier request.
-    pub(super) fn call(&self, partition: PartitionId, form: Form, invoke: Invoke) -> Result<Pending, Refusal> {
+    pub(super) fn call(
+        &self,
+        partition: PartitionId,
+        form: Form,
+        invoke: Invoke,
+        handler: ResolvedHandler,
+    ) -> Result<Pending, Refusal> {
+        if !invoke.needs_authorize {
+            return self.call_plain(partition, form, invoke, handler);
+        }
         let requester = Requester::of(&invoke);
         let may_share_result = invoke.idempotency_key.is_some();
-        let needs_authorize = invoke.needs_authorize;
         let target = invoke.target.clone();
-        let pending = if needs_authorize && form != Form::Turn {
+        let pending = if form == Form::Turn {
+            self.router.invoke(partition, form, invoke)?
+        } else {
             let authorizer = self.clone();
             Pending::from_future(async move {
                 authorizer.check_before_storing(&invoke).await?;
                 authorizer.router.invoke(partition, form, invoke)?.await.unwrap_or(Err(Refusal::OutcomeUnknown))
             })
-        } else {
-            self.router.invoke(partition, form, invoke)?
         };
         if !may_share_result {
             return Ok(pending);
@@ -159,13 +172,10 @@ impl Authorizer {
         let authorizer = self.clone();
         Ok(Pending::from_future(async move {
             let completion = pending.await.unwrap_or(Err(Refusal::OutcomeUnknown))?;
-            // A leader answers a forwarded duplicate from its tables, without a handler thread.
+            // A forwarded duplicate joins an active invocation without passing a handler thread.
             let is_own = completion.outcome.owner.as_ref().is_some_and(|owner| owner.is_sender_of(&requester.headers));
             let was_checked = is_own && completion.expires_at.is_none();
-            // During a deploy, only the leader may have the function that guards an earlier result.
-            let may_be_guarded =
-                needs_authorize || completion.expires_at.is_some() || completion.outcome.owner.is_some();
-            let permission = match target.filter(|_| may_be_guarded && !was_checked) {
+            let permission = match target.filter(|_| !was_checked) {
                 Some(target) => {
                     let probe = Box::pin(authorizer.probe(&target, &requester, AccessOperation::Invoke));
                     probe.await.map_err(Refusal::after_write)?
@@ -177,10 +187,41 @@ impl Authorizer {
         }))
     }
 
+    /// Submits an outside call with an idempotency key, for a handler that has no function on this node.
+    ///
+    /// Such a call needs no probe, so it keeps only the caller's name and issuer instead of its headers and target.
+    fn call_plain(
+        &self,
+        partition: PartitionId,
+        form: Form,
+        invoke: Invoke,
+        (service, handler): ResolvedHandler,
+    ) -> Result<Pending, Refusal> {
+        let sender = ResultOwner::of(&invoke.headers);
+        let pending = self.router.invoke(partition, form, invoke)?;
+        let cluster = self.router.cluster().clone();
+        Ok(Pending::from_future(async move {
+            let completion = pending.await.unwrap_or(Err(Refusal::OutcomeUnknown))?;
+            let is_sender = |owner: &ResultOwner| {
+                sender.as_ref().is_some_and(|sender| sender.name == owner.name && sender.issuer == owner.issuer)
+            };
+            let other = completion.outcome.owner.as_deref().filter(|owner| !is_sender(owner));
+            // During a deploy, only the leader may have the function that guards an earlier result.
+            if other.is_some() || completion.expires_at.is_some() {
+                let descriptor = service.descriptor();
+                let checked = check_not_elsewhere(&cluster, &descriptor.name, &descriptor.handlers[handler].name);
+                checked.map_err(Refusal::after_write)?;
+            }
+            if other.is_some_and(|owner| owner.is_private) {
+                return Err(foreign_result());
+            }
+            Ok(completion)
+        }))
+    }
+
     /// Refuses a request for a handler that has a function only on other nodes.
     pub(super) fn check_code(&self, target: &Target) -> Result<(), Refusal> {
-        let name = CodeName::Authorize { service: &target.service, handler: &target.handler };
-        if self.router.cluster().is_only_elsewhere(name) { Err(Refusal::code_elsewhere("authorize")) } else { Ok(()) }
+        check_not_elsewhere(self.router.cluster(), &target.service, &target.handler)
     }
 
     /// An older leader would run a probe as a read, and store results without their owner.
@@ -258,12 +299,20 @@ pub(super) fn check_claims(headers: &[Header]) -> Result<(), EngineError> {
     }
 }
 
+fn check_not_elsewhere(cluster: &Cluster, service: &str, handler: &str) -> Result<(), Refusal> {
+    let name = CodeName::Authorize { service, handler };
+    if cluster.is_only_elsewhere(name) { Err(Refusal::code_elsewhere("authorize")) } else { Ok(()) }
+}
+
+fn foreign_result() -> Refusal {
+    Refusal::Invalid(Failure::not_authorized("the result belongs to another caller, and the request did not run again"))
+}
+
 /// Refuses the result of another caller if it depends on that caller, or if the function cannot speak for it.
 fn check_owner(completion: &Completion, requester: &Requester, permission: Permission) -> Result<(), Refusal> {
     let other = completion.outcome.owner.as_ref().filter(|owner| !owner.is_sender_of(&requester.headers));
     if other.is_some_and(|owner| owner.is_private || permission == Permission::OwnResults) {
-        let text = "the result belongs to another caller, and the request did not run again";
-        return Err(Refusal::Invalid(Failure::not_authorized(text)));
+        return Err(foreign_result());
     }
     Ok(())
 }
