@@ -198,10 +198,14 @@ impl Headless {
 
     /// Starts a cluster of one node, which has a meta group.
     pub async fn founded(registry: Registry) -> Self {
+        Self::founded_at(registry, abide_model::codec::features()).await
+    }
+
+    /// Like [`Headless::founded`], for a cluster that stays at the feature level `features`.
+    pub async fn founded_at(registry: Registry, features: u32) -> Self {
         let settings = DriverSettings { meta: true, ..settings(4, 1 << 20) };
         let headless = Self::start_driver(registry, MemLog::new(), MemState::new(), settings, |_| {});
         let engine = &headless.engine;
-        let features = abide_model::codec::features();
         let info = NodeInfo {
             store_uuid: "store".into(),
             address: "localhost:1".into(),
@@ -215,9 +219,7 @@ impl Headless {
             changes.changed().await.unwrap();
         }
         // The driver passes the feature level to the handlers only after it has published the tables.
-        while !headless.host.handle().format().has_code_marks() {
-            tokio::task::yield_now().await;
-        }
+        headless.host.handle().format().set_features(features);
         headless
     }
 

@@ -1,26 +1,31 @@
 //! Restores folders from synthetic snapshots and checks their content and the refusals.
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use abide_model::codec;
 use abide_model::collection::{CollectionHead, CollectionId, CollectionRow, EntryAnswer, ReadEntries};
-use abide_model::command::OutboxMessage;
+use abide_model::command::{
+    Access, Body, Command, FieldChange, Form, Invoke, OutboxMessage, Outcome, StateVersion, Target, Turn,
+};
+use abide_model::erasure::{Erasure, ErasureId, ErasureOrder, KeySelection};
 use abide_model::id::{InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
 use abide_model::protocol::{Code, RawMessage};
 use abide_model::table::{
-    Applied, AppliedRow, Direction, InvocationRow, Invocations, JournalRow, Journals, LogRestore, ObjectRow, Objects,
-    Outbox, RestoredLogRow, RestoredLogs, SequenceRow, Sequences, SettingRow, Settings, Table,
+    ActiveErasures, Applied, AppliedRow, Completions, Direction, InvocationRow, Invocations, JournalRow, Journals,
+    LogRestore, ObjectRow, Objects, Outbox, RestoredLogRow, RestoredLogs, SequenceRow, Sequences, SettingRow, Settings,
+    Table,
 };
 use abide_model::view::View;
-use abide_partition::{Partition, PartitionSettings};
+use abide_partition::{Input, Output, Partition, PartitionSettings};
 use abide_restore::{CopyOrder, Gap, RestoreOrder, copy, open_cluster, restore};
 use abide_snapshot::{MemoryStore, ObjectStore, Repository, SnapshotId, SnapshotKind, SnapshotMeta};
 use abide_storage::{
     DataDir, EntryKind, FjallLog, FjallLogSettings, FjallState, FjallStateSettings, HardState, LogBatch, LogEntry,
-    LogStore, LogWrite, Overlay,
+    LogStore, LogWrite, MemLog, MemState, Overlay, StateStore,
 };
 use bytes::Bytes;
 
@@ -447,4 +452,175 @@ async fn copy_with_later_commits_in_a_lower_term_is_saved() {
     assert!(!save_survivor(&store, LogEnd { term: 5_002, index: 75, commit: 71 }).await);
     assert!(save_survivor(&store, LogEnd { term: 5_002, index: 75, commit: 74 }).await);
     assert_eq!(newest_saved(&store).await, (5_002, 75));
+}
+
+/// The time of all commands in the tests of erasures.
+const NOW: Millis = Millis(1_000_000);
+/// Number of keys to erase. Both partitions get some of them.
+const ERASED_KEYS: u128 = 16;
+
+/// The moment of a snapshot, relative to an erasure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ErasureStage {
+    Before,
+    /// `P0` has begun its share, and its message to `P1` is still in the outbox.
+    During,
+    After,
+}
+
+/// Executes the outputs of a partition, and returns its messages with their receivers.
+fn take_messages<S: StateStore>(partition: &mut Partition<S>) -> Vec<(PartitionId, Body)> {
+    let mut messages = Vec::new();
+    while let Some(output) = partition.poll_output().unwrap() {
+        match output {
+            Output::Persist { .. } => partition.handle(Input::Persisted, NOW).unwrap(),
+            Output::Deliver { to, delivery } => messages.push((to, Body::Deliver(delivery))),
+            Output::Acknowledge { to, ack } => messages.push((to, Body::OutboxAck(ack))),
+            _ => {}
+        }
+    }
+    messages
+}
+
+fn propose<S: StateStore>(partitions: &mut [Partition<S>], to: PartitionId, body: Body) {
+    partitions[to.0 as usize].handle(Input::Propose(Command::new(body)), NOW).unwrap();
+}
+
+/// Delivers messages and fires due timers until none is left.
+fn run_until_idle<S: StateStore>(partitions: &mut [Partition<S>]) {
+    for _ in 0..1_000 {
+        let messages: Vec<_> = partitions.iter_mut().flat_map(take_messages).collect();
+        let has_due_timer = partitions.iter().any(|partition| partition.poll_timeout().is_some_and(|due| due <= NOW));
+        if messages.is_empty() && !has_due_timer {
+            return;
+        }
+        for (to, body) in messages {
+            propose(partitions, to, body);
+        }
+        for partition in &mut *partitions {
+            partition.handle(Input::Wake, NOW).unwrap();
+        }
+    }
+    panic!("the partitions never become idle");
+}
+
+fn elect<S: StateStore>(partitions: &mut [Partition<S>]) {
+    for partition in &mut *partitions {
+        partition.handle(Input::Features(codec::features()), NOW).unwrap();
+        partition.handle(Input::Campaign, NOW).unwrap();
+    }
+    run_until_idle(partitions);
+}
+
+fn row_count<S: StateStore, T: Table>(partition: &Partition<S>) -> usize {
+    let (from, to) = T::whole();
+    let mut count = 0;
+    let scanned = partition.view().scan_bytes::<T>(&from, &to, &mut |_, _| {
+        count += 1;
+        ControlFlow::Continue(())
+    });
+    scanned.unwrap();
+    count
+}
+
+/// Returns a turn that leaves state and a stored result.
+fn first_turn(key: &str, unique: u128) -> Turn {
+    let id = InvocationId { partition_key: PartitionKey::of(key), unique };
+    let id = Bytes::copy_from_slice(&id.to_bytes());
+    let target = Target {
+        service: "Customer".into(),
+        handler: "open".into(),
+        key: Some(key.into()),
+        access: Access::Exclusive.into(),
+        form: Form::Turn.into(),
+        ..Target::default()
+    };
+    let invoke = Invoke {
+        id: id.clone(),
+        target: Some(target),
+        idempotency_key: Some("first".into()),
+        retention_ms: 60_000,
+        ..Invoke::default()
+    };
+    Turn {
+        id,
+        accept: Some(Box::new(invoke)),
+        activation: 1,
+        base: Some(StateVersion::default()),
+        changes: vec![FieldChange { field: "visits".into(), value: Some("1".into()) }],
+        outcome: Some(Outcome::success("1".into())),
+        ..Turn::default()
+    }
+}
+
+/// Returns two partitions at `stage` of an erasure of all their keys.
+fn partitions_at(stage: ErasureStage) -> [Partition<MemState>; 2] {
+    let mut partitions = [P0, P1].map(|id| {
+        let tables = Overlay::new(id.0, Arc::new(MemState::new()));
+        Partition::open(PartitionSettings::single(id, 2), MemLog::new().recover(id.0).unwrap(), tables).unwrap()
+    });
+    elect(&mut partitions);
+    for number in 0..ERASED_KEYS {
+        let key = format!("ada{number}");
+        propose(&mut partitions, PartitionId::of(PartitionKey::of(&key), 2), Body::Turn(first_turn(&key, number + 1)));
+    }
+    run_until_idle(&mut partitions);
+    if stage == ErasureStage::Before {
+        return partitions;
+    }
+    let keys = KeySelection::prefix("Customer", "ada");
+    let start = Some(Erasure { id: ErasureId::new(NOW, 1).to_bytes(), keys, started_by: Bytes::new() });
+    propose(&mut partitions, P0, Body::Erasure(Box::new(ErasureOrder { start, audited: Vec::new() })));
+    if stage == ErasureStage::During {
+        take_messages(&mut partitions[0]);
+        assert_eq!(partitions.each_ref().map(row_count::<_, ActiveErasures>), [1, 0]);
+    } else {
+        run_until_idle(&mut partitions);
+    }
+    partitions
+}
+
+async fn save_at(repository: &Repository, id: PartitionId, stage: ErasureStage) {
+    let exported = partitions_at(stage)[id.0 as usize].export().unwrap().unwrap();
+    let meta = SnapshotMeta {
+        kind: SnapshotKind::Partition,
+        partition: id,
+        index: exported.point.index,
+        term: exported.point.term,
+        log_time: exported.log_time,
+        state_hash: exported.state_hash,
+        node_id: 1,
+        features: codec::features(),
+        created_at: NOW,
+        cut: 0,
+    };
+    let rows = exported.rows.page(None, usize::MAX).unwrap();
+    repository.create(meta, rows.into_iter().map(Ok::<_, std::convert::Infallible>)).await.unwrap();
+}
+
+#[tokio::test]
+async fn restore_undoes_a_later_erasure_and_finishes_a_running_one() {
+    use ErasureStage::{After, Before, During};
+
+    let [first, second] = partitions_at(Before).each_ref().map(row_count::<_, Objects>);
+    assert!(first > 0 && second > 0, "{first} and {second} keys");
+    for (stages, lost_messages, kept) in [
+        ([Before, Before], 0, [first, second]),
+        ([During, During], 0, [0, 0]),
+        ([After, After], 0, [0, 0]),
+        // Mixed snapshots lose the message that erases the keys of `P1`.
+        ([After, Before], 1, [0, second]),
+    ] {
+        let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());
+        save_at(&repository, P0, stages[0]).await;
+        save_at(&repository, P1, stages[1]).await;
+        let report = restore(&repository, &order(folder.path())).await.unwrap();
+        assert_eq!(report.lost(), lost_messages, "{stages:?}");
+        let mut found = Found::open(folder.path());
+        let mut partitions = [P0, P1].map(|id| found.partition(id));
+        elect(&mut partitions);
+        assert_eq!(partitions.each_ref().map(row_count::<_, Objects>), kept, "{stages:?}");
+        assert_eq!(partitions.each_ref().map(row_count::<_, Completions>), kept, "{stages:?}");
+        assert_eq!(partitions.each_ref().map(row_count::<_, ActiveErasures>), [0, 0], "{stages:?}");
+    }
 }

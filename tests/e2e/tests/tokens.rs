@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use e2e::cluster::{Plan, Status};
+use e2e::events::Events;
 use e2e::{Cli, Cluster, Http, Process, Program, Sent, files, report, wait};
 use futures_util::future::join_all;
 use hyper::Method;
@@ -81,6 +82,16 @@ async fn admin_token_file_gives_first_access_and_ends_a_lockout() {
     process.stop();
 }
 
+/// Returns the cookie of a new session of the web UI.
+async fn sign_in(admin: &Http, token: &str) -> String {
+    let answer = admin.post("/ui/sign-in").body(format!("token={token}")).expect().await;
+    answer.header("set-cookie").split(';').next().unwrap().to_owned()
+}
+
+async fn sign_out(admin: &Http, cookie: &str) {
+    assert_eq!(admin.post("/ui/sign-out").header("cookie", cookie).expect().await.status, 303);
+}
+
 #[tokio::test]
 async fn restored_cluster_keeps_its_tokens_and_stays_closed() {
     let mut program = Program::new(app("actors")).env(REQUIRED, "true").env("ABIDE_PARTITIONS", "1");
@@ -89,7 +100,13 @@ async fn restored_cluster_keeps_its_tokens_and_stays_closed() {
     let process = program.start();
     let root = node_token(&program.data());
     let (ci, abide) = (create(&process.admin, &root, "ci").await, cli(&process, &root));
+    let saved_sign_out = sign_in(&process.admin, &ci).await;
+    let lost_sign_out = sign_in(&process.admin, &ci).await;
+    sign_out(&process.admin, &saved_sign_out).await;
     abide.ok("snapshot create");
+    sign_out(&process.admin, &lost_sign_out).await;
+    let open_session = sign_in(&process.admin, &ci).await;
+    let query_token = with(&ci, process.ingress.post("/restate/live/token")).expect().await.field("token");
     process.stop();
     fs::remove_dir_all(program.data()).unwrap();
     abide.ok(&format!("cluster restore --from {store} --data {}", program.data().display()));
@@ -99,6 +116,11 @@ async fn restored_cluster_keeps_its_tokens_and_stays_closed() {
         assert_eq!(status(&process.admin, "/services", token).await, expected);
     }
     assert!(cli(&process, &ci).ok("audit --name admin-n1").to_string().contains("/tokens"));
+    for (cookie, expected) in [(&open_session, 200), (&saved_sign_out, 401), (&lost_sign_out, 200)] {
+        assert_eq!(process.admin.get("/ui/cluster").header("cookie", cookie).expect().await.status, expected);
+    }
+    let watch = format!("/Counter/c/get?access_token={}", query_token.as_str().unwrap());
+    assert_eq!(Events::open(process.ingress.get(&watch)).await.next::<i64>().await, Some(0));
     process.stop();
 }
 

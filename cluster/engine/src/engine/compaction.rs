@@ -172,3 +172,6 @@ impl Compactor {
 fn applied_index(view: &dyn RawView) -> Result<u64, ReadError> {
     Ok(view.get::<Applied>(&())?.map_or(0, |applied| applied.index))
 }
+
+#[cfg(test)]
+mod tests;

@@ -2,6 +2,7 @@
 
 use abide_access::SignInMethod;
 use abide_model::access::{AccessAction, InstallToken, TokenRow, USER_SIGN_OUTS_MAX};
+use abide_model::codec;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
@@ -36,7 +37,11 @@ fn config() -> Config {
 }
 
 async fn cluster() -> TestApi {
-    let api = TestApi::with_config(Headless::founded(fixtures::registry()).await, &config());
+    cluster_at(codec::features()).await
+}
+
+async fn cluster_at(level: u32) -> TestApi {
+    let api = TestApi::with_config(Headless::founded_at(fixtures::registry(), level).await, &config());
     let row = TokenRow { hash: vec![1; 32], ..TokenRow::default() };
     let install = InstallToken { node: 1, row, session_key: vec![2; 32] };
     api.engine.access().order(AccessAction::Install(install)).await.unwrap();
@@ -110,6 +115,21 @@ async fn session_outlives_its_jwt_only_after_a_sign_in_through_the_provider() {
     // An open page or a bulk order holds the session without a cookie.
     access.sign_out(session.id).await.unwrap();
     assert_eq!(access.resume(&session).await.unwrap_err().status, 401);
+}
+
+#[tokio::test]
+async fn session_below_level_13_ends_with_its_jwt_and_signs_out_on_one_node() {
+    let api = cluster_at(codec::LEVEL_12.into()).await;
+    let [first, second] = [(); 2].map(|()| AdminPort::new(&api, &config()));
+    let jwt = sign(&json!({}));
+    let identity = first.access.authenticate(Some(&jwt)).await.unwrap().unwrap();
+    let id = first.access.new_session_id(&identity);
+    let expired = first.access.jwt_session(id, &sign(&json!({"exp": 1})), &identity, SignInMethod::Provider).unwrap();
+    assert_eq!(first.access.resume(&expired).await.unwrap_err().status, 401);
+
+    let cookie = first.sign_in(&jwt).await;
+    assert_eq!(first.send("POST", "/ui/sign-out", &cookie, String::new()).await.status(), 303);
+    assert_eq!([first.status("/ui/audit", &cookie).await, second.status("/ui/audit", &cookie).await], [401, 200]);
 }
 
 #[tokio::test]

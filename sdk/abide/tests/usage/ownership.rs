@@ -1,6 +1,7 @@
 //! The option `authorize`, claims, and results that belong to their caller.
 
 mod changes;
+mod forwarding;
 mod results;
 
 use std::fmt::Debug;
