@@ -164,7 +164,7 @@ async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<No
         overlay_bytes: world.plan.overlay_bytes,
         checkpoint_interval: world.plan.checkpoint_interval,
         tail_bytes: world.plan.tail_bytes,
-        election_ticks: election_ticks(node),
+        election_ticks: election_ticks(place),
         bounds: world.bounds(),
         ..in_place_settings(*partitions, *retention, boot)
     };
@@ -225,10 +225,10 @@ async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<No
 }
 
 /// Returns a fixed timeout, because raft-rs would draw from a range with its own random source. It differs between
-/// nodes to avoid endless split votes.
-fn election_ticks(node: NodeId) -> (usize, usize) {
+/// machines to avoid endless split votes. Node numbers would collide, because they grow with each lost disk.
+fn election_ticks(place: usize) -> (usize, usize) {
     let (least, most) = ELECTION_TICKS;
-    let ticks = least + node.0 as usize % (most - least);
+    let ticks = least + (place + 1) % (most - least);
     (ticks, ticks)
 }
 
