@@ -1,5 +1,6 @@
 //! Completes a bucket's settings from the AWS environment variables and profile.
 
+use abide_model::text;
 use aws_config::{
     SdkConfig, environment::EnvironmentVariableRegionProvider, meta::region::ProvideRegion as _,
     profile::ProfileFileRegionProvider,
@@ -19,6 +20,10 @@ pub(super) async fn load(
     credentials: S3Credentials,
 ) -> Result<(SdkConfig, Option<String>), String> {
     let http = http_client(settings, &credentials);
+    let credentials = match credentials {
+        S3Credentials::Chain => decoded_credentials(|name| std::env::var(name).ok()).unwrap_or(S3Credentials::Chain),
+        fixed @ S3Credentials::Static { .. } => fixed,
+    };
     let loader = || {
         let loader = aws_config::defaults(BehaviorVersion::latest()).http_client(http.clone());
         match credentials.clone() {
@@ -46,13 +51,24 @@ pub(super) async fn load(
     Ok((config, None))
 }
 
+/// Returns the credentials of the variables without quotes and comments, which the SDK would take for part of a key.
+fn decoded_credentials(read: impl Fn(&str) -> Option<String>) -> Option<S3Credentials> {
+    let decoded = |name| text::variable(&read(name)?);
+    Some(S3Credentials::Static {
+        access_key_id: decoded("AWS_ACCESS_KEY_ID")?,
+        secret_access_key: decoded("AWS_SECRET_ACCESS_KEY")?,
+        session_token: decoded("AWS_SESSION_TOKEN"),
+    })
+}
+
 async fn configured_region(settings: &S3Settings) -> Option<Region> {
     if let Some(region) = &settings.region {
         return Some(Region::new(region.clone()));
     }
-    match EnvironmentVariableRegionProvider::new().region().await {
-        Some(region) if !region.as_ref().is_empty() => Some(region),
-        _ => ProfileFileRegionProvider::new().region().await,
+    let variable = EnvironmentVariableRegionProvider::new().region().await;
+    match variable.and_then(|region| text::variable(region.as_ref())) {
+        Some(region) => Some(Region::new(region)),
+        None => ProfileFileRegionProvider::new().region().await,
     }
 }
 
@@ -60,8 +76,9 @@ async fn configured_region(settings: &S3Settings) -> Option<Region> {
 fn configured_endpoint(settings: &S3Settings, config: &SdkConfig) -> Result<Option<String>, String> {
     let key = ServiceConfigKey::builder().service_id("S3").env("AWS_ENDPOINT_URL").profile("endpoint_url").build();
     let key = key.expect("all fields of the key are set");
-    let endpoint = config.service_config().and_then(|services| services.load_config(key)).filter(|url| !url.is_empty());
-    let endpoint = endpoint.or_else(|| config.endpoint_url().map(str::to_owned));
+    let endpoint = config.service_config().and_then(|services| services.load_config(key));
+    let endpoint = endpoint.as_deref().and_then(text::variable);
+    let endpoint = endpoint.or_else(|| config.endpoint_url().and_then(text::variable));
     let completed = S3Settings { endpoint, ..settings.clone() };
     completed.check().map_err(|reason| {
         format!(
@@ -80,4 +97,25 @@ fn http_client(settings: &S3Settings, credentials: &S3Credentials) -> SharedHttp
         return builder.build_http();
     }
     builder.tls_provider(tls::Provider::Rustls(CryptoMode::Ring)).build_https()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_in_variables_lose_quotes_and_comments() {
+        let read = |name: &str| match name {
+            "AWS_ACCESS_KEY_ID" => Some("id # for backups\r".to_owned()),
+            "AWS_SECRET_ACCESS_KEY" => Some("\"a/b+c\"".to_owned()),
+            _ => Some(String::new()),
+        };
+        let expected = S3Credentials::Static {
+            access_key_id: "id".into(),
+            secret_access_key: "a/b+c".into(),
+            session_token: None,
+        };
+        assert_eq!(decoded_credentials(read), Some(expected));
+        assert_eq!(decoded_credentials(|name| read(name).filter(|_| name == "AWS_ACCESS_KEY_ID")), None);
+    }
 }
