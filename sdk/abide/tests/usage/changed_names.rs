@@ -1,6 +1,6 @@
 //! Releases that change names, arguments and versions, or that add and remove types.
 
 mod arguments;
-mod nodes;
+pub(crate) mod nodes;
 mod renames;
 mod versions;

@@ -2,9 +2,10 @@
 
 use abide::prelude::*;
 use abide::testing::{OperatorOrder, World};
-use abide::{Limit, Log, Map, Registry};
+use abide::{Limit, Log, Map, Registry, Server};
 use futures_util::future::join_all;
 
+use crate::changed_names::nodes::{admin, start};
 use crate::rolling::{NODES, Trio};
 use crate::{SECOND, assert_fails};
 
@@ -263,4 +264,71 @@ fn erasure_continues_through_a_failover_and_reaches_every_replica() {
             assert_eq!(client.object::<Ticket>(key).add().await.unwrap(), 1);
         }
     });
+}
+
+/// `Ticket` after a rename.
+#[object(was = "Ticket")]
+struct Case {
+    count: u32,
+}
+
+#[handlers]
+impl Case {
+    fn forget(&mut self, cx: &mut Turn) {
+        cx.erase();
+        cx.erase_key::<Case>("key");
+        cx.erase_prefix::<Case>("pre");
+    }
+}
+
+#[abide::test(bind(Ticket))]
+async fn erasure_of_a_renamed_type_removes_the_data_under_its_first_name(world: World) {
+    let keys = ["own", "key", "prefix", "operator", "other"];
+    for key in keys {
+        world.client().object::<Ticket>(key).add().await.unwrap();
+    }
+    world.deploy(World::builder().bind::<Case>()).await;
+    world.client().object::<Case>("own").forget().await.unwrap();
+    world.erase::<Case>("operator").await.unwrap();
+    world.advance(SECOND).await;
+    assert_eq!(keys.map(|key| world.state::<Case>(key).count), [0, 0, 0, 0, 1]);
+
+    // `Case` does not declare the collection.
+    world.deploy(World::builder().bind::<Ticket>()).await;
+    for key in keys {
+        let notes = world.client().object::<Ticket>(key).notes().await.unwrap();
+        assert_eq!(notes.is_empty(), key != "other", "{key}");
+    }
+}
+
+#[abide::test(bind(Ticket))]
+async fn erasure_of_an_unbound_type_removes_its_state_and_messages(world: World) {
+    let keys = ["handler", "operator", "other"];
+    for key in keys {
+        let ticket = world.client().object::<Ticket>(key);
+        ticket.add().await.unwrap();
+        ticket.add().send_after(HOUR).await.unwrap();
+    }
+    world.deploy(World::builder().bind::<Desk>()).await;
+    world.client().service::<Desk>().forget("hand".to_owned()).await.unwrap();
+    world.erase::<Ticket>("operator").await.unwrap();
+    world.deploy(World::builder().bind::<Ticket>()).await;
+    world.advance(2 * HOUR).await;
+    assert_eq!(keys.map(|key| world.state::<Ticket>(key).count), [0, 0, 2]);
+}
+
+#[tokio::test]
+async fn second_compaction_at_once_succeeds_or_names_the_first() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path(), Server::builder().bind::<Ticket>()).await;
+    let ticket = node.client().object::<Ticket>("ada");
+    ticket.add().await.unwrap();
+    let mut responses = join_all((0..2).map(|_| admin(&node, "POST /cluster/compact"))).await;
+    responses.sort_by_key(|response| response.status);
+    assert_eq!(responses[0].status, 200, "{}", responses[0].body);
+    // The first rewrite may end before the second one begins.
+    let (status, body) = (responses[1].status, responses[1].body.to_string());
+    assert!(status == 200 || (status == 503 && body.contains("already running")), "{status}: {body}");
+    assert_eq!(ticket.add().await.unwrap(), 2);
+    node.stop().await;
 }

@@ -223,6 +223,23 @@ async fn lost_access_stops_delayed_work_but_not_a_begun_flow(world: World) {
 }
 
 #[abide::test(bind(Ticket))]
+async fn backlog_of_refused_sends_ends_and_frees_the_key(world: World) {
+    let ada = ticket(&world, "ada");
+    ada.open().await.unwrap();
+    let mut ids = Vec::new();
+    for _ in 0..1_000 {
+        ids.push(ada.note("late".into()).send_after(MINUTE * 5).await.unwrap().id);
+    }
+    assign(&world, "bob").await;
+    world.advance(MINUTE * 10).await;
+    assert!(world.unfinished().is_empty());
+    for id in [ids[0], ids[999]] {
+        assert_fails(world.client().invocation(id).attach::<u64>().await, REFUSED);
+    }
+    assert_eq!(ticket(&world, "bob").note("first".into()).await.unwrap(), 1);
+}
+
+#[abide::test(bind(Ticket))]
 async fn restart_by_an_operator_is_checked_as_the_original_caller(world: World) {
     ticket(&world, "ada").open().await.unwrap();
     let id = ticket(&world, "ada").hold().send().await.unwrap().id;

@@ -2,9 +2,11 @@
 
 use std::sync::{Arc, Mutex};
 
+use abide::Registry;
 use abide::prelude::*;
 use abide::testing::{OperatorOrder, OrderDeployment, World};
 
+use crate::rolling::Trio;
 use crate::{SECOND, assert_fails};
 
 const HOUR: Duration = Duration::from_secs(60 * 60);
@@ -145,4 +147,37 @@ fn cancel_and_resume_end_the_wait() {
         });
         assert_eq!(executions, expected);
     }
+}
+
+#[test]
+fn deploy_keeps_the_wait() {
+    let executions = run(async |world| {
+        let id = world.client().service::<Caller>().once("3600".to_owned()).send().await.unwrap().id;
+        world.advance(HOUR / 2).await;
+        let due = world.invocation(id).unwrap().summary.next_retry_at;
+        assert!(due.is_some());
+        // The provider of the new build is not busy.
+        let deployed = Arc::new(Mutex::new("a".to_owned()));
+        let shared = Arc::clone(&deployed);
+        world.deploy(World::builder().bind_with(move || Caller { executions: Arc::clone(&shared) })).await;
+        world.advance(HOUR / 4).await;
+        assert_eq!(world.invocation(id).unwrap().summary.next_retry_at, due);
+
+        world.client().invocation(id).attach::<()>().await.unwrap();
+        assert_eq!(world.elapsed().as_secs(), 3600);
+        assert_eq!(*deployed.lock().unwrap(), "aa");
+    });
+    assert_eq!(executions, "a");
+}
+
+#[test]
+fn why_during_the_wait_names_the_retry_and_its_failure() {
+    let registry = Registry::builder().bind_with(|| Caller { executions: Arc::default() }).build();
+    Trio::run(registry, async |trio| {
+        let client = trio.client(0).await;
+        let id = client.service::<Caller>().once("3600".to_owned()).send().await.unwrap().id;
+        trio.advance(5 * SECOND).await;
+        let why = format!("{:?}", trio.engine(0).await.inspection().why(id).await);
+        assert!(why.contains("Retry {") && why.contains("busy"), "{why}");
+    });
 }

@@ -1,5 +1,6 @@
 //! The routes and headers that web pages rely on.
 
+mod counters;
 mod headers;
 mod query_token;
 mod sharing;

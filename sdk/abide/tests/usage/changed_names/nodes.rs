@@ -12,10 +12,10 @@ use tokio::time::{sleep, timeout};
 use super::renames::{new, old};
 use crate::SECOND;
 
-struct Response {
-    status: u16,
+pub(crate) struct Response {
+    pub(crate) status: u16,
     head: String,
-    body: Value,
+    pub(crate) body: Value,
 }
 
 async fn request(addr: SocketAddr, line: &str, body: &str) -> Response {
@@ -32,7 +32,7 @@ async fn request(addr: SocketAddr, line: &str, body: &str) -> Response {
     Response { status, head: head.to_owned(), body: serde_json::from_str(body).unwrap_or_default() }
 }
 
-async fn admin(node: &Running, line: &str) -> Response {
+pub(crate) async fn admin(node: &Running, line: &str) -> Response {
     request(node.admin(), line, "").await
 }
 
@@ -50,7 +50,7 @@ fn config(data: &Path) -> Config {
     config
 }
 
-async fn start(data: &Path, server: ServerBuilder) -> Running {
+pub(crate) async fn start(data: &Path, server: ServerBuilder) -> Running {
     server.config(config(data)).start().await.unwrap()
 }
 
@@ -116,6 +116,47 @@ async fn removed_type_is_reported_and_its_state_can_be_deleted() {
     assert_eq!(unchecked.status, 404);
     assert_eq!(admin(&node, "DELETE /services/Basket/state/ann").await.body["applied"], true);
     assert_eq!(admin(&node, "GET /services/Basket/keys").await.status, 404);
+    node.stop().await;
+}
+
+/// Erases a key as an operator, and returns the counts of the finished erasure.
+async fn erase(node: &Running, service: &str, key: &str) -> Value {
+    let body = json!({ "service": service, "key": key }).to_string();
+    let mut erasure = request(node.admin(), "POST /erasures", &body).await.body;
+    while erasure["finished_at"].is_null() {
+        let id = erasure["id"].as_str().unwrap_or_else(|| panic!("{service}: {erasure}"));
+        let line = format!("GET /erasures/{id}");
+        sleep(SECOND / 20).await;
+        erasure = admin(node, &line).await.body;
+    }
+    erasure["removed"].take()
+}
+
+#[tokio::test]
+async fn operator_erases_a_renamed_type_under_each_of_its_names() {
+    let dir = tempfile::tempdir().unwrap();
+    fill(dir.path()).await;
+    let node = start(dir.path(), Server::builder().bind::<new::Cart>()).await;
+    for service in ["Cart", "Trolley", "Basket"] {
+        assert_eq!(erase(&node, service, "ann").await["objects"], 1, "{service}");
+        assert_eq!(admin(&node, "GET /deadletters").await.body["deadletters"], json!([]));
+        assert_eq!(request(node.ingress(), "POST /Cart/ann/put", "\"new\"").await.body, json!(["new"]), "{service}");
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn operator_erases_a_removed_type_under_its_stored_name_only() {
+    let dir = tempfile::tempdir().unwrap();
+    fill(dir.path()).await;
+    let node = start(dir.path(), Server::builder().bind::<old::Shopping>()).await;
+    // Only the removed code knew the later name.
+    let later = request(node.admin(), "POST /erasures", r#"{"service":"Cart","key":"ann"}"#).await;
+    assert_eq!(later.status, 404);
+    erase(&node, "Basket", "bob").await;
+    assert_eq!(erase(&node, "Basket", "ann").await["objects"], 1);
+    assert_eq!(admin(&node, "GET /deadletters").await.body["deadletters"], json!([]));
+    assert_eq!(admin(&node, "GET /invocations?filter=status%3Dscheduled").await.body["invocations"], json!([]));
     node.stop().await;
 }
 

@@ -150,3 +150,28 @@ fn stranger_is_refused_if_either_node_has_the_function() {
         assert_eq!(ada.note("x".into()).await.unwrap(), 2);
     });
 }
+
+#[test]
+fn redrive_by_an_operator_is_checked_as_the_original_caller() {
+    Trio::run(protected(), async |trio| {
+        let client = trio.client(0).await;
+        let engine = trio.engine(0).await;
+        let trusted = client.object::<Ticket>("1");
+        let ada = client.acting_as("ada", &[]).unwrap().object::<Ticket>("1");
+        ada.open().await.unwrap();
+        ada.note("late".into()).send_after(SECOND * 2).await.unwrap();
+        trusted.assign("bob".into()).await.unwrap();
+        trio.advance(SECOND * 3).await;
+
+        for (owner, notes) in [("bob", 0), ("ada", 1)] {
+            trusted.assign(owner.into()).await.unwrap();
+            let letters = engine.inspection().letters(None, 10, None).await.unwrap().items;
+            assert_eq!(letters.len(), 1, "{owner}");
+            let answer = engine.redrive(&letters[0].at).await.unwrap();
+            assert!(matches!(answer, OrderAnswer::Created(_)), "{answer:?}");
+            trio.advance(SECOND).await;
+            assert_eq!(trusted.count().await.unwrap(), notes, "{owner}");
+        }
+        assert!(engine.inspection().letters(None, 10, None).await.unwrap().items.is_empty());
+    });
+}

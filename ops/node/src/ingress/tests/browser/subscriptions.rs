@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use abide_model::command::{FieldChange, StateEdit};
+use abide_model::id::ObjectId;
 use abide_model::quota::QuotaSubject;
 
 use super::*;
@@ -230,4 +232,21 @@ async fn idle_response_sends_heartbeats() {
     for _ in 0..2 {
         assert_eq!(events.next_or_heartbeat().await.unwrap().name, "heartbeat");
     }
+}
+
+#[tokio::test]
+async fn edit_by_an_operator_ends_the_subscriptions_that_lose_access() {
+    let site = Site::restricted().await;
+    site.change("a/add", r#""first""#).await;
+    let bearer = format!("Bearer {}", site.ingress.token("ann", "invoke", json!({})).await);
+    let list = json!([{ "id": "watch", "watch": "/Board/a/count" }, { "id": "stream", "stream": "/Board/a/notes" }]);
+    let mut events = site.subscribe(&[("authorization", bearer.as_str())], list).await;
+    assert!(events.by_id(2).await.values().all(|event| event.name != "error"));
+
+    let change = FieldChange { field: "banned".into(), value: Some(r#""ann""#.into()) };
+    let edit = StateEdit { changes: vec![change], ..StateEdit::default() };
+    let object = ObjectId { service: "Board".into(), key: "a".into() };
+    let _pending = site.ingress.node.engine.edit(object, &edit).unwrap();
+    let ended = events.by_id(2).await;
+    assert!(ended.values().all(|event| event.data["status"] == 403), "{ended:?}");
 }
