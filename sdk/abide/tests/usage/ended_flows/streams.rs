@@ -1,12 +1,13 @@
 //! Streaming flows that fail, are stopped or run again.
 
-use abide::Log;
 use abide::prelude::*;
 use abide::testing::{OperatorOrder, World};
+use abide::{Log, Registry};
 
 use self::Event::{Discard, Note, Word};
 use super::{failure_of, restart};
 use crate::SECOND;
+use crate::rolling::Trio;
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 enum Event {
@@ -104,6 +105,23 @@ async fn restarts_of_a_streaming_flow_mark_the_earlier_output(world: World) {
     world.advance(SECOND).await;
     let expected = [Word(0), Word(1), Discard(2), Word(0), Word(1), Discard(2), Word(0), Word(1), Word(2)];
     assert_eq!(events(&world, "a").await, expected);
+}
+
+#[test]
+fn redrive_of_a_streaming_flow_marks_the_earlier_output() {
+    Trio::run(Registry::builder().bind::<Chat>().build(), async |trio| {
+        let client = trio.client(0).await;
+        let engine = trio.engine(0).await;
+        let chat = client.object::<Chat>("a");
+        chat.answer().send().await.unwrap();
+        trio.advance(SECOND).await;
+        chat.repair().await.unwrap();
+        let letters = engine.inspection().letters(None, 10, None).await.unwrap().items;
+        engine.redrive(&letters[0].at).await.unwrap();
+        trio.advance(SECOND).await;
+        let expected = [Word(0), Word(1), Discard(2), Word(0), Word(1), Word(2)];
+        assert_eq!(chat.events(0).await.unwrap().entries, expected);
+    });
 }
 
 #[abide::test(bind(Chat))]
