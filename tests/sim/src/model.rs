@@ -19,6 +19,7 @@ mod restart;
 mod schedule;
 mod timer;
 mod turn;
+mod waiters;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -72,6 +73,8 @@ pub(crate) struct PartitionModel {
     kept: BTreeMap<InvocationId, ResultModel>,
     promises: BTreeMap<(ObjectId, String), PromiseModel>,
     limits: BTreeMap<LimitId, LimitModel>,
+    /// The due time and the first invocation of each portion of waiters that a leader has yet to wake.
+    wakes: BTreeSet<(u64, InvocationId)>,
     /// The log time of the last command that removed expired rows.
     swept_at: u64,
     pub(crate) letters: BTreeMap<(String, u64), LetterRow>,
@@ -224,7 +227,7 @@ impl PartitionModel {
                     self.release_holding(id);
                     self.start(id);
                 }
-                self.wake_waiters();
+                self.wake_first_waiters();
             }
             Some(Body::Invoke(invoke)) => self.accept(&invoke),
             Some(Body::Turn(turn)) => return self.turn(turn),

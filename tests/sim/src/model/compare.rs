@@ -259,9 +259,6 @@ fn objects<V: View>(view: &V, part: &PartitionModel) -> Check<BTreeMap<ObjectId,
     Ok(rows)
 }
 
-/// The pause between two portions of woken waiters, in ms.
-const WAKE_PAUSE_MS: u64 = 100;
-
 /// Checks the expiry index. A state's entry may be earlier than its expiry, as recorded in its row.
 fn expiries<V: View>(view: &V, part: &PartitionModel, rows: &BTreeMap<ObjectId, ObjectRow>) -> Check {
     let mut expected = Vec::new();
@@ -285,16 +282,13 @@ fn expiries<V: View>(view: &V, part: &PartitionModel, rows: &BTreeMap<ObjectId, 
             at(*due, Expiry::Permit(Box::new(id.clone()), *number));
         }
     }
+    for (due, first) in &part.wakes {
+        at(*due, Expiry::Waiters(*first));
+    }
     expected.sort_unstable();
     let mut found: Vec<_> = all::<Expiries, V>(view)?.into_iter().map(|(key, _)| key).collect();
-    // The model does not follow the portions in which a new leader wakes the waiters for permits.
-    for key in found.iter().filter(|key| matches!(key.what, Expiry::Waiters(_))) {
-        check(key.due.0 <= part.log_time + WAKE_PAUSE_MS, Invariant::I20Expiry, || {
-            format!("p{}: {key:?} is due too long after {}", part.number, part.log_time)
-        })?;
-    }
     // The comparison of collections has checked the entries.
-    found.retain(|key| !matches!(key.what, Expiry::Entries(_) | Expiry::Waiters(_)));
+    found.retain(|key| !matches!(key.what, Expiry::Entries(_)));
     same(Invariant::I20Expiry, part, "expiries", &found, &expected)
 }
 

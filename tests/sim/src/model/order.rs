@@ -135,6 +135,7 @@ impl PartitionModel {
             .copied()
             .collect();
         let full = due.len() == TIMERS_PER_COMMAND_MAX;
+        let waiters = if full { Vec::new() } else { self.take_due_waiters() };
         for timer in due {
             self.timers.remove(&timer);
             let Timer { due: at, kind, owner: id, completion } = timer;
@@ -150,6 +151,9 @@ impl PartitionModel {
                 (SCHEDULE, _) => self.schedule_due(id, at),
                 _ => {}
             }
+        }
+        for portion in waiters {
+            self.wake_portion(portion);
         }
         if !full {
             self.forget_due();

@@ -84,16 +84,6 @@ impl PartitionModel {
         }
     }
 
-    /// Starts the suspended flows that wait for a permit. The workload has fewer than the machine wakes at once.
-    pub(super) fn wake_waiters(&mut self) {
-        let waiting = self.invocations.iter().filter(|(_, inv)| {
-            matches!(inv.status, ModelStatus::Suspended(_)) && inv.claims.iter().any(|claim| !claim.granted)
-        });
-        for id in waiting.map(|(id, _)| *id).collect::<Vec<_>>() {
-            self.start(id);
-        }
-    }
-
     pub(super) fn release_step(&mut self, id: InvocationId, release: StepRelease) {
         if release.is_unused {
             self.counts.count("unpolled steps");
