@@ -272,7 +272,11 @@ async fn replace_predecessors(engine: &Engine, node: NodeId, join: &Join) -> Res
     };
     tokio::time::timeout(LISTING_TIMEOUT, listed).await.map_err(|_| Refusal::NotLeader)??;
     let members = replace::members_at(cluster, &join.address, &join.store_uuid);
-    for dead in members.into_iter().filter(|member| *member < node && !cluster.is_alive(*member)) {
+    for dead in members.into_iter().filter(|member| *member < node) {
+        // A node that was paused reads the last reports of a lost machine late. The joining node asks again.
+        if cluster.is_alive(dead) {
+            return Err(Refusal::NotLeader);
+        }
         tracing::warn!(%node, %dead, address = join.address, "an empty node replaces the dead member at its address");
         meta(engine, replace::order(&cluster.wanted(), dead)).await.map_err(refusal_of)?;
     }
