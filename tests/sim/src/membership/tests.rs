@@ -62,3 +62,17 @@ fn node_with_lost_disks_is_ready_once_it_has_all_votes() {
         until("the lost member is removed", || state(cluster, 3) == Some(NodeState::Removed)).await;
     });
 }
+
+/// The paused node reads the join first, and then the last reports of the lost member.
+#[test]
+fn join_through_a_paused_node_replaces_the_lost_member() {
+    for pause in [1_000, 2_200, 3_500].map(Duration::from_millis) {
+        with_three_nodes(async |cluster| {
+            cluster.pause(1, pause);
+            sleep(pause / 2).await;
+            cluster.replace_disks(0, false);
+            cluster.start(0);
+            until("the lost member is removed", || state(cluster, 1) == Some(NodeState::Removed)).await;
+        });
+    }
+}
