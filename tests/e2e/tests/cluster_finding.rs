@@ -10,10 +10,25 @@ use crate::app;
 
 const KEYS: u64 = 24;
 
+/// Waits until the last node has its share of the replicas. A node drops the recent calls of a replica that moves away.
+async fn wait_balanced(cluster: &Cluster) {
+    until("all nodes have equal shares", || async {
+        let status = cluster.status().await;
+        let groups: Vec<_> = status.partitions.iter().filter(|it| it.id != "meta").map(|it| &it.members).collect();
+        let votes_of = |node: &str| groups.iter().filter(|it| it.voters.iter().any(|voter| voter == node)).count();
+        let mut shares: Vec<_> = status.nodes.iter().map(|node| votes_of(&node.id)).collect();
+        shares.sort_unstable();
+        let is_moving = groups.iter().any(|it| !it.learners.is_empty() || !it.outgoing.is_empty());
+        if !is_moving && shares[shares.len() - 1] <= shares[0] + 1 { Ok(()) } else { Err(shares) }
+    })
+    .await;
+}
+
 /// With four nodes and three replicas, each node lacks some partitions.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lists_history_and_idempotency_keys_span_all_nodes() {
     let mut cluster = Cluster::start(app("register"), 4).await;
+    wait_balanced(&cluster).await;
     let (admin, ingress) = (&cluster.node(0).admin, &cluster.node(0).ingress);
     for key in 0..KEYS {
         ingress.json(&format!("/Register/{key}/increment"), 1).key("kept").ok::<Value>().await;
