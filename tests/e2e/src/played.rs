@@ -130,7 +130,10 @@ impl Attempt {
                 }
             }
             match timeout(PATIENCE, self.body.frame()).await.expect("the node said nothing") {
-                Some(frame) => self.read.extend(frame.expect("the request broke off").into_data().unwrap_or_default()),
+                Some(frame) => {
+                    let data = frame.expect("the request broke off").into_data().unwrap_or_default();
+                    self.read.extend_from_slice(&data);
+                }
                 None => return None,
             }
         }
@@ -169,7 +172,7 @@ impl Attempt {
         whole.put_u16(code);
         whole.put_u16(0);
         whole.put_u32(payload.len().try_into().expect("a small message"));
-        whole.extend(payload);
+        whole.extend_from_slice(&payload);
         self.say_bytes(whole.freeze());
     }
 
@@ -229,7 +232,7 @@ pub fn message(fields: &[(u32, Field<'_>)]) -> Bytes {
             Field::Number(number) => put_varint(&mut bytes, *number),
             Field::Text(_) | Field::Bytes(_) => {
                 put_varint(&mut bytes, content.len() as u64);
-                bytes.extend(content);
+                bytes.extend_from_slice(content);
             }
         }
     }
