@@ -46,3 +46,6 @@ has 'credentials: { name: "scraper", key: token }' full
 has 'serverName: abide.prod.svc' full --namespace prod
 has 'set podMonitor.tokenSecret' full --set podMonitor.tokenSecret=
 has 'add Prometheus to networkPolicy.adminFrom' plain --set podMonitor.enabled=true
+
+documented_values() { sed -n '/^podMonitor:/,/^```/p' ops/manual/src/operate/monitoring.md | sed '$d'; }
+documented_values | has 'kind: PodMonitor' plain --set auth.required=true --values -

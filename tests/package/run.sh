@@ -11,6 +11,7 @@ shellcheck -x ops/package/*.sh ops/package/debian/p* tests/package/*.sh
 bash tests/package/chart.sh
 docker-compose --file ops/package/compose.yaml config --quiet
 promtool check config ops/package/prometheus.yaml
+sed -n '/^rule_files:/,/^```/p' ops/manual/src/operate/monitoring.md | sed '$d' | promtool check config --syntax-only /dev/stdin
 
 ops/package/build.sh --binary "$binary" --out "$packages"
 for test in debian image rolling; do

@@ -1,5 +1,7 @@
 //! Generates the manual's list of commands and flags from the clap definitions.
 
+mod examples;
+
 use std::fmt::Write as _;
 
 use clap::{Arg, Command, CommandFactory};

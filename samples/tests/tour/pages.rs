@@ -1,4 +1,4 @@
-//! Follows four guides of the manual against the tour program.
+//! Follows four guides of the manual against the tour program, and other pages against their samples.
 //!
 //! | block | check |
 //! |---|---|
@@ -13,7 +13,17 @@ use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
-const START: &str = "cargo run -p samples --bin tour -- --data tour-data";
+const START: &str = "cargo run -p samples --bin ";
+const PROGRAMS: [(&str, &str); 8] = [
+    ("bank", env!("CARGO_BIN_EXE_bank")),
+    ("chat", env!("CARGO_BIN_EXE_chat")),
+    ("checkout", env!("CARGO_BIN_EXE_checkout")),
+    ("greeter", env!("CARGO_BIN_EXE_greeter")),
+    ("reminders", env!("CARGO_BIN_EXE_reminders")),
+    ("signup", env!("CARGO_BIN_EXE_signup")),
+    ("tour", env!("CARGO_BIN_EXE_tour")),
+    ("trouble", env!("CARGO_BIN_EXE_trouble")),
+];
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// A background command. Dropping it kills the process.
@@ -44,10 +54,16 @@ struct Terminal {
     job: Option<Job>,
     node: Option<Job>,
     addresses: Vec<(&'static str, String)>,
+    variables: Vec<(String, String)>,
     folder: tempfile::TempDir,
 }
 
 impl Terminal {
+    fn new() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        Self { job: None, node: None, addresses: Vec::new(), variables: Vec::new(), folder }
+    }
+
     fn localize(&self, text: &str) -> String {
         self.addresses.iter().fold(text.to_owned(), |text, (shown, actual)| text.replace(shown, actual))
     }
@@ -56,15 +72,17 @@ impl Terminal {
         let path = format!("{}/.bin:{}", node_modules().display(), std::env::var("PATH").unwrap());
         let mut command = Command::new("bash");
         command.arg("-c").arg(self.localize(line)).current_dir(&self.folder).env("PATH", path);
+        command.envs(self.variables.clone());
         command
     }
 
-    fn start_node(&mut self) {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_tour"));
-        command.args(["--data", "tour-data"]).current_dir(&self.folder);
-        command.envs(["ABIDE_INGRESS", "ABIDE_ADMIN", "ABIDE_PEER"].map(|name| (name, "127.0.0.1:0")));
+    fn start_node(&mut self, sample: &str, flags: &str) {
+        let (_, program) = PROGRAMS.into_iter().find(|(name, _)| *name == sample).unwrap();
+        let mut command = Command::new(program);
+        command.args(flags.split(' ')).current_dir(&self.folder);
+        command.envs(["ABIDE_INGRESS", "ABIDE_ADMIN", "ABIDE_PEER", "CHAT_PAGE"].map(|name| (name, "127.0.0.1:0")));
         let node = self.node.insert(Job::start(command, self.folder.path().join("node.out")));
-        wait_for(START, "…Try:…", || node.output());
+        wait_for(sample, "…curl…", || node.output());
         let output = node.output();
         let address = |name| output.lines().find(|line| line.starts_with(name)).unwrap().rsplit('/').next().unwrap();
         self.addresses =
@@ -74,8 +92,13 @@ impl Terminal {
     fn run(&mut self, line: &str) {
         let (line, expected) =
             line.split_once("  # ").map_or((line, "…"), |(line, comment)| (line.trim_end(), comment));
-        if line == START {
-            self.start_node();
+        if let Some(rest) = line.strip_prefix(START) {
+            let (sample, flags) = rest.split_once(" -- ").unwrap();
+            self.start_node(sample, flags);
+        } else if let Some((name, _)) = line.split_once("=$(").filter(|(name, _)| !name.contains(' ')) {
+            let output = self.shell(&format!("{line}; printf %s \"${name}\"")).output().unwrap();
+            assert!(!output.stdout.is_empty(), "`{line}`: {output:?}");
+            self.variables.push((name.to_owned(), String::from_utf8(output.stdout).unwrap()));
         } else if line == "kill %%" {
             self.job.take().unwrap();
         } else if let Some(package) = line.strip_prefix("npm install ") {
@@ -87,8 +110,10 @@ impl Terminal {
             wait_for(line, "true", || (!job.output().is_empty()).to_string());
             self.job = Some(job);
         } else {
+            // Without an expected output, only the status can reveal a refused request.
+            let script = if expected == "…" { line.replace("curl ", "curl --fail ") } else { line.to_owned() };
             let print = || {
-                let output = self.shell(line).output().unwrap();
+                let output = self.shell(&script).output().unwrap();
                 assert!(output.status.success(), "`{line}`: {output:?}");
                 String::from_utf8(output.stdout).unwrap()
             };
@@ -140,7 +165,7 @@ fn follow(page: &str) {
         return eprintln!("{page}: SKIPPED; `ops/ci/sdks.sh` installs Node.js");
     }
     let compiled = words(&(read(format!("src/tour/{page}.rs")) + &read("tests/tour/main.rs".into())));
-    let mut terminal = Terminal { job: None, node: None, addresses: Vec::new(), folder: tempfile::tempdir().unwrap() };
+    let mut terminal = Terminal::new();
     let pieces: Vec<_> = text.split("```").collect();
     for [before, block] in pieces.as_chunks().0 {
         match block.split_once('\n').unwrap() {
@@ -155,6 +180,10 @@ fn follow(page: &str) {
         }
     }
     assert!(terminal.node.is_some(), "the page does not start the program");
+}
+
+fn shell_blocks(text: &str) -> impl Iterator<Item = &str> {
+    text.split("```sh\n").skip(1).map(|rest| rest.split_once("```").unwrap().0)
 }
 
 #[test]
@@ -181,4 +210,32 @@ fn streams_page_runs_as_written() {
 #[test]
 fn limits_page_runs_as_written() {
     follow("limits");
+}
+
+#[test]
+fn samples_page_runs_as_written() {
+    let page = include_str!("../../../ops/manual/src/start/samples.md");
+    for section in page.split("\n## ").filter(|section| section.contains("\ncurl ")) {
+        let mut terminal = Terminal::new();
+        // The commands for a cluster need fixed ports.
+        for line in shell_blocks(section).filter(|block| !block.contains("--join")).flat_map(str::lines) {
+            terminal.run(line);
+        }
+        assert!(terminal.node.is_some(), "this section starts no program: {section}");
+    }
+}
+
+#[test]
+fn bank_requests_on_other_pages_succeed() {
+    let mut terminal = Terminal::new();
+    terminal.start_node("bank", "--data bank-data");
+    for page in [
+        include_str!("../../../README.md"),
+        include_str!("../../../ops/manual/src/reference/ingress.md"),
+        include_str!("../../../ops/manual/src/reference/restate.md"),
+    ] {
+        for line in shell_blocks(page).flat_map(str::lines).filter(|line| line.starts_with("curl ")) {
+            terminal.run(&line.replace("127.0.0.1", "localhost"));
+        }
+    }
 }

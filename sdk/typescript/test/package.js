@@ -108,12 +108,12 @@ test("packed_package_in_an_empty_project", { timeout: TIMEOUT_MS }, async (t) =>
       });
       await writeFile(join(project, `${service}.d.ts`), astToString(types));
     }
-    const sources = ["main.ts", "types.ts"];
+    const sources = ["main.ts", "page.tsx", "types.ts"];
     for (const name of sources) {
       const source = await readFile(join(PACKAGE, "test/consumer", name), "utf8");
       await writeFile(join(project, name), source.replace("http://localhost:8080", tour.ingress));
     }
-    const options = ["--strict", "--target", "es2022", "--module", "nodenext", "--skipDefaultLibCheck"];
+    const options = ["--strict", "--target", "es2022", "--module", "nodenext", "--jsx", "preserve", "--skipDefaultLibCheck"];
     await run(project, join(PACKAGE, "node_modules/.bin/tsc"), ...options, ...sources);
     assert.equal(await run(project, process.execPath, "main.js"), EXPECTED_OUTPUT);
   });

@@ -43,6 +43,17 @@ async fn assert_filled(admin: &Http) {
     until_rows(admin, "SELECT count(*), sum(balance) FROM state_Account", json!([[12, 78]])).await;
 }
 
+/// Returns the queries on the manual's page: its SQL blocks, and the quoted queries of its commands.
+fn documented_queries() -> Vec<&'static str> {
+    let page = include_str!("../../../ops/manual/src/reference/sql.md");
+    let mut queries = Vec::new();
+    for (start, end) in [("```sql\n", "```"), ("\nabide sql \"", "\""), ("--json '{\"query\": \"", "\"")] {
+        assert!(page.contains(start), "no query follows {start:?}");
+        queries.extend(page.split(start).skip(1).map(|rest| rest.split_once(end).unwrap().0));
+    }
+    queries
+}
+
 #[tokio::test]
 async fn tables_show_stored_data() {
     let mut program = Program::new(BANK);
@@ -86,6 +97,10 @@ async fn tables_show_stored_data() {
         .unwrap()
     {
         assert!(rows(admin, &format!("SELECT * FROM {}", table[0])).await.is_array());
+    }
+    for text in documented_queries() {
+        let table: QueryTable = query(admin, text).ok().await;
+        assert_eq!(table.error.map(|error| error.message), None, "{text}");
     }
     assert_eq!(cli.ok("sql --read stale SELECT(max(balance))FROM\"state_Account\"")["rows"], json!([[12]]));
     assert_eq!(cli.run("sql SELEC").code, 2);

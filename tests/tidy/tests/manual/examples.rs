@@ -1,9 +1,12 @@
-//! Checks that a test compiles every Rust example.
+//! Checks that a test compiles every Rust example, and checks the syntax of other examples.
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::process::Command;
 
-use super::{Page, assert_no_faults, join};
+use serde_json::{Deserializer, Value};
+
+use super::{Block, Page, assert_no_faults, join};
 use crate::repository::{metadata, read, root};
 
 /// The text of each source file of the packages `samples` and `abide`, by its path.
@@ -90,6 +93,36 @@ fn block_without_compiled_source_is_reported() {
     assert!(is_reported("{{#include ../../../../samples/tests/deploys.rs:gat}}"));
     assert!(is_reported("{{#include ../../../../samples/services/rust/src/main.rs}}"));
     assert!(is_reported("cx.sleep_forever();"));
+}
+
+fn syntax_error(block: &Block<'_>) -> Option<String> {
+    match block.language {
+        "sh" => {
+            // With `-n`, bash parses the commands and runs none.
+            let output = Command::new("bash").args(["-n", "-c", block.code]).output().unwrap();
+            (!output.status.success()).then(|| String::from_utf8_lossy(&output.stderr).into_owned())
+        }
+        "json" => {
+            let mut values = Deserializer::from_str(block.code).into_iter::<Value>();
+            values.find_map(Result::err).map(|error| error.to_string())
+        }
+        "ts" | "tsx" if !block.code.contains("/sdk/typescript/test/consumer/") => {
+            Some("include TypeScript from sdk/typescript/test/consumer, where a test compiles it".to_owned())
+        }
+        _ => None,
+    }
+}
+
+#[test]
+fn every_block_has_valid_syntax() {
+    assert_no_faults("invalid examples", |page| page.blocks().filter_map(|block| syntax_error(&block)).collect());
+}
+
+#[test]
+fn block_with_invalid_syntax_is_reported() {
+    for (language, code) in [("sh", "echo 'open"), ("json", "{}\n[1,]"), ("ts", "let = ;")] {
+        assert!(syntax_error(&Block { language, code }).is_some(), "{code}");
+    }
 }
 
 #[test]
