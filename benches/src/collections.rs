@@ -1,8 +1,8 @@
 //! Compares the CPU time per call and the memory of an activation for maps of several sizes.
 //!
-//! Each size has its own node. The nodes take turns under the load, so a change of the machine's speed affects all sizes alike.
-//! Checkpoints and compactions run long after the writes that cause them. Their time is therefore summed over the whole run, and
-//! divided among the writes.
+//! Each size has its own node. The nodes take turns under the load, so a change of the machine's speed affects all
+//! sizes alike. Checkpoints and compactions run long after the writes that cause them. Their time is therefore summed
+//! over the whole run, and divided among the writes.
 
 mod filled;
 mod round;

@@ -1,7 +1,7 @@
 //! Measures the CPU time of a call by thread, and compares two builds.
 //!
-//! The same build costs up to three times as much on another machine, and a tenth more a minute later. Both builds therefore keep
-//! their nodes running and take turns under the load. Each ratio is the median over these pairs.
+//! The same build costs up to three times as much on another machine, and a tenth more a minute later. Both builds
+//! therefore keep their nodes running and take turns under the load. Each ratio is the median over these pairs.
 
 mod ceiling;
 mod table;
@@ -103,7 +103,8 @@ pub fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Loads the clusters in turn. The order changes in each round, so that background work of one run falls on both builds alike.
+/// Loads the clusters in turn. The order changes in each round, so that background work of one run falls on both builds
+/// alike.
 fn alternate(clusters: &[Nodes], load: CostLoad, callers: usize, args: &Args) -> anyhow::Result<Vec<Vec<Report>>> {
     let (target, keys) = match load {
         CostLoad::Flow => ("three", KEYS),

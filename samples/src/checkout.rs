@@ -13,7 +13,8 @@ pub use order::{Cart, CheckoutError, Confirmation, Line, Order, Status};
 pub use payments::{Charge, PaymentError, Payments, Receipt};
 pub use stock::{Delivery, Levels, Reservation, Stock, StockError};
 
-/// Returns the sample's bindings. The provider records its payments in `book`, and declines charges above `limit` cents.
+/// Returns the sample's bindings. The provider records its payments in `book`, and declines charges above `limit`
+/// cents.
 #[must_use]
 pub fn server(book: PathBuf, limit: u64) -> ServerBuilder {
     Server::builder().bind::<Stock>().bind::<Order>().bind_with(move || Payments::new(book.clone(), limit))

@@ -295,7 +295,8 @@ pub struct InvocationDetails {
 impl InvocationDetails {
     /// Returns the time of the first cancellation request.
     ///
-    /// The invocation has not stopped until it is completed. It may be running a step or its compensation, or no node may have its code.
+    /// The invocation has not stopped until it is completed. It may be running a step or its compensation, or no node
+    /// may have its code.
     #[must_use]
     pub fn asked_to_stop(&self) -> Option<Time> {
         let asks = |entry: &&JournalEntry| entry.kind == "Signal" && entry.signal == Some(Signal::Number(1));

@@ -54,7 +54,8 @@ pub fn filter_value(value: &str) -> String {
     format!("\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
-/// Returns the filter for the text of a search box. Conditions stay as they are, and all other words become one `search`.
+/// Returns the filter for the text of a search box. Conditions stay as they are, and all other words become one
+/// `search`.
 ///
 /// ```
 /// use abide_api::search_filter;

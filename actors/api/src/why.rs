@@ -237,7 +237,8 @@ impl Why {
         why
     }
 
-    /// Describes the chain, or returns an empty string if it has no links. `due` formats times, as in `at 18:02` or `in 4s`.
+    /// Describes the chain, or returns an empty string if it has no links. `due` formats times, as in `at 18:02` or
+    /// `in 4s`.
     #[must_use]
     pub fn sentence(&self, due: impl Fn(Time) -> String) -> String {
         let mut out = String::new();

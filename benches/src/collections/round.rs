@@ -21,7 +21,8 @@ pub(super) enum MapCall {
 pub(super) struct RoundShape {
     pub(super) calls: u64,
     pub(super) callers: u16,
-    /// Inserts between two checks of the map's size. All sizes pause equally often, because a pause makes batches smaller.
+    /// Inserts between two checks of the map's size. All sizes pause equally often, because a pause makes batches
+    /// smaller.
     pub(super) burst: u64,
     pub(super) seed: u64,
 }

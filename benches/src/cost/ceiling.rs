@@ -1,7 +1,7 @@
 //! Predicts the rate of three nodes with 32 processors each, from the CPU time per call on this machine.
 //!
-//! A kind of thread is saturated at `threads ÷ time per call`. The prediction assumes an even load, batches as large as the
-//! measured ones, and no further cost from contention.
+//! A kind of thread is saturated at `threads ÷ time per call`. The prediction assumes an even load, batches as large as
+//! the measured ones, and no further cost from contention.
 
 use super::table::{BUILDS, markdown};
 use super::{CostRow, THREADS, median, thread_costs};
@@ -12,8 +12,8 @@ const SCALED: [f64; THREADS.len()] = [8.0, 4.0, 4.0, 16.0, 16.0, 1.0, 2.0];
 /// The same for a build with one driver.
 const SINGLE: [f64; THREADS.len()] = [1.0, 1.0, 1.0, 16.0, 16.0, 1.0, 2.0];
 
-/// Returns the calls per second that each kind of thread allows, and last those that all processors allow. `costs` are per node,
-/// and `sync_us` is the time per call in which one driver waits for its own syncs.
+/// Returns the calls per second that each kind of thread allows, and last those that all processors allow. `costs` are
+/// per node, and `sync_us` is the time per call in which one driver waits for its own syncs.
 fn limits(mut costs: [f64; THREADS.len()], sync_us: f64, scales: bool) -> Vec<f64> {
     let total: f64 = costs.iter().sum();
     // A driver that shares the log also waits for the sync in flight.
@@ -22,7 +22,8 @@ fn limits(mut costs: [f64; THREADS.len()], sync_us: f64, scales: bool) -> Vec<f6
     threads.iter().zip(costs).map(|(threads, us)| 1e6 * threads / us).chain([1e6 * PROCESSORS / total]).collect()
 }
 
-/// `scales` says for each build whether it can run several drivers. `sync_us` is the duration of a sync on the idle disk.
+/// `scales` says for each build whether it can run several drivers. `sync_us` is the duration of a sync on the idle
+/// disk.
 pub(super) fn table(row: &CostRow, scales: &[bool], sync_us: f64) -> String {
     let mut head = vec!["build"];
     head.extend(THREADS.map(|(kind, _)| kind));

@@ -23,8 +23,8 @@ fn cpu_us(run: &Report) -> f64 {
     run.threads_us_per_op.values().sum()
 }
 
-/// Lists the cost of a call in µs, summed over all nodes, and the rate that the busiest kind of thread allows with one thread
-/// per node.
+/// Lists the cost of a call in µs, summed over all nodes, and the rate that the busiest kind of thread allows with one
+/// thread per node.
 pub(super) fn threads(rows: &[CostRow]) -> String {
     let mut head = vec!["load", "nodes", "callers", "build", "/s", "p50 ms", "CPU µs"];
     head.extend(THREADS.map(|(kind, _)| kind));

@@ -54,8 +54,8 @@ pub struct Config {
     /// Number of partitions, 1 to 1023. It cannot change once the data folder exists. If it is not set, an existing
     /// folder keeps its number, and a new cluster gets 8, or 32 with at least 8 `processors`.
     ///
-    /// Fewer partitions are faster on one driver, and more spread better over drivers and nodes. Eight cost about a tenth of the
-    /// flow throughput of a single partition. Idle partitions cost almost nothing.
+    /// Fewer partitions are faster on one driver, and more spread better over drivers and nodes. Eight cost about a
+    /// tenth of the flow throughput of a single partition. Idle partitions cost almost nothing.
     pub partitions: u32,
     /// The listener for client requests.
     pub ingress: Ingress,
@@ -79,8 +79,8 @@ pub struct Config {
     pub retry: Retry,
     /// Services in other processes.
     pub deployments: Deployments,
-    /// Environment variables that have the settings prefix but match no setting. They may be unrelated or misspelled, so the node
-    /// warns at startup.
+    /// Environment variables that have the settings prefix but match no setting. They may be unrelated or misspelled,
+    /// so the node warns at startup.
     #[serde(skip)]
     pub ignored: Vec<Fault>,
 }
@@ -167,8 +167,8 @@ pub struct Peer {
     pub advertise: String,
     /// Mutual TLS between nodes: `off`, `allow` (while migrating) or `require`.
     pub tls: Tls,
-    /// Folder that contains `ca.pem`, `node.pem` and `node-key.pem`, or else `ca.crt`, `tls.crt` and `tls.key`. Unused if
-    /// `peer.tls` is `off`.
+    /// Folder that contains `ca.pem`, `node.pem` and `node-key.pem`, or else `ca.crt`, `tls.crt` and `tls.key`. Unused
+    /// if `peer.tls` is `off`.
     pub certs: PathBuf,
     /// Whether `peer.addr` may be reachable from other machines without requiring TLS.
     pub allow_plain_remote: bool,
@@ -230,8 +230,8 @@ pub struct Limits {
     pub outstanding: u32,
     /// Maximum number of flows with a running attempt. Further flows wait in the log.
     pub flows: u32,
-    /// Memory for sorting and counting invocations, about 200 bytes each. It is used only while operators list them. Without
-    /// enough of it, such lists read the tables and are slow.
+    /// Memory for sorting and counting invocations, about 200 bytes each. It is used only while operators list them.
+    /// Without enough of it, such lists read the tables and are slow.
     pub list_index: ByteSize,
 }
 
@@ -289,8 +289,8 @@ pub struct Retention {
     /// Memory for inspecting recently completed flows whose journals are not stored, across all partitions. Flows with
     /// failures stay longer. 0 turns this off.
     pub recent: ByteSize,
-    /// Memory for the latest failures and a sample of the successes of `fn` handlers, with the first KiB of their inputs and
-    /// results. 0 turns this off.
+    /// Memory for the latest failures and a sample of the successes of `fn` handlers, with the first KiB of their
+    /// inputs and results. 0 turns this off.
     pub recent_calls: ByteSize,
     /// Time to keep the result, state and promises of a workflow after its run completes.
     #[serde(with = "units::duration")]
@@ -298,8 +298,9 @@ pub struct Retention {
     pub workflow: Duration,
 }
 
-/// Settings for services in other processes. A node that serves only its own machine may connect to any deployment. Other nodes
-/// connect only where these settings allow, because a registration could otherwise make the node call internal services.
+/// Settings for services in other processes. A node that serves only its own machine may connect to any deployment.
+/// Other nodes connect only where these settings allow, because a registration could otherwise make the node call
+/// internal services.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Deployments {

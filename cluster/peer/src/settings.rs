@@ -103,7 +103,8 @@ impl TlsFiles {
         Self { ca: dir.join("ca.pem"), certificate: dir.join("node.pem"), key: dir.join("node-key.pem") }
     }
 
-    /// Like [`TlsFiles::in_dir`], but uses the names of a Kubernetes TLS Secret if the folder has only such a certificate.
+    /// Like [`TlsFiles::in_dir`], but uses the names of a Kubernetes TLS Secret if the folder has only such a
+    /// certificate.
     #[must_use]
     pub fn find_in(dir: &std::path::Path) -> Self {
         let own = Self::in_dir(dir);

@@ -67,8 +67,8 @@ pub(crate) fn nodes(
     if displaces_voter && keeps_placement { holders } else { nodes }
 }
 
-/// Returns whether `nodes` has only the group's three voters. A rebuild of one would then leave two, with no gain in the end. The
-/// voters stay while the placement names `holders`, until a lost holder returns or another node joins.
+/// Returns whether `nodes` has only the group's three voters. A rebuild of one would then leave two, with no gain in
+/// the end. The voters stay while the placement names `holders`, until a lost holder returns or another node joins.
 fn must_wait_for_node(group: &GroupSeen, holders: &BTreeSet<NodeId>, nodes: &BTreeSet<NodeId>) -> bool {
     let voters: BTreeSet<NodeId> = group.voters.iter().map(|voter| voter.node).collect();
     holders.len() >= TOLERANT_VOTERS_MIN && voters.len() == TOLERANT_VOTERS_MIN && voters == *nodes

@@ -209,7 +209,8 @@ async fn newest_except(
     }
 }
 
-/// Returns whether `stored` is a later state than `copy`, whose node knew the entries up to `committed` to be committed.
+/// Returns whether `stored` is a later state than `copy`, whose node knew the entries up to `committed` to be
+/// committed.
 fn supersedes(stored: &SnapshotMeta, copy: &SnapshotMeta, committed: u64) -> bool {
     // Terms can fall when a restore keeps the cluster id, so committed entries count before them.
     let continues_stored = committed >= stored.index && copy.index > stored.index;

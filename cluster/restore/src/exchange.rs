@@ -1,18 +1,18 @@
 //! Reconciles message numbers between partitions that were saved at different times.
 //!
 //! Messages from one partition to another are numbered. The sender stores the last number it assigned (`sent`) and the
-//! unacknowledged messages (from `kept` on). The receiver stores the last number it accepted (`taken`). A running cluster
-//! maintains `kept - 1 <= taken <= sent`, but snapshots from different times may not:
+//! unacknowledged messages (from `kept` on). The receiver stores the last number it accepted (`taken`). A running
+//! cluster maintains `kept - 1 <= taken <= sent`, but snapshots from different times may not:
 //!
-//! * The receiver is older, `taken < kept - 1`. The sender has dropped messages that the restored receiver never accepted.
-//!   They are **lost**. The receiver skips them, because they would block all later messages forever.
-//! * The sender is older, `taken > sent`. The receiver has accepted messages that the restored sender never sent, and their
-//!   effects stay. New messages get higher numbers, or the receiver would drop them as duplicates. The sender may repeat
-//!   its lost work, so an effect may happen **twice**.
+//! * The receiver is older, `taken < kept - 1`. The sender has dropped messages that the restored receiver never
+//!   accepted. They are **lost**. The receiver skips them, because they would block all later messages forever.
+//! * The sender is older, `taken > sent`. The receiver has accepted messages that the restored sender never sent, and
+//!   their effects stay. New messages get higher numbers, or the receiver would drop them as duplicates. The sender may
+//!   repeat its lost work, so an effect may happen **twice**.
 //! * The numbers match. Messages in flight are resent and accepted once.
 //!
-//! Both ends can therefore always continue. Both kinds of mismatch are counted, and two zeros mean that the snapshots are
-//! consistent.
+//! Both ends can therefore always continue. Both kinds of mismatch are counted, and two zeros mean that the snapshots
+//! are consistent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;

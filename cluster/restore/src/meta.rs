@@ -101,8 +101,8 @@ pub(crate) async fn carry_over<S: StateStore>(
     Ok(carried)
 }
 
-/// Returns a position after all stored snapshots. The term grows too, or an offline copy of the old cluster would replace
-/// the new cluster's snapshots.
+/// Returns a position after all stored snapshots. The term grows too, or an offline copy of the old cluster would
+/// replace the new cluster's snapshots.
 async fn start_after_snapshots(repository: &Repository) -> Result<LogPosition, RestoreError> {
     let mut candidates = Candidates::of(repository, PartitionId::META, None).await?;
     let index = START.index.max(candidates.highest());

@@ -18,7 +18,8 @@ pub async fn clusters(store: &dyn ObjectStore) -> Result<Vec<String>, RestoreErr
 /// The snapshots of `cluster`, or of the only cluster there is.
 ///
 /// # Errors
-/// [`RestoreError::WhichCluster`] if the store has no cluster, or has several and `cluster` is `None`. Also any store error.
+/// [`RestoreError::WhichCluster`] if the store has no cluster, or has several and `cluster` is `None`. Also any store
+/// error.
 pub async fn open_cluster(store: Arc<dyn ObjectStore>, cluster: Option<&str>) -> Result<Repository, RestoreError> {
     let id = match cluster {
         Some(id) => id.to_owned(),
@@ -54,7 +55,8 @@ async fn describe_choices(store: &Arc<dyn ObjectStore>, ids: &[String]) -> Resul
     Ok(choices.collect::<Vec<_>>().join(", "))
 }
 
-/// Returns the time of the newest snapshot of the first partition that has one. A cluster saves its partitions together.
+/// Returns the time of the newest snapshot of the first partition that has one. A cluster saves its partitions
+/// together.
 async fn last_saved(repository: &Repository) -> Result<Option<Millis>, RestoreError> {
     for partition in (0..repository.cluster().partitions).map(PartitionId) {
         if let Some((_, manifest)) = Candidates::of(repository, partition, None).await?.next().await? {

@@ -12,8 +12,8 @@ use crate::rewrite::update;
 
 /// Removes the active runs that no partition has from the schedules of `partition`.
 ///
-/// The end of such a run would never arrive, so a schedule that skips overlapping runs would never run again. A run that
-/// is still in an outbox is removed too, and may overlap with the next one.
+/// The end of such a run would never arrive, so a schedule that skips overlapping runs would never run again. A run
+/// that is still in an outbox is removed too, and may overlap with the next one.
 pub(crate) fn forget_lost_runs<S: StateStore>(
     store: &Arc<S>,
     partition: PartitionId,

@@ -162,7 +162,8 @@ async fn restored_folder_belongs_to_founding_node() {
 #[tokio::test]
 async fn mismatched_sequences_are_reconciled() {
     let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());
-    // p0 has had 5 of its 9 messages acknowledged, p1 is from when it had taken 2; p1 is from before it sent the last 3.
+    // 5 of the 9 messages of p0 were acknowledged. The snapshot of p1 has received only 2 of them.
+    // It also predates the last 3 messages that p1 sent.
     let waiting = (6..=9).map(|seq| row::<Outbox>(&(P1, seq), &OutboxMessage::default()));
     let mut rows: Rows = waiting.collect();
     rows.extend([sequences(Direction::Sent, P1, 9), sequences(Direction::Taken, P1, 8)]);

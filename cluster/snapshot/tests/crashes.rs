@@ -1,5 +1,5 @@
-//! Interrupts creations and collections at every step, also with concurrent writers. The newest snapshot stays readable,
-//! the pointer never moves back, and leftovers are collected later.
+//! Interrupts creations and collections at every step, also with concurrent writers. The newest snapshot stays
+//! readable, the pointer never moves back, and leftovers are collected later.
 
 use std::{
     collections::BTreeSet,

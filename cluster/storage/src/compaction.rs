@@ -52,7 +52,8 @@ pub enum CompactionProgress {
 
 /// Removes every row that was deleted or overwritten before its first step from the files of one store.
 ///
-/// The store stays in use meanwhile, and a crash loses no data. The compaction keeps the store open until it is dropped.
+/// The store stays in use meanwhile, and a crash loses no data. The compaction keeps the store open until it is
+/// dropped.
 pub struct Compaction {
     store: &'static str,
     dir: PathBuf,

@@ -38,7 +38,8 @@ pub(super) fn serve_second_port(node: &RouterContext, address: Option<SocketAddr
     Ok(address)
 }
 
-/// Stays on loopback, because this port has no TLS even if the ingress has. Further nodes on one machine get a free port.
+/// Stays on loopback, because this port has no TLS even if the ingress has. Further nodes on one machine get a free
+/// port.
 fn bind_default(ingress: IpAddr) -> io::Result<TcpListener> {
     let ip = if ingress.is_loopback() { ingress } else { Ipv4Addr::LOCALHOST.into() };
     TcpListener::bind((ip, DEFAULT_PORT)).or_else(|_| TcpListener::bind((ip, 0)))

@@ -141,8 +141,8 @@
 //! name, and `#[handler(require = "billing")]` restricts a handler to a role or claim. Handlers, schedules and the
 //! in-process client are trusted, so `require` does not restrict them.
 //!
-//! `#[object(authorize = f)]` decides per object: `f` sees the state and an [`AccessRequest`] before a request is stored
-//! or a result is returned.
+//! `#[object(authorize = f)]` decides per object: `f` sees the state and an [`AccessRequest`] before a request is
+//! stored or a result is returned.
 //!
 //! # Features
 //!

@@ -1,4 +1,5 @@
-//! Logs to standard error. The filter is the first of these that is set: the cluster setting `log_level`, `admin.log_filter`, `RUST_LOG`.
+//! Logs to standard error. The filter is the first of these that is set: the cluster setting `log_level`,
+//! `admin.log_filter`, `RUST_LOG`.
 
 mod console;
 mod escape;

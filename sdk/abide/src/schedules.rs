@@ -16,8 +16,8 @@ impl Schedules {
         Self(engine)
     }
 
-    /// Returns up to `limit` schedules (1 to 1000) after the one named `after`. The order is unspecified but stable. More may follow a
-    /// full page.
+    /// Returns up to `limit` schedules (1 to 1000) after the one named `after`. The order is unspecified but stable.
+    /// More may follow a full page.
     ///
     /// # Errors
     /// [`EngineError::Refused`].
@@ -36,8 +36,8 @@ impl Schedules {
     /// Creates or replaces a schedule. A replaced schedule keeps its counters and its paused state.
     ///
     /// # Errors
-    /// [`EngineError::Invalid`] if the schedule is invalid. [`EngineError::UnknownService`] or [`EngineError::UnknownHandler`] if its
-    /// target does not exist.
+    /// [`EngineError::Invalid`] if the schedule is invalid. [`EngineError::UnknownService`] or
+    /// [`EngineError::UnknownHandler`] if its target does not exist.
     pub async fn put(&self, schedule: Schedule) -> Result<(), EngineError> {
         self.0.schedules().put(schedule).await
     }

@@ -79,8 +79,8 @@ impl ServerBuilder {
         self
     }
 
-    /// Keeps an earlier version of the code for flows that started on it. For `Account`, `#[handlers(version = 1)]` generates the type
-    /// `AccountV1`.
+    /// Keeps an earlier version of the code for flows that started on it. For `Account`, `#[handlers(version = 1)]`
+    /// generates the type `AccountV1`.
     #[must_use]
     pub fn keep<T: KeptHandlers>(mut self) -> Self {
         self.registry = self.registry.keep::<T>();
@@ -94,9 +94,10 @@ impl ServerBuilder {
         self
     }
 
-    /// Declares a schedule, which the node creates or updates at every start. An unchanged schedule is left alone, so it catches up on
-    /// missed runs and stays paused if an operator paused it. A schedule that is no longer declared remains until it is deleted,
-    /// and the node reports it as a problem. If two declarations have the same name, the last one wins.
+    /// Declares a schedule, which the node creates or updates at every start. An unchanged schedule is left alone, so
+    /// it catches up on missed runs and stays paused if an operator paused it. A schedule that is no longer declared
+    /// remains until it is deleted, and the node reports it as a problem. If two declarations have the same name, the
+    /// last one wins.
     #[must_use]
     pub fn schedule(mut self, schedule: Schedule) -> Self {
         self.schedules.retain(|known| known.name != schedule.name);
@@ -104,8 +105,8 @@ impl ServerBuilder {
         self
     }
 
-    /// Sets the configuration for [`ServerBuilder::start`]. The default stores data in `./abide-data`. [`ServerBuilder::serve`] reads the
-    /// command line and the environment instead.
+    /// Sets the configuration for [`ServerBuilder::start`]. The default stores data in `./abide-data`.
+    /// [`ServerBuilder::serve`] reads the command line and the environment instead.
     #[must_use]
     pub fn config(mut self, config: Config) -> Self {
         self.config = config;
@@ -114,11 +115,12 @@ impl ServerBuilder {
 
     /// Serves the program's own axum router on the port of the ingress, with the same TLS, limits and graceful stop.
     ///
-    /// The ingress keeps `/restate/…` and the paths of services, and the router receives all others. Its fallback receives only GET and
-    /// HEAD requests. **`auth.required` does not apply to the router**, so each route must check its own callers.
+    /// The ingress keeps `/restate/…` and the paths of services, and the router receives all others. Its fallback
+    /// receives only GET and HEAD requests. **`auth.required` does not apply to the router**, so each route must check
+    /// its own callers.
     ///
-    /// `build` runs once while the node starts, and may call `tokio::spawn`. Routes share their threads with the ingress, so they must
-    /// not block. A second call replaces the first router.
+    /// `build` runs once while the node starts, and may call `tokio::spawn`. Routes share their threads with the
+    /// ingress, so they must not block. A second call replaces the first router.
     ///
     /// ```no_run
     /// use axum::{Router, routing::get};
@@ -153,7 +155,8 @@ impl ServerBuilder {
         self.registry.build()
     }
 
-    /// Starts the node inside this process and returns when it serves. This raises the process's soft limit of open files.
+    /// Starts the node inside this process and returns when it serves. This raises the process's soft limit of open
+    /// files.
     ///
     /// # Errors
     /// [`StartError`].
@@ -163,14 +166,17 @@ impl ServerBuilder {
         blocking(move || Running::start(&config, &registry.build(), schedules, router)).await
     }
 
-    /// Runs the node as the program's `main`. The settings come from flags, the environment and a file; `--help` lists them.
+    /// Runs the node as the program's `main`. The settings come from flags, the environment and a file; `--help` lists
+    /// them.
     ///
-    /// Once the node is ready, this prints its addresses and notifies systemd (`Type=notify`). SIGTERM and Ctrl-C stop the node, or exit
-    /// the process if the node is still starting. SIGHUP reloads the certificates and `admin.log_filter`. These signals do not regain
-    /// their default action when this returns. The exit code is 69 if the node was removed from its cluster.
+    /// Once the node is ready, this prints its addresses and notifies systemd (`Type=notify`). SIGTERM and Ctrl-C stop
+    /// the node, or exit the process if the node is still starting. SIGHUP reloads the certificates and
+    /// `admin.log_filter`. These signals do not regain their default action when this returns. The exit code is 69 if
+    /// the node was removed from its cluster.
     ///
-    /// With `--check ADMIN_URL` or `--check SNAPSHOT_LOCATION`, this starts no node. It checks the bound code against the stored data
-    /// and the unfinished work there. The exit code is 0 if a deploy is safe, 1 if it is not, and 2 if the check could not finish.
+    /// With `--check ADMIN_URL` or `--check SNAPSHOT_LOCATION`, this starts no node. It checks the bound code against
+    /// the stored data and the unfinished work there. The exit code is 0 if a deploy is safe, 1 if it is not, and 2 if
+    /// the check could not finish.
     #[must_use]
     pub fn serve(self) -> ExitCode {
         self.serve_with(std::env::args_os().skip(1))
@@ -311,11 +317,12 @@ impl Running {
         self.0.client()
     }
 
-    /// Returns the ingress as a `tower::Service`, to mount in a web application with its own middleware, such as authentication.
+    /// Returns the ingress as a `tower::Service`, to mount in a web application with its own middleware, such as
+    /// authentication.
     ///
-    /// The node still serves its own address; `ingress.addr = "127.0.0.1:0"` moves that to an ephemeral loopback port. Add the
-    /// application's host names to `ingress.hosts`. Otherwise requests for hosts other than this machine are refused, because a web page
-    /// could forge them.
+    /// The node still serves its own address; `ingress.addr = "127.0.0.1:0"` moves that to an ephemeral loopback port.
+    /// Add the application's host names to `ingress.hosts`. Otherwise requests for hosts other than this machine are
+    /// refused, because a web page could forge them.
     ///
     /// ```no_run
     /// # async fn serve(node: abide::Running) -> std::io::Result<()> {

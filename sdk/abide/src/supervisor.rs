@@ -10,7 +10,8 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::{Handle, Signals};
 use tokio::sync::Notify;
 
-/// Time that a starting node has to become ready after a stop signal. It may already have accepted requests, which a regular stop answers.
+/// Time that a starting node has to become ready after a stop signal. It may already have accepted requests, which a
+/// regular stop answers.
 const STARTUP_GRACE: Duration = Duration::from_millis(500);
 
 pub(crate) struct Supervisor {
@@ -24,7 +25,8 @@ pub(crate) struct Supervisor {
 }
 
 impl Supervisor {
-    /// Installs the signal handlers. Call this before the node starts, because process 1 ignores signals that have no handler.
+    /// Installs the signal handlers. Call this before the node starts, because process 1 ignores signals that have no
+    /// handler.
     pub(crate) fn listen() -> io::Result<Self> {
         let mut signals = Signals::new([SIGTERM, SIGINT, SIGHUP])?;
         let (starting, started) = mpsc::channel();

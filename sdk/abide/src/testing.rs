@@ -61,17 +61,19 @@
 //! Then `main` calls `server().serve()`, a test starts from `#[abide::test(world = server().into_world())]`, and
 //! [`rehearse`] takes `&server().into_registry()`.
 //!
-//! **Time.** Awaiting a result advances time just far enough, through retries, sleeps and timers. [`World::advance`] advances it by a given
-//! duration and runs all due work in order. A test that awaits an impossible result fails and lists the blocked work. Tokio's clock and
-//! sleeps follow virtual time, but those of the standard library do not. Avoid real I/O, because virtual time races ahead while the test
-//! waits for it.
+//! **Time.** Awaiting a result advances time just far enough, through retries, sleeps and timers. [`World::advance`]
+//! advances it by a given duration and runs all due work in order. A test that awaits an impossible result fails and
+//! lists the blocked work. Tokio's clock and sleeps follow virtual time, but those of the standard library do not.
+//! Avoid real I/O, because virtual time races ahead while the test waits for it.
 //!
-//! A schedule given to [`WorldBuilder::schedule`] fires as time passes. [`World::down_for`] lets time pass while no node runs.
+//! A schedule given to [`WorldBuilder::schedule`] fires as time passes. [`World::down_for`] lets time pass while no
+//! node runs.
 //!
-//! **Crashes.** [`crash_at_every_commit`] repeats a test with a crash at each point where one matters. The world's client adds an
-//! idempotency key to every request except plain reads, and retries if the response is lost. The test's calls therefore execute exactly
-//! once, and their results stay available for [`WorldBuilder::retention`]. As in production, the side effects of a step
-//! ([`Flow::run`](crate::Flow::run)) can happen twice, but its result is recorded once.
+//! **Crashes.** [`crash_at_every_commit`] repeats a test with a crash at each point where one matters. The world's
+//! client adds an idempotency key to every request except plain reads, and retries if the response is lost. The test's
+//! calls therefore execute exactly once, and their results stay available for [`WorldBuilder::retention`]. As in
+//! production, the side effects of a step ([`Flow::run`](crate::Flow::run)) can happen twice, but its result is
+//! recorded once.
 //!
 //! **Cancellations.** [`cancel_at_every_await`] repeats a test and cancels a flow at each point where one waits.
 //! It also cancels each caller after its callee has committed. Use it to check that a saga undoes its work.
@@ -83,11 +85,12 @@
 //! repeats a test with a deploy, and with a deploy and a rollback, at each commit. As an option, it takes the new
 //! code: `#[abide::test(bind(old::Account), deploy_at_every_commit = World::builder().bind::<Account>())]`.
 //!
-//! **Stored values.** A world reads state, step results and arguments back when they are written, and refuses any that differ.
+//! **Stored values.** A world reads state, step results and arguments back when they are written, and refuses any that
+//! differ.
 //!
 //! **When a test fails**, it prints its seed and a trace of all durable commands and effects, with their virtual times.
-//! `ABIDE_SEED=… cargo test …` repeats the run exactly, unless the tested code has its own randomness. Examples are the order of a
-//! `HashMap` and `tokio::select!` without `biased`.
+//! `ABIDE_SEED=… cargo test …` repeats the run exactly, unless the tested code has its own randomness. Examples are the
+//! order of a `HashMap` and `tokio::select!` without `biased`.
 //!
 //! **Before a release**, [`rehearse`] replays the journals of the cluster's unfinished flows on the new code.
 

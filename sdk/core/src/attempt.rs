@@ -174,7 +174,8 @@ pub trait Execution {
         None
     }
 
-    /// Returns the shortest wait before the next attempt in milliseconds, if a step that failed this one has requested it.
+    /// Returns the shortest wait before the next attempt in milliseconds, if a step that failed this one has requested
+    /// it.
     fn wait_min(&self) -> Option<u64> {
         None
     }

@@ -82,17 +82,18 @@ impl StepError {
         Self::with_wait(None, message)
     }
 
-    /// Creates an error after which the step is retried, but not before `delay` has passed. The delay is capped at 24 hours.
+    /// Creates an error after which the step is retried, but not before `delay` has passed. The delay is capped at 24
+    /// hours.
     ///
-    /// The failure counts as an attempt, and the retry policy's delay applies if it is longer. The wait survives restarts. A
-    /// cancellation or an expired [`Flow::timeout`](crate::Flow::timeout) ends it early.
+    /// The failure counts as an attempt, and the retry policy's delay applies if it is longer. The wait survives
+    /// restarts. A cancellation or an expired [`Flow::timeout`](crate::Flow::timeout) ends it early.
     #[must_use]
     pub fn retry_in(delay: Duration, message: impl fmt::Display) -> Self {
         Self::with_wait(Some(RetryAfter::Delay(delay)), message)
     }
 
-    /// Like [`StepError::retry_in`], for the value of a `Retry-After` header: seconds or an HTTP date. A missing or invalid value
-    /// leaves the delay to the retry policy.
+    /// Like [`StepError::retry_in`], for the value of a `Retry-After` header: seconds or an HTTP date. A missing or
+    /// invalid value leaves the delay to the retry policy.
     #[must_use]
     pub fn retry_after(header: Option<impl AsRef<[u8]>>, message: impl fmt::Display) -> Self {
         Self::with_wait(header.and_then(|value| RetryAfter::parse(value.as_ref())), message)

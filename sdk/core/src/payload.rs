@@ -80,8 +80,8 @@ impl Payload {
 
 /// Stands for a type in [`WithSchema`] and [`WithoutSchema`].
 ///
-/// Method resolution at the macro's call site detects whether `T` implements [`JsonSchema`]. The compiler first tries the methods of
-/// `PayloadOf<T>`, which require a schema, and then those of a reference to it.
+/// Method resolution at the macro's call site detects whether `T` implements [`JsonSchema`]. The compiler first tries
+/// the methods of `PayloadOf<T>`, which require a schema, and then those of a reference to it.
 pub struct PayloadOf<T>(PhantomData<fn() -> T>);
 
 impl<T> PayloadOf<T> {

@@ -138,7 +138,8 @@ impl Turn {
         caller::name(&self.start.headers)
     }
 
-    /// Returns the claims of a verified caller: those of its token, or the values of the JWT's `auth.jwt.handler_claims`.
+    /// Returns the claims of a verified caller: those of its token, or the values of the JWT's
+    /// `auth.jwt.handler_claims`.
     pub fn claims(&self) -> impl Iterator<Item = &str> {
         note_caller_read();
         caller::claims(&self.start.headers)

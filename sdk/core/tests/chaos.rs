@@ -1,5 +1,5 @@
-//! Runs flows with concurrent operations under a random order of results, delayed commits, cancellations and crashes. Replay must always
-//! match the journal, and the flow must end.
+//! Runs flows with concurrent operations under a random order of results, delayed commits, cancellations and crashes.
+//! Replay must always match the journal, and the flow must end.
 
 use std::cell::Cell;
 use std::future::poll_fn;

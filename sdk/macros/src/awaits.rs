@@ -93,8 +93,8 @@ fn borrows_self(operand: &Expr) -> bool {
     search.found || is_self(root(operand))
 }
 
-/// Whether `operand` is a method chain on `run_streaming`, or a `timeout` of one. The result of another combinator, such
-/// as `select`, may contain the step and thus still borrow its log.
+/// Whether `operand` is a method chain on `run_streaming`, or a `timeout` of one. The result of another combinator,
+/// such as `select`, may contain the step and thus still borrow its log.
 fn is_streaming_step(operand: &Expr) -> bool {
     match operand {
         Expr::MethodCall(call) => {

@@ -180,7 +180,8 @@ impl Drop for Browser {
     }
 }
 
-/// Starts chromedriver and returns its port. It picks a free IPv6 port and exits if another test uses that port on IPv4.
+/// Starts chromedriver and returns its port. It picks a free IPv6 port and exits if another test uses that port on
+/// IPv4.
 fn start_driver() -> (Child, u16) {
     let mut output = Vec::new();
     for _ in 0..DRIVER_STARTS_MAX {

@@ -22,8 +22,8 @@ impl Events {
         Self { body: response.into_body(), buffer: Vec::new() }
     }
 
-    /// Returns the data of the next event, or `None` if the node has ended the response. Skips comments and control events. Panics if
-    /// the connection breaks.
+    /// Returns the data of the next event, or `None` if the node has ended the response. Skips comments and control
+    /// events. Panics if the connection breaks.
     pub async fn next<T: DeserializeOwned>(&mut self) -> Option<T> {
         let data = tokio::time::timeout(PATIENCE, self.next_data()).await.expect("an event or the end arrives")?;
         Some(serde_json::from_str(&data).unwrap_or_else(|error| panic!("{error}: {data}")))

@@ -196,7 +196,8 @@ impl Answer {
     }
 }
 
-/// Calls a handler under an idempotency key, and tries `nodes` in turn until one returns the result. `()` sends no argument.
+/// Calls a handler under an idempotency key, and tries `nodes` in turn until one returns the result. `()` sends no
+/// argument.
 pub async fn call_once<T: DeserializeOwned>(nodes: &[Http], path: &str, argument: impl Serialize, key: &str) -> T {
     let (argument, mut nodes) = (serde_json::to_value(argument).unwrap(), nodes.iter().cycle());
     let answer = wait::until(&format!("{path} returns a result"), || {

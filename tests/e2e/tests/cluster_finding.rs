@@ -1,4 +1,5 @@
-//! Every node shows the same lists, recent calls and history, and honours the idempotency keys that another node received.
+//! Every node shows the same lists, recent calls and history, and honours the idempotency keys that another node
+//! received.
 
 use abide_api::{History, InvocationDetails, Invocations, Invoked};
 use e2e::Cluster;

@@ -51,7 +51,8 @@ async fn outcome(http: &Http, id: &str) -> u16 {
     http.get(&format!("/restate/invocation/{id}/attach")).within(wait::PATIENCE).expect().await.status
 }
 
-/// Waits until every tenant uses all permits that its remaining jobs can use, so a lost permit fails the test. Returns the oldest call.
+/// Waits until every tenant uses all permits that its remaining jobs can use, so a lost permit fails the test. Returns
+/// the oldest call.
 async fn fill(provider: &mut Provider, jobs: &[Job]) -> Option<Call> {
     let is_full = |provider: &Provider| {
         jobs.iter().all(|Job { tenant, max, .. }| {

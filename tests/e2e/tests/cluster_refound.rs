@@ -65,7 +65,8 @@ async fn wiped_founder_called_by_its_first_cluster_refuses_from_then_on() {
     cluster.kill(2);
     let ended = cluster.run(0);
     assert!(ended.code == Some(1) && ended.stderr.contains("DD010"), "{ended:?}");
-    // A folder that was not founded at this address, such as a restored one, keeps serving. Both sides report the conflict.
+    // A folder that was not founded at this address, such as a restored one, keeps serving. Both sides report the
+    // conflict.
     for file in ["SECOND-CLUSTER", "FOUNDED-AT"] {
         std::fs::remove_file(cluster.node(0).data().join(file)).unwrap();
     }

@@ -183,7 +183,8 @@ async fn wait_for_watchers(admin: &Http, count: u32) {
     .await;
 }
 
-/// A node that waited for its open responses would cut their connections at its deadline, and [`Events::next`] would panic.
+/// A node that waited for its open responses would cut their connections at its deadline, and [`Events::next`] would
+/// panic.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn graceful_stop_with_open_watches_ends_them_instead_of_waiting() {
     let mut cluster = start(3).await;

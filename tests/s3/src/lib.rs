@@ -74,7 +74,8 @@ pub struct TestS3 {
 }
 
 impl TestS3 {
-    /// Starts a server with an empty bucket on a free port of the loopback interface, on a thread and a runtime of its own.
+    /// Starts a server with an empty bucket on a free port of the loopback interface, on a thread and a runtime of its
+    /// own.
     ///
     /// # Panics
     /// If it cannot start.

@@ -22,7 +22,8 @@ fn source_files(target: &Value) -> BTreeSet<PathBuf> {
     files
 }
 
-/// Adds `file` and the files of its modules, which lie in `folder` unless they have a `#[path]`. Expects formatted code.
+/// Adds `file` and the files of its modules, which lie in `folder` unless they have a `#[path]`. Expects formatted
+/// code.
 fn add_module(file: &Path, folder: &Path, files: &mut BTreeSet<PathBuf>) {
     // A declaration inside a string names no file.
     let Ok(text) = fs::read_to_string(file) else { return };

@@ -2,8 +2,8 @@
 
 /// Quotes `text` as one word of a command that people paste into a POSIX shell.
 ///
-/// Control characters become `$'\ooo'` escapes, because a terminal acts on them even inside quotes. Backslashes stand outside
-/// the quotes, because fish reads them as escapes inside.
+/// Control characters become `$'\ooo'` escapes, because a terminal acts on them even inside quotes. Backslashes stand
+/// outside the quotes, because fish reads them as escapes inside.
 #[must_use]
 pub fn quote(text: &str) -> String {
     if !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "_-./:".contains(c)) {

@@ -75,7 +75,8 @@ pub fn duration(text: &str) -> Result<Duration, TimeError> {
     humantime::parse_duration(&text.to_ascii_lowercase()).map_err(|error| invalid(&error.to_string()))
 }
 
-/// Parses a point in time: ISO 8601 or RFC 3339 with an offset, or Unix time in seconds (10 digits) or milliseconds (13 digits).
+/// Parses a point in time: ISO 8601 or RFC 3339 with an offset, or Unix time in seconds (10 digits) or milliseconds (13
+/// digits).
 ///
 /// # Errors
 /// Fails for any other text, including a time without an offset and a time before 1970.

@@ -1,7 +1,8 @@
 //! The OpenAPI description of a service.
 //!
-//! Generators of types drop extensions, so the TypeScript client derives the kind of a handler from standard fields. Only
-//! a read has a `get` operation, only a stream has an `offset`, and only the run of a workflow has no idempotency key.
+//! Generators of types drop extensions, so the TypeScript client derives the kind of a handler from standard fields.
+//! Only a read has a `get` operation, only a stream has an `offset`, and only the run of a workflow has no idempotency
+//! key.
 
 use serde_json::{Map, Value, json};
 

@@ -19,8 +19,8 @@ pub struct Control {
     /// [`Verb::Restart`]: number of journal entries that are kept, Input included; 0 is 1.
     #[prost(uint32, tag = "4")]
     pub keep: u32,
-    /// [`Verb::Resume`] and [`Verb::Restart`]: the code version to use. `None` keeps the pinned one; empty selects the current
-    /// one.
+    /// [`Verb::Resume`] and [`Verb::Restart`]: the code version to use. `None` keeps the pinned one; empty selects the
+    /// current one.
     #[prost(string, optional, tag = "5")]
     pub version: Option<String>,
     /// [`Verb::Reschedule`]: the new time, in ms since the Unix epoch.

@@ -1,8 +1,8 @@
 //! Lets watches with different headers share an evaluation, unless their handler reads one of those headers.
 //!
-//! A shared evaluation has the headers of one subscriber, and lists the names on which all its subscribers agree. If the
-//! handler reads another header, the result is replaced by a report of that read. The subscribers then regroup by that
-//! header too.
+//! A shared evaluation has the headers of one subscriber, and lists the names on which all its subscribers agree. If
+//! the handler reads another header, the result is replaced by a report of that read. The subscribers then regroup by
+//! that header too.
 
 use crate::command::{Outcome, OutcomeKind};
 use crate::protocol::{Failure, Header, Metadata};

@@ -19,8 +19,9 @@ const AUTOMATIC_DRIVERS_MAX: usize = 16;
 pub(super) const PARTITIONS_SMALL: u32 = 8;
 const PARTITIONS_LARGE: u32 = 32;
 
-/// Number of threads that run partitions, up to 64. 0 means one below 8 processors, and otherwise one per four processors. The
-/// node also starts one HTTP thread and one peer thread per two drivers. The number may change at any restart.
+/// Number of threads that run partitions, up to 64. 0 means one below 8 processors, and otherwise one per four
+/// processors. The node also starts one HTTP thread and one peer thread per two drivers. The number may change at any
+/// restart.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Drivers(pub u32);
 
@@ -51,8 +52,8 @@ impl Drivers {
     }
 }
 
-/// Number of processors from which the defaults of `partitions`, `drivers` and `handlers.threads` follow, up to 4096. 0 means
-/// all that the process may use. Set it in a container that has only a share of a large machine.
+/// Number of processors from which the defaults of `partitions`, `drivers` and `handlers.threads` follow, up to 4096. 0
+/// means all that the process may use. Set it in a container that has only a share of a large machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Processors(pub u32);
 

@@ -9,8 +9,8 @@ use super::sections::Check;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Tracing {
-    /// The URL of a collector that accepts OTLP over HTTP, such as `http://localhost:4318`. Needs the feature `otlp`. If this and
-    /// `OTEL_EXPORTER_OTLP_ENDPOINT` are empty, the node records no traces.
+    /// The URL of a collector that accepts OTLP over HTTP, such as `http://localhost:4318`. Needs the feature `otlp`.
+    /// If this and `OTEL_EXPORTER_OTLP_ENDPOINT` are empty, the node records no traces.
     pub endpoint: String,
     /// Headers for the collector, as `name=value,name=value`.
     pub headers: Secret,

@@ -100,7 +100,8 @@ fn no_role(settings: &config::Jwt, claims: &Value) -> JwtError {
     })
 }
 
-/// Reads a claim that restricts calls. An empty one is refused, because an empty list in an [`Identity`] allows everything.
+/// Reads a claim that restricts calls. An empty one is refused, because an empty list in an [`Identity`] allows
+/// everything.
 fn limit(claims: &Value, name: &str) -> Result<Vec<String>, JwtError> {
     let allowed = values(claims, name);
     if allowed.is_empty() && claims.get(name).is_some() {

@@ -147,7 +147,8 @@ impl ProgramRouter {
 }
 
 impl IngressState {
-    /// Returns whether `path` belongs to the ingress. During a deploy, that includes services that only other nodes have.
+    /// Returns whether `path` belongs to the ingress. During a deploy, that includes services that only other nodes
+    /// have.
     pub(super) fn owns_path(&self, path: &str) -> bool {
         let Some((first, _)) = path.strip_prefix('/').and_then(|rest| rest.split_once('/')) else { return false };
         let Ok(name) = percent_decode_str(first).decode_utf8() else { return false };

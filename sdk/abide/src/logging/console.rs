@@ -35,7 +35,8 @@ impl Console {
     }
 }
 
-/// Prints a panic whose message has control characters on one line, because a handler's panic can quote a caller's input.
+/// Prints a panic whose message has control characters on one line, because a handler's panic can quote a caller's
+/// input.
 ///
 /// Does nothing if the program has its own hook, because that one must receive every panic.
 pub(super) fn escape_panics() {
@@ -60,7 +61,8 @@ pub(super) fn escape_panics() {
     }));
 }
 
-/// Takes the panic hook. Inlining could give each copy of the default hook its own vtable, and the copies would then differ.
+/// Takes the panic hook. Inlining could give each copy of the default hook its own vtable, and the copies would then
+/// differ.
 #[inline(never)]
 fn take_hook() -> Box<dyn Fn(&PanicHookInfo<'_>) + Send + Sync> {
     std::panic::take_hook()

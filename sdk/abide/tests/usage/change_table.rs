@@ -1,4 +1,5 @@
-//! Changes of code, crossed with a restart, a rolling deploy and a rollback. `ops/manual/src/guides/deploys.md` shows the result.
+//! Changes of code, crossed with a restart, a rolling deploy and a rollback. `ops/manual/src/guides/deploys.md` shows
+//! the result.
 //!
 //! Every change has its own type, and all types share one cluster. Each has stored data, waiting flows and delayed
 //! messages. A cell works if every call succeeds and the type's sums equal the amounts that it has acknowledged.

@@ -1,4 +1,5 @@
-//! A renamed field and a new collection meet the ends of flows, operators' orders and expiry, while old and new code lead in turn.
+//! A renamed field and a new collection meet the ends of flows, operators' orders and expiry, while old and new code
+//! lead in turn.
 
 use abide::Map;
 use abide::prelude::*;

@@ -1,7 +1,7 @@
 //! Clients that reuse idempotency keys after short retentions, and clients that fill mailboxes.
 //!
-//! Both append to ledgers, so the verdict finds lost, stale and doubled entries. They try each request once, because a retry
-//! after the retention may rightly run again.
+//! Both append to ledgers, so the verdict finds lost, stale and doubled entries. They try each request once, because a
+//! retry after the retention may rightly run again.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -49,7 +49,8 @@ impl Office {
         }
     }
 
-    /// Waits until the cluster no longer knows an invocation. Gives up at the first failure, because a restore may bring it back.
+    /// Waits until the cluster no longer knows an invocation. Gives up at the first failure, because a restore may
+    /// bring it back.
     async fn is_forgotten(&self, output: &str, random: &mut Random) -> bool {
         for _ in 0..POLLS_MAX {
             match self.any_node(random).get(output).within(TIMEOUT).answer().await.map(|answer| answer.status) {

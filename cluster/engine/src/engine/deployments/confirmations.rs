@@ -24,8 +24,8 @@ struct FinishedConfirmation {
 }
 
 impl Confirmations {
-    /// Returns the result of a confirmation that began after this call, or `false` after its timeout. Polls `confirm` only
-    /// if no other caller runs such a confirmation.
+    /// Returns the result of a confirmation that began after this call, or `false` after its timeout. Polls `confirm`
+    /// only if no other caller runs such a confirmation.
     pub(super) async fn share(&self, confirm: impl Future<Output = bool>) -> bool {
         let begun_before = self.begun.load(Ordering::SeqCst);
         let mut finished = self.finished.lock().await;

@@ -5,7 +5,8 @@ use abide::testing::{World, WorldBuilder, crash_at_every_commit};
 
 use super::{go, outcome};
 
-/// Defines a build whose flow runs the step `check` in each of two rounds if `$gate` holds. It returns the number of checks.
+/// Defines a build whose flow runs the step `check` in each of two rounds if `$gate` holds. It returns the number of
+/// checks.
 macro_rules! build {
     ($module:ident, $gate:expr) => {
         mod $module {

@@ -21,7 +21,8 @@ impl RecordedAcquires {
         self.0.get(&completion).and_then(Option::as_ref).is_some_and(|request| request.limit.id() == limit.id())
     }
 
-    /// Returns whether the first execution may have refused `limit` and used the id `completion` for its next operation.
+    /// Returns whether the first execution may have refused `limit` and used the id `completion` for its next
+    /// operation.
     fn may_have_refused(&self, completion: u32, limit: &LimitSpec) -> bool {
         let is_fallback = |request: &PermitRequest| !request.allows_zero && request.limit.id() != limit.id();
         self.0.get(&completion).is_none_or(|recorded| recorded.as_ref().is_some_and(is_fallback))

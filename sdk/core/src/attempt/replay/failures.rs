@@ -93,8 +93,8 @@ impl Replay {
         self.failures.timeouts.insert(completion, sleep.map_or(time, |sleep| Millis(sleep.wake_up_time)));
     }
 
-    /// Returns the milliseconds until every failed step may run again. A timer does not wake a flow that is backing off,
-    /// so the wait ends just after the earliest timeout.
+    /// Returns the milliseconds until every failed step may run again. A timer does not wake a flow that is backing
+    /// off, so the wait ends just after the earliest timeout.
     fn requested_wait(&self) -> Option<u64> {
         let if_open = |(completion, time): (&u32, &Millis)| self.is_open(*completion).then_some(*time);
         let requested = self.failures.requested.iter().filter_map(if_open).max()?;

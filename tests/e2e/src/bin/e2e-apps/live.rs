@@ -39,7 +39,8 @@ impl Feed {
         Ok(())
     }
 
-    /// Streams half of the words, and the rest once the ledger has [`FINISH`]. Returns the process that completed the step.
+    /// Streams half of the words, and the rest once the ledger has [`FINISH`]. Returns the process that completed the
+    /// step.
     async fn generate(&mut self, cx: &mut Flow) -> Result<u32, Terminal> {
         cx.run_streaming("words", &mut self.entries, Entry::Discard, |output| async move {
             let (process, path) = (std::process::id(), PathBuf::from(std::env::var(LEDGER)?));
