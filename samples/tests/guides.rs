@@ -6,6 +6,7 @@ mod concepts;
 mod embedding;
 mod erasure;
 mod errors;
+mod indexes;
 mod options;
 mod ownership;
 mod schedules;

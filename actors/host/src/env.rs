@@ -8,6 +8,7 @@ use std::sync::Arc;
 use abide_model::command::{Form, HandlerForm, Next, Target};
 use abide_model::id::{Millis, PartitionId, PartitionKey};
 use abide_model::protocol::Failure;
+use abide_sdk::__private::QuerySlot;
 use abide_sdk::attempt::Clock;
 use abide_sdk::service::{Executable, Kind, Options, Registry, RetryPolicy};
 use bytes::Bytes;
@@ -115,6 +116,8 @@ pub(crate) fn not_registered(service: &str, handler: &str) -> Failure {
 pub(crate) struct Env<P> {
     pub(crate) settings: HostSettings,
     pub(crate) clock: Rc<dyn Clock>,
+    /// Attempts clone the `Rc`, so threads do not contend for one reference count.
+    pub(crate) queries: Rc<QuerySlot>,
     pub(crate) random: SeededRandom,
     pub(crate) metrics: ShardMetrics,
     /// Set when the node begins to shut down. No new work starts after that.
@@ -177,6 +180,7 @@ impl<P: Port> Env<P> {
             shard,
             random: SeededRandom::new(settings.seed, shard),
             clock: Rc::new(NodeClock(settings.clock)),
+            queries: Rc::new(settings.queries.clone()),
             metrics: ShardMetrics::new(shard),
             draining: Cell::new(false),
             settings,

@@ -10,6 +10,7 @@ use std::time::Instant;
 use abide_model::id::{InvocationId, PartitionId, PartitionKey};
 use abide_model::protocol::Failure;
 use abide_model::table::Awaiting;
+use abide_sdk::__private::QuerySlot;
 use abide_sdk::service::Registry;
 use actix::Actor;
 use metrics::Counter;
@@ -153,6 +154,7 @@ struct HostChannels {
     overloaded: Counter,
     format: LogFormat,
     sends: SendAllowance,
+    queries: QuerySlot,
     tracer: Option<Tracer>,
 }
 
@@ -182,6 +184,7 @@ impl HostHandle {
             overloaded: overloaded_mailbox(),
             format: settings.format.clone(),
             sends: settings.sends.clone(),
+            queries: settings.queries.clone(),
             tracer: settings.tracer.clone(),
         }))
     }
@@ -196,6 +199,12 @@ impl HostHandle {
     #[must_use]
     pub fn sends(&self) -> &SendAllowance {
         &self.0.sends
+    }
+
+    /// Returns the slot through which flows reach the engine.
+    #[must_use]
+    pub fn queries(&self) -> &QuerySlot {
+        &self.0.queries
     }
 
     /// Returns the tracer, if the node exports traces.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use abide_model::id::Millis;
 use abide_model::limits::{RETENTION_DEFAULT_MS, TURN_BYTES_MAX};
+use abide_sdk::__private::QuerySlot;
 use abide_sdk::service::RetryPolicy;
 
 use crate::admission::Retention;
@@ -49,6 +50,8 @@ pub struct HostSettings {
     pub format: LogFormat,
     /// Slows the handlers that send messages while a disk is almost full.
     pub sends: SendAllowance,
+    /// Answers the queries of flows, once the engine exists.
+    pub queries: QuerySlot,
     /// The clock for sleeps and delays. It must be the node's clock.
     pub clock: fn() -> Millis,
     /// Makes ids and jitter repeatable in tests.
@@ -81,6 +84,7 @@ impl Default for HostSettings {
             turn_bytes: TURN_BYTES_MAX,
             format: LogFormat::default(),
             sends: SendAllowance::default(),
+            queries: QuerySlot::default(),
             clock: crate::clock::system,
             seed: None,
             tracer: None,

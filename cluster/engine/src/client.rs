@@ -1,5 +1,7 @@
 //! The client inside the process: typed clients of the SDK over the engine, without HTTP.
 
+mod query;
+
 use std::future::ready;
 use std::sync::Arc;
 
@@ -9,6 +11,7 @@ use abide_model::authorization::AccessOperation;
 use abide_model::command::{Outcome, OutcomeKind, Target};
 use abide_model::effect::Answer;
 use abide_model::id::{AwakeableId, InvocationId};
+use abide_model::index::IndexQuery;
 use abide_model::protocol::caller;
 use abide_sdk::client::{
     Accepted, AcceptedStatus, BoxFuture, BoxStream, OutgoingRequest, SignalResult, Start, Stop, Transport,
@@ -17,7 +20,8 @@ use abide_sdk::client::{
 use bytes::Bytes;
 use futures_util::stream;
 
-use crate::engine::{Engine, Order, Requester};
+use crate::engine::{Engine, Order, QueryCaller, Requester};
+use crate::request::client_error::refused;
 use crate::request::{EngineError, InvokeRequest, permission};
 
 #[derive(Clone)]
@@ -54,6 +58,10 @@ impl LocalTransport {
         let refuse = |error| refused(Some(id), error);
         let Some((target, requester)) = self.checked_target(id).await.map_err(refuse)? else { return Ok(()) };
         self.engine.authorizer().check(&target, &requester, operation).await.map_err(refuse)
+    }
+
+    fn query_caller(&self) -> QueryCaller {
+        self.caller.clone().map_or(QueryCaller::Trusted, |identity| QueryCaller::Outside(Some(identity)))
     }
 
     fn request(&self, request: OutgoingRequest) -> InvokeRequest {
@@ -166,6 +174,14 @@ impl Transport for LocalTransport {
         })
     }
 
+    fn query_index(&self, query: IndexQuery) -> BoxFuture<'_, Result<Bytes, TransportError>> {
+        Box::pin(query::find(self.engine.indexes().clone(), query, self.query_caller()))
+    }
+
+    fn watch_index(&self, query: IndexQuery) -> BoxStream<Result<Bytes, TransportError>> {
+        query::watch(self.engine.indexes().clone(), query, self.query_caller())
+    }
+
     fn acting_as(&self, name: &str, claims: &[&str]) -> Result<Arc<dyn Transport>, TransportError> {
         Ok(Arc::new(Self { engine: self.engine.clone(), caller: Some(permission::vouched_identity(name, claims)) }))
     }
@@ -205,32 +221,5 @@ fn result(outcome: Outcome) -> Result<Bytes, TransportError> {
         Some(OutcomeKind::Success(value)) => Ok(value),
         Some(OutcomeKind::Failure(failure)) => Err(TransportError::Failure(failure)),
         None => Ok(Bytes::new()),
-    }
-}
-
-fn refused(id: Option<InvocationId>, error: EngineError) -> TransportError {
-    let message = error.to_string();
-    match error {
-        EngineError::UnknownService { .. } | EngineError::UnknownHandler { .. } | EngineError::NotFound(_) => {
-            TransportError::NotFound { message }
-        }
-        EngineError::UnknownSchedule { .. } => TransportError::NotFound { message },
-        EngineError::Unknown { invocation } => TransportError::OutcomeUnknown { id: Some(invocation), message },
-        EngineError::ScheduleExists { .. } => TransportError::Rejected { code: 409, message },
-        EngineError::Invalid { .. } => TransportError::Rejected { code: 400, message },
-        EngineError::Refused(refusal) => match refusal {
-            Refusal::Overloaded | Refusal::MailboxFull | Refusal::ShuttingDown | Refusal::NotLeader => {
-                TransportError::Overloaded { message, retry_after: None }
-            }
-            Refusal::RateLimited { retry_after } => {
-                TransportError::Overloaded { message, retry_after: Some(retry_after) }
-            }
-            Refusal::OutcomeUnknown | Refusal::Interrupted => TransportError::OutcomeUnknown { id, message },
-            Refusal::NotFound => TransportError::NotFound { message },
-            refusal if refusal.is_code_elsewhere() => TransportError::Overloaded { message, retry_after: None },
-            Refusal::Invalid(failure) => {
-                TransportError::Rejected { code: u16::try_from(failure.code).unwrap_or(400), message }
-            }
-        },
     }
 }

@@ -96,6 +96,11 @@
 //! A plain field is stored as one JSON value. A [`Map`] or [`Log`] stores each entry on its own, so a handler reads and
 //! writes only the entries that it uses. A [`Limit`] bounds the calls to an outside system for the whole cluster.
 //!
+//! # Indexes
+//!
+//! `#[index]` on a field finds objects by its value: `client.find(Order::by_customer().eq("ada"))`. The index commits
+//! with the state, so it never lags. See [`TypedQuery`], [`Client::find`] and [`Flow::find`].
+//!
 //! # Versions
 //!
 //! With a `version`, a flow finishes on the code that it started on. Keep the old version next to the current one until
@@ -153,6 +158,7 @@
 //! | `http` | `client::HttpTransport`, which calls a node over HTTP. |
 //! | `https` | TLS for that transport. |
 //! | `axum` | The conversion of [`CallError`] and [`Terminal`] into axum responses. |
+//! | `jiff`, `chrono` | The dates and times of these crates as indexed fields. |
 //! | `s3` | Snapshots to S3 and compatible stores. Snapshots to a folder need no feature. |
 //! | `otlp` | The export of traces to an OpenTelemetry collector. |
 //! | `sql` | SQL over invocations and state. DataFusion adds several minutes to the first build. |
@@ -177,6 +183,7 @@ pub use abide_sdk::{
     Terminal, Timeout, Transport, TransportError, Turn, UnknownTarget, Workflow, client, decode_fields, encode_fields,
     handlers, object, prelude, service, workflow,
 };
+pub use abide_sdk::{Hit, HitCount, HitPage, IndexRequest, IndexValue, KeyPage, TypedQuery};
 
 #[cfg(feature = "server")]
 mod logging;

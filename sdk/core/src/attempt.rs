@@ -48,6 +48,7 @@ use bytes::Bytes;
 
 use crate::Flow;
 use crate::collection::source::EntrySource;
+use crate::index::source::QuerySlot;
 use crate::service::{Executable, Fields, FlowFuture, HandlerResult, Instance};
 use crate::state::StateError;
 use crate::state::capture::capture;
@@ -256,6 +257,14 @@ impl Attempt {
     #[must_use]
     pub fn with_latest_state(self, latest: Option<LatestState>) -> Self {
         self.replay.borrow_mut().set_latest_state(latest);
+        self
+    }
+
+    /// Sets the source that answers the flow's queries.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_queries(self, queries: Rc<QuerySlot>) -> Self {
+        self.replay.borrow_mut().facts.queries = Some(queries);
         self
     }
 

@@ -5,14 +5,18 @@ mod axum;
 #[cfg(feature = "http")]
 mod http;
 mod outside;
+mod query;
 mod request;
 mod transport;
 mod watch;
 
+#[doc(inline)]
+pub use abide_model::index::IndexQuery;
 pub use abide_model::protocol::{SignalId, SignalResult};
 #[cfg(feature = "http")]
 pub use http::{HttpTransport, InvalidBase, InvalidToken};
 pub use outside::{AwakeableClient, Client, InvocationClient, OutsideCaller};
+pub use query::QueryCall;
 pub use request::{Caller, InsideCaller, Request};
 pub use transport::{
     Accepted, AcceptedStatus, BoxFuture, BoxStream, OutgoingRequest, Start, Stop, Transport, TransportError,

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use crate::access::AccessRequest;
 use crate::collection::page::ClosedStreams;
 use crate::collection::source::EntrySource;
+use crate::index::declaration::{IndexDeclaration, IndexDeclarations, UnfitIndex};
 use crate::service::{
     Executable, Fields, FlowFuture, HandlerDescriptor, HandlerResult, Instance, Kind, Options, Payload,
     ServiceDescriptor,
@@ -50,6 +51,12 @@ pub trait Entity: Sized + 'static {
     #[doc(hidden)]
     fn __state_schema() -> Payload {
         Payload::Json
+    }
+
+    /// Returns the indexes of its fields.
+    #[doc(hidden)]
+    fn __indexes() -> IndexDeclarations {
+        Ok(Vec::new())
     }
 
     /// Runs the type's `authorize` function. A type without one refuses.
@@ -364,6 +371,14 @@ impl<T: Handlers> Executable for Executor<T> {
 
     fn state_schema(&self) -> Payload {
         T::__state_schema()
+    }
+
+    fn indexes(&self) -> Vec<IndexDeclaration> {
+        T::__indexes().unwrap_or_default()
+    }
+
+    fn unfit_index(&self) -> Option<UnfitIndex> {
+        T::__indexes().err()
     }
 
     fn outline(&self) -> Option<crate::outline::ServiceOutline> {

@@ -5,6 +5,7 @@ mod invocation;
 mod limit;
 mod operation;
 mod promise;
+mod query;
 mod removal;
 mod request;
 mod step;

@@ -84,6 +84,7 @@ mod collection;
 mod entity;
 mod error;
 mod flow;
+mod index;
 mod json;
 mod payload;
 mod random;
@@ -93,7 +94,7 @@ mod retry_after;
 mod state;
 mod wire;
 
-pub use abide_macros::{handlers, object, service, workflow};
+pub use abide_macros::{IndexValue, handlers, object, service, workflow};
 #[doc(inline)]
 pub use abide_model::authorization::AccessOperation;
 pub use abide_model::command::Priority;
@@ -111,6 +112,10 @@ pub use flow::{
     Awaited, CallFuture, Either, Elapsed, Flow, InvocationHandle, Join, JoinAll, Limit, LogWriter, Operation, Promise,
     Race, SelectAll, Sent, Slept, Step, Timeout,
 };
+pub use index::answer::{Hit, HitCount, HitPage, KeyPage};
+pub use index::query::TypedQuery;
+pub use index::request::IndexRequest;
+pub use index::value::IndexValue;
 pub use registry::{Registry, RegistryBuilder, UnknownTarget};
 pub use retry::{Exhausted, RetryPolicy};
 pub use state::{State, StateError, decode_fields, encode_fields};
@@ -130,6 +135,8 @@ pub mod __private {
     };
     pub use crate::collection::page::STREAM_METADATA;
     pub use crate::collection::source::EntrySource;
+    pub use crate::index::declaration::IndexDeclaration;
+    pub use crate::index::source::{QuerySlot, QuerySource};
     pub use crate::macro_support;
     pub use crate::outline;
     pub use crate::state::capture::{SavedState, default_fields, state_after_turn};

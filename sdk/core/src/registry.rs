@@ -61,6 +61,12 @@ impl Catalog {
         conflict
     }
 
+    fn unfit_index(&self) -> Option<String> {
+        self.services.iter().find_map(|(name, service)| {
+            service.unfit_index().map(|reason| format!("`{name}` cannot be indexed: {reason}"))
+        })
+    }
+
     /// Describes a kept handler that no stored flow can reach, because it has a later name of the current handler.
     fn misnamed_kept_handler(&self) -> Option<String> {
         self.kept.iter().find_map(|((service, version), kept)| {
@@ -105,8 +111,8 @@ impl Registry {
         RegistryBuilder::default()
     }
 
-    /// Describes bindings that contradict each other, such as two types with one name. A node does not start with such
-    /// a registry.
+    /// Describes bindings that contradict each other, such as two types with one name, or an invalid index. A node
+    /// does not start with such a registry.
     #[must_use]
     pub fn conflict(&self) -> Option<&str> {
         self.0.conflict.as_deref()
@@ -396,6 +402,7 @@ impl RegistryBuilder {
             }
         }
         let conflict = conflict.or(bound.add_later_names()).or_else(|| bound.misnamed_kept_handler());
+        let conflict = conflict.or_else(|| bound.unfit_index());
         Registry(Arc::new(RegistryState {
             current: RwLock::new(Arc::new(bound.clone())),
             bound,

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use crate::attempt::{AttemptStart, Execution, StoredJournal};
 pub use abide_model::table::Fields;
 
+use crate::index::declaration::{IndexDeclaration, UnfitIndex};
 pub use crate::payload::{Media, Payload};
 pub use crate::registry::{Registry, RegistryBuilder, UnknownTarget};
 pub use crate::retry::{Exhausted, RetryPolicy};
@@ -182,6 +183,18 @@ pub trait Executable: Send + Sync + 'static {
     #[doc(hidden)]
     fn state_schema(&self) -> Payload {
         Payload::Json
+    }
+
+    /// Returns the indexes of the service, or none if one is [unfit](Executable::unfit_index).
+    #[doc(hidden)]
+    fn indexes(&self) -> Vec<IndexDeclaration> {
+        Vec::new()
+    }
+
+    /// Returns the reason why the indexes cannot be declared. It becomes a [`Registry::conflict`].
+    #[doc(hidden)]
+    fn unfit_index(&self) -> Option<UnfitIndex> {
+        None
     }
 
     /// Decodes the argument of the handler at index `handler`, and runs no handler. Code without types accepts every

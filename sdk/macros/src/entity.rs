@@ -5,6 +5,7 @@ use quote::{quote, quote_spanned};
 use syn::spanned::Spanned as _;
 use syn::{Attribute, Error, Fields, ItemStruct, LitStr, Result};
 
+use crate::indexes::{self, IndexArgs, IndexCode, TypeAccess};
 use crate::names::{self, Names};
 use crate::options::{self, RunOptions, documentation};
 
@@ -29,7 +30,7 @@ impl Role {
 pub(crate) fn expand(role: Role, options: TokenStream, item: TokenStream) -> Result<TokenStream> {
     let mut options = EntityArgs::parse(role, options)?;
     let what = role.what();
-    let item: ItemStruct = syn::parse2(item)
+    let mut item: ItemStruct = syn::parse2(item)
         .map_err(|error| Error::new(error.span(), format!("{what} is a struct: `struct Name {{ … }}`")))?;
     if let Some(parameter) = item.generics.params.first() {
         return Err(Error::new(parameter.span(), format!("{what} cannot be generic: its name has to mean one type")));
@@ -44,6 +45,10 @@ pub(crate) fn expand(role: Role, options: TokenStream, item: TokenStream) -> Res
     if role == Role::Service && !derives.default && !options.bound_with {
         check_defaults(&item.fields)?;
     }
+    if !derives.index_operator {
+        options.indexes.extend(IndexArgs::take(&mut item.fields)?);
+    }
+    let IndexCode { declarations, queries } = options.index_code(role, &item)?;
     let ident = &item.ident;
     let name = options.name.take().unwrap_or_else(|| LitStr::new(&ident.to_string(), ident.span()));
     let Names { stored: name, later } = Names::new(&options.was, name)?;
@@ -113,6 +118,7 @@ pub(crate) fn expand(role: Role, options: TokenStream, item: TokenStream) -> Res
             #run_options
             #state_schema
             #authorize
+            #declarations
 
             fn load(fields: &#support::Fields) -> ::core::result::Result<Self, #support::StateError> {
                 #load
@@ -125,6 +131,7 @@ pub(crate) fn expand(role: Role, options: TokenStream, item: TokenStream) -> Res
 
         impl #support::#kind for #ident {}
         #keyed
+        #queries
     })
 }
 
@@ -190,6 +197,8 @@ struct Derives {
     default: bool,
     serialize: bool,
     deserialize: bool,
+    /// Whether `ops::Index` is derived. The attribute `#[index]` then belongs to that derive.
+    index_operator: bool,
 }
 
 impl Derives {
@@ -202,6 +211,7 @@ impl Derives {
                     Some("Default") => derives.default = true,
                     Some("Serialize") => derives.serialize = true,
                     Some("Deserialize") => derives.deserialize = true,
+                    Some("Index") => derives.index_operator = true,
                     _ => {}
                 }
                 Ok(())
@@ -224,10 +234,23 @@ struct EntityArgs {
     migrate: Option<TokenStream>,
     /// The stored fields to delete.
     removed: Vec<LitStr>,
+    indexes: Vec<IndexArgs>,
     run: RunOptions,
 }
 
 impl EntityArgs {
+    fn index_code(&self, role: Role, item: &ItemStruct) -> Result<IndexCode> {
+        if let Some(index) = self.indexes.first().filter(|_| role == Role::Service) {
+            return Err(index.error("a service has no state: remove the index, or use `#[object]`"));
+        }
+        let access = match self.run.authorize_call() {
+            _ if self.private => TypeAccess::Private,
+            Some(_) => TypeAccess::Authorized,
+            None => TypeAccess::Open,
+        };
+        indexes::expand(item, &self.indexes, access)
+    }
+
     fn parse(role: Role, tokens: TokenStream) -> Result<Self> {
         let mut options = Self::default();
         let parser = syn::meta::parser(|meta| {
@@ -239,6 +262,9 @@ impl EntityArgs {
                 Ok(())
             } else if meta.path.is_ident("version") {
                 options.version = Some(options::version(&meta)?);
+                Ok(())
+            } else if meta.path.is_ident("index") {
+                options.indexes.push(IndexArgs::parse(&meta)?);
                 Ok(())
             } else if meta.path.is_ident("own_default") {
                 options.own_default = true;
@@ -271,8 +297,8 @@ impl EntityArgs {
                 Ok(())
             } else {
                 let own = match role {
-                    Role::Object => "`migrate = …`, `removed = [\"…\"]`, `state_ttl = \"30d\"`, ",
-                    Role::Workflow => "`migrate = …`, `removed = [\"…\"]`, ",
+                    Role::Object => "`index(…)`, `migrate = …`, `removed = [\"…\"]`, `state_ttl = \"30d\"`, ",
+                    Role::Workflow => "`index(…)`, `migrate = …`, `removed = [\"…\"]`, ",
                     Role::Service => "`bound_with`, ",
                 };
                 let known = RunOptions::examples();

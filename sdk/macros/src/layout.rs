@@ -4,7 +4,7 @@ use proc_macro2::TokenStream;
 use quote::quote;
 use syn::ext::IdentExt as _;
 use syn::punctuated::Punctuated;
-use syn::{Attribute, Error, Expr, ExprLit, ItemStruct, Lit, LitStr, Meta, Result, Token};
+use syn::{Attribute, Error, Expr, ExprLit, Field, ItemStruct, Lit, LitStr, Meta, Result, Token};
 
 /// Generates `Entity::__LAYOUT`.
 ///
@@ -18,8 +18,8 @@ pub(crate) fn constant(item: &ItemStruct, removed: &[LitStr], migrate: Option<&T
     for field in item.fields.iter().filter(|_| !container.is_opaque) {
         let options = SerdeOptions::of(&field.attrs);
         is_complete &= !options.is_opaque;
-        let Some(ident) = field.ident.as_ref().filter(|_| !options.is_opaque && !options.is_skipped) else { continue };
-        let name = options.rename.unwrap_or_else(|| apply_case(&ident.unraw().to_string(), &container.rename_all));
+        let Some(ident) = field.ident.as_ref() else { continue };
+        let Some(name) = stored_name(item, field) else { continue };
         let aliases: Vec<_> = options.aliases.into_iter().filter(|alias| *alias != name).collect();
         if let Some(read) = removed.iter().find(|it| it.value() == name || aliases.contains(&it.value())) {
             let message = format!("the field `{ident}` still reads `{}`: remove the field or its alias", read.value());
@@ -47,6 +47,29 @@ pub(crate) fn constant(item: &ItemStruct, removed: &[LitStr], migrate: Option<&T
     })
 }
 
+/// Returns the name under which a field is stored, if it is stored and the attributes show the name.
+pub(crate) fn stored_name(item: &ItemStruct, field: &Field) -> Option<String> {
+    let container = SerdeOptions::of(&item.attrs);
+    let options = SerdeOptions::of(&field.attrs);
+    let ident = field.ident.as_ref().filter(|_| !container.is_opaque && !options.is_opaque && !options.is_skipped)?;
+    Some(options.rename.unwrap_or_else(|| apply_case(&ident.unraw().to_string(), &container.rename_all)))
+}
+
+pub(crate) fn aliases(attributes: &[Attribute]) -> Vec<String> {
+    SerdeOptions::of(attributes).aliases
+}
+
+/// Returns the options of all `#[serde(…)]` attributes. Ignores malformed ones, because serde reports them.
+pub(crate) fn serde_options(attributes: &[Attribute]) -> Vec<Meta> {
+    let lists = attributes.iter().filter(|attribute| attribute.path().is_ident("serde"));
+    let parse = |list: &Attribute| list.parse_args_with(Punctuated::<Meta, Token![,]>::parse_terminated).ok();
+    lists.filter_map(parse).flatten().collect()
+}
+
+pub(crate) fn option_name(option: &Meta) -> String {
+    option.path().get_ident().map(ToString::to_string).unwrap_or_default()
+}
+
 /// The serde options of a struct or a field that affect stored names.
 #[derive(Default)]
 struct SerdeOptions {
@@ -59,14 +82,10 @@ struct SerdeOptions {
 }
 
 impl SerdeOptions {
-    /// Ignores malformed attributes, because serde reports them.
     fn of(attributes: &[Attribute]) -> Self {
         let mut options = Self::default();
+        serde_options(attributes).iter().for_each(|option| options.read(option));
         for attribute in attributes {
-            if attribute.path().is_ident("serde") {
-                let list = attribute.parse_args_with(Punctuated::<Meta, Token![,]>::parse_terminated);
-                list.iter().flatten().for_each(|option| options.read(option));
-            }
             let hides_serde = attribute.path().is_ident("cfg_attr") && quote!(#attribute).to_string().contains("serde");
             options.is_opaque |= hides_serde || attribute.path().is_ident("cfg");
         }
@@ -78,7 +97,7 @@ impl SerdeOptions {
             Ok(Expr::Lit(ExprLit { lit: Lit::Str(text), .. })) => Some(text.value()),
             _ => None,
         };
-        let name = option.path().get_ident().map(ToString::to_string).unwrap_or_default();
+        let name = option_name(option);
         match (name.as_str(), text) {
             ("rename", Some(text)) => self.rename = Some(text),
             ("rename_all", Some(text)) => self.rename_all = text,

@@ -14,6 +14,8 @@ mod client;
 mod dispatch;
 mod entity;
 mod handlers;
+mod index_value;
+mod indexes;
 mod kept;
 mod layout;
 mod names;
@@ -44,6 +46,7 @@ use proc_macro::TokenStream;
 /// | `private` | only other handlers reach it; for one handler: `#[handler(private)]` |
 /// | `own_default` | do not derive `Default`; needed if your `impl` is in another module, behind `#[cfg]`, or written by a macro |
 /// | `migrate = path`, `removed = ["field"]` | see below |
+/// | `index(by_status(status, placed_at))` | an index on one to four fields; see below |
 /// | `retention = "7d"` | how long results are kept |
 /// | `journal_retention = "1d"` | how long journals of completed flows are kept |
 /// | `state_ttl = "30d"` | state expires this long after its last change |
@@ -55,6 +58,17 @@ use proc_macro::TokenStream;
 /// | `authorize = path` | a `fn(&Self, &AccessRequest) -> bool` that decides on every request from outside; refused callers get 403 |
 /// | `concurrency = 10` | maximum concurrent attempts of flows per node; `Limit` holds for the whole cluster |
 /// | `rate = "100/s"`, `key_rate = "5/s"` | maximum request rate per node, in total and per key |
+///
+/// # Indexes
+/// `index(by_status(status, placed_at))` generates the function `by_status()`, which starts a query for `find` or
+/// `count`. `#[index]` on the field `customer` stands for `index(by_customer(customer))`. Both forms take options:
+///
+/// | option | meaning |
+/// |---|---|
+/// | `counted` | stores a count for each value of the first field |
+/// | `public` | outside callers may query the index |
+/// | `require = "agent"` | the role or claim that they must have, by default that of the type |
+/// | `authorize = path` | a `fn(&IndexRequest) -> bool` that decides on each of their queries |
 ///
 /// # When the name changes
 /// With `was`, the type answers to all of its names. Everything stays stored under the first name, so state and work in
@@ -127,7 +141,7 @@ pub fn workflow(options: TokenStream, item: TokenStream) -> TokenStream {
 ///
 /// `#[handler(…)]` sets the options of one method. `name = "…"` sets its name, `was = "…"` lists earlier ones, and
 /// `private` allows calls only from other handlers. It also accepts the options of [`macro@object`], except `version`,
-/// `own_default`, `migrate`, `removed` and `state_ttl`.
+/// `own_default`, `index`, `migrate`, `removed` and `state_ttl`.
 ///
 /// # Earlier versions
 /// Flows finish on the code that they started on. Put the old `async fn`s in another `impl` block under
@@ -139,6 +153,17 @@ pub fn workflow(options: TokenStream, item: TokenStream) -> TokenStream {
 #[proc_macro_attribute]
 pub fn handlers(options: TokenStream, item: TokenStream) -> TokenStream {
     handlers::expand(options.into(), item.into()).unwrap_or_else(syn::Error::into_compile_error).into()
+}
+
+/// Lets an index sort an enum without fields, or a newtype.
+///
+/// An enum needs `Ord`, and is sorted by it. Its variants may have serde's `rename` and `alias`.
+///
+/// A newtype needs `PartialOrd`, and must have the order and the JSON of its content. A node compares both on sample
+/// values, and does not start if they differ.
+#[proc_macro_derive(IndexValue)]
+pub fn derive_index_value(item: TokenStream) -> TokenStream {
+    index_value::expand(item.into()).unwrap_or_else(syn::Error::into_compile_error).into()
 }
 
 /// Makes an async function a test that runs in a world of `abide::testing`: the real engine in memory, with a virtual

@@ -216,7 +216,7 @@ fn concurrency(count: &LitInt) -> Result<TokenStream> {
     Ok(quote!(#count))
 }
 
-fn requirement(word: &LitStr) -> Result<TokenStream> {
+pub(crate) fn requirement(word: &LitStr) -> Result<TokenStream> {
     let text = word.value();
     if text.is_empty() || text.trim() != text || text.contains(',') {
         return Err(Error::new(word.span(), "write one role or claim, such as \"operate\" or \"billing\""));

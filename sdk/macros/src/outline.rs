@@ -117,6 +117,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn queries_are_operations() {
+        let method: ImplItemFn = syn::parse_quote! {
+            async fn report(&self, cx: &mut Flow) {
+                cx.join(cx.find(Order::by_status()), cx.count(Order::by_status())).await;
+                cx.keys::<Order>(None).await;
+            }
+        };
+        let methods: Vec<_> = context_calls(&method).into_iter().map(|call| call.method).collect();
+        assert_eq!(methods, ["find", "count", "keys"]);
+    }
+
+    #[test]
     fn deletions_and_erasures_are_not_operations() {
         let method: ImplItemFn = syn::parse_quote! {
             async fn close(&mut self, cx: &mut Flow) {

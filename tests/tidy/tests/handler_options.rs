@@ -34,7 +34,7 @@ fn parsed_in_line(file: &str, line: &str) -> Vec<String> {
 #[test]
 fn handler_options_in_the_manual_match_the_macros() {
     let mut parsed = BTreeSet::new();
-    for file in ["entity.rs", "handlers.rs", "options.rs", "test.rs"] {
+    for file in ["entity.rs", "handlers.rs", "indexes.rs", "options.rs", "test.rs"] {
         let source = std::fs::read_to_string(path("sdk/macros/src").join(file)).unwrap();
         parsed.extend(source.lines().flat_map(|line| parsed_in_line(file, line)));
     }

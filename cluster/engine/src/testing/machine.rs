@@ -64,7 +64,7 @@ struct Process {
     // The drop order matters: the driver goes first, so output from handlers that are being dropped has no effect.
     driver: Driver<WorldLog, MemState>,
     tasks: LocalSet,
-    _host: Host,
+    host: Host,
 }
 
 impl WorldMachine {
@@ -155,12 +155,16 @@ impl WorldMachine {
         driver.watch(Arc::clone(&self.shared) as Arc<dyn Probe>);
         driver.lead()?;
         self.shared.set_engine(Some(engine));
-        self.process = Some(Process { driver, tasks, _host: host });
+        self.process = Some(Process { driver, tasks, host });
         Ok(())
     }
 
     pub(super) fn driver(&self) -> &Driver<WorldLog, MemState> {
         &self.process.as_ref().expect("a process runs until the world ends").driver
+    }
+
+    pub(super) fn host(&self) -> &Host {
+        &self.process.as_ref().expect("a process runs until the world ends").host
     }
 
     /// Polls the handlers. A new process must be polled once to register `cx`.

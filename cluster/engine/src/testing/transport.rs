@@ -8,6 +8,7 @@ use std::task::Poll;
 use abide_api::Identity;
 use abide_model::command::{Access, Form};
 use abide_model::id::{AwakeableId, InvocationId};
+use abide_model::index::IndexQuery;
 use abide_sdk::client::{
     Accepted, AcceptedStatus, BoxFuture, BoxStream, OutgoingRequest, SignalResult, Stop, Transport, TransportError,
 };
@@ -108,6 +109,27 @@ impl WorldTransport {
             }
         }
     }
+
+    /// Subscribes again after every crash.
+    fn follow(
+        &self,
+        subscribe: impl Fn(&LocalTransport) -> BoxStream<Result<Bytes, TransportError>> + Send + 'static,
+    ) -> BoxStream<Result<Bytes, TransportError>> {
+        let shared = Arc::clone(&self.shared);
+        let caller = self.caller.clone();
+        let mut current = None;
+        Box::pin(stream::poll_fn(move |cx| {
+            let incarnation = shared.incarnation();
+            if current.as_ref().is_none_or(|(subscribed, _)| *subscribed != incarnation) {
+                let Some(mut transport) = shared.transport() else { return Poll::Ready(None) };
+                transport.caller.clone_from(&caller);
+                current = Some((incarnation, subscribe(&transport)));
+            }
+            let polled = current.as_mut().map_or(Poll::Ready(None), |(_, results)| results.poll_next_unpin(cx));
+            shared.wake();
+            polled
+        }))
+    }
 }
 
 impl Transport for WorldTransport {
@@ -170,21 +192,15 @@ impl Transport for WorldTransport {
         }))
     }
 
-    /// Subscribes again after every crash.
     fn watch(&self, request: OutgoingRequest) -> BoxStream<Result<Bytes, TransportError>> {
-        let shared = Arc::clone(&self.shared);
-        let caller = self.caller.clone();
-        let mut current = None;
-        Box::pin(stream::poll_fn(move |cx| {
-            let incarnation = shared.incarnation();
-            if current.as_ref().is_none_or(|(subscribed, _)| *subscribed != incarnation) {
-                let Some(mut transport) = shared.transport() else { return Poll::Ready(None) };
-                transport.caller.clone_from(&caller);
-                current = Some((incarnation, transport.watch(request.clone())));
-            }
-            let polled = current.as_mut().map_or(Poll::Ready(None), |(_, results)| results.poll_next_unpin(cx));
-            shared.wake();
-            polled
-        }))
+        self.follow(move |transport| transport.watch(request.clone()))
+    }
+
+    fn query_index(&self, query: IndexQuery) -> BoxFuture<'_, Result<Bytes, TransportError>> {
+        Box::pin(async move { Ok(self.ask(|transport| transport.query_index(query.clone())).await?.0) })
+    }
+
+    fn watch_index(&self, query: IndexQuery) -> BoxStream<Result<Bytes, TransportError>> {
+        self.follow(move |transport| transport.watch_index(query.clone()))
     }
 }

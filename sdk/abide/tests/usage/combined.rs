@@ -17,7 +17,7 @@ const RESUME: OperatorOrder = OperatorOrder::Resume { deployment: OrderDeploymen
 const ODD_TEXT: &str = "ä/\0\n🦀";
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-enum Ending {
+pub(crate) enum Ending {
     Success,
     Error,
     Panic,
@@ -26,10 +26,10 @@ enum Ending {
 }
 
 impl Ending {
-    const ALL: [Self; 5] = [Self::Success, Self::Error, Self::Panic, Self::Cancel, Self::Kill];
+    pub(crate) const ALL: [Self; 5] = [Self::Success, Self::Error, Self::Panic, Self::Cancel, Self::Kill];
 
     /// Returns the result of a handler that reaches its last line.
-    fn result(self) -> Result<(), Terminal> {
+    pub(crate) fn result(self) -> Result<(), Terminal> {
         match self {
             Self::Error => Err(Terminal::new(422, "refused")),
             Self::Panic => panic!("a bug"),
@@ -38,7 +38,7 @@ impl Ending {
     }
 
     /// Cancels or kills `id`, if this ending needs an operator.
-    async fn interrupt(self, world: &World, id: InvocationId) {
+    pub(crate) async fn interrupt(self, world: &World, id: InvocationId) {
         match self {
             Self::Cancel => order(world, id, OperatorOrder::Cancel).await,
             Self::Kill => order(world, id, OperatorOrder::Kill).await,
@@ -48,7 +48,7 @@ impl Ending {
 }
 
 /// Carries out an order that must be accepted.
-async fn order(world: &World, id: InvocationId, order: OperatorOrder) {
+pub(crate) async fn order(world: &World, id: InvocationId, order: OperatorOrder) {
     let answer = world.control(id, order).await.unwrap();
     assert!(!matches!(answer, OrderAnswer::Refused(_) | OrderAnswer::NotFound), "{answer:?}");
     world.settle().await;

@@ -1,6 +1,7 @@
 //! The check before a deploy.
 
 mod flags;
+mod indexes;
 mod losses;
 mod rollback;
 mod state;

@@ -18,6 +18,7 @@ mod durable;
 mod embedded;
 mod ended_flows;
 mod erasure;
+mod indexes;
 mod limits;
 mod names;
 mod ordered_keys;

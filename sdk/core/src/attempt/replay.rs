@@ -38,6 +38,7 @@ use bytes::Bytes;
 use super::compare::mismatch;
 use super::stored::StoredJournal;
 use super::{AttemptError, AttemptStart, Clock};
+use crate::index::source::QuerySlot;
 use crate::json::ValueType;
 use crate::random::Random;
 use crate::service::{HandlerResult, Kind};
@@ -71,6 +72,8 @@ pub(crate) struct FlowFacts {
     pub(crate) random: Random,
     /// Whether promises are available.
     pub(crate) workflow: bool,
+    /// Answers queries. An attempt outside of a host has none.
+    pub(crate) queries: Option<Rc<QuerySlot>>,
     shared: bool,
     clock: Rc<dyn Clock>,
 }
@@ -100,8 +103,6 @@ pub(crate) struct Replay {
     gates: Gates,
     repetition: Repetition,
     observation: Observation,
-    /// Sent with the End. It needs no journal entry, because every attempt runs the code that requests it.
-    pub(crate) removal: Removal,
     /// Ends the attempt after the current poll. User code cannot be interrupted, so it runs on until it awaits.
     failure: Option<AttemptFailure>,
 }
@@ -129,6 +130,7 @@ impl Replay {
             awakeable_token: (&*input.awakeable_token).try_into().ok(),
             random: Random::new(repetition.origin.random_source(id).seed()),
             workflow: kind == Kind::Workflow,
+            queries: None,
             shared: start.shared,
             clock: start.clock,
         };
@@ -147,7 +149,6 @@ impl Replay {
             gates: Gates::default(),
             repetition,
             observation: Observation::current(),
-            removal: Removal::default(),
             failure: None,
         };
         for (message, index) in rows {
@@ -299,6 +300,11 @@ impl Replay {
         self.results.committed(flush, &self.ops);
     }
 
+    /// Returns the deletion and the erasures that take effect with the flow's result.
+    pub(crate) fn removal_mut(&mut self) -> &mut Removal {
+        self.outgoing.removal_mut()
+    }
+
     /// Ends the journal.
     pub(super) fn end(&mut self, result: HandlerResult) {
         let result = match result {
@@ -312,7 +318,7 @@ impl Replay {
         }
         match self.journal.mismatch(mismatch::ended_early) {
             Some(failure) => self.fail(failure, None),
-            None => self.outgoing.emit(RawMessage::new(Code::END, &self.removal)),
+            None => self.outgoing.emit_end(),
         }
     }
 

@@ -1,11 +1,13 @@
 //! The transport of programs that talk to a node over HTTP.
 
+mod query;
 mod watch;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use abide_model::id::{AwakeableId, InvocationId, Millis};
+use abide_model::index::IndexQuery;
 use abide_model::protocol::{Failure, Metadata, SignalResult};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
@@ -295,7 +297,18 @@ impl Transport for HttpTransport {
     }
 
     fn watch(&self, request: OutgoingRequest) -> BoxStream<Result<Bytes, TransportError>> {
-        watch::watch(self.clone(), request)
+        let url = format!("{}?argument={}", self.url(&request), segment(&String::from_utf8_lossy(&request.input)));
+        watch::watch(self.clone(), move || with_headers(Request::builder().uri(url.as_str()), &request))
+    }
+
+    fn query_index(&self, query: IndexQuery) -> BoxFuture<'_, Result<Bytes, TransportError>> {
+        let request = Request::builder().uri(query::url(&self.base, &query)).body(Full::default()).map_err(rejected);
+        Box::pin(async move { self.exchange(request, None).await?.into_body(None) })
+    }
+
+    fn watch_index(&self, query: IndexQuery) -> BoxStream<Result<Bytes, TransportError>> {
+        let url = query::url(&self.base, &query);
+        watch::watch(self.clone(), move || Request::builder().uri(url.as_str()))
     }
 
     fn stop(&self, _: InvocationId, how: Stop) -> BoxFuture<'_, Result<(), TransportError>> {

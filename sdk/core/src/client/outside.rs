@@ -19,7 +19,7 @@ use crate::{Object, Service, Workflow};
 /// Calls handlers through a [`Transport`]. Cloning is cheap.
 #[derive(Clone)]
 pub struct Client {
-    transport: Arc<dyn Transport>,
+    pub(super) transport: Arc<dyn Transport>,
 }
 
 /// The caller of a [`Client`].

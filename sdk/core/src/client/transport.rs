@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use abide_model::id::{AwakeableId, InvocationId, Millis};
+use abide_model::index::IndexQuery;
 use abide_model::protocol::{Failure, Header, SignalResult};
 use bytes::Bytes;
 use futures_util::{Stream, stream};
@@ -181,5 +182,18 @@ pub trait Transport: Send + Sync + 'static {
     fn watch(&self, request: OutgoingRequest) -> BoxStream<Result<Bytes, TransportError>> {
         let _ = request;
         Box::pin(stream::iter([Err(TransportError::Unsupported { what: "a watch", instead: "call the handler" })]))
+    }
+
+    /// Returns the JSON of a page or a count, as the ingress does.
+    fn query_index(&self, query: IndexQuery) -> BoxFuture<'_, Result<Bytes, TransportError>> {
+        let _ = query;
+        let error = TransportError::Unsupported { what: "a query", instead: "call a flow that runs it" };
+        Box::pin(std::future::ready(Err(error)))
+    }
+
+    /// Like [`Transport::watch`], for the answers of [`Transport::query_index`].
+    fn watch_index(&self, query: IndexQuery) -> BoxStream<Result<Bytes, TransportError>> {
+        let _ = query;
+        Box::pin(stream::iter([Err(TransportError::Unsupported { what: "a live query", instead: "repeat the query" })]))
     }
 }

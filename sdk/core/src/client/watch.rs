@@ -45,17 +45,23 @@ where
             Ok((caller, request)) => caller.transport.watch(request),
             Err(message) => Box::pin(stream::once(ready(Err(TransportError::Rejected { code: 400, message })))),
         };
-        Watch { results, last: None, types: PhantomData }
+        Watch::new(results)
     }
 }
 
-/// The results of a watched handler, see [`Request::watch`]. Dropping it ends the watch.
+/// The results of a watched handler or query, see [`Request::watch`]. Dropping it ends the watch.
 #[must_use = "a watch does nothing until it is polled"]
 pub struct Watch<T, E> {
     results: BoxStream<Result<Bytes, TransportError>>,
     /// A transport repeats the current result when it reconnects.
     last: Option<Result<Bytes, TransportError>>,
     types: PhantomData<fn() -> (T, E)>,
+}
+
+impl<T, E> Watch<T, E> {
+    pub(super) fn new(results: BoxStream<Result<Bytes, TransportError>>) -> Self {
+        Self { results, last: None, types: PhantomData }
+    }
 }
 
 impl<T: DeserializeOwned + 'static, E: HandlerError> Watch<T, E> {

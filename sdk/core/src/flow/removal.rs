@@ -37,7 +37,7 @@ impl Flow {
             let text = "a step cannot delete or erase, because a replay skips it: move the call out of `cx.run`";
             replay.fail(Failure::coded(422, UNSUPPORTED, text), Some(Next::Fail(true)));
         } else {
-            extend(&mut replay.removal);
+            extend(replay.removal_mut());
         }
     }
 }

@@ -39,6 +39,18 @@ impl Inspection {
         if cursor.is_some() && after.is_none() {
             return self.keys(service, prefix, limit, cursor).await;
         }
+        let page = self.keys_after(service, prefix, limit, after).await?;
+        Ok(Page { items: page.items, next: page.next.map(|key| format!("{CURSOR}{key}")) })
+    }
+
+    /// Like [`Self::sorted_keys`], with a plain key as the cursor.
+    pub(in crate::engine) async fn keys_after(
+        &self,
+        service: &str,
+        prefix: &str,
+        limit: usize,
+        after: Option<&str>,
+    ) -> Result<Page<String, String>, EngineError> {
         let limit = limit.max(1);
         let read = |partition| self.keys_of(partition, service, prefix, after.map(str::to_owned), limit + 1);
         let pages = try_join_all((0..self.router.partitions()).map(read)).await?;
@@ -51,7 +63,7 @@ impl Inspection {
             items.truncate(limit);
             end = items.last().cloned();
         }
-        Ok(Page { items, next: end.map(|key| format!("{CURSOR}{key}")) })
+        Ok(Page { items, next: end })
     }
 
     /// Returns the number of keys that [`Self::sorted_keys`] lists.

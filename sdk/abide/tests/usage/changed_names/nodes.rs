@@ -18,7 +18,7 @@ pub(crate) struct Response {
     pub(crate) body: Value,
 }
 
-async fn request(addr: SocketAddr, line: &str, body: &str) -> Response {
+pub(crate) async fn request(addr: SocketAddr, line: &str, body: &str) -> Response {
     let content_type = if body.is_empty() { "" } else { "content-type: application/json\r\n" };
     let length = body.len();
     let head =

@@ -1,5 +1,6 @@
 //! The messages of an attempt on their way to the journal: staged, emitted, flushed and committed.
 
+use abide_model::erasure::Removal;
 use abide_model::protocol::{Code, RawMessage};
 
 #[derive(Default)]
@@ -15,6 +16,8 @@ pub(super) struct Outgoing {
     permits: Vec<RawMessage>,
     /// Whether `permits` withdraws a step's claims. The step may request them again only after the commit.
     has_withdrawal: bool,
+    /// Sent with the End. It needs no journal entry, because every attempt runs the code that requests it.
+    removal: Removal,
     flushed: u64,
     committed: u64,
 }
@@ -51,6 +54,14 @@ impl Outgoing {
             self.emitted.extend(self.deferred.extract_if(.., is_due));
         }
         self.emitted.push(message);
+    }
+
+    pub(super) fn removal_mut(&mut self) -> &mut Removal {
+        &mut self.removal
+    }
+
+    pub(super) fn emit_end(&mut self) {
+        self.emit(RawMessage::new(Code::END, &self.removal));
     }
 
     pub(super) fn emit_permit(&mut self, message: RawMessage) {

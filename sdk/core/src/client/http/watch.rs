@@ -6,13 +6,13 @@ use abide_model::limits::WATCHED_BYTES_MAX;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream;
 use http_body_util::{BodyExt as _, Full};
-use hyper::Request;
 use hyper::body::Incoming;
 use hyper::header::{ACCEPT, CONTENT_TYPE};
+use hyper::http::request::Builder;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{ErrorBody, HttpTransport, IngressResponse, rejected, segment};
-use crate::client::{BoxStream, OutgoingRequest, TransportError};
+use super::{ErrorBody, HttpTransport, IngressResponse, rejected};
+use crate::client::{BoxStream, TransportError};
 
 const EVENT_STREAM: &str = "text/event-stream";
 /// Time for which a broken watch tries to reconnect.
@@ -23,14 +23,18 @@ const SILENCE_MAX: Duration = Duration::from_secs(45);
 
 struct HttpWatch {
     transport: HttpTransport,
-    request: OutgoingRequest,
+    /// Builds the request of each connection.
+    request: Box<dyn Fn() -> Builder + Send + Sync>,
     /// `None` before the first connection.
     body: Option<Incoming>,
     buffer: BytesMut,
 }
 
-pub(super) fn watch(transport: HttpTransport, request: OutgoingRequest) -> BoxStream<Result<Bytes, TransportError>> {
-    let watch = HttpWatch { transport, request, body: None, buffer: BytesMut::new() };
+pub(super) fn watch(
+    transport: HttpTransport,
+    request: impl Fn() -> Builder + Send + Sync + 'static,
+) -> BoxStream<Result<Bytes, TransportError>> {
+    let watch = HttpWatch { transport, request: Box::new(request), body: None, buffer: BytesMut::new() };
     Box::pin(stream::unfold(Some(watch), |watch| async {
         let mut watch = watch?;
         let result = watch.next().await;
@@ -74,9 +78,7 @@ impl HttpWatch {
 
     /// Uses GET, which a node refuses for handlers that change anything.
     async fn connect(&mut self) -> Result<Incoming, TransportError> {
-        let argument = segment(&String::from_utf8_lossy(&self.request.input));
-        let url = format!("{}?argument={argument}", self.transport.url(&self.request));
-        let builder = super::with_headers(Request::builder().uri(url), &self.request).header(ACCEPT, EVENT_STREAM);
+        let builder = (self.request)().header(ACCEPT, EVENT_STREAM);
         let response =
             timeout(SILENCE_MAX, self.transport.begin(builder.body(Full::default()).map_err(rejected), None));
         let silent = |_| TransportError::OutcomeUnknown { id: None, message: "the node does not respond".to_owned() };

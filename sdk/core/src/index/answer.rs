@@ -1,0 +1,68 @@
+//! The results of queries. Flows journal their JSON, so its names must not change.
+
+use abide_model::index::IndexQuery;
+use abide_model::protocol::scope::Scope;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use crate::client::TransportError;
+use crate::error::Terminal;
+
+/// One page of a query's result.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct HitPage<V> {
+    /// The objects, ordered by their values and then by their keys.
+    pub hits: Vec<Hit<V>>,
+    /// The cursor for [`crate::TypedQuery::after`], or `None` on the last page.
+    pub next: Option<String>,
+}
+
+/// An object that matches a query.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Hit<V> {
+    /// The object's key. In a scope it is qualified like [`crate::Flow::key`], so a call with it reaches this object.
+    pub key: String,
+    /// The tuple of the indexed values.
+    pub values: V,
+    /// Whether a value is incomplete, such as a string of more than 256 bytes.
+    #[serde(rename = "partial", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_partial: bool,
+}
+
+/// The number of objects that match a query.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct HitCount {
+    /// The number, or a lower bound of it.
+    pub count: u64,
+    /// `false` if the count stopped at its limit of rows.
+    #[serde(rename = "exact")]
+    pub is_exact: bool,
+}
+
+/// One page of the keys of a type, see [`crate::Flow::keys`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct KeyPage {
+    /// The keys, in ascending order. A page can be empty although more follow.
+    pub keys: Vec<String>,
+    /// The argument for the next page, or `None` on the last one.
+    pub next: Option<String>,
+}
+
+/// Adds the scope of `query` to the keys of its answer. A call with a plain key would reach another object.
+pub(crate) fn qualify_keys(query: &IndexQuery, answer: Bytes) -> Result<Bytes, TransportError> {
+    let scope = query.scope.as_deref().and_then(|name| Scope::new(name).ok());
+    let Some(scope) = scope.filter(|_| !query.is_count) else { return Ok(answer) };
+    let malformed = |error: serde_json::Error| {
+        TransportError::Failure(Terminal::new(500, format!("the answer is not a page: {error}")).failure())
+    };
+    let mut page: HitPage<Box<RawValue>> = serde_json::from_slice(&answer).map_err(malformed)?;
+    for hit in &mut page.hits {
+        hit.key = scope.qualify(&hit.key);
+    }
+    serde_json::to_vec(&page).map(Bytes::from).map_err(malformed)
+}

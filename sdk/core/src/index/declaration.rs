@@ -1,0 +1,84 @@
+//! Turns the attributes of a struct into the definitions of its indexes.
+
+use std::time::Duration;
+
+use abide_model::index::{IndexDefinition, IndexField, InvalidDefinition};
+
+use super::request::IndexRequest;
+use super::value::{IndexValue, UnfitValue, ValueOrder, to_json};
+use crate::entity::Entity;
+use crate::service::Fields;
+
+/// Time between the two loads of [`EmptyStates`]. A default that reads a clock in milliseconds changes within it.
+const CLOCK_TICK: Duration = Duration::from_millis(2);
+
+/// The indexes of one type.
+pub type IndexDeclarations = Result<Vec<IndexDeclaration>, UnfitIndex>;
+
+/// An index of the program, with its rules of access.
+#[derive(Clone, Debug)]
+pub struct IndexDeclaration {
+    /// The part that partitions store.
+    pub definition: IndexDefinition,
+    /// Whether the ingress serves the index.
+    pub is_public: bool,
+    /// The role or claim that an outside caller needs.
+    pub require: Option<&'static str>,
+    /// Decides on each query from outside.
+    pub authorize: Option<fn(&IndexRequest<'_>) -> bool>,
+}
+
+/// The reason why a type's indexes cannot be declared.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum UnfitIndex {
+    #[error("an empty state does not load, so the defaults of its fields are unknown: {0}")]
+    EmptyState(String),
+    #[error("field `{field}`: {reason}")]
+    Value { field: &'static str, reason: UnfitValue },
+    #[error(
+        "the default of the field `{0}` changes between two loads: make it constant, and set the field in a handler"
+    )]
+    ChangingDefault(&'static str),
+    #[error("index `{index}`: {reason}")]
+    Definition { index: &'static str, reason: InvalidDefinition },
+}
+
+/// Two objects without stored fields. Their values stand for the fields that stored objects lack.
+pub struct EmptyStates<T> {
+    first: T,
+    second: T,
+}
+
+impl<T: Entity> EmptyStates<T> {
+    /// Blocks briefly, so the generated code calls it once per process.
+    pub fn load() -> Result<Self, UnfitIndex> {
+        let load = || T::load(&Fields::new()).map_err(|error| UnfitIndex::EmptyState(error.to_string()));
+        let first = load()?;
+        std::thread::sleep(CLOCK_TICK);
+        Ok(Self { first, second: load()? })
+    }
+
+    /// Describes the field with the stored name `field`.
+    pub fn field<V: IndexValue>(&self, field: &'static str, value: fn(&T) -> &V) -> Result<IndexField, UnfitIndex> {
+        let unfit = |reason| UnfitIndex::Value { field, reason };
+        let ValueOrder { kind, variants } = V::__order().map_err(unfit)?;
+        let default = to_json(value(&self.first)).map_err(unfit)?;
+        // The default is a part of the definition, so each start would otherwise build the index again.
+        if to_json(value(&self.second)).map_err(unfit)? != default {
+            return Err(UnfitIndex::ChangingDefault(field));
+        }
+        Ok(IndexField { default, variants, ..IndexField::new(field, kind) })
+    }
+}
+
+/// Returns the checked definition of an index of `T`.
+pub fn define_index<T: Entity>(
+    index: &'static str,
+    fields: Vec<IndexField>,
+    is_counted: bool,
+) -> Result<IndexDefinition, UnfitIndex> {
+    let definition = IndexDefinition { service: T::NAME.to_owned(), name: index.to_owned(), fields, is_counted };
+    definition.check().map_err(|reason| UnfitIndex::Definition { index, reason })?;
+    Ok(definition)
+}
