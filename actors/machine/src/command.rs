@@ -6,6 +6,7 @@ mod control;
 mod deliver;
 mod erasure;
 mod fire_timers;
+mod index;
 mod invoke;
 mod leader_start;
 mod letter;
@@ -47,6 +48,10 @@ pub(crate) fn apply<V: View>(
         Some(Body::Letter(order)) => letter::apply(txn, request, &order),
         Some(Body::Schedule(order)) => schedule::apply(txn, request, *order),
         Some(Body::Erasure(order)) => erasure::apply(txn, request, *order),
+        Some(Body::Index(order)) => {
+            index::apply(txn, request, *order);
+            Ok(())
+        }
         // Skipping a command of a newer build would make replicas diverge.
         None => {
             Err(ReadError("a command in the log is of a kind this build does not know: start the newer build".into()))

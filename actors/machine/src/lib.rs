@@ -51,6 +51,7 @@ use bytes::Bytes;
 use floors::{Floors, OutboxFloors};
 use progress::FlowProgress;
 use rule::erasure::ErasureIndex;
+use rule::index::IndexCatalog;
 use txn::Txn;
 
 /// The result of applying a command. Apply the writes first, then the effects, each in order.
@@ -81,6 +82,7 @@ pub struct Machine {
     outbox_floors: OutboxFloors,
     progress: FlowProgress,
     erasures: ErasureIndex,
+    indexes: IndexCatalog,
 }
 
 impl Machine {
@@ -102,6 +104,7 @@ impl Machine {
             outbox_floors: OutboxFloors::new(),
             progress: FlowProgress::default(),
             erasures: ErasureIndex::default(),
+            indexes: IndexCatalog::default(),
         }
     }
 
@@ -169,11 +172,13 @@ impl Machine {
             self.leader_term = self.leader_term.max(start.term);
         }
         self.erasures.ensure_loaded(view)?;
+        self.indexes.ensure_loaded(view)?;
         let mut txn = Txn::new(view, self);
         command::apply(&mut txn, &mut self.outbox_floors, command)?;
         rule::route::settle(&mut txn)?;
         rule::erasure::withhold_attempts(&mut txn)?;
-        // The index is derived from the net changes of the command, so it comes last.
+        // Indexes are derived from the net changes of the command, so they come last.
+        rule::index::settle(&mut txn)?;
         rule::listing::settle(&mut txn)?;
         Ok(txn.finish(self))
     }

@@ -9,6 +9,7 @@ pub(crate) mod edit;
 pub(crate) mod erasure;
 pub(crate) mod expiry;
 pub(crate) mod fresh;
+pub(crate) mod index;
 pub(crate) mod letter;
 pub(crate) mod limit;
 pub(crate) mod listing;

@@ -12,13 +12,14 @@ use abide_model::id::{InvocationId, Millis, PartitionId};
 use abide_model::level;
 use abide_model::limits::SizeLimits;
 use abide_model::quota::Quotas;
-use abide_model::table::{InvocationRow, Invocations, Journals, Table};
+use abide_model::table::{InvocationRow, Invocations, Journals, Objects, Table};
 use abide_model::view::{ReadError, RowKey, View, WriteOp};
 use bytes::Bytes;
 
 use crate::floors::Floors;
 use crate::progress::{FlowProgress, JournalProgress};
 use crate::rule::erasure::ErasureIndex;
+use crate::rule::index::IndexCatalog;
 use crate::{Machine, Transition};
 use writes::PendingWrites;
 
@@ -43,8 +44,11 @@ pub(crate) struct Txn<'v, V> {
     pub(crate) floors: Floors,
     progress: FlowProgress,
     pub(crate) erasures: ErasureIndex,
+    pub(crate) indexes: IndexCatalog,
     /// The invocation row last read from the view. It saves a second read when the index is updated.
     read: RefCell<Option<(RowKey, Bytes)>>,
+    /// The same for the row of an object or its absence, if the partition has indexes.
+    read_object: RefCell<Option<(RowKey, Option<Bytes>)>>,
     writes: PendingWrites,
     effects: Vec<Effect>,
     unstored: Vec<(RowKey, Bytes)>,
@@ -70,7 +74,9 @@ impl<'v, V: View> Txn<'v, V> {
             floors: machine.floors,
             progress: std::mem::take(&mut machine.progress),
             erasures: std::mem::take(&mut machine.erasures),
+            indexes: std::mem::take(&mut machine.indexes),
             read: RefCell::new(None),
+            read_object: RefCell::new(None),
             writes: PendingWrites::default(),
             effects: Vec::new(),
             unstored: Vec::new(),
@@ -178,7 +184,11 @@ impl<'v, V: View> Txn<'v, V> {
             Some(WriteOp::Put(value) | WriteOp::Insert(value)) => T::decode_value(value).map(Some),
             Some(WriteOp::Delete) => Ok(None),
             None => {
-                let Some(value) = self.view.get_raw(key)? else { return Ok(None) };
+                let stored = self.view.get_raw(key)?;
+                if T::TAG == Objects::TAG && !self.indexes.is_empty() {
+                    self.read_object.replace(Some((key.clone(), stored.clone())));
+                }
+                let Some(value) = stored else { return Ok(None) };
                 let row = T::decode_value(&value)?;
                 if T::TAG == Invocations::TAG {
                     self.read.replace(Some((key.clone(), value)));
@@ -189,7 +199,15 @@ impl<'v, V: View> Txn<'v, V> {
     }
 
     /// Returns a row as it was before this command.
+    pub(crate) fn get_before<T: Table>(&self, key: &T::Key) -> Result<Option<T::Value>, ReadError> {
+        self.view.get::<T>(key)
+    }
+
+    /// As [`Txn::get_before`], with the encoded key and value.
     fn before(&self, key: &RowKey) -> Result<Option<Bytes>, ReadError> {
+        if let Some((_, stored)) = self.read_object.borrow().as_ref().filter(|(read, _)| read == key) {
+            return Ok(stored.clone());
+        }
         match &*self.read.borrow() {
             Some((read, value)) if read == key => Ok(Some(value.clone())),
             _ => self.view.get_raw(key),
@@ -241,10 +259,15 @@ impl<'v, V: View> Txn<'v, V> {
 
     /// Returns the rows of `T` that this command wrote or removed, with their previous values.
     pub(crate) fn changed<T: Table>(&self) -> Result<Vec<Changed>, ReadError> {
+        self.changed_where::<T>(|_| true)
+    }
+
+    /// As [`Txn::changed`], for the keys that `selects` accepts.
+    pub(crate) fn changed_where<T: Table>(&self, selects: impl Fn(&RowKey) -> bool) -> Result<Vec<Changed>, ReadError> {
         if !self.writes.may_touch(T::TAG) {
             return Ok(Vec::new());
         }
-        let changes = self.writes.of_table(T::TAG).map(|(key, op)| {
+        let changes = self.writes.of_table(T::TAG).filter(|(key, _)| selects(key)).map(|(key, op)| {
             Ok(match op {
                 WriteOp::Insert(value) => (key.clone(), None, Some(value.clone())),
                 WriteOp::Put(value) => (key.clone(), self.before(key)?, Some(value.clone())),
@@ -356,6 +379,7 @@ impl<'v, V: View> Txn<'v, V> {
         machine.floors = self.floors;
         machine.progress = self.progress;
         machine.erasures = self.erasures;
+        machine.indexes = self.indexes;
         Transition { writes: self.writes.into_vec(), effects: self.effects, unstored: self.unstored }
     }
 }

@@ -13,6 +13,7 @@ pub use crate::cluster::NodeInfo;
 use crate::collection::CollectionChange;
 use crate::erasure::{ErasureMessage, ErasureOrder, Removal};
 use crate::id::{ActivationId, AwakeableId, InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
+use crate::index::IndexOrder;
 use crate::permit::PermitMessage;
 use crate::protocol::{Code, Failure, Header, RawMessage, SignalId, SignalResult};
 use crate::quota::Quotas;
@@ -50,7 +51,7 @@ pub struct Command {
     /// The number that the proposing node uses to find the waiting caller; 0 if there is none.
     #[prost(uint64, tag = "1")]
     pub request: u64,
-    #[prost(oneof = "Body", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15")]
+    #[prost(oneof = "Body", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16")]
     pub body: Option<Body>,
 }
 
@@ -99,6 +100,9 @@ pub enum Body {
     /// Since [`crate::level::ERASURE`].
     #[prost(message, boxed, tag = "15")]
     Erasure(Box<ErasureOrder>),
+    /// Since [`crate::level::INDEXES`].
+    #[prost(message, boxed, tag = "16")]
+    Index(Box<IndexOrder>),
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

@@ -48,6 +48,7 @@ pub const CODES: &[(ErrorCode, &str)] = &[
     (SNAPSHOT_STORE, "store of snapshots failed"),
     (NO_DEPLOYMENT, "deployment does not answer"),
     (NOT_COMPACTED, "some nodes were not compacted"),
+    (INDEX_NOT_READY, "index not ready"),
     (NODE_REMOVED, "node removed"),
     (BUILD_TOO_OLD, "build too old for the cluster"),
 ];
@@ -119,6 +120,8 @@ pub const SNAPSHOT_STORE: ErrorCode = ErrorCode(522);
 pub const NO_DEPLOYMENT: ErrorCode = ErrorCode(523);
 /// A compaction failed on some nodes, which may still hold erased bytes.
 pub const NOT_COMPACTED: ErrorCode = ErrorCode(525);
+/// Some partitions are still building the index, or lack it. The HTTP status is 503.
+pub const INDEX_NOT_READY: ErrorCode = ErrorCode(526);
 /// The node or its data directory was permanently removed from the cluster.
 pub const NODE_REMOVED: ErrorCode = ErrorCode(480);
 /// The node's build does not support the cluster's feature level.

@@ -100,3 +100,5 @@ pub const AUTHORIZATION: u8 = LEVEL_13;
 pub const HEADER_READS: u8 = LEVEL_13;
 /// Erased keys are removed from earlier audit entries.
 pub const AUDIT_REDACTION: u8 = LEVEL_13;
+/// Objects can be indexed by their fields. Nodes check this level before they add an index.
+pub const INDEXES: u8 = LEVEL_13;

@@ -5,6 +5,7 @@
 //! - [`command`], [`effect`]: commands of a partition's log and the effects of applying them
 //! - [`table`], [`view`]: persistent tables and read access to them
 //! - [`collection`], [`permit`]: durable maps and logs; limits for the whole cluster
+//! - [`index`]: definitions, rows and queries of indexes
 //! - [`erasure`]: the deletion of objects and the erasure of keys
 //! - [`restart`]: the origin of a restarted or redriven flow
 //! - [`codec`], [`level`]: the envelope of stored values; the feature level of each rule
@@ -25,6 +26,7 @@ pub mod effect;
 pub mod erasure;
 pub mod error;
 pub mod id;
+pub mod index;
 pub mod level;
 pub mod limits;
 pub mod permit;

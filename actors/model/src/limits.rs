@@ -18,6 +18,24 @@ pub const STATE_VALUE_BYTES_MAX: usize = 32 << 20;
 pub const ENTRY_BYTES_MAX: usize = 1 << 20;
 /// Longest encoded key of a map, in bytes.
 pub const ENTRY_KEY_BYTES_MAX: usize = 1 << 10;
+/// Maximum indexes that a type declares.
+pub const INDEXES_PER_TYPE_MAX: usize = 8;
+/// Maximum stored indexes of a service. It leaves room for three versions of each declared one.
+pub const INDEX_VERSIONS_PER_SERVICE_MAX: usize = 3 * INDEXES_PER_TYPE_MAX;
+/// Maximum stored indexes of all services.
+pub const INDEX_VERSIONS_MAX: usize = 512;
+/// Maximum fields of an index.
+pub const INDEX_FIELDS_MAX: usize = 4;
+/// Largest encoded definition of an index, in bytes.
+pub const INDEX_DEFINITION_BYTES_MAX: usize = 16 << 10;
+/// Bytes of a string that an index holds. A query's value may not be longer.
+pub const INDEX_VALUE_BYTES_MAX: usize = 256;
+/// Hits of a page whose query has no limit.
+pub const INDEX_HITS_DEFAULT: u32 = 100;
+/// Maximum hits of a page.
+pub const INDEX_HITS_MAX: u32 = 1_000;
+/// Rows that one count reads, divided evenly among the partitions.
+pub const INDEX_COUNTED_ROWS_MAX: u32 = 128_000;
 /// Maximum entries that one turn changes, or a flow between two awaits. Converting a stored field does not count.
 pub const ENTRY_CHANGES_MAX: usize = 10_000;
 /// Maximum collections of one object, including those that a running flow has replaced.

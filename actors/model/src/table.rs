@@ -48,6 +48,9 @@
 //! | 33 | [`HeldInvocations`] | number u64, position u64 | an invocation that waits for that erasure |
 //! | 34 | [`ErasedRequests`] | invocation | the time until which the id stays taken |
 //! | 35 | [`UnauditedErasures`] | erasure | the facts for its audit entry |
+//! | 38 | [`IndexDefinitions`] | index u64 | its definition and progress |
+//! | 39 | [`IndexRows`] | index u64, scope, values, key | the indexed values of an object |
+//! | 3A | [`IndexCounts`] | index u64, scope, first value | the number of those rows |
 
 mod fields;
 pub mod key;
@@ -68,6 +71,7 @@ use crate::collection::{self, CollectionId, EntryRow};
 use crate::command::{OutboxMessage, Priority, Receipt};
 use crate::erasure::{ActiveErasureRow, ErasedRequestRow, ErasureId, ErasureRow, HeldRow, UnauditedRow};
 use crate::id::{InvocationId, Millis, NodeId, ObjectId, PartitionId, ScheduleId};
+use crate::index::{IndexDefinitionRow, IndexId, IndexRow};
 use crate::permit::{Claimant, LimitId, LimitRow, PermitKey, PermitRow};
 use crate::raw::{ReadError, RowKey};
 pub use fields::*;
@@ -253,6 +257,7 @@ table! {
             Expiry::Erasure { number, step } => { out.u8(8); out.u64(*number); out.u64(*step); }
             Expiry::ErasureRecord(id) => { out.u8(9); out.rest(&id.0.to_be_bytes()); }
             Expiry::ErasedRequest(id) => { out.u8(10); out.invocation(*id); }
+            Expiry::Index(id) => { out.u8(11); out.u64(id.0); }
         }
     },
     |parts| {
@@ -273,6 +278,7 @@ table! {
             8 => Expiry::Erasure { number: parts.u64()?, step: parts.u64()? },
             9 => Expiry::ErasureRecord(ErasureId::from_bytes(parts.rest())?),
             10 => Expiry::ErasedRequest(parts.invocation()?),
+            11 => Expiry::Index(IndexId(parts.u64()?)),
             _ => return None,
         };
         Some(ExpiryKey { due, what })
@@ -457,6 +463,22 @@ table! {
     |key, out| { out.rest(&key.0.to_be_bytes()); }, |parts| { ErasureId::from_bytes(parts.rest()) }
 }
 
+table! {
+    /// This table and the two after it exist since [`crate::level::INDEXES`].
+    IndexDefinitions, 0x38, "index definitions", IndexId => IndexDefinitionRow,
+    |key, out| { out.u64(key.0); }, |parts| { parts.u64().map(IndexId) }
+}
+table! {
+    /// [`crate::index::key`] describes the rest of the key.
+    IndexRows, 0x39, "index rows", (IndexId, Bytes) => IndexRow,
+    |key, out| { out.u64(key.0.0); out.rest(&key.1); },
+    |parts| { Some((IndexId(parts.u64()?), Bytes::copy_from_slice(parts.rest()))) }
+}
+table! {
+    IndexCounts, 0x3A, "index counts", (IndexId, Bytes) => CountRow,
+    |key, out| { IndexRows::write_key(key, out); }, |parts| { IndexRows::read_key(parts) }
+}
+
 fn read_collection(parts: &mut key::KeyReader<'_>) -> Option<(ObjectId, CollectionId)> {
     let object = ObjectId { service: parts.text()?, key: parts.text()? };
     Some((object, CollectionId { created_at: parts.u64()?, nonce: parts.u64()? }))
@@ -525,6 +547,8 @@ pub enum Expiry {
     ErasureRecord(ErasureId),
     /// A row of [`ErasedRequests`].
     ErasedRequest(InvocationId),
+    /// The pause before the next portion of an index that is being built or dropped.
+    Index(IndexId),
 }
 
 /// The entries of a collection whose encoded keys are in `from..to`.

@@ -59,6 +59,9 @@ const DECISIONS: &[(&str, Decision)] = &[
     ("HeldInvocations", Follows(&["ActiveErasures"])),
     ("ErasedRequests", Stays("ids of erased invocations")),
     ("UnauditedErasures", NoData),
+    ("IndexDefinitions", Stays("index that is being built or dropped")),
+    ("IndexRows", Follows(&["Objects"])),
+    ("IndexCounts", Follows(&["Objects"])),
 ];
 
 #[test]

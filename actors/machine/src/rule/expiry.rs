@@ -96,6 +96,7 @@ fn forget<V: View>(txn: &mut Txn<'_, V>, key: &ExpiryKey) -> Result<usize, ReadE
             Ok(1)
         }
         Expiry::ErasedRequest(id) => erasure::remains::expire(txn, *id, key.due),
+        Expiry::Index(id) => Ok(txn.indexes.mark_due(*id)),
     }
 }
 

@@ -17,9 +17,11 @@ use super::MemoryView;
 use crate::rule::mailbox;
 
 mod cluster;
+mod indexes;
 
 pub(super) fn structure(rows: &MemoryView, listed: bool) {
     cluster::structure(rows);
+    indexes::structure(rows);
     sizes(rows);
     let invocations: BTreeMap<_, _> = rows.all::<Invocations>().into_iter().collect();
 
@@ -186,7 +188,7 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
             Expiry::Receipt(id) => receipts.insert(id, key.due.0),
             Expiry::Entries(_) | Expiry::Permit(..) | Expiry::Waiters(_) => None,
             Expiry::Erasure { number, .. } => erasures.insert(number, key.due.0),
-            Expiry::ErasureRecord(_) => None,
+            Expiry::ErasureRecord(_) | Expiry::Index(_) => None,
             Expiry::ErasedRequest(id) => erased.insert(id, key.due.0),
         };
         assert_eq!(twice, None, "two expiries of one thing");

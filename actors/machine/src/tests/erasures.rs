@@ -1,8 +1,9 @@
-//! Deletions and erasures among arbitrary commands.
+//! Deletions, erasures and indexes among arbitrary commands.
 
 use abide_model::command::{Body, Command, Target};
 use abide_model::erasure::{Erasure, ErasureId, ErasureOrder, KeySelection, Removal};
 use abide_model::id::PartitionId;
+use abide_model::index::{IndexDefinition, IndexField, IndexOrder, IndexOrigin, ValueKind};
 use abide_model::protocol::Code;
 use abide_model::table::{
     ActiveErasures, AppliedRow, Completions, HeldInvocations, Invocations, Letters, Objects, Promises,
@@ -25,6 +26,14 @@ fn selections() -> [KeySelection; 3] {
 fn erase(number: usize, keys: KeySelection) -> Body {
     let start = Some(Erasure { id: ErasureId(number as u128).to_bytes(), keys, started_by: Bytes::new() });
     Body::Erasure(Box::new(ErasureOrder { start, audited: Vec::new() }))
+}
+
+/// Adds an index, whose rows [`World::apply`] then compares with the objects.
+fn index(service: &str) -> Body {
+    let fields = ["a", "b"].map(|name| IndexField { default: "0".into(), ..IndexField::new(name, ValueKind::Any) });
+    let definition =
+        IndexDefinition { service: service.into(), name: "x".into(), fields: fields.into(), is_counted: true };
+    Body::Index(Box::new(IndexOrder::adding(definition, IndexOrigin::Code)))
 }
 
 /// Makes a turn or the end of a flow delete its object.
@@ -74,6 +83,11 @@ proptest! {
             world.at(now);
             if let Some(keys) = selections().into_iter().nth(choice) {
                 apply(&mut world, erase(number, keys));
+            }
+            match choice {
+                3..6 => apply(&mut world, index("S")),
+                6..9 => apply(&mut world, index("W")),
+                _ => {}
             }
             let mut body = aim(&world, body);
             if choice >= 18 {

@@ -36,7 +36,8 @@ fn without_tokens(mut body: Body) -> Body {
         | Body::FireTimers(_)
         | Body::OutboxAck(_)
         | Body::Meta(_)
-        | Body::Erasure(_) => {}
+        | Body::Erasure(_)
+        | Body::Index(_) => {}
     }
     body
 }

@@ -29,7 +29,8 @@ fn is_request(body: &Body) -> bool {
         | Body::Letter(_)
         | Body::Schedule(_)
         | Body::Meta(_)
-        | Body::Erasure(_) => true,
+        | Body::Erasure(_)
+        | Body::Index(_) => true,
         Body::Turn(turn) => turn.accept.is_some(),
         Body::AttemptFailed(failed) => failed.accept.is_some(),
         Body::LeaderStart(_) | Body::Append(_) | Body::FireTimers(_) | Body::Deliver(_) | Body::OutboxAck(_) => false,

@@ -69,6 +69,32 @@ impl ObjectRow {
     }
 }
 
+/// Finds one field in the bytes of [`FieldsPlace::Here`]. Unlike [`ObjectRow::fields_here`], it allocates nothing.
+///
+/// # Errors
+/// [`ReadError`] when the bytes do not decode.
+pub fn inline_field(inline: &Bytes, name: &str) -> Result<Option<Bytes>, ReadError> {
+    let malformed = || ReadError("the state of an object does not decode".to_owned());
+    let mut fields = &inline[..];
+    while !fields.is_empty() {
+        let left = fields.len();
+        let mut field = take_member(&mut fields, 1).filter(|_| fields.len() < left).ok_or_else(malformed)?;
+        if take_member(&mut field, 1).ok_or_else(malformed)? == name.as_bytes() {
+            return Ok(Some(inline.slice_ref(take_member(&mut field, 2).ok_or_else(malformed)?)));
+        }
+    }
+    Ok(None)
+}
+
+/// Takes a length-delimited member from the start of a message. Protobuf omits empty members.
+fn take_member<'a>(message: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
+    const LENGTH_DELIMITED: u8 = 2;
+    let Some(rest) = message.strip_prefix(&[(tag << 3) | LENGTH_DELIMITED]) else { return Some(&[]) };
+    *message = rest;
+    let len = prost::decode_length_delimiter(&mut *message).ok()?;
+    message.split_off(..len)
+}
+
 /// Returns the bounds `[from, to)` of the object's rows in [`States`].
 #[must_use]
 pub fn fields_apart(object: &ObjectId) -> (RowKey, RowKey) {

@@ -1,7 +1,8 @@
-//! Reports the objects that applied entries have changed, on leaders and followers alike.
+//! Reports the objects and index rows that applied entries have changed, on leaders and followers alike.
 
 use abide_model::effect::Effect;
 use abide_model::id::ObjectId;
+use abide_model::index;
 use abide_model::table::{Objects, Table as _};
 use abide_model::view::Write;
 use abide_storage::StateStore;
@@ -20,6 +21,9 @@ pub(super) fn record(changed: &mut Vec<u64>, writes: &[Write]) {
     changed.extend(
         writes.iter().filter(|write| write.key.first() == Some(&Objects::TAG)).map(|write| xxh3_64(&write.key)),
     );
+    for write in writes {
+        index::key::add_topics(&write.key, changed);
+    }
 }
 
 /// The end of a run closes the streams of its workflow, even if it writes no state.

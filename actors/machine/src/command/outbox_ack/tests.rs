@@ -34,11 +34,11 @@ fn acknowledged_messages_are_removed() {
     world.ignores(ack(0, 4));
     world.ignores(ack(1, 0));
     world.apply(ack(1, u64::MAX));
-    assert_eq!(numbers(&world), []);
+    assert_eq!(numbers(&world), [0_u64; 0]);
     // Numbers are never reused.
     send(&mut world, 5);
     assert_eq!(numbers(&world), [5]);
     assert_eq!(world.rows.row::<Sequences>(&(Direction::Sent, PartitionId(1))).unwrap().last, 5);
     world.apply(ack(1, 5));
-    assert_eq!(numbers(&world), []);
+    assert_eq!(numbers(&world), [0_u64; 0]);
 }

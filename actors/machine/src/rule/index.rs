@@ -1,0 +1,170 @@
+//! Keeps the rows of indexes equal to the state of their objects.
+//!
+//! After each command, [`settle`] compares the indexed fields of every written object with their earlier values. One
+//! rule therefore covers turns, flows, edits, expiry, erasures and deployments.
+//!
+//! | phase | order to add | order to drop | maintained objects |
+//! |---|---|---|---|
+//! | no index | starts the backfill | nothing | none |
+//! | building | updates the origin | starts the removal | those before the cursor |
+//! | ready | updates the origin | starts the removal | all |
+//! | dropping | refused | nothing | none |
+//!
+//! An index that is building or dropping has exactly one entry in `Expiries`, which drives its next portion.
+
+mod portion;
+mod rows;
+
+use std::ops::ControlFlow;
+
+use abide_model::effect::Answer;
+use abide_model::index::{IndexDefinitionRow, IndexId, IndexOrder, IndexOrigin, IndexPhase};
+use abide_model::limits::{INDEX_VERSIONS_MAX, INDEX_VERSIONS_PER_SERVICE_MAX};
+use abide_model::table::key::KeyWriter;
+use abide_model::table::{IndexDefinitions, Objects, Table as _};
+use abide_model::view::{ReadError, RowKey, View};
+use bytes::Bytes;
+
+use super::refusal;
+use crate::txn::Txn;
+
+/// A copy of the table [`IndexDefinitions`], so that commands need no scan of it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct IndexCatalog {
+    is_loaded: bool,
+    indexes: Vec<ActiveIndex>,
+}
+
+#[derive(Clone, Debug)]
+struct ActiveIndex {
+    id: IndexId,
+    row: IndexDefinitionRow,
+    /// The rows of the service in [`Objects`] are `first_object..objects_end`.
+    first_object: RowKey,
+    objects_end: RowKey,
+    /// Whether the current command runs a portion.
+    is_due: bool,
+}
+
+impl ActiveIndex {
+    fn new(id: IndexId, row: IndexDefinitionRow) -> Self {
+        let mut service = KeyWriter::new(Objects::TAG);
+        service.text(&row.definition.service);
+        let (first_object, objects_end) = service.prefix_bounds();
+        Self { id, row, first_object, objects_end, is_due: false }
+    }
+
+    /// Returns whether a change of the row `object` must update this index.
+    fn covers(&self, object: &[u8]) -> bool {
+        object.starts_with(&self.first_object)
+            && match self.row.phase() {
+                IndexPhase::Building => *object < *self.row.cursor,
+                IndexPhase::Ready => true,
+                IndexPhase::Dropping => false,
+            }
+    }
+}
+
+impl IndexCatalog {
+    pub(crate) fn ensure_loaded(&mut self, view: &impl View) -> Result<(), ReadError> {
+        if !self.is_loaded {
+            let (from, to) = IndexDefinitions::whole();
+            view.scan_bytes::<IndexDefinitions>(&from, &to, &mut |id, row| {
+                self.indexes.push(ActiveIndex::new(id, row));
+                ControlFlow::Continue(())
+            })?;
+            self.is_loaded = true;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.indexes.is_empty()
+    }
+
+    /// Makes [`settle`] run the next portion of an index. Returns the number of rows that a portion visits.
+    pub(crate) fn mark_due(&mut self, id: IndexId) -> usize {
+        if let Ok(position) = self.position(id) {
+            self.indexes[position].is_due = true;
+        }
+        portion::PORTION_ROWS
+    }
+
+    /// The list is sorted like the table, so a restarted replica handles the indexes in the same order.
+    fn position(&self, id: IndexId) -> Result<usize, usize> {
+        self.indexes.binary_search_by_key(&id, |index| index.id)
+    }
+}
+
+pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: IndexOrder) -> Answer {
+    let id = order.definition.id();
+    let index = match txn.indexes.position(id) {
+        Ok(position) => &mut txn.indexes.indexes[position],
+        Err(_) if order.drops => return Answer::Done,
+        Err(position) => return add(txn, position, order),
+    };
+    match index.row.phase() {
+        IndexPhase::Dropping if order.drops => return Answer::Done,
+        IndexPhase::Dropping => {
+            let name = order.definition.name;
+            return refusal::conflict(format!("the index `{name}` is being dropped: add it again afterwards"));
+        }
+        phase if order.drops => {
+            // A backfill already has an entry in `Expiries`, which now drives the removal.
+            index.is_due = phase == IndexPhase::Ready;
+            index.row.set_phase(IndexPhase::Dropping);
+            index.row.cursor = Bytes::new();
+        }
+        IndexPhase::Building | IndexPhase::Ready => index.row.origin = order.origin,
+    }
+    let row = index.row.clone();
+    txn.put::<IndexDefinitions>(&id, &row);
+    Answer::Done
+}
+
+fn add<V: View>(txn: &mut Txn<'_, V>, position: usize, order: IndexOrder) -> Answer {
+    if let Err(error) = order.definition.check() {
+        return refusal::invalid(error.to_string());
+    }
+    let service = &order.definition.service;
+    let stored = || txn.indexes.indexes.iter().map(|index| &index.row);
+    let of_service = stored().filter(|row| row.definition.service == *service).count();
+    if of_service >= INDEX_VERSIONS_PER_SERVICE_MAX || stored().count() >= INDEX_VERSIONS_MAX {
+        return refusal::conflict(format!(
+            "a service stores up to {INDEX_VERSIONS_PER_SERVICE_MAX} indexes and a cluster {INDEX_VERSIONS_MAX}, \
+             including earlier versions: drop unused ones to make room for `{service}`"
+        ));
+    }
+    // No code selects among the versions of an operator's index, so its name must be unambiguous.
+    let is_taken =
+        stored().any(|row| row.definition.is_version_of(&order.definition) && row.phase() != IndexPhase::Dropping);
+    if is_taken && order.origin() != IndexOrigin::Code {
+        let name = &order.definition.name;
+        return refusal::conflict(format!("`{service}` has a different index named `{name}`: drop it first"));
+    }
+    let row = IndexDefinitionRow {
+        definition: order.definition,
+        origin: order.origin,
+        created_at: txn.now().0,
+        ..IndexDefinitionRow::default()
+    };
+    let index = ActiveIndex { is_due: true, ..ActiveIndex::new(row.definition.id(), row) };
+    txn.indexes.indexes.insert(position, index);
+    Answer::Done
+}
+
+/// Runs the due portions, and updates the indexes from the command's writes.
+pub(crate) fn settle<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
+    if txn.indexes.is_empty() {
+        return Ok(());
+    }
+    let mut indexes = std::mem::take(&mut txn.indexes.indexes);
+    // A portion indexes the state from before this command, so the command's changes must follow it.
+    portion::run_due(txn, &mut indexes)?;
+    rows::follow_changes(txn, &indexes)?;
+    txn.indexes.indexes = indexes;
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests;

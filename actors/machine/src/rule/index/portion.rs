@@ -1,0 +1,80 @@
+//! Builds and removes indexes in bounded portions.
+
+use abide_model::index::key::AFTER_ALL;
+use abide_model::index::{IndexId, IndexPhase};
+use abide_model::table::{Expiry, ExpiryKey, IndexCounts, IndexDefinitions, IndexRows, Objects, Table};
+use abide_model::view::{ReadError, View};
+use bytes::Bytes;
+
+use super::{ActiveIndex, rows};
+use crate::rule::expiry;
+use crate::txn::Txn;
+
+/// Objects that one portion indexes, or rows of each table that it removes.
+pub(super) const PORTION_ROWS: usize = 256;
+/// A portion ends after the object with which its indexed values reach this many bytes.
+const PORTION_BYTES_SOFT_MAX: usize = 4 << 20;
+/// The pause between two portions leaves most of the driver's time to requests.
+const PAUSE_MS: u64 = 50;
+
+pub(super) fn run_due<V: View>(txn: &mut Txn<'_, V>, indexes: &mut Vec<ActiveIndex>) -> Result<(), ReadError> {
+    let mut removed = Vec::new();
+    for index in indexes.iter_mut().filter(|index| index.is_due) {
+        index.is_due = false;
+        let next = match index.row.phase() {
+            IndexPhase::Building => backfill(txn, index)?,
+            IndexPhase::Ready => continue,
+            IndexPhase::Dropping => match sweep::<IndexRows, _>(txn, index)? {
+                None => sweep::<IndexCounts, _>(txn, index)?,
+                next => next,
+            },
+        };
+        if next.is_some() {
+            expiry::set(txn, ExpiryKey { due: txn.now().plus(PAUSE_MS), what: Expiry::Index(index.id) });
+        } else if index.row.phase() == IndexPhase::Building {
+            index.row.set_phase(IndexPhase::Ready);
+        } else {
+            txn.delete::<IndexDefinitions>(&index.id);
+            removed.push(index.id);
+            continue;
+        }
+        index.row.cursor = next.unwrap_or_default();
+        txn.put::<IndexDefinitions>(&index.id, &index.row);
+    }
+    indexes.retain(|index| !removed.contains(&index.id));
+    Ok(())
+}
+
+/// Indexes the next objects. Returns the next cursor, or `None` at the end.
+fn backfill<V: View>(txn: &mut Txn<'_, V>, index: &mut ActiveIndex) -> Result<Option<Bytes>, ReadError> {
+    let from = std::cmp::max(&*index.row.cursor, &*index.first_object);
+    let objects = txn.scan_before::<Objects>(from, &index.objects_end, PORTION_ROWS + 1)?;
+    let mut bytes = 0;
+    for (count, (object, row)) in objects.into_iter().enumerate() {
+        if count == PORTION_ROWS || bytes >= PORTION_BYTES_SOFT_MAX {
+            return Ok(Some(Bytes::copy_from_slice(&Objects::encode_key(&object))));
+        }
+        bytes += rows::add_stored(txn, index, &object, &row)?;
+        index.row.backfilled += 1;
+    }
+    Ok(None)
+}
+
+/// Removes the next rows of an index from one table. Returns the next cursor, or `None` at the end.
+fn sweep<T: Table<Key = (IndexId, Bytes)>, V: View>(
+    txn: &mut Txn<'_, V>,
+    index: &ActiveIndex,
+) -> Result<Option<Bytes>, ReadError> {
+    let first = T::encode_key(&(index.id, Bytes::new()));
+    let end = T::encode_key(&(index.id, Bytes::from_static(&[AFTER_ALL])));
+    // Without the cursor, each portion would pass the tombstones of all earlier ones.
+    let from = std::cmp::max(&*index.row.cursor, &*first);
+    if *from >= *end {
+        return Ok(None);
+    }
+    let mut rows = txn.scan_before::<T>(from, &end, PORTION_ROWS + 1)?.into_iter();
+    for (key, _) in rows.by_ref().take(PORTION_ROWS) {
+        txn.delete::<T>(&key);
+    }
+    Ok(rows.next().map(|(key, _)| Bytes::copy_from_slice(&T::encode_key(&key))))
+}

@@ -1,0 +1,212 @@
+//! Indexes find objects by the values of their fields. Since [`crate::level::INDEXES`].
+//!
+//! An index's id is the hash of its definition. Changed code therefore builds a new version beside the old one, and
+//! each build reads the version that it declares.
+
+pub mod key;
+mod query;
+mod scan;
+mod time;
+mod value;
+
+use bytes::Bytes;
+use prost::Message;
+use xxhash_rust::xxh3::xxh3_64;
+
+pub use self::query::{IndexAnswer, IndexHit, IndexQuery, InvalidQuery};
+pub use self::scan::{FoundRow, IndexScan, ScanResult, ScanSource};
+use crate::limits::{INDEX_DEFINITION_BYTES_MAX, INDEX_FIELDS_MAX, NAME_BYTES_MAX};
+
+/// Identifies one version of an index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct IndexId(pub u64);
+
+/// Everything that determines the rows of an index.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct IndexDefinition {
+    /// The stored name.
+    #[prost(string, tag = "1")]
+    pub service: String,
+    #[prost(string, tag = "2")]
+    pub name: String,
+    #[prost(message, repeated, tag = "3")]
+    pub fields: Vec<IndexField>,
+    /// Whether the rows are counted for each value of the first field.
+    #[prost(bool, tag = "4")]
+    pub is_counted: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct IndexField {
+    /// The stored name.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// The JSON value of objects that do not store the field.
+    #[prost(string, tag = "2")]
+    pub default: String,
+    #[prost(enumeration = "ValueKind", tag = "3")]
+    pub kind: i32,
+    /// The variants of an enum, in ascending order.
+    #[prost(message, repeated, tag = "4")]
+    pub variants: Vec<IndexVariant>,
+}
+
+/// The values that a field is expected to have, besides null.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
+#[repr(i32)]
+pub enum ValueKind {
+    /// Booleans, numbers and strings, in this order.
+    Any = 0,
+    Bool = 1,
+    Number = 2,
+    Text = 3,
+    /// Strings with a date, and optionally a time and an offset. They sort by their instant.
+    Time = 4,
+    Enum = 5,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct IndexVariant {
+    /// The variant's JSON, followed by that of its aliases.
+    #[prost(string, repeated, tag = "1")]
+    pub spellings: Vec<String>,
+}
+
+/// The reason why an index cannot be stored.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidDefinition {
+    #[error("the name of an index has 1 to {NAME_BYTES_MAX} letters, digits, `_` or `-`")]
+    Name,
+    #[error("an index has 1 to {INDEX_FIELDS_MAX} fields")]
+    FieldCount,
+    #[error("the name of an indexed service or field has 1 to {NAME_BYTES_MAX} bytes")]
+    FieldName,
+    #[error("the index lists the field `{0}` twice")]
+    RepeatedField(String),
+    #[error("the defaults and variants of an index exceed the limit of {INDEX_DEFINITION_BYTES_MAX} bytes")]
+    TooLarge,
+}
+
+impl IndexDefinition {
+    #[must_use]
+    pub fn id(&self) -> IndexId {
+        IndexId(xxh3_64(&self.encode_to_vec()))
+    }
+
+    /// Returns whether both definitions have the same service and name.
+    #[must_use]
+    pub fn is_version_of(&self, other: &Self) -> bool {
+        self.service == other.service && self.name == other.name
+    }
+
+    /// # Errors
+    /// [`InvalidDefinition`] names the broken rule.
+    pub fn check(&self) -> Result<(), InvalidDefinition> {
+        let fits = |name: &str| (1..=NAME_BYTES_MAX).contains(&name.len());
+        // Unicode's tables change with the compiler, so a replicated rule can classify only ASCII.
+        let is_allowed = |byte: u8| !byte.is_ascii() || byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
+        if !fits(&self.name) || !self.name.bytes().all(is_allowed) {
+            return Err(InvalidDefinition::Name);
+        }
+        if !(1..=INDEX_FIELDS_MAX).contains(&self.fields.len()) {
+            return Err(InvalidDefinition::FieldCount);
+        }
+        for (position, field) in self.fields.iter().enumerate() {
+            if !fits(&self.service) || !fits(&field.name) {
+                return Err(InvalidDefinition::FieldName);
+            }
+            if self.fields[..position].iter().any(|earlier| earlier.name == field.name) {
+                return Err(InvalidDefinition::RepeatedField(field.name.clone()));
+            }
+        }
+        if self.encoded_len() > INDEX_DEFINITION_BYTES_MAX {
+            return Err(InvalidDefinition::TooLarge);
+        }
+        Ok(())
+    }
+}
+
+impl IndexField {
+    /// Returns a field whose default is null.
+    #[must_use]
+    pub fn new(name: impl Into<String>, kind: ValueKind) -> Self {
+        Self { name: name.into(), default: "null".to_owned(), kind: kind.into(), variants: Vec::new() }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
+#[repr(i32)]
+pub enum IndexOrigin {
+    /// A program declares the index, and its code decides about access.
+    Code = 0,
+    Operator = 1,
+    /// An operator created the index, and the ingress serves it.
+    OperatorPublic = 2,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
+#[repr(i32)]
+pub enum IndexPhase {
+    /// Only the objects before the cursor have rows.
+    Building = 0,
+    Ready = 1,
+    /// The rows before the cursor are removed.
+    Dropping = 2,
+}
+
+/// An index in one partition.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct IndexDefinitionRow {
+    #[prost(message, required, tag = "1")]
+    pub definition: IndexDefinition,
+    #[prost(enumeration = "IndexOrigin", tag = "2")]
+    pub origin: i32,
+    #[prost(enumeration = "IndexPhase", tag = "3")]
+    pub phase: i32,
+    /// The row key at which the next portion starts.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub cursor: Bytes,
+    /// The number of objects that the backfill has visited.
+    #[prost(uint64, tag = "5")]
+    pub backfilled: u64,
+    /// Log time.
+    #[prost(uint64, tag = "6")]
+    pub created_at: u64,
+}
+
+/// One object in an index.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct IndexRow {
+    /// The indexed values, as a JSON array. The row's key cannot restore them, because it ignores their spelling.
+    #[prost(string, tag = "1")]
+    pub values: String,
+    /// Whether a long string was cut, or null stands for a value without an order.
+    #[prost(bool, tag = "2")]
+    pub is_partial: bool,
+}
+
+/// Adds or drops an index in one partition. Repeating it changes nothing.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct IndexOrder {
+    #[prost(message, required, tag = "1")]
+    pub definition: IndexDefinition,
+    #[prost(enumeration = "IndexOrigin", tag = "2")]
+    pub origin: i32,
+    #[prost(bool, tag = "3")]
+    pub drops: bool,
+}
+
+impl IndexOrder {
+    #[must_use]
+    pub fn adding(definition: IndexDefinition, origin: IndexOrigin) -> Self {
+        Self { definition, origin: origin.into(), drops: false }
+    }
+
+    #[must_use]
+    pub fn dropping(definition: IndexDefinition) -> Self {
+        Self { definition, drops: true, ..Self::default() }
+    }
+}
+
+#[cfg(test)]
+mod tests;

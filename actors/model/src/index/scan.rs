@@ -1,0 +1,195 @@
+//! One partition's share of a query.
+//!
+//! A *position* is the rest of a row's key after the fixed values. Positions have the same order in every partition.
+
+use std::ops::ControlFlow;
+
+use prost::Message;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::key::{self, AFTER_ALL};
+use super::value::FieldValue;
+use super::{IndexDefinition, IndexField, IndexId, IndexPhase, IndexRow};
+use crate::collection::EntryView;
+use crate::raw::ReadError;
+use crate::table::{IndexCounts, IndexDefinitions, IndexRows, Table};
+
+/// A checked query. Nodes send it to each other.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct IndexScan {
+    #[prost(message, required, tag = "1")]
+    pub definition: IndexDefinition,
+    /// Empty for keys without a scope.
+    #[prost(string, tag = "2")]
+    pub scope: String,
+    /// The JSON of the leading fields.
+    #[prost(string, repeated, tag = "3")]
+    pub equal: Vec<String>,
+    /// The scan covers the positions `from..to`.
+    #[prost(bytes = "vec", tag = "4")]
+    pub from: Vec<u8>,
+    #[prost(bytes = "vec", tag = "5")]
+    pub to: Vec<u8>,
+    #[prost(bool, tag = "6")]
+    pub is_descending: bool,
+    /// Maximum rows to read.
+    #[prost(uint32, tag = "7")]
+    pub limit: u32,
+    #[prost(bool, tag = "8")]
+    pub is_count: bool,
+}
+
+/// The version of the index that answered a scan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
+#[repr(i32)]
+pub enum ScanSource {
+    /// No suitable version is ready, so the result is void.
+    Unready = 0,
+    Requested = 1,
+    /// Another version has the same rows for this scan.
+    Substitute = 2,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ScanResult {
+    #[prost(enumeration = "ScanSource", tag = "1")]
+    pub source: i32,
+    /// The progress of the requested version, or `None` if the partition lacks it.
+    #[prost(uint64, optional, tag = "2")]
+    pub backfilled: Option<u64>,
+    #[prost(message, repeated, tag = "3")]
+    pub rows: Vec<FoundRow>,
+    #[prost(uint64, tag = "4")]
+    pub count: u64,
+    /// Whether the limit ended the scan.
+    #[prost(bool, tag = "5")]
+    pub has_more: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct FoundRow {
+    #[prost(bytes = "vec", tag = "1")]
+    pub position: Vec<u8>,
+    #[prost(message, required, tag = "2")]
+    pub row: IndexRow,
+}
+
+impl IndexScan {
+    /// Runs the scan on a snapshot of the three tables of indexes.
+    ///
+    /// # Errors
+    /// [`ReadError`] when the store fails or a row does not decode.
+    pub fn run(&self, view: &dyn EntryView) -> Result<ScanResult, ReadError> {
+        let id = self.definition.id();
+        let stored = view.get(&IndexDefinitions::encode_key(&id))?;
+        let stored = stored.as_ref().map(IndexDefinitions::decode_value).transpose()?;
+        let stored = stored.filter(|row| row.phase() != IndexPhase::Dropping);
+        let mut result = ScanResult { backfilled: stored.as_ref().map(|row| row.backfilled), ..ScanResult::default() };
+        if stored.is_some_and(|row| row.phase() == IndexPhase::Ready) {
+            result.set_source(ScanSource::Requested);
+            self.read(view, id, &self.definition, &mut result)?;
+        } else if let Some(substitute) = self.find_substitute(view)? {
+            result.set_source(ScanSource::Substitute);
+            self.read(view, substitute.id(), &substitute, &mut result)?;
+        }
+        Ok(result)
+    }
+
+    /// Returns the topics of the rows and of the definition. The result of [`ScanSource::Requested`] changes only with
+    /// one of them.
+    #[must_use]
+    pub fn topics(&self) -> [u64; 2] {
+        let id = self.definition.id();
+        let prefix = self.prefix(id, &self.definition);
+        [xxh3_64(&prefix[..key::group_len(&prefix)]), xxh3_64(&IndexDefinitions::encode_key(&id))]
+    }
+
+    fn prefix(&self, id: IndexId, version: &IndexDefinition) -> Vec<u8> {
+        let mut prefix = key::prefix(id, &self.scope);
+        for (field, json) in version.fields.iter().zip(&self.equal) {
+            FieldValue::parse(json.as_bytes()).write_part(field, &mut prefix);
+        }
+        prefix
+    }
+
+    fn read(
+        &self,
+        view: &dyn EntryView,
+        id: IndexId,
+        version: &IndexDefinition,
+        result: &mut ScanResult,
+    ) -> Result<(), ReadError> {
+        let mut prefix = self.prefix(id, version);
+        let has_range = !self.from.is_empty() || self.to != [AFTER_ALL];
+        let uses_counts = self.is_count && version.is_counted && self.equal.len() + usize::from(has_range) <= 1;
+        if uses_counts {
+            prefix[0] = IndexCounts::TAG;
+        }
+        if uses_counts && !self.equal.is_empty() {
+            // A scan would also pass every overwritten version of the count.
+            let stored = view.get(&prefix)?.as_ref().map(IndexCounts::decode_value).transpose()?;
+            result.count = stored.map_or(0, |row| row.count);
+            return Ok(());
+        }
+        let from = [&*prefix, &self.from].concat();
+        let to = [&*prefix, &self.to].concat();
+        let mut rows_left = self.limit;
+        let mut decoded = Ok(());
+        view.scan(&from, &to, self.is_descending, &mut |key, value| {
+            if rows_left == 0 {
+                result.has_more = true;
+                return ControlFlow::Break(());
+            }
+            rows_left -= 1;
+            if uses_counts {
+                decoded = IndexCounts::decode_value(value).map(|row| result.count += row.count);
+            } else if self.is_count {
+                result.count += 1;
+            } else {
+                let position = key[prefix.len()..].to_vec();
+                decoded = IndexRows::decode_value(value).map(|row| result.rows.push(FoundRow { position, row }));
+            }
+            if decoded.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        decoded
+    }
+
+    /// Finds a ready version that can answer while the requested one is built. A new variant of a status is a common
+    /// change, and it must not interrupt the lists that select one status.
+    fn find_substitute(&self, view: &dyn EntryView) -> Result<Option<IndexDefinition>, ReadError> {
+        let (from, to) = IndexDefinitions::whole();
+        let mut stored = Vec::new();
+        view.scan(&from, &to, false, &mut |_, value| {
+            stored.push(value.clone());
+            ControlFlow::Continue(())
+        })?;
+        for value in stored {
+            let row = IndexDefinitions::decode_value(&value)?;
+            if row.phase() == IndexPhase::Ready && self.has_same_rows(&row.definition) {
+                return Ok(Some(row.definition));
+            }
+        }
+        Ok(None)
+    }
+
+    fn has_same_rows(&self, other: &IndexDefinition) -> bool {
+        let mut fields = self.definition.fields.iter().zip(&other.fields).enumerate();
+        other.is_version_of(&self.definition)
+            && other.fields.len() == self.definition.fields.len()
+            && fields.all(|(position, (own, other))| {
+                own == other || self.equal.get(position).is_some_and(|json| select_alike(own, other, json))
+            })
+    }
+}
+
+/// Returns whether two versions of a field equal `json` for the same objects.
+fn select_alike(own: &IndexField, other: &IndexField, json: &str) -> bool {
+    let spellings = |field: &IndexField| match FieldValue::parse(json.as_bytes()).rank(field) {
+        Some(rank) => field.variants[rank].spellings.clone(),
+        None => vec![json.to_owned()],
+    };
+    own.name == other.name
+        && own.default == other.default
+        && own.kind == other.kind
+        && spellings(own) == spellings(other)
+}
