@@ -52,8 +52,8 @@ pub use log::{
 };
 pub use memory::{CommitOutcome, MemLog, MemState};
 pub use overlay::{
-    Checkpoint, Export, ExportedRows, Overlay, SLOT_OVERHEAD_BYTES, SWEEP_ROWS, Sweep, TableSnapshot, drop_rows,
-    generations, load_rows, paged_rows,
+    Checkpoint, Export, ExportedRows, IndexSnapshot, Overlay, SLOT_OVERHEAD_BYTES, SWEEP_ROWS, Sweep, TableSnapshot,
+    drop_rows, generations, load_rows, paged_rows,
 };
 pub use starts::{DISTINCT_STARTS, next_start};
 pub use state::{StateSnapshot, StateStore, StateWrite};

@@ -9,21 +9,25 @@
 
 mod entries;
 mod export;
+mod gaps;
 mod generation;
+mod indexes;
 mod layer;
 mod tables;
 
 use std::mem;
 use std::ops::{Bound, ControlFlow};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
-use abide_model::view::{RawView, ReadError, RowKey, Write};
+use abide_model::view::{RawView, ReadError, RowKey, Write, WriteOp};
 use bytes::Bytes;
 
 use crate::{StateStore, StateWrite, StorageError};
 pub use export::{Export, ExportedRows, paged_rows};
+use gaps::GapTracker;
 pub use generation::{SWEEP_ROWS, Sweep, drop_rows, generations, load_rows};
 use generation::{join, prefix};
+pub use indexes::IndexSnapshot;
 pub use layer::SLOT_OVERHEAD_BYTES;
 use layer::{LAYERS, Layer, MergedLayers};
 pub use tables::TableSnapshot;
@@ -40,6 +44,7 @@ pub struct Overlay<S> {
     /// The layer that the running checkpoint writes.
     frozen: Option<Arc<Layer>>,
     base: Arc<S>,
+    gaps: Arc<Mutex<GapTracker>>,
 }
 
 impl<S: StateStore> Overlay<S> {
@@ -50,7 +55,11 @@ impl<S: StateStore> Overlay<S> {
 
     /// Like [`Overlay::new`], for any generation below [`crate::GENERATIONS`].
     pub fn open(partition: u32, generation: u8, base: Arc<S>) -> Self {
-        Self { prefix: prefix(partition, generation), active: Layer::default(), sealed: None, frozen: None, base }
+        Self::with_prefix(prefix(partition, generation), base)
+    }
+
+    fn with_prefix(prefix: [u8; 2], base: Arc<S>) -> Self {
+        Self { prefix, active: Layer::default(), sealed: None, frozen: None, base, gaps: Arc::default() }
     }
 
     /// Drops all buffered writes and switches to another generation.
@@ -61,7 +70,7 @@ impl<S: StateStore> Overlay<S> {
     /// Returns a view of the rows that checkpoints have written. It also sees later checkpoints.
     #[must_use]
     pub fn stored(&self) -> Self {
-        Self { prefix: self.prefix, active: Layer::default(), sealed: None, frozen: None, base: Arc::clone(&self.base) }
+        Self::with_prefix(self.prefix, Arc::clone(&self.base))
     }
 
     #[must_use]
@@ -94,6 +103,12 @@ impl<S: StateStore> Overlay<S> {
     /// the next checkpoint removes the slot without a tombstone. A slot that exists keeps its freshness.
     pub fn apply(&mut self, writes: Vec<Write>) {
         for write in writes {
+            if indexes::is_index_key(&write.key) {
+                if write.op != WriteOp::Delete {
+                    self.note_index_row(&write.key);
+                }
+                self.active.share_index_write(&write);
+            }
             self.active.apply(write);
         }
     }

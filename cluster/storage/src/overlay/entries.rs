@@ -19,7 +19,7 @@ use super::generation::join;
 use super::{Overlay, read_error, with_prefix};
 use crate::{StateSnapshot, StateStore, StorageError};
 
-type WrittenEntries = RedBlackTreeMapSync<Box<[u8]>, Option<Bytes>>;
+pub(super) type WrittenEntries = RedBlackTreeMapSync<Box<[u8]>, Option<Bytes>>;
 
 /// Words of a [`KeyFilter`]. These 64 KiB give about 5 % false positives at 60,000 keys.
 const FILTER_WORDS: usize = 8_192;
@@ -127,18 +127,26 @@ impl<S: StateStore> ObjectEntries<S> {
                 self.scan_from(layer + 1, (from, to), backward, visit)
             });
         }
-        let from = join(self.prefix, from);
-        let to = join(self.prefix, to);
-        let visit: &mut EntryVisitor<'_> = &mut |key, value| visit(&key[self.prefix.len()..], value);
-        let scan = |base: &dyn StateSnapshot, visit: &mut EntryVisitor<'_>| match backward {
-            true => base.scan_backward(&from, &to, visit),
-            false => base.scan(&from, &to, visit),
-        };
         match &self.base {
-            EntryBase::Pinned(snapshot) => scan(snapshot.as_ref(), visit),
-            EntryBase::Live(store) => scan(store.snapshot()?.as_ref(), visit),
+            EntryBase::Pinned(snapshot) => scan_stored(snapshot.as_ref(), self.prefix, from, to, backward, visit),
+            EntryBase::Live(store) => scan_stored(store.snapshot()?.as_ref(), self.prefix, from, to, backward, visit),
         }
     }
+}
+
+/// Scans the rows of the partition with `prefix`. The bounds and the visited keys lack that prefix.
+pub(super) fn scan_stored(
+    base: &dyn StateSnapshot,
+    prefix: [u8; 2],
+    from: &[u8],
+    to: &[u8],
+    backward: bool,
+    visit: &mut EntryVisitor<'_>,
+) -> Result<(), StorageError> {
+    let from = join(prefix, from);
+    let to = join(prefix, to);
+    let visit: &mut EntryVisitor<'_> = &mut |key, value| visit(&key[prefix.len()..], value);
+    if backward { base.scan_backward(&from, &to, visit) } else { base.scan(&from, &to, visit) }
 }
 
 impl<S: StateStore> EntryView for ObjectEntries<S> {

@@ -9,7 +9,7 @@ use abide_model::table::{Entries, Table as _};
 use abide_model::view::{RowKey, Write, WriteOp};
 use bytes::Bytes;
 
-use super::entries::EntryWrites;
+use super::entries::{EntryWrites, WrittenEntries};
 
 /// Estimated memory per row in addition to its key and value.
 pub const SLOT_OVERHEAD_BYTES: usize = 96;
@@ -27,7 +27,9 @@ pub(super) struct LayerSlot {
 pub(super) struct Layer {
     pub(super) slots: BTreeMap<RowKey, LayerSlot>,
     pub(super) entries: EntryWrites,
-    /// Sum of `cost` over all slots, and over the keys in `entries`.
+    /// A copy of the slots of indexes, which snapshots share.
+    pub(super) indexes: Option<WrittenEntries>,
+    /// Sum of `cost` over all slots, and over the keys in `entries` and `indexes`.
     pub(super) bytes: usize,
 }
 
@@ -57,6 +59,24 @@ impl Layer {
                 }
             }
         }
+    }
+
+    /// Copies a write to `indexes`. Call it before [`Layer::apply`], which forgets a fresh slot when it deletes it.
+    pub(super) fn share_index_write(&mut self, Write { key, op }: &Write) {
+        let shared = self.indexes.get_or_insert_default();
+        let key_cost = cost(key.len(), None);
+        let value = match op {
+            WriteOp::Put(value) | WriteOp::Insert(value) => Some(value.clone()),
+            WriteOp::Delete if self.slots.get(key).is_some_and(|slot| slot.fresh) => {
+                shared.remove_mut(&key[..]);
+                self.bytes -= key_cost;
+                return;
+            }
+            WriteOp::Delete => None,
+        };
+        let before = shared.size();
+        shared.insert_mut(key[..].into(), value);
+        self.bytes += (shared.size() - before) * key_cost;
     }
 
     pub(super) fn range(&self, from: &[u8], to: Bound<&[u8]>) -> Slots<'_> {
