@@ -12,6 +12,7 @@
 //! | [`PartitionReader`] | reads tables, from a local replica or through the leader |
 //! | [`Inspection`], [`Search`], [`Overview`] | queries for operators: single items and pages, sorted lists, problems |
 //! | `Watches` | evaluates read handlers again when their objects change |
+//! | [`Indexes`] | finds objects by their fields; adds and drops indexes |
 //! | [`Schedules`], [`Deployments`], [`Access`], [`ClusterLimits`], [`Snapshots`], [`Erasures`] | the operations on each of these |
 //! | [`Authorizer`] | runs `authorize` functions for sends, flows, results and signals |
 //! | [`Validator`] | checks outside values against the types of the handlers |
@@ -25,6 +26,8 @@ mod compaction;
 mod deployments;
 mod entries;
 mod erasures;
+mod flow_queries;
+mod indexes;
 mod inspection;
 mod limiter;
 mod limits;
@@ -70,6 +73,7 @@ pub use self::authorize::{Authorizer, Requester};
 pub use self::compaction::{CompactionReport, Compactor};
 pub use self::deployments::{DeploymentChange, DeploymentError, Deployments, NewDeployment, Registered};
 pub use self::erasures::{ErasureProgress, Erasures};
+pub use self::indexes::{Indexes, LiveQuery, QueryCaller, StoredIndex};
 pub use self::inspection::{Inspection, KeyCount};
 use self::limiter::Limiter;
 pub use self::limits::ClusterLimits;
@@ -118,6 +122,7 @@ struct EngineInner {
     validator: Validator,
     usage: QuotaUsage,
     erasures: Erasures,
+    indexes: Indexes,
     /// Forwarded invocations in flight on this node.
     serving: Serving,
 }
@@ -167,18 +172,20 @@ impl Engine {
         let snapshots = Snapshots::new(router.clone());
         let compactor = Compactor::new(router.clone(), reader.clone());
         let limits = ClusterLimits::new(router.clone(), reader.clone(), inspection.clone());
+        let indexes = Indexes::new(router.clone(), reader.clone(), watches.clone(), registry.clone());
         let overview = Overview::new(
             router.clone(),
             reader.clone(),
             inspection.clone(),
             limits.clone(),
             schedules.clone(),
+            indexes.clone(),
             registry.clone(),
         );
         let validator = Validator::new(router.clone(), reader.clone(), inspection.clone(), registry.clone());
         let usage = QuotaUsage::new(router.clone(), reader.clone());
         let erasures = Erasures::new(router.clone(), reader.clone(), registry.clone());
-        Self(Arc::new(EngineInner {
+        let inner = Arc::new(EngineInner {
             registry,
             retention,
             limiter,
@@ -198,8 +205,11 @@ impl Engine {
             validator,
             usage,
             erasures,
+            indexes,
             serving: Serving::default(),
-        }))
+        });
+        inner.router.host().queries().connect(&inner);
+        Self(inner)
     }
 
     /// Returns this node's view of the cluster.
@@ -311,6 +321,11 @@ impl Engine {
     #[must_use]
     pub fn erasures(&self) -> &Erasures {
         &self.0.erasures
+    }
+
+    #[must_use]
+    pub fn indexes(&self) -> &Indexes {
+        &self.0.indexes
     }
 
     /// Submits a call and returns its id and the receiver of its durable result. An error means that nothing was

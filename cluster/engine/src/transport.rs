@@ -91,6 +91,8 @@ fn class_of(ask: &PeerRequest) -> RequestClass {
         | PeerRequest::Rows(_)
         | PeerRequest::Save(_)
         | PeerRequest::Compact(_)
+        | PeerRequest::Scan(_)
+        | PeerRequest::DeclaredIndexes(_)
         | PeerRequest::Activity(_)
         | PeerRequest::Share(_)
         | PeerRequest::AttemptEvent(_)

@@ -91,6 +91,10 @@ impl ObjectSignal {
         }
     }
 
+    pub(crate) fn has_changed_after(&self, time: u64) -> bool {
+        self.changed_at.load(Ordering::SeqCst) > time
+    }
+
     /// Returns whether the local replica is at least as new as every earlier result.
     pub(crate) fn is_replica_current(&self) -> bool {
         self.confirmed_at.load(Ordering::SeqCst) > self.doubted_at.load(Ordering::SeqCst)

@@ -5,6 +5,7 @@ use abide_host::{Completion, Refusal};
 use abide_model::command::{Command, Invoke, Outcome};
 use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, Millis, NodeId};
+use abide_model::index::ScanResult;
 use abide_model::protocol::Failure;
 use abide_model::table::Awaiting;
 use bytes::Bytes;
@@ -13,6 +14,7 @@ use prost::Message;
 mod backup;
 mod compaction;
 mod full;
+mod index;
 mod loan;
 mod quota;
 mod watch;
@@ -20,6 +22,7 @@ mod watch;
 pub use backup::BackupStatus;
 pub(crate) use compaction::{CompactRound, RoundOutcome};
 pub use full::FullStatus;
+pub(crate) use index::{DeclaredIndexes, PartitionScan};
 pub(crate) use loan::{AttemptCommands, AttemptEvents, CodeStatus, WireAttempt, WireAttemptEvent};
 pub use quota::QuotaStatus;
 pub(crate) use watch::{ChangePoll, ChangePosition, ChangeReport};
@@ -230,7 +233,7 @@ pub struct HashPoint {
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Request {
-    #[prost(oneof = "PeerRequest", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 14, 15, 16, 17, 25, 26, 30")]
+    #[prost(oneof = "PeerRequest", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 14, 15, 16, 17, 25, 26, 30, 31, 32")]
     pub(crate) ask: Option<PeerRequest>,
 }
 
@@ -287,6 +290,11 @@ pub(crate) enum PeerRequest {
     /// Performs a round of a compaction. Since level 13.
     #[prost(message, tag = "30")]
     Compact(CompactRound),
+    /// Reads an index of one partition. Since level 13, like the next request.
+    #[prost(message, tag = "31")]
+    Scan(PartitionScan),
+    #[prost(bool, tag = "32")]
+    DeclaredIndexes(bool),
 }
 
 /// A request to join the cluster.
@@ -391,7 +399,7 @@ pub struct SavedPartition {
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Reply {
-    #[prost(oneof = "PeerResponse", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 14, 15, 16, 25, 26, 30")]
+    #[prost(oneof = "PeerResponse", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 14, 15, 16, 25, 26, 30, 31, 32")]
     pub(crate) response: Option<PeerResponse>,
 }
 
@@ -437,6 +445,10 @@ pub(crate) enum PeerResponse {
     Changes(ChangeReport),
     #[prost(message, tag = "30")]
     Compacted(RoundOutcome),
+    #[prost(message, tag = "31")]
+    Scanned(ScanResult),
+    #[prost(message, tag = "32")]
+    DeclaredIndexes(DeclaredIndexes),
 }
 
 /// Recent statistics of a node's handlers.

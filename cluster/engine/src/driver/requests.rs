@@ -91,7 +91,9 @@ impl Requests {
         let partition = query.partition();
         // A follower serves only inspections and reads.
         let refused = match &query {
-            Query::Inspect { .. } | Query::Tables { .. } | Query::Read { .. } => !replicas.is_readable(partition),
+            Query::Inspect { .. } | Query::Tables { .. } | Query::Indexes { .. } | Query::Read { .. } => {
+                !replicas.is_readable(partition)
+            }
             Query::Call { leadership: Some(named), .. } => replicas.leadership(partition) != Some(*named),
             _ => !replicas.leads(partition),
         };
@@ -114,7 +116,7 @@ impl Requests {
                 let request = self.waiters.control(partition, responder);
                 replicas.propose(partition, Command { request, body: Some(body) })
             }
-            Query::Read { freshness, .. } | Query::Tables { freshness, .. }
+            Query::Read { freshness, .. } | Query::Tables { freshness, .. } | Query::Indexes { freshness, .. }
                 if is_fresh(partition, freshness, replicas) =>
             {
                 self.run_read(query, replicas, host)
@@ -123,6 +125,7 @@ impl Requests {
             | Query::Output { .. }
             | Query::Inspect { .. }
             | Query::Tables { .. }
+            | Query::Indexes { .. }
             | Query::Read { .. } => {
                 // A deposed leader does not know it yet, so a quorum must confirm that these tables are current.
                 let round = replicas.next_round(partition);
@@ -182,6 +185,10 @@ impl Requests {
             Query::Tables { partition, tags, responder, .. } => {
                 let snapshot = check_read(partition, replicas.partition(partition).view().snapshot(tags))?;
                 let _ = responder.send(Ok(snapshot));
+                Ok(())
+            }
+            Query::Indexes { partition, responder, .. } => {
+                let _ = responder.send(Ok(check_read(partition, replicas.view(partition).indexes())?));
                 Ok(())
             }
             Query::Read { partition, invoke, responder, .. } => {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use abide_host::Refusal;
 use abide_inspect as inspect;
 use abide_model::id::{InvocationId, PartitionId};
-use abide_model::table::{Completions, Invocations, Table as _};
+use abide_model::table::{Completions, Invocations, Table};
 use abide_model::view::{RawView, ReadError};
 use bytes::Bytes;
 use tokio::runtime::Handle;
@@ -129,6 +129,23 @@ impl PartitionReader {
             Ok(PeerResponse::Rows(found)) => Ok(found),
             Ok(_) => Err(failed("unexpected response type".into())),
             Err(refusal) => Err(failed(refusal.to_string())),
+        }
+    }
+
+    /// Reads all values of a small table from the partition's leader on another node. It blocks no thread.
+    pub(super) async fn remote_table<T: Table>(&self, partition: PartitionId) -> Result<Vec<T::Value>, Refusal> {
+        let (first, end) = T::whole();
+        let mut from = first.to_vec();
+        let mut values = Vec::new();
+        loop {
+            let found = self.remote_rows(partition, &from, &end, REMOTE_ROWS).await.map_err(|_| Refusal::NotLeader)?;
+            for row in &found.rows {
+                values.push(T::decode_value(&row.value).map_err(|_| Refusal::NotLeader)?);
+            }
+            match found.rows.last() {
+                Some(last) if found.more => from = [&last.key, &[0][..]].concat(),
+                _ => return Ok(values),
+            }
         }
     }
 

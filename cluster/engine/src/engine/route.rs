@@ -536,6 +536,32 @@ impl RequestRouter {
         receiver.await.unwrap_or(Err(Refusal::Interrupted))
     }
 
+    /// Runs `read` on the node's own runtime, so that its caller can use any executor. Dropping the future stops it.
+    pub(super) async fn on_runtime<T: Send + 'static, E: From<Refusal> + Send + 'static>(
+        &self,
+        read: impl Future<Output = Result<T, E>> + Send + 'static,
+    ) -> Result<T, E> {
+        let Some(peers) = self.peers() else { return read.await };
+        let (mut responder, result) = oneshot::channel();
+        peers.runtime.spawn(async move {
+            tokio::select! {
+                biased;
+                result = read => drop(responder.send(result)),
+                () = responder.closed() => {}
+            }
+        });
+        result.await.unwrap_or_else(|_| Err(Refusal::ShuttingDown.into()))
+    }
+
+    /// Tries a request without effects on successive leaders.
+    pub(super) async fn route_read<T>(
+        &self,
+        partition: PartitionId,
+        try_once: impl Fn(Route) -> BoxFuture<'static, Result<T, Refusal>>,
+    ) -> Result<T, Refusal> {
+        self.route(partition, RetryEffect::ReadOnly, move |_, route, _| try_once(route)).await
+    }
+
     /// Tries successive leaders until one answers. The flag of `try_once` is set if an earlier leader may have accepted
     /// the request.
     async fn route<T>(

@@ -153,6 +153,8 @@ impl Engine {
             PeerRequest::Compact(round) => {
                 Ok(PeerResponse::Compacted(Box::pin(self.0.compactor.serve_round(round)).await))
             }
+            PeerRequest::Scan(scan) => Box::pin(self.0.indexes.serve_scan(scan)).await.map(PeerResponse::Scanned),
+            PeerRequest::DeclaredIndexes(_) => Ok(PeerResponse::DeclaredIndexes(self.0.indexes.serve_declared())),
             PeerRequest::Run(attempt) => loans::serve_run(&self.0.router, attempt).await,
             PeerRequest::AttemptEvent(events) => loans::serve_attempt_events(&self.0.router, events).await,
             PeerRequest::AttemptCommands(commands) => loans::serve_attempt_commands(&self.0.router, commands).await,

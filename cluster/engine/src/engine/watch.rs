@@ -7,6 +7,7 @@
 
 mod evaluate;
 mod follow;
+mod shared;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -18,11 +19,14 @@ use abide_model::protocol::Header;
 use abide_model::protocol::sharing::{ComparedHeaders, HeaderRead};
 use abide_partition::object_hash;
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, FutureExt as _, Shared};
+use futures_util::future::FutureExt as _;
 use metrics::{Counter, Gauge, counter, gauge};
 use parking_lot::Mutex;
 use prost::Message as _;
 
+pub(super) use self::evaluate::BUSY_PAUSE;
+use self::shared::Evaluated;
+pub(super) use self::shared::Evaluations;
 use super::read::PartitionReader;
 use super::route::{RequestRouter, is_read};
 use crate::cluster::ObjectSignal;
@@ -39,37 +43,22 @@ pub(super) struct Watches {
     evaluations: Counter,
 }
 
-/// The object of a watch.
+/// The object of a watch, or a topic of a live query.
 #[derive(Clone)]
-struct WatchedObject {
-    partition: PartitionId,
+pub(super) struct WatchedObject {
+    pub(super) partition: PartitionId,
     hash: u64,
-    signal: Arc<ObjectSignal>,
+    pub(super) signal: Arc<ObjectSignal>,
 }
 
-/// The evaluations that equal watches share. They run one at a time.
+/// The evaluations that equal watches share.
 struct SharedWatch {
     watches: Watches,
     key: Bytes,
     invoke: Invoke,
     /// `None` only while this is dropped.
     object: Option<WatchedObject>,
-    state: Mutex<EvaluationState>,
-}
-
-#[derive(Default)]
-struct EvaluationState {
-    latest: Option<Evaluation>,
-    /// Whether a new subscriber waits for the next evaluation.
-    needs_linear: bool,
-}
-
-#[derive(Clone)]
-struct Evaluation {
-    started: u64,
-    is_linear: bool,
-    /// The result, and the time of its arrival.
-    result: Shared<BoxFuture<'static, (Result<Outcome, Refusal>, u64)>>,
+    evaluations: Evaluations<Result<Outcome, Refusal>>,
 }
 
 /// One client's watch. Dropping it ends the watch.
@@ -106,17 +95,26 @@ impl Watches {
             return Err(EngineError::invalid(reason));
         };
         let watched = self.router.cluster().watched();
-        let hash = object_hash(&object);
-        let (signal, is_first) = watched.signal(partition, hash);
-        if let Some(peers) = self.router.peers().filter(|_| is_first) {
-            peers.runtime.spawn(self.clone().follow_changes(partition));
-        }
+        let object = self.follow(partition, object_hash(&object));
         self.subscribers.increment(1);
         let can_report = self.router.host().format().reports_header_reads();
         let compared = if can_report { ComparedHeaders::Named(Vec::new()) } else { ComparedHeaders::All };
         let headers = invoke.headers.clone();
-        let watch = self.share_watch(invoke, &compared, WatchedObject { partition, hash, signal });
+        let watch = self.share_watch(invoke, &compared, object);
         Ok(Subscription { watch, headers, compared, is_due: true, after: watched.tick(), received: None, last: None })
+    }
+
+    /// Subscribes to the changes that a partition reports under `hash`.
+    pub(super) fn follow(&self, partition: PartitionId, hash: u64) -> WatchedObject {
+        let (signal, is_first) = self.router.cluster().watched().signal(partition, hash);
+        if let Some(peers) = self.router.peers().filter(|_| is_first) {
+            peers.runtime.spawn(self.clone().follow_changes(partition));
+        }
+        WatchedObject { partition, hash, signal }
+    }
+
+    pub(super) fn subscribers(&self) -> &Gauge {
+        &self.subscribers
     }
 
     fn share_watch(&self, mut invoke: Invoke, compared: &ComparedHeaders, object: WatchedObject) -> Arc<SharedWatch> {
@@ -130,8 +128,8 @@ impl Watches {
             let invoke = Invoke { input: Bytes::copy_from_slice(&invoke.input), ..invoke };
             let watches = self.clone();
             let object = Some(object);
-            let state = Mutex::default();
-            let watch = Arc::new(SharedWatch { watches, key: key.clone(), invoke, object, state });
+            let evaluations = Evaluations::default();
+            let watch = Arc::new(SharedWatch { watches, key: key.clone(), invoke, object, evaluations });
             all.insert(key, Arc::downgrade(&watch));
             watch
         })
@@ -144,35 +142,12 @@ impl SharedWatch {
     }
 
     /// Returns an evaluation that started after `time`, once it has finished.
-    async fn evaluation(&self, time: u64, linear: bool) -> (u64, Result<Outcome, Refusal>, u64) {
-        let serves = |evaluation: &Evaluation| evaluation.started > time && (evaluation.is_linear || !linear);
-        loop {
-            let evaluation = {
-                let mut state = self.state.lock();
-                state.needs_linear |= linear && !state.latest.as_ref().is_some_and(serves);
-                match &state.latest {
-                    Some(latest) if serves(latest) || latest.result.peek().is_none() => latest.clone(),
-                    _ => {
-                        let next = self.start(std::mem::take(&mut state.needs_linear));
-                        state.latest.insert(next).clone()
-                    }
-                }
-            };
-            let is_wanted = serves(&evaluation);
-            let (result, received) = evaluation.result.await;
-            if is_wanted {
-                return (evaluation.started, result, received);
-            }
-        }
-    }
-
-    fn start(&self, is_linear: bool) -> Evaluation {
-        self.watches.evaluations.increment(1);
-        let watches = self.watches.clone();
-        let started = self.watches.router.cluster().watched().tick();
-        let result = watches.clone().evaluate(self.object().clone(), self.invoke.clone(), is_linear);
-        let result = result.map(move |result| (result, watches.router.cluster().watched().tick()));
-        Evaluation { started, is_linear, result: result.boxed().shared() }
+    async fn evaluation(&self, time: u64, linear: bool) -> Evaluated<Result<Outcome, Refusal>> {
+        let evaluated = self.evaluations.after(self.watches.router.cluster(), time, linear, |is_linear, _| {
+            self.watches.evaluations.increment(1);
+            self.watches.clone().evaluate(self.object().clone(), self.invoke.clone(), is_linear).boxed()
+        });
+        evaluated.await
     }
 }
 
@@ -183,7 +158,7 @@ impl Drop for SharedWatch {
             all.remove(&self.key);
         }
         drop(all);
-        self.state.get_mut().latest = None;
+        self.evaluations = Evaluations::default();
         if let Some(WatchedObject { partition, hash, signal }) = self.object.take() {
             drop(signal);
             self.watches.router.cluster().watched().release(partition, hash);
@@ -201,7 +176,7 @@ impl Subscription {
         loop {
             let time =
                 if self.is_due { self.after } else { self.watch.object().signal.changed_after(self.after).await };
-            let (started, result, received) = self.watch.evaluation(time, self.received.is_none()).await;
+            let Evaluated { result, started, received } = self.watch.evaluation(time, self.received.is_none()).await;
             let outcome = result?;
             if HeaderRead::of_report(&outcome).is_some_and(|read| self.compared.widen(read)) {
                 self.received = self.received.map(|_| received);

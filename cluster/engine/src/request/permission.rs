@@ -23,16 +23,25 @@ impl Requirement {
     #[must_use]
     pub fn of(service: &ServiceDescriptor, handler: usize) -> Option<Self> {
         let own = service.handlers[handler].options.metadata.get(REQUIRE_METADATA);
-        let word = own.or_else(|| service.options.metadata.get(REQUIRE_METADATA))?.trim();
-        Some(word.parse().map_or_else(|_| Self::Claim(word.to_owned()), Self::Role))
+        own.or_else(|| service.options.metadata.get(REQUIRE_METADATA)).map(|word| Self::named(word))
+    }
+
+    pub(crate) fn named(word: &str) -> Self {
+        let word = word.trim();
+        word.parse().map_or_else(|_| Self::Claim(word.to_owned()), Self::Role)
     }
 
     pub fn check(&self, identity: &Identity) -> Result<(), NotPermitted> {
+        self.check_for("handler", identity)
+    }
+
+    /// As [`Requirement::check`], with the kind of target that the error names.
+    pub(crate) fn check_for(&self, target: &str, identity: &Identity) -> Result<(), NotPermitted> {
         let (is_met, kind, word) = match self {
             Self::Role(role) => (identity.has_role(*role), "role", role.as_str()),
             Self::Claim(claim) => (identity.claims.contains(claim), "claim", claim.as_str()),
         };
-        permit(is_met, || format!("the handler requires the {kind} `{word}`, which `{}` lacks", identity.name))
+        permit(is_met, || format!("the {target} requires the {kind} `{word}`, which `{}` lacks", identity.name))
     }
 }
 

@@ -342,6 +342,7 @@ fn serve(
         peer_runtime.spawn(controller::run(engine.clone(), Arc::new(transport.clone()), stop.clone())),
         runtime.spawn(metrics::upkeep(stop.clone())),
         runtime.spawn(engine.erasures().clone().audit(stop.clone())),
+        runtime.spawn(engine.indexes().clone().declare(stop.clone())),
         runtime.spawn(engine.quota_usage().clone().measure(stop.clone())),
         runtime.spawn(engine.overview().clone().log_stranded(stop.clone())),
         runtime.spawn(engine.overview().clone().watch_waits(stop.clone())),

@@ -7,7 +7,7 @@ use abide_model::command::{Body, Invoke};
 use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::view::{RawView, ReadError};
-use abide_storage::TableSnapshot;
+use abide_storage::{IndexSnapshot, TableSnapshot};
 use tokio::sync::oneshot;
 
 use crate::request::{Accepted, Freshness};
@@ -64,6 +64,8 @@ pub(crate) enum Query {
         freshness: Freshness,
         responder: oneshot::Sender<Result<TableSnapshot, Refusal>>,
     },
+    /// Takes a snapshot of the indexes once the local replica is fresh enough.
+    Indexes { partition: PartitionId, freshness: Freshness, responder: oneshot::Sender<Result<IndexSnapshot, Refusal>> },
     /// A signal or an operator's order.
     Control { partition: PartitionId, body: Body, responder: oneshot::Sender<Result<Answer, Refusal>> },
 }
@@ -84,6 +86,7 @@ impl Query {
             Self::Output { responder, .. } => drop(responder.send(Err(refusal))),
             Self::Control { responder, .. } => drop(responder.send(Err(refusal))),
             Self::Tables { responder, .. } => drop(responder.send(Err(refusal))),
+            Self::Indexes { responder, .. } => drop(responder.send(Err(refusal))),
             // An inspection without tables reads nothing, so it cannot fail.
             Self::Inspect { inspection, .. } => drop(inspection(Err(refusal))),
         }
@@ -95,6 +98,7 @@ impl Query {
             Self::Attach { responder, .. } | Self::Read { responder, .. } => responder.is_closed(),
             Self::Output { responder, .. } => responder.is_closed(),
             Self::Tables { responder, .. } => responder.is_closed(),
+            Self::Indexes { responder, .. } => responder.is_closed(),
             Self::Inspect { caller, .. } => caller.strong_count() == 0,
             _ => false,
         }
@@ -110,6 +114,7 @@ impl Query {
             | Self::PassedOn { partition, .. }
             | Self::Read { partition, .. }
             | Self::Tables { partition, .. }
+            | Self::Indexes { partition, .. }
             | Self::Inspect { partition, .. }
             | Self::Control { partition, .. } => *partition,
         }

@@ -18,28 +18,17 @@ use crate::request::Freshness;
 /// Time that a read of the local replica may take before the leader is asked.
 pub(super) const LOCAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay before an overloaded node is asked again.
-const BUSY_PAUSE: Duration = Duration::from_millis(50);
+pub(in crate::engine) const BUSY_PAUSE: Duration = Duration::from_millis(50);
 
 impl Watches {
-    /// Runs on the node's own runtime, so that subscribers can use any executor.
     pub(super) async fn evaluate(
         self,
         object: WatchedObject,
         invoke: Invoke,
         is_linear: bool,
     ) -> Result<Outcome, Refusal> {
-        let Some(peers) = self.router.peers().cloned() else {
-            return self.evaluate_with_retries(&object, &invoke, is_linear).await;
-        };
-        let (mut responder, result) = oneshot::channel();
-        peers.runtime.spawn(async move {
-            tokio::select! {
-                biased;
-                result = self.evaluate_with_retries(&object, &invoke, is_linear) => drop(responder.send(result)),
-                () = responder.closed() => {}
-            }
-        });
-        result.await.unwrap_or(Err(Refusal::ShuttingDown))
+        let router = self.router.clone();
+        router.on_runtime(async move { self.evaluate_with_retries(&object, &invoke, is_linear).await }).await
     }
 
     async fn evaluate_with_retries(

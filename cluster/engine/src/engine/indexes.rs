@@ -1,0 +1,225 @@
+//! Queries of indexes.
+//!
+//! The receiving node checks a query against its own code, reads every partition and merges the results.
+//!
+//! | module | duty |
+//! |---|---|
+//! | `access` | decides whether an outside caller may run a query |
+//! | `read` | runs a scan in partitions, on local replicas or through their leaders |
+//! | `live` | reads a partition again when its rows change |
+//! | `catalog` | adds, lists and drops indexes |
+
+mod access;
+mod catalog;
+mod live;
+mod public;
+mod read;
+
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+
+use abide_api::Identity;
+use abide_host::Refusal;
+use abide_model::error::{self, ErrorCode};
+use abide_model::id::PartitionId;
+use abide_model::index::{IndexAnswer, IndexDefinition, IndexOrigin, IndexQuery, IndexScan, InvalidQuery};
+use abide_model::protocol::Failure;
+use abide_sdk::__private::IndexDeclaration;
+use abide_sdk::Registry;
+use metrics::{Counter, counter};
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+pub use self::catalog::StoredIndex;
+pub use self::live::LiveQuery;
+use self::live::SharedQuery;
+use self::read::PartitionRead;
+use super::read::PartitionReader;
+use super::route::RequestRouter;
+use super::watch::Watches;
+use crate::request::{EngineError, Freshness};
+
+/// Queries in flight on one node. Live queries have the limit of watchers instead.
+const QUERIES_MAX: usize = 1_024;
+/// Threads that scan at the same time.
+const SCANS_MAX: usize = 8;
+/// The partition whose definitions describe the indexes of operators.
+const CATALOG_PARTITION: PartitionId = PartitionId(0);
+
+/// The sender of a query.
+#[derive(Clone, Debug)]
+pub enum QueryCaller {
+    /// A flow, the in-process client or the admin API. It may read every index.
+    Trusted,
+    /// A client of the ingress. It has no identity on a node without `auth.required`.
+    Outside(Option<Identity>),
+}
+
+/// The indexes of a cluster, as one node sees them. Clones share them.
+#[derive(Clone)]
+pub struct Indexes(Arc<IndexesInner>);
+
+struct IndexesInner {
+    router: RequestRouter,
+    reader: PartitionReader,
+    watches: Watches,
+    registry: Registry,
+    declared: Vec<IndexDeclaration>,
+    queries: Semaphore,
+    scans: Arc<Semaphore>,
+    /// Keeps concurrent queries from adding the same missing index.
+    adding: Semaphore,
+    /// The live queries, by their encoded scan.
+    live: Mutex<HashMap<Vec<u8>, Weak<SharedQuery>>>,
+    scan_count: Counter,
+}
+
+impl Indexes {
+    pub(super) fn new(router: RequestRouter, reader: PartitionReader, watches: Watches, registry: Registry) -> Self {
+        Self(Arc::new(IndexesInner {
+            router,
+            reader,
+            watches,
+            declared: registry.bound().flat_map(|service| service.indexes()).collect(),
+            registry,
+            queries: Semaphore::new(QUERIES_MAX),
+            scans: Arc::new(Semaphore::new(SCANS_MAX)),
+            adding: Semaphore::new(1),
+            live: Mutex::default(),
+            scan_count: counter!("abide_index_scans_total"),
+        }))
+    }
+
+    /// Returns the indexes of this node's code.
+    #[must_use]
+    pub fn declared(&self) -> &[IndexDeclaration] {
+        &self.0.declared
+    }
+
+    /// Runs a query. Any executor can poll the future.
+    ///
+    /// # Errors
+    /// [`EngineError::Invalid`] for a query that does not fit the index. [`Refusal::Invalid`] has the status 403, 404,
+    /// or 503 while the index is not ready. The query fails if any partition does.
+    pub async fn find(
+        &self,
+        query: IndexQuery,
+        caller: QueryCaller,
+        freshness: Freshness,
+    ) -> Result<IndexAnswer, EngineError> {
+        let Ok(_in_flight) = self.0.queries.try_acquire() else {
+            count_rejection("queries");
+            return Err(Refusal::Overloaded.into());
+        };
+        let indexes = self.clone();
+        let answer = async move {
+            let scan = Arc::new(indexes.prepare(&query, &caller).await?);
+            let reads: Vec<_> =
+                indexes.partitions().map(|partition| PartitionRead { partition, freshness, signal: None }).collect();
+            Ok(scan.merge(indexes.read_ready(&scan, &reads).await?.iter()))
+        };
+        self.0.router.on_runtime(answer).await
+    }
+
+    /// Subscribes to the answers of a query.
+    ///
+    /// # Errors
+    /// Fails like [`Indexes::find`], except that only [`LiveQuery::next`] reports an index that is not ready.
+    pub async fn watch(&self, query: IndexQuery, caller: QueryCaller) -> Result<LiveQuery, EngineError> {
+        let scan = self.prepare_on_runtime(query.clone(), caller.clone()).await?;
+        Ok(self.subscribe(scan, query, caller))
+    }
+
+    async fn prepare_on_runtime(&self, query: IndexQuery, caller: QueryCaller) -> Result<IndexScan, EngineError> {
+        let indexes = self.clone();
+        self.0.router.on_runtime(async move { indexes.prepare(&query, &caller).await }).await
+    }
+
+    /// Returns the indexes of a service that this node can query: those of its code, or else those of operators.
+    pub async fn definitions(&self, service: &str) -> Result<Vec<IndexDefinition>, EngineError> {
+        let service = self.0.registry.stored_name(service);
+        let all: Vec<_> = if self.is_native(service) {
+            self.0.declared.iter().map(|declared| declared.definition.clone()).collect()
+        } else {
+            let stored = self.usable_rows().await?.into_iter();
+            stored.filter(|row| row.origin() != IndexOrigin::Code).map(|row| row.definition).collect()
+        };
+        Ok(all.into_iter().filter(|definition| definition.service == service).collect())
+    }
+
+    /// Finds the index, and checks the query and its caller.
+    async fn prepare(&self, query: &IndexQuery, caller: &QueryCaller) -> Result<IndexScan, EngineError> {
+        let service = self.0.registry.stored_name(&query.service);
+        let is_named = |definition: &IndexDefinition| definition.service == service && definition.name == query.index;
+        let undeclared;
+        let index = match self.0.declared.iter().find(|declared| is_named(&declared.definition)) {
+            Some(declared) => declared,
+            None => {
+                undeclared = self.find_undeclared(service, query, caller).await?;
+                &undeclared
+            }
+        };
+        // The errors of a plan describe the index, so they follow the checks that need no plan.
+        if let QueryCaller::Outside(identity) = caller {
+            access::check_index(&self.0.registry, index, query, identity.as_ref())?;
+        }
+        let scan = IndexScan::plan(&index.definition, query, self.0.router.partitions()).map_err(invalid)?;
+        if let QueryCaller::Outside(identity) = caller {
+            access::authorize(index, &scan, identity.as_ref())?;
+        }
+        Ok(scan)
+    }
+
+    /// Finds the newest ready version of an index that this node's code lacks.
+    async fn find_undeclared(
+        &self,
+        service: &str,
+        query: &IndexQuery,
+        caller: &QueryCaller,
+    ) -> Result<IndexDeclaration, EngineError> {
+        let rows = self.usable_rows().await?.into_iter();
+        let versions = rows.filter(|row| row.definition.service == service && row.definition.name == query.index);
+        let row = versions
+            .max_by_key(|row| (row.phase(), row.created_at))
+            .ok_or_else(|| unknown(&query.service, &query.index))?;
+        // Only the declaring code knows the rules of access, so the client must try another node.
+        if row.origin() == IndexOrigin::Code
+            && matches!(caller, QueryCaller::Outside(_))
+            && self.declared_anywhere().await?.contains(&row.definition.id())
+        {
+            return Err(Refusal::code_elsewhere(&format!("{}/{}", query.service, query.index)).into());
+        }
+        // A native type that has replaced a deployment may protect its state with `authorize`.
+        let is_public = row.origin() == IndexOrigin::OperatorPublic && !self.is_native(service);
+        Ok(IndexDeclaration { definition: row.definition, is_public, require: None, authorize: None })
+    }
+
+    fn is_native(&self, service: &str) -> bool {
+        self.0.registry.get(service).is_some_and(|service| service.remote().is_none())
+    }
+
+    fn partitions(&self) -> impl DoubleEndedIterator<Item = PartitionId> + use<> {
+        (0..self.0.router.partitions()).map(PartitionId)
+    }
+}
+
+fn refused(status: u32, code: ErrorCode, text: impl Into<String>) -> EngineError {
+    Refusal::Invalid(Failure::coded(status, code, text.into())).into()
+}
+
+fn unknown(service: &str, index: &str) -> EngineError {
+    refused(404, error::NOT_FOUND, format!("`{service}` has no index `{index}`"))
+}
+
+fn invalid(error: InvalidQuery) -> EngineError {
+    count_rejection(match error {
+        InvalidQuery::LongValue { .. } => "value_bytes",
+        InvalidQuery::PageSize(_) => "hits",
+        _ => "invalid",
+    });
+    EngineError::invalid(error.to_string())
+}
+
+fn count_rejection(reason: &'static str) {
+    counter!("abide_index_rejections_total", "reason" => reason).increment(1);
+}

@@ -1,0 +1,74 @@
+//! Decides whether an outside caller may run a query.
+//!
+//! A query is allowed or refused as a whole. Filtering its hits would still leak the others through counts and cursors.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use abide_api::Identity;
+use abide_model::error;
+use abide_model::index::{IndexQuery, IndexScan};
+use abide_model::protocol::caller::REQUIRE_METADATA;
+use abide_model::protocol::scope::Scope;
+use abide_sdk::__private::IndexDeclaration;
+use abide_sdk::service::ServiceDescriptor;
+use abide_sdk::{IndexRequest, Registry};
+
+use super::{count_rejection, refused};
+use crate::request::EngineError;
+use crate::request::permission::{self, NotPermitted, Requirement};
+
+/// Checks that the index is public, and that the caller's token covers all of its objects.
+pub(super) fn check_index(
+    registry: &Registry,
+    index: &IndexDeclaration,
+    query: &IndexQuery,
+    identity: Option<&Identity>,
+) -> Result<(), EngineError> {
+    let Some(service) = registry.get(&index.definition.service).filter(|_| index.is_public) else {
+        let text = format!("`{}` has no public index `{}`", query.service, query.index);
+        return Err(refused(404, error::NOT_FOUND, text));
+    };
+    let Some(identity) = identity else { return Ok(()) };
+    check_identity(service.descriptor(), index, query, identity).map_err(|reason| {
+        count_rejection("permission");
+        refused(403, error::NOT_PERMITTED, reason.0)
+    })
+}
+
+fn check_identity(
+    service: &ServiceDescriptor,
+    index: &IndexDeclaration,
+    query: &IndexQuery,
+    identity: &Identity,
+) -> Result<(), NotPermitted> {
+    permission::check_role(identity)?;
+    let name = service.names().find(|name| permission::check_service(identity, name).is_ok());
+    // The query can return any key of its scope, so a prefix must allow even the shortest one.
+    let scope = query.scope.as_deref().and_then(|name| Scope::new(name).ok());
+    let shortest_key = scope.map(|scope| scope.qualify("")).unwrap_or_default();
+    permission::check_target(identity, name.unwrap_or(&service.name), Some(&shortest_key))?;
+    let required = index.require.or(service.options.metadata.get(REQUIRE_METADATA).map(String::as_str));
+    required.map_or(Ok(()), |word| Requirement::named(word).check_for("index", identity))
+}
+
+/// Runs the index's `authorize` function, if it has one.
+pub(super) fn authorize(
+    index: &IndexDeclaration,
+    scan: &IndexScan,
+    identity: Option<&Identity>,
+) -> Result<(), EngineError> {
+    let Some(allows) = index.authorize else { return Ok(()) };
+    let mut headers = Vec::new();
+    if let Some(identity) = identity {
+        permission::add_caller(&mut headers, identity);
+    }
+    let name = &index.definition.name;
+    match catch_unwind(AssertUnwindSafe(|| allows(&IndexRequest::new(scan, &headers)))) {
+        Ok(true) => Ok(()),
+        Ok(false) => {
+            count_rejection("permission");
+            Err(refused(403, error::NOT_AUTHORIZED, format!("the index `{name}` does not allow this query")))
+        }
+        Err(_) => Err(refused(500, error::HANDLER_PANIC, format!("`authorize` of the index `{name}` panicked"))),
+    }
+}
