@@ -10,6 +10,8 @@
 //! A node cannot be removed while one of its groups has no leader, because data that only this node holds would be
 //! lost. The meta group makes the final decision and never removes the last active node.
 
+use std::time::Duration;
+
 use abide_engine::membership;
 use abide_model::command::{MetaAction, PlaceReplicas};
 use abide_model::id::{NodeId, PartitionId};
@@ -19,6 +21,7 @@ use axum::extract::{Path, RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::post;
+use tokio::time::{Instant, sleep};
 
 use super::super::answer::{self, AdminError};
 use super::super::request::Parameters;
@@ -31,6 +34,9 @@ use super::view::ClusterView;
 /// The maximum number of attempts to remove a dead node from the placements. The meta leader may change them
 /// concurrently.
 const ATTEMPTS: usize = 5;
+/// Maximum time that a removal waits for the groups that the node has already left.
+const SETTLE_TIME: Duration = Duration::from_secs(5);
+const SETTLE_POLL: Duration = Duration::from_millis(50);
 
 pub(super) fn routes<H: ClusterControl>() -> Router<H> {
     Router::new()
@@ -49,7 +55,7 @@ async fn remove<H: ClusterControl>(
         Some("true") => true,
         Some(other) => return Err(AdminError::invalid(format!("`force` must be true or false, not '{other}'"))),
     };
-    let view = ClusterView::of(control.cluster());
+    let view = settled_view(&control, node).await;
     let gone = view.row(node)?.state() == NodeState::Removed;
     if !gone && !view.is_empty(node) {
         may_be_forced(&view, node, force)?;
@@ -57,6 +63,23 @@ async fn remove<H: ClusterControl>(
     }
     set_state(&control, node, NodeState::Removed).await?;
     Ok(answer::json(&details(&ClusterView::of(control.cluster()), node)))
+}
+
+/// Returns the view once a node without placements counts as empty, or after [`SETTLE_TIME`].
+///
+/// Only a group's leader can confirm that the node has left. The cluster balances its leaders after a drain, so an
+/// empty node can look occupied again for a moment.
+async fn settled_view<H: ClusterControl>(control: &H, node: NodeId) -> ClusterView {
+    let deadline = Instant::now() + SETTLE_TIME;
+    loop {
+        let view = ClusterView::of(control.cluster());
+        let is_placed = |partition: &PartitionId| view.placement(*partition).is_ok_and(|row| row.on(node).is_some());
+        let has_left = view.state(node) == Some(NodeState::Draining) && !view.left_on(node).iter().any(is_placed);
+        if !has_left || view.is_empty(node) || Instant::now() >= deadline {
+            return view;
+        }
+        sleep(SETTLE_POLL).await;
+    }
 }
 
 /// Moves a dead node's replicas to other nodes, and removes it once it is empty. Below feature level 13, the client
