@@ -3,12 +3,14 @@
 //! Each parser accepts the spellings that have one meaning. Its errors name the cause and give an example.
 
 mod encoding;
+mod index;
 mod parameter;
 mod shell;
 mod time;
 
 pub use abide_model::text::{EncodingError, decode, unquote, variable, without_comment};
 pub use encoding::{json_body, read_pem};
+pub use index::{IndexParameterError, index_query};
 pub use parameter::is_near_miss;
 pub use shell::{environment, quote};
 pub use time::{TimeError, duration, time, time_or_utc};

@@ -1,10 +1,12 @@
 //! OpenAPI 3.1 descriptions of the admin API and of services.
 
+mod index;
 mod service;
 
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
+pub use self::index::with_indexes;
 pub use self::service::{ReadKind, service};
 use crate::{ROUTES, Refused, Route};
 
@@ -73,6 +75,9 @@ fn parameters(route: &Route) -> Vec<Value> {
     let query = route.query.iter().map(|(name, about)| {
         let mut parameter = parameter(name, "query");
         parameter["description"] = (*about).into();
+        if *name == "eq" {
+            parameter["schema"] = json!({ "type": "array", "items": { "type": "string" } });
+        }
         parameter
     });
     path.chain(query).collect()

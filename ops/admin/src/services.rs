@@ -72,7 +72,8 @@ async fn configure(
 async fn service_openapi(State(admin): State<ServicesState>, Path(name): Path<String>) -> Result<Response, AdminError> {
     let descriptor = request::service(&admin.engine, &name)?;
     let service = admin.metadata(&descriptor, ClientKind::Other);
-    Ok(answer::json(&openapi::service(&service, &admin.ingress_url, |handler| read_kind(&descriptor, handler))))
+    let document = openapi::service(&service, &admin.ingress_url, |handler| read_kind(&descriptor, handler));
+    Ok(answer::json(&openapi::with_indexes(document, &admin.engine.indexes().public(&name).await?)))
 }
 
 /// Classifies a native read handler. Returns `None` for all other handlers.

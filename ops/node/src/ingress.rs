@@ -6,7 +6,7 @@
 //! | file | contents |
 //! |---|---|
 //! | `route` | the checks of every request, and the choice of its route |
-//! | `invoke`, `result`, `signal`, `health`, `query_token` | one function for each route |
+//! | `invoke`, `result`, `signal`, `index`, `health`, `query_token` | one function for each route |
 //! | `watch`, `stream`, `subscriptions`, `live` | responses that stay open |
 //! | `path`, `request`, `headers`, `target`, `body` | parse a request |
 //! | `access`, `directory` | decide who may call a handler; clients see only public handlers and their invocations |
@@ -20,6 +20,7 @@ mod directory;
 mod error;
 mod headers;
 mod health;
+mod index;
 mod invoke;
 mod live;
 mod path;
@@ -129,11 +130,16 @@ impl Ingress {
         health: Health,
     ) -> Self {
         let state = IngressState::new(engine, authenticator, settings, health);
-        if state.directories.now().has_requirements && !state.authenticator.is_required() {
+        let indexes = state.engine.indexes().declared();
+        let has_requirements =
+            state.directories.now().has_requirements || indexes.iter().any(|index| index.require.is_some());
+        let has_authorize =
+            state.directories.now().has_authorize || indexes.iter().any(|index| index.authorize.is_some());
+        if has_requirements && !state.authenticator.is_required() {
             let effect = if state.is_loopback { "accept" } else { "refuse" };
-            tracing::warn!("handlers with `require` {effect} all requests until `auth.required` is set");
+            tracing::warn!("indexes and handlers with `require` {effect} all requests until `auth.required` is set");
         }
-        if state.directories.now().has_authorize && !state.authenticator.is_required() {
+        if has_authorize && !state.authenticator.is_required() {
             tracing::warn!("`authorize` functions see no caller on the ingress until `auth.required` is set");
         }
         Self(Arc::new(state))

@@ -10,7 +10,7 @@ use super::{COMPONENTS, content, document};
 use crate::{Handler, HandlerKind, Service};
 
 const JSON: &str = "application/json";
-const EVENT_STREAM: &str = "text/event-stream";
+pub(super) const EVENT_STREAM: &str = "text/event-stream";
 
 /// The response of a native read handler to a GET request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -158,7 +158,7 @@ impl Operations<'_> {
     }
 }
 
-fn query(name: &str, about: &str) -> Value {
+pub(super) fn query(name: &str, about: &str) -> Value {
     json!({ "name": name, "in": "query", "schema": { "type": "string" }, "description": about })
 }
 

@@ -39,6 +39,7 @@ pub(super) struct HandlerDirectory {
     pub(super) lookups: HandlerMetrics,
     pub(super) awakeables: HandlerMetrics,
     pub(super) signals: HandlerMetrics,
+    pub(super) index_queries: HandlerMetrics,
     pub(super) health_checks: HandlerMetrics,
     /// Requests to `/restate/live` and for query tokens. Each subscription also counts for its handler.
     pub(super) live: HandlerMetrics,
@@ -161,6 +162,7 @@ impl HandlerDirectory {
             lookups: HandlerMetrics::new(PLATFORM, "lookup"),
             awakeables: HandlerMetrics::new(PLATFORM, "awakeable"),
             signals: HandlerMetrics::new(PLATFORM, "signal"),
+            index_queries: HandlerMetrics::new(PLATFORM, "index"),
             health_checks: HandlerMetrics::new(PLATFORM, "health"),
             live: HandlerMetrics::new(PLATFORM, "live"),
         }

@@ -274,7 +274,10 @@ fn of_refusal(refusal: &Refusal) -> ErrorClass {
         Refusal::ShuttingDown | Refusal::NotLeader => (StatusCode::SERVICE_UNAVAILABLE, true),
         Refusal::OutcomeUnknown | Refusal::Interrupted => (StatusCode::GATEWAY_TIMEOUT, false),
         Refusal::NotFound => (StatusCode::NOT_FOUND, false),
-        Refusal::Invalid(failure) => (super::answer::status_of(failure.code), refusal.is_code_elsewhere()),
+        Refusal::Invalid(failure) => {
+            let status = super::answer::status_of(failure.code);
+            (status, status == StatusCode::SERVICE_UNAVAILABLE)
+        }
     };
     let code = match refusal {
         Refusal::Invalid(failure) => of_failure(failure.code).unwrap_or_else(|| refusal.code()),
@@ -329,6 +332,7 @@ mod tests {
     #[test]
     fn engine_errors_keep_their_code() {
         let service = || "S".to_owned();
+        let unavailable = |code| EngineError::Refused(Refusal::Invalid(Failure::coded(503, code, String::new())));
         for (error, status, code) in [
             (EngineError::UnknownService { service: service() }, 404, "AB0404"),
             (EngineError::UnknownHandler { service: service(), handler: service() }, 404, "AB0404"),
@@ -338,6 +342,8 @@ mod tests {
             (EngineError::Refused(Refusal::MailboxFull), 429, "AB0430"),
             (EngineError::Refused(Refusal::RateLimited { retry_after: Duration::from_millis(1) }), 429, "AB0431"),
             (EngineError::Refused(Refusal::ShuttingDown), 503, "AB0503"),
+            (unavailable(error::INDEX_NOT_READY), 503, "AB0526"),
+            (unavailable(error::BUILD_TOO_OLD), 503, "AB0481"),
             (EngineError::Refused(Refusal::OutcomeUnknown), 504, "AB0504"),
             (EngineError::Refused(Refusal::NotFound), 404, "AB0404"),
             (EngineError::Refused(Refusal::Invalid(Failure::new(425, ""))), 425, "AB0425"),

@@ -28,6 +28,8 @@ pub(super) enum IngressRoute<'a> {
     Awakeable { id: Cow<'a, str>, verb: AwakeableVerb },
     /// `/restate/invocation/{id}/signal/{name}`, which Restate does not have.
     Signal { id: Cow<'a, str>, name: Cow<'a, str> },
+    /// `/restate/index/{service}/{index}[/count]`, which Restate does not have.
+    Index(IndexPath<'a>),
     /// `/restate/live`, which Restate does not have.
     Live,
     /// `/restate/live/token`, which Restate does not have.
@@ -46,6 +48,13 @@ pub(super) struct InvokePath<'a> {
     pub(super) handler: Cow<'a, str>,
     /// Whether the caller waits only for the acceptance, and not for the result.
     pub(super) send: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct IndexPath<'a> {
+    pub(super) service: Cow<'a, str>,
+    pub(super) index: Cow<'a, str>,
+    pub(super) is_count: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,8 +92,8 @@ pub(super) enum PathError {
 const SHAPES: &str = "expected /{service}/{handler}[/send], /{object}/{key}/{handler}[/send] or /restate/…";
 const KEYED: &str = "the service is an object: expected /{object}/{key}/{handler}[/send]";
 const UNKEYED: &str = "the service has no keys: expected /{service}/{handler}[/send]";
-const RESERVED: &str =
-    "expected /restate/{call,send,scope,invocation,workflow,attach,output,lookup,awakeables,a,live,health,ready}/…";
+const INDEX: &str = "expected /restate/index/{object}/{index}[/count]";
+const RESERVED: &str = "expected /restate/{call,send,scope,invocation,workflow,attach,output,lookup,awakeables,a,index,live,health,ready}/…";
 
 /// Exceeds the number of segments of every route.
 const SEGMENTS_MAX: usize = 8;
@@ -151,6 +160,11 @@ fn reserved<'a>(segments: &[&'a str], kind: impl Fn(&str) -> Option<Kind>) -> Re
         ["ready"] => Some(IngressRoute::Ready),
         ["live"] => Some(IngressRoute::Live),
         ["live", "token"] => Some(IngressRoute::LiveToken),
+        ["index", service, index, ref rest @ ..] if matches!(rest, [] | ["count"]) => {
+            let is_count = !rest.is_empty();
+            Some(IngressRoute::Index(IndexPath { service: decode(service)?, index: decode(index)?, is_count }))
+        }
+        ["index", ..] => return Err(PathError::Shape(INDEX)),
         ["lookup"] => Some(IngressRoute::Lookup),
         [verb] => wait(verb).map(|wait| IngressRoute::ResultByBody { wait }),
         [verb, id] if wait(verb).is_some() => {
@@ -241,6 +255,9 @@ mod tests {
             idempotency_key: "i".into(),
         };
         let workflow = ResultTarget::Workflow { name: "W".into(), key: "k".into() };
+        let index = |name: &'static str, is_count| {
+            IngressRoute::Index(IndexPath { service: "Counter".into(), index: name.into(), is_count })
+        };
         for (path, route) in [
             ("/Greeter/hi", invoke("Greeter", None, "hi", false)),
             ("/Greeter/hi/", invoke("Greeter", None, "hi", false)),
@@ -278,6 +295,8 @@ mod tests {
                 "/restate/invocation/inv_1x/signal/attach",
                 IngressRoute::Signal { id: "inv_1x".into(), name: "attach".into() },
             ),
+            ("/restate/index/Counter/count", index("count", false)),
+            ("/restate/index/Counter/%C3%A9/count", index("é", true)),
             ("/restate/health", IngressRoute::Health),
         ] {
             assert_eq!(parse(path, kind), Ok(route), "{path}");
@@ -312,6 +331,8 @@ mod tests {
             ("/restate/invocation/inv_1x/cancel", PathError::Shape(RESERVED)),
             ("/restate/invocation/a/b/attach", PathError::Shape(RESERVED)),
             ("/restate/a/x/other", PathError::Shape(RESERVED)),
+            ("/restate/index/Counter", PathError::Shape(INDEX)),
+            ("/restate/index/Counter/by_value/sum", PathError::Shape(INDEX)),
             ("/restate/other/x", PathError::Shape(RESERVED)),
         ] {
             assert_eq!(parse(path, kind), Err(error), "{path}");

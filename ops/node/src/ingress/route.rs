@@ -50,7 +50,7 @@ impl IngressState {
             return Ok(answer::preflight(head.headers.get(header::ACCESS_CONTROL_REQUEST_HEADERS)));
         }
         let route = path::parse(head.uri.path(), |service| directory.kind(service));
-        if route.as_ref().is_ok_and(|route| !matches!(route, IngressRoute::Invoke(_))) {
+        if route.as_ref().is_ok_and(|route| !matches!(route, IngressRoute::Invoke(_) | IngressRoute::Index(_))) {
             query_token::refuse(head)?;
         }
         // Authenticate before reporting a bad path, because that error reveals which services exist.
@@ -77,6 +77,7 @@ impl IngressState {
             IngressRoute::Awakeable { id, verb } => self.awakeable(&routed, &id, verb, body).await,
             IngressRoute::Signal { id, name } => self.signal(&routed, &id, name.into_owned(), body).await,
             // Boxed, so that the future of every other request stays small.
+            IngressRoute::Index(path) => Box::pin(self.query_index(&routed, path, body.client)).await,
             IngressRoute::Live => Box::pin(self.serve_subscriptions(&routed, body)).await,
             IngressRoute::LiveToken => Box::pin(self.issue_query_token(&routed)).await,
             IngressRoute::Health => self.health_check(&routed).await,
@@ -93,6 +94,7 @@ fn route_metrics<'a>(route: &IngressRoute<'_>, directory: &'a HandlerDirectory) 
         IngressRoute::Lookup => &directory.lookups,
         IngressRoute::Awakeable { .. } => &directory.awakeables,
         IngressRoute::Signal { .. } => &directory.signals,
+        IngressRoute::Index(_) => &directory.index_queries,
         IngressRoute::Live | IngressRoute::LiveToken => &directory.live,
         IngressRoute::Health | IngressRoute::Ready => &directory.health_checks,
     }

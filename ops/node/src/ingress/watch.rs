@@ -53,31 +53,31 @@ pub(super) enum ResponseMode {
 }
 
 impl ResponseMode {
-    /// A client that also accepts JSON gets JSON, and so does a client of a handler that cannot be watched.
+    /// A client of a handler that cannot be watched gets JSON.
     pub(super) fn of(head: &Parts, handler: &PublicHandler, send: bool) -> Self {
         if send || !(handler.reads || head.method == Method::GET) {
             return Self::Single;
         }
-        let accepts = |wanted: &str| {
-            let ranges = head
-                .headers
-                .get_all(header::ACCEPT)
-                .iter()
-                .flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
-            let mut types = ranges.filter_map(|range| range.split(|byte| *byte == b';').next());
-            types.any(|media_type| media_type.trim_ascii().eq_ignore_ascii_case(wanted.as_bytes()))
-        };
-        let wants_events =
-            accepts(EVENT_STREAM) && !accepts("application/json") && head.extensions.get::<BufferedOnly>().is_none();
         let has_argument = delay::parameter(head.uri.query().unwrap_or_default(), ARGUMENT).is_some();
         if handler.is_stream && head.method != Method::POST && !has_argument {
             Self::Stream
-        } else if wants_events && (has_argument || handler.reads) {
+        } else if wants_events(head) && (has_argument || handler.reads) {
             Self::Watch
         } else {
             Self::Single
         }
     }
+}
+
+/// Returns whether the response should be server-sent events. A client that also accepts JSON gets JSON.
+pub(super) fn wants_events(head: &Parts) -> bool {
+    let accepts = |wanted: &str| {
+        let ranges =
+            head.headers.get_all(header::ACCEPT).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
+        let mut types = ranges.filter_map(|range| range.split(|byte| *byte == b';').next());
+        types.any(|media_type| media_type.trim_ascii().eq_ignore_ascii_case(wanted.as_bytes()))
+    };
+    accepts(EVENT_STREAM) && !accepts("application/json") && head.extensions.get::<BufferedOnly>().is_none()
 }
 
 /// Takes the handler's argument from the query, if that has one.

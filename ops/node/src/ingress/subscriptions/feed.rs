@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use abide_engine::engine::Subscription;
+use abide_engine::engine::{LiveQuery, Subscription};
 use abide_engine::request::{EngineError, InvokeRequest};
 use abide_model::command::{Outcome, OutcomeKind};
 use abide_model::protocol::Failure;
@@ -26,11 +26,11 @@ use crate::ingress::access::IngressCaller;
 use crate::ingress::body::UnreadBody;
 use crate::ingress::error::IngressError;
 use crate::ingress::invoke::AdmittedRequest;
-use crate::ingress::path::{self, IngressRoute, PathError};
+use crate::ingress::path::{self, IndexPath, IngressRoute, PathError};
 use crate::ingress::route::{Observation, RoutedRequest};
 use crate::ingress::stream::{Batch, LogReader, ReadError};
 use crate::ingress::trace::RequestSpan;
-use crate::ingress::{IngressState, answer, request};
+use crate::ingress::{IngressState, answer, query_token, request};
 use crate::shares::Reservation;
 
 /// Size of the hash in the tag of a result, in bytes.
@@ -56,6 +56,10 @@ enum FeedSource {
     /// `known` is the tag of the result that the client had before the first event.
     Watch {
         subscription: Subscription,
+        known: Option<String>,
+    },
+    Query {
+        query: LiveQuery,
         known: Option<String>,
     },
     Stream {
@@ -136,8 +140,15 @@ impl Subscriber {
             routed.caller.check_service(service)?;
         }
         let path = match route? {
+            IngressRoute::Index(path) => {
+                observed.metrics = &routed.directory.index_queries;
+                return self.query_source(routed, path, kind).await;
+            }
+            _ if routed.head.uri.query().is_some() => {
+                return Err(IngressError::BadPath("only the path of an index takes a query"));
+            }
             IngressRoute::Invoke(path) if !path.send => path,
-            _ => return Err(IngressError::BadPath("expected /{object}/{key}/{read handler}")),
+            _ => return Err(IngressError::BadPath("expected /{object}/{key}/{read handler} or /restate/index/…")),
         };
         let body = UnreadBody { client: self.address, body: Empty::<Bytes>::new(), waits: false };
         let AdmittedRequest { handler, invoke, .. } = state.admit(routed, path, body, observed).await?;
@@ -152,6 +163,23 @@ impl Subscriber {
             SubscriptionKind::Stream(_) => Err(invalid("the handler returns no log; use `watch` instead of `stream`")),
         }
     }
+
+    async fn query_source(
+        &self,
+        routed: &RoutedRequest<'_>,
+        path: IndexPath<'_>,
+        kind: SubscriptionKind,
+    ) -> Result<FeedSource, IngressError> {
+        // All subscriptions have the request's caller, so a token in one path would be ignored.
+        query_token::refuse(routed.head)?;
+        match kind {
+            SubscriptionKind::Watch { argument, known } if argument.is_empty() => {
+                Ok(FeedSource::Query { query: self.state.subscribe_to_index(routed, path).await?, known })
+            }
+            SubscriptionKind::Watch { .. } => Err(invalid("an index takes no `argument`; add its query to the path")),
+            SubscriptionKind::Stream(_) => Err(invalid("an index is no log; use `watch` instead of `stream`")),
+        }
+    }
 }
 
 impl Feed {
@@ -159,6 +187,11 @@ impl Feed {
         match &mut self.source {
             FeedSource::Watch { subscription, known } => {
                 let outcome = subscription.next().await.map_err(|it| IngressError::from(EngineError::from(it)))?;
+                let events = result_event(&self.id, &outcome, known.take().as_deref())?;
+                Ok(FeedOutput { events, rest: Some(self) })
+            }
+            FeedSource::Query { query, known } => {
+                let outcome = Outcome::success(query.next().await.map_err(IngressError::from)?);
                 let events = result_event(&self.id, &outcome, known.take().as_deref())?;
                 Ok(FeedOutput { events, rest: Some(self) })
             }

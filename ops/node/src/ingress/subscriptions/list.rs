@@ -27,7 +27,7 @@ pub(super) struct ListEntry {
 }
 
 pub(super) struct SubscriptionRequest {
-    /// The path of the single route.
+    /// The path of the single route. Only that of an index may have a query.
     pub(super) path: Uri,
     pub(super) kind: SubscriptionKind,
 }
@@ -119,6 +119,6 @@ impl ListEntry {
 }
 
 fn parse_path(path: &str) -> Result<Uri, IngressError> {
-    let uri = path.parse::<Uri>().ok().filter(|_| path.starts_with('/') && !path.contains(['?', '#']));
-    uri.ok_or(IngressError::BadPath("expected a percent-encoded path without a query"))
+    let uri = path.parse::<Uri>().ok().filter(|_| path.starts_with('/') && !path.contains('#'));
+    uri.ok_or(IngressError::BadPath("expected a percent-encoded path"))
 }

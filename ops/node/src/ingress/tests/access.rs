@@ -21,7 +21,7 @@ const IDEMPOTENT: &str =
 const BY_ID: &str = r#"{"target":"invocation","invocationId":"$id"}"#;
 
 /// Requests about the workflow `Invoice`, with their status for a permitted caller. `$id` is the completed run `a-1`.
-const REQUESTS: [(&str, &str, u16); 25] = [
+const REQUESTS: [(&str, &str, u16); 27] = [
     ("POST /Invoice/a-1/run", "", 409),
     ("POST /Invoice/a-2/run/send", "", 202),
     ("POST /restate/call/Invoice/a-1/run", "", 409),
@@ -43,6 +43,8 @@ const REQUESTS: [(&str, &str, u16); 25] = [
     ("POST /restate/invocation/$id/signal/go", "1", 409),
     ("POST /restate/awakeables/$awakeable/resolve", "1", 202),
     ("POST /restate/a/$awakeable/reject", "no", 202),
+    ("GET /restate/index/Invoice/by_total", "", 200),
+    ("GET /restate/index/Invoice/by_total/count", "", 200),
     ("POST /restate/live", "{}", 400),
     ("PUT /restate/live/token", "", 405),
     ("GET /restate/health", "", 200),
@@ -160,6 +162,8 @@ async fn ingress_routes_refuse_callers_without_permission_and_change_nothing() {
                 ("Health" | "Ready", _) | ("Awakeable", "no claim") => permitted,
                 // These routes check the target later, for each subscription.
                 ("Live" | "LiveToken", "no claim" | "other service" | "other keys") => permitted,
+                // A query could return keys without the token's prefix.
+                ("Index", "limited") => 403,
                 _ => refusal.unwrap_or(permitted),
             };
             let reply = ingress.request_as(&token, &fill(line), &fill(body)).await;

@@ -2,6 +2,7 @@
 
 mod counters;
 mod headers;
+mod indexes;
 mod query_token;
 mod sharing;
 mod subscriptions;
@@ -92,7 +93,7 @@ impl Board {
     }
 }
 
-/// An ingress that serves `Board`.
+/// An ingress that serves `Board` and `Chore`.
 struct Site {
     ingress: TestIngress,
     /// Counts the runs of `count` and `greeting`.
@@ -124,7 +125,7 @@ impl Site {
         let reads = Arc::new(AtomicU32::new(0));
         let counted = Arc::clone(&reads);
         let registry = Registry::builder().bind_prepared::<Board>(move |board| board.reads = Arc::clone(&counted));
-        let node = Headless::founded(registry.build()).await;
+        let node = Headless::founded(registry.bind::<indexes::Chore>().build()).await;
         let ingress = TestIngress::serve(node, Arc::default(), config, settings, Duration::from_secs(60));
         Self { ingress, reads, admin: String::new() }
     }

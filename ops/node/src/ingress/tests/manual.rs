@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use abide_sdk::service::Kind;
 
-use crate::ingress::path::{IngressRoute, InvokePath, ResultTarget, parse};
+use crate::ingress::path::{IndexPath, IngressRoute, InvokePath, ResultTarget, parse};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../manual/src/reference/ingress.md");
 
@@ -32,11 +32,13 @@ fn form(route: &IngressRoute<'_>) -> usize {
         IngressRoute::Health => 9,
         IngressRoute::Live => 10,
         IngressRoute::LiveToken => 11,
+        IngressRoute::Index(IndexPath { is_count: false, .. }) => 12,
+        IngressRoute::Index(IndexPath { is_count: true, .. }) => 13,
         IngressRoute::Ready => FORMS - 1,
     }
 }
 
-const FORMS: usize = 13;
+const FORMS: usize = 15;
 
 #[test]
 fn documented_routes_exist_and_cover_every_form() {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use abide_sdk::prelude::*;
 use abide_sdk::service::Kind;
-use abide_sdk::{Log, Registry};
+use abide_sdk::{IndexRequest, Log, Registry};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -18,9 +18,14 @@ use crate::ingress::path::{self, IngressRoute};
 const SECRET: &str = "secret-of-ada";
 const REFUSED: &str = "AB0434";
 
-#[object(authorize = Self::allows)]
+fn is_own(request: &IndexRequest) -> bool {
+    request.is_caller("owner")
+}
+
+#[object(authorize = Self::allows, index(by_owner(owner, last_note), public, authorize = is_own))]
 struct Ticket {
     owner: Option<String>,
+    last_note: String,
     notes: Log<String>,
 }
 
@@ -37,6 +42,7 @@ impl Ticket {
 
     fn note(&mut self, _cx: &mut Turn) -> String {
         self.notes.push(SECRET.to_owned());
+        self.last_note = SECRET.to_owned();
         SECRET.to_owned()
     }
 
@@ -82,6 +88,7 @@ impl Mirror {
 fn is_protected(route: &IngressRoute<'_>) -> bool {
     match route {
         IngressRoute::Invoke(_)
+        | IngressRoute::Index(_)
         | IngressRoute::Live
         | IngressRoute::Result { .. }
         | IngressRoute::ResultByBody { .. }
@@ -125,6 +132,8 @@ impl Desk {
             ("$workflow_key", "ada".to_owned()),
             ("$workflow", "Export/ada".to_owned()),
             ("$object", "Ticket/1".to_owned()),
+            ("$index", "Ticket/by_owner".to_owned()),
+            ("$owner", "ada".to_owned()),
             ("$service", "Ticket".to_owned()),
             ("$key", "1".to_owned()),
             ("$turn", "note".to_owned()),
@@ -194,8 +203,8 @@ fn table_of_requests_covers_every_route() {
 
     let mut covered = BTreeSet::new();
     for request in ROUTE_REQUESTS {
-        let target =
-            request.line.split([' ', '?']).nth(1).unwrap().replace("$object", "a/b").replace("$workflow", "a/b");
+        let target = request.line.split([' ', '?']).nth(1).unwrap();
+        let target = target.replace("$object", "a/b").replace("$workflow", "a/b").replace("$index", "a/b");
         let route = path::parse(&target, |_| Some(Kind::Object)).unwrap();
         assert_eq!(is_protected(&route), request.is_protected, "{}", request.line);
         covered.insert(variant(&format!("{route:?}")));
@@ -216,7 +225,8 @@ async fn every_route_with_data_refuses_a_stranger_and_serves_the_owner() {
         }
         assert_refused(request, &stranger);
         let owner = desk.response(Some(&ada), request).await;
-        assert!(owner.contains(SECRET) || status(&owner) == "202", "{}: {owner}", request.line);
+        let data = if request.mentions("/count") { r#""count":1,"# } else { SECRET };
+        assert!(owner.contains(data) || status(&owner) == "202", "{}: {owner}", request.line);
     }
 }
 
@@ -237,7 +247,8 @@ async fn open_responses_end_when_their_caller_loses_access() {
         request.header.contains("event-stream") || request.line.ends_with("=sse") || request.line.ends_with("/live")
     };
     let mut streams = Vec::new();
-    for request in ROUTE_REQUESTS.iter().filter(stays_open) {
+    // A live query continues without the object.
+    for request in ROUTE_REQUESTS.iter().filter(stays_open).filter(|request| !request.mentions("$index")) {
         let mut stream = desk.send(Some(&ada), request).await;
         assert!(read_until_secret(&mut stream).await.contains(SECRET), "{}", request.line);
         streams.push(stream);

@@ -117,7 +117,10 @@ impl Payroll {
 }
 
 #[workflow(require = "billing")]
-struct Invoice {}
+struct Invoice {
+    #[index(public)]
+    total: u32,
+}
 
 #[handlers]
 impl Invoice {

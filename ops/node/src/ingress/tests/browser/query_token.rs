@@ -3,7 +3,7 @@
 use super::*;
 use crate::ingress::tests::access::ADMIN_JWT;
 
-async fn exchange(site: &Site, credential: &str) -> String {
+pub(super) async fn exchange(site: &Site, credential: &str) -> String {
     let reply = site.ingress.request_as(credential, "POST /restate/live/token", "").await;
     assert!(reply.status == 200 && reply.json()["expiresIn"].as_u64().unwrap() <= 300, "{reply:?}");
     reply.json()["token"].as_str().unwrap().to_owned()

@@ -10,7 +10,7 @@ use super::*;
 
 impl EventReader {
     /// Returns the next `count` events by the ids of their subscriptions, which must differ.
-    async fn by_id(&mut self, count: usize) -> BTreeMap<String, SentEvent> {
+    pub(super) async fn by_id(&mut self, count: usize) -> BTreeMap<String, SentEvent> {
         let mut events = BTreeMap::new();
         for _ in 0..count {
             let event = self.next().await.unwrap();

@@ -9,6 +9,7 @@
 //! | `$running` | the id of a flow of the object that waits for the signal `go` |
 //! | `$awakeable` | an awakeable of that flow |
 //! | `$workflow` | the service and key of a finished workflow |
+//! | `$index`, `$owner` | the service and name of an index, and the first value that only the object has there |
 //! | `$service`, `$key`, `$workflow_name`, `$workflow_key` | the parts of `$object` and `$workflow` |
 
 pub(crate) struct RouteRequest {
@@ -20,6 +21,12 @@ pub(crate) struct RouteRequest {
     pub(crate) body: &'static str,
     /// Whether the route returns an object's data or changes its work.
     pub(crate) is_protected: bool,
+}
+
+impl RouteRequest {
+    pub(crate) fn mentions(&self, text: &str) -> bool {
+        self.line.contains(text) || self.body.contains(text)
+    }
 }
 
 const fn protected(line: &'static str, header: &'static str, body: &'static str) -> RouteRequest {
@@ -52,6 +59,11 @@ pub(crate) const ROUTE_REQUESTS: &[RouteRequest] = &[
     protected("GET /$object/$stream?offset=-1&live=sse", "", ""),
     protected("POST /restate/live", "", r#"{"subscriptions":[{"id":"1","watch":"/$object/$read"}]}"#),
     protected("POST /restate/live", "", r#"{"subscriptions":[{"id":"1","stream":"/$object/$stream"}]}"#),
+    protected("GET /restate/index/$index?eq=$owner", "", ""),
+    protected("GET /restate/index/$index?eq=$owner", "x-abide-read: stale", ""),
+    protected("GET /restate/index/$index?eq=$owner", "accept: text/event-stream", ""),
+    protected("GET /restate/index/$index/count?eq=$owner", "", ""),
+    protected("POST /restate/live", "", r#"{"subscriptions":[{"id":"1","watch":"/restate/index/$index?eq=$owner"}]}"#),
     protected("GET /restate/invocation/$finished/attach", "", ""),
     protected("GET /restate/invocation/$finished/output", "", ""),
     protected("GET /restate/attach/$finished", "", ""),
