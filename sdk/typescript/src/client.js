@@ -3,6 +3,8 @@ import * as feeds from "./feeds.js";
 import { Transport } from "./http.js";
 import { parse, randomId, stringify } from "./json.js";
 import { LiveConnection } from "./live.js";
+import { Index } from "./query.js";
+import { encodePath, encodeQuery } from "./url.js";
 
 /** @import * as types from "./types.js" */
 
@@ -48,6 +50,18 @@ export class Client {
    */
   workflow(name, key, run = "run") {
     return /** @type {never} */ (new Target(this, this.#parts, [name, key], run));
+  }
+
+  /**
+   * Returns a public index of an object or workflow.
+   * @template {types.IndexedName<Paths>} Service
+   * @template {types.IndexName<Paths, Service>} Name
+   * @param {Service} service
+   * @param {Name} name
+   * @returns {types.Index<types.IndexValues<Paths, `/restate/index/${Service}/${Name}`>>}
+   */
+  index(service, name) {
+    return /** @type {never} */ (new Index(this, this.#parts, [service, name]));
   }
 
   /**
@@ -176,24 +190,4 @@ class Target {
 function copy(value) {
   const text = stringify(value);
   return text === undefined ? undefined : parse(text);
-}
-
-/** @param {string[]} segments */
-function encodePath(segments) {
-  const encoded = segments.map((segment) => {
-    // URL parsers resolve `.` and `..` even if they are percent-encoded, so the request would reach another handler.
-    if (typeof segment !== "string" || /^\.{0,2}$|\p{Cs}/u.test(segment)) {
-      throw invalid(`a URL cannot carry the key or name ${stringify(segment)}`);
-    }
-    return `/${encodeURIComponent(segment)}`;
-  });
-  return encoded.join("");
-}
-
-/** @param {Record<string, string | undefined>} parameters */
-function encodeQuery(parameters) {
-  const pairs = Object.entries(parameters).flatMap(([name, value]) =>
-    value === undefined ? [] : `${name}=${encodeURIComponent(value)}`,
-  );
-  return pairs.length > 0 ? `?${pairs.join("&")}` : "";
 }

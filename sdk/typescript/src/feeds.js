@@ -24,6 +24,17 @@ export function watch(parts, request, signal) {
 }
 
 /**
+ * Yields the pages or counts of a live query. A slow reader skips to the newest one.
+ * @param {ClientParts} parts
+ * @param {() => SubscriptionRequest} request
+ * @param {AbortSignal | undefined} signal
+ * @returns {AsyncGenerator<unknown, void, void>}
+ */
+export function answers(parts, request, signal) {
+  return follow(parts, request, signal, { keeps: "newest", toItem: (_, { value }) => value });
+}
+
+/**
  * Yields every entry of a stream once and in order.
  * @param {ClientParts} parts
  * @param {() => SubscriptionRequest} request

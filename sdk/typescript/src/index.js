@@ -4,11 +4,27 @@ export { AbideError, InvocationError, OutcomeUnknownError, RefusedError } from "
 /** @typedef {import("./types.js").CallOptions} CallOptions */
 /** @typedef {import("./types.js").ClientOptions} ClientOptions */
 /** @typedef {import("./types.js").ConnectionState} ConnectionState */
+/** @typedef {import("./types.js").Count} Count */
 /** @typedef {import("./types.js").SendOptions} SendOptions */
 
 /**
  * @template Entry
  * @typedef {import("./types.js").Batch<Entry>} Batch
+ */
+
+/**
+ * @template Values
+ * @typedef {import("./types.js").Hit<Values>} Hit
+ */
+
+/**
+ * @template Values
+ * @typedef {import("./types.js").Page<Values>} Page
+ */
+
+/**
+ * @template Values
+ * @typedef {import("./types.js").Query<Values>} Query
  */
 
 /**

@@ -21,8 +21,52 @@ const LOADING = { value: undefined, error: undefined, isLoading: true };
  */
 export function useWatch(target, handler, ...rest) {
   const [argument] = rest;
-  const identity = stringify([target.address, handler, { argument }]);
-  const watch = useMemo(() => ({ target, handler, argument }), [target.client, identity]);
+  const untyped = /** @type {types.Target<types.UntypedHandlers>} */ (/** @type {unknown} */ (target));
+  const state = useUpdates(target, { handler, argument }, (signal) => untyped.watch(handler, argument, { signal }));
+  return /** @type {never} */ (state);
+}
+
+/**
+ * Watches a page of an index while the component is mounted. The index and the query are compared by value.
+ * @template Values
+ * @param {types.Index<Values>} index
+ * @param {types.Query<Values>} [query]
+ * @returns {types.WatchState<types.Page<Values>>}
+ */
+export function useFind(index, query) {
+  return useUpdates(index, query, (signal) => asUpdates(index.watch(query, { signal })));
+}
+
+/**
+ * Like `useFind`, for the number of matching objects.
+ * @template Values
+ * @param {types.Index<Values>} index
+ * @param {types.Query<Values>} [query]
+ * @returns {types.WatchState<types.Count>}
+ */
+export function useCount(index, query) {
+  return useUpdates(index, query, (signal) => asUpdates(index.watchCount(query, { signal })));
+}
+
+/**
+ * @template Value
+ * @param {AsyncIterable<Value>} values
+ * @returns {AsyncIterable<types.Update<Value>>}
+ */
+async function* asUpdates(values) {
+  for await (const value of values) yield { value, error: undefined };
+}
+
+/**
+ * Follows the updates of `open`, and opens them again when the source or the request changes.
+ * @template Value
+ * @param {{ client: unknown, address: readonly string[] }} source
+ * @param {unknown} request
+ * @param {(signal: AbortSignal) => AsyncIterable<types.Update<Value>>} open
+ * @returns {types.WatchState<Value>}
+ */
+function useUpdates(source, request, open) {
+  const watch = useMemo(() => open, [source.client, stringify([source.address, request])]);
   const [latest, setLatest] = useState(/** @type {{ watch: unknown, state: unknown } | undefined} */ (undefined));
 
   useEffect(() => {
@@ -32,9 +76,7 @@ export function useWatch(target, handler, ...rest) {
       if (!controller.signal.aborted) setLatest({ watch, state: { ...update, isLoading: false } });
     };
     const follow = async () => {
-      const untyped = /** @type {types.Target<types.UntypedHandlers>} */ (/** @type {unknown} */ (watch.target));
-      for await (const update of untyped.watch(watch.handler, watch.argument, { signal: controller.signal }))
-        show(update);
+      for await (const update of watch(controller.signal)) show(update);
     };
     follow().catch((error) => show({ value: undefined, error }));
     return () => controller.abort();

@@ -73,7 +73,7 @@ export interface Batch<Entry> {
   upToDate: boolean;
 }
 
-/** The state of `useWatch`. `error` is that of the handler, or the refusal that ended the watch. */
+/** The state of a React hook. `error` is that of the handler, or the refusal that ended the watch. */
 export type WatchState<Value> =
   { isLoading: true; value: undefined; error: undefined } | ({ isLoading: false } & Update<Value>);
 
@@ -120,7 +120,69 @@ export interface Workflow<H extends HandlerTypes> extends Target<H> {
   attach(options?: RequestOptions): Promise<H[NameOf<H, "run">]["result"]>;
 }
 
-// The following types derive handlers from the output of openapi-typescript.
+/** A public index. `Values` is the tuple of its fields. */
+export interface Index<Values> {
+  /** The client that created it. */
+  readonly client: unknown;
+  /** The name of its service, and its own. */
+  readonly address: readonly string[];
+
+  /** Returns a page of the matching objects, in the order of the index. */
+  find(query?: Query<Values>, options?: RequestOptions): Promise<Page<Values>>;
+
+  /** Counts all matching objects. It ignores `order`, `limit` and `after`. */
+  count(query?: Query<Values>, options?: RequestOptions): Promise<Count>;
+
+  /** Yields the page, and again after each change. A final refusal, such as 403, is thrown. */
+  watch(query?: Query<Values>, options?: WatchOptions): AsyncGenerator<Page<Values>, void, void>;
+
+  /** Like `watch`, for the count. */
+  watchCount(query?: Query<Values>, options?: WatchOptions): AsyncGenerator<Count, void, void>;
+}
+
+/** `eq` fixes the leading fields of an index, and the bounds apply to the next one. */
+export type Query<Values> = QueryOptions &
+  (unknown[] extends Values ? { eq?: readonly unknown[] } & Bounds<unknown> : Conditions<Values, []>);
+
+interface QueryOptions {
+  order?: "asc" | "desc" | undefined;
+  /** The most hits of a page, from 1 to 1,000. The default is 100. */
+  limit?: number | undefined;
+  /** The `next` of the previous page. `null` selects the first page. */
+  after?: string | null | undefined;
+  /** The scope of the keys. By default the query finds only keys without one. */
+  scope?: string | undefined;
+}
+
+type Operand<Value> = Value extends number ? Value | bigint : Value;
+type Bounds<Value> = { [Name in "gt" | "gte" | "lt" | "lte"]?: Value | undefined };
+type Equality<Fixed extends unknown[]> = Fixed extends [] ? { eq?: readonly [] } : { eq: Readonly<Fixed> };
+
+/** Has one alternative for each number of fixed fields. */
+type Conditions<Open, Fixed extends unknown[]> = Open extends readonly [infer Next, ...infer Rest]
+  ? (Equality<Fixed> & Bounds<Operand<Next>>) | Conditions<Rest, [...Fixed, Operand<Next>]>
+  : Equality<Fixed> & Bounds<never>;
+
+export interface Page<Values> {
+  hits: Hit<Values>[];
+  /** The cursor for `after`, or `null` on the last page. */
+  next: string | null;
+}
+
+export interface Hit<Values> {
+  key: string;
+  values: Values;
+  /** Whether the index holds only a part of some value, such as the start of a long string. */
+  partial?: boolean;
+}
+
+export interface Count {
+  count: number;
+  /** If this is false, `count` is a lower bound. */
+  exact: boolean;
+}
+
+// The following types derive handlers and indexes from the output of openapi-typescript.
 
 type HandlerKind = "run" | "read" | "stream" | "other";
 
@@ -185,6 +247,19 @@ export type WorkflowName<Paths> = Known<
   Paths,
   Exclude<KeyedName<keyof Paths>, KeyedName<Exclude<Extract<keyof Paths, `${string}/run`>, RunPath<Paths>>>>
 >;
+
+type IndexAddress<Path> = Path extends `/restate/index/${infer Service}/${infer Name}/count`
+  ? { service: Service; name: Name }
+  : never;
+
+export type IndexedName<Paths> = Known<Paths, IndexAddress<keyof Paths>["service"]>;
+export type IndexName<Paths, Service> = Known<Paths, Extract<IndexAddress<keyof Paths>, { service: Service }>["name"]>;
+
+export type IndexValues<Paths, Path> = string extends keyof Paths
+  ? unknown[]
+  : Paths[Path & keyof Paths] extends { get: { responses: { 200: Json<{ hits: readonly { values: infer Values }[] }> } } }
+    ? Values
+    : never;
 
 // The following types are internal.
 

@@ -1,4 +1,5 @@
-// Tests the packed package as a user would, against the `tour` sample: node test/package.js PATH_OF_TOUR
+// Tests the packed package as a user would, against the `tour` sample and the `bank` sample beside it:
+// node test/package.js PATH_OF_TOUR
 
 import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
@@ -32,6 +33,7 @@ a/../b 1
 zoë 🦀 1
 0
 `;
+const EXPECTED_BANK_OUTPUT = "alice 70\n1\n2\n1\nbob null\n";
 
 /**
  * Runs a program and returns its output.
@@ -49,13 +51,14 @@ function run(cwd, program, ...args) {
 }
 
 /**
- * Starts the sample on free ports of loopback, and returns its URLs.
+ * Starts a sample on free ports of loopback, and returns its URLs.
+ * @param {string} program
  * @param {string} folder
  */
-async function startTour(folder) {
+async function startSample(program, folder) {
   const addresses = ["INGRESS", "ADMIN", "PEER"].map((listener) => [`ABIDE_${listener}__ADDR`, "127.0.0.1:0"]);
   const env = { ...process.env, ...Object.fromEntries(addresses) };
-  const child = spawn(resolve(process.argv[2]), ["--data", folder], { env, stdio: ["ignore", "pipe", "inherit"] });
+  const child = spawn(program, ["--data", folder], { env, stdio: ["ignore", "pipe", "inherit"] });
   const exited = once(child, "exit");
   const stop = async () => {
     child.kill("SIGKILL");
@@ -73,11 +76,11 @@ async function startTour(folder) {
 
 test("packed_package_in_an_empty_project", { timeout: TIMEOUT_MS }, async (t) => {
   const project = await mkdtemp(join(tmpdir(), "abide-client-"));
-  const tour = await startTour(join(project, "data"));
-  t.after(async () => {
-    await tour.stop();
-    await rm(project, { recursive: true });
-  });
+  const tour = await startSample(resolve(process.argv[2]), join(project, "tour-data"));
+  t.after(tour.stop);
+  const bank = await startSample(resolve(process.argv[2], "../bank"), join(project, "bank-data"));
+  t.after(bank.stop);
+  t.after(() => rm(project, { recursive: true }));
   const tarball = await run(PACKAGE, "npm", "pack", "--silent", "--pack-destination", project);
   await writeFile(join(project, "package.json"), '{"type":"module"}');
   await run(project, "npm", "install", "--offline", "--no-audit", "--no-fund", `./${tarball.trim()}`);
@@ -102,19 +105,22 @@ test("packed_package_in_an_empty_project", { timeout: TIMEOUT_MS }, async (t) =>
   });
 
   await t.test("program_on_generated_types_compiles_and_runs", async () => {
-    for (const service of ["Bakery", "Kitchen", "Printer", "Recipe"]) {
-      const types = await openapiTS(new URL(`${tour.admin}/services/${service}/openapi`), {
+    const services = { Account: bank, Bakery: tour, Kitchen: tour, Printer: tour, Recipe: tour };
+    for (const [service, sample] of Object.entries(services)) {
+      const types = await openapiTS(new URL(`${sample.admin}/services/${service}/openapi`), {
         defaultNonNullable: false,
       });
       await writeFile(join(project, `${service}.d.ts`), astToString(types));
     }
-    const sources = ["main.ts", "page.tsx", "types.ts"];
+    const sources = ["bank.ts", "main.ts", "page.tsx", "types.ts"];
     for (const name of sources) {
       const source = await readFile(join(PACKAGE, "test/consumer", name), "utf8");
-      await writeFile(join(project, name), source.replace("http://localhost:8080", tour.ingress));
+      const { ingress } = name === "bank.ts" ? bank : tour;
+      await writeFile(join(project, name), source.replace("http://localhost:8080", ingress));
     }
     const options = ["--strict", "--target", "es2022", "--module", "nodenext", "--jsx", "preserve", "--skipDefaultLibCheck"];
     await run(project, join(PACKAGE, "node_modules/.bin/tsc"), ...options, ...sources);
     assert.equal(await run(project, process.execPath, "main.js"), EXPECTED_OUTPUT);
+    assert.equal(await run(project, process.execPath, "bank.js"), EXPECTED_BANK_OUTPUT);
   });
 });

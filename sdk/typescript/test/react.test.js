@@ -7,7 +7,7 @@ import { StrictMode, createElement } from "react";
 import { flushSync } from "react-dom";
 import { createRoot } from "react-dom/client";
 
-import { useWatch } from "../src/react.js";
+import { useCount, useFind, useWatch } from "../src/react.js";
 import { connect, failure, refusal } from "./ingress.js";
 
 /** @import { TestContext } from "node:test" */
@@ -22,11 +22,21 @@ function Balance({ client, owner }) {
   return `${owner}: ${isLoading ? "loading" : (value ?? error?.status)}`;
 }
 
+/** @param {{ client: Client, owner: string }} props */
+function Tickets({ client, owner }) {
+  const index = client.index("Ticket", "mine");
+  const page = useFind(index, { eq: [owner] });
+  const total = useCount(index, { eq: [owner] });
+  if (page.isLoading || total.isLoading) return "loading";
+  return `${page.error?.status ?? page.value?.hits.map(({ key }) => key)} of ${total.value?.count}`;
+}
+
 /**
  * Mounts a root in strict mode, which runs each effect twice.
  * @param {TestContext} t
+ * @param {typeof Balance} component
  */
-function mount(t) {
+function mount(t, component = Balance) {
   const element = window.document.createElement("div");
   const root = createRoot(/** @type {never} */ (element));
   t.after(() => root.unmount());
@@ -37,7 +47,7 @@ function mount(t) {
      * @param {string} owner
      */
     render(client, owner) {
-      flushSync(() => root.render(createElement(StrictMode, null, createElement(Balance, { client, owner }))));
+      flushSync(() => root.render(createElement(StrictMode, null, createElement(component, { client, owner }))));
       return element.textContent;
     },
     /** @param {string} text */
@@ -84,4 +94,23 @@ test("hook_drops_its_value_for_another_key_client_or_refusal", async (t) => {
   await page.shows("bob: 8");
   live.emit("error", { id: "0", status: 403, error: refusal(403) });
   await page.shows("bob: 403");
+});
+
+test("query_hooks_after_a_change_of_the_query_drop_their_values", async (t) => {
+  const { ingress, client } = await connect(t);
+  const page = mount(t, Tickets);
+  page.render(client, "ada");
+  const live = (await ingress.next()).accept();
+  live.emit("value", { id: "0", resume: "a", value: { hits: [{ key: "t-1", values: ["ada"] }], next: "c" } });
+  live.emit("value", { id: "1", resume: "a", value: { count: 2, exact: true } });
+  await page.shows("t-1 of 2");
+  assert.equal(page.render(client, "ada"), "t-1 of 2");
+  live.emit("error", { id: "0", status: 403, error: refusal(403) });
+  await page.shows("403 of 2");
+
+  assert.equal(page.render(client, "bob"), "loading");
+  assert.deepEqual(
+    (await ingress.next()).subscriptions.map(({ watch }) => watch),
+    ["/restate/index/Ticket/mine?eq=%22bob%22", "/restate/index/Ticket/mine/count?eq=%22bob%22"],
+  );
 });

@@ -1,8 +1,9 @@
 // Only the compiler checks this file. An unused `@ts-expect-error` is an error too.
 
-import { Client, type Sent } from "@abide/client";
-import { useWatch } from "@abide/client/react";
+import { Client, type Index, type Sent } from "@abide/client";
+import { useCount, useFind, useWatch } from "@abide/client/react";
 
+import type { paths as Account } from "./Account.js";
 import type { paths as Bakery } from "./Bakery.js";
 import type { paths as Kitchen } from "./Kitchen.js";
 import type { paths as Printer } from "./Printer.js";
@@ -11,7 +12,7 @@ import type { paths as Recipe } from "./Recipe.js";
 type Same<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false;
 declare function typeOf<Actual>(value: Actual): { is<Expected>(proof: Same<Actual, Expected>): void };
 
-const client = new Client<Bakery & Kitchen & Printer & Recipe>();
+const client = new Client<Account & Bakery & Kitchen & Printer & Recipe>();
 const kitchen = client.object("Kitchen", "soho");
 const printer = client.object("Printer", "soho");
 const recipe = client.workflow("Recipe", "r-1");
@@ -65,3 +66,23 @@ client.object("Recipe", "r-1");
 new Client<ObjectWithRun>().workflow("Job", "1");
 // @ts-expect-error: an object needs a key
 client.service("Kitchen");
+
+const byBalance = client.index("Account", "by_balance");
+declare const byStatus: Index<["open" | "closed", number | null]>;
+typeOf((await byBalance.find({ lt: 2n ** 60n })).hits[0].values).is<[number]>(true);
+typeOf((await new Client().index("Any", "any").find({ eq: [1], gt: "a" })).hits[0].values).is<unknown[]>(true);
+typeOf(useFind(byStatus, { eq: ["open"], gt: 1 }).value?.hits[0].values[0]).is<"open" | "closed" | undefined>(true);
+typeOf(useCount(byStatus, { eq: ["open", null] }).value?.count).is<number | undefined>(true);
+
+// @ts-expect-error: unknown index
+client.index("Account", "by_owner");
+// @ts-expect-error: the index belongs to another object
+client.index("Kitchen", "by_balance");
+// @ts-expect-error: wrong type of a bound
+byBalance.find({ gt: "ten" });
+// @ts-expect-error: no field is left for the bound
+byBalance.count({ eq: [1], gt: 1 });
+// @ts-expect-error: the bound skips the first field
+byStatus.watch({ gt: 1 });
+// @ts-expect-error: unknown variant
+useFind(byStatus, { eq: ["lost"] });
