@@ -9,6 +9,7 @@ const SETTLING_TIME: Duration = Duration::from_millis(100);
 /// An account in the smallest unit of its currency. Its balance never goes below zero.
 #[object]
 pub struct Account {
+    #[index(public)]
     balance: i64,
 }
 

@@ -5,14 +5,13 @@
 //! | [`Customer`] | the subject of the customer's JWT |
 //! | [`Ticket`] | `customer/id` |
 //! | [`Answer`] | `customer/id/index of the question` |
-//! | [`TicketList`] | [`ALL_TICKETS`] |
 //!
-//! A customer's data lies under one key prefix, which determines both access and erasure.
+//! A customer's data lies under one key prefix, which determines both access and erasure. The lists and counts
+//! of tickets come from the indexes of [`Ticket`].
 
 mod access;
 mod answer;
 mod customer;
-mod list;
 mod model;
 mod sign_in;
 mod text;
@@ -27,9 +26,8 @@ use abide::{Server, ServerBuilder};
 pub use self::access::AGENT_CLAIM;
 pub use self::answer::{Answer, AnswerEvent};
 pub use self::customer::{Account, Customer, NewTicket, Profile};
-pub use self::list::{ALL_TICKETS, TicketList};
 use self::model::Model;
-pub use self::ticket::{Author, Refund, RefundStatus, Ticket, TicketMessage, TicketSummary};
+pub use self::ticket::{Author, Refund, RefundStatus, Ticket, TicketMessage, TicketStatus, TicketSummary};
 
 /// Returns the sample's bindings and its web page.
 #[must_use]
@@ -38,7 +36,6 @@ pub fn server() -> ServerBuilder {
     Server::builder()
         .bind::<Customer>()
         .bind::<Ticket>()
-        .bind::<TicketList>()
         .bind_prepared::<Answer>(move |answer| answer.model = Arc::clone(&model))
         .router(|_| web::router())
 }

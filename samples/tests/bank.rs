@@ -121,3 +121,16 @@ async fn cancelling_a_payment_loses_no_money(world: World) {
     let receipt: Receipt = client.invocation(paying.id).attach().await.unwrap();
     assert_eq!((receipt.amount, balance(&client, "alice").await), (40, 60));
 }
+
+#[abide::test(bind(Account))]
+async fn index_after_a_refused_and_an_accepted_transfer_ranks_the_accounts(world: World) {
+    let client = world.client();
+    let alice = client.object::<Account>("alice");
+    alice.deposit(100).await.unwrap();
+    alice.transfer(Transfer { to: "eve".to_owned(), amount: 101 }).await.unwrap_err();
+    alice.transfer(Transfer { to: "bob".to_owned(), amount: 91 }).await.unwrap();
+    world.advance(Duration::from_secs(1)).await;
+    let page = client.find(Account::by_balance().descending()).await.unwrap();
+    let ranked: Vec<_> = page.hits.iter().map(|hit| (hit.key.as_str(), hit.values.0)).collect();
+    assert_eq!(ranked, [("bob", 91), ("alice", 9)]);
+}

@@ -5,8 +5,8 @@ use std::fmt::Debug;
 use abide::prelude::*;
 use abide::testing::World;
 use samples::desk::{
-    AGENT_CLAIM, ALL_TICKETS, Answer, AnswerEvent, Author, Customer, NewTicket, Profile, Refund, RefundStatus, Ticket,
-    TicketList, TicketSummary, server,
+    AGENT_CLAIM, Answer, AnswerEvent, Author, Customer, NewTicket, Profile, Refund, RefundStatus, Ticket, TicketStatus,
+    TicketSummary, server,
 };
 
 /// Time after which the assistant has answered, even if it had to retry.
@@ -34,6 +34,12 @@ async fn open(client: &Client, name: &str, text: &str) -> String {
 
 async fn summary(world: &World, key: &str) -> Option<TicketSummary> {
     world.client().object::<Ticket>(key).summary().await.unwrap()
+}
+
+/// Returns the keys in the agents' list.
+async fn newest(world: &World) -> Vec<String> {
+    let page = agent(world).find(Ticket::by_opened_at().descending()).await.unwrap();
+    page.hits.into_iter().map(|hit| hit.key).collect()
 }
 
 async fn authors(world: &World, key: &str) -> Vec<Author> {
@@ -69,7 +75,7 @@ async fn assert_gone(world: &World, name: &str, key: &str) {
     assert_eq!(summary(world, key).await, None);
     assert_eq!(authors(world, key).await, []);
     assert_eq!(streamed_words(world, key).await, Vec::<String>::new());
-    let listed = agent(world).object::<TicketList>(ALL_TICKETS).newest().await.unwrap();
+    let listed = newest(world).await;
     assert!(!listed.iter().any(|listed| listed == key), "{listed:?}");
     assert!(world.unfinished().is_empty(), "{:?}", world.unfinished());
 }
@@ -89,7 +95,7 @@ async fn answer_through_crashes_is_stored_once_and_equals_its_stream(world: Worl
     let stored = ada.object::<Ticket>(&key).messages(1).await.unwrap().entries.remove(0);
     assert_eq!(streamed_words(&world, &key).await.join(" "), stored.text);
     assert_eq!(summary(&world, &key).await.unwrap().answer, None);
-    assert_eq!(agent(&world).object::<TicketList>(ALL_TICKETS).newest().await.unwrap(), [key]);
+    assert_eq!(newest(&world).await, [key]);
 }
 
 #[abide::test(world = server().into_world())]
@@ -172,6 +178,38 @@ async fn closed_ticket_after_a_question_is_open(world: World) {
 }
 
 #[abide::test(world = server().into_world())]
+async fn lists_and_counts_after_a_closing_show_the_callers_tickets(world: World) {
+    let ada = register(&world, "ada").await;
+    let adam = register(&world, "adam").await;
+    let mut keys = Vec::new();
+    for (client, name) in [(&ada, "ada"), (&adam, "adam"), (&ada, "ada")] {
+        keys.insert(0, open(client, name, "Hello").await);
+        world.advance(Duration::from_secs(1)).await;
+    }
+    ada.object::<Ticket>(&keys[0]).close().await.unwrap();
+    assert_eq!(newest(&world).await, keys);
+    let own = ada.find(Ticket::by_customer().eq("ada").descending()).await.unwrap();
+    assert_eq!(own.hits.iter().map(|hit| &hit.key).collect::<Vec<_>>(), [&keys[0], &keys[2]]);
+
+    let open_tickets = || Ticket::by_status().eq(TicketStatus::Open);
+    assert_eq!(agent(&world).count(open_tickets()).await.unwrap().count, 2);
+    assert_eq!(ada.count(open_tickets().eq("ada")).await.unwrap().count, 1);
+}
+
+#[abide::test(world = server().into_world())]
+async fn customer_with_queued_openings_stops_at_the_limit(world: World) {
+    let ada = register(&world, "ada").await;
+    let customer = ada.object::<Customer>("ada");
+    for _ in 0..101 {
+        customer.open(new_ticket("Hello")).send().await.unwrap();
+    }
+    assert_code(customer.open(new_ticket("Hello")).await, 409);
+    assert_eq!(ada.count(Ticket::by_customer().eq("ada")).await.unwrap().count, 100);
+    customer.erase().await.unwrap();
+    assert_eq!(newest(&world).await, Vec::<String>::new());
+}
+
+#[abide::test(world = server().into_world())]
 async fn callers_outside_their_role_are_refused(world: World) {
     let ada = register(&world, "ada").await;
     let key = open(&ada, "ada", REFUND_QUESTION).await;
@@ -184,12 +222,16 @@ async fn callers_outside_their_role_are_refused(world: World) {
     assert_code(stranger.object::<Ticket>(&key).summary().await, 403);
     assert_code(stranger.object::<Ticket>(&key).messages(0).await, 403);
     assert_code(stranger.object::<Ticket>(&key).close().await, 403);
+    assert_code(stranger.find(Ticket::by_customer().eq("ada")).await, 403);
+    assert_code(stranger.count(Ticket::by_customer().eq("ada")).await, 403);
     assert_code(stranger.workflow::<Answer>(format!("{key}/0")).events(0).await, 403);
 
     assert_code(ada.object::<Ticket>(&key).approve().await, 403);
     assert_code(ada.object::<Ticket>(&key).decline().await, 403);
     assert_code(ada.object::<Ticket>(&key).reply("Approved!".to_owned()).await, 403);
-    assert_code(ada.object::<TicketList>(ALL_TICKETS).newest().await, 403);
+    assert_code(ada.find(Ticket::by_opened_at()).await, 403);
+    assert_code(ada.find(Ticket::by_customer()).await, 403);
+    assert_code(ada.count(Ticket::by_status().eq(TicketStatus::Open)).await, 403);
 
     assert_code(agent(&world).object::<Ticket>(&key).ask("A refund, please.".to_owned()).await, 403);
     assert_code(agent(&world).object::<Customer>("ada").erase().await, 403);
@@ -204,7 +246,7 @@ async fn invalid_requests_change_nothing(world: World) {
     assert_code(customer.open(new_ticket(" \n")).await, 400);
     assert_code(customer.open(new_ticket(&"ä".repeat(2_001))).await, 400);
     assert_code(ada.object::<Ticket>("ada/unknown").ask("Hello".to_owned()).await, 404);
-    assert_eq!(customer.account().await.unwrap().unwrap().tickets, Vec::<String>::new());
+    assert_eq!(newest(&world).await, Vec::<String>::new());
 }
 
 #[abide::test(world = server().into_world())]
@@ -222,7 +264,7 @@ async fn erasure_removes_one_customer_only(world: World) {
     assert_erased(&world, "ada", &erased).await;
     assert!(world.invocation(reply.id).is_none());
     assert_eq!(authors(&world, &kept).await, [Author::Customer, Author::Assistant]);
-    assert_eq!(agent(&world).object::<TicketList>(ALL_TICKETS).newest().await.unwrap(), [kept]);
+    assert_eq!(newest(&world).await, [kept]);
 
     register(&world, "ada").await;
     let key = open(&ada, "ada", "Hello again").await;

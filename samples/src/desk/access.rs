@@ -1,6 +1,6 @@
 //! The access rules. The node applies them to every request from outside, so handlers check nothing.
 
-use abide::AccessRequest;
+use abide::{AccessRequest, IndexRequest};
 
 /// The claim in the JWTs of support agents.
 pub const AGENT_CLAIM: &str = "agent";
@@ -20,4 +20,13 @@ pub(super) fn agent<T>(_state: &T, request: &AccessRequest) -> bool {
 
 pub(super) fn owner_or_agent<T>(state: &T, request: &AccessRequest) -> bool {
     owner(state, request) || agent(state, request)
+}
+
+pub(super) fn query_of_agent(request: &IndexRequest) -> bool {
+    request.has_claim(AGENT_CLAIM)
+}
+
+/// A customer's query must fix the field `customer` to the caller, so no page or count includes other tickets.
+pub(super) fn own_tickets_or_agent(request: &IndexRequest) -> bool {
+    request.is_caller("customer") || query_of_agent(request)
 }

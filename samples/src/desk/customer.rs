@@ -4,17 +4,15 @@ use abide::prelude::*;
 use schemars::JsonSchema;
 
 use super::access;
-use super::list::{ALL_TICKETS, ListEntry, TicketList};
 use super::text::{LINE_CHARS_MAX, MESSAGE_CHARS_MAX, checked};
 use super::ticket::{Opening, Ticket};
 
 /// Maximum tickets of one customer.
-const TICKETS_MAX: usize = 100;
+const TICKETS_MAX: u64 = 100;
 
 #[object(authorize = access::owner)]
 pub struct Customer {
     profile: Option<Profile>,
-    tickets: Vec<ListEntry>,
     refunded_cents: u64,
 }
 
@@ -33,8 +31,6 @@ pub struct NewTicket {
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Account {
     pub profile: Profile,
-    /// The keys of the tickets, newest first.
-    pub tickets: Vec<String>,
     pub refunded_cents: u64,
 }
 
@@ -49,9 +45,9 @@ impl Customer {
     }
 
     /// Opens a ticket and returns its key.
-    fn open(&mut self, cx: &mut Turn, new: NewTicket) -> Result<String, Terminal> {
+    async fn open(&mut self, cx: &mut Flow, new: NewTicket) -> Result<String, Terminal> {
         let profile = self.profile.as_ref().ok_or_else(|| Terminal::new(404, "create an account first"))?;
-        if self.tickets.len() >= TICKETS_MAX {
+        if cx.count(Ticket::by_customer().eq(cx.key())).await?.count >= TICKETS_MAX {
             return Err(Terminal::new(409, format!("a customer may have {TICKETS_MAX} tickets")));
         }
         let opening = Opening {
@@ -61,10 +57,8 @@ impl Customer {
         };
         // A counter would start over after an erasure, and a late message for an old ticket could reach a new one.
         let key = format!("{}/{:016x}", cx.key(), cx.random());
-        let entry = ListEntry { opened_at: cx.now(), ticket: key.clone() };
-        cx.object::<Ticket>(&key).create(opening).send();
-        cx.object::<TicketList>(ALL_TICKETS).add(entry.clone()).send();
-        self.tickets.push(entry);
+        // The flow holds the customer until the ticket is indexed, so the next `open` or `erase` finds it.
+        cx.object::<Ticket>(&key).create(opening).await?;
         Ok(key)
     }
 
@@ -83,10 +77,17 @@ impl Customer {
     async fn erase(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
         // An erasure covers only the messages that its own partition sent before, so each ticket erases its answers.
         // The flow waits for the tickets, because the erasure of their prefix would drop these calls.
-        for entry in &self.tickets {
-            cx.object::<Ticket>(&entry.ticket).erase().await?;
+        let mut after = None;
+        loop {
+            let page = cx.find(Ticket::by_customer().eq(cx.key()).after(after)).await?;
+            for hit in &page.hits {
+                cx.object::<Ticket>(&hit.key).erase().await?;
+            }
+            after = page.next;
+            if after.is_none() {
+                break;
+            }
         }
-        cx.object::<TicketList>(ALL_TICKETS).remove(std::mem::take(&mut self.tickets)).send();
         // The prefix also covers refused requests for tickets that never existed.
         cx.erase_prefix::<Ticket>(format!("{}/", cx.key()));
         cx.erase();
@@ -95,10 +96,6 @@ impl Customer {
 
     /// Returns nothing before the registration and after an erasure.
     fn account(&self, _cx: &Read) -> Option<Account> {
-        Some(Account {
-            profile: self.profile.clone()?,
-            tickets: self.tickets.iter().rev().map(|entry| entry.ticket.clone()).collect(),
-            refunded_cents: self.refunded_cents,
-        })
+        Some(Account { profile: self.profile.clone()?, refunded_cents: self.refunded_cents })
     }
 }

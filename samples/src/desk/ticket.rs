@@ -10,13 +10,33 @@ use super::customer::Customer;
 use super::model::Completion;
 use super::text::{MESSAGE_CHARS_MAX, checked};
 
-#[object(authorize = access::owner_or_agent)]
+#[object(
+    authorize = access::owner_or_agent,
+    index(by_customer(customer, opened_at), public, authorize = access::own_tickets_or_agent),
+    index(by_status(status, customer), counted, public, authorize = access::own_tickets_or_agent)
+)]
 pub struct Ticket {
-    summary: Option<TicketSummary>,
+    /// The key of the customer.
+    customer: String,
+    customer_name: String,
+    #[index(public, authorize = access::query_of_agent)]
+    opened_at: Millis,
+    /// `None` before the ticket is created and after an erasure.
+    status: Option<TicketStatus>,
+    subject: String,
+    answer: Option<String>,
+    refund: Option<Refund>,
     messages: Log<TicketMessage>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, abide::IndexValue)]
+#[serde(rename_all = "snake_case")]
+pub enum TicketStatus {
+    Open,
+    Closed,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TicketSummary {
     pub subject: String,
     pub customer_name: String,
@@ -72,39 +92,42 @@ pub struct FinishedAnswer {
 impl Ticket {
     #[handler(private)]
     fn create(&mut self, cx: &mut Turn, opening: Opening) -> Result<(), Terminal> {
-        let Opening { customer_name, subject, text } = opening;
-        self.summary = Some(TicketSummary { subject, customer_name, ..TicketSummary::default() });
-        self.ask(cx, text)
+        self.customer = access::customer_of(cx.key()).to_owned();
+        self.customer_name = opening.customer_name;
+        self.opened_at = cx.now();
+        self.status = Some(TicketStatus::Open);
+        self.subject = opening.subject;
+        self.ask(cx, opening.text)
     }
 
     /// Adds a message of the customer, which the assistant answers. It reopens a closed ticket.
     #[handler(authorize = access::owner)]
     fn ask(&mut self, cx: &mut Turn, text: String) -> Result<(), Terminal> {
-        let summary = self.summary.as_mut().ok_or_else(no_ticket)?;
+        self.check_exists()?;
         let text = checked("message", &text, MESSAGE_CHARS_MAX)?;
         let index = self.messages.push(TicketMessage { author: Author::Customer, text: text.clone() });
         let answer = format!("{}/{index}", cx.key());
-        let question = Question { ticket: cx.key().to_owned(), text, has_refund: summary.refund.is_some() };
+        let question = Question { ticket: cx.key().to_owned(), text, has_refund: self.refund.is_some() };
         cx.workflow::<Answer>(&answer).run(question).send();
-        summary.answer = Some(answer);
-        summary.is_closed = false;
+        self.answer = Some(answer);
+        self.status = Some(TicketStatus::Open);
         Ok(())
     }
 
     /// Adds the assistant's message. The assistant can only request a refund, because an agent must approve it.
     #[handler(private)]
     fn add_answer(&mut self, cx: &mut Turn, answer: FinishedAnswer) {
-        let Some(summary) = &mut self.summary else {
+        if self.status.is_none() {
             // The ticket was erased while this message was in flight, and the message must leave no trace either.
             cx.erase_key::<Answer>(answer.key);
             cx.erase();
             return;
-        };
-        if summary.answer.as_ref() == Some(&answer.key) {
-            summary.answer = None;
+        }
+        if self.answer.as_ref() == Some(&answer.key) {
+            self.answer = None;
         }
         if let Some(cents) = answer.completion.refund_cents {
-            summary.refund.get_or_insert(Refund { cents, status: RefundStatus::Requested });
+            self.refund.get_or_insert(Refund { cents, status: RefundStatus::Requested });
         }
         self.messages.push(TicketMessage { author: Author::Assistant, text: answer.completion.text });
     }
@@ -112,7 +135,7 @@ impl Ticket {
     /// Adds a message of an agent.
     #[handler(authorize = access::agent)]
     fn reply(&mut self, _cx: &mut Turn, text: String) -> Result<(), Terminal> {
-        self.summary.as_ref().ok_or_else(no_ticket)?;
+        self.check_exists()?;
         let text = checked("message", &text, MESSAGE_CHARS_MAX)?;
         self.messages.push(TicketMessage { author: Author::Agent, text });
         Ok(())
@@ -134,7 +157,8 @@ impl Ticket {
     }
 
     fn close(&mut self, _cx: &mut Turn) -> Result<(), Terminal> {
-        self.summary.as_mut().ok_or_else(no_ticket)?.is_closed = true;
+        self.check_exists()?;
+        self.status = Some(TicketStatus::Closed);
         Ok(())
     }
 
@@ -147,7 +171,13 @@ impl Ticket {
 
     /// Returns nothing before the ticket is created and after an erasure.
     fn summary(&self, _cx: &Read) -> Option<TicketSummary> {
-        self.summary.clone()
+        Some(TicketSummary {
+            subject: self.subject.clone(),
+            customer_name: self.customer_name.clone(),
+            is_closed: self.status? == TicketStatus::Closed,
+            answer: self.answer.clone(),
+            refund: self.refund,
+        })
     }
 
     /// Publishes the conversation as a stream.
@@ -157,13 +187,13 @@ impl Ticket {
 }
 
 impl Ticket {
+    fn check_exists(&self) -> Result<(), Terminal> {
+        if self.status.is_some() { Ok(()) } else { Err(Terminal::new(404, "the ticket does not exist")) }
+    }
+
     fn requested_refund(&mut self) -> Result<&mut Refund, Terminal> {
-        let summary = self.summary.as_mut().ok_or_else(no_ticket)?;
-        let refund = summary.refund.as_mut().filter(|refund| refund.status == RefundStatus::Requested);
+        self.check_exists()?;
+        let refund = self.refund.as_mut().filter(|refund| refund.status == RefundStatus::Requested);
         refund.ok_or_else(|| Terminal::new(409, "no refund waits for a decision"))
     }
-}
-
-fn no_ticket() -> Terminal {
-    Terminal::new(404, "the ticket does not exist")
 }

@@ -27,6 +27,8 @@ const SCRIPTS: &[(&str, &str)] = &[
     ("/abide/http.js", include_str!("../../../sdk/typescript/src/http.js")),
     ("/abide/json.js", include_str!("../../../sdk/typescript/src/json.js")),
     ("/abide/live.js", include_str!("../../../sdk/typescript/src/live.js")),
+    ("/abide/query.js", include_str!("../../../sdk/typescript/src/query.js")),
+    ("/abide/url.js", include_str!("../../../sdk/typescript/src/url.js")),
 ];
 
 pub(super) fn router() -> Router {

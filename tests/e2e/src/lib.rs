@@ -27,6 +27,7 @@ pub mod played;
 pub mod program;
 pub mod provider;
 pub mod random;
+pub mod ranking;
 pub mod shim;
 pub mod table;
 pub mod verdict;

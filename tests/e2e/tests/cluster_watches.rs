@@ -1,4 +1,4 @@
-//! Watches and live streams over HTTP, through failovers, restarts and revocations.
+//! Watches, live queries and live streams over HTTP, through failovers, restarts and revocations.
 
 use std::fs;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use e2e::events::Events;
 use e2e::feed::Entry;
 use e2e::http::call_once;
 use e2e::look::counted;
-use e2e::{Cluster, Http, Sent, wait};
+use e2e::{Cluster, Http, Sent, ranking, wait};
 use hyper::Method;
 use samples::bank::Account;
 use serde_json::{Value, json};
@@ -27,21 +27,29 @@ async fn start(nodes: usize) -> Cluster {
     Plan::new(app("live")).env("ABIDE_PARTITIONS", "1").start(nodes).await
 }
 
-/// A watch of a balance that only grows.
+/// A watch or live query of a balance that only grows.
 struct Watcher {
     events: Events,
     balance: i64,
 }
 
+async fn next_balance(events: &mut Events) -> i64 {
+    let event: Value = events.next().await.expect("the watch continues");
+    match event["hits"].as_array() {
+        Some(hits) => hits.iter().map(|hit| hit["values"][0].as_i64().unwrap()).sum(),
+        None => event.as_i64().unwrap(),
+    }
+}
+
 impl Watcher {
-    async fn open(http: &Http) -> Self {
-        let mut events = Events::open(http.get(BALANCE)).await;
-        Self { balance: events.next().await.unwrap(), events }
+    async fn open(http: &Http, path: &str) -> Self {
+        let mut events = Events::open(http.get(path)).await;
+        Self { balance: next_balance(&mut events).await, events }
     }
 
     async fn reach(&mut self, balance: i64) {
         while self.balance < balance {
-            let next = self.events.next().await.expect("the watch continues");
+            let next = next_balance(&mut self.events).await;
             assert!(next > self.balance, "{next} follows {}", self.balance);
             self.balance = next;
         }
@@ -70,11 +78,14 @@ async fn watch_on_follower_or_node_without_replica_continues_through_killed_lead
     });
     let mut watchers = Vec::new();
     for http in &nodes {
-        let before = acknowledged.load(Ordering::SeqCst);
-        let mut watcher = Watcher::open(http).await;
-        assert!(watcher.balance >= before, "the first result is older than an acknowledged deposit");
-        watcher.reach(before + DEPOSITS).await;
-        watchers.push(watcher);
+        ranking::count(http).await;
+        for path in [BALANCE, ranking::BY_BALANCE] {
+            let before = acknowledged.load(Ordering::SeqCst);
+            let mut watcher = Watcher::open(http, path).await;
+            assert!(watcher.balance >= before, "the first result is older than an acknowledged deposit");
+            watcher.reach(before + DEPOSITS).await;
+            watchers.push(watcher);
+        }
     }
     cluster.kill(leader);
     let before = acknowledged.load(Ordering::SeqCst);
@@ -191,7 +202,7 @@ async fn graceful_stop_with_open_watches_ends_them_instead_of_waiting() {
     let leader = cluster.leader_of("p0").await;
     for place in [(leader + 1) % 3, leader] {
         let http = cluster.node(place).ingress.clone();
-        let (mut watcher, mut stream) = (Watcher::open(&http).await, Events::open(http.get(ENTRIES)).await);
+        let (mut watcher, mut stream) = (Watcher::open(&http, BALANCE).await, Events::open(http.get(ENTRIES)).await);
         let poll = tokio::spawn(http.get("/Feed/f/entries?offset=now&live=long-poll").within(wait::PATIENCE).expect());
         wait_for_watchers(&cluster.node(place).admin, 3).await;
         cluster.stop(place);

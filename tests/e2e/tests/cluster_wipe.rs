@@ -5,7 +5,7 @@ use std::time::Duration;
 use e2e::cluster::Plan;
 use e2e::load::{Load, Mix};
 use e2e::random::Random;
-use e2e::{Cli, Cluster, verdict, wait};
+use e2e::{Cli, Cluster, ranking, verdict, wait};
 
 use crate::app;
 
@@ -47,6 +47,7 @@ async fn wiped_node_is_ready_once_it_has_replaced_the_old_one() {
     let (history, verdict) = verdict::conclude(load, &cluster.node(2).ingress, &cluster.ledger()).await;
     e2e::report(&format!("{}\n{:#?}", verdict.summary(), history.failures_by_kind()));
     assert!(verdict.is_good());
+    ranking::assert_matches_accounts(&cluster.node(2).admin, &cluster.node(2).ingress).await;
     cluster.end();
 }
 

@@ -42,19 +42,28 @@ async fn ask_until_words_stream(customer: &Tab) -> usize {
     panic!("the page shows no answer before it is complete");
 }
 
-async fn assert_watches_share_one_connection(agent: &Tab, node: &Http, customer: &User, earlier_tickets: usize) {
-    let open = |number: usize| {
+async fn assert_watches_share_one_connection(agent: &Tab, node: &Http, earlier_tickets: usize) {
+    // One customer would open the tickets one after the other.
+    let open = async |number: usize| {
+        let name = format!("Customer {number}");
+        let customer = User::sign_in(node, &name, "customer").await;
+        let path = |handler: &str| format!("/Customer/{}/{handler}", customer.subject);
+        let profile = json!({ "name": name, "email": "customer@example.org" });
+        customer.sign(node.json(&path("register"), profile)).ok::<()>().await;
         let ticket = json!({ "subject": format!("Question {number}"), "text": "Hello" });
-        customer.sign(node.json(&format!("/Customer/{}/open", customer.subject), ticket)).ok::<String>()
+        customer.sign(node.json(&path("open"), ticket)).ok::<String>().await
     };
     let keys = join_all((0..WATCHED_TICKETS).map(open)).await;
+    let colleague = User::sign_in(node, "Kim", "agent").await;
     // A new page has no conversation whose end would reopen the connection.
     agent.browser.open(agent.balancer.url()).await;
     agent.has(earlier_tickets + WATCHED_TICKETS, "#tickets li").await;
+    agent.counts_open(earlier_tickets + WATCHED_TICKETS).await;
 
     agent.balancer.reset_counts();
-    join_all(keys.iter().map(|key| customer.sign(node.post(&ticket_path(key, "close"))).ok::<()>())).await;
+    join_all(keys.iter().map(|key| colleague.sign(node.post(&ticket_path(key, "close"))).ok::<()>())).await;
     agent.has(WATCHED_TICKETS, "#tickets .badge:not(.good, .warning)").await;
+    agent.counts_open(earlier_tickets).await;
     assert_eq!(agent.balancer.used_connections(), 1);
 }
 
@@ -122,12 +131,15 @@ async fn two_customers_and_an_agent_work_while_a_node_is_killed() {
         routes::assert_only_owner_reads(node, &lamp, &ada_user, &bob_user).await;
     }
 
-    assert_watches_share_one_connection(&sam, node, &bob_user, 2).await;
+    assert_watches_share_one_connection(&sam, node, 2).await;
 
+    ada.has(1, "#tickets li").await;
+    ada.counts_open(1).await;
     ada.browser.click("", "Erase my data").await;
     ada.browser.click("", "Erase everything").await;
     ada.browser.sees("Your data has been erased").await;
     sam.browser.sees_no(LAMP_SUBJECT).await;
+    sam.counts_open(1).await;
     assert_eq!(stored_messages(node, &ada_user, &lamp).await, []);
     for tab in [&ada, &sam] {
         tab.has(0, "#error:not(:empty)").await;

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use abide_storage::DataDir;
-use e2e::{Process, Program, report, wait};
+use e2e::{Process, Program, ranking, report, wait};
 use serde_json::{Value, json};
 
 use crate::app;
@@ -25,7 +25,7 @@ fn format(program: &Program) -> u32 {
     DataDir::peek_identity(&program.data()).unwrap().unwrap().format
 }
 
-/// Checks the table in the README of the folders, and the other work that it lists.
+/// Checks the table in the README of the folders, the other work that it lists, and the index that no release had.
 async fn check_content(process: &Process) {
     let rows = include_str!("../folders/README.md").lines().filter(|line| line.starts_with("| `k"));
     let rows: Vec<Vec<_>> =
@@ -58,6 +58,11 @@ async fn check_content(process: &Process) {
     let schedule = only("/schedules", "schedules").await;
     assert!(schedule["name"] == "yearly" && schedule.to_string().contains("0 3 1 1 *"), "{schedule}");
     assert_eq!(only("/deadletters", "deadletters").await["target"], "Account/k6/deposit");
+
+    ranking::assert_matches_accounts(&process.admin, &process.ingress).await;
+    let richest: Value = process.ingress.get(&format!("{}?order=desc&limit=3", ranking::BY_BALANCE)).ok().await;
+    assert_eq!(richest["hits"][0], json!({ "key": "k5", "values": [1050] }));
+    assert!(richest["hits"].as_array().unwrap().len() == 3 && richest["next"].is_string(), "{richest}");
 }
 
 fn unpack(commit: &str, exe: &str) -> Program {

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use e2e::look::lines;
-use e2e::{Cli, Http, Process, Program, ledger, report, wait};
+use e2e::{Cli, Http, Process, Program, ledger, ranking, report, wait};
 use hyper::Method;
 use serde_json::{Value, json};
 use test_s3::{Fault, TestS3};
@@ -71,6 +71,8 @@ async fn open_accounts(http: &Http) {
         let path = format!("/Account/{}/deposit", account(number));
         assert_eq!(http.json(&path, OPENING).ok::<i64>().await, OPENING);
     }
+    // The node adds the index in the background, and every later snapshot must contain it.
+    assert_eq!(ranking::count(http).await, ACCOUNTS);
 }
 
 async fn transfer(http: &Http, from: u64, to: u64, amount: i64) -> u16 {
@@ -158,6 +160,7 @@ async fn restore_keeps_pending_work() {
     let http = &process.ingress;
     assert_eq!(self::balances(http).await, balances);
     assert_eq!(sum(http).await, OPENING * ACCOUNTS as i64);
+    ranking::assert_matches_accounts(&process.admin, &process.ingress).await;
     // The flow and its queue are still waiting.
     assert_eq!(http.get("/Gate/g/passed").ok::<u64>().await, 0);
     for id in &queued {
@@ -364,6 +367,7 @@ async fn restore_skips_damaged_snapshots_and_delivers_new_messages() {
     let http = &process.ingress;
     // New messages arrive in every direction.
     let total = settled(http).await;
+    ranking::assert_matches_accounts(&process.admin, &process.ingress).await;
     // Each message carries one coin, so the counts must explain the total exactly.
     let count = |name: &str| restored["messages"][name].as_i64().unwrap();
     assert_eq!(total, OPENING * ACCOUNTS as i64 - count("lost") + count("unknown"));
@@ -484,13 +488,24 @@ async fn cluster_under_load_restores_to_one_node_and_grows() {
     assert!(restored["cut"].as_u64().is_some(), "{restored}");
     let process = first.start();
     wait_sum(&process.ingress, OPENING * ACCOUNTS as i64).await;
+    ranking::assert_matches_accounts(&process.admin, &process.ingress).await;
     // The restored cluster accepts new nodes.
     let joined = Program::new(app("vault")).env("ABIDE_JOIN", process.peer.clone());
     let joined = joined.start();
+    // The new replicas receive the rows in snapshots, because the log starts at the restore.
+    wait::until("the new node scans all partitions itself", || async {
+        let before = metric(&joined, "abide_index_scans_total").await;
+        assert_eq!(ranking::count(&joined.ingress).await, ACCOUNTS);
+        let scans = metric(&joined, "abide_index_scans_total").await - before;
+        if scans >= 8.0 { Ok(()) } else { Err(scans) }
+    })
+    .await;
+    ranking::assert_matches_accounts(&joined.admin, &joined.ingress).await;
     for number in 0..ACCOUNTS {
         assert_eq!(transfer(&joined.ingress, number, number + 1, 1).await, 200);
     }
     wait_sum(&process.ingress, OPENING * ACCOUNTS as i64).await;
+    ranking::assert_matches_accounts(&joined.admin, &joined.ingress).await;
 }
 
 async fn until_metric(process: &Process, name: &str, is_reached: impl Fn(f64) -> bool) {
@@ -581,6 +596,8 @@ async fn partition_without_sound_snapshot_is_left_out_on_request() {
     let process = program.start();
     let http = &process.ingress;
     assert_eq!(BTreeSet::from_iter(balances(http).await), [0, OPENING].into());
+    // The empty partition lacks the index, so the node adds it again.
+    ranking::assert_matches_accounts(&process.admin, &process.ingress).await;
     // Messages reach and leave the empty partition.
     for number in 0..ACCOUNTS {
         http.json(&format!("/Account/{}/deposit", account(number)), 1).ok::<i64>().await;

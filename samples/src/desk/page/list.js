@@ -1,4 +1,5 @@
-// The list of tickets. Each row watches its own ticket, and the client carries all watches on one connection.
+// The list of tickets. Live queries supply its keys and its count, and each row watches its own ticket. The client
+// carries all of them on one connection.
 
 import { find, showError } from "./dom.js";
 
@@ -7,8 +8,25 @@ import { find, showError } from "./dom.js";
 /** @type {Map<string, { item: HTMLElement, watch: AbortController }>} */
 const rows = new Map();
 
+/**
+ * Shows the newest page of the tickets of one customer, or of all customers.
+ * @param {DeskClient} client @param {string | undefined} customer
+ */
+export async function followTickets(client, customer) {
+  const pages = customer
+    ? client.index("Ticket", "by_customer").watch({ eq: [customer], order: "desc" })
+    : client.index("Ticket", "by_opened_at").watch({ order: "desc" });
+  for await (const { hits } of pages) showTickets(client, hits.map((hit) => hit.key));
+}
+
+/** @param {DeskClient} client @param {string | undefined} customer */
+export async function followOpenCount(client, customer) {
+  const counts = client.index("Ticket", "by_status").watchCount(customer ? { eq: ["open", customer] } : { eq: ["open"] });
+  for await (const { count } of counts) find("#open-count").textContent = `${count} open`;
+}
+
 /** @param {DeskClient} client @param {string[]} keys */
-export function showTickets(client, keys) {
+function showTickets(client, keys) {
   for (const [key, { item, watch }] of rows) {
     if (keys.includes(key)) continue;
     watch.abort();

@@ -3,7 +3,7 @@
 import { Client } from "/abide/index.js";
 import { clearConversation, showConversation, showUnlessErased } from "./conversation.js";
 import { dollars, field, find, onAction, showError } from "./dom.js";
-import { markSelected, showTickets } from "./list.js";
+import { followOpenCount, followTickets, markSelected } from "./list.js";
 import { fetchToken, signIn, signOut, storedSession } from "./session.js";
 
 /** @import { Session } from "./session.js" */
@@ -26,16 +26,11 @@ function start(session) {
   });
   followSelection(client);
   connectTicketActions(client, isAgent);
-  (isAgent ? runAgent(client) : runCustomer(client, session)).catch(showError);
-}
-
-/** @param {DeskClient} client */
-async function runAgent(client) {
-  for await (const { value: keys, error } of client.object("TicketList", "all").watch("newest")) {
-    if (error) throw error;
-    find("#desk").hidden = false;
-    showTickets(client, keys);
-  }
+  const customer = isAgent ? undefined : session.subject;
+  followTickets(client, customer).catch(showError);
+  followOpenCount(client, customer).catch(showError);
+  if (isAgent) find("#desk").hidden = false;
+  else runCustomer(client, session).catch(showError);
 }
 
 /** @param {DeskClient} client @param {Session} session */
@@ -69,7 +64,6 @@ async function runCustomer(client, session) {
     find("#desk").hidden = !hadAccount;
     find("#email").textContent = account?.profile.email ?? "";
     find("#refunded").textContent = account ? `Refunded: ${dollars(account.refunded_cents)}` : "";
-    showTickets(client, account?.tickets ?? []);
   }
 }
 

@@ -38,6 +38,8 @@ impl<'a> TicketRequests<'a> {
             ("$workflow_key", format!("{ticket}/0")),
             ("$workflow", format!("Answer/{encoded}%2F0")),
             ("$object", format!("Ticket/{encoded}")),
+            ("$index", "Ticket/by_customer".to_owned()),
+            ("$owner", owner.subject.clone()),
             ("$service", "Ticket".to_owned()),
             ("$key", ticket.to_owned()),
             ("$turn", "summary".to_owned()),
@@ -76,15 +78,15 @@ async fn assert_refused(request: Sent) {
     assert!(is_forbidden && text.contains(NOT_AUTHORIZED) && !text.contains(LAMP_SUBJECT), "{path}: {answer:?}");
 }
 
-async fn assert_served(request: Sent) {
+async fn assert_served(request: Sent, data: &str) {
     let path = request.path().to_owned();
     let answer = request.expect().await;
-    assert!(answer.status == 202 || answer.text().contains(LAMP_SUBJECT), "{path}: {answer:?}");
+    assert!(answer.status == 202 || answer.text().contains(data), "{path}: {answer:?}");
 }
 
-async fn assert_events_served(request: Sent) {
+async fn assert_events_served(request: Sent, data: &str) {
     let mut events = Events::open(request).await;
-    while !events.next::<Value>().await.unwrap().to_string().contains(LAMP_SUBJECT) {}
+    while !events.next::<Value>().await.unwrap().to_string().contains(data) {}
 }
 
 /// The owner's responses show that each request is well-formed, so the stranger's refusal has no other cause.
@@ -93,17 +95,24 @@ pub(super) async fn assert_only_owner_reads(node: &Http, ticket: &str, owner: &U
     for route in ROUTE_REQUESTS.iter().filter(|route| route.is_protected) {
         let request = requests.build(route);
         assert_eq!(request.clone().expect().await.status, 401, "{}", route.line);
-        if route.line.contains("$workflow") || route.body.contains("$workflow") {
+        if route.mentions("$workflow") {
             // The run of an answer is private, so no caller can start it or fetch its result.
             let answer = stranger.sign(request).expect().await;
             assert!(matches!(answer.status, 400 | 404), "{}: {answer:?}", route.line);
             continue;
         }
         assert_refused(stranger.sign(request.clone())).await;
-        if route.header.contains("event-stream") || route.line.ends_with("=sse") || route.line.ends_with("/live") {
-            assert_events_served(owner.sign(request)).await;
+        let data = if route.mentions("/count") {
+            r#""count":1,"#
+        } else if route.mentions("$index") {
+            ticket
         } else {
-            assert_served(owner.sign(request)).await;
+            LAMP_SUBJECT
+        };
+        if route.header.contains("event-stream") || route.line.ends_with("=sse") || route.line.ends_with("/live") {
+            assert_events_served(owner.sign(request), data).await;
+        } else {
+            assert_served(owner.sign(request), data).await;
         }
     }
 
@@ -111,12 +120,16 @@ pub(super) async fn assert_only_owner_reads(node: &Http, ticket: &str, owner: &U
     assert_refused(stranger.sign(words.clone())).await;
     assert!(!owner.sign(words).ok::<Vec<Value>>().await.is_empty());
 
-    for path in ["/$object/$read?", "/$object/$stream?offset=-1&live=sse&"] {
+    for (path, data) in [
+        ("/$object/$read?", LAMP_SUBJECT),
+        ("/$object/$stream?offset=-1&live=sse&", LAMP_SUBJECT),
+        ("/restate/index/$index?eq=$owner&", ticket),
+    ] {
         let with_query_token = async |user: &User| {
             let issued: Value = user.sign(node.post("/restate/live/token")).ok().await;
             node.get(&format!("{}access_token={}", requests.fill(path), issued["token"].as_str().unwrap()))
         };
         assert_refused(with_query_token(stranger).await.header("accept", "text/event-stream")).await;
-        assert_events_served(with_query_token(owner).await).await;
+        assert_events_served(with_query_token(owner).await, data).await;
     }
 }

@@ -106,6 +106,12 @@ impl Tab {
         self.until(&format!("{count} elements match `{selector}`"), &script, |found: &usize| *found == count).await;
     }
 
+    pub(super) async fn counts_open(&self, count: usize) {
+        let expected = format!("{count} open");
+        let script = "return document.querySelector('#open-count').textContent";
+        self.until(&expected, script, |found: &String| *found == expected).await;
+    }
+
     /// Checks the page with axe-core in both colour schemes.
     pub(super) async fn assert_accessible(&self) {
         let Ok(axe) = std::fs::read_to_string(AXE) else {

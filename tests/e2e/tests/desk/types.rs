@@ -36,7 +36,7 @@ async fn page_with_generated_types_passes_tsc() {
             fs::copy(&path, page.join(path.file_name().unwrap())).unwrap();
         }
     }
-    for service in ["Answer", "Customer", "Ticket", "TicketList"] {
+    for service in ["Answer", "Customer", "Ticket"] {
         let request = process.admin.get(&format!("/services/{service}/openapi"));
         let document: Value = request.header("authorization", format!("Bearer {}", admin_token(&program))).ok().await;
         fs::write(page.join("api/openapi.json"), document.to_string()).unwrap();
