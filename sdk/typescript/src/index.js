@@ -19,6 +19,11 @@ export { AbideError, InvocationError, OutcomeUnknownError, RefusedError } from "
 
 /**
  * @template Values
+ * @typedef {import("./types.js").Index<Values>} Index
+ */
+
+/**
+ * @template Values
  * @typedef {import("./types.js").Page<Values>} Page
  */
 
