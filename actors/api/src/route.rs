@@ -6,12 +6,13 @@ use crate::Role::{self, Admin, Operate, Read, View};
 use crate::{
     AnswerBody, Audit, Batch, BatchDone, Cluster, CollectionPage, Compacted, CreatedToken, Deployment, DeploymentBody,
     DeploymentChange, Deployments, Edited, EntriesChange, Erasure, ErasureBody, Handler, Handlers, Hashes, Health,
-    History, InvocationDetails, InvocationOrder, Invocations, InvokeBody, Invoked, Journal, Keys, LetterDetails,
-    Letters, LimitReport, LimitUsages, Migrated, NodeBody, NodeDetails, Nodes, Now, Partition, PartitionMoved,
-    Partitions, PermitsReleased, QueryBody, Quota, QuotaBody, Quotas, Recording, Redriven, Renewed, RestartBody,
-    ScheduleBody, ScheduleDetails, Schedules, SearchResults, Service, ServiceChange, Services, Setting, SettingBody,
-    Settings, SnapshotBody, Snapshots, SnapshotsMade, State, StateChange, StateReplacement, TokenBody, TokenDetails,
-    Tokens, Transfers, Verified, VerifyBody, Version, Whoami,
+    History, IndexBody, IndexList, IndexMatches, IndexSummary, IndexTotal, InvocationDetails, InvocationOrder,
+    Invocations, InvokeBody, Invoked, Journal, Keys, LetterDetails, Letters, LimitReport, LimitUsages, Migrated,
+    NodeBody, NodeDetails, Nodes, Now, Partition, PartitionMoved, Partitions, PermitsReleased, PreviewBody, QueryBody,
+    Quota, QuotaBody, Quotas, Recording, Redriven, Renewed, RestartBody, ScheduleBody, ScheduleDetails, Schedules,
+    SearchResults, Service, ServiceChange, Services, Setting, SettingBody, Settings, SnapshotBody, Snapshots,
+    SnapshotsMade, State, StateChange, StatePreviews, StateReplacement, TokenBody, TokenDetails, Tokens, Transfers,
+    Verified, VerifyBody, Version, Whoami,
 };
 
 #[derive(Clone, Copy, Debug)]
@@ -54,6 +55,19 @@ const IDEMPOTENCY_KEY: (&str, &str) = (
     "idempotency_key",
     "Requests with the same key start their invocations once. The header `idempotency-key` works too",
 );
+
+/// The parameters of a query of an index. A count takes all but the first three.
+const INDEX_QUERY: &[(&str, &str)] = &[
+    ("order", "`asc` (default) or `desc`"),
+    LIMIT,
+    AFTER,
+    ("eq", "The values of the leading fields, as JSON; strings need no quotes"),
+    ("gt", "The next field is greater than this"),
+    ("gte", "The next field is at least this"),
+    ("lt", "The next field is less than this"),
+    ("lte", "The next field is at most this"),
+    ("scope", "The scope of the objects; none by default"),
+];
 
 const EDIT_STATUSES: &[(u16, &str)] = &[(200, "The edit is applied"), (202, "The edit is still queued")];
 
@@ -188,6 +202,24 @@ pub const ROUTES: &[Route] = &[
     post("/services/{name}/migrate", Operate, "Rewrite a page of stored objects with the running code")
         .query(&[LIMIT, AFTER])
         .answers(of::<Migrated>),
+    post("/services/{name}/previews", Read, "Get the start of the state of several objects")
+        .takes(of::<PreviewBody>)
+        .answers(of::<StatePreviews>),
+    // Indexes.
+    get("/indexes", View, "List the versions of indexes, with their progress")
+        .query(&[("service", "List only this service's indexes")])
+        .answers(of::<IndexList>),
+    get("/indexes/{service}/{index}", Read, "Find objects by a public or private index")
+        .query(INDEX_QUERY)
+        .answers(of::<IndexMatches>),
+    get("/indexes/{service}/{index}/count", Read, "Count objects by a public or private index")
+        .query(INDEX_QUERY.split_at(3).1)
+        .answers(of::<IndexTotal>),
+    put("/indexes/{service}/{index}", Admin, "Create an index on the state of a deployment's service")
+        .takes(of::<IndexBody>)
+        .answers(of::<IndexSummary>),
+    delete("/indexes/{service}/{index}", Admin, "Drop the versions of an index that no running node declares")
+        .statuses(&[(202, "The rows are being removed")]),
     // Erasures.
     post("/erasures", Admin, "Erase a key or a key prefix, with its history and pending messages")
         .statuses(&[(200, "The erasure has finished"), (202, "The erasure is still running")])

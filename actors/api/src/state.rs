@@ -180,3 +180,33 @@ pub struct Edited {
     /// Whether the edit is applied. If not, it will be applied later unless its invocation is cancelled.
     pub applied: bool,
 }
+
+/// The objects whose state a list shows.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PreviewBody {
+    /// Up to 100 keys.
+    pub keys: Vec<String>,
+    /// The scope of the keys, unless they are qualified or have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scope: Option<String>,
+}
+
+/// The start of the state of several objects.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StatePreviews {
+    /// One entry for each requested key, in the same order.
+    pub previews: Vec<StatePreview>,
+}
+
+/// The start of an object's state, as text for people.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StatePreview {
+    /// The key, qualified with its scope.
+    pub key: String,
+    /// The first fields. A long value ends in `…`.
+    pub fields: BTreeMap<String, String>,
+    /// Whether the object may have more fields.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub fields_cut: bool,
+}

@@ -5,13 +5,14 @@
 //! |---|---|
 //! | `export` | turns the tables of a partition into pages, on a node or from a snapshot |
 //! | `snapshot` | reads snapshots as tables |
-//! | `checker`, `state`, `work`, `leftovers` | check the pages against the new code |
+//! | `checker`, `state`, `work`, `indexes`, `leftovers` | check the pages against the new code |
 //! | `code`, `rollback` | describe a build, and compare the new one with the running one |
 //! | `tally`, `report`, `render` | count the findings and present them |
 
 mod checker;
 mod code;
 mod export;
+mod indexes;
 mod leftovers;
 mod render;
 mod report;
@@ -85,6 +86,9 @@ pub struct ExportIndex {
     deployed: BTreeSet<String>,
     /// The code of the node that answered. A snapshot has none.
     code: Option<BuildCode>,
+    /// The ids of the indexes that this code declares.
+    #[serde(default)]
+    declared_indexes: BTreeSet<u64>,
 }
 
 /// A cluster or its snapshots.
@@ -193,6 +197,7 @@ pub fn export_index(engine: &Engine) -> ExportIndex {
         partitions: engine.partitions(),
         deployed: remote.map(|service| service.descriptor().name.clone()).collect(),
         code: Some(BuildCode::of(registry)),
+        declared_indexes: engine.indexes().declared().iter().map(|index| index.definition.id().0).collect(),
     }
 }
 

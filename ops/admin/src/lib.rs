@@ -19,6 +19,7 @@ mod erasures;
 mod export;
 mod history;
 mod idempotency;
+mod indexes;
 mod invocations;
 mod invoke;
 mod letters;
@@ -74,6 +75,7 @@ pub fn router(
         .merge(bulk::routes())
         .merge(export::routes())
         .merge(history::routes())
+        .merge(indexes::routes())
         .merge(invocations::routes())
         .merge(invoke::routes())
         .merge(letters::routes())

@@ -4,6 +4,7 @@ mod content_version;
 mod entries;
 mod entry_edit;
 mod migrate;
+mod previews;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -40,6 +41,7 @@ pub(super) fn routes() -> Router<Engine> {
     Router::new()
         .route("/services/{name}/keys", get(keys))
         .route("/services/{name}/migrate", post(migrate::page))
+        .route("/services/{name}/previews", post(previews::list))
         .route("/services/{name}/state", post(replace))
         .route("/services/{name}/state/{key}", get(read).patch(change).delete(clear))
         .route("/services/{name}/state/{key}/entries/{field}", get(entries::list).patch(entry_edit::change))

@@ -6,6 +6,7 @@ mod collections;
 mod erasures;
 mod fixtures;
 mod idempotency;
+mod indexes;
 mod invocations;
 mod invoke;
 mod letters;

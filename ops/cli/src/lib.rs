@@ -13,6 +13,7 @@ mod deployments;
 mod editor;
 mod erase;
 mod error;
+mod indexes;
 mod invocations;
 mod limits;
 #[cfg(test)]
@@ -120,6 +121,9 @@ enum CliCommand {
     /// Read and edit the state of objects.
     #[command(subcommand)]
     State(state::StateCommand),
+    /// Manage indexes, and find objects by their fields.
+    #[command(subcommand)]
+    Indexes(indexes::IndexesCommand),
     /// Permanently erase a key or a key prefix, with its history and pending messages.
     Erase(erase::EraseArgs),
     /// Run a read-only SQL query over invocations, state and the cluster.
@@ -216,6 +220,7 @@ fn run(global: Global, command: CliCommand) -> Result<(), CliError> {
         CliCommand::Schedules(command) => schedules::run(&context, command),
         CliCommand::Sql(command) => sql::run(&context, command),
         CliCommand::State(command) => state::run(&context, command),
+        CliCommand::Indexes(command) => indexes::run(&context, command),
         CliCommand::Erase(args) => erase::run(&context, args),
         CliCommand::Deadletters(command) => deadletters::run(&context, command),
         CliCommand::Limits(command) => limits::run(&context, command),

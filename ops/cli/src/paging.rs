@@ -13,7 +13,8 @@ pub(crate) struct PageArgs {
     #[arg(long, default_value_t = 100, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
     /// Continue after the page that ended with this token.
-    #[arg(long, value_name = "TOKEN")]
+    // The cursor of an index is base64url, which can start with a hyphen.
+    #[arg(long, value_name = "TOKEN", allow_hyphen_values = true)]
     after: Option<String>,
     #[command(flatten)]
     pub(crate) watch: WatchArgs,

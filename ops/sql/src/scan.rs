@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 
 use crate::batch::ColumnBuilder;
 use crate::budget::{CpuMeter, QueryBudget};
-use crate::{BATCH_ROWS, Cell, Domain, SqlError, SqlErrorKind, Table};
+use crate::{BATCH_ROWS, Cell, Domain, SqlError, SqlErrorKind, Table, ValueInterval, interval};
 
 /// A batch ends once its values have this many bytes.
 const BATCH_BYTES: usize = 1 << 20;
@@ -80,6 +80,11 @@ impl Scan {
 
     pub fn domain(&self, column: &str) -> Domain {
         Domain::of(column, &self.request.filters)
+    }
+
+    /// Returns intervals that contain the column's value in every matching row, if the filters restrict it.
+    pub fn intervals(&self, column: &str) -> Option<Vec<ValueInterval>> {
+        interval::of_all(column, &self.request.filters)
     }
 
     /// Counts a stored row against the limits, whether or not it matches. May sleep.

@@ -1,5 +1,6 @@
 //! The tables `state` and `sys_promise`.
 
+mod lookup;
 mod typed;
 
 use std::sync::Arc;

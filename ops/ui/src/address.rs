@@ -36,6 +36,11 @@ impl Fields {
         self.find(name).filter(|value| !value.is_empty())
     }
 
+    /// Appends a field that may repeat.
+    pub(crate) fn push(&mut self, name: &str, value: &str) {
+        self.0.push((name.to_owned(), value.to_owned()));
+    }
+
     /// Replaces a field. An empty value removes it.
     pub(crate) fn set(&mut self, name: &str, value: String) {
         self.0.retain(|(known, _)| known != name);

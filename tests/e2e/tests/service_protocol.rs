@@ -3,6 +3,7 @@
 mod callers;
 mod calls;
 mod credentials;
+mod indexes;
 mod registration;
 mod scopes;
 mod sizes;

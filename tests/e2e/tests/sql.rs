@@ -1,5 +1,7 @@
 //! `POST /query` and `abide sql` on real nodes.
 
+mod indexes;
+
 use abide_api::QueryTable;
 use e2e::cluster::Plan;
 use e2e::{Cli, Http, Program, Sent, wait};
@@ -41,6 +43,7 @@ async fn assert_filled(admin: &Http) {
         until_rows(admin, &text, json!([["completed", 13], ["scheduled", 3]])).await;
     }
     until_rows(admin, "SELECT count(*), sum(balance) FROM state_Account", json!([[12, 78]])).await;
+    assert_eq!(rows(admin, "SELECT sum(balance) FROM state_Account WHERE balance > 10").await, json!([[23]]));
 }
 
 /// Returns the queries on the manual's page: its SQL blocks, and the quoted queries of its commands.

@@ -75,6 +75,8 @@ pub enum ProblemKind {
     WorkWithoutCode,
     /// No node has the handler of a schedule, or the code no longer declares the schedule. Counts nothing.
     StaleSchedule,
+    /// An index is not ready, or no node declares it. Counts nothing.
+    Index,
     /// A kind of a later build.
     #[default]
     #[serde(other)]
@@ -96,6 +98,7 @@ impl ProblemKind {
             Self::DeadLetters => "ops/manual/src/guides/errors.md#redrive-a-dead-letter",
             Self::Mailbox => "ops/manual/src/reference/limits.md#mailboxes",
             Self::ClosedLimit => "ops/manual/src/guides/limits.md",
+            Self::Index => "ops/manual/src/operate/indexes.md#problems",
             Self::Erasure => "ops/manual/src/operate/erasure.md#unfinished-erasures",
             Self::StateWithoutCode | Self::WorkWithoutCode => {
                 "ops/manual/src/guides/deploys.md#add-or-remove-a-type-or-handler"
@@ -117,7 +120,7 @@ impl ProblemKind {
             Self::Schedule => Some("failed run"),
             Self::DeadLetters => Some("dead letter"),
             Self::Held => Some("key"),
-            Self::Cluster | Self::StaleSchedule | Self::Unknown => None,
+            Self::Cluster | Self::StaleSchedule | Self::Index | Self::Unknown => None,
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::code::BuildCode;
+use super::indexes::IndexCheck;
 use super::tally::Tally;
 use super::{CheckError, CheckReport, ExportIndex, ExportPage, FindingKind, NewBuild, Rollback};
 use super::{leftovers, rollback, state, work};
@@ -10,6 +11,7 @@ use super::{leftovers, rollback, state, work};
 pub(super) struct Checker<'a> {
     build: &'a NewBuild,
     index: &'a ExportIndex,
+    indexes: IndexCheck<'a>,
 }
 
 impl<'a> Checker<'a> {
@@ -17,7 +19,7 @@ impl<'a> Checker<'a> {
         match build.registry.conflict() {
             Some(conflict) => Err(CheckError::Conflict(conflict.to_owned())),
             None if index.partitions == 0 => Err(CheckError::Source("the cluster has no partitions".to_owned())),
-            None => Ok(Self { build, index }),
+            None => Ok(Self { build, index, indexes: IndexCheck::new(&build.registry, index) }),
         }
     }
 
@@ -31,19 +33,21 @@ impl<'a> Checker<'a> {
         for objects in page.objects.chunk_by(|one, other| one.service == other.service) {
             if is_native(&objects[0].service) {
                 let code = owner(&objects[0].service);
-                objects.iter().for_each(|object| state::check_object(code.as_deref(), object, tally));
+                objects.iter().for_each(|object| state::check_object(code.as_deref(), object, &self.indexes, tally));
             }
         }
         for batch in page.entries.iter().filter(|batch| is_native(&batch.object.service)) {
             state::check_entries(owner(&batch.object.service).as_deref(), batch, tally);
         }
+        tally.indexes.extend(page.indexes.into_iter().map(|index| (index.id(), index)));
         for item in page.work.into_iter().filter(|item| is_native(&item.target.service)) {
             work::check(self.build, self.index.code.as_ref(), item, tally);
         }
     }
 
-    pub(super) fn finish(&self, tally: Tally) -> CheckReport {
+    pub(super) fn finish(&self, mut tally: Tally) -> CheckReport {
         let read = tally.read;
+        let stored_indexes = std::mem::take(&mut tally.indexes);
         let is_note = |kind| {
             matches!(kind, FindingKind::Removed | FindingKind::Migrated | FindingKind::Needed | FindingKind::Unneeded)
         };
@@ -53,8 +57,10 @@ impl<'a> Checker<'a> {
         findings.extend(running.iter().flat_map(|running| work::renamed_signals(running, &new)));
         findings.sort_by(|one, other| one.service.cmp(&other.service));
         let mut risks = rollback::risks(running, &new, &notes);
+        risks.extend(self.indexes.risks(&stored_indexes, &notes));
         risks.sort_by(|one, other| one.service.cmp(&other.service));
         leftovers::add_notes(running, &new, &findings, &mut notes);
+        notes.extend(self.indexes.notes(&stored_indexes));
         notes.sort_by(|one, other| one.service.cmp(&other.service));
         CheckReport { findings, notes, rollback: Rollback::new(risks), read }
     }

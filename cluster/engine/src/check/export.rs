@@ -7,11 +7,12 @@ use std::ops::ControlFlow;
 use abide_model::collection::{CollectionId, CollectionRow, EntryChange};
 use abide_model::command::{Form, Invoke, OutboxBody, Target};
 use abide_model::id::{InvocationId, ObjectId};
+use abide_model::index::{IndexDefinition, IndexPhase};
 use abide_model::protocol::Input;
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{
-    Entries, Fields, InvocationRow, Invocations, JournalRow, Journals, Letters, ObjectRow, Objects, Outbox, Schedules,
-    States, Table as _, fields,
+    Entries, Fields, IndexDefinitions, InvocationRow, Invocations, JournalRow, Journals, Letters, ObjectRow, Objects,
+    Outbox, Schedules, States, Table as _, fields,
 };
 use abide_model::view::{RawView, ReadError, View as _};
 use bytes::Bytes;
@@ -27,9 +28,11 @@ pub(super) const TABLES: &[u8] = &[
     Letters::TAG,
     Schedules::TAG,
     Entries::TAG,
+    IndexDefinitions::TAG,
 ];
 /// The tables whose rows become items, in key order.
-const SCANNED: [u8; 6] = [Invocations::TAG, Objects::TAG, Outbox::TAG, Letters::TAG, Schedules::TAG, Entries::TAG];
+const SCANNED: [u8; 7] =
+    [Invocations::TAG, Objects::TAG, Outbox::TAG, Letters::TAG, Schedules::TAG, Entries::TAG, IndexDefinitions::TAG];
 
 /// A page ends with the item that reaches this many bytes.
 const PAGE_BYTES: usize = 1 << 20;
@@ -55,6 +58,8 @@ pub struct ExportPage {
     pub(super) entries: Vec<ExportedEntries>,
     #[prost(message, repeated, tag = "3")]
     pub(super) work: Vec<ExportedWork>,
+    #[prost(message, repeated, tag = "4")]
+    pub(super) indexes: Vec<IndexDefinition>,
     /// The cursor of the next page.
     #[prost(bytes = "bytes", tag = "14")]
     next: Bytes,
@@ -199,6 +204,12 @@ impl PageBuilder<'_> {
         let work = match tag {
             Objects::TAG => return self.add_object(Objects::decode_key(key)?, Objects::decode_value(value)?),
             Entries::TAG => return self.add_entry(key, value),
+            IndexDefinitions::TAG => {
+                let row = IndexDefinitions::decode_value(value)?;
+                self.bytes += value.len();
+                self.page.indexes.extend((row.phase() != IndexPhase::Dropping).then_some(row.definition));
+                None
+            }
             Invocations::TAG => {
                 self.invocations += 1;
                 invocation(self.view, Invocations::decode_key(key)?, Invocations::decode_value(value)?)?

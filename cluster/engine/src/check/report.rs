@@ -77,12 +77,16 @@ pub enum FindingKind {
     Migrated,
     /// A note: a gate or a kept version must stay.
     Needed,
-    /// A note: a gate, a kept version or a schedule can be deleted.
+    /// A note: a gate, a kept version, a schedule or an index can be deleted.
     Unneeded,
     /// A risk: the two builds cannot share their data or work.
     Rollback,
     /// A risk: the check cannot compare this part of the two builds.
     Unknown,
+    /// An index lists objects under other values than their handlers see.
+    Misindexed,
+    /// A note: an index will be built or rebuilt.
+    Indexed,
 }
 
 impl FindingKind {
@@ -99,6 +103,8 @@ impl FindingKind {
             Self::Unneeded => "unneeded",
             Self::Rollback => "rollback",
             Self::Unknown => "unknown",
+            Self::Misindexed => "misindexed",
+            Self::Indexed => "indexed",
         }
     }
 }

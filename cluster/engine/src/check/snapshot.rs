@@ -53,7 +53,7 @@ impl SnapshotSource {
                 .map_err(|error| CheckError::partition(PartitionId::META, error.0))?,
             None => BTreeSet::new(),
         };
-        let index = ExportIndex { partitions, deployed, code: None };
+        let index = ExportIndex { partitions, deployed, code: None, declared_indexes: BTreeSet::new() };
         Ok(Self { repository, runtime: runtime.clone(), manifests, index })
     }
 

@@ -9,6 +9,7 @@ use abide_sdk::service::{Executable, Fields, StateError};
 use super::FindingKind::{Hidden, Lost, Migrated, Removed, Unreadable};
 use super::checker::guarded;
 use super::export::{ExportedEntries, ExportedObject};
+use super::indexes::IndexCheck;
 use super::tally::{Item, Place, Tally};
 
 const CONVERT_FIELD: &str =
@@ -19,7 +20,12 @@ const KEEP_MEMBER: &str = "if the member was renamed, add `#[serde(alias = \"…
     longer needed, accept this finding";
 
 /// Checks an object against `code`, which is `None` if the new build lacks its type.
-pub(super) fn check_object(code: Option<&dyn Executable>, object: &ExportedObject, tally: &mut Tally) {
+pub(super) fn check_object(
+    code: Option<&dyn Executable>,
+    object: &ExportedObject,
+    indexes: &IndexCheck<'_>,
+    tally: &mut Tally,
+) {
     tally.read.objects += 1;
     let service = object.service.as_str();
     let item = Item { unit: "object", name: &object.key };
@@ -36,7 +42,10 @@ pub(super) fn check_object(code: Option<&dyn Executable>, object: &ExportedObjec
         tally.add(Unreadable, place, item, &error.to_string(), CONVERT_FIELD);
     };
     match guarded(|| without_unreadable(&object.fields, |fields| state_fit(code, fields), unreadable)) {
-        Ok(Some(fit)) => add_differences(&fit, service, item, tally),
+        Ok(Some(fit)) => {
+            add_differences(&fit, service, item, tally);
+            indexes.check_object(object, &fit, tally);
+        }
         Ok(None) => return,
         Err(panic) => return tally.add(Unreadable, whole, item, &panic, CONVERT_FIELD),
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::indexes::StoredDefinitions;
 use super::{Finding, FindingKind, ReadCounts};
 
 /// Maximum number of examples per finding.
@@ -81,6 +82,7 @@ struct FindingKey {
 pub(super) struct Tally {
     findings: BTreeMap<FindingKey, Finding>,
     pub(super) read: ReadCounts,
+    pub(super) indexes: StoredDefinitions,
 }
 
 impl Tally {
@@ -107,6 +109,7 @@ impl Tally {
 
     pub(super) fn merge(&mut self, other: Self) {
         self.read.add(other.read);
+        self.indexes.extend(other.indexes);
         other.findings.into_values().for_each(|finding| self.insert(finding));
     }
 

@@ -2,6 +2,7 @@
 //! for long.
 
 mod keys;
+mod previews;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;

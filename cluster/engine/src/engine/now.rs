@@ -4,6 +4,7 @@ mod deadlocks;
 mod erasures;
 mod failures;
 mod held;
+mod indexes;
 mod stranded;
 
 use std::cmp::Reverse;
@@ -17,12 +18,12 @@ use abide_model::id::{NodeId, PartitionId};
 use abide_model::quota;
 use abide_model::view::{RawView, ReadError, RowKey};
 use abide_sdk::Registry;
-use futures_util::future::{join, join_all, join5};
+use futures_util::future::{join, join_all, join3, join5};
 use tokio::time::{Instant, timeout};
 
 use super::read::PartitionReader;
 use super::route::RequestRouter;
-use super::{ClusterLimits, Inspection, Schedules};
+use super::{ClusterLimits, Indexes, Inspection, Schedules};
 use crate::activity::HandlerActivity;
 use crate::clock;
 use crate::cluster::wire::{PeerRequest, PeerResponse};
@@ -55,7 +56,9 @@ pub struct Overview {
     inspection: Inspection,
     limits: ClusterLimits,
     schedules: Schedules,
+    indexes: Indexes,
     registry: Registry,
+    started: Instant,
 }
 
 impl Overview {
@@ -65,14 +68,16 @@ impl Overview {
         inspection: Inspection,
         limits: ClusterLimits,
         schedules: Schedules,
+        indexes: Indexes,
         registry: Registry,
     ) -> Self {
-        Self { router, reader, inspection, limits, schedules, registry }
+        Self { router, reader, inspection, limits, schedules, indexes, registry, started: Instant::now() }
     }
 
     /// Returns the work in progress and its problems. The admin API adds the problems of the cluster and sorts them.
     pub async fn now(&self) -> Now {
-        let ((survey, silent), activity) = join(self.survey_all(), self.activity()).await;
+        let ((survey, silent), activity, indexes) =
+            join3(self.survey_all(), self.activity(), Box::pin(self.index_problems())).await;
         let Survey { tally, mut mailboxes, letters, schedules, erasures } = survey;
         let mut now = Now { at: Time(clock::now()), ..Now::default() };
 
@@ -94,7 +99,7 @@ impl Overview {
         now.problems.extend(now.mailboxes.iter().map(mailbox_row));
         let failed = [failures::rates(&activity, now.at), failures::letters(letters), failures::schedules(schedules)];
         let unfinished = erasures::rows(erasures, now.at);
-        for mut rows in failed.into_iter().chain([unfinished]).chain(self.stranded(&tally.handlers()).await) {
+        for mut rows in failed.into_iter().chain([unfinished, indexes]).chain(self.stranded(&tally.handlers()).await) {
             rows.sort_by_key(|row| (row.severity, Reverse(row.count)));
             let rows = truncated(&mut now, rows, ROWS_MAX);
             now.problems.extend(rows);

@@ -214,6 +214,27 @@ async fn view_role_sees_no_key_or_value_of_a_collection() {
 }
 
 #[tokio::test]
+async fn indexed_values_reach_neither_the_view_role_nor_the_audit_log() {
+    let api = SecuredApi::with(indexes::registry()).await;
+    let view = api.token("v", "view", "never").await;
+    let read = api.token("r", "read", "never").await;
+    api.admin("PATCH /services/Locker/state/a", json!({ "set": { "owner": "SECRET" } })).await;
+    for path in [
+        "/indexes/Locker/by_owner?eq=SECRET",
+        "/ui/objects?service=Locker",
+        "/ui/objects?service=Locker&index=by_owner",
+    ] {
+        for token in [&view, &read] {
+            let shown = api.send(token, &format!("GET {path}"), &Value::Null).await.1.to_string();
+            assert_eq!(shown.contains("SECRET"), *token == read, "{path}: {shown}");
+        }
+    }
+    let audit = api.send(&view, "GET /audit", &Value::Null).await.1.to_string();
+    assert!(audit.contains("/indexes/Locker/by_owner") && audit.contains("/services/Locker/previews"), "{audit}");
+    assert!(!audit.contains("SECRET"), "{audit}");
+}
+
+#[tokio::test]
 async fn tokens_of_proxies_are_masked_in_recordings_and_schedules() {
     let api = SecuredApi::start().await;
     let header = |key: &str, value: &str| abide_model::protocol::Header { key: key.into(), value: value.into() };

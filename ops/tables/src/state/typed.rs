@@ -1,20 +1,25 @@
 //! The tables `state_<Service>`, with a row per object and a column per field.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use abide_api::Role;
-use abide_model::table::{Fields, Objects, Table as _};
+use abide_model::id::ObjectId;
+use abide_model::table::{Fields, IndexDefinitions, IndexRows, ObjectRow, Objects, States, Table as _};
+use abide_model::view::RawView;
 use abide_sdk::Registry;
 use abide_sdk::service::Executable;
 use abide_sql::{Cell, ColumnType, Scan, SqlColumn, Table};
 use serde_json::Value;
 
+use super::lookup::IndexLookup;
 use super::{STATE_TAGS, fields};
-use crate::source::{ScanResult, TableSource};
+use crate::source::{ScanResult, TableSource, get, rows};
 
-const KEY_COLUMN: &str = "service_key";
+pub(super) const KEY_COLUMN: &str = "service_key";
+const INDEXED_TAGS: &[u8] = &[Objects::TAG, States::TAG, IndexDefinitions::TAG, IndexRows::TAG];
 
 /// The fields of a native object or workflow.
 pub(crate) struct ObjectType {
@@ -54,26 +59,59 @@ impl ObjectType {
     }
 
     fn read(&self, source: &TableSource, scan: &mut Scan) -> ScanResult {
-        let ranges = source.object_ranges(scan, Objects::TAG, Some(vec![self.service.clone()]));
-        source.read::<Objects>(scan, STATE_TAGS, ranges, |scan, view, object, row| {
-            let mut stored = Fields::new();
-            let mut has_state = false;
-            fields(scan, view, &object, &row, |scan, name, value| {
-                has_state = true;
-                if name == KEY_COLUMN || scan.uses(&[&name]) {
-                    stored.insert(name, value);
+        let lookups = self.lookups(source, scan);
+        let tags = if lookups.is_empty() { STATE_TAGS } else { INDEXED_TAGS };
+        for (partition, ranges) in source.object_ranges(scan, Objects::TAG, Some(vec![self.service.clone()])) {
+            let tables = source.open(scan, partition, tags)?;
+            let view = &*tables.view;
+            // Reads through another node share no snapshot, so they could miss an object that moves within the index.
+            let mut usable = lookups.iter().filter(|_| tables.is_local);
+            let Some(keys) = usable.find_map(|lookup| lookup.keys(scan, view).transpose()) else {
+                for range in &ranges {
+                    rows::<Objects>(scan, view, range, |scan, object, row| self.push(scan, view, &object, &row))?;
                 }
-                Ok(())
-            })?;
-            if !has_state {
-                return Ok(());
+                continue;
+            };
+            for key in keys? {
+                scan.count_read()?;
+                let object = ObjectId { service: self.service.clone(), key };
+                self.push(scan, view, &object, &get::<Objects>(view, &object)?.unwrap_or_default())?;
             }
-            scan.push(&|index| match index.checked_sub(1).map(|field| &self.fields[field]) {
-                None => (&object.key).into(),
-                Some((name, kind)) => {
-                    stored.get(name).or(self.defaults.get(name)).and_then(|json| cell(json, *kind)).into()
-                }
-            })
+        }
+        Ok(())
+    }
+
+    /// Returns the indexes that suit the filters, the narrowest first. A filter on the key needs none.
+    fn lookups(&self, source: &TableSource, scan: &Scan) -> Vec<IndexLookup> {
+        let keys = scan.domain(KEY_COLUMN);
+        if keys.values().is_some() || !keys.prefix().is_empty() {
+            return Vec::new();
+        }
+        let own = source.engine.indexes().declared().iter().filter(|index| index.definition.service == self.service);
+        let mut lookups: Vec<_> =
+            own.filter_map(|index| IndexLookup::plan(&index.definition, &self.defaults, scan)).collect();
+        lookups.sort_by_key(|lookup| Reverse(lookup.narrowness));
+        lookups
+    }
+
+    fn push(&self, scan: &mut Scan, view: &dyn RawView, object: &ObjectId, row: &ObjectRow) -> ScanResult {
+        let mut stored = Fields::new();
+        let mut has_state = false;
+        fields(scan, view, object, row, |scan, name, value| {
+            has_state = true;
+            if name == KEY_COLUMN || scan.uses(&[&name]) {
+                stored.insert(name, value);
+            }
+            Ok(())
+        })?;
+        if !has_state {
+            return Ok(());
+        }
+        scan.push(&|index| match index.checked_sub(1).map(|field| &self.fields[field]) {
+            None => (&object.key).into(),
+            Some((name, kind)) => {
+                stored.get(name).or(self.defaults.get(name)).and_then(|json| cell(json, *kind)).into()
+            }
         })
     }
 }

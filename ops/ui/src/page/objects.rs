@@ -1,12 +1,15 @@
-//! The list of keys, and the page of one object with its state and its queue.
+//! The list of objects, and the page of one object with its state and its queue.
 
 mod entries;
+mod indexed;
+mod keys;
+mod preview;
 
-use abide_api::{Erasure, Keys, Service, Services, Sort, State};
+use abide_api::{Erasure, IndexSummary, Service, Services, Sort, State};
+use axum::http::StatusCode;
 use maud::{Markup, html};
 
-use super::{PER_PAGE, PageContent, invocations};
-use crate::act::panel::hidden;
+use super::{PER_PAGE, PageContent, indexes, invocations};
 use crate::act::{Action, Subject, call};
 use crate::address::Address;
 use crate::api::ApiError;
@@ -14,35 +17,34 @@ use crate::visit::Visit;
 use crate::widget::{self, icon, value};
 use crate::{filter, text};
 
-const KEYS_PER_PAGE: usize = 120;
+/// The parts of the list that depend on its order.
+struct ObjectListing {
+    form: Markup,
+    rows: Result<Markup, ApiError>,
+    command: String,
+}
 
 pub(super) async fn list(visit: &Visit) -> Result<PageContent, ApiError> {
     let here = &visit.here;
     let mut services = visit.api.get::<Services>("/services").await?.services;
     services.retain(|service| service.kind.is_keyed());
-    let heading = widget::heading("Objects", "The keys of objects and workflows that have state", "");
+    let heading = widget::heading("Objects", "The objects and workflows that have state", "");
     let show_services = html! { a class="button" href="/ui/services" { "Show services" } };
     let Some(service) = here.query.filled("service").or(services.first().map(|service| service.name.as_str())) else {
         let empty = widget::empty(icon::CUBE, "No objects or workflows yet.", show_services);
         return Ok(PageContent::new("Objects", html! { (heading) div class="card" { (empty) } }));
     };
     let prefix = here.get("prefix");
-    let path =
-        Address::new("/services").join(service).join("keys").with("prefix", prefix).with("after", here.get("after"));
-    let found = visit.api.get(path.with("limit", KEYS_PER_PAGE).with("count", true)).await;
-    let keys = |found: Keys| {
-        html! {
-            @if found.keys.is_empty() && found.next.is_none() {
-                @let title = format!("No key of {service}{} has state.", if prefix.is_empty() { "" } else { " with this prefix" });
-                (widget::empty(icon::CUBE, &title, html! { a class="button" href=(Address::service(service)) { "Show its handlers" } }))
-            } @else {
-                ul class="keys" { @for key in &found.keys { li { a href=(Address::object(service, key)) { (icon::CUBE) (key) } } } }
-                (widget::pager(here, html! {
-                    (found.keys.len())
-                    @if let Some(total) = found.total { " of " @if found.total_cut { "at least " } (text::count(total, "key")) }
-                }, found.next.as_deref()))
-            }
+    let indexes = indexes::fetch(visit, service).await;
+    let picker = order_picker(visit, service, indexes.as_deref().unwrap_or_default());
+    let listing = match here.query.filled("index") {
+        Some(name) => {
+            let all = indexes.as_ref().map_err(Clone::clone)?;
+            let unknown = || ApiError::new(StatusCode::NOT_FOUND, format!("`{service}` has no index `{name}`"));
+            let index = all.iter().find(|index| index.current && index.name == name).ok_or_else(unknown)?;
+            indexed::listing(visit, index, picker).await
         }
+        None => keys::listing(visit, service, picker).await,
     };
     let erasure = match here.query.filled("erasure") {
         Some(id) => widget::or_error(visit.api.get(Address::new("/erasures").join(id)).await, |found| progress(&found)),
@@ -51,23 +53,32 @@ pub(super) async fn list(visit: &Visit) -> Result<PageContent, ApiError> {
     let body = html! {
         (heading)
         div class="notices" { (erasure) }
-        form class="toolbar" action="/ui/objects" {
-            (hidden("service", service))
-            div class="filter" {
-                (icon::SEARCH) input name="prefix" value=(prefix) aria-label="Key prefix" placeholder="Key prefix" autocomplete="off" spellcheck="false";
-            }
-            button { "Find keys" }
-            @if !prefix.is_empty() { (erase(visit, "prefix", service, prefix).opens("Erase these keys")) }
-        }
+        (listing.form)
         section class="card" {
             nav class="tabs" aria-label="Service" {
                 @for known in &services { (widget::choice(&Address::objects(&known.name).with("prefix", prefix), known.name == service, &known.name)) }
             }
-            (widget::or_error(found, keys))
+            (widget::or_error(listing.rows, |rows| rows))
         }
-        (widget::command(&format!("abide state keys {}", text::operands(&[service]))))
+        (indexes::card(visit, indexes))
+        (widget::command(&listing.command))
     };
     Ok(PageContent::new("Objects", body))
+}
+
+fn order_picker(visit: &Visit, service: &str, all: &[IndexSummary]) -> Markup {
+    if all.is_empty() || !indexes::may_query(visit) {
+        return html! {};
+    }
+    let selected = visit.here.query.filled("index");
+    let by_key = Address::objects(service);
+    let items = html! {
+        (widget::choice(&by_key, selected.is_none(), "No index"))
+        @for IndexSummary { name, .. } in all.iter().filter(|index| index.current) {
+            (widget::choice(&by_key.with("index", name), selected == Some(name.as_str()), name))
+        }
+    };
+    widget::dropdown(selected.map_or_else(|| "Use an index".to_owned(), |name| format!("Index: {name}")), items)
 }
 
 fn erase(visit: &Visit, order: &str, service: &str, key: &str) -> Action {

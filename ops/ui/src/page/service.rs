@@ -4,7 +4,7 @@ use abide_api::{Handler, Limits, RetryPolicy, Series, Service};
 use maud::{Markup, html};
 
 use super::now::activity;
-use super::{PageContent, invocations};
+use super::{PageContent, indexes, invocations};
 use crate::act::call;
 use crate::address::Address;
 use crate::api::ApiError;
@@ -18,8 +18,9 @@ pub(super) async fn page(visit: &Visit, name: &str) -> Result<PageContent, ApiEr
     let service: Service = visit.api.get(Address::new("/services").join(name)).await?;
     let selected = visit.here.get("handler");
     let filter = filter::handler(name, selected);
-    let (history, recent) =
-        tokio::join!(chart::history(visit, name), invocations::fetch(visit, &filter, "", "", RECENT_MAX));
+    let indexes = async { if service.kind.is_keyed() { indexes::fetch(visit, name).await } else { Ok(Vec::new()) } };
+    let (history, recent, indexes) =
+        tokio::join!(chart::history(visit, name), invocations::fetch(visit, &filter, "", "", RECENT_MAX), indexes);
     let series =
         |name: &str| Some(&history.as_ref().ok()?.handlers.iter().find(|handler| handler.handler == name)?.series);
     let columns: Vec<_> = [("Handler", "")].into_iter().chain(activity::COLUMNS).chain([("", "w-s")]).collect();
@@ -44,6 +45,7 @@ pub(super) async fn page(visit: &Visit, name: &str) -> Result<PageContent, ApiEr
             }
         }
         (widget::card("Handlers", "", widget::table(&columns, rows)))
+        (indexes::card(visit, indexes))
         (widget::card(html! { "Recent calls" @if !selected.is_empty() { " of " (selected) } }, "", invocations::excerpt(recent, &Address::list(&filter))))
         (settings(&service))
     };

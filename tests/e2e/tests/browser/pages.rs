@@ -95,7 +95,7 @@ async fn every_page_is_accessible_small_and_local() {
 }
 
 #[tokio::test]
-async fn sql_editor_shows_an_accessible_result() {
+async fn sql_editor_and_index_filter_show_accessible_results() {
     let Some(browser) = Browser::start().await else { return };
     let program = Program::new(env!("CARGO_BIN_EXE_e2e-sql"));
     let process = program.start();
@@ -103,6 +103,18 @@ async fn sql_editor_shows_an_accessible_result() {
     browser.write("", "query", "SELECT 6 * 7 AS answer").await;
     browser.click("", "Run query").await;
     browser.sees("answer 42").await;
+    audit(&browser).await;
+
+    for amount in [5, 50] {
+        process.ingress.json(&format!("/Account/k{amount}/deposit"), amount).ok::<i64>().await;
+    }
+    browser.open(&ui(&process, "/objects?service=Account")).await;
+    browser.click("", "Use an index").await;
+    browser.click("", "by_balance").await;
+    browser.sees("2 of 2 objects").await;
+    browser.write("", "gte0", "10").await;
+    browser.click("", "Find objects").await;
+    browser.sees("1 of 1 object").await;
     audit(&browser).await;
 }
 

@@ -247,3 +247,20 @@ async fn move_to_dead_node_without_a_free_node_asks_for_one() {
     fake.cluster.record_status(NodeId(5), NodeStatus::default());
     assert!(!asks_for_node());
 }
+
+#[tokio::test(start_paused = true)]
+async fn removal_of_a_drained_node_waits_for_a_moving_leader() {
+    let node = three();
+    node.post("/cluster/nodes/n3/drain").await;
+    node.want(|wanted| wanted.placements.values_mut().for_each(|row| row.replicas = vec![1, 2]));
+    (1..=3).for_each(|number| node.report(number, |status| status.replicas.clear()));
+    let elect = async {
+        tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+        let led =
+            |partition| ReplicaStatus { members: Some(Members::of([1, 2])), ..replica_status(partition, 1, 1, 6) };
+        node.report(1, |status| status.replicas = (0..3).map(led).collect());
+    };
+    let ((status, body), ()) = tokio::join!(node.post("/cluster/nodes/n3/remove"), elect);
+    assert_eq!(status, 200, "{body}");
+    assert_eq!(body["state"], "removed");
+}

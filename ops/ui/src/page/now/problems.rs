@@ -44,6 +44,7 @@ fn row(visit: &Visit, problem: &ProblemRow) -> Markup {
         ProblemKind::Paused => "Paused",
         ProblemKind::ClosedLimit => "Limit of 0",
         ProblemKind::Erasure => "Erasing",
+        ProblemKind::Index => "Index",
         ProblemKind::Version | ProblemKind::StateWithoutCode | ProblemKind::WorkWithoutCode => "No code",
         ProblemKind::FailureRate => "Error rate",
         ProblemKind::Failing => "Failing",
@@ -101,14 +102,15 @@ fn explanation(problem: &ProblemRow) -> Markup {
 
 /// Returns whether the action of a problem is prose instead of a command.
 fn has_advice(kind: ProblemKind) -> bool {
-    use ProblemKind::{Cluster, StaleSchedule, StateWithoutCode, WorkWithoutCode};
-    matches!(kind, Cluster | StateWithoutCode | WorkWithoutCode | StaleSchedule)
+    use ProblemKind::{Cluster, Index, StaleSchedule, StateWithoutCode, WorkWithoutCode};
+    matches!(kind, Cluster | Index | StateWithoutCode | WorkWithoutCode | StaleSchedule)
 }
 
 fn destination(problem: &ProblemRow) -> Address {
     match (problem.kind, example(problem)) {
         (ProblemKind::Cluster, _) => Address::new("/ui/cluster"),
         (ProblemKind::Schedule | ProblemKind::StaleSchedule, _) => Address::schedule(&problem.name),
+        (ProblemKind::Index, _) => Address::objects(problem.service.as_deref().unwrap_or_default()),
         (ProblemKind::StateWithoutCode, _) => Address::new("/ui/services"),
         (ProblemKind::DeadLetters, _) => {
             Address::new("/ui/deadletters").with("service", problem.service.as_deref().unwrap_or_default())

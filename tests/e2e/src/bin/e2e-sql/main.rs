@@ -1,8 +1,9 @@
 //! The bank sample with SQL. It is the only test program that links DataFusion.
 //!
-//! Under the name `customers` it serves the application of the erasure test instead.
+//! Under other names it serves the applications of the tests of erasures and indexes instead.
 
 mod customers;
+mod parcels;
 
 use std::process::ExitCode;
 
@@ -42,8 +43,10 @@ impl Meter {
 
 fn main() -> ExitCode {
     abide_tables::install();
-    if std::env::args().next().is_some_and(|path| path.ends_with("/customers")) {
-        return customers::serve();
+    match std::env::args().next().unwrap_or_default().rsplit('/').next() {
+        Some("customers") => customers::serve(),
+        Some("untyped-parcels") => abide::Server::builder().bind::<parcels::untyped::Parcel>().serve(),
+        Some("parcels") => abide::Server::builder().bind::<parcels::indexed::Parcel>().serve(),
+        _ => abide::Server::builder().bind::<Account>().bind::<Meter>().serve(),
     }
-    abide::Server::builder().bind::<Account>().bind::<Meter>().serve()
 }

@@ -1,0 +1,54 @@
+//! Two builds of `Parcel`. The first stores any JSON, so that the indexes of the second meet values of other types.
+
+pub(crate) mod untyped {
+    use std::collections::BTreeMap;
+
+    use abide::prelude::*;
+
+    #[object]
+    pub(crate) struct Parcel {
+        #[serde(flatten)]
+        fields: BTreeMap<String, serde_json::Value>,
+    }
+
+    #[handlers]
+    impl Parcel {
+        fn store(&mut self, _: &mut Turn, fields: BTreeMap<String, serde_json::Value>) {
+            self.fields = fields;
+        }
+    }
+}
+
+pub(crate) mod indexed {
+    use abide::prelude::*;
+
+    /// Its order differs from that of its names.
+    #[derive(Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, abide::IndexValue)]
+    pub(crate) enum Stage {
+        #[default]
+        Packed,
+        #[serde(alias = "Gone")]
+        Sent,
+        Arrived,
+    }
+
+    #[object(index(by_stage(stage, number)))]
+    pub(crate) struct Parcel {
+        stage: Stage,
+        #[index]
+        number: u64,
+        #[index]
+        owner: String,
+        #[index]
+        weight: Option<f64>,
+        #[index]
+        fragile: bool,
+    }
+
+    #[handlers]
+    impl Parcel {
+        fn renumber(&mut self, _: &mut Turn, number: u64) {
+            self.number = number;
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! An operator's index on the state of a deployment.
+
+use e2e::Cli;
+
+use super::*;
+
+async fn place(process: &Process, played: &mut Played, key: &str, owner: &str, placed_at: &str) {
+    let answer = call(process, &format!("/Cart/{key}/add"));
+    let mut attempt = played.attempt().await;
+    attempt.journal().await;
+    for (field, text) in [("owner", owner), ("placed_at", placed_at)] {
+        attempt.say(SET_STATE, &[(1, Text(field)), (3, Raw(&message(&[(1, Text(&json!(text).to_string()))])))]);
+    }
+    attempt.finish("1");
+    assert_eq!(answer.await.unwrap().status, 200);
+}
+
+fn keys(page: &Value) -> Vec<&str> {
+    page["hits"].as_array().unwrap().iter().map(|hit| hit["key"].as_str().unwrap()).collect()
+}
+
+#[tokio::test]
+async fn operator_index_on_a_deployment_finds_old_and_new_state_until_it_is_dropped() {
+    let (process, mut played) = play(6, object(json!({}))).await;
+    let cli = Cli::new(env!("CARGO_BIN_EXE_e2e-abide"), &process);
+    place(&process, &mut played, "late", "ada", "2026-03-01T09:00:00Z").await;
+    place(&process, &mut played, "other", "bob", "2026-03-01T09:00:00Z").await;
+    let create = "indexes create Cart by_owner owner placed_at:time --counted";
+    assert_eq!(cli.ok(create)["usage"], "operator");
+    place(&process, &mut played, "early", "ada", "2026-03-01T10:00:00+02:00").await;
+
+    let find = |flags: &str| cli.ok(&format!("indexes find Cart by_owner --eq ada {flags}"));
+    assert_eq!(keys(&find("")), ["early", "late"]);
+    assert_eq!(keys(&find("--gt 2026-03-01T10:30:00+02:00")), ["late"]);
+    let first = find("--desc --limit 1");
+    assert_eq!(keys(&find(&format!("--desc --after {}", first["next"].as_str().unwrap()))), ["early"]);
+    assert_eq!(cli.ok("indexes count Cart by_owner --eq ada"), json!({ "count": 2, "exact": true }));
+    cli.ok("erase Cart early --yes");
+    assert_eq!(keys(&find("")), ["late"]);
+
+    for (line, code, cause) in [
+        ("create Cart by_owner owner", 4, "drop it first"),
+        ("create Cart other placed_at:date", 2, "`time`"),
+        ("create Cart other owner,placed_at", 2, "separately"),
+        ("create Counter by_value value", 2, "Rust"),
+        ("find Cart by_owner --eq ada --lt -1", 2, "placed_at"),
+        ("find Cart by_owner --after -x", 2, "cursor"),
+        ("drop Cart other --yes", 3, "no index"),
+    ] {
+        let refused = cli.run(&format!("indexes {line}"));
+        assert!(refused.code == code && refused.stderr.contains(cause), "{line}: {refused:?}");
+    }
+
+    let outside = || process.ingress.get("/restate/index/Cart/by_owner?eq=bob");
+    assert_eq!(outside().expect().await.status, 404);
+    assert_eq!(cli.ok(&format!("{create} --public"))["public"], true);
+    assert_eq!(keys(&outside().ok().await), ["other"]);
+    cli.ok("indexes drop Cart by_owner --yes");
+    assert_eq!(outside().expect().await.status, 404);
+    assert_eq!(cli.ok("indexes list Cart")["indexes"], json!([]));
+}
