@@ -6,14 +6,22 @@ pub(crate) mod book;
 pub(crate) mod feed;
 pub(crate) mod scripts;
 pub(crate) mod tally;
+pub(crate) mod ticket;
 pub(crate) mod visit;
 
 use basket::Build;
 
-pub(crate) fn registry(build: Build) -> abide::Registry {
+use crate::scenario::Scenario;
+
+pub(crate) fn registry(build: Build, scenario: Scenario) -> abide::Registry {
     let changed = match build {
         Build::Old => abide::Registry::builder().bind::<basket::old::Basket>().bind::<basket::old::Courier>(),
         Build::New => abide::Registry::builder().bind::<basket::new::Basket>().bind::<basket::new::Courier>(),
+    };
+    let changed = match build {
+        _ if scenario.indexes.is_none() => changed,
+        Build::Old => changed.bind::<ticket::old::Ticket>(),
+        Build::New => changed.bind::<ticket::new::Ticket>(),
     };
     changed
         .bind::<bank::Account>()

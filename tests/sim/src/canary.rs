@@ -27,14 +27,16 @@ pub enum Canary {
     LoseReleases,
     SwapWaiters,
     DropEntries,
+    ExpirySkipsIndex,
 
     // In `monitor::wire`.
     AckBeforeQuorum,
     RepeatMessages,
     SilentCuts,
     StaleWatch,
+    StaleLiveQuery,
 
-    // In `storm`, `membership`, `workload`, `steps` and `holders`.
+    // In `storm`, `membership`, `workload`, `steps`, `holders` and `queries`.
     EarlyTimers,
     IgnoreFence,
     ReuseIds,
@@ -42,6 +44,8 @@ pub enum Canary {
     StaleRead,
     IgnoreAbort,
     IgnoreLimit,
+    StaleQuery,
+    LoseIndexChanges,
 
     // In `deploys`.
     DropFields,
@@ -92,6 +96,10 @@ const NAMES: &[(&str, Canary)] = &[
     ("lose-releases", Canary::LoseReleases),
     ("swap-waiters", Canary::SwapWaiters),
     ("drop-entries", Canary::DropEntries),
+    ("expiry-skips-index", Canary::ExpirySkipsIndex),
+    ("stale-query", Canary::StaleQuery),
+    ("stale-live-query", Canary::StaleLiveQuery),
+    ("lose-index-changes", Canary::LoseIndexChanges),
     ("drop-fields", Canary::DropFields),
     ("compare-texts", Canary::CompareTexts),
     ("misplace-reads", Canary::MisplaceReads),

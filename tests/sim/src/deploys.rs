@@ -104,7 +104,7 @@ impl Deploys<'_> {
     fn deploy(&self, place: usize, build: Build) {
         tracing::info!(place, ?build, "deploying");
         self.monitor.count(if build == Build::New { "deploys" } else { "rollbacks" });
-        self.cluster.deploy(place, app::registry(build));
+        self.cluster.deploy(place, app::registry(build, self.scenario));
     }
 
     async fn send_purchases(&self, until: Instant) {

@@ -9,7 +9,7 @@
 //! | `scenario`, `canary` | the parameters that a seed selects, and deliberate bugs |
 //! | `app` | the handlers |
 //! | `clients`, `workload`, `operator` | tallied requests; payments, reads and random flows; orders |
-//! | `watchers`, `books` | clients of watches and of collections, with their checks |
+//! | `watchers`, `books`, `queries` | clients of watches, collections and indexes, with their checks |
 //! | `storm`, `membership` | faults of processes, links and clocks; lost disks and changes of members |
 //! | `deploys` | switches between two builds of the handlers, with its checks |
 //! | `monitor` | hooks that observe the nodes and inject faults into disks and frames |
@@ -34,6 +34,7 @@ mod model;
 mod monitor;
 mod operator;
 mod progress;
+mod queries;
 mod rng;
 mod run;
 mod scenario;

@@ -9,6 +9,7 @@ mod collection;
 mod compare;
 mod edit;
 mod end;
+pub(crate) mod index;
 mod keep;
 mod kept;
 mod letter;
@@ -17,6 +18,7 @@ mod permit;
 mod promise;
 mod restart;
 mod schedule;
+mod ticket;
 mod timer;
 mod turn;
 mod waiters;
@@ -42,6 +44,7 @@ pub(crate) use compare::compare;
 use permit::LimitModel;
 use promise::PromiseModel;
 pub(crate) use schedule::ScheduleModel;
+use ticket::TicketChange;
 use timer::Timer;
 
 /// A journal entry.
@@ -66,6 +69,7 @@ pub(crate) struct PartitionModel {
     pub(crate) objects: BTreeMap<ObjectId, ObjectModel>,
     /// All states so far, by object and version.
     states: BTreeMap<(ObjectId, (u64, u64)), BTreeMap<String, Bytes>>,
+    pub(crate) ticket_changes: Vec<TicketChange>,
     /// The highest version of a deleted state.
     highest: u64,
     /// Describes a version that was used for two different states.
@@ -244,7 +248,7 @@ impl PartitionModel {
             Some(Body::OutboxAck(ack)) => self.outbox.retain(|(to, seq), _| *to != ack.by || *seq > ack.up_to),
             Some(Body::Letter(order)) => self.letter_order(&order),
             Some(Body::Schedule(order)) => return self.schedule_order(*order),
-            Some(Body::Meta(_) | Body::Erasure(_)) | None => {}
+            Some(Body::Meta(_) | Body::Erasure(_) | Body::Index(_)) | None => {}
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ mod disks;
 mod replicas;
 mod wire;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use abide::testing::cluster::hooks::{ClusterHooks, FrameContents, HookedState};
@@ -39,6 +39,8 @@ pub(crate) struct Observations {
     pub(crate) captures: Vec<Capture>,
     pub(crate) books: BookRequests,
     pub(crate) deploy_requests: DeployRequests,
+    /// Partitions that are building or dropping an index.
+    pub(crate) indexing: BTreeSet<PartitionId>,
     /// Machines whose process exited and awaits a restart.
     pub(crate) exited: Vec<usize>,
     pub(crate) is_calm: bool,
@@ -63,6 +65,7 @@ impl Monitor {
             captures: Vec::new(),
             books: BookRequests::new(),
             deploy_requests: DeployRequests::default(),
+            indexing: BTreeSet::new(),
             exited: Vec::new(),
             is_calm: false,
             scenario,

@@ -16,6 +16,7 @@ use crate::deploys::{self, Deploys};
 use crate::monitor::{Monitor, Observations};
 use crate::operator::SimulatedOperator;
 use crate::progress::{self, CalmProgress};
+use crate::queries::QueryClients;
 use crate::rng::Rng;
 use crate::scenario::Scenario;
 use crate::storm::Storm;
@@ -64,7 +65,7 @@ pub fn aim(seed: u64, canary: Canary, is_active: bool) -> SeedReport {
 
 fn play(scenario: Scenario) -> SeedReport {
     let monitor = Arc::new(Monitor::new(scenario));
-    let mut plan = ClusterPlan::new(app::registry(Build::Old), scenario.seed);
+    let mut plan = ClusterPlan::new(app::registry(Build::Old, scenario), scenario.seed);
     scenario.configure(&mut plan);
     plan.hooks = monitor.clone();
     steps::reset(scenario);
@@ -100,10 +101,12 @@ async fn simulate(scenario: Scenario, cluster: &SimulatedCluster, monitor: &Moni
     cluster.add(Duration::ZERO);
     let clients = Clients::new(scenario, cluster, monitor);
     let watchers = Watchers::new(scenario, cluster, monitor);
+    let queries = QueryClients::new(scenario, cluster, monitor);
     let calm = RefCell::new(CalmProgress::default());
     let await_active_work = || calm.borrow_mut().await_ends(progress::active(&monitor.lock().history.model));
     let phases = async {
         clients.fill().await;
+        queries.fill().await;
         let storm = Storm { scenario, cluster, monitor };
         let workload = Workload { scenario, cluster, monitor };
         let faults = async {
@@ -128,6 +131,9 @@ async fn simulate(scenario: Scenario, cluster: &SimulatedCluster, monitor: &Moni
         // The subscriptions that have survived the storm must still report changes.
         watchers.write(0).await;
         wait_until(|| watchers.check_current().is_ok()).await;
+        wait_until(|| queries.check_current().is_ok()).await;
+        queries.change_answers().await;
+        wait_until(|| queries.check_current().is_ok()).await;
         clients.audit().await?;
         books::audit(cluster, monitor).await?;
         Deploys { scenario, cluster, monitor }.audit().await?;
@@ -137,8 +143,9 @@ async fn simulate(scenario: Scenario, cluster: &SimulatedCluster, monitor: &Moni
     };
     let result = tokio::select! {
         biased;
-        result = supervise(scenario, cluster, monitor, &clients, &watchers, &calm) => result,
+        result = supervise(scenario, cluster, monitor, &clients, &watchers, &queries, &calm) => result,
         result = watchers.run() => result,
+        result = queries.run() => result,
         result = phases => result,
     };
     monitor.lock().counts.add("simulated seconds", start.elapsed().as_secs());
@@ -153,6 +160,7 @@ async fn supervise(
     monitor: &Monitor,
     clients: &Clients<'_>,
     watchers: &Watchers<'_>,
+    queries: &QueryClients<'_>,
     calm: &RefCell<CalmProgress>,
 ) -> Check {
     let mut rng = Rng::stream(scenario.seed, "restarts");
@@ -175,6 +183,7 @@ async fn supervise(
                 .and(clients.check_answered())
                 .and(check_work(monitor))
                 .and(watchers.check_current())
+                .and(queries.check_current())
                 .and(check_replicas(monitor))?;
             return Err(Invariant::L6Progress.violation("an operator's request is unanswered"));
         }

@@ -55,6 +55,8 @@ pub(crate) struct Scenario {
     pub(crate) watcher_count: usize,
     /// The time after which a watcher moves to another node.
     pub(crate) watch_ms: u64,
+    /// Without this load, the nodes declare no index.
+    pub(crate) indexes: Option<IndexLoad>,
     /// Whether the run produces more dead letters than a partition keeps.
     pub(crate) floods: bool,
     pub(crate) backs_up: bool,
@@ -93,6 +95,27 @@ pub(crate) struct Scenario {
     sync_ms: u64,
     block_ms: u64,
     link_bytes_per_ms: u64,
+}
+
+/// The use of indexes, see `queries`.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct IndexLoad {
+    pub(crate) has_plain_queries: bool,
+    /// The number of live queries.
+    pub(crate) subscriber_count: usize,
+    /// Whether one partition has so many tickets that a backfill takes two portions.
+    pub(crate) has_long_backfills: bool,
+}
+
+impl IndexLoad {
+    fn draw(seed: u64) -> Option<Self> {
+        let mut rng = Rng::stream(seed, "indexes");
+        rng.chance(2_000).then(|| Self {
+            has_plain_queries: true,
+            subscriber_count: rng.pick(&[1, 2, 3]),
+            has_long_backfills: rng.chance(4_000),
+        })
+    }
 }
 
 /// The path by which a request reaches the object that tallies it.
@@ -210,6 +233,7 @@ impl Scenario {
             ],
             watcher_count: Rng::stream(seed, "watchers").pick(&[0, 1, 2, 3]),
             watch_ms: Rng::stream(seed, "watches").pick(&[2_000, 10_000]),
+            indexes: IndexLoad::draw(seed),
             floods: rng.chance(200),
             backs_up: !is_bulky && rng.chance(6_000),
             handler_failure: class(2_500),
@@ -245,6 +269,13 @@ impl Scenario {
             Self { client_count: 0, worker_count: 4, think_ms: 200, checkpoint_ms: 200, calm_ms: 60_000, ..quiet };
         let single = Self { node_count: 1, ..cluster };
         let watched = Self { worker_count: 0, watcher_count: 3, think_ms: 30, ..cluster };
+        let subscribed = Self {
+            indexes: Some(IndexLoad { subscriber_count: 4, ..IndexLoad::default() }),
+            watcher_count: 0,
+            partition_count: 1,
+            storm_ms: 500,
+            ..watched
+        };
         match canary {
             Canary::Rule(rule) => quiet.aim_at_rule(rule),
             Canary::Wire(WireCanary::EarlyAcks) => Self { activities: &[Pay], ..cluster },
@@ -253,6 +284,16 @@ impl Scenario {
                 Self { node_count: 5, watch_ms: 3_000, storm_ms: 1_000, calm_ms: 5_000, think_ms: 200, ..watched }
             }
             Canary::StaleWatch => Self { watch_ms: 100, storm_ms: 1_500, ..watched },
+            Canary::ExpirySkipsIndex => {
+                Self { indexes: Some(IndexLoad::default()), activities: &[Poke], worker_count: 1, ..single }
+            }
+            Canary::StaleQuery => {
+                Self { indexes: Some(IndexLoad { has_plain_queries: true, ..IndexLoad::default() }), ..subscribed }
+            }
+            Canary::StaleLiveQuery => Self { watch_ms: 200, ..subscribed },
+            Canary::LoseIndexChanges => {
+                Self { node_count: 5, watch_ms: 2_000, calm_ms: 3_000, think_ms: 100, ..subscribed }
+            }
             Canary::IgnoreLimit | Canary::LoseReleases | Canary::SwapWaiters => {
                 Self { activities: &[Visit], partition_count: 1, storm_ms: 500, ..single }
             }

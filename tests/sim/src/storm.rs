@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use abide::testing::cluster::{Pace, SimulatedCluster};
+use abide::testing::cluster::{Pace, SimulatedCluster, WireCanary};
 use abide_model::command::Body;
 use abide_model::id::PartitionId;
 use abide_model::protocol::Code;
@@ -29,7 +29,11 @@ impl Storm<'_> {
     /// Returns when the storm is over and all faults are undone.
     pub(crate) async fn run(&self) {
         let Self { scenario, cluster, .. } = self;
-        let canary = if let Some(Canary::Wire(canary)) = scenario.canary { Some(canary) } else { None };
+        let canary = match scenario.canary {
+            Some(Canary::Wire(canary)) => Some(canary),
+            Some(Canary::LoseIndexChanges) => Some(WireCanary::LostChanges),
+            _ => None,
+        };
         cluster.disturb_forwarding(scenario.broken_request, canary);
         self.add_nodes().await;
         let until = Instant::now() + Duration::from_millis(scenario.storm_ms);

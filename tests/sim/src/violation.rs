@@ -33,6 +33,9 @@ pub enum Invariant {
     I30Reads,
     I31Streams,
     I32MessagesFit,
+    I33Indexes,
+    I34Queries,
+    I35LiveQueries,
     L1Leaders,
     L4Converges,
     L5NotJoint,
@@ -40,6 +43,7 @@ pub enum Invariant {
     L7Saved,
     L8Waits,
     L9Watches,
+    L10Indexes,
     /// A node panicked, or exited without an injected disk fault.
     Stopped,
 }

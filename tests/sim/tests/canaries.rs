@@ -79,6 +79,12 @@ canaries! {
         "swap-waiters",
         "drop-entries" => I27Collections,
     }
+    index_bugs_are_detected {
+        "expiry-skips-index" => I33Indexes,
+        "stale-query" => I34Queries,
+        "stale-live-query" => I35LiveQueries,
+        "lose-index-changes" => L10Indexes,
+    }
     deploy_bugs_are_detected {
         "drop-fields" => I28Fields,
         "compare-texts" => I29Replays,

@@ -15,7 +15,8 @@ const EVENTS: &str = "turns, sends, flows, sends by objects, sends by services, 
     permits for suspended steps, passes with shared limits, collection writes, deploys, rollbacks, \
     restarts from entries, outdated restarts, early signals, streamed entries, retry marks, trims, \
     marks of restarts and redrives, cleared collections, dropped collections, expired collections, \
-    stamped purchases, deliveries, flows across builds";
+    stamped purchases, deliveries, flows across builds, \
+    queries, second pages, live answers, unfinished indexes";
 
 #[test]
 fn random_scenarios_keep_invariants_and_reach_all_events() {

@@ -18,6 +18,7 @@ use bytes::Bytes;
 use super::Capture;
 use super::bucket::{CLUSTER, CheckedBucket};
 use crate::history::{CommitHistory, FOUNDER};
+use crate::model;
 use crate::rng::Rng;
 use crate::violation::{Check, Invariant, check, stopped};
 
@@ -157,6 +158,7 @@ fn start(history: &CommitHistory, mut log: MemLog, store: &Arc<MemState>) -> Che
     }
     for (p, partition) in partitions.iter().enumerate() {
         check(partition.leading().is_some(), Invariant::I24Restored, || format!("p{p} was restored without a leader"))?;
+        model::index::compare(partition.view(), &history.model.parts[p])?;
         let mut left = 0;
         let (from, to) = Outbox::whole();
         let counted = partition.view().scan_bytes::<Outbox>(&from, &to, &mut |_, _| {

@@ -20,7 +20,7 @@ fn state(cluster: &SimulatedCluster, node: u32) -> Option<NodeState> {
 }
 
 fn with_three_nodes(test: impl AsyncFnOnce(&SimulatedCluster)) {
-    SimulatedCluster::run(ClusterPlan::new(app::registry(Build::Old), 1), async |cluster| {
+    SimulatedCluster::run(ClusterPlan::new(app::registry(Build::Old, Scenario::default()), 1), async |cluster| {
         for node in 1..=3 {
             cluster.add(Duration::ZERO);
             until("the node joins", || state(&cluster, node).is_some()).await;

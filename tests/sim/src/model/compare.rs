@@ -40,6 +40,7 @@ pub(crate) fn compare<V: View>(view: &V, part: &PartitionModel) -> Check {
     }
     same(Invariant::I2Linearizable, part, "state", &found, &pairs(&expected))?;
     super::collection::compare(view, part)?;
+    super::index::compare(view, part)?;
     let rows = objects(view, part)?;
     expiries(view, part, &rows)?;
 
@@ -287,8 +288,8 @@ fn expiries<V: View>(view: &V, part: &PartitionModel, rows: &BTreeMap<ObjectId, 
     }
     expected.sort_unstable();
     let mut found: Vec<_> = all::<Expiries, V>(view)?.into_iter().map(|(key, _)| key).collect();
-    // The comparison of collections has checked the entries.
-    found.retain(|key| !matches!(key.what, Expiry::Entries(_)));
+    // The comparisons of collections and indexes have checked their entries.
+    found.retain(|key| !matches!(key.what, Expiry::Entries(_) | Expiry::Index(_)));
     same(Invariant::I20Expiry, part, "expiries", &found, &expected)
 }
 

@@ -39,6 +39,7 @@ impl PartitionModel {
     pub(super) fn forget_object(&mut self, object: &ObjectId) {
         if let Some(obj) = self.objects.remove(object) {
             self.highest = self.highest.max(obj.version.0);
+            self.record_ticket(object);
             if !obj.collections.is_empty() {
                 self.counts.count("expired collections");
             }
@@ -47,6 +48,7 @@ impl PartitionModel {
 
     /// Records the state under its version. Speculation and edits rely on a version naming only one state.
     pub(super) fn name(&mut self, object: &ObjectId) {
+        self.record_ticket(object);
         let Some(obj) = self.objects.get(object) else { return };
         let known = self.states.entry((object.clone(), obj.version)).or_insert_with(|| obj.fields.clone());
         if *known != obj.fields {

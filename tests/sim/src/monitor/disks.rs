@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use abide_model::command::{Body, ScheduleAction};
 use abide_model::table::{
-    Completions, Direction, Entries, Expiries, Letters, LimitQueues, Mailboxes, Objects, Permits, Promises, Sequences,
-    Table,
+    Completions, Direction, Entries, Expiries, IndexRows, Letters, LimitQueues, Mailboxes, Objects, Permits, Promises,
+    Sequences, Table,
 };
 use abide_storage::{
     CommitOutcome, LogBatch, LogEntry, LogStore as _, MemLog, MemState, StateStore as _, StateWrite, StorageError,
@@ -102,6 +102,7 @@ impl FaultyDisks {
                 batch.retain(|(key, value)| value.is_some() || key.get(PREFIX) != Some(&Permits::TAG))
             }
             Some(Canary::DropEntries) => batch.retain(|write| !puts::<Entries>(write)),
+            Some(Canary::ExpirySkipsIndex) => keep_index_rows_of_removed_carts(&mut batch),
             // The first rows that a joining node stores are those of its snapshots.
             Some(Canary::PartialSnapshot) if place > 0 && state.writes() < 3 => {
                 batch.retain(|write| !puts::<Objects>(write))
@@ -138,6 +139,18 @@ impl FaultyDisks {
 
 fn puts<T: Table>((key, value): &StateWrite) -> bool {
     value.is_some() && key.get(PREFIX) == Some(&T::TAG)
+}
+
+fn deletes<T: Table>((key, value): &StateWrite) -> bool {
+    value.is_none() && key.get(PREFIX) == Some(&T::TAG)
+}
+
+fn keep_index_rows_of_removed_carts(batch: &mut Vec<StateWrite>) {
+    let removed = batch.iter().filter(|write| deletes::<Objects>(write));
+    let objects = removed.filter_map(|(key, _)| Objects::decode_key(&key[PREFIX..]).ok());
+    let carts: Vec<_> = objects.filter(|object| object.service == "Cart").collect();
+    let is_of_cart = |(key, _): &StateWrite| carts.iter().any(|cart| key.ends_with(cart.key.as_bytes()));
+    batch.retain(|write| !(deletes::<IndexRows>(write) && is_of_cart(write)));
 }
 
 /// Swaps two adjacent rows of one queue.

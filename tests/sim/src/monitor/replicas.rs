@@ -65,8 +65,12 @@ impl Observations {
             if compares {
                 progress.compared_at = Some(now);
             }
+            let is_first = partition.applied_index() > self.history.last_index(id);
             if before != partition.applied_index() {
                 self.observe_entries(id, partition, log, before)?;
+            }
+            if (is_first || compares) && !self.disks.has_failed(place) {
+                self.observe_indexes(id, partition)?;
             }
             if compares {
                 self.counts.count("comparisons");
@@ -79,6 +83,20 @@ impl Observations {
             }
         }
         Ok(())
+    }
+
+    /// Checks unfinished indexes after each commit, because most backfills end between two regular comparisons.
+    fn observe_indexes(&mut self, id: PartitionId, partition: &Partition<HookedState>) -> Check {
+        if self.scenario.indexes.is_none() || id == PartitionId::META {
+            return Ok(());
+        }
+        if !model::index::has_unfinished(partition.view())? {
+            self.indexing.remove(&id);
+            return Ok(());
+        }
+        self.indexing.insert(id);
+        self.counts.count("unfinished indexes");
+        model::index::compare(partition.view(), &self.history.model.parts[id.0 as usize])
     }
 
     /// Checks the entries after index `before` that `partition` has applied.

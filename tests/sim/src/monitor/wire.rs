@@ -45,7 +45,7 @@ impl FaultyWire {
     pub(super) fn disturb(&mut self, place: usize, to: NodeId, frame: &mut FrameContents) -> bool {
         match self.scenario.canary {
             Some(Canary::AckBeforeQuorum) => self.forge_acks(frame),
-            Some(Canary::StaleWatch) => confirm_stale_reads(frame),
+            Some(Canary::StaleWatch | Canary::StaleLiveQuery) => confirm_stale_reads(frame),
             Some(Canary::SilentCuts) => hide_cuts(frame),
             Some(Canary::RepeatMessages) => add_deliveries(frame, |delivery| {
                 Some(Deliver { first: delivery.first + delivery.messages.len() as u64, ..delivery.clone() })
