@@ -4,6 +4,7 @@
 //! [`app`], and [`load`] calls them. [`suite`] compares a matrix of loads with the budgets. [`cluster`], [`growth`] and
 //! [`queues`] measure the cost of replication, large state and long queues. [`cost`] compares two builds.
 //! [`collections`] compares maps of several sizes, and [`watch`] measures the delivery of events.
+//! [`indexes`] measures indexes and their queries.
 
 pub mod app;
 pub mod cluster;
@@ -12,6 +13,7 @@ pub mod cost;
 pub mod expiry;
 pub mod facts;
 pub mod growth;
+pub mod indexes;
 pub mod load;
 pub mod node;
 mod nodes;

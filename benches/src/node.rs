@@ -3,25 +3,25 @@
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Child, ChildStdout, ExitCode, Stdio};
+use std::process::{Child, ChildStdout, Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
+use abide::ServerBuilder;
 use anyhow::{Context as _, bail};
 
-use crate::app;
 use crate::role::Role;
 
 /// Runs a node configured like any [`abide::Server`]. With `attached`, it exits when standard input closes, so it
 /// cannot outlive its parent.
 #[must_use]
-pub fn serve(attached: bool) -> ExitCode {
+pub fn serve(bind: fn(ServerBuilder) -> ServerBuilder, attached: bool) -> ExitCode {
     if attached {
         std::thread::spawn(|| {
             let _ = std::io::stdin().read_to_end(&mut Vec::new());
             std::process::exit(0);
         });
     }
-    app::bind(abide::Server::builder()).serve()
+    bind(abide::Server::builder()).serve()
 }
 
 /// Returns the flags for a node on free ports.
@@ -52,19 +52,14 @@ pub struct NodeProcess {
 impl NodeProcess {
     /// Starts a node and waits until it is ready.
     pub fn start(flags: &[String]) -> anyhow::Result<Self> {
-        Self::start_program(&std::env::current_exe().context("finding this program")?, flags)
+        Self::start_command(Role::Node.command()?, flags)
     }
 
-    /// Like [`NodeProcess::start`], with a benchmark program of any build.
-    pub fn start_program(program: &Path, flags: &[String]) -> anyhow::Result<Self> {
+    /// Like [`NodeProcess::start`], with the command of any build and any role that serves.
+    pub fn start_command(mut command: Command, flags: &[String]) -> anyhow::Result<Self> {
         let started = Instant::now();
-        let mut child = Role::Node
-            .command_of(program)
-            .args(flags)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .context("starting the node")?;
+        let mut child =
+            command.args(flags).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().context("starting the node")?;
         let mut output = BufReader::new(child.stdout.take().context("the output of the node")?);
         let (mut ingress, mut admin, mut peer) = (None, None, None);
         let mut line = String::new();

@@ -24,13 +24,24 @@ pub(crate) struct Nodes {
 impl Nodes {
     /// Starts `count` nodes of a benchmark `program`, and waits until their leaderships are spread.
     pub(crate) fn start(program: &Path, count: usize, partitions: u32, settings: &[String]) -> anyhow::Result<Self> {
+        Self::start_role(Role::Node, program, count, partitions, settings)
+    }
+
+    /// Like [`Nodes::start`], with the handlers of `role`.
+    pub(crate) fn start_role(
+        role: Role,
+        program: &Path,
+        count: usize,
+        partitions: u32,
+        settings: &[String],
+    ) -> anyhow::Result<Self> {
         let data = tempfile::Builder::new().prefix("bench-nodes-").tempdir_in(role::scratch()?)?;
         let mut processes: Vec<NodeProcess> = Vec::new();
         for number in 0..count {
             let join = processes.first().map(|first| format!("--join={}", first.peer));
             let more: Vec<String> = settings.iter().cloned().chain(join).collect();
             let flags = node::flags(&data.path().join(format!("n{number}")), partitions, &more);
-            processes.push(NodeProcess::start_program(program, &flags)?);
+            processes.push(NodeProcess::start_command(role.command_of(program), &flags)?);
         }
         let nodes = Self { processes, _data: data };
         nodes.wait_until_spread(partitions)?;

@@ -58,6 +58,20 @@ impl Reading {
     pub fn cpu_us(&self) -> u64 {
         self.user_us + self.system_us
     }
+
+    /// Returns the CPU time of all threads except those of [`Reading::storage_ns`].
+    pub(crate) fn foreground_ns(&self) -> u64 {
+        self.threads.iter().filter(|(name, _)| !is_storage(name)).map(|(_, ns)| ns).sum()
+    }
+
+    /// Returns the CPU time of checkpoints, flushes and compactions.
+    pub(crate) fn storage_ns(&self) -> u64 {
+        self.threads.iter().filter(|(name, _)| is_storage(name)).map(|(_, ns)| ns).sum()
+    }
+}
+
+fn is_storage(thread: &str) -> bool {
+    thread.starts_with("fjall") || thread.starts_with("abide-check")
 }
 
 #[must_use]

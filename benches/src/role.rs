@@ -8,7 +8,7 @@ use std::process::{Command, ExitCode};
 
 use anyhow::Context as _;
 
-use crate::{cluster, collections, cost, growth, load, node, queues, suite, watch};
+use crate::{app, cluster, collections, cost, growth, indexes, load, node, queues, suite, watch};
 
 pub const VARIABLE: &str = "BENCH_ROLE";
 
@@ -23,6 +23,10 @@ pub enum Role {
     Queues,
     Collections,
     Watch,
+    Indexes,
+    /// The two nodes of [`indexes`].
+    PlainOrders,
+    IndexedOrders,
 }
 
 impl Role {
@@ -37,6 +41,9 @@ impl Role {
             Self::Queues => "queues",
             Self::Collections => "collections",
             Self::Watch => "watch",
+            Self::Indexes => "indexes",
+            Self::PlainOrders => "plain-orders",
+            Self::IndexedOrders => "indexed-orders",
         }
     }
 
@@ -68,11 +75,16 @@ pub fn main(own: Role) -> ExitCode {
         Role::Queues,
         Role::Collections,
         Role::Watch,
+        Role::Indexes,
+        Role::PlainOrders,
+        Role::IndexedOrders,
     ];
     let role = named.as_deref().and_then(|named| roles.into_iter().find(|role| role.word() == named));
     let result = match role.unwrap_or(own) {
         // A spawned node exits with its parent.
-        Role::Node => return node::serve(named.is_some()),
+        Role::Node => return node::serve(app::bind, named.is_some()),
+        Role::PlainOrders => return node::serve(indexes::app::bind_plain, named.is_some()),
+        Role::IndexedOrders => return node::serve(indexes::app::bind_indexed, named.is_some()),
         Role::Load => load::main(),
         Role::Suite => suite::main(),
         Role::Cluster => cluster::main(),
@@ -81,6 +93,7 @@ pub fn main(own: Role) -> ExitCode {
         Role::Queues => queues::main(),
         Role::Collections => collections::main(),
         Role::Watch => watch::main(),
+        Role::Indexes => indexes::main(),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,

@@ -1,6 +1,6 @@
 //! Measures watches on three nodes: the latency of events, and the memory of a watcher.
 
-mod watcher;
+pub(crate) mod watcher;
 
 use std::cell::RefCell;
 use std::io::Write as _;
@@ -20,14 +20,14 @@ use crate::nodes::Nodes;
 use crate::process::{self, Reading};
 use watcher::{EventTally, Watcher};
 
-const NODES: usize = 3;
+pub(crate) const NODES: usize = 3;
 const PARTITIONS: u32 = 8;
 /// Connections for writes, over all nodes.
-const WRITERS: usize = 96;
+pub(crate) const WRITERS: usize = 96;
 /// The default of `ingress.connections_max`.
 const CONNECTIONS_DEFAULT: u32 = 10_000;
 /// Idle time before a reading of memory, and the time that the last events have to arrive.
-const PAUSE: Duration = Duration::from_secs(2);
+pub(crate) const PAUSE: Duration = Duration::from_secs(2);
 
 /// Prints the rate and the latency of events, and the memory per watcher.
 #[derive(Clone, Debug, Parser)]
@@ -77,7 +77,7 @@ async fn run(args: &Args, nodes: &Nodes) -> anyhow::Result<()> {
     for number in 0..watchers {
         // The watchers of one object are spread over the nodes as well.
         let (object, copy) = (number % objects, number / objects);
-        let watcher = Watcher::open(ingress(object + copy), object).await;
+        let watcher = Watcher::open(ingress(object + copy), &format!("/Beacon/k{object}/get")).await;
         tasks.spawn_local(watcher.with_context(|| format!("opening watch {number}"))?.count(Rc::clone(&tally)));
     }
     sleep(PAUSE).await;
@@ -122,7 +122,7 @@ async fn run(args: &Args, nodes: &Nodes) -> anyhow::Result<()> {
 }
 
 /// Creates the objects in advance, so that their memory does not count for the watchers.
-async fn create_objects(ingress: SocketAddr, objects: usize) -> anyhow::Result<()> {
+pub(crate) async fn create_objects(ingress: SocketAddr, objects: usize) -> anyhow::Result<()> {
     let mut connection = Connection::open(ingress).await?;
     for object in 0..objects {
         connection.call(&format!("/Beacon/k{object}/set"), "0").await?;
@@ -131,7 +131,7 @@ async fn create_objects(ingress: SocketAddr, objects: usize) -> anyhow::Result<(
 }
 
 /// Sends each write that is due to the next of `objects`. Returns only on an error.
-async fn write(
+pub(crate) async fn write(
     mut connection: Connection,
     due: Due,
     objects: Rc<RefCell<impl Iterator<Item = usize>>>,

@@ -57,14 +57,12 @@ impl FilledNode {
         format!("/{}/large/{handler}", self.service)
     }
 
-    /// Returns the CPU time of all threads except those of [`FilledNode::storage_ns`].
     pub(super) fn foreground_ns(&self) -> u64 {
-        Reading::of(self.process.pid()).threads.iter().filter(|(name, _)| !is_storage(name)).map(|(_, ns)| ns).sum()
+        Reading::of(self.process.pid()).foreground_ns()
     }
 
-    /// Returns the CPU time of checkpoints, flushes and compactions.
     pub(super) fn storage_ns(&self) -> u64 {
-        Reading::of(self.process.pid()).threads.iter().filter(|(name, _)| is_storage(name)).map(|(_, ns)| ns).sum()
+        Reading::of(self.process.pid()).storage_ns()
     }
 
     pub(super) async fn wait_for_idle_storage(&self) -> anyhow::Result<()> {
@@ -99,8 +97,4 @@ impl FilledNode {
         ensure!(found == "true", "an entry is missing after the restart");
         Ok(process::anonymous_rss_bytes(self.process.pid()) as f64 - before as f64)
     }
-}
-
-fn is_storage(thread: &str) -> bool {
-    thread.starts_with("fjall") || thread.starts_with("abide-check")
 }

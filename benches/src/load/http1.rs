@@ -37,7 +37,16 @@ impl Connection {
 
     /// Calls a handler and returns its result. Any status but 200 is an error.
     pub(crate) async fn call(&mut self, path: &str, body: &str) -> anyhow::Result<&str> {
-        let (status, answer) = self.post(path, body).await?;
+        self.fetch("POST", path, body).await
+    }
+
+    /// Like [`Connection::call`], for a `GET`.
+    pub(crate) async fn get(&mut self, path: &str) -> anyhow::Result<&str> {
+        self.fetch("GET", path, "").await
+    }
+
+    async fn fetch(&mut self, method: &str, path: &str, body: &str) -> anyhow::Result<&str> {
+        let (status, answer) = self.ask(method, path, body).await?;
         let answer = std::str::from_utf8(answer)?;
         if status != 200 {
             bail!("{path} returned status {status}: {answer}");

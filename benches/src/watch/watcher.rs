@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use anyhow::{Context as _, ensure};
 use hdrhistogram::Histogram;
+use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
@@ -14,30 +15,29 @@ use crate::app::now_us;
 const BUFFER_BYTES: usize = 512;
 
 /// The latencies of all watchers in µs.
-pub(super) struct EventTally {
+pub(crate) struct EventTally {
     /// Events of writes that were due before this time are not counted.
-    pub(super) from_us: u64,
-    pub(super) since_due: Histogram<u64>,
-    pub(super) since_run: Histogram<u64>,
+    pub(crate) from_us: u64,
+    pub(crate) since_due: Histogram<u64>,
+    pub(crate) since_run: Histogram<u64>,
 }
 
 impl EventTally {
-    pub(super) fn new() -> anyhow::Result<Self> {
+    pub(crate) fn new() -> anyhow::Result<Self> {
         Ok(Self { from_us: u64::MAX, since_due: Histogram::new(3)?, since_run: Histogram::new(3)? })
     }
 }
 
-pub(super) struct Watcher {
+pub(crate) struct Watcher {
     stream: BufReader<TcpStream>,
     line: String,
 }
 
 impl Watcher {
     /// Returns once the first value has arrived.
-    pub(super) async fn open(ingress: SocketAddr, object: usize) -> anyhow::Result<Self> {
+    pub(crate) async fn open(ingress: SocketAddr, path: &str) -> anyhow::Result<Self> {
         let mut stream = TcpStream::connect(ingress).await.context("connecting (is `ulimit -n` high enough?)")?;
-        let request =
-            format!("GET /Beacon/k{object}/get HTTP/1.1\r\nhost: localhost\r\naccept: text/event-stream\r\n\r\n");
+        let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\naccept: text/event-stream\r\n\r\n");
         stream.write_all(request.as_bytes()).await?;
         let mut watcher = Self { stream: BufReader::with_capacity(BUFFER_BYTES, stream), line: String::new() };
         let status = watcher.next_line().await?;
@@ -47,7 +47,7 @@ impl Watcher {
     }
 
     /// Records every event in `tally`. Returns only on an error.
-    pub(super) async fn count(mut self, tally: Rc<RefCell<EventTally>>) -> anyhow::Result<()> {
+    pub(crate) async fn count(mut self, tally: Rc<RefCell<EventTally>>) -> anyhow::Result<()> {
         loop {
             let (due_us, run_us) = self.next_value().await?;
             let (now, mut tally) = (now_us(), tally.borrow_mut());
@@ -64,7 +64,7 @@ impl Watcher {
             let line = self.next_line().await?;
             ensure!(line != "0", "the ingress ended a watch");
             if let Some(data) = line.strip_prefix("data: ") {
-                return serde_json::from_str(data).with_context(|| format!("an unexpected event: {data}"));
+                return parse_times(data).with_context(|| format!("an unexpected event: {data}"));
             }
         }
     }
@@ -74,4 +74,14 @@ impl Watcher {
         ensure!(self.stream.read_line(&mut self.line).await? > 0, "the ingress closed the connection of a watch");
         Ok(self.line.trim_end())
     }
+}
+
+/// Reads a beacon's two times from the result of its handler, or from the page of a live query.
+fn parse_times(data: &str) -> Option<(u64, u64)> {
+    if data.starts_with('[') {
+        return serde_json::from_str(data).ok();
+    }
+    let page: Value = serde_json::from_str(data).ok()?;
+    let [_channel, due_us, run_us] = page["hits"][0]["values"].as_array()?.as_slice() else { return None };
+    Some((due_us.as_u64()?, run_us.as_u64()?))
 }
