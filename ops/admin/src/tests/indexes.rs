@@ -25,7 +25,7 @@ pub(super) fn registry() -> Registry {
 }
 
 async fn filled() -> TestApi {
-    let api = TestApi::new(Headless::founded(registry()).await);
+    let api = TestApi::new(Headless::with(registry()));
     for (key, owner, size) in [("a", "ada", 10), ("b", "ada", 9), ("c", "<b>", 1), ("%E2%9F%A6eu%E2%9F%A7d", "ada", 5)]
     {
         let body = json!({ "set": { "owner": owner, "size": size, "note": "é".repeat(size * 40) } });
@@ -34,7 +34,8 @@ async fn filled() -> TestApi {
     api
 }
 
-/// Returns the causes of the problems once the node no longer counts as starting.
+/// Returns the causes of the problems once the node no longer counts as starting. The engine must have no cluster,
+/// because the jump of the clock would outdate the reports of its leaders.
 async fn later_problems(api: &TestApi) -> Vec<String> {
     tokio::time::pause();
     tokio::time::advance(Duration::from_secs(31)).await;
@@ -70,7 +71,6 @@ async fn declared_index_is_listed_and_queried_but_not_dropped() {
 async fn index_below_its_feature_level_is_reported_as_waiting() {
     let api = TestApi::new(Headless::founded_at(registry(), u32::from(level::INDEXES) - 1).await);
     assert_eq!(api.get("/indexes").await["indexes"][0]["status"], "waiting");
-    assert_eq!(later_problems(&api).await, ["the index waits for its feature level, and its queries fail"]);
     let (status, refused) = api.send(Method::DELETE, "/indexes/Locker/by_owner", "").await;
     assert_eq!((status, &refused["abide_code"]), (503, &json!("AB0481")));
 }
