@@ -83,6 +83,12 @@ impl LogFormat {
         ))
     }
 
+    /// Returns whether every node can maintain indexes.
+    #[must_use]
+    pub fn has_indexes(&self) -> bool {
+        self.0.load(Ordering::Relaxed) >= level::INDEXES
+    }
+
     /// Checks that every node can run an admitted invocation.
     ///
     /// # Errors

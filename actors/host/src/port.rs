@@ -169,9 +169,19 @@ impl Refusal {
     }
 }
 
-/// Returns the code of a failure that an `authorize` function caused, or that kept it from running.
+/// Returns the code of a failure from an `authorize` function, from its preconditions, or from an index.
 fn code_of_check(failure: &Failure) -> Option<ErrorCode> {
-    let codes = [error::NOT_AUTHORIZED, error::HANDLER_PANIC, error::STATE_MISMATCH, error::BUILD_TOO_OLD];
+    let codes = [
+        error::NOT_AUTHORIZED,
+        error::HANDLER_PANIC,
+        error::STATE_MISMATCH,
+        error::BUILD_TOO_OLD,
+        error::INDEX_NOT_READY,
+        error::NOT_PERMITTED,
+        error::NOT_FOUND,
+        error::CONFLICT,
+        error::TOO_LARGE,
+    ];
     codes.into_iter().find(|code| failure.metadata.iter().any(|fact| fact.value == code.to_string()))
 }
 

@@ -3,6 +3,7 @@
 //! An index's id is the hash of its definition. Changed code therefore builds a new version beside the old one, and
 //! each build reads the version that it declares.
 
+mod cursor;
 pub mod key;
 mod query;
 mod scan;

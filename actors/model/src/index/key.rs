@@ -96,7 +96,8 @@ pub(super) fn group_len(key: &[u8]) -> usize {
 }
 
 /// Returns the offset after `count` parts from `start`, or the length of a key that has fewer.
-pub(super) fn skip_parts(key: &[u8], start: usize, count: usize) -> usize {
+#[must_use]
+pub fn skip_parts(key: &[u8], start: usize, count: usize) -> usize {
     (0..count).fold(start.min(key.len()), |offset, _| {
         key[offset..].windows(2).position(|pair| pair == [0, 0]).map_or(key.len(), |end| offset + end + 2)
     })

@@ -2,11 +2,6 @@
 
 use std::ops::Bound;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use prost::Message as _;
-use xxhash_rust::xxh3::xxh3_64;
-
 use super::key::{AFTER_ALL, skip_parts};
 use super::value::{FieldValue, quoted};
 use super::{FoundRow, IndexDefinition, IndexField, IndexScan, ScanResult, ValueKind};
@@ -141,25 +136,14 @@ impl IndexScan {
             return Err(InvalidQuery::PageSize(self.limit));
         }
         let Some(cursor) = &query.after else { return Ok(()) };
-        let cursor = URL_SAFE_NO_PAD.decode(cursor).map_err(|_| InvalidQuery::Cursor)?;
-        let position = cursor.strip_prefix(&self.cursor_mark()).ok_or(InvalidQuery::Cursor)?;
+        let position = self.position(cursor).ok_or(InvalidQuery::Cursor)?;
         // A cursor only narrows the range, so a forged one cannot reach rows outside of the authorized query.
         if self.is_descending {
-            self.to = position.min(&self.to[..]).to_vec();
+            self.to = position.min(std::mem::take(&mut self.to));
         } else {
-            self.from = [position, &[0]].concat().max(std::mem::take(&mut self.from));
+            self.from = [&*position, &[0]].concat().max(std::mem::take(&mut self.from));
         }
         Ok(())
-    }
-
-    /// Identifies the rows and their order. It omits the types of the fixed fields, so a cursor outlives a new variant.
-    fn cursor_mark(&self) -> [u8; 8] {
-        let fields = self.definition.fields[self.equal.len()..].to_vec();
-        let mut order = IndexDefinition { fields, is_counted: false, ..self.definition.clone() }.encode_to_vec();
-        order.push(self.is_descending.into());
-        order.extend(self.scope.as_bytes());
-        order.extend(self.equal.join(",").as_bytes());
-        xxh3_64(&order).to_be_bytes()
     }
 
     /// Combines the results of all partitions.
@@ -175,8 +159,7 @@ impl IndexScan {
         }
         let has_more = has_more || rows.len() > self.limit as usize;
         rows.truncate(self.limit as usize);
-        let cursor = |last: &&FoundRow| URL_SAFE_NO_PAD.encode([&self.cursor_mark(), &*last.position].concat());
-        let next = rows.last().filter(|_| has_more).map(cursor);
+        let next = rows.last().filter(|_| has_more).map(|last| self.cursor(&last.position));
         IndexAnswer::Page { hits: rows.into_iter().map(|found| self.hit(found)).collect(), next }
     }
 
@@ -212,7 +195,7 @@ fn expected(field: &IndexField) -> String {
         ValueKind::Any => "a string, a number or a boolean".to_owned(),
         ValueKind::Bool => "`true` or `false`".to_owned(),
         ValueKind::Number => "a number such as `12` or `-1.5`".to_owned(),
-        ValueKind::Text => "a string".to_owned(),
+        ValueKind::Text => "a JSON string, or a text that starts without a quote".to_owned(),
         ValueKind::Time => "a time such as `2026-03-01` or `2026-03-01T09:30:00Z`".to_owned(),
         ValueKind::Enum => {
             let names: Vec<_> =

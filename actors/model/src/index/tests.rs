@@ -132,6 +132,18 @@ fn bad_query_names_its_cause() {
     assert!(matches!(both, Err(InvalidQuery::TooManyConditions { conditions: 2, .. })));
 }
 
+#[test]
+fn cursor_after_a_new_variant_continues_at_the_same_value() {
+    let position = |field: &IndexField| [&*part(field, r#""Closed""#), b"key"].concat();
+    let cursor = plan(status(), |_| {}).unwrap().cursor(&position(&status()));
+    let mut changed = status();
+    changed.variants.insert(1, IndexVariant { spellings: vec![quoted("Held")] });
+    let continued = plan(changed.clone(), |query| query.after = Some(cursor.clone())).unwrap();
+    assert_eq!(continued.from, [&*position(&changed), &[0]].concat());
+    changed.variants.pop();
+    assert_eq!(plan(changed, |query| query.after = Some(cursor)), Err(InvalidQuery::Cursor));
+}
+
 proptest! {
     #[test]
     fn integers_sort_like_rust(left: i128, right: i128, shift in 0..127_u32) {

@@ -13,7 +13,7 @@ use crate::limits::INDEX_VALUE_BYTES_MAX;
 const NULL: u8 = 0x01;
 const FALSE: u8 = 0x02;
 const TRUE: u8 = 0x03;
-const VARIANT: u8 = 0x08;
+pub(super) const VARIANT: u8 = 0x08;
 const NEGATIVE: u8 = 0x10;
 const ZERO: u8 = 0x11;
 const POSITIVE: u8 = 0x12;

@@ -8,6 +8,7 @@
 //! | `read` | runs a scan in partitions, on local replicas or through their leaders |
 //! | `live` | reads a partition again when its rows change |
 //! | `catalog` | adds, lists and drops indexes |
+//! | `public` | lists the indexes that the ingress serves |
 
 mod access;
 mod catalog;
@@ -76,6 +77,7 @@ struct IndexesInner {
 
 impl Indexes {
     pub(super) fn new(router: RequestRouter, reader: PartitionReader, watches: Watches, registry: Registry) -> Self {
+        counter!("abide_index_rejections_total", "reason" => "invalid").increment(0);
         Self(Arc::new(IndexesInner {
             router,
             reader,
@@ -179,9 +181,10 @@ impl Indexes {
     ) -> Result<IndexDeclaration, EngineError> {
         let rows = self.usable_rows().await?.into_iter();
         let versions = rows.filter(|row| row.definition.service == service && row.definition.name == query.index);
-        let row = versions
-            .max_by_key(|row| (row.phase(), row.created_at))
-            .ok_or_else(|| unknown(&query.service, &query.index))?;
+        let row = versions.max_by_key(|row| (row.phase(), row.created_at)).ok_or_else(|| match caller {
+            QueryCaller::Trusted => unknown(&query.service, &query.index),
+            QueryCaller::Outside(_) => access::not_public(query),
+        })?;
         // Only the declaring code knows the rules of access, so the client must try another node.
         if row.origin() == IndexOrigin::Code
             && matches!(caller, QueryCaller::Outside(_))

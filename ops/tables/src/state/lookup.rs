@@ -176,8 +176,7 @@ fn under(prefix: &[u8], range: &Range<Vec<u8>>) -> Range<Vec<u8>> {
 
 /// Skips `count` parts of a row key. [`key`] describes their format.
 fn after_parts(parts: &[u8], count: usize) -> &[u8] {
-    (0..count)
-        .fold(parts, |rest, _| rest.windows(2).position(|pair| pair == [0, 0]).map_or(&[], |end| &rest[end + 2..]))
+    &parts[key::skip_parts(parts, 0, count)..]
 }
 
 fn first_key(view: &dyn RawView, range: &Range<Vec<u8>>) -> ScanResult<Option<Vec<u8>>> {

@@ -24,15 +24,18 @@ pub(super) fn check_index(
     query: &IndexQuery,
     identity: Option<&Identity>,
 ) -> Result<(), EngineError> {
-    let Some(service) = registry.get(&index.definition.service).filter(|_| index.is_public) else {
-        let text = format!("`{}` has no public index `{}`", query.service, query.index);
-        return Err(refused(404, error::NOT_FOUND, text));
-    };
+    let service =
+        registry.get(&index.definition.service).filter(|_| index.is_public).ok_or_else(|| not_public(query))?;
     let Some(identity) = identity else { return Ok(()) };
     check_identity(service.descriptor(), index, query, identity).map_err(|reason| {
         count_rejection("permission");
         refused(403, error::NOT_PERMITTED, reason.0)
     })
+}
+
+/// A private and an unknown index get the same error, so outside callers cannot probe for names.
+pub(super) fn not_public(query: &IndexQuery) -> EngineError {
+    refused(404, error::NOT_FOUND, format!("`{}` has no public index `{}`", query.service, query.index))
 }
 
 fn check_identity(

@@ -211,6 +211,7 @@ async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<No
     service.open(engine.clone());
     tasks.spawn(announce(engine.clone(), node, info, seeds, *partitions));
     tasks.spawn(controller::run(engine.clone(), peers, Stop::default()));
+    tasks.spawn(engine.indexes().clone().declare(Stop::default()));
     let (blocks, blocked) = watch::channel(Instant::now());
     // The machine's clock may have been set while the process was joining.
     clocks.set_ahead(world.machines.borrow()[place].ahead_ms);

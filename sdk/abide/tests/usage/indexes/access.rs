@@ -80,7 +80,7 @@ async fn cursor_of_a_stranger_reveals_no_other_object(world: World) {
     let ada = world.client_as("ada", &[]);
     let cursor = world.client_as("adam", &[]).find(Invoice::mine().eq("adam").limit(1)).await.unwrap().next;
     assert_rejected(ada.find(Invoice::mine().eq("adam").after(cursor.clone())).await, 403);
-    assert_eq!(keys_of(ada.find(Invoice::mine().eq("ada").after(cursor)).await.unwrap()), ["a3"]);
+    assert_rejected(ada.find(Invoice::mine().eq("ada").after(cursor)).await, 400);
     let of_all = world.client().find(Invoice::mine().limit(3)).await.unwrap().next;
     assert_rejected(ada.find(Invoice::mine().eq("ada").after(of_all)).await, 400);
 }
