@@ -59,7 +59,7 @@ enum FeedSource {
         known: Option<String>,
     },
     Query {
-        query: LiveQuery,
+        query: Box<LiveQuery>,
         known: Option<String>,
     },
     Stream {
@@ -174,7 +174,7 @@ impl Subscriber {
         query_token::refuse(routed.head)?;
         match kind {
             SubscriptionKind::Watch { argument, known } if argument.is_empty() => {
-                Ok(FeedSource::Query { query: self.state.subscribe_to_index(routed, path).await?, known })
+                Ok(FeedSource::Query { query: Box::new(self.state.subscribe_to_index(routed, path).await?), known })
             }
             SubscriptionKind::Watch { .. } => Err(invalid("an index takes no `argument`; add its query to the path")),
             SubscriptionKind::Stream(_) => Err(invalid("an index is no log; use `watch` instead of `stream`")),
