@@ -3,7 +3,7 @@
 # and micromamba unless Helm, Compose, mdBook and lychee are installed.
 set -euo pipefail
 
-packages=(prometheus curl iproute2 iptables chromium chromium-driver buildah jq procps shellcheck systemd)
+packages=(prometheus curl iproute2 iptables chromium chromium-driver buildah jq procps shellcheck systemd postgresql pgbouncer)
 
 # Debian 12 packages none of Helm, Compose 2, mdBook and lychee.
 tools=$(cd "$(dirname "$0")/../.." && pwd)/target/tools
@@ -32,7 +32,7 @@ if [ "${#missing[@]}" -eq 0 ]; then
     exit 0
 fi
 
-# The package would start a server on port 9090. A policy that forbids it, for the time of the installation only.
+# Some packages would start a server. A policy that forbids it, for the time of the installation only.
 policy=/usr/sbin/policy-rc.d
 if [ ! -e "$policy" ]; then
     printf '#!/bin/sh\nexit 101\n' | as_root tee "$policy" >/dev/null
@@ -44,5 +44,7 @@ as_root apt-get update
 as_root env DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends "${missing[@]}"
 # Nor at the next boot.
 if command -v systemctl >/dev/null; then
-    as_root systemctl disable prometheus || true
+    for package in "${missing[@]}"; do
+        case $package in prometheus | postgresql | pgbouncer) as_root systemctl disable "$package" || true ;; esac
+    done
 fi

@@ -1,0 +1,1 @@
+//! Copies the objects of a service into Postgres tables.
