@@ -22,7 +22,7 @@ mod upload;
 pub use abide_api::input::environment;
 #[cfg(feature = "testing")]
 pub use abide_engine::{check::check_registry, testing};
-pub use abide_engine::{config, engine, request, schedule};
+pub use abide_engine::{config, engine, request, schedule, sink};
 pub use abide_host::print_panics_once;
 pub use abide_host::trace::{LOG_SPAN_TARGET, LogIds};
 pub use node::{Node, StartError};

@@ -26,6 +26,7 @@ use abide_engine::health::{Health, Phase};
 use abide_engine::membership::join::JoinError;
 use abide_engine::request::EngineError;
 use abide_engine::shutdown::Stop;
+use abide_engine::sink::Projection;
 use abide_host::Host;
 use abide_model::error::NODE_REMOVED;
 #[cfg(feature = "otlp")]
@@ -183,6 +184,8 @@ pub struct Node {
     runtimes: Runtimes,
     /// A separate runtime, so that snapshots never delay requests.
     _archive_runtime: Option<BackgroundRuntime>,
+    /// A separate runtime, so that the encoding of rows never delays requests.
+    projection_runtime: Option<BackgroundRuntime>,
     peers: Peers,
     host: Host,
     driver: DriverHandle,
@@ -208,6 +211,20 @@ impl Node {
             return Err(Removed.into());
         }
         Ok(node)
+    }
+
+    /// Runs `projections` until the node stops. Call it at most once.
+    ///
+    /// # Errors
+    /// [`StartError`] if their thread does not start.
+    pub fn project(&mut self, projections: Vec<Projection>) -> Result<(), StartError> {
+        if projections.is_empty() {
+            return Ok(());
+        }
+        let runtime = runtimes::background("abide-project", "the runtime of the projections", 1)?;
+        let runtime = self.projection_runtime.insert(runtime).handle();
+        self.tasks.push(runtime.spawn(self.engine.projections().run(projections, self.stop.clone())));
+        Ok(())
     }
 
     #[must_use]

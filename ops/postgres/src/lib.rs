@@ -1,1 +1,29 @@
 //! Copies the objects of a service into Postgres tables.
+//!
+//! The engine reads the feeds and retries. This crate implements its [`Sink`](abide_engine::sink::Sink).
+//!
+//! | module | duty |
+//! |---|---|
+//! | `declaration` | the projections of a node, checked at its start |
+//! | `connection` | connection strings, TLS and the pool |
+//! | `fields`, `layout`, `view` | the tables and views that a type needs |
+//! | `catalog` | their creation, and the owner of each projection |
+//! | `sink`, `batch`, `json` | positions and rows |
+//!
+//! No statement has a name and no setting outlasts its transaction, so a pooler may change the session between
+//! transactions.
+
+mod batch;
+mod catalog;
+mod connection;
+mod declaration;
+mod error;
+mod fields;
+mod json;
+mod layout;
+mod quote;
+mod sink;
+mod view;
+
+pub use declaration::{Postgres, PostgresProjections};
+pub use error::InvalidProjection;

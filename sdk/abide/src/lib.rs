@@ -159,7 +159,9 @@
 //! | `https` | TLS for that transport. |
 //! | `axum` | The conversion of [`CallError`] and [`Terminal`] into axum responses. |
 //! | `jiff`, `chrono` | The dates and times of these crates as indexed fields. |
+//! | `sqlx` | `Flow::transact`: a step that commits exactly once in a Postgres transaction. |
 //! | `s3` | Snapshots to S3 and compatible stores. Snapshots to a folder need no feature. |
+//! | `postgres` | Objects as Postgres tables: `ServerBuilder::project`. |
 //! | `otlp` | The export of traces to an OpenTelemetry collector. |
 //! | `sql` | SQL over invocations and state. DataFusion adds several minutes to the first build. |
 //!
@@ -180,8 +182,8 @@ pub use abide_sdk::{
     Exhausted, Flow, HandlerError, Handlers, Header, InvocationHandle, Join, JoinAll, KeptHandlers, Keyed, Limit, Log,
     LogPage, LogWriter, Map, NoError, Object, Operation, OrDomain, OrTerminal, Priority, Promise, Race, Read, Registry,
     RegistryBuilder, RetryPolicy, SelectAll, Sent, Service, Slept, State, StateError, Step, StepError, StoredOrder,
-    Terminal, Timeout, Transport, TransportError, Turn, UnknownTarget, Workflow, client, decode_fields, encode_fields,
-    handlers, object, prelude, service, workflow,
+    Terminal, Timeout, TransactionError, Transport, TransportError, Turn, UnknownTarget, Workflow, client,
+    decode_fields, encode_fields, handlers, object, prelude, service, workflow,
 };
 pub use abide_sdk::{Hit, HitCount, HitPage, IndexRequest, IndexValue, KeyPage, TypedQuery};
 
@@ -196,6 +198,8 @@ mod supervisor;
 #[cfg(feature = "testing")]
 #[cfg_attr(docsrs, doc(cfg(feature = "testing")))]
 pub mod testing;
+#[cfg(all(feature = "server", not(feature = "postgres")))]
+mod without_postgres;
 
 #[cfg(feature = "server")]
 #[cfg_attr(docsrs, doc(cfg(feature = "server")))]
@@ -205,6 +209,12 @@ pub use abide_node::request::EngineError;
 pub use abide_node::schedule::{
     CatchUp, Overlap, Schedule, ScheduleChange, ScheduleDetails, ScheduleSettings, ScheduleState, When,
 };
+#[cfg(feature = "postgres")]
+#[cfg_attr(docsrs, doc(cfg(feature = "postgres")))]
+pub use abide_postgres::Postgres;
+#[cfg(feature = "sqlx")]
+#[cfg_attr(docsrs, doc(cfg(feature = "sqlx")))]
+pub use abide_sdk::PostgresStep;
 #[cfg(feature = "server")]
 #[cfg_attr(docsrs, doc(cfg(feature = "server")))]
 pub use schedules::Schedules;

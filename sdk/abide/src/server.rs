@@ -12,12 +12,16 @@ use abide_node::config::{Parsed, usage};
 use abide_node::ingress::{Router, RouterFactory};
 use abide_node::node::{EXIT_REMOVED, removal_message, start_failure_message};
 use abide_node::schedule::Schedule;
+#[cfg(feature = "postgres")]
+use abide_postgres::PostgresProjections;
 use abide_sdk::service::Executable;
 use abide_sdk::{Client, Handlers, KeptHandlers, Keyed, Registry, RegistryBuilder, Service};
 
 use crate::logging::{self, Console, Logging};
 use crate::schedules::Schedules;
 use crate::supervisor::Supervisor;
+#[cfg(not(feature = "postgres"))]
+use crate::without_postgres::PostgresProjections;
 
 pub use abide_node::StartError;
 pub use abide_node::config::Config;
@@ -38,6 +42,7 @@ impl Server {
         ServerBuilder {
             registry: Registry::builder(),
             schedules: Vec::new(),
+            projections: PostgresProjections::default(),
             config: Config::default(),
             router: None,
             hint: None,
@@ -49,6 +54,7 @@ impl Server {
 pub struct ServerBuilder {
     registry: RegistryBuilder,
     schedules: Vec<Schedule>,
+    projections: PostgresProjections,
     config: Config,
     router: Option<RouterFactory>,
     hint: Option<Hint>,
@@ -102,6 +108,18 @@ impl ServerBuilder {
     pub fn schedule(mut self, schedule: Schedule) -> Self {
         self.schedules.retain(|known| known.name != schedule.name);
         self.schedules.push(schedule);
+        self
+    }
+
+    /// Keeps a copy of the objects of `T` in Postgres. For `Account`, the view `abide.account` has the key and a column
+    /// per field. Each `Map` and `Log` gets its own view.
+    ///
+    /// The copy follows the commits, and handlers never wait for it. `T` must also be bound, and every node needs the
+    /// same projections. A test world ignores them.
+    #[cfg(feature = "postgres")]
+    #[must_use]
+    pub fn project<T: Keyed>(mut self, database: crate::Postgres) -> Self {
+        self.projections.add(T::NAME, database);
         self
     }
 
@@ -161,9 +179,9 @@ impl ServerBuilder {
     /// # Errors
     /// [`StartError`].
     pub async fn start(self) -> Result<Running, StartError> {
-        let Self { registry, schedules, config, router, .. } = self;
+        let Self { registry, schedules, projections, config, router, .. } = self;
         // Opening databases blocks.
-        blocking(move || Running::start(&config, &registry.build(), schedules, router)).await
+        blocking(move || Running::start(&config, &registry.build(), schedules, projections, router)).await
     }
 
     /// Runs the node as the program's `main`. The settings come from flags, the environment and a file; `--help` lists
@@ -225,17 +243,18 @@ impl ServerBuilder {
             }
         };
         abide_node::print_panics_once();
-        let running = match Running::start(config, &self.registry.build(), self.schedules, self.router) {
-            Ok(running) => running,
-            Err(StartError::Removed(_)) => {
-                console.error(removal_message(&config.data));
-                return ExitCode::from(EXIT_REMOVED);
-            }
-            Err(error) => {
-                console.error(start_failure_message(&error));
-                return ExitCode::FAILURE;
-            }
-        };
+        let running =
+            match Running::start(config, &self.registry.build(), self.schedules, self.projections, self.router) {
+                Ok(running) => running,
+                Err(StartError::Removed(_)) => {
+                    console.error(removal_message(&config.data));
+                    return ExitCode::from(EXIT_REMOVED);
+                }
+                Err(error) => {
+                    console.error(start_failure_message(&error));
+                    return ExitCode::FAILURE;
+                }
+            };
         let (levels, mut level) = tokio::sync::watch::channel(None);
         running.0.on_log_level(move |level| drop(levels.send_replace(level.map(str::to_owned))));
         supervisor.report_ready();
@@ -293,6 +312,7 @@ impl Running {
         config: &Config,
         registry: &Registry,
         schedules: Vec<Schedule>,
+        projections: PostgresProjections,
         router: Option<RouterFactory>,
     ) -> Result<Self, StartError> {
         if let Some(conflict) = registry.conflict() {
@@ -300,7 +320,14 @@ impl Running {
         }
         #[cfg(feature = "sql")]
         abide_tables::install();
-        let node = Node::start(config, registry, router, crate::VERSION)?;
+        let projections = projections
+            .build(config.postgres(), registry)
+            .map_err(|error| StartError::System { what: "the node", source: std::io::Error::other(error) })?;
+        let mut node = Node::start(config, registry, router, crate::VERSION)?;
+        if let Err(error) = node.project(projections) {
+            node.stop();
+            return Err(error);
+        }
         for schedule in schedules {
             let name = schedule.name.clone();
             if let Err(source) = node.runtime().block_on(node.engine().schedules().declare_at_start(schedule)) {

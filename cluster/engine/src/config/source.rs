@@ -30,8 +30,13 @@ const SHORT: [(&str, &str); 6] = [
 ];
 
 /// Settings whose values are never printed.
-const SECRETS: &[&str] =
-    &["snapshot.secret_access_key", "snapshot.session_token", "tracing.headers", "auth.jwt.client_secret"];
+const SECRETS: &[&str] = &[
+    "snapshot.secret_access_key",
+    "snapshot.session_token",
+    "tracing.headers",
+    "auth.jwt.client_secret",
+    "postgres.url",
+];
 
 pub(super) fn parse(
     args: impl Iterator<Item = OsString>,

@@ -409,6 +409,7 @@ fn serve(
         tasks,
         runtimes,
         _archive_runtime: archive_runtime,
+        projection_runtime: None,
         peers,
         host,
         driver,

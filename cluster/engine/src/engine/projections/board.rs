@@ -1,0 +1,232 @@
+//! The progress of projections. It lives in the memory of each leader, so it is known while the sink is down.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use abide_api::{ProjectionList, ProjectionStatus, ProjectionSummary, Time};
+use abide_model::id::{Millis, NodeId, PartitionId};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use metrics::{Counter, Gauge, counter, gauge};
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Notify, Semaphore};
+use tokio::time::Instant;
+
+use super::copier::BATCH_INTERVAL;
+use crate::clock;
+use crate::cluster::wire::{PeerRequest, PeerResponse};
+use crate::engine::route::RequestRouter;
+use crate::sink::Sink;
+
+/// Batches of one projection that a node holds in memory.
+const BATCHES_MAX: usize = 4;
+/// Characters of an error that are kept.
+const ERROR_CHARS_MAX: usize = 1_000;
+/// Time that another node may take for its reports.
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A projection on this node.
+pub(super) struct LocalProjection {
+    pub(super) service: String,
+    pub(super) sink: Arc<dyn Sink>,
+    pub(super) slots: Semaphore,
+    /// Wakes the copiers after a reset on this node.
+    pub(super) resets: Notify,
+    partitions: Mutex<BTreeMap<PartitionId, CopierProgress>>,
+    last_error: Mutex<Option<TimedError>>,
+    lag: Gauge,
+    attended: Gauge,
+    changes: Counter,
+    errors: Counter,
+}
+
+struct CopierProgress {
+    status: ProjectionStatus,
+    /// The sink has all changes from before this time. At first, it is the start of the leadership.
+    caught_up_at: Instant,
+    copied: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct TimedError {
+    at_ms: u64,
+    text: String,
+}
+
+/// A projection on one node. Nodes exchange it as JSON.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct ProjectionReport {
+    service: String,
+    sink: String,
+    partitions: BTreeMap<u32, ProjectionStatus>,
+    lag_ms: u64,
+    copied: u64,
+    last_error: Option<TimedError>,
+}
+
+impl LocalProjection {
+    pub(super) fn new(service: String, sink: Arc<dyn Sink>) -> Self {
+        // The sink increments it.
+        counter!("abide_projection_replaced_values_total", "service" => service.clone()).increment(0);
+        Self {
+            sink,
+            slots: Semaphore::new(BATCHES_MAX),
+            resets: Notify::new(),
+            partitions: Mutex::default(),
+            last_error: Mutex::default(),
+            lag: gauge!("abide_projection_lag_seconds", "service" => service.clone()),
+            attended: gauge!("abide_projection_partitions", "service" => service.clone()),
+            changes: counter!("abide_projection_changes_total", "service" => service.clone()),
+            errors: counter!("abide_projection_errors_total", "service" => service.clone()),
+            service,
+        }
+    }
+
+    fn progress(&self, partition: PartitionId) -> MappedMutexGuard<'_, CopierProgress> {
+        let begun = || CopierProgress { status: ProjectionStatus::Copying, caught_up_at: Instant::now(), copied: 0 };
+        MutexGuard::map(self.partitions.lock(), |partitions| partitions.entry(partition).or_insert_with(begun))
+    }
+
+    pub(super) fn set_status(&self, partition: PartitionId, status: ProjectionStatus) {
+        self.progress(partition).status = status;
+    }
+
+    pub(super) fn note_caught_up(&self, partition: PartitionId, at: Instant) {
+        self.progress(partition).caught_up_at = at;
+    }
+
+    pub(super) fn note_copied(&self, partition: PartitionId, changes: u64) {
+        self.progress(partition).copied += changes;
+        self.changes.increment(changes);
+    }
+
+    pub(super) fn note_error(&self, partition: PartitionId, status: ProjectionStatus, text: String) {
+        let text: String = text.chars().take(ERROR_CHARS_MAX).collect();
+        // An outage fails every try of every partition, and needs only one line.
+        if self.partitions.lock().values().all(|progress| progress.status != status) {
+            tracing::warn!(service = self.service, error = text, "cannot update a projection");
+        }
+        *self.last_error.lock() = Some(TimedError { at_ms: clock::now().0, text });
+        self.set_status(partition, status);
+        self.errors.increment(1);
+    }
+
+    pub(super) fn leave(&self, partition: PartitionId) {
+        self.partitions.lock().remove(&partition);
+    }
+
+    pub(super) fn update_gauges(&self) {
+        self.lag.set(self.longest_lag());
+        self.attended.set(self.partitions.lock().len() as f64);
+    }
+
+    /// The regular pause between two batches does not count, so an idle projection has no lag.
+    fn longest_lag(&self) -> Duration {
+        let longest = self.partitions.lock().values().map(|progress| progress.caught_up_at.elapsed()).max();
+        longest.unwrap_or_default().saturating_sub(BATCH_INTERVAL)
+    }
+
+    fn report(&self) -> ProjectionReport {
+        let lag_ms = Millis::of(self.longest_lag());
+        let partitions = self.partitions.lock();
+        ProjectionReport {
+            service: self.service.clone(),
+            sink: self.sink.describe(),
+            partitions: partitions.iter().map(|(partition, progress)| (partition.0, progress.status)).collect(),
+            lag_ms,
+            copied: partitions.values().map(|progress| progress.copied).sum(),
+            last_error: self.last_error.lock().clone(),
+        }
+    }
+}
+
+/// Finds the running projections, on this node and on the others. Clones share it.
+#[derive(Clone)]
+pub(in crate::engine) struct ProjectionBoard {
+    router: RequestRouter,
+    local: Arc<Mutex<BTreeMap<String, Weak<LocalProjection>>>>,
+}
+
+impl ProjectionBoard {
+    pub(in crate::engine) fn new(router: RequestRouter) -> Self {
+        Self { router, local: Arc::default() }
+    }
+
+    pub(super) fn register(&self, projections: &[Arc<LocalProjection>]) {
+        self.local.lock().extend(projections.iter().map(|it| (it.service.clone(), Arc::downgrade(it))));
+    }
+
+    pub(super) fn local(&self, service: &str) -> Option<Arc<LocalProjection>> {
+        self.local.lock().get(service)?.upgrade()
+    }
+
+    /// Returns a node that projects the service, and prefers this one.
+    pub(in crate::engine) async fn node_with(&self, service: &str) -> Option<NodeId> {
+        if self.local(service).is_some() {
+            return Some(self.router.cluster().node());
+        }
+        let mut others = self.reports_of_others().await.into_iter();
+        others.find_map(|(node, reports)| reports.iter().any(|report| report.service == service).then_some(node))
+    }
+
+    pub(super) async fn list(&self) -> ProjectionList {
+        let mut by_service = BTreeMap::<_, Vec<_>>::new();
+        for report in self.reports_of_others().await.into_values().flatten().chain(self.own_reports()) {
+            by_service.entry(report.service.clone()).or_default().push(report);
+        }
+        let summarize = |(service, reports): (_, Vec<_>)| summary(service, &reports, self.router.partitions());
+        ProjectionList { projections: by_service.into_iter().map(summarize).collect() }
+    }
+
+    pub(super) fn encoded_reports(&self) -> Bytes {
+        serde_json::to_vec(&self.own_reports()).expect("a report has only text and numbers").into()
+    }
+
+    fn own_reports(&self) -> Vec<ProjectionReport> {
+        self.local.lock().values().filter_map(Weak::upgrade).map(|projection| projection.report()).collect()
+    }
+
+    async fn reports_of_others(&self) -> BTreeMap<NodeId, Vec<ProjectionReport>> {
+        if !self.router.host().format().has_feeds() {
+            return BTreeMap::new();
+        }
+        let cluster = self.router.cluster();
+        let mut nodes: Vec<_> = cluster.wanted().nodes.keys().copied().collect();
+        nodes.retain(|node| *node != cluster.node() && cluster.is_alive(*node));
+        let requests: Vec<_> = nodes.iter().map(|node| self.reports_of(*node)).collect();
+        nodes.into_iter().zip(join_all(requests).await).collect()
+    }
+
+    /// A silent node has no reports, so its partitions count as unattended.
+    async fn reports_of(&self, node: NodeId) -> Vec<ProjectionReport> {
+        match self.router.request(node, PeerRequest::Projections(true), PEER_TIMEOUT).await {
+            Ok(PeerResponse::Projections(json)) => serde_json::from_slice(&json).unwrap_or_default(),
+            _ => Vec::new(),
+        }
+    }
+}
+
+fn summary(service: String, reports: &[ProjectionReport], partitions: u32) -> ProjectionSummary {
+    let status_of = |partition| {
+        let reported = reports.iter().filter_map(|report| report.partitions.get(&partition).copied());
+        reported.max().unwrap_or(ProjectionStatus::Unattended)
+    };
+    let statuses = (0..partitions).map(status_of);
+    // Nodes with different settings would each fill a part of their destination, so operators must see all of them.
+    let sinks: BTreeSet<_> = reports.iter().map(|report| report.sink.as_str()).collect();
+    let last_error = reports.iter().filter_map(|report| report.last_error.as_ref()).max();
+    ProjectionSummary {
+        service,
+        sink: Vec::from_iter(sinks).join(", "),
+        status: statuses.clone().max().unwrap_or_default(),
+        lag_ms: reports.iter().map(|report| report.lag_ms).max().unwrap_or_default(),
+        partitions,
+        current_partitions: statuses.map(|status| u32::from(status == ProjectionStatus::Current)).sum(),
+        copied: reports.iter().map(|report| report.copied).sum(),
+        last_error: last_error.map(|error| error.text.clone()),
+        last_error_at: last_error.map(|error| Time(Millis(error.at_ms))),
+    }
+}

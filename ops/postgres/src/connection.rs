@@ -1,0 +1,89 @@
+//! The connections of a node to one database.
+
+mod endpoint;
+mod parameters;
+mod tls;
+
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::task::AbortHandle;
+use tokio_postgres::Client;
+
+pub(crate) use self::endpoint::PostgresEndpoint;
+pub(crate) use self::parameters::ConnectionStringError;
+pub(crate) use self::tls::CertificateFileError;
+use crate::error::PostgresError;
+
+const CONNECTIONS_MAX: usize = 4;
+
+/// The conditions on positions rely on `READ COMMITTED`. The idle timeout frees the locks of a frozen node. The
+/// statement timeout replaces that of the role, because a sweep reads a whole table.
+const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '10s'; \
+                     SET LOCAL idle_in_transaction_session_timeout = '30s'; SET LOCAL statement_timeout = '9min'";
+
+pub(crate) struct PostgresPool {
+    pub(crate) endpoint: PostgresEndpoint,
+    permits: Semaphore,
+    idle: Mutex<Vec<PostgresSession>>,
+}
+
+struct PostgresSession {
+    client: Client,
+    /// The task that owns the socket.
+    task: AbortHandle,
+}
+
+/// Dropping it closes its connection, which rolls the transaction back.
+pub(crate) struct PooledTransaction<'a> {
+    pool: &'a PostgresPool,
+    session: PostgresSession,
+    _permit: SemaphorePermit<'a>,
+}
+
+impl PostgresPool {
+    pub(crate) fn new(endpoint: PostgresEndpoint) -> Self {
+        Self { endpoint, permits: Semaphore::new(CONNECTIONS_MAX), idle: Mutex::default() }
+    }
+
+    pub(crate) async fn begin(&self) -> Result<PooledTransaction<'_>, PostgresError> {
+        let permit = self.permits.acquire().await.expect("the semaphore is never closed");
+        let session = match self.take_idle() {
+            Some(session) => session,
+            None => self.connect().await?,
+        };
+        session.client.batch_execute(BEGIN).await?;
+        Ok(PooledTransaction { pool: self, session, _permit: permit })
+    }
+
+    fn take_idle(&self) -> Option<PostgresSession> {
+        let mut idle = self.idle.lock();
+        idle.retain(|session| !session.client.is_closed());
+        idle.pop()
+    }
+
+    async fn connect(&self) -> Result<PostgresSession, PostgresError> {
+        let connecting = self.endpoint.config.connect(self.endpoint.tls.connector()?);
+        // The driver's own timeout covers neither TLS nor the login.
+        let connected = tokio::time::timeout(self.endpoint.login_timeout(), connecting).await;
+        let (client, socket) = connected.map_err(|_| PostgresError::ConnectTimeout)??;
+        Ok(PostgresSession { client, task: tokio::spawn(socket).abort_handle() })
+    }
+}
+
+impl PooledTransaction<'_> {
+    pub(crate) fn client(&self) -> &Client {
+        &self.session.client
+    }
+
+    pub(crate) async fn commit(self) -> Result<(), PostgresError> {
+        self.client().batch_execute("COMMIT").await?;
+        self.pool.idle.lock().push(self.session);
+        Ok(())
+    }
+}
+
+impl Drop for PostgresSession {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}

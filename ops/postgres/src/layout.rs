@@ -1,0 +1,84 @@
+//! The tables and views of one projection.
+
+use std::collections::BTreeSet;
+
+use abide_sdk::service::Executable;
+
+use crate::error::ProjectionMistake;
+use crate::fields::fields_of;
+use crate::quote::SqlName;
+use crate::view::{TypedView, ViewSources, avoid};
+
+/// The ends of the tables' names.
+const OBJECTS_SUFFIX: &str = "state";
+const ENTRIES_SUFFIX: &str = "state_entries";
+
+pub(crate) struct ProjectionLayout {
+    /// The stored name, which survives a rename of the type.
+    pub(crate) service: String,
+    /// Identifies the tables in `projections` and `positions`.
+    pub(crate) name: String,
+    pub(crate) schema: SqlName,
+    pub(crate) objects: SqlName,
+    pub(crate) entries: SqlName,
+    /// A deployment has none, because its fields are unknown.
+    pub(crate) views: Vec<TypedView>,
+}
+
+impl ProjectionLayout {
+    pub(crate) fn new(
+        schema: &str,
+        service: &str,
+        chosen_name: Option<&str>,
+        code: Option<&dyn Executable>,
+    ) -> Result<Self, ProjectionMistake> {
+        let name = chosen_name.map_or_else(|| snake_case(service), str::to_owned);
+        let mut layout = Self {
+            service: service.to_owned(),
+            schema: SqlName::new(schema),
+            objects: SqlName::new(&format!("{name}_{OBJECTS_SUFFIX}")),
+            entries: SqlName::new(&format!("{name}_{ENTRIES_SUFFIX}")),
+            name,
+            views: Vec::new(),
+        };
+        let Some(code) = code else { return Ok(layout) };
+
+        let mut prefixes = BTreeSet::from([layout.name.clone()]);
+        if chosen_name.is_none() {
+            prefixes.extend(code.descriptor().names().map(snake_case));
+        }
+        let fields = fields_of(code);
+        let sources = ViewSources::new(&layout.qualify(&layout.objects), layout.qualify(&layout.entries), &fields);
+        for prefix in prefixes {
+            layout.views.push(sources.object_view(SqlName::new(&prefix), &fields)?);
+            for field in &fields {
+                let suffix = avoid(&field.name, &[OBJECTS_SUFFIX, ENTRIES_SUFFIX]);
+                layout.views.extend(sources.entry_view(SqlName::new(&format!("{prefix}_{suffix}")), field));
+            }
+        }
+        Ok(layout)
+    }
+
+    pub(crate) fn relations(&self) -> impl Iterator<Item = &SqlName> {
+        [&self.objects, &self.entries].into_iter().chain(self.views.iter().map(|view| &view.name))
+    }
+
+    pub(crate) fn qualify(&self, relation: &SqlName) -> String {
+        format!("{}.{relation}", self.schema)
+    }
+}
+
+/// Converts `HTTPSession` to `http_session`, so that queries need no quotes.
+fn snake_case(name: &str) -> String {
+    let letters: Vec<char> = name.chars().collect();
+    let mut converted = String::new();
+    for (at, letter) in letters.iter().enumerate() {
+        let previous = letters[..at].last().filter(|previous| previous.is_alphanumeric());
+        let precedes_lowercase = letters.get(at + 1).is_some_and(|next| next.is_lowercase());
+        if letter.is_uppercase() && previous.is_some_and(|previous| !previous.is_uppercase() || precedes_lowercase) {
+            converted.push('_');
+        }
+        converted.extend(letter.to_lowercase());
+    }
+    converted
+}

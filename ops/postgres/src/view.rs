@@ -1,0 +1,166 @@
+//! The queries of the views. The tables hold only JSON, so new code never rewrites them.
+
+use abide_sdk::__private::MOVES;
+
+use crate::error::ProjectionMistake;
+use crate::fields::{FieldContent, PostgresType, ProjectedField};
+use crate::quote::{SqlName, literal};
+
+const KEY_COLUMN: &str = "key";
+
+#[derive(Clone)]
+struct ViewColumn {
+    name: SqlName,
+    kind: PostgresType,
+    expression: String,
+}
+
+impl ViewColumn {
+    fn key() -> Self {
+        Self { name: SqlName::new(KEY_COLUMN), kind: PostgresType::Text, expression: "o.key".to_owned() }
+    }
+
+    fn from_json(name: &str, kind: PostgresType, json: &str) -> Self {
+        Self { name: SqlName::new(name), kind, expression: kind.convert(json) }
+    }
+}
+
+/// A column of a view that exists in the database.
+pub(crate) struct ExistingColumn {
+    pub(crate) name: SqlName,
+    pub(crate) kind: Option<PostgresType>,
+}
+
+pub(crate) struct TypedView {
+    pub(crate) name: SqlName,
+    columns: Vec<ViewColumn>,
+    from: String,
+    /// Whether a column that this code lacks is a field of another build.
+    has_field_columns: bool,
+}
+
+pub(crate) struct ViewQuery {
+    pub(crate) text: String,
+    /// Whether the existing columns keep their places and types, as `CREATE OR REPLACE VIEW` demands.
+    pub(crate) only_appends: bool,
+}
+
+impl TypedView {
+    /// Keeps the columns of other builds, so that reports survive a deploy and a rollback.
+    pub(crate) fn query(&self, existing: &[ExistingColumn]) -> ViewQuery {
+        let mut columns = Vec::new();
+        let mut only_appends = true;
+        for old in existing {
+            let own = self.columns.iter().find(|column| column.name == old.name).cloned();
+            let column = own.or_else(|| self.column_of_other_build(old));
+            only_appends &= column.as_ref().is_some_and(|column| Some(column.kind) == old.kind);
+            columns.extend(column);
+        }
+        columns.extend(self.columns.iter().filter(|new| existing.iter().all(|old| old.name != new.name)).cloned());
+        let list: Vec<_> = columns.iter().map(|column| format!("{} AS {}", column.expression, column.name)).collect();
+        ViewQuery { text: format!("SELECT {} FROM {}", list.join(", "), self.from), only_appends }
+    }
+
+    fn column_of_other_build(&self, old: &ExistingColumn) -> Option<ViewColumn> {
+        let name = old.name.unquoted();
+        let json = format!("COALESCE(o.state -> {}, o.state -> {})", literal(name), moved_name(name));
+        old.kind.filter(|_| self.has_field_columns).map(|kind| ViewColumn::from_json(name, kind, &json))
+    }
+}
+
+/// The tables, as the views read them.
+pub(crate) struct ViewSources {
+    /// Has the alias `o`. Its column `others` holds the fields that this code does not know.
+    objects: String,
+    entries: String,
+}
+
+impl ViewSources {
+    pub(crate) fn new(objects: &str, entries: String, fields: &[ProjectedField]) -> Self {
+        let known = fields.iter().map(|field| literal(&field.name)).collect::<Vec<_>>().join(", ");
+        let objects = format!("(SELECT digest, key, state, state - ARRAY[{known}]::text[] AS others FROM {objects}) o");
+        Self { objects, entries }
+    }
+
+    pub(crate) fn object_view(&self, name: SqlName, fields: &[ProjectedField]) -> Result<TypedView, ProjectionMistake> {
+        let mut columns = vec![ViewColumn::key()];
+        for field in fields {
+            let FieldContent::Plain(kind) = field.content else { continue };
+            let column = ViewColumn::from_json(&avoid(&field.name, &[KEY_COLUMN]), kind, &field_json(field));
+            if columns.iter().any(|earlier| earlier.name == column.name) {
+                return Err(ProjectionMistake::ColumnCollision(column.name.unquoted().to_owned()));
+            }
+            columns.push(column);
+        }
+        Ok(TypedView { name, columns, from: self.objects.clone(), has_field_columns: true })
+    }
+
+    /// Returns `None` unless `field` is a map or log. The view includes the entries that a former `Vec` or `BTreeMap`
+    /// still holds in the field itself.
+    pub(crate) fn entry_view(&self, name: SqlName, field: &ProjectedField) -> Option<TypedView> {
+        let json = field_json(field);
+        let (key, value, inline) = match field.content {
+            FieldContent::Plain(_) => return None,
+            FieldContent::Map { key, value } => {
+                (ViewColumn::from_json("entry_key", key, "o.entry_key"), value, inline_map(&json, key))
+            }
+            FieldContent::Log { value } => {
+                (ViewColumn::from_json("entry_index", PostgresType::Bigint, "o.entry_key"), value, inline_log(&json))
+            }
+        };
+        let Self { objects, entries } = self;
+        let from = format!(
+            "(SELECT o.key, e.entry_key, e.value FROM {objects} \
+             JOIN {entries} e ON e.digest = o.digest AND e.collection = {json} ->> '$collection' \
+             UNION ALL SELECT o.key, i.* FROM {objects}, LATERAL ({inline}) i) o"
+        );
+        let columns = vec![ViewColumn::key(), key, ViewColumn::from_json("value", value, "o.value")];
+        Some(TypedView { name, columns, from, has_field_columns: false })
+    }
+}
+
+/// Appends `:1` to a reserved name, as the node's own SQL tables do.
+pub(crate) fn avoid(name: &str, reserved: &[&str]) -> String {
+    if reserved.contains(&name) { format!("{name}:1") } else { name.to_owned() }
+}
+
+/// Finds a field as a handler does: under its name, an alias, or the name that a later build gave it.
+fn field_json(field: &ProjectedField) -> String {
+    let default = field.default.as_deref().map(|json| format!("{}::jsonb", literal(json)));
+    let stored = |name: &str| match default.as_ref().filter(|_| !field.aliases.is_empty()) {
+        // A build that knew only one of the names may have written the default under it.
+        Some(default) => format!("NULLIF(o.state -> {}, {default})", literal(name)),
+        None => format!("o.state -> {}", literal(name)),
+    };
+    let mut places = vec![stored(&field.name)];
+    places.extend(field.aliases.iter().copied().map(stored));
+    places.push(format!("o.others -> {}", moved_name(&field.name)));
+    places.extend(default);
+    format!("COALESCE({})", places.join(", "))
+}
+
+fn moved_name(name: &str) -> String {
+    format!("(o.state -> {} ->> {})", literal(MOVES), literal(name))
+}
+
+/// Selects the keys and values of a plain map, or of the rest beside a collection's id.
+fn inline_map(json: &str, key: PostgresType) -> String {
+    let key = match key {
+        PostgresType::Text | PostgresType::Jsonb => "to_jsonb(m.key)",
+        // A plain map writes numbers and booleans as strings.
+        _ => "CASE WHEN m.key ~ '^(true|false|0|-?[1-9][0-9]*)$' THEN m.key::jsonb END",
+    };
+    format!(
+        "SELECT {key}, m.value FROM jsonb_each(CASE WHEN {json} ? '$collection' THEN {json} -> 'rest' \
+         WHEN jsonb_typeof({json}) = 'object' THEN {json} END) m"
+    )
+}
+
+/// Selects the indices and values of a plain list, or of a rest, which maps the first index of each run to its list.
+fn inline_log(json: &str) -> String {
+    format!(
+        "SELECT to_jsonb(run.key::numeric + l.place - 1), l.value \
+         FROM jsonb_each(CASE WHEN jsonb_typeof({json}) = 'array' THEN jsonb_build_object('0', {json}) \
+         ELSE {json} -> 'rest' END) run, jsonb_array_elements(run.value) WITH ORDINALITY l (value, place)"
+    )
+}
