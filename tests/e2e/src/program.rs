@@ -196,6 +196,8 @@ impl Program {
             .env("ABIDE_ADMIN", "127.0.0.1:0")
             .env("ABIDE_PEER", "127.0.0.1:0")
             .env(LEDGER, self.ledger())
+            // A sample would write to the developer's own database.
+            .env_remove("DATABASE_URL")
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::null())
             .stdout(Stdio::piped())

@@ -1,5 +1,6 @@
 //! The desk sample in real browsers, on three nodes that require tokens.
 
+mod finance;
 mod routes;
 mod tab;
 mod types;
@@ -48,7 +49,7 @@ async fn assert_watches_share_one_connection(agent: &Tab, node: &Http, earlier_t
         let name = format!("Customer {number}");
         let customer = User::sign_in(node, &name, "customer").await;
         let path = |handler: &str| format!("/Customer/{}/{handler}", customer.subject);
-        let profile = json!({ "name": name, "email": "customer@example.org" });
+        let profile = json!({ "name": name, "email": format!("customer{number}@example.org") });
         customer.sign(node.json(&path("register"), profile)).ok::<()>().await;
         let ticket = json!({ "subject": format!("Question {number}"), "text": "Hello" });
         customer.sign(node.json(&path("open"), ticket)).ok::<String>().await

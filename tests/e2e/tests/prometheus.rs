@@ -203,7 +203,9 @@ async fn metrics_match_their_documentation() {
 async fn counters_are_exported_before_first_event() {
     let program = Program::new(app("actors"));
     let place = format!("file://{}", program.path("snapshots").display());
-    let program = program.env("ABIDE_SNAPSHOT__TO", place);
+    // A projection has its counters before it connects, so the socket need not exist.
+    let database = format!("host={} user=abide", program.path("no-socket").display());
+    let program = program.env("ABIDE_SNAPSHOT__TO", place).env("E2E_PROJECTION", database);
     let process = program.start();
     add_quota(&process).await;
     let page = process.admin.get("/metrics").expect().await.text();

@@ -4,6 +4,7 @@ mod callers;
 mod calls;
 mod credentials;
 mod indexes;
+mod projections;
 mod registration;
 mod scopes;
 mod sizes;

@@ -3,11 +3,14 @@
 //! The name under which the executable is started selects the application. [`e2e::program::link`] provides these names.
 
 mod actors;
+mod billing;
 mod build_1;
 mod build_2;
 mod large;
 mod life;
 mod live;
+mod players;
+mod projected;
 mod register;
 mod trouble;
 mod vault;
@@ -20,21 +23,26 @@ fn main() -> ExitCode {
     match path.file_name().unwrap_or_default().to_string_lossy().as_ref() {
         "actors" => actors::serve(),
         "bank" => abide::Server::builder().bind::<samples::bank::Account>().serve(),
+        "billing" => billing::serve(),
         "build-1" => build_1::serve(),
         "build-2" => build_2::serve(),
+        "cards" => projected::serve_cards(),
         "chat" => samples::chat::program::serve(),
         "desk" => samples::desk::serve(),
         "large" => large::serve(),
         "life" => life::serve(),
         "live" => live::serve(),
+        "players" => players::serve(),
         "register" => register::serve(),
         "register-next" => {
             // Simulates a future build.
             abide_model::codec::become_next();
             register::serve()
         }
+        "tallies" => projected::serve_tallies(),
         "trouble" => trouble::serve(),
         "vault" => vault::serve(),
+        "vouchers" => projected::serve_vouchers(),
         other => {
             eprintln!("there is no application `{other}`; start this program through a link named after one");
             ExitCode::FAILURE

@@ -1,0 +1,9 @@
+//! Projections and transaction steps with a real Postgres.
+
+mod cards;
+mod commands;
+mod connections;
+mod kills;
+mod recovery;
+mod transact;
+mod views;

@@ -1,0 +1,58 @@
+//! Connection strings, TLS, and the errors of a wrong setup.
+
+use e2e::postgres::{PASSWORD, TestPostgres};
+
+use super::cards::{program, wait_for_status};
+
+/// Starts a node, and checks the status of its projection. No response or log may contain the password.
+async fn assert_status(connection: &str, schema: &str, status: &str, cause: &str) {
+    let program = program(connection).env("ABIDE_POSTGRES__SCHEMA", schema).env("RUST_LOG", "debug");
+    let node = program.start();
+    let mut texts = vec![wait_for_status(&node, status, cause).await.to_string(), node.said()];
+    for path in ["/now", "/metrics"] {
+        texts.push(node.admin.get(path).expect().await.text());
+    }
+    assert!(texts.iter().all(|text| !text.contains(PASSWORD)), "{texts:?}");
+}
+
+#[tokio::test]
+async fn connection_strings_of_each_form_connect_or_name_the_cause() {
+    let Some(postgres) = TestPostgres::start().await else { return };
+    let setup = format!(
+        r"CREATE ROLE odd LOGIN SUPERUSER PASSWORD '{PASSWORD}@/?#% ''\é'; CREATE ROLE guest LOGIN PASSWORD '{PASSWORD}';
+          CREATE SCHEMA granted AUTHORIZATION guest; CREATE SCHEMA taken; CREATE TABLE taken.gift_card AS SELECT 1"
+    );
+    postgres.rows(&setup).await;
+    let url = postgres.url();
+    let address = postgres.address;
+    let path = |name: &str| postgres.path(name).display().to_string();
+    let login = format!(r"port = {} dbname=postgres user=odd password='{PASSWORD}@/?#% \'\\é'", address.port());
+    // The address is given, so the name is only compared with the certificate.
+    let misnamed = format!("{login} host=localhost hostaddr={} sslrootcert={}", address.ip(), path("ca.pem"));
+
+    // Channel binding fails without TLS, so it shows that a connection is encrypted.
+    let accepted = [
+        format!("postgresql://odd:{PASSWORD}%40%2F%3F%23%25%20'%5C%C3%A9@{address}/postgres?sslmode=disable"),
+        format!("{url}?sslmode=require&channel_binding=require&pgbouncer=true"),
+        format!("{url}?sslmode=verify-full&sslrootcert={}", path("ca.pem")),
+        format!("{misnamed} sslmode=verify-ca"),
+        format!("host={} {login}", path("")),
+    ];
+    for (number, connection) in accepted.iter().enumerate() {
+        assert_status(connection, &format!("Case \"{number}\""), "current", "").await;
+    }
+    let guest = url.replace("tester", "guest");
+    assert_status(&guest, "granted", "current", "").await;
+
+    for (connection, cause) in [
+        (url.replace('@', "x@"), "password authentication failed for user \"tester\""),
+        (guest, "permission denied for database"),
+        (format!("{url}?sslmode=require&sslrootcert={}", path("other-ca.pem")), "invalid peer certificate"),
+        (format!("{url}?sslmode=verify-full"), "UnknownIssuer"),
+        (format!("{misnamed} sslmode=verify-full"), "not valid for name"),
+    ] {
+        assert_status(&connection, "abide", "failing", cause).await;
+    }
+    assert_status(&url, "taken", "failing", r#""taken"."gift_card" already exists"#).await;
+    assert_eq!(postgres.rows("TABLE taken.gift_card").await, ["1"]);
+}
