@@ -18,6 +18,9 @@ x-settings: &settings
   ABIDE_PEER__ADDR: 0.0.0.0:5122
   ABIDE_PEER__ALLOW_PLAIN_REMOTE: "true"
   ABIDE_CLUSTER__JOIN: node1:5122,node2:5122,node3:5122
+  # The nodes connect only if PROJECTED names a service.
+  ABIDE_POSTGRES__SERVICES: ${PROJECTED:-[]}
+  ABIDE_POSTGRES__URL: postgres://abide:abide@postgres/abide
 
 services:
   node1:
@@ -41,6 +44,14 @@ services:
       ABIDE_PEER__ADVERTISE: node3:5122
     ports: ["127.0.0.1:8083:8080", "127.0.0.1:9073:9070"]
     volumes: ["node3:/data"]
+  postgres:
+    image: postgres:15
+    profiles: [postgres]
+    ports: ["127.0.0.1:5432:5432"]
+    environment:
+      POSTGRES_USER: abide
+      POSTGRES_PASSWORD: abide
+    volumes: ["postgres:/var/lib/postgresql/data"]
   prometheus:
     image: prom/prometheus:v3.5.0
     ports: ["127.0.0.1:9090:9090"]
@@ -70,4 +81,5 @@ volumes:
   node1:
   node2:
   node3:
+  postgres:
   prometheus:

@@ -46,7 +46,9 @@ pub fn serve() -> ExitCode {
     // The check before a deploy starts no node, and refuses settings.
     let is_check = std::env::args_os().any(|flag| flag.to_string_lossy().starts_with("--check"));
     let settings = if is_check { Vec::new() } else { sign_in::flags() };
-    server()
+    // `desk/finance.sql` joins the two types.
+    let server = crate::reports::project::<Customer>(server());
+    crate::reports::project::<Ticket>(server)
         .hint(|node| {
             let url = node.ingress_url();
             format!("\nOpen {url} in two tabs, and sign in as a customer and as an agent.\nThe sign-in is a demo: it asks for no password.")

@@ -7,6 +7,7 @@ pub mod checkout;
 pub mod desk;
 pub mod greeter;
 pub mod reminders;
+pub mod reports;
 pub mod signup;
 pub mod tour;
 pub mod trouble;

@@ -9,6 +9,9 @@ mod errors;
 mod indexes;
 mod options;
 mod ownership;
+#[cfg(feature = "postgres")]
+mod postgres;
 mod schedules;
 mod state;
 mod testing;
+mod transactions;

@@ -79,6 +79,8 @@ impl Terminal {
     fn start_node(&mut self, sample: &str, flags: &str) {
         let (_, program) = PROGRAMS.into_iter().find(|(name, _)| *name == sample).unwrap();
         let mut command = Command::new(program);
+        // A sample would write to the developer's own database.
+        command.env_remove("DATABASE_URL");
         command.args(flags.split(' ')).current_dir(&self.folder);
         command.envs(["ABIDE_INGRESS", "ABIDE_ADMIN", "ABIDE_PEER", "CHAT_PAGE"].map(|name| (name, "127.0.0.1:0")));
         let node = self.node.insert(Job::start(command, self.folder.path().join("node.out")));

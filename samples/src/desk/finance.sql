@@ -1,0 +1,9 @@
+-- Refunds by customer, in cents.
+SELECT c.profile ->> 'name' AS customer,
+       count(*) AS tickets,
+       coalesce(sum((t.refund -> 'cents')::numeric) FILTER (WHERE t.refund ->> 'status' = 'requested'), 0) AS requested,
+       c.refunded_cents AS refunded
+FROM abide.customer c
+JOIN abide.ticket t ON t.customer = c.key
+GROUP BY c.key, c.profile, c.refunded_cents
+ORDER BY refunded DESC, customer;
