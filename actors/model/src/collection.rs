@@ -133,6 +133,12 @@ impl CollectionHead {
         self.first.saturating_add(self.len)
     }
 
+    /// Returns whether the encoded key lies before the oldest entry of a log.
+    #[must_use]
+    pub fn has_trimmed(&self, key: &[u8]) -> bool {
+        self.is_log && *key < index_key(self.first)[..]
+    }
+
     /// Returns whether a migration has changed some keys of a map, but has not reached its end.
     #[must_use]
     pub fn is_rekeying(&self) -> bool {

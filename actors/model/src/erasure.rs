@@ -202,7 +202,7 @@ pub struct ErasureOrder {
     pub audited: Vec<Bytes>,
 }
 
-/// The part of the data that an erasure is removing. The numbers are persisted, and the phases run in their order.
+/// The part of the data that an erasure is removing. The numbers are persisted, and the phases run in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub enum ErasurePhase {
@@ -213,6 +213,8 @@ pub enum ErasurePhase {
     Promises = 4,
     Objects = 5,
     Entries = 6,
+    /// Only for a service with a feed.
+    Feed = 11,
     /// All data is gone, and the invocations that arrived meanwhile start.
     Release = 7,
 }

@@ -1,7 +1,8 @@
-//! Deletions, erasures and indexes among arbitrary commands.
+//! Deletions, erasures, indexes and feeds among arbitrary commands.
 
 use abide_model::command::{Body, Command, Target};
 use abide_model::erasure::{Erasure, ErasureId, ErasureOrder, KeySelection, Removal};
+use abide_model::feed::FeedOrder;
 use abide_model::id::PartitionId;
 use abide_model::index::{IndexDefinition, IndexField, IndexOrder, IndexOrigin, ValueKind};
 use abide_model::protocol::Code;
@@ -31,8 +32,13 @@ fn erase(number: usize, keys: KeySelection) -> Body {
 /// Adds an index, whose rows [`World::apply`] then compares with the objects.
 fn index(service: &str) -> Body {
     let fields = ["a", "b"].map(|name| IndexField { default: "0".into(), ..IndexField::new(name, ValueKind::Any) });
-    let definition =
-        IndexDefinition { service: service.into(), name: "x".into(), fields: fields.into(), is_counted: true };
+    let definition = IndexDefinition {
+        service: service.into(),
+        name: "x".into(),
+        fields: fields.into(),
+        is_counted: true,
+        is_unique: false,
+    };
     Body::Index(Box::new(IndexOrder::adding(definition, IndexOrigin::Code)))
 }
 
@@ -87,6 +93,8 @@ proptest! {
             match choice {
                 3..6 => apply(&mut world, index("S")),
                 6..9 => apply(&mut world, index("W")),
+                9..12 => apply(&mut world, Body::Feed(FeedOrder { service: "S".into(), drops: false })),
+                12..15 => apply(&mut world, Body::Feed(FeedOrder { service: "W".into(), drops: choice == 14 })),
                 _ => {}
             }
             let mut body = aim(&world, body);

@@ -16,6 +16,7 @@ use prost::Message;
 use super::key::KeyWriter;
 use super::{FieldsPlace, ObjectRow, States, Table};
 use crate::codec::CodecError;
+use crate::collection::{CollectionHead, CollectionId};
 use crate::command::StateVersion;
 use crate::id::ObjectId;
 use crate::raw::{RawView, ReadError, RowKey};
@@ -60,6 +61,11 @@ impl ObjectRow {
         let here = FieldsHere::decode(bytes.clone())
             .map_err(|error| CodecError::Malformed { what: "the state of an object", reason: error.to_string() })?;
         Ok(Some(here.fields.into_iter().map(|field| (field.name, field.value)).collect()))
+    }
+
+    #[must_use]
+    pub fn collection_head(&self, id: CollectionId) -> Option<CollectionHead> {
+        self.collections.iter().find(|collection| collection.id == id).map(|collection| collection.head)
     }
 
     /// Returns whether the object never had state, or was removed since.

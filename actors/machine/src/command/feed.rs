@@ -1,0 +1,14 @@
+//! Creates or drops a feed. See [`crate::rule::feed`].
+
+use abide_model::effect::Effect;
+use abide_model::feed::FeedOrder;
+use abide_model::view::{ReadError, View};
+
+use crate::rule;
+use crate::txn::Txn;
+
+pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, order: FeedOrder) -> Result<(), ReadError> {
+    let answer = rule::feed::carry_out(txn, order)?;
+    txn.emit(Effect::Answered { request, answer });
+    Ok(())
+}
