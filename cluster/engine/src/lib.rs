@@ -27,6 +27,7 @@ pub mod random;
 pub mod request;
 pub mod schedule;
 pub mod shutdown;
+pub mod sink;
 #[cfg(feature = "testing")]
 pub mod testing;
 pub mod transport;

@@ -8,7 +8,8 @@ use abide_host::Refusal;
 use abide_inspect as inspect;
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::table::{Completions, Invocations, Table};
-use abide_model::view::{RawView, ReadError};
+use abide_model::view::{RawView, ReadError, View as _};
+use abide_storage::TableSnapshot;
 use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -55,11 +56,20 @@ impl PartitionReader {
             let view = RemoteView { reader: self.clone(), partition, runtime: Handle::current() };
             return Ok(PartitionTables { view: Box::new(view), is_local: false });
         }
+        Ok(PartitionTables { view: Box::new(self.local_tables(partition, tags, freshness).await?), is_local: true })
+    }
+
+    pub(super) async fn local_tables(
+        &self,
+        partition: PartitionId,
+        tags: &'static [u8],
+        freshness: Freshness,
+    ) -> Result<TableSnapshot, Refusal> {
         let (responder, receiver) = oneshot::channel();
         self.router.driver().query(Query::Tables { partition, tags, freshness, responder })?;
         // A timeout means that no quorum confirmed the read.
         let snapshot = timeout(READ_TIMEOUT, receiver).await.map_err(|_| Refusal::NotLeader)?;
-        Ok(PartitionTables { view: Box::new(snapshot.unwrap_or(Err(Refusal::ShuttingDown))?), is_local: true })
+        snapshot.unwrap_or(Err(Refusal::ShuttingDown))
     }
 
     /// Reads a partition's tables from the local replica, or else through its leader.
@@ -132,6 +142,23 @@ impl PartitionReader {
         }
     }
 
+    /// Reads all values of a small table at the partition's leader, and retries after a failover.
+    pub(super) async fn leader_table<T: Table + 'static>(
+        &self,
+        partition: PartitionId,
+    ) -> Result<Vec<T::Value>, Refusal> {
+        let read = self.router.route_read(partition, |route| {
+            let reader = self.clone();
+            Box::pin(async move {
+                match route {
+                    Route::There(_) => reader.remote_table::<T>(partition).await,
+                    _ => reader.read_local(partition, all_values::<T>).await,
+                }
+            })
+        });
+        read.await
+    }
+
     /// Reads all values of a small table from the partition's leader on another node. It blocks no thread.
     pub(super) async fn remote_table<T: Table>(&self, partition: PartitionId) -> Result<Vec<T::Value>, Refusal> {
         let (first, end) = T::whole();
@@ -181,6 +208,16 @@ impl PartitionReader {
             self.router.partitions()
         )))
     }
+}
+
+fn all_values<T: Table>(view: &dyn RawView) -> Result<Vec<T::Value>, ReadError> {
+    let (from, to) = T::whole();
+    let mut values = Vec::new();
+    view.scan_bytes::<T>(&from, &to, &mut |_, value| {
+        values.push(value);
+        ControlFlow::Continue(())
+    })?;
+    Ok(values)
 }
 
 /// Reads the tables of a partition without a local replica through other nodes. Reads block the thread and do not share

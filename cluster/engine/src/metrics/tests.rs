@@ -49,9 +49,15 @@ fn inventory_lists_metrics_of_host_and_peer_crates() {
 fn handles_and_inventory_agree() {
     let handle = recorder();
     // Starting an engine registers its metrics.
-    Headless::default().stop().unwrap();
+    let node = Headless::default();
+    let sink = std::sync::Arc::new(crate::sink::memory::MemorySink::default());
+    let projection = crate::sink::Projection { service: "Counter".into(), sink };
+    drop(node.engine.projections().run(vec![projection], crate::shutdown::Stop::default()));
+    node.stop().unwrap();
     set_version("0.1.0 (abc1234)");
     set_deadlocks(1);
+    set_overdue_turns(1);
+    set_duplicates(1);
     started("replay", Duration::from_millis(120));
     let view = crate::cluster::Cluster::new(abide_model::id::NodeId(1));
     view.set_certificate_expiry("admin", abide_model::id::Millis(1_000));

@@ -1,0 +1,150 @@
+//! Copies feeds into sinks. The leader of each partition copies its share.
+//!
+//! | module | duty |
+//! |---|---|
+//! | `copier` | the task of one partition: reads, writes and retries |
+//! | `batch` | turns a slice of a feed into a batch with its position |
+//! | `board` | the progress of this node's tasks, and the reports of all nodes |
+
+mod batch;
+mod board;
+mod copier;
+#[cfg(test)]
+#[cfg(feature = "testing")]
+mod tests;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use abide_api::ProjectionList;
+use abide_host::Refusal;
+use abide_model::error;
+use abide_model::id::PartitionId;
+use abide_model::protocol::Failure;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use tokio::time::{sleep, timeout};
+
+use self::board::LocalProjection;
+pub(super) use self::board::ProjectionBoard;
+use self::copier::PartitionCopier;
+use super::feeds::Feeds;
+use super::route::RequestRouter;
+use crate::cluster::Route;
+use crate::cluster::wire::{PeerRequest, PeerResponse};
+use crate::request::EngineError;
+use crate::shutdown::Stop;
+use crate::sink::{Projection, SinkError};
+
+/// Time between two updates of the gauges, and the longest time between two checks of a leadership.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// Time that a sink may take for a reset.
+const RESET_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The projections of a cluster. Clones share them.
+#[derive(Clone)]
+pub struct Projections {
+    router: RequestRouter,
+    feeds: Feeds,
+    board: ProjectionBoard,
+}
+
+impl Projections {
+    pub(super) fn new(router: RequestRouter, feeds: Feeds, board: ProjectionBoard) -> Self {
+        Self { router, feeds, board }
+    }
+
+    /// Registers the projections of this node. The future creates their feeds, and copies them until `stop`.
+    pub fn run(&self, projections: Vec<Projection>, stop: Stop) -> impl Future<Output = ()> + Send + use<> {
+        let local = |it: Projection| Arc::new(LocalProjection::new(self.feeds.stored_name(&it.service), it.sink));
+        let projections: Vec<_> = projections.into_iter().map(local).collect();
+        self.board.register(&projections);
+        let runs: Vec<_> = projections.into_iter().map(|projection| self.clone().run_one(projection)).collect();
+        async move {
+            tokio::select! {
+                biased;
+                () = stop.requested() => {}
+                _ = join_all(runs) => {}
+            }
+        }
+    }
+
+    async fn run_one(self, projection: Arc<LocalProjection>) {
+        let attend = |partition| self.attend(&projection, partition);
+        let tasks: Vec<_> = self.feeds.partitions().into_iter().map(attend).collect();
+        // The lag must also grow while the tasks wait for the sink.
+        let measure = async {
+            loop {
+                projection.update_gauges();
+                sleep(REFRESH_INTERVAL).await;
+            }
+        };
+        tokio::join!(biased; join_all(tasks), measure);
+    }
+
+    /// Copies a partition whenever this node leads it. The sink's position fences a leader that notices too late.
+    async fn attend(&self, projection: &LocalProjection, partition: PartitionId) {
+        loop {
+            self.await_route(partition, |route| matches!(route, Route::Here)).await;
+            tokio::select! {
+                biased;
+                () = self.await_route(partition, |route| !matches!(route, Route::Here)) => {}
+                () = PartitionCopier::new(self, projection, partition).run() => {}
+            }
+            projection.leave(partition);
+        }
+    }
+
+    async fn await_route(&self, partition: PartitionId, is_awaited: fn(Route) -> bool) {
+        let cluster = self.router.cluster();
+        let mut changes = cluster.changes();
+        while !is_awaited(cluster.route(partition)) {
+            // The view does not announce that it has forgotten a leader.
+            let _ = timeout(REFRESH_INTERVAL, changes.changed()).await;
+        }
+    }
+
+    /// Returns the projections of all nodes that answer.
+    pub async fn list(&self) -> ProjectionList {
+        self.board.list().await
+    }
+
+    /// Makes this cluster the owner of a projection's sink, and starts a new pass.
+    ///
+    /// # Errors
+    /// [`Refusal::Invalid`] has the status 404 if no running node has the projection, and 503 if the sink fails.
+    pub async fn reset(&self, service: &str) -> Result<(), EngineError> {
+        let service = self.feeds.stored_name(service);
+        let node = self.board.node_with(&service).await.ok_or_else(|| unknown(&service))?;
+        if node == self.router.cluster().node() {
+            return Ok(self.serve_reset(service).await?);
+        }
+        match self.router.request(node, PeerRequest::ResetProjection(service), 2 * RESET_TIMEOUT).await? {
+            PeerResponse::ProjectionReset(_) => Ok(()),
+            _ => Err(Refusal::OutcomeUnknown.into()),
+        }
+    }
+
+    pub(super) async fn serve_reset(&self, service: String) -> Result<(), Refusal> {
+        let projection = self.board.local(&service).ok_or_else(|| unknown(&service))?;
+        let origin = self.feeds.origin()?;
+        within(RESET_TIMEOUT, projection.sink.reset(&origin)).await.map_err(|cause| {
+            Refusal::Invalid(Failure::coded(503, error::FEED_UNAVAILABLE, format!("the reset failed: {cause}")))
+        })?;
+        projection.resets.notify_waiters();
+        Ok(())
+    }
+
+    pub(super) fn serve_reports(&self) -> Bytes {
+        self.board.encoded_reports()
+    }
+}
+
+async fn within<T>(limit: Duration, call: impl Future<Output = Result<T, SinkError>>) -> Result<T, SinkError> {
+    let silence = |_| SinkError::Failed(format!("the destination did not respond within {} s", limit.as_secs()));
+    timeout(limit, call).await.map_err(silence)?
+}
+
+fn unknown(service: &str) -> Refusal {
+    Refusal::Invalid(Failure::coded(404, error::NOT_FOUND, format!("no running node projects `{service}`")))
+}

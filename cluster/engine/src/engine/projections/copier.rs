@@ -1,0 +1,207 @@
+//! Copies one partition of a feed into a sink, for the length of a leadership.
+//!
+//! Each batch is read after its previous position, and commits only if the sink still has that position. A deposed
+//! leader or a late write therefore cannot replace a row with an older state.
+
+use std::time::Duration;
+
+use abide_api::ProjectionStatus;
+use abide_host::Refusal;
+use abide_model::feed::{FeedPosition, FeedScan, FeedScanEnd, FeedSlice};
+use abide_model::id::PartitionId;
+use abide_model::limits::FEED_PAGE_CHANGES_MAX;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::batch::{self, PassPosition};
+use super::board::LocalProjection;
+use super::{Projections, within};
+use crate::request::EngineError;
+use crate::sink::{BatchOutcome, SinkBatch, SinkError};
+
+/// Time for which changes collect once the copier has caught up. It is also the first pause after an error.
+pub(super) const BATCH_INTERVAL: Duration = Duration::from_millis(100);
+/// The longest pause after an error.
+const RETRY_MAX: Duration = Duration::from_secs(5);
+/// Time after which an idle copier reads the position again, because the sink may have been reset or lost commits.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Time that a call of the sink may take. One batch can remove millions of rows.
+const CALL_TIMEOUT: Duration = Duration::from_secs(600);
+
+#[derive(Debug, thiserror::Error)]
+enum CopyError {
+    #[error(transparent)]
+    Sink(#[from] SinkError),
+    #[error("the position in the destination is malformed, or ahead of this cluster's data")]
+    UnknownPosition,
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+}
+
+impl From<Refusal> for CopyError {
+    fn from(refusal: Refusal) -> Self {
+        Self::Engine(refusal.into())
+    }
+}
+
+enum NextBatch {
+    AtOnce,
+    AfterInterval,
+    AfterChange,
+}
+
+/// The sink's position, as of the last call.
+struct KnownPosition {
+    text: Option<String>,
+    confirmed_at: Instant,
+}
+
+impl KnownPosition {
+    fn confirmed(text: Option<String>) -> Self {
+        Self { text, confirmed_at: Instant::now() }
+    }
+
+    fn is_recent(&self) -> bool {
+        self.confirmed_at.elapsed() < RECHECK_INTERVAL
+    }
+}
+
+pub(super) struct PartitionCopier<'a> {
+    node: &'a Projections,
+    projection: &'a LocalProjection,
+    partition: PartitionId,
+    /// `None` after an error or a conflict.
+    known: Option<KnownPosition>,
+    /// A position that was ahead of the feed. It stays invalid when later changes overtake it.
+    refused: Option<String>,
+}
+
+impl<'a> PartitionCopier<'a> {
+    pub(super) fn new(node: &'a Projections, projection: &'a LocalProjection, partition: PartitionId) -> Self {
+        Self { node, projection, partition, known: None, refused: None }
+    }
+
+    pub(super) async fn run(mut self) {
+        let projection = self.projection;
+        projection.set_status(self.partition, ProjectionStatus::Copying);
+        let mut pause = BATCH_INTERVAL;
+        loop {
+            let reset = projection.resets.notified();
+            let applied = self.applied();
+            match self.copy_batch().await {
+                Ok(NextBatch::AtOnce) => {}
+                Ok(NextBatch::AfterInterval) => sleep(BATCH_INTERVAL).await,
+                Ok(NextBatch::AfterChange) => tokio::select! {
+                    biased;
+                    () = reset => self.known = None,
+                    () = self.await_change(applied) => {}
+                },
+                Err(error) => {
+                    self.report(&error, pause);
+                    let _ = timeout(pause, reset).await;
+                    pause = (pause * 2).min(RETRY_MAX);
+                    continue;
+                }
+            }
+            pause = BATCH_INTERVAL;
+        }
+    }
+
+    fn applied(&self) -> u64 {
+        self.node.router.cluster().applied(self.partition)
+    }
+
+    /// Waits for an entry after `applied`, or until the position needs a check. It sends no request meanwhile.
+    async fn await_change(&self, applied: u64) {
+        loop {
+            sleep(BATCH_INTERVAL).await;
+            if self.applied() != applied || !self.known.as_ref().is_some_and(KnownPosition::is_recent) {
+                return;
+            }
+            self.projection.note_caught_up(self.partition, Instant::now());
+        }
+    }
+
+    fn report(&self, error: &CopyError, pause: Duration) {
+        match error {
+            // The first tries often precede the founding of the cluster or the end of an election.
+            CopyError::Engine(_) if pause < RETRY_MAX => {}
+            CopyError::Engine(_) | CopyError::Sink(SinkError::Failed(_)) => {
+                self.projection.note_error(self.partition, ProjectionStatus::Failing, error.to_string());
+            }
+            CopyError::UnknownPosition | CopyError::Sink(SinkError::Foreign { .. }) => {
+                let text = format!("{error}: run `abide projections reset` to overwrite it");
+                self.projection.note_error(self.partition, ProjectionStatus::Stopped, text);
+            }
+        }
+    }
+
+    async fn copy_batch(&mut self) -> Result<NextBatch, CopyError> {
+        let Self { node, projection, partition, .. } = *self;
+        let _slot = projection.slots.acquire().await;
+        let origin = node.feeds.origin()?;
+        let mut known = match self.known.take().filter(KnownPosition::is_recent) {
+            Some(known) => known,
+            None => KnownPosition::confirmed(within(CALL_TIMEOUT, projection.sink.position(&origin, partition)).await?),
+        };
+        let read_at = Instant::now();
+        let (position, slice) = self.read(known.text.as_deref()).await?;
+        let end = slice.end();
+        let has_swept = position.has_swept || end == FeedScanEnd::CaughtUp;
+        let sweeps = has_swept && !position.has_swept;
+        if sweeps || slice.next != position.in_feed() {
+            let FeedPosition { number, pass_start } = slice.next;
+            let next = PassPosition { number, pass_start, has_swept, ..position };
+            let mut batch = SinkBatch {
+                origin,
+                partition: partition.0,
+                previous: known.text,
+                next: serde_json::to_string(&next).expect("numbers and booleans are JSON"),
+                pass: position.pass,
+                sweep: sweeps.then(|| batch::hash_range(partition, node.router.partitions())),
+                ..SinkBatch::default()
+            };
+            let changes = slice.items.len();
+            batch::fill(&mut batch, slice.items)?;
+            if within(CALL_TIMEOUT, projection.sink.write(&batch)).await? == BatchOutcome::Conflict {
+                return Ok(NextBatch::AfterInterval);
+            }
+            projection.note_copied(partition, changes as u64);
+            known = KnownPosition::confirmed(Some(batch.next));
+        }
+        self.known = Some(known);
+        projection.set_status(partition, if has_swept { ProjectionStatus::Current } else { ProjectionStatus::Copying });
+        Ok(match end {
+            FeedScanEnd::CaughtUp => {
+                projection.note_caught_up(partition, read_at);
+                NextBatch::AfterChange
+            }
+            FeedScanEnd::Full => NextBatch::AtOnce,
+            _ => NextBatch::AfterInterval,
+        })
+    }
+
+    /// Returns the next changes, and the position that they follow. Creates the feed or starts a pass if necessary.
+    async fn read(&mut self, stored: Option<&str>) -> Result<(PassPosition, FeedSlice), CopyError> {
+        let mut position = match stored {
+            None => PassPosition::new_pass(),
+            Some(_) if stored == self.refused.as_deref() => return Err(CopyError::UnknownPosition),
+            Some(text) => serde_json::from_str(text).map_err(|_| CopyError::UnknownPosition)?,
+        };
+        let service = &self.projection.service;
+        loop {
+            let limit = FEED_PAGE_CHANGES_MAX as u64;
+            let scan =
+                FeedScan { partition: self.partition.0, service: service.clone(), after: position.in_feed(), limit };
+            let slice = self.node.feeds.scan_here(scan).await?;
+            match slice.end() {
+                FeedScanEnd::Missing => self.node.feeds.create_in(service, vec![self.partition]).await?,
+                FeedScanEnd::Expired => position = PassPosition::new_pass(),
+                FeedScanEnd::Ahead => {
+                    self.refused = stored.map(str::to_owned);
+                    return Err(CopyError::UnknownPosition);
+                }
+                FeedScanEnd::Full | FeedScanEnd::Building | FeedScanEnd::CaughtUp => return Ok((position, slice)),
+            }
+        }
+    }
+}
