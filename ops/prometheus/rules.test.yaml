@@ -314,6 +314,34 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'abide_prepared_turns_overdue{job="abide", instance="a"}', values: 0x9 1x80}
+      - {series: 'abide_prepared_turns_overdue{job="abide", instance="b"}', values: 0x9 2x80}
+    alert_rule_test:
+      - {alertname: AbideTurnPrepared, eval_time: 11m, exp_alerts: []}
+      - alertname: AbideTurnPrepared
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide}
+            exp_annotations:
+              summary: "Turns hold their keys and wait for their commit. Turns: 3."
+              runbook: ops/manual/src/operate/alerts.md#abideturnprepared
+
+  - interval: 1m
+    input_series:
+      - {series: 'abide_unique_duplicates{job="abide", instance="a"}', values: 0x9 1x80}
+      - {series: 'abide_unique_duplicates{job="abide", instance="b"}', values: 0x9 2x80}
+    alert_rule_test:
+      - {alertname: AbideUniqueDuplicates, eval_time: 19m, exp_alerts: []}
+      - alertname: AbideUniqueDuplicates
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide}
+            exp_annotations:
+              summary: "Objects share values of unique fields. Values: 3."
+              runbook: ops/manual/src/operate/alerts.md#abideuniqueduplicates
+
+  - interval: 1m
+    input_series:
       - {series: 'abide_dead_letters{job="abide", instance="a", partition="p0"}', values: 0x9 2x80}
       - {series: 'abide_dead_letters{job="abide", instance="b", partition="p0"}', values: 0x9 2x80}
       - {series: 'abide_dead_letters{job="abide", instance="b", partition="p1"}', values: 0x9 2x80}
@@ -326,6 +354,20 @@ tests:
             exp_annotations:
               summary: "Dead letters: 4."
               runbook: ops/manual/src/operate/alerts.md#abidedeadletters
+
+  - interval: 1m
+    input_series:
+      - {series: 'abide_index_rejections_total{job="abide", reason="not_ready"}', values: 0x9 1+1x80}
+      - {series: 'abide_index_rejections_total{job="abide", reason="invalid"}', values: 0+1x90}
+    alert_rule_test:
+      - {alertname: AbideIndexNotReady, eval_time: 24m, exp_alerts: []}
+      - alertname: AbideIndexNotReady
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide}
+            exp_annotations:
+              summary: "Queries fail because their index is not ready."
+              runbook: ops/manual/src/operate/alerts.md#abideindexnotready
 
   - interval: 1m
     input_series:
@@ -342,3 +384,31 @@ tests:
             exp_annotations:
               summary: "50% of the invocations of Mail/send fail."
               runbook: ops/manual/src/operate/alerts.md#abidehandlerfailing
+
+  - interval: 1m
+    input_series:
+      - {series: 'abide_projection_lag_seconds{job="abide", instance="a", service="Cart"}', values: 0x9 120x80}
+      - {series: 'abide_projection_lag_seconds{job="abide", instance="b", service="Cart"}', values: 0x90}
+      - {series: 'abide_projection_partitions{job="abide", instance="a", service="Cart"}', values: 1x90}
+      - {series: 'abide_projection_partitions{job="abide", instance="b", service="Cart"}', values: 1x9 0x80}
+      - {series: 'abide_partition_available{job="abide", instance="a", partition="meta"}', values: 1x90}
+      - {series: 'abide_partition_available{job="abide", instance="a", partition="p0"}', values: 1x90}
+      - {series: 'abide_partition_available{job="abide", instance="a", partition="p1"}', values: 1x90}
+      - {series: 'abide_partition_available{job="abide", instance="b", partition="p1"}', values: 1x90}
+    alert_rule_test:
+      - {alertname: AbideProjectionBehind, eval_time: 14m, exp_alerts: []}
+      - alertname: AbideProjectionBehind
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide, service: Cart}
+            exp_annotations:
+              summary: "The projection of Cart is 2m 0s behind."
+              runbook: ops/manual/src/operate/alerts.md#abideprojectionbehind
+      - {alertname: AbideProjectionUnattended, eval_time: 19m, exp_alerts: []}
+      - alertname: AbideProjectionUnattended
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide, service: Cart}
+            exp_annotations:
+              summary: "Partitions in which no node projects Cart: 1."
+              runbook: ops/manual/src/operate/alerts.md#abideprojectionunattended

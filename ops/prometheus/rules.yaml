@@ -194,6 +194,30 @@ groups:
           summary: "Invocations wait for each other. Cycles: at least {{ $value }}."
           runbook: ops/manual/src/operate/alerts.md#abidedeadlock
 
+      - alert: AbideTurnPrepared
+        expr: sum by (job) (abide_prepared_turns_overdue) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Turns hold their keys and wait for their commit. Turns: {{ $value }}."
+          runbook: ops/manual/src/operate/alerts.md#abideturnprepared
+
+      - alert: AbideUniqueDuplicates
+        expr: sum by (job) (abide_unique_duplicates) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Objects share values of unique fields. Values: {{ $value }}."
+          runbook: ops/manual/src/operate/alerts.md#abideuniqueduplicates
+
+      - alert: AbideIndexNotReady
+        expr: sum by (job) (rate(abide_index_rejections_total{reason="not_ready"}[5m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Queries fail because their index is not ready."
+          runbook: ops/manual/src/operate/alerts.md#abideindexnotready
+
       - alert: AbideDeadLetters
         expr: sum by (job) (max by (job, partition) (abide_dead_letters)) > 0
         for: 5m
@@ -209,3 +233,19 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the invocations of {{ $labels.service }}/{{ $labels.handler }} fail."
           runbook: ops/manual/src/operate/alerts.md#abidehandlerfailing
+
+      - alert: AbideProjectionBehind
+        expr: max by (job, service) (abide_projection_lag_seconds) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The projection of {{ $labels.service }} is {{ $value | humanizeDuration }} behind."
+          runbook: ops/manual/src/operate/alerts.md#abideprojectionbehind
+
+      - alert: AbideProjectionUnattended
+        expr: count by (job) (max by (job, partition) (abide_partition_available{partition!="meta"})) - on (job) group_right sum by (job, service) (abide_projection_partitions) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Partitions in which no node projects {{ $labels.service }}: {{ $value }}."
+          runbook: ops/manual/src/operate/alerts.md#abideprojectionunattended

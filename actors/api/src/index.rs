@@ -30,6 +30,9 @@ pub struct IndexSummary {
     pub fields: Vec<IndexColumn>,
     /// Whether it stores a count for each value of the first field.
     pub counted: bool,
+    /// Whether each value of its field may belong to only one object of a scope.
+    #[serde(default)]
+    pub unique: bool,
     /// Whether the ingress of the responding node serves it.
     pub public: bool,
     /// Whether the queries of the responding node use this version.
@@ -49,6 +52,9 @@ pub struct IndexSummary {
     /// The time at which it was added.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub created_at: Option<Time>,
+    /// The differences of this version from the current one.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub differences: Vec<String>,
 }
 
 impl IndexSummary {
@@ -128,7 +134,7 @@ impl IndexUsage {
 pub struct IndexColumn {
     /// The stored name.
     pub name: String,
-    /// `any`, `bool`, `number`, `text`, `time` or `enum`.
+    /// `any`, `bool`, `number`, `text`, `time`, `millis` or `enum`.
     pub kind: String,
     /// The JSON of an enum's variants, in ascending order.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -143,6 +149,7 @@ const fn kind_word(kind: ValueKind) -> &'static str {
         ValueKind::Text => "text",
         ValueKind::Time => "time",
         ValueKind::Enum => "enum",
+        ValueKind::Millis => "millis",
     }
 }
 
@@ -169,7 +176,7 @@ impl fmt::Display for IndexColumn {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct IndexBody {
-    /// One to four state fields. A name may end in `:any`, `:bool`, `:number`, `:text` or `:time`.
+    /// One to four state fields. A name may end in `:any`, `:bool`, `:number`, `:text`, `:time` or `:millis`.
     pub fields: Vec<String>,
     /// Whether to store a count for each value of the first field.
     #[serde(default)]
@@ -186,7 +193,9 @@ pub struct OperatorField(pub IndexField);
 /// The reason why a text is not an [`OperatorField`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OperatorFieldError {
-    #[error("the kind in `{0}` is not `any`, `bool`, `number`, `text` or `time`; add `:any` to a name with a colon")]
+    #[error(
+        "the kind in `{0}` is not `any`, `bool`, `number`, `text`, `time` or `millis`; add `:any` to a name with a colon"
+    )]
     Kind(String),
     #[error("`{0}` looks like a list: pass each field separately, or add `:any` to a name with a comma")]
     List(String),
@@ -196,13 +205,13 @@ impl FromStr for OperatorField {
     type Err = OperatorFieldError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        use ValueKind::{Any, Bool, Number, Text, Time};
+        use ValueKind::{Any, Bool, Millis, Number, Text, Time};
         // No code describes the state, so a mistaken name would silently index null for every object.
         if text.contains(',') && !text.ends_with(":any") {
             return Err(OperatorFieldError::List(text.to_owned()));
         }
         let (name, word) = text.rsplit_once(':').unwrap_or((text, kind_word(Any)));
-        let kind = [Any, Bool, Number, Text, Time].into_iter().find(|kind| kind_word(*kind) == word);
+        let kind = [Any, Bool, Number, Text, Time, Millis].into_iter().find(|kind| kind_word(*kind) == word);
         kind.map(|kind| Self(IndexField::new(name, kind))).ok_or_else(|| OperatorFieldError::Kind(text.to_owned()))
     }
 }

@@ -9,7 +9,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::{Content, Failure, JournalEntry, Matches, Signal, Spent, Time, Why, is_default, lenient};
+use crate::{
+    Content, Failure, JournalEntry, Matches, Signal, Spent, Time, TransactionSummary, Why, is_default, lenient,
+};
 
 /// The status of an invocation, in lifecycle order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
@@ -221,6 +223,12 @@ pub struct Invocation {
     /// Named signals that it waits for, while suspended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub suspended_waiting_for_named_signals: Option<Vec<String>>,
+    /// The transaction that it is a part of.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub transaction: Option<Box<TransactionSummary>>,
+    /// Whether it is a suspended turn that has run, and waits for its commit.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub prepared: bool,
     /// The reason for waiting. Lists contain only the first link of the chain.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<Why>,

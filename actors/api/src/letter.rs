@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Failure, Time, is_default};
+use crate::{Failure, Time, TransactionSummary, is_default};
 
 /// The address of a dead letter: service, partition and number.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -50,6 +50,9 @@ pub struct Letter {
     pub invoked_by_id: Option<String>,
     /// Length of the input.
     pub input_bytes: usize,
+    /// The parts of a failed transaction. A redrive runs all of them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub transaction: Option<Box<TransactionSummary>>,
 }
 
 /// A page of dead letters.

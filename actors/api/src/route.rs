@@ -5,14 +5,14 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use crate::Role::{self, Admin, Operate, Read, View};
 use crate::{
     AnswerBody, Audit, Batch, BatchDone, Cluster, CollectionPage, Compacted, CreatedToken, Deployment, DeploymentBody,
-    DeploymentChange, Deployments, Edited, EntriesChange, Erasure, ErasureBody, Handler, Handlers, Hashes, Health,
-    History, IndexBody, IndexList, IndexMatches, IndexSummary, IndexTotal, InvocationDetails, InvocationOrder,
-    Invocations, InvokeBody, Invoked, Journal, Keys, LetterDetails, Letters, LimitReport, LimitUsages, Migrated,
-    NodeBody, NodeDetails, Nodes, Now, Partition, PartitionMoved, Partitions, PermitsReleased, PreviewBody, QueryBody,
-    Quota, QuotaBody, Quotas, Recording, Redriven, Renewed, RestartBody, ScheduleBody, ScheduleDetails, Schedules,
-    SearchResults, Service, ServiceChange, Services, Setting, SettingBody, Settings, SnapshotBody, Snapshots,
-    SnapshotsMade, State, StateChange, StatePreviews, StateReplacement, TokenBody, TokenDetails, Tokens, Transfers,
-    Verified, VerifyBody, Version, Whoami,
+    DeploymentChange, Deployments, Edited, EntriesChange, Erasure, ErasureBody, FeedList, FeedPage, Handler, Handlers,
+    Hashes, Health, History, IndexBody, IndexList, IndexMatches, IndexSummary, IndexTotal, InvocationDetails,
+    InvocationOrder, Invocations, InvokeBody, Invoked, Journal, Keys, LetterDetails, Letters, LimitReport, LimitUsages,
+    Migrated, NodeBody, NodeDetails, Nodes, Now, Partition, PartitionMoved, Partitions, PermitsReleased, PreviewBody,
+    ProjectionList, QueryBody, Quota, QuotaBody, Quotas, Recording, Redriven, Renewed, RestartBody, ScheduleBody,
+    ScheduleDetails, Schedules, SearchResults, Service, ServiceChange, Services, Setting, SettingBody, Settings,
+    SnapshotBody, Snapshots, SnapshotsMade, State, StateChange, StatePreviews, StateReplacement, TokenBody,
+    TokenDetails, Tokens, Transfers, Verified, VerifyBody, Version, Whoami,
 };
 
 #[derive(Clone, Copy, Debug)]
@@ -67,6 +67,7 @@ const INDEX_QUERY: &[(&str, &str)] = &[
     ("lt", "The next field is less than this"),
     ("lte", "The next field is at most this"),
     ("scope", "The scope of the objects; none by default"),
+    ("fields", "The expected fields of the index, separated by commas; values are then exact JSON"),
 ];
 
 const EDIT_STATUSES: &[(u16, &str)] = &[(200, "The edit is applied"), (202, "The edit is still queued")];
@@ -168,6 +169,8 @@ pub const ROUTES: &[Route] = &[
         ])
         .takes(of::<RestartBody>)
         .answers(of::<Renewed>),
+    post("/invocations/{id}/resolve", Admin, "End a prepared turn whose response a restore has lost")
+        .query(&[("decision", "`commit` or `abort`")]),
     post("/invocations/{id}/awakeables/{number}", Operate, "Complete an awakeable").takes(of::<AnswerBody>),
     post("/invocations/{id}/signals/{name}", Operate, "Send a signal to an invocation").takes(of::<AnswerBody>),
     post("/internal/invocations_batch_operations/{order}", Operate, "Send an order to many invocations")
@@ -220,6 +223,22 @@ pub const ROUTES: &[Route] = &[
         .answers(of::<IndexSummary>),
     delete("/indexes/{service}/{index}", Admin, "Drop the versions of an index that no running node declares")
         .statuses(&[(202, "The rows are being removed")]),
+    // Feeds and projections.
+    get("/feeds", View, "List the feeds, with their progress").answers(of::<FeedList>),
+    get("/feeds/{service}", Read, "Read the changed objects of a service")
+        .query(&[
+            ("after", "`start` (default), or the `next` of the previous page"),
+            LIMIT,
+            ("wait", "The longest wait for a change, such as `20s`; up to 60 s"),
+        ])
+        .answers(of::<FeedPage>),
+    put("/feeds/{service}", Admin, "Create the feed of a service")
+        .statuses(&[(202, "The feed exists, and the stored objects are being added")]),
+    delete("/feeds/{service}", Admin, "Drop a feed that no running node projects")
+        .statuses(&[(202, "The rows are being removed")]),
+    get("/projections", View, "List the projections, with their lag and last error").answers(of::<ProjectionList>),
+    post("/projections/{service}/reset", Admin, "Replace the projected rows with the objects of this cluster")
+        .statuses(&[(202, "The objects are being copied")]),
     // Erasures.
     post("/erasures", Admin, "Erase a key or a key prefix, with its history and pending messages")
         .statuses(&[(200, "The erasure has finished"), (202, "The erasure is still running")])

@@ -104,6 +104,24 @@ pub enum Cause {
         #[serde(skip_serializing_if = "Option::is_none")]
         callee_id: Option<String>,
     },
+    /// The outcome of the next part of its transaction: the next link, while that part is active.
+    Part {
+        /// The place of the next part in the caller's list, from 0.
+        position: u32,
+        /// The target of the next part.
+        callee: String,
+        /// The invocation id of the next part.
+        callee_id: String,
+        /// When this turn was prepared.
+        since: Time,
+    },
+    /// The reservation of the value that its turn has given to a unique field.
+    Reservation {
+        /// The name of the field.
+        field: String,
+        /// When this turn was prepared.
+        since: Time,
+    },
     /// A promise of its workflow.
     Promise {
         /// The name of the promise.
@@ -294,6 +312,10 @@ impl WhyLink {
             Cause::Step { name: step, .. } => write!(out, "is running step{}", name(step)),
             Cause::Sleep { until } => write!(out, "is asleep and wakes up {}", due(*until)),
             Cause::Result { callee, .. } => write!(out, "waits for {callee}"),
+            Cause::Part { position, callee, .. } => write!(out, "is prepared and waits for part {position} ({callee})"),
+            Cause::Reservation { field, .. } => {
+                write!(out, "is prepared and waits for the reservation of its unique field `{field}`")
+            }
             Cause::Promise { name } => write!(out, "waits for promise `{name}`"),
             Cause::Awakeable { .. } if self.id_may_be_stale => write!(
                 out,

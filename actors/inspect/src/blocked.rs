@@ -134,6 +134,8 @@ fn read_invocation(
             (cause, Some(holder)) if holder != id => vec![WaitEdge::to_invocation(holder, cause)],
             _ => Vec::new(),
         },
+        // The deadline of a later part breaks every cycle through a prepared turn.
+        _ if row.is_prepared() => Vec::new(),
         (Some(Status::Suspended(awaiting)), _) | (Some(Status::Running(_)), Some(awaiting)) => {
             flow_edges(view, id, &row, awaiting)?
         }

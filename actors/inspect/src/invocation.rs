@@ -4,12 +4,13 @@ use abide_api::{Attempt, Finish, Holder, InvocationDetails, InvokedBy, NATIVE_DE
 use abide_model::command::{self, Outcome, OutcomeKind, Priority, Target};
 use abide_model::id::{InvocationId, Millis};
 use abide_model::table::{
-    Awaiting, CompletionRow, Completions, FailedAttempt, Failures, InvocationRow, Invocations,
+    Awaiting, CompletionRow, Completions, FailedAttempt, Failures, InvocationRow, Invocations, LaterParts,
     Status as MailboxPosition, StatusKind,
 };
 use abide_model::view::{RawView, ReadError, View};
 
 use crate::journal;
+use crate::transaction::{add_inputs, transaction_of};
 use crate::value::{content, failure};
 
 /// Builds a document from the fields that invocation rows and completion rows share.
@@ -42,6 +43,7 @@ macro_rules! common {
             one_way: $row.one_way,
             completion_retention: iso($row.retention_ms),
             journal_retention: iso($row.journal_retention_ms),
+            transaction: transaction_of($id, &target),
             target_service_name: target.service,
             target_handler_name: target.handler,
             target_service_key: target.key,
@@ -69,6 +71,7 @@ pub fn active(id: InvocationId, row: InvocationRow) -> abide_api::Invocation {
     let mut out = abide_api::Invocation {
         modified_at: time(row.modified_at),
         retry_count: row.failures,
+        prepared: row.is_prepared(),
         last_failure: row.last_failure.as_ref().map(failure),
         ..common!(id, row)
     };
@@ -144,6 +147,11 @@ pub fn describe(view: &dyn RawView, id: InvocationId) -> Result<Option<Invocatio
     out.journal = journal::page(view, id, 0, usize::MAX)?.map(|page| page.journal).unwrap_or_default();
     let shown = u32::try_from(out.journal.len()).unwrap_or(u32::MAX);
     out.journal_next = Some(shown).filter(|shown| *shown < out.summary.journal_size);
+    if let Some(transaction) = &mut out.summary.transaction
+        && let Some(input) = out.journal.first().filter(|_| out.outcome.is_none())
+    {
+        add_inputs(transaction, input.value.clone(), &view.get::<LaterParts>(&id)?.unwrap_or_default().parts);
+    }
     if let Some(row) = view.get::<Failures>(&id)? {
         out.attempts = row.attempts.iter().map(attempt).collect();
         out.attempts_failed = row.total;

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::str::FromStr;
 
 use abide_api::{Content, Header, LetterDetails, LetterPlace};
-use abide_model::id::PartitionId;
+use abide_model::id::{InvocationId, PartitionId};
 use abide_model::protocol;
 use abide_model::protocol::credentials::masked;
 use abide_model::table::key::KeyWriter;
@@ -13,6 +13,7 @@ use abide_model::table::{LetterRow, Letters, Table};
 use abide_model::view::{RawView, ReadError, View};
 
 use crate::invocation::{name, time};
+use crate::transaction::{add_inputs, transaction_of};
 use crate::value::{content, failure};
 use crate::{BadCursor, Budget, key_after, visit};
 
@@ -28,7 +29,7 @@ pub struct LetterAddress {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Letter {
     pub at: LetterAddress,
-    /// The stored letter. Lists omit its input and headers.
+    /// The stored letter. Lists omit its inputs and headers.
     pub row: LetterRow,
     /// Length of the input, in bytes.
     pub input_len: usize,
@@ -52,6 +53,7 @@ impl Letter {
             attempt: row.attempt,
             invoked_by_id: name(&row.invoked_by),
             input_bytes: self.input_len,
+            transaction: InvocationId::from_bytes(&row.invocation).and_then(|id| transaction_of(id, target?)),
         }
     }
 
@@ -60,8 +62,12 @@ impl Letter {
     pub fn details(&self) -> LetterDetails {
         let Content { value, value_base64, value_cut } = content(&self.row.input);
         let header = |header: &protocol::Header| Header { key: header.key.clone(), value: masked(header).into_owned() };
+        let mut letter = self.summary();
+        if let Some(transaction) = &mut letter.transaction {
+            add_inputs(transaction, content(&self.row.input), &self.row.parts);
+        }
         LetterDetails {
-            letter: self.summary(),
+            letter,
             input: value,
             input_base64: value_base64,
             input_cut: value_cut,
@@ -140,6 +146,7 @@ pub fn letters(
     let last = visit::<Letters>(view, &from, &to, &mut Budget::default(), |(service, seq), mut row| {
         let input_len = std::mem::take(&mut row.input).len();
         row.headers = Vec::new();
+        row.parts = Vec::new();
         letters.push(Letter { at: LetterAddress { service, partition, seq }, row, input_len });
         Ok(if letters.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
     })?;

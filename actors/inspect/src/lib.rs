@@ -7,6 +7,7 @@
 
 mod blocked;
 mod deadlocks;
+mod duplicates;
 mod entries;
 mod erasures;
 mod faults;
@@ -25,6 +26,7 @@ mod spent;
 mod state;
 mod stranded;
 mod tally;
+mod transaction;
 mod usage;
 mod value;
 mod waits;
@@ -37,6 +39,7 @@ use abide_model::view::{RawView, ReadError, RowKey};
 
 pub use blocked::{Blocked, Reading, Waiter, long_suspended, read_waiter};
 pub use deadlocks::{Deadlock, WaitGraph};
+pub use duplicates::{SharedValues, shared_values};
 pub use entries::{EntryPage, collection, entries, entry_range, unconverted_entries};
 pub use erasures::{UnfinishedErasure, unfinished_erasures};
 pub use faults::{Fault, FaultPage, letter_faults, schedule_faults};
@@ -55,6 +58,7 @@ pub use spent::spent;
 pub use state::{KeyCursor, ObjectState, keys, object_state};
 pub use stranded::{StoredObjects, live_schedules, unknown_objects};
 pub use tally::{Affected, Cause, Tally};
+pub use transaction::{AwaitedRequest, UndecidedTurn, awaited_request, prepared_turns, transaction_of};
 pub use usage::UsageScan;
 pub use value::{content, failure};
 pub use waits::{Wait, holder, waits};

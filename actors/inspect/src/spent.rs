@@ -106,7 +106,7 @@ fn waits_for(found: &InvocationDetails) -> SpentOn {
         Some(Cause::Start { .. } | Cause::Key { .. }) => SpentOn::Start,
         Some(Cause::Step { .. }) => SpentOn::Steps,
         Some(Cause::Sleep { .. }) => SpentOn::Sleep,
-        Some(Cause::Result { .. } | Cause::Cycle) => SpentOn::Calls,
+        Some(Cause::Result { .. } | Cause::Part { .. } | Cause::Reservation { .. } | Cause::Cycle) => SpentOn::Calls,
         Some(Cause::Promise { .. } | Cause::Awakeable { .. } | Cause::Signal { .. }) => SpentOn::Signals,
         Some(Cause::Limit { .. }) => SpentOn::Limits,
         Some(Cause::Retry { .. } | Cause::Version { .. }) => SpentOn::Retries,

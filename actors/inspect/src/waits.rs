@@ -20,6 +20,7 @@ use abide_model::view::{RawView, ReadError, View};
 use crate::invocation::time;
 use crate::journal::{self, target};
 use crate::permits;
+use crate::transaction::awaited_request;
 use crate::value::failure;
 
 /// Maximum number of journal entries searched for pending commands, newest first. Older commands are not reported.
@@ -94,6 +95,11 @@ fn find_wait(
             alone(Cause::Retry { at: time(*at), failures: row.failures, failure: last.map(failure) })
         }
         Some(Status::Paused(_)) => alone(Cause::Operator { failures: row.failures, failure: last.map(failure) }),
+        Some(Status::Suspended(_)) if row.is_prepared() => match awaited_request(view, id)? {
+            Some(request) => Wait { on: request.parts.into_iter().take(1).collect(), ..alone(request.cause) },
+            // Reads through another node share no snapshot, so the turn can end between two of them.
+            None => return Ok(None),
+        },
         Some(Status::Suspended(awaiting)) => awaited(view, id, &row, awaiting, searched)?.wait(link),
         Some(Status::Running(_)) if of.form() != Form::Flow => alone(Cause::Code { since: time(row.modified_at) }),
         Some(Status::Running(_)) => match reported {

@@ -75,7 +75,7 @@ impl Walk {
         let Some(id) = self.next() else { return };
         // The previous link names the target of the unreachable invocation.
         let target = self.links.last().and_then(|link| match &link.cause {
-            Cause::Result { callee, .. } => Some(callee.clone()),
+            Cause::Result { callee, .. } | Cause::Part { callee, .. } => Some(callee.clone()),
             Cause::Key { holder, .. } => holder.clone(),
             _ => None,
         });
@@ -113,7 +113,7 @@ impl Walk {
 fn rank(wait: &Wait) -> u8 {
     match &wait.link.cause {
         cause if cause.is_trouble() => 0,
-        Cause::Key { .. } | Cause::Result { .. } => 1,
+        Cause::Key { .. } | Cause::Result { .. } | Cause::Part { .. } | Cause::Reservation { .. } => 1,
         Cause::Awakeable { .. } | Cause::Promise { .. } | Cause::Signal { .. } | Cause::Limit { .. } => 2,
         Cause::Sleep { .. } | Cause::Start { .. } => 3,
         _ => 4,

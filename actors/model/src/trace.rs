@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::id::InvocationId;
 use crate::protocol::Header;
 pub use row::{OPEN_SPANS_MAX, OpenSpan, TraceRow};
-pub use span::{Span, SpanKind, SpanOutcome, shortened};
+pub use span::{Span, SpanKind, SpanOutcome, SpanPart, shortened};
 pub use w3c::{SpanId, TRACEPARENT, TRACESTATE, TraceId, TraceParent};
 
 /// The header with the [`TraceContext`] of a sampled invocation.

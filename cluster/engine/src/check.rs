@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `export` | turns the tables of a partition into pages, on a node or from a snapshot |
 //! | `snapshot` | reads snapshots as tables |
-//! | `checker`, `state`, `work`, `indexes`, `leftovers` | check the pages against the new code |
+//! | `checker`, `state`, `work`, `indexes`, `unique`, `leftovers` | check the pages against the new code |
 //! | `code`, `rollback` | describe a build, and compare the new one with the running one |
 //! | `tally`, `report`, `render` | count the findings and present them |
 
@@ -20,6 +20,7 @@ mod rollback;
 mod snapshot;
 mod state;
 mod tally;
+mod unique;
 mod work;
 
 use std::collections::BTreeSet;

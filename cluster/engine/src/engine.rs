@@ -13,6 +13,7 @@
 //! | [`Inspection`], [`Search`], [`Overview`] | queries for operators: single items and pages, sorted lists, problems |
 //! | `Watches` | evaluates read handlers again when their objects change |
 //! | [`Indexes`] | finds objects by their fields; adds and drops indexes |
+//! | [`Feeds`], [`Projections`] | list the changes of a service, and copy them into sinks |
 //! | [`Schedules`], [`Deployments`], [`Access`], [`ClusterLimits`], [`Snapshots`], [`Erasures`] | the operations on each of these |
 //! | [`Authorizer`] | runs `authorize` functions for sends, flows, results and signals |
 //! | [`Validator`] | checks outside values against the types of the handlers |
@@ -26,6 +27,7 @@ mod compaction;
 mod deployments;
 mod entries;
 mod erasures;
+mod feeds;
 mod flow_queries;
 mod indexes;
 mod inspection;
@@ -35,15 +37,18 @@ mod loans;
 mod now;
 mod once;
 mod order;
+mod projections;
 mod read;
 #[cfg(feature = "testing")]
 mod released;
 pub(crate) mod replay;
+mod resolve;
 mod route;
 mod schedules;
 mod search;
 mod serve;
 mod snapshots;
+mod transaction;
 mod usage;
 mod validate;
 mod watch;
@@ -73,6 +78,7 @@ pub use self::authorize::{Authorizer, Requester};
 pub use self::compaction::{CompactionReport, Compactor};
 pub use self::deployments::{DeploymentChange, DeploymentError, Deployments, NewDeployment, Registered};
 pub use self::erasures::{ErasureProgress, Erasures};
+pub use self::feeds::Feeds;
 pub use self::indexes::{Indexes, LiveQuery, QueryCaller, StoredIndex};
 pub use self::inspection::{Inspection, KeyCount};
 use self::limiter::Limiter;
@@ -80,6 +86,8 @@ pub use self::limits::ClusterLimits;
 pub use self::now::Overview;
 pub use self::once::OrderKey;
 pub use self::order::{Deployment, Order};
+use self::projections::ProjectionBoard;
+pub use self::projections::Projections;
 pub use self::read::{PartitionReader, PartitionTables};
 use self::route::RequestRouter;
 pub use self::schedules::{Declared, SCHEDULES_PER_PAGE_MAX, Schedules};
@@ -123,6 +131,8 @@ struct EngineInner {
     usage: QuotaUsage,
     erasures: Erasures,
     indexes: Indexes,
+    feeds: Feeds,
+    projections: Projections,
     /// Forwarded invocations in flight on this node.
     serving: Serving,
 }
@@ -173,13 +183,16 @@ impl Engine {
         let compactor = Compactor::new(router.clone(), reader.clone());
         let limits = ClusterLimits::new(router.clone(), reader.clone(), inspection.clone());
         let indexes = Indexes::new(router.clone(), reader.clone(), watches.clone(), registry.clone());
+        let board = ProjectionBoard::new(router.clone());
+        let feeds = Feeds::new(router.clone(), reader.clone(), registry.clone(), board.clone());
+        let projections = Projections::new(router.clone(), feeds.clone(), board);
         let overview = Overview::new(
             router.clone(),
-            reader.clone(),
             inspection.clone(),
             limits.clone(),
             schedules.clone(),
             indexes.clone(),
+            projections.clone(),
             registry.clone(),
         );
         let validator = Validator::new(router.clone(), reader.clone(), inspection.clone(), registry.clone());
@@ -206,6 +219,8 @@ impl Engine {
             usage,
             erasures,
             indexes,
+            feeds,
+            projections,
             serving: Serving::default(),
         });
         inner.router.host().queries().connect(&inner);
@@ -328,6 +343,16 @@ impl Engine {
         &self.0.indexes
     }
 
+    #[must_use]
+    pub fn feeds(&self) -> &Feeds {
+        &self.0.feeds
+    }
+
+    #[must_use]
+    pub fn projections(&self) -> &Projections {
+        &self.0.projections
+    }
+
     /// Submits a call and returns its id and the receiver of its durable result. An error means that nothing was
     /// accepted.
     pub fn call(&self, request: InvokeRequest) -> Result<(InvocationId, Pending), EngineError> {
@@ -357,7 +382,7 @@ impl Engine {
     pub async fn send_retained(&self, request: InvokeRequest, retention: Duration) -> Result<Accepted, EngineError> {
         let Prepared { id: invocation, partition, mut invoke, .. } = self.prepare(request, Delivery::OneWay)?;
         invoke.retention_ms = invoke.retention_ms.max(Millis::of(retention));
-        if invoke.needs_authorize {
+        if Authorizer::is_marked(&invoke) {
             // Boxed, so that the future of every other send stays small.
             Box::pin(self.0.authorizer.check_before_storing(&invoke)).await?;
         }
@@ -551,12 +576,6 @@ impl Engine {
     fn prepare(&self, request: InvokeRequest, delivery: Delivery) -> Result<Prepared, EngineError> {
         let one_way = delivery == Delivery::OneWay;
         let InvokeRequest { service, handler, key, input, headers, idempotency_key, execute_at } = request;
-        let (executable, index) =
-            self.0.registry.handler(&service, &handler).map_err(|unknown| self.unknown_target(unknown))?;
-        let described = &executable.descriptor().handlers[index];
-        let options = executable.descriptor().options_of(index);
-        let access = described.access;
-        let form = described.form;
         let request = HandlerRequest {
             key,
             input,
@@ -566,6 +585,15 @@ impl Engine {
             attachable: one_way,
             one_way,
         };
+        if abide_model::transaction::is_target(&service, &handler) {
+            return self.prepare_transaction(request);
+        }
+        let (executable, index) =
+            self.0.registry.handler(&service, &handler).map_err(|unknown| self.unknown_target(unknown))?;
+        let described = &executable.descriptor().handlers[index];
+        let options = executable.descriptor().options_of(index);
+        let access = described.access;
+        let form = described.form;
         let admitted = admit(&*executable, index, &options, request, self.0.retention, self.clock(), random::u128);
         let (id, mut invoke) = admitted.map_err(|error| EngineError::invalid(error.to_string()))?;
         self.0.router.host().format().check(&invoke).map_err(|error| Refusal::Invalid(error.into()))?;

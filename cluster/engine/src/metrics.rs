@@ -71,6 +71,14 @@ pub(crate) fn set_deadlocks(count: usize) {
     metrics::gauge!("abide_deadlocks").set(count as f64);
 }
 
+pub(crate) fn set_overdue_turns(count: usize) {
+    metrics::gauge!("abide_prepared_turns_overdue").set(count as f64);
+}
+
+pub(crate) fn set_duplicates(values: u64) {
+    metrics::gauge!("abide_unique_duplicates").set(values as f64);
+}
+
 /// Folds samples into the histograms until `stop` is requested. Without it their memory grows between two scrapes.
 pub async fn upkeep(stop: Stop) {
     let handle = recorder();

@@ -12,6 +12,7 @@ use crate::candidates::Candidates;
 use crate::cuts::StoredCuts;
 use crate::exchange::SequencePairs;
 use crate::load::{LoadedPartition, SnapshotFilter, blocking, load};
+use crate::transactions::{self, TransactionRisks};
 use crate::{FillOrder, Gap, PassedOver, RestoreError, SavedDeployment, applied, error, logs, meta, schedules};
 
 /// The result of filling a store.
@@ -39,6 +40,8 @@ pub struct Report {
     pub cut: Option<u64>,
     /// See [`crate::exchange`].
     pub gaps: Vec<Gap>,
+    /// Present if there are gaps, or if partitions are left out.
+    pub transactions: Option<TransactionRisks>,
     /// Settings of the cluster that were carried over.
     pub settings: usize,
     /// The deployments in the snapshot of the meta group.
@@ -97,9 +100,13 @@ pub async fn fill<S: StateStore>(
     let newest_cut = cuts.newest;
     let loaded = load_all(repository, order, cuts, store).await?;
     let gaps = settle(&loaded, &**store, |partition| Overlay::new(partition.0, Arc::clone(store)))?;
+    let mut risks = (!gaps.is_empty() || !order.without.is_empty()).then(TransactionRisks::default);
     for partition in &loaded {
         logs::mark_ends(store, partition.id.partition, order.nonce)?;
-        if !gaps.is_empty() || !order.without.is_empty() {
+        if let Some(risks) = &mut risks {
+            let log_time = Millis(partition.applied.log_time);
+            risks.prepared.extend(transactions::prepared_turns(store, partition.id.partition)?);
+            risks.unique_fields.extend(transactions::reset_claims(store, partition.id.partition, log_time)?);
             schedules::forget_lost_runs(store, partition.id.partition, repository.cluster().partitions)?;
         }
     }
@@ -129,6 +136,7 @@ pub async fn fill<S: StateStore>(
         partitions: loaded.into_iter().map(Restored::from).collect(),
         left_out: order.without.iter().copied().collect(),
         gaps,
+        transactions: risks,
         settings: carried.settings,
         deployments: carried.deployments,
         meta_created_at: carried.created_at,

@@ -25,6 +25,7 @@ mod order;
 mod repository;
 mod rewrite;
 mod schedules;
+mod transactions;
 
 pub use copy::{Copied, CopiedFolder, CopyOrder, copy};
 pub use error::{PassedOver, RestoreError};
@@ -34,3 +35,4 @@ pub use folder::{RestoreOrder, restore};
 pub use meta::SavedDeployment;
 pub use order::FillOrder;
 pub use repository::{clusters, open_cluster};
+pub use transactions::{RestoredTurn, TransactionRisks};

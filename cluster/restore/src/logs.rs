@@ -5,7 +5,7 @@ use std::sync::Arc;
 use abide_model::collection::{CollectionId, ReadEntries};
 use abide_model::id::PartitionId;
 use abide_model::protocol::Code;
-use abide_model::table::{Invocations, Journals, LogRestore, Objects, RestoredLogs, Table};
+use abide_model::table::{Invocations, Journals, LogRestore, Objects, Prepared, RestoredLogs, Table};
 use abide_model::view::{ReadError, View, Write, WriteOp};
 use abide_storage::StateStore;
 
@@ -24,16 +24,29 @@ pub(crate) fn mark_ends<S: StateStore>(store: &Arc<S>, partition: PartitionId, n
         let message = entry.message();
         let read = (message.code == Code::READ_ENTRIES).then(|| message.decode::<ReadEntries>()).transpose()?;
         let Some(id) = read.and_then(|read| read.answer.id) else { return Ok(Vec::new()) };
-        let is_marked = view.get::<RestoredLogs>(&id)?.is_some_and(|row| row.latest_epoch() == epoch);
-        if is_marked || view.get::<Invocations>(&invocation)?.is_none() {
+        if is_marked(view, id, epoch)? || view.get::<Invocations>(&invocation)?.is_none() {
             return Ok(Vec::new());
         }
         Ok(vec![mark(view, id, LogRestore { end: 0, epoch })?])
+    })?;
+    // The commit of a prepared turn creates its logs under the ids that they had in the lost period.
+    update::<S, Prepared>(store, partition, |view, _, prepared| {
+        let mut writes = Vec::new();
+        for log in prepared.record.collections.iter().filter(|change| change.head.is_log) {
+            if !is_marked(view, log.id, epoch)? {
+                writes.push(mark(view, log.id, LogRestore { end: 0, epoch })?);
+            }
+        }
+        Ok(writes)
     })?;
     update::<S, RestoredLogs>(store, partition, |_, id, row| {
         let is_gone = row.latest_epoch() != epoch;
         Ok(Vec::from_iter(is_gone.then(|| Write { key: RestoredLogs::encode_key(&id), op: WriteOp::Delete })))
     })
+}
+
+fn is_marked(view: &impl View, id: CollectionId, epoch: u64) -> Result<bool, ReadError> {
+    Ok(view.get::<RestoredLogs>(&id)?.is_some_and(|row| row.latest_epoch() == epoch))
 }
 
 fn mark(view: &impl View, id: CollectionId, restore: LogRestore) -> Result<Write, ReadError> {

@@ -17,7 +17,7 @@ const PAGE_ROWS: usize = 4_096;
 pub(crate) fn update<S: StateStore, T: Table>(
     store: &Arc<S>,
     partition: PartitionId,
-    change: impl Fn(&Overlay<S>, T::Key, T::Value) -> Result<Vec<Write>, ReadError>,
+    mut change: impl FnMut(&Overlay<S>, T::Key, T::Value) -> Result<Vec<Write>, ReadError>,
 ) -> Result<(), RestoreError> {
     let mut view = Overlay::new(partition.0, Arc::clone(store));
     let (first, end) = T::whole();

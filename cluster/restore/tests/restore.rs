@@ -7,18 +7,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use abide_model::codec;
-use abide_model::collection::{CollectionHead, CollectionId, CollectionRow, EntryAnswer, ReadEntries};
+use abide_model::collection::{
+    CollectionChange, CollectionHead, CollectionId, CollectionRow, EntryAnswer, ReadEntries,
+};
 use abide_model::command::{
     Access, Body, Command, FieldChange, Form, Invoke, OutboxMessage, Outcome, StateVersion, Target, Turn,
 };
 use abide_model::erasure::{Erasure, ErasureId, ErasureOrder, KeySelection};
 use abide_model::id::{InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
+use abide_model::index::claim::UniqueValue;
+use abide_model::index::{IndexDefinition, IndexField, IndexOrder, IndexOrigin, ValueKind};
 use abide_model::protocol::{Code, RawMessage};
 use abide_model::table::{
-    ActiveErasures, Applied, AppliedRow, Completions, Direction, InvocationRow, Invocations, JournalRow, Journals,
-    LogRestore, ObjectRow, Objects, Outbox, RestoredLogRow, RestoredLogs, SequenceRow, Sequences, SettingRow, Settings,
-    Table,
+    ActiveErasures, Applied, AppliedRow, Claims, Completions, Direction, Duplicates, Empty, InvocationRow, Invocations,
+    JournalRow, Journals, LogRestore, ObjectRow, Objects, Outbox, Prepared, RestoredLogRow, RestoredLogs, SequenceRow,
+    Sequences, SettingRow, Settings, Table,
 };
+use abide_model::transaction::PreparedRow;
 use abide_model::view::View;
 use abide_partition::{Input, Output, Partition, PartitionSettings};
 use abide_restore::{CopyOrder, Gap, RestoreOrder, copy, open_cluster, restore};
@@ -350,6 +355,13 @@ async fn restored_logs_record_their_ends() {
         let message = RawMessage::new(Code::READ_ENTRIES, &ReadEntries { answer, ..ReadEntries::default() });
         rows.push(row::<Journals>(&(flow, index), &JournalRow::new(message, Millis(1))));
     }
+    // A prepared turn appends to one log, and creates another.
+    let uncommitted = id(LOGS + 2);
+    let head = CollectionHead { is_log: true, len: 99, ..CollectionHead::default() };
+    let collections =
+        [id(8), uncommitted].map(|id| CollectionChange { id, head, ..CollectionChange::default() }).into();
+    let prepared = PreparedRow { record: Turn { collections, ..Turn::default() }, ..PreparedRow::default() };
+    rows.push(row::<Prepared>(&InvocationId { unique: 2, ..flow }, &prepared));
     let deleted = id(LOGS + 1);
     let earlier = RestoredLogRow { restores: vec![LogRestore { end: 1, epoch: 5 }] };
     rows.extend([row::<RestoredLogs>(&deleted, &earlier), row::<RestoredLogs>(&id(0), &earlier)]);
@@ -366,6 +378,7 @@ async fn restored_logs_record_their_ends() {
     assert_eq!(ends(id(0)), [1, 2]);
     assert!((1..LOGS).all(|nonce| ends(id(nonce)) == [2 + nonce]));
     assert_eq!((ends(unwritten), ends(deleted)), (vec![0], vec![]));
+    assert_eq!(ends(uncommitted), [0]);
 }
 
 #[tokio::test]
@@ -582,7 +595,12 @@ fn partitions_at(stage: ErasureStage) -> [Partition<MemState>; 2] {
 }
 
 async fn save_at(repository: &Repository, id: PartitionId, stage: ErasureStage) {
-    let exported = partitions_at(stage)[id.0 as usize].export().unwrap().unwrap();
+    save_partition(repository, id, &mut partitions_at(stage), Vec::new()).await;
+}
+
+/// Saves the partition `id` together with further `rows`.
+async fn save_partition(repository: &Repository, id: PartitionId, all: &mut [Partition<MemState>], mut rows: Rows) {
+    let exported = all[id.0 as usize].export().unwrap().unwrap();
     let meta = SnapshotMeta {
         kind: SnapshotKind::Partition,
         partition: id,
@@ -595,7 +613,8 @@ async fn save_at(repository: &Repository, id: PartitionId, stage: ErasureStage) 
         created_at: NOW,
         cut: 0,
     };
-    let rows = exported.rows.page(None, usize::MAX).unwrap();
+    rows.extend(exported.rows.page(None, usize::MAX).unwrap());
+    rows.sort();
     repository.create(meta, rows.into_iter().map(Ok::<_, std::convert::Infallible>)).await.unwrap();
 }
 
@@ -623,5 +642,46 @@ async fn restore_undoes_a_later_erasure_and_finishes_a_running_one() {
         assert_eq!(partitions.each_ref().map(row_count::<_, Objects>), kept, "{stages:?}");
         assert_eq!(partitions.each_ref().map(row_count::<_, Completions>), kept, "{stages:?}");
         assert_eq!(partitions.each_ref().map(row_count::<_, ActiveErasures>), [0, 0], "{stages:?}");
+    }
+}
+
+#[tokio::test]
+async fn only_mismatched_snapshots_list_prepared_turns_and_record_claims_again() {
+    let fields = vec![IndexField::new("visits", ValueKind::Any)];
+    let index = IndexDefinition {
+        service: "Customer".into(),
+        name: "by_visits".into(),
+        fields,
+        is_unique: true,
+        ..Default::default()
+    };
+    let mut saved = partitions_at(ErasureStage::Before);
+    for id in [P0, P1] {
+        propose(&mut saved, id, Body::Index(Box::new(IndexOrder::adding(index.clone(), IndexOrigin::Code))));
+    }
+    run_until_idle(&mut saved);
+    let unreleased = UniqueValue::of(index.id(), &index, "gone", Some(b"2")).unwrap();
+    let turn = InvocationId { partition_key: PartitionKey(1), unique: 99 };
+    for lost in [0, 1] {
+        let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());
+        let rows = vec![
+            row::<Claims>(&(unreleased, "gone".to_owned()), &Empty {}),
+            row::<Duplicates>(&unreleased, &Empty {}),
+            row::<Prepared>(&turn, &PreparedRow::default()),
+            sequences(Direction::Sent, P0, lost),
+        ];
+        save_partition(&repository, P0, &mut saved, rows).await;
+        save_partition(&repository, P1, &mut saved, Vec::new()).await;
+        let risks = restore(&repository, &order(folder.path())).await.unwrap().transactions;
+        let listed = risks.map(|risks| (risks.prepared[0].id, Vec::from_iter(risks.unique_fields)));
+        assert_eq!(listed, (lost > 0).then(|| (turn, vec!["Customer.visits".to_owned()])));
+
+        let mut found = Found::open(folder.path());
+        let mut partitions = [P0, P1].map(|id| found.partition(id));
+        elect(&mut partitions);
+        // All objects have the same value.
+        let kept = usize::from(lost == 0);
+        assert_eq!(partitions.iter().map(row_count::<_, Claims>).sum::<usize>(), ERASED_KEYS as usize + kept);
+        assert_eq!(partitions.iter().map(row_count::<_, Duplicates>).sum::<usize>(), 1 + kept);
     }
 }

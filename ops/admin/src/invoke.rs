@@ -39,15 +39,18 @@ pub(super) fn routes() -> Router<Engine> {
         .route("/invocations/{id}/signals/{name}", post(send))
 }
 
-/// Refuses an operator that lacks the role or claim which a handler requires.
+/// Refuses an operator that lacks the role or claim which a handler, or any part of a transaction, requires.
 pub(super) fn check_requirement(
     engine: &Engine,
     operator: &Operator,
     service: &str,
     handler: &str,
+    input: &Bytes,
 ) -> Result<(), AdminError> {
     let Some(Extension(identity)) = operator else { return Ok(()) };
-    let Err(refusal) = permission::check_handler(identity, engine.registry(), service, handler) else { return Ok(()) };
+    let Err(refusal) = permission::check_request(identity, engine.registry(), service, handler, input) else {
+        return Ok(());
+    };
     check_claims(identity)?;
     Err(AdminError::new(StatusCode::FORBIDDEN, NOT_PERMITTED, refusal.0))
 }
@@ -95,7 +98,7 @@ pub(super) async fn start(
     mut request: InvokeRequest,
     is_awaited: bool,
 ) -> Result<InvocationId, AdminError> {
-    check_requirement(engine, operator, &request.service, &request.handler)?;
+    check_requirement(engine, operator, &request.service, &request.handler, &request.input)?;
     if let Some(Extension(identity)) = operator {
         check_claims(identity)?;
         abide_engine::request::permission::add_caller(&mut request.headers, identity);

@@ -1,4 +1,4 @@
-//! Orders for single invocations (service protocol §5.3). `reschedule` is specific to Abide.
+//! Orders for single invocations (service protocol §5.3). `reschedule` and `resolve` are specific to Abide.
 
 use std::borrow::Cow;
 
@@ -15,7 +15,7 @@ use axum::body::Bytes;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use axum::routing::{delete, patch};
+use axum::routing::{delete, patch, post};
 
 use super::answer::{self, AdminError};
 use super::idempotency::IdempotencyKey;
@@ -24,7 +24,10 @@ use super::request::{self, Parameters};
 use abide_engine::engine::{Deployment, Engine, Order};
 
 pub(super) fn routes() -> Router<Engine> {
-    Router::new().route("/invocations/{id}", delete(end)).route("/invocations/{id}/{order}", patch(control))
+    Router::new()
+        .route("/invocations/{id}", delete(end))
+        .route("/invocations/{id}/{order}", patch(control))
+        .route("/invocations/{id}/resolve", post(resolve))
 }
 
 /// The optional parameters of an order.
@@ -96,6 +99,16 @@ async fn control(
     }
 }
 
+async fn resolve(
+    State(engine): State<Engine>,
+    Path(id): Path<String>,
+    RawQuery(query): RawQuery,
+) -> Result<StatusCode, AdminError> {
+    let id = request::id(&id)?;
+    let decision = Parameters(query).get("decision").unwrap_or_default().parse().map_err(AdminError::invalid)?;
+    effect_of(id, engine.resolve(id, decision).await?).map(|_| StatusCode::OK)
+}
+
 /// Invokes the target of an invocation or a recent call with another input.
 async fn run_again(
     engine: &Engine,
@@ -106,6 +119,10 @@ async fn run_again(
 ) -> Result<InvocationId, AdminError> {
     let old =
         engine.search().describe_with_recent(id).await?.ok_or_else(|| AdminError::unknown_invocation(id))?.summary;
+    if old.transaction.is_some() {
+        let reason = "a part of a transaction must not run alone; submit the transaction again";
+        return Err(AdminError::refused(&Failure::new(409, reason)));
+    }
     let is_edit = engine.inspection().target(id).await?.is_some_and(|target| target.form() == Form::Edit);
     if is_edit || invoke::is_workflow_run(engine, &old.target_service_name, &old.target_handler_name) {
         let reason = if is_edit {
@@ -181,7 +198,11 @@ pub(super) async fn apply(
     order: Order,
     key: &IdempotencyKey,
 ) -> Result<OrderEffect, AdminError> {
-    match engine.control_once(id, order, key.of("restart", &id.to_string())).await? {
+    effect_of(id, engine.control_once(id, order, key.of("restart", &id.to_string())).await?)
+}
+
+fn effect_of(id: InvocationId, answer: Answer) -> Result<OrderEffect, AdminError> {
+    match answer {
         Answer::Done | Answer::Node(_) => Ok(OrderEffect::Applied),
         Answer::Appended => Ok(OrderEffect::Deferred),
         Answer::Created(new) => Ok(OrderEffect::Created(new)),

@@ -75,7 +75,7 @@ async fn put(
     let paused = body.paused;
     let version = body.version.take();
     let mut schedule = body::schedule(body, name.clone())?;
-    check_requirement(&engine, &operator, &schedule.service, &schedule.handler)?;
+    check_requirement(&engine, &operator, &schedule.service, &schedule.handler, &schedule.input)?;
     unmask(&engine, &name, &mut schedule.headers).await?;
     engine.schedules().write(&name, ScheduleWrite::Put { schedule, create_only, paused }, version.as_deref()).await?;
     changed(&engine, &name).await
@@ -159,7 +159,8 @@ async fn check_target(
     }
     let stored = engine.schedules().describe(name).await?.definition();
     let service = change.service.as_ref().unwrap_or(&stored.service);
-    check_requirement(engine, operator, service, change.handler.as_ref().unwrap_or(&stored.handler))
+    let handler = change.handler.as_ref().unwrap_or(&stored.handler);
+    check_requirement(engine, operator, service, handler, change.input.as_ref().unwrap_or(&stored.input))
 }
 
 async fn delete(State(engine): State<Engine>, Path(name): Path<String>) -> Result<StatusCode, AdminError> {

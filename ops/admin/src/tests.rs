@@ -4,6 +4,7 @@ mod access;
 mod bulk;
 mod collections;
 mod erasures;
+mod feeds;
 mod fixtures;
 mod idempotency;
 mod indexes;
@@ -19,6 +20,7 @@ mod services;
 mod sessions;
 mod sorted;
 mod state;
+mod transactions;
 
 use std::time::Duration;
 

@@ -11,6 +11,7 @@ use crate::error::CliError;
 use crate::paging::{PageArgs, rest};
 use crate::table::{self, TableCell, TableColumn};
 use crate::text::{Style, Tone, clean, failure};
+use crate::transaction;
 
 #[derive(Subcommand)]
 pub(crate) enum LettersCommand {
@@ -212,6 +213,7 @@ fn describe(details: &LetterDetails, style: &Style) -> String {
     line("invoked by", text(&letter.invoked_by_id));
     line("headers", Some(clean(&headers.join(", "))));
     line("input", text(&input));
+    out.extend(letter.transaction.as_ref().map(|found| transaction::parts(found, style)));
     out
 }
 

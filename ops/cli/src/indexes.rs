@@ -26,7 +26,7 @@ pub(crate) enum IndexesCommand {
     Create {
         #[command(flatten)]
         named: IndexNameArgs,
-        /// One to four state fields. A name may end in `:bool`, `:number`, `:text` or `:time`.
+        /// One to four state fields. A name may end in `:bool`, `:number`, `:text`, `:time` or `:millis`.
         #[arg(required = true, value_name = "FIELD")]
         fields: Vec<String>,
         /// Store a count for each value of the first field.
@@ -143,11 +143,13 @@ const LIST_COLUMNS: &[TableColumn] = &[
     TableColumn::new("SERVICE").shrinks(12),
     TableColumn::new("INDEX").shrinks(12),
     TableColumn::new("FIELDS").shrinks(12),
-    TableColumn::new("COUNTED").optional(2),
-    TableColumn::new("PUBLIC").optional(1),
+    TableColumn::new("UNIQUE").optional(2),
+    TableColumn::new("COUNTED").optional(3),
+    TableColumn::new("PUBLIC").optional(2),
     TableColumn::new("USAGE"),
     TableColumn::new("STATUS"),
     TableColumn::new("PROGRESS").shrinks(20),
+    TableColumn::new("DIFFERENCES").shrinks(20).optional(1),
 ];
 
 fn list(indexes: &[IndexSummary], style: &Style) -> String {
@@ -159,17 +161,19 @@ fn list(indexes: &[IndexSummary], style: &Style) -> String {
             clean(&index.service).into(),
             clean(&index.name).into(),
             clean(&index.field_list()).into(),
+            yes_no(index.unique).into(),
             yes_no(index.counted).into(),
             yes_no(index.public).into(),
             index.usage.word().into(),
             status(index.status),
             index.progress().into(),
+            clean(&index.differences.join(", ")).into(),
         ]
     };
     table::render(LIST_COLUMNS, &indexes.iter().map(row).collect::<Vec<_>>(), style)
 }
 
-fn status(status: IndexStatus) -> TableCell {
+pub(crate) fn status(status: IndexStatus) -> TableCell {
     match status {
         IndexStatus::Ready => TableCell::toned("ready", Tone::Good),
         IndexStatus::Building => TableCell::toned("building", Tone::Calm),
@@ -209,11 +213,12 @@ mod tests {
             partitions: 8,
             ready_partitions: 3,
             backfilled: 512,
+            differences: vec!["not counted".into(), "\u{1b}".into()],
             ..IndexSummary::default()
         };
         let page = r#"{"hits":[{"key":"a\u001b","values":["x",1.50],"partial":true}],"next":"c"}"#;
         let text = list(&[index], &style) + &hits(&serde_json::from_str(page).unwrap(), &style);
-        for part in ["building  512 objects, 3 of 8 partitions", "\"x\", 1.50  partial", "--after"] {
+        for part in ["building  512 objects, 3 of 8 partitions  not counted", "\"x\", 1.50  partial", "--after"] {
             assert!(text.contains(part) && !text.contains('\u{1b}'), "{text}");
         }
         assert_eq!(total(&IndexTotal { count: 7, exact: false }), "at least 7\n");

@@ -18,6 +18,7 @@ use crate::api::Path;
 use crate::context::CliContext;
 use crate::error::{CliError, Exit};
 use crate::paging::PageArgs;
+use crate::transaction::{self, DecisionArgs};
 
 #[derive(Subcommand)]
 pub(crate) enum InvocationsCommand {
@@ -93,6 +94,13 @@ pub(crate) enum InvocationsCommand {
         #[command(flatten)]
         when: StartTimeArgs,
     },
+    /// End a prepared turn whose response a restore has lost. The node refuses while a response can still arrive.
+    Resolve {
+        /// The invocation id.
+        id: String,
+        #[command(flatten)]
+        decision: DecisionArgs,
+    },
     /// Wait for an invocation's result and print it.
     Attach {
         /// The invocation id.
@@ -154,6 +162,7 @@ pub(crate) fn run(context: &CliContext, command: InvocationsCommand) -> Result<(
         InvocationsCommand::Reschedule { chosen, when: StartTimeArgs { at, delay } } => {
             orders::run(context, &chosen, &OrderRequest { at, delay, ..OrderRequest::new(InvocationOrder::Reschedule) })
         }
+        InvocationsCommand::Resolve { id, decision } => transaction::resolve(context, &id, &decision),
         InvocationsCommand::Attach { id, timeout } => results::attach(context, &id, timeout),
         InvocationsCommand::Output { id } => results::output(context, &id),
     }

@@ -13,6 +13,7 @@ mod deployments;
 mod editor;
 mod erase;
 mod error;
+mod feeds;
 mod indexes;
 mod invocations;
 mod limits;
@@ -20,6 +21,7 @@ mod limits;
 mod manual;
 mod output;
 mod paging;
+mod projections;
 mod quotas;
 mod restore;
 mod schedules;
@@ -33,6 +35,7 @@ mod table;
 mod target;
 mod text;
 mod tokens;
+mod transaction;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -124,6 +127,12 @@ enum CliCommand {
     /// Manage indexes, and find objects by their fields.
     #[command(subcommand)]
     Indexes(indexes::IndexesCommand),
+    /// Manage and read the feeds of changed objects.
+    #[command(subcommand)]
+    Feeds(feeds::FeedsCommand),
+    /// Check and reset the projections into Postgres.
+    #[command(subcommand)]
+    Projections(projections::ProjectionsCommand),
     /// Permanently erase a key or a key prefix, with its history and pending messages.
     Erase(erase::EraseArgs),
     /// Run a read-only SQL query over invocations, state and the cluster.
@@ -221,6 +230,8 @@ fn run(global: Global, command: CliCommand) -> Result<(), CliError> {
         CliCommand::Sql(command) => sql::run(&context, command),
         CliCommand::State(command) => state::run(&context, command),
         CliCommand::Indexes(command) => indexes::run(&context, command),
+        CliCommand::Feeds(command) => feeds::run(&context, command),
+        CliCommand::Projections(command) => projections::run(&context, command),
         CliCommand::Erase(args) => erase::run(&context, args),
         CliCommand::Deadletters(command) => deadletters::run(&context, command),
         CliCommand::Limits(command) => limits::run(&context, command),

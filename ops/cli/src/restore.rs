@@ -15,9 +15,12 @@ use crate::error::CliError;
 use crate::store::{location, now, open, wait_for};
 use crate::table::{self, TableCell, TableColumn};
 use crate::text::{Style, Tone, clean, date};
+use crate::transaction::{risk_warnings, risks_document};
 
 /// Snapshots further apart than this are reported as taken at different times.
 const APART: Duration = Duration::from_secs(5);
+/// The default time for which `abide_steps.results` keeps the rows of an ended flow.
+const POSTGRES_STEPS_KEPT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 /// The options of `restore`.
 #[derive(clap::Args)]
@@ -137,6 +140,7 @@ fn render(report: &Report, now: Millis) -> Value {
             "unknown": report.unknown(),
             "between": report.gaps.iter().map(gap).collect::<Vec<_>>(),
         },
+        "transactions": report.transactions.as_ref().map(risks_document),
         "settings": report.settings,
         "deployments": report.deployments.iter().map(deployment).collect::<Vec<_>>(),
         "meta_created_at": report.meta_created_at.map(|at| date(Time(at))),
@@ -190,6 +194,11 @@ fn describe(report: &Report, args: &Args, now: Millis, style: &Style) -> String 
     line(String::new());
     let (first, last) = report.span();
     line(format!("Changes after {} ({} ago) are lost.", date(Time(first)), age(first)));
+    if first.plus(Millis::of(POSTGRES_STEPS_KEPT)) < now {
+        let text = "Restored flows may repeat steps of `cx.transact`, because Postgres keeps their results for 7 days \
+                    by default.";
+        line(style.paint(Tone::Warning, text));
+    }
     for partition in &report.left_out {
         let text = format!("{partition} starts empty: its objects, invocations and schedules are lost.");
         line(style.paint(Tone::Bad, &text));
@@ -235,6 +244,9 @@ fn describe(report: &Report, args: &Args, now: Millis, style: &Style) -> String 
             line(style.paint(Tone::Warning, &text));
         }
     }
+    for warning in report.transactions.iter().flat_map(risk_warnings) {
+        line(style.paint(Tone::Warning, &warning));
+    }
     for passed in report.partitions.iter().flat_map(|restored| &restored.passed).chain(&report.passed) {
         let text = format!("Skipped {}: {} [{}]", passed.id, passed.reason, passed.code);
         line(style.paint(Tone::Warning, &text));
@@ -264,6 +276,8 @@ mod tests {
     use std::time::SystemTime;
 
     use super::*;
+    use abide_model::id::{InvocationId, PartitionKey};
+    use abide_restore::{RestoredTurn, TransactionRisks};
     use abide_snapshot::SnapshotId;
 
     fn restored(partition: u32, created_at: u64) -> Restored {
@@ -280,6 +294,7 @@ mod tests {
     }
 
     fn report(gaps: Vec<Gap>) -> Report {
+        let id = InvocationId { partition_key: PartitionKey(1), unique: 1 };
         Report {
             from: "c1".into(),
             cluster_id: "c2".into(),
@@ -287,6 +302,10 @@ mod tests {
             partitions: vec![restored(0, 1_700_000_000_000), restored(1, 1_700_000_060_000)],
             left_out: vec![PartitionId(2)],
             gaps,
+            transactions: Some(TransactionRisks {
+                prepared: vec![RestoredTurn { id, target: "Account/a\n/withdraw".into() }],
+                unique_fields: ["User.email".to_owned()].into(),
+            }),
             settings: 2,
             deployments: vec![SavedDeployment {
                 id: "dp_1".into(),
@@ -322,12 +341,17 @@ mod tests {
             "2 messages from p0 to p1 are lost",
             "2 cluster settings were restored.",
             "p2 starts empty",
+            "may be half applied",
+            " Account/a\\n/withdraw",
+            "The unique field User.email",
             "The deployment dp_1 at http://a/ (Cart, Mail) is restored",
             "The store has later states of p1,",
             "--data d --partitions 3; others join",
         ] {
             assert!(text.contains(part), "{part}\nis missing in\n{text}");
         }
+        let later = now.plus(Millis::of(POSTGRES_STEPS_KEPT));
+        assert!(describe(&report, &args, later, &style).contains("cx.transact") && !text.contains("cx.transact"));
         let without_meta = Report { meta_created_at: None, ..report.clone() };
         assert!(describe(&without_meta, &args, now, &style).contains("tokens and audit log are lost"));
         let document = render(&report, now);

@@ -18,6 +18,10 @@ pub(crate) fn span_data(EndedSpan { span, end_us }: EndedSpan, scope: &Instrumen
     ]);
     attributes.extend(span.key.map(|key| KeyValue::new("abide.key", key)));
     attributes.extend(span.invocation.map(|id| KeyValue::new("abide.invocation.id", id.to_string())));
+    if let Some(part) = span.part {
+        attributes.push(KeyValue::new("abide.transaction.id", part.transaction.to_string()));
+        attributes.push(KeyValue::new("abide.transaction.part", i64::from(part.position)));
+    }
     let mut status = Status::Unset;
     if let SpanOutcome::Failure(code) = span.outcome {
         attributes.push(KeyValue::new("error.type", code.to_string()));
@@ -88,5 +92,24 @@ fn word(outcome: SpanOutcome) -> &'static str {
         SpanOutcome::Interrupted => "interrupted",
         SpanOutcome::Duplicate => "duplicate",
         SpanOutcome::Unmeasured => "unmeasured",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use abide_model::id::{InvocationId, PartitionKey};
+    use abide_model::trace::{TraceContext, TraceId};
+    use abide_model::transaction::PartAddress;
+
+    use super::*;
+
+    #[test]
+    fn span_of_a_part_names_its_transaction() {
+        let id = InvocationId { partition_key: PartitionKey(1), unique: 1 };
+        let target = PartAddress { position: 2, ..PartAddress::default() }.target();
+        let span = Span::invocation(TraceContext::new(TraceId(7), None, 0), id, Some(&target), SpanOutcome::Success);
+        let attributes = span_data(EndedSpan { span, end_us: 1 }, &InstrumentationScope::default()).attributes;
+        assert!(attributes.contains(&KeyValue::new("abide.transaction.id", id.to_string())));
+        assert!(attributes.contains(&KeyValue::new("abide.transaction.part", 2)));
     }
 }

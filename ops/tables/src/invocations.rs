@@ -10,10 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use abide_engine::engine::PartitionTables;
-use abide_model::command::Target;
+use abide_model::command::{Form, Target};
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::table::{
-    Applied, CompletionRow, Completions, Counts, Group, Invocations, Journals, Listings, StatusKind, Table as _,
+    Applied, CompletionRow, Completions, Counts, Group, Invocations, Journals, Listings, Prepared, StatusKind,
+    Table as _,
 };
 use abide_model::view::RawView;
 use abide_remote::Manifest;
@@ -21,6 +22,7 @@ use abide_sql::{Cell, Domain, Scan, Table};
 
 use self::columns::{DeploymentFacts, InvocationRecord, InvocationTable};
 use super::source::{self, KeyRange, ScanResult, TableSource, get, raw_rows, rows, unavailable};
+use super::transaction::AwaitedCells;
 
 const COMPLETED: &str = "completed";
 /// The columns that the stored counts of unfinished invocations can fill.
@@ -28,7 +30,8 @@ const COUNTED: [&str; 3] = ["status", "target_service_name", "target_handler_nam
 /// Results that are counted between two writes, so that a `LIMIT` ends the count.
 const COUNT_STEP: u64 = 16_384;
 /// The stored tables that a scan reads. Most scans need only the first ones, which makes their snapshots cheaper.
-const TAGS: &[u8] = &[Applied::TAG, Counts::TAG, Listings::TAG, Invocations::TAG, Completions::TAG, Journals::TAG];
+const TAGS: &[u8] =
+    &[Applied::TAG, Counts::TAG, Listings::TAG, Invocations::TAG, Completions::TAG, Journals::TAG, Prepared::TAG];
 
 pub(super) fn tables(source: &Arc<TableSource>) -> Vec<Table> {
     let tables = InvocationTable::both().map(|table| {
@@ -49,6 +52,7 @@ struct InvocationScan<'a> {
     modified_at: Domain,
     needs_invoker: bool,
     needs_commands: bool,
+    needs_awaited: bool,
     native: BTreeSet<String>,
     deployments: BTreeMap<String, DeploymentFacts>,
     /// The partitions in which invokers were looked up.
@@ -77,6 +81,7 @@ impl<'a> InvocationScan<'a> {
             modified_at: scan.domain("modified_at"),
             needs_invoker: scan.uses(&["invoked_by_target", "invoked_by_service_name"]),
             needs_commands: scan.uses(&["journal_commands_size"]),
+            needs_awaited: scan.uses(&["prepared_waiting_for_id", "prepared_waiting_for_field"]),
             native: source.engine.registry().bound().map(|service| service.descriptor().name.clone()).collect(),
             deployments: deployments.collect(),
             invokers: BTreeMap::new(),
@@ -85,7 +90,7 @@ impl<'a> InvocationScan<'a> {
 
     fn run(mut self, scan: &mut Scan) -> ScanResult {
         let reads_results = scan.domain("status").allows(COMPLETED);
-        let tags = match (self.needs_commands, reads_results) {
+        let tags = match (self.needs_commands || self.needs_awaited, reads_results) {
             (true, _) => TAGS,
             (false, true) => &TAGS[..5],
             (false, false) => &TAGS[..4],
@@ -215,6 +220,9 @@ impl<'a> InvocationScan<'a> {
                 record.commands += u32::from(entry.message().code.is_command());
                 Ok(())
             })?;
+        }
+        if self.needs_awaited && record.is(StatusKind::Suspended) && record.target.form() == Form::Turn {
+            record.awaited = AwaitedCells::read(view, record.id)?;
         }
         source::push(scan, &self.table.columns, &record)
     }

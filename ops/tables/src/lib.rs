@@ -7,6 +7,7 @@ mod journal;
 mod queues;
 mod source;
 mod state;
+mod transaction;
 
 use std::sync::{Arc, OnceLock};
 

@@ -9,6 +9,7 @@ use abide_sql::ColumnType::{self, Binary, Bool, Text, Time, U32, U64};
 use abide_sql::{Scan, SqlColumn, Table};
 
 use super::source::{ColumnSpec, ScanResult, TableSource, failure_cell, id_cell, push, services, utf8_cell};
+use super::transaction::parts_cell;
 
 const INBOX: &[ColumnSpec<(InvocationId, InvocationRow)>] = &[
     ("partition_key", U64, |(id, _)| id.partition_key.0.into()),
@@ -42,6 +43,7 @@ const LETTERS: &[ColumnSpec<LetterRecord>] = &[
     ("input_utf8", Text, |it| utf8_cell(&it.row.input)),
     ("input", Binary, |it| it.row.input[..].into()),
     ("input_length", U64, |it| it.row.input.len().into()),
+    ("transaction_parts", Text, |it| parts_cell(InvocationId::from_bytes(&it.row.invocation), &it.target)),
 ];
 
 const RULES: &[(ColumnType, &str)] =

@@ -3,6 +3,7 @@
 pub(crate) mod cause;
 pub(crate) mod chart;
 pub(crate) mod icon;
+pub(crate) mod transaction;
 pub(crate) mod value;
 
 use abide_api::{Finish, Invocation, Status};

@@ -77,6 +77,12 @@ pub enum ProblemKind {
     StaleSchedule,
     /// An index is not ready, or no node declares it. Counts nothing.
     Index,
+    /// A projection has stopped, fails or lags. Counts nothing.
+    Projection,
+    /// Turns have run, and their commit is overdue. Counts invocations.
+    Prepared,
+    /// Several objects share a value of a unique field. Counts values.
+    Duplicates,
     /// A kind of a later build.
     #[default]
     #[serde(other)]
@@ -99,6 +105,9 @@ impl ProblemKind {
             Self::Mailbox => "ops/manual/src/reference/limits.md#mailboxes",
             Self::ClosedLimit => "ops/manual/src/guides/limits.md",
             Self::Index => "ops/manual/src/operate/indexes.md#problems",
+            Self::Projection => "ops/manual/src/operate/feeds.md#check-a-projection",
+            Self::Prepared => "ops/manual/src/operate/transactions.md#a-turn-stays-prepared",
+            Self::Duplicates => "ops/manual/src/operate/transactions.md#duplicates-of-a-unique-field",
             Self::Erasure => "ops/manual/src/operate/erasure.md#unfinished-erasures",
             Self::StateWithoutCode | Self::WorkWithoutCode => {
                 "ops/manual/src/guides/deploys.md#add-or-remove-a-type-or-handler"
@@ -112,7 +121,8 @@ impl ProblemKind {
     pub const fn unit(self) -> Option<&'static str> {
         match self {
             Self::Paused | Self::Version | Self::Failing | Self::Mailbox | Self::WorkWithoutCode => Some("invocation"),
-            Self::Deadlock => Some("invocation"),
+            Self::Deadlock | Self::Prepared => Some("invocation"),
+            Self::Duplicates => Some("value"),
             Self::ClosedLimit => Some("request"),
             Self::Erasure => Some("erasure"),
             Self::StateWithoutCode => Some("object"),
@@ -120,7 +130,7 @@ impl ProblemKind {
             Self::Schedule => Some("failed run"),
             Self::DeadLetters => Some("dead letter"),
             Self::Held => Some("key"),
-            Self::Cluster | Self::StaleSchedule | Self::Index | Self::Unknown => None,
+            Self::Cluster | Self::StaleSchedule | Self::Index | Self::Projection | Self::Unknown => None,
         }
     }
 }

@@ -153,7 +153,9 @@ impl Summary {
             }
             None => (None, ""),
         };
-        let repeats = |target: &Target| target.access() != Access::Workflow && target.form() != Form::Edit;
+        let repeats = |target: &Target| {
+            target.access() != Access::Workflow && target.form() != Form::Edit && target.part.is_none()
+        };
         Self {
             finish,
             changed_at: row.completed_at,

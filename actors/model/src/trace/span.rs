@@ -22,6 +22,14 @@ pub struct Span {
     pub service: String,
     pub handler: String,
     pub key: Option<String>,
+    pub part: Option<SpanPart>,
+}
+
+/// The place of a span's invocation in its transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SpanPart {
+    pub transaction: InvocationId,
+    pub position: u32,
 }
 
 impl Span {
@@ -39,6 +47,9 @@ impl Span {
             service: target.map(|target| target.service.clone()).unwrap_or_default(),
             handler: target.map(|target| target.handler.clone()).unwrap_or_default(),
             key: target.and_then(|target| target.key.as_deref()).map(shortened),
+            part: target
+                .and_then(|target| target.part.as_ref())
+                .map(|part| SpanPart { transaction: part.transaction_id(id), position: part.position }),
         }
     }
 

@@ -11,8 +11,8 @@ use abide_model::index::{IndexDefinition, IndexPhase};
 use abide_model::protocol::Input;
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{
-    Entries, Fields, IndexDefinitions, InvocationRow, Invocations, JournalRow, Journals, Letters, ObjectRow, Objects,
-    Outbox, Schedules, States, Table as _, fields,
+    Entries, Fields, IndexDefinitions, InvocationRow, Invocations, JournalRow, Journals, LaterParts, Letters,
+    ObjectRow, Objects, Outbox, Schedules, States, Table as _, fields,
 };
 use abide_model::view::{RawView, ReadError, View as _};
 use bytes::Bytes;
@@ -29,6 +29,7 @@ pub(super) const TABLES: &[u8] = &[
     Schedules::TAG,
     Entries::TAG,
     IndexDefinitions::TAG,
+    LaterParts::TAG,
 ];
 /// The tables whose rows become items, in key order.
 const SCANNED: [u8; 7] =
@@ -151,11 +152,19 @@ pub(super) struct ExportedWork {
     pub(super) entry_rows: Vec<EntryChange>,
     #[prost(bool, tag = "9")]
     pub(super) has_more_entries: bool,
+    /// The later parts of a transaction, with only their targets and inputs.
+    #[prost(message, repeated, tag = "10")]
+    pub(super) parts: Vec<Invoke>,
 }
 
 impl ExportedWork {
-    fn new(kind: WorkKind, name: String, target: Target, input: Bytes) -> Self {
+    pub(super) fn new(kind: WorkKind, name: String, target: Target, input: Bytes) -> Self {
         Self { kind: kind.into(), name, target, input, ..Self::default() }
+    }
+
+    fn with_parts(self, parts: Vec<Invoke>) -> Self {
+        let parts = parts.into_iter().map(|Invoke { target, input, .. }| Invoke { target, input, ..Invoke::default() });
+        Self { parts: parts.collect(), ..self }
     }
 }
 
@@ -216,8 +225,10 @@ impl PageBuilder<'_> {
             }
             Outbox::TAG => match Outbox::decode_value(value)?.body {
                 Some(OutboxBody::Invoke(invoke)) => {
-                    let Invoke { id, target, input, .. } = *invoke;
-                    target.map(|target| ExportedWork::new(WorkKind::Message, id_text(&id), target, input))
+                    let Invoke { id, target, input, parts, .. } = *invoke;
+                    target.map(|target| {
+                        ExportedWork::new(WorkKind::Message, id_text(&id), target, input).with_parts(parts)
+                    })
                 }
                 _ => None,
             },
@@ -226,7 +237,9 @@ impl PageBuilder<'_> {
                 let is_refused =
                     letter.failure.is_some_and(|failure| failure.code == 400 && failure.message.contains("argument"));
                 let kind = if is_refused { WorkKind::RefusedLetter } else { WorkKind::Letter };
-                letter.target.map(|target| ExportedWork::new(kind, id_text(&letter.invocation), target, letter.input))
+                letter.target.map(|target| {
+                    ExportedWork::new(kind, id_text(&letter.invocation), target, letter.input).with_parts(letter.parts)
+                })
             }
             _ => Schedules::decode_value(value)?.definition.map(|schedule| {
                 let kind = if schedule.declared { WorkKind::DeclaredSchedule } else { WorkKind::Schedule };
@@ -306,7 +319,8 @@ fn invocation(view: &dyn RawView, id: InvocationId, mut row: InvocationRow) -> R
     let input = input.value.map(|value| value.content).unwrap_or_default();
     let has_only_signals = row.attempt == 0 && row.restarted_from.is_empty();
     if row.journal_len <= 1 || has_only_signals || target.form() != Form::Flow {
-        return Ok(Some(work(WorkKind::Message, &row, input)));
+        let later = if target.later_parts().is_empty() { None } else { view.get::<LaterParts>(&id)? };
+        return Ok(Some(work(WorkKind::Message, &row, input).with_parts(later.unwrap_or_default().parts)));
     }
     for _ in 0..FLOW_READS_MAX {
         let Some(journal) = journal(view, id)? else { break };

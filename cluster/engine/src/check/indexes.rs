@@ -13,6 +13,7 @@ use super::FindingKind::{Indexed, Migrated, Misindexed, Removed, Rollback, Unnee
 use super::checker::guarded;
 use super::export::ExportedObject;
 use super::tally::{Item, Place, Tally};
+use super::unique::UniqueCheck;
 use super::{ExportIndex, Finding, FindingKind};
 
 /// The stored versions that are not being dropped.
@@ -22,18 +23,22 @@ pub(super) struct IndexCheck<'a> {
     registry: &'a Registry,
     cluster: &'a ExportIndex,
     declared: Vec<IndexDefinition>,
+    unique: UniqueCheck,
 }
 
 impl<'a> IndexCheck<'a> {
     pub(super) fn new(registry: &'a Registry, cluster: &'a ExportIndex) -> Self {
         let declared = registry.bound().flat_map(|code| code.indexes()).map(|index| index.definition).collect();
-        Self { registry, cluster, declared }
+        Self { registry, cluster, declared, unique: UniqueCheck::default() }
     }
 
-    /// Reports the indexes that would list `object` under another value than its handlers see.
+    /// Reports the indexes that would list `object` under another value than its handlers see, or as a duplicate.
     pub(super) fn check_object(&self, object: &ExportedObject, fit: &StateFit, tally: &mut Tally) {
         let service = object.service.as_str();
         for index in self.declared.iter().filter(|index| index.service == service) {
+            if index.is_unique && !self.is_running(index) {
+                self.unique.check_object(index, object, tally);
+            }
             let mut names = index.fields.iter().map(|field| &field.name);
             let mut add = |message: String, remedy: &str| {
                 let item = Item { unit: "object", name: &object.key };
@@ -94,6 +99,12 @@ impl<'a> IndexCheck<'a> {
                 );
                 let remedy = "remove the index in one release, and change the field in the next";
                 risks.push(finding(Rollback, index, &message, remedy));
+            } else if let Some(rename) = self.declared.iter().flat_map(|new| index.renames_by(new)).next() {
+                let message = format!(
+                    "the new build stores {} of `{}` as {}, so the running build's queries of that variant will fail",
+                    rename.known, rename.field, rename.stored
+                );
+                risks.push(finding(Rollback, index, &message, "keep the stored name with serde's `rename`"));
             }
         }
         one_per_index(risks)

@@ -87,6 +87,8 @@ pub enum FindingKind {
     Misindexed,
     /// A note: an index will be built or rebuilt.
     Indexed,
+    /// Several objects share a value of a field that becomes unique.
+    Duplicated,
 }
 
 impl FindingKind {
@@ -105,6 +107,7 @@ impl FindingKind {
             Self::Unknown => "unknown",
             Self::Misindexed => "misindexed",
             Self::Indexed => "indexed",
+            Self::Duplicated => "duplicated",
         }
     }
 }

@@ -7,9 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use abide_api::{RecordedEntry, Recording};
+use abide_host::transaction::obstacle;
 use abide_model::collection::{EntryView, EntryVisitor, StoredCollections};
-use abide_model::command::{Access, Form};
+use abide_model::command::{Access, Form, Target};
 use abide_model::id::{InvocationId, Millis, ObjectId};
+use abide_model::transaction::{self, PartRequest};
 use abide_model::view::ReadError;
 use abide_sdk::__private::outline::{first_undecoded, ignored_members};
 use abide_sdk::attempt::{Attempt, AttemptStart, Clock, Weight};
@@ -66,9 +68,36 @@ pub(super) fn check(build: &NewBuild, running: Option<&BuildCode>, work: Exporte
             tally.add(Unneeded, place, item, message, "run `abide schedules delete NAME`, or declare it again");
         }
     }
-    if let Err(Obstacle { kind, message, remedy }) = examine(build, running, &work, item, tally) {
-        tally.add(kind, place, item, &message, &remedy);
+    let is_built_in = transaction::is_target(&work.target.service, &work.target.handler);
+    let parts = if is_built_in { requested_parts(build, &work) } else { later_parts(&work) };
+    for request in (!is_built_in).then_some(&work).into_iter().chain(&parts) {
+        if let Err(Obstacle { kind, message, remedy }) = examine(build, running, request, item, tally) {
+            let place = Place { service: &request.target.service, subject: &request.target.handler };
+            tally.add(kind, place, item, &message, &remedy);
+        }
     }
+}
+
+fn later_parts(work: &ExportedWork) -> Vec<ExportedWork> {
+    work.parts.iter().map(|part| part_of(work, part.target.clone().unwrap_or_default(), part.input.clone())).collect()
+}
+
+/// Returns the parts in the argument of a schedule. The dead letter of an invalid transaction has none.
+fn requested_parts(build: &NewBuild, work: &ExportedWork) -> Vec<ExportedWork> {
+    let part = |PartRequest { service, key, handler, input }| {
+        let mut target = Target { service, handler, key: Some(key), ..Target::default() };
+        // The argument has the names that its caller used, and other work has the stored ones.
+        if let Ok((code, number)) = build.registry.handler(&target.service, &target.handler) {
+            target.service.clone_from(&code.descriptor().name);
+            target.handler.clone_from(&code.descriptor().handlers[number].name);
+        }
+        part_of(work, target, input)
+    };
+    transaction::parse(&work.input).unwrap_or_default().into_iter().map(part).collect()
+}
+
+fn part_of(work: &ExportedWork, target: Target, input: Bytes) -> ExportedWork {
+    ExportedWork::new(work.kind(), work.name.clone(), Target { part: Some(Box::default()), ..target }, input)
 }
 
 fn examine(
@@ -101,6 +130,9 @@ fn examine(
             message,
             "give the new type another name, and keep the old one until its work has run",
         ));
+    }
+    if let Some(reason) = target.part.as_ref().and_then(|_| obstacle(&*code, handler)) {
+        return Err(Obstacle::stuck(reason, "keep the handler as a turn of an object while transactions name it"));
     }
     let mut ignored_in_argument = BTreeSet::new();
     if kind != WorkKind::RefusedLetter {

@@ -2,6 +2,7 @@
 //! for long.
 
 mod keys;
+mod prepared;
 mod previews;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,6 +25,7 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
 
 pub use self::keys::KeyCount;
+pub(super) use self::prepared::RequestProgress;
 use super::read::PartitionReader;
 use super::route::RequestRouter;
 use super::route::invocation_ref;
@@ -296,15 +298,10 @@ impl Inspection {
         let mut items: Vec<String> = Vec::new();
         let begun = Instant::now();
         loop {
-            let service = service.to_owned();
-            let prefix = prefix.to_owned();
-            let after = at.key.take();
-            let left = limit - items.len();
-            let inspection = move |view: &dyn RawView| inspect::keys(view, &service, &prefix, after.as_deref(), left);
-            let (found, last) = self.reader.inspect(at.partition, inspection).await?;
-            items.extend(found);
-            if last.is_some() {
-                at.key = last;
+            let found = self.read_keys(at.partition, service, prefix, at.key.take(), limit - items.len()).await?;
+            items.extend(found.items);
+            if found.next.is_some() {
+                at.key = found.next;
             } else {
                 match self.reader.next_partition(at.partition, None) {
                     Some(partition) => at = KeyCursor { partition, key: None },

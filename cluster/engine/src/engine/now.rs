@@ -1,10 +1,13 @@
 //! Summarizes current problems and activity across all partitions.
 
 mod deadlocks;
+mod duplicates;
 mod erasures;
 mod failures;
 mod held;
 mod indexes;
+mod prepared;
+mod projections;
 mod stranded;
 
 use std::cmp::Reverse;
@@ -13,17 +16,17 @@ use std::time::Duration;
 
 use abide_api::input::quote;
 use abide_api::{CrowdedMailbox, HandlerNow, Now, ProblemKind, ProblemRow, Severity, Time, Trouble, TroubleKind};
-use abide_inspect::{self as inspect, Affected, Fault, FaultPage, Tally, UnfinishedErasure};
+use abide_inspect::{self as inspect, Affected, Fault, Tally, UnfinishedErasure};
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::quota;
 use abide_model::view::{RawView, ReadError, RowKey};
 use abide_sdk::Registry;
-use futures_util::future::{join, join_all, join3, join5};
+use futures_util::future::{join_all, join4, join5};
 use tokio::time::{Instant, timeout};
 
 use super::read::PartitionReader;
 use super::route::RequestRouter;
-use super::{ClusterLimits, Indexes, Inspection, Schedules};
+use super::{ClusterLimits, Indexes, Inspection, Projections, Schedules};
 use crate::activity::HandlerActivity;
 use crate::clock;
 use crate::cluster::wire::{PeerRequest, PeerResponse};
@@ -36,7 +39,8 @@ const ACTIVITY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout of each read. It is short because operators need this summary most on an unhealthy cluster.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
-type FaultScan = fn(&dyn RawView, Option<&[u8]>) -> Result<FaultPage, ReadError>;
+/// Reads the page after a row key, and returns the key of its last row if more may follow.
+type PageScan<T> = fn(&dyn RawView, Option<&[u8]>) -> Result<(Vec<T>, Option<RowKey>), ReadError>;
 
 /// The data of one or more partitions.
 #[derive(Default)]
@@ -57,6 +61,7 @@ pub struct Overview {
     limits: ClusterLimits,
     schedules: Schedules,
     indexes: Indexes,
+    projections: Projections,
     registry: Registry,
     started: Instant,
 }
@@ -64,20 +69,22 @@ pub struct Overview {
 impl Overview {
     pub(super) fn new(
         router: RequestRouter,
-        reader: PartitionReader,
         inspection: Inspection,
         limits: ClusterLimits,
         schedules: Schedules,
         indexes: Indexes,
+        projections: Projections,
         registry: Registry,
     ) -> Self {
-        Self { router, reader, inspection, limits, schedules, indexes, registry, started: Instant::now() }
+        let reader = PartitionReader::new(router.clone());
+        Self { router, reader, inspection, limits, schedules, indexes, projections, registry, started: Instant::now() }
     }
 
     /// Returns the work in progress and its problems. The admin API adds the problems of the cluster and sorts them.
     pub async fn now(&self) -> Now {
-        let ((survey, silent), activity, indexes) =
-            join3(self.survey_all(), self.activity(), Box::pin(self.index_problems())).await;
+        let projections = Box::pin(self.projection_problems());
+        let ((survey, silent), activity, indexes, projections) =
+            join4(self.survey_all(), self.activity(), Box::pin(self.index_problems()), projections).await;
         let Survey { tally, mut mailboxes, letters, schedules, erasures } = survey;
         let mut now = Now { at: Time(clock::now()), ..Now::default() };
 
@@ -86,10 +93,15 @@ impl Overview {
         (now.troubles, now.problems) = causes.into_iter().flatten().unzip();
         let queues = tally.queues(usize::MAX);
         let partitions = (0..self.router.partitions()).map(PartitionId);
-        let responsive = partitions.filter(|partition| !silent.contains(&partition.to_string())).collect();
-        let (stuck, ()) =
-            join(self.stuck_waits(responsive, &queues), self.add_held_keys(&mut now, queues.clone())).await;
-        for rows in [stuck.deadlocks, stuck.closed_limits] {
+        let responsive: Vec<_> = partitions.filter(|partition| !silent.contains(&partition.to_string())).collect();
+        let (stuck, prepared, duplicates, ()) = join4(
+            self.stuck_waits(responsive.clone(), &queues),
+            Box::pin(self.prepared_problems(&responsive)),
+            Box::pin(self.duplicate_problems(&responsive)),
+            self.add_held_keys(&mut now, queues.clone()),
+        )
+        .await;
+        for rows in [stuck.deadlocks, stuck.closed_limits, prepared, duplicates.unwrap_or_default()] {
             let rows = truncated(&mut now, rows, ROWS_MAX);
             now.problems.extend(rows);
         }
@@ -99,7 +111,8 @@ impl Overview {
         now.problems.extend(now.mailboxes.iter().map(mailbox_row));
         let failed = [failures::rates(&activity, now.at), failures::letters(letters), failures::schedules(schedules)];
         let unfinished = erasures::rows(erasures, now.at);
-        for mut rows in failed.into_iter().chain([unfinished, indexes]).chain(self.stranded(&tally.handlers()).await) {
+        let others = [unfinished, indexes, projections];
+        for mut rows in failed.into_iter().chain(others).chain(self.stranded(&tally.handlers()).await) {
             rows.sort_by_key(|row| (row.severity, Reverse(row.count)));
             let rows = truncated(&mut now, rows, ROWS_MAX);
             now.problems.extend(rows);
@@ -149,8 +162,8 @@ impl Overview {
         let (tally, mailboxes, letters, schedules, erasures) = join5(
             self.tally(partition),
             self.inspect_briefly(partition, move |view| inspect::crowded_mailboxes(view, limit)),
-            self.faults(partition, inspect::letter_faults),
-            self.faults(partition, inspect::schedule_faults),
+            self.scan_pages(partition, inspect::letter_faults),
+            self.scan_pages(partition, inspect::schedule_faults),
             self.inspect_briefly(partition, inspect::unfinished_erasures),
         )
         .await;
@@ -172,7 +185,7 @@ impl Overview {
         timeout(READ_TIMEOUT, self.reader.inspect(partition, inspection)).await.ok()?.ok()
     }
 
-    async fn faults(&self, partition: PartitionId, scan: FaultScan) -> Option<Vec<Fault>> {
+    async fn scan_pages<T: Send + 'static>(&self, partition: PartitionId, scan: PageScan<T>) -> Option<Vec<T>> {
         let mut all = Vec::new();
         let mut last = None::<RowKey>;
         loop {

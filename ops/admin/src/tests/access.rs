@@ -373,3 +373,33 @@ async fn token_with_invalid_field_is_refused_with_cause() {
     }
     assert_eq!(api.admin("GET /tokens", Value::Null).await["tokens"].as_array().unwrap().len(), 1);
 }
+
+#[tokio::test]
+async fn transaction_of_an_operator_needs_the_claim_of_each_part_and_hides_its_inputs() {
+    let api = SecuredApi::with(transactions::registry()).await;
+    let operator = api.token("operator", "operate", "1d").await;
+    let allowed = transactions::parts(&[1, 7_654_321]);
+    let mut forbidden = allowed.clone();
+    forbidden[1]["handler"] = "mint".into();
+    let invoke = "POST /services/abide.transaction/handlers/run/invoke";
+    let schedule = |input| json!({ "every": "1d", "service": "abide.transaction", "handler": "run", "input": input });
+    for (line, body, status) in [
+        (invoke, json!({ "input": forbidden }), 403),
+        ("PUT /schedules/rent", schedule(&forbidden), 403),
+        ("PUT /schedules/rent", schedule(&allowed), 200),
+        ("PATCH /schedules/rent", json!({ "input": forbidden }), 403),
+    ] {
+        assert_eq!(api.send(&operator, line, &body).await.0, status, "{line}");
+    }
+
+    let invoked = api.admin(invoke, json!({ "input": allowed, "delay": "1h" })).await;
+    let path = format!("/invocations/{}", invoked["invocation_id"].as_str().unwrap());
+    let view = api.token("viewer", "view", "1d").await;
+    let (_, shown) = api.send(&view, &format!("GET {path}"), &Value::Null).await;
+    assert!(!shown.to_string().contains("7654321"), "{shown}");
+    assert_eq!(serde_json::from_value::<InvocationDetails>(shown).unwrap().summary.transaction.unwrap().parts.len(), 2);
+
+    let resolve = format!("{path}/resolve?decision=abort");
+    assert_eq!(api.send(ADMIN_JWT, &format!("POST {resolve}"), &Value::Null).await.0, 409);
+    assert!(api.admin("GET /audit", Value::Null).await.to_string().contains(&resolve));
+}

@@ -9,6 +9,7 @@ use abide_api::{
 use super::list::{fact, status};
 use crate::table::{self, TableCell, TableColumn};
 use crate::text::{Style, Tone, clean, count, failure, shorten};
+use crate::transaction;
 
 /// The maximum number of characters shown of a value.
 const VALUE_MAX: usize = 200;
@@ -18,6 +19,7 @@ const HEADER_COLUMNS: [&str; 6] = ["target", "service", "handler", "key", "due",
 
 pub(super) fn render(invocation: &InvocationDetails, style: &Style) -> String {
     let mut out = head(invocation, style);
+    out.extend(invocation.transaction.as_ref().map(|found| transaction::parts(found, style)));
     out.push_str(&attempts(invocation, style));
     out.push_str(&journal(invocation, style));
     out

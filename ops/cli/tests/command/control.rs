@@ -207,3 +207,21 @@ fn deployment_drain_continues_after_an_empty_page() {
     assert_eq!(fake.run(&["dp", "remove", "dp_1", "--wait", "-y"]).code, 0);
     assert!(fake.lines()[1].contains("after=p1.s"), "{:?}", fake.lines());
 }
+
+#[test]
+fn resolve_needs_one_decision_and_a_confirmation() {
+    let fake = FakeServer::start(&[
+        ("POST /invocations/inv_1a/resolve", 200, ""),
+        ("POST /invocations/inv_1b/resolve", 409, r#"{"message":"still active"}"#),
+    ]);
+    for flags in [&["-y"][..], &["--commit"], &["-y", "--commit", "--abort"]] {
+        assert_eq!(fake.run(&[&["inv", "resolve", "inv_1a"][..], flags].concat()).code, 2, "{flags:?}");
+    }
+    assert_eq!(fake.run(&["inv", "resolve", "inv_1a", "-y", "--commit"]).out, "inv_1a resolved: commit\n");
+    let refused = fake.run(&["inv", "resolve", "inv_1b", "-y", "--abort"]);
+    assert!(refused.code != 0 && refused.err.contains("still active"), "{refused:?}");
+    assert_eq!(
+        fake.lines(),
+        ["POST /invocations/inv_1a/resolve?decision=commit", "POST /invocations/inv_1b/resolve?decision=abort"]
+    );
+}

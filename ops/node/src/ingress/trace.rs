@@ -35,6 +35,7 @@ impl RequestSpan {
             service: request.service.clone(),
             handler: request.handler.clone(),
             key: request.key.as_deref().map(shortened),
+            part: None,
         };
         self.0 = Some(Box::new((tracer.clone(), span)));
     }

@@ -10,6 +10,7 @@ use abide_sql::ColumnType::{Duration, Text, Time, U32, U32List, U64};
 
 use super::COMPLETED;
 use crate::source::{ColumnSpec, failure_cell, id_cell, scope_cell};
+use crate::transaction::{AwaitedCells, parts_cell};
 
 pub(super) struct InvocationTable {
     pub(super) name: &'static str,
@@ -21,8 +22,16 @@ pub(super) struct InvocationTable {
 impl InvocationTable {
     pub(super) fn both() -> [Self; 2] {
         [
-            Self { name: "sys_invocation", columns: [COMMON, ATTEMPTS].concat(), status: StatusKind::word },
-            Self { name: "sys_invocation_status", columns: [COMMON, STORED].concat(), status: stored_status },
+            Self {
+                name: "sys_invocation",
+                columns: [COMMON, ATTEMPTS, TRANSACTION].concat(),
+                status: StatusKind::word,
+            },
+            Self {
+                name: "sys_invocation_status",
+                columns: [COMMON, STORED, TRANSACTION].concat(),
+                status: stored_status,
+            },
         ]
     }
 }
@@ -90,6 +99,14 @@ const STORED: &[ColumnSpec<InvocationRecord>] = &[
     ("partition_key", U64, |it| it.id.partition_key.0.into()),
 ];
 
+const TRANSACTION: &[ColumnSpec<InvocationRecord>] = &[
+    ("transaction_id", Text, |it| it.target.part.as_ref().map(|part| part.transaction_id(it.id).to_string()).into()),
+    ("transaction_position", U32, |it| it.target.part.as_ref().map(|part| part.position).into()),
+    ("transaction_parts", Text, |it| parts_cell(Some(it.id), &it.target)),
+    ("prepared_waiting_for_id", Text, |it| it.awaited.part_id.as_ref().into()),
+    ("prepared_waiting_for_field", Text, |it| it.awaited.field.as_ref().into()),
+];
+
 #[derive(Clone)]
 pub(super) struct DeploymentFacts {
     pub(super) protocol: Option<u32>,
@@ -106,12 +123,23 @@ pub(super) struct InvocationRecord {
     pub(super) deployment: Option<DeploymentFacts>,
     pub(super) invoker: Option<Target>,
     pub(super) commands: u32,
+    pub(super) awaited: AwaitedCells,
 }
 
 impl InvocationRecord {
     pub(super) fn active(id: InvocationId, mut row: InvocationRow) -> Self {
         let target = row.target.take().unwrap_or_default();
-        Self { id, target, row, outcome: None, is_native: false, deployment: None, invoker: None, commands: 0 }
+        Self {
+            id,
+            target,
+            row,
+            outcome: None,
+            is_native: false,
+            deployment: None,
+            invoker: None,
+            commands: 0,
+            awaited: AwaitedCells::default(),
+        }
     }
 
     pub(super) fn completed(id: InvocationId, result: CompletionRow) -> Self {
@@ -141,7 +169,7 @@ impl InvocationRecord {
         self.outcome.is_none().then(|| self.row.status.as_ref().map_or(StatusKind::Queued, Status::kind))
     }
 
-    fn is(&self, status: StatusKind) -> bool {
+    pub(super) fn is(&self, status: StatusKind) -> bool {
         self.status() == Some(status)
     }
 

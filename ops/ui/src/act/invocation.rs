@@ -30,7 +30,9 @@ pub(super) async fn panel(visit: &Visit, draft: &Draft) -> Result<Panel, ApiErro
     }
     Ok(match draft.get("order").parse().map_err(ApiError::invalid)? {
         InvocationOrder::Cancel => {
-            let effect = if found.started_at.is_some() {
+            let effect = if let Some(effect) = effect_on_turns(&found) {
+                effect
+            } else if found.started_at.is_some() {
                 "Its handler can still undo its work."
             } else {
                 "It has not started, and will not run."
@@ -39,6 +41,7 @@ pub(super) async fn panel(visit: &Visit, draft: &Draft) -> Result<Panel, ApiErro
         }
         InvocationOrder::Kill => {
             let effect = "It ends immediately, together with the calls that it made. Its work is not undone.";
+            let effect = effect_on_turns(&found).unwrap_or(effect);
             Panel::question(format!("Kill {target}?"), effect, "Kill invocation").destructive("Keep it")
         }
         InvocationOrder::Purge => {
@@ -58,6 +61,14 @@ pub(super) async fn panel(visit: &Visit, draft: &Draft) -> Result<Panel, ApiErro
         order if !draft.status().is_success() => Panel::message(format!("Couldn't {order} {target}")),
         _ => return Err(invalid_form()),
     })
+}
+
+/// Returns the effect of a cancellation or a kill on a transaction or a prepared turn.
+fn effect_on_turns(found: &InvocationDetails) -> Option<&'static str> {
+    if found.transaction.is_some() {
+        return Some("The whole transaction fails and changes nothing, unless its last part commits first.");
+    }
+    found.prepared.then_some("The turn fails and changes nothing, unless it commits first.")
 }
 
 pub(super) async fn execute(visit: &Visit, draft: &Draft) -> Result<Reply, ApiError> {

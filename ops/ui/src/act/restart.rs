@@ -51,6 +51,9 @@ pub(super) fn panel(found: &InvocationDetails, draft: &Draft) -> Panel {
 pub(super) async fn execute(visit: &Visit, draft: &Draft) -> Result<Reply, ApiError> {
     let api = &visit.api;
     let found: InvocationDetails = api.get(invocation::path(draft)).await?;
+    if found.transaction.is_some() {
+        return Err(ApiError::invalid("A part of a transaction cannot run alone. Submit the transaction again."));
+    }
     let path = draft.once(invocation::path(draft).join(InvocationOrder::Restart.word()));
     let is_unchanged = draft.fields.find("value").is_none_or(|typed| {
         json::pretty(&typed.replace("\r\n", "\n")).trim() == json::pretty(input(&found).unwrap_or_default()).trim()

@@ -12,7 +12,7 @@ use crate::visit::Visit;
 use crate::widget;
 
 /// The list needs every partition, and the rest of a page must not wait for a lost one.
-const LIST_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 const COLUMNS: [(&str, &str); 4] = [("Index", "w-target"), ("Fields", ""), ("Usage", "w-xl"), ("Status", "w-xl")];
 
 pub(super) fn may_query(visit: &Visit) -> bool {
@@ -47,10 +47,14 @@ fn row(visit: &Visit, index: &IndexSummary) -> Markup {
                 @if index.current && may_query(visit) {
                     (widget::row_link(&Address::objects(&index.service).with("index", &index.name), &index.name))
                 } @else { (index.name) }
+                @if index.unique { " " span class="tag" { "unique" } }
                 @if index.counted { " " span class="tag" { "counted" } }
                 @if index.public { " " span class="tag" { "public" } }
             }
-            td class="wide" { code { (index.field_list()) } }
+            td class="wide" {
+                code { (index.field_list()) }
+                @if !index.differences.is_empty() { small { "Differences: " (index.differences.join(", ")) } }
+            }
             td { (usage) }
             td { (status(index)) }
         }
@@ -58,13 +62,16 @@ fn row(visit: &Visit, index: &IndexSummary) -> Markup {
 }
 
 fn status(index: &IndexSummary) -> Markup {
-    let badge = match index.status {
+    html! { (badge(index.status)) @if let Some(progress) = index.progress() { small { (progress) } } }
+}
+
+pub(super) fn badge(status: IndexStatus) -> Markup {
+    match status {
         IndexStatus::Ready => widget::badge("good", "Ready"),
         IndexStatus::Building => widget::badge("busy", "Building"),
         IndexStatus::Missing => widget::badge("warn", "Missing"),
         IndexStatus::Waiting => widget::badge("warn", "Waiting"),
         IndexStatus::Dropping => widget::badge("", "Dropping"),
         IndexStatus::Unknown => widget::badge("", "Unknown"),
-    };
-    html! { (badge) @if let Some(progress) = index.progress() { small { (progress) } } }
+    }
 }

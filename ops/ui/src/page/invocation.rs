@@ -15,7 +15,7 @@ use crate::address::Address;
 use crate::api::ApiError;
 use crate::text;
 use crate::visit::Visit;
-use crate::widget::{self, cause, icon, value};
+use crate::widget::{self, cause, icon, transaction, value};
 
 pub(super) async fn page(visit: &Visit, id: &str) -> Result<PageContent, ApiError> {
     let found: InvocationDetails = match visit.api.get(Address::new("/invocations").join(id)).await {
@@ -30,6 +30,7 @@ pub(super) async fn page(visit: &Visit, id: &str) -> Result<PageContent, ApiErro
         div class="columns" {
             div {
                 (situation(visit, &found))
+                (transaction::card(found.transaction.as_deref()))
                 (widget::or_error(lines, |lines| timeline::card(&found, &lines)))
                 (attempts(&found))
             }
@@ -104,14 +105,14 @@ fn orders(visit: &Visit, found: &Invocation) -> Markup {
             Status::BackingOff => (order(Resume).primary().submits("Retry now")),
             Status::Paused => (order(Resume).primary().submits("Resume")),
             Status::Scheduled => (order(Reschedule).primary().opens("Reschedule")),
-            Status::Completed => (order(Restart).primary().opens("Run again")),
+            Status::Completed if found.transaction.is_none() => (order(Restart).primary().opens("Run again")),
             _ => {}
         }
         @if found.status != Status::Completed {
             (order(Cancel).opens("Cancel"))
             (widget::more(html! {
                 @if found.status == Status::Scheduled { (invocation::action(visit, invocation::START, &found.id).opens("Start now")) }
-                @if crate::act::batch::statuses(Pause).contains(&found.status) { (order(Pause).submits("Pause")) }
+                @if !found.prepared && crate::act::batch::statuses(Pause).contains(&found.status) { (order(Pause).submits("Pause")) }
                 (order(Kill).opens("Kill"))
             }))
         } @else if found.expires_at.is_some() {

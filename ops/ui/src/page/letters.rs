@@ -12,7 +12,7 @@ use crate::address::Address;
 use crate::api::ApiError;
 use crate::text;
 use crate::visit::Visit;
-use crate::widget::{self, icon, value};
+use crate::widget::{self, icon, transaction, value};
 
 const LIST: &str = "/ui/deadletters";
 
@@ -72,6 +72,7 @@ fn row(visit: &Visit, letter: &Letter) -> Markup {
         tr {
             td class="title" {
                 @if visit.may(("get", "/deadletters/{service}/{partition}/{seq}")) { (widget::row_link(&page, target)) } @else { (text::name(target)) }
+                @if let Some(transaction) = &letter.transaction { small { "Transaction of " (transaction.parts.len()) " parts" } }
             }
             td class="wide" { @if let Some(failure) = &letter.failure { (value::message(&failure.message)) } }
             td class="hint" { (text::ago(letter.failed_at)) }
@@ -111,6 +112,7 @@ pub(super) async fn one(visit: &Visit, service: &str, partition: &str, seq: &str
     let body = html! {
         (parent)
         (widget::heading(html! { span { (text::name(target)) } " " (widget::badge("warn", "Dead letter")) }, id, actions(visit, letter, true)))
+        (transaction::card(letter.transaction.as_deref()))
         div class="columns" {
             section class="card padded" {
                 @if let Some(failure) = &letter.failure { h2 { "Error" } (value::failure(failure)) }

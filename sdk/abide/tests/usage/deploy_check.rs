@@ -5,6 +5,7 @@ mod indexes;
 mod losses;
 mod rollback;
 mod state;
+mod transactions;
 mod work;
 
 use abide::testing::{CheckReport, Finding};

@@ -1,7 +1,8 @@
 use abide_model::codec::LEVEL_10;
-use abide_model::command::{Body, Invoke, Next, Verb};
+use abide_model::command::{Body, Invoke, Next, StateVersion, Target, Turn, Verb};
 use abide_model::effect::Effect;
-use abide_model::trace::{OPEN_SPANS_MAX, Span, SpanId, SpanKind, SpanOutcome, TraceContext, TraceId};
+use abide_model::trace::{OPEN_SPANS_MAX, Span, SpanId, SpanKind, SpanOutcome, SpanPart, TraceContext, TraceId};
+use abide_model::transaction::{PartAddress, PartLink};
 
 use crate::testing::*;
 
@@ -87,4 +88,19 @@ fn delayed_turn_reports_its_delay() {
     let [delay] = spans(world.at(5000).apply(fire())).try_into().unwrap();
     let [whole] = spans(world.apply(order(id(1), Verb::Kill))).try_into().unwrap();
     assert_eq!((delay.kind, delay.parent), (SpanKind::Delay, Some(whole.id)));
+}
+
+#[test]
+fn parts_of_a_transaction_nest_and_name_their_positions() {
+    let later = vec![PartAddress { id: bytes(id(2)), position: 0, ..PartAddress::default() }];
+    let part = Some(Box::new(PartLink { position: 1, later, ..PartLink::default() }));
+    let first = Invoke { parts: vec![invoke(2, turn_on("b"))], ..invoke(1, Target { part, ..turn_on("a") }) };
+    let turn = |n| Body::Turn(Turn { outcome: Some(ok("1")), ..record(id(n), None, StateVersion::default(), vec![]) });
+    let mut world = World::of(0, 1);
+    world.apply(sampled(first, 5));
+    assert_eq!(spans(world.apply(turn(1))), []);
+
+    let [inner, outer] = <[Span; 2]>::try_from(spans(world.apply(turn(2)))).unwrap();
+    assert_eq!((inner.trace, inner.parent, outer.parent), (TraceId(7), Some(outer.id), Some(SpanId(5))));
+    assert_eq!([inner.part, outer.part], [0, 1].map(|position| Some(SpanPart { transaction: id(1), position })));
 }

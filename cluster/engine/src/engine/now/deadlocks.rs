@@ -54,16 +54,23 @@ impl Overview {
         self.search_waits(partitions, queues, QUICK_SEARCH).await
     }
 
-    /// Keeps the metric of deadlocks current until `stop` is requested. Also frees the permits that a restore has left
-    /// without a holder.
+    /// Keeps the metrics of deadlocks, overdue turns and duplicates current until `stop` is requested. Also frees the
+    /// permits that a restore has left without a holder.
     pub async fn watch_waits(self, stop: Stop) {
         let rounds = async {
             metrics::set_deadlocks(0);
+            metrics::set_overdue_turns(0);
+            metrics::set_duplicates(0);
             sleep(FIRST_SEARCH_DELAY).await;
             let mut swept = BTreeSet::new();
             loop {
                 self.sweep_permits(&mut swept).await;
                 metrics::set_deadlocks(self.count_deadlocks().await);
+                let led = self.led_partitions();
+                metrics::set_overdue_turns(self.overdue_turns(&led).await.len());
+                if let Some(rows) = self.duplicate_problems(&led).await {
+                    metrics::set_duplicates(rows.iter().map(|row| row.count).sum());
+                }
                 sleep(SEARCH_INTERVAL).await;
             }
         };

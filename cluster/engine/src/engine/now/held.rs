@@ -86,6 +86,7 @@ impl Overview {
         let is_recent = |since: Time| clock::now().0.saturating_sub(since.0.0) < RUNS_MAX_MS;
         match why.links.first()?.cause {
             Cause::Code { since } | Cause::Step { since, .. } | Cause::Limit { since, .. } if is_recent(since) => None,
+            Cause::Part { since, .. } | Cause::Reservation { since, .. } if is_recent(since) => None,
             _ => Some(why),
         }
     }

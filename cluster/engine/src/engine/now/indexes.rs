@@ -1,5 +1,7 @@
 //! Describes indexes for operators, and reports those that need attention.
 
+mod differences;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -9,6 +11,7 @@ use abide_model::id::{Millis, PartitionId};
 use abide_model::index::{IndexId, IndexOrigin};
 use tokio::time::timeout;
 
+use self::differences::differences;
 use super::{Overview, READ_TIMEOUT};
 use crate::clock;
 use crate::engine::StoredIndex;
@@ -46,8 +49,9 @@ impl Overview {
         let definition = &index.definition;
         let own_version = self.indexes.declared().iter().find(|own| own.definition.is_version_of(definition));
         let own = own_version.filter(|own| own.definition == *definition);
-        let is_newest = versions.iter().rfind(|version| version.dropping == 0) == Some(index);
-        let is_deployed = self.registry.get(&definition.service).is_some_and(|code| code.remote().is_some());
+        let latest = versions.iter().filter(|version| version.dropping == 0).max_by_key(|version| version.declared_at);
+        let current = own_version.map(|own| &own.definition).or(latest.map(|latest| &latest.definition));
+        let is_served = self.indexes.is_public_deployment(&definition.service);
         let usage = match declared {
             _ if own.is_some() => IndexUsage::Declared,
             _ if index.origin != IndexOrigin::Code => IndexUsage::Operator,
@@ -60,11 +64,12 @@ impl Overview {
         IndexSummary {
             service: definition.service.clone(),
             name: definition.name.clone(),
-            version: format!("{:016x}", definition.id().0),
+            version: version_of(definition.id()),
             fields: definition.fields.iter().map(Into::into).collect(),
             counted: definition.is_counted,
-            public: own.map_or(is_deployed && index.origin == IndexOrigin::OperatorPublic, |own| own.is_public),
-            current: own.is_some() || own_version.is_none() && is_newest,
+            unique: definition.is_unique,
+            public: own.map_or(is_served && index.origin == IndexOrigin::OperatorPublic, |own| own.is_public),
+            current: current == Some(definition),
             status: self.index_status(index),
             usage,
             partitions,
@@ -72,6 +77,7 @@ impl Overview {
             missing_partitions: partitions.saturating_sub(index.ready + index.building + index.dropping),
             backfilled: index.backfilled,
             created_at: index.created_at.map(Time),
+            differences: current.map(|current| differences(definition, current)).unwrap_or_default(),
         }
     }
 
@@ -98,6 +104,10 @@ impl Overview {
         let Ok(Ok(indexes)) = timeout(READ_TIMEOUT, self.indexes()).await else { return Vec::new() };
         indexes.iter().filter_map(|index| problem(index, self.started.elapsed(), clock::now())).collect()
     }
+}
+
+pub(super) fn version_of(id: IndexId) -> String {
+    format!("{:016x}", id.0)
 }
 
 fn problem(index: &IndexSummary, uptime: Duration, now: Millis) -> Option<ProblemRow> {
@@ -135,9 +145,8 @@ fn problem(index: &IndexSummary, uptime: Duration, now: Millis) -> Option<Proble
             format!("the index is missing {progress}, and its queries fail"),
             match index.usage {
                 IndexUsage::Operator => format!("repeat `abide indexes create`; or run {drop}"),
-                _ => {
-                    "query it on a node that declares it; if it stays missing, drop unused indexes to make room".into()
-                }
+                _ => "the log of a node that declares it has the cause; at a limit, drop unused indexes to make room"
+                    .into(),
             },
         ),
         IndexStatus::Building => ProblemRow {

@@ -9,9 +9,9 @@ use abide_api::{HandlerNow, ProblemKind, ProblemRow, Severity};
 use abide_inspect::{self as inspect, StoredObjects};
 use abide_model::command::ScheduleDefinition;
 use abide_model::id::PartitionId;
+use abide_model::transaction::{self, PartRequest};
 use abide_model::view::RowKey;
 use abide_sdk::Registry;
-use bytes::Bytes;
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
@@ -70,7 +70,23 @@ impl RunningCode {
     }
 
     fn is_stale(&self, schedule: &ScheduleDefinition) -> bool {
-        self.is_undeclared(schedule) || !self.can_start(&schedule.service, &schedule.handler)
+        self.is_undeclared(schedule) || !self.can_run(schedule)
+    }
+
+    fn can_run(&self, schedule: &ScheduleDefinition) -> bool {
+        let ScheduleDefinition { service, handler, .. } = schedule;
+        match transaction::is_target(service, handler) {
+            true => self.missing_part(schedule).is_none(),
+            false => self.can_start(service, handler),
+        }
+    }
+
+    /// Returns a part of a scheduled transaction that no node can start.
+    fn missing_part(&self, schedule: &ScheduleDefinition) -> Option<PartRequest> {
+        if !transaction::is_target(&schedule.service, &schedule.handler) {
+            return None;
+        }
+        transaction::parse(&schedule.input).ok()?.into_iter().find(|part| !self.can_start(&part.service, &part.handler))
     }
 
     /// Returns the advice that brings back the code of a stored target.
@@ -106,9 +122,14 @@ impl RunningCode {
         })
     }
 
-    fn schedule_row(&self, schedule: ScheduleDefinition) -> ProblemRow {
+    fn schedule_row(&self, mut schedule: ScheduleDefinition) -> ProblemRow {
+        let can_run = self.can_run(&schedule);
+        if let Some(part) = self.missing_part(&schedule) {
+            schedule.service = part.service;
+            schedule.handler = part.handler;
+        }
         let ScheduleDefinition { name, service, handler, .. } = schedule;
-        let (cause, remedy) = match self.can_start(&service, &handler) {
+        let (cause, remedy) = match can_run {
             true => (
                 "the code no longer declares the schedule, and it still runs".to_owned(),
                 "declare it again".to_owned(),
@@ -183,29 +204,20 @@ impl Overview {
         [
             work.iter().filter_map(|work| code.work_row(work)).collect(),
             state_rows(objects.into_iter().flatten().flatten()),
-            schedules.into_iter().flatten().flatten().map(|schedule| code.schedule_row(schedule)).collect(),
+            schedules.into_iter().flatten().flatten().collect(),
         ]
     }
 
-    async fn stale_schedules(
-        &self,
-        partition: PartitionId,
-        code: &Arc<RunningCode>,
-    ) -> Option<Vec<ScheduleDefinition>> {
+    async fn stale_schedules(&self, partition: PartitionId, code: &Arc<RunningCode>) -> Option<Vec<ProblemRow>> {
         let mut all = Vec::new();
         let mut last = None::<RowKey>;
         loop {
-            let code = Arc::clone(code);
+            let running = Arc::clone(code);
             let page = self.inspect_briefly(partition, move |view| {
-                inspect::live_schedules(view, last.as_deref(), |schedule| code.is_stale(schedule))
+                inspect::live_schedules(view, last.as_deref(), |schedule| running.is_stale(schedule))
             });
             let (found, next) = page.await?;
-            // The arguments of many schedules would be large.
-            all.extend(found.into_iter().map(|schedule| ScheduleDefinition {
-                input: Bytes::new(),
-                headers: Vec::new(),
-                ..schedule
-            }));
+            all.extend(found.into_iter().map(|schedule| code.schedule_row(schedule)));
             last = next;
             if last.is_none() {
                 return Some(all);

@@ -45,6 +45,9 @@ fn row(visit: &Visit, problem: &ProblemRow) -> Markup {
         ProblemKind::ClosedLimit => "Limit of 0",
         ProblemKind::Erasure => "Erasing",
         ProblemKind::Index => "Index",
+        ProblemKind::Prepared => "Prepared",
+        ProblemKind::Duplicates => "Duplicates",
+        ProblemKind::Projection => "Projection",
         ProblemKind::Version | ProblemKind::StateWithoutCode | ProblemKind::WorkWithoutCode => "No code",
         ProblemKind::FailureRate => "Error rate",
         ProblemKind::Failing => "Failing",
@@ -91,6 +94,10 @@ fn explanation(problem: &ProblemRow) -> Markup {
                 @for link in &why.links { li { (cause::target(link)) " " (cause::clause(link)) } }
             }
         },
+        (Some(why), _) if problem.kind == ProblemKind::Prepared => html! {
+            (cause::summary(why))
+            @if let Some(advice) = &problem.action { small { (text::prose(advice)) } }
+        },
         (Some(why), Some(_)) if problem.kind != ProblemKind::Mailbox => cause::summary(why),
         _ if has_advice(problem.kind) => html! {
             (text::sentence(&problem.cause))
@@ -102,15 +109,18 @@ fn explanation(problem: &ProblemRow) -> Markup {
 
 /// Returns whether the action of a problem is prose instead of a command.
 fn has_advice(kind: ProblemKind) -> bool {
-    use ProblemKind::{Cluster, Index, StaleSchedule, StateWithoutCode, WorkWithoutCode};
-    matches!(kind, Cluster | Index | StateWithoutCode | WorkWithoutCode | StaleSchedule)
+    use ProblemKind::{Cluster, Duplicates, Index, Projection, StaleSchedule, StateWithoutCode, WorkWithoutCode};
+    matches!(kind, Cluster | Duplicates | Index | Projection | StateWithoutCode | WorkWithoutCode | StaleSchedule)
 }
 
 fn destination(problem: &ProblemRow) -> Address {
     match (problem.kind, example(problem)) {
         (ProblemKind::Cluster, _) => Address::new("/ui/cluster"),
         (ProblemKind::Schedule | ProblemKind::StaleSchedule, _) => Address::schedule(&problem.name),
-        (ProblemKind::Index, _) => Address::objects(problem.service.as_deref().unwrap_or_default()),
+        (ProblemKind::Index | ProblemKind::Duplicates, _) => {
+            Address::objects(problem.service.as_deref().unwrap_or_default())
+        }
+        (ProblemKind::Projection, _) => Address::service(&problem.name),
         (ProblemKind::StateWithoutCode, _) => Address::new("/ui/services"),
         (ProblemKind::DeadLetters, _) => {
             Address::new("/ui/deadletters").with("service", problem.service.as_deref().unwrap_or_default())

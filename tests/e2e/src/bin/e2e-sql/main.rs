@@ -36,6 +36,10 @@ impl Meter {
         self.rooms.insert(room, self.readings.end());
     }
 
+    async fn hold(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
+        cx.signal::<()>("release").await
+    }
+
     fn trim(&mut self, _: &mut Turn) {
         self.readings.trim(self.readings.end() - 2);
     }
