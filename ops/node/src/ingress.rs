@@ -6,7 +6,7 @@
 //! | file | contents |
 //! |---|---|
 //! | `route` | the checks of every request, and the choice of its route |
-//! | `invoke`, `result`, `signal`, `index`, `health`, `query_token` | one function for each route |
+//! | `invoke`, `transaction`, `result`, `signal`, `index`, `health`, `query_token` | one function for each route |
 //! | `watch`, `stream`, `subscriptions`, `live` | responses that stay open |
 //! | `path`, `request`, `headers`, `target`, `body` | parse a request |
 //! | `access`, `directory` | decide who may call a handler; clients see only public handlers and their invocations |
@@ -34,6 +34,7 @@ mod stream;
 mod subscriptions;
 mod target;
 mod trace;
+mod transaction;
 mod watch;
 
 use std::convert::Infallible;

@@ -80,6 +80,17 @@ impl QuotaMeters {
         self.check(subject, |meter| meter.count_request(clock::steady()))
     }
 
+    /// Counts a further part of a transaction that [`Self::count_request`] has admitted. It cannot be refused, because
+    /// a transaction with more parts than the rate would never pass.
+    pub fn charge_request(&self, subject: QuotaSubject<'_>) {
+        let _ = self.check(subject, |meter| {
+            if meter.quota.requests_per_second.is_some() {
+                meter.rate.charge();
+            }
+            Ok(())
+        });
+    }
+
     /// Refuses if `subject` has used up its stored bytes.
     pub fn check_bytes(&self, subject: QuotaSubject<'_>) -> Result<(), QuotaExceeded> {
         self.check(subject, |meter| match meter.quota.used_bytes.zip(meter.quota.stored_bytes) {

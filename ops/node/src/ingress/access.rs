@@ -10,6 +10,7 @@ use abide_model::authorization::AccessOperation;
 use abide_model::command::Target;
 use abide_model::id::InvocationId;
 use abide_model::quota::QuotaSubject;
+use abide_model::transaction;
 use abide_sdk::Registry;
 use http::request::Parts;
 
@@ -74,6 +75,9 @@ impl IngressCaller {
         let mut of = of.clone();
         match &mut of {
             ResultTarget::Id(_) => {}
+            ResultTarget::Idempotent { service, .. } if service == transaction::SERVICE => {
+                return Err(IngressError::TransactionByKey);
+            }
             ResultTarget::Idempotent { service, key, handler, .. } => {
                 directory.use_stored_names(service, Some(handler));
                 self.check_target(service, key.as_deref())?;
@@ -144,15 +148,18 @@ impl IngressState {
 
     /// Checks the quotas for a call or send. Limits on stored bytes apply only if it `stores`.
     pub(super) fn check_quotas(&self, caller: &IngressCaller, service: &str, stores: bool) -> Result<(), IngressError> {
-        let quotas = self.engine.cluster().quotas();
-        let service = QuotaSubject::Service(service);
         if stores {
-            if let Some(identity) = caller.identity() {
-                quotas.check_bytes(QuotaSubject::Token(&identity.name))?;
-            }
-            quotas.check_bytes(service)?;
+            self.check_stored_bytes(caller, service)?;
         }
-        Ok(quotas.count_request(service)?)
+        Ok(self.engine.cluster().quotas().count_request(QuotaSubject::Service(service))?)
+    }
+
+    pub(super) fn check_stored_bytes(&self, caller: &IngressCaller, service: &str) -> Result<(), IngressError> {
+        let quotas = self.engine.cluster().quotas();
+        if let Some(identity) = caller.identity() {
+            quotas.check_bytes(QuotaSubject::Token(&identity.name))?;
+        }
+        Ok(quotas.check_bytes(QuotaSubject::Service(service))?)
     }
 
     /// Returns the handler and target of an invocation if it is public, and refuses a token that does not cover them.
@@ -164,7 +171,25 @@ impl IngressState {
         id: InvocationId,
     ) -> Result<Option<(&'a PublicHandler, Target)>, IngressError> {
         let Some(target) = self.engine.inspection().target(id).await? else { return Ok(None) };
-        let Some(handler) = directory.handler(&target) else {
+        let Some(handler) = self.permitted_handler(directory, caller, id, &target)? else { return Ok(None) };
+        // The result of a transaction contains those of all its parts.
+        for part in target.later_parts() {
+            if self.permitted_handler(directory, caller, id, &part.target())?.is_none() {
+                return Ok(None);
+            }
+        }
+        Ok(Some((handler, target)))
+    }
+
+    /// Checks one target of the invocation `id` for [`Self::public_handler`].
+    fn permitted_handler<'a>(
+        &self,
+        directory: &'a HandlerDirectory,
+        caller: &IngressCaller,
+        id: InvocationId,
+        target: &Target,
+    ) -> Result<Option<&'a PublicHandler>, IngressError> {
+        let Some(handler) = directory.handler(target) else {
             // The handler may be private on the other nodes, so the refusal names only the id.
             let is_permitted = caller.check_target(&target.service, target.key.as_deref()).is_ok();
             let elsewhere = self.engine.code_elsewhere(&target.service, Some(&target.handler)).filter(|_| is_permitted);
@@ -173,7 +198,7 @@ impl IngressState {
         };
         caller.check_target(&target.service, target.key.as_deref())?;
         caller.check_requirement(handler.requirement.as_ref())?;
-        Ok(Some((handler, target)))
+        Ok(Some(handler))
     }
 
     /// Refuses a caller that may not complete the awakeables of an invocation. Returns `false` if the check found no
@@ -189,6 +214,9 @@ impl IngressState {
         }
         let Some(target) = self.engine.inspection().target(id).await? else { return Ok(false) };
         caller.check_target(&target.service, target.key.as_deref())?;
+        for part in target.later_parts() {
+            caller.check_target(&part.service, Some(&part.key))?;
+        }
         // The id of a native awakeable contains a secret, which grants access. The ids of a deployment can be guessed.
         if let Ok((service, handler)) = self.engine.registry().handler(&target.service, &target.handler)
             && service.remote().is_some()

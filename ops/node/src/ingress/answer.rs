@@ -1,14 +1,15 @@
 //! Responses (service protocol §4.3): results, errors, cross-origin headers.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use abide_api::Time;
-use abide_engine::cluster::QuotaExceeded;
 use abide_host::port::Completion;
 use abide_model::command::OutcomeKind;
 use abide_model::error::{self, ErrorCode};
 use abide_model::id::InvocationId;
 use abide_model::protocol::{CODE_METADATA, Failure};
+use abide_model::transaction::PART_METADATA;
 use bytes::Bytes;
 use http::header::{self, HeaderName, HeaderValue};
 use http::{Response, StatusCode};
@@ -41,7 +42,7 @@ struct IngressErrorBody<'a> {
     message: &'a str,
     source: ErrorSource,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    metadata: BTreeMap<&'a str, &'a str>,
+    metadata: BTreeMap<&'a str, Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     abide_code: Option<String>,
 }
@@ -109,7 +110,7 @@ pub(super) fn failure_json(failure: &Failure) -> Vec<u8> {
 }
 
 fn failure_body(failure: &Failure) -> IngressErrorBody<'_> {
-    let metadata = failure.metadata.iter().map(|entry| (entry.key.as_str(), entry.value.as_str())).collect();
+    let metadata = failure.metadata.iter().map(|entry| (entry.key.as_str(), entry.value.as_str().into())).collect();
     let mismatch = failure.code == u32::from(error::JOURNAL_MISMATCH.0);
     let declared = failure.metadata.iter().find(|entry| entry.key == CODE_METADATA).map(|entry| entry.value.clone());
     IngressErrorBody {
@@ -131,8 +132,11 @@ fn refusal_body<'a>(error: &'a IngressError, message: &'a str) -> IngressErrorBo
     let source =
         if matches!(error, IngressError::AttachNotFound) { ErrorSource::Invocation } else { ErrorSource::Ingress };
     let mut body = body(class.status, class.code, message, source);
-    if let IngressError::Quota(QuotaExceeded::Rate { quota, .. } | QuotaExceeded::Bytes { quota, .. }) = error {
-        body.metadata.insert("quota", quota);
+    if let Some(quota) = error.quota() {
+        body.metadata.insert("quota", quota.into());
+    }
+    if let Some(position) = error.part() {
+        body.metadata.insert(PART_METADATA, position.to_string().into());
     }
     body
 }

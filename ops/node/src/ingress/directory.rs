@@ -35,6 +35,7 @@ pub(super) struct HandlerDirectory {
     pub(super) has_authorize: bool,
     /// Requests that reach no public handler.
     pub(super) unknown: HandlerMetrics,
+    pub(super) transactions: HandlerMetrics,
     pub(super) results: HandlerMetrics,
     pub(super) lookups: HandlerMetrics,
     pub(super) awakeables: HandlerMetrics,
@@ -158,6 +159,7 @@ impl HandlerDirectory {
             services,
             public_services,
             unknown: HandlerMetrics::new(UNKNOWN, UNKNOWN),
+            transactions: HandlerMetrics::new(PLATFORM, "transaction"),
             results: HandlerMetrics::new(PLATFORM, "result"),
             lookups: HandlerMetrics::new(PLATFORM, "lookup"),
             awakeables: HandlerMetrics::new(PLATFORM, "awakeable"),

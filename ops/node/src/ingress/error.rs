@@ -5,6 +5,8 @@ use abide_host::port::Refusal;
 use abide_model::error::{self, ErrorCode};
 use abide_model::id::InvocationId;
 use abide_model::limits;
+use abide_model::protocol::Failure;
+use abide_model::transaction::PartRequest;
 use http::StatusCode;
 
 use super::directory::DirectoryCache;
@@ -114,6 +116,11 @@ pub(super) enum IngressError {
     Engine(EngineError),
     #[error("{refusal}{}", advice(.refusal, .invocation))]
     Refused { refusal: Refusal, invocation: InvocationId },
+    #[error("the id of a transaction depends on its parts: repeat the request with the same idempotency key")]
+    TransactionByKey,
+    /// The message has the form of [`Failure::in_part`].
+    #[error("part {position} ({target}): {cause}")]
+    InPart { position: u32, target: String, cause: Box<Self> },
 }
 
 fn advice(refusal: &Refusal, invocation: &InvocationId) -> String {
@@ -182,6 +189,7 @@ impl IngressError {
             | Self::InvocationId(_)
             | Self::AwakeableId(_)
             | Self::LookupBody(_)
+            | Self::TransactionByKey
             | Self::ReasonEncoding => class(400, error::INVALID_REQUEST),
             Self::IdempotencyKeyEncoding => {
                 ErrorClass { rejection: Some(Rejection::IdempotencyKey), ..class(400, error::INVALID_REQUEST) }
@@ -242,16 +250,42 @@ impl IngressError {
                 EngineError::Unknown { .. } => class(504, engine.code()),
             },
             Self::Refused { refusal, .. } => of_refusal(refusal),
+            Self::InPart { cause, .. } => cause.class(),
+        }
+    }
+
+    pub(super) fn in_part(self, position: u32, part: &PartRequest) -> Self {
+        Self::InPart { position, target: part.to_string(), cause: Box::new(self) }
+    }
+
+    fn refusal(&self) -> Option<&Refusal> {
+        match self {
+            Self::Engine(EngineError::Refused(refusal)) | Self::Refused { refusal, .. } => Some(refusal),
+            _ => None,
+        }
+    }
+
+    /// Returns the position of the refused part of a transaction.
+    pub(super) fn part(&self) -> Option<u32> {
+        match (self, self.refusal()) {
+            (Self::InPart { position, .. }, _) => Some(*position),
+            (_, Some(Refusal::Invalid(failure))) => failure.part(),
+            _ => None,
+        }
+    }
+
+    /// Returns the name of the exceeded quota.
+    pub(super) fn quota(&self) -> Option<&str> {
+        match self {
+            Self::Quota(QuotaExceeded::Rate { quota, .. } | QuotaExceeded::Bytes { quota, .. }) => Some(quota),
+            Self::InPart { cause, .. } => cause.quota(),
+            _ => None,
         }
     }
 
     /// Returns the seconds until a retry may succeed, or `None` if the error is not transient.
     pub(super) fn retry_after(&self) -> Option<u64> {
-        let refusal = match self {
-            Self::Engine(EngineError::Refused(refusal)) | Self::Refused { refusal, .. } => Some(refusal),
-            _ => None,
-        };
-        match refusal {
+        match self.refusal() {
             Some(Refusal::RateLimited { retry_after }) => Some(whole_seconds(*retry_after)),
             _ => self.class().retryable.then_some(1),
         }
@@ -311,6 +345,12 @@ impl From<PathError> for IngressError {
     }
 }
 
+impl From<Failure> for IngressError {
+    fn from(failure: Failure) -> Self {
+        Self::Engine(Refusal::Invalid(failure).into())
+    }
+}
+
 impl From<EngineError> for IngressError {
     fn from(error: EngineError) -> Self {
         Self::Engine(error)
@@ -322,7 +362,6 @@ mod tests {
     use std::time::Duration;
 
     use abide_model::id::PartitionKey;
-    use abide_model::protocol::Failure;
 
     use super::*;
     use crate::upload::UploadTimeouts;

@@ -33,10 +33,11 @@ const INGRESS_PATH: &str = caller::INGRESS_PATH_HEADER;
 /// Reserved name prefixes.
 const PLATFORM: [&str; 2] = ["x-abide-", "x-restate-"];
 
-/// Returns the raw path, followed by the headers that `handler` receives, in request order. Invalid UTF-8 is replaced.
-pub(super) fn for_handler(
+/// Returns the raw path, followed by the headers that all `handlers` may receive, in request order. Invalid UTF-8 is
+/// replaced.
+pub(super) fn for_handlers(
     head: &Parts,
-    handler: &PublicHandler,
+    handlers: &[&PublicHandler],
     credentials: bool,
     identity: Option<&Identity>,
 ) -> Vec<Header> {
@@ -45,7 +46,7 @@ pub(super) fn for_handler(
     headers.push(Header { key: INGRESS_PATH.to_owned(), value: path.to_owned() });
     let has_token = || abide_access::bearer(&head.headers).is_some_and(abide_access::is_token);
     for (name, value) in &head.headers {
-        if is_for(name, handler) && (credentials || !is_credential(name.as_str())) {
+        if handlers.iter().all(|handler| is_for(name, handler)) && (credentials || !is_credential(name.as_str())) {
             let text = || String::from_utf8_lossy(value.as_bytes());
             let value = match identity {
                 // Clients get their tokens before a cluster begins to require them.
@@ -138,7 +139,7 @@ mod tests {
             recent: None,
             metrics,
         };
-        for_handler(&head, &handler, true, None)
+        for_handlers(&head, &[&handler], true, None)
             .iter()
             .map(|header| format!("{}: {}", header.key, header.value))
             .collect()

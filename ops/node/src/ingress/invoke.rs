@@ -94,7 +94,7 @@ impl IngressState {
             key: path.key.map(|key| key.into_owned()),
             idempotency_key,
             execute_at: self.start_time(head.uri.query().unwrap_or_default(), send)?,
-            headers: headers::for_handler(head, handler, self.credentials, caller.identity()),
+            headers: headers::for_handlers(head, &[handler], self.credentials, caller.identity()),
             // The body is read last, so that an invalid head is refused first.
             input: self.input(handler, head, body).await?,
         };
@@ -107,7 +107,7 @@ impl IngressState {
     }
 
     /// Returns the start time that `query` requests, or `None` for an immediate start.
-    fn start_time(&self, query: &str, send: bool) -> Result<Option<Millis>, IngressError> {
+    pub(super) fn start_time(&self, query: &str, send: bool) -> Result<Option<Millis>, IngressError> {
         // Calls take no start time, and webhooks append short names that resemble `at`.
         let known: &[&str] = if send { &["delay", "at"] } else { &["delay"] };
         delay::check_spelling(query, known).map_err(IngressError::BadDelay)?;
@@ -146,7 +146,7 @@ impl IngressState {
         }
     }
 
-    async fn send(&self, invoke: InvokeRequest) -> Result<BufferedResponse, IngressError> {
+    pub(super) async fn send(&self, invoke: InvokeRequest) -> Result<BufferedResponse, IngressError> {
         let accepted = self.engine.send(invoke).await?;
         let mut body = json!({
             "invocationId": accepted.invocation.to_string(),
@@ -160,13 +160,16 @@ impl IngressState {
 }
 
 /// Refuses a caller whose token does not cover the service and the key.
-fn check_permission(caller: &IngressCaller, path: &InvokePath<'_>) -> Result<(), IngressError> {
+pub(super) fn check_permission(caller: &IngressCaller, path: &InvokePath<'_>) -> Result<(), IngressError> {
     let key = path.key.as_deref();
     let scoped_key = path.scope.zip(key).map(|(scope, key)| scope.qualify(key));
     Ok(caller.check_target(&path.service, scoped_key.as_deref().or(key))?)
 }
 
-fn find_handler<'a>(directory: &'a HandlerDirectory, path: &InvokePath<'_>) -> Result<&'a PublicHandler, IngressError> {
+pub(super) fn find_handler<'a>(
+    directory: &'a HandlerDirectory,
+    path: &InvokePath<'_>,
+) -> Result<&'a PublicHandler, IngressError> {
     if let Some(found) = directory.get(&path.service).and_then(|service| service.handler(&path.handler)) {
         return Ok(found);
     }

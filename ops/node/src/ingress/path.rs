@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use abide_model::protocol::scope::{InvalidScope, Scope};
+use abide_model::transaction;
 use abide_sdk::service::Kind;
 use percent_encoding::percent_decode_str;
 
@@ -18,6 +19,8 @@ pub(super) enum ResultMode {
 pub(super) enum IngressRoute<'a> {
     /// `/{service}[/{key}]/{handler}[/send]`, `/restate[/scope/{scope}]/call|send/…`.
     Invoke(InvokePath<'a>),
+    /// The same paths with the target `abide.transaction/run`, which Restate does not have.
+    Transaction(TransactionPath<'a>),
     /// `/restate/invocation/…`, `/restate/workflow/…`, `/restate/attach|output/{id}`.
     Result { of: ResultTarget<'a>, wait: ResultMode },
     /// `/restate/attach|output` with a target in the body.
@@ -47,6 +50,13 @@ pub(super) struct InvokePath<'a> {
     pub(super) key: Option<Cow<'a, str>>,
     pub(super) handler: Cow<'a, str>,
     /// Whether the caller waits only for the acceptance, and not for the result.
+    pub(super) send: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct TransactionPath<'a> {
+    pub(super) scope: Option<Scope<'a>>,
+    /// See [`InvokePath::send`].
     pub(super) send: bool,
 }
 
@@ -92,6 +102,7 @@ pub(super) enum PathError {
 const SHAPES: &str = "expected /{service}/{handler}[/send], /{object}/{key}/{handler}[/send] or /restate/…";
 const KEYED: &str = "the service is an object: expected /{object}/{key}/{handler}[/send]";
 const UNKEYED: &str = "the service has no keys: expected /{service}/{handler}[/send]";
+const TRANSACTION: &str = "expected /abide.transaction/run[/send], with the parts in the body";
 const INDEX: &str = "expected /restate/index/{object}/{index}[/count]";
 const RESERVED: &str = "expected /restate/{call,send,scope,invocation,workflow,attach,output,lookup,awakeables,a,index,live,health,ready}/…";
 
@@ -130,6 +141,14 @@ fn invoke<'a>(
         return Err(PathError::Shape(SHAPES));
     }
     let service = decode(segments[0])?;
+    if service == transaction::SERVICE {
+        let send = match (&segments[1..], send) {
+            ([transaction::HANDLER], send) => send.unwrap_or(false),
+            ([transaction::HANDLER, "send"], None) => true,
+            _ => return Err(PathError::Shape(TRANSACTION)),
+        };
+        return Ok(IngressRoute::Transaction(TransactionPath { scope, send }));
+    }
     let Some(kind) = kind(&service) else { return Err(PathError::UnknownService(service.into_owned())) };
     let (key, rest) = match kind {
         Kind::Service => (None, &segments[1..]),
@@ -318,6 +337,8 @@ mod tests {
             ("/Counter/k/add/other", PathError::Shape(KEYED)),
             ("/Counter/k/add/send/more", PathError::Shape(SHAPES)),
             ("/1/2/3/4/5/6/7/8/9/10", PathError::Shape(SHAPES)),
+            ("/abide.transaction/k/run", PathError::Shape(TRANSACTION)),
+            ("/restate/call/abide.transaction/run/send", PathError::Shape(TRANSACTION)),
             ("/Counter/%ff/add", PathError::Encoding),
             ("/Nobody/hi", PathError::UnknownService("Nobody".into())),
             ("/Nobody/k/hi/send", PathError::UnknownService("Nobody".into())),

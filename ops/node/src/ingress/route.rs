@@ -78,6 +78,7 @@ impl IngressState {
             IngressRoute::Signal { id, name } => self.signal(&routed, &id, name.into_owned(), body).await,
             // Boxed, so that the future of every other request stays small.
             IngressRoute::Index(path) => Box::pin(self.query_index(&routed, path, body.client)).await,
+            IngressRoute::Transaction(path) => Box::pin(self.transaction(&routed, path, body, observed)).await,
             IngressRoute::Live => Box::pin(self.serve_subscriptions(&routed, body)).await,
             IngressRoute::LiveToken => Box::pin(self.issue_query_token(&routed)).await,
             IngressRoute::Health => self.health_check(&routed).await,
@@ -91,6 +92,7 @@ fn route_metrics<'a>(route: &IngressRoute<'_>, directory: &'a HandlerDirectory) 
         // An invocation counts for its handler once that is found.
         IngressRoute::Invoke(_) => &directory.unknown,
         IngressRoute::Result { .. } | IngressRoute::ResultByBody { .. } => &directory.results,
+        IngressRoute::Transaction(_) => &directory.transactions,
         IngressRoute::Lookup => &directory.lookups,
         IngressRoute::Awakeable { .. } => &directory.awakeables,
         IngressRoute::Signal { .. } => &directory.signals,

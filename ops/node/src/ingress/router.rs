@@ -13,6 +13,7 @@ use std::time::Instant;
 use abide_engine::metrics::HandlerMetrics;
 use abide_engine::shutdown::Stop;
 use abide_model::protocol::caller;
+use abide_model::transaction;
 use abide_sdk::Client;
 use axum::extract::ConnectInfo;
 use axum::response::{IntoResponse as _, Response};
@@ -153,6 +154,7 @@ impl IngressState {
         let Some((first, _)) = path.strip_prefix('/').and_then(|rest| rest.split_once('/')) else { return false };
         let Ok(name) = percent_decode_str(first).decode_utf8() else { return false };
         name == PLATFORM
+            || name == transaction::SERVICE
             || self.directories.now().kind(&name).is_some()
             || self.engine.code_elsewhere(&name, None).is_some()
     }

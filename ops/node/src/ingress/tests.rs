@@ -12,6 +12,7 @@ mod protocol;
 mod router;
 mod services;
 mod spellings;
+mod transactions;
 
 use std::sync::Mutex;
 

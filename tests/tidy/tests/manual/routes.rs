@@ -73,9 +73,10 @@ fn ingress_routes() -> Vec<Route> {
     routes
 }
 
-/// Returns whether `path` calls a handler. The manual's services have capital letters.
+/// Returns whether `path` calls a handler or a transaction. The manual's services have capital letters.
 fn is_call(path: &str) -> bool {
     path[1..].starts_with(|c: char| c.is_ascii_uppercase() || c == '{')
+        || matches!(path, "/abide.transaction/run" | "/abide.transaction/run/send")
 }
 
 /// Returns the routes in spans such as `GET /now`, and in the URLs of a node's default ports.

@@ -48,4 +48,10 @@ impl RateShare {
         self.refilled_at = self.refilled_at.max(now);
         is_admitted
     }
+
+    /// Counts a request even if it exceeds the limit. Later requests are refused until the bucket has refilled.
+    pub(super) fn charge(&mut self) {
+        self.slots[0] += 1;
+        self.credit = self.credit.map(|credit| credit - 1.0);
+    }
 }

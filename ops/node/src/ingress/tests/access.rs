@@ -18,16 +18,20 @@ const FOREIGN_JWT: &str = include_str!("../../../../admin/src/tests/access/audie
 const WORKFLOW: &str = r#"{"target":"workflow","workflowName":"Invoice","workflowKey":"a-1"}"#;
 const IDEMPOTENT: &str =
     r#"{"target":"idempotentInvocation","service":"Invoice","key":"a-1","handler":"run","idempotencyKey":"i"}"#;
+/// A permitted caller gets 400, because a workflow cannot be a part.
+const PARTS: &str =
+    r#"[{"service":"Invoice","key":"a-2","handler":"run"},{"service":"Invoice","key":"a-3","handler":"run"}]"#;
 const BY_ID: &str = r#"{"target":"invocation","invocationId":"$id"}"#;
 
 /// Requests about the workflow `Invoice`, with their status for a permitted caller. `$id` is the completed run `a-1`.
-const REQUESTS: [(&str, &str, u16); 27] = [
+const REQUESTS: [(&str, &str, u16); 28] = [
     ("POST /Invoice/a-1/run", "", 409),
     ("POST /Invoice/a-2/run/send", "", 202),
     ("POST /restate/call/Invoice/a-1/run", "", 409),
     ("POST /restate/send/Invoice/a-3/run", "", 202),
     ("POST /restate/scope/s/send/Invoice/a-1/run", "", 202),
     ("POST /restate/scope/s/call/Invoice/a-1/run", "", 409),
+    ("POST /abide.transaction/run", PARTS, 400),
     ("GET /restate/invocation/$id/attach", "", 200),
     ("GET /restate/invocation/$id/output", "", 200),
     ("GET /restate/attach/$id", "", 200),
@@ -92,7 +96,7 @@ impl TestIngress {
     }
 
     /// Repeats a request until it gets `status`.
-    async fn until_status(&self, token: &str, line: &str, status: u16) -> Reply {
+    pub(super) async fn until_status(&self, token: &str, line: &str, status: u16) -> Reply {
         for _ in 0..3_000 {
             let reply = self.request_as(token, line, "").await;
             if reply.status == status {

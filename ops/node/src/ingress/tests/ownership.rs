@@ -73,6 +73,14 @@ impl Export {
     }
 }
 
+#[object]
+struct Lobby {}
+
+#[handlers]
+impl Lobby {
+    fn enter(&mut self, _cx: &mut Turn) {}
+}
+
 #[service]
 struct Mirror;
 
@@ -88,6 +96,7 @@ impl Mirror {
 fn is_protected(route: &IngressRoute<'_>) -> bool {
     match route {
         IngressRoute::Invoke(_)
+        | IngressRoute::Transaction(_)
         | IngressRoute::Index(_)
         | IngressRoute::Live
         | IngressRoute::Result { .. }
@@ -111,8 +120,8 @@ impl Desk {
     async fn open(is_required: bool) -> Self {
         let mut config = config::Config::default();
         config.auth_mut().required = is_required;
-        let node =
-            Headless::founded(Registry::builder().bind::<Ticket>().bind::<Export>().bind::<Mirror>().build()).await;
+        let registry = Registry::builder().bind::<Ticket>().bind::<Export>().bind::<Lobby>().bind::<Mirror>().build();
+        let node = Headless::founded(registry).await;
         let client = Client::new(Arc::new(abide_engine::client::LocalTransport::new(node.engine.clone())));
         // The partitions of a new cluster may not have a leader yet.
         for (service, key) in [("Ticket", "1"), ("Export", "ada")] {
@@ -132,6 +141,7 @@ impl Desk {
             ("$workflow_key", "ada".to_owned()),
             ("$workflow", "Export/ada".to_owned()),
             ("$object", "Ticket/1".to_owned()),
+            ("$part", json!({ "service": "Lobby", "key": "1", "handler": "enter" }).to_string()),
             ("$index", "Ticket/by_owner".to_owned()),
             ("$owner", "ada".to_owned()),
             ("$service", "Ticket".to_owned()),

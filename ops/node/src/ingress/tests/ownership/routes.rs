@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `$object` | the service and key of an object, such as `Ticket/1` |
 //! | `$turn`, `$read`, `$stream` | handlers of that object without an argument |
+//! | `$part` | a part of a transaction on another object, which the owner may call |
 //! | `$finished` | the id of a call of `$turn` with the idempotency key `first` |
 //! | `$running` | the id of a flow of the object that waits for the signal `go` |
 //! | `$awakeable` | an awakeable of that flow |
@@ -40,6 +41,7 @@ const fn unprotected(line: &'static str, body: &'static str) -> RouteRequest {
 const BY_ID: &str = r#"{"target":"invocation","invocationId":"$finished"}"#;
 const BY_KEY: &str =
     r#"{"target":"idempotentInvocation","service":"$service","key":"$key","handler":"$turn","idempotencyKey":"first"}"#;
+const PARTS: &str = r#"[$part,{"service":"$service","key":"$key","handler":"$turn"}]"#;
 const BY_WORKFLOW: &str = r#"{"target":"workflow","workflowName":"$workflow_name","workflowKey":"$workflow_key"}"#;
 
 /// The signal comes last, because it ends the flow.
@@ -50,6 +52,8 @@ pub(crate) const ROUTE_REQUESTS: &[RouteRequest] = &[
     protected("POST /$object/$turn/send?delay=1h", "", ""),
     protected("POST /restate/call/$object/$turn", "", ""),
     protected("POST /restate/send/$object/$turn", "idempotency-key: first", ""),
+    protected("POST /abide.transaction/run", "", PARTS),
+    protected("POST /abide.transaction/run/send", "", PARTS),
     protected("POST /$workflow/run/send", "", ""),
     protected("GET /$object/$read", "", ""),
     protected("GET /$object/$read", "x-abide-read: stale", ""),
