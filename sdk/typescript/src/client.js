@@ -8,6 +8,8 @@ import { encodePath, encodeQuery } from "./url.js";
 
 /** @import * as types from "./types.js" */
 
+const TRANSACTION = "abide.transaction/run";
+
 /**
  * A client of one cluster, for one user.
  * @template [Paths=types.Untyped] The `paths` that openapi-typescript generates. Join several services with `&`.
@@ -35,7 +37,7 @@ export class Client {
    * @template {types.ObjectName<Paths>} Name
    * @param {Name} name
    * @param {string} key
-   * @returns {types.Target<types.Handlers<Paths, `${Name}/{key}`>>}
+   * @returns {types.ObjectTarget<types.Handlers<Paths, `${Name}/{key}`>>}
    */
   object(name, key) {
     return /** @type {never} */ (new Target(this, this.#parts, [name, key]));
@@ -65,6 +67,28 @@ export class Client {
   }
 
   /**
+   * Runs 2 to 16 parts, and commits all of them or none. Returns their results in the same order.
+   * @template {readonly types.Part<unknown>[] | []} Parts
+   * @param {Parts} parts
+   * @param {types.CallOptions} [options]
+   * @returns {Promise<types.PartResults<Parts>>}
+   */
+  async transaction(parts, options = {}) {
+    return /** @type {never} */ (this.#postParts(`/restate/call/${TRANSACTION}`, parts, options));
+  }
+
+  /**
+   * Like `transaction`, but returns as soon as the transaction is durable.
+   * @template {readonly types.Part<unknown>[] | []} Parts
+   * @param {Parts} parts
+   * @param {types.SendOptions} [options]
+   * @returns {Promise<types.Sent<types.PartResults<Parts>>>}
+   */
+  async sendTransaction(parts, options = {}) {
+    return /** @type {never} */ (this.#postParts(`/restate/send/${TRANSACTION}${startQuery(options)}`, parts, options));
+  }
+
+  /**
    * Waits for the result of an invocation.
    * @template [Result=unknown]
    * @param {types.Sent<Result> | string} invocation The result of `send`, or an invocation id.
@@ -81,9 +105,24 @@ export class Client {
   close() {
     this.#parts.transport.close();
   }
+
+  /**
+   * @param {string} path
+   * @param {readonly types.Part<unknown>[]} parts
+   * @param {types.CallOptions} options
+   */
+  #postParts(path, parts, options) {
+    // A refusal would suggest that nothing ran.
+    if (parts.some((part) => part instanceof Promise)) {
+      throw new TypeError("a transaction takes the results of `part`; these calls have already started on their own");
+    }
+    const request = post(path, parts, options);
+    request.idempotencyKey ??= randomId();
+    return this.#parts.transport.request(request);
+  }
 }
 
-/** Implements `Target` and `Workflow` of `types.ts`, which documents the methods. */
+/** Implements `Target`, `ObjectTarget` and `Workflow` of `types.ts`, which documents the methods. */
 class Target {
   #parts;
   #run;
@@ -119,9 +158,7 @@ class Target {
    * @param {types.SendOptions} [options]
    */
   async send(handler, argument, options = {}) {
-    const { delay, at } = options;
-    const query = encodeQuery({ delay, at: at instanceof Date ? at.toISOString() : at });
-    const path = `/restate/send${this.#path(handler)}${query}`;
+    const path = `/restate/send${this.#path(handler)}${startQuery(options)}`;
     return this.#parts.transport.request(this.#post(path, handler, argument, options));
   }
 
@@ -134,6 +171,15 @@ class Target {
     // The ingress refuses a GET of a native handler that writes, so these retries need no idempotency key.
     const path = `/restate/call${this.#path(handler)}${encodeQuery({ argument: stringify(argument) })}`;
     return this.#parts.transport.request({ ...options, method: "GET", path });
+  }
+
+  /**
+   * @param {string} handler
+   * @param {unknown} argument
+   */
+  part(handler, argument) {
+    const [service, key] = this.address;
+    return { service, key, handler, input: copy(argument) };
   }
 
   /** @param {types.RequestOptions} [options] */
@@ -174,16 +220,32 @@ class Target {
    * @param {types.CallOptions} options
    * @returns {types.IngressRequest}
    */
-  #post(path, handler, argument, { signal, headers, idempotencyKey }) {
-    idempotencyKey ??= new Headers(headers).get("idempotency-key") ?? undefined;
-    // HTTP drops the spaces around a header, so such a key would equal another one.
-    if (idempotencyKey !== undefined && /^$|^ | $|[\p{Cc}\p{Cs}]/u.test(idempotencyKey)) {
-      throw invalid("an idempotency key cannot be empty, contain control characters, or begin or end with a space");
-    }
+  #post(path, handler, argument, options) {
+    const request = post(path, argument, options);
     // A workflow runs once per key, and refuses an idempotency key.
-    if (handler !== this.#run) idempotencyKey ??= randomId();
-    return { method: "POST", path, body: stringify(argument), signal, headers, idempotencyKey };
+    if (handler !== this.#run) request.idempotencyKey ??= randomId();
+    return request;
   }
+}
+
+/**
+ * @param {string} path
+ * @param {unknown} argument
+ * @param {types.CallOptions} options
+ * @returns {types.IngressRequest}
+ */
+function post(path, argument, { signal, headers, idempotencyKey }) {
+  idempotencyKey ??= new Headers(headers).get("idempotency-key") ?? undefined;
+  // HTTP drops the spaces around a header, so such a key would equal another one.
+  if (idempotencyKey !== undefined && /^$|^ | $|[\p{Cc}\p{Cs}]/u.test(idempotencyKey)) {
+    throw invalid("an idempotency key cannot be empty, contain control characters, or begin or end with a space");
+  }
+  return { method: "POST", path, body: stringify(argument), signal, headers, idempotencyKey };
+}
+
+/** @param {types.SendOptions} options */
+function startQuery({ delay, at }) {
+  return encodeQuery({ delay, at: at instanceof Date ? at.toISOString() : at });
 }
 
 /** @param {unknown} value */

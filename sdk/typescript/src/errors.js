@@ -22,6 +22,8 @@ export class AbideError extends Error {
     this.idempotencyKey = fields.idempotencyKey;
     /** The seconds after which a retry may succeed. */
     this.retryAfter = fields.retryAfter;
+    /** The position of the part that failed or was refused, from 0. */
+    this.part = fields.part;
   }
 }
 
@@ -34,6 +36,11 @@ export class InvocationError extends AbideError {
    * @type {unknown}
    */
   detail;
+  /**
+   * The unique field whose new value another object has.
+   * @type {string | undefined}
+   */
+  takenField;
 }
 
 /** The request was refused and did not run. */
@@ -56,10 +63,12 @@ export class OutcomeUnknownError extends AbideError {
  */
 export function errorOf(body, head) {
   const message = body?.message ?? `the response has the status ${head.status}`;
-  const fields = { ...head, code: body?.abide_code };
+  const position = body?.metadata?.["abide.part"];
+  const fields = { ...head, code: body?.abide_code, part: position === undefined ? undefined : Number(position) };
   if (body?.source === "invocation") {
     const error = new InvocationError(message, { ...fields, status: body.code });
     error.detail = parseIfValid(body.metadata?.["abide-error"]);
+    error.takenField = body.metadata?.["abide.field"];
     return error;
   }
   const isUnavailable = body?.source === "ingress" && head.status !== 500 && head.status !== 504;

@@ -28,6 +28,11 @@ export { AbideError, InvocationError, OutcomeUnknownError, RefusedError } from "
  */
 
 /**
+ * @template Result
+ * @typedef {import("./types.js").Part<Result>} Part
+ */
+
+/**
  * @template Values
  * @typedef {import("./types.js").Query<Values>} Query
  */

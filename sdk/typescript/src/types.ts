@@ -61,6 +61,23 @@ export interface Sent<Result> {
   readonly [RESULT]?: Result;
 }
 
+/** A request that runs only inside a transaction. */
+export interface Part<Result> {
+  readonly service: string;
+  readonly key: string;
+  readonly handler: string;
+  readonly input?: unknown;
+  /** Carries the type of the result to `transaction`. */
+  readonly [RESULT]?: Result;
+}
+
+export type PartResults<Parts> = {
+  -readonly [Position in keyof Parts]: Parts[Position] extends Part<infer Result> ? Result : never;
+};
+
+/** A JSON array has `null` for a handler without a result. */
+type ArrayElement<Result> = Result extends undefined ? null : Result;
+
 /** A result of a watched handler. The watch continues after an error of the handler. */
 export type Update<Value> = { value: Value; error: undefined } | { value: undefined; error: AbideError };
 
@@ -113,6 +130,14 @@ export interface Target<H extends HandlerTypes> {
     handler: Name,
     options?: StreamOptions,
   ): AsyncGenerator<Batch<H[Name]["entry"]>, void, void>;
+}
+
+export interface ObjectTarget<H extends HandlerTypes> extends Target<H> {
+  /** Describes a call for `client.transaction`, and sends nothing. The handler must not be a flow. */
+  part<Name extends keyof H & string>(
+    handler: Name,
+    ...rest: WithArgument<H[Name]["argument"], never>
+  ): Part<ArrayElement<H[Name]["result"]>>;
 }
 
 export interface Workflow<H extends HandlerTypes> extends Target<H> {
@@ -290,6 +315,7 @@ export interface ErrorFields {
   invocationId?: string | undefined;
   idempotencyKey?: string | undefined;
   retryAfter?: number | undefined;
+  part?: number | undefined;
   cause?: unknown;
 }
 

@@ -1,6 +1,6 @@
 // A program on the `bank` sample. The manual includes its anchors, and `package.js` compares its output.
 
-import { Client } from "@abide/client";
+import { Client, InvocationError } from "@abide/client";
 
 import type { paths as Account } from "./Account.js";
 
@@ -25,3 +25,20 @@ for await (const { hits, next } of byBalance.watch({ order: "desc", after: page.
   console.log(hits.map(({ key }) => key).join(), next);
   break;
 }
+
+// ANCHOR: transaction
+const alice = client.object("Account", "alice");
+const bob = client.object("Account", "bob");
+const [left] = await client.transaction([alice.part("withdraw", 30), bob.part("deposit", 30)]);
+console.log(left); // 40
+
+try {
+  await client.transaction([bob.part("deposit", 500), alice.part("withdraw", 500)]);
+} catch (error) {
+  if (!(error instanceof InvocationError)) throw error;
+  console.log(error.part, error.status); // 1 409
+}
+// ANCHOR_END: transaction
+
+const audit = await client.sendTransaction([alice.part("balance"), bob.part("balance")], { delay: "10ms" });
+console.log((await client.attach(audit)).join());

@@ -86,3 +86,17 @@ byBalance.count({ eq: [1], gt: 1 });
 byStatus.watch({ gt: 1 });
 // @ts-expect-error: unknown variant
 useFind(byStatus, { eq: ["lost"] });
+
+const accounts = ["alice", "bob"].map((key) => client.object("Account", key));
+typeOf(await client.transaction([kitchen.part("serve", 7), printer.part("print", "tea")])).is<[null, number]>(true);
+typeOf(await client.transaction(accounts.map((account) => account.part("balance")))).is<number[]>(true);
+typeOf(await client.sendTransaction([kitchen.part("dish", 7), untyped.part("any")])).is<Sent<[string, unknown]>>(true);
+
+// @ts-expect-error: wrong argument type
+kitchen.part("serve", "seven");
+// @ts-expect-error: options belong to the whole transaction
+kitchen.part("serve", 7, { idempotencyKey: "once" });
+// @ts-expect-error: a workflow cannot be a part
+recipe.part("run", "pie");
+// @ts-expect-error: a call runs on its own
+client.transaction([kitchen.call("serve", 7), printer.part("close")]);
