@@ -1,4 +1,4 @@
-//! A bank: every account is an object, money moves in exactly-once messages.
+//! A bank: every account is an object, and money moves in exactly-once messages or in transactions.
 
 pub mod check;
 
@@ -61,6 +61,12 @@ impl Account {
         Ok(self.balance)
     }
 
+    /// Withdraws money and returns the new balance.
+    fn withdraw(&mut self, _cx: &mut Turn, amount: i64) -> Result<i64, BankError> {
+        self.debit(amount)?;
+        Ok(self.balance)
+    }
+
     /// Returns the balance.
     fn balance(&self, _cx: &Read) -> i64 {
         self.balance
@@ -69,15 +75,26 @@ impl Account {
     /// Moves money to another account and returns this account's new balance. The deposit message commits atomically
     /// with the withdrawal.
     fn transfer(&mut self, cx: &mut Turn, transfer: Transfer) -> Result<i64, BankError> {
-        self.withdraw(transfer.amount)?;
+        self.debit(transfer.amount)?;
         cx.object::<Account>(&transfer.to).deposit(transfer.amount).send();
         Ok(self.balance)
+    }
+
+    /// Like `transfer`, as a transaction: both balances change at once, and a refused deposit withdraws nothing.
+    async fn wire(&self, cx: &mut Flow, transfer: Transfer) -> Result<i64, BankError> {
+        // This flow takes `&self`, because the withdrawal needs the account's key.
+        let withdrawal = cx.object::<Account>(cx.key()).withdraw(transfer.amount);
+        let deposit = cx.object::<Account>(&transfer.to).deposit(transfer.amount);
+        match cx.transaction((withdrawal, deposit)).await {
+            Ok((balance, _)) => Ok(balance),
+            Err(error) => Err(error.domain().unwrap_or_else(|| BankError::Terminal(error.into()))),
+        }
     }
 
     /// Withdraws money, orders an external payment, waits for it to settle and confirms it. Completed steps are not
     /// repeated after a crash. A cancellation before the payment is ordered returns the money.
     async fn pay_out(&mut self, cx: &mut Flow, amount: i64) -> Result<Receipt, BankError> {
-        self.withdraw(amount)?;
+        self.debit(amount)?;
         // The withdrawal is journaled with the step, which reserves the money.
         let number = cx.id();
         let reference = match cx.run("order payment", || async { Ok(format!("payment {number}")) }).await {
@@ -96,7 +113,7 @@ impl Account {
 }
 
 impl Account {
-    fn withdraw(&mut self, amount: i64) -> Result<(), BankError> {
+    fn debit(&mut self, amount: i64) -> Result<(), BankError> {
         check_positive(amount)?;
         if amount > self.balance {
             return Err(BankError::InsufficientFunds { balance: self.balance, amount });

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use abide::testing::{Crashes, World};
 use abide::{CallError, Client, Server};
+use samples::bank::check::{TransactionCheck, TransactionLoad};
 use samples::bank::{Account, BankError, Receipt, Transfer};
 
 use crate::common;
@@ -133,4 +134,36 @@ async fn index_after_a_refused_and_an_accepted_transfer_ranks_the_accounts(world
     let page = client.find(Account::by_balance().descending()).await.unwrap();
     let ranked: Vec<_> = page.hits.iter().map(|hit| (hit.key.as_str(), hit.values.0)).collect();
     assert_eq!(ranked, [("bob", 91), ("alice", 9)]);
+}
+
+#[abide::test(bind(Account), crash_at_every_commit)]
+async fn wire_through_crashes_changes_both_accounts_or_neither(world: World) {
+    let client = world.client();
+    let alice = client.object::<Account>("alice");
+    let to = |key: &str| Transfer { to: key.to_owned(), amount: 30 };
+    alice.deposit(100).await.unwrap();
+    client.object::<Account>("full").deposit(i64::MAX).await.unwrap();
+    assert_eq!(alice.wire(to("full")).await.unwrap_err().domain(), Some(BankError::TooMuch));
+    assert_eq!(alice.wire(to("alice")).await.unwrap_err().code(), 400);
+    assert_eq!(alice.wire(to("bob")).await.unwrap(), 70);
+    assert_eq!(balance(&client, "bob").await, 30);
+}
+
+#[tokio::test]
+async fn transaction_check_after_foreign_changes_reports_them() {
+    for (keeps_total, violation) in [(false, "found 16001 of 16000"), (true, "the acknowledged transfers give")] {
+        let dir = tempfile::tempdir().unwrap();
+        let bank = common::start(Server::builder().bind::<Account>(), dir.path()).await;
+        let load = TransactionLoad { clients: 0, pause: Duration::ZERO, patience: Duration::from_secs(60) };
+        let check = TransactionCheck::start(&[bank.ingress_url()], load).await.unwrap();
+        let client = bank.client();
+        let accounts = client.find(Account::by_balance()).await.unwrap().hits;
+        client.object::<Account>(&accounts[0].key).deposit(1).await.unwrap();
+        if keeps_total {
+            client.object::<Account>(&accounts[1].key).withdraw(1).await.unwrap();
+        }
+        let reason = check.finish().await.unwrap_err();
+        assert!(reason.contains(violation), "{reason}");
+        bank.stop().await;
+    }
 }

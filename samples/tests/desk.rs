@@ -153,6 +153,29 @@ async fn refund_approved_twice_is_paid_once(world: World) {
 }
 
 #[abide::test(world = server().into_world())]
+async fn refund_approved_by_two_agents_is_paid_once_before_they_return(world: World) {
+    let ada = register(&world, "ada").await;
+    let key = open(&ada, "ada", REFUND_QUESTION).await;
+    world.advance(ANSWER_TIME).await;
+    let ticket = agent(&world).object::<Ticket>(&key);
+    let (first, second) = tokio::join!(ticket.approve(), ticket.approve());
+    assert_code(first.and(second), 409);
+    assert_eq!(ada.object::<Customer>("ada").account().await.unwrap().unwrap().refunded_cents, 1_990);
+}
+
+#[abide::test(world = server().into_world())]
+async fn address_of_another_customer_is_refused_until_the_erasure(world: World) {
+    let ada = register(&world, "ada").await;
+    let eve = world.client_as("eve", &[]).object::<Customer>("eve");
+    let profile = Profile { name: "Eve".to_owned(), email: " Ada@Example.org".to_owned() };
+    assert_eq!(eve.register(profile.clone()).await.unwrap_err().taken_field(), Some("email"));
+    assert_eq!(eve.account().await.unwrap(), None);
+    ada.object::<Customer>("ada").erase().await.unwrap();
+    world.advance(ANSWER_TIME).await;
+    eve.register(profile).await.unwrap();
+}
+
+#[abide::test(world = server().into_world())]
 async fn refund_declined_is_not_paid(world: World) {
     let ada = register(&world, "ada").await;
     let key = open(&ada, "ada", REFUND_QUESTION).await;

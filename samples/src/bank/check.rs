@@ -1,5 +1,7 @@
 //! Transfers money through all nodes of a running bank and checks that the total is unchanged.
 
+mod transactions;
+
 use std::fmt::Display;
 use std::future::{Future, IntoFuture};
 use std::sync::Arc;
@@ -9,6 +11,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use abide::CallError;
 use abide::client::{Client, HttpTransport};
 
+pub use self::transactions::{TransactionCheck, TransactionLoad, check_transactions};
 use super::{Account, Transfer};
 
 const ACCOUNTS: u64 = 40;
@@ -24,8 +27,17 @@ const SETTLING: Duration = Duration::from_secs(30);
 /// The outer error means no response. The inner error is the bank's refusal.
 type Answer<T> = Result<Result<T, String>, String>;
 
+struct RetryTimeouts {
+    /// Time after which a client tries the next node.
+    attempt: Duration,
+    /// Time for all attempts of one request.
+    request: Duration,
+}
+
 struct Bank {
     doors: Vec<Client>,
+    accounts: u64,
+    timeouts: RetryTimeouts,
     /// Distinguishes this run's accounts and requests from those of other runs.
     run: String,
 }
@@ -40,6 +52,23 @@ struct Counts {
 }
 
 impl Bank {
+    /// Opens new accounts with [`BEGINNING`] each.
+    async fn open(urls: &[String], accounts: u64, timeouts: RetryTimeouts, counts: &Counts) -> Result<Self, String> {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).map_err(|error| error.to_string())?;
+        let client = |url: &String| HttpTransport::new(url).map(|transport| Client::new(Arc::new(transport)));
+        let doors = urls.iter().map(client).collect::<Result<_, _>>().map_err(|error| error.to_string())?;
+        let bank = Self { doors, accounts, timeouts, run: now.as_millis().to_string() };
+        for account in 0..accounts {
+            let key = bank.key(account);
+            let once = format!("{}-open-{account}", bank.run);
+            let opened = bank.ask(counts, account, |client| {
+                client.object::<Account>(&key).deposit(BEGINNING).idempotency_key(&once).into_future()
+            });
+            opened.await?.map_err(|refused| format!("a deposit is refused: {refused}"))?;
+        }
+        Ok(bank)
+    }
+
     fn key(&self, account: u64) -> String {
         format!("check-{}-{account}", self.run)
     }
@@ -52,7 +81,7 @@ impl Bank {
         let started = Instant::now();
         for attempt in first.. {
             let door = usize::try_from(attempt).unwrap_or(0) % self.doors.len();
-            let answer = tokio::time::timeout(PATIENCE, ask(&self.doors[door])).await;
+            let answer = tokio::time::timeout(self.timeouts.attempt, ask(&self.doors[door])).await;
             let elapsed = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
             match answer {
                 Ok(Ok(value)) => {
@@ -60,14 +89,17 @@ impl Bank {
                     return Ok(Ok(value));
                 }
                 Ok(Err(CallError::Domain(refused))) => return Ok(Err(refused.to_string())),
-                Ok(Err(_)) | Err(_) if started.elapsed() > PATIENCE => break,
+                Ok(Err(error)) if started.elapsed() > self.timeouts.request => {
+                    return Err(format!("a request still fails after {} s: {error}", started.elapsed().as_secs()));
+                }
+                Err(_) if started.elapsed() > self.timeouts.request => break,
                 Ok(Err(_)) | Err(_) => {
                     counts.repeated.fetch_add(1, Ordering::Relaxed);
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }
             }
         }
-        Err(format!("no answer within {} s", PATIENCE.as_secs()))
+        Err(format!("no answer within {} s", self.timeouts.request.as_secs()))
     }
 
     async fn transfer(&self, counts: &Counts, number: u64) -> Answer<i64> {
@@ -85,7 +117,7 @@ impl Bank {
 
     async fn balances(&self, counts: &Counts) -> Result<Vec<i64>, String> {
         let mut balances = Vec::new();
-        for account in 0..ACCOUNTS {
+        for account in 0..self.accounts {
             let key = self.key(account);
             let asked = self.ask(counts, account, |client| client.object::<Account>(&key).balance().into_future());
             balances.push(asked.await?.map_err(|refused| format!("a balance is refused: {refused}"))?);
@@ -103,21 +135,11 @@ fn draw(number: u64) -> u64 {
 }
 
 /// Checks the bank at the given ingress URLs for `time` and prints progress. The error describes the violation.
-pub async fn check(doors: &[String], time: Duration, mut print: impl FnMut(&str)) -> Result<(), String> {
-    let run = SystemTime::now().duration_since(UNIX_EPOCH).map_err(|error| error.to_string())?.as_millis().to_string();
-    let client = |door: &String| {
-        HttpTransport::new(door).map(|transport| Client::new(Arc::new(transport))).map_err(|error| error.to_string())
-    };
-    let bank = Arc::new(Bank { doors: doors.iter().map(client).collect::<Result<_, _>>()?, run });
+pub async fn check(doors: &[String], time: Duration, print: impl FnMut(&str)) -> Result<(), String> {
     let counts = Arc::new(Counts::default());
-    for account in 0..ACCOUNTS {
-        let (key, once) = (bank.key(account), format!("{}-open-{account}", bank.run));
-        let opened = bank.ask(&counts, account, |client| {
-            client.object::<Account>(&key).deposit(BEGINNING).idempotency_key(&once).into_future()
-        });
-        opened.await?.map_err(|refused| format!("a deposit is refused: {refused}"))?;
-    }
-    let (until, started) = (Instant::now() + time, Instant::now());
+    let timeouts = RetryTimeouts { attempt: PATIENCE, request: PATIENCE };
+    let bank = Arc::new(Bank::open(doors, ACCOUNTS, timeouts, &counts).await?);
+    let until = Instant::now() + time;
     let mut clients = tokio::task::JoinSet::new();
     for number in 0..CLIENTS {
         let (bank, counts) = (Arc::clone(&bank), Arc::clone(&counts));
@@ -135,6 +157,16 @@ pub async fn check(doors: &[String], time: Duration, mut print: impl FnMut(&str)
             Ok::<(), String>(())
         });
     }
+    print_progress(&counts, until, print).await;
+    while let Some(client) = clients.join_next().await {
+        client.map_err(|error| error.to_string())??;
+    }
+    settle(&bank, &counts).await
+}
+
+/// Prints one line per second.
+async fn print_progress(counts: &Counts, until: Instant, mut print: impl FnMut(&str)) {
+    let started = Instant::now();
     let mut done = 0;
     while Instant::now() < until {
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -149,10 +181,6 @@ pub async fn check(doors: &[String], time: Duration, mut print: impl FnMut(&str)
         ));
         done = transfers;
     }
-    while let Some(client) = clients.join_next().await {
-        client.map_err(|error| error.to_string())??;
-    }
-    settle(&bank, &counts).await
 }
 
 /// Waits until all deposits have arrived and the total is restored.

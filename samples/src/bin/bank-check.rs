@@ -7,16 +7,24 @@
 //!
 //! Runs for a minute (`--seconds N`) and prints one line per second. Ends with `GREEN` and exit code 0, or with `RED`,
 //! the reason and exit code 1.
+//!
+//! With `--transactions`, each transfer is a transaction, and every transaction that reads all accounts must find the
+//! same total.
 
 use std::io::Write as _;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use samples::bank::check::{check, check_transactions};
+
 fn main() -> ExitCode {
     let (mut doors, mut seconds) = (Vec::new(), 60);
+    let mut has_transactions = false;
     let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {
-        if argument != "--seconds" {
+        if argument == "--transactions" {
+            has_transactions = true;
+        } else if argument != "--seconds" {
             doors.push(argument);
         } else if let Some(number) = arguments.next().and_then(|text| text.parse().ok()) {
             seconds = number;
@@ -35,7 +43,13 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    match runtime.block_on(samples::bank::check::check(&doors, Duration::from_secs(seconds), say)) {
+    let time = Duration::from_secs(seconds);
+    let verdict = if has_transactions {
+        runtime.block_on(check_transactions(&doors, time, say))
+    } else {
+        runtime.block_on(check(&doors, time, say))
+    };
+    match verdict {
         Ok(()) => {
             say("GREEN: every account is at or above zero, and the sum is what it was");
             ExitCode::SUCCESS

@@ -13,6 +13,9 @@ const TICKETS_MAX: u64 = 100;
 #[object(authorize = access::owner)]
 pub struct Customer {
     profile: Option<Profile>,
+    /// The profile's address in lower case. An erasure frees it.
+    #[index(unique)]
+    email: Option<String>,
     refunded_cents: u64,
 }
 
@@ -36,10 +39,11 @@ pub struct Account {
 
 #[handlers]
 impl Customer {
-    /// Creates the account, or changes its profile.
+    /// Creates the account, or changes its profile. Fails with 409 if another customer has the address.
     fn register(&mut self, _cx: &mut Turn, profile: Profile) -> Result<(), Terminal> {
         let name = checked("name", &profile.name, LINE_CHARS_MAX)?;
         let email = checked("address", &profile.email, LINE_CHARS_MAX)?;
+        self.email = Some(email.to_lowercase());
         self.profile = Some(Profile { name, email });
         Ok(())
     }
@@ -64,13 +68,12 @@ impl Customer {
 
     /// Books an approved refund.
     #[handler(private)]
-    fn credit(&mut self, cx: &mut Turn, cents: u64) {
+    fn credit(&mut self, _cx: &mut Turn, cents: u64) -> Result<(), Terminal> {
         if self.profile.is_none() {
-            // The customer was erased while this message was in flight.
-            cx.erase();
-            return;
+            return Err(Terminal::new(404, "the customer does not exist"));
         }
         self.refunded_cents += cents;
+        Ok(())
     }
 
     /// Erases the customer with all tickets and answers, including their results, journals and pending messages.

@@ -141,18 +141,26 @@ impl Ticket {
         Ok(())
     }
 
-    /// Approves the requested refund. The decision and the credit commit together, so the customer is paid once.
+    /// Approves the requested refund. The decision and the credit are one transaction, so the customer has the money
+    /// when this returns. The flow takes `&self`, because the decision needs the ticket's key.
     #[handler(authorize = access::agent)]
-    fn approve(&mut self, cx: &mut Turn) -> Result<(), Terminal> {
-        let refund = self.requested_refund()?;
-        refund.status = RefundStatus::Approved;
-        cx.object::<Customer>(access::customer_of(cx.key())).credit(refund.cents).send();
+    async fn approve(&self, cx: &mut Flow) -> Result<(), Terminal> {
+        let cents = self.requested_cents()?;
+        let decision = cx.object::<Ticket>(cx.key()).decide(RefundStatus::Approved);
+        let credit = cx.object::<Customer>(&self.customer).credit(cents);
+        cx.transaction((decision, credit)).await?;
         Ok(())
     }
 
     #[handler(authorize = access::agent)]
-    fn decline(&mut self, _cx: &mut Turn) -> Result<(), Terminal> {
-        self.requested_refund()?.status = RefundStatus::Declined;
+    fn decline(&mut self, cx: &mut Turn) -> Result<(), Terminal> {
+        self.decide(cx, RefundStatus::Declined)
+    }
+
+    /// Fails if another agent has decided first, so the customer is paid once.
+    #[handler(private)]
+    fn decide(&mut self, _cx: &mut Turn, status: RefundStatus) -> Result<(), Terminal> {
+        self.refund = Some(Refund { cents: self.requested_cents()?, status });
         Ok(())
     }
 
@@ -191,9 +199,9 @@ impl Ticket {
         if self.status.is_some() { Ok(()) } else { Err(Terminal::new(404, "the ticket does not exist")) }
     }
 
-    fn requested_refund(&mut self) -> Result<&mut Refund, Terminal> {
+    fn requested_cents(&self) -> Result<u64, Terminal> {
         self.check_exists()?;
-        let refund = self.refund.as_mut().filter(|refund| refund.status == RefundStatus::Requested);
-        refund.ok_or_else(|| Terminal::new(409, "no refund waits for a decision"))
+        let refund = self.refund.filter(|refund| refund.status == RefundStatus::Requested);
+        refund.map(|refund| refund.cents).ok_or_else(|| Terminal::new(409, "no refund waits for a decision"))
     }
 }

@@ -1,6 +1,6 @@
 // Connects the page to the desk. The client retries calls, renews the token, and resumes watches and streams.
 
-import { Client } from "/abide/index.js";
+import { Client, InvocationError } from "/abide/index.js";
 import { clearConversation, showConversation, showUnlessErased } from "./conversation.js";
 import { dollars, field, find, onAction, showError } from "./dom.js";
 import { followOpenCount, followTickets, markSelected } from "./list.js";
@@ -38,7 +38,7 @@ async function runCustomer(client, session) {
   const customer = client.object("Customer", session.subject);
   const dialog = /** @type {HTMLDialogElement} */ (find("#confirm"));
   onAction("#register", async () => {
-    await customer.call("register", { name: session.name, email: field("email").value });
+    await customer.call("register", { name: session.name, email: field("email").value }).catch(explainTakenAddress);
     field("email").value = "";
   });
   onAction("#new-ticket", async () => {
@@ -65,6 +65,12 @@ async function runCustomer(client, session) {
     find("#email").textContent = account?.profile.email ?? "";
     find("#refunded").textContent = account ? `Refunded: ${dollars(account.refunded_cents)}` : "";
   }
+}
+
+/** @param {unknown} error */
+function explainTakenAddress(error) {
+  const isTaken = error instanceof InvocationError && error.takenField === "email";
+  throw isTaken ? new Error("Another account has this address.") : error;
 }
 
 /** Shows the pane that the address names: `#new`, or `#` with the key of a ticket. @param {DeskClient} client */

@@ -7,7 +7,7 @@ mod table;
 use abide_model::id::AwakeableId;
 use e2e::events::Events;
 use e2e::{Http, Sent};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use self::table::{ROUTE_REQUESTS, RouteRequest};
 use super::tab::User;
@@ -38,6 +38,7 @@ impl<'a> TicketRequests<'a> {
             ("$workflow_key", format!("{ticket}/0")),
             ("$workflow", format!("Answer/{encoded}%2F0")),
             ("$object", format!("Ticket/{encoded}")),
+            ("$part", json!({ "service": "Customer", "key": owner.subject, "handler": "account" }).to_string()),
             ("$index", "Ticket/by_customer".to_owned()),
             ("$owner", owner.subject.clone()),
             ("$service", "Ticket".to_owned()),

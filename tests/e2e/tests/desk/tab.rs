@@ -54,7 +54,8 @@ impl Tab {
 
     pub(super) async fn register(&self, name: &str) {
         self.sign_in(name, "Sign in as a customer").await;
-        self.browser.write("", "email", "someone@example.org").await;
+        let mailbox: String = name.chars().filter(char::is_ascii_alphanumeric).collect();
+        self.browser.write("", "email", &format!("{mailbox}@example.org")).await;
         self.browser.click("", "Create account").await;
     }
 

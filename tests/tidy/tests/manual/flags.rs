@@ -124,6 +124,10 @@ impl Programs {
                     unknown.extend(self.unknown_in_command(arguments));
                 } else if command.starts_with("--") {
                     unknown.extend(flags_in(command).filter(|flag| !is_any_flag(flag)).map(str::to_owned));
+                } else if let Some((_, arguments)) = command.split_once("--bin bank-check -- ") {
+                    let parser = read("samples/src/bin/bank-check.rs");
+                    let is_parsed = |flag: &str| parser.contains(&format!("\"{flag}\""));
+                    unknown.extend(flags_in(arguments).filter(|flag| !is_parsed(flag)).map(str::to_owned));
                 } else if let Some(arguments) = program_arguments(command) {
                     unknown.extend(flags_in(arguments).filter(|flag| !is_node_flag(flag)).map(str::to_owned));
                 }
