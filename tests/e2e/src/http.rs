@@ -199,8 +199,16 @@ impl Answer {
 /// Calls a handler under an idempotency key, and tries `nodes` in turn until one returns the result. `()` sends no
 /// argument.
 pub async fn call_once<T: DeserializeOwned>(nodes: &[Http], path: &str, argument: impl Serialize, key: &str) -> T {
-    let (argument, mut nodes) = (serde_json::to_value(argument).unwrap(), nodes.iter().cycle());
-    let answer = wait::until(&format!("{path} returns a result"), || {
+    let answer = outcome_once(nodes, path, argument, key).await;
+    assert_eq!(answer.status, 200, "{path}: {}", answer.text());
+    answer.json()
+}
+
+/// Like [`call_once`], but returns any final response.
+pub async fn outcome_once(nodes: &[Http], path: &str, argument: impl Serialize, key: &str) -> Answer {
+    let argument = serde_json::to_value(argument).unwrap();
+    let mut nodes = nodes.iter().cycle();
+    wait::until(&format!("{path} returns a result"), || {
         let http = nodes.next().unwrap();
         let request = if argument.is_null() { http.post(path) } else { http.json(path, &argument) };
         async move {
@@ -208,9 +216,7 @@ pub async fn call_once<T: DeserializeOwned>(nodes: &[Http], path: &str, argument
             if matches!(answer.status, 429 | 503 | 504) { Err(answer.text()) } else { Ok(answer) }
         }
     })
-    .await;
-    assert_eq!(answer.status, 200, "{path}: {}", answer.text());
-    answer.json()
+    .await
 }
 
 /// Formats an error with its sources.

@@ -6,7 +6,7 @@ use e2e::load::{Load, Mix};
 use e2e::nemesis::Fault;
 use e2e::netns::{self, Network};
 use e2e::random::Random;
-use e2e::{Cluster, cluster, verdict};
+use e2e::{Cluster, cluster, transactions, verdict};
 
 use crate::app;
 
@@ -16,6 +16,7 @@ const NETWORK_FAULTS: [Fault; 3] = [Fault::Isolate, Fault::Deafen, Fault::Mute];
 async fn keeps_its_word(mut cluster: Cluster, faults: &[Fault]) {
     let mut random = Random::from_environment();
     let load = Load::start(cluster.doors(), Mix::default(), &mut random).await;
+    let bank_check = transactions::start_check(&cluster).await;
     let mut blows = Vec::new();
     for fault in faults {
         tokio::time::sleep(Duration::from_millis(500)).await;
@@ -25,6 +26,7 @@ async fn keeps_its_word(mut cluster: Cluster, faults: &[Fault]) {
     }
     tokio::time::sleep(Duration::from_millis(500)).await;
     load.until_acknowledged(300).await;
+    transactions::assert_passes(bank_check).await;
     let (history, verdict) = verdict::conclude(load, &cluster.node(0).ingress, &cluster.ledger()).await;
     for (fault, blow, from, to) in blows {
         e2e::report(&format!("{}: {blow:?}; {:?}", fault.name(), history.measure(from, to)));

@@ -13,7 +13,7 @@ use e2e::nemesis::Fault;
 use e2e::netns::{self, Network, Place};
 use e2e::random::Random;
 use e2e::table::{Row, Table};
-use e2e::{Cli, Cluster, verdict};
+use e2e::{Cli, Cluster, transactions, verdict};
 use tokio::time::Instant;
 
 use crate::app;
@@ -81,6 +81,10 @@ async fn make(plan: Plan) {
         "Two more clients reuse idempotency keys after retentions of 0 and 1 s, and one overfills mailboxes of {MAILBOX_MAX}. They \
          count in the last three columns only."
     ));
+    table.notes.push(format!(
+        "{} more clients run `bank-check --transactions`. They count in no column, and a violation ends the run.",
+        transactions::LOAD.clients
+    ));
     table.notes.push(
         "clock-ahead-at-restart: the node is killed, restarts an hour ahead, and its clock is corrected while it runs. \
          node-joins: recovery lasts from when the fourth node serves until it has its replicas. The node is drained and removed \
@@ -124,6 +128,7 @@ async fn strike(cluster: &mut Cluster, fault: Fault, mix: Mix, random: &mut Rand
     Cli::at(env!("CARGO_BIN_EXE_e2e-abide"), &node.admin, &node.ingress)
         .ok(&format!("cluster config set mailbox_max {MAILBOX_MAX}"));
     let load = Load::start(cluster.doors(), mix, random).await;
+    let bank_check = transactions::start_check(cluster).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     let (mut windows, mut recoveries) = (Vec::new(), Vec::new());
     for run in 0..runs(fault) {
@@ -136,6 +141,7 @@ async fn strike(cluster: &mut Cluster, fault: Fault, mix: Mix, random: &mut Rand
         fault.undo(cluster).await;
         e2e::report(&format!("{} {run}: {blow:?}", fault.name()));
     }
+    transactions::assert_passes(bank_check).await;
     let (history, verdict) = verdict::conclude(load, &cluster.node(0).ingress, &cluster.ledger()).await;
     let runs = windows.into_iter().map(|(from, to)| history.measure(from, to)).collect();
     Row {
@@ -159,6 +165,7 @@ async fn long_waits_under_faults_complete_exactly_once() {
     // Keep the load light for small machines.
     let mix = Mix { registers: 2, ledgers: 2, bankers: 2, waits: WAITS / 4, ..Mix::default() };
     let load = Load::start(cluster.doors(), mix, &mut random).await;
+    let bank_check = transactions::start_check(&cluster).await;
     let old = Instant::now() + PATIENCE;
     Fault::Drain.strike(&mut cluster, &mut random).await;
     tokio::time::sleep_until(old).await;
@@ -166,6 +173,7 @@ async fn long_waits_under_faults_complete_exactly_once() {
         let blow = fault.strike(&mut cluster, &mut random).await;
         e2e::report(&format!("cluster_faults: {}: {blow:?}", fault.name()));
     }
+    transactions::assert_passes(bank_check).await;
     let (history, verdict) = verdict::conclude(load, &cluster.node(0).ingress, &cluster.ledger()).await;
     let (waits, asked_again) = history.waits();
     e2e::report(&format!("cluster_faults: {waits} waits, asked again {asked_again} times; {}", verdict.summary()));

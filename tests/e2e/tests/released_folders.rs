@@ -5,7 +5,8 @@ use std::process::Command;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use abide_storage::DataDir;
-use e2e::{Process, Program, ranking, report, wait};
+use e2e::http::call_once;
+use e2e::{Process, Program, ranking, report, transactions, wait};
 use serde_json::{Value, json};
 
 use crate::app;
@@ -65,6 +66,15 @@ async fn check_content(process: &Process) {
     assert!(richest["hits"].as_array().unwrap().len() == 3 && richest["next"].is_string(), "{richest}");
 }
 
+/// Moves money between two accounts of the release, and back.
+async fn check_transactions(process: &Process) {
+    let nodes = std::slice::from_ref(&process.ingress);
+    for (from, to, expected) in [("k1", "k2", [0, 30]), ("k2", "k1", [25, 5])] {
+        let balances: [i64; 2] = call_once(nodes, transactions::RUN, transactions::transfer(from, to, 5), from).await;
+        assert_eq!(balances, expected);
+    }
+}
+
 fn unpack(commit: &str, exe: &str) -> Program {
     let program = Program::new(exe);
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("folders/{commit}.tar.gz"));
@@ -88,6 +98,7 @@ async fn upgrade(commit: &str, released_format: u32) {
     check_content(&process).await;
     wait_for_newest_level(&process).await;
     assert_eq!(process.ingress.json("/Account/gold/deposit", 100).ok::<i64>().await, 100);
+    check_transactions(&process).await;
     assert!(format(&program) > released_format, "released builds would open the folder and misread it");
     process.stop();
 
@@ -185,6 +196,11 @@ async fn released_cluster_partly_upgraded_allows_rollback() {
             cluster.restart(1);
             cluster.wait_healthy().await;
             assert_eq!(cluster.node(1).ingress.json("/Account/gold/deposit", 1).ok::<i64>().await, balance);
+            if exe != released {
+                let transfer = transactions::transfer("gold", "silver", 1);
+                let refused = cluster.node(1).ingress.json(transactions::RUN, transfer).expect().await;
+                assert!(refused.status == 503 && refused.field("abide_code") == "AB0481", "{refused:?}");
+            }
             for node in [cluster.node(0), cluster.node(1)] {
                 let cli = e2e::Cli::at(env!("CARGO_BIN_EXE_e2e-abide"), &node.admin, &node.ingress);
                 for command in ["status", "cluster status", "services list", "invocations list"] {
@@ -209,6 +225,8 @@ async fn released_folder_saved_and_restored_keeps_its_content() {
         abide(&["snapshot", "create", "--data", &data, "--to", &store]);
         std::fs::remove_dir_all(&data).unwrap();
         abide(&["cluster", "restore", "--from", &store, "--data", &data]);
-        check_content(&program.start()).await;
+        let process = program.start();
+        check_content(&process).await;
+        check_transactions(&process).await;
     }
 }

@@ -10,8 +10,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use abide_model::limits::PARTS_MAX;
 use e2e::look::lines;
-use e2e::{Cli, Http, Process, Program, ledger, ranking, report, wait};
+use e2e::{Cli, Http, Process, Program, ledger, ranking, report, transactions, wait};
 use hyper::Method;
 use serde_json::{Value, json};
 use test_s3::{Fault, TestS3};
@@ -95,6 +96,18 @@ async fn wait_sum(http: &Http, expected: i64) {
         if found == expected { Ok(()) } else { Err(found) }
     })
     .await;
+}
+
+/// Takes the key of every account, and thus waits for the transactions that a restored cut continues.
+async fn wait_for_transactions(http: &Http) {
+    let keys: Vec<_> = (0..ACCOUNTS).map(account).collect();
+    for keys in keys.chunks(PARTS_MAX) {
+        wait::until("no key is held", || async {
+            let answer = http.json(transactions::RUN, transactions::audit(keys)).expect().await;
+            if answer.status == 200 { Ok(()) } else { Err(answer) }
+        })
+        .await;
+    }
 }
 
 fn made(document: &Value) -> BTreeSet<String> {
@@ -189,7 +202,7 @@ async fn balances(http: &Http) -> Vec<i64> {
     balances
 }
 
-/// Continuous transfers that must all get a valid response.
+/// Continuous transfers that must all get a valid response. Every second client uses transactions.
 struct Load {
     stop: Arc<AtomicBool>,
     done: Arc<AtomicU64>,
@@ -205,10 +218,15 @@ impl Load {
                 let (mut failures, mut number) = (Vec::new(), client * 1_000_003);
                 while !stop.load(Ordering::Relaxed) {
                     number = number.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-                    let body = json!({ "to": account((number >> 20) + 1), "amount": 1 });
-                    let path = format!("/Account/{}/transfer", account(number >> 40));
-                    match http.json(&path, body).answer().await {
-                        // 409 means insufficient funds.
+                    let from = account(number >> 40);
+                    let to = account((number >> 20) + 1);
+                    let request = if client % 2 == 0 && from != to {
+                        http.json(transactions::RUN, transactions::transfer(&from, &to, 1))
+                    } else {
+                        http.json(&format!("/Account/{from}/transfer"), json!({ "to": to, "amount": 1 }))
+                    };
+                    match request.answer().await {
+                        // 409 means insufficient funds or a busy key.
                         Ok(answer) if matches!(answer.status, 200 | 409) => drop(done.fetch_add(1, Ordering::Relaxed)),
                         Ok(answer) => failures.push(answer.text()),
                         // The process was killed.
@@ -286,6 +304,7 @@ async fn snapshot_under_load_is_consistent_after_bucket_outage() {
     let messages = &restored["messages"];
     assert_eq!((&messages["lost"], &messages["unknown"]), (&json!(0), &json!(0)), "{restored}");
     let process = program.start();
+    wait_for_transactions(&process.ingress).await;
     wait_sum(&process.ingress, OPENING * ACCOUNTS as i64).await;
     // The restored cluster can use the same bucket under its new id.
     Cli::new(ABIDE, &process).ok("cluster snapshots create");
@@ -487,6 +506,7 @@ async fn cluster_under_load_restores_to_one_node_and_grows() {
     assert_eq!(restored["messages"]["between"], json!([]));
     assert!(restored["cut"].as_u64().is_some(), "{restored}");
     let process = first.start();
+    wait_for_transactions(&process.ingress).await;
     wait_sum(&process.ingress, OPENING * ACCOUNTS as i64).await;
     ranking::assert_matches_accounts(&process.admin, &process.ingress).await;
     // The restored cluster accepts new nodes.

@@ -47,3 +47,28 @@ async fn failure_metadata_is_left_out_in_protocol_5() {
         }
     }
 }
+
+#[tokio::test]
+async fn generic_call_of_a_transaction_commits_all_parts_or_none() {
+    let (process, mut played) = play(7, object(json!({}))).await;
+    let _answer = call(&process, "/Cart/k/add");
+    let mut attempt = played.attempt().await;
+    attempt.journal().await;
+    let mut completion = 0;
+    let mut transact = async |service: &str, handler: &str, input: u16| {
+        let first = json!({ "service": "Counter", "key": "a", "handler": "add", "input": 1 });
+        let parts = json!([first, { "service": service, "key": "b", "handler": handler, "input": input }]).to_string();
+        let request = [(1, Text("abide.transaction")), (2, Text("run")), (3, Text(&parts)), (7, Text("s"))];
+        completion += 2;
+        attempt.say(CALL, &[&request[..], &[(10, Number(completion - 1)), (11, Number(completion))]].concat());
+        // The invocation's id precedes its result.
+        attempt.hear().await.unwrap();
+        attempt.hear().await.unwrap()
+    };
+    for (service, handler, code) in [("Counter", "refuse", 402), ("Cart", "add", 400)] {
+        let failure = transact(service, handler, 402).await.all(6).remove(0);
+        assert!(failure.number(1) == code && failure.text(2).starts_with("part 1 ("), "{}", failure.text(2));
+    }
+    assert_eq!(transact("Counter", "add", 2).await.all(5)[0].text(1), "[1,2]");
+    assert_eq!(process.ingress.get("/restate/scope/s/call/Counter/b/get").ok::<i64>().await, 2);
+}
