@@ -11,7 +11,7 @@
 //! | ready, nothing ahead | runs at once | turns run in order until an invocation holds the key |
 //! | ready, work ahead | enters the mailbox | waits |
 //!
-//! Reads run at any time on the state in memory.
+//! Reads run on the state in memory. They wait only while a prepared part has changes for the object.
 //!
 //! This module has no actors, threads or timers. The object's actor passes inputs to
 //! [`Activation::handle`] and sets a timer from [`Activation::retry_after`]. Requests go to the
@@ -25,11 +25,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use abide_model::collection::StoredCollections;
-use abide_model::command::StateVersion;
+use abide_model::command::{Access, StateVersion};
 use abide_model::effect::Work;
 use abide_model::id::{ActivationId, InvocationId, ObjectId, PartitionId};
 use tokio::time::Instant;
 
+use crate::authorize;
 use crate::env::{BoundService, Env};
 use crate::event::{Fields, Queued, StartAttempt};
 use crate::port::{DirectCall, HostRequest, Job, Port, Refusal};
@@ -69,6 +70,7 @@ pub(crate) struct LoadedObject {
     pub(crate) collections: Option<StoredCollections>,
     pub(crate) queue: Vec<Queued>,
     pub(crate) more: bool,
+    pub(crate) holds_reads: bool,
 }
 
 pub(crate) struct Activation<P> {
@@ -190,17 +192,29 @@ impl<P: Port> Activation<P> {
             return self.refuse(*call, Refusal::ShuttingDown);
         }
         match &self.phase {
+            ActivationPhase::Ready(ready) if ready.holds_reads && self.reads_state(&call) => self.hold(call),
             ActivationPhase::Ready(ready) if !ready.stale => self.call_ready(*call, now),
-            ActivationPhase::Loading { .. } if self.waiting.len() >= self.env.settings.local_queue => {
-                self.env.metrics.overloaded_object.increment(1);
-                self.refuse(*call, Refusal::Overloaded);
-            }
-            ActivationPhase::Loading { .. } => self.waiting.push_back(call),
+            ActivationPhase::Loading { .. } => self.hold(call),
             ActivationPhase::Ready(_) | ActivationPhase::Unloaded => {
                 self.waiting.push_back(call);
                 self.load(now);
             }
         }
+    }
+
+    /// Returns whether a call would see the state without passing through the mailbox.
+    fn reads_state(&self, call: &DirectCall) -> bool {
+        let is_shared = call.invoke.target.as_ref().is_some_and(|target| target.access() == Access::Shared);
+        is_shared || authorize::may_apply(&self.service, &call.invoke)
+    }
+
+    /// Keeps a call until the next load has ended.
+    fn hold(&mut self, call: Box<DirectCall>) {
+        if self.waiting.len() >= self.env.settings.local_queue {
+            self.env.metrics.overloaded_object.increment(1);
+            return self.refuse(*call, Refusal::Overloaded);
+        }
+        self.waiting.push_back(call);
     }
 
     fn enqueued(&mut self, work: Work, now: Instant) {
@@ -228,8 +242,17 @@ impl<P: Port> Activation<P> {
         }
         self.retry = None;
         self.env.metrics.activated.increment(1);
+        let has_parts = snapshot.queue.iter().any(|queued| queued.work.target.part.is_some());
         self.phase = ActivationPhase::Ready(Ready::new(snapshot, self.env.settings.mirror));
+        if has_parts {
+            // The next part would hold the waiting reads again, so a busy object would starve them.
+            self.run_waiting(now);
+        }
         self.run_queue(now);
+        self.run_waiting(now);
+    }
+
+    fn run_waiting(&mut self, now: Instant) {
         for call in std::mem::take(&mut self.waiting) {
             self.call(call, now);
         }

@@ -97,6 +97,7 @@ pub fn admit(
             workflow: descriptor.kind == Kind::Workflow,
             priority: requested.or(options.priority).unwrap_or_default().into(),
             waits_for_code: false,
+            part: None,
         }),
         input: request.input,
         headers: request.headers,

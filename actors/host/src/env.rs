@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use abide_model::command::{Form, HandlerForm, Next, Target};
 use abide_model::id::{Millis, PartitionId, PartitionKey};
+use abide_model::index::IndexDefinition;
 use abide_model::protocol::Failure;
 use abide_sdk::__private::QuerySlot;
 use abide_sdk::attempt::Clock;
@@ -40,11 +41,14 @@ pub(crate) struct BoundService {
     authorized: Vec<bool>,
     /// The earliest time of the next warning about a function that could not decide.
     pub(crate) next_access_warning: Cell<Millis>,
+    /// The unique indexes that the code declares.
+    pub(crate) unique: Vec<IndexDefinition>,
 }
 
 impl BoundService {
     fn new(executable: &Arc<dyn Executable>) -> Self {
         let descriptor = executable.descriptor();
+        let indexes = executable.indexes().into_iter().map(|declared| declared.definition);
         Self {
             executable: Arc::clone(executable),
             metrics: ServiceMetrics::new(descriptor),
@@ -54,6 +58,7 @@ impl BoundService {
             has_authorize: descriptor.has_authorize(),
             authorized: (0..descriptor.handlers.len()).map(|handler| descriptor.authorizes(Some(handler))).collect(),
             next_access_warning: Cell::default(),
+            unique: indexes.filter(|definition| definition.is_unique).collect(),
         }
     }
 
@@ -90,6 +95,11 @@ impl BoundService {
         let handlers = &self.executable.descriptor().handlers;
         let found = handlers.iter().position(|handler| handler.name == target.handler);
         let number = found.ok_or_else(|| not_registered(&target.service, &target.handler))?;
+        if target.part.is_some() {
+            // A part holds its key whether its handler reads or writes.
+            let obstacle = crate::transaction::obstacle(&*self.executable, number);
+            return obstacle.map_or(Ok(number), |reason| Err(Failure::new(400, reason)));
+        }
         let handler = &handlers[number];
         if (handler.access, handler.form) != (target.access(), target.form()) {
             let word = |access, form| match form {
@@ -127,7 +137,7 @@ pub(crate) struct Env<P> {
     /// This thread's part of the gauge of active flows.
     pub(crate) flows_counted: Cell<f64>,
     shard: usize,
-    registry: Registry,
+    pub(crate) registry: Registry,
     known: RefCell<RegistryCache>,
     port: P,
 }
@@ -251,7 +261,7 @@ impl<P: Port> Env<P> {
         let handler = descriptor.handlers.iter().find(|handler| handler.name == target.handler)?;
         let same_kind =
             service.is_keyed() == target.key.is_some() && (descriptor.kind == Kind::Workflow) == target.workflow;
-        if !same_kind || (handler.access, handler.form) == (target.access(), target.form()) {
+        if !same_kind || target.part.is_some() || (handler.access, handler.form) == (target.access(), target.form()) {
             return None;
         }
         let awakeable_token = match handler.form == Form::Flow && service.executable.remote().is_none() {

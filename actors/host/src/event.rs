@@ -26,6 +26,8 @@ pub enum HostEvent {
         queue: Vec<Queued>,
         /// Whether the mailbox is longer than `queue`.
         more: bool,
+        /// As [`abide_model::table::ObjectRow::holds_reads`].
+        holds_reads: bool,
     },
     /// An exclusive invocation entered a mailbox, after all others of its priority.
     Enqueued { object: ObjectId, work: Work },
@@ -72,7 +74,7 @@ pub enum HostEvent {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Queued {
     pub work: Work,
-    /// Whether it is backing off, paused or a flow. Later entries wait for its `Start` or `Abort`.
+    /// Whether it is backing off, paused, prepared or a flow. Later entries wait for its `Start` or `Abort`.
     pub held: bool,
 }
 

@@ -264,7 +264,7 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
     match catch(|| Attempt::start_stored(start, stored, collections, &service.executable, handler)) {
         Ok(Ok(attempt)) => {
             let attempt = attempt.with_state_rules(env.settings.format.state_rules()).with_latest_state(latest);
-            let attempt = attempt.with_queries(Rc::clone(&env.queries));
+            let attempt = attempt.with_queries(Rc::clone(&env.queries)).with_incarnation(work.incarnation);
             Ok(Guarded::new(Box::new(attempt.retrying(last_failure.as_ref()))))
         }
         Ok(Err(error)) => {

@@ -83,6 +83,24 @@ impl LogFormat {
         ))
     }
 
+    /// Returns whether every node can maintain feeds.
+    #[must_use]
+    pub fn has_feeds(&self) -> bool {
+        self.0.load(Ordering::Relaxed) >= level::FEEDS
+    }
+
+    /// Checks that every node can prepare turns.
+    ///
+    /// # Errors
+    /// A failure with status 503 while older nodes are members.
+    pub fn check_transactions(&self) -> Result<(), Failure> {
+        if self.0.load(Ordering::Relaxed) >= level::TRANSACTIONS {
+            return Ok(());
+        }
+        let text = "some nodes run a build without transactions and unique fields: upgrade them first";
+        Err(Failure::coded(503, BUILD_TOO_OLD, text))
+    }
+
     /// Returns whether every node can maintain indexes.
     #[must_use]
     pub fn has_indexes(&self) -> bool {

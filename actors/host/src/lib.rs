@@ -47,6 +47,7 @@ mod settings;
 mod shard;
 mod throttle;
 pub mod trace;
+pub mod transaction;
 mod turn;
 
 #[cfg(test)]

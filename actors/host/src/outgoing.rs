@@ -9,6 +9,7 @@ use abide_model::id::{InvocationId, Millis};
 use abide_model::limits::REPEATED_ARGUMENT_BYTES_MAX;
 use abide_model::protocol::scope::{self, Scope};
 use abide_model::protocol::{Call, Code, Failure, OneWayCall, RawMessage, SetState};
+use abide_model::transaction;
 use abide_sdk::__private::needs_level_13;
 use abide_sdk::service::Kind;
 use abide_sdk::turn::OutgoingSend;
@@ -19,6 +20,7 @@ use crate::argument;
 use crate::env::{Env, not_registered};
 use crate::format::LogFormat;
 use crate::port::Port;
+use crate::transaction::{TransactionPlan, refused};
 
 #[derive(Clone, Copy)]
 struct Callee<'a> {
@@ -156,23 +158,18 @@ fn resolve<P: Port>(
     callee: Callee<'_>,
     request: HandlerRequest,
 ) -> Result<Invoke, Failure> {
+    if transaction::is_target(callee.service, callee.handler) {
+        return resolve_transaction(env, caller, callee, request);
+    }
     let unknown = || not_registered(callee.service, callee.handler);
     let service = env.callee(callee.service).ok_or_else(unknown)?;
     let descriptor = service.executable.descriptor();
     let number = descriptor.handler_index(callee.handler).ok_or_else(unknown)?;
-    if request.idempotency_key.as_ref().is_some_and(String::is_empty) {
-        return Err(Failure::new(400, "an idempotency key may not be empty"));
-    }
     // The protocol encodes a missing key as an empty one.
     let key = request.key.filter(|key| !key.is_empty() || descriptor.kind != Kind::Service);
     let mut request = HandlerRequest { key, ..request };
-    // A handler that forwards its own headers does not pass on its scope or its caller.
-    request.headers.retain(|header| header.key != scope::HEADER);
-    abide_model::protocol::caller::remove(&mut request.headers);
-    if let Some(name) = callee.scope.filter(|name| !name.is_empty()) {
-        let scope = Scope::new(name).map_err(|error| Failure::new(400, error.to_string()))?;
+    if let Some(scope) = enter_scope(callee, &mut request)? {
         scope.qualify_request(request.key.as_mut(), request.idempotency_key.as_mut());
-        request.headers.push(scope.header());
     }
     let options = service.options(number);
     let kept = env.settings.retention;
@@ -188,6 +185,45 @@ fn resolve<P: Port>(
     {
         argument::wait_for_code(&mut invoke);
     }
+    Ok(Invoke { invoked_by: Bytes::copy_from_slice(&caller.to_bytes()), ..invoke })
+}
+
+/// Replaces the platform's headers of a request, and returns its scope.
+fn enter_scope<'a>(callee: Callee<'a>, request: &mut HandlerRequest) -> Result<Option<Scope<'a>>, Failure> {
+    if request.idempotency_key.as_ref().is_some_and(String::is_empty) {
+        return Err(Failure::new(400, "an idempotency key may not be empty"));
+    }
+    // A handler that forwards its own headers does not pass on its scope or its caller.
+    request.headers.retain(|header| header.key != scope::HEADER);
+    abide_model::protocol::caller::remove(&mut request.headers);
+    let Some(name) = callee.scope.filter(|name| !name.is_empty()) else { return Ok(None) };
+    let scope = Scope::new(name).map_err(|error| Failure::new(400, error.to_string()))?;
+    request.headers.push(scope.header());
+    Ok(Some(scope))
+}
+
+fn resolve_transaction<P: Port>(
+    env: &Env<P>,
+    caller: InvocationId,
+    callee: Callee<'_>,
+    mut request: HandlerRequest,
+) -> Result<Invoke, Failure> {
+    env.settings.format.check_transactions()?;
+    let scope = enter_scope(callee, &mut request)?;
+    let admitted = transaction::parse(&request.input).and_then(|mut parts| {
+        if let Some(scope) = scope {
+            parts.iter_mut().for_each(|part| scope.qualify_request(Some(&mut part.key), None));
+        }
+        let plan = TransactionPlan::new(&env.registry, parts)?;
+        plan.admit(request, env.settings.retention, env.now(), || env.random.u128())
+    });
+    let invoke = match admitted {
+        Ok((_, invoke)) => invoke,
+        // A turn fails as a whole. A flow waits for missing code, as it does for any call.
+        Err(failure) if callee.is_typed || failure.code == 404 => return Err(failure),
+        // The parts come from the flow's data, so another attempt would fail again.
+        Err(failure) => refused(InvocationId::fresh(caller.partition_key, env.now(), env.random.u128()), failure),
+    };
     Ok(Invoke { invoked_by: Bytes::copy_from_slice(&caller.to_bytes()), ..invoke })
 }
 

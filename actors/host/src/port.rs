@@ -64,6 +64,9 @@ pub enum Job {
     Answer {
         /// Zero for un-keyed services, whose results stay valid.
         activation: ActivationId,
+        /// Whether the result may depend on a turn of the activation. Any other result survives a rejected turn.
+        /// Each prepared part counts as a rejection, so a busy object would otherwise starve its reads.
+        is_speculative: bool,
         outcome: Outcome,
         call: Box<DirectCall>,
     },

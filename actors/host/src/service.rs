@@ -78,7 +78,7 @@ pub(crate) fn call<P: Port>(env: &Env<P>, service: &BoundService, id: Invocation
         Ok(ServiceTurnEnd { outcome, .. }) => {
             env.metrics.calls_turn.increment(1);
             let partition = call.partition;
-            let job = Job::Answer { activation: ActivationId(0), outcome, call: Box::new(call) };
+            let job = Job::Answer { activation: ActivationId(0), is_speculative: false, outcome, call: Box::new(call) };
             env.submit_or_refuse(HostRequest { partition, leadership, job });
         }
         Err(fault) => {
@@ -141,6 +141,9 @@ pub(crate) fn unresolved<P: Port>(
         target.access = new.access;
         target.form = new.form;
         call.invoke.awakeable_token = new.awakeable_token;
+        place(env, id, call, leadership);
+    } else if let Some(id) = call.invoke.id().filter(|_| !call.invoke.parts.is_empty()) {
+        // The part fails in the mailbox, so its caller gets the same error as for a later part.
         place(env, id, call, leadership);
     } else {
         env.metrics.calls_refused.increment(1);
@@ -274,6 +277,7 @@ impl ServiceTurnEnd {
             cancels: self.messages.cancels,
             removal: self.messages.removal,
             collections: Vec::new(),
+            unique: Vec::new(),
         }
     }
 }

@@ -153,8 +153,8 @@ impl<P: Port> Shard<P> {
 
     fn event(&mut self, event: HostEvent) {
         match event {
-            HostEvent::Activated { object, activation, version, fields, collections, queue, more } => {
-                let snapshot = LoadedObject { activation, version, fields, collections, queue, more };
+            HostEvent::Activated { object, activation, version, fields, collections, queue, more, holds_reads } => {
+                let snapshot = LoadedObject { activation, version, fields, collections, queue, more, holds_reads };
                 self.send_active(&object, ActivationInput::Activated(Box::new(snapshot)));
             }
             HostEvent::Enqueued { object, work } => self.enqueued(object, work),

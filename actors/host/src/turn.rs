@@ -8,6 +8,7 @@ use abide_model::effect::Work;
 use abide_model::erasure::Removal;
 use abide_model::error::TOO_LARGE;
 use abide_model::id::InvocationId;
+use abide_model::index::{IndexDefinition, claim};
 use abide_model::limits;
 use abide_model::protocol::{Failure, Header};
 use abide_model::trace::{Span, SpanId, SpanKind, SpanOutcome, TraceContext};
@@ -72,6 +73,8 @@ pub(crate) struct Messages {
     /// Binary ids of the invocations to cancel.
     pub(crate) cancels: Vec<Bytes>,
     pub(crate) removal: Option<Box<Removal>>,
+    /// The unique indexes in which the turn claims a value.
+    pub(crate) unique: Vec<IndexDefinition>,
 }
 
 impl Messages {
@@ -189,6 +192,13 @@ fn run_turn<P: Port>(
         let size = size(large);
         return Err(too_large(format!("field `{field}` has {size} bytes, more than {}", sizes.state_value)));
     }
+    let unique: Vec<_> = service.unique.iter().filter(|index| sets_value(&changes, index)).cloned().collect();
+    if !unique.is_empty() {
+        env.settings
+            .format
+            .check_transactions()
+            .map_err(|failure| TurnError::Broken(AttemptFault::missing(failure)))?;
+    }
     let sends = sends.into_iter().map(|send| outgoing::send(env, request.id, send));
     let mut sends = sends.collect::<Result<Vec<_>, _>>().map_err(TurnError::Failed)?;
     if !sends.is_empty() {
@@ -203,9 +213,15 @@ fn run_turn<P: Port>(
         }
     }
     let cancels = cancels.iter().map(|id| Bytes::copy_from_slice(&id.to_bytes())).collect();
-    let done = TurnOutput { value, fields, changes, collections, messages: Messages { sends, cancels, removal } };
+    let done =
+        TurnOutput { value, fields, changes, collections, messages: Messages { sends, cancels, removal, unique } };
     check_whole(request, &done, env.settings.turn_bytes.min(sizes.turn))?;
     Ok(done)
+}
+
+fn sets_value(changes: &[FieldChange], index: &IndexDefinition) -> bool {
+    let change = changes.iter().find(|change| Some(change.field.as_str()) == index.unique_field());
+    change.is_some_and(|change| claim::is_value(change.value.as_ref()))
 }
 
 /// Checks the total size, because a turn is one log command.

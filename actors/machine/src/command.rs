@@ -5,6 +5,7 @@ mod attempt_failed;
 mod control;
 mod deliver;
 mod erasure;
+mod feed;
 mod fire_timers;
 mod index;
 mod invoke;
@@ -48,6 +49,7 @@ pub(crate) fn apply<V: View>(
         Some(Body::Letter(order)) => letter::apply(txn, request, &order),
         Some(Body::Schedule(order)) => schedule::apply(txn, request, *order),
         Some(Body::Erasure(order)) => erasure::apply(txn, request, *order),
+        Some(Body::Feed(order)) => feed::apply(txn, request, order),
         Some(Body::Index(order)) => {
             index::apply(txn, request, *order);
             Ok(())

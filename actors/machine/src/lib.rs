@@ -51,6 +51,7 @@ use bytes::Bytes;
 use floors::{Floors, OutboxFloors};
 use progress::FlowProgress;
 use rule::erasure::ErasureIndex;
+use rule::feed::FeedCatalog;
 use rule::index::IndexCatalog;
 use txn::Txn;
 
@@ -83,6 +84,7 @@ pub struct Machine {
     progress: FlowProgress,
     erasures: ErasureIndex,
     indexes: IndexCatalog,
+    feeds: FeedCatalog,
 }
 
 impl Machine {
@@ -105,6 +107,7 @@ impl Machine {
             progress: FlowProgress::default(),
             erasures: ErasureIndex::default(),
             indexes: IndexCatalog::default(),
+            feeds: FeedCatalog::default(),
         }
     }
 
@@ -173,12 +176,14 @@ impl Machine {
         }
         self.erasures.ensure_loaded(view)?;
         self.indexes.ensure_loaded(view)?;
+        self.feeds.ensure_loaded(view)?;
         let mut txn = Txn::new(view, self);
         command::apply(&mut txn, &mut self.outbox_floors, command)?;
         rule::route::settle(&mut txn)?;
         rule::erasure::withhold_attempts(&mut txn)?;
-        // Indexes are derived from the net changes of the command, so they come last.
+        // Indexes and feeds are derived from the net changes of the command, so they come last.
         rule::index::settle(&mut txn)?;
+        rule::feed::settle(&mut txn)?;
         rule::listing::settle(&mut txn)?;
         Ok(txn.finish(self))
     }

@@ -2,12 +2,14 @@
 
 pub(crate) mod accept;
 pub(crate) mod caller;
+pub(crate) mod claim;
 pub(crate) mod collection;
 pub(crate) mod complete;
 pub(crate) mod control;
 pub(crate) mod edit;
 pub(crate) mod erasure;
 pub(crate) mod expiry;
+pub(crate) mod feed;
 pub(crate) mod fresh;
 pub(crate) mod index;
 pub(crate) mod letter;
@@ -15,9 +17,12 @@ pub(crate) mod limit;
 pub(crate) mod listing;
 pub(crate) mod mailbox;
 pub(crate) mod notify;
+pub(crate) mod part;
 pub(crate) mod permit;
+pub(crate) mod prepared;
 pub(crate) mod promise;
 pub(crate) mod receipt;
+pub(crate) mod record;
 pub(crate) mod refusal;
 pub(crate) mod refused;
 pub(crate) mod removal;

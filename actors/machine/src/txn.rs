@@ -19,6 +19,7 @@ use bytes::Bytes;
 use crate::floors::Floors;
 use crate::progress::{FlowProgress, JournalProgress};
 use crate::rule::erasure::ErasureIndex;
+use crate::rule::feed::FeedCatalog;
 use crate::rule::index::IndexCatalog;
 use crate::{Machine, Transition};
 use writes::PendingWrites;
@@ -45,9 +46,10 @@ pub(crate) struct Txn<'v, V> {
     progress: FlowProgress,
     pub(crate) erasures: ErasureIndex,
     pub(crate) indexes: IndexCatalog,
+    pub(crate) feeds: FeedCatalog,
     /// The invocation row last read from the view. It saves a second read when the index is updated.
     read: RefCell<Option<(RowKey, Bytes)>>,
-    /// The same for the row of an object or its absence, if the partition has indexes.
+    /// The same for the row of an object or its absence, if the partition has indexes or the object has a feed.
     read_object: RefCell<Option<(RowKey, Option<Bytes>)>>,
     writes: PendingWrites,
     effects: Vec<Effect>,
@@ -75,6 +77,7 @@ impl<'v, V: View> Txn<'v, V> {
             progress: std::mem::take(&mut machine.progress),
             erasures: std::mem::take(&mut machine.erasures),
             indexes: std::mem::take(&mut machine.indexes),
+            feeds: std::mem::take(&mut machine.feeds),
             read: RefCell::new(None),
             read_object: RefCell::new(None),
             writes: PendingWrites::default(),
@@ -185,7 +188,7 @@ impl<'v, V: View> Txn<'v, V> {
             Some(WriteOp::Delete) => Ok(None),
             None => {
                 let stored = self.view.get_raw(key)?;
-                if T::TAG == Objects::TAG && !self.indexes.is_empty() {
+                if T::TAG == Objects::TAG && (!self.indexes.is_empty() || self.feeds.covers(key)) {
                     self.read_object.replace(Some((key.clone(), stored.clone())));
                 }
                 let Some(value) = stored else { return Ok(None) };
@@ -255,6 +258,11 @@ impl<'v, V: View> Txn<'v, V> {
         let value = T::encode_value(value);
         self.floors.note(&key);
         self.writes.add(key, WriteOp::Insert(value));
+    }
+
+    /// Returns this command's writes to `T`. Unlike [`Txn::changed`], it reads nothing.
+    pub(crate) fn written<T: Table>(&self) -> impl Iterator<Item = (&RowKey, &WriteOp)> {
+        self.writes.may_touch(T::TAG).then(|| self.writes.of_table(T::TAG)).into_iter().flatten()
     }
 
     /// Returns the rows of `T` that this command wrote or removed, with their previous values.
@@ -380,6 +388,7 @@ impl<'v, V: View> Txn<'v, V> {
         machine.progress = self.progress;
         machine.erasures = self.erasures;
         machine.indexes = self.indexes;
+        machine.feeds = self.feeds;
         Transition { writes: self.writes.into_vec(), effects: self.effects, unstored: self.unstored }
     }
 }

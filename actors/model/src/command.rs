@@ -12,11 +12,14 @@ use crate::authorization::ResultOwner;
 pub use crate::cluster::NodeInfo;
 use crate::collection::CollectionChange;
 use crate::erasure::{ErasureMessage, ErasureOrder, Removal};
+use crate::feed::FeedOrder;
 use crate::id::{ActivationId, AwakeableId, InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
-use crate::index::IndexOrder;
+use crate::index::claim::ClaimMessage;
+use crate::index::{IndexDefinition, IndexOrder};
 use crate::permit::PermitMessage;
 use crate::protocol::{Code, Failure, Header, RawMessage, SignalId, SignalResult};
 use crate::quota::Quotas;
+use crate::transaction::PartLink;
 pub use meta::{
     AnnounceNode, Deploy, FoundCluster, JoinNode, MetaAction, MetaOrder, PinLeader, PlaceReplicas, RaiseFeatures,
     SetNodeState, SetSetting, Undeploy,
@@ -51,7 +54,7 @@ pub struct Command {
     /// The number that the proposing node uses to find the waiting caller; 0 if there is none.
     #[prost(uint64, tag = "1")]
     pub request: u64,
-    #[prost(oneof = "Body", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16")]
+    #[prost(oneof = "Body", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20")]
     pub body: Option<Body>,
 }
 
@@ -103,6 +106,9 @@ pub enum Body {
     /// Since [`crate::level::INDEXES`].
     #[prost(message, boxed, tag = "16")]
     Index(Box<IndexOrder>),
+    /// Since [`crate::level::FEEDS`].
+    #[prost(message, tag = "20")]
+    Feed(FeedOrder),
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -166,6 +172,9 @@ pub struct Target {
     /// correct it later. The rules ignore it. Never set before [`crate::level::CODE_MARKS`].
     #[prost(bool, tag = "8")]
     pub waits_for_code: bool,
+    /// Set for the parts of a transaction.
+    #[prost(message, optional, boxed, tag = "9")]
+    pub part: Option<Box<PartLink>>,
 }
 
 impl Target {
@@ -256,7 +265,7 @@ pub struct Holder {
 }
 
 /// Accepts an invocation: from the ingress, from a turn, from a flow, or from another partition.
-#[derive(Clone, PartialEq, Message)]
+#[derive(Clone, PartialEq, Eq, Message)]
 pub struct Invoke {
     /// Binary id.
     #[prost(bytes = "bytes", tag = "1")]
@@ -308,6 +317,9 @@ pub struct Invoke {
     /// not read it.
     #[prost(bytes = "bytes", tag = "16")]
     pub awakeable_token: Bytes,
+    /// The requests of the [later parts](PartLink::later), without their headers and links.
+    #[prost(message, repeated, tag = "17")]
+    pub parts: Vec<Invoke>,
     /// Random number that all copies of one client request share, where other requests can have the same id; 0
     /// otherwise. The rules ignore it.
     #[prost(fixed64, tag = "20")]
@@ -394,6 +406,9 @@ pub struct Turn {
     /// Since [`crate::level::ERASURE`].
     #[prost(message, optional, boxed, tag = "11")]
     pub removal: Option<Box<Removal>>,
+    /// The unique indexes whose fields the turn sets. Since [`crate::level::TRANSACTIONS`].
+    #[prost(message, repeated, tag = "12")]
+    pub unique: Vec<IndexDefinition>,
 }
 
 /// An operator's change to an object's state.
@@ -472,6 +487,9 @@ pub struct Append {
     /// has no versions.
     #[prost(string, tag = "7")]
     pub version: String,
+    /// The unique indexes that the code declares, if the messages set state. Since [`crate::level::TRANSACTIONS`].
+    #[prost(message, repeated, tag = "8")]
+    pub unique: Vec<IndexDefinition>,
     /// The [`Outcome::owner`], as far as the attempt knows it. Ignored before [`crate::level::AUTHORIZATION`].
     #[prost(message, optional, boxed, tag = "70")]
     pub owner: Option<Box<ResultOwner>>,
@@ -625,7 +643,7 @@ impl Deliver {
 /// A message between two partitions.
 #[derive(Clone, PartialEq, Message)]
 pub struct OutboxMessage {
-    #[prost(oneof = "OutboxBody", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "OutboxBody", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
     pub body: Option<OutboxBody>,
 }
 
@@ -646,6 +664,7 @@ impl OutboxMessage {
             OutboxBody::Attach(attach) | OutboxBody::Peek(attach) => &attach.target,
             OutboxBody::Permit(permit) => return permit.partition_key(),
             OutboxBody::Erase(message) => return Some(PartitionKey(message.to)),
+            OutboxBody::Claim(claim) => return Some(claim.value.partition_key()),
         };
         InvocationId::from_bytes(id).map(|id| id.partition_key)
     }
@@ -675,6 +694,9 @@ pub enum OutboxBody {
     /// Since [`crate::level::ERASURE`].
     #[prost(message, boxed, tag = "8")]
     Erase(Box<ErasureMessage>),
+    /// Since [`crate::level::TRANSACTIONS`].
+    #[prost(message, boxed, tag = "9")]
+    Claim(Box<ClaimMessage>),
 }
 
 /// A result on its way to the journal that waits for it.

@@ -49,6 +49,11 @@ pub const CODES: &[(ErrorCode, &str)] = &[
     (NO_DEPLOYMENT, "deployment does not answer"),
     (NOT_COMPACTED, "some nodes were not compacted"),
     (INDEX_NOT_READY, "index not ready"),
+    (KEY_BUSY, "key busy"),
+    (VALUE_TAKEN, "unique value taken"),
+    (FEED_POSITION_EXPIRED, "position in a feed expired"),
+    (FEED_POSITION_FOREIGN, "position of another cluster"),
+    (FEED_UNAVAILABLE, "feed or projection unavailable"),
     (NODE_REMOVED, "node removed"),
     (BUILD_TOO_OLD, "build too old for the cluster"),
 ];
@@ -122,6 +127,16 @@ pub const NO_DEPLOYMENT: ErrorCode = ErrorCode(523);
 pub const NOT_COMPACTED: ErrorCode = ErrorCode(525);
 /// Some partitions are still building the index, or lack it. The HTTP status is 503.
 pub const INDEX_NOT_READY: ErrorCode = ErrorCode(526);
+/// A part of a transaction did not get its key in time, so nothing was changed. The HTTP status is 409.
+pub const KEY_BUSY: ErrorCode = ErrorCode(527);
+/// Another object has the value of a unique field. The HTTP status is 409.
+pub const VALUE_TAKEN: ErrorCode = ErrorCode(528);
+/// The reader of a feed may have missed a removal. The HTTP status is 410.
+pub const FEED_POSITION_EXPIRED: ErrorCode = ErrorCode(535);
+/// A position in a feed is from another cluster, or from before a restore. The HTTP status is 409.
+pub const FEED_POSITION_FOREIGN: ErrorCode = ErrorCode(536);
+/// Some partitions lack a feed or cannot read it, or the destination of a projection failed. The HTTP status is 503.
+pub const FEED_UNAVAILABLE: ErrorCode = ErrorCode(537);
 /// The node or its data directory was permanently removed from the cluster.
 pub const NODE_REMOVED: ErrorCode = ErrorCode(480);
 /// The node's build does not support the cluster's feature level.

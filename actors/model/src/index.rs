@@ -3,9 +3,11 @@
 //! An index's id is the hash of its definition. Changed code therefore builds a new version beside the old one, and
 //! each build reads the version that it declares.
 
+pub mod claim;
 mod cursor;
 pub mod key;
 mod query;
+mod rename;
 mod scan;
 mod time;
 mod value;
@@ -15,6 +17,7 @@ use prost::Message;
 use xxhash_rust::xxh3::xxh3_64;
 
 pub use self::query::{IndexAnswer, IndexHit, IndexQuery, InvalidQuery};
+pub use self::rename::RenamedVariant;
 pub use self::scan::{FoundRow, IndexScan, ScanResult, ScanSource};
 use crate::limits::{INDEX_DEFINITION_BYTES_MAX, INDEX_FIELDS_MAX, NAME_BYTES_MAX};
 
@@ -35,6 +38,9 @@ pub struct IndexDefinition {
     /// Whether the rows are counted for each value of the first field.
     #[prost(bool, tag = "4")]
     pub is_counted: bool,
+    /// Whether the objects of a scope [`claim`] the values of its only field.
+    #[prost(bool, tag = "5")]
+    pub is_unique: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -50,6 +56,9 @@ pub struct IndexField {
     /// The variants of an enum, in ascending order.
     #[prost(message, repeated, tag = "4")]
     pub variants: Vec<IndexVariant>,
+    /// Whether the field's type lacks null, so that queries refuse it.
+    #[prost(bool, tag = "15")]
+    pub is_required: bool,
 }
 
 /// The values that a field is expected to have, besides null.
@@ -64,6 +73,8 @@ pub enum ValueKind {
     /// Strings with a date, and optionally a time and an offset. They sort by their instant.
     Time = 4,
     Enum = 5,
+    /// Numbers that are Unix times in milliseconds.
+    Millis = 6,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -84,6 +95,8 @@ pub enum InvalidDefinition {
     FieldName,
     #[error("the index lists the field `{0}` twice")]
     RepeatedField(String),
+    #[error("a unique index has one field, whose default is `None`")]
+    Unique,
     #[error("the defaults and variants of an index exceed the limit of {INDEX_DEFINITION_BYTES_MAX} bytes")]
     TooLarge,
 }
@@ -94,10 +107,22 @@ impl IndexDefinition {
         IndexId(xxh3_64(&self.encode_to_vec()))
     }
 
+    /// Returns the stored name of the field if the index is unique.
+    #[must_use]
+    pub fn unique_field(&self) -> Option<&str> {
+        self.fields.first().filter(|_| self.is_unique).map(|field| field.name.as_str())
+    }
+
     /// Returns whether both definitions have the same service and name.
     #[must_use]
     pub fn is_version_of(&self, other: &Self) -> bool {
         self.service == other.service && self.name == other.name
+    }
+
+    /// Returns the stored names of the fields, separated by commas.
+    #[must_use]
+    pub fn field_names(&self) -> String {
+        self.fields.iter().map(|field| field.name.as_str()).collect::<Vec<_>>().join(",")
     }
 
     /// # Errors
@@ -120,6 +145,9 @@ impl IndexDefinition {
                 return Err(InvalidDefinition::RepeatedField(field.name.clone()));
             }
         }
+        if self.is_unique && !matches!(&self.fields[..], [field] if field.default == "null") {
+            return Err(InvalidDefinition::Unique);
+        }
         if self.encoded_len() > INDEX_DEFINITION_BYTES_MAX {
             return Err(InvalidDefinition::TooLarge);
         }
@@ -131,7 +159,7 @@ impl IndexField {
     /// Returns a field whose default is null.
     #[must_use]
     pub fn new(name: impl Into<String>, kind: ValueKind) -> Self {
-        Self { name: name.into(), default: "null".to_owned(), kind: kind.into(), variants: Vec::new() }
+        Self { name: name.into(), default: "null".to_owned(), kind: kind.into(), ..Self::default() }
     }
 }
 
@@ -173,6 +201,15 @@ pub struct IndexDefinitionRow {
     /// Log time.
     #[prost(uint64, tag = "6")]
     pub created_at: u64,
+    /// The row key of the next object whose claim is recorded or released, until that walk ends.
+    #[prost(bytes = "bytes", optional, tag = "7")]
+    pub claim_cursor: Option<Bytes>,
+    /// Log time of the latest order to add the index. Each node sends one when it starts.
+    #[prost(uint64, tag = "14")]
+    pub declared_at: u64,
+    /// The names under which other builds store variants of this version.
+    #[prost(message, repeated, tag = "15")]
+    pub renames: Vec<RenamedVariant>,
 }
 
 /// One object in an index.
@@ -186,7 +223,7 @@ pub struct IndexRow {
     pub is_partial: bool,
 }
 
-/// Adds or drops an index in one partition. Repeating it changes nothing.
+/// Adds or drops an index in one partition. Repeating it is safe.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct IndexOrder {
     #[prost(message, required, tag = "1")]

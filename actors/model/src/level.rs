@@ -102,3 +102,7 @@ pub const HEADER_READS: u8 = LEVEL_13;
 pub const AUDIT_REDACTION: u8 = LEVEL_13;
 /// Objects can be indexed by their fields. Nodes check this level before they add an index.
 pub const INDEXES: u8 = LEVEL_13;
+/// Services can have feeds of their changes. Nodes check this level before they create one.
+pub const FEEDS: u8 = LEVEL_13;
+/// Turns can be prepared, for transactions and unique fields. Nodes check this level before they create such a command.
+pub const TRANSACTIONS: u8 = LEVEL_13;

@@ -6,6 +6,7 @@
 //! - [`table`], [`view`]: persistent tables and read access to them
 //! - [`collection`], [`permit`]: durable maps and logs; limits for the whole cluster
 //! - [`index`]: definitions, rows and queries of indexes
+//! - [`feed`]: the changes of a service, in order
 //! - [`erasure`]: the deletion of objects and the erasure of keys
 //! - [`restart`]: the origin of a restarted or redriven flow
 //! - [`codec`], [`level`]: the envelope of stored values; the feature level of each rule
@@ -25,6 +26,7 @@ pub mod command;
 pub mod effect;
 pub mod erasure;
 pub mod error;
+pub mod feed;
 pub mod id;
 pub mod index;
 pub mod level;
@@ -38,6 +40,7 @@ pub mod table;
 pub mod testing;
 pub mod text;
 pub mod trace;
+pub mod transaction;
 pub mod view;
 
 mod base62;

@@ -36,6 +36,22 @@ pub const INDEX_HITS_DEFAULT: u32 = 100;
 pub const INDEX_HITS_MAX: u32 = 1_000;
 /// Rows that one count reads, divided evenly among the partitions.
 pub const INDEX_COUNTED_ROWS_MAX: u32 = 128_000;
+/// Maximum feeds of a cluster.
+pub const FEEDS_MAX: usize = 64;
+/// Maximum changes in a page of a feed, or in a batch of a projection.
+pub const FEED_PAGE_CHANGES_MAX: usize = 1_000;
+/// The scan of a partition's feed ends after the change with which it reaches this many bytes.
+pub const FEED_PAGE_BYTES_SOFT_MAX: usize = 4 << 20;
+/// Time for which a feed reports a removal, in ms.
+pub const FEED_MARK_RETENTION_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
+/// Minimum parts of a transaction.
+pub const PARTS_MIN: usize = 2;
+/// Maximum parts of a transaction. Each one holds its key until all later ones have run.
+pub const PARTS_MAX: usize = 16;
+/// Largest argument or result of a part, in bytes of JSON.
+pub const PART_BYTES_MAX: usize = 1 << 20;
+/// Time that a part waits for its key while earlier parts hold theirs, in ms.
+pub const PART_WAIT_MS: u64 = 5_000;
 /// Maximum entries that one turn changes, or a flow between two awaits. Converting a stored field does not count.
 pub const ENTRY_CHANGES_MAX: usize = 10_000;
 /// Maximum collections of one object, including those that a running flow has replaced.
@@ -135,6 +151,9 @@ pub const DEPLOYMENTS_MAX: usize = 256;
 pub const MANIFEST_BYTES_MAX: usize = 256 << 10;
 /// Maximum bytes of a failure message that are kept.
 pub const FAILURE_MESSAGE_BYTES_MAX: usize = 16 << 10;
+/// Largest value of a step in a Postgres transaction, in bytes. The journal may wrap it, so it is below
+/// [`RESULT_BYTES_MAX`].
+pub const POSTGRES_STEP_BYTES_MAX: usize = 16 << 20;
 
 // A turn must fit in one command, including its headers and names.
 const _: () = assert!(TURN_BYTES_MAX + (1 << 20) < COMMAND_BYTES_MAX);
@@ -146,3 +165,5 @@ const _: () = assert!(STATE_VALUE_BYTES_MAX < TURN_BYTES_MAX);
 const _: () = assert!(JOURNAL_ENTRIES_FOR_FLOW < JOURNAL_ENTRIES_MAX);
 const _: () = assert!(KEY_BYTES_MAX + 2 * NAME_BYTES_MAX < 60_000);
 const _: () = assert!(PARTITIONS_MAX == crate::id::PartitionId::META.0);
+// An oversized response would be replaced with a failure, which would abort the earlier parts of a committed transaction.
+const _: () = assert!((PARTS_MAX + 1) * PART_BYTES_MAX < RESULT_BYTES_MAX);

@@ -124,6 +124,8 @@ codes! {
     STEP_PERMITTED = 0xFB01, "StepPermitted";
     /// A signal arrived.
     SIGNAL = 0xFBFF, "Signal";
+    /// Answers a prepared turn for its successor or its reservation. Never stored in a journal.
+    PREPARED_DONE = 0xFFFE, "PreparedDone";
     /// Notifies a schedule that one of its runs ended. Never stored in a journal.
     SCHEDULED_RUN_DONE = 0xFFFF, "ScheduledRunDone";
 }

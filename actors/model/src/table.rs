@@ -42,6 +42,9 @@
 //! | 2A | [`Limits`] | limit | the counts of a cluster-wide limit |
 //! | 2B | [`LimitQueues`] | limit, position u64 | a claimant that waits |
 //! | 2C | [`Permits`] | limit, waiting u8, invocation, ticket u64 | a holder or waiter |
+//! | 2D | [`FeedDefinitions`] | service | the counters and progress of its feed |
+//! | 2E | [`FeedChanges`] | service, number u64 | the object, collection or entry that changed |
+//! | 2F | [`FeedSubjects`] | service, key, optionally collection and encoded key | the number of its last change |
 //! | 30 | [`RestoredLogs`] | collection | the ends at which restores left a log |
 //! | 31 | [`Erasures`] | erasure | its progress in this partition |
 //! | 32 | [`ActiveErasures`] | number u64 | an unfinished erasure, with its keys |
@@ -51,6 +54,10 @@
 //! | 38 | [`IndexDefinitions`] | index u64 | its definition and progress |
 //! | 39 | [`IndexRows`] | index u64, scope, values, key | the indexed values of an object |
 //! | 3A | [`IndexCounts`] | index u64, scope, first value | the number of those rows |
+//! | 3B | [`LaterParts`] | invocation | the requests of the parts after it |
+//! | 3C | [`Prepared`] | invocation | a turn that waits for its commit |
+//! | 3D | [`Claims`] | index u64, hash of a value, key | – (the object has this unique value) |
+//! | 3E | [`Duplicates`] | index u64, hash of a value | – (several objects have it) |
 
 mod fields;
 pub mod key;
@@ -70,10 +77,13 @@ use crate::codec;
 use crate::collection::{self, CollectionId, EntryRow};
 use crate::command::{OutboxMessage, Priority, Receipt};
 use crate::erasure::{ActiveErasureRow, ErasedRequestRow, ErasureId, ErasureRow, HeldRow, UnauditedRow};
+use crate::feed::{FeedChangeRow, FeedRow, FeedSubjectRow};
 use crate::id::{InvocationId, Millis, NodeId, ObjectId, PartitionId, ScheduleId};
+use crate::index::claim::UniqueValue;
 use crate::index::{IndexDefinitionRow, IndexId, IndexRow};
 use crate::permit::{Claimant, LimitId, LimitRow, PermitKey, PermitRow};
 use crate::raw::{ReadError, RowKey};
+use crate::transaction::{LaterPartsRow, PreparedRow};
 pub use fields::*;
 pub use listing::*;
 pub use restored::*;
@@ -258,6 +268,8 @@ table! {
             Expiry::ErasureRecord(id) => { out.u8(9); out.rest(&id.0.to_be_bytes()); }
             Expiry::ErasedRequest(id) => { out.u8(10); out.invocation(*id); }
             Expiry::Index(id) => { out.u8(11); out.u64(id.0); }
+            Expiry::Feed(service) => { out.u8(15); out.text(service); }
+            Expiry::FeedMark { service, number } => { out.u8(16); out.text(service); out.u64(*number); }
         }
     },
     |parts| {
@@ -279,6 +291,8 @@ table! {
             9 => Expiry::ErasureRecord(ErasureId::from_bytes(parts.rest())?),
             10 => Expiry::ErasedRequest(parts.invocation()?),
             11 => Expiry::Index(IndexId(parts.u64()?)),
+            15 => Expiry::Feed(parts.text()?),
+            16 => Expiry::FeedMark { service: parts.text()?, number: parts.u64()? },
             _ => return None,
         };
         Some(ExpiryKey { due, what })
@@ -432,6 +446,31 @@ table! {
 }
 
 table! {
+    /// This table and the two after it exist since [`crate::level::FEEDS`].
+    FeedDefinitions, 0x2D, "feed definitions", String => FeedRow,
+    |key, out| { out.text(key); }, |parts| { parts.text() }
+}
+table! {
+    FeedChanges, 0x2E, "feed changes", (String, u64) => FeedChangeRow,
+    |key, out| { out.text(&key.0); out.u64(key.1); }, |parts| { Some((parts.text()?, parts.u64()?)) }
+}
+table! {
+    /// After its tag, a key equals that of [`Objects`] or [`Entries`]. See [`crate::feed::subject_key`].
+    FeedSubjects, 0x2F, "feed subjects", (ObjectId, Option<CollectionId>, Bytes) => FeedSubjectRow,
+    |key, out| {
+        match key.1 {
+            Some(id) => collection::write_row_key(out, &key.0, id, &key.2),
+            None => Objects::write_key(&key.0, out),
+        }
+    },
+    |parts| {
+        let object = Objects::read_key(parts)?;
+        let id = if parts.is_empty() { None } else { Some(RestoredLogs::read_key(parts)?) };
+        Some((object, id, Bytes::copy_from_slice(parts.rest())))
+    }
+}
+
+table! {
     /// The restores of each log. The row of a deleted log stays until the next restore.
     RestoredLogs, 0x30, "restored logs", CollectionId => RestoredLogRow,
     |key, out| { out.u64(key.created_at); out.u64(key.nonce); },
@@ -477,6 +516,27 @@ table! {
 table! {
     IndexCounts, 0x3A, "index counts", (IndexId, Bytes) => CountRow,
     |key, out| { IndexRows::write_key(key, out); }, |parts| { IndexRows::read_key(parts) }
+}
+
+table! {
+    /// This table and the three after it exist since [`crate::level::TRANSACTIONS`].
+    LaterParts, 0x3B, "later parts", InvocationId => LaterPartsRow,
+    |key, out| { out.invocation(*key); }, |parts| { parts.invocation() }
+}
+table! {
+    Prepared, 0x3C, "prepared turns", InvocationId => PreparedRow,
+    |key, out| { out.invocation(*key); }, |parts| { parts.invocation() }
+}
+table! {
+    /// The keys of the objects that claim each value, in the partition of the value.
+    Claims, 0x3D, "claims", (UniqueValue, String) => Empty,
+    |key, out| { key.0.write_key(out); out.text(&key.1); },
+    |parts| { Some((UniqueValue::read_key(parts)?, parts.text()?)) }
+}
+table! {
+    /// The values that have several rows in [`Claims`].
+    Duplicates, 0x3E, "duplicates", UniqueValue => Empty,
+    |key, out| { key.write_key(out); }, |parts| { UniqueValue::read_key(parts) }
 }
 
 fn read_collection(parts: &mut key::KeyReader<'_>) -> Option<(ObjectId, CollectionId)> {
@@ -549,6 +609,10 @@ pub enum Expiry {
     ErasedRequest(InvocationId),
     /// The pause before the next portion of an index that is being built or dropped.
     Index(IndexId),
+    /// The pause before the next portion of a service's feed that is being built or dropped.
+    Feed(String),
+    /// A row of [`FeedChanges`] that reports a removal.
+    FeedMark { service: String, number: u64 },
 }
 
 /// The entries of a collection whose encoded keys are in `from..to`.
@@ -611,11 +675,15 @@ pub enum TimerKind {
     Expire = 4,
     /// A schedule is due; the timer's invocation is the schedule's id.
     Schedule = 5,
+    /// Fails a part of a transaction that still waits for its key.
+    KeyWait = 6,
 }
 
 impl TimerKind {
     fn from_tag(tag: u8) -> Option<Self> {
-        [Self::Start, Self::Wake, Self::Retry, Self::Expire, Self::Schedule].into_iter().find(|kind| *kind as u8 == tag)
+        [Self::Start, Self::Wake, Self::Retry, Self::Expire, Self::Schedule, Self::KeyWait]
+            .into_iter()
+            .find(|kind| *kind as u8 == tag)
     }
 }
 

@@ -143,6 +143,14 @@ impl PreparedRow {
 }
 
 impl Target {
+    /// Returns the positions of this part and the later ones, or `None` outside of transactions.
+    #[inline]
+    #[must_use]
+    pub fn positions(&self) -> Option<Vec<u32>> {
+        let part = self.part.as_ref()?;
+        Some(std::iter::once(part.position).chain(part.later.iter().map(|later| later.position)).collect())
+    }
+
     /// Returns the parts after this one. The list is empty outside of transactions.
     #[inline]
     #[must_use]

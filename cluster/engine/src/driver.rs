@@ -519,6 +519,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
                 if let Some(object) = &object {
                     // Held results may build on changes of the aborted invocation, which will never commit.
                     requests.void_object(id, object.clone(), replicas);
+                    attempts.release_reads(object);
                 }
                 host.push(invocation.partition_key, HostEvent::Abort { invocation, object });
                 attempts.end(invocation);

@@ -43,6 +43,8 @@ pub(super) struct Ready {
     pub(super) queue: MailboxMirror,
     /// Whether the state must be loaded again before its next use, for example because a flow changed it.
     pub(super) stale: bool,
+    /// Whether a prepared part had changes for the object at the load. Its end causes another load.
+    pub(super) holds_reads: bool,
 }
 
 /// The outcome and effects of a turn, to be recorded in the log.
@@ -61,11 +63,11 @@ impl TurnEnd {
         Self { outcome: Outcome::success(value), changes, collections, messages, fields }
     }
 
-    fn failed(failure: Failure) -> Self {
+    fn without_effects(outcome: Outcome) -> Self {
         let changes = Vec::new();
         let messages = Messages::default();
         let fields = Fields::new();
-        Self { outcome: Outcome::failure(failure), changes, collections: Vec::new(), messages, fields }
+        Self { outcome, changes, collections: Vec::new(), messages, fields }
     }
 
     fn changes_state(&self) -> bool {
@@ -113,11 +115,32 @@ impl Ready {
             instance: None,
             queue: MailboxMirror::new(snapshot.queue, snapshot.more, mirror),
             stale: false,
+            holds_reads: snapshot.holds_reads,
         }
     }
 
-    /// Runs an exclusive turn. Drops the instance unless the turn succeeds.
+    /// Runs a turn that holds the key.
     fn run<P: Port>(
+        &mut self,
+        env: &Env<P>,
+        service: &BoundService,
+        handler: usize,
+        request: &TurnRequest<'_>,
+    ) -> Result<TurnEnd, AttemptFault> {
+        let Some(part) = request.target.and_then(|target| target.part.as_ref()) else {
+            return self.write(env, service, handler, request);
+        };
+        let end = match service.executable.descriptor().handlers[handler].access {
+            Access::Shared => TurnEnd::without_effects(self.read(env, service, handler, request)?),
+            Access::Exclusive | Access::Workflow => self.write(env, service, handler, request)?,
+        };
+        // The machine prepares this part, and would reject every turn that builds on it.
+        self.stale |= !part.later.is_empty() && !end.outcome.is_failure();
+        Ok(end)
+    }
+
+    /// Runs an exclusive handler. Drops the instance unless the turn succeeds.
+    fn write<P: Port>(
         &mut self,
         env: &Env<P>,
         service: &BoundService,
@@ -129,9 +152,11 @@ impl Ready {
         {
             Ok(done) => {
                 self.instance = Some(instance);
+                // The machine prepares a turn with a new unique value.
+                self.stale |= !done.messages.unique.is_empty();
                 TurnEnd::done(done)
             }
-            Err(TurnError::Failed(failure)) => TurnEnd::failed(failure),
+            Err(TurnError::Failed(failure)) => TurnEnd::without_effects(Outcome::failure(failure)),
             Err(TurnError::Broken(fault)) => return Err(fault),
         };
         end.outcome = authorize::with_owner(env, service, handler, request, end.outcome);
@@ -147,7 +172,7 @@ impl Ready {
         work: &Work,
     ) -> Result<TurnEnd, AttemptFault> {
         match authorize::recheck(env, service, work, self.checked_state())? {
-            Some(outcome) => Ok(TurnEnd { outcome, ..TurnEnd::failed(Failure::default()) }),
+            Some(outcome) => Ok(TurnEnd::without_effects(outcome)),
             None => self.run(env, service, handler, &TurnRequest::of_work(work)),
         }
     }
@@ -236,7 +261,7 @@ impl<P: Port> Activation<P> {
         let keyed = call.invoke.idempotency_key.is_some();
         let ended = ready.run(&self.env, &self.service, handler, &TurnRequest::of_invoke(id, &call.invoke));
         match ended {
-            Ok(end) if keyed || end.has_effects() => {
+            Ok(end) if keyed || end.has_effects() || !call.invoke.parts.is_empty() => {
                 self.env.metrics.calls_turn.increment(1);
                 let DirectCall { invoke, responder, .. } = call;
                 let waiter = Some(Waiter { id, responder });
@@ -249,7 +274,7 @@ impl<P: Port> Activation<P> {
                 self.env.metrics.calls_turn.increment(1);
                 self.answer(end.outcome, call);
             }
-            Err(fault) if fault.kind == FailureKind::Panic => {
+            Err(fault) if fault.kind == FailureKind::Panic || !call.invoke.parts.is_empty() => {
                 let work = work_of(id, &call.invoke);
                 let next = service::fail_call(&self.env, &self.service, handler, call, self.leadership, fault);
                 if let (Some(Next::RetryAfter(_) | Next::Pause(_)), Some(work), ActivationPhase::Ready(ready)) =
@@ -281,6 +306,7 @@ impl<P: Port> Activation<P> {
                     cancels: Vec::new(),
                     removal: None,
                     collections: Vec::new(),
+                    unique: Vec::new(),
                 });
                 let waiter = Some(Waiter { id, responder });
                 self.env.submit_or_refuse(self.order(Job::Propose { body, waiter }));
@@ -305,7 +331,10 @@ impl<P: Port> Activation<P> {
     fn answer(&mut self, outcome: Outcome, call: DirectCall) {
         let ActivationPhase::Ready(ready) = &self.phase else { return };
         let activation = ready.activation;
-        self.env.submit_or_refuse(self.order(Job::Answer { activation, outcome, call: Box::new(call) }));
+        let is_read = call.invoke.target.as_ref().is_some_and(|target| target.access() == Access::Shared);
+        let is_speculative = !is_read || ready.version != ready.loaded;
+        let job = Job::Answer { activation, is_speculative, outcome, call: Box::new(call) };
+        self.env.submit_or_refuse(self.order(job));
     }
 
     /// Proposes a turn and continues from its state. A refusal restores the previous state.
@@ -339,6 +368,7 @@ impl<P: Port> Activation<P> {
             cancels: end.messages.cancels,
             removal: end.messages.removal,
             collections: end.collections,
+            unique: end.messages.unique,
         });
         let submitted = self.env.submit(self.order(Job::Propose { body, waiter }));
         let ActivationPhase::Ready(ready) = &mut self.phase else { return submitted };

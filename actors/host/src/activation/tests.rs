@@ -120,6 +120,7 @@ impl Bench {
                         collections,
                         queue,
                         more,
+                        holds_reads: false,
                     }))
                 }
                 HostEvent::Enqueued { object, work } if object.key == "a" => ActivationInput::Enqueued(work),

@@ -321,7 +321,12 @@ impl<P: Port> AttemptTask<P> {
     }
 
     fn append_of(&self, messages: Vec<FlowMessage>, seen: u32) -> Append {
+        // The current code decides, so a flow on a kept version cannot create duplicates.
+        let is_checked = messages.iter().any(|message| message.code() == Code::SET_STATE)
+            && self.env.settings.format.check_transactions().is_ok();
+        let service = is_checked.then(|| self.env.service(&self.service)).flatten();
         Append {
+            unique: service.map(|service| service.unique.clone()).unwrap_or_default(),
             id: Bytes::copy_from_slice(&self.id.to_bytes()),
             term: self.term,
             attempt: self.attempt,

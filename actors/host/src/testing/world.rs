@@ -135,7 +135,7 @@ impl World {
         let Some(order) = self.log.pop_front() else { return false };
         match order.job {
             Job::Propose { body, waiter } => self.propose(body, waiter),
-            Job::Answer { activation, outcome, call } => {
+            Job::Answer { activation, outcome, call, .. } => {
                 self.count("answer");
                 let object = call.invoke.target.as_ref().and_then(Target::object);
                 let void = object.is_some_and(|object| {
@@ -228,6 +228,7 @@ impl World {
             fields: object.fields.clone(),
             queue: queue.take(4).collect(),
             more: object.mailbox.len() > 4,
+            holds_reads: false,
             object: id,
         });
     }

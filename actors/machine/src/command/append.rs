@@ -23,6 +23,7 @@ use abide_model::trace::SpanOutcome;
 use abide_model::view::{ReadError, View};
 
 use crate::rule::complete::{EndCause, Record};
+use crate::rule::index::unique;
 use crate::rule::{accept, complete, erasure, notify, removal, signal, start, trace};
 use crate::txn::Txn;
 
@@ -84,7 +85,13 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, append: Append) -> Result<(),
     loop {
         if checked == 0 {
             checked = quota::state_change_len(messages.as_slice());
-            if let Some(failure) = quota::state_excess(txn, &attempt, &messages.as_slice()[..checked])? {
+            let writes = &messages.as_slice()[..checked];
+            let mut failure = quota::state_excess(txn, &attempt, writes)?;
+            if let Some(object) = attempt.object.as_ref().filter(|_| failure.is_none() && !append.unique.is_empty()) {
+                failure =
+                    unique::refuse_unprepared(txn, append.unique.iter(), object, &quota::as_edit(writes).changes)?;
+            }
+            if let Some(failure) = failure {
                 return finish(txn, &mut attempt, Outcome::failure(failure), EndCause::Flow);
             }
         }

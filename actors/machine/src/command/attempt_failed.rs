@@ -7,6 +7,7 @@
 //! | direct turn of a key that is being erased | held; the failure does not count, and the activation is invalid |
 //! | an outdated attempt, or a turn that does not hold its key | ignored |
 //! | a higher priority overtook a turn that ran early | the activation is invalid; the turn is offered again |
+//! | a part of a transaction | it fails, because earlier parts hold their keys |
 //! | the handler has another form, and the journal has no command | starts again in that form ([`form`]) |
 //! | a restart does not match its kept entries | it fails ([`kept`]) |
 //! | the policy retries | backs off until a timer starts the next attempt |
@@ -31,7 +32,7 @@ use abide_model::view::{ReadError, View};
 use crate::rule::accept::{self, First};
 use crate::rule::complete::{EndCause, Record};
 use crate::rule::control::kept;
-use crate::rule::{complete, erasure, mailbox, start, trace};
+use crate::rule::{complete, erasure, mailbox, part, start, trace};
 use crate::txn::Txn;
 
 pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, failed: AttemptFailed) -> Result<(), ReadError> {
@@ -61,6 +62,10 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, failed: Attempt
     }
     if !is_current(txn, &row, &failed, accepted_here)? {
         return offer_overtaken(txn, id, &row, &failed);
+    }
+    if part::of(&row).is_some() {
+        let outcome = Outcome::failure(failed.failure.unwrap_or_default());
+        return complete::complete(txn, id, &row, outcome, EndCause::Flow, Record::Retained);
     }
     if let Some(registered) = &failed.registered
         && txn.changes_forms()

@@ -10,7 +10,7 @@ use abide_model::table::{Completions, Invocations, Status, Table, TimerKey, Time
 use abide_model::view::{ReadError, View};
 
 use crate::rule::sleeps::slept;
-use crate::rule::{accept, expiry, notify, schedule, start, takeover, trace};
+use crate::rule::{accept, expiry, notify, part, schedule, start, takeover, trace};
 use crate::txn::Txn;
 
 pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
@@ -70,6 +70,7 @@ fn fire<V: View>(txn: &mut Txn<'_, V>, timer: TimerKey) -> Result<(), ReadError>
             start::start(txn, id, &mut row);
             Ok(())
         }
+        TimerKind::KeyWait => part::end_wait(txn, id, &row),
         TimerKind::Wake => {
             row.open_sleeps = row.open_sleeps.saturating_sub(1);
             notify::notify(txn, id, &mut row, Code::SLEEP_DONE, &slept(timer.completion));

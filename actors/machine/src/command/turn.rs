@@ -10,25 +10,26 @@
 //! | direct turn on a free key and the applied state | changes, messages and outcome take effect |
 //! | any other direct turn | the request enters the mailbox and runs again; the activation is invalid |
 //! | queued turn that holds the key, on the applied state | changes, messages and outcome take effect |
+//! | such a turn, direct or queued, with a later part or a new unique value | it is [`prepared`]; the activation is invalid |
 //! | any other queued turn | dropped; the invocation keeps its place in the mailbox |
 //! | turn of a key that is being erased | dropped; a direct one is held and runs again, and an earlier one is erased |
 //! | direct shared turn that names an outdated state | dropped; it runs again |
 //! | any other turn that is not exclusive | messages and outcome take effect once |
 
-use abide_model::command::{Access, Form, Invoke, OutboxBody, Outcome, Signal, Target, Turn};
+use abide_model::command::{Access, Form, Invoke, Outcome, Target, Turn};
 use abide_model::effect::{Answer, Effect};
 use abide_model::error::{INVALID_REQUEST, TOO_LARGE};
 use abide_model::id::{ActivationId, InvocationId, Millis, ObjectId};
-use abide_model::level;
 use abide_model::limits;
-use abide_model::protocol::{Failure, SIGNAL_CANCEL, SignalId, SignalResult, Void};
+use abide_model::protocol::Failure;
 use abide_model::table::{Invocations, ObjectRow, Objects, Status};
 use abide_model::view::{ReadError, View};
 use bytes::Bytes;
 
 use crate::rule::accept::{self, First};
 use crate::rule::complete::{EndCause, Record};
-use crate::rule::{caller, collection, complete, erasure, mailbox, removal, route, state, state_size};
+use crate::rule::index::unique;
+use crate::rule::{caller, collection, complete, erasure, mailbox, part, prepared, record, removal, state, state_size};
 use crate::txn::Txn;
 
 pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, mut turn: Turn) -> Result<(), ReadError> {
@@ -106,12 +107,18 @@ fn direct<V: View>(
         reject(txn, object, &turn);
         return accept::accept(txn, request, invoke, First::Due);
     }
+    if object.is_some() && (target.part.is_some() || !turn.unique.is_empty()) {
+        // The turn may have to wait, so it needs a row and the key. Its record still counts, which saves a commit.
+        reject(txn, object, &turn);
+        accept::accept(txn, request, invoke, First::Due)?;
+        return from_mailbox(txn, id, Turn { incarnation: 0, ..turn });
+    }
     txn.emit(Effect::Accepted { request, invocation: id, known: false, execute_at: None });
     if let Some(failure) = state_excess(txn, object.as_ref().zip(state.as_ref()), &turn)? {
         reject(txn, object, &turn);
         return complete::complete_at_once(txn, id, invoke, target, Outcome::failure(failure));
     }
-    commit(txn, id, object.as_ref().zip(state), &turn, invoke.state_ttl_ms, caller::of(txn, &invoke))?;
+    record::commit(txn, id, object.as_ref().zip(state), &turn, invoke.state_ttl_ms, caller::of(txn, &invoke))?;
     if let Some(removed) = turn.removal {
         removal::carry_out(txn, id, &target, *removed)?;
     }
@@ -148,52 +155,30 @@ fn from_mailbox<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, turn: Turn) -> 
         reject(txn, object, &turn);
         return Ok(());
     }
-    if let Some(failure) = excess(&turn, txn.sizes()).or(state_excess(txn, object.as_ref().zip(state.as_ref()), &turn)?)
-    {
+    let failure = excess(&turn, txn.sizes())
+        .or(state_excess(txn, object.as_ref().zip(state.as_ref()), &turn)?)
+        .or_else(|| part::excess(&row, turn.outcome.as_ref()))
+        .or_else(|| unique::add_missing(txn, &turn));
+    if let Some(failure) = failure {
         // A retry would exceed the limit again, so the invocation fails.
         reject(txn, object, &turn);
         return complete::complete(txn, id, &row, Outcome::failure(failure), EndCause::Flow, Record::Retained);
     }
-    commit(txn, id, object.as_ref().zip(state), &turn, row.state_ttl_ms, &row.caller)?;
+    let reservations = match &object {
+        Some(object) if !turn.unique.is_empty() => unique::reservations(txn, object, &turn)?,
+        _ => Vec::new(),
+    };
+    let has_successor = part::of(&row).is_some_and(|part| !part.later.is_empty());
+    if (has_successor || !reservations.is_empty()) && !turn.outcome.as_ref().is_some_and(Outcome::is_failure) {
+        reject(txn, object, &turn);
+        return prepared::begin(txn, id, row, turn, reservations);
+    }
+    record::commit(txn, id, object.as_ref().zip(state), &turn, row.state_ttl_ms, &row.caller)?;
     if let (Some(removed), Some(target)) = (turn.removal, &row.target) {
         removal::carry_out(txn, id, target, *removed)?;
     }
-    complete::complete(txn, id, &row, turn.outcome.unwrap_or_default(), EndCause::Turn, Record::Retained)
-}
-
-/// Writes the changed fields of the object, whose row is given, and sends the messages.
-fn commit<V: View>(
-    txn: &mut Txn<'_, V>,
-    id: InvocationId,
-    object: Option<(&ObjectId, ObjectRow)>,
-    turn: &Turn,
-    ttl_ms: u64,
-    caller_name: &str,
-) -> Result<(), ReadError> {
-    if let Some((object, mut state)) = object.filter(|_| !turn.changes.is_empty() || !turn.collections.is_empty()) {
-        if !turn.collections.is_empty() {
-            collection::write(txn, object, &mut state, &turn.collections)?;
-        }
-        state::write_of(txn, object, &mut state, &turn.changes)?;
-        if !state.collections.is_empty() {
-            collection::remove_unbound_of(txn, object, &mut state);
-        }
-        caller::attribute(&mut state, caller_name);
-        let version = state.version().next(ActivationId(turn.activation));
-        state::set_version_of(txn, object, state, version, ttl_ms);
-    }
-    for send in &turn.sends {
-        let invoked_by = Bytes::copy_from_slice(&id.to_bytes());
-        route::send(txn, OutboxBody::Invoke(Box::new(Invoke { invoked_by, ..send.clone() })))?;
-    }
-    // Builds at level 1 ignore `cancels`.
-    for target in turn.cancels.iter().filter(|_| txn.has_level(level::PROMPT_CANCELLATION)).cloned().collect::<Vec<_>>()
-    {
-        let signal = Some(SignalId::Index(SIGNAL_CANCEL));
-        let result = Some(SignalResult::Void(Void {}));
-        route::send(txn, OutboxBody::Signal(Signal { target, signal, result, awakeable_token: Some(Bytes::new()) }))?;
-    }
-    Ok(())
+    let outcome = part::with_results(&row, turn.outcome.unwrap_or_default(), &Bytes::new());
+    complete::complete(txn, id, &row, outcome, EndCause::Turn, Record::Retained)
 }
 
 /// Makes the host drop the activation, because its state includes the changes of this turn.

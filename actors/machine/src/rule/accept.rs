@@ -5,6 +5,7 @@
 //! | malformed | refused, nothing changes |
 //! | a second call of a workflow's `run` | refused with 409, because a workflow runs once |
 //! | duplicate of an invocation that only refused another caller | replaces it |
+//! | a call that repeats a transaction in another order | refused with 422 |
 //! | duplicate of a completed invocation | answered with the stored result |
 //! | duplicate of an active invocation | waits for the same result, unless it has too many waiters |
 //! | duplicate of an erased invocation | see [`erasure::remains`] |
@@ -30,7 +31,7 @@ use abide_model::view::{ReadError, View};
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::{edit, erasure, letter, mailbox, notify, start, trace};
+use super::{edit, erasure, letter, mailbox, notify, part, start, trace};
 use crate::txn::Txn;
 
 /// The failure of a second call of a workflow's `run`.
@@ -94,6 +95,7 @@ fn accept_with<V: View>(
     }
     txn.emit(Effect::Accepted { request, invocation: id, known: false, execute_at: is_delayed.then_some(due) });
     let mut row = record(txn, id, &invoke, target.clone());
+    part::store_later(txn, id, &invoke.parts);
     if is_delayed {
         row.status = Some(Status::Scheduled(due.0));
         if txn.keeps_execution_times() {
@@ -125,7 +127,8 @@ fn accept_with<V: View>(
     }
     // An insert lets the overlay drop the row if the invocation ends before the next checkpoint.
     txn.insert::<Invocations>(&id, &row);
-    admit(txn, id, &mut row, work)
+    admit(txn, id, &mut row, work)?;
+    part::limit_wait(txn, id, &row)
 }
 
 /// Queues or starts an accepted invocation, or holds it for an erasure.
@@ -171,6 +174,9 @@ pub(crate) fn validate(invoke: &Invoke, sizes: &limits::SizeLimits) -> Result<(I
     }
     if invoke.input.len() > sizes.body {
         return Err(invalid("the input is longer than allowed"));
+    }
+    if let Some(link) = &target.part {
+        part::validate(invoke, &target, link)?;
     }
     if target.form() == Form::Edit {
         if edit::object(&target).is_none() {
@@ -221,6 +227,9 @@ pub(crate) fn answer_if_known<V: View>(
         return refuse(txn, request, invoke, failure).map(|()| true);
     }
     if let Some(row) = stored {
+        if let Some(failure) = part::refuse_reordered(invoke, row.target.as_ref()) {
+            return refuse(txn, request, invoke, failure).map(|()| true);
+        }
         trace::duplicate(txn, invoke, row.trace.as_deref());
         known(txn, row.execute_at);
         let outcome = row.outcome.unwrap_or_default();
@@ -233,6 +242,9 @@ pub(crate) fn answer_if_known<V: View>(
         return Ok(true);
     }
     if let Some(mut row) = txn.get::<Invocations>(&id)? {
+        if let Some(failure) = part::refuse_reordered(invoke, row.target.as_ref()) {
+            return refuse(txn, request, invoke, failure).map(|()| true);
+        }
         trace::duplicate(txn, invoke, row.trace.as_deref());
         match row.status {
             // Rows from before `level::EXECUTION_TIMES` have the time only in their status.

@@ -13,7 +13,7 @@ use abide_model::table::{
 use abide_model::view::{ReadError, View};
 
 use super::sleeps::OpenSleeps;
-use super::{collection, edit, expiry, letter, mailbox, notify, permit, trace};
+use super::{collection, edit, expiry, letter, mailbox, notify, part, permit, prepared, trace};
 use crate::txn::Txn;
 
 /// The cause of a completion, which determines the effects sent to the host.
@@ -21,7 +21,7 @@ use crate::txn::Txn;
 pub(crate) enum EndCause {
     /// A turn's record, which the host already knows.
     Turn,
-    /// A flow's End, or a turn that exceeded a limit. The host reloads the mailbox and state.
+    /// A flow's End, or a turn that was prepared or exceeded a limit. The host reloads the mailbox and state.
     Flow,
     /// The retry policy gave up. Handled like an order.
     Exhaustion,
@@ -68,6 +68,7 @@ pub(crate) fn end<V: View>(
     if outcome.owner.is_none() {
         outcome.owner.clone_from(&row.owner);
     }
+    part::name_in_failure(row, &mut outcome, cause);
     forget_timers(txn, id, row)?;
     permit::release_all(txn, id, row);
     if row.moves_collections
@@ -78,6 +79,8 @@ pub(crate) fn end<V: View>(
     trace::end(txn, id, row, (&outcome).into());
     // A dead letter copies the input, so it must precede the removal of the journal.
     letter::leave(txn, id, row, &outcome, cause)?;
+    part::forget(txn, id, row)?;
+    prepared::forget(txn, id, row)?;
     let is_retained = record == Record::Retained;
     let keeps_journal = is_retained && row.journal_retention_ms > 0;
     if !keeps_journal {

@@ -15,7 +15,7 @@
 //! | unknown | not found | not found | not found | not found | not found | not found | not found |
 //!
 //! *ends* means that the invocation and all its callees fail with 409. Ending frees the key. In every state, cancel or
-//! kill ends a turn, and kill ends a flow.
+//! kill ends a turn, and kill ends a flow. A [`prepared`] turn is the exception.
 
 pub(crate) mod kept;
 mod kill;
@@ -32,7 +32,7 @@ use abide_model::protocol::{SIGNAL_CANCEL, SignalId, SignalResult, Void};
 use abide_model::table::{CompletionRow, Completions, InvocationRow, Invocations, Status};
 use abide_model::view::{ReadError, View};
 
-use super::{erasure, refusal, signal};
+use super::{erasure, prepared, refusal, signal};
 use crate::txn::Txn;
 
 pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, control: &Control) -> Result<Answer, ReadError> {
@@ -51,6 +51,10 @@ pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, control: &Control) -> Res
             },
         ),
         Verb::Kill => unfinished(txn, id, kill::kill),
+        Verb::Commit | Verb::Abort => unfinished(txn, id, |txn, id, row| prepared::resolve(txn, id, &row, verb)),
+        Verb::Pause | Verb::Resume if txn.get::<Invocations>(&id)?.is_some_and(|row| row.is_prepared()) => {
+            Ok(prepared::refuse_order(id))
+        }
         Verb::Pause => unfinished(txn, id, |txn, id, row| Ok(pause::pause(txn, id, row))),
         Verb::Resume => {
             unfinished(txn, id, |txn, id, row| Ok(resume::resume(txn, id, row, control.version.as_deref())))

@@ -12,6 +12,7 @@
 //! | the mailbox is not empty | queues like a turn, and can be cancelled or killed like one |
 //! | the state differs from the expected one | fails with 409 |
 //! | the state would exceed its limit | fails with 413 |
+//! | the edit gives a unique field a new value | fails with 422 |
 //! | the edit names entries that cannot be changed | fails with 404 or 409 |
 //! | otherwise | writes a new version of the state, and succeeds with an empty result |
 //! | no field remains, and the object becomes idle | the object's row is removed too |
@@ -30,6 +31,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::complete::{self, EndCause, Record};
+use super::index::unique;
 use super::{collection, state, state_size};
 use crate::txn::Txn;
 
@@ -89,6 +91,9 @@ pub(crate) fn carry_out<V: View>(
         return Ok(EditResult { outcome: Outcome::failure(Failure::new(CONFLICT, text)), emptied: false });
     }
     if let Some(failure) = state_size::excess(txn, object, &stored, &edit.changes, edit.replace)? {
+        return Ok(EditResult { outcome: Outcome::failure(failure), emptied: false });
+    }
+    if let Some(failure) = unique::refuse_unprepared(txn, unique::stored(txn, object), object, &edit.changes)? {
         return Ok(EditResult { outcome: Outcome::failure(failure), emptied: false });
     }
     if let Some(field) = collection::dangling(txn, &stored, &edit.changes).filter(|_| txn.has_level(level::COLLECTIONS))

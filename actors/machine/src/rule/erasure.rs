@@ -9,6 +9,7 @@
 //! |---|---|
 //! | an earlier invocation would start | it gets no attempt |
 //! | an earlier invocation reports a turn or appends | it is erased at once, so it sends nothing more |
+//! | an earlier part awaits its successor | the transaction is cancelled, and the erasure waits for its outcome |
 //! | a request repeats the id of an earlier invocation | that one is erased at once, and [`remains`] decides |
 //! | any other invocation becomes due | it is pending, outside of the mailbox |
 //! | a restart or a redrive | refused with 409, because it would copy old data |
@@ -19,7 +20,7 @@ pub(crate) mod remains;
 
 use std::collections::BTreeSet;
 
-use abide_model::command::{OutboxBody, Outcome, Target};
+use abide_model::command::{OutboxBody, Outcome, Target, Verb};
 use abide_model::effect::{Answer, Effect};
 use abide_model::erasure::{
     ActiveErasureRow, ErasedCounts, Erasure, ErasureId, ErasureMessage, ErasureOrder, ErasureRow, HeldRow,
@@ -36,7 +37,7 @@ use abide_model::view::{ReadError, View};
 use bytes::Bytes;
 
 use super::complete::{self, EndCause, Record};
-use super::{refusal, removal, route};
+use super::{prepared, refusal, removal, route};
 use crate::txn::Txn;
 pub(crate) use index::ErasureIndex;
 use index::Fence;
@@ -103,7 +104,7 @@ pub(crate) fn begin<V: View>(txn: &mut Txn<'_, V>, erasure: Erasure) -> Result<(
     txn.insert::<Erasures>(&id, &record);
     txn.insert::<ActiveErasures>(&number, &active);
     txn.erasures.set(number, &active);
-    portion::schedule(txn, number);
+    portion::schedule(txn, number, 0);
     Ok(())
 }
 
@@ -142,14 +143,16 @@ pub(crate) fn withhold_attempts<V: View>(txn: &mut Txn<'_, V>) -> Result<(), Rea
     Ok(())
 }
 
-/// Erases an invocation before the portions reach it. Returns `false` if no erasure covers it.
+/// Erases an invocation before the portions reach it. Returns `false` if it stays.
 pub(crate) fn erase_if_covered<V: View>(
     txn: &mut Txn<'_, V>,
     id: InvocationId,
     row: &InvocationRow,
 ) -> Result<bool, ReadError> {
     let Some(fence) = covering(txn, row) else { return Ok(false) };
-    erase_invocation(txn, id, row)?;
+    if !erase_invocation(txn, id, row)? {
+        return Ok(false);
+    }
     count(txn, fence.id, ErasedCounts { invocations: 1, ..ErasedCounts::default() })?;
     Ok(true)
 }
@@ -175,9 +178,15 @@ pub(crate) fn erase_namesake<V: View>(
 }
 
 /// Ends an invocation without a record. Its callees belong to other keys, so they continue.
-fn erase_invocation<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &InvocationRow) -> Result<(), ReadError> {
+///
+/// Returns `false` for a part that must first pass its successor's decision on.
+fn erase_invocation<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &InvocationRow) -> Result<bool, ReadError> {
+    if prepared::forward(txn, id, row, Verb::Cancel)? {
+        return Ok(false);
+    }
     remains::leave_for_unfinished(txn, id, row)?;
-    complete::complete(txn, id, row, Outcome::failure(erased()), EndCause::Order, Record::Withdrawn)
+    complete::complete(txn, id, row, Outcome::failure(erased()), EndCause::Order, Record::Withdrawn)?;
+    Ok(true)
 }
 
 /// Holds a due invocation back if its key is being erased, and writes its row. Returns whether it did.

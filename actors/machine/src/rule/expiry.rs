@@ -18,7 +18,7 @@ use abide_model::table::{
 };
 use abide_model::view::{ReadError, View};
 
-use super::{collection, erasure, limit, promise, state, waiters};
+use super::{collection, erasure, feed, limit, promise, state, waiters};
 use crate::txn::Txn;
 
 /// Adds `key` to the expiry index and notifies the leader.
@@ -97,6 +97,8 @@ fn forget<V: View>(txn: &mut Txn<'_, V>, key: &ExpiryKey) -> Result<usize, ReadE
         }
         Expiry::ErasedRequest(id) => erasure::remains::expire(txn, *id, key.due),
         Expiry::Index(id) => Ok(txn.indexes.mark_due(*id)),
+        Expiry::Feed(service) => Ok(txn.feeds.mark_due(service)),
+        Expiry::FeedMark { service, number } => feed::expire(txn, service, *number).map(|()| 1),
     }
 }
 

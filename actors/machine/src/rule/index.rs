@@ -6,14 +6,16 @@
 //! | phase | order to add | order to drop | maintained objects |
 //! |---|---|---|---|
 //! | no index | starts the backfill | nothing | none |
-//! | building | updates the origin | starts the removal | those before the cursor |
-//! | ready | updates the origin | starts the removal | all |
+//! | building | updates the origin and `declared_at` | starts the removal | those before the cursor |
+//! | ready | updates the origin and `declared_at` | starts the removal | all |
 //! | dropping | refused | nothing | none |
 //!
-//! An index that is building or dropping has exactly one entry in `Expiries`, which drives its next portion.
+//! An index that is building, dropping or walking its claims has exactly one entry in `Expiries`, which drives its next
+//! portion.
 
 mod portion;
 mod rows;
+pub(crate) mod unique;
 
 use std::ops::ControlFlow;
 
@@ -25,7 +27,7 @@ use abide_model::table::{IndexDefinitions, Objects, Table as _};
 use abide_model::view::{ReadError, RowKey, View};
 use bytes::Bytes;
 
-use super::refusal;
+use super::{refusal, route};
 use crate::txn::Txn;
 
 /// A copy of the table [`IndexDefinitions`], so that commands need no scan of it.
@@ -33,6 +35,8 @@ use crate::txn::Txn;
 pub(crate) struct IndexCatalog {
     is_loaded: bool,
     indexes: Vec<ActiveIndex>,
+    /// Empty between commands.
+    ended_reservations: Vec<unique::EndedReservation>,
 }
 
 #[derive(Clone, Debug)]
@@ -52,6 +56,11 @@ impl ActiveIndex {
         service.text(&row.definition.service);
         let (first_object, objects_end) = service.prefix_bounds();
         Self { id, row, first_object, objects_end, is_due: false }
+    }
+
+    /// Returns whether a change of the row `object` concerns the rows or the claims of this index.
+    fn follows(&self, object: &[u8]) -> bool {
+        if self.row.definition.is_unique { object.starts_with(&self.first_object) } else { self.covers(object) }
     }
 
     /// Returns whether a change of the row `object` must update this index.
@@ -98,6 +107,7 @@ impl IndexCatalog {
 
 pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: IndexOrder) -> Answer {
     let id = order.definition.id();
+    let now = txn.now().0;
     let index = match txn.indexes.position(id) {
         Ok(position) => &mut txn.indexes.indexes[position],
         Err(_) if order.drops => return Answer::Done,
@@ -111,11 +121,15 @@ pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: IndexOrder) -> Ans
         }
         phase if order.drops => {
             // A backfill already has an entry in `Expiries`, which now drives the removal.
-            index.is_due = phase == IndexPhase::Ready;
+            index.is_due = phase == IndexPhase::Ready && index.row.claim_cursor.is_none();
+            index.row.claim_cursor = order.definition.is_unique.then(Bytes::new);
             index.row.set_phase(IndexPhase::Dropping);
             index.row.cursor = Bytes::new();
         }
-        IndexPhase::Building | IndexPhase::Ready => index.row.origin = order.origin,
+        IndexPhase::Building | IndexPhase::Ready => {
+            index.row.origin = order.origin;
+            index.row.declared_at = now;
+        }
     }
     let row = index.row.clone();
     txn.put::<IndexDefinitions>(&id, &row);
@@ -142,28 +156,47 @@ fn add<V: View>(txn: &mut Txn<'_, V>, position: usize, order: IndexOrder) -> Ans
         let name = &order.definition.name;
         return refusal::conflict(format!("`{service}` has a different index named `{name}`: drop it first"));
     }
-    let row = IndexDefinitionRow {
+    let mut row = IndexDefinitionRow {
+        claim_cursor: order.definition.is_unique.then(Bytes::new),
         definition: order.definition,
         origin: order.origin,
         created_at: txn.now().0,
+        declared_at: txn.now().0,
         ..IndexDefinitionRow::default()
     };
+    exchange_renames(txn, &mut row);
     let index = ActiveIndex { is_due: true, ..ActiveIndex::new(row.definition.id(), row) };
     txn.indexes.indexes.insert(position, index);
     Answer::Done
 }
 
+/// Lets a new index and the stored ones record the variants that the other's build has renamed.
+fn exchange_renames<V: View>(txn: &mut Txn<'_, V>, added: &mut IndexDefinitionRow) {
+    let mut changed = Vec::new();
+    for index in &mut txn.indexes.indexes {
+        added.record_renames(&index.row.definition);
+        if index.row.record_renames(&added.definition) {
+            changed.push(index.clone());
+        }
+    }
+    for index in changed {
+        txn.put::<IndexDefinitions>(&index.id, &index.row);
+    }
+}
+
 /// Runs the due portions, and updates the indexes from the command's writes.
 pub(crate) fn settle<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
-    if txn.indexes.is_empty() {
+    if txn.indexes.is_empty() && txn.indexes.ended_reservations.is_empty() {
         return Ok(());
     }
+    unique::release_unused(txn)?;
     let mut indexes = std::mem::take(&mut txn.indexes.indexes);
     // A portion indexes the state from before this command, so the command's changes must follow it.
     portion::run_due(txn, &mut indexes)?;
     rows::follow_changes(txn, &indexes)?;
     txn.indexes.indexes = indexes;
-    Ok(())
+    // Recorded and released claims change no object, so the indexes need no second pass.
+    route::settle(txn)
 }
 
 #[cfg(test)]

@@ -34,7 +34,7 @@ use bytes::Bytes;
 
 use super::accept::{self, First};
 use super::complete::EndCause;
-use super::{erasure, fresh, refusal};
+use super::{erasure, fresh, part, refusal};
 use crate::txn::Txn;
 
 /// Stores a dead letter if the outcome requires one. The journal must still exist.
@@ -58,7 +58,8 @@ pub(crate) fn leave<V: View>(
     let input: Input = entry.message().decode()?;
     let argument = input.value.map(|value| value.content).unwrap_or_default();
     let target = row.target.clone().unwrap_or_default();
-    add(txn, letter(txn, id, row, target, (argument, input.headers), failure))
+    let parts = part::later(txn, id, row)?;
+    add(txn, LetterRow { parts, ..letter(txn, id, row, target, (argument, input.headers), failure) })
 }
 
 /// As [`leave`], for a turn that was accepted and executed by one record.
@@ -98,7 +99,7 @@ pub(crate) fn leave_refused<V: View>(
         ..InvocationRow::default()
     };
     let content = (invoke.input.clone(), invoke.headers.clone());
-    add(txn, letter(txn, id, &row, target, content, failure))
+    add(txn, LetterRow { parts: invoke.parts.clone(), ..letter(txn, id, &row, target, content, failure) })
 }
 
 /// Returns whether a flow failed because it was cancelled.
@@ -146,6 +147,7 @@ fn letter<V: View>(
         retention_ms: row.retention_ms,
         journal_retention_ms: row.journal_retention_ms,
         state_ttl_ms: row.state_ttl_ms,
+        parts: Vec::new(),
     }
 }
 
@@ -251,6 +253,7 @@ fn redrive<V: View>(txn: &mut Txn<'_, V>, letter: LetterRow, order: &LetterOrder
         target: Some(target),
         input: letter.input,
         headers: letter.headers,
+        parts: letter.parts,
         retention_ms: letter.retention_ms,
         journal_retention_ms: letter.journal_retention_ms,
         state_ttl_ms: letter.state_ttl_ms,

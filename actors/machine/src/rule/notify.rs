@@ -11,7 +11,7 @@ use abide_model::table::{Completions, InvocationRow, Invocations, JournalRow, Jo
 use abide_model::view::{ReadError, View};
 use bytes::Bytes;
 
-use super::{route, schedule, start, trace};
+use super::{prepared, route, schedule, start, trace};
 use crate::txn::Txn;
 
 /// Appends `message` to the journal; the caller writes the row.
@@ -112,6 +112,9 @@ pub(crate) fn respond_here<V: View>(txn: &mut Txn<'_, V>, response: Response) ->
     // The response belongs to an earlier incarnation.
     if !row.is_incarnation(sink.incarnation) {
         return Ok(());
+    }
+    if sink.code == u32::from(Code::PREPARED_DONE.0) {
+        return prepared::on_response(txn, id, &row, sink.completion, response.outcome.unwrap_or_default());
     }
     let code = u16::try_from(sink.code).map(Code).ok().filter(|code| code.is_notification()).unwrap_or(Code::CALL_DONE);
     let result = match response.outcome.and_then(|outcome| outcome.kind) {

@@ -7,7 +7,7 @@ use abide_model::level;
 use abide_model::table::{Direction, Outbox, SequenceRow, Sequences};
 use abide_model::view::{ReadError, View};
 
-use super::{accept, control, erasure, notify, permit, signal};
+use super::{accept, claim, control, erasure, notify, permit, signal};
 use crate::txn::Txn;
 
 /// Journal entries of killed invocations after which a command postpones further kills.
@@ -61,6 +61,7 @@ pub(crate) fn take<V: View>(txn: &mut Txn<'_, V>, message: OutboxMessage) -> Res
         Some(OutboxBody::Peek(it)) => notify::peek(txn, it),
         Some(OutboxBody::Permit(it)) => permit::take(txn, it),
         Some(OutboxBody::Erase(it)) => erasure::begin(txn, it.erasure),
+        Some(OutboxBody::Claim(it)) => claim::take(txn, *it),
         // A newer replica would apply the message, so skipping it would make the replicas diverge.
         None => Err(ReadError("a message between partitions is of a kind this build does not know".into())),
     }

@@ -13,7 +13,7 @@
 //! Completing an awakeable sends a numbered signal. If the sender lacks the awakeable's token, the invocation is
 //! treated as unknown. So is a turn that has not started: it gets its token only if it starts as a flow.
 
-use abide_model::command::{Form, Outcome, Signal};
+use abide_model::command::{Form, Outcome, Signal, Verb};
 use abide_model::effect::Answer;
 use abide_model::error::{CANCELLED, OVERLOADED};
 use abide_model::id::{AwakeableId, InvocationId, Millis};
@@ -29,7 +29,7 @@ use abide_model::view::{ReadError, View};
 use subtle::ConstantTimeEq as _;
 
 use super::complete::{self, EndCause, Record};
-use super::{accept, control, notify, refusal, start};
+use super::{accept, control, notify, prepared, refusal, start};
 use crate::txn::Txn;
 
 /// Journal length at which external signals are refused, so that they cannot starve the flow.
@@ -157,6 +157,9 @@ fn cancel<V: View>(
     mut row: InvocationRow,
     notification: &Notification,
 ) -> Result<Answer, ReadError> {
+    if prepared::forward(txn, id, &row, Verb::Cancel)? {
+        return Ok(Answer::Appended);
+    }
     let not_started = matches!(row.status, Some(Status::Scheduled(_) | Status::Queued(_)));
     if not_started || !accept::can_listen(&row) {
         let record = if not_started { Record::Withdrawn } else { Record::Retained };

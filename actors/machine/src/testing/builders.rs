@@ -177,6 +177,7 @@ pub(crate) fn record(id: InvocationId, accept: Option<Invoke>, base: StateVersio
         incarnation: 0,
         cancels: Vec::new(),
         removal: None,
+        unique: Vec::new(),
         collections: Vec::new(),
     }
 }

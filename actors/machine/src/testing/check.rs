@@ -17,11 +17,15 @@ use super::MemoryView;
 use crate::rule::mailbox;
 
 mod cluster;
+mod feeds;
 mod indexes;
+mod prepared;
 
 pub(super) fn structure(rows: &MemoryView, listed: bool) {
     cluster::structure(rows);
+    feeds::structure(rows);
     indexes::structure(rows);
+    prepared::structure(rows);
     sizes(rows);
     let invocations: BTreeMap<_, _> = rows.all::<Invocations>().into_iter().collect();
 
@@ -156,6 +160,10 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
                 *sleeps.entry(id).or_default() += 1;
                 None
             }
+            TimerKind::KeyWait => {
+                assert!(invocations.contains_key(&id), "the deadline of {id} outlives it");
+                None
+            }
             TimerKind::Start => starts.insert(id, due),
             TimerKind::Retry => retries.insert(id, due),
             TimerKind::Expire => expiries.insert(id, due),
@@ -190,6 +198,7 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
             Expiry::Erasure { number, .. } => erasures.insert(number, key.due.0),
             Expiry::ErasureRecord(_) | Expiry::Index(_) => None,
             Expiry::ErasedRequest(id) => erased.insert(id, key.due.0),
+            Expiry::Feed(_) | Expiry::FeedMark { .. } => None,
         };
         assert_eq!(twice, None, "two expiries of one thing");
     }

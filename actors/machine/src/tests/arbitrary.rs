@@ -134,7 +134,17 @@ fn body() -> impl Strategy<Value = Body> {
             if ends {
                 messages.extend([output("y"), end()]);
             }
-            Body::Append(Append { id, term, attempt, messages, seen, incarnation, version, owner: None })
+            Body::Append(Append {
+                unique: Vec::new(),
+                id,
+                term,
+                attempt,
+                messages,
+                seen,
+                incarnation,
+                version,
+                owner: None,
+            })
         },
     );
     let firsts = prop_oneof![6 => Just(u64::from(KNOWN)), 2 => 0..6u64, 1 => Just(u64::MAX)];
@@ -370,7 +380,7 @@ prop_compose! {
         let id = accept.as_ref().map_or(id, |invoke| invoke.id.clone());
         let base = base.map(|(version, writer)| StateVersion { version, writer: if version == 0 { 0 } else { writer } });
         let changes = changes.into_iter().map(change).collect();
-        Turn { id, accept: accept.map(Box::new), activation, base, changes, sends, outcome, incarnation, cancels, removal: None, collections: Vec::new() }
+        Turn { id, accept: accept.map(Box::new), activation, base, changes, sends, outcome, incarnation, cancels, removal: None, unique: Vec::new(), collections: Vec::new() }
     }
 }
 

@@ -26,6 +26,7 @@ fn second(target: Target) -> World {
 fn append(incarnation: u64) -> Body {
     let messages = vec![run(1), output("x"), end()];
     Body::Append(Append {
+        unique: Vec::new(),
         id: bytes(id(1)),
         term: 1,
         attempt: 1,

@@ -37,6 +37,7 @@ fn without_tokens(mut body: Body) -> Body {
         | Body::OutboxAck(_)
         | Body::Meta(_)
         | Body::Erasure(_)
+        | Body::Feed(_)
         | Body::Index(_) => {}
     }
     body

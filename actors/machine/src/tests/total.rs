@@ -30,6 +30,7 @@ fn is_request(body: &Body) -> bool {
         | Body::Schedule(_)
         | Body::Meta(_)
         | Body::Erasure(_)
+        | Body::Feed(_)
         | Body::Index(_) => true,
         Body::Turn(turn) => turn.accept.is_some(),
         Body::AttemptFailed(failed) => failed.accept.is_some(),

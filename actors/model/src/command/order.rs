@@ -63,6 +63,10 @@ pub enum Verb {
     Restart = 6,
     /// Changes the start time of a delayed invocation.
     Reschedule = 7,
+    /// Continues a prepared turn as if it had received a success. Since [`crate::level::TRANSACTIONS`].
+    Commit = 8,
+    /// Ends a prepared turn as if it had received a failure. Since [`crate::level::TRANSACTIONS`].
+    Abort = 9,
 }
 
 /// An order to drop or redrive a dead letter.

@@ -15,6 +15,7 @@ fn golden_bytes() {
         incarnation: 0,
         cancels: Vec::new(),
         removal: None,
+        unique: Vec::new(),
         collections: Vec::new(),
     };
     let entry = Entry {

@@ -53,7 +53,8 @@ impl IndexScan {
     /// Identifies the selected rows and their direction.
     fn cursor_mark(&self) -> [u8; 8] {
         let fields = self.definition.fields.iter().map(|field| IndexField::new(&field.name, field.kind())).collect();
-        let mut query = IndexDefinition { fields, is_counted: false, ..self.definition.clone() }.encode_to_vec();
+        let mut query =
+            IndexDefinition { fields, is_counted: false, is_unique: false, ..self.definition.clone() }.encode_to_vec();
         query.push(self.is_descending.into());
         query.extend(self.scope.as_bytes());
         query.extend(self.equal.join(",").as_bytes());

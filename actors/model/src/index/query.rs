@@ -18,6 +18,8 @@ pub struct IndexQuery {
     pub service: String,
     pub index: String,
     pub scope: Option<String>,
+    /// The [`IndexDefinition::field_names`] that the client expects. Such a client sends each value as its stored JSON.
+    pub fields: Option<String>,
     /// The values of the leading fields.
     pub equal: Vec<String>,
     /// The lower bound of the next field.
@@ -38,6 +40,10 @@ pub enum InvalidQuery {
     TooManyConditions { conditions: usize, fields: Vec<String> },
     #[error("`{value}` is not a value of the field `{field}`, which takes {expected}")]
     Value { field: String, value: String, expected: String },
+    #[error("the field `{field}` is no `Option`, so it is never null; the text `null` needs quotes")]
+    Null { field: String },
+    #[error("the index has the fields `{actual}`, but the client expects `{expected}`: their builds differ")]
+    OtherFields { expected: String, actual: String },
     #[error("the value for the field `{field}` exceeds the limit of {INDEX_VALUE_BYTES_MAX} bytes")]
     LongValue { field: String },
     #[error("`limit` is {0}, but a page has 1 to {INDEX_HITS_MAX} hits")]
@@ -72,6 +78,7 @@ impl IndexQuery {
             service: service.into(),
             index: index.into(),
             scope: None,
+            fields: None,
             equal: Vec::new(),
             from: Bound::Unbounded,
             to: Bound::Unbounded,
@@ -81,6 +88,12 @@ impl IndexQuery {
             is_count: false,
         }
     }
+
+    /// Returns whether `definition` has the fields that the client expects.
+    #[must_use]
+    pub fn accepts(&self, definition: &IndexDefinition) -> bool {
+        self.fields.as_ref().is_none_or(|expected| *expected == definition.field_names())
+    }
 }
 
 impl IndexScan {
@@ -89,6 +102,10 @@ impl IndexScan {
     /// # Errors
     /// [`InvalidQuery`] names the field, value or limit.
     pub fn plan(definition: &IndexDefinition, query: &IndexQuery, partitions: u32) -> Result<Self, InvalidQuery> {
+        if !query.accepts(definition) {
+            let expected = query.fields.iter().flat_map(|names| names.chars()).take(SHOWN_CHARS).collect();
+            return Err(InvalidQuery::OtherFields { expected, actual: definition.field_names() });
+        }
         let fields = &definition.fields;
         let has_range = query.from != Bound::Unbounded || query.to != Bound::Unbounded;
         let conditions = query.equal.len() + usize::from(has_range);
@@ -97,11 +114,11 @@ impl IndexScan {
             return Err(InvalidQuery::TooManyConditions { conditions, fields });
         }
         let scope = query.scope.as_deref().map(Scope::new).transpose()?;
-        let equal = fields.iter().zip(&query.equal).map(|(field, text)| json_of(field, text));
+        let equal = fields.iter().zip(&query.equal).map(|(field, text)| json_of(query, field, text));
         let before = |text: &str| {
             let field = &fields[query.equal.len()];
             let mut part = Vec::new();
-            FieldValue::parse(json_of(field, text)?.as_bytes()).write_part(field, &mut part);
+            FieldValue::parse(json_of(query, field, text)?.as_bytes()).write_part(field, &mut part);
             Ok::<_, InvalidQuery>(part)
         };
         let after = |text: &str| before(text).map(|part| [&*part, &[AFTER_ALL]].concat());
@@ -175,9 +192,12 @@ impl IndexScan {
 }
 
 /// Returns the JSON of a query's value for `field`.
-fn json_of(field: &IndexField, text: &str) -> Result<String, InvalidQuery> {
+fn json_of(query: &IndexQuery, field: &IndexField, text: &str) -> Result<String, InvalidQuery> {
+    if field.is_required && text.trim_ascii() == "null" {
+        return Err(InvalidQuery::Null { field: field.name.clone() });
+    }
     // A text with a broken or missing closing quote is a mistake, and not a string that starts with a quote.
-    let is_bare = !text.starts_with('"') && !FieldValue::parse(text.as_bytes()).fits(field);
+    let is_bare = query.fields.is_none() && !text.starts_with('"') && !FieldValue::parse(text.as_bytes()).fits(field);
     let json = if is_bare { quoted(text) } else { text.trim_ascii().to_owned() };
     let value = FieldValue::parse(json.as_bytes());
     if !value.fits(field) {
@@ -195,6 +215,7 @@ fn expected(field: &IndexField) -> String {
         ValueKind::Any => "a string, a number or a boolean".to_owned(),
         ValueKind::Bool => "`true` or `false`".to_owned(),
         ValueKind::Number => "a number such as `12` or `-1.5`".to_owned(),
+        ValueKind::Millis => "a Unix time in milliseconds".to_owned(),
         ValueKind::Text => "a JSON string, or a text that starts without a quote".to_owned(),
         ValueKind::Time => "a time such as `2026-03-01` or `2026-03-01T09:30:00Z`".to_owned(),
         ValueKind::Enum => {

@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::key::{self, AFTER_ALL};
 use super::value::FieldValue;
-use super::{IndexDefinition, IndexField, IndexId, IndexPhase, IndexRow};
+use super::{IndexDefinition, IndexDefinitionRow, IndexField, IndexId, IndexPhase, IndexRow, RenamedVariant};
 use crate::collection::EntryView;
 use crate::raw::ReadError;
 use crate::table::{IndexCounts, IndexDefinitions, IndexRows, Table};
@@ -64,6 +64,12 @@ pub struct ScanResult {
     /// Whether the limit ended the scan.
     #[prost(bool, tag = "5")]
     pub has_more: bool,
+    /// Whether the result also depends on rows outside of [`IndexScan::topics`].
+    #[prost(bool, tag = "14")]
+    pub needs_polling: bool,
+    /// A rename that hides objects from this scan, so the result is void.
+    #[prost(message, optional, tag = "15")]
+    pub hidden_by: Option<RenamedVariant>,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -85,28 +91,64 @@ impl IndexScan {
         let stored = stored.as_ref().map(IndexDefinitions::decode_value).transpose()?;
         let stored = stored.filter(|row| row.phase() != IndexPhase::Dropping);
         let mut result = ScanResult { backfilled: stored.as_ref().map(|row| row.backfilled), ..ScanResult::default() };
-        if stored.is_some_and(|row| row.phase() == IndexPhase::Ready) {
+        if let Some(requested) = stored.filter(|row| row.phase() == IndexPhase::Ready) {
             result.set_source(ScanSource::Requested);
+            self.check_renames(view, &requested, &mut result)?;
             self.read(view, id, &self.definition, &mut result)?;
         } else if let Some(substitute) = self.find_substitute(view)? {
             result.set_source(ScanSource::Substitute);
-            self.read(view, substitute.id(), &substitute, &mut result)?;
+            result.needs_polling = true;
+            self.check_renames(view, &substitute, &mut result)?;
+            self.read(view, substitute.definition.id(), &substitute.definition, &mut result)?;
         }
         Ok(result)
     }
 
-    /// Returns the topics of the rows and of the definition. The result of [`ScanSource::Requested`] changes only with
-    /// one of them.
+    /// Searches for an object that stores a selected variant under the name of another build.
+    fn check_renames(
+        &self,
+        view: &dyn EntryView,
+        index: &IndexDefinitionRow,
+        result: &mut ScanResult,
+    ) -> Result<(), ReadError> {
+        let version = &index.definition;
+        for (position, field) in version.fields.iter().enumerate().take(self.conditions()) {
+            let rank = |json: &str| FieldValue::parse(json.as_bytes()).rank(field);
+            let is_selected = |known: &str| self.equal.get(position).is_none_or(|json| rank(json) == rank(known));
+            for rename in index.renames.iter().filter(|rename| rename.field == field.name && is_selected(&rename.known))
+            {
+                // A topic covers one value of the first field.
+                result.needs_polling |= position == 0 && !self.equal.is_empty();
+                let mut from = self.prefix(version.id(), &version.fields[..position]);
+                FieldValue::parse(rename.stored.as_bytes()).write_part(field, &mut from);
+                let to = [&*from, &[AFTER_ALL]].concat();
+                view.scan(&from, &to, false, &mut |_, _| {
+                    result.hidden_by = Some(rename.clone());
+                    ControlFlow::Break(())
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the number of leading fields that the scan restricts.
+    fn conditions(&self) -> usize {
+        let has_range = !self.from.is_empty() || self.to != [AFTER_ALL];
+        self.equal.len() + usize::from(has_range)
+    }
+
+    /// Returns the topics of the rows and of the definition. A result changes only with one of them, unless it has
+    /// [`ScanResult::needs_polling`].
     #[must_use]
     pub fn topics(&self) -> [u64; 2] {
         let id = self.definition.id();
-        let prefix = self.prefix(id, &self.definition);
+        let prefix = self.prefix(id, &self.definition.fields);
         [xxh3_64(&prefix[..key::group_len(&prefix)]), xxh3_64(&IndexDefinitions::encode_key(&id))]
     }
 
-    fn prefix(&self, id: IndexId, version: &IndexDefinition) -> Vec<u8> {
+    fn prefix(&self, id: IndexId, fields: &[IndexField]) -> Vec<u8> {
         let mut prefix = key::prefix(id, &self.scope);
-        for (field, json) in version.fields.iter().zip(&self.equal) {
+        for (field, json) in fields.iter().zip(&self.equal) {
             FieldValue::parse(json.as_bytes()).write_part(field, &mut prefix);
         }
         prefix
@@ -119,9 +161,8 @@ impl IndexScan {
         version: &IndexDefinition,
         result: &mut ScanResult,
     ) -> Result<(), ReadError> {
-        let mut prefix = self.prefix(id, version);
-        let has_range = !self.from.is_empty() || self.to != [AFTER_ALL];
-        let uses_counts = self.is_count && version.is_counted && self.equal.len() + usize::from(has_range) <= 1;
+        let mut prefix = self.prefix(id, &version.fields);
+        let uses_counts = self.is_count && version.is_counted && self.conditions() <= 1;
         if uses_counts {
             prefix[0] = IndexCounts::TAG;
         }
@@ -156,7 +197,7 @@ impl IndexScan {
 
     /// Finds a ready version that can answer while the requested one is built. A new variant of a status is a common
     /// change, and it must not interrupt the lists that select one status.
-    fn find_substitute(&self, view: &dyn EntryView) -> Result<Option<IndexDefinition>, ReadError> {
+    fn find_substitute(&self, view: &dyn EntryView) -> Result<Option<IndexDefinitionRow>, ReadError> {
         let (from, to) = IndexDefinitions::whole();
         let mut stored = Vec::new();
         view.scan(&from, &to, false, &mut |_, value| {
@@ -166,7 +207,7 @@ impl IndexScan {
         for value in stored {
             let row = IndexDefinitions::decode_value(&value)?;
             if row.phase() == IndexPhase::Ready && self.has_same_rows(&row.definition) {
-                return Ok(Some(row.definition));
+                return Ok(Some(row));
             }
         }
         Ok(None)

@@ -4,6 +4,9 @@ use proptest::prelude::*;
 
 use super::value::{FieldValue, quoted};
 use super::*;
+use crate::collection::{EntryView, EntryVisitor};
+use crate::limits::INDEX_COUNTED_ROWS_MAX;
+use crate::raw::ReadError;
 
 fn part(field: &IndexField, json: &str) -> Vec<u8> {
     let mut part = Vec::new();
@@ -32,7 +35,7 @@ fn status() -> IndexField {
 }
 
 fn definition(fields: Vec<IndexField>) -> IndexDefinition {
-    IndexDefinition { service: "Ticket".into(), name: "by".into(), fields, is_counted: false }
+    IndexDefinition { service: "Ticket".into(), name: "by".into(), fields, is_counted: false, is_unique: false }
 }
 
 fn plan(field: IndexField, change: impl FnOnce(&mut IndexQuery)) -> Result<IndexScan, InvalidQuery> {
@@ -142,6 +145,31 @@ fn cursor_after_a_new_variant_continues_at_the_same_value() {
     assert_eq!(continued.from, [&*position(&changed), &[0]].concat());
     changed.variants.pop();
     assert_eq!(plan(changed, |query| query.after = Some(cursor)), Err(InvalidQuery::Cursor));
+}
+
+/// A ready index with this number of rows.
+struct UniformIndex(u32);
+
+impl EntryView for UniformIndex {
+    fn get(&self, _key: &[u8]) -> Result<Option<Bytes>, ReadError> {
+        let row = IndexDefinitionRow { phase: IndexPhase::Ready.into(), ..IndexDefinitionRow::default() };
+        Ok(Some(row.encode_to_vec().into()))
+    }
+
+    fn scan(&self, from: &[u8], _to: &[u8], _backward: bool, visit: &mut EntryVisitor<'_>) -> Result<(), ReadError> {
+        let _ = (0..self.0).try_for_each(|_| visit(from, &Bytes::new()));
+        Ok(())
+    }
+}
+
+#[test]
+fn count_beyond_its_limit_of_rows_is_a_lower_bound() {
+    let scan = plan(status(), |query| query.is_count = true).unwrap();
+    for excess in [0, 1] {
+        let result = scan.run(&UniformIndex(INDEX_COUNTED_ROWS_MAX + excess)).unwrap();
+        let expected = IndexAnswer::Count { count: INDEX_COUNTED_ROWS_MAX.into(), is_lower_bound: excess > 0 };
+        assert_eq!(scan.merge([result].iter()), expected);
+    }
 }
 
 proptest! {

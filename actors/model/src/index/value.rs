@@ -61,12 +61,12 @@ impl<'a> FieldValue<'a> {
         }
     }
 
-    /// Returns whether the value is null or has the kind of `field`.
+    /// Returns whether the value has the kind of `field`, or is a null that it allows.
     pub(super) fn fits(&self, field: &IndexField) -> bool {
         match (&self.content, field.kind()) {
-            (ValueContent::Null, _)
-            | (ValueContent::Bool(_), ValueKind::Bool | ValueKind::Any)
-            | (ValueContent::Number(_), ValueKind::Number | ValueKind::Any)
+            (ValueContent::Null, _) => !field.is_required,
+            (ValueContent::Bool(_), ValueKind::Bool | ValueKind::Any)
+            | (ValueContent::Number(_), ValueKind::Number | ValueKind::Millis | ValueKind::Any)
             | (ValueContent::Text(_), ValueKind::Text | ValueKind::Any) => true,
             _ => self.rank(field).is_some() || self.time(field).is_some(),
         }
@@ -103,6 +103,19 @@ impl<'a> FieldValue<'a> {
             self.content.write(out);
         }
         end_part(out);
+    }
+
+    /// Returns bytes that only equal values share, or `None` for null. Unlike a key's part, they cover a long string.
+    pub(super) fn identity(&self, field: &IndexField) -> Option<Vec<u8>> {
+        let mut identity = Vec::new();
+        self.write_part(field, &mut identity);
+        match &self.content {
+            ValueContent::Null => return None,
+            ValueContent::Text(text) if self.is_partial() => identity.extend(text.as_bytes()),
+            ValueContent::Unordered => identity.extend(self.json.as_bytes()),
+            _ => {}
+        }
+        Some(identity)
     }
 
     pub(super) fn write_json(&self, out: &mut String) {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::collection::CollectionRow;
-use crate::command::{Holder, Invoke, Next, Outcome, Priority, ScheduleDefinition, Sink, StateVersion, Target};
+use crate::command::{Form, Holder, Invoke, Next, Outcome, Priority, ScheduleDefinition, Sink, StateVersion, Target};
 use crate::id::Millis;
 use crate::permit::PermitClaim;
 use crate::protocol::{Code, Failure, Header, NotificationId, PromiseResult, RawMessage};
@@ -214,6 +214,14 @@ impl InvocationRow {
             trace: self.trace.as_ref().map(|trace| TraceRow::boxed(trace.context)),
             ..CompletionRow::default()
         }
+    }
+
+    /// Returns whether it has a row in [`super::Prepared`]. No other turn is ever suspended.
+    #[inline]
+    #[must_use]
+    pub fn is_prepared(&self) -> bool {
+        matches!(self.status, Some(Status::Suspended(_)))
+            && self.target.as_ref().is_some_and(|target| target.form() == Form::Turn)
     }
 
     /// Returns whether `incarnation` is that of this row. Commands and sinks of older builds carry 0, which always
@@ -427,6 +435,9 @@ pub struct LetterRow {
     /// State TTL for a redrive, in ms.
     #[prost(uint64, tag = "12")]
     pub state_ttl_ms: u64,
+    /// As [`Invoke::parts`].
+    #[prost(message, repeated, tag = "13")]
+    pub parts: Vec<Invoke>,
 }
 
 /// The range of a service's dead letter numbers.
@@ -606,6 +617,9 @@ pub struct ObjectRow {
     /// [`crate::level::ERASURE`].
     #[prost(bool, tag = "15")]
     pub deleted: bool,
+    /// Whether a prepared part has changes for the object. Reads wait, because its transaction may have committed.
+    #[prost(bool, tag = "16")]
+    pub holds_reads: bool,
 }
 
 impl ObjectRow {

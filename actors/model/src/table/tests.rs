@@ -148,6 +148,7 @@ fn golden_failures_letters_and_schedules() {
         [1, 0x0a, 16, 8, 1, 16, 2, 0x1a, 6, 8, 244, 3, 0x12, 1, b'x', 32, 3, 48, 4, 16, 5]
     );
     let letter = LetterRow {
+        parts: Vec::new(),
         invocation: Bytes::from_static(&[9]),
         target: Some(Target { service: "S".into(), ..Target::default() }),
         input: Bytes::from_static(b"i"),

@@ -9,12 +9,13 @@ mod loans;
 mod memory;
 mod shared;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use abide_host::HostEvent;
-use abide_model::id::{InvocationId, PartitionId};
+use abide_model::command::Access;
+use abide_model::id::{InvocationId, ObjectId, PartitionId};
 use abide_model::quota::FLOW_MEMORY;
 use abide_model::table::Invocations;
 use abide_model::view::View as _;
@@ -40,6 +41,8 @@ const STARTS_PER_PASS_MAX: usize = 256;
 
 pub(super) struct Attempts {
     due: VecDeque<InvocationId>,
+    /// Due attempts of shared handlers that wait for a prepared part of their object.
+    held_reads: BTreeMap<ObjectId, BTreeSet<InvocationId>>,
     driver: DriverIndex,
     budgets: SharedBudgets,
     /// See [`limits::ConcurrencyLimits::needs_targets`].
@@ -61,6 +64,7 @@ impl Attempts {
         let Shared { budgets, cluster, metrics, .. } = shared;
         Self {
             due: VecDeque::new(),
+            held_reads: BTreeMap::new(),
             driver,
             budgets: Arc::clone(budgets),
             needs_targets: budgets.lock().limits.needs_targets(),
@@ -76,6 +80,13 @@ impl Attempts {
 
     pub(super) fn push_due(&mut self, invocation: InvocationId) {
         self.due.push_back(invocation);
+    }
+
+    /// Makes the held attempts of `object` due. They start in this pass, before the next part can be prepared.
+    pub(super) fn release_reads(&mut self, object: &ObjectId) {
+        if let Some(held) = self.held_reads.remove(object) {
+            held.into_iter().rev().for_each(|invocation| self.due.push_front(invocation));
+        }
     }
 
     pub(super) fn any_due(&self) -> bool {
@@ -139,6 +150,13 @@ impl Attempts {
             && let Some(mut attempt) =
                 check_read(partition, load::attempt(replicas.view(partition), partition, invocation, term))?
         {
+            if let Some(object) = attempt.object.as_ref().filter(|_| attempt.work.target.access() == Access::Shared)
+                && check_read(partition, load::holds_reads(replicas.view(partition), object))?
+            {
+                self.held_reads.entry(object.clone()).or_default().insert(invocation);
+                self.end(invocation);
+                return Ok(());
+            }
             // An attempt that waits for memory keeps its slot.
             let has_memory = self.budgets.lock().memory.admit(&mut attempt);
             self.lacks_memory |= !has_memory;
@@ -185,6 +203,7 @@ impl Attempts {
     pub(super) fn abandon(&mut self, id: PartitionId, replicas: &Replicas<impl StateStore>) {
         let is_lost = |invocation: InvocationId| replicas.partition_of(invocation.partition_key) == id;
         self.due.retain(|invocation| !is_lost(*invocation));
+        self.held_reads.retain(|_, held| !held.first().copied().is_some_and(is_lost));
         self.loans.abandon(is_lost);
         self.shared_flows.abandon(is_lost);
         let mut budgets = self.budgets.lock();

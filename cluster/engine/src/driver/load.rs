@@ -40,8 +40,9 @@ pub(super) fn object<S: StateStore>(
             more = true;
         }
         let mut bytes = 0;
+        let mut keeps_key = false;
         for id in ids {
-            if bytes > QUEUE_BYTES_MAX {
+            if bytes > QUEUE_BYTES_MAX || keeps_key {
                 more = true;
                 break;
             }
@@ -50,12 +51,20 @@ pub(super) fn object<S: StateStore>(
             let held = is_flow || !matches!(row.status, Some(Status::Queued(_)));
             let work = work(view, id, &row)?;
             bytes += work.input.len();
+            // The end of a prepared turn causes another load, so the entries after it are not needed.
+            keeps_key = row.is_prepared() || !work.target.later_parts().is_empty();
             queue.push(Queued { work, held });
         }
     }
     let version = row.version();
+    let holds_reads = row.holds_reads;
     let collections = collections(view, &object, row, false)?;
-    Ok(HostEvent::Activated { object, activation, version, fields, collections, queue, more })
+    Ok(HostEvent::Activated { object, activation, version, fields, collections, queue, more, holds_reads })
+}
+
+/// Returns whether reads of `object` must wait for a prepared part.
+pub(super) fn holds_reads<V: View>(view: &V, object: &ObjectId) -> Result<bool, ReadError> {
+    Ok(view.get::<Objects>(object)?.is_some_and(|row| row.holds_reads))
 }
 
 /// Returns the head of the mailbox: the key's holder, then each priority class in order. A longer mailbox yields

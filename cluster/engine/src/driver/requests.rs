@@ -26,7 +26,7 @@ use crate::request::Freshness;
 use copies::CallCopy;
 use held::{HeldQueues, HeldRequest, HeldWork, QUERIES_PER_PASS_MAX};
 pub(crate) use query::{Query, SendCopy};
-use waiters::Waiters;
+use waiters::{CallVariant, Waiters};
 
 /// Bits of an activation id that count within a term.
 const ACTIVATION_COUNTER_BITS: u32 = 40;
@@ -68,12 +68,13 @@ impl Requests {
         }
         let (round, work) = match job {
             Job::Propose { body, waiter } => {
-                let request =
-                    waiter.map_or(0, |waiter| self.waiters.call(partition, waiter.id, None, waiter.responder));
+                let request = waiter.map_or(0, |waiter| {
+                    self.waiters.call(partition, waiter.id, CallVariant::of_command(&body), waiter.responder)
+                });
                 return replicas.propose(partition, Command { request, body: Some(body) });
             }
-            Job::Answer { activation, outcome, call } => {
-                (replicas.next_round(partition), HeldWork::Answer { activation, outcome, call })
+            Job::Answer { activation, is_speculative, outcome, call } => {
+                (replicas.next_round(partition), HeldWork::Answer { activation, is_speculative, outcome, call })
             }
             // No read round is needed: each use of the state goes through the log or waits for its own round.
             Job::Activate { object } => (0, HeldWork::Activate(object)),
@@ -150,7 +151,9 @@ impl Requests {
             while let Some(held) = self.held.take_if(id, |held| replicas.has_reached(id, held.ticket, held.round)) {
                 cost += held.work.cost();
                 match held.work {
-                    HeldWork::Answer { activation, outcome, call } => self.answer(activation, outcome, call, host),
+                    HeldWork::Answer { activation, is_speculative, outcome, call } => {
+                        self.answer(activation, is_speculative, outcome, call, host)
+                    }
                     HeldWork::Activate(object) => self.activate(id, object, replicas, host)?,
                     HeldWork::Query(query) => self.run_read(*query, replicas, host)?,
                 }
@@ -191,8 +194,8 @@ impl Requests {
                 let _ = responder.send(Ok(check_read(partition, replicas.view(partition).indexes())?));
                 Ok(())
             }
-            Query::Read { partition, invoke, responder, .. } => {
-                run_shared_turn(partition, invoke, responder, replicas, host)
+            Query::Read { partition, invoke, freshness, responder } => {
+                run_shared_turn(partition, invoke, freshness, responder, replicas, host)
             }
             other => self.on_query(other, replicas, host),
         }
@@ -216,10 +219,17 @@ impl Requests {
     }
 
     /// Returns the result of a turn that wrote nothing. Runs the turn again if its activation is void.
-    fn answer(&mut self, activation: ActivationId, outcome: Outcome, call: Box<DirectCall>, host: &mut HostQueue) {
+    fn answer(
+        &mut self,
+        activation: ActivationId,
+        is_speculative: bool,
+        outcome: Outcome,
+        call: Box<DirectCall>,
+        host: &mut HostQueue,
+    ) {
         let Some(invocation) = call.invoke.id() else { return };
         let object = call.invoke.target.as_ref().and_then(Target::object);
-        if self.held.is_void(activation, object.as_ref()) {
+        if (is_speculative && self.held.is_void(activation)) || self.held.is_disturbed(activation, object.as_ref()) {
             host.push(invocation.partition_key, HostEvent::Call(call));
             return;
         }
@@ -380,6 +390,7 @@ fn is_fresh(partition: PartitionId, freshness: Freshness, replicas: &Replicas<im
 fn run_shared_turn(
     partition: PartitionId,
     invoke: Invoke,
+    freshness: Freshness,
     responder: Responder,
     replicas: &Replicas<impl StateStore>,
     host: &mut HostQueue,
@@ -389,6 +400,11 @@ fn run_shared_turn(
         return Ok(());
     };
     let view = replicas.view(partition);
+    if matches!(freshness, Freshness::Linear) && check_read(partition, load::holds_reads(view, &object))? {
+        // The object's activation on the leader holds the read until the transaction has ended.
+        let _ = responder.send(Err(Refusal::NotLeader));
+        return Ok(());
+    }
     let is_workflow = invoke.target.as_ref().is_some_and(|target| target.workflow);
     let loaded = if is_workflow { load::workflow_state(view, &object) } else { load::state(view, &object, false) };
     let (fields, collections) = check_read(partition, loaded)?;

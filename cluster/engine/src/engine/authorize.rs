@@ -3,6 +3,7 @@
 //! The host checks turns, reads and watches itself. For sends, flows, results and signals, this component first sends
 //! it a probe: a read that runs only the `authorize` function. It also withholds stored results from other callers.
 
+use std::iter::once;
 use std::sync::Arc;
 
 use abide_api::Identity;
@@ -14,9 +15,11 @@ use abide_model::error::BUILD_TOO_OLD;
 use abide_model::id::{InvocationId, PartitionId, PartitionKey};
 use abide_model::limits::CLAIMS_BYTES_MAX;
 use abide_model::protocol::{Failure, Header, caller};
+use abide_model::transaction::PartAddress;
 use abide_sdk::Registry;
 use abide_sdk::service::{Executable, Kind};
 use bytes::Bytes;
+use futures_util::future::join_all;
 
 use super::route::RequestRouter;
 use super::{found, fresh_id};
@@ -131,6 +134,16 @@ impl Authorizer {
         Ok(())
     }
 
+    /// Returns whether an invocation needs a probe. Any part of an outside transaction may have a function.
+    pub(super) fn is_marked(invoke: &Invoke) -> bool {
+        invoke.needs_authorize || (!invoke.parts.is_empty() && caller::is_outside(&invoke.headers))
+    }
+
+    /// Returns whether the handler thread checks a call before it is stored. It sees only the first part of several.
+    fn is_screened(form: Form, invoke: &Invoke) -> bool {
+        form == Form::Turn && invoke.parts.is_empty()
+    }
+
     /// Checks a marked invocation that enters the log before it runs.
     pub(super) async fn check_before_storing(&self, invoke: &Invoke) -> Result<(), Refusal> {
         let target = invoke.target.as_ref().ok_or(Refusal::NotFound)?;
@@ -139,7 +152,7 @@ impl Authorizer {
 
     /// Returns whether a call needs [`Authorizer::call`], because the host cannot check all of it.
     pub(super) fn intercepts(form: Form, invoke: &Invoke) -> bool {
-        (invoke.needs_authorize && form != Form::Turn)
+        (Self::is_marked(invoke) && !Self::is_screened(form, invoke))
             || (invoke.idempotency_key.is_some() && caller::is_outside(&invoke.headers))
     }
 
@@ -151,13 +164,13 @@ impl Authorizer {
         invoke: Invoke,
         handler: ResolvedHandler,
     ) -> Result<Pending, Refusal> {
-        if !invoke.needs_authorize {
+        if !Self::is_marked(&invoke) {
             return self.call_plain(partition, form, invoke, handler);
         }
         let requester = Requester::of(&invoke);
         let may_share_result = invoke.idempotency_key.is_some();
         let target = invoke.target.clone();
-        let pending = if form == Form::Turn {
+        let pending = if Self::is_screened(form, &invoke) {
             self.router.invoke(partition, form, invoke)?
         } else {
             let authorizer = self.clone();
@@ -233,8 +246,36 @@ impl Authorizer {
         Err(Refusal::Invalid(Failure::coded(503, BUILD_TOO_OLD, text)))
     }
 
-    /// Runs the function on the current state, if the handler has one.
+    /// Runs the functions of a target and of its later parts.
     async fn probe(
+        &self,
+        target: &Target,
+        requester: &Requester,
+        operation: AccessOperation,
+    ) -> Result<Permission, Refusal> {
+        if target.part.is_none() {
+            return self.probe_handler(target, requester, operation).await;
+        }
+        let parts: Vec<_> = once(target.clone()).chain(target.later_parts().iter().map(PartAddress::target)).collect();
+        let probes: Vec<_> = parts.iter().map(|part| self.probe_handler(part, requester, operation)).collect();
+        let verdicts = join_all(probes).await;
+        let mut permission = Permission::Unchecked;
+        for (part, verdict) in parts.iter().zip(verdicts) {
+            match verdict {
+                Ok(Permission::Unchecked) => {}
+                Ok(checked) => permission = checked,
+                // A request by id must not reveal its targets.
+                Err(Refusal::Invalid(failure)) if operation == AccessOperation::Invoke => {
+                    return Err(Refusal::Invalid(failure.in_part_of(part)));
+                }
+                Err(refusal) => return Err(refusal),
+            }
+        }
+        Ok(permission)
+    }
+
+    /// Runs the function on the current state, if the handler has one.
+    async fn probe_handler(
         &self,
         target: &Target,
         requester: &Requester,

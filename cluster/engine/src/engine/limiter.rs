@@ -46,14 +46,21 @@ impl From<Rate> for Spacing {
 }
 
 impl Spacing {
-    /// Returns the bucket after admitting one request, or the time to wait if the limit is reached.
-    fn admit(self, bucket: u64, now: u64) -> Result<u64, Duration> {
-        let bucket = bucket.max(now);
-        match (bucket - now).checked_sub(self.tolerance) {
-            None | Some(0) => Ok(bucket.saturating_add(self.interval)),
-            Some(wait) => Err(Duration::from_nanos(wait)),
-        }
+    /// Returns the time until the bucket has a token.
+    fn wait(self, bucket: u64, now: u64) -> Duration {
+        Duration::from_nanos(bucket.saturating_sub(now).saturating_sub(self.tolerance))
     }
+
+    /// Returns the bucket after taking a token.
+    fn take(self, bucket: u64, now: u64) -> u64 {
+        bucket.max(now).saturating_add(self.interval)
+    }
+}
+
+/// The buckets from which one call takes a token.
+pub(super) struct RateCharge<'a> {
+    limits: &'a HandlerLimits,
+    by_key: Option<((usize, u64), Spacing)>,
 }
 
 struct Buckets {
@@ -109,31 +116,43 @@ impl Limiter {
 
     /// Admits a request, or returns the time to wait. A refused request consumes no tokens.
     pub(super) fn admit(&self, service: &str, handler: usize, key: Option<&str>, now: Millis) -> Result<(), Duration> {
-        let Some(limits) = self.services.get(service).map(|handlers| &handlers[handler]) else { return Ok(()) };
+        self.admit_all(self.charge(service, handler, key).as_slice(), now)
+    }
+
+    /// Returns `None` for a call without limits.
+    pub(super) fn charge(&self, service: &str, handler: usize, key: Option<&str>) -> Option<RateCharge<'_>> {
+        let limits = &self.services.get(service)?[handler];
         let by_key = limits.key_rate.zip(key).map(|((number, rate), key)| ((number, PartitionKey::of(key).0), rate));
-        if limits.rate.is_none() && by_key.is_none() {
+        (limits.rate.is_some() || by_key.is_some()).then_some(RateCharge { limits, by_key })
+    }
+
+    /// Admits the parts of a transaction together. A bucket that they share goes into debt, because it may never hold
+    /// enough tokens for all of them.
+    pub(super) fn admit_all(&self, charges: &[RateCharge<'_>], now: Millis) -> Result<(), Duration> {
+        if charges.is_empty() {
             return Ok(());
         }
         let now = now.0.saturating_mul(1_000_000);
         // No update below can panic halfway, so a poisoned lock still guards consistent data.
         let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
-        let rate = limits.rate.map(|(number, rate)| rate.admit(buckets.rates[number], now)).transpose();
-        let of_key = by_key.map(|(bucket_key, rate)| rate.admit(buckets.of_key(&bucket_key), now)).transpose();
-        match (rate, of_key) {
-            (Ok(rate), Ok(of_key)) => {
-                if let Some(((number, _), bucket)) = limits.rate.zip(rate) {
-                    buckets.rates[number] = bucket;
-                }
-                if let Some(((bucket_key, _), bucket)) = by_key.zip(of_key) {
-                    buckets.set_key(bucket_key, bucket);
-                }
-                Ok(())
-            }
-            (rate, of_key) => {
+        for RateCharge { limits, by_key } in charges {
+            let for_rate = limits.rate.map(|(number, rate)| rate.wait(buckets.rates[number], now));
+            let for_key = by_key.map(|(bucket_key, rate)| rate.wait(buckets.of_key(&bucket_key), now));
+            if let Some(wait) = for_rate.max(for_key).filter(|wait| !wait.is_zero()) {
                 limits.refused.increment(1);
-                Err(rate.err().max(of_key.err()).unwrap_or_default())
+                return Err(wait);
             }
         }
+        for RateCharge { limits, by_key } in charges {
+            if let Some((number, rate)) = limits.rate {
+                buckets.rates[number] = rate.take(buckets.rates[number], now);
+            }
+            if let Some((bucket_key, rate)) = *by_key {
+                let bucket = rate.take(buckets.of_key(&bucket_key), now);
+                buckets.set_key(bucket_key, bucket);
+            }
+        }
+        Ok(())
     }
 }
 
@@ -210,6 +229,15 @@ mod tests {
         }
         assert!(admit("b") && admit("c"), "refusals for `a` consumed no shared tokens");
         assert!(!admit("d"), "the shared limit is three");
+    }
+
+    #[test]
+    fn transaction_above_the_burst_is_admitted_and_delays_later_calls() {
+        let limiter = limiter(Options { rate: per_second(1), ..Options::default() }, Options::default());
+        let parts = ["a", "b", "c"].map(|key| limiter.charge("S", 0, Some(key)).unwrap());
+        assert_eq!(limiter.admit_all(&parts, Millis(5_000)), Ok(()));
+        assert_eq!(limiter.admit_all(&parts, Millis(5_000)), Err(Duration::from_secs(3)));
+        assert_eq!(limiter.admit_all(&parts, Millis(8_000)), Ok(()));
     }
 
     #[test]

@@ -16,6 +16,7 @@ use abide_model::id::{InvocationId, PartitionId, ScheduleId};
 use abide_model::table::{self, ScheduleRow, Table as _};
 use abide_model::view::{RawView, ReadError, View as _};
 use abide_schedule::Spec;
+use abide_model::transaction;
 use abide_sdk::Registry;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -102,6 +103,9 @@ impl Schedules {
             let definition = match write.plan(name, version, stored.as_ref(), now)? {
                 Some(mut definition) => {
                     self.use_stored_names(&mut definition.service, &mut definition.handler);
+                    if transaction::is_target(&definition.service, &definition.handler) {
+                        self.router.host().format().check_transactions().map_err(Refusal::Invalid)?;
+                    }
                     self.runner().run(&definition, now, now)?;
                     Some(self.marked(definition, stored.as_ref()))
                 }
@@ -157,7 +161,9 @@ impl Schedules {
         }
         let has_stored_target =
             known.as_ref().is_some_and(|known| known.service == schedule.service && known.handler == schedule.handler);
-        if has_stored_target && self.registry.handler(&schedule.service, &schedule.handler).is_err() {
+        let lacks_code = !transaction::is_target(&schedule.service, &schedule.handler)
+            && self.registry.handler(&schedule.service, &schedule.handler).is_err();
+        if has_stored_target && lacks_code {
             return Ok(Declared::Unchanged);
         }
         // A program declares its schedules at every start, so a past time is not an error.

@@ -4,6 +4,7 @@ use abide_api::Time;
 use abide_host::admission::{HandlerRequest, admit};
 use abide_host::argument;
 use abide_host::trace::Tracer;
+use abide_host::transaction::TransactionPlan;
 use abide_model::command::{
     Access, Body, Command, Invoke, ScheduleAction, ScheduleDefinition, ScheduleFire, ScheduleOrder,
 };
@@ -11,6 +12,7 @@ use abide_model::id::{InvocationId, Millis, ScheduleId};
 use abide_model::limits;
 use abide_model::protocol::Header;
 use abide_model::table::ScheduleRow;
+use abide_model::transaction;
 use abide_schedule::{Plan, Spec, plan};
 use abide_sdk::{Registry, UnknownTarget};
 use bytes::Bytes;
@@ -46,16 +48,6 @@ impl Runner {
     ) -> Result<(InvocationId, Invoke), EngineError> {
         let ScheduleDefinition { name, service, handler, key, input, .. } = definition;
         let invalid = |reason: String| Err(EngineError::Invalid { reason });
-        let (executable, index) = self.registry.handler(service, handler).map_err(|error| match error {
-            UnknownTarget::Service { name } => EngineError::UnknownService { service: name },
-            UnknownTarget::Handler { service, name } => EngineError::UnknownHandler { service, handler: name },
-        })?;
-        let descriptor = executable.descriptor();
-        if descriptor.handlers[index].access == Access::Workflow {
-            return invalid(format!(
-                "`{service}/{handler}` runs once per key: schedule a handler that starts workflows with keys of their own"
-            ));
-        }
         let mut headers = definition.headers.clone();
         abide_model::protocol::caller::remove(&mut headers);
         for (key, value) in PLATFORM_HEADERS.into_iter().zip([name.clone(), Time(at).to_string()]) {
@@ -67,6 +59,23 @@ impl Runner {
         let key = key.clone();
         let input = input.clone();
         let request = HandlerRequest { key, input, headers, attachable: true, ..HandlerRequest::default() };
+        if transaction::is_target(service, handler) {
+            let plan = transaction::parse(&request.input).and_then(|parts| TransactionPlan::new(&self.registry, parts));
+            return match plan.and_then(|plan| plan.admit(request, self.retention, now, random::u128)) {
+                Ok((id, invoke)) => Ok((id, Invoke { schedule: name.clone(), ..invoke })),
+                Err(failure) => invalid(failure.message),
+            };
+        }
+        let (executable, index) = self.registry.handler(service, handler).map_err(|error| match error {
+            UnknownTarget::Service { name } => EngineError::UnknownService { service: name },
+            UnknownTarget::Handler { service, name } => EngineError::UnknownHandler { service, handler: name },
+        })?;
+        let descriptor = executable.descriptor();
+        if descriptor.handlers[index].access == Access::Workflow {
+            return invalid(format!(
+                "`{service}/{handler}` runs once per key: schedule a handler that starts workflows with keys of their own"
+            ));
+        }
         let options = descriptor.options_of(index);
         let admitted = admit(&*executable, index, &options, request, self.retention, now, random::u128);
         let (id, invoke) = admitted.map_err(|error| EngineError::Invalid { reason: error.to_string() })?;

@@ -32,7 +32,8 @@ pub(super) fn call<V: View>(
     let Ok((id_completion, result_completion, argument)) = completions else {
         return Ok(Err(Violation::new(format!("a {} does not decode", raw.code))));
     };
-    if argument.len() > limits::REPEATED_ARGUMENT_BYTES_MAX {
+    let is_transaction = !callee.parts.is_empty();
+    if argument.len() > limits::REPEATED_ARGUMENT_BYTES_MAX && !is_transaction {
         callee.input = argument;
     }
     let awaited = raw.code == Code::CALL;
@@ -45,7 +46,8 @@ pub(super) fn call<V: View>(
     let mut chain = if awaited { chain(attempt) } else { Vec::new() };
     if txn.queues_cyclic_calls()
         && accept::runs_on_deployment(&attempt.row)
-        && let Some(holder) = holder_of_key(&chain, &callee)
+        && !is_transaction
+        && let Some(holder) = callee.target.as_ref().and_then(|target| holder_of_key(&chain, target))
     {
         // The service protocol lets this call wait, because its caller may time out. The callee starts only after the
         // holder has ended, so neither the holder nor its callers wait for it then.
@@ -86,15 +88,21 @@ fn deadlock(chain: &[Holder], callee: &Invoke) -> Option<Failure> {
         let text = format!("{} calls wait for one another, more than {}", chain.len(), limits::CALL_CHAIN_MAX);
         return Some(Failure::coded(508, DEADLOCK, text));
     }
+    let target = callee.target.as_ref()?;
+    cycle(chain, target).or_else(|| target.later_parts().iter().find_map(|part| cycle(chain, &part.target())))
+}
+
+fn cycle(chain: &[Holder], callee: &Target) -> Option<Failure> {
     let first = holder_of_key(chain, callee)?;
     let mut cycle: Vec<_> = chain[first..].iter().map(|holder| format!("{}/{}", holder.service, holder.key)).collect();
     cycle.push(cycle[0].clone());
-    Some(Failure::coded(508, DEADLOCK, format!("the call would wait for itself: {}", cycle.join(" → "))))
+    let text = format!("the call would wait for itself: {}", cycle.join(" → "));
+    Some(Failure::coded(508, DEADLOCK, text).in_part_of(callee))
 }
 
 /// Returns the position in `chain` of the invocation that holds the key that `callee` needs.
-fn holder_of_key(chain: &[Holder], callee: &Invoke) -> Option<usize> {
-    let wanted = callee.target.as_ref()?.exclusive_object()?;
+fn holder_of_key(chain: &[Holder], callee: &Target) -> Option<usize> {
+    let wanted = callee.exclusive_object()?;
     chain.iter().position(|holder| holder.service == wanted.service && holder.key == wanted.key)
 }
 

@@ -1,6 +1,6 @@
 //! The limits that a flow can reach: the size of its journal, and the size of its object's state.
 
-use abide_model::command::{FieldChange, FlowMessage, Outcome, OutcomeKind};
+use abide_model::command::{FieldChange, FlowMessage, Outcome, OutcomeKind, StateEdit};
 use abide_model::error::{CANCELLED, TOO_LARGE};
 use abide_model::limits::{JOURNAL_ENTRIES_MAX, JOURNAL_ENTRIES_TO_END};
 use abide_model::protocol::{Code, Failure, SetState, StateKeyCommand};
@@ -81,6 +81,12 @@ pub(super) fn state_excess<V: View>(
     if state_size::has_room(txn, &row, messages.iter().map(|message| message.payload.len() as u64).sum()) {
         return Ok(None);
     }
+    let edit = as_edit(messages);
+    state_size::excess(txn, object, &row, &edit.changes, edit.replace)
+}
+
+/// Returns the net effect of consecutive writes on the fields.
+pub(super) fn as_edit(messages: &[FlowMessage]) -> StateEdit {
     let mut changes = Vec::new();
     let mut replace = false;
     for raw in messages.iter().map(FlowMessage::raw) {
@@ -100,5 +106,5 @@ pub(super) fn state_excess<V: View>(
         let Ok((key, value)) = decoded else { break };
         changes.push(FieldChange { field: String::from_utf8_lossy(&key).into_owned(), value });
     }
-    state_size::excess(txn, object, &row, &changes, replace)
+    StateEdit { expected: None, replace, changes }
 }

@@ -10,13 +10,16 @@ use abide_model::view::{ReadError, View};
 
 use super::has_started;
 use crate::rule::complete::{self, EndCause, Record};
-use crate::rule::route;
+use crate::rule::{prepared, route};
 use crate::txn::Txn;
 
 /// The failure code of a killed invocation.
 const KILLED: u32 = 409;
 
 pub(super) fn kill<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: InvocationRow) -> Result<Answer, ReadError> {
+    if prepared::forward(txn, id, &row, Verb::Kill)? {
+        return Ok(Answer::Appended);
+    }
     txn.killed_entries += row.journal_len as usize;
     for child in children(txn, id, &row)? {
         route::send(txn, OutboxBody::Control(Control::new(child, Verb::Kill)))?;

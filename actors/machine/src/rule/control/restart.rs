@@ -45,6 +45,10 @@ pub(super) fn restart<V: View>(
         let text = format!("{id} is the run of a workflow, which happens once per key: purge it, or start another key");
         return Ok(refusal::unsupported(text));
     }
+    if target.part.is_some() {
+        let text = format!("{id} is a part of a transaction, and must not run alone: submit the transaction again");
+        return Ok(refusal::conflict(text));
+    }
     if target.form() == Form::Edit {
         return Ok(refusal::unsupported(format!("{id} is an edit of a state: make it anew")));
     }

@@ -89,6 +89,7 @@ fn expected(form: Form, state: &'static str, verb: Verb) -> Cell {
         }
         ("completed", Verb::Restart) => cell(ExpectedAnswer::Created, "completed", &["accepted", "enqueued"]),
         ("completed", _) => refused(ExpectedAnswer::AlreadyCompleted),
+        (_, Verb::Commit | Verb::Abort) => refused(wrong_state()),
         (_, Verb::Purge | Verb::PurgeJournal) => refused(wrong_state()),
         (_, Verb::Restart) => refused(if waits { early() } else { wrong_state() }),
         ("scheduled", Verb::Reschedule) => cell(ExpectedAnswer::Done, "scheduled", &["timer"]),

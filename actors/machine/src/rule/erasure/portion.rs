@@ -10,8 +10,8 @@ use abide_model::erasure::{
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{
-    ActiveErasures, Completions, Entries, Erasures, Expiry, ExpiryKey, HeldInvocations, Invocations, Letters, Objects,
-    Promises, Schedules, Table,
+    ActiveErasures, Completions, Entries, Erasures, Expiry, ExpiryKey, FeedSubjects, HeldInvocations, Invocations,
+    Letters, Objects, Promises, Schedules, Table,
 };
 use abide_model::view::{ReadError, RowKey, View};
 use bytes::Bytes;
@@ -29,12 +29,14 @@ const ITEM_WORK: usize = 8;
 const ROW_BYTES: usize = 1_024;
 /// The estimated size of a field that has a row of its own, in bytes.
 const FIELD_BYTES: u64 = 64;
+/// The pause before an erasure checks a prepared part again, in ms.
+const PREPARED_PAUSE_MS: u64 = 100;
 
 /// Makes the next portion of an erasure due.
-pub(super) fn schedule<V: View>(txn: &mut Txn<'_, V>, number: u64) {
+pub(super) fn schedule<V: View>(txn: &mut Txn<'_, V>, number: u64, pause_ms: u64) {
     // The caller removes the entry of this portion, which may have the same time.
     let step = txn.next_incarnation();
-    expiry::set(txn, ExpiryKey { due: txn.now(), what: Expiry::Erasure { number, step } });
+    expiry::set(txn, ExpiryKey { due: txn.now().plus(pause_ms), what: Expiry::Erasure { number, step } });
 }
 
 /// Runs one portion, and returns its work in rows.
@@ -48,6 +50,7 @@ pub(crate) fn proceed<V: View>(txn: &mut Txn<'_, V>, number: u64) -> Result<usiz
         cursor: std::mem::take(&mut active.cursor),
         work: 0,
         has_found: false,
+        pause_ms: 0,
         removed: ErasedCounts::default(),
     };
     while active.phase() != ErasurePhase::Release {
@@ -70,7 +73,7 @@ pub(crate) fn proceed<V: View>(txn: &mut Txn<'_, V>, number: u64) -> Result<usiz
     } else {
         active.cursor = portion.cursor;
         txn.put::<ActiveErasures>(&number, &active);
-        schedule(txn, number);
+        schedule(txn, number, portion.pause_ms);
     }
     Ok(portion.work)
 }
@@ -98,6 +101,8 @@ struct Portion {
     cursor: Bytes,
     work: usize,
     has_found: bool,
+    /// The time until the next portion.
+    pause_ms: u64,
     removed: ErasedCounts,
 }
 
@@ -129,9 +134,12 @@ impl Portion {
                     is_selected.then_some(row.journal_len as usize + row.sinks.len())
                 })?;
                 for id in found {
-                    if let Some(row) = txn.get::<Invocations>(&id)? {
-                        super::erase_invocation(txn, id, &row)?;
+                    let Some(row) = txn.get::<Invocations>(&id)? else { continue };
+                    if super::erase_invocation(txn, id, &row)? {
                         self.removed.invocations += 1;
+                    } else if self.pause_ms == 0 {
+                        self.pause_ms = PREPARED_PAUSE_MS;
+                        self.cursor = Bytes::copy_from_slice(&Invocations::encode_key(&id));
                     }
                 }
                 ErasurePhase::Results
@@ -185,6 +193,12 @@ impl Portion {
                 for key in self.scan::<Entries, V>(txn, object_bounds::<Entries>(keys), |_| Some(0))? {
                     txn.delete::<Entries>(&key);
                 }
+                if txn.feeds.has(&keys.service) { ErasurePhase::Feed } else { ErasurePhase::Release }
+            }
+            // The earlier phases leave marks, so this one comes last.
+            ErasurePhase::Feed => {
+                let subjects = self.scan::<FeedSubjects, V>(txn, object_bounds::<FeedSubjects>(keys), |_| Some(0))?;
+                rule::feed::erase(txn, &keys.service, &subjects)?;
                 ErasurePhase::Release
             }
             ErasurePhase::Release => ErasurePhase::Release,

@@ -1,12 +1,13 @@
 //! Builds and removes indexes in bounded portions.
 
+use abide_model::id::ObjectId;
 use abide_model::index::key::AFTER_ALL;
 use abide_model::index::{IndexId, IndexPhase};
-use abide_model::table::{Expiry, ExpiryKey, IndexCounts, IndexDefinitions, IndexRows, Objects, Table};
+use abide_model::table::{Expiry, ExpiryKey, IndexCounts, IndexDefinitions, IndexRows, ObjectRow, Objects, Table};
 use abide_model::view::{ReadError, View};
 use bytes::Bytes;
 
-use super::{ActiveIndex, rows};
+use super::{ActiveIndex, rows, unique};
 use crate::rule::expiry;
 use crate::txn::Txn;
 
@@ -21,7 +22,13 @@ pub(super) fn run_due<V: View>(txn: &mut Txn<'_, V>, indexes: &mut Vec<ActiveInd
     let mut removed = Vec::new();
     for index in indexes.iter_mut().filter(|index| index.is_due) {
         index.is_due = false;
+        if let Some(cursor) = index.row.claim_cursor.take() {
+            index.row.claim_cursor =
+                walk(txn, index, &cursor, |txn, object, row| unique::visit(txn, index, object, row))?;
+            txn.put::<IndexDefinitions>(&index.id, &index.row);
+        }
         let next = match index.row.phase() {
+            _ if index.row.claim_cursor.is_some() => Some(index.row.cursor.clone()),
             IndexPhase::Building => backfill(txn, index)?,
             IndexPhase::Ready => continue,
             IndexPhase::Dropping => match sweep::<IndexRows, _>(txn, index)? {
@@ -47,15 +54,30 @@ pub(super) fn run_due<V: View>(txn: &mut Txn<'_, V>, indexes: &mut Vec<ActiveInd
 
 /// Indexes the next objects. Returns the next cursor, or `None` at the end.
 fn backfill<V: View>(txn: &mut Txn<'_, V>, index: &mut ActiveIndex) -> Result<Option<Bytes>, ReadError> {
-    let from = std::cmp::max(&*index.row.cursor, &*index.first_object);
+    let mut visited = 0;
+    let next = walk(txn, index, &index.row.cursor, |txn, object, row| {
+        visited += 1;
+        rows::add_stored(txn, index, object, row)
+    })?;
+    index.row.backfilled += visited;
+    Ok(next)
+}
+
+/// Visits one portion of the objects, and returns the next cursor. `visit` returns the bytes that it has read.
+fn walk<V: View>(
+    txn: &mut Txn<'_, V>,
+    index: &ActiveIndex,
+    cursor: &[u8],
+    mut visit: impl FnMut(&mut Txn<'_, V>, &ObjectId, &ObjectRow) -> Result<usize, ReadError>,
+) -> Result<Option<Bytes>, ReadError> {
+    let from = std::cmp::max(cursor, &*index.first_object);
     let objects = txn.scan_before::<Objects>(from, &index.objects_end, PORTION_ROWS + 1)?;
     let mut bytes = 0;
     for (count, (object, row)) in objects.into_iter().enumerate() {
         if count == PORTION_ROWS || bytes >= PORTION_BYTES_SOFT_MAX {
             return Ok(Some(Bytes::copy_from_slice(&Objects::encode_key(&object))));
         }
-        bytes += rows::add_stored(txn, index, &object, &row)?;
-        index.row.backfilled += 1;
+        bytes += visit(txn, &object, &row)?;
     }
     Ok(None)
 }

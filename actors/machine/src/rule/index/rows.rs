@@ -9,32 +9,39 @@ use abide_model::table::{
 use abide_model::view::{ReadError, RowKey, View};
 use bytes::Bytes;
 
-use super::ActiveIndex;
+use super::{ActiveIndex, unique};
 use crate::txn::Txn;
 
 /// The stored JSON of each field of an index.
-type IndexedValues = [Option<Bytes>; INDEX_FIELDS_MAX];
+pub(super) type IndexedValues = [Option<Bytes>; INDEX_FIELDS_MAX];
 
 /// The side of the current command at which a state is read.
 #[derive(Clone, Copy)]
-enum CommandSide {
+pub(super) enum CommandSide {
     Before,
     After,
 }
 
 /// Updates `indexes` for the objects that the command has written. Every change of state writes the object's row.
 pub(super) fn follow_changes<V: View>(txn: &mut Txn<'_, V>, indexes: &[ActiveIndex]) -> Result<(), ReadError> {
-    let is_covered = |object: &RowKey| indexes.iter().any(|index| index.covers(object));
+    let is_covered = |object: &RowKey| indexes.iter().any(|index| index.follows(object));
     for (object, before, after) in txn.changed_where::<Objects>(is_covered)? {
         let decode =
             |row: Option<Bytes>| row.map_or_else(|| Ok(ObjectRow::default()), |row| Objects::decode_value(&row));
         let before = decode(before)?;
         let after = decode(after)?;
-        for index in indexes.iter().filter(|index| index.covers(&object)) {
+        for index in indexes.iter().filter(|index| index.follows(&object)) {
             let old = values(txn, index, &object, &before, CommandSide::Before)?;
             let new = values(txn, index, &object, &after, CommandSide::After)?;
-            if old != new {
-                replace(txn, index, &Objects::decode_key(&object)?, old.as_ref(), new.as_ref())?;
+            if old == new {
+                continue;
+            }
+            let id = Objects::decode_key(&object)?;
+            if index.covers(&object) {
+                replace(txn, index, &id, old.as_ref(), new.as_ref())?;
+            }
+            if index.row.definition.is_unique {
+                unique::follow_change(txn, index, &id, old.as_ref(), new.as_ref())?;
             }
         }
     }
@@ -50,11 +57,15 @@ pub(super) fn add_stored<V: View>(
 ) -> Result<usize, ReadError> {
     let values = values(txn, index, &Objects::encode_key(object), row, CommandSide::Before)?;
     replace(txn, index, object, None, values.as_ref())?;
-    Ok(values.iter().flatten().flatten().map(Bytes::len).sum())
+    Ok(bytes(values.as_ref()))
+}
+
+pub(super) fn bytes(values: Option<&IndexedValues>) -> usize {
+    values.into_iter().flatten().flatten().map(Bytes::len).sum()
 }
 
 /// Returns `None` for an object without any stored field, which is not indexed.
-fn values<V: View>(
+pub(super) fn values<V: View>(
     txn: &Txn<'_, V>,
     index: &ActiveIndex,
     object: &RowKey,

@@ -7,7 +7,7 @@ use crate::testing::{World, edit, edit_on, fire, invoked, refusal, set};
 
 fn by(name: &str, field: &str) -> IndexDefinition {
     let fields = vec![IndexField::new(field, ValueKind::Any)];
-    IndexDefinition { service: "S".into(), name: name.into(), fields, is_counted: true }
+    IndexDefinition { service: "S".into(), name: name.into(), fields, is_counted: true, is_unique: false }
 }
 
 /// Returns the status of a refusal.

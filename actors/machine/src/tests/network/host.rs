@@ -189,6 +189,7 @@ impl Activation {
             incarnation: 0,
             cancels: Vec::new(),
             removal: None,
+            unique: Vec::new(),
             collections: Vec::new(),
         }
     }

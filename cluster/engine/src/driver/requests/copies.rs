@@ -29,7 +29,7 @@ use abide_storage::StateStore;
 use tokio::sync::oneshot;
 
 use super::query::SendCopy;
-use super::waiters::SendResponder;
+use super::waiters::{CallVariant, SendResponder};
 use super::{Requests, is_active, stored_result};
 use crate::driver::fatal::{Fatal, check_read};
 use crate::driver::host::HostQueue;
@@ -55,7 +55,7 @@ impl Requests {
         replicas: &mut Replicas<impl StateStore>,
     ) -> Result<(), Fatal> {
         let Some(id) = invoke.id() else { return Ok(()) };
-        let request = self.waiters.call(partition, id, run_caller(&invoke), responder);
+        let request = self.waiters.call(partition, id, CallVariant::of(&invoke), responder);
         replicas.propose(partition, Command { request, body: Some(Body::Invoke(Box::new(invoke))) })
     }
 
@@ -84,7 +84,7 @@ impl Requests {
             let _ = responder.send(Ok(Completion { invocation: id, outcome: (**outcome).clone(), expires_at }));
             return Ok(());
         }
-        let Err(responder) = self.waiters.join(id, run_caller(&invoke), responder) else { return Ok(()) };
+        let Err(responder) = self.waiters.join(id, CallVariant::of(&invoke), responder) else { return Ok(()) };
         let may_attach = is_known && is_same_caller(partition, id, &invoke, replicas)?;
         let is_turn = invoke.target.as_ref().map_or(Form::Turn, Target::form) == Form::Turn;
         let is_logged_first = is_retry || is_known;
@@ -99,7 +99,7 @@ impl Requests {
             (RecentRequest::NotDone, _) => return self.propose_call(partition, invoke, responder, replicas),
             (_, Some(start_over)) => drop(start_over.send(applied)),
             (_, None) if may_attach => return self.attach(partition, id, responder, replicas),
-            // The machine refuses the second caller of a workflow's run.
+            // The machine refuses the second caller of a workflow's run, and a reordered transaction.
             (_, None) if is_known => return self.propose_call(partition, invoke, responder, replicas),
             (_, None) => drop(responder.send(Err(Refusal::OutcomeUnknown))),
         }
@@ -167,21 +167,21 @@ fn pass_to_host(id: InvocationId, call: DirectCall, host: &mut HostQueue) {
     host.push(id.partition_key, HostEvent::Call(Box::new(call)));
 }
 
-/// Returns whether `invoke` may get the result of the known invocation `id`. A workflow's run answers only its own
-/// caller.
+/// Returns whether `invoke` may get the result of the known invocation `id`.
 fn is_same_caller(
     partition: PartitionId,
     id: InvocationId,
     invoke: &Invoke,
     replicas: &Replicas<impl StateStore>,
 ) -> Result<bool, Fatal> {
-    let Some(caller) = run_caller(invoke) else { return Ok(true) };
+    let Some(variant) = CallVariant::of(invoke) else { return Ok(true) };
     let view = replicas.view(partition);
-    let key = match check_read(partition, view.get::<Invocations>(&id))? {
-        Some(row) => row.idempotency_key,
-        None => check_read(partition, view.get::<Completions>(&id))?.and_then(|row| row.idempotency_key),
+    let known = match check_read(partition, view.get::<Invocations>(&id))? {
+        Some(row) => CallVariant::new(row.target.as_ref(), row.idempotency_key.as_deref()),
+        None => check_read(partition, view.get::<Completions>(&id))?
+            .and_then(|row| CallVariant::new(row.target.as_ref(), row.idempotency_key.as_deref())),
     };
-    Ok(key.as_deref() == Some(caller))
+    Ok(known == Some(variant))
 }
 
 /// Returns the execution time of `id` in ms, or `None` if the tables do not know the id. The time of `invoke` stands in
@@ -198,9 +198,4 @@ fn known_start(
         None => check_read(partition, view.get::<Completions>(&id))?.map(|row| row.execute_at),
     };
     Ok(at.map(|at| if at > 0 { at } else { invoke.execute_at }))
-}
-
-/// Returns the key that the engine gave this call of a workflow's run, or `None` for other handlers.
-fn run_caller(invoke: &Invoke) -> Option<&str> {
-    invoke.target.as_ref()?.run_object().map(|_| invoke.idempotency_key.as_deref().unwrap_or_default())
 }

@@ -39,6 +39,7 @@ pub(super) struct HeldRequest {
 pub(super) enum HeldWork {
     Answer {
         activation: ActivationId,
+        is_speculative: bool,
         outcome: Outcome,
         call: Box<DirectCall>,
     },
@@ -79,7 +80,7 @@ impl HeldQueues {
         }
     }
 
-    /// Voids the pending results of an activation.
+    /// Voids the pending speculative results of an activation.
     pub(super) fn void(&mut self, activation: ActivationId) {
         self.void.insert(activation);
         if self.void.len() > VOID_MAX {
@@ -99,9 +100,12 @@ impl HeldQueues {
         }
     }
 
-    pub(super) fn is_void(&self, activation: ActivationId, object: Option<&ObjectId>) -> bool {
+    pub(super) fn is_void(&self, activation: ActivationId) -> bool {
         self.void.contains(&activation)
-            || object.and_then(|object| self.disturbed.get(object)).is_some_and(|last| activation <= *last)
+    }
+
+    pub(super) fn is_disturbed(&self, activation: ActivationId, object: Option<&ObjectId>) -> bool {
+        object.and_then(|object| self.disturbed.get(object)).is_some_and(|last| activation <= *last)
     }
 
     /// Removes the oldest element of a partition if it is ready.
@@ -127,10 +131,10 @@ mod tests {
         let object = |key: &str| ObjectId { service: "Account".into(), key: key.into() };
         let mut queues = HeldQueues::default();
         queues.disturb(object("a"), ActivationId(5));
-        assert!(queues.is_void(ActivationId(5), Some(&object("a"))));
-        assert!(!queues.is_void(ActivationId(6), Some(&object("a"))));
-        assert!(!queues.is_void(ActivationId(5), Some(&object("b"))));
+        assert!(queues.is_disturbed(ActivationId(5), Some(&object("a"))));
+        assert!(!queues.is_disturbed(ActivationId(6), Some(&object("a"))));
+        assert!(!queues.is_disturbed(ActivationId(5), Some(&object("b"))));
         queues.void(ActivationId(9));
-        assert!(queues.is_void(ActivationId(9), None));
+        assert!(queues.is_void(ActivationId(9)));
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use abide_host::{Completion, Refusal, Responder};
+use abide_model::command::{Body, Invoke, Target};
 use abide_model::effect::Answer;
 use abide_model::error::MAILBOX_FULL;
 use abide_model::id::{InvocationId, Millis, PartitionId};
@@ -30,11 +31,42 @@ struct ResultWaiter {
 
 /// The request that a request number identifies.
 enum ProposedRequest {
-    /// The key names the caller of a workflow's run.
-    Call(InvocationId, Option<String>),
+    Call(InvocationId, Option<CallVariant>),
     /// The key in `sends`, and one responder for each copy.
     Send((InvocationId, u64), Vec<SendResponder>),
     Control(oneshot::Sender<Result<Answer, Refusal>>),
+}
+
+/// Distinguishes calls that have the same id, but must not share a result.
+#[derive(PartialEq, Eq)]
+pub(super) enum CallVariant {
+    /// The key that the engine gave this call of a workflow's run.
+    RunCaller(String),
+    /// The order of a transaction's results.
+    Positions(Vec<u32>),
+}
+
+impl CallVariant {
+    pub(super) fn new(target: Option<&Target>, idempotency_key: Option<&str>) -> Option<Self> {
+        match target?.run_object() {
+            Some(_) => Some(Self::RunCaller(idempotency_key.unwrap_or_default().to_owned())),
+            None => target?.positions().map(Self::Positions),
+        }
+    }
+
+    pub(super) fn of(invoke: &Invoke) -> Option<Self> {
+        Self::new(invoke.target.as_ref(), invoke.idempotency_key.as_deref())
+    }
+
+    /// Returns the variant of the request that a handler thread's command accepts.
+    pub(super) fn of_command(body: &Body) -> Option<Self> {
+        Self::of(match body {
+            Body::Invoke(invoke) => invoke,
+            Body::Turn(turn) => turn.accept.as_ref()?,
+            Body::AttemptFailed(failed) => failed.accept.as_ref()?,
+            _ => return None,
+        })
+    }
 }
 
 impl Waiters {
@@ -43,10 +75,10 @@ impl Waiters {
         &mut self,
         partition: PartitionId,
         id: InvocationId,
-        caller: Option<&str>,
+        variant: Option<CallVariant>,
         responder: Responder,
     ) -> u64 {
-        let request = self.request(partition, ProposedRequest::Call(id, caller.map(str::to_owned)));
+        let request = self.request(partition, ProposedRequest::Call(id, variant));
         self.wait(id, request, responder);
         request
     }
@@ -90,17 +122,17 @@ impl Waiters {
     }
 
     /// Shares the answer of a call of `id` that is proposed and not yet applied. Returns the responder if there is
-    /// none. With `caller`, only that caller's call counts.
+    /// none. With a `variant`, only an equal call counts.
     pub(super) fn join(
         &mut self,
         id: InvocationId,
-        caller: Option<&str>,
+        variant: Option<CallVariant>,
         responder: Responder,
     ) -> Result<(), Responder> {
         let mut requests = self.completions.get(&id).into_iter().flatten().map(|waiting| waiting.request);
         let proposed = requests.find(|request| {
-            let Some((_, ProposedRequest::Call(_, key))) = self.requests.get(request) else { return false };
-            caller.is_none() || key.as_deref() == caller
+            let Some((_, ProposedRequest::Call(_, proposed))) = self.requests.get(request) else { return false };
+            variant.is_none() || *proposed == variant
         });
         let Some(request) = proposed else { return Err(responder) };
         self.wait(id, request, responder);

@@ -238,8 +238,12 @@ fn output_of_an_earlier_leadership_is_refused() {
     let (responder, mut read) = oneshot::channel();
     let call =
         DirectCall { partition: P0, invoke: Box::new(add(2)), leadership: None, is_logged_first: false, responder };
-    let job =
-        Job::Answer { activation: abide_model::id::ActivationId(0), outcome: Outcome::default(), call: Box::new(call) };
+    let job = Job::Answer {
+        activation: abide_model::id::ActivationId(0),
+        is_speculative: false,
+        outcome: Outcome::default(),
+        call: Box::new(call),
+    };
     steps.submit(abide_host::HostRequest { partition: P0, leadership: before, job });
 
     let (responder, mut flow) = oneshot::channel();

@@ -1,0 +1,261 @@
+use abide_model::command::{Body, Deliver, Invoke, Next, OutboxAck, StateEdit};
+use abide_model::effect::Effect;
+use abide_model::erasure::{Erasure, ErasureId, ErasureOrder, KeySelection};
+use abide_model::id::{Millis, PartitionId, PartitionKey};
+use abide_model::index::{IndexDefinition, IndexField, IndexOrder, ValueKind};
+use abide_model::limits::{PART_BYTES_MAX, PART_WAIT_MS};
+use abide_model::table::{ActiveErasures, Claims, Duplicates, Invocations, Letters, Outbox, Table};
+use abide_model::transaction::{PartAddress, PartLink};
+
+use super::*;
+use crate::testing::{World, bytes, edit, edit_on, fire, invoked, keyed, object, ok, order, set, turn_on};
+use crate::testing::{flow_on, record as turn_record, refusal as refused_with};
+
+/// Two partitions, whose messages arrive only when the test delivers them.
+struct PartitionPair([World; 2]);
+
+fn partition_of(key: &str) -> usize {
+    PartitionId::of(PartitionKey::of(key), 2).0 as usize
+}
+
+/// Returns a key of each partition.
+fn keys() -> [&'static str; 2] {
+    [0, 1]
+        .map(|side| ["a", "b", "c", "d", "e", "f", "g", "h"].into_iter().find(|key| partition_of(key) == side).unwrap())
+}
+
+fn id_on(key: &str, unique: u128) -> InvocationId {
+    InvocationId { partition_key: PartitionKey::of(key), unique }
+}
+
+fn request(unique: u128, target: Target) -> Invoke {
+    Invoke { id: bytes(id_on(target.key.as_ref().unwrap(), unique)), ..keyed(unique, target) }
+}
+
+fn unique_x() -> IndexDefinition {
+    let fields = vec![IndexField::new("x", ValueKind::Any)];
+    IndexDefinition { service: "S".into(), name: "by_x".into(), fields, is_unique: true, ..IndexDefinition::default() }
+}
+
+impl PartitionPair {
+    fn new() -> Self {
+        Self([World::of(0, 2), World::of(1, 2)])
+    }
+
+    /// Prepares the first part of a sent transaction. The caller has named the parts against their key order.
+    fn prepared() -> Self {
+        let [a, b] = keys();
+        let second = Invoke { id: bytes(id_on(b, 1)), target: Some(turn_on(b)), ..Invoke::default() };
+        let address =
+            PartAddress { id: second.id.clone(), position: 0, service: "S".into(), key: b.into(), handler: "h".into() };
+        let part = Some(Box::new(PartLink { position: 1, later: vec![address], ..PartLink::default() }));
+        let first = Invoke { parts: vec![second], one_way: true, ..request(1, Target { part, ..turn_on(a) }) };
+        let mut pair = Self::new();
+        pair.run(a, 1, "1", |turn| turn.accept = Some(Box::new(first)));
+        pair
+    }
+
+    fn of(&mut self, key: &str) -> &mut World {
+        &mut self.0[partition_of(key)]
+    }
+
+    /// Applies a turn that stores `value` in `x` and returns it.
+    fn run(&mut self, key: &str, unique: u128, value: &str, adjust: impl FnOnce(&mut Turn)) {
+        let base = self.of(key).rows.row::<Objects>(&object(key)).unwrap_or_default().version();
+        let mut turn =
+            Turn { outcome: Some(ok(value)), ..turn_record(id_on(key, unique), None, base, vec![set("x", value)]) };
+        adjust(&mut turn);
+        self.of(key).apply(Body::Turn(turn));
+    }
+
+    fn write(&mut self, key: &str, unique: u128, value: &str, declared: &[IndexDefinition]) {
+        self.run(key, unique, value, |turn| {
+            turn.accept = Some(Box::new(request(unique, turn_on(key))));
+            turn.unique = declared.to_vec();
+        });
+    }
+
+    fn deliver(&mut self) {
+        while let Some(from) = (0..2).find(|side| !self.0[*side].rows.all::<Outbox>().is_empty()) {
+            let ((to, first), message) = self.0[from].rows.all::<Outbox>().remove(0);
+            self.0[1 - from].apply(Body::Deliver(Deliver { from: 1 - to.0, first, messages: vec![message], cut: 0 }));
+            self.0[from].apply(Body::OutboxAck(OutboxAck { by: to.0, up_to: first, cut: 0 }));
+        }
+    }
+
+    fn pass(&mut self, ms: u64) {
+        for world in &mut self.0 {
+            let now = world.machine.log_time().0;
+            world.at(now + ms).apply(fire());
+        }
+    }
+
+    fn order(&mut self, verb: Verb) -> Vec<Effect> {
+        self.0[0].apply_request(1, order(id_on(keys()[0], 1), verb))
+    }
+
+    fn erase(&mut self, key: &str) {
+        let id = ErasureId::new(Millis(1000), 1).to_bytes();
+        let start = Some(Erasure { id, keys: KeySelection::key("S", key), started_by: Bytes::new() });
+        self.of(key).apply(Body::Erasure(Box::new(ErasureOrder { start, ..ErasureOrder::default() })));
+    }
+
+    fn stored(&mut self) -> [bool; 2] {
+        keys().map(|key| self.of(key).fields(&object(key)).contains_key("x"))
+    }
+
+    fn result(&mut self, key: &str, unique: u128) -> Result<Bytes, Failure> {
+        match self.of(key).completion(id_on(key, unique)).outcome.unwrap().kind.unwrap() {
+            OutcomeKind::Success(value) => Ok(value),
+            OutcomeKind::Failure(failure) => Err(failure),
+        }
+    }
+
+    fn count<T: Table>(&self) -> usize {
+        self.0.iter().map(|world| world.rows.all::<T>().len()).sum()
+    }
+}
+
+#[test]
+fn orders_and_time_after_the_decision_cannot_split_a_transaction() {
+    let [a, b] = keys();
+    let mut pair = PartitionPair::prepared();
+    pair.deliver();
+    pair.run(b, 1, "2", |_| {});
+    assert_eq!(pair.stored(), [false, true]);
+    for verb in [Verb::Pause, Verb::Resume, Verb::Restart, Verb::Purge] {
+        assert_eq!(refused_with(&pair.order(verb)), Some(409), "{verb:?}");
+    }
+    pair.order(Verb::Kill);
+    pair.order(Verb::Cancel);
+    pair.pass(10 * PART_WAIT_MS);
+    pair.deliver();
+    assert_eq!((pair.stored(), pair.result(a, 1)), ([true, true], Ok("[2,1]".into())));
+    assert_eq!(refused_with(&pair.order(Verb::Restart)), Some(409));
+}
+
+#[test]
+fn cancel_or_kill_before_the_decision_aborts_without_a_letter() {
+    for verb in [Verb::Cancel, Verb::Kill] {
+        let mut pair = PartitionPair::prepared();
+        pair.order(verb);
+        pair.deliver();
+        pair.run(keys()[1], 1, "2", |_| {});
+        assert_eq!((pair.stored(), pair.count::<Invocations>(), pair.count::<Letters>()), ([false, false], 0, 0));
+    }
+}
+
+#[test]
+fn failed_or_oversized_part_leaves_one_letter_with_all_parts() {
+    let [a, b] = keys();
+    for is_oversized in [false, true] {
+        let mut pair = PartitionPair::prepared();
+        pair.deliver();
+        if is_oversized {
+            pair.run(b, 1, &"1".repeat(PART_BYTES_MAX + 1), |_| {});
+        } else {
+            pair.of(b).fail(id_on(b, 1), Next::RetryAfter(1));
+        }
+        pair.deliver();
+        assert_eq!((pair.stored(), pair.result(a, 1).unwrap_err().part()), ([false, false], Some(0)));
+        assert_eq!((pair.count::<Letters>(), pair.of(a).rows.all::<Letters>()[0].1.parts.len()), (1, 1));
+    }
+}
+
+#[test]
+fn part_behind_a_flow_fails_at_its_deadline_and_names_the_holder() {
+    let [a, b] = keys();
+    let mut pair = PartitionPair::prepared();
+    pair.of(b).apply(invoked(request(2, flow_on(b))));
+    pair.deliver();
+    pair.pass(PART_WAIT_MS - 1);
+    assert_eq!(pair.count::<Invocations>(), 3);
+    pair.pass(1);
+    pair.deliver();
+    assert!(pair.result(a, 1).unwrap_err().message.contains(&id_on(b, 2).to_string()));
+}
+
+#[test]
+fn erasure_of_a_prepared_object_waits_for_the_decision_and_keeps_no_state() {
+    let [a, b] = keys();
+    let mut pair = PartitionPair::prepared();
+    pair.deliver();
+    pair.run(b, 1, "2", |_| {});
+    pair.erase(a);
+    (0..10).for_each(|_| pair.pass(100));
+    assert_eq!((pair.count::<Prepared>(), pair.count::<ActiveErasures>()), (1, 1));
+    pair.deliver();
+    assert_eq!(pair.stored(), [false, true]);
+    (0..10).for_each(|_| pair.pass(100));
+    assert_eq!((pair.of(a).status(id_on(a, 1)), pair.count::<ActiveErasures>()), ("unknown", 0));
+}
+
+#[test]
+fn operator_replaces_a_lost_response() {
+    let mut pair = PartitionPair::prepared();
+    pair.order(Verb::Commit);
+    assert_eq!((pair.stored(), pair.result(keys()[0], 1)), ([true, false], Ok("[null,1]".into())));
+    let mut pair = PartitionPair::prepared();
+    pair.order(Verb::Abort);
+    assert_eq!((pair.stored(), pair.count::<Prepared>()), ([false, false], 0));
+}
+
+#[test]
+fn equal_values_have_one_holder_however_they_are_spelled() {
+    let [a, b] = keys();
+    let long = |end: &str| format!("\"{}{end}\"", "x".repeat(300));
+    let cases =
+        [("1", "1.0", 1), (r#""ä""#, r#""\u00e4""#, 1), (&long("a"), &long("a"), 1), (&long("a"), &long("b"), 2)];
+    for (first, second, holders) in cases {
+        let mut pair = PartitionPair::new();
+        pair.write(a, 1, first, &[unique_x()]);
+        pair.write(b, 1, second, &[unique_x()]);
+        pair.deliver();
+        assert_eq!(pair.stored().into_iter().filter(|is_stored| *is_stored).count(), holders, "{second}");
+        assert_eq!((pair.count::<Claims>(), pair.count::<Prepared>()), (holders, 0));
+    }
+}
+
+#[test]
+fn reservation_that_no_state_keeps_is_released() {
+    let mut prepared = 0;
+    for key in keys() {
+        let clear = StateEdit { replace: true, ..StateEdit::default() };
+        let events = [
+            order(id_on(key, 1), Verb::Kill),
+            invoked(Invoke { id: bytes(id_on(key, 2)), ..edit(2, edit_on(key), &clear) }),
+            Body::Index(Box::new(IndexOrder::dropping(unique_x()))),
+        ];
+        for event in events {
+            let mut pair = PartitionPair::new();
+            pair.write(key, 1, "1", &[unique_x()]);
+            // The value's own partition grants it at once.
+            if pair.count::<Prepared>() == 1 {
+                prepared += 1;
+                pair.of(key).apply(event);
+                pair.deliver();
+                assert_eq!((pair.count::<Claims>(), pair.count::<Invocations>()), (0, 0));
+            }
+        }
+    }
+    assert_eq!(prepared, 3);
+}
+
+#[test]
+fn value_from_old_code_is_a_duplicate_until_one_holder_changes() {
+    let [a, b] = keys();
+    let mut pair = PartitionPair::new();
+    pair.write(a, 1, "1", &[]);
+    pair.write(b, 1, "1", &[]);
+    for world in &mut pair.0 {
+        world.apply(Body::Index(Box::new(IndexOrder { definition: unique_x(), ..IndexOrder::default() })));
+    }
+    pair.deliver();
+    assert_eq!((pair.count::<Claims>(), pair.count::<Duplicates>()), (2, 1));
+    pair.write(a, 2, "null", &[]);
+    pair.deliver();
+    assert_eq!((pair.count::<Claims>(), pair.count::<Duplicates>()), (1, 0));
+    pair.erase(b);
+    pair.deliver();
+    assert_eq!(pair.count::<Claims>(), 0);
+}

@@ -1,0 +1,43 @@
+//! Admits transactions. Each part passes the checks of a single call.
+
+use abide_host::Refusal;
+use abide_host::admission::HandlerRequest;
+use abide_host::transaction::TransactionPlan;
+use abide_model::command::Form;
+use abide_model::id::PartitionKey;
+use abide_model::transaction::{self, SERVICE};
+
+use super::{Engine, Prepared, authorize};
+use crate::request::EngineError;
+use crate::{clock, random};
+
+impl Engine {
+    /// Like [`Engine::prepare`], for the built-in target.
+    pub(super) fn prepare_transaction(&self, request: HandlerRequest) -> Result<Prepared, EngineError> {
+        let router = &self.0.router;
+        router.host().format().check_transactions().map_err(Refusal::Invalid)?;
+        if request.key.is_some() {
+            return Err(EngineError::invalid(format!("`{SERVICE}` takes no key: each part has its own")));
+        }
+        authorize::check_claims(&request.headers)?;
+        let parts = transaction::parse(&request.input).map_err(Refusal::Invalid)?;
+        let mut unknown = parts.iter().filter(|part| self.0.registry.handler(&part.service, &part.handler).is_err());
+        if let Some(refusal) = unknown.find_map(|part| self.code_elsewhere(&part.service, Some(&part.handler))) {
+            return Err(refusal.into());
+        }
+        let plan = TransactionPlan::new(&self.0.registry, parts).map_err(Refusal::Invalid)?;
+        let (id, invoke) =
+            plan.admit(request, self.0.retention, self.clock(), random::u128).map_err(Refusal::Invalid)?;
+        let mut charges = Vec::new();
+        for part in plan.parts() {
+            let key = &part.request.key;
+            self.cluster().check_space(router.partition_of(PartitionKey::of(key)))?;
+            charges.extend(self.0.limiter.charge(&part.service.descriptor().name, part.handler, Some(key)));
+        }
+        let admitted = self.0.limiter.admit_all(&charges, clock::steady());
+        admitted.map_err(|retry_after| Refusal::RateLimited { retry_after })?;
+        let first = &plan.parts()[0];
+        let handler = (first.service.clone(), first.handler);
+        Ok(Prepared { id, partition: router.partition(id), invoke, form: Form::Turn, handler })
+    }
+}
