@@ -3,18 +3,23 @@
 pub(crate) mod app;
 mod backfill;
 mod live;
+#[cfg(feature = "postgres")]
+pub(crate) mod postgres;
 mod queries;
 mod subject;
 mod turns;
 
 use std::io::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum, value_parser};
 use tokio::task::LocalSet;
 
-const PARTITIONS: u32 = 8;
+use self::subject::{KeyedCall, SubjectNode};
+use crate::role::Role;
+
+pub(crate) const PARTITIONS: u32 = 8;
 
 /// Prints each measurement of indexes beside its baseline.
 #[derive(Clone, Debug, Parser)]
@@ -24,9 +29,9 @@ struct Args {
     #[arg(long, default_value_t = 1_000_000, value_parser = value_parser!(u64).range(20..))]
     objects: u64,
     /// The measurements to run.
-    #[arg(long, value_delimiter = ',', value_enum, default_value = "churn,unchanged,changed,backfill,live")]
+    #[arg(long, value_delimiter = ',', value_enum, default_value = "small,large,live")]
     only: Vec<IndexMeasurement>,
-    /// The `bench-node` of another build. `unchanged` then also compares turns without indexes.
+    /// The `bench-node` of another build. `small` then also compares turns without indexes.
     #[arg(long)]
     against: Option<PathBuf>,
     /// Rounds of turns per node, after one round of warm-up.
@@ -57,16 +62,10 @@ struct Args {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum IndexMeasurement {
-    /// The CPU time of a turn that changes no indexed field.
-    Unchanged,
-    /// The CPU time of a turn that moves its object in a counted index.
-    Changed,
-    /// The latency of a query for 20 hits.
-    Query,
-    /// Like `query`, and again after all objects have left the range.
-    Churn,
-    /// The throughput of turns while an index is built.
-    Backfill,
+    /// The CPU time of turns among 10,000 objects.
+    Small,
+    /// A backfill, a query for 20 hits, the CPU time of turns, and the query after all objects have left its range.
+    Large,
     /// The latency of live queries and of watches on three nodes.
     Live,
 }
@@ -84,20 +83,39 @@ pub fn main() -> anyhow::Result<()> {
 }
 
 async fn run(args: &Args) -> anyhow::Result<()> {
-    writeln!(std::io::stdout(), "| measure | value | baseline | its value | ratio |\n|{}", "---|".repeat(5))?;
+    print_header()?;
     for measurement in &args.only {
         match measurement {
-            IndexMeasurement::Unchanged => turns::measure_unchanged(args).await?,
-            IndexMeasurement::Changed => turns::measure_changed(args).await?,
-            IndexMeasurement::Query => drop(queries::measure_filled(args).await?),
-            IndexMeasurement::Churn => queries::measure_churn(args).await?,
-            IndexMeasurement::Backfill => backfill::measure(args).await?,
+            IndexMeasurement::Small => turns::measure_few(args).await?,
+            IndexMeasurement::Large => measure_large(args).await?,
             IndexMeasurement::Live => live::measure(args).await?,
         }
     }
     Ok(())
 }
 
-fn print_row(measure: &str, value: f64, baseline: &str, base: f64) -> anyhow::Result<()> {
+/// These measurements share their objects, because creating them takes most of the time.
+async fn measure_large(args: &Args) -> anyhow::Result<()> {
+    let filled = SubjectNode::with_orders(Role::PlainOrders, args.objects, args).await?;
+    args.wait_for_checkpoint().await;
+    let [plain, copy] = filled.duplicate(Role::PlainOrders, args)?;
+    let indexed = backfill::measure(copy, args).await?;
+    let median_us = queries::measure_filled(&indexed, args).await?;
+    turns::compare_orders([&indexed, &plain], "changes an index", KeyedCall::TOGGLE, args.objects, args).await?;
+    drop(plain);
+    queries::measure_churn(indexed, median_us, args).await
+}
+
+/// Prints the CPU time of a plain turn beside that of `program`, for other benchmarks.
+pub(crate) async fn compare_plain_turns(program: &Path, rounds: u64, settings: &[String]) -> anyhow::Result<()> {
+    let args = Args { rounds, node: settings.to_vec(), ..Args::parse_from(["defaults"]) };
+    turns::compare_builds("CPU of a plain turn, µs", program, &args).await
+}
+
+pub(crate) fn print_row(measure: &str, value: f64, baseline: &str, base: f64) -> anyhow::Result<()> {
     Ok(writeln!(std::io::stdout(), "| {measure} | {value:.1} | {baseline} | {base:.1} | {:.2} |", value / base)?)
+}
+
+pub(crate) fn print_header() -> anyhow::Result<()> {
+    Ok(writeln!(std::io::stdout(), "| measure | value | baseline | its value | ratio |\n|{}", "---|".repeat(5))?)
 }

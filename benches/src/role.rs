@@ -8,7 +8,7 @@ use std::process::{Command, ExitCode};
 
 use anyhow::Context as _;
 
-use crate::{app, cluster, collections, cost, growth, indexes, load, node, queues, suite, watch};
+use crate::{app, cluster, collections, cost, growth, indexes, load, node, queues, suite, transactions, watch};
 
 pub const VARIABLE: &str = "BENCH_ROLE";
 
@@ -24,9 +24,14 @@ pub enum Role {
     Collections,
     Watch,
     Indexes,
+    #[cfg(feature = "postgres")]
+    Postgres,
     /// The two nodes of [`indexes`].
     PlainOrders,
     IndexedOrders,
+    Transactions,
+    /// The node of [`transactions`].
+    Accounts,
 }
 
 impl Role {
@@ -42,8 +47,12 @@ impl Role {
             Self::Collections => "collections",
             Self::Watch => "watch",
             Self::Indexes => "indexes",
+            #[cfg(feature = "postgres")]
+            Self::Postgres => "postgres",
             Self::PlainOrders => "plain-orders",
             Self::IndexedOrders => "indexed-orders",
+            Self::Transactions => "transactions",
+            Self::Accounts => "accounts",
         }
     }
 
@@ -78,6 +87,8 @@ pub fn main(own: Role) -> ExitCode {
         Role::Indexes,
         Role::PlainOrders,
         Role::IndexedOrders,
+        Role::Transactions,
+        Role::Accounts,
     ];
     let role = named.as_deref().and_then(|named| roles.into_iter().find(|role| role.word() == named));
     let result = match role.unwrap_or(own) {
@@ -85,6 +96,7 @@ pub fn main(own: Role) -> ExitCode {
         Role::Node => return node::serve(app::bind, named.is_some()),
         Role::PlainOrders => return node::serve(indexes::app::bind_plain, named.is_some()),
         Role::IndexedOrders => return node::serve(indexes::app::bind_indexed, named.is_some()),
+        Role::Accounts => return node::serve(transactions::app::bind, named.is_some()),
         Role::Load => load::main(),
         Role::Suite => suite::main(),
         Role::Cluster => cluster::main(),
@@ -94,6 +106,9 @@ pub fn main(own: Role) -> ExitCode {
         Role::Collections => collections::main(),
         Role::Watch => watch::main(),
         Role::Indexes => indexes::main(),
+        Role::Transactions => transactions::main(),
+        #[cfg(feature = "postgres")]
+        Role::Postgres => indexes::postgres::main(),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,

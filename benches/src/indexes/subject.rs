@@ -24,6 +24,7 @@ impl KeyedCall {
     pub(super) const ADD: Self = Self { service: "Counter", handler: "add", body: "1" };
     pub(super) const OPEN: Self = Self { service: "Order", handler: "open", body: "" };
     pub(super) const TOGGLE: Self = Self { handler: "toggle", ..Self::OPEN };
+    pub(super) const CLOSE: Self = Self { handler: "close", ..Self::OPEN };
     pub(super) const VISIT: Self = Self { handler: "visit", ..Self::OPEN };
 }
 
@@ -31,14 +32,26 @@ pub(super) struct SubjectNode {
     pub(super) process: NodeProcess,
     flags: Vec<String>,
     callers: u16,
-    _data: TempDir,
+    data: TempDir,
 }
 
 impl SubjectNode {
     pub(super) fn start(command: Command, args: &Args) -> anyhow::Result<Self> {
-        let data = tempfile::Builder::new().prefix("bench-indexes-").tempdir_in(role::scratch()?)?;
+        Self::start_in(new_folder()?, command, args)
+    }
+
+    /// Kills the node, and starts the build of `role` on its data and on a copy.
+    pub(super) fn duplicate(self, role: Role, args: &Args) -> anyhow::Result<[Self; 2]> {
+        drop(self.process);
+        let copy = new_folder()?;
+        let status = Command::new("cp").arg("-R").arg(self.data.path().join("node")).arg(copy.path()).status()?;
+        anyhow::ensure!(status.success(), "cannot copy the data folder");
+        Ok([Self::start_in(self.data, role.command()?, args)?, Self::start_in(copy, role.command()?, args)?])
+    }
+
+    fn start_in(data: TempDir, command: Command, args: &Args) -> anyhow::Result<Self> {
         let flags = node::flags(&data.path().join("node"), PARTITIONS, &args.node);
-        Ok(Self { process: NodeProcess::start_command(command, &flags)?, flags, callers: args.callers, _data: data })
+        Ok(Self { process: NodeProcess::start_command(command, &flags)?, flags, callers: args.callers, data })
     }
 
     /// Starts a node and opens the orders `0..count`.
@@ -54,8 +67,12 @@ impl SubjectNode {
 
     /// Kills the node and starts the build of `role` on its data.
     pub(super) fn restart(self, role: Role) -> anyhow::Result<Self> {
+        self.restart_with(role.command()?)
+    }
+
+    pub(super) fn restart_with(self, command: Command) -> anyhow::Result<Self> {
         drop(self.process);
-        Ok(Self { process: NodeProcess::start_command(role.command()?, &self.flags)?, ..self })
+        Ok(Self { process: NodeProcess::start_command(command, &self.flags)?, ..self })
     }
 
     pub(super) async fn connect(&self) -> anyhow::Result<Connection> {
@@ -85,4 +102,8 @@ impl SubjectNode {
         }
         callers.join_all().await.into_iter().sum()
     }
+}
+
+fn new_folder() -> anyhow::Result<TempDir> {
+    Ok(tempfile::Builder::new().prefix("bench-indexes-").tempdir_in(role::scratch()?)?)
 }

@@ -3,7 +3,7 @@
 //! The nodes take turns under the load, so a change of the machine's speed affects both alike. The time of checkpoints
 //! and compactions is summed over the whole comparison, because they run long after their writes.
 
-use std::collections::BTreeSet;
+use std::path::Path;
 
 use super::subject::{KeyedCall, SubjectNode};
 use super::{Args, print_row};
@@ -13,36 +13,46 @@ use crate::process::Reading;
 use crate::role::Role;
 
 /// Few enough objects to stay in memory.
-const FEW_OBJECTS: u64 = 10_000;
+pub(super) const FEW_OBJECTS: u64 = 10_000;
 
-pub(super) async fn measure_unchanged(args: &Args) -> anyhow::Result<()> {
+pub(super) async fn measure_few(args: &Args) -> anyhow::Result<()> {
     let objects = args.objects.min(FEW_OBJECTS);
     if let Some(program) = &args.against {
-        let own = SubjectNode::start(Role::Node.command()?, args)?;
-        let other = SubjectNode::start(Role::Node.command_of(program), args)?;
-        let [own, other] = compare([own, other], KeyedCall::ADD, objects, args).await?;
-        print_row("CPU of a turn without indexes, µs", own, "the other build", other)?;
+        compare_builds("CPU of a turn without indexes, µs", program, args).await?;
     }
-    compare_orders("keeps its indexed fields", KeyedCall::VISIT, objects, args).await
-}
-
-pub(super) async fn measure_changed(args: &Args) -> anyhow::Result<()> {
-    for objects in BTreeSet::from([args.objects.min(FEW_OBJECTS), args.objects]) {
-        compare_orders("changes an index", KeyedCall::TOGGLE, objects, args).await?;
-    }
-    Ok(())
-}
-
-async fn compare_orders(effect: &str, call: KeyedCall, objects: u64, args: &Args) -> anyhow::Result<()> {
     let indexed = SubjectNode::with_orders(Role::IndexedOrders, objects, args).await?;
     let plain = SubjectNode::with_orders(Role::PlainOrders, objects, args).await?;
     args.wait_for_checkpoint().await;
-    let [indexed, plain] = compare([indexed, plain], call, objects, args).await?;
+    compare_orders([&indexed, &plain], "keeps its indexed fields", KeyedCall::VISIT, objects, args).await?;
+    compare_orders([&indexed, &plain], "changes an index", KeyedCall::TOGGLE, objects, args).await
+}
+
+pub(super) async fn compare_builds(measure: &str, program: &Path, args: &Args) -> anyhow::Result<()> {
+    let own = SubjectNode::start(Role::Node.command()?, args)?;
+    let other = SubjectNode::start(Role::Node.command_of(program), args)?;
+    let [own, other] = compare([&own, &other], KeyedCall::ADD, args.objects.min(FEW_OBJECTS), args).await?;
+    print_row(measure, own, "the other build", other)
+}
+
+/// The first of `nodes` has the index.
+pub(super) async fn compare_orders(
+    nodes: [&SubjectNode; 2],
+    effect: &str,
+    call: KeyedCall,
+    objects: u64,
+    args: &Args,
+) -> anyhow::Result<()> {
+    let [indexed, plain] = compare(nodes, call, objects, args).await?;
     print_row(&format!("CPU of a turn that {effect}, among {objects} objects, µs"), indexed, "no index", plain)
 }
 
 /// Returns the CPU time per call of each node, in µs.
-async fn compare(nodes: [SubjectNode; 2], call: KeyedCall, objects: u64, args: &Args) -> anyhow::Result<[f64; 2]> {
+pub(super) async fn compare(
+    nodes: [&SubjectNode; 2],
+    call: KeyedCall,
+    objects: u64,
+    args: &Args,
+) -> anyhow::Result<[f64; 2]> {
     let read = |side: usize| Reading::of(nodes[side].process.pid());
     let storage_before = [0, 1].map(|side| read(side).storage_ns());
     let mut round_ns = [Vec::new(), Vec::new()];

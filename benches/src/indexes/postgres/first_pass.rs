@@ -1,0 +1,67 @@
+//! Compares the first pass of a projection with plain upserts of as many rows.
+
+use std::time::Instant;
+
+use anyhow::ensure;
+use tokio::task::JoinSet;
+
+use super::database::{BenchDatabase, wait_until_current};
+use crate::app::now_us;
+use crate::indexes::subject::SubjectNode;
+use crate::indexes::{Args, print_row};
+use crate::process::anonymous_rss_bytes;
+use crate::role::Role;
+
+/// The plain upserts use the batch size and the connections of a projection.
+const BATCH_ROWS: u64 = 1_000;
+const CONNECTIONS: u64 = 4;
+const MIB: f64 = (1 << 20) as f64;
+
+pub(super) async fn measure(sizes: &[u64], database: &BenchDatabase, args: &Args) -> anyhow::Result<()> {
+    let mut first_peak = None;
+    for &objects in sizes {
+        let node = SubjectNode::with_orders(Role::PlainOrders, objects, args).await?;
+        args.wait_for_checkpoint().await;
+        let node = node.restart_with(database.projecting_node().await?)?;
+        let start = Instant::now();
+        let mut peak = 0.0_f64;
+        wait_until_current(&node, || peak = peak.max(anonymous_rss_bytes(node.process.pid()) as f64 / MIB)).await?;
+        let rate = objects as f64 / start.elapsed().as_secs_f64();
+        drop(node);
+
+        let count = format!("SELECT count(*) FROM {}.order_state", database.schema);
+        let copied: i64 = database.client().await?.query_one(&count, &[]).await?.get(0);
+        ensure!(copied.unsigned_abs() == objects, "the table has {copied} of {objects} rows");
+        let plain = plain_upserts_per_second(database, objects).await?;
+        print_row(&format!("objects/s in a first pass over {objects}"), rate, "plain upserts", plain)?;
+        let baseline = format!("{} objects", sizes[0]);
+        print_row("peak memory of the node in that pass, MiB", peak, &baseline, *first_peak.get_or_insert(peak))?;
+    }
+    Ok(())
+}
+
+async fn plain_upserts_per_second(database: &BenchDatabase, rows: u64) -> anyhow::Result<f64> {
+    let table = format!("{}.plain", database.schema);
+    let create = format!("CREATE TABLE {table} (key text PRIMARY KEY, state jsonb NOT NULL)");
+    database.client().await?.batch_execute(&create).await?;
+    let upsert = format!(
+        "INSERT INTO {table} SELECT unnest($1::text[]), unnest($2::text[])::jsonb \
+         ON CONFLICT (key) DO UPDATE SET state = excluded.state"
+    );
+    let start = Instant::now();
+    let mut writers = JoinSet::new();
+    for writer in 0..CONNECTIONS {
+        let client = database.client().await?;
+        let upsert = client.prepare(&upsert).await?;
+        writers.spawn_local(async move {
+            for first in (writer * BATCH_ROWS..rows).step_by((CONNECTIONS * BATCH_ROWS) as usize) {
+                let keys: Vec<_> = (first..rows.min(first + BATCH_ROWS)).map(|key| format!("k{key}")).collect();
+                let state = format!(r#"{{"stage":"Open","placed_at":{},"visits":0}}"#, now_us());
+                client.execute(&upsert, &[&keys, &vec![state.as_str(); keys.len()]]).await?;
+            }
+            anyhow::Ok(())
+        });
+    }
+    writers.join_all().await.into_iter().collect::<anyhow::Result<()>>()?;
+    Ok(rows as f64 / start.elapsed().as_secs_f64())
+}
