@@ -22,6 +22,7 @@ use crate::monitor::Monitor;
 use crate::rng::Rng;
 use crate::scenario::Scenario;
 use crate::violation::{Check, Invariant, check};
+use crate::watchers::leave_after;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -132,17 +133,10 @@ impl<'a> QueryClients<'a> {
         loop {
             let place = rng.index(self.cluster.len());
             let stay = rng.millis(1, self.scenario.watch_ms);
-            let leave = async {
-                sleep(stay).await;
-                // A new subscription would hide that the old one has fallen silent.
-                if self.monitor.lock().is_calm {
-                    pending::<()>().await;
-                }
-            };
             tokio::select! {
                 biased;
                 () = self.subscribe(&self.subscribers[number], place) => sleep(rng.millis(1, 200)).await,
-                () = leave => {}
+                () = leave_after(stay, self.monitor) => {}
             }
         }
     }

@@ -75,20 +75,13 @@ impl<'a> Watchers<'a> {
         loop {
             let place = rng.index(self.cluster.len());
             let stay = rng.millis(1, self.scenario.watch_ms);
-            let leave = async {
-                sleep(stay).await;
-                // A new subscription would hide that the old one has fallen silent.
-                if self.monitor.lock().is_calm {
-                    pending::<()>().await;
-                }
-            };
             tokio::select! {
                 biased;
                 () = self.subscribe(watcher, place) => {
                     self.monitor.count("broken watches");
                     sleep(rng.millis(1, 200)).await;
                 }
-                () = leave => {}
+                () = leave_after(stay, self.monitor) => {}
             }
         }
     }
@@ -127,5 +120,14 @@ impl<'a> Watchers<'a> {
             }
         };
         let _ = tokio::join!(biased; relay, receive);
+    }
+}
+
+/// Returns when a subscriber moves to another node. In the calm it stays, because a new subscription would hide that
+/// the old one has fallen silent.
+pub(crate) async fn leave_after(stay: Duration, monitor: &Monitor) {
+    sleep(stay).await;
+    if monitor.lock().is_calm {
+        pending::<()>().await;
     }
 }
