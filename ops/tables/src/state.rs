@@ -1,6 +1,7 @@
 //! The tables `state` and `sys_promise`.
 
 mod lookup;
+mod objects;
 mod typed;
 
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use abide_sql::ColumnType::{Binary, Bool, Text, U64};
 use abide_sql::{Cell, Scan, Table};
 use bytes::Bytes;
 
+use self::objects::{StateValueFilter, read_indexed};
 pub(super) use self::typed::ObjectType;
 use super::source::{
     ColumnSpec, ScanResult, TableSource, failure_cell, push, rows, scope_cell, services, unavailable, utf8_cell,
@@ -68,9 +70,8 @@ pub(super) fn tables(source: &Arc<TableSource>) -> [Table; 2] {
 }
 
 fn read_state(source: &TableSource, scan: &mut Scan) -> ScanResult {
-    let ranges = source.object_ranges(scan, Objects::TAG, services(scan, "service_name"));
     let names = scan.domain("key");
-    source.read::<Objects>(scan, STATE_TAGS, ranges, |scan, view, object, row| {
+    let visit = |scan: &mut Scan, view: &dyn RawView, object: ObjectId, row: ObjectRow| {
         fields(scan, view, &object, &row, |scan, name, value| {
             if names.allows(&name) {
                 push(scan, STATE, &ObjectMember { object: object.clone(), name, value })
@@ -78,7 +79,12 @@ fn read_state(source: &TableSource, scan: &mut Scan) -> ScanResult {
                 Ok(())
             }
         })
-    })
+    };
+    if let Some(filter) = StateValueFilter::of(scan) {
+        return read_indexed(source, scan, &filter.service, |view| filter.lookups(view), visit);
+    }
+    let ranges = source.object_ranges(scan, Objects::TAG, services(scan, "service_name"));
+    source.read::<Objects>(scan, STATE_TAGS, ranges, visit)
 }
 
 fn read_promises(source: &TableSource, scan: &mut Scan) -> ScanResult {

@@ -1,4 +1,4 @@
-//! Finds the objects that may pass the filters of a `state_<Service>` table in an index.
+//! Finds the objects that may pass the filters of a table of state in an index.
 //!
 //! The result is a superset of the matches, because the query still applies its filters. The index and the objects are
 //! read from one snapshot, so a concurrent write cannot hide or repeat an object.
@@ -61,6 +61,18 @@ impl IndexLookup {
             prefixes = lookup.ranges.iter().map(|range| range.start.clone()).collect();
         }
         (lookup.narrowness > 0).then_some(lookup)
+    }
+
+    /// Returns the lookup of the objects whose `field` stores one of `values`, if the index starts with that field.
+    pub(super) fn of_stored(definition: &IndexDefinition, field: &str, values: &[String]) -> Option<Self> {
+        let first = definition.fields.first().filter(|first| first.name == field)?;
+        let encoder = PartEncoder::new(first);
+        (1..=SEEKS_MAX).contains(&values.len()).then(|| Self {
+            id: definition.id(),
+            field_count: definition.fields.len(),
+            ranges: values.iter().map(|json| encoder.point(json)).collect(),
+            narrowness: 2,
+        })
     }
 
     /// Returns the qualified keys of the candidates, or `None` if the index is not ready or a limit is reached.

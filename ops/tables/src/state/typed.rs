@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use abide_api::Role;
 use abide_model::id::ObjectId;
-use abide_model::table::{Fields, IndexDefinitions, IndexRows, ObjectRow, Objects, States, Table as _};
+use abide_model::table::{Fields, ObjectRow, Objects, Table as _};
 use abide_model::view::RawView;
 use abide_sdk::Registry;
 use abide_sdk::service::Executable;
@@ -15,11 +15,11 @@ use abide_sql::{Cell, ColumnType, Scan, SqlColumn, Table};
 use serde_json::Value;
 
 use super::lookup::IndexLookup;
+use super::objects::{read_indexed, selects_keys};
 use super::{STATE_TAGS, fields};
-use crate::source::{ScanResult, TableSource, get, rows};
+use crate::source::{ScanResult, TableSource};
 
 pub(super) const KEY_COLUMN: &str = "service_key";
-const INDEXED_TAGS: &[u8] = &[Objects::TAG, States::TAG, IndexDefinitions::TAG, IndexRows::TAG];
 
 /// The fields of a native object or workflow.
 pub(crate) struct ObjectType {
@@ -60,31 +60,19 @@ impl ObjectType {
 
     fn read(&self, source: &TableSource, scan: &mut Scan) -> ScanResult {
         let lookups = self.lookups(source, scan);
-        let tags = if lookups.is_empty() { STATE_TAGS } else { INDEXED_TAGS };
-        for (partition, ranges) in source.object_ranges(scan, Objects::TAG, Some(vec![self.service.clone()])) {
-            let tables = source.open(scan, partition, tags)?;
-            let view = &*tables.view;
-            // Reads through another node share no snapshot, so they could miss an object that moves within the index.
-            let mut usable = lookups.iter().filter(|_| tables.is_local);
-            let Some(keys) = usable.find_map(|lookup| lookup.keys(scan, view).transpose()) else {
-                for range in &ranges {
-                    rows::<Objects>(scan, view, range, |scan, object, row| self.push(scan, view, &object, &row))?;
-                }
-                continue;
-            };
-            for key in keys? {
-                scan.count_read()?;
-                let object = ObjectId { service: self.service.clone(), key };
-                self.push(scan, view, &object, &get::<Objects>(view, &object)?.unwrap_or_default())?;
-            }
+        let visit = |scan: &mut Scan, view: &dyn RawView, object: ObjectId, row: ObjectRow| {
+            self.push(scan, view, &object, &row)
+        };
+        if !lookups.is_empty() {
+            return read_indexed(source, scan, &self.service, |_| Ok(&lookups), visit);
         }
-        Ok(())
+        let ranges = source.object_ranges(scan, Objects::TAG, Some(vec![self.service.clone()]));
+        source.read::<Objects>(scan, STATE_TAGS, ranges, visit)
     }
 
-    /// Returns the indexes that suit the filters, the narrowest first. A filter on the key needs none.
+    /// Returns the indexes that suit the filters, the narrowest first.
     fn lookups(&self, source: &TableSource, scan: &Scan) -> Vec<IndexLookup> {
-        let keys = scan.domain(KEY_COLUMN);
-        if keys.values().is_some() || !keys.prefix().is_empty() {
+        if selects_keys(scan) {
             return Vec::new();
         }
         let own = source.engine.indexes().declared().iter().filter(|index| index.definition.service == self.service);
