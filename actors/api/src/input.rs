@@ -10,7 +10,7 @@ mod time;
 
 pub use abide_model::text::{EncodingError, decode, unquote, variable, without_comment};
 pub use encoding::{json_body, read_pem};
-pub use index::{IndexParameterError, index_query};
+pub use index::{IndexParameterError, index_query, resolve_times};
 pub use parameter::is_near_miss;
 pub use shell::{environment, quote};
 pub use time::{TimeError, duration, time, time_or_utc};

@@ -40,10 +40,9 @@ impl LocalTransport {
     /// Refuses a caller that lacks the role or claim that the ingress would require.
     fn check_requirement(&self, request: &OutgoingRequest) -> Result<(), TransportError> {
         let Some(caller) = &self.caller else { return Ok(()) };
+        let OutgoingRequest { service, handler, input, .. } = request;
         permission::check_role(caller)
-            .and_then(|()| {
-                permission::check_handler(caller, self.engine.registry(), &request.service, &request.handler)
-            })
+            .and_then(|()| permission::check_request(caller, self.engine.registry(), service, handler, input))
             .map_err(|refusal| TransportError::Rejected { code: 403, message: refusal.0 })
     }
 
@@ -175,11 +174,15 @@ impl Transport for LocalTransport {
     }
 
     fn query_index(&self, query: IndexQuery) -> BoxFuture<'_, Result<Bytes, TransportError>> {
-        Box::pin(query::find(self.engine.indexes().clone(), query, self.query_caller()))
+        Box::pin(self.engine.indexes().clone().find_json(query, self.query_caller()))
     }
 
     fn watch_index(&self, query: IndexQuery) -> BoxStream<Result<Bytes, TransportError>> {
         query::watch(self.engine.indexes().clone(), query, self.query_caller())
+    }
+
+    fn identity_hash(&self) -> Option<u64> {
+        self.caller.as_ref().map(permission::identity_hash)
     }
 
     fn acting_as(&self, name: &str, claims: &[&str]) -> Result<Arc<dyn Transport>, TransportError> {

@@ -23,6 +23,7 @@ pub(crate) struct IndexArgs {
     name: Ident,
     fields: Vec<Ident>,
     is_counted: bool,
+    pub(crate) is_unique: bool,
     is_public: bool,
     require: Option<TokenStream>,
     authorize: Option<TokenStream>,
@@ -53,7 +54,7 @@ struct ResolvedField<'a> {
 
 impl IndexArgs {
     fn new(name: Ident, fields: Vec<Ident>) -> Self {
-        Self { name, fields, is_counted: false, is_public: false, require: None, authorize: None }
+        Self { name, fields, is_counted: false, is_unique: false, is_public: false, require: None, authorize: None }
     }
 
     /// Parses `index(name(field, …), option, …)`.
@@ -95,6 +96,8 @@ impl IndexArgs {
     fn read(&mut self, meta: &ParseNestedMeta<'_>) -> Result<()> {
         let was_set = if meta.path.is_ident("counted") {
             std::mem::replace(&mut self.is_counted, true)
+        } else if meta.path.is_ident("unique") {
+            std::mem::replace(&mut self.is_unique, true)
         } else if meta.path.is_ident("public") {
             std::mem::replace(&mut self.is_public, true)
         } else if meta.path.is_ident("require") {
@@ -103,8 +106,8 @@ impl IndexArgs {
             self.authorize.replace(options::path(meta)?).is_some()
         } else {
             return Err(meta.error(
-                "unknown option; an index takes `counted`, `public`, `require = \"…\"` and `authorize = path`, and \
-                 each index needs its own `index(…)`",
+                "unknown option; an index takes `counted`, `unique`, `public`, `require = \"…\"` and \
+                 `authorize = path`, and each index needs its own `index(…)`",
             ));
         };
         if was_set { Err(meta.error("the option is set twice")) } else { Ok(()) }
@@ -130,6 +133,22 @@ impl IndexArgs {
         Ok(())
     }
 
+    fn check_unique(&self, fields: &[ResolvedField<'_>]) -> Result<()> {
+        match fields {
+            _ if !self.is_unique => Ok(()),
+            [field] if is_option(field.ty) => Ok(()),
+            [field] => Err(Error::new_spanned(
+                field.ty,
+                "a unique field must be an `Option`, because all new objects would share any other default: write \
+                 `Option<…>`, without a type alias",
+            )),
+            _ => Err(self.error(
+                "a unique index has one field: join the values in an `Option<String>`, and mark that field with \
+                 `#[index(unique)]`",
+            )),
+        }
+    }
+
     fn resolve<'a>(&self, item: &'a ItemStruct) -> Result<Vec<ResolvedField<'a>>> {
         if !(1..=FIELDS_MAX).contains(&self.fields.len()) {
             return Err(self.error(format!("an index has 1 to {FIELDS_MAX} fields")));
@@ -147,7 +166,8 @@ impl IndexArgs {
     /// Generates an `IndexDeclaration` from the local `__empty`.
     fn declaration(&self, fields: &[ResolvedField<'_>]) -> TokenStream {
         let support = quote!(::abide::__private::macro_support);
-        let Self { is_counted, is_public, .. } = self;
+        let Self { is_counted, is_unique, is_public, .. } = self;
+        let options = quote!(#support::StoredIndexOptions { is_counted: #is_counted, is_unique: #is_unique });
         let name = self.name.unraw().to_string();
         let fields = fields.iter().map(|ResolvedField { ident, ty, stored_name }| {
             quote!(__empty.field::<#ty>(#stored_name, |__state| &__state.#ident)?)
@@ -160,7 +180,7 @@ impl IndexArgs {
         let authorize = optional(self.authorize.as_ref());
         quote! {
             #support::IndexDeclaration {
-                definition: #support::define_index::<Self>(#name, ::std::vec![#(#fields),*], #is_counted)?,
+                definition: #support::define_index::<Self>(#name, ::std::vec![#(#fields),*], #options)?,
                 is_public: #is_public,
                 require: #require,
                 authorize: #authorize,
@@ -175,13 +195,23 @@ impl IndexArgs {
         let name = function.unraw().to_string();
         let types = fields.iter().map(|field| field.ty);
         let listed: Vec<_> = fields.iter().map(|field| format!("`{}`", field.ident.unraw())).collect();
+        let stored_names = fields.iter().map(|field| field.stored_name.as_str()).collect::<Vec<_>>().join(",");
         let docs = format!("Starts a query of the index on {}.", listed.join(", "));
         quote! {
             #[doc = #docs]
             #visibility fn #function() -> #support::TypedQuery<(#(#types,)*)> {
-                #support::TypedQuery::__new(<Self as #support::Entity>::NAME, #name)
+                #support::TypedQuery::__new(<Self as #support::Entity>::NAME, #name, #stored_names)
             }
         }
+    }
+}
+
+fn is_option(ty: &Type) -> bool {
+    match ty {
+        Type::Path(ty) => ty.path.segments.last().is_some_and(|segment| segment.ident == "Option"),
+        // A declarative macro wraps the types that it passes on.
+        Type::Group(group) => is_option(&group.elem),
+        _ => false,
     }
 }
 
@@ -228,6 +258,7 @@ pub(crate) fn expand(item: &ItemStruct, indexes: &[IndexArgs], access: TypeAcces
         }
         index.check_access(access)?;
         let fields = index.resolve(item)?;
+        index.check_unique(&fields)?;
         declarations.push(index.declaration(&fields));
         queries.push(index.query(item, &fields));
     }

@@ -2,11 +2,13 @@
 
 use std::ops::Bound;
 
-use abide_model::index::IndexQuery;
+use abide_model::index::{IndexDefinition, IndexQuery, ValueKind};
 use abide_model::limits::INDEX_HITS_MAX;
 use percent_encoding::percent_decode_str;
 
-const PARAMETERS: [&str; 9] = ["eq", "gt", "gte", "lt", "lte", "order", "limit", "after", "scope"];
+use super::{TimeError, time};
+
+const PARAMETERS: [&str; 10] = ["eq", "gt", "gte", "lt", "lte", "order", "limit", "after", "scope", "fields"];
 /// Characters of a refused name or value that its error repeats. A parameter without a name may be a token.
 const SHOWN_CHARS: usize = 20;
 
@@ -30,6 +32,8 @@ pub enum IndexParameterError {
     Order(String),
     #[error("`limit` is a number from 1 to {INDEX_HITS_MAX}, not `{0}`")]
     Limit(String),
+    #[error("the field `{field}` takes a time: {reason}")]
+    Time { field: String, reason: TimeError },
 }
 
 /// Adds the `parameters` of a URL to a new `query`, which names the index and says whether it counts.
@@ -68,8 +72,33 @@ fn apply(query: &mut IndexQuery, name: &'static str, value: String) -> Result<()
         "order" => query.is_descending = value == "desc",
         "limit" => query.limit = Some(value.parse().map_err(|_| IndexParameterError::Limit(shown(&value)))?),
         "after" => query.after = Some(value),
+        "fields" => query.fields = Some(value),
         "scope" => query.scope = Some(value),
         _ => return Err(IndexParameterError::Unknown(name.to_owned())),
+    }
+    Ok(())
+}
+
+/// Converts the values of the fields that hold Unix times into milliseconds. They may have any format of [`time()`].
+///
+/// # Errors
+/// [`IndexParameterError::Time`] for a value that is no time, or whose unit is unclear.
+pub fn resolve_times(query: &mut IndexQuery, definition: &IndexDefinition) -> Result<(), IndexParameterError> {
+    // A typed client sends milliseconds, whatever their number of digits.
+    if query.fields.is_some() {
+        return Ok(());
+    }
+    let bounded = definition.fields.get(query.equal.len());
+    let bounds = [&mut query.from, &mut query.to].into_iter().filter_map(|bound| match bound {
+        Bound::Included(value) | Bound::Excluded(value) => Some((bounded?, value)),
+        Bound::Unbounded => None,
+    });
+    for (field, value) in definition.fields.iter().zip(&mut query.equal).chain(bounds) {
+        if field.kind() == ValueKind::Millis && value.trim_ascii() != "null" {
+            let text: String = serde_json::from_str(value).unwrap_or_else(|_| value.clone());
+            let time = time(&text).map_err(|reason| IndexParameterError::Time { field: field.name.clone(), reason })?;
+            *value = time.0.to_string();
+        }
     }
     Ok(())
 }

@@ -96,7 +96,7 @@ fn value_schema(field: &IndexField) -> Value {
     let mut schema = match field.kind() {
         ValueKind::Any => json!({ "type": ["boolean", "number", "string"] }),
         ValueKind::Bool => json!({ "type": "boolean" }),
-        ValueKind::Number => json!({ "type": "number" }),
+        ValueKind::Number | ValueKind::Millis => json!({ "type": "number" }),
         ValueKind::Text | ValueKind::Time => json!({ "type": "string" }),
         ValueKind::Enum => {
             // A hit has the stored spelling, which may be an alias.
@@ -105,8 +105,7 @@ fn value_schema(field: &IndexField) -> Value {
             json!({ "enum": variants })
         }
     };
-    // A definition does not record `Option`, so only its default reveals it.
-    if field.default == "null" {
+    if !field.is_required {
         schema = json!({ "anyOf": [schema, { "type": "null" }] });
     }
     schema["title"] = field.name.as_str().into();
@@ -125,10 +124,17 @@ mod tests {
         let status = IndexField {
             default: r#""Open""#.into(),
             variants: vec![open],
+            is_required: true,
             ..IndexField::new("status", ValueKind::Enum)
         };
         let fields = vec![status, IndexField::new("due", ValueKind::Number)];
-        let index = IndexDefinition { service: "Order".into(), name: "by_status".into(), fields, is_counted: false };
+        let index = IndexDefinition {
+            service: "Order".into(),
+            name: "by_status".into(),
+            fields,
+            is_counted: false,
+            is_unique: false,
+        };
         let paths = &with_indexes(json!({ "paths": {} }), &[index])["paths"];
 
         let answer = &paths["/restate/index/Order/by_status"]["get"]["responses"]["200"]["content"];

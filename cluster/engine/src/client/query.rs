@@ -1,4 +1,4 @@
-//! Queries of indexes, with the answers and errors of the SDK.
+//! Live queries of indexes, with the answers and errors of the SDK.
 
 use abide_model::index::IndexQuery;
 use abide_sdk::client::{BoxStream, TransportError};
@@ -6,13 +6,7 @@ use bytes::Bytes;
 use futures_util::{TryStreamExt as _, stream};
 
 use crate::engine::{Indexes, LiveQuery, QueryCaller};
-use crate::request::Freshness;
 use crate::request::client_error::refused_query;
-
-pub(super) async fn find(indexes: Indexes, query: IndexQuery, caller: QueryCaller) -> Result<Bytes, TransportError> {
-    let answer = indexes.find(query, caller, Freshness::Linear).await.map_err(refused_query)?;
-    Ok(answer.to_json().into())
-}
 
 pub(super) fn watch(
     indexes: Indexes,

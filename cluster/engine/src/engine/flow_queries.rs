@@ -1,15 +1,20 @@
 //! Answers the queries of the flows that run on this node.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use abide_model::id::PartitionId;
 use abide_model::index::IndexQuery;
 use abide_model::protocol::scope::Scope;
-use abide_sdk::__private::QuerySource;
+use abide_model::table::Invocations;
+use abide_model::view::{RawView, ReadError, View as _};
+use abide_sdk::__private::{FlowIncarnation, QuerySource};
 use abide_sdk::KeyPage;
 use abide_sdk::client::{BoxFuture, TransportError};
 use bytes::Bytes;
 
-use super::{EngineInner, Inspection, QueryCaller};
+use super::{EngineInner, Inspection, PartitionReader, QueryCaller};
+use crate::request::EngineError;
 use crate::request::client_error::refused_query;
-use crate::request::{EngineError, Freshness};
 
 /// Maximum keys of a page.
 const KEYS_MAX: usize = 1_000;
@@ -17,11 +22,7 @@ const KEYS_MAX: usize = 1_000;
 // The futures hold only components, so a flow never keeps the engine alive.
 impl QuerySource for EngineInner {
     fn query(&self, query: IndexQuery) -> BoxFuture<'static, Result<Bytes, TransportError>> {
-        let indexes = self.indexes.clone();
-        Box::pin(async move {
-            let answer = indexes.find(query, QueryCaller::Trusted, Freshness::Linear).await.map_err(refused_query)?;
-            Ok(answer.to_json().into())
-        })
+        Box::pin(self.indexes.clone().find_json(query, QueryCaller::Trusted))
     }
 
     fn keys(
@@ -35,6 +36,45 @@ impl QuerySource for EngineInner {
         let router = self.router.clone();
         Box::pin(async move { router.on_runtime(page).await.map_err(refused_query) })
     }
+
+    fn unfinished(
+        &self,
+        flows: Vec<FlowIncarnation>,
+    ) -> BoxFuture<'static, Result<BTreeSet<FlowIncarnation>, TransportError>> {
+        let mut shares = BTreeMap::<_, BTreeSet<_>>::new();
+        for flow in flows {
+            shares.entry(self.router.partition(flow.id)).or_default().insert(flow);
+        }
+        let found = find_unfinished(self.reader.clone(), shares);
+        let router = self.router.clone();
+        Box::pin(async move { router.on_runtime(found).await.map_err(refused_query) })
+    }
+
+    fn founding(&self) -> Option<String> {
+        let cluster = &self.router.cluster().wanted().cluster;
+        (!cluster.cluster_id.is_empty()).then(|| format!("{}/{}", cluster.cluster_id, cluster.created_at))
+    }
+}
+
+async fn find_unfinished(
+    reader: PartitionReader,
+    shares: BTreeMap<PartitionId, BTreeSet<FlowIncarnation>>,
+) -> Result<BTreeSet<FlowIncarnation>, EngineError> {
+    let mut found = BTreeSet::new();
+    for (partition, flows) in shares {
+        found.extend(reader.inspect(partition, move |view| unfinished_in(view, flows)).await?);
+    }
+    Ok(found)
+}
+
+fn unfinished_in(view: &dyn RawView, flows: BTreeSet<FlowIncarnation>) -> Result<Vec<FlowIncarnation>, ReadError> {
+    let mut found = Vec::new();
+    for flow in flows {
+        if view.get::<Invocations>(&flow.id)?.is_some_and(|row| row.incarnation == flow.incarnation) {
+            found.push(flow);
+        }
+    }
+    Ok(found)
 }
 
 async fn keys_in_scope(

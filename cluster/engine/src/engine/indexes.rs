@@ -8,11 +8,15 @@
 //! | `read` | runs a scan in partitions, on local replicas or through their leaders |
 //! | `live` | reads a partition again when its rows change |
 //! | `catalog` | adds, lists and drops indexes |
+//! | `declare` | keeps the indexes of this node's code in all partitions |
+//! | `names` | suggests an index for a mistaken name |
 //! | `public` | lists the indexes that the ingress serves |
 
 mod access;
 mod catalog;
+mod declare;
 mod live;
+mod names;
 mod public;
 mod read;
 
@@ -20,6 +24,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
 use abide_api::Identity;
+use abide_api::input::resolve_times;
 use abide_host::Refusal;
 use abide_model::error::{self, ErrorCode};
 use abide_model::id::PartitionId;
@@ -27,6 +32,8 @@ use abide_model::index::{IndexAnswer, IndexDefinition, IndexOrigin, IndexQuery, 
 use abide_model::protocol::Failure;
 use abide_sdk::__private::IndexDeclaration;
 use abide_sdk::Registry;
+use abide_sdk::client::TransportError;
+use bytes::Bytes;
 use metrics::{Counter, counter};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -38,6 +45,7 @@ use self::read::PartitionRead;
 use super::read::PartitionReader;
 use super::route::RequestRouter;
 use super::watch::Watches;
+use crate::request::client_error::refused_query;
 use crate::request::{EngineError, Freshness};
 
 /// Queries in flight on one node. Live queries have the limit of watchers instead.
@@ -77,7 +85,9 @@ struct IndexesInner {
 
 impl Indexes {
     pub(super) fn new(router: RequestRouter, reader: PartitionReader, watches: Watches, registry: Registry) -> Self {
-        counter!("abide_index_rejections_total", "reason" => "invalid").increment(0);
+        for reason in ["invalid", "not_ready"] {
+            counter!("abide_index_rejections_total", "reason" => reason).increment(0);
+        }
         Self(Arc::new(IndexesInner {
             router,
             reader,
@@ -102,7 +112,8 @@ impl Indexes {
     ///
     /// # Errors
     /// [`EngineError::Invalid`] for a query that does not fit the index. [`Refusal::Invalid`] has the status 403, 404,
-    /// or 503 while the index is not ready. The query fails if any partition does.
+    /// 409 if the client expects other fields, or 503 while the index is not ready. The query fails if any partition
+    /// does.
     pub async fn find(
         &self,
         query: IndexQuery,
@@ -115,12 +126,18 @@ impl Indexes {
         };
         let indexes = self.clone();
         let answer = async move {
-            let scan = Arc::new(indexes.prepare(&query, &caller).await?);
+            let scan = Arc::new(indexes.prepare(query, &caller).await?);
             let reads: Vec<_> =
                 indexes.partitions().map(|partition| PartitionRead { partition, freshness, signal: None }).collect();
             Ok(scan.merge(indexes.read_ready(&scan, &reads).await?.iter()))
         };
         self.0.router.on_runtime(answer).await
+    }
+
+    /// Like [`Indexes::find`], with the answer and the errors of the SDK.
+    pub(crate) async fn find_json(self, query: IndexQuery, caller: QueryCaller) -> Result<Bytes, TransportError> {
+        let answer = self.find(query, caller, Freshness::Linear).await.map_err(refused_query)?;
+        Ok(answer.to_json().into())
     }
 
     /// Subscribes to the answers of a query.
@@ -134,55 +151,49 @@ impl Indexes {
 
     async fn prepare_on_runtime(&self, query: IndexQuery, caller: QueryCaller) -> Result<IndexScan, EngineError> {
         let indexes = self.clone();
-        self.0.router.on_runtime(async move { indexes.prepare(&query, &caller).await }).await
-    }
-
-    /// Returns the indexes of a service that this node can query: those of its code, or else those of operators.
-    pub async fn definitions(&self, service: &str) -> Result<Vec<IndexDefinition>, EngineError> {
-        let service = self.0.registry.stored_name(service);
-        let all: Vec<_> = if self.is_native(service) {
-            self.0.declared.iter().map(|declared| declared.definition.clone()).collect()
-        } else {
-            let stored = self.usable_rows().await?.into_iter();
-            stored.filter(|row| row.origin() != IndexOrigin::Code).map(|row| row.definition).collect()
-        };
-        Ok(all.into_iter().filter(|definition| definition.service == service).collect())
+        self.0.router.on_runtime(async move { indexes.prepare(query, &caller).await }).await
     }
 
     /// Finds the index, and checks the query and its caller.
-    async fn prepare(&self, query: &IndexQuery, caller: &QueryCaller) -> Result<IndexScan, EngineError> {
+    async fn prepare(&self, mut query: IndexQuery, caller: &QueryCaller) -> Result<IndexScan, EngineError> {
         let service = self.0.registry.stored_name(&query.service);
         let is_named = |definition: &IndexDefinition| definition.service == service && definition.name == query.index;
         let undeclared;
         let index = match self.0.declared.iter().find(|declared| is_named(&declared.definition)) {
             Some(declared) => declared,
             None => {
-                undeclared = self.find_undeclared(service, query, caller).await?;
+                undeclared = self.find_undeclared(service, &query, caller).await?;
                 &undeclared
             }
         };
         // The errors of a plan describe the index, so they follow the checks that need no plan.
         if let QueryCaller::Outside(identity) = caller {
-            access::check_index(&self.0.registry, index, query, identity.as_ref())?;
+            access::check_index(&self.0.registry, index, &query, identity.as_ref())?;
         }
-        let scan = IndexScan::plan(&index.definition, query, self.0.router.partitions()).map_err(invalid)?;
+        resolve_times(&mut query, &index.definition).map_err(|error| {
+            count_rejection("invalid");
+            EngineError::invalid(error.to_string())
+        })?;
+        let scan = IndexScan::plan(&index.definition, &query, self.0.router.partitions()).map_err(invalid)?;
         if let QueryCaller::Outside(identity) = caller {
             access::authorize(index, &scan, identity.as_ref())?;
         }
         Ok(scan)
     }
 
-    /// Finds the newest ready version of an index that this node's code lacks.
+    /// Finds an index that this node's code lacks. It prefers the ready version that was declared last.
     async fn find_undeclared(
         &self,
         service: &str,
         query: &IndexQuery,
         caller: &QueryCaller,
     ) -> Result<IndexDeclaration, EngineError> {
-        let rows = self.usable_rows().await?.into_iter();
-        let versions = rows.filter(|row| row.definition.service == service && row.definition.name == query.index);
-        let row = versions.max_by_key(|row| (row.phase(), row.created_at)).ok_or_else(|| match caller {
-            QueryCaller::Trusted => unknown(&query.service, &query.index),
+        let rows = self.usable_rows().await?;
+        let versions =
+            rows.iter().filter(|row| row.definition.service == service && row.definition.name == query.index);
+        let best = versions.max_by_key(|row| (query.accepts(&row.definition), row.phase(), row.declared_at));
+        let row = best.cloned().ok_or_else(|| match caller {
+            QueryCaller::Trusted => self.unknown(service, &query.index, rows.iter().map(|row| &row.definition)),
             QueryCaller::Outside(_) => access::not_public(query),
         })?;
         // Only the declaring code knows the rules of access, so the client must try another node.
@@ -192,9 +203,19 @@ impl Indexes {
         {
             return Err(Refusal::code_elsewhere(&format!("{}/{}", query.service, query.index)).into());
         }
-        // A native type that has replaced a deployment may protect its state with `authorize`.
-        let is_public = row.origin() == IndexOrigin::OperatorPublic && !self.is_native(service);
+        let is_public = row.origin() == IndexOrigin::OperatorPublic && self.is_public_deployment(service);
         Ok(IndexDeclaration { definition: row.definition, is_public, require: None, authorize: None })
+    }
+
+    fn is_declared(&self, definition: &IndexDefinition) -> bool {
+        self.0.declared.iter().any(|declared| declared.definition == *definition)
+    }
+
+    /// Returns whether the ingress may serve the indexes that operators created on `service`. A native type that has
+    /// replaced a deployment may protect its state with `authorize`, and a private service hides all of it.
+    pub(super) fn is_public_deployment(&self, service: &str) -> bool {
+        let deployed = self.0.registry.get(service).filter(|code| code.remote().is_some());
+        deployed.is_some_and(|code| code.descriptor().handlers.iter().any(|handler| handler.public))
     }
 
     fn is_native(&self, service: &str) -> bool {
@@ -206,12 +227,8 @@ impl Indexes {
     }
 }
 
-fn refused(status: u32, code: ErrorCode, text: impl Into<String>) -> EngineError {
+pub(super) fn refused(status: u32, code: ErrorCode, text: impl Into<String>) -> EngineError {
     Refusal::Invalid(Failure::coded(status, code, text.into())).into()
-}
-
-fn unknown(service: &str, index: &str) -> EngineError {
-    refused(404, error::NOT_FOUND, format!("`{service}` has no index `{index}`"))
 }
 
 fn invalid(error: InvalidQuery) -> EngineError {
@@ -220,7 +237,10 @@ fn invalid(error: InvalidQuery) -> EngineError {
         InvalidQuery::PageSize(_) => "hits",
         _ => "invalid",
     });
-    EngineError::invalid(error.to_string())
+    match error {
+        InvalidQuery::OtherFields { .. } => refused(409, error::CONFLICT, error.to_string()),
+        _ => EngineError::invalid(error.to_string()),
+    }
 }
 
 fn count_rejection(reason: &'static str) {

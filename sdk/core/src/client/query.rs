@@ -18,6 +18,7 @@ impl Client {
     /// Requests one page of the objects that match `query`. It reflects every write that was acknowledged before.
     ///
     /// The request fails with [`CallError::Overloaded`] while the index is being built or a partition is unavailable.
+    /// It fails with [`CallError::Rejected`] and code 409 if the index has other fields in the build of the node.
     /// Clients over HTTP and those of [`Client::acting_as`] reach only `public` indexes.
     pub fn find<V, Open>(&self, query: TypedQuery<V, Open>) -> QueryCall<HitPage<V>> {
         QueryCall { transport: Arc::clone(&self.transport), draft: query.draft, answer: PhantomData }

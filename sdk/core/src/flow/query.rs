@@ -99,12 +99,14 @@ async fn run_query<T: DeserializeOwned>(slot: Option<Rc<QuerySlot>>, draft: Quer
         .map_err(|error| StepError::retryable(format!("a stored value does not fit this build's type: {error}")))
 }
 
-fn source(slot: Option<Rc<QuerySlot>>) -> Result<Arc<dyn QuerySource>, StepError> {
+pub(super) fn source(slot: Option<Rc<QuerySlot>>) -> Result<Arc<dyn QuerySource>, StepError> {
     slot.and_then(|slot| slot.source()).ok_or_else(|| StepError::retryable("the node is starting or stopping"))
 }
 
 fn step_error(error: TransportError) -> StepError {
     match error {
+        // The index has other fields in this node's build, so a deploy can resolve the failure.
+        TransportError::Rejected { code: 409, message } => StepError::retryable(message),
         TransportError::Rejected { code, message } if code < 500 => StepError::terminal(code, message),
         TransportError::NotFound { message } => StepError::terminal(404, message),
         TransportError::Overloaded { message, .. } => StepError::retryable(message),

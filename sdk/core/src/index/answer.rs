@@ -1,9 +1,13 @@
 //! The results of queries. Flows journal their JSON, so its names must not change.
 
+use std::fmt;
+use std::marker::PhantomData;
+
 use abide_model::index::IndexQuery;
 use abide_model::protocol::scope::Scope;
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::de::{Error as _, IgnoredAny, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
 use crate::client::TransportError;
@@ -20,7 +24,7 @@ pub struct HitPage<V> {
 }
 
 /// An object that matches a query.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Hit<V> {
     /// The object's key. In a scope it is qualified like [`crate::Flow::key`], so a call with it reaches this object.
@@ -28,8 +32,62 @@ pub struct Hit<V> {
     /// The tuple of the indexed values.
     pub values: V,
     /// Whether a value is incomplete, such as a string of more than 256 bytes.
-    #[serde(rename = "partial", default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(rename = "partial", skip_serializing_if = "std::ops::Not::not")]
     pub is_partial: bool,
+}
+
+// A derived implementation would not name the object whose values do not decode.
+impl<'de, V: Deserialize<'de>> Deserialize<'de> for Hit<V> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_struct("Hit", &["key", "values", "partial"], HitVisitor(PhantomData))
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(field_identifier, rename_all = "lowercase")]
+enum HitMember {
+    Key,
+    Values,
+    Partial,
+    #[serde(other)]
+    Other,
+}
+
+struct HitVisitor<V>(PhantomData<V>);
+
+impl<'de, V: Deserialize<'de>> Visitor<'de> for HitVisitor<V> {
+    type Value = Hit<V>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a hit with a key and values")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Hit<V>, A::Error> {
+        let mut key: Option<String> = None;
+        let mut values = None;
+        let mut is_partial = false;
+        while let Some(member) = map.next_key()? {
+            match member {
+                HitMember::Key => key = Some(map.next_value()?),
+                HitMember::Values => {
+                    let with_key = |error: A::Error| match &key {
+                        Some(key) => A::Error::custom(format_args!("object {key:?}: {error}")),
+                        None => error,
+                    };
+                    values = Some(map.next_value().map_err(with_key)?);
+                }
+                HitMember::Partial => is_partial = map.next_value()?,
+                HitMember::Other => {
+                    map.next_value::<IgnoredAny>()?;
+                }
+            }
+        }
+        Ok(Hit {
+            key: key.ok_or_else(|| A::Error::missing_field("key"))?,
+            values: values.ok_or_else(|| A::Error::missing_field("values"))?,
+            is_partial,
+        })
+    }
 }
 
 /// The number of objects that match a query.

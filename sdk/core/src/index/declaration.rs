@@ -62,23 +62,33 @@ impl<T: Entity> EmptyStates<T> {
     /// Describes the field with the stored name `field`.
     pub fn field<V: IndexValue>(&self, field: &'static str, value: fn(&T) -> &V) -> Result<IndexField, UnfitIndex> {
         let unfit = |reason| UnfitIndex::Value { field, reason };
-        let ValueOrder { kind, variants } = V::__order().map_err(unfit)?;
+        let ValueOrder { kind, variants, is_required } = V::__order().map_err(unfit)?;
         let default = to_json(value(&self.first)).map_err(unfit)?;
         // The default is a part of the definition, so each start would otherwise build the index again.
         if to_json(value(&self.second)).map_err(unfit)? != default {
             return Err(UnfitIndex::ChangingDefault(field));
         }
-        Ok(IndexField { default, variants, ..IndexField::new(field, kind) })
+        Ok(IndexField { default, variants, is_required, ..IndexField::new(field, kind) })
     }
+}
+
+/// The options of an index that partitions store.
+#[derive(Clone, Copy)]
+pub struct StoredIndexOptions {
+    /// As [`IndexDefinition::is_counted`].
+    pub is_counted: bool,
+    /// As [`IndexDefinition::is_unique`].
+    pub is_unique: bool,
 }
 
 /// Returns the checked definition of an index of `T`.
 pub fn define_index<T: Entity>(
     index: &'static str,
     fields: Vec<IndexField>,
-    is_counted: bool,
+    StoredIndexOptions { is_counted, is_unique }: StoredIndexOptions,
 ) -> Result<IndexDefinition, UnfitIndex> {
-    let definition = IndexDefinition { service: T::NAME.to_owned(), name: index.to_owned(), fields, is_counted };
+    let definition =
+        IndexDefinition { service: T::NAME.to_owned(), name: index.to_owned(), fields, is_counted, is_unique };
     definition.check().map_err(|reason| UnfitIndex::Definition { index, reason })?;
     Ok(definition)
 }

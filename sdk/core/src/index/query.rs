@@ -52,8 +52,10 @@ impl QueryDraft {
 
 impl<V, Open> TypedQuery<V, Open> {
     #[doc(hidden)]
-    pub fn __new(service: &str, index: &str) -> Self {
-        Self { draft: QueryDraft { query: IndexQuery::new(service, index), unfit: None }, types: PhantomData }
+    pub fn __new(service: &str, index: &str, fields: &str) -> Self {
+        let mut query = IndexQuery::new(service, index);
+        query.fields = Some(fields.to_owned());
+        Self { draft: QueryDraft { query, unfit: None }, types: PhantomData }
     }
 
     /// Selects the objects whose next field equals `value`.

@@ -34,6 +34,7 @@ pub trait IndexValue: Serialize + DeserializeOwned + 'static {
 pub struct ValueOrder {
     pub(super) kind: ValueKind,
     pub(super) variants: Vec<IndexVariant>,
+    pub(super) is_required: bool,
 }
 
 /// The reason why an index cannot represent a type or a value.
@@ -52,7 +53,7 @@ pub enum UnfitValue {
 
 impl ValueOrder {
     fn of_kind(kind: ValueKind) -> Self {
-        Self { kind, variants: Vec::new() }
+        Self { kind, variants: Vec::new(), is_required: true }
     }
 
     /// Sorts all variants of an enum. Each comes with its aliases.
@@ -71,7 +72,7 @@ impl ValueOrder {
             }
             variants.push(IndexVariant { spellings });
         }
-        Ok(Self { kind: ValueKind::Enum, variants })
+        Ok(Self { variants, ..Self::of_kind(ValueKind::Enum) })
     }
 
     /// Returns the order of a newtype's content. A derive cannot see a written `Serialize` or `PartialOrd`, so this
@@ -98,7 +99,7 @@ impl ValueOrder {
         let fixed = match self.kind {
             ValueKind::Any | ValueKind::Enum => "null",
             ValueKind::Bool => "null false true",
-            ValueKind::Number => "null -100 -2 -1 0 1 1.25 2 10 100 255 65535 4294967295",
+            ValueKind::Number | ValueKind::Millis => "null -100 -2 -1 0 1 1.25 2 10 100 255 65535 4294967295",
             ValueKind::Text => r#"null "" "09:00:00" "1.10.0" "1.9.0" "10" "11:00:00" "9" "B" "a" "aa" "b" "ä""#,
             ValueKind::Time => {
                 r#"null "2001-12-01" "2002-01-01" "2003-12-01T10:00:00" "2004-01-01T09:00:00"
@@ -130,7 +131,8 @@ macro_rules! index_values {
 }
 
 index_values!(Bool: bool);
-index_values!(Number: u8, u16, u32, u64, u128, usize, i8, i16, i32, i64, i128, isize, f32, f64, Millis);
+index_values!(Number: u8, u16, u32, u64, u128, usize, i8, i16, i32, i64, i128, isize, f32, f64);
+index_values!(Millis: Millis);
 index_values!(Text: char, String);
 #[cfg(feature = "jiff")]
 index_values!(Time: jiff::Timestamp, jiff::ZonedDateTime, jiff::civil::Date, jiff::civil::DateTime);
@@ -156,6 +158,6 @@ where
 #[diagnostic::do_not_recommend]
 impl<T: IndexValue> IndexValue for Option<T> {
     fn __order() -> Result<ValueOrder, UnfitValue> {
-        T::__order()
+        Ok(ValueOrder { is_required: false, ..T::__order()? })
     }
 }

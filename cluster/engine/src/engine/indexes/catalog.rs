@@ -4,8 +4,6 @@
 //! interrupted order leaves no incomplete index that queries could find.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
-use std::time::Duration;
 
 use abide_host::Refusal;
 use abide_model::command::Body;
@@ -13,21 +11,13 @@ use abide_model::effect::Answer;
 use abide_model::error;
 use abide_model::id::{Millis, NodeId, PartitionId};
 use abide_model::index::{IndexDefinition, IndexDefinitionRow, IndexId, IndexOrder, IndexOrigin, IndexPhase};
-use abide_model::table::{IndexDefinitions, Table as _};
-use abide_model::view::{RawView, ReadError, View as _};
+use abide_model::table::IndexDefinitions;
 use futures_util::future::try_join_all;
-use tokio::time::sleep;
 
 use super::read::PEER_TIMEOUT;
-use super::{CATALOG_PARTITION, Indexes, count_rejection, refused, unknown};
-use crate::cluster::Route;
+use super::{CATALOG_PARTITION, Indexes, count_rejection, refused};
 use crate::cluster::wire::{DeclaredIndexes, PeerRequest, PeerResponse};
 use crate::request::EngineError;
-use crate::shutdown::Stop;
-
-/// The first and the longest pause between two tries to add the declared indexes.
-const RETRY_MIN: Duration = Duration::from_millis(100);
-const RETRY_MAX: Duration = Duration::from_secs(30);
 
 /// One version of an index in the whole cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,6 +26,8 @@ pub struct StoredIndex {
     pub origin: IndexOrigin,
     /// `None` if no partition has it yet.
     pub created_at: Option<Millis>,
+    /// The latest time at which a node that declares it started, or an operator created it.
+    pub declared_at: Millis,
     /// The numbers of partitions in each phase. The remaining ones lack the index.
     pub ready: u32,
     pub building: u32,
@@ -46,62 +38,24 @@ pub struct StoredIndex {
 
 impl StoredIndex {
     fn new(definition: IndexDefinition, origin: IndexOrigin) -> Self {
-        Self { definition, origin, created_at: None, ready: 0, building: 0, dropping: 0, backfilled: 0 }
+        Self {
+            definition,
+            origin,
+            created_at: None,
+            declared_at: Millis(0),
+            ready: 0,
+            building: 0,
+            dropping: 0,
+            backfilled: 0,
+        }
     }
 
-    fn maintained_partitions(&self) -> u32 {
+    pub(super) fn maintained_partitions(&self) -> u32 {
         self.ready + self.building
     }
 }
 
 impl Indexes {
-    /// Adds the declared indexes to all partitions, and retries until they have them.
-    pub async fn declare(self, stop: Stop) {
-        let mut missing: Vec<_> = self.0.declared.iter().map(|declared| &declared.definition).collect();
-        let add_all = async {
-            let mut pause = RETRY_MIN;
-            while !missing.is_empty() {
-                sleep(pause).await;
-                pause = (pause * 2).min(RETRY_MAX);
-                for definition in std::mem::take(&mut missing) {
-                    let Err(error) = self.add_declared(definition).await else { continue };
-                    // The first tries often precede the elections.
-                    if pause == RETRY_MAX {
-                        tracing::warn!(service = definition.service, index = definition.name, %error, "cannot add an index yet");
-                    }
-                    missing.push(definition);
-                }
-            }
-        };
-        tokio::select! {
-            biased;
-            () = stop.requested() => {}
-            () = add_all => {}
-        }
-    }
-
-    /// Returns whether some partition lacked the index.
-    pub(super) async fn add_declared(&self, definition: &IndexDefinition) -> Result<bool, EngineError> {
-        self.check_level()?;
-        let mut versions = self.list().await?;
-        versions.retain(|stored| stored.definition.is_version_of(definition) && stored.maintained_partitions() > 0);
-        let is_complete = |stored: &StoredIndex| stored.maintained_partitions() == self.0.router.partitions();
-        if versions.iter().any(|stored| stored.definition == *definition && is_complete(stored)) {
-            return Ok(false);
-        }
-        // Every version slows the writes. The newest ready one stays for a rollback, and as a substitute.
-        versions.retain(|stored| stored.definition != *definition);
-        versions.sort_by_key(|stored| (stored.ready, stored.created_at));
-        versions.pop();
-        if !versions.is_empty()
-            && let Err(error) = self.drop_undeclared(versions).await
-        {
-            tracing::warn!(index = definition.name, %error, "cannot drop earlier versions: run `abide indexes drop`");
-        }
-        self.order_all(IndexOrder::adding(definition.clone(), IndexOrigin::Code)).await?;
-        Ok(true)
-    }
-
     /// Adds an operator's index to a service of a deployment. Repeating it completes the index, or changes its origin.
     ///
     /// # Errors
@@ -131,10 +85,11 @@ impl Indexes {
     /// [`Refusal::Invalid`] has the status 404 for an unknown index, and 409 if running nodes declare all versions.
     pub async fn remove(&self, service: &str, name: &str) -> Result<(), EngineError> {
         let stored_name = self.0.registry.stored_name(service);
-        let mut versions = self.list().await?;
+        let all = self.list().await?;
+        let mut versions = all.clone();
         versions.retain(|stored| stored.definition.service == stored_name && stored.definition.name == name);
         if versions.is_empty() {
-            return Err(unknown(service, name));
+            return Err(self.unknown(stored_name, name, all.iter().map(|stored| &stored.definition)));
         }
         self.check_level()?;
         if self.drop_undeclared(versions).await? == 0 {
@@ -146,7 +101,7 @@ impl Indexes {
     }
 
     /// Returns the number of dropped versions.
-    async fn drop_undeclared(&self, mut versions: Vec<StoredIndex>) -> Result<usize, EngineError> {
+    pub(super) async fn drop_undeclared(&self, mut versions: Vec<StoredIndex>) -> Result<usize, EngineError> {
         let declared = self.declared_anywhere().await?;
         versions.retain(|stored| !declared.contains(&stored.definition.id()));
         for stored in &versions {
@@ -166,6 +121,7 @@ impl Indexes {
             let entry = indexes.entry(row.definition.id());
             let stored = entry.or_insert_with(|| StoredIndex::new(row.definition.clone(), row.origin()));
             stored.created_at.get_or_insert(Millis(row.created_at));
+            stored.declared_at = stored.declared_at.max(Millis(row.declared_at));
             stored.backfilled += row.backfilled;
             match row.phase() {
                 IndexPhase::Building => stored.building += 1,
@@ -208,16 +164,7 @@ impl Indexes {
     }
 
     async fn rows_of(&self, partition: PartitionId) -> Result<Vec<IndexDefinitionRow>, Refusal> {
-        let read = self.0.router.route_read(partition, |route| {
-            let reader = self.0.reader.clone();
-            Box::pin(async move {
-                match route {
-                    Route::There(_) => reader.remote_table::<IndexDefinitions>(partition).await,
-                    _ => reader.read_local(partition, definition_rows).await,
-                }
-            })
-        });
-        read.await
+        self.0.reader.leader_table::<IndexDefinitions>(partition).await
     }
 
     pub(super) fn check_level(&self) -> Result<(), EngineError> {
@@ -228,7 +175,7 @@ impl Indexes {
     }
 
     /// Applies an order to one partition after the other, so the first one decides between two indexes of one name.
-    async fn order_all(&self, order: IndexOrder) -> Result<(), EngineError> {
+    pub(super) async fn order_all(&self, order: IndexOrder) -> Result<(), EngineError> {
         let mut partitions: Vec<_> = self.partitions().collect();
         if !order.drops {
             partitions.reverse();
@@ -251,14 +198,4 @@ impl Indexes {
         }
         Ok(())
     }
-}
-
-fn definition_rows(view: &dyn RawView) -> Result<Vec<IndexDefinitionRow>, ReadError> {
-    let (from, to) = IndexDefinitions::whole();
-    let mut rows = Vec::new();
-    view.scan_bytes::<IndexDefinitions>(&from, &to, &mut |_, row| {
-        rows.push(row);
-        ControlFlow::Continue(())
-    })?;
-    Ok(rows)
 }

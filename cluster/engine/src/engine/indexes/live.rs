@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use abide_host::Refusal;
 use abide_model::error;
-use abide_model::index::{IndexQuery, IndexScan, ScanResult, ScanSource};
+use abide_model::index::{IndexQuery, IndexScan, ScanResult};
 use abide_model::limits::WATCHED_BYTES_MAX;
 use bytes::Bytes;
 use futures_util::future::{FutureExt as _, select_all};
@@ -135,8 +135,7 @@ async fn pace(previous: Option<&QueryRound>) -> Instant {
 
 impl QueryRound {
     fn is_outdated(&self, topics: &PartitionTopics) -> bool {
-        // The rows of another version have other topics, so they are polled.
-        self.results[topics.rows.partition.0 as usize].source() == ScanSource::Substitute
+        self.results[topics.rows.partition.0 as usize].needs_polling
             || topics.both().any(|topic| topic.signal.has_changed_after(self.read_at))
     }
 }
@@ -197,8 +196,7 @@ impl LiveQuery {
                 return Err(Refusal::ShuttingDown.into());
             }
             let round = self.shared.round_after(time, self.last.is_none()).await?;
-            // An operator may have made the index private.
-            if self.shared.topics[CATALOG_PARTITION.0 as usize].definition.signal.has_changed_after(time) {
+            if self.may_have_lost_access(time) {
                 self.shared.indexes.prepare_on_runtime(self.query.clone(), self.caller.clone()).await?;
             }
             let json = round.json.clone();
@@ -206,6 +204,18 @@ impl LiveQuery {
                 return Ok(json);
             }
         }
+    }
+
+    /// Returns whether an operator may have made the index or its service private after `time`.
+    fn may_have_lost_access(&self, time: u64) -> bool {
+        let SharedQuery { indexes, scan, topics, .. } = &*self.shared;
+        if matches!(self.caller, QueryCaller::Trusted) || indexes.is_declared(&scan.definition) {
+            return false;
+        }
+        // No signal reports a change between the first check and the subscription.
+        self.last.is_none()
+            || topics[CATALOG_PARTITION.0 as usize].definition.signal.has_changed_after(time)
+            || !indexes.is_public_deployment(&scan.definition.service)
     }
 }
 

@@ -6,14 +6,14 @@ use std::time::Duration;
 use abide_host::Refusal;
 use abide_model::error;
 use abide_model::id::PartitionId;
-use abide_model::index::{IndexScan, ScanResult, ScanSource};
+use abide_model::index::{IndexScan, RenamedVariant, ScanResult, ScanSource};
 use abide_model::protocol::Failure;
 use abide_storage::IndexSnapshot;
 use futures_util::future::try_join_all;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Indexes, count_rejection, refused, unknown};
+use super::{Indexes, count_rejection, refused};
 use crate::cluster::wire::{PartitionScan, PeerRequest, PeerResponse};
 use crate::cluster::{ObjectSignal, Route};
 use crate::driver::Query;
@@ -56,6 +56,10 @@ impl Indexes {
                 Ok(()) => {
                     let opens: Vec<_> = reads.iter().map(|read| self.open(scan, read)).collect();
                     let results = self.run_scans(scan, try_join_all(opens).await?).await?;
+                    if let Some(rename) = results.iter().find_map(|result| result.hidden_by.as_ref()) {
+                        count_rejection("not_ready");
+                        return Err(renamed(scan, rename));
+                    }
                     if results.iter().all(|result| result.source() != ScanSource::Unready) {
                         return Ok(results);
                     }
@@ -81,13 +85,17 @@ impl Indexes {
     /// Adds an index that this node declares, and returns whether it did. Fails if an operator has dropped the index.
     async fn restore_missing(&self, scan: &IndexScan) -> Result<bool, EngineError> {
         let definition = &scan.definition;
-        if self.0.declared.iter().any(|declared| declared.definition == *definition) {
+        if self.is_declared(definition) {
             let Ok(_adding) = self.0.adding.try_acquire() else { return Ok(false) };
             // The query reports the missing partitions, and `declare` logs the cause.
-            return Ok(Box::pin(self.add_declared(definition)).await.unwrap_or(false));
+            return Ok(Box::pin(self.add_missing(definition)).await.unwrap_or(false));
         }
         let exists = self.usable_rows().await?.iter().any(|row| row.definition == *definition);
-        if exists { Ok(false) } else { Err(unknown(&definition.service, &definition.name)) }
+        if exists {
+            return Ok(false);
+        }
+        let text = format!("the index `{}` of `{}` was dropped", definition.name, definition.service);
+        Err(refused(404, error::NOT_FOUND, text))
     }
 
     async fn open(&self, scan: &Arc<IndexScan>, read: &PartitionRead) -> Result<OpenedPartition, Refusal> {
@@ -179,6 +187,15 @@ impl Indexes {
             Refusal::Invalid(Failure::coded(503, error::INDEX_NOT_READY, "a node cannot read the index: see its log"))
         })
     }
+}
+
+fn renamed(scan: &IndexScan, RenamedVariant { field, known, stored }: &RenamedVariant) -> EngineError {
+    let text = format!(
+        "another build stores {known} of the field `{field}` as {stored}, so the index `{}` of `{}` would miss objects: \
+         finish the deploy, or give the variant this alias",
+        scan.definition.name, scan.definition.service
+    );
+    refused(503, error::INDEX_NOT_READY, text)
 }
 
 fn not_ready(scan: &IndexScan, results: &[ScanResult]) -> EngineError {

@@ -97,18 +97,29 @@ impl Inspection {
         let mut items = Vec::new();
         let begun = Instant::now();
         loop {
-            let service = service.to_owned();
-            let prefix = prefix.to_owned();
-            let left = limit - items.len();
-            let read = self.reader.inspect(PartitionId(partition), move |view| {
-                inspect::keys(view, &service, &prefix, after.as_deref(), left)
-            });
-            let (found, next) = read.await?;
-            items.extend(found);
-            if next.is_none() || items.len() >= limit || begun.elapsed() >= SKIP_TIME {
-                return Ok(Page { items, next });
+            let found = self.read_keys(PartitionId(partition), service, prefix, after, limit - items.len()).await?;
+            items.extend(found.items);
+            if found.next.is_none() || items.len() >= limit || begun.elapsed() >= SKIP_TIME {
+                return Ok(Page { items, next: found.next });
             }
-            after = next;
+            after = found.next;
         }
+    }
+
+    /// Makes one bounded read of a partition. It can return fewer than `limit` keys although more follow.
+    pub(super) async fn read_keys(
+        &self,
+        partition: PartitionId,
+        service: &str,
+        prefix: &str,
+        after: Option<String>,
+        limit: usize,
+    ) -> Result<Page<String, String>, EngineError> {
+        let service = service.to_owned();
+        let prefix = prefix.to_owned();
+        let read =
+            self.reader.inspect(partition, move |view| inspect::keys(view, &service, &prefix, after.as_deref(), limit));
+        let (items, next) = read.await?;
+        Ok(Page { items, next })
     }
 }
