@@ -7,6 +7,7 @@ use super::*;
 use crate::collection::{EntryView, EntryVisitor};
 use crate::limits::INDEX_COUNTED_ROWS_MAX;
 use crate::raw::ReadError;
+use crate::table::{IndexDefinitions, Table as _};
 
 fn part(field: &IndexField, json: &str) -> Vec<u8> {
     let mut part = Vec::new();
@@ -153,7 +154,7 @@ struct UniformIndex(u32);
 impl EntryView for UniformIndex {
     fn get(&self, _key: &[u8]) -> Result<Option<Bytes>, ReadError> {
         let row = IndexDefinitionRow { phase: IndexPhase::Ready.into(), ..IndexDefinitionRow::default() };
-        Ok(Some(row.encode_to_vec().into()))
+        Ok(Some(IndexDefinitions::encode_value(&row)))
     }
 
     fn scan(&self, from: &[u8], _to: &[u8], _backward: bool, visit: &mut EntryVisitor<'_>) -> Result<(), ReadError> {

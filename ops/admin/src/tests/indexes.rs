@@ -111,3 +111,15 @@ async fn object_list_with_an_index_filters_sorts_and_escapes() {
         assert!(page.contains(text) && !page.contains("<b>&quot;"), "{parameters}: {page}");
     }
 }
+
+#[tokio::test]
+async fn mistaken_service_or_index_gets_a_suggestion() {
+    let api = TestApi::new(Headless::with(registry()));
+    for method in [Method::GET, Method::DELETE] {
+        for name in ["Locker/owner", "locker/by_onwer", "Cabinet/by_owner", "Cabinet/by_size"] {
+            let (status, error) = api.send(method.clone(), &format!("/indexes/{name}"), "").await;
+            let suggests = error.to_string().contains("did you mean `by_owner` of `Locker`?");
+            assert!(status == 404 && suggests == (name != "Cabinet/by_size"), "{name}: {error}");
+        }
+    }
+}

@@ -1,6 +1,7 @@
 //! Queries of indexes, from clients and from flows.
 
 mod access;
+mod combined;
 mod deploys;
 mod flows;
 #[cfg(feature = "http")]
@@ -9,6 +10,7 @@ mod lifetimes;
 mod nodes;
 mod property;
 mod values;
+mod versions;
 
 use abide::prelude::*;
 use abide::{HitPage, IndexValue, KeyPage, TypedQuery};

@@ -38,6 +38,10 @@ impl Trio {
         })
     }
 
+    pub(crate) fn cluster(&self) -> &SimulatedCluster {
+        &self.0
+    }
+
     /// Returns a client of the node's current process. It does not retry, and it ends with that process.
     pub(crate) async fn client(&self, node: usize) -> Client {
         self.0.ask(node, ready).await.unwrap()

@@ -1,6 +1,7 @@
 //! An operator's index on the state of a deployment.
 
 use e2e::Cli;
+use e2e::events::Events;
 
 use super::*;
 
@@ -58,4 +59,59 @@ async fn operator_index_on_a_deployment_finds_old_and_new_state_until_it_is_drop
     cli.ok("indexes drop Cart by_owner --yes");
     assert_eq!(outside().expect().await.status, 404);
     assert_eq!(cli.ok("indexes list Cart")["indexes"], json!([]));
+}
+
+#[tokio::test]
+async fn live_query_of_an_index_that_becomes_private_or_is_dropped_ends() {
+    let (process, mut played) = play(6, object(json!({}))).await;
+    let cli = Cli::new(env!("CARGO_BIN_EXE_e2e-abide"), &process);
+    let outside = || process.ingress.get("/restate/index/Cart/by_owner/count");
+    for (count, change) in ["create Cart by_owner owner", "drop Cart by_owner --yes"].into_iter().enumerate() {
+        cli.ok("indexes create Cart by_owner owner --public");
+        let mut live = Events::open(outside()).await;
+        assert_eq!(live.next::<Value>().await.unwrap()["count"], count);
+        cli.ok(&format!("indexes {change}"));
+        place(&process, &mut played, &count.to_string(), "ada", "2026-03-01").await;
+        assert_eq!(live.next::<Value>().await, None, "{change}");
+        assert_eq!(outside().header("accept", "text/event-stream").expect().await.status, 404);
+    }
+}
+
+#[tokio::test]
+async fn sql_filter_on_a_deployments_state_reads_fewer_rows_with_an_operators_index() {
+    let program = Program::new(env!("CARGO_BIN_EXE_e2e-sql")).env("ABIDE_PARTITIONS", "2");
+    let program = program.env("ABIDE_SQL__SCANNED_ROWS", "10");
+    let process = program.start();
+    let mut played = join(&process, 6, object(json!({}))).await;
+    for number in 0..12 {
+        place(&process, &mut played, &format!("k{number}"), &format!("o{}", number / 2), "2026-03-01").await;
+    }
+    let text = r#"SELECT service_key FROM state
+        WHERE service_name = 'Cart' AND key = 'owner' AND value_utf8 IN ('"o0"', '"o3"', 'o4') ORDER BY 1"#;
+    let cli = Cli::new(env!("CARGO_BIN_EXE_e2e-abide"), &process);
+    cli.ok("indexes create Cart by_time placed_at owner");
+    assert_eq!(process.admin.json("/query", json!({ "query": text })).expect().await.status, 422);
+    cli.ok("indexes create Cart by_owner owner placed_at:time");
+    assert_eq!(crate::sql::rows(&process.admin, text).await, json!([["k0"], ["k1"], ["k6"], ["k7"]]));
+    process.stop();
+}
+
+#[tokio::test]
+async fn public_index_of_a_service_that_becomes_private_is_no_longer_served() {
+    let (process, _played) = play(6, object(json!({}))).await;
+    let cli = Cli::new(env!("CARGO_BIN_EXE_e2e-abide"), &process);
+    cli.ok("indexes create Cart by_owner owner --public");
+    let outside = || process.ingress.get("/restate/index/Cart/by_owner");
+    let mut live = Events::open(outside()).await;
+    assert_eq!(live.next::<Value>().await.unwrap()["hits"], json!([]));
+    for (path, body) in
+        [("/services/Cart", r#"{"public":false}"#), ("/services/Cart/state/a", r#"{"set":{"owner":"ada"}}"#)]
+    {
+        let change = process.admin.request(hyper::Method::PATCH, path).header("content-type", "application/json");
+        assert_eq!(change.body(body).expect().await.status, 200, "{path}");
+    }
+    assert_eq!(live.next::<Value>().await, None);
+    assert_eq!(outside().expect().await.status, 404);
+    assert_eq!(cli.ok("indexes list Cart")["indexes"][0]["public"], false);
+    assert_eq!(keys(&cli.ok("indexes find Cart by_owner")), ["a"]);
 }

@@ -1,9 +1,11 @@
 //! Indexes whose code changes.
 
+use abide::Registry;
 use abide::prelude::*;
 use abide::testing::{World, WorldBuilder};
 
 use super::{MINUTE, Report, Stage, Task, fill, found, keys_of, open};
+use crate::rolling::Trio;
 use crate::{SECOND, assert_fails};
 
 /// A build without indexes, and without the field `stage`.
@@ -88,7 +90,7 @@ async fn renamed_type_with_new_variants_answers_before_and_after_a_rollback(worl
 
     world.deploy(current()).await;
     assert_eq!(found(&client, Task::by_stage().eq(Stage::Open)).await, keys);
-    assert_fails(client.find(Task::by_stage()).await, "unknown variant `Review`");
+    assert_fails(client.find(Task::by_stage()).await, r#"object "new": unknown variant `Review`"#);
     let id = client.service::<Report>().list(10).send().await.unwrap().id;
     world.advance(MINUTE).await;
     assert!(world.invocation(id).unwrap().summary.last_failure.unwrap().message.contains("`Review`"));
@@ -105,4 +107,48 @@ async fn check_replays_journaled_queries_and_reports_another_index(world: World)
     assert!(same.is_safe() && same.read.flows == 1, "{same}");
     let changed = world.check(World::builder().bind::<Task>().bind::<ChangedReport>()).await;
     assert!(!changed.is_safe() && changed.to_string().contains("find Task.by_rank"), "{changed}");
+}
+
+const RENAMED: &str = r#"stores "Done" of the field `stage` as "Closed""#;
+
+#[test]
+fn old_query_of_a_renamed_variant_fails_while_it_would_miss_an_object() {
+    let old = || Registry::builder().bind::<Task>().build();
+    let new = || Registry::builder().bind::<Job>().build();
+    Trio::run(old(), async |trio| {
+        let client = trio.client(0).await;
+        let keys = fill(&client, 1).await;
+        let done = || Task::by_stage().eq(Stage::Done);
+        let mut live = client.count(done()).watch();
+        assert_eq!(live.next().await.unwrap().unwrap().count, 0);
+        let report = trio.check(0, new()).await;
+        assert!(report.rollback.risks.iter().any(|risk| risk.message.contains("queries of that variant")), "{report}");
+
+        trio.deploy(1, new()).await;
+        trio.lead(1).await;
+        let newer = trio.client(1).await;
+        assert_eq!(found(&newer, Job::by_stage()).await, keys);
+        assert!(tokio::time::timeout(SECOND, live.next()).await.is_err());
+        newer.object::<Job>("closed").set(Job { stage: Phase::Closed, rank: 1 }).await.unwrap();
+        assert_fails(live.next().await.unwrap(), RENAMED);
+        assert_fails(client.count(Task::by_stage().range(..=Stage::Done)).await, RENAMED);
+        assert_eq!(found(&client, Task::by_stage().eq(Stage::Open)).await, keys);
+
+        // The object outlasts the version that knows both names.
+        trio.deploy(1, old()).await;
+        trio.advance(SECOND * 2).await;
+        trio.engine(0).await.indexes().remove("Task", "by_stage").await.unwrap();
+        assert_fails(client.find(done()).await, RENAMED);
+    });
+}
+
+#[abide::test(bind(Job))]
+async fn old_index_that_is_added_after_a_rename_answers_once_the_object_is_gone(world: World) {
+    let client = world.client();
+    client.object::<Job>("closed").set(Job { stage: Phase::Closed, rank: 1 }).await.unwrap();
+    assert_eq!(found(&client, Job::by_stage()).await, ["closed"]);
+    world.deploy(current()).await;
+    assert_fails(client.find(Task::by_stage().eq(Stage::Done)).await, RENAMED);
+    world.erase::<Task>("closed").await.unwrap();
+    assert!(found(&client, Task::by_stage().eq(Stage::Done)).await.is_empty());
 }

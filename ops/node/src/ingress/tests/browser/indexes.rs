@@ -123,7 +123,7 @@ async fn customer_with_ranges_counts_or_a_foreign_cursor_sees_only_own_objects()
     }
     let ann = site.ingress.token("ann", "invoke", json!({})).await;
     let anna = site.ingress.token("anna", "invoke", json!({})).await;
-    for query in ["", "/count", "?eq=anna", "/count?eq=anna", "?gte=ann", "?gte=ann&lte=anna", "?eq=null"] {
+    for query in ["", "/count", "?eq=anna", "/count?eq=anna", "?gte=ann", "?gte=ann&lte=anna", "?eq=%22null%22"] {
         let reply = site.query_as(&ann, &format!("{MINE}{query}")).await;
         assert!(reply.status == 403 && reply.json()["abide_code"] == "AB0434", "{query}: {reply:?}");
     }
