@@ -7,6 +7,7 @@ mod http;
 mod outside;
 mod query;
 mod request;
+mod transaction;
 mod transport;
 mod watch;
 
@@ -17,14 +18,17 @@ pub use abide_model::protocol::{SignalId, SignalResult};
 pub use http::{HttpTransport, InvalidBase, InvalidToken};
 pub use outside::{AwakeableClient, Client, InvocationClient, OutsideCaller};
 pub use query::QueryCall;
+pub(crate) use request::UNENCODABLE;
 pub use request::{Caller, InsideCaller, Request};
+pub(crate) use transaction::ResultsDecoder;
+pub use transaction::{TransactionCall, TransactionError, TransactionParts};
 pub use transport::{
     Accepted, AcceptedStatus, BoxFuture, BoxStream, OutgoingRequest, Start, Stop, Transport, TransportError,
 };
 pub use watch::Watch;
 
 use crate::entity::Entity;
-pub use crate::flow::FlowCaller;
+pub use crate::flow::{FlowCaller, TransactionFuture};
 use crate::turn::Turn;
 
 /// An [`Entity`] with a typed client. `#[handlers]` implements it, and writes the client.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use abide_model::error::{self, ErrorCode};
 use abide_model::id::InvocationId;
+use abide_model::index::claim;
 pub use abide_model::protocol::CODE_METADATA;
 use abide_model::protocol::{Failure, Metadata};
 use serde::de::DeserializeOwned;
@@ -263,7 +264,7 @@ fn platform_code(text: &str) -> Option<ErrorCode> {
     text.strip_prefix("AB")?.parse().ok().map(ErrorCode)
 }
 
-fn metadata<'a>(failure: &'a Failure, key: &str) -> Option<&'a str> {
+pub(crate) fn metadata<'a>(failure: &'a Failure, key: &str) -> Option<&'a str> {
     failure.metadata.iter().find(|fact| fact.key == key).map(|fact| fact.value.as_str())
 }
 
@@ -324,7 +325,7 @@ impl<E: HandlerError> CallError<E> {
                 Self::Overloaded { message, retry_after: None }
             }
             Some(error::DEADLOCK) => {
-                let cycle = message.strip_prefix(DEADLOCK_INTRODUCTION).unwrap_or(&message).to_owned();
+                let cycle = message.split_once(DEADLOCK_INTRODUCTION).map_or(&*message, |(_, cycle)| cycle).to_owned();
                 Self::Deadlock { cycle }
             }
             Some(error::NOT_FOUND) => Self::NotFound { message },
@@ -337,6 +338,14 @@ impl<E: HandlerError> CallError<E> {
     pub fn domain(self) -> Option<E> {
         match self {
             Self::Domain(error) => Some(error),
+            _ => None,
+        }
+    }
+
+    /// Returns the stored name of a unique field, if the turn failed because another object has its value.
+    pub fn taken_field(&self) -> Option<&str> {
+        match self {
+            Self::Terminal { code: 409, message } => claim::taken_field(message),
             _ => None,
         }
     }

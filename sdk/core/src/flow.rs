@@ -10,6 +10,9 @@ mod removal;
 mod request;
 mod step;
 mod streaming;
+#[cfg(feature = "sqlx")]
+mod transact;
+mod transaction;
 
 use std::cell::{OnceCell, RefCell};
 use std::future::IntoFuture;
@@ -39,6 +42,9 @@ pub use promise::Promise;
 pub use request::{CallFuture, FlowCaller, Sent};
 pub use step::Step;
 pub use streaming::LogWriter;
+#[cfg(feature = "sqlx")]
+pub use transact::PostgresStep;
+pub use transaction::TransactionFuture;
 
 /// Context of a handler `async fn (&mut self, cx: &mut Flow, …)` or `async fn (&self, cx: &mut Flow, …)`.
 ///

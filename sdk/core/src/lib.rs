@@ -101,13 +101,15 @@ pub use abide_model::command::Priority;
 #[doc(inline)]
 pub use abide_model::protocol::Header;
 pub use access::{AccessRequest, RequestOrigin};
-pub use client::{Client, Transport, TransportError};
+pub use client::{Client, TransactionError, Transport, TransportError};
 pub use collection::{Log, LogPage, Map, StoredOrder};
 pub use entity::{Entity, Executor, Handlers, KeptHandlers, Keyed, Object, Service, Workflow};
 pub use error::{
     AnyError, CODE_METADATA, CallError, ERROR_METADATA, HandlerError, NoError, OrDomain, OrTerminal, StepError,
     Terminal,
 };
+#[cfg(feature = "sqlx")]
+pub use flow::PostgresStep;
 pub use flow::{
     Awaited, CallFuture, Either, Elapsed, Flow, InvocationHandle, Join, JoinAll, Limit, LogWriter, Operation, Promise,
     Race, SelectAll, Sent, Slept, Step, Timeout,
@@ -136,7 +138,7 @@ pub mod __private {
     pub use crate::collection::page::STREAM_METADATA;
     pub use crate::collection::source::EntrySource;
     pub use crate::index::declaration::IndexDeclaration;
-    pub use crate::index::source::{QuerySlot, QuerySource};
+    pub use crate::index::source::{FlowIncarnation, QuerySlot, QuerySource};
     pub use crate::macro_support;
     pub use crate::outline;
     pub use crate::state::capture::{SavedState, default_fields, state_after_turn};

@@ -19,7 +19,9 @@ pub use crate::entity::{Entity, Handlers, KeptHandlers, Keyed, Object, Service, 
 use crate::error::HandlerError;
 pub use crate::error::NoError;
 pub use crate::flow::Flow;
-pub use crate::index::declaration::{EmptyStates, IndexDeclaration, IndexDeclarations, UnfitIndex, define_index};
+pub use crate::index::declaration::{
+    EmptyStates, IndexDeclaration, IndexDeclarations, StoredIndexOptions, UnfitIndex, define_index,
+};
 pub use crate::index::query::{OpenFields, QueryValue, TypedQuery};
 pub use crate::index::value::{IndexValue, UnfitValue, ValueOrder};
 pub use crate::payload::{Payload, PayloadOf, WithSchema, WithoutSchema};

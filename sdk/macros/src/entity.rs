@@ -243,6 +243,12 @@ impl EntityArgs {
         if let Some(index) = self.indexes.first().filter(|_| role == Role::Service) {
             return Err(index.error("a service has no state: remove the index, or use `#[object]`"));
         }
+        if let Some(index) = self.indexes.iter().find(|index| index.is_unique && role == Role::Workflow) {
+            return Err(index.error(
+                "only a turn can set a unique field, and a workflow has none: use the value as the workflow's key, or \
+                 keep the field in an `#[object]`",
+            ));
+        }
         let access = match self.run.authorize_call() {
             _ if self.private => TypeAccess::Private,
             Some(_) => TypeAccess::Authorized,

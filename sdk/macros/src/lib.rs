@@ -66,6 +66,7 @@ use proc_macro::TokenStream;
 /// | option | meaning |
 /// |---|---|
 /// | `counted` | stores a count for each value of the first field |
+/// | `unique` | a turn fails with 409 if another object has its value; for one `Option` field of an object |
 /// | `public` | outside callers may query the index |
 /// | `require = "agent"` | the role or claim that they must have, by default that of the type |
 /// | `authorize = path` | a `fn(&IndexRequest) -> bool` that decides on each of their queries |

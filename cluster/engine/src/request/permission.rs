@@ -1,10 +1,14 @@
 //! Decides which handlers and keys an identity may call.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+
 use abide_api::{Identity, Role};
-use abide_model::protocol::Header;
 use abide_model::protocol::caller::{self, REQUIRE_METADATA};
+use abide_model::protocol::{Failure, Header};
+use abide_model::transaction;
 use abide_sdk::Registry;
 use abide_sdk::service::ServiceDescriptor;
+use bytes::Bytes;
 
 /// The reason why an identity may not call a target.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -66,6 +70,11 @@ pub fn vouched_identity(name: &str, claims: &[&str]) -> Identity {
     }
 }
 
+/// Hashes the fields in which the identities of in-process clients differ.
+pub(crate) fn identity_hash(identity: &Identity) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one((&identity.name, identity.role.as_str(), &identity.claims))
+}
+
 /// Checks the requirement of a handler. A handler that is missing from `registry` has none.
 pub fn check_handler(
     identity: &Identity,
@@ -76,6 +85,25 @@ pub fn check_handler(
     let found = registry.handler(service, handler).ok();
     let requirement = found.and_then(|(service, number)| Requirement::of(service.descriptor(), number));
     requirement.map_or(Ok(()), |requirement| requirement.check(identity))
+}
+
+/// Like [`check_handler`], and for a transaction checks each part in `input`.
+pub fn check_request(
+    identity: &Identity,
+    registry: &Registry,
+    service: &str,
+    handler: &str,
+    input: &Bytes,
+) -> Result<(), NotPermitted> {
+    if !transaction::is_target(service, handler) {
+        return check_handler(identity, registry, service, handler);
+    }
+    // The engine refuses an argument that does not parse.
+    for (position, part) in (0..).zip(transaction::parse(input).unwrap_or_default()) {
+        check_handler(identity, registry, &part.service, &part.handler)
+            .map_err(|refusal| NotPermitted(Failure::new(403, refusal.0).in_part(position, &part).message))?;
+    }
+    Ok(())
 }
 
 pub fn check_role(identity: &Identity) -> Result<(), NotPermitted> {

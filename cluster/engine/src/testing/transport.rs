@@ -185,6 +185,10 @@ impl Transport for WorldTransport {
         Box::pin(async move { Ok(self.ask(|transport| transport.output(id)).await?.0) })
     }
 
+    fn identity_hash(&self) -> Option<u64> {
+        self.caller.as_ref().map(permission::identity_hash)
+    }
+
     fn acting_as(&self, name: &str, claims: &[&str]) -> Result<Arc<dyn Transport>, TransportError> {
         Ok(Arc::new(Self {
             shared: Arc::clone(&self.shared),

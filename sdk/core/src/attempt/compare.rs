@@ -1,6 +1,7 @@
 //! Compares replayed commands with the journal.
 
 pub(super) mod mismatch;
+mod parts;
 
 use abide_model::collection::{CollectionChange, CollectionHead, CollectionId, EntryChange, WriteEntries};
 use abide_model::permit::PermitRequest;
@@ -35,6 +36,11 @@ pub(super) fn typed_difference(
     let Some([old, new]) = values([recorded, issued]) else {
         return Some(mismatch::other_command(index, recorded, issued));
     };
+    if let Some(issued) = parts::of(issued)
+        && let Some(recorded) = parts::of(recorded)
+    {
+        return parts::difference(index, &recorded, &issued, types);
+    }
     let (subject, difference) = match issued.code {
         // Results are encoded without a scan. The caller receives the recorded one.
         Code::OUTPUT => ("the result".to_owned(), Difference::untyped(&text(&old), &text(&new))?),

@@ -5,6 +5,7 @@ use axum_core::response::{IntoResponse, Response};
 use http::{StatusCode, header};
 use serde::Serialize;
 
+use super::TransactionError;
 use crate::error::{CallError, HandlerError, Terminal};
 
 /// The error format of the ingress: `{"code": 422, "message": "overdrawn by 5"}`.
@@ -36,6 +37,13 @@ impl<E: HandlerError> IntoResponse for CallError<E> {
 impl IntoResponse for Terminal {
     fn into_response(self) -> Response {
         respond(&self.failure())
+    }
+}
+
+/// Responds like [`TransactionError::as_call_error`].
+impl IntoResponse for TransactionError {
+    fn into_response(self) -> Response {
+        self.as_call_error().clone().into_response()
     }
 }
 

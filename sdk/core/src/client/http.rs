@@ -4,11 +4,13 @@ mod query;
 mod watch;
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::time::{Duration, SystemTime};
 
 use abide_model::id::{AwakeableId, InvocationId, Millis};
 use abide_model::index::IndexQuery;
 use abide_model::protocol::{Failure, Metadata, SignalResult};
+use abide_model::transaction;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
@@ -21,6 +23,7 @@ use hyper_util::rt::TokioExecutor;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
+use super::request::transaction_id;
 use super::{Accepted, AcceptedStatus, BoxFuture, BoxStream, OutgoingRequest, Start, Stop, Transport, TransportError};
 use crate::wire;
 
@@ -311,6 +314,10 @@ impl Transport for HttpTransport {
         watch::watch(self.clone(), move || Request::builder().uri(url.as_str()))
     }
 
+    fn identity_hash(&self) -> Option<u64> {
+        Some(BuildHasherDefault::<DefaultHasher>::default().hash_one(&self.authorization))
+    }
+
     fn stop(&self, _: InvocationId, how: Stop) -> BoxFuture<'_, Result<(), TransportError>> {
         let what = match how {
             Stop::Cancel => "cancelling an invocation",
@@ -338,6 +345,9 @@ fn until(time: Millis) -> u64 {
 /// Derives the invocation id from the idempotency key, if there is one.
 fn known_id(request: &OutgoingRequest) -> Option<InvocationId> {
     let key = request.idempotency_key.as_ref()?;
+    if transaction::is_target(&request.service, &request.handler) {
+        return transaction_id(&request.input, key);
+    }
     Some(InvocationId::idempotent(&request.service, request.key.as_deref(), &request.handler, key))
 }
 

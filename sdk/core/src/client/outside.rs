@@ -11,7 +11,10 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Accepted, BoxFuture, Callable, Caller, OutgoingRequest, Request, Start, Stop, Transport, TransportError};
+use super::{
+    Accepted, BoxFuture, Callable, Caller, OutgoingRequest, Request, Start, Stop, Transport, TransportError,
+    UNENCODABLE,
+};
 use crate::error::{AnyError, CallError, HandlerError, NoError};
 use crate::wire;
 use crate::{Object, Service, Workflow};
@@ -99,7 +102,7 @@ impl Client {
         InvocationClient { id, transport: Arc::clone(&self.transport) }
     }
 
-    fn caller(&self) -> OutsideCaller {
+    pub(super) fn caller(&self) -> OutsideCaller {
         OutsideCaller { transport: Arc::clone(&self.transport) }
     }
 }
@@ -154,7 +157,7 @@ where
 
     pub(super) fn outgoing(self, start: Start) -> Result<(OutsideCaller, OutgoingRequest), String> {
         let input = self.input.and_then(wire::Encoded::lossless);
-        let input = input.map_err(|reason| format!("the argument does not encode: {reason}"))?;
+        let input = input.map_err(|reason| format!("{UNENCODABLE}{reason}"))?;
         let target = self.target;
         let request = OutgoingRequest {
             service: target.service,

@@ -6,11 +6,16 @@ use std::time::Duration;
 use abide_model::command::Priority;
 use abide_model::id::{InvocationId, Millis};
 use abide_model::protocol::Header;
+use abide_model::transaction;
+use bytes::Bytes;
 use serde::Serialize;
 
 use super::TurnCaller;
 use crate::turn::OutgoingSend;
 use crate::wire::{self, Encoded};
+
+/// The start of the message for a call whose argument is refused before it leaves.
+pub(crate) const UNENCODABLE: &str = "the argument does not encode: ";
 
 /// The calling context, which determines the methods available on a [`Request`].
 pub trait Caller: Clone {}
@@ -71,6 +76,9 @@ impl<C: Caller, T, E> Request<C, T, E> {
     pub fn invocation_id(&self) -> Option<InvocationId> {
         let RequestTarget { service, key, handler } = &self.target;
         let idempotency_key = self.idempotency_key.as_ref()?;
+        if transaction::is_target(service, handler) {
+            return transaction_id(&self.input.as_ref().ok()?.bytes, idempotency_key);
+        }
         Some(InvocationId::idempotent(service, key.as_deref(), handler, idempotency_key))
     }
 
@@ -89,6 +97,17 @@ impl<C: Caller, T, E> Request<C, T, E> {
         self.headers.retain(|header| header.key != Priority::HEADER);
         self.header(Priority::HEADER, priority.word())
     }
+}
+
+impl<C, T, E> Request<C, T, E> {
+    pub(super) fn untyped(self) -> Request<C, (), ()> {
+        let Self { caller, target, input, idempotency_key, headers, result: _ } = self;
+        Request { caller, target, input, idempotency_key, headers, result: PhantomData }
+    }
+}
+
+pub(super) fn transaction_id(argument: &Bytes, idempotency_key: &str) -> Option<InvocationId> {
+    Some(transaction::idempotent_id(transaction::parse(argument).ok()?, idempotency_key))
 }
 
 impl<T, E> Request<TurnCaller<'_>, T, E> {

@@ -177,6 +177,12 @@ pub trait Transport: Send + Sync + 'static {
         Err(TransportError::Unsupported { what: "acting as a caller", instead: "send that caller's token" })
     }
 
+    /// Returns a hash of the credentials, or `None` for a trusted client. The parts of a transaction must agree on it.
+    #[doc(hidden)]
+    fn identity_hash(&self) -> Option<u64> {
+        None
+    }
+
     /// Yields the result of a read handler, and again after each change. It may repeat a result. The stream ends after
     /// any error but [`TransportError::Failure`].
     fn watch(&self, request: OutgoingRequest) -> BoxStream<Result<Bytes, TransportError>> {

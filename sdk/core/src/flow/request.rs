@@ -11,11 +11,12 @@ use std::time::Duration;
 use abide_model::command::Next;
 use abide_model::id::{InvocationId, Millis};
 use abide_model::protocol::{Call, Code, Failure, NotificationResult, OneWayCall, RawMessage};
+use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
 use super::operation::{Watch, content};
-use crate::attempt::replay::{self, OpId, OpResult, Replay};
-use crate::client::{Caller, InsideCaller, Request};
+use crate::attempt::replay::{self, OpId, Replay};
+use crate::client::{Caller, InsideCaller, Request, UNENCODABLE};
 use crate::error::{CallError, HandlerError, Terminal};
 use crate::wire;
 
@@ -67,7 +68,7 @@ where
             handler_name: self.target.handler,
             parameter: input.unwrap_or_else(|reason| {
                 replay.fail(Failure::new(500, format!("the argument of a send does not encode: {reason}")), next);
-                bytes::Bytes::new()
+                Bytes::new()
             }),
             invoke_time: at.map(|at| at.0).unwrap_or_default(),
             headers: self.headers,
@@ -97,7 +98,7 @@ where
         let parameter = match self.input.and_then(|input| replay.admit(input)) {
             Ok(parameter) => parameter,
             Err(reason) => {
-                let message = format!("the argument does not encode: {reason}");
+                let message = format!("{UNENCODABLE}{reason}");
                 return CallFuture { state: CallState::Rejected(Some(message)), result: PhantomData };
             }
         };
@@ -145,7 +146,24 @@ enum CallState {
     Rejected(Option<String>),
 }
 
+/// The error of a call, with all of its metadata.
+pub(super) enum CallFault {
+    Failed(Failure),
+    /// The call never started.
+    Invalid(String),
+}
+
 impl<T, E> CallFuture<T, E> {
+    pub(super) fn poll_encoded(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, CallFault>> {
+        match &mut self.state {
+            CallState::Begun { watch, .. } => watch.poll(cx).map_ok(content).map_err(CallFault::Failed),
+            CallState::Rejected(message) => match message.take() {
+                Some(message) => Poll::Ready(Err(CallFault::Invalid(message))),
+                None => Poll::Pending,
+            },
+        }
+    }
+
     /// Returns the callee's invocation, or `None` if the call was invalid and never started.
     #[must_use]
     pub fn invocation(&self) -> Option<&Sent> {
@@ -164,19 +182,16 @@ where
     type Output = Result<T, CallError<E>>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        match &mut self.state {
-            CallState::Begun { watch, .. } => watch.poll(cx).map(decoded),
-            CallState::Rejected(message) => match message.take() {
-                Some(message) => Poll::Ready(Err(CallError::Rejected { code: 400, message })),
-                None => Poll::Pending,
-            },
-        }
+        self.poll_encoded(cx).map(|result| match result {
+            Ok(value) => decoded(&value),
+            Err(CallFault::Failed(failure)) => Err(CallError::from_failure(&failure)),
+            Err(CallFault::Invalid(message)) => Err(CallError::Rejected { code: 400, message }),
+        })
     }
 }
 
-fn decoded<T: DeserializeOwned + 'static, E: HandlerError>(result: OpResult) -> Result<T, CallError<E>> {
-    let result = result.map_err(|failure| CallError::from_failure(&failure))?;
-    wire::decode(&content(result)).map_err(|reason| CallError::Terminal {
+fn decoded<T: DeserializeOwned + 'static, E>(value: &[u8]) -> Result<T, CallError<E>> {
+    wire::decode(value).map_err(|reason| CallError::Terminal {
         code: 500,
         message: format!("the result is not a `{}`: {reason}", std::any::type_name::<T>()),
     })

@@ -15,7 +15,9 @@ fn index_with_bad_arguments_is_refused_with_advice() {
         ("index(i(a, b, c, d, e))", "1 to 4 fields"),
         ("index(i(a, a))", "`a` twice"),
         ("index(i(z))", "no field `z`; it has `a`, `b`"),
-        ("index(i(a), unique)", "an index takes `counted`"),
+        ("index(i(a), sparse)", "an index takes `counted`"),
+        ("index(i(a), unique)", "write `Option<…>`"),
+        ("index(i(a, b), unique)", "join the values"),
         ("index(i(a), j(b))", "its own `index(…)`"),
         ("index(i(a), public, authorize = f, authorize = g)", "set twice"),
         ("index(i(a)), index(i(b))", "another index named `i`"),
@@ -30,6 +32,13 @@ fn index_with_bad_arguments_is_refused_with_advice() {
         assert!(error.as_ref().unwrap_err().contains(advice), "{options}: {error:?}");
     }
     assert!(expand(Role::Service, "", "struct S { #[index] a: u8 }").unwrap_err().contains("no state"));
+}
+
+#[test]
+fn unique_field_compiles_only_in_an_object() {
+    let item = "struct S { #[index(unique)] a: std::option::Option<u8> }";
+    assert!(expand(Role::Object, "", item).unwrap().contains("is_unique : true"));
+    assert!(expand(Role::Workflow, "", item).unwrap_err().contains("the workflow's key"));
 }
 
 #[test]

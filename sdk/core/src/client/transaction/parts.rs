@@ -1,0 +1,123 @@
+//! Encodes the parts of a transaction, and decodes their results.
+
+use abide_model::protocol::Failure;
+use abide_model::transaction::{self, PartRequest, results};
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+
+use super::{ResultsDecoder, TransactionError};
+use crate::client::Request;
+use crate::client::request::{RequestTarget, UNENCODABLE};
+use crate::wire::{self, Encoded};
+
+/// The parts of a transaction: a tuple of 2 to 16 requests, or a `Vec` of requests with the same types.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be the parts of this transaction",
+    label = "pass a tuple of 2 to 16 requests, or a `Vec` of them",
+    note = "create each request from the same client or context, and do not send or await it",
+    note = "a delay belongs to the whole transaction: `transaction(…).send_after(…)`"
+)]
+pub trait TransactionParts<C> {
+    /// The results, in the order of the parts.
+    type Output;
+
+    #[doc(hidden)]
+    fn __untyped(self) -> UntypedParts<C, Self::Output>;
+}
+
+/// Other crates cannot name this type, so they cannot implement [`TransactionParts`].
+pub struct UntypedParts<C, T> {
+    pub(super) requests: Vec<Request<C, (), ()>>,
+    pub(super) decode: ResultsDecoder<T>,
+}
+
+#[diagnostic::do_not_recommend]
+impl<C, T: DeserializeOwned + 'static, E> TransactionParts<C> for Vec<Request<C, T, E>> {
+    type Output = Vec<T>;
+
+    fn __untyped(self) -> UntypedParts<C, Vec<T>> {
+        UntypedParts {
+            requests: self.into_iter().map(Request::untyped).collect(),
+            decode: |array| {
+                let values = split(array)?;
+                (0..values.len()).map(|position| decode(&values, position)).collect()
+            },
+        }
+    }
+}
+
+/// Implements the trait for the tuple in brackets, and for each longer one.
+macro_rules! tuples {
+    ([$(($position:tt $value:ident $error:ident))*]) => {
+        #[diagnostic::do_not_recommend]
+        impl<C, $($value: DeserializeOwned + 'static, $error),*> TransactionParts<C>
+            for ($(Request<C, $value, $error>),*)
+        {
+            type Output = ($($value),*);
+
+            fn __untyped(self) -> UntypedParts<C, Self::Output> {
+                UntypedParts {
+                    requests: vec![$(self.$position.untyped()),*],
+                    decode: |array| {
+                        let values = split(array)?;
+                        Ok(($(decode(&values, $position)?),*))
+                    },
+                }
+            }
+        }
+    };
+    ([$($element:tt)*] $next:tt $($rest:tt)*) => {
+        tuples!([$($element)*]);
+        tuples!([$($element)* $next] $($rest)*);
+    };
+}
+
+tuples!(
+    [(0 T0 E0) (1 T1 E1)] (2 T2 E2) (3 T3 E3) (4 T4 E4) (5 T5 E5) (6 T6 E6) (7 T7 E7) (8 T8 E8) (9 T9 E9)
+    (10 T10 E10) (11 T11 E11) (12 T12 E12) (13 T13 E13) (14 T14 E14) (15 T15 E15)
+);
+
+/// Returns the argument of the transaction. The node checks the targets and the limits.
+pub(super) fn encode<C>(
+    requests: Vec<Request<C, (), ()>>,
+    is_same_caller: impl Fn(&C) -> bool,
+) -> Result<Encoded, Failure> {
+    let mut argument = Encoded::default();
+    let mut parts = Vec::with_capacity(requests.len());
+    for (position, request) in (0..).zip(requests) {
+        let RequestTarget { service, key, handler } = request.target;
+        let part = PartRequest { service, key: key.unwrap_or_default(), handler, input: Bytes::new() };
+        let invalid = |reason: &str| Failure::new(400, reason).in_part(position, &part);
+        let unencodable = |reason: String| invalid(&format!("{UNENCODABLE}{reason}"));
+        if request.idempotency_key.is_some() {
+            return Err(invalid("a part takes no idempotency key: set it on the transaction"));
+        }
+        if !request.headers.is_empty() {
+            return Err(invalid("a part takes no header or priority: set it on the transaction"));
+        }
+        if !is_same_caller(&request.caller) {
+            return Err(invalid("the part has another caller: create it from the client of the transaction"));
+        }
+        let input = request.input.map_err(unencodable)?;
+        if let Some(loss) = input.loss {
+            argument.loss.get_or_insert(unencodable(loss).message);
+        }
+        argument.sets.get_or_insert_default().extend(input.sets);
+        parts.push(PartRequest { input: input.bytes, ..part });
+    }
+    argument.bytes = transaction::encode(&parts)?;
+    Ok(argument)
+}
+
+fn split(array: &Bytes) -> Result<Vec<Bytes>, TransactionError> {
+    results::split(array).ok_or_else(|| TransactionError::unreadable("its result is not an array"))
+}
+
+/// Decodes one result like that of a single call, so that `()` accepts any value.
+fn decode<T: DeserializeOwned + 'static>(values: &[Bytes], position: usize) -> Result<T, TransactionError> {
+    let value = values.get(position).ok_or_else(|| "it is missing".to_owned());
+    value.and_then(|value| wire::decode(value)).map_err(|reason| {
+        let expected = std::any::type_name::<T>();
+        TransactionError::unreadable(&format!("the result of part {position} is not a `{expected}`: {reason}"))
+    })
+}
