@@ -257,12 +257,12 @@ impl WorldBuilder {
         run::run(plan, self.epoch, self.patience, crashes, self.cancel_at, async move |world: World| {
             let node = World { inner: Rc::clone(&world.inner) };
             let test = async move {
-                world.schedules_declared().await;
+                world.release_declared().await;
                 test(world).await
             };
             tokio::select! {
                 biased;
-                never = node.declare_schedules() => match never {},
+                never = node.declare_releases() => match never {},
                 value = test => value,
             }
         })
@@ -437,7 +437,7 @@ impl World {
             let incarnation = self.inner.shared.incarnation();
             let engine = self.inner.shared.engine().ok_or(Refusal::ShuttingDown)?;
             match ask(engine).await {
-                Err(EngineError::Refused(Refusal::OutcomeUnknown | Refusal::ShuttingDown))
+                Err(EngineError::Refused(Refusal::OutcomeUnknown | Refusal::ShuttingDown | Refusal::NotLeader))
                     if self.inner.shared.incarnation() != incarnation => {}
                 answer => return answer,
             }

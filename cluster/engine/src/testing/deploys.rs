@@ -2,10 +2,13 @@
 
 use std::convert::Infallible;
 
+use abide_model::index::IndexDefinition;
 use abide_sdk::{Registry, RegistryBuilder};
 
 use super::crashes::check;
 use super::{Crash, Side, World, WorldBuilder, seed};
+use crate::engine::Engine;
+use crate::request::EngineError;
 use crate::schedule::Schedule;
 
 /// The most rollback runs that the deploys of one test share. Each deploy gets at least one.
@@ -26,6 +29,29 @@ impl Release {
             panic!("{conflict}");
         }
         Self { registry, schedules }
+    }
+
+    pub(super) fn declarations(&self) -> Vec<Declaration> {
+        let indexes = self.registry.bound().flat_map(|service| service.indexes()).map(|index| index.definition);
+        let unique = indexes.filter(|index| index.is_unique).map(Declaration::UniqueIndex);
+        unique.chain(self.schedules.iter().cloned().map(Box::new).map(Declaration::Schedule)).collect()
+    }
+}
+
+/// An item that a release stores at its start.
+#[derive(Clone)]
+pub(super) enum Declaration {
+    Schedule(Box<Schedule>),
+    /// Other indexes wait for their first query, which saves commits. This one must record the stored values.
+    UniqueIndex(IndexDefinition),
+}
+
+impl Declaration {
+    async fn submit(&self, engine: &Engine) -> Result<(), EngineError> {
+        match self {
+            Self::Schedule(schedule) => engine.schedules().declare(Schedule::clone(schedule)).await.map(drop),
+            Self::UniqueIndex(definition) => engine.indexes().add_missing(definition).await.map(drop),
+        }
     }
 }
 
@@ -56,7 +82,7 @@ impl World {
         let release = Release::from(builder);
         self.inner.machine.borrow_mut().stage(release);
         self.crash().await;
-        self.schedules_declared().await;
+        self.release_declared().await;
         self.settle().await;
     }
 
@@ -67,32 +93,35 @@ impl World {
         self.inner.machine.borrow().host().handle().format().set_features(level);
     }
 
-    /// Waits until the schedules of the current release are declared.
-    pub(super) async fn schedules_declared(&self) {
+    /// Waits until the schedules and unique indexes of the current release are declared.
+    pub(super) async fn release_declared(&self) {
         let mut undeclared = self.inner.machine.borrow().undeclared.subscribe();
         undeclared.wait_for(Vec::is_empty).await.expect("the machine holds the sender");
     }
 
-    /// Declares the schedules of each release after its first process has started.
+    /// Declares the schedules and unique indexes of each release after its first process has started.
     ///
     /// # Panics
-    /// Panics if a schedule is refused.
-    pub(super) async fn declare_schedules(&self) -> Infallible {
+    /// Panics if one of them is refused.
+    pub(super) async fn declare_releases(&self) -> Infallible {
         let sender = self.inner.machine.borrow().undeclared.clone();
         let mut undeclared = sender.subscribe();
         'release: loop {
-            let schedules = undeclared.wait_for(|list| !list.is_empty()).await.expect("the sender is alive").clone();
+            let declarations = undeclared.wait_for(|list| !list.is_empty()).await.expect("the sender is alive").clone();
             // `World::deploy` stages a release before it restarts the node, and the old code may lack the targets.
             if self.inner.crash.get().is_some() {
                 self.settle().await;
             }
-            for schedule in schedules {
-                let result = self.ask(async |engine| engine.schedules().declare(schedule.clone()).await).await;
+            for declaration in declarations {
+                let result = self.ask(async |engine| declaration.submit(&engine).await).await;
                 if undeclared.has_changed().is_ok_and(|is_superseded| is_superseded) {
                     continue 'release;
                 }
                 if let Err(error) = result {
-                    panic!("schedule `{}`: {error}", schedule.name);
+                    match declaration {
+                        Declaration::Schedule(schedule) => panic!("schedule `{}`: {error}", schedule.name),
+                        Declaration::UniqueIndex(index) => panic!("index `{}`: {error}", index.name),
+                    }
                 }
             }
             sender.send_replace(Vec::new());

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::task::LocalSet;
 use tokio::time::Instant;
 
-use super::deploys::{PlannedDeploy, Release};
+use super::deploys::{Declaration, PlannedDeploy, Release};
 use super::disk::WorldLog;
 use super::shared::Shared;
 use crate::clock;
@@ -22,7 +22,6 @@ use crate::driver::{Driver, DriverHandle, Fatal};
 use crate::headless::{in_place_settings, open_alone};
 use crate::random;
 use crate::request::Retention;
-use crate::schedule::Schedule;
 
 /// The most consecutive crashes during startup before the test fails.
 const STARTS_MAX: u32 = 1_000;
@@ -49,8 +48,8 @@ pub(super) struct WorldMachine {
     process: Option<Process>,
     /// The completion time of the pending write on a slow disk.
     busy_until: Option<Instant>,
-    /// The schedules of the current release. Empty once they are all declared.
-    pub(super) undeclared: watch::Sender<Vec<Schedule>>,
+    /// The schedules and unique indexes of the current release. Empty once they are all declared.
+    pub(super) undeclared: watch::Sender<Vec<Declaration>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -69,14 +68,14 @@ struct Process {
 
 impl WorldMachine {
     pub(super) fn new(plan: WorldPlan, shared: Arc<Shared>) -> Self {
-        let undeclared = watch::Sender::new(plan.release.schedules.clone());
+        let undeclared = watch::Sender::new(plan.release.declarations());
         Self { plan, shared, log: MemLog::new(), state: MemState::new(), process: None, busy_until: None, undeclared }
     }
 
     /// Makes the next process run `release`.
     pub(super) fn stage(&mut self, release: Release) {
         self.shared.trace(|trace| trace.line("DEPLOY      the next process runs other code"));
-        self.undeclared.send_replace(release.schedules.clone());
+        self.undeclared.send_replace(release.declarations());
         self.plan.release = release;
     }
 
