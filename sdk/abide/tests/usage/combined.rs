@@ -12,9 +12,9 @@ use abide::testing::{OperatorOrder, OrderAnswer, OrderDeployment, World};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
-const RESUME: OperatorOrder = OperatorOrder::Resume { deployment: OrderDeployment::Latest };
+pub(crate) const RESUME: OperatorOrder = OperatorOrder::Resume { deployment: OrderDeployment::Latest };
 /// A key or name with characters that encodings often mishandle.
-const ODD_TEXT: &str = "ä/\0\n🦀";
+pub(crate) const ODD_TEXT: &str = "ä/\0\n🦀";
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Ending {

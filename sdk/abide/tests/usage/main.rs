@@ -32,6 +32,7 @@ mod sagas;
 mod schedules;
 mod shared_entries;
 mod steps;
+mod transactions;
 mod values;
 mod watches;
 mod webhooks;

@@ -1,0 +1,80 @@
+//! Transactions and unique fields on three simulated nodes.
+
+use abide::Registry;
+
+use super::unique::{LaxMember, Member, claim};
+use super::{HOLD, Mirror, Purse, assert_domain_errors, balances, first, last, transfer};
+use crate::SECOND;
+use crate::rolling::Trio;
+
+fn registry() -> Registry {
+    Registry::builder().bind::<Purse>().bind::<Mirror>().bind::<Member>().build()
+}
+
+#[test]
+fn prepared_part_and_claims_survive_a_failover_and_a_lost_disk() {
+    Trio::run(registry(), async |trio| {
+        let client = trio.client(2).await;
+        assert_domain_errors(&client).await;
+        assert!(claim(&client, "a", "x").await);
+        client.object::<Purse>(last()).hold(HOLD).send().await.unwrap();
+        transfer(&client, 30).idempotency_key("t").send().await.unwrap();
+        trio.advance(SECOND).await;
+        trio.cluster().replace_disks(0, false);
+        assert_eq!(client.object::<Purse>(first()).balance().await, Ok(-30));
+        assert_eq!(transfer(&client, 30).idempotency_key("t").await, Ok((-30, 30)));
+        assert!(!claim(&client, "b", "x").await);
+    });
+}
+
+#[test]
+fn read_through_a_follower_runs_before_a_backlog_of_transactions() {
+    Trio::run(registry(), async |trio| {
+        let client = trio.client(2).await;
+        client.object::<Purse>(last()).hold(HOLD).send().await.unwrap();
+        for _ in 0..10 {
+            transfer(&client, 1).send().await.unwrap();
+        }
+        assert_eq!(client.object::<Purse>(first()).balance().await, Ok(-1));
+    });
+}
+
+#[test]
+fn failed_send_leaves_one_dead_letter_whose_redrive_runs_all_parts() {
+    Trio::run(registry(), async |trio| {
+        let client = trio.client(1).await;
+        let engine = trio.engine(0).await;
+        let letters = async || {
+            trio.advance(SECOND).await;
+            engine.inspection().letters(None, 10, None).await.unwrap().items
+        };
+        transfer(&client, -150).send().await.unwrap();
+        for deposit in [0, 150] {
+            let letters = letters().await;
+            assert_eq!(letters.len(), 1);
+            assert_eq!(balances(&client).await, (0, 0));
+            client.object::<Purse>(last()).add(deposit).await.unwrap();
+            engine.redrive(&letters[0].at).await.unwrap();
+        }
+        assert!(letters().await.is_empty());
+        assert_eq!(balances(&client).await, (150, 0));
+    });
+}
+
+#[test]
+fn leader_with_old_code_applies_no_part_and_its_duplicate_is_reported() {
+    Trio::run(registry(), async |trio| {
+        let client = trio.client(2).await;
+        assert!(claim(&client, "a", "x").await);
+        trio.deploy(1, Registry::builder().bind::<LaxMember>().build()).await;
+        trio.lead(1).await;
+        let parts = (client.object::<Member>(first()).set("y".to_owned()), client.object::<Purse>(last()).add(1));
+        assert_eq!(client.transaction(parts).await.unwrap_err().part(), Some(1));
+        assert!(claim(&client, "b", "x").await);
+        trio.lead(0).await;
+        assert!(!claim(&client, "c", "x").await);
+        assert!(claim(&client, "c", "y").await);
+        let problems = format!("{:?}", trio.engine(0).await.overview().now().await.problems);
+        assert!(problems.contains("Duplicates"), "{problems}");
+    });
+}

@@ -1,0 +1,100 @@
+//! Reads, turns and time beside a prepared part.
+
+use abide::prelude::*;
+use abide::testing::World;
+use futures_util::future::{join, join_all};
+
+use super::{
+    DAY, HOLD, MINUTE, Purse, assert_moved, assert_part_fails, balances, bank, first, keys, last, prepare, transfer,
+};
+use crate::SECOND;
+
+const LOG_LATENCY: Duration = Duration::from_millis(5);
+
+#[abide::test(world = bank().idle(SECOND))]
+async fn reads_and_shared_flows_wait_for_a_prepared_part_beyond_the_idle_time(world: World) {
+    let purse = world.client().object::<Purse>(first());
+    prepare(&world, transfer(&world.client(), 30)).await;
+    let reads = [purse.balance(), purse.balance().idempotency_key("r"), purse.balance_in_flow()];
+    assert_eq!(join_all(reads.map(|read| read.call())).await, [Ok(-30), Ok(-30), Ok(-30)]);
+    prepare(&world, transfer(&world.client(), -1_000)).await;
+    assert_eq!(join(purse.balance().call(), purse.add(0).call()).await, (Ok(-30), Ok(-30)));
+}
+
+#[abide::test(world = bank())]
+async fn held_read_runs_before_a_backlog_of_transactions(world: World) {
+    let client = world.client();
+    let purse = client.object::<Purse>(first());
+    prepare(&world, transfer(&client, 1)).await;
+    for _ in 1..50 {
+        transfer(&client, 1).send().await.unwrap();
+    }
+    assert_eq!(join(purse.balance().call(), purse.balance_in_flow().call()).await, (Ok(-1), Ok(-1)));
+    assert_moved(&world, 50).await;
+}
+
+#[abide::test(world = bank())]
+async fn watch_shows_a_commit_and_never_an_aborted_change(world: World) {
+    let client = world.client();
+    let mut watch = client.object::<Purse>(first()).balance().watch();
+    assert_eq!(watch.next().await, Some(Ok(0)));
+    prepare(&world, transfer(&client, -1_000)).await;
+    transfer(&client, 30).send().await.unwrap();
+    assert_eq!(watch.next().await, Some(Ok(-30)));
+}
+
+#[abide::test(world = bank())]
+async fn later_part_behind_an_exclusive_flow_fails_after_five_seconds(world: World) {
+    let client = world.client();
+    let holder = client.object::<Purse>(last()).hold(MINUTE).send().await.unwrap().id;
+    assert_part_fails(transfer(&client, 30).await, 1, 409, &holder.to_string());
+    assert_eq!(world.elapsed().as_secs(), 5);
+    assert_eq!(client.object::<Purse>(first()).add(0).await, Ok(0));
+    world.advance(MINUTE).await;
+    assert_moved(&world, 0).await;
+}
+
+#[abide::test(world = bank())]
+async fn first_part_behind_an_exclusive_flow_waits_without_a_limit(world: World) {
+    let client = world.client();
+    client.object::<Purse>(first()).hold(MINUTE).send().await.unwrap();
+    transfer(&client, 1).send().await.unwrap();
+    assert_eq!(transfer(&client, 30).priority(Priority::High).await.unwrap(), (-30, 30));
+    assert_moved(&world, 31).await;
+}
+
+#[abide::test(world = bank())]
+async fn state_that_would_expire_under_a_prepared_part_stays(world: World) {
+    let client = world.client();
+    transfer(&client, 10).await.unwrap();
+    world.advance(DAY - HOLD / 2).await;
+    client.object::<Purse>(last()).add(0).await.unwrap();
+    prepare(&world, transfer(&client, 20)).await;
+    assert_moved(&world, 30).await;
+    world.advance(DAY + MINUTE).await;
+    assert_eq!(balances(&client).await, (0, 0));
+}
+
+#[abide::test(world = bank())]
+async fn prepared_part_after_a_days_outage_agrees_with_its_result(world: World) {
+    let id = prepare(&world, transfer(&world.client(), 30)).await;
+    world.down_for(DAY).await;
+    let result = world.client().invocation(id).attach::<()>().await;
+    assert_moved(&world, if result.is_ok() { 30 } else { 0 }).await;
+}
+
+#[abide::test(world = bank())]
+async fn concurrent_transfers_in_a_ring_all_commit_and_keep_the_total(world: World) {
+    world.faults().uneven_log(LOG_LATENCY);
+    let client = world.client();
+    let purses: Vec<_> = keys().into_iter().step_by(4).map(|key| client.object::<Purse>(key)).collect();
+    let read_all = || client.transaction(purses.iter().map(|purse| purse.balance()).collect::<Vec<_>>());
+    let pay_next = async |from: usize| {
+        for _ in 0..10 {
+            client.transaction((purses[from].add(-1), purses[(from + 1) % purses.len()].add(1))).await.unwrap();
+            assert_eq!(read_all().await.unwrap().iter().sum::<i64>(), 0);
+        }
+    };
+    join_all((0..purses.len()).map(&pay_next)).await;
+    assert_eq!(read_all().await.unwrap(), [0; 4]);
+}
