@@ -62,6 +62,13 @@ const DECISIONS: &[(&str, Decision)] = &[
     ("IndexDefinitions", Stays("index that is being built or dropped")),
     ("IndexRows", Follows(&["Objects"])),
     ("IndexCounts", Follows(&["Objects"])),
+    ("LaterParts", Stays("first part of a transaction")),
+    ("Prepared", Follows(&["Invocations"])),
+    ("Claims", Follows(&["Objects"])),
+    ("Duplicates", Follows(&["Objects"])),
+    ("FeedDefinitions", Stays("feed that is being built")),
+    ("FeedChanges", Stays("SHA-256 of an erased key")),
+    ("FeedSubjects", Scanned),
 ];
 
 #[test]

@@ -4,6 +4,7 @@
 use abide_host::{Completion, Refusal};
 use abide_model::command::{Command, Invoke, Outcome};
 use abide_model::effect::Answer;
+use abide_model::feed::{FeedScan, FeedSlice};
 use abide_model::id::{InvocationId, Millis, NodeId};
 use abide_model::index::ScanResult;
 use abide_model::protocol::Failure;
@@ -233,7 +234,10 @@ pub struct HashPoint {
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Request {
-    #[prost(oneof = "PeerRequest", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 14, 15, 16, 17, 25, 26, 30, 31, 32")]
+    #[prost(
+        oneof = "PeerRequest",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 14, 15, 16, 17, 25, 26, 30, 31, 32, 36, 37, 38"
+    )]
     pub(crate) ask: Option<PeerRequest>,
 }
 
@@ -295,6 +299,14 @@ pub(crate) enum PeerRequest {
     Scan(PartitionScan),
     #[prost(bool, tag = "32")]
     DeclaredIndexes(bool),
+    /// Reads a feed in one partition. Since level 13, like the next two requests.
+    #[prost(message, tag = "36")]
+    Feed(FeedScan),
+    #[prost(bool, tag = "37")]
+    Projections(bool),
+    /// Resets the projection of this service.
+    #[prost(string, tag = "38")]
+    ResetProjection(String),
 }
 
 /// A request to join the cluster.
@@ -399,7 +411,10 @@ pub struct SavedPartition {
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Reply {
-    #[prost(oneof = "PeerResponse", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 14, 15, 16, 25, 26, 30, 31, 32")]
+    #[prost(
+        oneof = "PeerResponse",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 14, 15, 16, 25, 26, 30, 31, 32, 36, 37, 38"
+    )]
     pub(crate) response: Option<PeerResponse>,
 }
 
@@ -449,6 +464,13 @@ pub(crate) enum PeerResponse {
     Scanned(ScanResult),
     #[prost(message, tag = "32")]
     DeclaredIndexes(DeclaredIndexes),
+    #[prost(message, tag = "36")]
+    Feed(FeedSlice),
+    /// The progress of a node's projections, as JSON.
+    #[prost(bytes = "bytes", tag = "37")]
+    Projections(Bytes),
+    #[prost(bool, tag = "38")]
+    ProjectionReset(bool),
 }
 
 /// Recent statistics of a node's handlers.

@@ -155,6 +155,11 @@ impl Engine {
             }
             PeerRequest::Scan(scan) => Box::pin(self.0.indexes.serve_scan(scan)).await.map(PeerResponse::Scanned),
             PeerRequest::DeclaredIndexes(_) => Ok(PeerResponse::DeclaredIndexes(self.0.indexes.serve_declared())),
+            PeerRequest::Feed(scan) => Box::pin(self.0.feeds.scan_here(scan)).await.map(PeerResponse::Feed),
+            PeerRequest::Projections(_) => Ok(PeerResponse::Projections(self.0.projections.serve_reports())),
+            PeerRequest::ResetProjection(service) => {
+                Box::pin(self.0.projections.serve_reset(service)).await.map(|()| PeerResponse::ProjectionReset(true))
+            }
             PeerRequest::Run(attempt) => loans::serve_run(&self.0.router, attempt).await,
             PeerRequest::AttemptEvent(events) => loans::serve_attempt_events(&self.0.router, events).await,
             PeerRequest::AttemptCommands(commands) => loans::serve_attempt_commands(&self.0.router, commands).await,
