@@ -6,6 +6,7 @@ use abide::testing::cluster::{ClusterPlan, Pace, Rule, TAIL_BYTES, WireCanary};
 
 use crate::canary::Canary;
 use crate::rng::Rng;
+use crate::transactions::TransactionLoad;
 
 /// The offset of a clock that is set wrong.
 pub(crate) const WRONG_CLOCK_MS: u64 = 7_200_000;
@@ -57,6 +58,9 @@ pub(crate) struct Scenario {
     pub(crate) watch_ms: u64,
     /// Without this load, the nodes declare no index.
     pub(crate) indexes: Option<IndexLoad>,
+    pub(crate) transactions: Option<TransactionLoad>,
+    /// Whether the nodes run projections.
+    pub(crate) projects: bool,
     /// Whether the run produces more dead letters than a partition keeps.
     pub(crate) floods: bool,
     pub(crate) backs_up: bool,
@@ -234,6 +238,8 @@ impl Scenario {
             watcher_count: Rng::stream(seed, "watchers").pick(&[0, 1, 2, 3]),
             watch_ms: Rng::stream(seed, "watches").pick(&[2_000, 10_000]),
             indexes: IndexLoad::draw(seed),
+            transactions: TransactionLoad::draw(seed),
+            projects: Rng::stream(seed, "projections").chance(1_000),
             floods: rng.chance(200),
             backs_up: !is_bulky && rng.chance(6_000),
             handler_failure: class(2_500),
@@ -276,6 +282,15 @@ impl Scenario {
             storm_ms: 500,
             ..watched
         };
+        let transacting = Self {
+            transactions: Some(TransactionLoad::aim(canary)),
+            worker_count: 0,
+            partition_count: 3,
+            think_ms: 20,
+            storm_ms: 1_000,
+            sync_ms: 8,
+            ..single
+        };
         match canary {
             Canary::Rule(rule) => quiet.aim_at_rule(rule),
             Canary::Wire(WireCanary::EarlyAcks) => Self { activities: &[Pay], ..cluster },
@@ -290,6 +305,9 @@ impl Scenario {
             Canary::StaleQuery => {
                 Self { indexes: Some(IndexLoad { has_plain_queries: true, ..IndexLoad::default() }), ..subscribed }
             }
+            Canary::IgnorePosition | Canary::SkipSweep | Canary::LoseTrims => {
+                Self { projects: true, worker_count: 0, think_ms: 50, storm_ms: 5_000, calm_ms: 10_000, ..single }
+            }
             Canary::StaleLiveQuery => Self { watch_ms: 200, ..subscribed },
             Canary::LoseIndexChanges => {
                 Self { node_count: 5, watch_ms: 2_000, calm_ms: 3_000, think_ms: 100, ..subscribed }
@@ -297,6 +315,13 @@ impl Scenario {
             Canary::IgnoreLimit | Canary::LoseReleases | Canary::SwapWaiters => {
                 Self { activities: &[Visit], partition_count: 1, storm_ms: 500, ..single }
             }
+            Canary::KillPrepared
+            | Canary::SplitSums
+            | Canary::IgnorePrepared
+            | Canary::UnsortedParts
+            | Canary::CacheSums
+            | Canary::KeepClaims => transacting,
+            Canary::OmitPrepared => Self { backs_up: true, calm_ms: 5_000, ..transacting },
             Canary::DropEntries => Self { activities: &[Record], storm_ms: 1_000, ..single },
             Canary::DropFields | Canary::CompareTexts | Canary::MisplaceReads => {
                 Self { deploy: ALWAYS, worker_count: 0, storm_ms: 4_000, ..single }

@@ -10,8 +10,8 @@ use abide_model::table::{Entries, Expiries, Expiry, Objects};
 use abide_model::view::View;
 use bytes::Bytes;
 
-use super::PartitionModel;
 use super::compare::{all, same};
+use super::{ObjectModel, PartitionModel};
 use crate::app::feed::FeedEvent;
 use crate::violation::{Check, Invariant, check};
 
@@ -28,6 +28,13 @@ pub(super) struct CollectionModel {
 struct StepOutput {
     writer: InvocationId,
     words: u64,
+}
+
+impl ObjectModel {
+    /// Returns the collection, the encoded key and the value of each entry.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = (CollectionId, &Bytes, &Bytes)> {
+        self.collections.iter().flat_map(|(id, it)| it.entries.iter().map(|(key, value)| (*id, key, value)))
+    }
 }
 
 impl PartitionModel {
