@@ -260,6 +260,14 @@ impl Attempt {
         self
     }
 
+    /// Sets the number that distinguishes the uses of the invocation's id.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_incarnation(self, incarnation: u64) -> Self {
+        self.replay.borrow_mut().facts.incarnation = incarnation;
+        self
+    }
+
     /// Sets the source that answers the flow's queries.
     #[doc(hidden)]
     #[must_use]

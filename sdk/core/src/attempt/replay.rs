@@ -11,6 +11,8 @@ mod observation;
 mod operations;
 mod outgoing;
 mod permits;
+#[cfg(feature = "sqlx")]
+mod postgres;
 mod reads;
 mod removed;
 mod restart;
@@ -65,6 +67,9 @@ pub(crate) type BodyCheck = fn(&[u8]) -> Result<(), String>;
 /// The values that a flow's context returns without an operation.
 pub(crate) struct FlowFacts {
     pub(crate) id: InvocationId,
+    /// Distinguishes the uses of `id`.
+    #[cfg_attr(not(feature = "sqlx"), allow(dead_code, reason = "only `Flow::transact` reads it"))]
+    pub(crate) incarnation: u64,
     pub(crate) key: Option<String>,
     pub(crate) headers: Vec<Header>,
     /// The token embedded in this invocation's awakeable ids.
@@ -100,6 +105,8 @@ pub(crate) struct Replay {
     steps: StepStarts,
     failures: StepFailures,
     permits: StepPermits,
+    #[cfg(feature = "sqlx")]
+    postgres: postgres::PostgresSteps,
     gates: Gates,
     repetition: Repetition,
     observation: Observation,
@@ -125,6 +132,7 @@ impl Replay {
         let repetition = Repetition::of_input(&first.payload);
         let facts = FlowFacts {
             id,
+            incarnation: 0,
             key: start.key,
             headers: input.headers,
             awakeable_token: (&*input.awakeable_token).try_into().ok(),
@@ -146,6 +154,8 @@ impl Replay {
             steps: StepStarts::default(),
             failures: StepFailures::new(start.failures),
             permits: StepPermits::default(),
+            #[cfg(feature = "sqlx")]
+            postgres: postgres::PostgresSteps::new(&start.journal),
             gates: Gates::default(),
             repetition,
             observation: Observation::current(),

@@ -1,12 +1,23 @@
 //! Connects flows with the engine of their node.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock, Weak};
 
+use abide_model::id::InvocationId;
 use abide_model::index::IndexQuery;
 use bytes::Bytes;
 
 use super::answer::KeyPage;
 use crate::client::{BoxFuture, TransportError};
+
+/// One use of an invocation id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FlowIncarnation {
+    /// The invocation.
+    pub id: InvocationId,
+    /// As [`abide_model::table::InvocationRow::incarnation`].
+    pub incarnation: u64,
+}
 
 /// Answers the queries of flows. Any executor can poll the futures.
 pub trait QuerySource: Send + Sync {
@@ -20,6 +31,15 @@ pub trait QuerySource: Send + Sync {
         scope: Option<String>,
         after: Option<String>,
     ) -> BoxFuture<'static, Result<KeyPage, TransportError>>;
+
+    /// Returns the `flows` that have not ended. The read is linearizable.
+    fn unfinished(
+        &self,
+        flows: Vec<FlowIncarnation>,
+    ) -> BoxFuture<'static, Result<BTreeSet<FlowIncarnation>, TransportError>>;
+
+    /// Returns the cluster's id and founding time, once the node knows them. The text changes at every restore.
+    fn founding(&self) -> Option<String>;
 }
 
 /// The [`QuerySource`] of one host. Clones share it.

@@ -56,6 +56,11 @@ impl PendingResults {
         self.events.push_back(event);
     }
 
+    #[cfg(feature = "sqlx")]
+    pub(super) fn push_front(&mut self, event: ResultEvent) {
+        self.events.push_front(event);
+    }
+
     pub(super) fn push_local(&mut self, step: LocalStep) {
         self.local.push_back(step);
     }

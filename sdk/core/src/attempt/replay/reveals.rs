@@ -80,7 +80,9 @@ impl Replay {
     /// running and hold its key. Returns `false` while an id is in flight.
     fn cancel_at(&mut self, place: usize) -> bool {
         let Some(unknown) = self.ops.unknown_callee() else {
-            self.results.remove(place);
+            let _cancellation = self.results.remove(place);
+            #[cfg(feature = "sqlx")]
+            self.postgres.note_cancellation(_cancellation, self.ops.interruptible().count());
             self.cancel();
             return true;
         };

@@ -1,0 +1,151 @@
+//! Steps that commit their result in a Postgres transaction, together with the user's writes.
+//!
+//! Each step owns one row in the user's database, and the first transaction to commit that row decides the outcome. An
+//! execution inserts the row before the user's code runs, so a second execution waits for the first and then finds its
+//! result. A flow that gives up on the step inserts the row too, with a failure. It thereby finds a commit whose
+//! response was lost, and stops every later execution.
+
+mod cleanup;
+mod row;
+mod table;
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::future::LocalBoxFuture;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use sqlx::{PgConnection, PgPool};
+
+use self::row::{StepRow, StepSettlement};
+use super::Flow;
+use crate::{RetryPolicy, StepError, Terminal};
+
+/// The longest delay between two tries to find the outcome of a failed step.
+const SETTLE_INTERVAL_MAX: Duration = Duration::from_secs(10);
+
+impl Flow {
+    /// Like [`Flow::run`], but runs `action` in a Postgres transaction that commits at most once.
+    ///
+    /// The transaction also stores the step's value, of up to 16 MiB, in the table `abide_steps.results`. A later
+    /// attempt returns that value instead of repeating the writes. The first step creates the table.
+    ///
+    /// `Ok` means that the transaction has committed. `Err` means that it has not and never will, so a failed step
+    /// waits until Postgres confirms that. If a cancellation comes too late, the step returns its value, and the flow's
+    /// next operation is cancelled.
+    ///
+    /// A step that [`Flow::timeout`] or [`Flow::race`] drops may have committed. Use [`PostgresStep::timeout`] instead.
+    /// `action` may run several times, and must not end the transaction itself.
+    ///
+    /// ```
+    /// # use abide_sdk::{Flow, Terminal};
+    /// async fn bill(cx: &Flow, pool: &sqlx::PgPool, cents: i64) -> Result<i64, Terminal> {
+    ///     cx.transact("bill", pool, async |tx| {
+    ///         let insert = sqlx::query_scalar("INSERT INTO invoices (cents) VALUES ($1) RETURNING id");
+    ///         Ok(insert.bind(cents).fetch_one(tx).await?)
+    ///     })
+    ///     .await
+    /// }
+    /// ```
+    pub fn transact<'a, F, T>(&self, name: &str, pool: &'a PgPool, action: F) -> PostgresStep<'a, F, T>
+    where
+        F: AsyncFnOnce(&mut PgConnection) -> Result<T, StepError> + 'a,
+        T: Serialize + DeserializeOwned + 'static,
+    {
+        let flow = Self::new(Rc::clone(&self.replay));
+        PostgresStep { flow, name: name.to_owned(), pool, action, retry: None, timeout: None, value: PhantomData }
+    }
+}
+
+/// A step in a Postgres transaction, see [`Flow::transact`]. It begins when it is first polled.
+#[must_use = "a step does nothing until it is awaited"]
+pub struct PostgresStep<'a, F, T> {
+    flow: Flow,
+    name: String,
+    pool: &'a PgPool,
+    action: F,
+    retry: Option<RetryPolicy>,
+    timeout: Option<Duration>,
+    value: PhantomData<fn() -> T>,
+}
+
+impl<F, T> PostgresStep<'_, F, T>
+where
+    F: AsyncFnOnce(&mut PgConnection) -> Result<T, StepError>,
+    T: Serialize + DeserializeOwned + 'static,
+{
+    /// Like [`crate::Step::retry`]. An exhausted step still returns its value if one of its attempts has committed.
+    pub fn retry(mut self, policy: RetryPolicy) -> Self {
+        self.retry = Some(policy);
+        self
+    }
+
+    /// Gives up after `duration`, which includes retries. The step then fails with code 408, unless it has committed.
+    pub fn timeout(mut self, duration: Duration) -> Self {
+        self.timeout = Some(duration);
+        self
+    }
+
+    async fn run(self) -> Result<T, Terminal> {
+        let Self { flow, name, pool, action, retry, timeout, .. } = self;
+        let row = StepRow::next(&mut flow.replay.borrow_mut(), &name, pool);
+        let mut step = flow.run(&name, || row.execute(action));
+        if let Some(policy) = retry {
+            step = step.retry(policy);
+        }
+        let result = match timeout {
+            Some(duration) => flow.timeout(duration, step).await.unwrap_or_else(|elapsed| Err(elapsed.into())),
+            None => step.await,
+        };
+        match result {
+            Ok(value) => Ok(value),
+            Err(failure) => settle(&flow, &name, &row, failure).await,
+        }
+    }
+}
+
+/// Returns the true outcome of a step that has ended with `failure`.
+async fn settle<T: Serialize + DeserializeOwned + 'static>(
+    flow: &Flow,
+    name: &str,
+    row: &StepRow<'_>,
+    failure: Terminal,
+) -> Result<T, Terminal> {
+    let name = format!("settle {name}");
+    // The handler's policy could fail the flow while the outcome is unknown.
+    let policy = RetryPolicy::forever().max_interval(SETTLE_INTERVAL_MAX);
+    let mut was_cancelled = failure.is_cancelled();
+    let result = loop {
+        match flow.run(&name, || row.give_up(&failure)).retry(policy).await {
+            Ok(StepSettlement::Committed(value)) => break Ok(value),
+            Ok(StepSettlement::RolledBack) => break Err(failure.clone()),
+            Err(error) if error.is_cancelled() => was_cancelled = true,
+            Err(error) => break Err(error),
+        }
+    };
+    if was_cancelled && !result.as_ref().is_err_and(Terminal::is_cancelled) {
+        flow.replay.borrow_mut().defer_cancellation();
+    }
+    result
+}
+
+impl<'a, F, T> IntoFuture for PostgresStep<'a, F, T>
+where
+    F: AsyncFnOnce(&mut PgConnection) -> Result<T, StepError> + 'a,
+    T: Serialize + DeserializeOwned + 'static,
+{
+    type Output = Result<T, Terminal>;
+    type IntoFuture = LocalBoxFuture<'a, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(self.run())
+    }
+}
+
+impl<F, T> fmt::Debug for PostgresStep<'_, F, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PostgresStep").field("name", &self.name).finish_non_exhaustive()
+    }
+}

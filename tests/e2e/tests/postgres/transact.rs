@@ -1,0 +1,232 @@
+//! Steps in Postgres transactions.
+
+use e2e::cluster::Plan;
+use e2e::postgres::TestPostgres;
+use e2e::{Answer, Cli, Http, Process, Program, wait};
+use serde_json::{Value, json};
+use tokio_postgres::Client;
+
+use crate::app;
+
+const ABIDE: &str = env!("CARGO_BIN_EXE_e2e-abide");
+const HELD_COMMITS: &str = "FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+const LOCK_WAITS: &str = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
+
+struct InvoiceDatabase(TestPostgres);
+
+impl InvoiceDatabase {
+    async fn start() -> Option<Self> {
+        let postgres = TestPostgres::start().await?;
+        let client = postgres.client().await;
+        for statement in [
+            "CREATE TABLE invoices (id bigserial, customer text, \
+             idle_timeout text DEFAULT current_setting('idle_in_transaction_session_timeout'))",
+            "ALTER SYSTEM SET synchronous_commit = local",
+            "ALTER SYSTEM SET synchronous_standby_names = 'absent'",
+            "SELECT pg_reload_conf()",
+            // The checkpointer puts the list of standbys into force.
+            "CHECKPOINT",
+        ] {
+            client.batch_execute(statement).await.unwrap();
+        }
+        Some(Self(postgres))
+    }
+
+    fn program(&self) -> Program {
+        Program::new(app("billing")).env("DATABASE_URL", self.0.url())
+    }
+
+    async fn invoices(&self, customer: &str) -> Vec<f64> {
+        let ids = self.0.rows(&format!("SELECT id FROM invoices WHERE customer = '{customer}' ORDER BY id")).await;
+        ids.iter().map(|id| id.parse().unwrap()).collect()
+    }
+
+    /// Starts a flow, and returns its id once its commit is in flight.
+    async fn hold_commit(&self, node: &Process, handler: &str, mut plan: Value) -> String {
+        plan["fault"] = json!("HeldCommit");
+        let id = send(&node.ingress, handler, plan).await;
+        self.0.wait_for(&format!("SELECT count(*) {HELD_COMMITS}"), &["1"]).await;
+        id
+    }
+
+    /// Completes the held commit, and closes its connection without a response.
+    async fn lose_response(&self) {
+        assert_eq!(self.0.rows(&format!("SELECT pg_terminate_backend(pid, 30000) {HELD_COMMITS}")).await, ["t"]);
+    }
+
+    /// Blocks inserts into `table` until the result is dropped.
+    async fn lock(&self, table: &str) -> Client {
+        let client = self.0.client().await;
+        client.batch_execute(&format!("BEGIN; LOCK {table} IN SHARE MODE")).await.unwrap();
+        client
+    }
+
+    async fn wait_blocked(&self, transactions: usize) {
+        self.0.wait_for(LOCK_WAITS, &[&transactions.to_string()]).await;
+    }
+
+    /// Asserts that the customer has one invoice, and that the flow has returned its id.
+    async fn assert_billed_once(&self, ingress: &Http, flow: &str, customer: &str) {
+        let id: f64 = result(ingress, flow).await.json();
+        assert_eq!(self.invoices(customer).await, [id], "{customer}");
+    }
+}
+
+async fn send(ingress: &Http, handler: &str, plan: Value) -> String {
+    ingress.json(&format!("/Trial/{handler}/send"), plan).expect().await.invocation()
+}
+
+async fn result(ingress: &Http, flow: &str) -> Answer {
+    wait::until("the flow has a result", || async {
+        let answer = ingress.get(&format!("/restate/invocation/{flow}/attach")).expect().await;
+        if matches!(answer.status, 503 | 504) { Err(answer.text()) } else { Ok(answer) }
+    })
+    .await
+}
+
+fn order(node: &Process, verb: &str, flow: &str) {
+    Cli::new(ABIDE, node).ok(&format!("--yes inv {verb} {flow}"));
+}
+
+#[tokio::test]
+async fn steps_behind_pgbouncer_commit_once_and_failed_ones_roll_back() {
+    let Some(mut database) = InvoiceDatabase::start().await else { return };
+    let program = Program::new(app("billing")).env("DATABASE_URL", database.0.start_bouncer().await);
+    let node = program.start();
+    // These steps all find the table missing.
+    let plans = vec![json!({ "customer": "many", "attempts": 1 }); 20];
+    let mut ids: Vec<f64> = node.ingress.json("/Trial/many", plans).ok().await;
+    ids.sort_by(f64::total_cmp);
+    assert_eq!(database.invoices("many").await, ids);
+    assert_eq!(database.0.rows("SELECT DISTINCT idle_timeout FROM invoices").await, ["30s"]);
+
+    for (fault, status, text) in [("Terminal", 402, "no credit"), ("Retryable", 500, "busy"), ("Nan", 500, "NaN")] {
+        let plan = json!({ "customer": "failed", "fault": fault, "attempts": 2 });
+        let answer = node.ingress.json("/Trial/once", plan).expect().await;
+        assert!(answer.status == status && answer.text().contains(text), "{fault}: {}", answer.text());
+    }
+    assert!(database.invoices("failed").await.is_empty());
+    assert_eq!(database.0.rows("SELECT count(value), count(failure) FROM abide_steps.results").await, ["20|3"]);
+}
+
+#[tokio::test]
+async fn interrupted_step_returns_its_true_outcome() {
+    let Some(mut database) = InvoiceDatabase::start().await else { return };
+    let program = database.program();
+    let node = program.start();
+
+    let flow = database.hold_commit(&node, "once", json!({ "customer": "crash" })).await;
+    node.kill();
+    let node = program.start();
+    database.wait_blocked(1).await;
+    database.lose_response().await;
+    database.assert_billed_once(&node.ingress, &flow, "crash").await;
+
+    let flow = database.hold_commit(&node, "once", json!({ "customer": "late", "timeout_ms": 3_000 })).await;
+    database.wait_blocked(1).await;
+    database.lose_response().await;
+    database.assert_billed_once(&node.ingress, &flow, "late").await;
+
+    // The flow sees the cancellation exactly once, and keeps the step's value.
+    for handler in ["continued", "joined"] {
+        let flow = database.hold_commit(&node, handler, json!({ "customer": handler })).await;
+        order(&node, "cancel", &flow);
+        database.wait_blocked(1).await;
+        database.lose_response().await;
+        assert_eq!(result(&node.ingress, &flow).await.json::<[u16; 3]>(), [200, 409, 200], "{handler}");
+        assert_eq!(database.invoices(handler).await.len(), 1);
+    }
+
+    let lock = database.lock("invoices").await;
+    let flow = send(&node.ingress, "continued", json!({ "customer": "early" })).await;
+    database.wait_blocked(1).await;
+    order(&node, "cancel", &flow);
+    database.wait_blocked(2).await;
+    drop(lock);
+    assert_eq!(result(&node.ingress, &flow).await.json::<[u16; 3]>(), [409, 200, 200]);
+    let plan = json!({ "customer": "early", "fault": "Retryable", "attempts": 100, "timeout_ms": 50 });
+    assert_eq!(node.ingress.json("/Trial/once", plan).expect().await.status, 408);
+    let plan = json!({ "customer": "early", "fault": "Rollback" });
+    assert!(node.ingress.json("/Trial/once", plan).expect().await.text().contains("ran COMMIT or ROLLBACK"));
+    assert!(database.invoices("early").await.is_empty());
+
+    let flow = database.hold_commit(&node, "once", json!({ "customer": "last attempt", "attempts": 1 })).await;
+    database.0.kill();
+    database.0.restart().await;
+    database.assert_billed_once(&node.ingress, &flow, "last attempt").await;
+}
+
+#[tokio::test]
+async fn result_serves_only_its_flow_and_outlasts_pauses_and_restores() {
+    let Some(database) = InvoiceDatabase::start().await else { return };
+    let program = database.program();
+    let node = program.start();
+    let other_program = database.program();
+    let other = other_program.start();
+    let bill = |node: &Process| node.ingress.json("/Billing/bill", "ada").key("same").expect();
+    let reused = bill(&node).await.header("x-restate-id").to_owned();
+    assert_eq!(bill(&other).await.json::<i64>(), 2, "another cluster has its own rows");
+    other.stop();
+    order(&node, "purge", &reused);
+    assert_eq!(bill(&node).await.json::<i64>(), 3, "a reused id has its own rows");
+
+    let paused = database.hold_commit(&node, "once", json!({ "customer": "paused" })).await;
+    order(&node, "pause", &paused);
+    let offline = Cli::new(ABIDE, &node);
+    node.stop();
+    database.lose_response().await;
+
+    // The first step of a process starts a cleanup. One cleanup marks a row, and a later one removes it.
+    database.0.rows("UPDATE abide_steps.results SET ended = false").await;
+    let rows = "SELECT encode(value, 'escape'), ended, due_at > now() + interval '6 days' FROM abide_steps.results \
+                WHERE value < '5' ORDER BY 1";
+    for expected in [&["1|t|t", "2|f|f", "3|t|t", "4.0|f|f"][..], &["2|f|f", "4.0|f|f"]] {
+        database.0.rows("UPDATE abide_steps.results SET due_at = now() - interval '1 year'").await;
+        let node = program.start();
+        node.ingress.json("/Billing/bill", "bob").ok::<i64>().await;
+        database.0.wait_for(rows, expected).await;
+        node.stop();
+    }
+
+    let store = program.path("snapshots");
+    offline.ok(&format!("snapshot create --data {} --to {}", program.data().display(), store.display()));
+    let restored = database.program();
+    offline.ok(&format!("cluster restore --from {} --data {}", store.display(), restored.data().display()));
+    for program in [program, restored] {
+        let node = program.start();
+        order(&node, "resume", &paused);
+        database.assert_billed_once(&node.ingress, &paused, "paused").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deposed_leader_repeats_no_step() {
+    let Some(database) = InvoiceDatabase::start().await else { return };
+    let plan = Plan::new(app("billing")).env("DATABASE_URL", database.0.url()).env("ABIDE_PARTITIONS", "1");
+    let mut cluster = plan.start(3).await;
+
+    // The leader freezes inside its transaction, and wakes while its successor waits for the row.
+    let lock = database.lock("invoices").await;
+    let flow = send(&cluster.node(0).ingress, "once", json!({ "customer": "frozen" })).await;
+    database.wait_blocked(1).await;
+    let leader = cluster.leader_of("p0").await;
+    cluster.pause(leader);
+    database.wait_blocked(2).await;
+    drop(lock);
+    cluster.resume(leader);
+    database.assert_billed_once(&cluster.node(0).ingress, &flow, "frozen").await;
+    cluster.wait_healthy().await;
+
+    // Without a quorum, the leader cannot tell a new row from one that the cleanup has removed.
+    let lock = database.lock("abide_steps.results").await;
+    let flow = send(&cluster.node(0).ingress, "once", json!({ "customer": "cut off" })).await;
+    database.0.wait_for(&format!("{LOCK_WAITS} AND query LIKE 'INSERT%'"), &["1"]).await;
+    let leader = cluster.leader_of("p0").await;
+    let followers = [(leader + 1) % 3, (leader + 2) % 3];
+    followers.into_iter().for_each(|place| cluster.kill(place));
+    drop(lock);
+    database.0.wait_for("SELECT count(*) FROM pg_locks WHERE relation = 'abide_steps.results'::regclass", &["0"]).await;
+    assert!(database.invoices("cut off").await.is_empty());
+    cluster.restart_at_once(&followers);
+    database.assert_billed_once(&cluster.node(0).ingress, &flow, "cut off").await;
+}
