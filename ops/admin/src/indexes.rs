@@ -46,7 +46,7 @@ async fn create(
     let fields = body.fields.iter().map(|text| text.parse().map(|OperatorField(field)| field));
     let fields = fields.collect::<Result<_, _>>().map_err(|error| AdminError::invalid(error.to_string()))?;
     let definition =
-        IndexDefinition { service: service.clone(), name: index.clone(), fields, is_counted: body.counted };
+        IndexDefinition { service: service.clone(), name: index.clone(), fields, is_counted: body.counted, is_unique: false };
     let origin = if body.public { IndexOrigin::OperatorPublic } else { IndexOrigin::Operator };
     engine.indexes().create(definition, origin).await.map_err(refusal)?;
     // The index exists by now, so an error must not claim that nothing has changed.
@@ -84,8 +84,8 @@ async fn run(engine: &Engine, query: IndexQuery, parameters: &str) -> Result<Res
     Ok(([(header::CONTENT_TYPE, "application/json")], answer.to_json()).into_response())
 }
 
-/// Keeps the status 503 of an index that is not ready. Other routes report such a refusal as a conflict.
-fn refusal(error: EngineError) -> AdminError {
+/// Keeps the status 503 of an index or a feed that is not ready. Other routes report such a refusal as a conflict.
+pub(super) fn refusal(error: EngineError) -> AdminError {
     match &error {
         EngineError::Refused(Refusal::Invalid(failure)) if failure.code == 503 => {
             AdminError::new(StatusCode::SERVICE_UNAVAILABLE, error.code(), failure.message.clone())

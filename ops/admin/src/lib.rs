@@ -17,6 +17,7 @@ mod cluster_limits;
 mod deployments;
 mod erasures;
 mod export;
+mod feeds;
 mod history;
 mod idempotency;
 mod indexes;
@@ -74,6 +75,7 @@ pub fn router(
     let api = Router::new()
         .merge(bulk::routes())
         .merge(export::routes())
+        .merge(feeds::routes())
         .merge(history::routes())
         .merge(indexes::routes())
         .merge(invocations::routes())

@@ -2,6 +2,7 @@
 
 mod audit;
 mod cluster;
+mod feeds;
 mod indexes;
 mod invocation;
 mod invocations;

@@ -4,7 +4,7 @@ use abide_api::{Handler, Limits, RetryPolicy, Series, Service};
 use maud::{Markup, html};
 
 use super::now::activity;
-use super::{PageContent, indexes, invocations};
+use super::{PageContent, feeds, indexes, invocations};
 use crate::act::call;
 use crate::address::Address;
 use crate::api::ApiError;
@@ -19,8 +19,13 @@ pub(super) async fn page(visit: &Visit, name: &str) -> Result<PageContent, ApiEr
     let selected = visit.here.get("handler");
     let filter = filter::handler(name, selected);
     let indexes = async { if service.kind.is_keyed() { indexes::fetch(visit, name).await } else { Ok(Vec::new()) } };
-    let (history, recent, indexes) =
-        tokio::join!(chart::history(visit, name), invocations::fetch(visit, &filter, "", "", RECENT_MAX), indexes);
+    let feed = feeds::card(visit, &service);
+    let (history, recent, indexes, feed) = tokio::join!(
+        chart::history(visit, name),
+        invocations::fetch(visit, &filter, "", "", RECENT_MAX),
+        indexes,
+        feed
+    );
     let series =
         |name: &str| Some(&history.as_ref().ok()?.handlers.iter().find(|handler| handler.handler == name)?.series);
     let columns: Vec<_> = [("Handler", "")].into_iter().chain(activity::COLUMNS).chain([("", "w-s")]).collect();
@@ -46,6 +51,7 @@ pub(super) async fn page(visit: &Visit, name: &str) -> Result<PageContent, ApiEr
         }
         (widget::card("Handlers", "", widget::table(&columns, rows)))
         (indexes::card(visit, indexes))
+        (feed)
         (widget::card(html! { "Recent calls" @if !selected.is_empty() { " of " (selected) } }, "", invocations::excerpt(recent, &Address::list(&filter))))
         (settings(&service))
     };

@@ -65,6 +65,8 @@ async fn dashboards_and_rules_on_three_busy_nodes_have_data() {
     let (certificates, folder) = (crate::cluster_tls::certificates(), tempfile::tempdir().unwrap());
     let mut cluster = Plan::new(app("actors"))
         .env("ABIDE_PEER__TLS", "require")
+        // The folder has no socket, so the projection lags and counts errors.
+        .env("E2E_PROJECTION", format!("host={} user=abide", folder.path().display()))
         .env("ABIDE_STORAGE__CHECKPOINT_INTERVAL", "1s")
         .env("ABIDE_SNAPSHOT__TO", format!("file://{}", folder.path().join("snapshots").display()))
         .certificates(certificates.path().to_path_buf())

@@ -193,5 +193,9 @@ impl Echo {
 }
 
 pub(crate) fn serve() -> ExitCode {
-    abide::Server::builder().bind::<Counter>().bind::<List>().bind::<Steps>().bind::<Chain>().bind::<Echo>().serve()
+    let server = match std::env::var("E2E_PROJECTION") {
+        Ok(connection) => abide::Server::builder().project::<Counter>(abide::Postgres::new(connection)),
+        Err(_) => abide::Server::builder(),
+    };
+    server.bind::<Counter>().bind::<List>().bind::<Steps>().bind::<Chain>().bind::<Echo>().serve()
 }
