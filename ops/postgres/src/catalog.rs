@@ -74,9 +74,6 @@ impl<'a> SchemaEditor<'a> {
             return Err(PostgresError::Foreign { owner });
         }
         let lacked_objects = self.ensure_table(objects, service, OBJECT_COLUMNS).await?;
-        if lacked_objects {
-            self.client.batch_execute(&format!("CREATE INDEX ON {schema}.{objects} USING hash (key)")).await?;
-        }
         let lacked_entries = self.ensure_table(entries, service, ENTRY_COLUMNS).await?;
         if owner.is_none() || lacked_objects || lacked_entries {
             self.reset(origin).await?;
@@ -174,7 +171,8 @@ impl<'a> SchemaEditor<'a> {
 
     /// Returns the statements that restore the rights to read `view`.
     async fn grants(&self, view: &str) -> Result<Vec<String>, PostgresError> {
-        let list = "SELECT format('GRANT SELECT ON %s TO %s', $1, COALESCE(NULLIF(grantee, 0)::regrole::text, 'PUBLIC')) \
+        let list = "SELECT format('GRANT SELECT ON %s TO %s', $1, \
+                    COALESCE(NULLIF(grantee, 0)::regrole::text, 'PUBLIC')) \
                     FROM pg_class, aclexplode(relacl) WHERE oid = to_regclass($1) AND privilege_type = 'SELECT'";
         let rows = self.client.query_typed(list, &[(&view, Type::TEXT)]).await?;
         rows.iter().map(|row| Ok(row.try_get("format")?)).collect()
