@@ -37,9 +37,15 @@ async fn add_quota(process: &Process) {
     request.header("content-type", "application/json").body(r#"{"requests_per_second":1}"#).ok::<Value>().await;
 }
 
+/// A projection has its series before it connects, so the socket need not exist.
+fn with_projection(program: Program) -> Program {
+    let database = format!("host={} user=abide", program.path("no-socket").display());
+    program.env("E2E_PROJECTION", database)
+}
+
 /// Starts a node and exercises each kind of operation.
 async fn busy() -> (Program, Process) {
-    let program = Program::new(app("actors")).env("ABIDE_STORAGE__CHECKPOINT_INTERVAL", "200ms");
+    let program = with_projection(Program::new(app("actors"))).env("ABIDE_STORAGE__CHECKPOINT_INTERVAL", "200ms");
     let process = program.start();
     add_quota(&process).await;
     let http = &process.ingress;
@@ -203,9 +209,7 @@ async fn metrics_match_their_documentation() {
 async fn counters_are_exported_before_first_event() {
     let program = Program::new(app("actors"));
     let place = format!("file://{}", program.path("snapshots").display());
-    // A projection has its counters before it connects, so the socket need not exist.
-    let database = format!("host={} user=abide", program.path("no-socket").display());
-    let program = program.env("ABIDE_SNAPSHOT__TO", place).env("E2E_PROJECTION", database);
+    let program = with_projection(program).env("ABIDE_SNAPSHOT__TO", place);
     let process = program.start();
     add_quota(&process).await;
     let page = process.admin.get("/metrics").expect().await.text();

@@ -19,7 +19,8 @@ async fn assert_status(connection: &str, schema: &str, status: &str, cause: &str
 async fn connection_strings_of_each_form_connect_or_name_the_cause() {
     let Some(postgres) = TestPostgres::start().await else { return };
     let setup = format!(
-        r"CREATE ROLE odd LOGIN SUPERUSER PASSWORD '{PASSWORD}@/?#% ''\é'; CREATE ROLE guest LOGIN PASSWORD '{PASSWORD}';
+        r"CREATE ROLE odd LOGIN SUPERUSER PASSWORD '{PASSWORD}@/?#% ''\é';
+          CREATE ROLE guest LOGIN PASSWORD '{PASSWORD}';
           CREATE SCHEMA granted AUTHORIZATION guest; CREATE SCHEMA taken; CREATE TABLE taken.gift_card AS SELECT 1"
     );
     postgres.rows(&setup).await;

@@ -30,7 +30,8 @@ const SETUP: &str = "
     CREATE TRIGGER versions AFTER UPDATE OR DELETE ON abide.tally_state
         FOR EACH ROW WHEN (OLD.key LIKE 'growing%') EXECUTE FUNCTION record_version()";
 const TALLY_ROWS: &str = "
-    SELECT key, count, (SELECT string_agg(value::text, ',' ORDER BY entry_index) FROM abide.tally_recent WHERE key = t.key)
+    SELECT key, count,
+        (SELECT string_agg(value::text, ',' ORDER BY entry_index) FROM abide.tally_recent WHERE key = t.key)
     FROM abide.tally t ORDER BY key";
 
 struct StepLoad {

@@ -98,7 +98,8 @@ async fn views_after_a_deploy_and_a_rollback_keep_their_columns_and_readers() {
 
     // These forms need a collection of many megabytes, or a build with other types.
     let edit = r#"UPDATE abide.gift_card_state SET state = '{"cents": 1.5, "serial": "x", "rate": [1], "is_active": 0,
-        "notes": {"$collection": "0", "rest": {"7": ["x", "y"]}}, "stamps": {"$collection": "0", "rest": {"9": false}}}'"#;
+        "notes": {"$collection": "0", "rest": {"7": ["x", "y"]}},
+        "stamps": {"$collection": "0", "rest": {"9": false}}}'"#;
     postgres.rows(edit).await;
     let misfits = "SELECT DISTINCT cents, serial, rate, is_active FROM abide.gift_card";
     assert_eq!(postgres.rows(misfits).await, ["NULL|NULL|NULL|NULL"]);
