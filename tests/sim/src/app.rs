@@ -4,10 +4,13 @@ pub(crate) mod bank;
 pub(crate) mod basket;
 pub(crate) mod book;
 pub(crate) mod feed;
+pub(crate) mod member;
+pub(crate) mod meter;
 pub(crate) mod scripts;
 pub(crate) mod tally;
 pub(crate) mod ticket;
 pub(crate) mod visit;
+pub(crate) mod wallet;
 
 use basket::Build;
 
@@ -23,6 +26,11 @@ pub(crate) fn registry(build: Build, scenario: Scenario) -> abide::Registry {
         Build::Old => changed.bind::<ticket::old::Ticket>(),
         Build::New => changed.bind::<ticket::new::Ticket>(),
     };
+    let changed = match build {
+        _ if scenario.transactions.is_none() => changed,
+        Build::Old => changed.bind::<wallet::Wallet>().bind::<member::old::Member>(),
+        Build::New => changed.bind::<wallet::Wallet>().bind::<member::new::Member>(),
+    };
     changed
         .bind::<bank::Account>()
         .bind::<bank::Counter>()
@@ -35,6 +43,7 @@ pub(crate) fn registry(build: Build, scenario: Scenario) -> abide::Registry {
         .bind::<tally::Brief>()
         .bind::<book::Book>()
         .bind::<feed::Feed>()
+        .bind::<meter::Meter>()
         .bind::<visit::Visit>()
         .build()
 }

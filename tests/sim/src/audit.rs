@@ -5,16 +5,21 @@ use abide_model::id::PartitionId;
 use crate::app::bank::OPENING_BALANCE;
 use crate::history::CommitHistory;
 use crate::model::{self, Model};
+use crate::scenario::Scenario;
+use crate::transactions::WalletHistory;
 use crate::violation::{Check, Invariant, check};
 
-pub(crate) fn audit(history: &mut CommitHistory) -> Check {
+pub(crate) fn audit(scenario: Scenario, history: &mut CommitHistory, wallets: &WalletHistory) -> Check {
     check_balances(&history.model)?;
     history.replay(PartitionId::META, history.last_index(PartitionId::META))?;
+    let mut replicas = Vec::new();
     for id in (0..history.partition_count).map(PartitionId) {
         let replica = history.replay(id, history.last_index(id))?;
         model::compare(replica.view(), &history.model.parts[id.0 as usize])?;
+        replicas.push(replica);
     }
-    Ok(())
+    let views: Vec<_> = replicas.iter().map(|replica| replica.view()).collect();
+    scenario.transactions.map_or(Ok(()), |load| load.audit(wallets, &views))
 }
 
 fn check_balances(model: &Model) -> Check {

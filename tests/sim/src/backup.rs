@@ -5,6 +5,7 @@
 
 mod bucket;
 mod restore;
+mod resume;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -65,6 +66,7 @@ pub(crate) fn run(
         return Ok(());
     }
     restore::check_cuts(captures, scenario.partition_count)?;
+    resume::run_busiest_cut(scenario, captures, counts)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     runtime.expect("a runtime without I/O always starts").block_on(async {
         let mut rng = Rng::stream(scenario.seed, "backup");

@@ -28,6 +28,7 @@ pub enum Canary {
     SwapWaiters,
     DropEntries,
     ExpirySkipsIndex,
+    KeepClaims,
 
     // In `monitor::wire`.
     AckBeforeQuorum,
@@ -47,6 +48,18 @@ pub enum Canary {
     StaleQuery,
     LoseIndexChanges,
 
+    // In `projections`.
+    IgnorePosition,
+    SkipSweep,
+    LoseTrims,
+
+    // In `transactions`.
+    KillPrepared,
+    SplitSums,
+    IgnorePrepared,
+    UnsortedParts,
+    CacheSums,
+
     // In `deploys`.
     DropFields,
     CompareTexts,
@@ -58,6 +71,7 @@ pub enum Canary {
     BlindPointer,
     ExpireParts,
     PartialSave,
+    OmitPrepared,
 }
 
 const NAMES: &[(&str, Canary)] = &[
@@ -100,6 +114,16 @@ const NAMES: &[(&str, Canary)] = &[
     ("stale-query", Canary::StaleQuery),
     ("stale-live-query", Canary::StaleLiveQuery),
     ("lose-index-changes", Canary::LoseIndexChanges),
+    ("ignore-position", Canary::IgnorePosition),
+    ("skip-sweep", Canary::SkipSweep),
+    ("lose-trims", Canary::LoseTrims),
+    ("kill-prepared", Canary::KillPrepared),
+    ("split-sums", Canary::SplitSums),
+    ("ignore-prepared", Canary::IgnorePrepared),
+    ("unsorted-parts", Canary::UnsortedParts),
+    ("keep-claims", Canary::KeepClaims),
+    ("cache-sums", Canary::CacheSums),
+    ("omit-prepared", Canary::OmitPrepared),
     ("drop-fields", Canary::DropFields),
     ("compare-texts", Canary::CompareTexts),
     ("misplace-reads", Canary::MisplaceReads),

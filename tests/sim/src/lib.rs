@@ -10,6 +10,8 @@
 //! | `app` | the handlers |
 //! | `clients`, `workload`, `operator` | tallied requests; payments, reads and random flows; orders |
 //! | `watchers`, `books`, `queries` | clients of watches, collections and indexes, with their checks |
+//! | `projections` | faulty sinks, with their checks |
+//! | `transactions` | transfers, unique values and erasures, with the check of strict serializability |
 //! | `storm`, `membership` | faults of processes, links and clocks; lost disks and changes of members |
 //! | `deploys` | switches between two builds of the handlers, with its checks |
 //! | `monitor` | hooks that observe the nodes and inject faults into disks and frames |
@@ -34,17 +36,19 @@ mod model;
 mod monitor;
 mod operator;
 mod progress;
+mod projections;
 mod queries;
 mod rng;
 mod run;
 mod scenario;
 mod steps;
 mod storm;
+mod transactions;
 mod violation;
 mod watchers;
 mod workload;
 
 pub use canary::Canary;
 pub use counts::EventCounts;
-pub use run::{SeedReport, aim, run, run_with_drivers};
+pub use run::{SeedReport, aim, has_transactions, run, run_with_drivers};
 pub use violation::{Invariant, Violation};

@@ -34,6 +34,9 @@ struct SimArguments {
     /// Drivers per node, instead of a random number
     #[arg(long, conflicts_with_all = ["canary", "keep"], value_parser = clap::value_parser!(u8).range(1..=8))]
     drivers: Option<u8>,
+    /// Skip the seeds without transactions
+    #[arg(long, conflicts_with_all = ["canary", "keep"])]
+    transactions: bool,
     /// Print the nodes' logs; with RUST_LOG=debug also every committed entry
     #[arg(long)]
     verbose: bool,
@@ -64,7 +67,11 @@ fn main() -> ExitCode {
             if offset >= arguments.seeds || (!arguments.all && failures.load(Ordering::Relaxed) > 0) {
                 return counts;
             }
-            let report = run_seed(&arguments, arguments.start.wrapping_add(offset));
+            let seed = arguments.start.wrapping_add(offset);
+            if arguments.transactions && !sim::has_transactions(seed) {
+                continue;
+            }
+            let report = run_seed(&arguments, seed);
             failures.fetch_add(report.violation.is_some().into(), Ordering::Relaxed);
             counts.merge(&report.counts);
         }

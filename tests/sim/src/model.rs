@@ -9,11 +9,13 @@ mod collection;
 mod compare;
 mod edit;
 mod end;
+mod erasure;
 pub(crate) mod index;
 mod keep;
 mod kept;
 mod letter;
 mod order;
+mod part;
 mod permit;
 mod promise;
 mod restart;
@@ -21,6 +23,7 @@ mod schedule;
 mod ticket;
 mod timer;
 mod turn;
+mod unique;
 mod waiters;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -40,12 +43,15 @@ use prost::Message as _;
 use crate::counts::EventCounts;
 use crate::violation::{Check, Invariant, check};
 use collection::CollectionModel;
-pub(crate) use compare::compare;
+pub(crate) use compare::{all, compare};
+use erasure::ErasuresModel;
+use part::PreparedModel;
 use permit::LimitModel;
 use promise::PromiseModel;
 pub(crate) use schedule::ScheduleModel;
 use ticket::TicketChange;
 use timer::Timer;
+use unique::UniqueModel;
 
 /// A journal entry.
 type JournalItem = (Code, Bytes);
@@ -77,6 +83,9 @@ pub(crate) struct PartitionModel {
     kept: BTreeMap<InvocationId, ResultModel>,
     promises: BTreeMap<(ObjectId, String), PromiseModel>,
     limits: BTreeMap<LimitId, LimitModel>,
+    prepared: BTreeMap<InvocationId, PreparedModel>,
+    unique: UniqueModel,
+    erasures: ErasuresModel,
     /// The due time and the first invocation of each portion of waiters that a leader has yet to wake.
     wakes: BTreeSet<(u64, InvocationId)>,
     /// The log time of the last command that removed expired rows.
@@ -149,6 +158,8 @@ pub(crate) struct InvocationModel {
     version: Option<String>,
     claims: Vec<PermitClaim>,
     has_written_entries: bool,
+    /// The requests of the later parts of its transaction.
+    later: Vec<Invoke>,
 }
 
 #[derive(Clone, Debug)]
@@ -186,6 +197,8 @@ pub(crate) struct ObjectModel {
     /// The state's TTL in ms, or 0 if it never expires.
     ttl: u64,
     expires: u64,
+    /// Whether the row stays only until the mailbox is empty.
+    is_deleted: bool,
 }
 
 impl Model {
@@ -206,9 +219,9 @@ impl Model {
             }
             let part = &mut self.parts[partition as usize];
             part.command(command)?;
-            while let Some(message) = part.local.pop_front() {
-                part.take(message);
-            }
+            part.take_local();
+            part.settle_claims();
+            part.take_local();
             check(part.misnamed.is_none(), Invariant::I2Linearizable, || part.misnamed.clone().unwrap_or_default())?;
         }
         Ok(())
@@ -248,7 +261,9 @@ impl PartitionModel {
             Some(Body::OutboxAck(ack)) => self.outbox.retain(|(to, seq), _| *to != ack.by || *seq > ack.up_to),
             Some(Body::Letter(order)) => self.letter_order(&order),
             Some(Body::Schedule(order)) => return self.schedule_order(*order),
-            Some(Body::Meta(_) | Body::Erasure(_) | Body::Index(_)) | None => {}
+            Some(Body::Erasure(order)) => self.order_erasure(order.start),
+            Some(Body::Index(order)) => self.unique.add_index(&order.definition),
+            Some(Body::Meta(_) | Body::Feed(_)) | None => {}
         }
         Ok(())
     }
@@ -264,6 +279,12 @@ impl PartitionModel {
         self.taken.retain(|_, taken| *taken > 0);
     }
 
+    fn take_local(&mut self) {
+        while let Some(message) = self.local.pop_front() {
+            self.take(message);
+        }
+    }
+
     fn take(&mut self, message: OutboxMessage) {
         match message.body {
             Some(OutboxBody::Invoke(invoke)) => self.accept(&invoke),
@@ -273,8 +294,9 @@ impl PartitionModel {
             Some(OutboxBody::Attach(attach)) => self.attach(attach, true),
             Some(OutboxBody::Peek(attach)) => self.attach(attach, false),
             Some(OutboxBody::Permit(permit)) => self.take_permit(permit),
-            // The workload erases nothing.
-            Some(OutboxBody::Erase(_)) | None => {}
+            Some(OutboxBody::Erase(message)) => self.begin_erasure(message.erasure),
+            Some(OutboxBody::Claim(message)) => self.take_claim(*message),
+            None => {}
         }
     }
 
@@ -298,6 +320,10 @@ impl PartitionModel {
 
     /// Returns whether `invoke` is a duplicate. If so, its caller gets the result of the original.
     fn known(&mut self, id: InvocationId, invoke: &Invoke) -> bool {
+        // Only clients repeat requests for erased keys, so no sink awaits the refusal.
+        if invoke.target.as_ref().is_some_and(|target| self.repeats_erased(id, target)) {
+            return true;
+        }
         let there = self.invocations.contains_key(&id) || self.kept.contains_key(&id);
         let run = invoke.target.as_ref().is_some_and(is_run);
         let Some(sink) = invoke.sink.as_ref().filter(|_| there) else { return there };
@@ -324,6 +350,7 @@ impl PartitionModel {
             self.timers.insert(Timer::start(invoke.execute_at, id));
         } else {
             self.admit(id);
+            self.limit_wait(id);
         }
     }
 
@@ -357,12 +384,16 @@ impl PartitionModel {
             version: None,
             claims: Vec::new(),
             has_written_entries: false,
+            later: invoke.parts.clone(),
         };
         self.invocations.insert(id, inv);
     }
 
     /// Starts an accepted invocation or puts it in its mailbox.
     fn admit(&mut self, id: InvocationId) {
+        if self.hold(id) {
+            return;
+        }
         let Some(inv) = self.invocations.get_mut(&id) else { return };
         let form = inv.target.form();
         let Some(object) = inv.target.exclusive_object() else {
@@ -422,6 +453,9 @@ impl PartitionModel {
         }
         if self.invocations.get(&id).is_none_or(|inv| inv.incarnation != sink.incarnation) {
             return;
+        }
+        if sink.code == u32::from(Code::PREPARED_DONE.0) {
+            return self.answer_prepared(id, sink.completion, response.outcome.unwrap_or_default());
         }
         let result = match response.outcome.and_then(|outcome| outcome.kind) {
             Some(abide_model::command::OutcomeKind::Success(content)) => NotificationResult::Value(Value { content }),

@@ -23,6 +23,7 @@ use crate::counts::EventCounts;
 use crate::deploys::DeployRequests;
 use crate::history::CommitHistory;
 use crate::scenario::Scenario;
+use crate::transactions::WalletHistory;
 use crate::violation::{Check, Violation, stopped};
 use crate::{holders, steps};
 use disks::FaultyDisks;
@@ -38,6 +39,7 @@ pub(crate) struct Observations {
     pub(crate) counts: EventCounts,
     pub(crate) captures: Vec<Capture>,
     pub(crate) books: BookRequests,
+    pub(crate) wallets: WalletHistory,
     pub(crate) deploy_requests: DeployRequests,
     /// Partitions that are building or dropping an index.
     pub(crate) indexing: BTreeSet<PartitionId>,
@@ -64,6 +66,7 @@ impl Monitor {
             counts: EventCounts::default(),
             captures: Vec::new(),
             books: BookRequests::new(),
+            wallets: WalletHistory::default(),
             deploy_requests: DeployRequests::default(),
             indexing: BTreeSet::new(),
             exited: Vec::new(),
@@ -155,6 +158,8 @@ impl ClusterHooks for Monitor {
         self.check(|seen| {
             seen.observe_replicas(place, log, replicas)?;
             seen.history.model.check_deliveries()?;
+            seen.history.model.check_waits()?;
+            seen.history.model.check_logins()?;
             holders::after_pass(place, seen.scenario.partition_count, replicas);
             holders::check_limits(&seen.history.model, &mut seen.counts)?;
             let (start, time) = seen.start.expect("the run has started");

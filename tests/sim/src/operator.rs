@@ -114,11 +114,11 @@ impl SimulatedOperator<'_> {
         self.submit(|engine| async move { engine.edit(object, &edit).ok()?.1.await.ok() }).await;
     }
 
-    /// Redrives or drops a dead letter.
-    pub(crate) async fn handle_letter(&self, rng: &mut Rng) {
+    /// Redrives or drops a dead letter of one of `services`.
+    pub(crate) async fn handle_letter(&self, services: &[&str], rng: &mut Rng) {
         let mut letters = Vec::new();
         for (partition, part) in (0..).map(PartitionId).zip(&self.monitor.lock().history.model.parts) {
-            let keys = part.letters.keys().filter(|(service, _)| SCRIPTED.contains(&service.as_str()));
+            let keys = part.letters.keys().filter(|(service, _)| services.contains(&service.as_str()));
             letters.extend(keys.cloned().map(|(service, seq)| LetterAddress { service, partition, seq }));
         }
         if letters.is_empty() {

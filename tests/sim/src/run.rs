@@ -16,6 +16,7 @@ use crate::deploys::{self, Deploys};
 use crate::monitor::{Monitor, Observations};
 use crate::operator::SimulatedOperator;
 use crate::progress::{self, CalmProgress};
+use crate::projections::ProjectionLoad;
 use crate::queries::QueryClients;
 use crate::rng::Rng;
 use crate::scenario::Scenario;
@@ -46,6 +47,12 @@ pub fn run(seed: u64) -> SeedReport {
     play(Scenario::draw(seed))
 }
 
+/// Returns whether the random scenario of `seed` has transactions.
+#[must_use]
+pub fn has_transactions(seed: u64) -> bool {
+    Scenario::draw(seed).transactions.is_some()
+}
+
 /// Like [`run`], with `drivers` on each node and at least as many partitions.
 #[must_use]
 pub fn run_with_drivers(seed: u64, drivers: u8) -> SeedReport {
@@ -63,7 +70,7 @@ pub fn aim(seed: u64, canary: Canary, is_active: bool) -> SeedReport {
     play(scenario)
 }
 
-fn play(scenario: Scenario) -> SeedReport {
+pub(crate) fn play(scenario: Scenario) -> SeedReport {
     let monitor = Arc::new(Monitor::new(scenario));
     let mut plan = ClusterPlan::new(app::registry(Build::Old, scenario), scenario.seed);
     scenario.configure(&mut plan);
@@ -73,8 +80,8 @@ fn play(scenario: Scenario) -> SeedReport {
     let _broken_rule = deploys::break_rule(scenario);
     let result = catch_unwind(AssertUnwindSafe(|| {
         SimulatedCluster::run(plan, async |cluster| simulate(scenario, &cluster, &monitor).await)?;
-        let Observations { history, captures, counts, .. } = &mut *monitor.lock();
-        audit::audit(history)?;
+        let Observations { history, captures, counts, wallets, .. } = &mut *monitor.lock();
+        audit::audit(scenario, history, wallets)?;
         backup::run(scenario, captures, history, counts)
     }));
     let result = result.unwrap_or_else(|panic| {
@@ -94,7 +101,7 @@ fn play(scenario: Scenario) -> SeedReport {
     }
 }
 
-async fn simulate(scenario: Scenario, cluster: &SimulatedCluster, monitor: &Monitor) -> Check {
+async fn simulate(scenario: Scenario, cluster: &SimulatedCluster, monitor: &Arc<Monitor>) -> Check {
     let start = Instant::now();
     monitor.start(now());
     cluster.set_pace(scenario.pace());
@@ -102,6 +109,8 @@ async fn simulate(scenario: Scenario, cluster: &SimulatedCluster, monitor: &Moni
     let clients = Clients::new(scenario, cluster, monitor);
     let watchers = Watchers::new(scenario, cluster, monitor);
     let queries = QueryClients::new(scenario, cluster, monitor);
+    let projections = ProjectionLoad::new(scenario, cluster, monitor);
+    let check_readers = || watchers.check_current().and(queries.check_current()).and(projections.check_current());
     let calm = RefCell::new(CalmProgress::default());
     let await_active_work = || calm.borrow_mut().await_ends(progress::active(&monitor.lock().history.model));
     let phases = async {
@@ -134,18 +143,24 @@ async fn simulate(scenario: Scenario, cluster: &SimulatedCluster, monitor: &Moni
         wait_until(|| queries.check_current().is_ok()).await;
         queries.change_answers().await;
         wait_until(|| queries.check_current().is_ok()).await;
+        wait_until(|| projections.check_current().is_ok()).await;
         clients.audit().await?;
         books::audit(cluster, monitor).await?;
         Deploys { scenario, cluster, monitor }.audit().await?;
         monitor.lock().request_comparisons();
         wait_until(|| check_replicas(monitor).is_ok()).await;
+        if scenario.transactions.is_some() {
+            // An abandoned request may have arrived meanwhile, and the audit must not see half of it.
+            wait_until(|| check_work(monitor).is_ok()).await;
+        }
         Ok(())
     };
     let result = tokio::select! {
         biased;
-        result = supervise(scenario, cluster, monitor, &clients, &watchers, &queries, &calm) => result,
+        result = supervise(scenario, cluster, monitor, &clients, check_readers, &calm) => result,
         result = watchers.run() => result,
         result = queries.run() => result,
+        result = projections.run() => result,
         result = phases => result,
     };
     monitor.lock().counts.add("simulated seconds", start.elapsed().as_secs());
@@ -159,8 +174,7 @@ async fn supervise(
     cluster: &SimulatedCluster,
     monitor: &Monitor,
     clients: &Clients<'_>,
-    watchers: &Watchers<'_>,
-    queries: &QueryClients<'_>,
+    check_readers: impl Fn() -> Check,
     calm: &RefCell<CalmProgress>,
 ) -> Check {
     let mut rng = Rng::stream(scenario.seed, "restarts");
@@ -182,8 +196,7 @@ async fn supervise(
             check_health(cluster)
                 .and(clients.check_answered())
                 .and(check_work(monitor))
-                .and(watchers.check_current())
-                .and(queries.check_current())
+                .and(check_readers())
                 .and(check_replicas(monitor))?;
             return Err(Invariant::L6Progress.violation("an operator's request is unanswered"));
         }

@@ -71,9 +71,12 @@ fn fails() -> bool {
 
 pub(crate) fn panic_sometimes() {
     if fails() {
-        // Unlike `panic!`, this prints nothing.
-        std::panic::resume_unwind(Box::new("injected panic"));
+        panic_silently();
     }
+}
+
+pub(crate) fn panic_silently() -> ! {
+    std::panic::resume_unwind(Box::new("injected panic"))
 }
 
 /// Works for `span` and returns a new number each time, so that a second execution is visible.

@@ -36,6 +36,13 @@ pub enum Invariant {
     I33Indexes,
     I34Queries,
     I35LiveQueries,
+    I36Atomic,
+    I37Totals,
+    I38WholeReads,
+    I39KeyOrder,
+    I40Unique,
+    I41Serializable,
+    I43Projections,
     L1Leaders,
     L4Converges,
     L5NotJoint,
@@ -44,6 +51,8 @@ pub enum Invariant {
     L8Waits,
     L9Watches,
     L10Indexes,
+    L11Settled,
+    L12Projections,
     /// A node panicked, or exited without an injected disk fault.
     Stopped,
 }

@@ -11,13 +11,14 @@ use futures_util::future::join_all;
 use serde::Serialize;
 use tokio::time::{sleep, timeout};
 
-use crate::app::scripts::{Script, any_key};
+use crate::app::scripts::{SCRIPTED, Script, any_key};
 use crate::books;
 use crate::canary::Canary;
 use crate::monitor::Monitor;
 use crate::operator::SimulatedOperator;
 use crate::rng::Rng;
 use crate::scenario::{Activity, Scenario};
+use crate::transactions::WalletClients;
 use crate::violation::{Invariant, check};
 
 /// A paused flow blocks its key until the calm, so a worker abandons a request after this time.
@@ -34,7 +35,8 @@ impl Workload<'_> {
     /// Sends requests until the storm is over.
     pub(crate) async fn run(&self) {
         let workers = join_all((0..self.scenario.worker_count).map(|worker| self.work(worker)));
-        tokio::join!(biased; workers, self.flood());
+        let wallets = WalletClients { scenario: self.scenario, cluster: self.cluster, monitor: self.monitor };
+        tokio::join!(biased; workers, self.flood(), Box::pin(wallets.run()));
     }
 
     async fn work(&self, worker: u64) {
@@ -72,7 +74,7 @@ impl Workload<'_> {
             Activity::Read => return self.read(place, key, rng).await,
             Activity::Order => return operator.order(rng).await,
             Activity::Edit => return operator.edit(rng).await,
-            Activity::Letter => return operator.handle_letter(rng).await,
+            Activity::Letter => return operator.handle_letter(&SCRIPTED, rng).await,
             Activity::Schedule => return operator.change_schedule(rng).await,
         };
         if request.service != "Deal" && rng.chance(2_000) {

@@ -85,6 +85,20 @@ canaries! {
         "stale-live-query" => I35LiveQueries,
         "lose-index-changes" => L10Indexes,
     }
+    projection_bugs_are_detected {
+        "ignore-position" => I43Projections,
+        "skip-sweep" => L12Projections,
+        "lose-trims" => L12Projections,
+    }
+    transaction_bugs_are_detected {
+        "kill-prepared" => I36Atomic,
+        "split-sums" => I37Totals,
+        "ignore-prepared" => I38WholeReads,
+        "unsorted-parts" => I39KeyOrder,
+        "keep-claims" => I40Unique,
+        "cache-sums" => I41Serializable,
+        "omit-prepared" => L11Settled,
+    }
     deploy_bugs_are_detected {
         "drop-fields" => I28Fields,
         "compare-texts" => I29Replays,

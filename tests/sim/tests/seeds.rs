@@ -16,6 +16,10 @@ const EVENTS: &str = "turns, sends, flows, sends by objects, sends by services, 
     restarts from entries, outdated restarts, early signals, streamed entries, retry marks, trims, \
     marks of restarts and redrives, cleared collections, dropped collections, expired collections, \
     stamped purchases, deliveries, flows across builds, \
+    projected batches, fenced batches, late batches, lost sink responses, \
+    transfers, sent transfers, transfers of flows, turns of wallets, reads of wallets, sums, failed transactions, \
+    unknown operations, aborted turns, forwarded orders, commits after a cancel, busy keys, granted values, \
+    refused values, erasures, erased invocations, restored prepared turns, \
     queries, second pages, live answers, unfinished indexes";
 
 #[test]

@@ -21,7 +21,11 @@ pub(crate) struct Script {
 
 /// Returns one of four keys, each from another quarter of the hash range, so that all partitions get work.
 pub(crate) fn any_key(rng: &mut Rng) -> String {
-    let quarter = PartitionId(rng.below(4) as u32);
+    key_in_quarter(rng.index(4))
+}
+
+pub(crate) fn key_in_quarter(quarter: usize) -> String {
+    let quarter = PartitionId(quarter as u32);
     let mut keys = (0..u32::MAX).map(|number| format!("k{number}"));
     keys.find(|key| PartitionId::of(PartitionKey::of(key), 4) == quarter).expect("every quarter has keys")
 }

@@ -7,7 +7,10 @@ use std::sync::Arc;
 use abide_model::codec;
 use abide_model::command::{Body, Command};
 use abide_model::id::{Millis, PartitionId};
-use abide_model::table::{Applied, Direction, Outbox, RestoredLogs, Schedules, Sequences, Table};
+use abide_model::table::{
+    Applied, Claims, Direction, Duplicates, Expiries, Expiry, IndexDefinitions, Outbox, RestoredLogs, Schedules,
+    Sequences, Table,
+};
 use abide_model::view::{RawView, ReadError, View};
 use abide_partition::{Input, Output, Partition, PartitionSettings};
 use abide_restore::{FillOrder, Filled, Gap, Report, RestoreError, fill};
@@ -27,15 +30,37 @@ const STEPS_MAX: usize = 100_000;
 
 type Rows = BTreeMap<Bytes, Bytes>;
 
+/// Returns the states of each cut that has all partitions, in the order of the partitions.
+pub(super) fn whole_cuts(captures: &[Capture], partition_count: u32) -> impl Iterator<Item = Vec<&Capture>> {
+    let mut cuts: BTreeMap<u64, BTreeMap<PartitionId, &Capture>> = BTreeMap::new();
+    for capture in captures {
+        cuts.entry(capture.meta.cut).or_default().insert(capture.meta.partition, capture);
+    }
+    let whole = cuts.into_values().filter(move |states| states.len() == partition_count as usize);
+    whole.map(|states| states.into_values().collect())
+}
+
+/// Returns the order to restore the newest cut.
+pub(super) fn fill_order(cluster_id: &str) -> FillOrder {
+    FillOrder {
+        as_of: None,
+        newest_of_each: false,
+        cluster_id: cluster_id.to_owned(),
+        features: codec::features(),
+        without: [].into(),
+        without_deployments: false,
+        nonce: 1,
+    }
+}
+
 /// Checks that the states of each whole cut agree on the messages between them.
 pub(super) fn check_cuts(captures: &[Capture], partition_count: u32) -> Check {
-    let mut cuts: BTreeMap<u64, BTreeMap<PartitionId, Rows>> = BTreeMap::new();
-    for Capture { meta, rows } in captures {
-        let exchange = rows.iter().filter(|(key, _)| [Sequences::TAG, Outbox::TAG].contains(&key[0]));
-        cuts.entry(meta.cut).or_default().insert(meta.partition, exchange.cloned().collect());
-    }
-    for (cut, states) in cuts.into_iter().filter(|(_, states)| states.len() == partition_count as usize) {
-        let gaps = gaps(&states.into_values().collect::<Vec<_>>());
+    let exchange = |capture: &&Capture| -> Rows {
+        capture.rows.iter().filter(|(key, _)| [Sequences::TAG, Outbox::TAG].contains(&key[0])).cloned().collect()
+    };
+    for states in whole_cuts(captures, partition_count) {
+        let cut = states[0].meta.cut;
+        let gaps = gaps(&states.iter().map(exchange).collect::<Vec<_>>());
         check(gaps.is_empty(), Invariant::I24Restored, || format!("cut {cut} is inconsistent: {gaps:?}"))?;
     }
     Ok(())
@@ -49,20 +74,12 @@ pub(super) async fn rehearse(
 ) -> Check<Vec<Partition<MemState>>> {
     // The repository is missing if every upload failed.
     let Ok(repository) = bucket.repository() else { return Ok(Vec::new()) };
-    let cluster_id = rng.pick(&[CLUSTER, "another"]).to_owned();
+    let cluster_id = rng.pick(&[CLUSTER, "another"]);
     let newest_of_each = rng.chance(2_500);
     let cut = bucket.newest_whole_cut(history.partition_count).filter(|_| !newest_of_each);
     let expected: Vec<_> = (0..history.partition_count).map(|p| bucket.newest_sound(p, cut)).collect();
     let store = Arc::new(MemState::new());
-    let order = FillOrder {
-        as_of: None,
-        newest_of_each,
-        cluster_id,
-        features: codec::features(),
-        without: [].into(),
-        without_deployments: false,
-        nonce: 1,
-    };
+    let order = FillOrder { newest_of_each, ..fill_order(cluster_id) };
     let Filled { log, report, .. } = match fill(&repository, &order, &store).await {
         Ok(filled) => filled,
         Err(RestoreError::NothingSound { partition, .. }) if expected[partition.0 as usize].is_none() => {
@@ -226,6 +243,7 @@ fn same_rows(p: u32, report: &Report, before: &Rows, view: &Overlay<MemState>) -
         });
         if !report.gaps.is_empty() {
             drop_active_runs(rows);
+            drop_claims(rows);
         }
     }
     let key = Bytes::copy_from_slice(&Applied::encode_key(&()));
@@ -256,6 +274,22 @@ fn drop_active_runs(rows: &mut Rows) {
             *value = Schedules::encode_value(&row);
         }
     }
+}
+
+/// Ignores the claims and the walks that record them, because a restore with gaps records all unique values again.
+fn drop_claims(rows: &mut Rows) {
+    let mut walks = Vec::new();
+    for (_, value) in rows.iter_mut().filter(|(key, _)| key[0] == IndexDefinitions::TAG) {
+        if let Some(mut row) = IndexDefinitions::decode_value(value).ok().filter(|row| row.definition.is_unique) {
+            walks.push(Expiry::Index(row.definition.id()));
+            row.claim_cursor = None;
+            *value = IndexDefinitions::encode_value(&row);
+        }
+    }
+    rows.retain(|key, _| {
+        let is_walk = key[0] == Expiries::TAG && Expiries::decode_key(key).is_ok_and(|key| walks.contains(&key.what));
+        !is_walk && ![Claims::TAG, Duplicates::TAG].contains(&key[0])
+    });
 }
 
 fn rows(view: &impl RawView) -> Result<Rows, ReadError> {

@@ -7,7 +7,7 @@ use super::{Model, ModelStatus, ObjectModel, PartitionModel};
 use crate::violation::{Check, Invariant, check};
 
 impl Model {
-    fn part(&self, id: InvocationId) -> &PartitionModel {
+    pub(super) fn part(&self, id: InvocationId) -> &PartitionModel {
         &self.parts[PartitionId::of(id.partition_key, self.parts.len() as u32).0 as usize]
     }
 
@@ -84,6 +84,7 @@ impl PartitionModel {
             let messages = self.outbox.len();
             format!("p{} still has {schedules} schedules, {messages} messages and {active:?}", self.number)
         })?;
+        check(self.erasures.is_idle(), Invariant::L6Progress, || format!("p{} still erases a key", self.number))?;
         check(self.limits.is_empty(), Invariant::I26Permits, || {
             format!("p{} still has {:?}", self.number, self.limits)
         })?;

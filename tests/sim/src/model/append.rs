@@ -245,7 +245,7 @@ impl PartitionModel {
         }
     }
 
-    fn incarnation(&self, id: InvocationId) -> u64 {
+    pub(super) fn incarnation(&self, id: InvocationId) -> u64 {
         self.invocations.get(&id).map_or(0, |inv| inv.incarnation)
     }
 
@@ -346,14 +346,18 @@ fn waiting(id: InvocationId, inv: &InvocationModel) -> Vec<Holder> {
 
 /// Returns the failure for a call that would deadlock.
 fn cycle(chain: &[Holder], callee: &Invoke) -> Option<Failure> {
-    let text = if chain.len() > CALL_CHAIN_MAX {
-        format!("{} calls wait for one another, more than {CALL_CHAIN_MAX}", chain.len())
-    } else {
-        let wanted = callee.target.as_ref()?.exclusive_object()?;
-        let keys: Vec<_> = chain.iter().map(|holder| format!("{}/{}", holder.service, holder.key)).collect();
-        let from = keys.iter().position(|key| *key == wanted.to_string())?;
-        format!("the call would wait for itself: {} → {wanted}", keys[from..].join(" → "))
-    };
     let metadata = vec![Metadata { key: "abide-code".into(), value: "AB0508".into() }];
-    Some(Failure { metadata, ..Failure::new(508, text) })
+    let failure = |text: String| Failure { metadata: metadata.clone(), ..Failure::new(508, text) };
+    if chain.len() > CALL_CHAIN_MAX {
+        return Some(failure(format!("{} calls wait for one another, more than {CALL_CHAIN_MAX}", chain.len())));
+    }
+    let first = callee.target.as_ref()?;
+    let keys: Vec<_> = chain.iter().map(|holder| format!("{}/{}", holder.service, holder.key)).collect();
+    let mut targets = std::iter::once(first.clone()).chain(first.later_parts().iter().map(|part| part.target()));
+    targets.find_map(|target| {
+        let wanted = target.exclusive_object()?;
+        let from = keys.iter().position(|key| *key == wanted.to_string())?;
+        let text = format!("the call would wait for itself: {} → {wanted}", keys[from..].join(" → "));
+        Some(failure(text).in_part_of(&target))
+    })
 }

@@ -23,6 +23,8 @@ use crate::violation::{Check, Invariant, check, stopped};
 /// Finds the first difference between a partition's tables and the model.
 pub(crate) fn compare<V: View>(view: &V, part: &PartitionModel) -> Check {
     limits(view, part)?;
+    super::unique::compare(view, part)?;
+    super::part::compare(view, part)?;
     invocations(view, part)?;
     journals(view, part)?;
     completions(view, part)?;
@@ -238,6 +240,9 @@ fn objects<V: View>(view: &V, part: &PartitionModel) -> Check<BTreeMap<ObjectId,
         check((version.version, version.writer) == obj.version, Invariant::I2Linearizable, || {
             format!("p{}: {object} has version {version:?}, expected {:?}", part.number, obj.version)
         })?;
+        check(row.holds_reads == part.holds_reads(object), Invariant::I38WholeReads, || {
+            format!("p{}: {object} has `holds_reads` wrongly set to {}", part.number, row.holds_reads)
+        })?;
         let found = queues.remove(object).unwrap_or_default();
         let seq = |id: &InvocationId| part.invocations.get(id).and_then(|inv| inv.seq).unwrap_or(0);
         let expected: Vec<_> = obj.queue.iter().map(|id| (seq(id), Some(*id))).collect();
@@ -262,7 +267,7 @@ fn objects<V: View>(view: &V, part: &PartitionModel) -> Check<BTreeMap<ObjectId,
 
 /// Checks the expiry index. A state's entry may be earlier than its expiry, as recorded in its row.
 fn expiries<V: View>(view: &V, part: &PartitionModel, rows: &BTreeMap<ObjectId, ObjectRow>) -> Check {
-    let mut expected = Vec::new();
+    let mut expected: Vec<_> = part.erasures.expiries().collect();
     let mut at = |due, what| expected.push(ExpiryKey { due: Millis(due), what });
     for (id, kept) in &part.kept {
         at(kept.until, Expiry::Completion(*id));
@@ -290,6 +295,7 @@ fn expiries<V: View>(view: &V, part: &PartitionModel, rows: &BTreeMap<ObjectId, 
     let mut found: Vec<_> = all::<Expiries, V>(view)?.into_iter().map(|(key, _)| key).collect();
     // The comparisons of collections and indexes have checked their entries.
     found.retain(|key| !matches!(key.what, Expiry::Entries(_) | Expiry::Index(_)));
+    found.retain(|key| !matches!(key.what, Expiry::Feed(_) | Expiry::FeedMark { .. } | Expiry::ErasureRecord(_)));
     same(Invariant::I20Expiry, part, "expiries", &found, &expected)
 }
 
@@ -338,7 +344,7 @@ fn number(len: usize) -> u32 {
     u32::try_from(len).unwrap_or(u32::MAX)
 }
 
-pub(super) fn all<T: Table, V: View>(view: &V) -> Check<Vec<(T::Key, T::Value)>> {
+pub(crate) fn all<T: Table, V: View>(view: &V) -> Check<Vec<(T::Key, T::Value)>> {
     let (from, to) = T::whole();
     let mut rows = Vec::new();
     view.scan_bytes::<T>(&from, &to, &mut |key, value| {

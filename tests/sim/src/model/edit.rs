@@ -22,6 +22,7 @@ impl ObjectModel {
     /// Records a change at `now` and restarts the TTL.
     pub(super) fn changed(&mut self, version: (u64, u64), now: u64, ttl: u64) {
         self.version = version;
+        self.is_deleted = false;
         self.ttl = ttl;
         self.expires = if ttl == 0 { 0 } else { now + ttl };
     }
@@ -40,6 +41,7 @@ impl PartitionModel {
         if let Some(obj) = self.objects.remove(object) {
             self.highest = self.highest.max(obj.version.0);
             self.record_ticket(object);
+            self.unique.note_change(object);
             if !obj.collections.is_empty() {
                 self.counts.count("expired collections");
             }
@@ -49,6 +51,7 @@ impl PartitionModel {
     /// Records the state under its version. Speculation and edits rely on a version naming only one state.
     pub(super) fn name(&mut self, object: &ObjectId) {
         self.record_ticket(object);
+        self.unique.note_change(object);
         let Some(obj) = self.objects.get(object) else { return };
         let known = self.states.entry((object.clone(), obj.version)).or_insert_with(|| obj.fields.clone());
         if *known != obj.fields {

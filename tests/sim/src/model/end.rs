@@ -3,6 +3,7 @@
 use abide_model::command::{Form, Outcome};
 use abide_model::id::{InvocationId, ObjectId};
 
+use super::part::with_position;
 use super::{InvocationModel, PartitionModel};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -26,6 +27,8 @@ impl PartitionModel {
     fn end_of(&mut self, id: InvocationId, outcome: &Outcome, by: EndCause, keep: bool) -> Option<InvocationModel> {
         self.release(id, |_| true);
         let inv = self.invocations.remove(&id)?;
+        let outcome = &with_position(&inv.target, outcome, by);
+        self.forget_prepared(id);
         self.timers.retain(|timer| timer.owner != id);
         if let Some(object) = inv.target.writable_object().filter(|_| inv.has_written_entries) {
             self.drop_unbound(&object);
@@ -79,7 +82,7 @@ impl PartitionModel {
                 obj.queue.pop_front();
             }
         }
-        if emptied {
+        if emptied || self.objects.get(&object).is_some_and(|obj| obj.is_deleted) {
             self.forget_object(&object);
         }
     }

@@ -65,7 +65,8 @@ pub(crate) fn compare<V: View>(view: &V, part: &PartitionModel) -> Check {
         }
     }
     due.sort_unstable();
-    let unfinished = indexes.iter().filter(|(_, index)| index.phase() != IndexPhase::Ready).map(|(id, _)| *id);
+    let has_portions = |index: &IndexDefinitionRow| index.phase() != IndexPhase::Ready || index.claim_cursor.is_some();
+    let unfinished = indexes.iter().filter(|(_, index)| has_portions(index)).map(|(id, _)| *id);
     same(Invariant::I33Indexes, part, "expiries of indexes", &due, &unfinished.collect())?;
 
     let objects = all::<Objects, V>(view)?;

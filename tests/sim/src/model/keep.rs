@@ -45,7 +45,7 @@ impl PartitionModel {
     pub(super) fn forget_due(&mut self) {
         let now = self.log_time;
         self.swept_at = now;
-        self.free_cooled();
+        self.free_cooled(now);
         let journals = self.kept.iter().filter(|(_, kept)| (1..=now).contains(&kept.journal_until));
         let journals: Vec<_> = journals.map(|(id, _)| *id).collect();
         for id in journals {

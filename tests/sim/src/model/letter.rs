@@ -24,6 +24,7 @@ impl PartitionModel {
         let letter = LetterRow {
             input: input.value.unwrap_or_default().content,
             headers: input.headers,
+            parts: inv.later.clone(),
             ..self.blank(id, &inv.target, failure, inv.times.0, inv.attempt, &inv.terms)
         };
         self.leave_letter(letter);
@@ -90,7 +91,8 @@ impl PartitionModel {
         let Some(letter) = self.letters.get(&key).cloned() else { return };
         if !order.redrive_as.is_empty() {
             let runs = letter.target.as_ref().is_some_and(|target| target.access() == Access::Workflow);
-            if runs || !self.is_free(&order.redrive_as) {
+            let is_erased = letter.target.as_ref().is_some_and(|target| self.erasures.latest(target).is_some());
+            if runs || is_erased || !self.is_free(&order.redrive_as) {
                 return;
             }
             self.accept(&Invoke {
@@ -98,6 +100,7 @@ impl PartitionModel {
                 target: letter.target,
                 input: letter.input,
                 headers: letter.headers,
+                parts: letter.parts,
                 retention_ms: letter.retention_ms,
                 journal_retention_ms: letter.journal_retention_ms,
                 state_ttl_ms: letter.state_ttl_ms,

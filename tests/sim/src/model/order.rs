@@ -10,7 +10,7 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::end::EndCause;
-use super::timer::{RETRY, SCHEDULE, START, Timer, WAKE};
+use super::timer::{KEY_WAIT, RETRY, SCHEDULE, START, Timer, WAKE};
 use super::{ModelStatus, PartitionModel};
 
 impl PartitionModel {
@@ -40,6 +40,9 @@ impl PartitionModel {
         let cancel = signal.signal == Some(SignalId::Index(SIGNAL_CANCEL));
         let status = inv.status.clone();
         let flow = inv.target.form() == Form::Flow;
+        if cancel && self.forward(id, Verb::Cancel) {
+            return;
+        }
         if cancel && (waiting || !flow) {
             let outcome = Outcome::failure(Failure::new(409, "canceled"));
             return self.complete(id, &outcome, EndCause::Order, !waiting);
@@ -62,6 +65,8 @@ impl PartitionModel {
                 ..Signal::default()
             }),
             Verb::Kill => self.kill(id),
+            Verb::Commit | Verb::Abort => self.resolve(id, control.verb()),
+            Verb::Pause | Verb::Resume if self.prepared.contains_key(&id) => {}
             Verb::Pause => {
                 let Some(inv) = self.invocations.get_mut(&id) else { return };
                 match inv.status {
@@ -100,6 +105,9 @@ impl PartitionModel {
     }
 
     fn kill(&mut self, id: InvocationId) {
+        if self.forward(id, Verb::Kill) {
+            return;
+        }
         let Some(inv) = self.invocations.get(&id) else { return };
         let started = !matches!(inv.status, ModelStatus::Scheduled(_) | ModelStatus::Queued);
         let notes = inv.journal.iter().filter(|(code, _)| *code == Code::CALL_INVOCATION_ID);
@@ -136,6 +144,7 @@ impl PartitionModel {
             .collect();
         let full = due.len() == TIMERS_PER_COMMAND_MAX;
         let waiters = if full { Vec::new() } else { self.take_due_waiters() };
+        let erasures = if full { Vec::new() } else { self.due_erasures() };
         for timer in due {
             self.timers.remove(&timer);
             let Timer { due: at, kind, owner: id, completion } = timer;
@@ -148,12 +157,18 @@ impl PartitionModel {
                     let result = Some(NotificationResult::Void(Void {}));
                     self.note(id, Code::SLEEP_DONE, &Notification { id: id_of_note, result });
                 }
+                (KEY_WAIT, Some(_)) => self.end_wait(id),
                 (SCHEDULE, _) => self.schedule_due(id, at),
                 _ => {}
             }
         }
         for portion in waiters {
             self.wake_portion(portion);
+        }
+        for portion in erasures {
+            // Both send messages, in the order of their due times.
+            self.free_cooled(portion.due);
+            self.erase_portion(portion);
         }
         if !full {
             self.forget_due();

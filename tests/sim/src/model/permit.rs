@@ -204,8 +204,7 @@ impl PartitionModel {
     }
 
     /// Frees the permits of rate limits whose period has passed, oldest first.
-    pub(super) fn free_cooled(&mut self) {
-        let now = self.log_time;
+    pub(super) fn free_cooled(&mut self, now: u64) {
         loop {
             let expiries = self
                 .limits

@@ -68,6 +68,7 @@ impl PartitionModel {
             journal,
             sinks: Vec::new(),
             chain: Vec::new(),
+            later: Vec::new(),
             terms,
             times: (self.log_time, 0),
             failures: 0,

@@ -6,6 +6,7 @@ pub(super) const START: u8 = 1;
 pub(super) const WAKE: u8 = 2;
 pub(super) const RETRY: u8 = 3;
 pub(super) const SCHEDULE: u8 = 5;
+pub(super) const KEY_WAIT: u8 = 6;
 
 /// Timers fire in the order of these fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,6 +30,10 @@ impl Timer {
 
     pub(super) fn retry(due: u64, owner: InvocationId) -> Self {
         Self { due, kind: RETRY, owner, completion: 0 }
+    }
+
+    pub(super) fn key_wait(due: u64, owner: InvocationId) -> Self {
+        Self { due, kind: KEY_WAIT, owner, completion: 0 }
     }
 
     pub(super) fn schedule(due: u64, schedule: ScheduleId) -> Self {

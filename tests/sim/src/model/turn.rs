@@ -1,7 +1,7 @@
 //! Turns and failed attempts.
 
 use abide_model::command::{AttemptFailed, Form, Invoke, Next, OutboxBody, Outcome, Target, Turn};
-use abide_model::id::InvocationId;
+use abide_model::id::{InvocationId, ObjectId};
 use abide_model::limits::FAILURES_KEPT;
 use abide_model::protocol::{Code, PlainCommand};
 use abide_model::table::FailedAttempt;
@@ -9,8 +9,9 @@ use prost::Message as _;
 
 use super::end::EndCause;
 use super::kept::refused_replay;
+use super::part::with_results;
 use super::timer::Timer;
-use super::{InvocationModel, ModelOptions, ModelStatus, PartitionModel, binary};
+use super::{InvocationModel, ModelOptions, ModelStatus, ObjectModel, PartitionModel, binary};
 use crate::app::bank::OPENING_BALANCE;
 use crate::app::basket::GATED_STEP;
 use crate::violation::{Check, Invariant, check};
@@ -26,6 +27,7 @@ impl PartitionModel {
         if let Some(invoke) = turn.accept.clone() {
             return self.turn_with_request(id, &invoke, &turn, base, outcome);
         }
+        self.erase_if_covered(id);
         let Some(inv) = self.invocations.get(&id) else { return Ok(()) };
         let target = inv.target.clone();
         let ttl = inv.terms.ttl;
@@ -40,8 +42,11 @@ impl PartitionModel {
             }
         }
         let input = inv.input();
+        if self.prepare(id, &target, &turn) {
+            return Ok(());
+        }
         self.commit(id, &target, &input, &turn, ttl)?;
-        self.complete(id, &outcome, EndCause::Itself, true);
+        self.complete(id, &with_results(&target, outcome, &[]), EndCause::Itself, true);
         Ok(())
     }
 
@@ -60,9 +65,13 @@ impl PartitionModel {
         if let Some(object) = target.exclusive_object() {
             let (version, idle) =
                 self.objects.get(&object).map_or(((0, 0), true), |obj| (obj.version, obj.queue.is_empty()));
-            if !idle || base != Some(version) {
+            if !idle || base != Some(version) || self.erasures.latest(&target).is_some() {
                 self.accept(invoke);
                 return Ok(());
+            }
+            if target.part.is_some() || !turn.unique.is_empty() {
+                self.accept(invoke);
+                return self.turn(Turn { accept: None, incarnation: self.incarnation(id), ..turn.clone() });
             }
         } else if let (Some(base), Some(object)) = (base, target.object())
             && base != self.objects.get(&object).map_or((0, 0), |obj| obj.version)
@@ -84,27 +93,36 @@ impl PartitionModel {
     /// Applies a turn's changes and sends its messages.
     fn commit(&mut self, id: InvocationId, target: &Target, input: &[u8], turn: &Turn, ttl: u64) -> Check {
         if let Some(object) = target.exclusive_object() {
-            let now = self.log_time;
-            let obj = self.objects.entry(object.clone()).or_default();
-            let before = obj.value();
-            obj.change(&turn.changes);
+            let value = |part: &Self| part.objects.get(&object).map_or(0, ObjectModel::value);
+            let before = value(self);
+            self.write_record(&object, turn, ttl);
             check(keeps_fields(target, turn), Invariant::I28Fields, || {
                 format!("{id} on {object} deleted a field: {:?}", turn.changes)
             })?;
-            check(is_serial(target, input, before, obj.value(), turn), Invariant::I2Linearizable, || {
+            check(is_serial(target, input, before, value(self), turn), Invariant::I2Linearizable, || {
                 format!("{id} on {object} with the value {before} produced {turn:?}")
             })?;
-            if !turn.changes.is_empty() || !turn.collections.is_empty() {
-                obj.changed((obj.version.0 + 1, turn.activation), now, ttl);
-                self.name(&object);
-                self.change_entries(&object, &turn.collections);
-                self.drop_unbound(&object);
-            }
         }
+        self.send_messages(id, turn);
+        Ok(())
+    }
+
+    pub(super) fn write_record(&mut self, object: &ObjectId, turn: &Turn, ttl: u64) {
+        if turn.changes.is_empty() && turn.collections.is_empty() {
+            return;
+        }
+        let obj = self.objects.entry(object.clone()).or_default();
+        obj.change(&turn.changes);
+        obj.changed((obj.version.0 + 1, turn.activation), self.log_time, ttl);
+        self.name(object);
+        self.change_entries(object, &turn.collections);
+        self.drop_unbound(object);
+    }
+
+    pub(super) fn send_messages(&mut self, id: InvocationId, turn: &Turn) {
         for send in &turn.sends {
             self.send(OutboxBody::Invoke(Box::new(Invoke { invoked_by: binary(id), ..send.clone() })));
         }
-        Ok(())
     }
 
     /// Checks that an attempt did not fail because of its journal.
@@ -149,6 +167,10 @@ impl PartitionModel {
         if !current {
             self.counts.count("fenced records");
             return;
+        }
+        if inv.target.part.is_some() {
+            self.counts.count("broken parts");
+            return self.complete(id, &Outcome::failure(failed.failure.unwrap_or_default()), EndCause::Itself, true);
         }
         let mismatch = failed.failure.as_ref().filter(|failure| failure.code == REPLAY_ERRORS[0]);
         if let Some(mismatch) = mismatch.filter(|_| inv.has_only_kept_commands()) {

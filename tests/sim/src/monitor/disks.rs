@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use abide_model::command::{Body, ScheduleAction};
 use abide_model::table::{
-    Completions, Direction, Entries, Expiries, IndexRows, Letters, LimitQueues, Mailboxes, Objects, Permits, Promises,
-    Sequences, Table,
+    Claims, Completions, Direction, Entries, Expiries, IndexRows, Letters, LimitQueues, Mailboxes, Objects, Permits,
+    Promises, Sequences, Table,
 };
 use abide_storage::{
     CommitOutcome, LogBatch, LogEntry, LogStore as _, MemLog, MemState, StateStore as _, StateWrite, StorageError,
@@ -102,6 +102,7 @@ impl FaultyDisks {
                 batch.retain(|(key, value)| value.is_some() || key.get(PREFIX) != Some(&Permits::TAG))
             }
             Some(Canary::DropEntries) => batch.retain(|write| !puts::<Entries>(write)),
+            Some(Canary::KeepClaims) => batch.retain(|write| !deletes::<Claims>(write)),
             Some(Canary::ExpirySkipsIndex) => keep_index_rows_of_removed_carts(&mut batch),
             // The first rows that a joining node stores are those of its snapshots.
             Some(Canary::PartialSnapshot) if place > 0 && state.writes() < 3 => {

@@ -105,6 +105,7 @@ fn definition(service: &str, fields: [&str; 2]) -> IndexDefinition {
         name: format!("by_{}", fields[0]),
         fields: fields.map(|name| IndexField::new(name, ValueKind::Any)).into(),
         is_counted: true,
+        is_unique: false,
     }
 }
 

@@ -1,0 +1,110 @@
+//! Restores a cut onto a real node, which must finish the transactions that the cut interrupted.
+
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use abide::testing::cluster::hooks::{ClusterHooks, HookedState};
+use abide::testing::cluster::{ClusterPlan, SimulatedCluster, now};
+use abide_model::id::PartitionId;
+use abide_model::table::{Prepared, Table as _};
+use abide_partition::Partition;
+use abide_restore::fill;
+use abide_snapshot::{MemoryStore, Repository};
+use abide_storage::{LogBatch, LogStore as _, MemLog, MemState, StateStore as _};
+use tokio::time::{Instant, sleep};
+
+use super::Capture;
+use super::bucket::CLUSTER;
+use super::restore::{fill_order, whole_cuts};
+use crate::app::member::new::Member;
+use crate::app::wallet::Wallet;
+use crate::canary::Canary;
+use crate::counts::EventCounts;
+use crate::scenario::Scenario;
+use crate::transactions::settled;
+use crate::violation::{Check, stopped};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+#[derive(Default)]
+struct RestoredNodeHooks(Mutex<RestoredMachine>);
+
+#[derive(Default)]
+struct RestoredMachine {
+    log: MemLog,
+    state: MemState,
+    /// The result of the last check. `None` requests another.
+    verdict: Option<Check>,
+}
+
+impl RestoredNodeHooks {
+    fn lock(&self) -> MutexGuard<'_, RestoredMachine> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl ClusterHooks for RestoredNodeHooks {
+    fn crash(&self, _: usize, log: &mut MemLog, state: &MemState) {
+        *self.lock() = RestoredMachine { log: log.clone(), state: state.clone(), verdict: None };
+    }
+
+    fn after_pass(&self, _: usize, _: &MemLog, replicas: &[(PartitionId, &Partition<HookedState>)]) {
+        self.lock().verdict.get_or_insert_with(|| {
+            let partitions = replicas.iter().filter(|(id, _)| *id != PartitionId::META);
+            settled::check_tables(&partitions.map(|(_, partition)| partition.view()).collect::<Vec<_>>())
+        });
+    }
+}
+
+/// Runs the whole cut with the most prepared turns, if any cut has one.
+pub(super) fn run_busiest_cut(scenario: Scenario, captures: &[Capture], counts: &mut EventCounts) -> Check {
+    let cuts = whole_cuts(captures, scenario.partition_count);
+    let Some(cut) = cuts.max_by_key(|cut| count_prepared(cut)).filter(|cut| count_prepared(cut) > 0) else {
+        return Ok(());
+    };
+    counts.add("restored prepared turns", count_prepared(&cut) as u64);
+    // The other invocations wait for their code, because their handlers report to the checks of the original run.
+    let registry = abide::Registry::builder().bind::<Wallet>().bind::<Member>().build();
+    let hooks = Arc::new(RestoredNodeHooks::default());
+    let mut plan = ClusterPlan::new(registry, !scenario.seed);
+    plan.partitions = scenario.partition_count;
+    plan.hooks = hooks.clone();
+    SimulatedCluster::run(plan, async |cluster| {
+        let log_time = cut.iter().map(|capture| capture.meta.log_time.0).max().unwrap_or(0);
+        let place = cluster.add(Duration::from_millis(log_time.saturating_sub(now().0)));
+        // The process has not run yet, so the hook receives empty disks.
+        cluster.kill(place);
+        let machine = std::mem::take(&mut *hooks.lock());
+        restore_onto(machine, scenario, &cut).await?;
+        cluster.start(place);
+        let deadline = Instant::now() + Duration::from_millis(scenario.calm_ms);
+        loop {
+            sleep(POLL_INTERVAL).await;
+            let verdict = hooks.lock().verdict.take().unwrap_or_else(|| Err(stopped("the node does not run")));
+            if verdict.is_ok() || Instant::now() > deadline {
+                return verdict.map_err(|found| found.invariant.violation(format!("after a restore, {}", found.text)));
+            }
+        }
+    })
+}
+
+fn count_prepared(cut: &[&Capture]) -> usize {
+    cut.iter().flat_map(|capture| &capture.rows).filter(|(key, _)| key[0] == Prepared::TAG).count()
+}
+
+async fn restore_onto(mut machine: RestoredMachine, scenario: Scenario, cut: &[&Capture]) -> Check {
+    let repository = Repository::open_or_create(Arc::new(MemoryStore::default()), CLUSTER, scenario.partition_count);
+    let repository = repository.await.map_err(stopped)?.on_calling_thread();
+    for capture in cut {
+        let mut rows = capture.rows.clone();
+        if scenario.has(Canary::OmitPrepared) {
+            rows.retain(|(key, _)| key[0] != Prepared::TAG);
+        }
+        repository.create(capture.meta.clone(), rows.into_iter().map(Ok::<_, Infallible>)).await.map_err(stopped)?;
+    }
+    let state = Arc::new(machine.state);
+    let filled = fill(&repository, &fill_order(CLUSTER), &state).await.map_err(stopped)?;
+    state.sync().map_err(stopped)?;
+    machine.log.commit(&LogBatch { writes: filled.log, sync: true }).map_err(stopped)
+}

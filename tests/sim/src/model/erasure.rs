@@ -1,0 +1,217 @@
+//! Erasures of single objects. The workload erases only members, which have no schedules, collections or feed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use abide_model::command::{OutboxBody, Outcome, Target, Verb};
+use abide_model::erasure::{Erasure, ErasureMessage, erased};
+use abide_model::id::{InvocationId, Millis, ObjectId, PartitionId};
+use abide_model::table::{Expiry, ExpiryKey};
+use bytes::Bytes;
+
+use super::end::EndCause;
+use super::{ModelStatus, PartitionModel};
+
+const PREPARED_PAUSE_MS: u64 = 100;
+
+#[derive(Debug, Default)]
+pub(super) struct ErasuresModel {
+    begun: BTreeSet<Bytes>,
+    /// By number. An erasure covers the invocations with a lower incarnation.
+    active: BTreeMap<u64, ErasureModel>,
+    /// The ids of erased invocations, with their expiry. It is later than the end of any run.
+    remains: BTreeMap<InvocationId, u64>,
+}
+
+#[derive(Debug)]
+struct ErasureModel {
+    object: ObjectId,
+    /// The stage at which the next portion starts.
+    stage: ErasureStage,
+    due: u64,
+    step: u64,
+    /// The invocations that wait for the end, with their incarnations.
+    held: Vec<(InvocationId, u64)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum ErasureStage {
+    Invocations,
+    Results,
+    Letters,
+    Object,
+    Release,
+}
+
+/// The rows that a due portion finds. A command reads them before any of its own changes.
+pub(super) struct DueErasure {
+    pub(super) due: u64,
+    number: u64,
+    invocations: Vec<InvocationId>,
+    results: Vec<InvocationId>,
+    letters: Vec<(String, u64)>,
+    has_object: bool,
+}
+
+impl ErasuresModel {
+    pub(super) fn is_idle(&self) -> bool {
+        self.active.is_empty()
+    }
+
+    /// Returns the number of the latest unfinished erasure of the target's object.
+    pub(super) fn latest(&self, target: &Target) -> Option<u64> {
+        self.active.iter().rfind(|(_, erasure)| erasure.concerns(target)).map(|(number, _)| *number)
+    }
+
+    pub(super) fn expiries(&self) -> impl Iterator<Item = ExpiryKey> {
+        let portions =
+            self.active.iter().map(|(number, it)| (it.due, Expiry::Erasure { number: *number, step: it.step }));
+        let remains = self.remains.iter().map(|(id, due)| (*due, Expiry::ErasedRequest(*id)));
+        portions.chain(remains).map(|(due, what)| ExpiryKey { due: Millis(due), what })
+    }
+}
+
+impl ErasureModel {
+    fn concerns(&self, target: &Target) -> bool {
+        target.service == self.object.service && target.key.as_ref() == Some(&self.object.key)
+    }
+}
+
+impl PartitionModel {
+    pub(super) fn order_erasure(&mut self, erasure: Option<Erasure>) {
+        let Some(erasure) = erasure.filter(|erasure| !self.erasures.begun.contains(&erasure.id)) else { return };
+        self.counts.count("erasures");
+        for partition in (0..self.count).map(PartitionId) {
+            let to = partition.first_key(self.count).0;
+            self.send(OutboxBody::Erase(Box::new(ErasureMessage { to, erasure: erasure.clone() })));
+        }
+    }
+
+    pub(super) fn begin_erasure(&mut self, Erasure { id, keys, .. }: Erasure) {
+        if !self.erasures.begun.insert(id) {
+            return;
+        }
+        let object = ObjectId { service: keys.service, key: keys.key };
+        self.delete_object(&object);
+        self.lives += 1;
+        let number = self.lives;
+        let stage = ErasureStage::Invocations;
+        self.erasures.active.insert(number, ErasureModel { object, stage, due: 0, step: 0, held: Vec::new() });
+        self.schedule_portion(number, stage, 0);
+    }
+
+    fn schedule_portion(&mut self, number: u64, stage: ErasureStage, pause_ms: u64) {
+        let Some(erasure) = self.erasures.active.get_mut(&number) else { return };
+        self.lives += 1;
+        erasure.stage = stage;
+        erasure.due = self.log_time + pause_ms;
+        erasure.step = self.lives;
+    }
+
+    fn delete_object(&mut self, object: &ObjectId) {
+        let Some(obj) = self.objects.get_mut(object).filter(|obj| !obj.queue.is_empty()) else {
+            return self.forget_object(object);
+        };
+        obj.fields.clear();
+        self.publish(object, 0);
+        self.objects.entry(object.clone()).and_modify(|obj| obj.is_deleted = true);
+    }
+
+    /// Makes a due invocation wait if its object is being erased. Returns whether it waits.
+    pub(super) fn hold(&mut self, id: InvocationId) -> bool {
+        let Some(inv) = self.invocations.get_mut(&id) else { return false };
+        let Some(erasure) = self.erasures.active.values_mut().rfind(|it| it.concerns(&inv.target)) else {
+            return false;
+        };
+        self.lives += 1;
+        self.counts.count("held invocations");
+        inv.status = ModelStatus::Queued;
+        erasure.held.push((id, inv.incarnation));
+        true
+    }
+
+    pub(super) fn is_covered(&self, id: InvocationId) -> bool {
+        self.invocations.get(&id).is_some_and(|inv| self.erasures.latest(&inv.target) > Some(inv.incarnation))
+    }
+
+    /// Ends an invocation that an erasure covers, unless it awaits its successor.
+    pub(super) fn erase_if_covered(&mut self, id: InvocationId) {
+        if !self.is_covered(id) || self.forward(id, Verb::Cancel) {
+            return;
+        }
+        let terms = &self.invocations[&id].terms;
+        let kept_ms = terms.retention.max(terms.journal);
+        if kept_ms > 0 {
+            self.erasures.remains.insert(id, self.log_time.max(terms.execute_at) + kept_ms);
+        }
+        self.counts.count("erased invocations");
+        self.complete(id, &Outcome::failure(erased()), EndCause::Order, false);
+    }
+
+    fn erase_result(&mut self, id: InvocationId) {
+        self.erasures.remains.extend(self.kept.remove(&id).map(|kept| (id, kept.until)));
+    }
+
+    /// Returns whether a request repeats an erased invocation. An unfinished erasure removes the original first.
+    pub(super) fn repeats_erased(&mut self, id: InvocationId, target: &Target) -> bool {
+        if self.erasures.latest(target).is_some() {
+            self.erase_if_covered(id);
+            self.erase_result(id);
+        }
+        self.erasures.remains.contains_key(&id)
+    }
+
+    pub(super) fn due_erasures(&self) -> Vec<DueErasure> {
+        let mut portions = Vec::new();
+        for (&number, erasure) in self.erasures.active.iter().filter(|(_, erasure)| erasure.due <= self.log_time) {
+            let covered =
+                self.invocations.iter().filter(|(_, it)| it.incarnation < number && erasure.concerns(&it.target));
+            let results = self.kept.iter().filter(|(_, kept)| erasure.concerns(&kept.target));
+            let letters =
+                self.letters.iter().filter(|(_, it)| it.target.as_ref().is_some_and(|it| erasure.concerns(it)));
+            portions.push(DueErasure {
+                due: erasure.due,
+                number,
+                invocations: covered.map(|(id, _)| *id).collect(),
+                results: results.map(|(id, _)| *id).collect(),
+                letters: letters.map(|(key, _)| key.clone()).collect(),
+                has_object: self.objects.contains_key(&erasure.object),
+            });
+        }
+        portions.sort_by_key(|portion| portion.due);
+        portions
+    }
+
+    /// Runs the first stage that has found anything.
+    pub(super) fn erase_portion(&mut self, found: DueErasure) {
+        let number = found.number;
+        let stage = self.erasures.active[&number].stage;
+        let next = if stage == ErasureStage::Invocations && !found.invocations.is_empty() {
+            found.invocations.iter().for_each(|id| self.erase_if_covered(*id));
+            if found.invocations.iter().any(|id| self.prepared.contains_key(id)) {
+                return self.schedule_portion(number, stage, PREPARED_PAUSE_MS);
+            }
+            ErasureStage::Results
+        } else if stage <= ErasureStage::Results && !found.results.is_empty() {
+            found.results.into_iter().for_each(|id| self.erase_result(id));
+            ErasureStage::Letters
+        } else if stage <= ErasureStage::Letters && !found.letters.is_empty() {
+            self.letters.retain(|key, _| !found.letters.contains(key));
+            ErasureStage::Object
+        } else if stage <= ErasureStage::Object && found.has_object {
+            self.delete_object(&self.erasures.active[&number].object.clone());
+            ErasureStage::Release
+        } else {
+            return self.release_held(number);
+        };
+        self.schedule_portion(number, next, 0);
+    }
+
+    fn release_held(&mut self, number: u64) {
+        let Some(erasure) = self.erasures.active.remove(&number) else { return };
+        for (id, incarnation) in erasure.held {
+            if self.invocations.get(&id).is_some_and(|inv| inv.incarnation == incarnation) {
+                self.admit(id);
+            }
+        }
+    }
+}

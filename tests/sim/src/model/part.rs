@@ -1,0 +1,231 @@
+//! The parts of transactions, and turns that wait for unique values.
+
+use std::collections::BTreeMap;
+
+use abide_model::command::{Control, Invoke, OutboxBody, Outcome, OutcomeKind, Sink, Target, Turn, Verb};
+use abide_model::error::{CONFLICT, KEY_BUSY};
+use abide_model::id::{InvocationId, ObjectId};
+use abide_model::index::claim::{ClaimAction, Reservation};
+use abide_model::protocol::{Code, Failure, Input};
+use abide_model::table::{LaterParts, Prepared};
+use abide_model::transaction::PartLink;
+use abide_model::view::View;
+use bytes::Bytes;
+use prost::Message as _;
+use serde_json::value::RawValue;
+
+use super::compare::{all, same};
+use super::end::EndCause;
+use super::timer::Timer;
+use super::{Model, ModelStatus, PartitionModel, binary};
+use crate::violation::{Check, Invariant, check};
+
+const KEY_WAIT_MS: u64 = 5_000;
+/// The status of an erased invocation.
+const GONE: u32 = 410;
+
+#[derive(Clone, Debug)]
+pub(super) struct PreparedModel {
+    object: ObjectId,
+    record: Turn,
+    reservations: Vec<Reservation>,
+    granted: usize,
+    is_cancelled: bool,
+}
+
+impl PartitionModel {
+    /// Prepares a turn that holds its key. Returns `false` if the turn can end at once.
+    pub(super) fn prepare(&mut self, id: InvocationId, target: &Target, turn: &Turn) -> bool {
+        let Some(object) = target.exclusive_object() else { return false };
+        let reservations = self.reservations(&object, turn);
+        let has_requests = !reservations.is_empty() || !target.later_parts().is_empty();
+        if !has_requests || turn.outcome.as_ref().is_some_and(Outcome::is_failure) {
+            return false;
+        }
+        self.counts.count("prepared turns");
+        self.set(id, ModelStatus::Suspended(Vec::new()));
+        let prepared = PreparedModel { object, record: turn.clone(), reservations, granted: 0, is_cancelled: false };
+        self.prepared.insert(id, prepared);
+        self.request_next(id);
+        true
+    }
+
+    fn request_next(&mut self, id: InvocationId) {
+        let prepared = &self.prepared[&id];
+        let inv = &self.invocations[&id];
+        let sink = Some(Sink::new(id, inv.incarnation, prepared.granted as u32, Code::PREPARED_DONE));
+        if let Some(reservation) = prepared.reservations.get(prepared.granted) {
+            return self.send_for_value(ClaimAction::Reserve, reservation.value, &prepared.object.clone(), sink);
+        }
+        let (Some(link), [next, rest @ ..]) = (&inv.target.part, &inv.later[..]) else {
+            return self.commit_prepared(id, &[]);
+        };
+        let link = PartLink {
+            position: link.later[0].position,
+            transaction: if link.is_first() { binary(id) } else { link.transaction.clone() },
+            later: link.later[1..].to_vec(),
+            refusal: None,
+        };
+        let invoke = Invoke {
+            target: next.target.clone().map(|target| Target { part: Some(Box::new(link)), ..target }),
+            headers: Input::decode(inv.journal[0].1.clone()).unwrap_or_default().headers,
+            parts: rest.to_vec(),
+            invoked_by: binary(id),
+            sink,
+            ..next.clone()
+        };
+        self.send(OutboxBody::Invoke(Box::new(invoke)));
+    }
+
+    pub(super) fn answer_prepared(&mut self, id: InvocationId, completion: u32, mut outcome: Outcome) {
+        let Some(prepared) = self.prepared.get(&id).filter(|it| it.granted == completion as usize) else { return };
+        if let Some(reservation) = prepared.reservations.get(prepared.granted).filter(|_| outcome.is_failure()) {
+            outcome = Outcome::failure(reservation.refusal());
+        }
+        self.decide(id, outcome);
+    }
+
+    pub(super) fn resolve(&mut self, id: InvocationId, verb: Verb) {
+        let outcome = match verb {
+            Verb::Commit => Outcome::success(Bytes::new()),
+            _ => Outcome::failure(Failure::coded(409, CONFLICT, "an operator aborted the prepared turn")),
+        };
+        self.decide(id, outcome);
+    }
+
+    fn decide(&mut self, id: InvocationId, outcome: Outcome) {
+        let Some(prepared) = self.prepared.get_mut(&id) else { return };
+        match &outcome.kind {
+            Some(OutcomeKind::Failure(failure)) => {
+                let by = if prepared.is_cancelled || failure.code == GONE { EndCause::Order } else { EndCause::Itself };
+                self.counts.count("aborted turns");
+                self.complete(id, &outcome, by, true);
+            }
+            _ if prepared.granted < prepared.reservations.len() => {
+                prepared.granted += 1;
+                self.request_next(id);
+            }
+            Some(OutcomeKind::Success(later)) => self.commit_prepared(id, later),
+            None => self.commit_prepared(id, &[]),
+        }
+    }
+
+    fn commit_prepared(&mut self, id: InvocationId, later_results: &[u8]) {
+        let PreparedModel { object, record, is_cancelled, .. } = self.prepared[&id].clone();
+        self.counts.add("commits after a cancel", is_cancelled.into());
+        let inv = &self.invocations[&id];
+        let outcome = with_results(&inv.target, record.outcome.clone().unwrap_or_default(), later_results);
+        if self.is_covered(id) {
+            self.counts.count("commits during an erasure");
+        } else {
+            self.write_record(&object, &record, inv.terms.ttl);
+        }
+        self.send_messages(id, &record);
+        self.complete(id, &outcome, EndCause::Itself, true);
+    }
+
+    /// Passes an order to the awaited successor. Returns `false` if the invocation awaits none.
+    pub(super) fn forward(&mut self, id: InvocationId, verb: Verb) -> bool {
+        let prepared = self.prepared.get_mut(&id).filter(|it| it.granted == it.reservations.len());
+        let successor = self.invocations.get(&id).and_then(|inv| inv.later.first()?.id());
+        let (Some(prepared), Some(successor)) = (prepared, successor) else { return false };
+        if !prepared.is_cancelled {
+            prepared.is_cancelled = true;
+            self.counts.count("forwarded orders");
+            self.send(OutboxBody::Control(Control::new(successor, verb)));
+        }
+        true
+    }
+
+    pub(super) fn forget_prepared(&mut self, id: InvocationId) {
+        if let Some(prepared) = self.prepared.remove(&id) {
+            self.unique.end_reservations(&prepared.object, prepared.reservations);
+        }
+    }
+
+    /// Returns the invocation that holds the key that `id` needs.
+    fn key_holder(&self, id: InvocationId) -> Option<InvocationId> {
+        self.objects.get(&self.invocations.get(&id)?.target.object()?)?.queue.front().copied()
+    }
+
+    pub(super) fn limit_wait(&mut self, id: InvocationId) {
+        let Some(inv) = self.invocations.get(&id) else { return };
+        let blocks_keys = inv.target.part.as_ref().is_some_and(|link| !link.is_first() || !inv.chain.is_empty());
+        if blocks_keys && self.key_holder(id) != Some(id) {
+            self.timers.insert(Timer::key_wait(self.log_time + KEY_WAIT_MS, id));
+        }
+    }
+
+    pub(super) fn end_wait(&mut self, id: InvocationId) {
+        let cause = match self.invocations[&id].seq.and(self.key_holder(id)) {
+            Some(holder) if holder == id => return,
+            Some(holder) => format!("invocation {holder} holds it"),
+            None => "it is being erased".to_owned(),
+        };
+        self.counts.count("busy keys");
+        let text = format!("the key was not free within {KEY_WAIT_MS} ms, because {cause}; nothing was changed");
+        self.complete(id, &Outcome::failure(Failure::coded(409, KEY_BUSY, text)), EndCause::Itself, true);
+    }
+
+    pub(super) fn holds_reads(&self, object: &ObjectId) -> bool {
+        self.prepared.iter().any(|(id, prepared)| {
+            prepared.object == *object && !prepared.record.changes.is_empty() && !self.invocations[id].later.is_empty()
+        })
+    }
+}
+
+impl Model {
+    /// Checks that no prepared part waits for itself through other prepared parts.
+    pub(crate) fn check_waits(&self) -> Check {
+        let mut awaited = BTreeMap::new();
+        for part in &self.parts {
+            for id in part.prepared.keys() {
+                let successor = part.invocations[id].later.first().and_then(Invoke::id);
+                let holder = successor.and_then(|successor| self.part(successor).key_holder(successor));
+                awaited.extend(holder.map(|holder| (*id, holder)));
+            }
+        }
+        awaited.keys().try_for_each(|first| {
+            let mut chain = std::iter::successors(Some(first), |id| awaited.get(*id));
+            check(chain.nth(awaited.len() + 1).is_none(), Invariant::I39KeyOrder, || {
+                format!("prepared parts wait in a cycle: {awaited:?}")
+            })
+        })
+    }
+}
+
+/// Returns the outcome of a turn. That of a successful part also lists the values of the later parts.
+pub(super) fn with_results(target: &Target, outcome: Outcome, later_results: &[u8]) -> Outcome {
+    let (Some(link), Some(OutcomeKind::Success(own))) = (&target.part, &outcome.kind) else { return outcome };
+    let later: Vec<&RawValue> = serde_json::from_slice(later_results).unwrap_or_default();
+    let mut values = vec![(link.position, serde_json::from_slice::<&RawValue>(own).ok())];
+    values.extend(link.later.iter().enumerate().map(|(index, part)| (part.position, later.get(index).copied())));
+    if link.is_first() {
+        values.sort_by_key(|(position, _)| *position);
+    }
+    let values: Vec<_> = values.into_iter().map(|(_, value)| value).collect();
+    Outcome::success(serde_json::to_vec(&values).expect("the values are JSON").into())
+}
+
+/// Names a part in its own failure.
+pub(super) fn with_position(target: &Target, outcome: &Outcome, by: EndCause) -> Outcome {
+    match (&target.part, outcome.kind.clone()) {
+        (Some(link), Some(OutcomeKind::Failure(failure))) if failure.part().is_none() => Outcome::failure(match by {
+            EndCause::Order => failure.at_position(link.position),
+            EndCause::Itself | EndCause::Exhaustion => failure.in_part(link.position, target),
+        }),
+        _ => outcome.clone(),
+    }
+}
+
+pub(super) fn compare<V: View>(view: &V, part: &PartitionModel) -> Check {
+    let rows = all::<Prepared, V>(view)?;
+    let found = rows.iter().map(|(id, row)| (id, &row.record.changes, row.granted as usize, row.is_cancelled));
+    let expected = part.prepared.iter().map(|(id, it)| (id, &it.record.changes, it.granted, it.is_cancelled));
+    same(Invariant::I36Atomic, part, "prepared turns", &found.collect(), &expected.collect())?;
+
+    let rows = all::<LaterParts, V>(view)?;
+    let found = rows.iter().map(|(id, row)| (id, &row.parts));
+    let expected = part.invocations.iter().map(|(id, inv)| (id, &inv.later)).filter(|(_, later)| !later.is_empty());
+    same(Invariant::I36Atomic, part, "later parts", &found.collect(), &expected.collect())
+}

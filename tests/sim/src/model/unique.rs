@@ -1,0 +1,154 @@
+//! The claims on unique values. The workload drops no unique index, and each one is built in a single portion.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use abide_model::command::{OutboxBody, Outcome, Response, Sink, Turn};
+use abide_model::id::ObjectId;
+use abide_model::index::claim::{ClaimAction, ClaimMessage, Reservation, UniqueValue};
+use abide_model::index::{IndexDefinition, IndexId};
+use abide_model::protocol::Failure;
+use abide_model::table::{Claims, Duplicates};
+use abide_model::view::View;
+use bytes::Bytes;
+
+use super::compare::{all, same};
+use super::{Model, PartitionModel};
+use crate::violation::{Check, Invariant, check};
+
+type MemberFields = BTreeMap<String, Bytes>;
+
+#[derive(Debug, Default)]
+pub(super) struct UniqueModel {
+    indexes: BTreeMap<IndexId, IndexDefinition>,
+    /// The keys that claim each value of this partition.
+    claims: BTreeMap<UniqueValue, BTreeSet<String>>,
+    /// The members as of the previous command.
+    members: BTreeMap<ObjectId, MemberFields>,
+
+    // The events of the current command.
+    added: BTreeSet<IndexId>,
+    changed: BTreeSet<ObjectId>,
+    ended: Vec<(ObjectId, UniqueValue)>,
+}
+
+impl UniqueModel {
+    pub(super) fn add_index(&mut self, definition: &IndexDefinition) {
+        if definition.is_unique && self.indexes.insert(definition.id(), definition.clone()).is_none() {
+            self.added.insert(definition.id());
+        }
+    }
+
+    pub(super) fn note_change(&mut self, object: &ObjectId) {
+        if object.service == "Member" {
+            self.changed.insert(object.clone());
+        }
+    }
+
+    pub(super) fn end_reservations(&mut self, object: &ObjectId, reservations: Vec<Reservation>) {
+        self.ended.extend(reservations.into_iter().map(|reservation| (object.clone(), reservation.value)));
+    }
+
+    fn value(&self, index: IndexId, object: &ObjectId, fields: &MemberFields) -> Option<UniqueValue> {
+        let definition = &self.indexes[&index];
+        UniqueValue::of(index, definition, &object.key, Some(fields.get(definition.unique_field()?)?))
+    }
+}
+
+impl PartitionModel {
+    fn fields_of(&self, object: &ObjectId) -> MemberFields {
+        self.objects.get(object).map(|member| member.fields.clone()).unwrap_or_default()
+    }
+
+    /// Adds the indexes that a turn declares, and returns the values that the turn gains in them.
+    pub(super) fn reservations(&mut self, object: &ObjectId, turn: &Turn) -> Vec<Reservation> {
+        let mut reservations = Vec::new();
+        for definition in &turn.unique {
+            self.unique.add_index(definition);
+            let written = turn.changes.iter().filter_map(|change| Some((change.field.clone(), change.value.clone()?)));
+            let old = self.unique.value(definition.id(), object, &self.fields_of(object));
+            let new = self.unique.value(definition.id(), object, &written.collect()).filter(|new| Some(*new) != old);
+            reservations.extend(new.map(|value| Reservation { value, field: definition.fields[0].name.clone() }));
+        }
+        reservations.sort_by_key(|reservation| reservation.value.index);
+        reservations
+    }
+
+    pub(super) fn send_for_value(
+        &mut self,
+        action: ClaimAction,
+        value: UniqueValue,
+        object: &ObjectId,
+        sink: Option<Sink>,
+    ) {
+        let message = ClaimMessage { action: action.into(), value, holder: object.key.clone(), sink };
+        self.send(OutboxBody::Claim(Box::new(message)));
+    }
+
+    fn move_claim(&mut self, object: &ObjectId, old: Option<UniqueValue>, new: Option<UniqueValue>) {
+        for (action, value) in [(ClaimAction::Release, old), (ClaimAction::Record, new)] {
+            if let Some(value) = value.filter(|_| old != new) {
+                self.send_for_value(action, value, object, None);
+            }
+        }
+    }
+
+    pub(super) fn take_claim(&mut self, message: ClaimMessage) {
+        let holders = self.unique.claims.entry(message.value).or_default();
+        holders.remove(&message.holder);
+        let is_free = holders.is_empty();
+        if message.action() == ClaimAction::Record || (message.action() == ClaimAction::Reserve && is_free) {
+            holders.insert(message.holder);
+            self.counts.add("duplicate values", u64::from(!is_free));
+        }
+        if message.sink.is_some() {
+            self.counts.count(if is_free { "granted values" } else { "refused values" });
+            let outcome =
+                Some(if is_free { Outcome::success(Bytes::new()) } else { Outcome::failure(Failure::default()) });
+            self.send(OutboxBody::Response(Response { sink: message.sink, outcome, callee: Bytes::new() }));
+        }
+    }
+
+    /// Makes the claims follow the net changes of a command.
+    pub(super) fn settle_claims(&mut self) {
+        for (object, reserved) in std::mem::take(&mut self.unique.ended) {
+            if self.unique.value(IndexId(reserved.index), &object, &self.fields_of(&object)) != Some(reserved) {
+                self.move_claim(&object, Some(reserved), None);
+            }
+        }
+        for index in std::mem::take(&mut self.unique.added) {
+            for (object, fields) in self.unique.members.clone() {
+                self.move_claim(&object, None, self.unique.value(index, &object, &fields));
+            }
+        }
+        for object in std::mem::take(&mut self.unique.changed) {
+            let after = self.fields_of(&object);
+            let before = self.unique.members.insert(object.clone(), after.clone()).unwrap_or_default();
+            for index in self.unique.indexes.keys().copied().collect::<Vec<_>>() {
+                let [old, new] = [&before, &after].map(|fields| self.unique.value(index, &object, fields));
+                self.move_claim(&object, old, new);
+            }
+        }
+    }
+}
+
+impl Model {
+    /// Checks the field that both builds declare as unique.
+    pub(crate) fn check_logins(&self) -> Check {
+        let members = self.parts.iter().flat_map(|part| part.unique.members.values());
+        let mut taken = BTreeSet::new();
+        members.filter_map(|fields| fields.get("login")).filter(|json| **json != "null").try_for_each(|login| {
+            check(taken.insert(login), Invariant::I40Unique, || format!("two members have the login {login:?}"))
+        })
+    }
+}
+
+pub(super) fn compare<V: View>(view: &V, part: &PartitionModel) -> Check {
+    let claims = &part.unique.claims;
+    let found = all::<Claims, V>(view)?.into_iter().map(|(claim, _)| claim);
+    let expected = claims.iter().flat_map(|(value, holders)| holders.iter().map(|key| (*value, key.clone())));
+    same(Invariant::I40Unique, part, "claims", &found.collect(), &expected.collect())?;
+
+    let found = all::<Duplicates, V>(view)?.into_iter().map(|(value, _)| value);
+    let expected = claims.iter().filter(|(_, holders)| holders.len() > 1).map(|(value, _)| *value);
+    same(Invariant::I40Unique, part, "duplicates", &found.collect(), &expected.collect())
+}
