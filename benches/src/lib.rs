@@ -4,7 +4,7 @@
 //! [`app`], and [`load`] calls them. [`suite`] compares a matrix of loads with the budgets. [`cluster`], [`growth`] and
 //! [`queues`] measure the cost of replication, large state and long queues. [`cost`] compares two builds.
 //! [`collections`] compares maps of several sizes, and [`watch`] measures the delivery of events.
-//! [`indexes`] measures indexes and their queries.
+//! [`indexes`] measures indexes and their queries, and [`transactions`] measures transfers.
 
 pub mod app;
 pub mod cluster;
@@ -22,4 +22,5 @@ pub mod queues;
 pub mod role;
 pub mod scrape;
 pub mod suite;
+pub mod transactions;
 pub mod watch;
