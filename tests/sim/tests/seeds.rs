@@ -18,7 +18,7 @@ const EVENTS: &str = "turns, sends, flows, sends by objects, sends by services, 
     stamped purchases, deliveries, flows across builds, \
     projected batches, fenced batches, late batches, lost sink responses, \
     transfers, sent transfers, transfers of flows, turns of wallets, reads of wallets, sums, failed transactions, \
-    unknown operations, aborted turns, forwarded orders, commits after a cancel, busy keys, granted values, \
+    unknown operations, aborted turns, forwarded orders, granted values, \
     refused values, erasures, erased invocations, restored prepared turns, \
     queries, second pages, live answers, unfinished indexes";
 
