@@ -157,6 +157,12 @@ async fn transaction_check_after_foreign_changes_reports_them() {
         let load = TransactionLoad { clients: 0, pause: Duration::ZERO, patience: Duration::from_secs(60) };
         let check = TransactionCheck::start(&[bank.ingress_url()], load).await.unwrap();
         let client = bank.client();
+        // A new node adds its index in the background.
+        let begun = Instant::now();
+        while let Err(error) = client.count(Account::by_balance()).await {
+            assert!(begun.elapsed() < load.patience, "{error}");
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
         let accounts = client.find(Account::by_balance()).await.unwrap().hits;
         client.object::<Account>(&accounts[0].key).deposit(1).await.unwrap();
         if keeps_total {
