@@ -37,7 +37,7 @@ export class Client {
    * @template {types.ObjectName<Paths>} Name
    * @param {Name} name
    * @param {string} key
-   * @returns {types.ObjectTarget<types.Handlers<Paths, `${Name}/{key}`>>}
+   * @returns {types.Target<types.Handlers<Paths, `${Name}/{key}`>>}
    */
   object(name, key) {
     return /** @type {never} */ (new Target(this, this.#parts, [name, key]));
@@ -122,7 +122,7 @@ export class Client {
   }
 }
 
-/** Implements `Target`, `ObjectTarget` and `Workflow` of `types.ts`, which documents the methods. */
+/** Implements `Target` and `Workflow` of `types.ts`, which documents the methods. */
 class Target {
   #parts;
   #run;

@@ -113,6 +113,12 @@ export interface Target<H extends HandlerTypes> {
     ...rest: WithArgument<H[Name]["argument"], SendOptions>
   ): Promise<Sent<H[Name]["result"]>>;
 
+  /** Describes a call for `client.transaction`, and sends nothing. Only turns and reads of objects can be parts. */
+  part<Name extends keyof H & string>(
+    handler: Name,
+    ...rest: WithArgument<H[Name]["argument"], never>
+  ): Part<ArrayElement<H[Name]["result"]>>;
+
   /** Returns the result of a read handler. Unlike `call`, it stores nothing. The argument is part of the URL. */
   read<Name extends NameOf<H, "read">>(
     handler: Name,
@@ -130,14 +136,6 @@ export interface Target<H extends HandlerTypes> {
     handler: Name,
     options?: StreamOptions,
   ): AsyncGenerator<Batch<H[Name]["entry"]>, void, void>;
-}
-
-export interface ObjectTarget<H extends HandlerTypes> extends Target<H> {
-  /** Describes a call for `client.transaction`, and sends nothing. The handler must not be a flow. */
-  part<Name extends keyof H & string>(
-    handler: Name,
-    ...rest: WithArgument<H[Name]["argument"], never>
-  ): Part<ArrayElement<H[Name]["result"]>>;
 }
 
 export interface Workflow<H extends HandlerTypes> extends Target<H> {

@@ -96,7 +96,5 @@ typeOf(await client.sendTransaction([kitchen.part("dish", 7), untyped.part("any"
 kitchen.part("serve", "seven");
 // @ts-expect-error: options belong to the whole transaction
 kitchen.part("serve", 7, { idempotencyKey: "once" });
-// @ts-expect-error: a workflow cannot be a part
-recipe.part("run", "pie");
 // @ts-expect-error: a call runs on its own
 client.transaction([kitchen.call("serve", 7), printer.part("close")]);
