@@ -14,9 +14,9 @@ use abide_model::command::{
 use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, PartitionId, ScheduleId};
 use abide_model::table::{self, ScheduleRow, Table as _};
+use abide_model::transaction;
 use abide_model::view::{RawView, ReadError, View as _};
 use abide_schedule::Spec;
-use abide_model::transaction;
 use abide_sdk::Registry;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -94,7 +94,7 @@ impl Schedules {
     /// Fails as [`Self::put`] does, and with a conflict if the schedule no longer has `version`.
     pub async fn write(&self, name: &str, mut write: ScheduleWrite, version: Option<&str>) -> Result<(), EngineError> {
         if let ScheduleWrite::Put { schedule, .. } = &mut write {
-            self.use_stored_names(&mut schedule.service, &mut schedule.handler);
+            self.use_stored_names(&mut schedule.service, &mut schedule.handler, &mut schedule.input);
         }
         let paused = write.paused();
         for tries in 1..=EDIT_TRIES {
@@ -102,7 +102,7 @@ impl Schedules {
             let now = clock::wall();
             let definition = match write.plan(name, version, stored.as_ref(), now)? {
                 Some(mut definition) => {
-                    self.use_stored_names(&mut definition.service, &mut definition.handler);
+                    self.use_stored_names(&mut definition.service, &mut definition.handler, &mut definition.input);
                     if transaction::is_target(&definition.service, &definition.handler) {
                         self.router.host().format().check_transactions().map_err(Refusal::Invalid)?;
                     }
@@ -146,7 +146,7 @@ impl Schedules {
     /// As [`Self::put`].
     pub async fn declare(&self, mut schedule: Schedule) -> Result<Declared, EngineError> {
         self.note_declaration(&schedule.name);
-        self.use_stored_names(&mut schedule.service, &mut schedule.handler);
+        self.use_stored_names(&mut schedule.service, &mut schedule.handler, &mut schedule.input);
         let known: Option<ScheduleDefinition> = match self.describe(&schedule.name).await {
             Ok(known) => Some(known.definition().into()),
             Err(EngineError::UnknownSchedule { .. }) => None,

@@ -8,8 +8,9 @@ use abide_model::id::PartitionKey;
 use abide_model::transaction::{self, SERVICE};
 
 use super::{Engine, Prepared, authorize};
+use crate::clock;
+use crate::random;
 use crate::request::EngineError;
-use crate::{clock, random};
 
 impl Engine {
     /// Like [`Engine::prepare`], for the built-in target.

@@ -3,6 +3,7 @@
 //! Invocations come before the data that they write. A scan does not see the writes of its own command, so a phase
 //! that removed anything ends the portion.
 
+use abide_model::command::ScheduleDefinition;
 use abide_model::effect::Effect;
 use abide_model::erasure::{
     ActiveErasureRow, ErasedCounts, Erasure, ErasureId, ErasurePhase, KeySelection, RECORD_RETENTION_MS,
@@ -13,6 +14,7 @@ use abide_model::table::{
     ActiveErasures, Completions, Entries, Erasures, Expiry, ExpiryKey, FeedSubjects, HeldInvocations, Invocations,
     Letters, Objects, Promises, Schedules, Table,
 };
+use abide_model::transaction;
 use abide_model::view::{ReadError, RowKey, View};
 use bytes::Bytes;
 use prost::Message as _;
@@ -116,9 +118,7 @@ impl Portion {
         Ok(match phase {
             ErasurePhase::Schedules => {
                 let found = self.scan::<Schedules, V>(txn, Schedules::whole(), |row| {
-                    let definition = row.definition.as_ref()?;
-                    let is_selected = keys.contains(&definition.service, definition.key.as_ref()?);
-                    (is_selected && row.incarnation < number).then_some(0)
+                    (calls_any(row.definition.as_ref()?, keys) && row.incarnation < number).then_some(0)
                 })?;
                 for id in found {
                     rule::schedule::delete(txn, id)?;
@@ -267,6 +267,15 @@ impl Portion {
         }
         Ok(true)
     }
+}
+
+/// Returns whether a run of the schedule would create one of `keys` again.
+fn calls_any(schedule: &ScheduleDefinition, keys: &KeySelection) -> bool {
+    if transaction::is_target(&schedule.service, &schedule.handler) {
+        let parts = transaction::parse(&schedule.input).unwrap_or_default();
+        return parts.iter().any(|part| keys.contains(&part.service, &part.key));
+    }
+    schedule.key.as_ref().is_some_and(|key| keys.contains(&schedule.service, key))
 }
 
 /// Returns the range of a table of invocations that can hold those of `keys`.

@@ -3,7 +3,9 @@
 use abide_host::argument;
 use abide_model::command::ScheduleDefinition;
 use abide_model::table::ScheduleRow;
+use abide_model::transaction;
 use abide_schedule::Spec;
+use bytes::Bytes;
 
 use super::Schedules;
 use crate::cluster::CodeName;
@@ -31,7 +33,22 @@ impl Schedules {
     }
 
     /// Replaces the later names of a renamed target with the stored ones, which every build knows.
-    pub(super) fn use_stored_names(&self, service: &mut String, handler: &mut String) {
+    pub(super) fn use_stored_names(&self, service: &mut String, handler: &mut String, input: &mut Bytes) {
+        if !transaction::is_target(service, handler) {
+            return self.rename(service, handler);
+        }
+        // The check of the schedule reports a malformed argument.
+        let Ok(given) = transaction::parse(input) else { return };
+        let mut stored = given.clone();
+        stored.iter_mut().for_each(|part| self.rename(&mut part.service, &mut part.handler));
+        if stored != given
+            && let Ok(renamed) = transaction::encode(&stored)
+        {
+            *input = renamed;
+        }
+    }
+
+    fn rename(&self, service: &mut String, handler: &mut String) {
         if let Ok((code, index)) = self.registry.handler(service, handler) {
             service.clone_from(&code.descriptor().name);
             handler.clone_from(&code.descriptor().handlers[index].name);

@@ -126,3 +126,10 @@ async fn scheduled_transaction_commits_until_a_part_fails(world: World) {
     world.advance(MINUTE * 4).await;
     assert_moved(&world, -80).await;
 }
+
+#[abide::test(world = bank().schedule(standing_order()))]
+async fn erasure_of_any_part_removes_the_scheduled_transaction(world: World) {
+    world.erase::<Purse>(&last()).await.unwrap();
+    world.advance(MINUTE * 4).await;
+    assert_moved(&world, 0).await;
+}
