@@ -41,6 +41,7 @@ impl<'a> Checker<'a> {
         }
         tally.indexes.extend(page.indexes.into_iter().map(|index| (index.id(), index)));
         for item in page.work.into_iter().filter(|item| is_native(&item.target.service)) {
+            self.indexes.check_work(&item, tally);
             work::check(self.build, self.index.code.as_ref(), item, tally);
         }
     }

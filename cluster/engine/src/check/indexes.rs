@@ -4,14 +4,15 @@
 
 use std::collections::BTreeMap;
 
+use abide_model::command::{Access, Form};
 use abide_model::index::{IndexDefinition, IndexId};
 use abide_sdk::__private::{MOVES, StateFit};
 use abide_sdk::Registry;
 use abide_sdk::service::{Executable, Fields};
 
-use super::FindingKind::{Indexed, Migrated, Misindexed, Removed, Rollback, Unneeded};
+use super::FindingKind::{Indexed, Migrated, Misindexed, Removed, Rollback, Unchecked, Unneeded};
 use super::checker::guarded;
-use super::export::ExportedObject;
+use super::export::{ExportedObject, ExportedWork, WorkKind};
 use super::tally::{Item, Place, Tally};
 use super::unique::UniqueCheck;
 use super::{ExportIndex, Finding, FindingKind};
@@ -55,6 +56,22 @@ impl<'a> IndexCheck<'a> {
                     &format!("accept this finding, and run `abide state migrate {service}` right after the deploy"),
                 );
             }
+        }
+    }
+
+    /// Reports a waiting flow whose object gains a unique field. A replay cannot show the writes that lie ahead.
+    pub(super) fn check_work(&self, work: &ExportedWork, tally: &mut Tally) {
+        let target = &work.target;
+        let is_waiting = matches!(work.kind(), WorkKind::Message | WorkKind::Flow | WorkKind::OmittedFlow);
+        if !is_waiting || target.form() != Form::Flow || target.access() != Access::Exclusive {
+            return;
+        }
+        let added = self.declared.iter().filter(|index| index.service == target.service && !self.is_running(index));
+        for field in added.filter_map(IndexDefinition::unique_field) {
+            let place = Place { service: &target.service, subject: &format!("unique({field})") };
+            let message = "the field becomes unique, so these flows fail halfway if they give it a new value";
+            let remedy = "let them finish, and set the field only in turns; if no flow sets it, accept this finding";
+            tally.add(Unchecked, place, Item { unit: "flow", name: &work.name }, message, remedy);
         }
     }
 

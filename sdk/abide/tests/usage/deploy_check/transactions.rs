@@ -42,7 +42,7 @@ macro_rules! user {
 
 user!(plain, (), pub(super) fn greet(&mut self, _cx: &mut Turn, _times: u32) {});
 user!(retyped, (), fn greet(&mut self, _cx: &mut Turn, _text: String) {});
-user!(as_flow, (), async fn greet(&mut self, _cx: &mut Flow, _times: u32) {});
+user!(as_flow, (), pub(super) async fn greet(&mut self, _cx: &mut Flow, _times: u32) {});
 user!(unique, (#[index(unique)]),);
 
 async fn deploy_everywhere(trio: &Trio, build: fn() -> Registry) {
@@ -86,6 +86,14 @@ fn changed_handler_of_any_waiting_part_is_found() {
         }
         deploy_everywhere(&trio, unique::build).await;
         assert_mentions(&problems(&trio, "stale-schedule").await[0]["cause"], "`User/greet`");
+    });
+}
+
+#[test]
+fn waiting_flow_of_an_object_that_gains_a_unique_field_is_found() {
+    Trio::run(as_flow::build(), async |trio| {
+        trio.client(0).await.object::<as_flow::User>("a").greet(1).send_after(3_600 * SECOND).await.unwrap();
+        assert_eq!(find(&trio.check(0, unique::build()).await, "unchecked:User.unique(email)").count, 1);
     });
 }
 
