@@ -52,6 +52,7 @@ pub(crate) fn turn(object: u64, before: u64, number: u64) -> Command {
         incarnation: 0,
         cancels: Vec::new(),
         removal: None,
+        unique: Vec::new(),
         collections: Vec::new(),
     };
     Command { request: number, body: Some(Body::Turn(turn)) }

@@ -58,6 +58,10 @@ impl IndexedOrder {
         self.visits += 1;
     }
 
+    fn close(&mut self, _cx: &mut Turn) {
+        self.stage = OrderStage::Closed;
+    }
+
     fn get(&self, _cx: &Read) -> u64 {
         self.visits
     }

@@ -15,10 +15,10 @@ use crate::role::Role;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const BACKFILL_TIMEOUT: Duration = Duration::from_secs(3_600);
+const BASELINE_MAX: Duration = Duration::from_secs(60);
 
-pub(super) async fn measure(args: &Args) -> anyhow::Result<()> {
-    let node = SubjectNode::with_orders(Role::PlainOrders, args.objects, args).await?;
-    args.wait_for_checkpoint().await;
+/// Adds the index to the orders of `node`, and returns the node.
+pub(super) async fn measure(node: SubjectNode, args: &Args) -> anyhow::Result<SubjectNode> {
     let node = node.restart(Role::IndexedOrders)?;
     let start = Instant::now();
     let during = turns_per_second(&node, args, wait_until_ready(&node)).await?;
@@ -27,13 +27,14 @@ pub(super) async fn measure(args: &Args) -> anyhow::Result<()> {
 
     args.wait_for_checkpoint().await;
     let node = node.restart(Role::IndexedOrders)?;
-    let same_length = async {
-        sleep(length).await;
+    let baseline = async {
+        sleep(length.min(BASELINE_MAX)).await;
         Ok(())
     };
-    let after = turns_per_second(&node, args, same_length).await?;
+    let after = turns_per_second(&node, args, baseline).await?;
     let measure = format!("turns/s during a backfill of {} objects in {length:.1?}", args.objects);
-    print_row(&measure, during, "the ready index", after)
+    print_row(&measure, during, "the ready index", after)?;
+    Ok(node)
 }
 
 /// Calls random orders until `end` completes.

@@ -17,11 +17,6 @@ const REMAINING_ORDERS: u64 = 300;
 /// Time for which a request is repeated.
 const SAMPLING_TIME: Duration = Duration::from_secs(1);
 
-pub(super) struct QueriedNode {
-    node: SubjectNode,
-    median_us: f64,
-}
-
 struct RequestTimes {
     first_us: f64,
     /// The median of the later requests.
@@ -29,21 +24,20 @@ struct RequestTimes {
     first_answer: String,
 }
 
-pub(super) async fn measure_filled(args: &Args) -> anyhow::Result<QueriedNode> {
-    let node = SubjectNode::with_orders(Role::IndexedOrders, args.objects, args).await?;
+/// Returns the median latency of the query, in µs.
+pub(super) async fn measure_filled(node: &SubjectNode, args: &Args) -> anyhow::Result<f64> {
     // Only rows that have reached the store leave tombstones there.
     args.wait_for_checkpoint().await;
-    check_open_count(&node, args.objects).await?;
-    let read = time_request(&node, "/Order/k0/get").await?;
-    let median_us = time_page(&node, "asc").await?.median_us;
+    check_open_count(node, args.objects).await?;
+    let read = time_request(node, "/Order/k0/get").await?;
+    let median_us = time_page(node, "asc").await?.median_us;
     let measure = format!("{HITS} hits among {} objects, median µs", args.objects);
     print_row(&measure, median_us, "a read handler", read.median_us)?;
-    Ok(QueriedNode { node, median_us })
+    Ok(median_us)
 }
 
-pub(super) async fn measure_churn(args: &Args) -> anyhow::Result<()> {
-    let QueriedNode { node, median_us } = measure_filled(args).await?;
-    node.call_each(KeyedCall::TOGGLE, 0..args.objects).await?;
+pub(super) async fn measure_churn(node: SubjectNode, median_us: f64, args: &Args) -> anyhow::Result<()> {
+    node.call_each(KeyedCall::CLOSE, 0..args.objects).await?;
     node.call_each(KeyedCall::OPEN, args.objects..args.objects + REMAINING_ORDERS).await?;
     let print = |case: &str, times: RequestTimes| {
         print_row(&format!("{case}, first query, µs"), times.first_us, "before the churn", median_us)?;
