@@ -9,7 +9,7 @@ use serde_json::{Deserializer, Value};
 use super::{Block, Page, assert_no_faults, join};
 use crate::repository::{metadata, read, root};
 
-/// The text of each source file of the packages `samples` and `abide`, by its path.
+/// The text of each source file of the packages `samples`, `abide` and `e2e`, by its path.
 struct CompiledFiles(BTreeMap<String, String>);
 
 impl CompiledFiles {
@@ -17,7 +17,8 @@ impl CompiledFiles {
         let mut files = Self(BTreeMap::new());
         let metadata = metadata();
         let packages = metadata["packages"].as_array().unwrap().iter();
-        for package in packages.filter(|package| package["name"] == "samples" || package["name"] == "abide") {
+        for package in packages.filter(|package| matches!(package["name"].as_str(), Some("samples" | "abide" | "e2e")))
+        {
             for target in package["targets"].as_array().unwrap() {
                 let file = Path::new(target["src_path"].as_str().unwrap()).strip_prefix(root()).unwrap();
                 files.add(file.to_str().unwrap(), file.parent().unwrap());

@@ -70,8 +70,8 @@ impl<'a> StepRow<'a> {
         }
         let value = action(&mut tx).await?;
         let json = encode(&value)?;
-        let stored = statement(SET_VALUE).bind(self.key).bind(&json[..]).execute(&mut *tx).await.map_err(retryable)?;
-        if stored.rows_affected() == 0 {
+        let stored = statement(SET_VALUE).bind(self.key).bind(&json[..]).execute(&mut *tx).await;
+        if stored.map_err(after_action)?.rows_affected() == 0 {
             return Err(ended_by_action());
         }
         let Err(error) = tx.commit().await else { return Ok(value) };
@@ -143,6 +143,16 @@ fn outcome<T: DeserializeOwned + 'static>(row: &PgRow) -> Result<Result<T, Termi
     let json = row.try_get::<Option<&[u8]>, _>("value")?.ok_or_else(ended_by_action)?;
     let unreadable = |reason| format!("the step has committed a value of another type: {reason}");
     Ok(Ok(wire::decode(json).map_err(unreadable)?))
+}
+
+fn after_action(error: sqlx::Error) -> StepError {
+    const IN_FAILED_TRANSACTION: &str = "25P02";
+    match error.as_database_error().and_then(|error| error.code()) {
+        Some(code) if code == IN_FAILED_TRANSACTION => StepError::retryable(
+            "the step ignored a failed statement, which aborts the transaction: return its error, or use a savepoint",
+        ),
+        _ => StepError::retryable(&error),
+    }
 }
 
 fn ended_by_action() -> StepError {
