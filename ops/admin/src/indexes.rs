@@ -45,8 +45,13 @@ async fn create(
     let body: IndexBody = request::json(&body)?;
     let fields = body.fields.iter().map(|text| text.parse().map(|OperatorField(field)| field));
     let fields = fields.collect::<Result<_, _>>().map_err(|error| AdminError::invalid(error.to_string()))?;
-    let definition =
-        IndexDefinition { service: service.clone(), name: index.clone(), fields, is_counted: body.counted, is_unique: false };
+    let definition = IndexDefinition {
+        service: service.clone(),
+        name: index.clone(),
+        fields,
+        is_counted: body.counted,
+        is_unique: false,
+    };
     let origin = if body.public { IndexOrigin::OperatorPublic } else { IndexOrigin::Operator };
     engine.indexes().create(definition, origin).await.map_err(refusal)?;
     // The index exists by now, so an error must not claim that nothing has changed.

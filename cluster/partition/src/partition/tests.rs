@@ -118,7 +118,8 @@ fn turn(n: u128, base: StateVersion, value: &str) -> Command {
         outcome: Some(Outcome::success(Bytes::new())),
         incarnation: 0,
         cancels: Vec::new(),
-        removal: None, unique: Vec::new(),
+        removal: None,
+        unique: Vec::new(),
         collections: Vec::new(),
     };
     Command::new(Body::Turn(turn))
