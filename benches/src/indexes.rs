@@ -28,6 +28,9 @@ struct Args {
     /// Indexed objects.
     #[arg(long, default_value_t = 1_000_000, value_parser = value_parser!(u64).range(20..))]
     objects: u64,
+    /// The number of oldest objects that leave the queried range.
+    #[arg(long, default_value_t = 1_000_000)]
+    churn: u64,
     /// The measurements to run.
     #[arg(long, value_delimiter = ',', value_enum, default_value = "small,large,live")]
     only: Vec<IndexMeasurement>,
@@ -64,7 +67,7 @@ struct Args {
 enum IndexMeasurement {
     /// The CPU time of turns among 10,000 objects.
     Small,
-    /// A backfill, a query for 20 hits, the CPU time of turns, and the query after all objects have left its range.
+    /// A backfill, a query for 20 hits, the CPU time of turns, and the query after the churn.
     Large,
     /// The latency of live queries and of watches on three nodes.
     Live,

@@ -12,8 +12,8 @@ use crate::role::Role;
 
 pub(super) const OPEN_COUNT: &str = "/restate/index/Order/by_stage/count?eq=Open";
 const HITS: usize = 20;
-/// Open orders after the churn. They are enough for a whole page from each partition.
-const REMAINING_ORDERS: u64 = 300;
+/// Orders that are opened after the churn. They are enough for a whole page from each partition.
+const NEW_ORDERS: u64 = 300;
 /// Time for which a request is repeated.
 const SAMPLING_TIME: Duration = Duration::from_secs(1);
 
@@ -37,8 +37,9 @@ pub(super) async fn measure_filled(node: &SubjectNode, args: &Args) -> anyhow::R
 }
 
 pub(super) async fn measure_churn(node: SubjectNode, median_us: f64, args: &Args) -> anyhow::Result<()> {
-    node.call_each(KeyedCall::CLOSE, 0..args.objects).await?;
-    node.call_each(KeyedCall::OPEN, args.objects..args.objects + REMAINING_ORDERS).await?;
+    let closed = args.objects.min(args.churn);
+    node.call_each(KeyedCall::CLOSE, 0..closed).await?;
+    node.call_each(KeyedCall::OPEN, args.objects..args.objects + NEW_ORDERS).await?;
     let print = |case: &str, times: RequestTimes| {
         print_row(&format!("{case}, first query, µs"), times.first_us, "before the churn", median_us)?;
         print_row(&format!("{case}, median µs"), times.median_us, "before the churn", median_us)
@@ -49,7 +50,7 @@ pub(super) async fn measure_churn(node: SubjectNode, median_us: f64, args: &Args
     args.wait_for_checkpoint().await;
     // A restart forgets the gaps. The count waits for the leaders, and scans nothing.
     let node = node.restart(Role::IndexedOrders)?;
-    check_open_count(&node, REMAINING_ORDERS).await?;
+    check_open_count(&node, args.objects - closed + NEW_ORDERS).await?;
     print("oldest hits after a restart", time_page(&node, "asc").await?)
 }
 
