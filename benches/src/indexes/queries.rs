@@ -6,7 +6,7 @@ use anyhow::ensure;
 use serde_json::Value;
 
 use super::subject::{KeyedCall, SubjectNode};
-use super::{Args, print_row};
+use super::{Args, print_row, turns};
 use crate::cost::median;
 use crate::role::Role;
 
@@ -50,7 +50,8 @@ pub(super) async fn measure_churn(node: SubjectNode, median_us: f64, args: &Args
     args.wait_for_checkpoint().await;
     // A restart forgets the gaps. The count waits for the leaders, and scans nothing.
     let node = node.restart(Role::IndexedOrders)?;
-    check_open_count(&node, args.objects - closed + NEW_ORDERS).await?;
+    let toggled = turns::closed_by_toggles(args).range(closed..).count() as u64;
+    check_open_count(&node, args.objects - closed - toggled + NEW_ORDERS).await?;
     print("oldest hits after a restart", time_page(&node, "asc").await?)
 }
 

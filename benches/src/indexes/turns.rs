@@ -3,6 +3,7 @@
 //! The nodes take turns under the load, so a change of the machine's speed affects both alike. The time of checkpoints
 //! and compactions is summed over the whole comparison, because they run long after their writes.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::subject::{KeyedCall, SubjectNode};
@@ -59,10 +60,8 @@ pub(super) async fn compare(
     for round in 0..=args.rounds {
         let sides = if round.is_multiple_of(2) { [0, 1] } else { [1, 0] };
         for side in sides {
-            // Consecutive seeds would draw the same keys, shifted by one.
-            let mut keys = Keys::new(objects, 1, round);
             let before = read(side).foreground_ns();
-            nodes[side].call_each(call, (0..args.calls).map(move |_| keys.next())).await?;
+            nodes[side].call_each(call, keys_of_round(round, objects, args.calls)).await?;
             let spent = read(side).foreground_ns().saturating_sub(before);
             round_ns[side].extend((round > 0).then_some(spent as f64));
         }
@@ -73,4 +72,21 @@ pub(super) async fn compare(
         let storage_ns = read(side).storage_ns().saturating_sub(storage_before[side]) / (args.rounds + 1);
         (median(round_ns[side].iter().copied()) + storage_ns as f64) / 1e3 / args.calls as f64
     }))
+}
+
+/// Returns the orders that a comparison of [`KeyedCall::TOGGLE`] among all objects leaves closed.
+pub(super) fn closed_by_toggles(args: &Args) -> BTreeSet<u64> {
+    let mut closed = BTreeSet::new();
+    for key in (0..=args.rounds).flat_map(|round| keys_of_round(round, args.objects, args.calls)) {
+        if !closed.remove(&key) {
+            closed.insert(key);
+        }
+    }
+    closed
+}
+
+fn keys_of_round(round: u64, objects: u64, calls: u64) -> impl Iterator<Item = u64> {
+    // Consecutive seeds would draw the same keys, shifted by one.
+    let mut keys = Keys::new(objects, 1, round);
+    (0..calls).map(move |_| keys.next())
 }
