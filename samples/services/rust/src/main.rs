@@ -1,4 +1,4 @@
-//! Cashback and parcel services that use only the Restate SDK.
+//! Services for cashback, points and parcels that use only the Restate SDK.
 
 use restate_sdk::context::RequestTarget;
 use restate_sdk::prelude::*;
@@ -29,6 +29,25 @@ impl Cashback {
     }
 }
 
+/// A customer's loyalty points. The handlers have no steps, so `main` declares them as turns.
+struct Points;
+
+#[object]
+impl Points {
+    /// Returns the new total.
+    #[handler]
+    async fn add(&self, ctx: ObjectContext<'_>, points: i64) -> HandlerResult<i64> {
+        let total = ctx.get::<i64>("total").await?.unwrap_or(0) + points;
+        ctx.set("total", total);
+        Ok(total)
+    }
+
+    #[handler]
+    async fn total(&self, ctx: SharedObjectContext<'_>) -> HandlerResult<i64> {
+        Ok(ctx.get::<i64>("total").await?.unwrap_or(0))
+    }
+}
+
 struct Parcel;
 
 #[service]
@@ -45,6 +64,10 @@ impl Parcel {
 #[tokio::main]
 async fn main() {
     let port = std::env::var("PORT").unwrap_or_else(|_| "9082".to_owned());
-    let address = format!("0.0.0.0:{port}").parse().expect("PORT is a number");
-    HttpServer::new(Endpoint::builder().bind(Cashback).bind(Parcel).build()).listen_and_serve(address).await;
+    let host = std::env::var("BIND_IP").unwrap_or_else(|_| "0.0.0.0".to_owned());
+    let address = format!("{host}:{port}").parse().expect("BIND_IP is an IP address, and PORT a number");
+    // Restate's server ignores this metadata.
+    let points = Points.into_service_definition().options(ServiceOptions::new().metadata("abide.turn", "true"));
+    let endpoint = Endpoint::builder().bind(Cashback).bind(points).bind(Parcel).build();
+    HttpServer::new(endpoint).listen_and_serve(address).await;
 }

@@ -1,0 +1,130 @@
+"""Starts a cluster of either server, with a copy of the service on each host."""
+
+import json
+import re
+import shlex
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+
+from hosts import LOOPBACK, ComparisonError, Daemon, Host
+
+INGRESS_PORT = 18080
+ADMIN_PORT = 19070
+PEER_PORT = 15122
+SERVICE_PORT = 19082
+READY_SECONDS_MAX = 180
+# Time in which a new cluster of Restate spreads its replicas and leaders.
+RESTATE_SPREAD_SECONDS = 20
+
+
+class ClusterNode:
+    """The addresses of a node. Each node has its own ports, so that nodes can share a host."""
+
+    def __init__(self, host: Host, number: int) -> None:
+        self.host = host
+        self.number = number
+        self.data = f"{host.folder}/data-{number}"
+        self.ingress = f"{host.address}:{INGRESS_PORT + number}"
+        self.peer = f"{host.address}:{PEER_PORT + number}"
+        self.admin = f"{LOOPBACK}:{ADMIN_PORT + number}"
+
+    def request(self, url: str, body: object = None) -> str:
+        """Sends a request from the node's host, and repeats it until it succeeds."""
+        words = ["curl", "--silent", "--show-error", "--fail", "--noproxy", "*", "--max-time", "10", f"http://{url}"]
+        words += ["--retry", str(READY_SECONDS_MAX), "--retry-max-time", str(READY_SECONDS_MAX)]
+        words += ["--retry-delay", "1", "--retry-all-errors"]
+        if body is not None:
+            words += ["--header", "content-type: application/json", "--data", json.dumps(body)]
+        return self.host.run(shlex.join(words))
+
+
+def restate_command(node: ClusterNode, nodes: list[ClusterNode]) -> list[str]:
+    return [
+        "env",
+        "DO_NOT_TRACK=1",
+        "RESTATE_DISABLE_TELEMETRY=true",
+        # A write needs a majority, as in Abide.
+        f"RESTATE_DEFAULT_REPLICATION={len(nodes) // 2 + 1}",
+        f"RESTATE_METADATA_CLIENT__ADDRESSES={json.dumps([f'http://{other.peer}' for other in nodes])}",
+        f"RESTATE_INGRESS__BIND_ADDRESS={node.ingress}",
+        f"RESTATE_ADMIN__BIND_ADDRESS={node.admin}",
+        *node.host.programs["RESTATE"],
+        "--listen-mode=tcp",
+        f"--node-name=n{node.number}",
+        f"--base-dir={node.data}",
+        f"--bind-address={node.peer}",
+        f"--advertised-address=http://{node.peer}",
+        f"--auto-provision={json.dumps(node.number == 0)}",
+    ]
+
+
+def abide_command(node: ClusterNode, nodes: list[ClusterNode]) -> list[str]:
+    return [
+        *node.host.programs["ABIDE"],
+        f"--data={node.data}",
+        f"--ingress={node.ingress}",
+        f"--admin={node.admin}",
+        f"--peer={node.peer}",
+        "--peer.allow_plain_remote=true",
+        "--deployments.loopback=true",
+        *([f"--join={nodes[0].peer}"] if node.number > 0 else []),
+    ]
+
+
+def settle_restate(nodes: list[ClusterNode]) -> None:
+    time.sleep(RESTATE_SPREAD_SECONDS if len(nodes) > 1 else 2)
+
+
+def gauges(page: str, name: str) -> list[float]:
+    return [float(value) for value in re.findall(rf"^{name}{{.*}} (\S+)$", page, re.MULTILINE)]
+
+
+def settle_abide(nodes: list[ClusterNode]) -> None:
+    """Waits until every node votes in every partition, and the leaders are spread and have stopped moving."""
+    deadline = time.monotonic() + READY_SECONDS_MAX
+    earlier: list[float] = []
+    while time.monotonic() < deadline:
+        pages = [node.request(f"{node.admin}/metrics") for node in nodes]
+        led = [sum(gauges(page, "abide_partition_leader")) for page in pages]
+        is_replicated = all(voters == len(nodes) for voters in gauges(pages[0], "abide_partition_voters"))
+        if is_replicated and led == earlier and max(led) <= 2 * min(led):
+            return
+        earlier = led
+        time.sleep(2)
+    raise ComparisonError(f"the cluster has not settled; its nodes lead {earlier} partitions")
+
+
+@dataclass(frozen=True)
+class Server:
+    name: str
+    command: Callable[[ClusterNode, list[ClusterNode]], list[str]]
+    settle: Callable[[list[ClusterNode]], None]
+
+    @contextmanager
+    def cluster(self, nodes: list[ClusterNode]) -> Iterator[list[Daemon]]:
+        """Yields the server's processes once every node serves the service."""
+        with ExitStack() as stack:
+            services = []
+            for host in {node.host for node in nodes}:
+                command = ["env", f"BIND_IP={LOOPBACK}", f"PORT={SERVICE_PORT}", *host.programs["SERVICE"]]
+                services.append(stack.enter_context(host.started("service", command)))
+            servers = []
+            for node in nodes:
+                stack.callback(node.host.run, f"rm -rf {shlex.quote(node.data)}")
+                started = node.host.started(f"{self.name}-{node.number}", self.command(node, nodes))
+                servers.append(stack.enter_context(started))
+            # A program whose port is taken ends at once. The load must not reach the port's owner.
+            time.sleep(2)
+            for daemon in services + servers:
+                daemon.peak_mib()
+            nodes[0].request(f"{nodes[0].admin}/deployments", {"uri": f"http://{LOOPBACK}:{SERVICE_PORT}"})
+            for node in nodes:
+                node.request(f"{node.ingress}/Parcel/ship", "a lamp")
+            self.settle(nodes)
+            yield servers
+
+
+RESTATE = Server("Restate", restate_command, settle_restate)
+ABIDE = Server("Abide", abide_command, settle_abide)
