@@ -140,6 +140,9 @@ pub struct ServiceChange {
     /// How long an attempt may take to suspend before it is aborted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub abort_timeout: Option<String>,
+    /// The handlers that run as turns. All others run as flows, whatever their metadata declares.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub turns: Option<Vec<String>>,
 }
 
 /// All services.
@@ -184,6 +187,9 @@ pub struct Handler {
     pub enable_lazy_state: Option<bool>,
     /// Whether it can be called from outside.
     pub public: bool,
+    /// Whether it runs as a turn, which has no journal and commits once.
+    #[serde(default)]
+    pub turn: bool,
     /// The content type of its argument, or `none`.
     pub input_description: String,
     /// The content type of its result, or `none`.

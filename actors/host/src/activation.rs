@@ -12,11 +12,13 @@
 //! | ready, work ahead | enters the mailbox | waits |
 //!
 //! Reads run on the state in memory. They wait only while a prepared part has changes for the object.
+//! A turn of a deployment takes a round trip, so later calls wait for it (see `deployed`).
 //!
 //! This module has no actors, threads or timers. The object's actor passes inputs to
 //! [`Activation::handle`] and sets a timer from [`Activation::retry_after`]. Requests go to the
 //! port immediately, because the next step depends on whether the port accepts them.
 
+mod deployed;
 mod queue;
 mod ready;
 
@@ -34,6 +36,7 @@ use crate::authorize;
 use crate::env::{BoundService, Env};
 use crate::event::{Fields, Queued, StartAttempt};
 use crate::port::{DirectCall, HostRequest, Job, Port, Refusal};
+use deployed::DeploymentWork;
 use ready::Ready;
 
 /// First retry delay when the partition's queue is full. It doubles up to [`RETRY_MAX`].
@@ -87,6 +90,7 @@ pub(crate) struct Activation<P> {
     due: Option<DueAttempt>,
     /// The delay before refused durable work is tried again; `None` when nothing was refused.
     retry: Option<Duration>,
+    deployment: DeploymentWork,
 }
 
 enum ActivationPhase {
@@ -111,10 +115,13 @@ impl<P: Port> Activation<P> {
         let waiting = VecDeque::new();
         let due = None;
         let retry = None;
-        Self { env, object, partition, service, leadership, phase: ActivationPhase::Unloaded, waiting, due, retry }
+        let deployment = DeploymentWork::default();
+        let phase = ActivationPhase::Unloaded;
+        Self { env, object, partition, service, leadership, phase, waiting, due, retry, deployment }
     }
 
     pub(crate) fn handle(&mut self, input: ActivationInput, now: Instant) {
+        self.refresh_code();
         match input {
             ActivationInput::Call(call) => self.call(call, now),
             ActivationInput::Enqueued(work) => self.enqueued(work, now),
@@ -143,6 +150,7 @@ impl<P: Port> Activation<P> {
 
     /// Handles the loss of leadership. The next leader finds accepted work in the log, and waiting callers retry there.
     fn lost(&mut self) {
+        self.interrupt_deployment();
         self.phase = ActivationPhase::Unloaded;
         self.due = None;
         self.retry = None;
@@ -170,7 +178,7 @@ impl<P: Port> Activation<P> {
             ActivationPhase::Loading { .. } => false,
             ActivationPhase::Ready(ready) => ready.queue.is_waiting(),
         };
-        quiet && self.waiting.is_empty() && self.due.is_none() && self.retry.is_none()
+        quiet && self.waiting.is_empty() && self.due.is_none() && self.retry.is_none() && !self.awaits_deployment()
     }
 
     pub(crate) fn is_loading(&self) -> bool {
@@ -218,6 +226,8 @@ impl<P: Port> Activation<P> {
     }
 
     fn enqueued(&mut self, work: Work, now: Instant) {
+        // The machine rejects direct turns while the mailbox has entries.
+        self.log_direct_calls(now);
         match &mut self.phase {
             ActivationPhase::Unloaded => self.load(now),
             ActivationPhase::Loading { .. } => {}
@@ -241,6 +251,7 @@ impl<P: Port> Activation<P> {
             self.due = None;
         }
         self.retry = None;
+        self.interrupt_deployment();
         self.env.metrics.activated.increment(1);
         let has_parts = snapshot.queue.iter().any(|queued| queued.work.target.part.is_some());
         self.phase = ActivationPhase::Ready(Ready::new(snapshot, self.env.settings.mirror));
@@ -313,6 +324,7 @@ impl<P: Port> Activation<P> {
 
     /// Discards the state in memory and requests the applied state.
     fn load(&mut self, now: Instant) {
+        self.interrupt_deployment();
         self.phase = ActivationPhase::Unloaded;
         match self.env.submit(self.order(Job::Activate { object: self.object.clone() })) {
             Ok(()) => {

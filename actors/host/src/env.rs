@@ -11,14 +11,15 @@ use abide_model::index::IndexDefinition;
 use abide_model::protocol::Failure;
 use abide_sdk::__private::QuerySlot;
 use abide_sdk::attempt::Clock;
-use abide_sdk::service::{Executable, Kind, Options, Registry, RetryPolicy};
+use abide_sdk::service::{Executable, HandlerDescriptor, Kind, Options, Registry, RetryPolicy};
 use bytes::Bytes;
 
 use crate::clock::NodeClock;
+use crate::deployed::RequestBudget;
 use crate::event::StartAttempt;
 use crate::fault::AttemptFault;
 use crate::metrics::{FailureKind, ServiceMetrics, ShardMetrics};
-use crate::port::{HostRequest, Port, Refusal, Refused};
+use crate::port::{DirectCall, HostRequest, Port, Refusal, Refused};
 use crate::random::SeededRandom;
 use crate::settings::HostSettings;
 
@@ -43,6 +44,8 @@ pub(crate) struct BoundService {
     pub(crate) next_access_warning: Cell<Millis>,
     /// The unique indexes that the code declares.
     pub(crate) unique: Vec<IndexDefinition>,
+    /// Limits the turns that this thread runs in the service's deployment.
+    pub(crate) requests: RequestBudget,
 }
 
 impl BoundService {
@@ -59,6 +62,7 @@ impl BoundService {
             authorized: (0..descriptor.handlers.len()).map(|handler| descriptor.authorizes(Some(handler))).collect(),
             next_access_warning: Cell::default(),
             unique: indexes.filter(|definition| definition.is_unique).collect(),
+            requests: RequestBudget::default(),
         }
     }
 
@@ -88,6 +92,17 @@ impl BoundService {
         self.executable.descriptor().kind.is_keyed()
     }
 
+    pub(crate) fn is_deployed(&self) -> bool {
+        self.executable.remote().is_some()
+    }
+
+    /// Returns whether `handler` can run an invocation in the form in which it was accepted. A deployment can run any
+    /// handler as a flow, so its flows finish after an operator has made their handler a turn.
+    fn fits(&self, handler: &HandlerDescriptor, target: &Target) -> bool {
+        let fits_form = handler.form == target.form() || (target.form() == Form::Flow && self.is_deployed());
+        fits_form && handler.access == target.access()
+    }
+
     /// Returns the index of the handler that `target` names.
     ///
     /// Fails if the handler is missing, or has changed its kind since the invocation was accepted.
@@ -101,7 +116,7 @@ impl BoundService {
             return obstacle.map_or(Ok(number), |reason| Err(Failure::new(400, reason)));
         }
         let handler = &handlers[number];
-        if (handler.access, handler.form) != (target.access(), target.form()) {
+        if !self.fits(handler, target) {
             let word = |access, form| match form {
                 Form::Turn => format!("{access:?} turn").to_lowercase(),
                 Form::Flow => format!("{access:?} flow").to_lowercase(),
@@ -218,6 +233,13 @@ impl<P: Port> Env<P> {
         known.services.get(name).cloned()
     }
 
+    /// Returns the current code of a turn, and the index of its handler.
+    pub(crate) fn resolve(&self, target: &Target) -> Result<(Rc<BoundService>, usize), Failure> {
+        let service = self.service(&target.service).ok_or_else(|| not_registered(&target.service, &target.handler))?;
+        let handler = service.resolve(target)?;
+        Ok((service, handler))
+    }
+
     /// Like [`Env::service`], but also accepts the later names of a renamed service.
     pub(crate) fn callee(&self, name: &str) -> Option<Rc<BoundService>> {
         self.service(name).or_else(|| self.service(self.registry.stored_name(name)))
@@ -261,7 +283,7 @@ impl<P: Port> Env<P> {
         let handler = descriptor.handlers.iter().find(|handler| handler.name == target.handler)?;
         let same_kind =
             service.is_keyed() == target.key.is_some() && (descriptor.kind == Kind::Workflow) == target.workflow;
-        if !same_kind || target.part.is_some() || (handler.access, handler.form) == (target.access(), target.form()) {
+        if !same_kind || target.part.is_some() || service.fits(handler, target) {
             return None;
         }
         let awakeable_token = match handler.form == Form::Flow && service.executable.remote().is_none() {
@@ -301,8 +323,8 @@ impl<P: Port> Env<P> {
         self.next(handler, failures)
     }
 
-    /// Returns the retry decision for a flow whose code is missing. The first delays are short, because a deployment
-    /// may be about to register.
+    /// Returns the retry decision for an invocation whose code is missing. The first delays are short, because a
+    /// deployment may be about to register.
     pub(crate) fn without_code(&self, attempt: u32) -> Next {
         let policy = RetryPolicy::forever().max_interval(self.settings.code_wait);
         policy.after(attempt.max(1), self.random.fraction())
@@ -331,6 +353,11 @@ impl<P: Port> Env<P> {
                 self.metrics.overloaded_log.increment(1);
             }
         })
+    }
+
+    /// See [`Port::read`].
+    pub(crate) fn read_committed(&self, call: DirectCall) {
+        self.port.read(call);
     }
 
     /// Submits a request that matters only to a waiting caller. A refusal goes to that caller.

@@ -1,11 +1,12 @@
 //! The causes of failed attempts.
 
+use abide_model::command::Next;
 use abide_model::error::{HANDLER_PANIC, NO_CODE, STATE_MISMATCH};
 use abide_model::limits;
 use abide_model::protocol::Failure;
 use abide_sdk::service::StateError;
 
-use crate::metrics::FailureKind;
+use crate::metrics::{FailureKind, ShardMetrics};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AttemptFault {
@@ -63,6 +64,22 @@ impl AttemptFault {
 
     pub(crate) fn error(failure: Failure) -> Self {
         Self { kind: FailureKind::Error, failure: kept(failure) }
+    }
+}
+
+/// A failed attempt of a turn that is in the log.
+pub(crate) struct FailedTurn {
+    pub(crate) failure: Failure,
+    pub(crate) next: Next,
+    /// See [`AttemptFault::is_uncounted`].
+    pub(crate) is_uncounted: bool,
+}
+
+impl FailedTurn {
+    /// Also counts the fault in `metrics`.
+    pub(crate) fn new(metrics: &ShardMetrics, fault: AttemptFault, next: Next) -> Self {
+        metrics.attempt_failed(fault.kind);
+        Self { is_uncounted: fault.is_uncounted(), failure: fault.failure, next }
     }
 }
 

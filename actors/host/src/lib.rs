@@ -14,7 +14,10 @@
 //! | `service` | turns that need no activation: of un-keyed services, and durable shared ones |
 //! | `flow` | drives the attempts of flows |
 //! | `turn` | runs one turn or read of user code |
+//! | `deployed` | runs one turn in a deployment |
 //! | [`admission`] | converts requests into invocations |
+//! | [`locality`] | keeps invocations without a key near their caller |
+//! | `layout` | assigns the threads to drivers |
 //! | [`argument`] | messages whose argument no longer decodes |
 //! | [`authorize`] | runs `authorize` functions, and marks results with their caller |
 //! | `outgoing` | resolves the sends and calls of handlers |
@@ -30,6 +33,7 @@ pub mod argument;
 pub mod authorize;
 mod backlog;
 mod clock;
+mod deployed;
 mod env;
 pub mod event;
 mod fault;
@@ -37,6 +41,8 @@ mod flow;
 pub mod format;
 mod guard;
 mod host;
+mod layout;
+pub mod locality;
 mod metrics;
 mod object;
 mod outgoing;

@@ -5,9 +5,11 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::pin::Pin;
 use std::rc::Rc;
+use std::task::{self, Poll};
 
-use actix::{Actor, AsyncContext, Context, Handler, Message, SpawnHandle};
+use actix::{Actor, ActorFuture, AsyncContext, Context, Handler, Message, SpawnHandle};
 use tokio::time::Instant;
 
 use crate::activation::{Activation, ActivationInput};
@@ -98,11 +100,13 @@ pub(crate) struct ObjectActor<P> {
     activation: Activation<P>,
     inbox: Rc<ObjectInbox>,
     retry: Option<SpawnHandle>,
+    /// Whether a [`DeploymentPoller`] is running.
+    is_polling: bool,
 }
 
 impl<P: Port> ObjectActor<P> {
     pub(crate) fn new(activation: Activation<P>, inbox: Rc<ObjectInbox>) -> Self {
-        Self { activation, inbox, retry: None }
+        Self { activation, inbox, retry: None, is_polling: false }
     }
 
     fn settle(&mut self, cx: &mut Context<Self>) {
@@ -111,6 +115,9 @@ impl<P: Port> ObjectActor<P> {
         self.inbox.pins_rows.set(self.activation.pins_rows());
         self.inbox.waiting.set(self.activation.waiting());
         self.inbox.weigh(self.activation.bytes());
+        if self.activation.awaits_deployment() && !std::mem::replace(&mut self.is_polling, true) {
+            cx.spawn(DeploymentPoller);
+        }
         if self.retry.is_none()
             && let Some(delay) = self.activation.retry_after()
         {
@@ -125,6 +132,25 @@ impl<P: Port> ObjectActor<P> {
 
 impl<P: Port> Actor for ObjectActor<P> {
     type Context = Context<Self>;
+}
+
+/// Polls the turns that run in a deployment, within the actor's own task.
+struct DeploymentPoller;
+
+impl<P: Port> ActorFuture<ObjectActor<P>> for DeploymentPoller {
+    type Output = ();
+
+    fn poll(
+        self: Pin<&mut Self>,
+        object: &mut ObjectActor<P>,
+        cx: &mut Context<ObjectActor<P>>,
+        task: &mut task::Context<'_>,
+    ) -> Poll<()> {
+        let polled = object.activation.poll_deployment(task);
+        object.is_polling = polled.is_pending();
+        object.settle(cx);
+        polled
+    }
 }
 
 #[derive(Clone, Copy)]

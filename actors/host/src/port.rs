@@ -15,6 +15,10 @@ pub trait Port: Clone + Send + 'static {
     ///
     /// Returns the request unprocessed if the queue is full or the driver has stopped.
     fn submit(&self, order: HostRequest) -> Result<(), Box<Refused>>;
+
+    /// Returns `call` as [`crate::event::HostEvent::Read`], with a state that includes every earlier commit. A refusal
+    /// goes to the caller.
+    fn read(&self, call: DirectCall);
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -70,9 +74,8 @@ pub enum Job {
         outcome: Outcome,
         call: Box<DirectCall>,
     },
-    /// Loads an object's applied state; answered by [`crate::event::HostEvent::Activated`]. Like [`Job::Answer`], it
-    /// should wait until all earlier submissions to the partition are applied. A state that misses turns in flight
-    /// costs a rejection and a reload.
+    /// Loads an object's applied state; answered by [`crate::event::HostEvent::Activated`]. It must wait until the
+    /// earlier turns of the object are applied, because no event reports their changes.
     Activate { object: ObjectId },
 }
 

@@ -1,5 +1,7 @@
 //! Turns that need no activation: turns of un-keyed services, and durable shared turns, which read the applied state.
 
+pub(crate) mod deployed;
+
 use std::rc::Rc;
 
 use abide_model::collection::StoredCollections;
@@ -11,12 +13,14 @@ use bytes::Bytes;
 
 use crate::argument;
 use crate::authorize::{self, CheckedState, Screened};
-use crate::env::{BoundService, Env, not_registered};
+use crate::deployed::DeployedTurn;
+use crate::env::{BoundService, Env};
 use crate::event::{Fields, StartAttempt};
-use crate::fault::AttemptFault;
+use crate::fault::{AttemptFault, FailedTurn};
 use crate::port::{Completion, DirectCall, HostRequest, Job, Port, Refusal, Waiter};
 use crate::turn::{self, LoadedInstance, Messages, TurnError, TurnRequest};
 use crate::{flow, throttle};
+use deployed::DeployedAttempts;
 
 /// The state that a turn runs on. It is committed, or empty for a service.
 struct AppliedState<'a> {
@@ -54,7 +58,13 @@ fn screen<P: Port>(
 }
 
 /// Runs a direct call of an un-keyed service under `leadership`.
-pub(crate) fn call<P: Port>(env: &Env<P>, service: &BoundService, id: InvocationId, call: DirectCall, leadership: u64) {
+pub(crate) fn call<P: Port>(
+    env: &Rc<Env<P>>,
+    service: &Rc<BoundService>,
+    id: InvocationId,
+    call: DirectCall,
+    leadership: u64,
+) {
     let fields = Fields::new();
     let mut state = AppliedState { fields: &fields, entries: None, instance: None };
     let Some(call) = screen(env, service, id, call, &mut state) else { return };
@@ -65,55 +75,68 @@ pub(crate) fn call<P: Port>(env: &Env<P>, service: &BoundService, id: Invocation
     if call.is_logged_first {
         return place(env, id, call, leadership);
     }
-    let ended = run(env, service, handler, state, &TurnRequest::of_invoke(id, &call.invoke));
-    let keyed = call.invoke.idempotency_key.is_some();
-    match ended {
-        Ok(end) if keyed || !end.messages.is_empty() => {
-            env.metrics.calls_turn.increment(1);
-            let DirectCall { partition, invoke, responder, .. } = call;
-            let body = Body::Turn(end.record(id, 0, Some(invoke)));
-            let job = Job::Propose { body, waiter: Some(Waiter { id, responder }) };
-            env.submit_or_refuse(HostRequest { partition, leadership, job });
-        }
-        Ok(ServiceTurnEnd { outcome, .. }) => {
-            env.metrics.calls_turn.increment(1);
-            let partition = call.partition;
-            let job = Job::Answer { activation: ActivationId(0), is_speculative: false, outcome, call: Box::new(call) };
-            env.submit_or_refuse(HostRequest { partition, leadership, job });
-        }
+    if service.is_deployed() {
+        let turn = DeployedTurn { env: Rc::clone(env), service: Rc::clone(service), handler, fields: Fields::new() };
+        return deployed::call(turn, id, call, leadership);
+    }
+    match run(env, service, handler, state, &TurnRequest::of_invoke(id, &call.invoke)) {
+        Ok(end) => end_call(env, id, call, leadership, end),
         Err(fault) => {
             fail_call(env, service, handler, call, leadership, fault);
         }
     }
 }
 
+/// Answers a direct call of an un-keyed service. The turn enters the log only if it must leave a record.
+fn end_call<P: Port>(env: &Env<P>, id: InvocationId, call: DirectCall, leadership: u64, end: ServiceTurnEnd) {
+    env.metrics.calls_turn.increment(1);
+    let partition = call.partition;
+    let job = if call.invoke.idempotency_key.is_some() || !end.messages.is_empty() {
+        let DirectCall { invoke, responder, .. } = call;
+        Job::Propose { body: Body::Turn(end.record(id, 0, Some(invoke))), waiter: Some(Waiter { id, responder }) }
+    } else {
+        Job::Answer { activation: ActivationId(0), is_speculative: false, outcome: end.outcome, call: Box::new(call) }
+    };
+    env.submit_or_refuse(HostRequest { partition, leadership, job });
+}
+
 /// Runs a shared turn on a replica's applied state, without a record. A failed attempt goes to the
 /// leader, which records retries.
 pub(crate) fn read<P: Port>(
-    env: &Env<P>,
-    service: &BoundService,
+    env: &Rc<Env<P>>,
+    service: &Rc<BoundService>,
     id: InvocationId,
     call: DirectCall,
-    fields: &Fields,
+    fields: Fields,
     collections: Option<StoredCollections>,
+    leadership: u64,
 ) {
-    let mut state = AppliedState { fields, entries: collections.map(EntrySource::new), instance: None };
+    let mut state = AppliedState { fields: &fields, entries: collections.map(EntrySource::new), instance: None };
     let Some(call) = screen(env, service, id, call, &mut state) else { return };
     let handler = match resolve(service, &call.invoke) {
         Ok(handler) => handler,
+        // An operator has made the handler a flow since the call was admitted. The log changes its form.
+        Err(Refusal::Invalid(_)) if service.is_deployed() => return place(env, id, call, leadership),
         Err(refusal) => return call.refuse(refusal),
     };
+    if service.is_deployed() {
+        drop(state);
+        let turn = DeployedTurn { env: Rc::clone(env), service: Rc::clone(service), handler, fields };
+        return deployed::call(turn, id, call, leadership);
+    }
     match run(env, service, handler, state, &TurnRequest::of_invoke(id, &call.invoke)) {
-        Ok(ServiceTurnEnd { outcome, messages }) if messages.is_empty() => {
-            env.metrics.calls_turn.increment(1);
-            if let Some(tracer) = &env.settings.tracer {
-                tracer.end_unlogged(&call.invoke, &outcome);
-            }
-            // The caller may have disconnected.
-            let _ = call.responder.send(Ok(Completion { invocation: id, outcome, expires_at: None }));
-        }
+        Ok(ServiceTurnEnd { outcome, messages }) if messages.is_empty() => end_read(env, id, call, outcome),
         Ok(_) | Err(_) => call.refuse(Refusal::NotLeader),
     }
+}
+
+fn end_read<P: Port>(env: &Env<P>, id: InvocationId, call: DirectCall, outcome: Outcome) {
+    env.metrics.calls_read.increment(1);
+    if let Some(tracer) = &env.settings.tracer {
+        tracer.end_unlogged(&call.invoke, &outcome);
+    }
+    // The caller may have disconnected.
+    let _ = call.responder.send(Ok(Completion { invocation: id, outcome, expires_at: None }));
 }
 
 pub(crate) fn resolve(service: &BoundService, invoke: &Invoke) -> Result<usize, Refusal> {
@@ -189,58 +212,60 @@ pub(crate) fn fail_call<P: Port>(
 }
 
 /// Runs an attempt of a durable turn that is not exclusive.
-pub(crate) fn start<P: Port>(env: &Rc<Env<P>>, start: StartAttempt) {
+pub(crate) fn start<P: Port>(env: &Rc<Env<P>>, start: StartAttempt, deployed: &DeployedAttempts) {
     let target = &start.work.target;
-    let is_slowed = env.settings.sends.is_spent()
-        && env.service(&target.service).is_some_and(|service| env.slows(&service, target));
-    if !is_slowed {
-        return run_attempt(env, start);
+    let (service, handler) = match env.resolve(target) {
+        Ok(resolved) => resolved,
+        Err(failure) => {
+            let next = env.without_code(start.attempt);
+            return end_attempt(env, &start, Err(FailedTurn::new(&env.metrics, AttemptFault::missing(failure), next)));
+        }
+    };
+    if service.is_deployed() {
+        let turn = DeployedTurn { env: Rc::clone(env), service, handler, fields: start.fields.clone() };
+        return deployed.start(turn, start);
+    }
+    if !env.slows(&service, target) {
+        return run_attempt(env, &service, handler, start);
     }
     let env = Rc::clone(env);
     // A turn acts only through its record, and the log ignores the record if the attempt has ended meanwhile.
     actix::spawn(async move {
         if throttle::wait(&env, || true).await {
-            run_attempt(&env, start);
+            run_attempt(&env, &service, handler, start);
         }
     });
 }
 
-fn run_attempt<P: Port>(env: &Rc<Env<P>>, start: StartAttempt) {
-    let StartAttempt { partition, work, term, attempt, failures, fields, collections, .. } = start;
-    let service = env.service(&work.target.service);
-    let resolved = match &service {
-        Some(service) => service.resolve(&work.target).map(|handler| (service, handler)),
-        None => Err(not_registered(&work.target.service, &work.target.handler)),
-    };
-    let ended = match &resolved {
-        Ok((service, handler)) => {
-            let state = AppliedState { fields: &fields, entries: collections.map(EntrySource::new), instance: None };
-            run_stored(env, service, *handler, state, &work)
-        }
-        Err(failure) => Err(AttemptFault::missing(failure.clone())),
-    };
+fn run_attempt<P: Port>(env: &Rc<Env<P>>, service: &BoundService, handler: usize, mut start: StartAttempt) {
+    let entries = start.collections.take().map(EntrySource::new);
+    let state = AppliedState { fields: &start.fields, entries, instance: None };
+    let ended = run_stored(env, service, handler, state, &start.work).map_err(|fault| {
+        let next = env.next_for(&fault, Some((service, handler)), start.failures + 1, start.work.awaited);
+        FailedTurn::new(&env.metrics, fault, next)
+    });
+    end_attempt(env, &start, ended);
+}
+
+/// Proposes the record or the failure of an attempt.
+fn end_attempt<P: Port>(env: &Rc<Env<P>>, start: &StartAttempt, ended: Result<ServiceTurnEnd, FailedTurn>) {
+    let work = &start.work;
     let body = match ended {
         Ok(end) => Body::Turn(end.record(work.id, work.incarnation, None)),
-        Err(fault) => {
-            env.metrics.attempt_failed(fault.kind);
-            let handler = resolved.ok().map(|(service, handler)| (&**service, handler));
-            Body::AttemptFailed(AttemptFailed {
-                id: Bytes::copy_from_slice(&work.id.to_bytes()),
-                accept: None,
-                term,
-                attempt,
-                next: Some(env.next_for(&fault, handler, failures + 1, work.awaited)),
-                uncounted: fault.is_uncounted(),
-                registered: service.as_ref().and_then(|service| env.changed_form(service, &work.target)),
-                failure: Some(fault.failure),
-                incarnation: work.incarnation,
-            })
-        }
+        Err(failed) => Body::AttemptFailed(AttemptFailed {
+            id: Bytes::copy_from_slice(&work.id.to_bytes()),
+            accept: None,
+            term: start.term,
+            attempt: start.attempt,
+            next: Some(failed.next),
+            uncounted: failed.is_uncounted,
+            registered: env.service(&work.target.service).and_then(|service| env.changed_form(&service, &work.target)),
+            failure: Some(failed.failure),
+            incarnation: work.incarnation,
+        }),
     };
-    flow::submit_in_background(
-        env,
-        HostRequest { partition, leadership: term, job: Job::Propose { body, waiter: None } },
-    );
+    let job = Job::Propose { body, waiter: None };
+    flow::submit_in_background(env, HostRequest { partition: start.partition, leadership: start.term, job });
 }
 
 /// Runs an accepted turn, unless its caller has lost access since.

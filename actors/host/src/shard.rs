@@ -27,10 +27,11 @@ use crate::backlog::{ShardBacklog, calls_in};
 use crate::env::{BoundService, Env, not_registered};
 use crate::event::{Fields, HostEvent, StartAttempt};
 use crate::fault::AttemptFault;
-use crate::flow::{CHECK_INTERVAL, FlowPool, submit_in_background};
+use crate::flow::{CHECK_INTERVAL, FlowPool, FlowRoutes, submit_in_background};
 use crate::object::{ObjectActor, ObjectInbox, Wake};
 use crate::port::{DirectCall, HostRequest, Job, Port, Refusal};
-use crate::service;
+use crate::service::deployed::DeployedAttempts;
+use crate::{authorize, service};
 
 /// Maximum inputs to handle before yielding to objects and flows.
 const BATCH: usize = 256;
@@ -60,6 +61,8 @@ pub(crate) struct Shard<P: Port> {
     /// Whether a sweep is scheduled. A shard without objects schedules none.
     sweeping: bool,
     flows: FlowPool<P>,
+    deployed: DeployedAttempts,
+    routes: Arc<FlowRoutes>,
     /// Whether the next check for blocked steps is planned.
     checking: bool,
     /// This node's latest leadership of each partition.
@@ -72,6 +75,7 @@ pub(crate) struct Shard<P: Port> {
 struct ActiveObject<P: Port> {
     addr: Addr<ObjectActor<P>>,
     inbox: Rc<ObjectInbox>,
+    service: Rc<BoundService>,
 }
 
 impl<P: Port> Shard<P> {
@@ -79,10 +83,11 @@ impl<P: Port> Shard<P> {
         env: Env<P>,
         inputs: UnboundedReceiver<Inbound>,
         queued: Arc<ShardBacklog>,
+        routes: Arc<FlowRoutes>,
         running: tokio::sync::oneshot::Sender<()>,
     ) -> Self {
         let env = Rc::new(env);
-        let flows = FlowPool::new(Rc::clone(&env), None);
+        let flows = FlowPool::new(Rc::clone(&env), None, Arc::clone(&routes));
         Self {
             env,
             inputs: Some(inputs),
@@ -92,6 +97,8 @@ impl<P: Port> Shard<P> {
             crowded_until: None,
             sweeping: false,
             flows,
+            deployed: DeployedAttempts::default(),
+            routes,
             checking: false,
             leaderships: HashMap::new(),
             _running: running,
@@ -100,7 +107,7 @@ impl<P: Port> Shard<P> {
 
     /// Runs native flows on threads of their own.
     pub(crate) fn with_workers(mut self) -> Self {
-        self.flows = FlowPool::new(Rc::clone(&self.env), Some(Arc::clone(&self.queued)));
+        self.flows = FlowPool::new(Rc::clone(&self.env), Some(Arc::clone(&self.queued)), Arc::clone(&self.routes));
         self
     }
 
@@ -126,6 +133,9 @@ impl<P: Port> Shard<P> {
             let text = format!("{} has keys: name one", target.service);
             return self.refuse(*call, Refusal::Invalid(Failure::new(400, text)));
         };
+        if target.access() == Access::Shared && service.is_deployed() && !authorize::may_apply(&service, &call.invoke) {
+            return service::deployed::request_state(&self.env, id, *call, leadership);
+        }
         if let Some(object) = self.find(&target.service, key) {
             if object.inbox.calls() >= self.env.settings.local_queue {
                 self.env.metrics.overloaded_object.increment(1);
@@ -158,7 +168,7 @@ impl<P: Port> Shard<P> {
                 self.send_active(&object, ActivationInput::Activated(Box::new(snapshot)));
             }
             HostEvent::Enqueued { object, work } => self.enqueued(object, work),
-            HostEvent::StillQueued { object, work } => match self.env.service(&object.service) {
+            HostEvent::StillQueued { object, work } => match self.code_of(&object) {
                 Some(service) => self.send(object, &service, ActivationInput::StillQueued),
                 None => self.fail_unregistered(&work, None),
             },
@@ -169,18 +179,19 @@ impl<P: Port> Shard<P> {
             HostEvent::Appended { invocation, attempt } => self.flows.appended(invocation, attempt),
             HostEvent::Abort { invocation, object } => {
                 self.flows.abort(invocation);
+                self.deployed.abort(invocation);
                 if let Some(object) = object {
                     self.send_active(&object, ActivationInput::Ended(invocation));
                 }
             }
             HostEvent::Rejected { object, activation } => {
-                if let Some(service) = self.env.service(&object.service) {
+                if let Some(service) = self.code_of(&object) {
                     self.send(object, &service, ActivationInput::Rejected(activation));
                 }
             }
             HostEvent::StateChanged { object } => self.send_active(&object, ActivationInput::StateChanged),
             HostEvent::Call(call) => self.call(call),
-            HostEvent::Read { call, fields, collections } => self.read(*call, &fields, collections),
+            HostEvent::Read { call, fields, collections } => self.read(*call, fields, collections),
             HostEvent::Leading { partition, leadership } => {
                 self.leaderships.insert(partition, leadership);
                 self.send_all(partition, || ActivationInput::Leading(leadership));
@@ -197,17 +208,20 @@ impl<P: Port> Shard<P> {
     }
 
     /// Runs a shared turn on the state that came with it.
-    fn read(&self, call: DirectCall, fields: &Fields, collections: Option<StoredCollections>) {
+    fn read(&self, call: DirectCall, fields: Fields, collections: Option<StoredCollections>) {
         let service = call.invoke.target.as_ref().and_then(|target| self.env.service(&target.service));
+        let leadership = self.leadership(call.partition);
         match (service, call.invoke.id()) {
-            (Some(service), Some(id)) => service::read(&self.env, &service, id, call, fields, collections),
+            (Some(service), Some(id)) => service::read(&self.env, &service, id, call, fields, collections, leadership),
             _ => call.refuse(Refusal::NotFound),
         }
     }
 
     /// Drops the attempts and state of a partition that this node no longer leads.
     fn lost(&mut self, partition: PartitionId) {
-        self.flows.abort_where(|id| PartitionId::of(id.partition_key, self.env.settings.partitions) == partition);
+        let is_lost = |id: InvocationId| PartitionId::of(id.partition_key, self.env.settings.partitions) == partition;
+        self.flows.abort_where(is_lost);
+        self.deployed.abort_where(is_lost);
         self.send_all(partition, || ActivationInput::Lost);
     }
 
@@ -223,7 +237,7 @@ impl<P: Port> Shard<P> {
     }
 
     fn enqueued(&mut self, object: ObjectId, work: Work) {
-        let Some(service) = self.env.service(&object.service) else {
+        let Some(service) = self.code_of(&object) else {
             // A flow's own start reports this.
             if work.target.form() == Form::Turn {
                 self.fail_unregistered(&work, None);
@@ -245,11 +259,11 @@ impl<P: Port> Shard<P> {
         let target: &Target = &start.work.target;
         match (target.form(), target.access(), &start.object) {
             (Form::Flow, _, _) => self.flows.start(start),
-            (Form::Turn, Access::Exclusive, Some(object)) => match self.env.service(&object.service) {
+            (Form::Turn, Access::Exclusive, Some(object)) => match self.code_of(object) {
                 Some(service) => self.send(object.clone(), &service, ActivationInput::Start(start)),
                 None => self.fail_unregistered(&start.work, Some(&start)),
             },
-            (Form::Turn, _, _) => service::start(&self.env, *start),
+            (Form::Turn, _, _) => service::start(&self.env, *start, &self.deployed),
             // The machine applies edits itself.
             (Form::Edit, _, _) => tracing::error!(invocation = %start.work.id, "an edit of a state was started"),
         }
@@ -259,13 +273,13 @@ impl<P: Port> Shard<P> {
     fn fail_unregistered(&self, work: &Work, start: Option<&StartAttempt>) {
         let fault = AttemptFault::missing(not_registered(&work.target.service, &work.target.handler));
         self.env.metrics.attempt_failed(fault.kind);
-        let failures = start.map_or(work.failures, |start| start.failures) + 1;
+        let attempt = start.map_or(0, |start| start.attempt);
         let body = Body::AttemptFailed(AttemptFailed {
             id: Bytes::copy_from_slice(&work.id.to_bytes()),
             accept: None,
             term: start.map_or(0, |start| start.term),
-            attempt: start.map_or(0, |start| start.attempt),
-            next: Some(self.env.next_after(&fault, None, failures)),
+            attempt,
+            next: Some(self.env.without_code(attempt)),
             uncounted: fault.is_uncounted(),
             registered: None,
             failure: Some(fault.failure),
@@ -276,6 +290,13 @@ impl<P: Port> Shard<P> {
         let leadership = start.map_or_else(|| self.leadership(partition), |start| start.term);
         let job = Job::Propose { body, waiter: None };
         submit_in_background(&self.env, HostRequest { partition, leadership, job });
+    }
+
+    /// Returns the code of an object. An active object outlives the removal of its deployment, and must still receive
+    /// the events of its mailbox.
+    fn code_of(&self, object: &ObjectId) -> Option<Rc<BoundService>> {
+        let of_active = || self.find(&object.service, &object.key).map(|active| Rc::clone(&active.service));
+        self.env.service(&object.service).or_else(of_active)
     }
 
     fn find(&self, service: &str, key: &str) -> Option<&ActiveObject<P>> {
@@ -305,7 +326,7 @@ impl<P: Port> Shard<P> {
         let leadership = self.leadership(self.env.partition_of(&id.key));
         let activation = Activation::new(Rc::clone(&self.env), id.clone(), Rc::clone(service), leadership);
         let addr = ObjectActor::new(activation, Rc::clone(&inbox)).start();
-        let object = ActiveObject { addr, inbox };
+        let object = ActiveObject { addr, inbox, service: Rc::clone(service) };
         object.send(input);
         self.objects.entry(id.service).or_default().insert(id.key, object);
         self.live += 1;
@@ -443,6 +464,7 @@ impl<P: Port> StreamHandler<Vec<Inbound>> for Shard<P> {
         let before = self.queued.calls.fetch_sub(calls, Ordering::Relaxed);
         set(&self.env.metrics.mailbox_depth, before.saturating_sub(calls));
         self.flows.reap();
+        let event_batches = batch.iter().filter(|inbound| matches!(inbound, Inbound::Events(_))).count();
         for inbound in batch {
             match inbound {
                 Inbound::Call(call) => self.call(call),
@@ -456,6 +478,7 @@ impl<P: Port> StreamHandler<Vec<Inbound>> for Shard<P> {
             }
         }
         self.flush_flows(cx);
+        self.routes.count_handled(event_batches);
         self.plan_sweep(cx);
     }
 }

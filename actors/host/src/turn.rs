@@ -149,7 +149,7 @@ fn run_turn<P: Port>(
         let result = instance.turn(handler, &mut cx, request.input.clone());
         let cancels = cx.cancelled();
         let removal = cx.take_removal();
-        let failed = |failure| failed(failure, env.settings.format.sizes().result);
+        let failed = |failure| TurnError::Failed(bounded(failure, env.settings.format.sizes().result));
         let value = result.map_err(failed)?;
         let create = || CollectionId { created_at: env.now().0, nonce: env.random.u64() };
         let state = state_after_turn(executable, instance.as_ref(), before, entries, create);
@@ -180,11 +180,7 @@ fn run_turn<P: Port>(
         supported.map_err(|failure| TurnError::Broken(AttemptFault::missing(failure)))?;
         env.metrics.count_entries(&collections);
     }
-    let count = sends.len() + cancels.len();
-    if count > limits::SENDS_PER_TURN_MAX {
-        let text = format!("a turn may send and cancel at most {} messages, not {count}", limits::SENDS_PER_TURN_MAX);
-        return Err(too_large(text));
-    }
+    check_count(sends.len() + cancels.len()).map_err(TurnError::Failed)?;
     let changes = changes(before, &fields);
     let sizes = env.settings.format.sizes();
     if let Some(large) = changes.iter().find(|change| size(change) > sizes.state_value) {
@@ -201,22 +197,41 @@ fn run_turn<P: Port>(
     }
     let sends = sends.into_iter().map(|send| outgoing::send(env, request.id, send));
     let mut sends = sends.collect::<Result<Vec<_>, _>>().map_err(TurnError::Failed)?;
-    if !sends.is_empty() {
-        service.note_sender(handler);
-        env.settings.sends.spend(sends.iter(), 0);
-    }
-    if !sends.is_empty()
-        && let Some(trace) = Propagation::new(env.settings.tracer.as_ref(), request.id, request.headers)
-    {
-        for send in &mut sends {
-            trace.apply(send, None, || env.random.u128());
-        }
-    }
+    prepare_sends(env, service, handler, request, &mut sends);
     let cancels = cancels.iter().map(|id| Bytes::copy_from_slice(&id.to_bytes())).collect();
     let done =
         TurnOutput { value, fields, changes, collections, messages: Messages { sends, cancels, removal, unique } };
-    check_whole(request, &done, env.settings.turn_bytes.min(sizes.turn))?;
+    check_whole(env, request, &done).map_err(TurnError::Failed)?;
     Ok(done)
+}
+
+/// Checks the number of a turn's sends and cancellations.
+pub(crate) fn check_count(count: usize) -> Result<(), Failure> {
+    if count <= limits::SENDS_PER_TURN_MAX {
+        return Ok(());
+    }
+    let text = format!("a turn may send and cancel at most {} messages, not {count}", limits::SENDS_PER_TURN_MAX);
+    Err(Failure::coded(413, TOO_LARGE, text))
+}
+
+/// Charges the sends of a turn to the node's allowance, and passes its trace on to them.
+pub(crate) fn prepare_sends<P: Port>(
+    env: &Env<P>,
+    service: &BoundService,
+    handler: usize,
+    request: &TurnRequest<'_>,
+    sends: &mut [Invoke],
+) {
+    if sends.is_empty() {
+        return;
+    }
+    service.note_sender(handler);
+    env.settings.sends.spend(sends.iter(), 0);
+    if let Some(trace) = Propagation::new(env.settings.tracer.as_ref(), request.id, request.headers) {
+        for send in sends {
+            trace.apply(send, None, || env.random.u128());
+        }
+    }
 }
 
 fn sets_value(changes: &[FieldChange], index: &IndexDefinition) -> bool {
@@ -225,7 +240,8 @@ fn sets_value(changes: &[FieldChange], index: &IndexDefinition) -> bool {
 }
 
 /// Checks the total size, because a turn is one log command.
-fn check_whole(request: &TurnRequest<'_>, done: &TurnOutput, most: usize) -> Result<(), TurnError> {
+pub(crate) fn check_whole<P: Port>(env: &Env<P>, request: &TurnRequest<'_>, done: &TurnOutput) -> Result<(), Failure> {
+    let most = env.settings.turn_bytes.min(env.settings.format.sizes().turn);
     let input = request.input.len();
     let result = done.value.len();
     let entries: usize = done.collections.iter().map(CollectionChange::encoded_len).sum();
@@ -235,10 +251,11 @@ fn check_whole(request: &TurnRequest<'_>, done: &TurnOutput, most: usize) -> Res
     if bytes <= most {
         return Ok(());
     }
-    Err(too_large(format!(
+    let text = format!(
         "the turn has {bytes} bytes, more than the limit of {most}: input {input}, changed fields \
          {changes}, messages {messages}, result {result}"
-    )))
+    );
+    Err(Failure::coded(413, TOO_LARGE, text))
 }
 
 fn too_large(text: String) -> TurnError {
@@ -275,7 +292,7 @@ fn run_read<P: Port>(
         Ok(Ok(value)) if value.len() > max => {
             Err(too_large(format!("the result has {} bytes, more than {max}", value.len())))
         }
-        Ok(result) => result.map_err(|failure| failed(failure, max)),
+        Ok(result) => result.map_err(|failure| TurnError::Failed(bounded(failure, max))),
         Err(panic) => Err(TurnError::Broken(AttemptFault::panic(&panic))),
     }
 }
@@ -304,10 +321,10 @@ fn observed<P: Port, T>(
 }
 
 /// Returns the handler's failure, or a 413 if that is too large.
-fn failed(failure: Failure, max: usize) -> TurnError {
+pub(crate) fn bounded(failure: Failure, max: usize) -> Failure {
     match failure.encoded_len() {
-        bytes if bytes > max => too_large(format!("the error has {bytes} bytes, more than {max}")),
-        _ => TurnError::Failed(failure),
+        bytes if bytes > max => Failure::coded(413, TOO_LARGE, format!("the error has {bytes} bytes, more than {max}")),
+        _ => failure,
     }
 }
 
@@ -326,7 +343,7 @@ fn size(change: &FieldChange) -> usize {
 }
 
 /// Returns the changes from `before` to `after`, sorted by field name.
-fn changes(before: &Fields, after: &Fields) -> Vec<FieldChange> {
+pub(crate) fn changes(before: &Fields, after: &Fields) -> Vec<FieldChange> {
     let set = after.iter().filter(|(field, value)| before.get(*field) != Some(value));
     let removed = before.keys().filter(|field| !after.contains_key(*field));
     let mut changes: Vec<_> = set

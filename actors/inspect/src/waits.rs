@@ -83,10 +83,11 @@ fn find_wait(
     let last = row.last_failure.as_ref();
     let lacks_code = last.is_some_and(|failure| failure.code == u32::from(NO_CODE.0));
     Ok(Some(match &row.status {
-        None | Some(Status::Queued(_)) => {
-            let (cause, holder) = queue(view, &of, &row)?;
-            Wait { on: holder.into_iter().collect(), ..alone(cause) }
-        }
+        None | Some(Status::Queued(_)) => match queue(view, &of, &row)? {
+            // A turn stays queued during its first attempt.
+            (_, Some(holder)) if holder == id => alone(Cause::Code { since: time(row.modified_at) }),
+            (cause, holder) => Wait { on: holder.into_iter().collect(), ..alone(cause) },
+        },
         Some(Status::Scheduled(at)) => alone(Cause::Start { at: time(*at) }),
         Some(Status::BackingOff(_)) if lacks_code => {
             alone(Cause::Version { version: row.version.clone().unwrap_or_default() })

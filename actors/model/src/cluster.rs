@@ -235,6 +235,16 @@ pub struct ServiceOverrides {
     /// Further time after which the attempt is aborted.
     #[prost(uint64, optional, tag = "7")]
     pub abort_timeout: Option<u64>,
+    /// Replaces the declarations of turns in the manifest.
+    #[prost(message, optional, tag = "8")]
+    pub turns: Option<TurnHandlers>,
+}
+
+/// The handlers of a deployment's service that run as turns. All others are flows.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct TurnHandlers {
+    #[prost(string, repeated, tag = "1")]
+    pub names: Vec<String>,
 }
 
 /// A setting that differs from its default.

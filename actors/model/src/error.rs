@@ -54,6 +54,7 @@ pub const CODES: &[(ErrorCode, &str)] = &[
     (FEED_POSITION_EXPIRED, "position in a feed expired"),
     (FEED_POSITION_FOREIGN, "position of another cluster"),
     (FEED_UNAVAILABLE, "feed or projection unavailable"),
+    (NOT_A_TURN, "operation not possible in a turn"),
     (NODE_REMOVED, "node removed"),
     (BUILD_TOO_OLD, "build too old for the cluster"),
 ];
@@ -137,6 +138,14 @@ pub const FEED_POSITION_EXPIRED: ErrorCode = ErrorCode(535);
 pub const FEED_POSITION_FOREIGN: ErrorCode = ErrorCode(536);
 /// Some partitions lack a feed or cannot read it, or the destination of a projection failed. The HTTP status is 503.
 pub const FEED_UNAVAILABLE: ErrorCode = ErrorCode(537);
+/// A call in a batch succeeded, but the response cannot hold its result.
+pub const RESULT_OMITTED: ErrorCode = ErrorCode(545);
+/// The result of an earlier attempt may have expired, so the retry was not accepted. The HTTP status is 412.
+pub const RETRY_TOO_LATE: ErrorCode = ErrorCode(546);
+/// An earlier item of the batch for the same object needs a retry, so this one was not accepted. The status is 429.
+pub const HELD_BACK: ErrorCode = ErrorCode(547);
+/// A deployment's handler is declared as a turn, but used an operation of flows. The HTTP status is 500.
+pub const NOT_A_TURN: ErrorCode = ErrorCode(541);
 /// The node or its data directory was permanently removed from the cluster.
 pub const NODE_REMOVED: ErrorCode = ErrorCode(480);
 /// The node's build does not support the cluster's feature level.

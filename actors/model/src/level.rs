@@ -104,5 +104,11 @@ pub const AUDIT_REDACTION: u8 = LEVEL_13;
 pub const INDEXES: u8 = LEVEL_13;
 /// Services can have feeds of their changes. Nodes check this level before they create one.
 pub const FEEDS: u8 = LEVEL_13;
+/// A small retained journal is stored in its completion row.
+pub const PACKED_JOURNALS: u8 = LEVEL_13;
+/// A flow that retains nothing is accepted without a lookup of its result, as such turns are.
+pub const UNRETAINED_FLOWS: u8 = LEVEL_13;
 /// Turns can be prepared, for transactions and unique fields. Nodes check this level before they create such a command.
 pub const TRANSACTIONS: u8 = LEVEL_13;
+/// Handlers of deployments can be turns. Below this level, nodes run them as flows.
+pub const DEPLOYED_TURNS: u8 = LEVEL_13;

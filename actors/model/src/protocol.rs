@@ -132,7 +132,8 @@ codes! {
 
 impl Code {
     /// Converts the protobuf field of a command or a row. A code that exceeds 16 bits becomes 0.
-    pub(crate) fn from_stored(code: u32) -> Self {
+    #[must_use]
+    pub fn from_stored(code: u32) -> Self {
         Self(u16::try_from(code).unwrap_or(0))
     }
 
@@ -229,6 +230,8 @@ pub const CODE_METADATA: &str = "abide-code";
 pub const PLACE_METADATA: &str = "at";
 /// Metadata key for the stack trace of a deployment's attempt. Set only on failed attempts.
 pub const STACK_METADATA: &str = "stacktrace";
+/// The key in the metadata of a deployment's handler or service that declares turns. Its value is `true` or `false`.
+pub const TURN_METADATA: &str = "abide.turn";
 
 /// The failure of an invocation, attempt or step.
 #[derive(Clone, PartialEq, Eq, Message)]

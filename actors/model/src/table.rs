@@ -62,6 +62,7 @@
 mod fields;
 pub mod key;
 mod listing;
+mod owner;
 mod restored;
 mod row;
 mod takeover;
@@ -72,6 +73,7 @@ use prost::Message;
 use crate::access::{AccessRow, AuditBoundsRow, AuditClass, AuditRow, TokenRow};
 pub use crate::cluster::{
     ClusterRow, DeploymentRow, Incarnation, NodeRow, NodeState, PlacementRow, ServiceOverrides, SettingRow,
+    TurnHandlers,
 };
 use crate::codec;
 use crate::collection::{self, CollectionId, EntryRow};
@@ -86,6 +88,7 @@ use crate::raw::{ReadError, RowKey};
 use crate::transaction::{LaterPartsRow, PreparedRow};
 pub use fields::*;
 pub use listing::*;
+pub use owner::RowOwner;
 pub use restored::*;
 pub use row::*;
 pub use takeover::{ReadyRow, TakeoverRow};
@@ -104,6 +107,12 @@ pub trait Table {
 
     /// Reads the parts after the tag; `None` when they are not a key of this table.
     fn read_key(parts: &mut key::KeyReader<'_>) -> Option<Self::Key>;
+
+    /// Returns the owner of a row after its partition is divided. The value stays encoded, because few tables need it.
+    ///
+    /// # Errors
+    /// [`ReadError`] if the owner depends on a value that does not decode.
+    fn owner(key: &Self::Key, value: &Bytes) -> Result<RowOwner, ReadError>;
 
     fn encode_key(key: &Self::Key) -> RowKey {
         let mut out = key::KeyWriter::new(Self::TAG);
@@ -143,7 +152,8 @@ pub trait Table {
 
 macro_rules! table {
     ($(#[$doc:meta])* $name:ident, $tag:literal, $label:literal, $key:ty => $value:ty,
-     |$k:ident, $out:ident| $write:block, |$parts:ident| $read:block) => {
+     |$k:ident, $out:ident| $write:block, |$parts:ident| $read:block,
+     |$row_key:ident, $row_value:ident| $owner:expr) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug)]
         pub struct $name;
@@ -157,6 +167,11 @@ macro_rules! table {
             fn write_key($k: &Self::Key, $out: &mut key::KeyWriter) $write
 
             fn read_key($parts: &mut key::KeyReader<'_>) -> Option<Self::Key> $read
+
+            fn owner($row_key: &Self::Key, $row_value: &Bytes) -> Result<RowOwner, ReadError> {
+                let owner = $owner;
+                Ok(owner)
+            }
         }
     };
 }
@@ -164,40 +179,47 @@ macro_rules! table {
 table! {
     /// The applied position of the log. Written in the same batch as the changes that it covers.
     Applied, 0x01, "applied", () => AppliedRow,
-    |_key, _out| {}, |_parts| { Some(()) }
+    |_key, _out| {}, |_parts| { Some(()) },
+    |_key, _value| RowOwner::Parent
 }
 table! {
     /// Invocations from acceptance to completion.
     Invocations, 0x02, "invocations", InvocationId => InvocationRow,
-    |key, out| { out.invocation(*key); }, |parts| { parts.invocation() }
+    |key, out| { out.invocation(*key); }, |parts| { parts.invocation() },
+    |key, _value| RowOwner::invocation(*key)
 }
 table! {
     /// Results that are kept.
     Completions, 0x03, "completions", InvocationId => CompletionRow,
-    |key, out| { out.invocation(*key); }, |parts| { parts.invocation() }
+    |key, out| { out.invocation(*key); }, |parts| { parts.invocation() },
+    |key, _value| RowOwner::invocation(*key)
 }
 table! {
     /// Journal entries, from index 0 (the Input) without gaps.
     Journals, 0x04, "journals", (InvocationId, u32) => JournalRow,
-    |key, out| { out.invocation(key.0); out.u32(key.1); }, |parts| { Some((parts.invocation()?, parts.u32()?)) }
+    |key, out| { out.invocation(key.0); out.u32(key.1); }, |parts| { Some((parts.invocation()?, parts.u32()?)) },
+    |key, _value| RowOwner::invocation(key.0)
 }
 table! {
     /// Objects that have had state or queued invocations.
     Objects, 0x05, "objects", ObjectId => ObjectRow,
     |key, out| { out.text(&key.service); out.text(&key.key); },
-    |parts| { Some(ObjectId { service: parts.text()?, key: parts.text()? }) }
+    |parts| { Some(ObjectId { service: parts.text()?, key: parts.text()? }) },
+    |key, _value| RowOwner::object(key)
 }
 table! {
     States, 0x06, "states", (ObjectId, String) => StateRow,
     |key, out| { out.text(&key.0.service); out.text(&key.0.key); out.text(&key.1); },
-    |parts| { Some((ObjectId { service: parts.text()?, key: parts.text()? }, parts.text()?)) }
+    |parts| { Some((ObjectId { service: parts.text()?, key: parts.text()? }, parts.text()?)) },
+    |key, _value| RowOwner::object(&key.0)
 }
 table! {
     /// Queued and running exclusive invocations of normal priority, in order. [`ObjectRow::holder`] identifies the key
     /// holder.
     Mailboxes, 0x07, "mailboxes", (ObjectId, u64) => MailboxRow,
     |key, out| { out.text(&key.0.service); out.text(&key.0.key); out.u64(key.1); },
-    |parts| { Some((ObjectId { service: parts.text()?, key: parts.text()? }, parts.u64()?)) }
+    |parts| { Some((ObjectId { service: parts.text()?, key: parts.text()? }, parts.u64()?)) },
+    |key, _value| RowOwner::object(&key.0)
 }
 table! {
     /// Pending timers, ordered by due time.
@@ -215,36 +237,42 @@ table! {
             invocation: parts.invocation()?,
             completion: parts.u32()?,
         })
-    }
+    },
+    |key, _value| RowOwner::invocation(key.invocation)
 }
 table! {
     /// Messages that other partitions have not acknowledged yet.
     Outbox, 0x09, "outbox", (PartitionId, u64) => OutboxMessage,
-    |key, out| { out.u32(key.0.0); out.u64(key.1); }, |parts| { Some((PartitionId(parts.u32()?), parts.u64()?)) }
+    |key, out| { out.u32(key.0.0); out.u64(key.1); }, |parts| { Some((PartitionId(parts.u32()?), parts.u64()?)) },
+    |_key, _value| RowOwner::Parent
 }
 table! {
     /// Sequence numbers of the exchange with other partitions.
     Sequences, 0x0A, "sequences", (Direction, PartitionId) => SequenceRow,
     |key, out| { out.u8(key.0 as u8); out.u32(key.1.0); },
-    |parts| { Some((Direction::from_tag(parts.u8()?)?, PartitionId(parts.u32()?))) }
+    |parts| { Some((Direction::from_tag(parts.u8()?)?, PartitionId(parts.u32()?))) },
+    |_key, _value| RowOwner::Parent
 }
 table! {
     /// Invocations whose attempt is due or running. A new leader starts them again.
     Ready, 0x0B, "ready", InvocationId => ReadyRow,
-    |key, out| { out.invocation(*key); }, |parts| { parts.invocation() }
+    |key, out| { out.invocation(*key); }, |parts| { parts.invocation() },
+    |key, _value| RowOwner::invocation(*key)
 }
 table! {
     /// The row exists while a new leader has work of earlier ones left to find. Since
     /// [`crate::level::PORTIONED_TAKEOVER`].
     Takeovers, 0x1B, "takeovers", () => TakeoverRow,
-    |_key, _out| {}, |_parts| { Some(()) }
+    |_key, _out| {}, |_parts| { Some(()) },
+    |_key, _value| RowOwner::Discarded
 }
 
 table! {
     /// Workflow promises that are completed or awaited.
     Promises, 0x0C, "promises", (ObjectId, String) => PromiseRow,
     |key, out| { out.text(&key.0.service); out.text(&key.0.key); out.text(&key.1); },
-    |parts| { Some((ObjectId { service: parts.text()?, key: parts.text()? }, parts.text()?)) }
+    |parts| { Some((ObjectId { service: parts.text()?, key: parts.text()? }, parts.text()?)) },
+    |key, _value| RowOwner::object(&key.0)
 }
 table! {
     /// Retained data, ordered by expiry time.
@@ -296,27 +324,32 @@ table! {
             _ => return None,
         };
         Some(ExpiryKey { due, what })
-    }
+    },
+    |key, _value| RowOwner::expiry(&key.what)
 }
 table! {
     /// Failed attempts of invocations that are not completed, for display.
     Failures, 0x0E, "failures", InvocationId => FailuresRow,
-    |key, out| { out.invocation(*key); }, |parts| { parts.invocation() }
+    |key, out| { out.invocation(*key); }, |parts| { parts.invocation() },
+    |key, _value| RowOwner::invocation(*key)
 }
 table! {
     /// Dead letters: failed one-way invocations with their requests.
     Letters, 0x0F, "letters", (String, u64) => LetterRow,
-    |key, out| { out.text(&key.0); out.u64(key.1); }, |parts| { Some((parts.text()?, parts.u64()?)) }
+    |key, out| { out.text(&key.0); out.u64(key.1); }, |parts| { Some((parts.text()?, parts.u64()?)) },
+    |_key, value| RowOwner::binary_id(&Self::decode_value(value)?.invocation)?
 }
 table! {
     /// The range of each service's dead letter numbers.
     LetterBounds, 0x10, "letter bounds", String => LetterBoundsRow,
-    |key, out| { out.text(key); }, |parts| { parts.text() }
+    |key, out| { out.text(key); }, |parts| { parts.text() },
+    |_key, _value| RowOwner::AllChildren
 }
 table! {
     Schedules, 0x11, "schedules", ScheduleId => ScheduleRow,
     |key, out| { out.invocation(key.as_invocation()); },
-    |parts| { parts.invocation().map(ScheduleId::from_invocation) }
+    |parts| { parts.invocation().map(ScheduleId::from_invocation) },
+    |key, _value| RowOwner::Hash(key.partition_key())
 }
 
 table! {
@@ -337,28 +370,33 @@ table! {
         let object = ObjectId { service: parts.text()?, key: parts.text()? };
         let class = Priority::try_from(i32::from(parts.u8()?)).ok()?;
         Some((object, class, parts.u64()?))
-    }
+    },
+    |key, _value| RowOwner::object(&key.0)
 }
 
 table! {
     /// The cluster, one row.
     Cluster, 0x13, "cluster", () => ClusterRow,
-    |_key, _out| {}, |_parts| { Some(()) }
+    |_key, _out| {}, |_parts| { Some(()) },
+    |_key, _value| RowOwner::Meta
 }
 table! {
     /// All nodes, including removed ones.
     Nodes, 0x14, "nodes", NodeId => NodeRow,
-    |key, out| { out.u32(key.0); }, |parts| { parts.u32().map(NodeId) }
+    |key, out| { out.u32(key.0); }, |parts| { parts.u32().map(NodeId) },
+    |_key, _value| RowOwner::Meta
 }
 table! {
     /// The desired placements of all partitions, including meta.
     Placements, 0x15, "placements", PartitionId => PlacementRow,
-    |key, out| { out.u32(key.0); }, |parts| { parts.u32().map(PartitionId) }
+    |key, out| { out.u32(key.0); }, |parts| { parts.u32().map(PartitionId) },
+    |_key, _value| RowOwner::Meta
 }
 table! {
     /// Settings of the cluster that are not at their default.
     Settings, 0x16, "settings", String => SettingRow,
-    |key, out| { out.text(key); }, |parts| { parts.text() }
+    |key, out| { out.text(key); }, |parts| { parts.text() },
+    |_key, _value| RowOwner::Meta
 }
 
 table! {
@@ -371,17 +409,20 @@ table! {
     },
     |parts| {
         Some(Listing { group: read_group(parts)?, at: Millis(parts.u64()?), invocation: parts.invocation()? })
-    }
+    },
+    |key, _value| RowOwner::invocation(key.invocation)
 }
 table! {
     /// The number of invocations per group.
     Counts, 0x18, "counts", Group => CountRow,
-    |key, out| { write_group(key, out); }, |parts| { read_group(parts) }
+    |key, out| { write_group(key, out); }, |parts| { read_group(parts) },
+    |_key, _value| RowOwner::Derived
 }
 
 table! {
     Deployments, 0x19, "deployments", String => DeploymentRow,
-    |key, out| { out.text(key); }, |parts| { parts.text() }
+    |key, out| { out.text(key); }, |parts| { parts.text() },
+    |_key, _value| RowOwner::Meta
 }
 
 table! {
@@ -389,46 +430,55 @@ table! {
     /// objects.
     CrowdedMailboxes, 0x1A, "crowded mailboxes", ObjectId => Empty,
     |key, out| { out.text(&key.service); out.text(&key.key); },
-    |parts| { Some(ObjectId { service: parts.text()?, key: parts.text()? }) }
+    |parts| { Some(ObjectId { service: parts.text()?, key: parts.text()? }) },
+    |key, _value| RowOwner::object(key)
 }
 
 table! {
     AccessPolicy, 0x20, "access policy", () => AccessRow,
-    |_key, _out| {}, |_parts| { Some(()) }
+    |_key, _out| {}, |_parts| { Some(()) },
+    |_key, _value| RowOwner::Meta
 }
 table! {
     AccessTokens, 0x21, "access tokens", String => TokenRow,
-    |key, out| { out.text(key); }, |parts| { parts.text() }
+    |key, out| { out.text(key); }, |parts| { parts.text() },
+    |_key, _value| RowOwner::Meta
 }
 table! {
     AuditEntries, 0x22, "audit entries", (AuditClass, u64) => AuditRow,
     |key, out| { out.u8(key.0 as u8); out.u64(key.1); },
-    |parts| { Some((AuditBounds::read_key(parts)?, parts.u64()?)) }
+    |parts| { Some((AuditBounds::read_key(parts)?, parts.u64()?)) },
+    |_key, _value| RowOwner::Meta
 }
 table! {
     AuditBounds, 0x23, "audit bounds", AuditClass => AuditBoundsRow,
-    |key, out| { out.u8(*key as u8); }, |parts| { AuditClass::try_from(i32::from(parts.u8()?)).ok() }
+    |key, out| { out.u8(*key as u8); }, |parts| { AuditClass::try_from(i32::from(parts.u8()?)).ok() },
+    |_key, _value| RowOwner::Meta
 }
 
 table! {
     /// The idempotency keys of the orders of the last day. Since [`crate::level::RECEIPTS`].
     Receipts, 0x28, "receipts", InvocationId => Receipt,
-    |key, out| { out.invocation(*key); }, |parts| { parts.invocation() }
+    |key, out| { out.invocation(*key); }, |parts| { parts.invocation() },
+    |_key, _value| RowOwner::AllChildren
 }
 
 table! {
     /// The entries of collections. This table and the three after it exist since [`crate::level::COLLECTIONS`].
     Entries, 0x29, "entries", (ObjectId, CollectionId, Bytes) => EntryRow,
     |key, out| { collection::write_row_key(out, &key.0, key.1, &key.2); },
-    |parts| { read_collection(parts).map(|(object, id)| (object, id, Bytes::copy_from_slice(parts.rest()))) }
+    |parts| { read_collection(parts).map(|(object, id)| (object, id, Bytes::copy_from_slice(parts.rest()))) },
+    |key, _value| RowOwner::object(&key.0)
 }
 table! {
     Limits, 0x2A, "limits", LimitId => LimitRow,
-    |key, out| { write_limit(key, out); }, |parts| { read_limit(parts) }
+    |key, out| { write_limit(key, out); }, |parts| { read_limit(parts) },
+    |key, _value| RowOwner::Hash(key.partition_key())
 }
 table! {
     LimitQueues, 0x2B, "limit queues", (LimitId, u64) => Claimant,
-    |key, out| { write_limit(&key.0, out); out.u64(key.1); }, |parts| { Some((read_limit(parts)?, parts.u64()?)) }
+    |key, out| { write_limit(&key.0, out); out.u64(key.1); }, |parts| { Some((read_limit(parts)?, parts.u64()?)) },
+    |key, _value| RowOwner::Hash(key.0.partition_key())
 }
 table! {
     Permits, 0x2C, "permits", PermitKey => PermitRow,
@@ -442,17 +492,20 @@ table! {
         let limit = read_limit(parts)?;
         let is_waiting = parts.u8()? == 1;
         Some(PermitKey { limit, is_waiting, invocation: parts.invocation()?, ticket: parts.u64()? })
-    }
+    },
+    |key, _value| RowOwner::Hash(key.limit.partition_key())
 }
 
 table! {
     /// This table and the two after it exist since [`crate::level::FEEDS`].
     FeedDefinitions, 0x2D, "feed definitions", String => FeedRow,
-    |key, out| { out.text(key); }, |parts| { parts.text() }
+    |key, out| { out.text(key); }, |parts| { parts.text() },
+    |_key, _value| RowOwner::AllChildren
 }
 table! {
     FeedChanges, 0x2E, "feed changes", (String, u64) => FeedChangeRow,
-    |key, out| { out.text(&key.0); out.u64(key.1); }, |parts| { Some((parts.text()?, parts.u64()?)) }
+    |key, out| { out.text(&key.0); out.u64(key.1); }, |parts| { Some((parts.text()?, parts.u64()?)) },
+    |_key, value| RowOwner::feed_change(&Self::decode_value(value)?)?
 }
 table! {
     /// After its tag, a key equals that of [`Objects`] or [`Entries`]. See [`crate::feed::subject_key`].
@@ -467,76 +520,90 @@ table! {
         let object = Objects::read_key(parts)?;
         let id = if parts.is_empty() { None } else { Some(RestoredLogs::read_key(parts)?) };
         Some((object, id, Bytes::copy_from_slice(parts.rest())))
-    }
+    },
+    |key, _value| RowOwner::object(&key.0)
 }
 
 table! {
     /// The restores of each log. The row of a deleted log stays until the next restore.
     RestoredLogs, 0x30, "restored logs", CollectionId => RestoredLogRow,
     |key, out| { out.u64(key.created_at); out.u64(key.nonce); },
-    |parts| { Some(CollectionId { created_at: parts.u64()?, nonce: parts.u64()? }) }
+    |parts| { Some(CollectionId { created_at: parts.u64()?, nonce: parts.u64()? }) },
+    |_key, _value| RowOwner::Parent
 }
 
 table! {
     /// The erasures of the last days. This table and the four after it exist since [`crate::level::ERASURE`].
     Erasures, 0x31, "erasures", ErasureId => ErasureRow,
-    |key, out| { out.rest(&key.0.to_be_bytes()); }, |parts| { ErasureId::from_bytes(parts.rest()) }
+    |key, out| { out.rest(&key.0.to_be_bytes()); }, |parts| { ErasureId::from_bytes(parts.rest()) },
+    |_key, _value| RowOwner::AllChildren
 }
 table! {
     /// The number of an erasure exceeds the incarnations of all invocations that it erases.
     ActiveErasures, 0x32, "active erasures", u64 => ActiveErasureRow,
-    |key, out| { out.u64(*key); }, |parts| { parts.u64() }
+    |key, out| { out.u64(*key); }, |parts| { parts.u64() },
+    |_key, _value| RowOwner::AllChildren
 }
 table! {
     /// The invocations that became due during each active erasure, in order.
     HeldInvocations, 0x33, "held invocations", (u64, u64) => HeldRow,
-    |key, out| { out.u64(key.0); out.u64(key.1); }, |parts| { Some((parts.u64()?, parts.u64()?)) }
+    |key, out| { out.u64(key.0); out.u64(key.1); }, |parts| { Some((parts.u64()?, parts.u64()?)) },
+    |_key, value| RowOwner::binary_id(&Self::decode_value(value)?.invocation)?
 }
 table! {
     ErasedRequests, 0x34, "erased requests", InvocationId => ErasedRequestRow,
-    |key, out| { out.invocation(*key); }, |parts| { parts.invocation() }
+    |key, out| { out.invocation(*key); }, |parts| { parts.invocation() },
+    |key, _value| RowOwner::invocation(*key)
 }
 table! {
     /// The erasures that this partition started, until the audit log has them.
     UnauditedErasures, 0x35, "unaudited erasures", ErasureId => UnauditedRow,
-    |key, out| { out.rest(&key.0.to_be_bytes()); }, |parts| { ErasureId::from_bytes(parts.rest()) }
+    |key, out| { out.rest(&key.0.to_be_bytes()); }, |parts| { ErasureId::from_bytes(parts.rest()) },
+    |_key, _value| RowOwner::FirstChild
 }
 
 table! {
     /// This table and the two after it exist since [`crate::level::INDEXES`].
     IndexDefinitions, 0x38, "index definitions", IndexId => IndexDefinitionRow,
-    |key, out| { out.u64(key.0); }, |parts| { parts.u64().map(IndexId) }
+    |key, out| { out.u64(key.0); }, |parts| { parts.u64().map(IndexId) },
+    |_key, _value| RowOwner::AllChildren
 }
 table! {
     /// [`crate::index::key`] describes the rest of the key.
     IndexRows, 0x39, "index rows", (IndexId, Bytes) => IndexRow,
     |key, out| { out.u64(key.0.0); out.rest(&key.1); },
-    |parts| { Some((IndexId(parts.u64()?), Bytes::copy_from_slice(parts.rest()))) }
+    |parts| { Some((IndexId(parts.u64()?), Bytes::copy_from_slice(parts.rest()))) },
+    |_key, _value| RowOwner::IndexedObject
 }
 table! {
     IndexCounts, 0x3A, "index counts", (IndexId, Bytes) => CountRow,
-    |key, out| { IndexRows::write_key(key, out); }, |parts| { IndexRows::read_key(parts) }
+    |key, out| { IndexRows::write_key(key, out); }, |parts| { IndexRows::read_key(parts) },
+    |_key, _value| RowOwner::Derived
 }
 
 table! {
     /// This table and the three after it exist since [`crate::level::TRANSACTIONS`].
     LaterParts, 0x3B, "later parts", InvocationId => LaterPartsRow,
-    |key, out| { out.invocation(*key); }, |parts| { parts.invocation() }
+    |key, out| { out.invocation(*key); }, |parts| { parts.invocation() },
+    |key, _value| RowOwner::invocation(*key)
 }
 table! {
     Prepared, 0x3C, "prepared turns", InvocationId => PreparedRow,
-    |key, out| { out.invocation(*key); }, |parts| { parts.invocation() }
+    |key, out| { out.invocation(*key); }, |parts| { parts.invocation() },
+    |key, _value| RowOwner::invocation(*key)
 }
 table! {
     /// The keys of the objects that claim each value, in the partition of the value.
     Claims, 0x3D, "claims", (UniqueValue, String) => Empty,
     |key, out| { key.0.write_key(out); out.text(&key.1); },
-    |parts| { Some((UniqueValue::read_key(parts)?, parts.text()?)) }
+    |parts| { Some((UniqueValue::read_key(parts)?, parts.text()?)) },
+    |key, _value| RowOwner::Hash(key.0.partition_key())
 }
 table! {
     /// The values that have several rows in [`Claims`].
     Duplicates, 0x3E, "duplicates", UniqueValue => Empty,
-    |key, out| { key.write_key(out); }, |parts| { UniqueValue::read_key(parts) }
+    |key, out| { key.write_key(out); }, |parts| { UniqueValue::read_key(parts) },
+    |key, _value| RowOwner::Hash(key.partition_key())
 }
 
 fn read_collection(parts: &mut key::KeyReader<'_>) -> Option<(ObjectId, CollectionId)> {

@@ -9,10 +9,11 @@ use abide_model::protocol::{
     ProposeRunCompletion, RawMessage, STACK_METADATA, Suspension,
 };
 use abide_model::table::{Awaiting, JournalRow};
+use abide_sdk::__private::RemoteFailure;
 use abide_sdk::attempt::{Execution, Progress};
-use prost::Message as _;
 
 use crate::frame::{self, ProtocolFrame};
+use crate::held::HeldMessages;
 use crate::inbox::{ExchangeEvent, InboxReceiver};
 use crate::message::{
     AWAITING_ON, Ack, AwaitingOn, COMMAND_ACK, ErrorMessage, FutureTree, RUN_ACK, SuspensionOnFuture, for_protocol,
@@ -24,8 +25,6 @@ use crate::outbox::RequestQueue;
 pub(crate) const FUTURES: u32 = 7;
 /// The error code of a protocol violation.
 const VIOLATION: u32 = 571;
-/// A batch ends once its messages have this many bytes.
-const BATCH_BYTES_SOFT_MAX: usize = 1 << 20;
 /// The attempt stops reading while this many bytes of its messages wait for their commit.
 const UNCOMMITTED_BYTES_SOFT_MAX: usize = 4 << 20;
 /// Longer stack traces are truncated.
@@ -37,6 +36,7 @@ pub(crate) struct RemoteAttempt {
     events: InboxReceiver,
     open: OpenCompletions,
     acks: PendingAcks,
+    held: HeldMessages,
     /// The size of each uncommitted batch in bytes, oldest first.
     uncommitted: VecDeque<usize>,
     protocol: u32,
@@ -77,6 +77,8 @@ impl HandlerRights {
 struct PendingAcks {
     /// The number of commands so far, which is the index of the next.
     commands: u32,
+    /// The command indexes to acknowledge in the next batch.
+    requested: Vec<u32>,
     /// The command indexes to acknowledge, per uncommitted batch.
     proposed: VecDeque<Vec<u32>>,
     /// Completion ids of steps whose results the deployment kept. These results are not sent back.
@@ -134,6 +136,7 @@ impl RemoteAttempt {
             events,
             open: OpenCompletions::default(),
             acks: PendingAcks::default(),
+            held: HeldMessages::default(),
             uncommitted: VecDeque::new(),
             protocol,
             delivered: 0,
@@ -172,15 +175,16 @@ impl RemoteAttempt {
     }
 
     /// Converts a suspension to the journal's form, in which any listed result ends the wait.
-    fn suspension(&self, message: RawMessage) -> Result<RawMessage, (String, Option<Next>)> {
+    fn suspension(&self, message: RawMessage) -> Result<RawMessage, RemoteFailure> {
         let named = if self.protocol < FUTURES {
             let Suspension { waiting_completions: completions, waiting_signals: signals, waiting_named_signals: names } =
-                message.decode().map_err(|error| (error.to_string(), None))?;
+                message.decode().map_err(violation)?;
             Awaiting { completions, signals, names }
         } else {
             // The decoder stops at 100 levels of nesting. Pause, because a retry would send the same message.
-            let on: SuspensionOnFuture =
-                message.decode().map_err(|error| (error.to_string(), Some(Next::Pause(true))))?;
+            let on: SuspensionOnFuture = message
+                .decode()
+                .map_err(|error| RemoteFailure { next: Some(Next::Pause(true)), ..violation(error) })?;
             let seen = self.outbox.seen();
             let delivered =
                 |id| self.completions.get(&id).filter(|(index, _)| *index < seen).map(|(_, success)| *success);
@@ -188,7 +192,7 @@ impl RemoteAttempt {
         };
         let Awaiting { completions, signals, names } = named;
         if completions.is_empty() && signals.is_empty() && names.is_empty() {
-            return Err(("the handler suspended without awaiting anything".to_owned(), None));
+            return Err(violation("the handler suspended without awaiting anything"));
         }
         let suspension =
             Suspension { waiting_completions: completions, waiting_signals: signals, waiting_named_signals: names };
@@ -196,12 +200,60 @@ impl RemoteAttempt {
     }
 
     /// Records the acknowledgements that a batch requests, and returns the batch.
-    fn batch(&mut self, messages: Vec<RawMessage>, acks: Vec<u32>) -> Vec<RawMessage> {
+    fn batch(&mut self, messages: Vec<RawMessage>) -> Vec<RawMessage> {
         if !messages.is_empty() {
-            self.acks.proposed.push_back(acks);
+            self.acks.proposed.push_back(std::mem::take(&mut self.acks.requested));
             self.uncommitted.push_back(messages.iter().map(|message| message.payload.len()).sum());
         }
         messages
+    }
+
+    /// Checks a message of the deployment, and adds it to the next batch in the journal's form.
+    fn receive(&mut self, frame: ProtocolFrame) -> Result<(), RemoteFailure> {
+        let ProtocolFrame { message, wants_ack } = frame;
+        let message = match message.code {
+            // Only a native flow may put a removal into its End.
+            Code::END => RawMessage { code: Code::END, payload: bytes::Bytes::new() },
+            Code::SUSPENSION => self.suspension(message)?,
+            Code::ERROR => return Err(error(&message)),
+            Code::PROPOSE_RUN_COMPLETION => {
+                let proposal: ProposeRunCompletion = message.decode().map_err(violation)?;
+                let id = proposal.result_completion_id;
+                if !self.steps.remove(&id) {
+                    return Err(violation(format!("the handler sent the result of step {id}, which is not running")));
+                }
+                if wants_ack {
+                    self.acks.steps.insert(id);
+                }
+                RawMessage::new(message.code, &ProposeRunCompletion { notify: true, took_ms: 0, ..proposal })
+            }
+            AWAITING_ON => {
+                let reported = message.decode::<AwaitingOn>().ok().filter(|it| !it.executing_side_effects);
+                self.open.reported = reported.and_then(|it| it.awaiting_on).map(FutureTree::leaves);
+                if self.steps.is_empty() {
+                    self.held.mark_awaited();
+                }
+                return Ok(());
+            }
+            code if code.is_command() && code != Code::INPUT => {
+                if let Some(refusal) = self.rights.refusal(code) {
+                    return Err(violation(refusal));
+                }
+                if wants_ack {
+                    self.acks.requested.push(self.acks.commands);
+                }
+                self.acks.commands += 1;
+                let message = with_target_id(message);
+                self.note(u32::MAX, &message);
+                message
+            }
+            code => return Err(violation(format!("a handler may not send {code}"))),
+        };
+        self.held.push(message);
+        if wants_ack {
+            self.held.mark_awaited();
+        }
+        Ok(())
     }
 
     fn send(&self, message: &RawMessage) {
@@ -211,84 +263,32 @@ impl RemoteAttempt {
 
 impl Execution for RemoteAttempt {
     fn poll(&mut self, cx: &mut Context<'_>) -> Progress {
-        let mut messages = Vec::new();
-        let mut acks = Vec::new();
-        let mut bytes = 0;
         // The host polls again after each batch and each commit, so neither limit needs a waker.
         let has_room = self.uncommitted.iter().sum::<usize>() < UNCOMMITTED_BYTES_SOFT_MAX;
-        while has_room && (bytes < BATCH_BYTES_SOFT_MAX || messages.is_empty()) {
-            let ProtocolFrame { message, wants_ack } = match self.events.poll_recv(cx) {
+        while has_room && !self.held.is_full() {
+            let received = match self.events.poll_recv(cx) {
                 Poll::Pending => break,
-                Poll::Ready(Some(ExchangeEvent::Message(frame))) => frame,
-                Poll::Ready(Some(ExchangeEvent::Failed(failure, next))) => {
-                    return Progress::Failed { messages, failure, next };
+                Poll::Ready(Some(ExchangeEvent::Message(frame))) => {
+                    let code = frame.message.code;
+                    self.receive(frame).map(|()| code)
                 }
-                Poll::Ready(None) => {
-                    let failure = Failure::new(500, "the node stopped the attempt's request");
-                    return Progress::Failed { messages, failure, next: None };
-                }
+                Poll::Ready(Some(ExchangeEvent::Failed(failed))) => Err(failed),
+                Poll::Ready(None) => Err(Failure::new(500, "the node stopped the attempt's request").into()),
             };
-            bytes += message.payload.len();
-            match message.code {
-                Code::END => {
-                    // Only a native flow may put a removal into its End.
-                    messages.push(RawMessage { code: Code::END, payload: bytes::Bytes::new() });
-                    return Progress::Done { messages };
+            match received {
+                Ok(Code::END | Code::SUSPENSION) => return Progress::Done { messages: self.held.take() },
+                Ok(_) => {}
+                Err(RemoteFailure { failure, next }) => {
+                    return Progress::Failed { messages: self.held.take(), failure, next };
                 }
-                Code::SUSPENSION => match self.suspension(message) {
-                    Ok(message) => {
-                        messages.push(message);
-                        return Progress::Done { messages };
-                    }
-                    Err((text, next)) => {
-                        return Progress::Failed { messages, failure: Failure::new(VIOLATION, text), next };
-                    }
-                },
-                Code::ERROR => {
-                    let (failure, next) = error(&message);
-                    return Progress::Failed { messages, failure, next };
-                }
-                Code::PROPOSE_RUN_COMPLETION => match message.decode::<ProposeRunCompletion>() {
-                    Ok(proposal) if !self.steps.remove(&proposal.result_completion_id) => {
-                        let id = proposal.result_completion_id;
-                        return violation(
-                            messages,
-                            format!("the handler sent the result of step {id}, which is not running"),
-                        );
-                    }
-                    Ok(proposal) => {
-                        if wants_ack {
-                            self.acks.steps.insert(proposal.result_completion_id);
-                        }
-                        let proposal = ProposeRunCompletion { notify: true, took_ms: 0, ..proposal };
-                        messages.push(RawMessage { payload: proposal.encode_to_vec().into(), ..message });
-                    }
-                    Err(error) => return violation(messages, error.to_string()),
-                },
-                AWAITING_ON => {
-                    let reported = message.decode::<AwaitingOn>().ok().filter(|it| !it.executing_side_effects);
-                    self.open.reported = reported.and_then(|it| it.awaiting_on).map(FutureTree::leaves);
-                }
-                code if code.is_command() && code != Code::INPUT => {
-                    if let Some(refusal) = self.rights.refusal(code) {
-                        return violation(messages, refusal);
-                    }
-                    if wants_ack {
-                        acks.push(self.acks.commands);
-                    }
-                    self.acks.commands += 1;
-                    let message = with_target_id(message);
-                    self.note(u32::MAX, &message);
-                    messages.push(message);
-                }
-                code => return violation(messages, format!("a handler may not send {code}")),
             }
         }
-        Progress::Pending { messages: self.batch(messages, acks), waiting: None }
+        let messages = self.held.take_if_due(cx);
+        Progress::Pending { messages: self.batch(messages), waiting: None }
     }
 
     fn salvage(&mut self) -> Vec<RawMessage> {
-        Vec::new()
+        self.held.take()
     }
 
     fn notify(&mut self, index: u32, entry: JournalRow) {
@@ -331,15 +331,15 @@ impl Drop for RemoteAttempt {
     }
 }
 
-fn violation(messages: Vec<RawMessage>, text: String) -> Progress {
-    Progress::Failed { messages, failure: Failure::new(VIOLATION, text), next: None }
+fn violation(reason: impl ToString) -> RemoteFailure {
+    Failure::new(VIOLATION, reason.to_string()).into()
 }
 
 /// Decodes a deployment's error and the retry decision that it requests.
-fn error(message: &RawMessage) -> (Failure, Option<Next>) {
+pub(crate) fn error(message: &RawMessage) -> RemoteFailure {
     let error: ErrorMessage = match message.decode() {
         Ok(error) => error,
-        Err(error) => return (Failure::new(VIOLATION, error.to_string()), None),
+        Err(error) => return violation(error),
     };
     let mut failure = Failure::new(error.code, error.message);
     let mut add = |key: &str, value| failure.metadata.push(Metadata { key: key.to_owned(), value });
@@ -359,7 +359,7 @@ fn error(message: &RawMessage) -> (Failure, Option<Next>) {
         2 => Some(Next::Fail(true)),
         _ => error.next_retry_delay.map(Next::RetryAfter),
     };
-    (failure, next)
+    RemoteFailure { failure, next }
 }
 
 #[cfg(test)]
@@ -372,8 +372,10 @@ mod tests {
     use futures_util::FutureExt as _;
     use proptest::collection::vec;
     use proptest::prelude::*;
+    use prost::Message as _;
 
     use super::*;
+    use crate::held::HOLD_TIME;
     use crate::inbox::{self, InboxSender};
 
     const ALL: HandlerRights = HandlerRights { state: true, change: true, promises: true };
@@ -420,6 +422,45 @@ mod tests {
 
     fn entry(code: Code, payload: &[u8]) -> JournalRow {
         JournalRow::new(RawMessage { code, payload: Bytes::copy_from_slice(payload) }, Millis(1))
+    }
+
+    /// Delivers each event on its own, and returns the number of messages in each batch.
+    fn batch_sizes(events: Vec<ExchangeEvent>) -> Vec<usize> {
+        let (mut attempt, sender) = attempt(7, Vec::new());
+        let sizes = events.into_iter().map(|event| {
+            sender.send(event).now_or_never().unwrap();
+            let (Progress::Pending { messages, .. } | Progress::Done { messages } | Progress::Failed { messages, .. }) =
+                poll(&mut attempt);
+            messages.len()
+        });
+        sizes.filter(|size| *size > 0).collect()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn messages_that_arrive_apart_share_a_batch_until_the_deployment_waits() {
+        let empty = |code| message(code, &[]);
+        let step = vec![message(Code::RUN, &[0x58, 1]), empty(AWAITING_ON), message(Code(5), &[8, 1, 0x72, 0])];
+        assert_eq!(batch_sizes(step), [2]);
+        let write = [Code::GET_EAGER_STATE, Code::SET_STATE, Code::OUTPUT, Code::END];
+        assert_eq!(batch_sizes(write.map(empty).into()), [4]);
+        for (next, size) in [
+            (empty(Code::CALL), 2),
+            (empty(Code::GET_LAZY_STATE), 2),
+            (flagged(Code::SET_STATE, &[]), 2),
+            (empty(AWAITING_ON), 1),
+            (empty(Code::ERROR), 1),
+            (ExchangeEvent::Failed(Failure::new(500, "the response broke off").into()), 1),
+        ] {
+            assert_eq!(batch_sizes(vec![empty(Code::SET_STATE), next]), [size]);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn long_step_enters_the_journal_after_the_hold_time() {
+        let (mut attempt, _more) = attempt(7, vec![message(Code::RUN, &[0x58, 1])]);
+        assert!(matches!(poll(&mut attempt), Progress::Pending { messages, .. } if messages.is_empty()));
+        tokio::time::sleep(HOLD_TIME).await;
+        assert!(matches!(poll(&mut attempt), Progress::Pending { messages, .. } if messages.len() == 1));
     }
 
     #[test]
@@ -503,8 +544,10 @@ mod tests {
             let Progress::Failed { messages, failure, next: None } = poll(&mut attempt) else { panic!("{rights:?}") };
             assert_eq!((messages.len(), failure.code), (1, VIOLATION), "{}", failure.message);
         }
-        let Progress::Pending { messages, .. } = polled(vec![set()]) else { panic!("expected no failure") };
-        assert_eq!(messages.len(), 1);
+        let Progress::Pending { messages, .. } = polled(vec![set(), message(Code::SLEEP, &[0x58, 9])]) else {
+            panic!("expected no failure")
+        };
+        assert_eq!(messages.len(), 2);
     }
 
     proptest! {
@@ -517,6 +560,8 @@ mod tests {
         ) {
             let (sender, receiver) = inbox::channel();
             let count = reported.len();
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+            let _timers = runtime.enter();
             for (code, payload, wants_ack) in reported {
                 let message = RawMessage { code: Code(code), payload: payload.into() };
                 sender.send(ExchangeEvent::Message(ProtocolFrame { message, wants_ack })).now_or_never().unwrap();

@@ -10,13 +10,15 @@ use std::time::Duration;
 use abide_model::command::Next;
 use abide_model::error::TOO_LARGE;
 use abide_model::protocol::{Code, Failure};
+use abide_sdk::__private::RemoteFailure;
+use futures_util::FutureExt as _;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use tokio::time::{sleep, sleep_until, timeout};
 
 use crate::endpoint::{Endpoint, with_causes};
-use crate::frame::{Decoder, OversizedMessage};
+use crate::frame::{Decoder, OversizedMessage, ProtocolFrame};
 use crate::inbox::{ExchangeEvent, InboxSender};
 use crate::manifest::AttemptSettings;
 use crate::outbox::RequestQueue;
@@ -28,52 +30,84 @@ const DRAIN_TIME: Duration = Duration::from_secs(5);
 pub(crate) struct Exchange {
     pub(crate) endpoint: Arc<Endpoint>,
     /// `/invoke/SERVICE/HANDLER`.
-    pub(crate) path: String,
+    pub(crate) path: Arc<str>,
     pub(crate) key: Option<String>,
     pub(crate) headers: HeaderMap,
-    pub(crate) content_type: String,
     pub(crate) outbox: RequestQueue,
-    pub(crate) events: InboxSender,
     pub(crate) settings: AttemptSettings,
 }
 
+/// The body of a successful response.
+pub(crate) struct MessageStream {
+    body: Incoming,
+    decoder: Decoder,
+    _stream: Option<StreamPermit>,
+}
+
+impl MessageStream {
+    /// Reads the rest in the background, because servers close a connection with many resets. Some SDKs end the
+    /// response only after the request.
+    pub(crate) fn drain(mut self) {
+        while let Some(frame) = self.body.frame().now_or_never() {
+            if !matches!(frame, Some(Ok(_))) {
+                return;
+            }
+        }
+        tokio::spawn(timeout(DRAIN_TIME, self.read_to_end()));
+    }
+
+    async fn read_to_end(mut self) {
+        while let Some(Ok(_)) = self.body.frame().await {}
+    }
+}
+
 impl Exchange {
-    pub(crate) async fn run(self) {
-        let ended = self.transfer().await;
+    /// Forwards the deployment's messages until the final one, or until the receiver is dropped.
+    pub(crate) async fn run(self, events: InboxSender) {
+        let mut response = None;
+        let forward = async {
+            let response = response.insert(self.open().await?);
+            loop {
+                let frame = self.next(response).await?;
+                let is_last = matches!(frame.message.code, Code::END | Code::SUSPENSION | Code::ERROR);
+                if !events.send(ExchangeEvent::Message(frame)).await || is_last {
+                    return Ok(());
+                }
+            }
+        };
+        let ended: Result<(), RemoteFailure> = tokio::select! {
+            biased;
+            () = events.closed() => Ok(()),
+            ended = forward => ended,
+        };
         self.outbox.close();
-        if let Err((failure, next)) = ended {
-            self.events.send(ExchangeEvent::Failed(failure, next)).await;
+        if let Err(failed) = ended {
+            events.send(ExchangeEvent::Failed(failed)).await;
+        } else if let Some(response) = response {
+            response.drain();
         }
     }
 
-    async fn transfer(&self) -> Result<(), ExchangeFailure> {
-        let (response, _stream) = tokio::select! {
-            sent = self.send() => sent?,
-            () = self.events.closed() => return Ok(()),
-        };
+    /// Sends the request, and checks the head of the response.
+    pub(crate) async fn open(&self) -> Result<MessageStream, RemoteFailure> {
+        let (response, stream) = self.send().await?;
         let status = response.status();
         if status != StatusCode::OK {
             return Err(refused(status, response.headers()));
         }
-        let found = response.headers().get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
-        if found != Some(self.content_type.as_bytes()) {
-            let found = String::from_utf8_lossy(found.unwrap_or_default()).into_owned();
-            let text = format!("the deployment answered with content type `{found}`, not `{}`", self.content_type);
-            return Err(failed(text));
+        let found = response.headers().get(header::CONTENT_TYPE);
+        let expected = self.headers.get(header::ACCEPT);
+        if found != expected {
+            let [found, expected] = [found, expected]
+                .map(|value| String::from_utf8_lossy(value.map(HeaderValue::as_bytes).unwrap_or_default()));
+            return Err(failed(format!("the deployment answered with content type `{found}`, not `{expected}`")));
         }
         self.outbox.answered();
-        let mut body = response.into_body();
-        self.listen(&mut body).await?;
-        // Some SDKs end the response only after the request. Drain it, because servers close a
-        // connection with many resets.
-        self.outbox.close();
-        let rest = async { while let Some(Ok(_)) = body.frame().await {} };
-        let _ = timeout(DRAIN_TIME, rest).await;
-        Ok(())
+        Ok(MessageStream { body: response.into_body(), decoder: Decoder::default(), _stream: stream })
     }
 
     /// Sends the request and waits for the response headers.
-    async fn send(&self) -> Result<(Response<Incoming>, Option<StreamPermit>), ExchangeFailure> {
+    async fn send(&self) -> Result<(Response<Incoming>, Option<StreamPermit>), RemoteFailure> {
         let mut fresh = false;
         loop {
             let mut channel = self.endpoint.channel(fresh).await.map_err(|error| failed(error.to_string()))?;
@@ -84,6 +118,7 @@ impl Exchange {
             request.headers_mut().extend(self.headers.clone());
             // The Go and Java SDKs send their headers only when the handler first awaits.
             let sent = tokio::select! {
+                biased;
                 sent = channel.send(request) => sent,
                 () = self.silence() => {
                     // The TypeScript SDK 1.17 registers on Node.js 20, and then never responds.
@@ -103,30 +138,27 @@ impl Exchange {
         }
     }
 
-    /// Forwards the deployment's messages until the final one, or until the receiver is dropped.
-    async fn listen(&self, body: &mut Incoming) -> Result<(), ExchangeFailure> {
-        let mut decoder = Decoder::default();
+    /// Waits for the deployment's next message.
+    pub(crate) async fn next(&self, response: &mut MessageStream) -> Result<ProtocolFrame, RemoteFailure> {
+        let MessageStream { body, decoder, .. } = response;
         loop {
-            tokio::select! {
-                frame = body.frame() => {
-                    let broken = |error| failed(format!("the response broke off: {}", with_causes(&error)));
-                    match frame {
-                        None if decoder.is_partial() => return Err(failed("the response ended within a message")),
-                        None => return Err(failed("the response ended before the handler did")),
-                        Some(frame) => decoder.push(&frame.map_err(broken)?.into_data().unwrap_or_default()),
-                    }
-                    while let Some(frame) = decoder.next().map_err(too_large)? {
-                        let is_last = matches!(frame.message.code, Code::END | Code::SUSPENSION | Code::ERROR);
-                        if !self.events.send(ExchangeEvent::Message(frame)).await || is_last {
-                            return Ok(());
-                        }
-                    }
-                }
+            if let Some(frame) = decoder.next().map_err(too_large)? {
+                return Ok(frame);
+            }
+            // The order spares a timer for data that has arrived.
+            let frame = tokio::select! {
+                biased;
+                frame = body.frame() => frame,
                 () = self.silence() => {
                     let abort = self.settings.abort;
                     return Err(failed(format!("the handler did not suspend within {abort:?}: it may still be running")));
                 }
-                () = self.events.closed() => return Ok(()),
+            };
+            match frame {
+                None if decoder.is_partial() => return Err(failed("the response ended within a message")),
+                None => return Err(failed("the response ended before the handler did")),
+                Some(Err(error)) => return Err(failed(format!("the response broke off: {}", with_causes(&error)))),
+                Some(Ok(frame)) => decoder.push(&frame.into_data().unwrap_or_default()),
             }
         }
     }
@@ -147,21 +179,19 @@ impl Exchange {
     }
 }
 
-/// The failure of an attempt that sent no final message, and an optional override of the handler's retry policy.
-type ExchangeFailure = (Failure, Option<Next>);
-
-fn failed(text: impl Into<String>) -> ExchangeFailure {
-    (Failure::new(500, text), None)
+fn failed(text: impl Into<String>) -> RemoteFailure {
+    Failure::new(500, text).into()
 }
 
 /// Fails the invocation for an oversized entry, because a retry would send it again. A garbled response fails only the
 /// attempt.
-fn too_large(error: OversizedMessage) -> ExchangeFailure {
-    (Failure::coded(413, TOO_LARGE, error.to_string()), error.is_journal_entry().then_some(Next::Fail(true)))
+fn too_large(error: OversizedMessage) -> RemoteFailure {
+    let next = error.is_journal_entry().then_some(Next::Fail(true));
+    RemoteFailure { failure: Failure::coded(413, TOO_LARGE, error.to_string()), next }
 }
 
 /// Converts a status other than 200 into the attempt's failure (service protocol §2.1).
-fn refused(status: StatusCode, headers: &HeaderMap) -> ExchangeFailure {
+fn refused(status: StatusCode, headers: &HeaderMap) -> RemoteFailure {
     let text = match status {
         StatusCode::NOT_FOUND => "the deployment does not have the handler any more: register it again".to_owned(),
         StatusCode::UNSUPPORTED_MEDIA_TYPE => {
@@ -174,7 +204,7 @@ fn refused(status: StatusCode, headers: &HeaderMap) -> ExchangeFailure {
     let text_of = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
     let wait = text_of(header::RETRY_AFTER).and_then(|wait| retry_after(wait, text_of(header::DATE)));
     let busy = matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE);
-    (Failure::new(500, text), wait.filter(|_| busy).map(Next::RetryAfter))
+    RemoteFailure { next: wait.filter(|_| busy).map(Next::RetryAfter), ..failed(text) }
 }
 
 /// Converts `Retry-After` to milliseconds. It holds either seconds or a date, which is compared with the response's

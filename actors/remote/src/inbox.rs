@@ -3,8 +3,7 @@
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use abide_model::command::Next;
-use abide_model::protocol::Failure;
+use abide_sdk::__private::RemoteFailure;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::frame::ProtocolFrame;
@@ -18,7 +17,7 @@ const EVENT_BYTES_MIN: u32 = 16 << 10;
 pub(crate) enum ExchangeEvent {
     Message(ProtocolFrame),
     /// The exchange failed before the deployment's final message.
-    Failed(Failure, Option<Next>),
+    Failed(RemoteFailure),
 }
 
 pub(crate) struct InboxSender {

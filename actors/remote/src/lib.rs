@@ -7,12 +7,17 @@
 //! [`Executable`](abide_sdk::service::Executable) whose attempts are HTTP exchanges. Retries, cancellation and all
 //! other behaviour are shared with native flows.
 //!
+//! Requests and their connections run on the runtime of the calling thread, so a message changes no thread between the
+//! host and the socket.
+//!
 //! | file | duty |
 //! |---|---|
 //! | `manifest` | the validated list of a deployment's services |
 //! | [`discovery`] | fetches the manifest |
 //! | `service` | its services as executables |
 //! | `attempt` | one attempt, as the host polls it |
+//! | `held` | messages that wait to share the commit of a later one |
+//! | `turn` | the request and the response of a turn |
 //! | `exchange` | the request and the response of an attempt |
 //! | `outbox`, `inbox` | the request body; received messages that wait for the host |
 //! | `endpoint`, `pool`, `connect` | connections, and their sharing between attempts |
@@ -26,6 +31,7 @@ pub mod discovery;
 mod endpoint;
 mod exchange;
 mod frame;
+mod held;
 mod identity;
 mod inbox;
 mod manifest;
@@ -38,6 +44,7 @@ mod service;
 #[cfg(test)]
 mod tests;
 mod trace;
+mod turn;
 
 pub use endpoint::{CallerSettings, ConnectError, Endpoint, InvalidUri};
 pub use identity::{InvalidKey, SigningIdentity};

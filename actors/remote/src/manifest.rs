@@ -1,9 +1,11 @@
 //! Validates a deployment's manifest (service protocol §1.2) and converts it into service descriptors.
 
+mod turns;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use abide_model::command::{Access, Form};
+use abide_model::command::Access;
 use abide_model::limits;
 use abide_model::table::ServiceOverrides;
 use abide_sdk::service::{
@@ -88,6 +90,9 @@ pub(crate) struct ManifestService {
     documentation: Option<String>,
     #[serde(flatten)]
     declared: ManifestOptions,
+    /// The names of the turns, if they replace the declarations in the metadata.
+    #[serde(skip)]
+    turns: Option<Vec<String>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Deserialize)]
@@ -236,6 +241,7 @@ impl Manifest {
             let Some(service) = self.services.iter_mut().find(|service| service.name == changed.service) else {
                 continue;
             };
+            service.turns = changed.turns.as_ref().map(|turns| turns.names.clone());
             let set = |ms: &mut Option<u64>, wanted: Option<u64>| *ms = wanted.or(*ms);
             let declared = &mut service.declared;
             set(&mut declared.idempotency_retention, changed.idempotency_retention);
@@ -351,6 +357,7 @@ impl ManifestService {
 
     /// Validates the options of the service's handlers.
     fn check_terms(&self) -> Result<(), ManifestError> {
+        self.check_turns()?;
         for handler in &self.handlers {
             let what = format!("{}/{}", self.name, handler.name);
             let runs = self.access(handler) == Ok(Access::Workflow);
@@ -399,7 +406,7 @@ impl ManifestService {
             HandlerDescriptor {
                 name: handler.name.clone(),
                 access,
-                form: Form::Flow,
+                form: self.form(handler),
                 options,
                 public: !private,
                 input: handler.input.as_ref().map_or_else(|| Payload::Media(Media::any()), ManifestPayload::taken),

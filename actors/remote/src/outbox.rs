@@ -154,6 +154,10 @@ impl QueueState {
         if rest.is_empty() { first } else { [&first[..], &rest[..]].concat().into() }
     }
 
+    fn is_fully_sent(&self) -> bool {
+        self.closed && self.sent == self.dropped + self.frames.len()
+    }
+
     fn wake(&mut self) {
         if let Some(waker) = self.waker.take() {
             waker.wake();
@@ -163,7 +167,7 @@ impl QueueState {
     /// Drops sent frames that are no longer needed for a resend. They are normally kept until the response arrives. A
     /// large request drops them once it is fully sent, because the response may take hours.
     fn forget(&mut self) {
-        let is_over = self.closed && self.sent == self.dropped + self.frames.len() && self.bytes >= KEPT_BYTES_MAX;
+        let is_over = self.is_fully_sent() && self.bytes >= KEPT_BYTES_MAX;
         if self.answered || is_over {
             self.frames.drain(..self.sent - self.dropped);
             self.dropped = self.sent;
@@ -208,6 +212,11 @@ impl http_body::Body for OutboxStream {
         }
         inner.waker = Some(cx.waker().clone());
         Poll::Pending
+    }
+
+    /// Lets the last piece carry the end of the stream, which saves a frame.
+    fn is_end_stream(&self) -> bool {
+        self.outbox.inner().is_fully_sent()
     }
 }
 

@@ -1,10 +1,12 @@
 //! Shares the HTTP/2 connections to one deployment.
 //!
 //! There are several, because attempts on one connection share its window and fail with it. A connection enters the
-//! pool before its handshake, so a burst of attempts opens only one per [`STREAMS_MAX`].
+//! pool before its handshake, so a burst of attempts opens only one per [`STREAMS_MAX`]. Each thread has its own
+//! connections, because their tasks run on the thread that opened them.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::{self, ThreadId};
 use std::time::Duration;
 
 use hyper::client::conn::http2::SendRequest;
@@ -29,6 +31,7 @@ pub(crate) enum Negotiated {
 }
 
 struct DeploymentConnection {
+    thread: ThreadId,
     negotiated: OnceCell<Negotiated>,
     streams: AtomicUsize,
     requests: AtomicUsize,
@@ -80,10 +83,13 @@ impl Pool {
     pub(crate) fn reserve(&self, fresh: bool) -> StreamPermit {
         let mut pool = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         pool.retain(|connection| connection.is_usable());
-        let free = pool.iter().filter(|it| it.streams() < STREAMS_MAX && (!fresh || it.is_opening()));
+        let thread = thread::current().id();
+        let own = pool.iter().filter(|it| it.thread == thread);
+        let free = own.filter(|it| it.streams() < STREAMS_MAX && (!fresh || it.is_opening()));
         let found = free.min_by_key(|it| (it.is_opening(), it.streams())).cloned();
         let connection = found.unwrap_or_else(|| {
             let connection = Arc::new(DeploymentConnection {
+                thread,
                 negotiated: OnceCell::new(),
                 streams: AtomicUsize::new(0),
                 requests: AtomicUsize::new(0),
@@ -101,6 +107,13 @@ impl Pool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn connection_of_another_thread_is_not_shared() {
+        let pool = Pool::default();
+        let elsewhere = thread::scope(|scope| scope.spawn(|| pool.reserve(false)).join().unwrap());
+        assert!(!Arc::ptr_eq(&pool.reserve(false).0, &elsewhere.0));
+    }
 
     #[test]
     fn connection_is_shared_while_opening_but_not_after_failure_or_http1() {

@@ -9,20 +9,21 @@ use abide_model::protocol::{Code, Input, RawMessage};
 use abide_model::restart::RestartOrigin;
 use abide_model::table::JournalRow;
 use abide_model::trace::TraceParent;
+use abide_sdk::__private::TurnResponse;
 use abide_sdk::attempt::{AttemptStart, Execution, StoredJournal};
 use abide_sdk::service::{Executable, Fields, Instance, Kind, Remote, ServiceDescriptor, StateError};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use tokio::runtime::Handle;
 
 use crate::attempt::{FUTURES, HandlerRights, RemoteAttempt};
 use crate::endpoint::Endpoint;
 use crate::exchange::Exchange;
+use crate::inbox::InboxSender;
 use crate::manifest::{AttemptSettings, Defaults, EagerState, Manifest, PROTOCOL_MAX, ProtocolMode};
 use crate::message::{START, StartMessage, StateEntry, for_protocol};
 use crate::outbox::RequestQueue;
-use crate::{frame, inbox, trace};
+use crate::{frame, inbox, trace, turn};
 
 const INVOCATION_ID: HeaderName = HeaderName::from_static("x-restate-invocation-id");
 const SERVICE_KEY: HeaderName = HeaderName::from_static("x-restate-service-key");
@@ -31,7 +32,7 @@ const KEY_HEADER_MAX: usize = 4 << 10;
 /// The characters to percent-encode in a path segment or header.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-/// Returns the services of deployment `id`, whose requests run on `runtime`. The id is their code
+/// Returns the services of deployment `id`. The id is their code
 /// version, so invocations finish on the deployment where they started. `credentials` selects all
 /// credential headers, none, or the default ones.
 pub fn services(
@@ -40,17 +41,19 @@ pub fn services(
     credentials: Option<bool>,
     defaults: Defaults,
     endpoint: &Arc<Endpoint>,
-    runtime: &Handle,
 ) -> Vec<Arc<dyn Executable>> {
     let protocol = manifest.protocol().unwrap_or(PROTOCOL_MAX);
+    let protocol = protocol.min(defaults.protocol_max.max(manifest.min_protocol_version));
     let executable = |service: &crate::manifest::ManifestService| -> Arc<dyn Executable> {
+        let descriptor = service.descriptor(id, credentials, defaults);
         Arc::new(RemoteService {
-            descriptor: service.descriptor(id, credentials, defaults),
+            paths: descriptor.handlers.iter().map(|handler| path(&descriptor.name, &handler.name)).collect(),
+            descriptor,
             attempt_settings: service.attempt_settings(defaults),
-            protocol: protocol.min(defaults.protocol_max.max(manifest.min_protocol_version)),
+            protocol,
+            content_type: header_value(format!("application/vnd.restate.invocation.v{protocol}")),
             is_open: manifest.protocol_mode == ProtocolMode::BidiStream,
             endpoint: Arc::clone(endpoint),
-            runtime: runtime.clone(),
         })
     };
     manifest.services.iter().map(executable).collect()
@@ -60,11 +63,13 @@ struct RemoteService {
     descriptor: ServiceDescriptor,
     /// By handler.
     attempt_settings: Vec<AttemptSettings>,
+    /// By handler.
+    paths: Vec<Arc<str>>,
     protocol: u32,
+    content_type: HeaderValue,
     /// Whether requests stay open while the code runs.
     is_open: bool,
     endpoint: Arc<Endpoint>,
-    runtime: Handle,
 }
 
 impl Executable for RemoteService {
@@ -109,7 +114,7 @@ impl Remote for RemoteService {
         let weight = start.weight.clone();
         let protocol = self.protocol;
         let end = JournalEnd { entries, appended_at: stored.read(entries.saturating_sub(1))?.appended_at };
-        let (mut attempt, exchange) = self.prepare(start, end, handler, span);
+        let PreparedAttempt { mut attempt, exchange, events } = self.prepare(start, end, handler, span);
         let encode = move |entry: JournalRow| weight.hold(frame::encode(&for_protocol(entry.message(), protocol)));
         for index in (0..entries).skip(loaded) {
             let entry = stored.read(index)?;
@@ -126,9 +131,23 @@ impl Remote for RemoteService {
                 );
             }
         }
-        self.launch(exchange);
+        self.launch(exchange, events);
         Ok(Box::new(attempt))
     }
+
+    fn turn(&self, mut start: AttemptStart, handler: usize, span: Option<TraceParent>) -> TurnResponse {
+        // A turn cannot request state later.
+        let settings = AttemptSettings { state: EagerState::All, ..self.attempt_settings[handler] };
+        let end = JournalEnd::of(&start.journal);
+        Box::pin(turn::run(self.exchange(&mut start, end, handler, span, settings)))
+    }
+}
+
+/// An attempt whose request is not sent yet.
+struct PreparedAttempt {
+    attempt: RemoteAttempt,
+    exchange: Exchange,
+    events: InboxSender,
 }
 
 /// The length of a journal and the log time of its last entry.
@@ -138,21 +157,27 @@ struct JournalEnd {
     appended_at: u64,
 }
 
+impl JournalEnd {
+    fn of(journal: &[JournalRow]) -> Self {
+        let entries = u32::try_from(journal.len()).unwrap_or(u32::MAX);
+        Self { entries, appended_at: journal.last().map_or(0, |entry| entry.appended_at) }
+    }
+}
+
 impl RemoteService {
     fn begin_loaded(&self, start: AttemptStart, handler: usize, span: Option<TraceParent>) -> Box<dyn Execution> {
-        let entries = u32::try_from(start.journal.len()).unwrap_or(u32::MAX);
-        let end = JournalEnd { entries, appended_at: start.journal.last().map_or(0, |entry| entry.appended_at) };
-        let (attempt, exchange) = self.prepare(start, end, handler, span);
-        self.launch(exchange);
+        let end = JournalEnd::of(&start.journal);
+        let PreparedAttempt { attempt, exchange, events } = self.prepare(start, end, handler, span);
+        self.launch(exchange, events);
         Box::new(attempt)
     }
 
     /// Sends the request of an exchange whose outbox has the whole journal.
-    fn launch(&self, exchange: Exchange) {
+    fn launch(&self, exchange: Exchange, events: InboxSender) {
         if !self.is_open || exchange.settings.inactivity.is_zero() {
             exchange.outbox.close();
         }
-        self.runtime.spawn(exchange.run());
+        tokio::spawn(exchange.run(events));
     }
 
     /// Creates an attempt and its exchange, with the loaded entries in the outbox.
@@ -162,31 +187,9 @@ impl RemoteService {
         end: JournalEnd,
         handler: usize,
         span: Option<TraceParent>,
-    ) -> (RemoteAttempt, Exchange) {
-        let input = start.journal.first().map(JournalRow::message).filter(|first| first.code == Code::INPUT);
-        let input: Input = input.and_then(|input| input.decode().ok()).unwrap_or_default();
-        let scope = take_scope(&mut start, &input);
-        let settings = self.attempt_settings[handler].clone();
-        let outbox = RequestQueue::default();
-        let mut headers = headers(&start, self.protocol);
-        trace::forward(&input.headers, span, &mut headers);
-        write(&start, end, &input.awakeable_token, scope, self.protocol, &settings.state, &outbox);
-        let (sender, events) = inbox::channel();
-        let segment = |text: &str| utf8_percent_encode(text, SEGMENT).to_string();
-        let exchange = Exchange {
-            endpoint: Arc::clone(&self.endpoint),
-            path: format!(
-                "/invoke/{}/{}",
-                segment(&self.descriptor.name),
-                segment(&self.descriptor.handlers[handler].name)
-            ),
-            key: start.key.clone(),
-            headers,
-            content_type: content_type(self.protocol),
-            outbox: outbox.clone(),
-            events: sender,
-            settings,
-        };
+    ) -> PreparedAttempt {
+        let exchange = self.exchange(&mut start, end, handler, span, self.attempt_settings[handler].clone());
+        let (events, received) = inbox::channel();
         let kind = self.descriptor.kind;
         let access = self.descriptor.handlers[handler].access;
         let rights = HandlerRights {
@@ -194,7 +197,27 @@ impl RemoteService {
             change: kind.is_keyed() && access != Access::Shared,
             promises: kind == Kind::Workflow,
         };
-        (RemoteAttempt::new(outbox, events, self.protocol, rights, &start.journal), exchange)
+        let attempt = RemoteAttempt::new(exchange.outbox.clone(), received, self.protocol, rights, &start.journal);
+        PreparedAttempt { attempt, exchange, events }
+    }
+
+    fn exchange(
+        &self,
+        start: &mut AttemptStart,
+        end: JournalEnd,
+        handler: usize,
+        span: Option<TraceParent>,
+        settings: AttemptSettings,
+    ) -> Exchange {
+        let input = start.journal.first().map(JournalRow::message).filter(|first| first.code == Code::INPUT);
+        let input: Input = input.and_then(|input| input.decode().ok()).unwrap_or_default();
+        let scope = take_scope(start, &input);
+        let outbox = RequestQueue::default();
+        let mut headers = headers(start, &self.content_type);
+        trace::forward(&input.headers, span, &mut headers);
+        write(start, end, &input.awakeable_token, scope, self.protocol, &settings.state, &outbox);
+        let endpoint = Arc::clone(&self.endpoint);
+        Exchange { endpoint, path: Arc::clone(&self.paths[handler]), key: start.key.take(), headers, outbox, settings }
     }
 }
 
@@ -210,18 +233,21 @@ fn take_scope(start: &mut AttemptStart, input: &Input) -> Option<String> {
     from_key.or_else(|| Some(input.headers.iter().find(|header| header.key == scope::HEADER)?.value.clone()))
 }
 
-fn content_type(protocol: u32) -> String {
-    format!("application/vnd.restate.invocation.v{protocol}")
+fn path(service: &str, handler: &str) -> Arc<str> {
+    format!("/invoke/{}/{}", utf8_percent_encode(service, SEGMENT), utf8_percent_encode(handler, SEGMENT)).into()
 }
 
-fn headers(start: &AttemptStart, protocol: u32) -> HeaderMap {
-    let value = |text: String| HeaderValue::try_from(text).expect("ids and encoded keys are visible ASCII");
+fn header_value(text: String) -> HeaderValue {
+    HeaderValue::try_from(text).expect("content types, ids and encoded keys are visible ASCII")
+}
+
+fn headers(start: &AttemptStart, content_type: &HeaderValue) -> HeaderMap {
     let mut headers = HeaderMap::new();
-    headers.insert(header::CONTENT_TYPE, value(content_type(protocol)));
-    headers.insert(header::ACCEPT, value(content_type(protocol)));
-    headers.insert(INVOCATION_ID, value(start.id.to_string()));
+    headers.insert(header::CONTENT_TYPE, content_type.clone());
+    headers.insert(header::ACCEPT, content_type.clone());
+    headers.insert(INVOCATION_ID, header_value(start.id.to_string()));
     if let Some(key) = start.key.as_deref().filter(|key| key.len() <= KEY_HEADER_MAX) {
-        headers.insert(SERVICE_KEY, value(utf8_percent_encode(key, SEGMENT).to_string()));
+        headers.insert(SERVICE_KEY, header_value(utf8_percent_encode(key, SEGMENT).to_string()));
     }
     headers
 }

@@ -24,7 +24,6 @@ use hyper::server::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::json;
 use tokio::net::TcpListener;
-use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time;
 
@@ -87,7 +86,7 @@ impl MockDeployment {
         let manifest = Manifest::parse(manifest.to_string().as_bytes()).unwrap();
         let caller = CallerSettings { reach: Reach { loopback: true, private: false }, identity: None };
         let endpoint = Arc::new(Endpoint::new(&uri, false, &[], caller).unwrap());
-        let service = services("dp_1", &manifest, None, defaults, &endpoint, &Handle::current()).remove(0);
+        let service = services("dp_1", &manifest, None, defaults, &endpoint).remove(0);
         Self { service, requests, connections }
     }
 

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use abide_model::level;
 use abide_model::table::DeploymentRow;
 use abide_placement::Wanted;
 use abide_remote::{CallerSettings, Defaults, Endpoint, Manifest};
 use abide_sdk::Registry;
 use abide_sdk::service::Executable;
-use tokio::runtime::Handle;
 
 /// Publishes deployments in the node's registry. Clones share it.
 #[derive(Clone)]
@@ -16,8 +16,6 @@ pub struct DeploymentPublisher(Arc<PublisherInner>);
 
 struct PublisherInner {
     registry: Registry,
-    /// Runs the attempts.
-    runtime: Handle,
     caller: CallerSettings,
     /// Options for services that do not set their own.
     defaults: Defaults,
@@ -30,17 +28,21 @@ struct PublishedDeployment {
     services: Vec<Arc<dyn Executable>>,
 }
 
-/// A deployment's registration number and its count of later changes.
-type Edition = (u64, u64);
-
-fn edition(row: &DeploymentRow) -> Edition {
-    (row.revision, row.changes)
+/// The services of a deployment are rebuilt when any of these values changes.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Edition {
+    /// The number of its registration.
+    revision: u64,
+    /// The count of later changes.
+    changes: u64,
+    /// Whether every node can run turns of deployments.
+    has_turns: bool,
 }
 
 impl DeploymentPublisher {
     #[must_use]
-    pub fn new(registry: Registry, runtime: Handle, caller: CallerSettings, defaults: Defaults) -> Self {
-        Self(Arc::new(PublisherInner { registry, runtime, caller, defaults, known: Mutex::default() }))
+    pub fn new(registry: Registry, caller: CallerSettings, defaults: Defaults) -> Self {
+        Self(Arc::new(PublisherInner { registry, caller, defaults, known: Mutex::default() }))
     }
 
     /// Returns the client for requests to deployments.
@@ -52,15 +54,18 @@ impl DeploymentPublisher {
     /// that started on the earlier one finish there.
     pub(crate) fn publish(&self, wanted: &Wanted) {
         let mut known = self.0.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let has_turns = wanted.cluster.features >= u32::from(level::DEPLOYED_TURNS);
+        let edition = |row: &DeploymentRow| Edition { revision: row.revision, changes: row.changes, has_turns };
         let now = wanted.deployments.iter().map(|(id, row)| (id, edition(row)));
         if known.iter().map(|(id, known)| (id, known.edition)).eq(now) {
             return;
         }
         known.retain(|id, known| wanted.deployments.get(id).is_some_and(|row| edition(row) == known.edition));
         for (id, row) in &wanted.deployments {
-            known
-                .entry(id.clone())
-                .or_insert_with(|| PublishedDeployment { edition: edition(row), services: self.services(id, row) });
+            known.entry(id.clone()).or_insert_with(|| PublishedDeployment {
+                edition: edition(row),
+                services: self.services(id, row, edition(row)),
+            });
         }
         let mut by_revision: Vec<_> = known.values().collect();
         by_revision.sort_by_key(|known| std::cmp::Reverse(known.edition));
@@ -71,15 +76,18 @@ impl DeploymentPublisher {
         self.0.registry.deploy(current, older);
     }
 
-    fn services(&self, id: &str, row: &DeploymentRow) -> Vec<Arc<dyn Executable>> {
+    fn services(&self, id: &str, row: &DeploymentRow, edition: Edition) -> Vec<Arc<dyn Executable>> {
         let made = || {
             let mut manifest = Manifest::parse(&row.manifest).map_err(|error| error.to_string())?;
             manifest.apply_overrides(&row.overrides);
+            if !edition.has_turns {
+                manifest.disable_turns();
+            }
             let endpoint = Endpoint::new(&row.uri, row.http1, &row.headers, self.caller());
             let endpoint = Arc::new(endpoint.map_err(|error| error.to_string())?);
             let credentials = row.credentials_choice();
             let defaults = self.0.defaults;
-            Ok::<_, String>(abide_remote::services(id, &manifest, credentials, defaults, &endpoint, &self.0.runtime))
+            Ok::<_, String>(abide_remote::services(id, &manifest, credentials, defaults, &endpoint))
         };
         made().unwrap_or_else(|reason| {
             tracing::error!(deployment = id, reason, "the services of a deployment cannot be used; register it again");

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use abide_api::{Handler, HandlerKind, Limits, NATIVE_DEPLOYMENT, RetryPolicy, Service, ServiceKind};
-use abide_model::command::Access;
+use abide_model::command::{Access, Form};
 use abide_sdk::service::{self as retry, Exhausted, Kind, Media, Options, Payload, Rate, ServiceDescriptor};
 use axum::extract::FromRequestParts;
 use axum::http::header::USER_AGENT;
@@ -134,6 +134,7 @@ pub(super) fn handler(
         abort_timeout: own.abort.map(friendly),
         enable_lazy_state: own.lazy_state,
         public: handler.public,
+        turn: handler.form == Form::Turn,
         input_description: content_type(&handler.input),
         output_description: content_type(&handler.output),
         input_json_schema: handler.input.schema().cloned(),

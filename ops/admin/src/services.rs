@@ -5,7 +5,7 @@ use abide_api::{Handlers, Service, ServiceChange, Services};
 use abide_engine::delay;
 use abide_engine::engine::Engine;
 use abide_model::command::{Access, Form};
-use abide_model::table::ServiceOverrides;
+use abide_model::table::{ServiceOverrides, TurnHandlers};
 use abide_sdk::__private::STREAM_METADATA;
 use abide_sdk::service::ServiceDescriptor;
 use axum::Router;
@@ -72,11 +72,13 @@ async fn configure(
 async fn service_openapi(State(admin): State<ServicesState>, Path(name): Path<String>) -> Result<Response, AdminError> {
     let descriptor = request::service(&admin.engine, &name)?;
     let service = admin.metadata(&descriptor, ClientKind::Other);
-    let document = openapi::service(&service, &admin.ingress_url, |handler| read_kind(&descriptor, handler));
+    let is_native = admin.engine.registry().get(&name).is_some_and(|code| code.remote().is_none());
+    let read_kind = |handler: &str| read_kind(&descriptor, handler).filter(|_| is_native);
+    let document = openapi::service(&service, &admin.ingress_url, read_kind);
     Ok(answer::json(&openapi::with_indexes(document, &admin.engine.indexes().public(&name).await?)))
 }
 
-/// Classifies a native read handler. Returns `None` for all other handlers.
+/// Classifies a read handler. Returns `None` for all other handlers.
 fn read_kind(service: &ServiceDescriptor, name: &str) -> Option<ReadKind> {
     let handler = &service.handlers[service.handler_index(name)?];
     let is_read = service.kind.is_keyed() && handler.access == Access::Shared && handler.form == Form::Turn;
@@ -120,5 +122,6 @@ fn overrides(service: String, body: &[u8]) -> Result<ServiceOverrides, AdminErro
         journal_retention: ms(body.journal_retention)?,
         inactivity_timeout: ms(body.inactivity_timeout)?,
         abort_timeout: ms(body.abort_timeout)?,
+        turns: body.turns.map(|names| TurnHandlers { names }),
     })
 }

@@ -50,6 +50,12 @@ pub(crate) struct Configure {
     /// How long an attempt may take to suspend before it is aborted.
     #[arg(long, value_name = "TIME")]
     abort_timeout: Option<String>,
+    /// Run these handlers as turns, and all others as flows. A turn has no steps, calls or sleeps.
+    #[arg(long, value_name = "HANDLERS", value_delimiter = ',')]
+    turns: Option<Vec<String>>,
+    /// Run all handlers as flows.
+    #[arg(long, conflicts_with = "turns")]
+    no_turns: bool,
 }
 
 pub(crate) fn run(context: &CliContext, command: ServicesCommand) -> Result<(), CliError> {
@@ -70,6 +76,8 @@ pub(crate) fn run(context: &CliContext, command: ServicesCommand) -> Result<(), 
             journal_retention,
             inactivity_timeout,
             abort_timeout,
+            turns,
+            no_turns,
         }) => {
             let change = ServiceChange {
                 public,
@@ -78,6 +86,7 @@ pub(crate) fn run(context: &CliContext, command: ServicesCommand) -> Result<(), 
                 journal_retention,
                 inactivity_timeout,
                 abort_timeout,
+                turns: turns.or_else(|| no_turns.then(Vec::new)),
             };
             let path = Path::of(["services", &name]);
             let service = context.admin.request_with::<Service>(&Method::PATCH, &path, &change)?;
@@ -130,6 +139,8 @@ fn describe(service: &Service, style: &Style) -> String {
     }
     let text = |text: &Option<String>| text.as_deref().map(clean);
     let limits = &service.limits;
+    let turns = service.handlers.iter().filter(|handler| handler.turn);
+    let turns: Vec<_> = turns.map(|handler| clean(&handler.name)).collect();
     for (title, value) in [
         ("public", Some(yes_no(service.public).to_owned())),
         ("version", text(&service.version)),
@@ -144,6 +155,7 @@ fn describe(service: &Service, style: &Style) -> String {
         ("concurrency", limits.concurrency.map(|most| most.to_string())),
         ("suspends after", Some(clean(&service.inactivity_timeout))),
         ("aborts after", Some(clean(&service.abort_timeout))),
+        ("turns", (!turns.is_empty()).then(|| turns.join(", "))),
         ("retries", policy(&service.retry_policy)),
     ] {
         if let Some(value) = value {

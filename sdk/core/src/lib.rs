@@ -89,6 +89,7 @@ mod json;
 mod payload;
 mod random;
 mod registry;
+mod remote_turn;
 mod retry;
 mod retry_after;
 mod state;
@@ -141,6 +142,7 @@ pub mod __private {
     pub use crate::index::source::{FlowIncarnation, QuerySlot, QuerySource};
     pub use crate::macro_support;
     pub use crate::outline;
+    pub use crate::remote_turn::{RemoteFailure, TurnResponse};
     pub use crate::state::capture::{SavedState, default_fields, state_after_turn};
     pub use crate::state::edit::check_edit;
     pub use crate::state::fit::{StateFit, UnknownMember, state_fit};

@@ -16,6 +16,7 @@ pub use abide_model::table::Fields;
 use crate::index::declaration::{IndexDeclaration, UnfitIndex};
 pub use crate::payload::{Media, Payload};
 pub use crate::registry::{Registry, RegistryBuilder, UnknownTarget};
+use crate::remote_turn::TurnResponse;
 pub use crate::retry::{Exhausted, RetryPolicy};
 pub use crate::state::StateError;
 use crate::state::layout::StateLayout;
@@ -95,6 +96,7 @@ pub struct Options {
     ///
     /// The key `abide.require` holds the option `require`. On a service, it applies to all handlers without their own.
     /// The key `abide.authorize` marks the option `authorize`.
+    /// The key `abide.eager_steps` holds the option `eager_steps`, and is inherited like `abide.require`.
     /// The key `abide.names` holds the later names of a renamed service or handler, separated by commas.
     pub metadata: BTreeMap<String, String>,
 }
@@ -219,7 +221,7 @@ pub trait Executable: Send + Sync + 'static {
     }
 }
 
-/// Runs the flows of a service elsewhere.
+/// Runs the handlers of a service elsewhere.
 pub trait Remote {
     /// Begins an attempt of handler number `handler`.
     fn begin(&self, start: AttemptStart, handler: usize) -> Box<dyn Execution>;
@@ -257,6 +259,12 @@ pub trait Remote {
             Some(stored) => self.begin_stored(start, stored, handler),
             None => Ok(self.begin(start, handler)),
         }
+    }
+
+    /// Runs a handler whose form is [`Form::Turn`]. The code receives nothing after `start`.
+    #[doc(hidden)]
+    fn turn(&self, _start: AttemptStart, _handler: usize, _span: Option<TraceParent>) -> TurnResponse {
+        Box::pin(async { Err(Failure::new(500, "this remote service runs only flows").into()) })
     }
 }
 

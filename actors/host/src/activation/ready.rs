@@ -15,9 +15,10 @@ use super::queue::{Hold, MailboxMirror, MirrorEntry};
 use super::{Activation, ActivationPhase, DueAttempt, LoadedObject};
 use crate::argument;
 use crate::authorize::{self, CheckedState, Screened};
+use crate::deployed::TurnResult;
 use crate::env::{BoundService, Env};
 use crate::event::Fields;
-use crate::fault::AttemptFault;
+use crate::fault::{AttemptFault, FailedTurn};
 use crate::metrics::FailureKind;
 use crate::port::{DirectCall, Job, Port, Refusal, Refused, Waiter};
 use crate::service;
@@ -33,7 +34,7 @@ pub(super) struct Ready {
     version: StateVersion,
     /// The version at the load.
     loaded: StateVersion,
-    fields: Fields,
+    pub(super) fields: Fields,
     /// The entries of its collections after all proposed turns.
     entries: Option<EntrySource>,
     /// Whether `entries` holds a view of the store.
@@ -48,13 +49,19 @@ pub(super) struct Ready {
 }
 
 /// The outcome and effects of a turn, to be recorded in the log.
-struct TurnEnd {
+pub(super) struct TurnEnd {
     outcome: Outcome,
     changes: Vec<FieldChange>,
     collections: Vec<CollectionChange>,
     messages: Messages,
     /// The state after the turn. Used only if there are changes.
     fields: Fields,
+}
+
+impl From<TurnResult> for TurnEnd {
+    fn from(result: TurnResult) -> Self {
+        result.map_or_else(|failure| Self::without_effects(Outcome::failure(failure)), Self::done)
+    }
 }
 
 impl TurnEnd {
@@ -219,11 +226,17 @@ impl<P: Port> Activation<P> {
         }
         let handler = match service::resolve(&self.service, &call.invoke) {
             Ok(handler) => handler,
-            Err(refusal) => return service::unresolved(&self.env, &self.service, call, self.leadership, refusal),
+            Err(refusal) => {
+                self.log_direct_calls(now);
+                return service::unresolved(&self.env, &self.service, call, self.leadership, refusal);
+            }
         };
         let Some(id) = call.invoke.id() else {
             return self.refuse(call, Refusal::Invalid(Failure::new(400, "the invocation id is malformed")));
         };
+        if self.service.is_deployed() {
+            return self.call_deployment(id, call, now);
+        }
         let ActivationPhase::Ready(ready) = &mut self.phase else { return };
         let target = call.invoke.target.as_ref();
         let (access, form) = target.map_or((Access::Exclusive, Form::Flow), |target| (target.access(), target.form()));
@@ -240,11 +253,20 @@ impl<P: Port> Activation<P> {
             }
         } else if ready.queue.is_clear(now) {
             self.turn(handler, id, call);
-        } else if self.place(id, call) && !keyed {
-            // A duplicate never appears in the mailbox, so wait only for unique requests.
-            if let ActivationPhase::Ready(ready) = &mut self.phase {
-                ready.queue.placing(id, now);
-            }
+        } else {
+            self.enqueue(id, call, now);
+        }
+    }
+
+    /// Proposes an exclusive call for the mailbox, so that later direct calls do not overtake it.
+    pub(super) fn enqueue(&mut self, id: InvocationId, call: DirectCall, now: Instant) {
+        // A duplicate never appears in the mailbox, so wait only for unique requests.
+        let is_unique = call.invoke.idempotency_key.is_none();
+        if self.place(id, call)
+            && is_unique
+            && let ActivationPhase::Ready(ready) = &mut self.phase
+        {
+            ready.queue.placing(id, now);
         }
     }
 
@@ -258,22 +280,9 @@ impl<P: Port> Activation<P> {
 
     fn turn(&mut self, handler: usize, id: InvocationId, call: DirectCall) {
         let ActivationPhase::Ready(ready) = &mut self.phase else { return };
-        let keyed = call.invoke.idempotency_key.is_some();
         let ended = ready.run(&self.env, &self.service, handler, &TurnRequest::of_invoke(id, &call.invoke));
         match ended {
-            Ok(end) if keyed || end.has_effects() || !call.invoke.parts.is_empty() => {
-                self.env.metrics.calls_turn.increment(1);
-                let DirectCall { invoke, responder, .. } = call;
-                let waiter = Some(Waiter { id, responder });
-                if let Err(refused) = self.propose(invoke.id.clone(), 0, Some(invoke), end, waiter) {
-                    self.env.metrics.calls_refused.increment(1);
-                    refused.reply();
-                }
-            }
-            Ok(end) => {
-                self.env.metrics.calls_turn.increment(1);
-                self.answer(end.outcome, call);
-            }
+            Ok(end) => self.end_call(id, call, end),
             Err(fault) if fault.kind == FailureKind::Panic || !call.invoke.parts.is_empty() => {
                 let work = work_of(id, &call.invoke);
                 let next = service::fail_call(&self.env, &self.service, handler, call, self.leadership, fault);
@@ -284,6 +293,20 @@ impl<P: Port> Activation<P> {
                 }
             }
             Err(fault) => self.answer_fault(fault, call),
+        }
+    }
+
+    /// Answers a direct turn. It enters the log only if it must leave a record.
+    pub(super) fn end_call(&mut self, id: InvocationId, call: DirectCall, end: TurnEnd) {
+        self.env.metrics.calls_turn.increment(1);
+        if call.invoke.idempotency_key.is_none() && !end.has_effects() && call.invoke.parts.is_empty() {
+            return self.answer(end.outcome, call);
+        }
+        let DirectCall { invoke, responder, .. } = call;
+        let waiter = Some(Waiter { id, responder });
+        if let Err(refused) = self.propose(invoke.id.clone(), 0, Some(invoke), end, waiter) {
+            self.env.metrics.calls_refused.increment(1);
+            refused.reply();
         }
     }
 
@@ -386,7 +409,7 @@ impl<P: Port> Activation<P> {
 
     /// Runs the turns in the mailbox until an invocation holds the key.
     pub(super) fn run_queue(&mut self, now: Instant) {
-        while !self.env.draining.get() {
+        while !self.env.draining.get() && !self.awaits_deployment() {
             let ActivationPhase::Ready(ready) = &mut self.phase else { return };
             let Some(head) = ready.queue.head() else {
                 if ready.queue.is_spent() {
@@ -406,6 +429,10 @@ impl<P: Port> Activation<P> {
             if self.env.slows(&self.service, &head.work.target) {
                 return self.back_off(&Refusal::Overloaded);
             }
+            if self.service.is_deployed() {
+                let work = head.work.clone();
+                return self.start_queued_turn(work);
+            }
             let Some(item) = ready.queue.pop() else { return };
             let due = self.due.take_if(|due| due.id == item.work.id);
             if !self.run_item(item, due) {
@@ -416,7 +443,7 @@ impl<P: Port> Activation<P> {
 
     /// Runs the head of the mailbox. Returns `false` and keeps the item if the partition's queue is
     /// full.
-    fn run_item(&mut self, mut item: MirrorEntry, due: Option<DueAttempt>) -> bool {
+    fn run_item(&mut self, item: MirrorEntry, due: Option<DueAttempt>) -> bool {
         let ActivationPhase::Ready(ready) = &mut self.phase else { return false };
         let resolved = self.service.resolve(&item.work.target);
         let ended = match &resolved {
@@ -425,27 +452,39 @@ impl<P: Port> Activation<P> {
             }),
             Err(failure) => Err(AttemptFault::missing(failure.clone())),
         };
+        let ended = ended.map_err(|fault| {
+            let failures = due.map_or(item.work.failures, |due| due.failures) + 1;
+            let handler = resolved.ok().map(|handler| (&*self.service, handler));
+            let next = self.env.next_for(&fault, handler, failures, item.work.awaited);
+            FailedTurn::new(&self.env.metrics, fault, next)
+        });
+        self.end_item(item, due, ended)
+    }
+
+    /// Proposes the record or the failure of the head of the mailbox. The result is that of [`Self::run_item`].
+    pub(super) fn end_item(
+        &mut self,
+        mut item: MirrorEntry,
+        due: Option<DueAttempt>,
+        ended: Result<TurnEnd, FailedTurn>,
+    ) -> bool {
         let id = Bytes::copy_from_slice(&item.work.id.to_bytes());
         let incarnation = due.map_or(item.work.incarnation, |due| due.incarnation);
         let submitted = match ended {
             Ok(end) => self.propose(id, incarnation, None, end, None).map(|()| None),
-            Err(fault) => {
-                let failures = due.map_or(item.work.failures, |due| due.failures) + 1;
-                let handler = resolved.ok().map(|handler| (&*self.service, handler));
-                let next = self.env.next_for(&fault, handler, failures, item.work.awaited);
-                self.env.metrics.attempt_failed(fault.kind);
+            Err(FailedTurn { failure, next, is_uncounted }) => {
                 let body = Body::AttemptFailed(AttemptFailed {
                     id,
                     accept: None,
                     term: due.map_or(0, |due| due.term),
                     attempt: due.map_or(0, |due| due.attempt),
-                    uncounted: fault.is_uncounted(),
+                    uncounted: is_uncounted,
                     registered: self.env.changed_form(&self.service, &item.work.target),
-                    failure: Some(fault.failure),
+                    failure: Some(failure),
                     next: Some(next),
                     incarnation,
                 });
-                item.work.failures = failures;
+                item.work.failures = due.map_or(item.work.failures, |due| due.failures) + 1;
                 self.env.submit(self.order(Job::Propose { body, waiter: None })).map(|()| Some(next))
             }
         };

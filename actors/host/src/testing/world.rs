@@ -102,6 +102,14 @@ impl WorldPort {
 }
 
 impl Port for WorldPort {
+    fn read(&self, call: crate::DirectCall) {
+        self.act(|world| {
+            let object = call.invoke.target.as_ref().and_then(Target::object).expect("a read has a key");
+            let fields = world.objects.entry(object).or_default().fields.clone();
+            world.events.push(HostEvent::Read { call: Box::new(call), fields, collections: None });
+        });
+    }
+
     fn submit(&self, order: HostRequest) -> Result<(), Box<Refused>> {
         let mut world = self.world();
         if world.refuse > 0 {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use abide_host::{HostRequest, Port, Refusal, Refused};
+use abide_host::{DirectCall, HostRequest, Port, Refusal, Refused};
 use abide_model::id::PartitionId;
 use abide_partition::{ChangedRows, FeedRequest};
 use crossbeam_channel::{Receiver, Sender, TrySendError};
@@ -14,6 +14,7 @@ use super::peers::{PeerInput, PeerQueues};
 use super::replicas::{RewriteError, RewriteResponder, TrimDelay, TrimRequest};
 use super::requests::Query;
 use crate::activity::Activity;
+use crate::request::Freshness;
 
 /// An input of the driver. Large variants are boxed to keep the queue small.
 pub(crate) enum Event {
@@ -145,6 +146,16 @@ impl DriverHandle {
 }
 
 impl Port for DriverHandle {
+    fn read(&self, call: DirectCall) {
+        let DirectCall { partition, invoke, responder, .. } = call;
+        let query = Query::Read { partition, invoke: *invoke, freshness: Freshness::Linear, responder };
+        match self.queue(partition).try_send(Event::Query(Box::new(query))) {
+            Err(TrySendError::Full(Event::Query(query))) => query.refuse(Refusal::Overloaded),
+            Err(TrySendError::Disconnected(Event::Query(query))) => query.refuse(Refusal::ShuttingDown),
+            _ => {}
+        }
+    }
+
     fn submit(&self, order: HostRequest) -> Result<(), Box<Refused>> {
         self.queue(order.partition).try_send(Event::HostRequest(Box::new(order))).map_err(|error| {
             let (event, refusal) = match error {

@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use abide_host::Refusal;
-use abide_model::command::{Body, Deploy, MetaAction, MetaOrder, Undeploy};
+use abide_model::command::{Access, Body, Deploy, MetaAction, MetaOrder, Undeploy};
 use abide_model::effect::Answer;
 use abide_model::error::{CONFLICT, UNSUPPORTED};
 use abide_model::id::{DeploymentId, PartitionId};
@@ -17,7 +17,7 @@ use abide_model::table::{DeploymentRow, ServiceOverrides};
 use abide_remote::discovery::{Discovered, DiscoveryError, discover};
 use abide_remote::{Endpoint, InvalidUri, Manifest, ManifestError};
 use abide_sdk::Registry;
-use abide_sdk::service::Kind;
+use abide_sdk::service::{Kind, ServiceDescriptor};
 use tokio::time::{Instant, timeout};
 
 use self::confirmations::{CONFIRM_TIME, Confirmations};
@@ -226,6 +226,10 @@ impl Deployments {
             let text = format!("`{}` is a native service: set its options in its code", overrides.service);
             return Err(refused(UNSUPPORTED.0, text).into());
         }
+        if let Some(turns) = &overrides.turns {
+            self.check_features(level::DEPLOYED_TURNS)?;
+            turns.names.iter().try_for_each(|name| check_turn(service.descriptor(), name))?;
+        }
         let before = self.deployment(id)?;
         let mut row = before.clone();
         let index = row.overrides.iter().position(|known| known.service == overrides.service).unwrap_or_else(|| {
@@ -240,6 +244,7 @@ impl Deployments {
         known.journal_retention = overrides.journal_retention.or(known.journal_retention);
         known.inactivity_timeout = overrides.inactivity_timeout.or(known.inactivity_timeout);
         known.abort_timeout = overrides.abort_timeout.or(known.abort_timeout);
+        known.turns = overrides.turns.or(known.turns.take());
         self.deploy(id.clone(), row, Some(before), Revision::Same).await.map(drop)
     }
 
@@ -361,6 +366,16 @@ impl Deployments {
         };
         timeout(PUBLISH_TIME, wait).await.ok().flatten()
     }
+}
+
+/// Checks that the handler `name` exists and can be a turn.
+fn check_turn(service: &ServiceDescriptor, name: &str) -> Result<(), EngineError> {
+    let reason = match service.handlers.iter().find(|handler| handler.name == name) {
+        None => "there is no such handler",
+        Some(handler) if handler.access == Access::Workflow => "it runs a workflow",
+        Some(_) => return Ok(()),
+    };
+    Err(EngineError::invalid(format!("`{}/{name}` cannot be a turn: {reason}", service.name)))
 }
 
 /// Returns an unused deployment id. A deployment that moved keeps the id derived from its first address.

@@ -36,6 +36,8 @@ pub(super) struct HandlerDirectory {
     /// Requests that reach no public handler.
     pub(super) unknown: HandlerMetrics,
     pub(super) transactions: HandlerMetrics,
+    /// Each item also counts for its handler.
+    pub(super) batches: HandlerMetrics,
     pub(super) results: HandlerMetrics,
     pub(super) lookups: HandlerMetrics,
     pub(super) awakeables: HandlerMetrics,
@@ -160,6 +162,7 @@ impl HandlerDirectory {
             public_services,
             unknown: HandlerMetrics::new(UNKNOWN, UNKNOWN),
             transactions: HandlerMetrics::new(PLATFORM, "transaction"),
+            batches: HandlerMetrics::new(PLATFORM, "batch"),
             results: HandlerMetrics::new(PLATFORM, "result"),
             lookups: HandlerMetrics::new(PLATFORM, "lookup"),
             awakeables: HandlerMetrics::new(PLATFORM, "awakeable"),
@@ -214,12 +217,14 @@ impl ServiceEntry {
         let public = descriptor.handlers.iter().enumerate().filter(|(_, handler)| handler.public);
         let handlers = public.map(|(number, handler)| {
             let options = descriptor.options_of(number);
+            let is_deployed = media(&handler.input).is_some();
+            let is_native_turn = handler.form == Form::Turn && !is_deployed;
             let entry = PublicHandler {
-                reads: descriptor.kind.is_keyed() && handler.access == Access::Shared && handler.form == Form::Turn,
-                is_stream: handler.form == Form::Turn && options.metadata.contains_key(STREAM_METADATA),
+                reads: descriptor.kind.is_keyed() && handler.access == Access::Shared && is_native_turn,
+                is_stream: is_native_turn && options.metadata.contains_key(STREAM_METADATA),
                 is_shared: descriptor.kind.is_keyed() && handler.access == Access::Shared,
                 requirement: Requirement::of(descriptor, number),
-                is_deployed: media(&handler.input).is_some(),
+                is_deployed,
                 takes: media(&handler.input).cloned(),
                 output_type: OutputType::of(&handler.output),
                 request_priority: options.request_priority.unwrap_or_default(),

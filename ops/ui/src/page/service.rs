@@ -64,6 +64,7 @@ fn row(visit: &Visit, service: &str, handler: &Handler, series: Option<&Series>)
             td class="title wide" {
                 (widget::row_link(&visit.here.with("handler", &handler.name), &handler.name))
                 @if let Some(kind) = handler.kind { " " span class="tag" { (kind.word()) } }
+                @if handler.turn { " " span class="tag" { "turn" } }
                 @if !handler.public { " " span class="tag" { "private" } }
                 @for limit in limits(&handler.limits) { " " span class="tag" { (limit) } }
                 @if let Some(about) = &handler.documentation { small { (text::prose(about)) } }

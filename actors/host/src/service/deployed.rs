@@ -1,0 +1,84 @@
+//! Turns of deployments that hold no key. Each runs in a task of its own.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use abide_model::command::{Form, Outcome};
+use abide_model::id::InvocationId;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+use super::{ServiceTurnEnd, end_attempt, end_call, end_read, place};
+use crate::deployed::{DIRECT_TIME, DeployedTurn, TurnResult};
+use crate::env::Env;
+use crate::event::StartAttempt;
+use crate::port::{DirectCall, Port};
+use crate::throttle;
+use crate::turn::Messages;
+
+impl From<TurnResult> for ServiceTurnEnd {
+    fn from(result: TurnResult) -> Self {
+        match result {
+            Ok(output) => Self { outcome: Outcome::success(output.value), messages: output.messages },
+            Err(failure) => Self { outcome: Outcome::failure(failure), messages: Messages::default() },
+        }
+    }
+}
+
+/// Requests the committed state for a direct call of a shared handler.
+///
+/// The state of an activation would need a check after the deployment's response. Every flow that ends meanwhile fails
+/// that check, so a busy key would starve its reads.
+pub(crate) fn request_state<P: Port>(env: &Env<P>, id: InvocationId, call: DirectCall, leadership: u64) {
+    let is_turn = call.invoke.target.as_ref().is_some_and(|target| target.form() == Form::Turn);
+    let leaves_record = call.invoke.idempotency_key.is_some() || call.invoke.execute_at > 0 || call.is_logged_first;
+    if is_turn && !leaves_record { env.read_committed(call) } else { place(env, id, call, leadership) }
+}
+
+/// Runs a read, or a direct call of an un-keyed service.
+pub(super) fn call<P: Port>(turn: DeployedTurn<P>, id: InvocationId, call: DirectCall, leadership: u64) {
+    actix::spawn(async move {
+        let env = &turn.env;
+        let is_read = turn.service.is_keyed();
+        match turn.run_direct(&call.invoke, Instant::now() + DIRECT_TIME).await.map(ServiceTurnEnd::from) {
+            Some(end) if is_read => end_read(env, id, call, end.outcome),
+            Some(end) => end_call(env, id, call, leadership, end),
+            None if is_read && call.responder.is_closed() => {}
+            None => place(env, id, call, leadership),
+        }
+    });
+}
+
+/// The running attempts of such turns from the log.
+#[derive(Default)]
+pub(crate) struct DeployedAttempts(Rc<RefCell<BTreeMap<InvocationId, JoinHandle<()>>>>);
+
+impl DeployedAttempts {
+    /// Starts an attempt, and ends an older one of the same invocation.
+    pub(super) fn start<P: Port>(&self, turn: DeployedTurn<P>, start: StartAttempt) {
+        let id = start.work.id;
+        self.abort(id);
+        let running = Rc::clone(&self.0);
+        let task = actix::spawn(async move {
+            let env = &turn.env;
+            if !env.slows(&turn.service, &start.work.target) || throttle::wait(env, || true).await {
+                let ended = turn.run_logged(&start.work, start.failures).await;
+                end_attempt(env, &start, ended.map(ServiceTurnEnd::from));
+            }
+            running.borrow_mut().remove(&id);
+        });
+        self.0.borrow_mut().insert(id, task);
+    }
+
+    pub(crate) fn abort(&self, id: InvocationId) {
+        if let Some(task) = self.0.borrow_mut().remove(&id) {
+            task.abort();
+        }
+    }
+
+    pub(crate) fn abort_where(&self, matches: impl Fn(InvocationId) -> bool) {
+        let ids: Vec<_> = self.0.borrow().keys().copied().filter(|id| matches(*id)).collect();
+        ids.into_iter().for_each(|id| self.abort(id));
+    }
+}
