@@ -17,7 +17,7 @@ mod trim;
 
 use std::collections::VecDeque;
 
-use abide_machine::Machine;
+use abide_machine::{DecodedFlow, Machine};
 use abide_model::id::{InvocationId, Millis};
 use abide_model::limits::WRITE_BYTES_SOFT_MAX;
 use abide_model::table::{Applied, AppliedRow};
@@ -189,6 +189,12 @@ impl<S: StateStore> Partition<S> {
         &self.overlay
     }
 
+    /// See [`Machine::decoded_flow`].
+    #[must_use]
+    pub fn decoded_flow(&self, id: InvocationId, stored: &[u8]) -> Option<&DecodedFlow> {
+        self.machine.decoded_flow(id, stored)
+    }
+
     /// Returns the tables merged with recently finished flows, for inspection.
     #[must_use]
     pub fn inspection_view(&self) -> impl RawView + '_ {
@@ -290,6 +296,7 @@ impl<S: StateStore> Partition<S> {
             match input {
                 Input::Campaign => self.raft.campaign().map_err(|error| self.consensus(&error))?,
                 Input::Tick => {
+                    self.proposals.end_deferral();
                     self.tick_raft();
                     self.campaign_early()?;
                     self.finish_change()?;

@@ -1,13 +1,18 @@
 //! Commands on their way into the log. A leader puts all waiting commands into one entry.
+//!
+//! A call of a flow whose key has a long mailbox gets no entry of its own. It waits for the next command or tick. It
+//! cannot start before the earlier flows have ended, and each of them would otherwise wait for a second commit.
 
 use std::collections::VecDeque;
 
 use abide_machine::size;
-use abide_model::command::{Body, Command, Entry as CommandEntry, LeaderStart};
+use abide_model::command::{Access, Body, Command, Entry as CommandEntry, Form, LeaderStart, Target};
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::{Millis, PartitionId};
 use abide_model::limits::{COMMANDS_PER_ENTRY_MAX, ENTRY_BYTES_SOFT_MAX, WRITE_BYTES_SOFT_MAX};
 use abide_model::quota::Quotas;
+use abide_model::table::Objects;
+use abide_model::view::View as _;
 use abide_model::{codec, level};
 use abide_storage::StateStore;
 use prost::Message as _;
@@ -16,10 +21,24 @@ use raft::StateRole;
 use super::Partition;
 use crate::{Output, PartitionError};
 
+/// Length of a mailbox from which further calls of flows are deferred.
+const BUSY_MAILBOX_MIN: u64 = 4;
+/// Maximum deferred calls. Each costs a read per pass.
+const DEFERRED_MAX: usize = 8;
+
+/// Returns the target of a call of an exclusive flow. Unlike a sender, its caller does not await the acceptance.
+fn called_flow(command: &Command) -> Option<&Target> {
+    let Some(Body::Invoke(invoke)) = &command.body else { return None };
+    let target = invoke.target.as_ref()?;
+    (!invoke.one_way && target.form() == Form::Flow && target.access() == Access::Exclusive).then_some(target)
+}
+
 /// The commands of this leadership that are not applied yet, and the format of their entries.
 pub(super) struct Proposals {
     /// Commands that wait for their entry, with their encoded lengths.
     pending: VecDeque<(Command, usize)>,
+    /// Number of calls of exclusive flows at the end of `pending` that arrived since the last tick.
+    deferrable: usize,
     /// Own entries by index, so that they need not be decoded again.
     proposed: VecDeque<(u64, CommandEntry)>,
     /// Number of commands queued during this leadership.
@@ -36,6 +55,7 @@ impl Proposals {
     pub(super) fn new(entry_version: u8) -> Self {
         Self {
             pending: VecDeque::new(),
+            deferrable: 0,
             proposed: VecDeque::new(),
             queued: 0,
             applied: 0,
@@ -62,9 +82,15 @@ impl Proposals {
     /// Drops the commands of an ended leadership. Their callers retry with the next leader.
     pub(super) fn clear(&mut self) {
         self.pending.clear();
+        self.end_deferral();
         self.proposed.clear();
         self.queued = 0;
         self.applied = 0;
+    }
+
+    /// Makes all pending commands due.
+    pub(super) fn end_deferral(&mut self) {
+        self.deferrable = 0;
     }
 
     /// Takes the commands of the own entry at `index`.
@@ -110,9 +136,10 @@ impl<S: StateStore> Partition<S> {
     }
 
     /// Returns a number for all commands so far. They are applied once [`Partition::applied_ticket`] has reached it.
+    /// It omits the latest calls of flows, which change no state and may be deferred.
     #[must_use]
     pub fn ticket(&self) -> u64 {
-        self.proposals.queued
+        self.proposals.queued - self.proposals.deferrable as u64
     }
 
     /// See [`Partition::ticket`].
@@ -127,6 +154,7 @@ impl<S: StateStore> Partition<S> {
         self.cuts.observe_command(&command);
         match size::fit(command, self.proposals.entry_version) {
             Ok(sized) => {
+                self.proposals.deferrable = called_flow(&sized.0).map_or(0, |_| self.proposals.deferrable + 1);
                 self.proposals.pending.push_back(sized);
                 self.proposals.queued += 1;
             }
@@ -148,6 +176,17 @@ impl<S: StateStore> Partition<S> {
         self.proposals.entry_version = version;
     }
 
+    /// Returns whether any pending command cannot wait for a later one.
+    fn has_due_commands(&self) -> bool {
+        let Proposals { pending, deferrable, .. } = &self.proposals;
+        let has_busy_key = |(command, _): &(Command, usize)| {
+            // The command reports a failed read when it is applied.
+            let row = called_flow(command).and_then(|target| self.overlay.get::<Objects>(&target.object()?).ok()?);
+            row.is_some_and(|row| row.queued() >= BUSY_MAILBOX_MIN)
+        };
+        pending.len() > DEFERRED_MAX.min(*deferrable) || !pending.iter().all(has_busy_key)
+    }
+
     /// Proposes the pending commands. Only a leader may, because raft-rs silently forwards a follower's proposals (row
     /// B.7).
     pub(super) fn propose_pending(&mut self) -> Result<(), PartitionError> {
@@ -155,9 +194,10 @@ impl<S: StateStore> Partition<S> {
         // `leadership` follows the role of raft-rs only at the next `Ready`, so both must agree.
         while self.leadership.is_some()
             && self.raft.raft.state == StateRole::Leader
-            && (!self.proposals.pending.is_empty() || self.cuts.is_due(self.applied.cut))
+            && (self.has_due_commands() || self.cuts.is_due(self.applied.cut))
             && proposed_bytes < WRITE_BYTES_SOFT_MAX
         {
+            self.proposals.end_deferral();
             let cut = self.cuts.next(self.applied.cut);
             let (entry, bytes) = self.proposals.next_entry(self.now, cut);
             proposed_bytes += bytes;

@@ -205,6 +205,32 @@ fn pending_commands_share_one_write() {
     assert_eq!(node.completed(), 10);
 }
 
+#[test]
+fn call_of_a_flow_on_a_busy_key_shares_the_write_of_the_next_command_or_tick() {
+    let invoke = |n: u128| {
+        let Some(Body::Turn(turn)) = turn(n, version(0), "").body else { unreachable!() };
+        let mut invoke = *turn.accept.unwrap();
+        invoke.target.as_mut().unwrap().set_form(Form::Flow);
+        invoke
+    };
+    let writes = |node: &mut Node, invoke: Invoke| {
+        node.handle(Input::Propose(Command::new(Body::Invoke(Box::new(invoke)))));
+        node.run()
+    };
+    let mut node = Node::start();
+    assert_eq!([0, 1, 2, 3, 4, 5].map(|n| writes(&mut node, invoke(n))), [1, 1, 1, 1, 0, 0]);
+    assert_eq!(node.partition.ticket(), node.partition.applied_ticket(), "reads do not wait for deferred calls");
+    assert_eq!(writes(&mut node, Invoke { one_way: true, ..invoke(6) }), 1);
+    assert_eq!(writes(&mut node, invoke(7)), 0);
+    node.handle(Input::Tick);
+    assert_eq!(node.run(), 1);
+    let accepted = node.effects.iter().filter_map(|effect| match effect {
+        Effect::Enqueued { work, .. } => Some(work.id.unique),
+        _ => None,
+    });
+    assert_eq!(Vec::from_iter(accepted), Vec::from_iter(0..8));
+}
+
 /// Rule P1: no effect before the entry is durable.
 #[test]
 fn effects_wait_for_durable_write() {
