@@ -1,5 +1,6 @@
 //! Runs the sample services with the published SDKs alongside native handlers.
 
+mod commits;
 mod restate_command;
 mod traces;
 
@@ -61,7 +62,7 @@ fn typescript(port: u16, inactivity_ms: u64) -> Option<Service> {
 fn rust(port: u16) -> Option<Service> {
     let (folder, program) = installed("rust", "target/debug/cashback")?;
     let mut command = Command::new(program);
-    command.env("PORT", port.to_string()).current_dir(folder);
+    command.env("BIND_IP", "127.0.0.1").env("PORT", port.to_string()).current_dir(folder);
     Some(start(command, port))
 }
 

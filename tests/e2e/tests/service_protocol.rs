@@ -8,6 +8,7 @@ mod projections;
 mod registration;
 mod scopes;
 mod sizes;
+mod turns;
 
 use std::ops::Deref;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

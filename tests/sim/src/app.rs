@@ -3,6 +3,7 @@
 pub(crate) mod bank;
 pub(crate) mod basket;
 pub(crate) mod book;
+pub(crate) mod deployment;
 pub(crate) mod feed;
 pub(crate) mod member;
 pub(crate) mod meter;
@@ -31,7 +32,7 @@ pub(crate) fn registry(build: Build, scenario: Scenario) -> abide::Registry {
         Build::Old => changed.bind::<wallet::Wallet>().bind::<member::old::Member>(),
         Build::New => changed.bind::<wallet::Wallet>().bind::<member::new::Member>(),
     };
-    changed
+    let native = changed
         .bind::<bank::Account>()
         .bind::<bank::Counter>()
         .bind::<scripts::Cart>()
@@ -44,6 +45,6 @@ pub(crate) fn registry(build: Build, scenario: Scenario) -> abide::Registry {
         .bind::<book::Book>()
         .bind::<feed::Feed>()
         .bind::<meter::Meter>()
-        .bind::<visit::Visit>()
-        .build()
+        .bind::<visit::Visit>();
+    deployment::move_services(native, scenario).build()
 }

@@ -76,6 +76,7 @@ pub(crate) fn play(scenario: Scenario) -> SeedReport {
     scenario.configure(&mut plan);
     plan.hooks = monitor.clone();
     steps::reset(scenario);
+    crate::eager::reset();
     holders::reset(scenario);
     let _broken_rule = deploys::break_rule(scenario);
     let result = catch_unwind(AssertUnwindSafe(|| {
@@ -91,6 +92,7 @@ pub(crate) fn play(scenario: Scenario) -> SeedReport {
     let violation = monitor.verdict().and(result).err();
     let seen = monitor.lock();
     let mut counts = seen.counts.clone();
+    counts.merge(&app::deployment::take_counts());
     seen.history.model.parts.iter().for_each(|part| counts.merge(&part.counts));
     SeedReport {
         seed: scenario.seed,

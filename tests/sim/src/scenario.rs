@@ -59,6 +59,10 @@ pub(crate) struct Scenario {
     /// Without this load, the nodes declare no index.
     pub(crate) indexes: Option<IndexLoad>,
     pub(crate) transactions: Option<TransactionLoad>,
+    /// Whether the flows of the service `Errand` that workers start have `eager_steps`.
+    pub(crate) has_eager_steps: bool,
+    /// Whether counters, accounts and tallies run as turns of a deployment.
+    pub(crate) has_deployed_turns: bool,
     /// Whether the nodes run projections.
     pub(crate) projects: bool,
     /// Whether the run produces more dead letters than a partition keeps.
@@ -240,6 +244,8 @@ impl Scenario {
             indexes: IndexLoad::draw(seed),
             transactions: TransactionLoad::draw(seed),
             projects: Rng::stream(seed, "projections").chance(1_000),
+            has_eager_steps: Rng::stream(seed, "eager steps").chance(3_333),
+            has_deployed_turns: Rng::stream(seed, "deployed turns").chance(2_500),
             floods: rng.chance(200),
             backs_up: !is_bulky && rng.chance(6_000),
             handler_failure: class(2_500),
@@ -308,6 +314,11 @@ impl Scenario {
             Canary::IgnorePosition | Canary::SkipSweep | Canary::LoseTrims => {
                 Self { projects: true, worker_count: 0, think_ms: 50, storm_ms: 5_000, calm_ms: 10_000, ..single }
             }
+            Canary::OmitPassStart => Self {
+                partition_count: 1,
+                skew_ms: abide_model::limits::FEED_MARK_RETENTION_MS,
+                ..Self::aim(seed, Canary::SkipSweep)
+            },
             Canary::StaleLiveQuery => Self { watch_ms: 200, ..subscribed },
             Canary::LoseIndexChanges => {
                 Self { node_count: 5, watch_ms: 2_000, calm_ms: 3_000, think_ms: 100, ..subscribed }
@@ -321,6 +332,7 @@ impl Scenario {
             | Canary::UnsortedParts
             | Canary::CacheSums
             | Canary::KeepClaims => transacting,
+            Canary::WrongOwner => Self::aim(seed, Canary::PartialSave),
             Canary::OmitPrepared => Self { backs_up: true, calm_ms: 5_000, ..transacting },
             Canary::DropEntries => Self { activities: &[Record], storm_ms: 1_000, ..single },
             Canary::DropFields | Canary::CompareTexts | Canary::MisplaceReads => {
@@ -337,6 +349,7 @@ impl Scenario {
             Canary::FireTwice => Self { activities: &[Schedule, Count], think_ms: 1_000, storm_ms: 6_000, ..single },
             Canary::IgnoreFence => Self { activities: &[Flow], handler_failure: 3_000, late_record: ALWAYS, ..single },
             Canary::ReuseIds => Self { activities: &[Workflow], late_record: ALWAYS, storm_ms: 8_000, ..single },
+            Canary::SkipSave => Self { activities: &[Flow], has_eager_steps: true, storm_ms: 1_000, ..cluster },
             Canary::IgnoreAbort => Self { activities: &[Flow, Order], ..single },
             Canary::SendBeforePersist | Canary::AckBeforeQuorum => Self { activities: &[Count], ..cluster },
             Canary::PartialSnapshot => Self { activities: &[Pay], tail_bytes: 0, join_gap_ms: 2_000, ..cluster },
@@ -375,6 +388,7 @@ impl Scenario {
             Rule::OrdersHaveTerms => {
                 Self { swing: ALWAYS, client_count: 8, think_ms: 200, workflows: 0, kinds: &[Relayed], ..self }
             }
+            Rule::FeedsAreFresh => Self::aim(self.seed, Canary::SkipSweep),
             Rule::StatesAreNew => joining,
             Rule::LoadsEnd => Self { cut_snapshot: ALWAYS, ..slow_join },
             Rule::LogsWait => Self {

@@ -15,11 +15,12 @@ const EVENTS: &str = "turns, sends, flows, sends by objects, sends by services, 
     permits for suspended steps, passes with shared limits, collection writes, deploys, rollbacks, \
     restarts from entries, outdated restarts, early signals, streamed entries, retry marks, trims, \
     marks of restarts and redrives, cleared collections, dropped collections, expired collections, \
-    stamped purchases, deliveries, flows across builds, \
+    stamped purchases, deliveries, flows across builds, eager steps, \
+    turns of deployments, failed turns of deployments, \
     projected batches, fenced batches, late batches, lost sink responses, \
     transfers, sent transfers, transfers of flows, turns of wallets, reads of wallets, sums, failed transactions, \
     unknown operations, aborted turns, forwarded orders, granted values, \
-    refused values, erasures, erased invocations, restored prepared turns, \
+    refused values, erasures, erased invocations, restored prepared turns, divided cuts, \
     queries, second pages, live answers, unfinished indexes";
 
 #[test]
