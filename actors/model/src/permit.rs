@@ -50,7 +50,7 @@ impl LimitSpec {
     /// Returns the key that selects the partition of the limit.
     #[must_use]
     pub fn partition_key(&self) -> PartitionKey {
-        PartitionKey::of(&format!("{}/{}", self.name, self.tenant))
+        limit_hash(&self.name, &self.tenant)
     }
 
     /// Returns the failure for a limit that cannot be stored.
@@ -93,7 +93,15 @@ pub struct LimitId {
     pub window: u8,
 }
 
+fn limit_hash(name: &str, tenant: &str) -> PartitionKey {
+    PartitionKey::of(&format!("{name}/{tenant}"))
+}
+
 impl LimitId {
+    pub(crate) fn partition_key(&self) -> PartitionKey {
+        limit_hash(&self.name, &self.tenant)
+    }
+
     /// Returns the limit with the numbers that apply now.
     #[must_use]
     pub fn spec(&self, row: &LimitRow) -> LimitSpec {

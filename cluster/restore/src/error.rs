@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use abide_model::id::PartitionId;
+use abide_model::limits::PARTITIONS_MAX;
 use abide_model::view::ReadError;
 use abide_partition::PartitionError;
 use abide_snapshot::{SnapshotError, SnapshotId, StoreError};
@@ -44,6 +45,18 @@ pub enum RestoreError {
     /// A partition to leave out does not exist, or none would remain.
     #[error("`--without-partition` takes partitions from p0 to {last}, and at least one must remain")]
     InvalidLeftOut { last: PartitionId },
+    #[error(
+        "the snapshots have {saved} partitions, so `--partitions` takes a multiple of {saved} up to \
+         {PARTITIONS_MAX}, not {wanted}"
+    )]
+    InvalidPartitionCount { saved: u32, wanted: u32 },
+    #[error("`{flag}` cannot be combined with more partitions")]
+    SplitConflict { flag: &'static str },
+    #[error(
+        "more partitions need snapshots of one moment, but these disagree on {messages} messages. Empty the folder, \
+         restore without `--partitions`, and then restore a snapshot of the new cluster with it"
+    )]
+    InconsistentSplit { messages: u64 },
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
     #[error(transparent)]
@@ -65,6 +78,8 @@ impl RestoreError {
             Self::Incomplete { .. } => "RS006",
             Self::NoNode { .. } => "RS007",
             Self::InvalidLeftOut { .. } => "RS008",
+            Self::InvalidPartitionCount { .. } | Self::SplitConflict { .. } => "RS009",
+            Self::InconsistentSplit { .. } => "RS010",
             Self::Snapshot(error) => error.code(),
             Self::Storage(error) => error.code(),
             Self::Folder(error) => error.code(),

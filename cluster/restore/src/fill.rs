@@ -6,12 +6,14 @@ use std::sync::Arc;
 use abide_model::id::{Millis, PartitionId};
 use abide_model::table::{AppliedRow, SequenceRow, Sequences, Table};
 use abide_snapshot::{Repository, SnapshotId};
-use abide_storage::{LogPosition, LogWrite, Overlay, StateStore, drop_rows, load_rows};
+use abide_storage::{LogPosition, LogWrite, StateStore, load_rows};
 
 use crate::candidates::Candidates;
 use crate::cuts::StoredCuts;
 use crate::exchange::SequencePairs;
 use crate::load::{LoadedPartition, SnapshotFilter, blocking, load};
+use crate::split::PartitionSplit;
+use crate::split::messages::OutboxDrain;
 use crate::transactions::{self, TransactionRisks};
 use crate::{FillOrder, Gap, PassedOver, RestoreError, SavedDeployment, applied, error, logs, meta, schedules};
 
@@ -33,7 +35,10 @@ pub struct Report {
     pub from: String,
     /// The cluster that was founded.
     pub cluster_id: String,
+    /// The partitions of the source cluster.
     pub partitions: Vec<Restored>,
+    /// The number of partitions of the new cluster.
+    pub partition_count: u32,
     /// Partitions that start empty on request.
     pub left_out: Vec<PartitionId>,
     /// The cut that all restored snapshots share, if any.
@@ -96,13 +101,17 @@ pub async fn fill<S: StateStore>(
     order: &FillOrder,
     store: &Arc<S>,
 ) -> Result<Filled, RestoreError> {
+    let split = PartitionSplit::of(repository, order)?;
     let cuts = StoredCuts::of(repository, order).await?;
     let newest_cut = cuts.newest;
-    let loaded = load_all(repository, order, cuts, store).await?;
-    let gaps = settle(&loaded, &**store, |partition| Overlay::new(partition.0, Arc::clone(store)))?;
+    let loaded = load_all(repository, order, cuts, split, store).await?;
+    let gaps = settle(&loaded, split, store)?;
     let mut risks = (!gaps.is_empty() || !order.without.is_empty()).then(TransactionRisks::default);
     for partition in &loaded {
-        logs::mark_ends(store, partition.id.partition, order.nonce)?;
+        let saved = split.parent_view(store, partition.id.partition);
+        for child in split.children(partition.id.partition) {
+            logs::mark_ends(store, child, &saved, order.nonce)?;
+        }
         if let Some(risks) = &mut risks {
             let log_time = Millis(partition.applied.log_time);
             risks.prepared.extend(transactions::prepared_turns(store, partition.id.partition)?);
@@ -114,7 +123,9 @@ pub async fn fill<S: StateStore>(
     let carried = meta::carry_over(repository, order, keeps_id, store).await?;
     let mut log = Vec::new();
     for partition in &loaded {
-        log.push(found(&**store, partition, newest_cut, keeps_id, order.nonce)?);
+        for child in split.children(partition.id.partition) {
+            log.push(found(&**store, partition, child, newest_cut, keeps_id, order.nonce)?);
+        }
     }
     let log_time = loaded.iter().map(|one| one.applied.log_time).max().unwrap_or(0);
     for partition in order.without.iter().copied() {
@@ -127,13 +138,20 @@ pub async fn fill<S: StateStore>(
         log.push(applied::log(partition, start));
     }
     log.extend(carried.log);
-    let level = loaded.iter().map(|one| one.manifest.meta.features).max().unwrap_or(0);
+    // An applied entry proves its level, even if the meta replica of the saving node lagged.
+    let level = loaded.iter().map(|one| one.manifest.meta.features.max(one.applied.entry_version)).max().unwrap_or(0);
+    if split.divides() {
+        // This comes last, because the messages must take effect in the new epoch and with the new state versions.
+        OutboxDrain { store, split, level, log_time: Millis(log_time) }.run()?;
+        split.drop_scratch(&**store)?;
+    }
     let cut = loaded.first().map(|one| one.manifest.meta.cut).filter(|cut| *cut > 0);
     let report = Report {
         cut: cut.filter(|cut| loaded.iter().all(|one| one.manifest.meta.cut == *cut)),
         from: repository.cluster().cluster_id.clone(),
         cluster_id: order.cluster_id.clone(),
         partitions: loaded.into_iter().map(Restored::from).collect(),
+        partition_count: split.restored,
         left_out: order.without.iter().copied().collect(),
         gaps,
         transactions: risks,
@@ -150,13 +168,14 @@ async fn load_all<S: StateStore>(
     repository: &Repository,
     order: &FillOrder,
     cuts: StoredCuts,
+    split: PartitionSplit,
     store: &Arc<S>,
 ) -> Result<Vec<LoadedPartition>, RestoreError> {
     let StoredCuts { whole, mut passed, .. } = cuts;
     let choice = SnapshotFilter { as_of: order.as_of, cut: None, features: order.features };
     let mut partitions = order.partitions(repository.cluster().partitions)?;
     for cut in whole.into_iter().filter(|_| !order.newest_of_each) {
-        match load_each(repository, &partitions, SnapshotFilter { cut: Some(cut), ..choice }, store).await {
+        match load_each(repository, &partitions, SnapshotFilter { cut: Some(cut), ..choice }, split, store).await {
             Ok(loaded) => return Ok(with_passed(loaded, passed)),
             // The previous cut may be sound.
             Err(RestoreError::NothingSound { partition, passed: damaged, .. }) => {
@@ -166,23 +185,24 @@ async fn load_all<S: StateStore>(
             }
             Err(error) => return Err(error),
         }
-        for partition in 0..repository.cluster().partitions {
+        for partition in split.parents() {
             let store = Arc::clone(store);
-            blocking(move || drop_rows(&*store, partition, 0)).await?;
+            blocking(move || split.unload(&*store, partition)).await?;
         }
     }
-    Ok(with_passed(load_each(repository, &partitions, choice, store).await?, passed))
+    Ok(with_passed(load_each(repository, &partitions, choice, split, store).await?, passed))
 }
 
 async fn load_each<S: StateStore>(
     repository: &Repository,
     partitions: &[PartitionId],
     choice: SnapshotFilter,
+    split: PartitionSplit,
     store: &Arc<S>,
 ) -> Result<Vec<LoadedPartition>, RestoreError> {
     let mut loaded = Vec::new();
     for partition in partitions.iter().copied() {
-        loaded.push(load(repository, partition, choice, store).await?);
+        loaded.push(load(repository, partition, choice, split, store).await?);
     }
     loaded.sort_by_key(|one| one.id.partition);
     Ok(loaded)
@@ -203,32 +223,35 @@ fn with_passed(
 /// Reconciles the message numbers between partitions.
 fn settle<S: StateStore>(
     loaded: &[LoadedPartition],
-    store: &S,
-    view: impl Fn(PartitionId) -> Overlay<S>,
+    split: PartitionSplit,
+    store: &Arc<S>,
 ) -> Result<Vec<Gap>, RestoreError> {
     let mut exchange = SequencePairs::default();
     for partition in loaded.iter().map(|loaded| loaded.id.partition) {
-        exchange.read(partition, &view(partition)).map_err(error::rows(partition))?;
+        exchange.read(partition, &split.parent_view(store, partition)).map_err(error::rows(partition))?;
     }
     let (raises, gaps) = exchange.settle();
+    if split.divides() && !gaps.is_empty() {
+        return Err(RestoreError::InconsistentSplit { messages: gaps.iter().map(|gap| gap.lost + gap.unknown).sum() });
+    }
     for raise in raises {
         let key = Sequences::encode_key(&raise.key).to_vec().into();
         let value = Sequences::encode_value(&SequenceRow { last: raise.last });
-        load_rows(store, raise.partition.0, 0, [(key, value)])?;
+        load_rows(&**store, raise.partition.0, 0, [(key, value)])?;
     }
     Ok(gaps)
 }
 
-/// Resets a partition to one replica and returns its log reset. Later cuts exceed `cut`, so they never include
+/// Gives a child of `loaded` one replica and returns its log reset. Later cuts exceed `cut`, so they never include
 /// snapshots from before the restore.
 fn found<S: StateStore>(
     store: &S,
     loaded: &LoadedPartition,
+    partition: PartitionId,
     cut: u64,
     keeps_id: bool,
     nonce: u64,
 ) -> Result<LogWrite, RestoreError> {
-    let partition = loaded.id.partition;
     let row = applied::skip_lost_versions(AppliedRow { cut, ..loaded.applied.clone() }, nonce);
     // Future snapshots must be newer than all existing ones under this cluster id, including damaged ones.
     let index = if keeps_id { row.index.max(loaded.highest) } else { row.index };

@@ -14,6 +14,7 @@ use abide_storage::{
 
 use crate::fill::{Filled, Report, fill};
 use crate::load::blocking;
+use crate::split::PartitionSplit;
 use crate::{FillOrder, RestoreError};
 
 /// The parameters of a restore.
@@ -35,6 +36,8 @@ pub struct RestoreOrder {
     pub without: BTreeSet<PartitionId>,
     /// As [`FillOrder::without_deployments`].
     pub without_deployments: bool,
+    /// As [`FillOrder::partition_count`].
+    pub partition_count: Option<u32>,
 }
 
 /// Fills a folder with snapshots of all partitions ([`fill`]), as node 1 of a new cluster. The next start of a node on
@@ -44,13 +47,23 @@ pub struct RestoreOrder {
 /// ([`crate::exchange`]). The settings, deployments, tokens and audit log of the meta group are restored.
 ///
 /// # Errors
-/// [`RestoreError::NotEmpty`] and [`RestoreError::InvalidLeftOut`] before anything is written.
+/// [`RestoreError::NotEmpty`] and the errors of an invalid order before anything is written.
 /// Anything else may leave a folder on which no node starts.
 pub async fn restore(repository: &Repository, order: &RestoreOrder) -> Result<Report, RestoreError> {
     let RestoreOrder { as_of, newest_of_each, features, cluster_id, without, without_deployments, .. } = order.clone();
     let nonce = RandomState::new().hash_one(&order.store_uuid);
-    let order_of_rows = FillOrder { as_of, newest_of_each, cluster_id, features, without, without_deployments, nonce };
+    let order_of_rows = FillOrder {
+        as_of,
+        newest_of_each,
+        cluster_id,
+        features,
+        without,
+        without_deployments,
+        partition_count: order.partition_count,
+        nonce,
+    };
     order_of_rows.partitions(repository.cluster().partitions)?;
+    let split = PartitionSplit::of(repository, &order_of_rows)?;
     DataDir::prepare(&order.data).map_err(|error| match error {
         DataDirError::NotADataDir { path, reason } => RestoreError::NotEmpty { path, reason: reason.to_owned() },
         error => error.into(),
@@ -67,7 +80,7 @@ pub async fn restore(repository: &Repository, order: &RestoreOrder) -> Result<Re
         log.commit(&LogBatch { writes, sync: true })
     })
     .await?;
-    DataDir::complete(&order.data, &identity(order, repository.cluster().partitions), level)?;
+    DataDir::complete(&order.data, &identity(order, split.restored), level)?;
     Ok(report)
 }
 

@@ -1,7 +1,7 @@
 //! Offline conversion between snapshots and data folders.
 //!
 //! * [`restore`] founds a new cluster from the snapshots of a lost one and reports the losses. It fills an empty folder
-//!   with all partitions as node 1, which other nodes then join.
+//!   with all partitions as node 1, which other nodes then join. It can multiply the number of partitions.
 //! * [`fill`] restores only the tables, into any store.
 //! * [`copy`] creates snapshots from the folder of a stopped node.
 //!
@@ -25,6 +25,7 @@ mod order;
 mod repository;
 mod rewrite;
 mod schedules;
+mod split;
 mod transactions;
 
 pub use copy::{Copied, CopiedFolder, CopyOrder, copy};

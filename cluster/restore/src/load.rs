@@ -5,10 +5,12 @@ use std::sync::Arc;
 use abide_model::id::{Millis, PartitionId};
 use abide_model::table::AppliedRow;
 use abide_snapshot::{Manifest, Repository, SnapshotId};
-use abide_storage::{Overlay, StateStore, StorageError, drop_rows, load_rows};
+use abide_storage::{StateStore, load_rows};
 use futures_util::TryStreamExt as _;
 
 use crate::candidates::Candidates;
+use crate::split::PartitionSplit;
+use crate::split::rows::RowDivider;
 use crate::{PassedOver, RestoreError, applied};
 
 /// A partition whose rows are in the store.
@@ -34,11 +36,12 @@ pub(crate) struct SnapshotFilter {
     pub(crate) features: u32,
 }
 
-/// Loads the rows of the newest snapshot of `partition` into the first generation of `store`.
+/// Loads the rows of the newest snapshot of `partition` into the first generation of its children.
 pub(crate) async fn load<S: StateStore>(
     repository: &Repository,
     partition: PartitionId,
     choice: SnapshotFilter,
+    split: PartitionSplit,
     store: &Arc<S>,
 ) -> Result<LoadedPartition, RestoreError> {
     let SnapshotFilter { as_of, cut, features } = choice;
@@ -54,7 +57,7 @@ pub(crate) async fn load<S: StateStore>(
         if manifest.meta.features > features {
             return Err(RestoreError::NewerFeatures { found: manifest.meta.features, known: features });
         }
-        match load_one(repository, &manifest, store).await {
+        match load_one(repository, &manifest, split, store).await {
             Ok(applied) => {
                 return Ok(LoadedPartition {
                     id,
@@ -68,7 +71,7 @@ pub(crate) async fn load<S: StateStore>(
             Err(RestoreError::Snapshot(error)) if error.is_about_snapshot() => {
                 candidates.pass(id, &error);
                 let store = Arc::clone(store);
-                blocking(move || drop_rows(&*store, partition.0, 0)).await?;
+                blocking(move || split.unload(&*store, partition)).await?;
             }
             Err(error) => return Err(error),
         }
@@ -79,20 +82,29 @@ pub(crate) async fn load<S: StateStore>(
 async fn load_one<S: StateStore>(
     repository: &Repository,
     manifest: &Manifest,
+    split: PartitionSplit,
     store: &Arc<S>,
 ) -> Result<AppliedRow, RestoreError> {
     let partition = manifest.meta.partition;
     let mut parts = std::pin::pin!(repository.read(manifest));
-    while let Some(part) = parts.try_next().await? {
-        let store = Arc::clone(store);
-        blocking(move || load_rows(&*store, partition.0, 0, part)).await?;
+    if split.divides() {
+        let mut divider = RowDivider::new(Arc::clone(store), split, partition);
+        while let Some(part) = parts.try_next().await? {
+            divider = blocking(move || divider.write(part).map(|()| divider)).await?;
+        }
+        blocking(move || divider.finish()).await?;
+    } else {
+        while let Some(part) = parts.try_next().await? {
+            let store = Arc::clone(store);
+            blocking(move || load_rows(&*store, partition.0, 0, part)).await?;
+        }
     }
-    applied::read(&Overlay::new(partition.0, Arc::clone(store)), manifest)
+    applied::read(&split.parent_view(store, partition), manifest)
 }
 
-pub(crate) async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
+pub(crate) async fn blocking<T: Send + 'static, E: Into<RestoreError> + Send + 'static>(
+    work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> Result<T, RestoreError> {
     let done = tokio::task::spawn_blocking(work).await;
-    Ok(done.map_err(|error| abide_snapshot::SnapshotError::Interrupted { reason: error.to_string() })??)
+    done.map_err(|error| abide_snapshot::SnapshotError::Interrupted { reason: error.to_string() })?.map_err(Into::into)
 }

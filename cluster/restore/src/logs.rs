@@ -13,11 +13,17 @@ use crate::RestoreError;
 use crate::rewrite::update;
 
 /// Adds a restore to the history of every log of a loaded partition, and removes the histories of logs that are gone.
-pub(crate) fn mark_ends<S: StateStore>(store: &Arc<S>, partition: PartitionId, nonce: u64) -> Result<(), RestoreError> {
+/// `saved` has the histories from the snapshot.
+pub(crate) fn mark_ends<S: StateStore>(
+    store: &Arc<S>,
+    partition: PartitionId,
+    saved: &impl View,
+    nonce: u64,
+) -> Result<(), RestoreError> {
     let epoch = LogRestore::epoch_from(nonce);
-    update::<S, Objects>(store, partition, |view, _, object| {
+    update::<S, Objects>(store, partition, |_, _, object| {
         let logs = object.collections.iter().filter(|collection| collection.head.is_log);
-        logs.map(|log| mark(view, log.id, LogRestore { end: log.head.end(), epoch })).collect()
+        logs.map(|log| mark(saved, log.id, LogRestore { end: log.head.end(), epoch })).collect()
     })?;
     // A flow journals the id of a new log before its first entries. It keeps that id when it repeats the lost work.
     update::<S, Journals>(store, partition, |view, (invocation, _), entry| {
@@ -27,14 +33,14 @@ pub(crate) fn mark_ends<S: StateStore>(store: &Arc<S>, partition: PartitionId, n
         if is_marked(view, id, epoch)? || view.get::<Invocations>(&invocation)?.is_none() {
             return Ok(Vec::new());
         }
-        Ok(vec![mark(view, id, LogRestore { end: 0, epoch })?])
+        Ok(vec![mark(saved, id, LogRestore { end: 0, epoch })?])
     })?;
     // The commit of a prepared turn creates its logs under the ids that they had in the lost period.
     update::<S, Prepared>(store, partition, |view, _, prepared| {
         let mut writes = Vec::new();
         for log in prepared.record.collections.iter().filter(|change| change.head.is_log) {
             if !is_marked(view, log.id, epoch)? {
-                writes.push(mark(view, log.id, LogRestore { end: 0, epoch })?);
+                writes.push(mark(saved, log.id, LogRestore { end: 0, epoch })?);
             }
         }
         Ok(writes)

@@ -22,6 +22,8 @@ pub struct FillOrder {
     pub without: BTreeSet<PartitionId>,
     /// Leaves out the deployments, so that a copy of a cluster cannot call the services of the original.
     pub without_deployments: bool,
+    /// The number of partitions of the new cluster: a multiple of the saved number. `None` keeps that number.
+    pub partition_count: Option<u32>,
     /// A random number that distinguishes this restore from others, also of the same snapshots.
     pub nonce: u64,
 }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use abide_model::id::PartitionId;
 use abide_model::table::Table;
-use abide_model::view::{ReadError, View, Write};
-use abide_storage::{Overlay, StateStore};
+use abide_model::view::{ReadError, View, Write, WriteOp};
+use abide_storage::{Overlay, StateStore, StorageError};
 
 use crate::{RestoreError, error};
 
 /// Rows that are read before their writes are stored.
-const PAGE_ROWS: usize = 4_096;
+pub(crate) const PAGE_ROWS: usize = 4_096;
 
 /// Stores the writes that `change` returns for each row of a table.
 pub(crate) fn update<S: StateStore, T: Table>(
@@ -40,10 +40,20 @@ pub(crate) fn update<S: StateStore, T: Table>(
         });
         scanned.and(failure.map_or(Ok(()), Err)).map_err(error::rows(partition))?;
         view.apply(writes);
-        if let Some(checkpoint) = view.freeze() {
-            store.write(checkpoint.writes())?;
-            view.checkpointed();
-        }
+        checkpoint(&mut view)?;
     }
     Ok(())
+}
+
+/// Moves the writes of `view` to its store.
+pub(crate) fn checkpoint<S: StateStore>(view: &mut Overlay<S>) -> Result<(), StorageError> {
+    if let Some(checkpoint) = view.freeze() {
+        view.base().write(checkpoint.writes())?;
+        view.checkpointed();
+    }
+    Ok(())
+}
+
+pub(crate) fn put<T: Table>(key: &T::Key, value: &T::Value) -> Write {
+    Write { key: T::encode_key(key), op: WriteOp::Put(T::encode_value(value)) }
 }

@@ -13,7 +13,7 @@ use abide_storage::StateStore;
 use bytes::Bytes;
 
 use crate::RestoreError;
-use crate::rewrite::update;
+use crate::rewrite::{put, update};
 
 /// The effects of mismatched snapshots on transactions and unique fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -74,8 +74,4 @@ pub(crate) fn reset_claims<S: StateStore>(
 
 fn clear<S: StateStore, T: Table>(store: &Arc<S>, partition: PartitionId) -> Result<(), RestoreError> {
     update::<S, T>(store, partition, |_, key, _| Ok(vec![Write { key: T::encode_key(&key), op: WriteOp::Delete }]))
-}
-
-fn put<T: Table>(key: &T::Key, value: &T::Value) -> Write {
-    Write { key: T::encode_key(key), op: WriteOp::Put(T::encode_value(value)) }
 }

@@ -1,6 +1,8 @@
 //! Restores folders from synthetic snapshots and checks their content and the refusals.
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
+mod split;
+
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
@@ -106,6 +108,7 @@ fn order(data: &Path) -> RestoreOrder {
         features: codec::features(),
         without: [].into(),
         without_deployments: false,
+        partition_count: None,
     }
 }
 
@@ -582,9 +585,7 @@ fn partitions_at(stage: ErasureStage) -> [Partition<MemState>; 2] {
     if stage == ErasureStage::Before {
         return partitions;
     }
-    let keys = KeySelection::prefix("Customer", "ada");
-    let start = Some(Erasure { id: ErasureId::new(NOW, 1).to_bytes(), keys, started_by: Bytes::new() });
-    propose(&mut partitions, P0, Body::Erasure(Box::new(ErasureOrder { start, audited: Vec::new() })));
+    start_erasure(&mut partitions);
     if stage == ErasureStage::During {
         take_messages(&mut partitions[0]);
         assert_eq!(partitions.each_ref().map(row_count::<_, ActiveErasures>), [1, 0]);
@@ -592,6 +593,12 @@ fn partitions_at(stage: ErasureStage) -> [Partition<MemState>; 2] {
         run_until_idle(&mut partitions);
     }
     partitions
+}
+
+fn start_erasure(partitions: &mut [Partition<MemState>]) {
+    let keys = KeySelection::prefix("Customer", "ada");
+    let start = Some(Erasure { id: ErasureId::new(NOW, 1).to_bytes(), keys, started_by: Bytes::new() });
+    propose(partitions, P0, Body::Erasure(Box::new(ErasureOrder { start, audited: Vec::new() })));
 }
 
 async fn save_at(repository: &Repository, id: PartitionId, stage: ErasureStage) {

@@ -71,7 +71,7 @@ impl CliError {
             Self::NotYet(_) => Exit::Conflict,
             Self::Shown { exit, .. } => *exit,
             Self::Offline { code, .. } => match *code {
-                "SN010" | "RS003" | "RS008" => Exit::Usage,
+                "SN010" | "RS003" | "RS008" | "RS009" => Exit::Usage,
                 "SN001" | "SN019" | "RS002" | "RS007" => Exit::NotFound,
                 "RS001" | "RS004" | "RS006" | "DD001" => Exit::Conflict,
                 "SN003" => Exit::Unreachable,

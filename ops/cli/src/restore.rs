@@ -48,6 +48,9 @@ pub(crate) struct Args {
     /// Leave out the registered deployments, so that a copy for tests cannot call the services of production.
     #[arg(long)]
     without_deployments: bool,
+    /// The number of partitions of the new cluster: a multiple of the saved number, which is the default.
+    #[arg(long, value_name = "N")]
+    partitions: Option<u32>,
     /// Keep the cluster id. Use this only if no old node will ever start again, because it would be accepted as a node
     /// of the new cluster.
     #[arg(long)]
@@ -83,6 +86,7 @@ pub(crate) fn run(context: &CliContext, args: &Args) -> Result<(), CliError> {
             features: codec::features(),
             without: args.without_partition.iter().copied().collect(),
             without_deployments: args.without_deployments,
+            partition_count: args.partitions,
         };
         Ok(restore(&repository, &order).await?)
     })?;
@@ -129,6 +133,7 @@ fn render(report: &Report, now: Millis) -> Value {
         "from_cluster_id": report.from,
         "cluster_id": report.cluster_id,
         "partitions": report.partitions.iter().map(partition).collect::<Vec<_>>(),
+        "partition_count": report.partition_count,
         "left_out": report.left_out.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "oldest": date(Time(first)),
         "newest": date(Time(last)),
@@ -266,7 +271,7 @@ fn describe(report: &Report, args: &Args, now: Millis, style: &Style) -> String 
     line(format!(
         "Start a node with --data {} --partitions {}; others join it with --join.",
         args.data.display(),
-        report.partitions.len() + report.left_out.len()
+        report.partition_count
     ));
     out
 }
@@ -300,6 +305,7 @@ mod tests {
             cluster_id: "c2".into(),
             cut: None,
             partitions: vec![restored(0, 1_700_000_000_000), restored(1, 1_700_000_060_000)],
+            partition_count: 3,
             left_out: vec![PartitionId(2)],
             gaps,
             transactions: Some(TransactionRisks {
@@ -329,6 +335,7 @@ mod tests {
             newest_of_each: false,
             without_partition: Vec::new(),
             without_deployments: false,
+            partitions: None,
             keep_cluster_id: false,
         };
         let gap = Gap { from: PartitionId(0), to: PartitionId(1), lost: 2, unknown: 0 };

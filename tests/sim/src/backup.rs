@@ -6,6 +6,7 @@
 mod bucket;
 mod restore;
 mod resume;
+mod split;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -69,6 +70,7 @@ pub(crate) fn run(
     resume::run_busiest_cut(scenario, captures, counts)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     runtime.expect("a runtime without I/O always starts").block_on(async {
+        split::check_cuts(scenario, captures, history, counts).await?;
         let mut rng = Rng::stream(scenario.seed, "backup");
         let store = FaultyStore::new(scenario, CheckedBucket::new(captures)?);
         // The largest state has 4 to 16 parts, so that its upload finishes in time.

@@ -48,8 +48,12 @@ pub enum Canary {
     StaleQuery,
     LoseIndexChanges,
 
+    // In `eager`.
+    SkipSave,
+
     // In `projections`.
     IgnorePosition,
+    OmitPassStart,
     SkipSweep,
     LoseTrims,
 
@@ -72,6 +76,7 @@ pub enum Canary {
     ExpireParts,
     PartialSave,
     OmitPrepared,
+    WrongOwner,
 }
 
 const NAMES: &[(&str, Canary)] = &[
@@ -104,6 +109,7 @@ const NAMES: &[(&str, Canary)] = &[
     ("amnesiac-vote", Canary::AmnesiacVote),
     ("stale-read", Canary::StaleRead),
     ("ignore-abort", Canary::IgnoreAbort),
+    ("skip-save", Canary::SkipSave),
     ("stale-watch", Canary::StaleWatch),
     ("lose-changes", Canary::Wire(WireCanary::LostChanges)),
     ("ignore-limit", Canary::IgnoreLimit),
@@ -115,6 +121,7 @@ const NAMES: &[(&str, Canary)] = &[
     ("stale-live-query", Canary::StaleLiveQuery),
     ("lose-index-changes", Canary::LoseIndexChanges),
     ("ignore-position", Canary::IgnorePosition),
+    ("omit-pass-start", Canary::OmitPassStart),
     ("skip-sweep", Canary::SkipSweep),
     ("lose-trims", Canary::LoseTrims),
     ("kill-prepared", Canary::KillPrepared),
@@ -131,6 +138,7 @@ const NAMES: &[(&str, Canary)] = &[
     ("blind-upload", Canary::BlindUpload),
     ("blind-pointer", Canary::BlindPointer),
     ("expire-parts", Canary::ExpireParts),
+    ("wrong-owner", Canary::WrongOwner),
     ("partial-save", Canary::PartialSave),
 ];
 

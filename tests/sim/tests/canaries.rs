@@ -50,6 +50,9 @@ canaries! {
         "ignore-abort" => I22Stopped,
         "orders-have-terms" => I4EffectOnce,
     }
+    early_steps_are_detected {
+        "skip-save" => I44EagerSteps,
+    }
     early_timers_are_detected {
         "early-timers" => I13Timers,
         "clocks-agree" => I13Timers,
@@ -87,6 +90,8 @@ canaries! {
     }
     projection_bugs_are_detected {
         "ignore-position" => I43Projections,
+        "omit-pass-start" => L12Projections,
+        "feeds-are-fresh" => L12Projections,
         "skip-sweep" => L12Projections,
         "lose-trims" => L12Projections,
     }
@@ -110,6 +115,7 @@ canaries! {
         "blind-pointer" => I23Bucket,
         "expire-parts" => I23Bucket,
         "partial-save" => I23Bucket,
+        "wrong-owner" => I24Restored,
         "silent-cuts" => I24Restored,
     }
     #[ignore = "takes minutes in a debug build"]

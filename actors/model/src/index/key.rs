@@ -7,6 +7,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::value::FieldValue;
 use super::{IndexDefinition, IndexId, IndexRow};
+use crate::id::PartitionKey;
 use crate::protocol::scope::Scope;
 use crate::raw::RowKey;
 use crate::table::{IndexCounts, IndexDefinitions, IndexRows, Table as _};
@@ -38,6 +39,18 @@ pub fn row<'a>(
     row.values.push(']');
     key.extend(plain_key.as_bytes());
     (RowKey::from(&*key), row)
+}
+
+/// Returns the hash of the object that has `row`, or `None` for a malformed key.
+#[must_use]
+pub fn object_hash(row: &[u8], definition: &IndexDefinition) -> Option<PartitionKey> {
+    let values = skip_parts(row, HEAD_BYTES, 1);
+    let scope = str::from_utf8(row.get(HEAD_BYTES..values)?.strip_suffix(&[0, 0])?).ok()?;
+    let plain_key = str::from_utf8(&row[skip_parts(row, values, definition.fields.len())..]).ok()?;
+    if scope.is_empty() {
+        return Some(PartitionKey::of(plain_key));
+    }
+    Some(PartitionKey::of(&Scope::new(scope).ok()?.qualify(plain_key)))
 }
 
 /// Returns the key of the count that includes `row`.

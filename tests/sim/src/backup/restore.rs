@@ -1,6 +1,7 @@
 //! Restores a cluster from the bucket and compares it with the committed logs.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use abide_model::table::{
 use abide_model::view::{RawView, ReadError, View};
 use abide_partition::{Input, Output, Partition, PartitionSettings};
 use abide_restore::{FillOrder, Filled, Gap, Report, RestoreError, fill};
-use abide_snapshot::{PointerMove, SnapshotMeta};
+use abide_snapshot::{MemoryStore, PointerMove, Repository, SnapshotMeta};
 use abide_storage::{LogBatch, LogStore as _, MemLog, MemState, Overlay, StateStore as _};
 use bytes::Bytes;
 
@@ -40,6 +41,18 @@ pub(super) fn whole_cuts(captures: &[Capture], partition_count: u32) -> impl Ite
     whole.map(|states| states.into_values().collect())
 }
 
+/// Saves a whole cut to a store without faults.
+pub(super) async fn save_cut(cut: &[&Capture], omitted_tables: &[u8]) -> Check<Repository> {
+    let repository = Repository::open_or_create(Arc::new(MemoryStore::default()), CLUSTER, cut.len() as u32);
+    let repository = repository.await.map_err(stopped)?.on_calling_thread();
+    for capture in cut {
+        let mut rows = capture.rows.clone();
+        rows.retain(|(key, _)| !omitted_tables.contains(&key[0]));
+        repository.create(capture.meta.clone(), rows.into_iter().map(Ok::<_, Infallible>)).await.map_err(stopped)?;
+    }
+    Ok(repository)
+}
+
 /// Returns the order to restore the newest cut.
 pub(super) fn fill_order(cluster_id: &str) -> FillOrder {
     FillOrder {
@@ -49,6 +62,7 @@ pub(super) fn fill_order(cluster_id: &str) -> FillOrder {
         features: codec::features(),
         without: [].into(),
         without_deployments: false,
+        partition_count: None,
         nonce: 1,
     }
 }
@@ -122,7 +136,7 @@ pub(super) async fn save_again(
         let state_hash = state.state_hash;
         let meta = SnapshotMeta { partition, index, term, state_hash, cut: 0, ..template.clone() };
         let rows = state.rows.page(None, usize::MAX).map_err(stopped)?;
-        let created = bucket.repository()?.create(meta, rows.into_iter().map(Ok::<_, std::convert::Infallible>)).await;
+        let created = bucket.repository()?.create(meta, rows.into_iter().map(Ok::<_, Infallible>)).await;
         let pointer = created.map(|created| created.pointer);
         check(matches!(pointer, Ok(PointerMove::Moved)), Invariant::I24Restored, || {
             format!("the first snapshot of the restored {partition} ended with {pointer:?}")
@@ -292,7 +306,7 @@ fn drop_claims(rows: &mut Rows) {
     });
 }
 
-fn rows(view: &impl RawView) -> Result<Rows, ReadError> {
+pub(super) fn rows(view: &impl RawView) -> Result<Rows, ReadError> {
     let mut rows = Rows::new();
     view.scan_raw(&[], &[u8::MAX], &mut |key, value| {
         rows.insert(Bytes::copy_from_slice(key), value.clone());

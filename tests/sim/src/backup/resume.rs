@@ -1,6 +1,5 @@
 //! Restores a cut onto a real node, which must finish the transactions that the cut interrupted.
 
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -9,18 +8,17 @@ use abide::testing::cluster::{ClusterPlan, SimulatedCluster, now};
 use abide_model::id::PartitionId;
 use abide_model::table::{Prepared, Table as _};
 use abide_partition::Partition;
-use abide_restore::fill;
-use abide_snapshot::{MemoryStore, Repository};
+use abide_restore::{FillOrder, fill};
 use abide_storage::{LogBatch, LogStore as _, MemLog, MemState, StateStore as _};
 use tokio::time::{Instant, sleep};
 
 use super::Capture;
-use super::bucket::CLUSTER;
-use super::restore::{fill_order, whole_cuts};
+use super::restore::{fill_order, save_cut, whole_cuts};
 use crate::app::member::new::Member;
 use crate::app::wallet::Wallet;
 use crate::canary::Canary;
 use crate::counts::EventCounts;
+use crate::rng::Rng;
 use crate::scenario::Scenario;
 use crate::transactions::settled;
 use crate::violation::{Check, stopped};
@@ -57,7 +55,7 @@ impl ClusterHooks for RestoredNodeHooks {
     }
 }
 
-/// Runs the whole cut with the most prepared turns, if any cut has one.
+/// Runs the whole cut with the most prepared turns, if any cut has one. Half of the seeds multiply its partitions.
 pub(super) fn run_busiest_cut(scenario: Scenario, captures: &[Capture], counts: &mut EventCounts) -> Check {
     let cuts = whole_cuts(captures, scenario.partition_count);
     let Some(cut) = cuts.max_by_key(|cut| count_prepared(cut)).filter(|cut| count_prepared(cut) > 0) else {
@@ -68,7 +66,8 @@ pub(super) fn run_busiest_cut(scenario: Scenario, captures: &[Capture], counts: 
     let registry = abide::Registry::builder().bind::<Wallet>().bind::<Member>().build();
     let hooks = Arc::new(RestoredNodeHooks::default());
     let mut plan = ClusterPlan::new(registry, !scenario.seed);
-    plan.partitions = scenario.partition_count;
+    let partition_count = scenario.partition_count * Rng::stream(scenario.seed, "resume").pick(&[1, 1, 2, 3]);
+    plan.partitions = partition_count;
     plan.hooks = hooks.clone();
     SimulatedCluster::run(plan, async |cluster| {
         let log_time = cut.iter().map(|capture| capture.meta.log_time.0).max().unwrap_or(0);
@@ -76,7 +75,7 @@ pub(super) fn run_busiest_cut(scenario: Scenario, captures: &[Capture], counts: 
         // The process has not run yet, so the hook receives empty disks.
         cluster.kill(place);
         let machine = std::mem::take(&mut *hooks.lock());
-        restore_onto(machine, scenario, &cut).await?;
+        restore_onto(machine, scenario, &cut, partition_count).await?;
         cluster.start(place);
         let deadline = Instant::now() + Duration::from_millis(scenario.calm_ms);
         loop {
@@ -93,18 +92,17 @@ fn count_prepared(cut: &[&Capture]) -> usize {
     cut.iter().flat_map(|capture| &capture.rows).filter(|(key, _)| key[0] == Prepared::TAG).count()
 }
 
-async fn restore_onto(mut machine: RestoredMachine, scenario: Scenario, cut: &[&Capture]) -> Check {
-    let repository = Repository::open_or_create(Arc::new(MemoryStore::default()), CLUSTER, scenario.partition_count);
-    let repository = repository.await.map_err(stopped)?.on_calling_thread();
-    for capture in cut {
-        let mut rows = capture.rows.clone();
-        if scenario.has(Canary::OmitPrepared) {
-            rows.retain(|(key, _)| key[0] != Prepared::TAG);
-        }
-        repository.create(capture.meta.clone(), rows.into_iter().map(Ok::<_, Infallible>)).await.map_err(stopped)?;
-    }
+async fn restore_onto(
+    mut machine: RestoredMachine,
+    scenario: Scenario,
+    cut: &[&Capture],
+    partition_count: u32,
+) -> Check {
+    let omitted = scenario.has(Canary::OmitPrepared).then_some(Prepared::TAG);
+    let repository = save_cut(cut, omitted.as_slice()).await?;
+    let order = FillOrder { partition_count: Some(partition_count), ..fill_order("resumed") };
     let state = Arc::new(machine.state);
-    let filled = fill(&repository, &fill_order(CLUSTER), &state).await.map_err(stopped)?;
+    let filled = fill(&repository, &order, &state).await.map_err(stopped)?;
     state.sync().map_err(stopped)?;
     machine.log.commit(&LogBatch { writes: filled.log, sync: true }).map_err(stopped)
 }
