@@ -10,6 +10,7 @@ use abide_model::codec::CodecError;
 use abide_model::collection::CollectionRow;
 use abide_model::command::Form;
 use abide_model::id::{InvocationId, Millis, ObjectId};
+use abide_model::journal::JournalReader;
 use abide_model::protocol::credentials::mask;
 use abide_model::protocol::{
     AwakeableResult, Call, Code, CompleteAwakeable, CompletePromise, DecodedEntry, EagerStateResult, GetEagerState,
@@ -29,8 +30,14 @@ use crate::{QUERY_BYTES_SOFT_MAX, QUERY_ROWS_MAX, invocation, permits, value};
 /// # Errors
 /// [`ReadError`] when the view cannot be read.
 pub fn page(view: &dyn RawView, id: InvocationId, from: u32, limit: usize) -> Result<Option<Journal>, ReadError> {
-    let Some(journal_size) = len(view, id)? else { return Ok(None) };
-    let (rows, next) = rows(view, id, from..journal_size, limit)?;
+    let (reader, journal_size) = if let Some(row) = view.get::<Invocations>(&id)? {
+        (JournalReader::of_rows(id), row.journal_len)
+    } else if let Some(row) = view.get::<Completions>(&id)? {
+        (JournalReader::of_completed(id, &row.packed_journal)?, row.journal_len)
+    } else {
+        return Ok(None);
+    };
+    let (rows, next) = rows(view, id, &reader, from..journal_size, limit)?;
     let uses_entries = |row: &JournalRow| matches!(row.code(), Code::READ_ENTRIES | Code::WRITE_ENTRIES);
     let collections = if rows.iter().any(uses_entries) { collections(view, id)? } else { Vec::new() };
     let journal = (from..).zip(&rows).map(|(index, row)| entry_among(index, row, &collections)).collect();
@@ -49,6 +56,7 @@ fn collections(view: &dyn RawView, id: InvocationId) -> Result<Vec<CollectionRow
 fn rows(
     view: &dyn RawView,
     id: InvocationId,
+    reader: &JournalReader,
     range: Range<u32>,
     limit: usize,
 ) -> Result<(Vec<JournalRow>, Option<u32>), ReadError> {
@@ -58,7 +66,7 @@ fn rows(
         if rows.len() == limit.min(QUERY_ROWS_MAX) || bytes > QUERY_BYTES_SOFT_MAX {
             break;
         }
-        let row = read(view, id, index)?;
+        let row = reader.get(view, index)?.map_or_else(|| read_packed(view, id, index), Ok)?;
         bytes += row.payload.len();
         rows.push(row);
     }
@@ -81,7 +89,7 @@ pub fn recording(
     let Some(target) = row.target.filter(|target| target.form() == Form::Flow && row.journal_len > 0) else {
         return Ok(None);
     };
-    let (rows, next) = rows(view, id, from..row.journal_len, QUERY_ROWS_MAX)?;
+    let (rows, next) = rows(view, id, &JournalReader::of_rows(id), from..row.journal_len, QUERY_ROWS_MAX)?;
     let entry = |row: JournalRow| RecordedEntry {
         code: row.code,
         payload: Binary(mask_credentials(row.message()).payload.to_vec()),
@@ -112,17 +120,16 @@ fn mask_credentials(entry: RawMessage) -> RawMessage {
     masked.ok().flatten().unwrap_or(entry)
 }
 
-/// Returns the number of retained journal entries, or `None` for an unknown invocation.
-fn len(view: &dyn RawView, id: InvocationId) -> Result<Option<u32>, ReadError> {
-    if let Some(row) = view.get::<Invocations>(&id)? {
-        return Ok(Some(row.journal_len));
-    }
-    Ok(view.get::<Completions>(&id)?.map(|row| row.journal_len))
-}
-
 /// Returns the entry at `index`, which must exist.
 pub(crate) fn read(view: &dyn RawView, id: InvocationId, index: u32) -> Result<JournalRow, ReadError> {
-    view.get::<Journals>(&(id, index))?
+    view.get::<Journals>(&(id, index))?.map_or_else(|| read_packed(view, id, index), Ok)
+}
+
+/// Returns an entry whose row is gone. A remote view is no snapshot, so the flow may have ended between two reads.
+fn read_packed(view: &dyn RawView, id: InvocationId, index: u32) -> Result<JournalRow, ReadError> {
+    let packed = view.get::<Completions>(&id)?.unwrap_or_default().packed_journal;
+    JournalReader::of_completed(id, &packed)?
+        .get(view, index)?
         .ok_or_else(|| ReadError(format!("entry {index} is missing in the journal of {id}")))
 }
 

@@ -232,6 +232,24 @@ fn invocation_is_described_with_the_first_of_its_journal() {
 }
 
 #[test]
+fn packed_journal_is_paged_and_only_its_readers_decode_it() {
+    let entry = |at| JournalRow::new(RawMessage::new(Code::INPUT, &Input::default()), Millis(at));
+    let packed_journal = abide_model::journal::pack((0..3).map(entry).collect());
+    let result = CompletionRow { target: target("a"), journal_len: 3, packed_journal, ..CompletionRow::default() };
+    let mut rows = MemoryView::default();
+    rows.put::<Completions>(&id(1), &result);
+    let page = journal(&rows, id(1), 1, 1).unwrap().unwrap();
+    assert_eq!((page.journal[0].appended_at, page.journal_size, page.next), (Time(Millis(1)), 3, Some(2)));
+    // A remote view can show the unfinished row, and then the tables after the end.
+    let mut ending = rows.clone();
+    ending.put::<Invocations>(&id(1), &InvocationRow { journal_len: 3, ..row(StoredStatus::BackingOff(7), 1) });
+    assert_eq!(journal(&ending, id(1), 1, 1).unwrap(), Some(page));
+    rows.put::<Completions>(&id(1), &CompletionRow { packed_journal: vec![0xff].into(), ..result });
+    assert!(journal(&rows, id(1), 0, 1).is_err());
+    assert_eq!(all(&rows, "status=completed", 0, 10), [id(1)]);
+}
+
+#[test]
 fn keys_with_state_are_listed_once() {
     let mut rows = MemoryView::default();
     let object = |service: &str, key: &str| ObjectId { service: service.into(), key: key.into() };

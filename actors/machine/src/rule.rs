@@ -17,6 +17,7 @@ pub(crate) mod limit;
 pub(crate) mod listing;
 pub(crate) mod mailbox;
 pub(crate) mod notify;
+pub(crate) mod packing;
 pub(crate) mod part;
 pub(crate) mod permit;
 pub(crate) mod prepared;

@@ -6,10 +6,11 @@ mod check;
 use abide_model::command::{Body, Command, FlowMessage, Next, Target};
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, Millis, ObjectId, PartitionId};
+use abide_model::journal::JournalReader;
 use abide_model::protocol::{Code, Notification, RawMessage};
 use abide_model::table::{
-    AppliedRow, CompletionRow, Completions, Fields, InvocationRow, Invocations, Journals, ObjectRow, Objects, Status,
-    TimerKey, Timers, fields,
+    AppliedRow, CompletionRow, Completions, Fields, InvocationRow, Invocations, JournalRow, Journals, ObjectRow,
+    Objects, Status, TimerKey, Timers, fields,
 };
 pub(crate) use abide_model::testing::MemoryView;
 use bytes::Bytes;
@@ -58,7 +59,13 @@ impl World {
     /// Applies a command with a request number. Effects that only feed metrics are not returned.
     pub(crate) fn apply_request(&mut self, request: u64, body: Body) -> Vec<Effect> {
         let body = self.with_incarnation(body);
-        let transition = self.machine.apply(&self.rows, Command { request, body: Some(body) }).unwrap();
+        let command = Command { request, body: Some(body) };
+        let uncached = matches!(command.body, Some(Body::Append(_))).then(|| {
+            let mut machine = Machine { decoded: Default::default(), ..self.machine.clone() };
+            machine.apply(&self.rows, command.clone()).unwrap().writes
+        });
+        let transition = self.machine.apply(&self.rows, command).unwrap();
+        assert!(uncached.is_none_or(|writes| writes == transition.writes), "the decoded flows changed a result");
         self.rows.write(transition.writes);
         check::structure(&self.rows, self.machine.listed());
         let mut effects = transition.effects;
@@ -132,6 +139,13 @@ impl World {
 
     pub(crate) fn journal(&self, id: InvocationId) -> Vec<RawMessage> {
         (0..self.row(id).journal_len).map(|n| self.rows.row::<Journals>(&(id, n)).unwrap().message()).collect()
+    }
+
+    /// Returns the stored entries of an invocation in any status.
+    pub(crate) fn stored_journal(&self, id: InvocationId) -> Vec<JournalRow> {
+        let packed = self.rows.row::<Completions>(&id).unwrap_or_default().packed_journal;
+        let journal = JournalReader::of_completed(id, &packed).unwrap();
+        (0..).map_while(|index| journal.get(&self.rows, index).unwrap()).collect()
     }
 
     /// Returns the last entry, a notification.

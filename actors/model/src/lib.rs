@@ -6,8 +6,10 @@
 //! - [`table`], [`view`]: persistent tables and read access to them
 //! - [`collection`], [`permit`]: durable maps and logs; limits for the whole cluster
 //! - [`index`]: definitions, rows and queries of indexes
+//! - [`batch`]: the JSON of the batch route
 //! - [`feed`]: the changes of a service, in order
 //! - [`erasure`]: the deletion of objects and the erasure of keys
+//! - [`journal`]: the two stored forms of a journal
 //! - [`restart`]: the origin of a restarted or redriven flow
 //! - [`codec`], [`level`]: the envelope of stored values; the feature level of each rule
 //! - [`limits`], [`setting`]: limits and cluster settings
@@ -20,6 +22,7 @@
 
 pub mod access;
 pub mod authorization;
+pub mod batch;
 pub mod codec;
 pub mod collection;
 pub mod command;
@@ -29,6 +32,7 @@ pub mod error;
 pub mod feed;
 pub mod id;
 pub mod index;
+pub mod journal;
 pub mod level;
 pub mod limits;
 pub mod permit;

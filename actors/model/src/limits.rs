@@ -44,6 +44,10 @@ pub const FEED_PAGE_CHANGES_MAX: usize = 1_000;
 pub const FEED_PAGE_BYTES_SOFT_MAX: usize = 4 << 20;
 /// Time for which a feed reports a removal, in ms.
 pub const FEED_MARK_RETENTION_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
+/// Maximum calls or sends in one batch.
+pub const BATCH_ITEMS_MAX: usize = 1_000;
+/// Maximum bytes of the results and failures in the response to a batch. The node buffers them all.
+pub const BATCH_RESULTS_BYTES_MAX: usize = RESULT_BYTES_MAX;
 /// Minimum parts of a transaction.
 pub const PARTS_MIN: usize = 2;
 /// Maximum parts of a transaction. Each one holds its key until all later ones have run.
@@ -73,6 +77,12 @@ pub const JOURNAL_ENTRIES_MAX: u32 = 10_000;
 pub const JOURNAL_ENTRIES_TO_END: u32 = 1_000;
 /// Journal entries reserved for the flow itself. External signals cannot use them.
 pub const JOURNAL_ENTRIES_FOR_FLOW: u32 = 1_000;
+/// Maximum size of a journal that is stored in its completion row, as counted by [`crate::journal::is_packable`].
+pub const PACKED_JOURNAL_BYTES_MAX: u64 = 16 << 10;
+/// Maximum consecutive steps of a flow with `eager_steps` that have started and lack a committed result.
+pub const UNCOMMITTED_STEPS_MAX: usize = 16;
+/// Maximum bytes of uncommitted results beside which such a step starts.
+pub const UNCOMMITTED_STEP_BYTES_MAX: usize = 64 << 10;
 /// Default of [`crate::quota::MAILBOX`], in invocations of all classes together.
 pub const MAILBOX_MAX: u64 = 100_000;
 /// Maximum messages that one turn may send.

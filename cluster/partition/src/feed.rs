@@ -1,11 +1,14 @@
 //! Collects the changed rows of invocations while a reader keeps an index of them. Without a reader it does nothing.
 
-use abide_model::table::{Completions, Invocations, Table};
+use abide_model::table::{CompletionRow, Completions, Invocations, Table};
 use abide_model::view::{RowKey, Write, WriteOp};
 use bytes::Bytes;
 
 /// Uncollected bytes at which the feed stops. Its reader then has to start over.
 const FEED_BYTES_MAX: usize = 16 << 20;
+
+/// Bytes of a row above which a copy without its packed journal is worth the time.
+const SHARED_ROW_BYTES_MAX: usize = 1 << 10;
 
 /// Rows of [`Invocations`] and [`Completions`] in the order of their changes. A removed row has no value.
 pub type ChangedRows = Vec<(RowKey, Option<Bytes>)>;
@@ -44,7 +47,9 @@ impl ChangeFeed {
         }
         for write in writes.iter().filter(|it| matches!(it.key.first(), Some(&(Invocations::TAG | Completions::TAG)))) {
             self.push(|| match &write.op {
-                WriteOp::Put(value) | WriteOp::Insert(value) => (write.key.clone(), Some(value.clone())),
+                WriteOp::Put(value) | WriteOp::Insert(value) => {
+                    (write.key.clone(), Some(listed_part(&write.key, value)))
+                }
                 WriteOp::Delete => (write.key.clone(), None),
             });
         }
@@ -61,9 +66,32 @@ impl ChangeFeed {
     }
 }
 
+/// Returns a row without its packed journal, which no list needs and which would fill the feed.
+fn listed_part(key: &RowKey, value: &Bytes) -> Bytes {
+    if value.len() > SHARED_ROW_BYTES_MAX
+        && key.first() == Some(&Completions::TAG)
+        && let Ok(row) = Completions::decode_value(value)
+        && !row.packed_journal.is_empty()
+    {
+        return Completions::encode_value(&CompletionRow { packed_journal: Bytes::new(), ..row });
+    }
+    value.clone()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn feed_omits_large_packed_journals() {
+        let listed = CompletionRow { journal_len: 8, ..CompletionRow::default() };
+        let stored = CompletionRow { packed_journal: vec![0; SHARED_ROW_BYTES_MAX].into(), ..listed.clone() };
+        let key = RowKey::from(&[Completions::TAG][..]);
+        let mut feed = ChangeFeed::default();
+        feed.serve(FeedRequest::Start);
+        feed.record(&[Write { key: key.clone(), op: WriteOp::Insert(Completions::encode_value(&stored)) }]);
+        assert_eq!(feed.serve(FeedRequest::Collect).unwrap(), [(key, Some(Completions::encode_value(&listed)))]);
+    }
 
     #[test]
     fn feed_reports_a_gap_before_its_start_and_after_an_overflow() {

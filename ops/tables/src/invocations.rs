@@ -12,6 +12,7 @@ use std::sync::Arc;
 use abide_engine::engine::PartitionTables;
 use abide_model::command::{Form, Target};
 use abide_model::id::{InvocationId, PartitionId};
+use abide_model::journal;
 use abide_model::table::{
     Applied, CompletionRow, Completions, Counts, Group, Invocations, Journals, Listings, Prepared, StatusKind,
     Table as _,
@@ -214,7 +215,10 @@ impl<'a> InvocationScan<'a> {
         {
             record.invoker = self.target(scan, invoker)?;
         }
-        if self.needs_commands && row.journal_len > 0 {
+        if self.needs_commands && !record.packed_journal.is_empty() {
+            let entries = journal::unpack(&record.packed_journal).map_err(unavailable)?;
+            record.commands = entries.iter().map(|entry| u32::from(entry.code().is_command())).sum();
+        } else if self.needs_commands && row.journal_len > 0 {
             let range = (Journals::encode_key(&(record.id, 0)), Journals::encode_key(&(record.id, row.journal_len)));
             rows::<Journals>(scan, view, &range, |_, _, entry| {
                 record.commands += u32::from(entry.message().code.is_command());

@@ -2,21 +2,23 @@
 
 mod json;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use abide_api::JournalEntry;
 use abide_model::codec::CodecError;
 use abide_model::id::InvocationId;
+use abide_model::journal::JournalReader;
 use abide_model::protocol::credentials;
 use abide_model::protocol::{Call, Code, CompleteAwakeable, Header, Input, OneWayCall, RawMessage};
-use abide_model::table::{Journals, Table as _};
+use abide_model::table::{Completions, JournalRow, Journals, Table as _};
 use abide_model::view::RawView;
 use abide_sql::ColumnType::{Binary, Bool, Text, Time, U32, U64};
 use abide_sql::{Cell, Scan, Table};
 use bytes::Bytes;
 
 use self::json::EntryJson;
-use super::source::{self, ColumnSpec, ScanResult, TableSource, get, unavailable};
+use super::source::{self, ColumnSpec, ScanResult, TableSource, rows, unavailable};
 
 /// The journal format in which commands and notifications are separate entries.
 const JOURNAL_VERSION: u32 = 2;
@@ -60,17 +62,15 @@ pub(super) fn table(source: &Arc<TableSource>) -> Table {
 }
 
 fn read(source: &TableSource, scan: &mut Scan) -> ScanResult {
-    let ranges =
-        source.invocation_ranges(scan, Journals::TAG).unwrap_or_else(|| source.everywhere(&[Journals::whole()]));
     let appended_at = scan.domain("appended_at");
     let needs_json = scan.uses(&["entry_json", "entry_lite_json"]);
     let needs_callee = needs_json || scan.uses(&["invoked_id"]);
-    source.read::<Journals>(scan, &[Journals::TAG], ranges, |scan, view, (id, index), row| {
+    visit_entries(source, scan, |scan, view, journal, (id, index), row| {
         if !appended_at.allows_time(row.appended_at) {
             return Ok(());
         }
         let entry = abide_inspect::entry(index, &row);
-        let callee = if needs_callee { callee(view, id, &entry)? } else { None };
+        let callee = if needs_callee { callee(view, journal, &entry)? } else { None };
         let message =
             if scan.uses(PAYLOADS) { without_secrets(row.message()).map_err(unavailable)? } else { row.message() };
         if scan.uses(&["entry_json"]) {
@@ -81,11 +81,52 @@ fn read(source: &TableSource, scan: &mut Scan) -> ScanResult {
     })
 }
 
+/// Visits the entries that have their own rows, and then the packed ones, in one snapshot of each partition.
+fn visit_entries(
+    source: &TableSource,
+    scan: &mut Scan,
+    mut visit: impl FnMut(&mut Scan, &dyn RawView, &JournalReader, (InvocationId, u32), JournalRow) -> ScanResult,
+) -> ScanResult {
+    let ranges_of = |tag, whole| source.invocation_ranges(scan, tag).unwrap_or_else(|| source.everywhere(&[whole]));
+    let entry_ranges = ranges_of(Journals::TAG, Journals::whole());
+    let result_ranges = ranges_of(Completions::TAG, Completions::whole());
+    for (partition, ranges) in entry_ranges {
+        let tables = source.open(scan, partition, &[Completions::TAG, Journals::TAG])?;
+        let view = &*tables.view;
+        // A remote view is no snapshot, so a flow that ends during the scan appears in both forms.
+        let mut visited_counts = BTreeMap::new();
+        for range in &ranges {
+            rows::<Journals>(scan, view, range, |scan, (id, index), row| {
+                if !tables.is_local {
+                    visited_counts.insert(id, index + 1);
+                }
+                visit(scan, view, &JournalReader::of_rows(id), (id, index), row)
+            })?;
+        }
+        for range in &result_ranges[&partition] {
+            rows::<Completions>(scan, view, range, |scan, id, result| {
+                if result.packed_journal.is_empty() {
+                    return Ok(());
+                }
+                let journal = JournalReader::of_completed(id, &result.packed_journal).map_err(unavailable)?;
+                let mut index = visited_counts.remove(&id).unwrap_or(0);
+                while let Some(row) = journal.get(view, index).map_err(unavailable)? {
+                    scan.count_read()?;
+                    visit(scan, view, &journal, (id, index), row)?;
+                    index += 1;
+                }
+                Ok(())
+            })?;
+        }
+    }
+    Ok(())
+}
+
 /// Returns the id of the invocation that a call started. The machine appends it right after the call.
-fn callee(view: &dyn RawView, id: InvocationId, call: &JournalEntry) -> ScanResult<Option<String>> {
+fn callee(view: &dyn RawView, journal: &JournalReader, call: &JournalEntry) -> ScanResult<Option<String>> {
     let Some(completion) = call.invocation_id_completion_id else { return Ok(None) };
     let index = call.index + 1;
-    let next = get::<Journals>(view, &(id, index))?.map(|row| abide_inspect::entry(index, &row));
+    let next = journal.get(view, index).map_err(unavailable)?.map(|row| abide_inspect::entry(index, &row));
     Ok(next.filter(|next| next.completion_id == Some(completion)).and_then(|next| next.invocation_id))
 }
 

@@ -1,6 +1,7 @@
 //! `POST /query` and `abide sql` on real nodes.
 
 mod indexes;
+mod journals;
 mod transactions;
 
 use abide_api::QueryTable;

@@ -12,6 +12,7 @@ use abide_model::table::{
 };
 use abide_model::view::{ReadError, View};
 
+use super::packing::{self, RetainedJournal};
 use super::sleeps::OpenSleeps;
 use super::{collection, edit, expiry, letter, mailbox, notify, part, permit, prepared, trace};
 use crate::txn::Txn;
@@ -96,8 +97,8 @@ pub(crate) fn end<V: View>(
     }
     let target = row.target.clone().unwrap_or_default();
     if is_retained {
-        let journal_len = if keeps_journal { row.journal_len } else { 0 };
-        retain(txn, id, &target, row, &outcome, journal_len);
+        let journal = if keeps_journal { packing::pack(txn, id, row)? } else { RetainedJournal::default() };
+        retain(txn, id, &target, row, &outcome, journal);
     }
     for sink in &row.sinks {
         notify::respond(txn, id, sink, Some(outcome.clone()))?;
@@ -151,7 +152,7 @@ pub(crate) fn complete_at_once<V: View>(
         trace::end_at_once(txn, &invoke, (&outcome).into());
     }
     letter::leave_at_once(txn, id, &row, &invoke, &outcome)?;
-    retain(txn, id, &target, &row, &outcome, 0);
+    retain(txn, id, &target, &row, &outcome, RetainedJournal::default());
     if let Some(sink) = &invoke.sink {
         notify::respond(txn, id, sink, Some(outcome.clone()))?;
     }
@@ -167,7 +168,7 @@ fn retain<V: View>(
     target: &Target,
     row: &InvocationRow,
     outcome: &Outcome,
-    journal_len: u32,
+    journal: RetainedJournal,
 ) {
     let mut kept_ms = row.retention_ms.max(row.journal_retention_ms);
     if target.run_object().is_some() {
@@ -179,10 +180,11 @@ fn retain<V: View>(
     }
     let expires_at = txn.now().plus(kept_ms);
     let journal_expires_at = txn.now().plus(row.journal_retention_ms);
-    let journal_goes_first = journal_len > 0 && journal_expires_at < expires_at;
+    let journal_goes_first = journal.len > 0 && journal_expires_at < expires_at;
     let record = CompletionRow {
         expires_at: expires_at.0,
-        journal_len,
+        journal_len: journal.len,
+        packed_journal: journal.packed,
         journal_expires_at: if journal_goes_first { journal_expires_at.0 } else { 0 },
         ..row.completion(Some(target.clone()), outcome.clone(), txn.now())
     };

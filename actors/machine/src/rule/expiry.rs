@@ -73,11 +73,9 @@ fn forget<V: View>(txn: &mut Txn<'_, V>, key: &ExpiryKey) -> Result<usize, ReadE
             _ => Ok(0),
         },
         Expiry::Journal(id) => match txn.get::<Completions>(id)? {
-            Some(mut row) if row.journal_expires_at == key.due.0 => {
-                let rows = drop_journal(txn, *id, row.journal_len);
-                row.journal_len = 0;
-                row.journal_expires_at = 0;
-                txn.put::<Completions>(id, &row);
+            Some(row) if row.journal_expires_at == key.due.0 => {
+                let rows = drop_retained_rows(txn, *id, &row);
+                txn.put::<Completions>(id, &row.without_journal());
                 Ok(rows)
             }
             _ => Ok(0),
@@ -128,9 +126,9 @@ pub(crate) fn forget_completion<V: View>(
     Ok(rows + 1)
 }
 
-/// Removes the journal and the index entries of a completed invocation. Returns the number of journal entries.
+/// Removes the journal and the index entries of a completed invocation. Returns the number of journal rows.
 pub(crate) fn drop_journal_and_expiries<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &CompletionRow) -> usize {
-    let rows = drop_journal(txn, id, row.journal_len);
+    let rows = drop_retained_rows(txn, id, row);
     if row.journal_expires_at != 0 {
         let what = Expiry::Journal(id);
         txn.delete::<Expiries>(&ExpiryKey { due: Millis(row.journal_expires_at), what });
@@ -143,9 +141,14 @@ pub(crate) fn drop_journal_and_expiries<V: View>(txn: &mut Txn<'_, V>, id: Invoc
 fn postpone<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &CompletionRow) {
     // The new entry needs a different key, because the caller removes the old one.
     let due = if row.expires_at == txn.now().0 { txn.now().plus(1) } else { txn.now() };
-    let record = CompletionRow { expires_at: due.0, journal_len: 0, journal_expires_at: 0, ..row.clone() };
+    let record = CompletionRow { expires_at: due.0, ..row.clone().without_journal() };
     txn.put::<Completions>(&id, &record);
     set(txn, ExpiryKey { due, what: Expiry::Completion(id) });
+}
+
+/// Removes the rows of a retained journal, and returns their number. A packed journal has none.
+pub(crate) fn drop_retained_rows<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &CompletionRow) -> usize {
+    if row.packed_journal.is_empty() { drop_journal(txn, id, row.journal_len) } else { 0 }
 }
 
 /// Removes the first `len` entries of a journal. Returns the number of rows removed.

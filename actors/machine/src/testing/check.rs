@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use abide_model::command::{Form, Priority};
 use abide_model::id::{InvocationId, ScheduleId};
+use abide_model::journal;
 use abide_model::limits::{LETTERS_MAX, SCHEDULE_ACTIVE_MAX, SCHEDULE_FAULT_BYTES_MAX, SINKS_MAX};
 use abide_model::protocol::{Code, Input};
 use abide_model::quota::journal_entry_bytes;
@@ -41,7 +42,11 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
 
     // Journals start at 0, have no gaps and belong to a known invocation.
     let mut lengths: BTreeMap<InvocationId, u32> = BTreeMap::new();
-    for ((id, index), entry) in rows.all::<Journals>() {
+    let packed = rows
+        .all::<Completions>()
+        .into_iter()
+        .flat_map(|(id, row)| (0..).map(move |index| (id, index)).zip(journal::unpack(&row.packed_journal).unwrap()));
+    for ((id, index), entry) in rows.all::<Journals>().into_iter().chain(packed) {
         let length = lengths.entry(id).or_default();
         assert_eq!(index, *length, "the journal of {id} has a gap");
         *length += 1;

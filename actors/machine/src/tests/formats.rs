@@ -4,7 +4,7 @@ use abide_model::codec::{LEVEL_8, LEVEL_9, LEVEL_12, LEVEL_13};
 use abide_model::command::{Body, Command, FlowMessage, Invoke};
 use abide_model::limits::{BODY_BYTES_MAX, FAILURE_MESSAGE_BYTES_MAX};
 use abide_model::protocol::{Call, Code, Failure, Header, Input, Output, OutputResult};
-use abide_model::table::{Journals, Letters};
+use abide_model::table::Letters;
 
 use crate::size;
 use crate::testing::*;
@@ -16,7 +16,7 @@ fn world(version: u8) -> World {
 }
 
 fn input_of(world: &World, n: u128) -> Input {
-    world.rows.row::<Journals>(&(id(n), 0)).unwrap().message().decode().unwrap()
+    world.stored_journal(id(n))[0].message().decode().unwrap()
 }
 
 fn error_output(text: String) -> FlowMessage {

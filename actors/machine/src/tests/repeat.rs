@@ -4,14 +4,14 @@ use abide_model::command::{Body, Control, Invoke, Next, Verb};
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::{InvocationId, Millis};
 use abide_model::protocol::{Input, RawMessage};
-use abide_model::table::{Completions, Invocations, Journals, Status};
+use abide_model::table::{Completions, Invocations, JournalRow, Status};
 use proptest::prelude::*;
 
 use super::arbitrary::messages;
 use crate::testing::*;
 
 fn journal(world: &World, id: InvocationId, len: u32) -> Vec<RawMessage> {
-    (0..len).map(|n| world.rows.row::<Journals>(&(id, n)).expect("a journal has no gaps").message()).collect()
+    world.stored_journal(id)[..len as usize].iter().map(JournalRow::message).collect()
 }
 
 proptest! {

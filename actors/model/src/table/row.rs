@@ -345,6 +345,17 @@ pub struct CompletionRow {
     /// As [`InvocationRow::trace`], without open spans.
     #[prost(message, optional, boxed, tag = "50")]
     pub trace: Option<Box<TraceRow>>,
+    /// The [packed](crate::journal) entries, or empty if they are gone or in [`super::Journals`]. Since
+    /// [`crate::level::PACKED_JOURNALS`].
+    #[prost(bytes = "bytes", tag = "20")]
+    pub packed_journal: Bytes,
+}
+
+impl CompletionRow {
+    #[must_use]
+    pub fn without_journal(self) -> Self {
+        Self { journal_len: 0, journal_expires_at: 0, packed_journal: Bytes::new(), ..self }
+    }
 }
 
 /// A promise of a workflow.

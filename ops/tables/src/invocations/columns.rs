@@ -7,6 +7,7 @@ use abide_model::protocol::{CODE_METADATA, Failure};
 use abide_model::table::{Awaiting, CompletionRow, InvocationRow, Status, StatusKind};
 use abide_sql::Cell;
 use abide_sql::ColumnType::{Duration, Text, Time, U32, U32List, U64};
+use bytes::Bytes;
 
 use super::COMPLETED;
 use crate::source::{ColumnSpec, failure_cell, id_cell, scope_cell};
@@ -123,6 +124,7 @@ pub(super) struct InvocationRecord {
     pub(super) deployment: Option<DeploymentFacts>,
     pub(super) invoker: Option<Target>,
     pub(super) commands: u32,
+    pub(super) packed_journal: Bytes,
     pub(super) awaited: AwaitedCells,
 }
 
@@ -138,6 +140,7 @@ impl InvocationRecord {
             deployment: None,
             invoker: None,
             commands: 0,
+            packed_journal: Bytes::new(),
             awaited: AwaitedCells::default(),
         }
     }
@@ -161,7 +164,11 @@ impl InvocationRecord {
             version: Some(result.version),
             ..InvocationRow::default()
         };
-        Self { outcome: Some(result.outcome.unwrap_or_default()), ..Self::active(id, row) }
+        Self {
+            outcome: Some(result.outcome.unwrap_or_default()),
+            packed_journal: result.packed_journal,
+            ..Self::active(id, row)
+        }
     }
 
     /// Returns `None` once the invocation has completed.

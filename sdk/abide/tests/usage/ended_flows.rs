@@ -1,5 +1,6 @@
 //! Restarts, early signals and the ends of flows that stream.
 
+mod journals;
 mod restarts;
 mod signals;
 mod streams;

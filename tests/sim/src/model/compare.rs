@@ -6,6 +6,8 @@ use std::ops::ControlFlow;
 
 use abide_model::command::Form;
 use abide_model::id::{InvocationId, Millis, ObjectId, PartitionId};
+use abide_model::journal::unpack;
+use abide_model::limits::PACKED_JOURNAL_BYTES_MAX;
 use abide_model::protocol::NotificationId;
 use abide_model::quota::JOURNAL_ENTRY_OVERHEAD_BYTES;
 use abide_model::table::{
@@ -15,6 +17,7 @@ use abide_model::table::{
     Sequences, Status as RowStatus, Table, Timers,
 };
 use abide_model::view::View;
+use bytes::Bytes;
 
 use super::timer::{Timer, WAKE};
 use super::{InvocationModel, ModelStatus, PartitionModel, ResultModel};
@@ -185,7 +188,25 @@ fn expected(part: &PartitionModel, id: InvocationId, inv: &InvocationModel) -> I
 
 fn completions<V: View>(view: &V, part: &PartitionModel) -> Check {
     let expected = part.kept.iter().map(|(id, kept)| (*id, completion(kept))).collect();
-    same(Invariant::I3Idempotent, part, "completions", &all::<Completions, V>(view)?, &expected)
+    let mut found = all::<Completions, V>(view)?;
+    let mut packed = Vec::new();
+    for (id, row) in &mut found {
+        // `journals` compares the entries, because the model lacks their times.
+        if !std::mem::take(&mut row.packed_journal).is_empty() {
+            packed.push(*id);
+        }
+    }
+    same(Invariant::I3Idempotent, part, "completions", &found, &expected)?;
+    let small: Vec<_> = part.kept.iter().filter(|(_, kept)| is_packed(kept)).map(|(id, _)| *id).collect();
+    check(packed == small, Invariant::I5JournalAppendOnly, || {
+        format!("the journals of {packed:?} are packed, expected {small:?}")
+    })
+}
+
+fn is_packed(kept: &ResultModel) -> bool {
+    const ENTRY_OVERHEAD_BYTES: u64 = 32;
+    let bytes: u64 = kept.journal.iter().map(|(_, payload)| payload.len() as u64 + ENTRY_OVERHEAD_BYTES).sum();
+    (1..=PACKED_JOURNAL_BYTES_MAX).contains(&bytes)
 }
 
 fn completion(kept: &ResultModel) -> CompletionRow {
@@ -212,12 +233,17 @@ fn completion(kept: &ResultModel) -> CompletionRow {
         journal_retention_ms: kept.terms.journal,
         one_way: kept.terms.one_way,
         remembered: false,
+        packed_journal: Bytes::new(),
     }
 }
 
 fn journals<V: View>(view: &V, part: &PartitionModel) -> Check {
-    let found: Vec<_> =
-        all::<Journals, V>(view)?.into_iter().map(|(key, row)| (key, (row.message().code, row.payload))).collect();
+    let mut stored = all::<Journals, V>(view)?;
+    for (id, row) in all::<Completions, V>(view)? {
+        stored.extend((0..).map(|index| (id, index)).zip(unpack(&row.packed_journal).map_err(stopped)?));
+    }
+    stored.sort_by_key(|(key, _)| *key);
+    let found: Vec<_> = stored.into_iter().map(|(key, row)| (key, (row.message().code, row.payload))).collect();
     let mut expected = BTreeMap::new();
     let active = part.invocations.iter().map(|(id, inv)| (id, &inv.journal));
     for (id, journal) in active.chain(part.kept.iter().map(|(id, kept)| (id, &kept.journal))) {

@@ -15,16 +15,14 @@ pub(super) fn purge<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: Comple
 }
 
 /// Succeeds if the journal is already gone.
-pub(super) fn purge_journal<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, mut row: CompletionRow) -> Answer {
+pub(super) fn purge_journal<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: CompletionRow) -> Answer {
     if row.journal_len == 0 {
         return Answer::Done;
     }
-    expiry::drop_journal(txn, id, row.journal_len);
+    expiry::drop_retained_rows(txn, id, &row);
     if row.journal_expires_at != 0 {
         txn.delete::<Expiries>(&ExpiryKey { due: Millis(row.journal_expires_at), what: Expiry::Journal(id) });
     }
-    row.journal_len = 0;
-    row.journal_expires_at = 0;
-    txn.put::<Completions>(&id, &row);
+    txn.put::<Completions>(&id, &row.without_journal());
     Answer::Done
 }

@@ -23,6 +23,7 @@ use abide_model::codec::CodecError;
 use abide_model::command::{Access, Control, Form, Target};
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::InvocationId;
+use abide_model::journal::JournalReader;
 use abide_model::protocol::{Code, Notification, NotificationId, RawMessage};
 use abide_model::quota::journal_entry_bytes;
 use abide_model::table::{CompletionRow, InvocationRow, Invocations, JournalRow, Journals, TimerKey};
@@ -71,7 +72,7 @@ pub(super) fn restart<V: View>(
     if let Some(failure) = accept::mailbox_full(txn, &target)? {
         return Ok(Answer::Refused(failure));
     }
-    let copy = match copy(txn, id, row.journal_len, keep)? {
+    let copy = match copy(txn, id, row, keep)? {
         Ok(copy) => copy,
         Err(text) => return Ok(refusal::invalid(text)),
     };
@@ -148,19 +149,20 @@ struct CopiedJournal {
     sleeps: OpenSleeps,
 }
 
-/// Returns the first `keep` of `len` entries followed by their results, or a refusal.
+/// Returns the first `keep` entries followed by their results, or a refusal.
 fn copy<V: View>(
     txn: &Txn<'_, V>,
     id: InvocationId,
-    len: u32,
+    row: &CompletionRow,
     keep: u32,
 ) -> Result<Result<CopiedJournal, String>, ReadError> {
     let mut copied = CopiedJournal { entries: Vec::new(), sleeps: OpenSleeps::default() };
     // Completions that kept commands wait for, with the index and kind of the command.
     let mut missing: BTreeMap<u32, (u32, Code)> = BTreeMap::new();
-    for index in 0..len {
-        let entry = txn
-            .get::<Journals>(&(id, index))?
+    let journal = JournalReader::of_completed(id, &row.packed_journal)?;
+    for index in 0..row.journal_len {
+        let entry = journal
+            .get_with(index, |key| txn.get::<Journals>(key))?
             .ok_or_else(|| ReadError(format!("the journal of {id} has no entry {index}")))?;
         let message = entry.message();
         if index < keep && message.code == Code::ACQUIRE {

@@ -1,5 +1,6 @@
 use abide_model::command::{Body, Invoke};
 use abide_model::id::InvocationId;
+use abide_model::journal;
 use abide_model::limits::{EXPIRED_ROWS_PER_COMMAND_SOFT_MAX, EXPIRIES_PER_COMMAND_MAX, JOURNAL_ENTRIES_MAX};
 use abide_model::protocol::RawMessage;
 use abide_model::table::{
@@ -18,7 +19,9 @@ fn ended(result: u64, journal: u64) -> World {
 }
 
 fn entries(world: &World) -> usize {
-    world.rows.all::<Journals>().len()
+    let results = world.rows.all::<Completions>();
+    let packed = results.iter().flat_map(|(_, row)| journal::unpack(&row.packed_journal).unwrap());
+    world.rows.all::<Journals>().len() + packed.count()
 }
 
 #[test]

@@ -40,6 +40,13 @@ impl Meter {
         cx.signal::<()>("release").await
     }
 
+    /// Fails, so that its journal keeps the request's credentials.
+    #[handler(journal_retention = "1h")]
+    async fn reject(&mut self, cx: &mut Flow, note: String) -> Result<(), Terminal> {
+        cx.object::<Self>("rejected").fill(note).send();
+        Err(Terminal::new(400, "rejected"))
+    }
+
     fn trim(&mut self, _: &mut Turn) {
         self.readings.trim(self.readings.end() - 2);
     }

@@ -1,0 +1,49 @@
+//! Packs the retained journal of an invocation that ends. Since [`level::PACKED_JOURNALS`].
+
+use abide_model::id::InvocationId;
+use abide_model::quota::JOURNAL_ENTRY_OVERHEAD_BYTES;
+use abide_model::table::{InvocationRow, Journals};
+use abide_model::view::{ReadError, View};
+use abide_model::{journal, level};
+use bytes::Bytes;
+
+use super::expiry;
+use crate::txn::Txn;
+
+/// The journal that a completed invocation keeps. The default is none.
+#[derive(Default)]
+pub(super) struct RetainedJournal {
+    pub(super) len: u32,
+    /// Empty if the entries keep their rows.
+    pub(super) packed: Bytes,
+}
+
+/// Removes the rows of a small journal and returns them packed. A larger journal keeps its rows.
+pub(super) fn pack<V: View>(
+    txn: &mut Txn<'_, V>,
+    id: InvocationId,
+    row: &InvocationRow,
+) -> Result<RetainedJournal, ReadError> {
+    let len = row.journal_len;
+    let in_rows = RetainedJournal { len, packed: Bytes::new() };
+    // The recorded size rules out most large journals without a read. Turns and old flows have none.
+    let recorded_bytes = row.journal_bytes.saturating_sub(u64::from(len) * JOURNAL_ENTRY_OVERHEAD_BYTES);
+    if !txn.has_level(level::PACKED_JOURNALS) || !journal::is_packable(len, recorded_bytes) {
+        return Ok(in_rows);
+    }
+    let mut entries = Vec::with_capacity(len as usize);
+    let mut payload_bytes = 0;
+    for index in 0..len {
+        let Some(entry) = txn.get::<Journals>(&(id, index))? else { return Ok(in_rows) };
+        payload_bytes += entry.payload.len() as u64;
+        if !journal::is_packable(len, payload_bytes) {
+            return Ok(in_rows);
+        }
+        entries.push(entry);
+    }
+    expiry::drop_journal(txn, id, len);
+    Ok(RetainedJournal { len, packed: journal::pack(entries) })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,74 @@
+//! A retained journal behaves the same whether it is packed into its result or too large for that.
+
+use abide::prelude::*;
+use abide::testing::{OperatorOrder, World};
+
+use super::restart_at;
+use crate::{SECOND, assert_fails};
+
+/// The lengths of a step's result that lead to each form.
+const LENGTHS: [usize; 2] = [1, 5_000];
+
+#[object]
+struct Press {
+    printed: u32,
+}
+
+#[handlers]
+impl Press {
+    #[handler(retention = "1h", journal_retention = "1m")]
+    async fn print(&mut self, cx: &mut Flow, length: usize) -> Result<usize, Terminal> {
+        let text = cx.run("write", || async move { Ok("é\0".repeat(length)) }).await?;
+        cx.run("bind", || async { Ok(()) }).await?;
+        self.printed += 1;
+        Ok(text.matches('é').count())
+    }
+}
+
+async fn result_of(world: &World, id: InvocationId) -> usize {
+    world.client().invocation(id).attach().await.unwrap()
+}
+
+async fn print(world: &World, length: usize) -> InvocationId {
+    let id = world.client().object::<Press>("p").print(length).send().await.unwrap().id;
+    assert_eq!(result_of(world, id).await, length);
+    id
+}
+
+#[abide::test(bind(Press))]
+async fn journal_survives_a_crash_and_a_check_and_restarts(world: World) {
+    for length in LENGTHS {
+        let id = print(&world, length).await;
+        let journal = world.invocation(id).unwrap().journal;
+        assert_eq!(journal.last().unwrap().kind, "Output");
+        world.crash().await;
+        assert!(world.check(World::builder().bind::<Press>()).await.is_safe());
+        assert_eq!(world.invocation(id).unwrap().journal, journal);
+        let again = restart_at(&world, id, "bind").await.unwrap();
+        assert_eq!(result_of(&world, again).await, length);
+    }
+}
+
+#[abide::test(bind(Press))]
+async fn purged_or_expired_journal_leaves_the_result(world: World) {
+    for length in LENGTHS {
+        let expired = print(&world, length).await;
+        world.advance(61 * SECOND).await;
+        let purged = print(&world, length).await;
+        world.control(purged, OperatorOrder::PurgeJournal).await.unwrap();
+        for id in [expired, purged] {
+            assert_eq!(world.invocation(id).unwrap().journal, []);
+            assert_eq!(result_of(&world, id).await, length);
+            assert_fails(super::restart(&world, id, 0).await, "not kept");
+        }
+    }
+}
+
+#[abide::test(bind(Press))]
+async fn erasure_removes_the_journal(world: World) {
+    for length in LENGTHS {
+        let id = print(&world, length).await;
+        world.erase::<Press>("p").await.unwrap();
+        assert_eq!(world.invocation(id), None);
+    }
+}
