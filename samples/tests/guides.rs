@@ -1,8 +1,10 @@
 //! The code of the manual's concepts and guides. Each page includes the lines between the anchors of its module.
 
+mod batches;
 mod calls;
 mod cancellation;
 mod concepts;
+mod eager;
 mod embedding;
 mod erasure;
 mod errors;

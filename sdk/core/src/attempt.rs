@@ -219,6 +219,7 @@ impl Attempt {
     ) -> Result<Self, AttemptError> {
         let applied = (start.shared && start.key.is_some()).then(|| start.fields.clone());
         let (mut replay, input) = Replay::new(start, stored, service.descriptor().kind)?;
+        replay.configure_steps(service.descriptor(), handler);
         // The object of a shared flow may gain collections, and its journal may refer to some that are gone.
         let source = collections.map(EntrySource::new).or_else(|| applied.is_some().then(EntrySource::default));
         let instance = EntrySource::attach(source.as_ref(), || service.instantiate(replay.initial_state()))?;

@@ -237,7 +237,7 @@ impl Flow {
     }
 
     /// Makes the changes of the object durable, so that returning an error does not drop them. The journal shows a step
-    /// `save`.
+    /// `save`. In a handler with `eager_steps`, the next step waits for the commit of all earlier ones.
     ///
     /// ```
     /// # extern crate abide_sdk as abide;
@@ -262,8 +262,12 @@ impl Flow {
     /// # Errors
     /// [`Terminal`] if the flow is cancelled meanwhile. The changes are kept in that case too.
     pub fn save(&self) -> impl Future<Output = Result<(), Terminal>> + use<> {
-        // The `.await` journals the state, and a step starts only when everything before it is durable.
-        self.run("save", || std::future::ready(Ok(())))
+        let replay = Rc::clone(&self.replay);
+        // The `.await` journals the state, and a step starts only when that is durable.
+        self.run("save", move || {
+            replay.borrow_mut().hold_next_step();
+            std::future::ready(Ok(()))
+        })
     }
 
     /// Waits for `duration`. The timer survives restarts.

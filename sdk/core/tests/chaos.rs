@@ -1,7 +1,7 @@
 //! Runs flows with concurrent operations under a random order of results, delayed commits, cancellations and crashes.
 //! Replay must always match the journal, and the flow must end.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::task::{Context, Poll, Waker};
 
@@ -76,6 +76,22 @@ impl Storm {
         self.seen.push(format!("{result:?}"));
         cx.run("end", || work(0)).await?;
         Ok(u32::try_from(self.seen.len()).unwrap_or_default())
+    }
+
+    /// The name of the last step depends on the order in which the code saw all earlier results.
+    #[handler(eager_steps = true)]
+    async fn rush(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
+        let order = RefCell::new(String::new());
+        let chain = async |name: &str| {
+            for _ in 0..4 {
+                let result = cx.run(name, || work(u32::try_from(chance(9)).unwrap())).await;
+                order.borrow_mut().extend([name, &format!("{result:?}")]);
+            }
+        };
+        cx.join(chain("a"), chain("b")).await;
+        cx.race(chain("c"), chain("d")).await;
+        let result = storm(cx).await;
+        cx.run(&format!("{} {result:?}", order.take()), || work(0)).await.map(drop)
     }
 }
 
@@ -198,6 +214,11 @@ impl Run {
 #[test]
 fn random_orders_never_contradict_the_journal() {
     survives::<Storm>("rage", &Fields::new());
+}
+
+#[test]
+fn eager_steps_replay_in_random_orders() {
+    survives::<Storm>("rush", &Fields::new());
 }
 
 #[test]

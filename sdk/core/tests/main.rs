@@ -4,6 +4,7 @@
 extern crate abide_sdk as abide;
 
 mod chaos;
+mod eager;
 mod flow;
 mod handlers;
 #[cfg(feature = "http")]

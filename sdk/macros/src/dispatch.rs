@@ -42,9 +42,9 @@ impl HandlerMethod {
             method.attrs.push(parse_quote!(#[allow(clippy::unused_async)]));
         }
         let mut options = options.unwrap_or_default();
-        if let (Some(span), false) = (options.run.concurrency, signature.is_flow()) {
-            let message = "`concurrency` applies only to flows, and this handler is a turn";
-            return Err(Error::new(span, message));
+        if let (Some(option), false) = (&options.run.flow_option, signature.is_flow()) {
+            let message = format!("`{option}` applies only to flows, and this handler is a turn");
+            return Err(Error::new(option.span(), message));
         }
         let ident = method.sig.ident.clone();
         let name = options.name.clone().unwrap_or_else(|| LitStr::new(&ident.unraw().to_string(), ident.span()));

@@ -57,6 +57,7 @@ use proc_macro::TokenStream;
 /// | `require = "billing"` | the role or claim that a caller's token must have; other callers get 403 |
 /// | `authorize = path` | a `fn(&Self, &AccessRequest) -> bool` that decides on every request from outside; refused callers get 403 |
 /// | `concurrency = 10` | maximum concurrent attempts of flows per node; `Limit` holds for the whole cluster |
+/// | `eager_steps = true` | a step starts before earlier results commit, so a crash may repeat up to 16 consecutive steps |
 /// | `rate = "100/s"`, `key_rate = "5/s"` | maximum request rate per node, in total and per key |
 ///
 /// # Indexes

@@ -15,11 +15,12 @@ const RUN_OPTIONS: &[(&str, &str, ValueParser)] = &[
     ("retention", r#" = "7d""#, duration_of),
     ("journal_retention", r#" = "1d""#, duration_of),
     ("priority", r#" = "high""#, |meta| priority(&meta.value()?.parse()?)),
-    ("request_priority", " = true", |meta| Ok(meta.value()?.parse::<LitBool>()?.into_token_stream())),
+    ("request_priority", " = true", boolean),
     ("credentials", r#" = ["authorization"]"#, |meta| credentials(&meta.value()?.parse()?)),
     ("require", r#" = "billing""#, |meta| requirement(&meta.value()?.parse()?)),
     ("authorize", " = Self::allows", path),
     ("concurrency", " = 10", |meta| concurrency(&meta.value()?.parse()?)),
+    ("eager_steps", " = true", boolean),
     ("rate", r#" = "100/s""#, |meta| rate(&meta.value()?.parse()?)),
     ("key_rate", r#" = "5/s""#, |meta| rate(&meta.value()?.parse()?)),
 ];
@@ -79,8 +80,8 @@ impl HandlerArgs {
 #[derive(Default)]
 pub(crate) struct RunOptions {
     fields: Vec<(&'static str, TokenStream)>,
-    /// The span of the `concurrency` option, if present.
-    pub(crate) concurrency: Option<proc_macro2::Span>,
+    /// The name of an option that applies only to flows, if one is present.
+    pub(crate) flow_option: Option<syn::Ident>,
     /// The names after the stored one.
     pub(crate) later_names: Vec<String>,
 }
@@ -96,8 +97,8 @@ impl RunOptions {
         let Some(&(field, _, parse)) = RUN_OPTIONS.iter().find(|(name, ..)| meta.path.is_ident(name)) else {
             return Ok(false);
         };
-        if field == "concurrency" {
-            self.concurrency = Some(meta.path.span());
+        if matches!(field, "concurrency" | "eager_steps") {
+            self.flow_option = Some(syn::Ident::new(field, meta.path.span()));
         }
         self.set(meta, field, parse(meta)?)?;
         Ok(true)
@@ -130,7 +131,7 @@ impl RunOptions {
     /// The expression of an `abide::service::Options`.
     pub(crate) fn expression(&self) -> TokenStream {
         let support = quote!(::abide::__private::macro_support);
-        // `Options` is public and cannot get a field, so `require`, `authorize` and the later names are metadata.
+        // `Options` is public and cannot get a field, so newer options and the later names are metadata.
         let mut fields = Vec::new();
         let mut metadata = Vec::new();
         for (field, value) in &self.fields {
@@ -138,6 +139,8 @@ impl RunOptions {
                 metadata.push(quote!(("abide.require".into(), #value.into())));
             } else if *field == "authorize" {
                 metadata.push(quote!(("abide.authorize".into(), "true".into())));
+            } else if *field == "eager_steps" {
+                metadata.push(quote!(("abide.eager_steps".into(), ::core::stringify!(#value).into())));
             } else {
                 let field = proc_macro2::Ident::new(field, proc_macro2::Span::call_site());
                 fields.push(quote!(#field: ::core::option::Option::Some(#value)));
@@ -207,6 +210,10 @@ fn retry(meta: &ParseNestedMeta<'_>) -> Result<TokenStream> {
         Ok(())
     })?;
     Ok(quote!(#support::RetryPolicy { #(#fields,)* ..::core::default::Default::default() }))
+}
+
+fn boolean(meta: &ParseNestedMeta<'_>) -> Result<TokenStream> {
+    Ok(meta.value()?.parse::<LitBool>()?.into_token_stream())
 }
 
 fn concurrency(count: &LitInt) -> Result<TokenStream> {

@@ -29,6 +29,7 @@ mod clients;
 mod consensus;
 mod counts;
 mod deploys;
+mod eager;
 mod history;
 mod holders;
 mod membership;

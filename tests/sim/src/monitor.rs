@@ -25,7 +25,7 @@ use crate::history::CommitHistory;
 use crate::scenario::Scenario;
 use crate::transactions::WalletHistory;
 use crate::violation::{Check, Violation, stopped};
-use crate::{holders, steps};
+use crate::{eager, holders, steps};
 use disks::FaultyDisks;
 use replicas::{GroupProgress, MonitoredReplica};
 use wire::FaultyWire;
@@ -162,6 +162,7 @@ impl ClusterHooks for Monitor {
             seen.history.model.check_logins()?;
             holders::after_pass(place, seen.scenario.partition_count, replicas);
             holders::check_limits(&seen.history.model, &mut seen.counts)?;
+            eager::check_starts(&seen.history.model, &mut seen.counts)?;
             let (start, time) = seen.start.expect("the run has started");
             let latest = time.plus(Millis::of(start.elapsed()) + seen.scenario.skew_ms);
             seen.effects.drain(..).try_for_each(|effect| seen.history.check_effect(&effect, latest))

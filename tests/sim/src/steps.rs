@@ -65,6 +65,15 @@ pub(crate) fn verdict() -> Check {
     check(runaway.is_none(), Invariant::I22Stopped, || format!("a step of {runaway:?} kept running after its abort"))
 }
 
+pub(crate) fn has(canary: Canary) -> bool {
+    STEPS.with_borrow(|steps| steps.scenario.has(canary))
+}
+
+/// Returns a new number for the result of a step.
+pub(crate) fn draw() -> u64 {
+    STEPS.with_borrow_mut(|steps| steps.rng.next())
+}
+
 fn fails() -> bool {
     STEPS.with_borrow_mut(|steps| steps.rng.chance(steps.scenario.handler_failure))
 }
@@ -81,7 +90,7 @@ pub(crate) fn panic_silently() -> ! {
 
 /// Works for `span` and returns a new number each time, so that a second execution is visible.
 pub(crate) async fn run(id: InvocationId, span: Duration) -> Result<u64, StepError> {
-    if STEPS.with_borrow(|steps| steps.scenario.has(Canary::IgnoreAbort)) {
+    if has(Canary::IgnoreAbort) {
         tokio::task::spawn_local(work(id, span));
     }
     work(id, span).await;
@@ -89,7 +98,7 @@ pub(crate) async fn run(id: InvocationId, span: Duration) -> Result<u64, StepErr
     if fails() {
         return Err(std::io::Error::other("injected failure").into());
     }
-    Ok(STEPS.with_borrow_mut(|steps| steps.rng.next()))
+    Ok(draw())
 }
 
 async fn work(id: InvocationId, span: Duration) {

@@ -43,6 +43,7 @@ pub enum Invariant {
     I40Unique,
     I41Serializable,
     I43Projections,
+    I44EagerSteps,
     L1Leaders,
     L4Converges,
     L5NotJoint,

@@ -65,6 +65,7 @@ impl Workload<'_> {
             Activity::Pay => request("Account", Some(key), "pay", &(any_key(rng), rng.range(1, 80))),
             Activity::Poke => request("Cart", Some(key), "poke", &rng.next()),
             Activity::Flow if rng.chance(5_000) => request("Cart", Some(key), "run", &script),
+            Activity::Flow if self.scenario.has_eager_steps => request("Errand", None, "hurry", &script),
             Activity::Flow => request("Errand", None, "run", &script),
             Activity::Workflow => request("Deal", Some(key), rng.pick(&["run", "watch"]), &script),
             Activity::Visit => return self.send_visits(rng).await,

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
 
 mod backlogs;
+mod batches;
 mod callers;
 mod change_table;
 mod changed_entries;
@@ -15,6 +16,7 @@ mod combined;
 mod deploy_check;
 mod deploys;
 mod durable;
+mod eager_steps;
 mod embedded;
 mod ended_flows;
 mod erasure;

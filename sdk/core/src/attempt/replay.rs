@@ -3,6 +3,7 @@
 mod acquires;
 mod conversion;
 mod cursor;
+mod eager;
 mod entries;
 mod failures;
 mod gates;
@@ -45,6 +46,7 @@ use crate::json::ValueType;
 use crate::random::Random;
 use crate::service::{HandlerResult, Kind};
 use cursor::{JournalCursor, RecordedCommand};
+pub(crate) use eager::StartCondition;
 use entries::FlowEntries;
 use failures::StepFailures;
 use gates::Gates;
@@ -364,6 +366,9 @@ impl Replay {
     }
 
     fn begin(&mut self, on: NotificationId, kind: OpKind) -> OpId {
+        if kind != OpKind::Step {
+            self.outgoing.window.close();
+        }
         self.ops.begin(on, kind, self.outgoing.staged_count())
     }
 
@@ -406,6 +411,9 @@ impl Replay {
 
     /// Forgets an operation whose future was dropped.
     pub(crate) fn abandon(&mut self, id: OpId) {
+        if self.ops.notification_of(id).is_some() {
+            self.outgoing.window.close();
+        }
         self.ops.abandon(id);
         self.permits.live.completed(id, false);
     }

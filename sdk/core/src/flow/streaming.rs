@@ -107,6 +107,7 @@ impl Flow {
                 action(LogWriter { output: Rc::downgrade(&output), entries: PhantomData }).await
             })
         })
+        .after_commit()
     }
 }
 

@@ -4,10 +4,11 @@
 
 use abide::prelude::*;
 use abide_model::id::{PartitionId, PartitionKey};
+use abide_model::limits::PACKED_JOURNAL_BYTES_MAX;
 
 use super::bank::Counter;
 use crate::rng::Rng;
-use crate::steps;
+use crate::{eager, steps};
 
 /// The services whose invocations operators may kill without breaking a tally or a payment.
 pub(crate) const SCRIPTED: [&str; 5] = ["Cart", "Errand", "Deal", "Visit", "Feed"];
@@ -80,6 +81,22 @@ impl Errand {
     )]
     async fn run(&self, cx: &mut Flow, script: Script) -> Result<Vec<u64>, Terminal> {
         play(cx, script, false).await
+    }
+
+    #[handler(
+        eager_steps = true,
+        retention = "3s",
+        journal_retention = "3s",
+        retry(initial = "50ms", max_attempts = 2, exhausted = "fail")
+    )]
+    async fn hurry(&self, cx: &mut Flow, script: Script) -> Result<Vec<u64>, Terminal> {
+        let mut results = eager::chain(cx, script.seed).await?;
+        results.extend(play(cx, script, false).await?);
+        if script.seed.is_multiple_of(4) {
+            // This journal is too large to be packed.
+            cx.run("bulk", || async { Ok("x".repeat(PACKED_JOURNAL_BYTES_MAX as usize)) }).await?;
+        }
+        Ok(results)
     }
 
     async fn call_back(&self, cx: &mut Flow, key: String) -> Result<u64, Terminal> {

@@ -37,6 +37,11 @@ impl Model {
         active.map(|(id, _)| *id).chain(completed.map(|(id, _)| *id)).collect()
     }
 
+    /// Returns the number of step results in the journal of an unfinished invocation.
+    pub(crate) fn step_result_count(&self, id: InvocationId) -> Option<usize> {
+        Some(self.part(id).invocations.get(&id)?.step_results().count())
+    }
+
     pub(crate) fn last_outcome(&self, id: InvocationId) -> Option<Outcome> {
         self.part(id).ends.get(&id)?.last().cloned()
     }

@@ -325,7 +325,7 @@ impl PartitionModel {
 }
 
 impl InvocationModel {
-    fn step_results(&self) -> impl Iterator<Item = Notification> {
+    pub(super) fn step_results(&self) -> impl Iterator<Item = Notification> {
         let results = self.journal.iter().filter(|(code, _)| *code == Code::RUN_DONE);
         results.filter_map(|(_, payload)| Notification::decode(payload.clone()).ok())
     }

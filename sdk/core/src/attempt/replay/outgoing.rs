@@ -3,6 +3,8 @@
 use abide_model::erasure::Removal;
 use abide_model::protocol::{Code, RawMessage};
 
+use super::eager::EagerWindow;
+
 #[derive(Default)]
 pub(super) struct Outgoing {
     /// Commands that the code has issued, and that are neither compared nor emitted yet.
@@ -20,6 +22,7 @@ pub(super) struct Outgoing {
     removal: Removal,
     flushed: u64,
     committed: u64,
+    pub(super) window: EagerWindow,
 }
 
 impl Outgoing {
@@ -49,10 +52,12 @@ impl Outgoing {
 
     pub(super) fn emit(&mut self, message: RawMessage) {
         if !self.deferred.is_empty() {
+            self.window.close();
             // A read does not commit the flow to the path after a gate.
             let is_due = |held: &mut RawMessage| message.code != Code::READ_ENTRIES || held.code == Code::READ_ENTRIES;
             self.emitted.extend(self.deferred.extract_if(.., is_due));
         }
+        self.window.add(&message);
         self.emitted.push(message);
     }
 
@@ -65,12 +70,13 @@ impl Outgoing {
     }
 
     pub(super) fn emit_permit(&mut self, message: RawMessage) {
+        self.window.close();
         self.permits.push(message);
     }
 
     pub(super) fn emit_withdrawal(&mut self, message: RawMessage) {
         self.has_withdrawal = true;
-        self.permits.push(message);
+        self.emit_permit(message);
     }
 
     /// Takes the messages that are ready to propose.
@@ -98,6 +104,11 @@ impl Outgoing {
 
     pub(super) fn has_flush_in_flight(&self) -> bool {
         self.flushed != self.committed
+    }
+
+    /// Returns whether a step may pass every command that is not durable.
+    pub(super) fn is_passable(&self) -> bool {
+        self.window.is_open() && self.staged.is_empty()
     }
 
     /// Returns whether every issued command is durable.

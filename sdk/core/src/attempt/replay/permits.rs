@@ -11,7 +11,7 @@ use abide_model::protocol::{Code, Failure, RawMessage};
 use super::acquires::RecordedAcquires;
 use super::unpolled::StepPolls;
 use super::withdrawals::LiveAcquires;
-use super::{OpId, Replay};
+use super::{OpId, Replay, StartCondition};
 use crate::state::writer::StateRules;
 
 /// The delay between the attempts of a flow that waits for the upgrade of the cluster, in ms.
@@ -90,11 +90,11 @@ impl Replay {
             self.permits.refused.insert(completion, fault);
         }
         if self.permits.refused.contains_key(&completion) {
-            return Some(self.may_run(op));
+            return Some(self.may_run(op, StartCondition::Durable));
         }
         let missing =
             (0..).zip(limits).find(|(index, limit)| self.permits.granted.get(&(completion, *index)) != Some(*limit));
-        let Some((index, limit)) = missing else { return Some(self.may_run(op)) };
+        let Some((index, limit)) = missing else { return Some(self.may_run(op, StartCondition::Durable)) };
         let waits = match self.permits.requested.get(&completion) {
             Some(requested) => *requested == index,
             // A step that holds a permit from an earlier attempt must not wait behind steps that need it.

@@ -93,6 +93,7 @@ impl Replay {
     /// Cancels unfinished callees and interrupts all awaited operations.
     fn cancel(&mut self) {
         self.observation.set_cancelled();
+        self.outgoing.window.close();
         for target_invocation_id in self.ops.callees() {
             let message = cancel_message(target_invocation_id);
             // Earlier builds did not cancel a callee whose id arrived after the cancellation.

@@ -7,7 +7,8 @@ use abide_model::protocol::{
 use bytes::Bytes;
 
 use super::results::LocalStep;
-use super::{OpId, OpKind, Replay, ResultEvent};
+use super::{OpId, OpKind, Replay, ResultEvent, StartCondition};
+use crate::service::ServiceDescriptor;
 use crate::wire::Encoded;
 
 /// Name of the step that records that a value was refused.
@@ -18,6 +19,8 @@ const REFUSAL: &str = "refused value";
 pub(super) struct StepStarts {
     /// Whether a step is waiting to start.
     blocked: bool,
+    /// Whether one of them has [`StartCondition::Eager`].
+    has_eager: bool,
     /// Whether steps may start in this poll.
     starting: bool,
     running: usize,
@@ -43,6 +46,11 @@ impl StepStarts {
 }
 
 impl Replay {
+    /// Applies the options of the handler at index `handler`.
+    pub(in crate::attempt) fn configure_steps(&mut self, service: &ServiceDescriptor, handler: usize) {
+        self.outgoing.window.configure(service, handler);
+    }
+
     /// Returns the step's completion id and operation.
     pub(crate) fn begin_step(&mut self, name: &str) -> (u32, OpId) {
         let completion = self.allocate_completion();
@@ -62,17 +70,28 @@ impl Replay {
         }
     }
 
-    /// Returns whether step `op` may start: earlier commands are durable, its result is not
+    /// Returns whether step `op` may start: earlier commands meet `condition`, its result is not
     /// journaled, and the code is otherwise blocked. The last condition stops a step that is about
     /// to lose a race.
-    pub(crate) fn may_run(&mut self, op: OpId) -> bool {
+    pub(crate) fn may_run(&mut self, op: OpId, condition: StartCondition) -> bool {
         if self.failure.is_some() || self.has_known_result(op) {
             return false;
         }
-        let may = self.steps.starting && self.is_quiet();
+        let is_eager = condition == StartCondition::Eager;
+        let may = self.steps.starting && (self.is_quiet() || is_eager && self.may_start_early());
         self.steps.blocked |= !may;
+        self.steps.has_eager |= is_eager && !may;
+        if may && !self.outgoing.is_durable() {
+            // The earlier results precede this step's failure in the log, so its count starts over.
+            self.failures.progressed();
+        }
         self.steps.running += usize::from(may);
         may
+    }
+
+    /// Makes the next step wait until all earlier commands are durable, also in a handler with `eager_steps`.
+    pub(crate) fn hold_next_step(&mut self) {
+        self.outgoing.window.close();
     }
 
     pub(crate) fn step_stopped(&mut self) {
@@ -86,17 +105,30 @@ impl Replay {
     /// Returns whether nothing can still change the path that leads to a step. Its side effects cannot be undone, so it
     /// starts only then.
     pub(super) fn is_quiet(&self) -> bool {
-        !self.is_replaying()
-            && self.outgoing.is_durable()
-            && !self.has_failed_step()
-            && self.results.next(&self.ops).is_none()
+        self.outgoing.is_durable() && self.is_caught_up()
+    }
+
+    /// Returns whether only a crash can still change that path, and the handler accepts this.
+    fn may_start_early(&self) -> bool {
+        // A result that the code has not seen may win a race against the step.
+        self.outgoing.is_passable() && self.results.find_local(|_| true).is_none() && self.is_caught_up()
+    }
+
+    /// Returns whether the code has seen the whole journal, and no failed step is about to end the attempt.
+    fn is_caught_up(&self) -> bool {
+        !self.is_replaying() && !self.has_failed_step() && self.results.next(&self.ops).is_none()
     }
 
     /// Lets steps start in the next poll, if any can.
     pub(in crate::attempt) fn start_steps(&mut self) -> bool {
-        self.steps.starting = self.steps.blocked && !self.observation.is_rehearsal() && self.is_quiet();
-        self.steps.blocked &= !self.steps.starting;
+        if self.outgoing.is_durable() {
+            self.outgoing.window.reopen();
+        }
+        let can_start = self.steps.blocked && (self.is_quiet() || self.steps.has_eager && self.may_start_early());
+        self.steps.starting = can_start && !self.observation.is_rehearsal();
         if self.steps.starting {
+            self.steps.blocked = false;
+            self.steps.has_eager = false;
             self.ops.wake_steps();
         }
         self.steps.starting
@@ -114,6 +146,9 @@ impl Replay {
         let took_ms = u32::try_from(self.now().0.saturating_sub(since.0)).unwrap_or(u32::MAX);
         self.stage(run_message(completion, name));
         self.stage(proposal(completion, took_ms, result.clone()));
+        if result.is_err() {
+            self.outgoing.window.close();
+        }
         let on = NotificationId::Completion(completion);
         let result = result.map(|content| NotificationResult::Value(Value { content }));
         let event = ResultEvent { on, code: Code::RUN_DONE, result, index: u32::MAX, is_unloaded: false };
@@ -135,6 +170,7 @@ impl Replay {
         let saw_all = !self.missed_some();
         self.stage(run_message(completion, name));
         self.stage(proposal(completion, 0, Ok(value.clone())));
+        self.outgoing.window.close();
         if saw_all {
             // The value is not visible outside the flow, so an error may still undo the changes before and after it.
             self.saw_all();
