@@ -21,6 +21,8 @@ pub struct HandlerRequest {
     pub attachable: bool,
     /// Whether the caller does not wait for the result.
     pub one_way: bool,
+    /// The partition key of a request that has neither a key nor an idempotency key. `None` draws a random one.
+    pub home: Option<PartitionKey>,
 }
 
 /// The default retention of completed invocations.
@@ -77,7 +79,10 @@ pub fn admit(
         (None, Some(key)) if runs_once => InvocationId::workflow(name, key),
         (Some(given), key) => InvocationId::idempotent(name, key.as_deref(), &handler.name, given),
         (None, Some(key)) => InvocationId::fresh(PartitionKey::of(key), now, draw()),
-        (None, None) => InvocationId::fresh(PartitionKey(low_half(draw())), now, draw()),
+        (None, None) => {
+            let home = request.home.unwrap_or_else(|| PartitionKey(low_half(draw())));
+            InvocationId::fresh(home, now, draw())
+        }
     };
     let requested = Priority::of_headers(&request.headers).map_err(|error| Inadmissible::Invalid(error.to_string()))?;
     let has_id_of_its_own = !runs_once && request.idempotency_key.is_none();

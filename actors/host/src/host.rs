@@ -20,7 +20,10 @@ use tokio::sync::oneshot;
 use crate::backlog::{ShardBacklog, calls_in};
 use crate::env::Env;
 use crate::event::HostEvent;
+use crate::flow::FlowRoutes;
 use crate::format::LogFormat;
+use crate::layout::ThreadLayout;
+use crate::locality::Locality;
 use crate::metrics::{SpanMetrics, overloaded_mailbox};
 use crate::port::{DirectCall, Port, Refusal};
 use crate::settings::HostSettings;
@@ -62,6 +65,7 @@ impl Host {
         let mut shards = Vec::with_capacity(settings.threads);
         for shard in 0..settings.threads {
             let (channel, inputs, counter) = ShardSender::new();
+            let routes = Arc::clone(&channel.routes);
             let registry = registry.clone();
             let port = port.clone();
             let settings = settings.clone();
@@ -72,7 +76,7 @@ impl Host {
                 actix::System::new().block_on(async move {
                     let env = Env::new(&registry, port, settings, shard);
                     let (running, stopped) = oneshot::channel();
-                    Shard::new(env, inputs, counter, running).with_workers().start();
+                    Shard::new(env, inputs, counter, routes, running).with_workers().start();
                     // This fails only if the host was dropped, which drops its sender too.
                     let _ = ready.send(());
                     // The sender is never used, only dropped with the shard.
@@ -102,7 +106,7 @@ impl Host {
             let env = Env::new(registry, port.clone(), settings.clone(), shard);
             // The shard is dropped with the task set, so nothing awaits its stop.
             let (running, _) = oneshot::channel();
-            Shard::new(env, inputs, counter, running).start();
+            Shard::new(env, inputs, counter, Arc::clone(&channel.routes), running).start();
             channel
         });
         let shards = shards.collect();
@@ -149,6 +153,8 @@ pub struct HostHandle(Arc<HostChannels>);
 
 struct HostChannels {
     shards: Vec<ShardSender>,
+    layout: ThreadLayout,
+    locality: Locality,
     mailbox: usize,
     partitions: u32,
     overloaded: Counter,
@@ -161,13 +167,14 @@ struct HostChannels {
 struct ShardSender {
     sender: UnboundedSender<Inbound>,
     queued: Arc<ShardBacklog>,
+    routes: Arc<FlowRoutes>,
 }
 
 impl ShardSender {
     fn new() -> (Self, UnboundedReceiver<Inbound>, Arc<ShardBacklog>) {
         let (sender, inputs) = unbounded_channel();
         let queued = Arc::new(ShardBacklog::default());
-        (Self { sender, queued: Arc::clone(&queued) }, inputs, queued)
+        (Self { sender, queued: Arc::clone(&queued), routes: Arc::default() }, inputs, queued)
     }
 }
 
@@ -179,6 +186,8 @@ impl HostHandle {
         SpanMetrics::new();
         Self(Arc::new(HostChannels {
             shards,
+            layout: ThreadLayout::new(partitions, settings.locality.drivers(), settings.threads),
+            locality: settings.locality.clone(),
             mailbox,
             partitions,
             overloaded: overloaded_mailbox(),
@@ -193,6 +202,11 @@ impl HostHandle {
     #[must_use]
     pub fn format(&self) -> &LogFormat {
         &self.0.format
+    }
+
+    #[must_use]
+    pub fn locality(&self) -> &Locality {
+        &self.0.locality
     }
 
     /// Returns the allowance that limits the messages of handlers.
@@ -256,12 +270,13 @@ impl HostHandle {
 
     /// Delivers events, which the shard handles in order and before any later direct call. This never blocks, because
     /// the channel is unbounded. Admission limits its length, since each event belongs to an admitted command. Events
-    /// are dropped only if the thread has ended.
+    /// are dropped only if the thread has ended. A batch that concerns only running flows goes straight to their workers.
     pub fn deliver(&self, shard: usize, events: Vec<HostEvent>) {
         if events.is_empty() {
             return;
         }
         let channel = &self.0.shards[shard];
+        let Err(events) = channel.routes.bypass(events) else { return };
         channel.queued.events.fetch_add(events.len(), Ordering::Relaxed);
         channel.queued.calls.fetch_add(calls_in(&events), Ordering::Relaxed);
         if channel.sender.send(Inbound::Events(events)).is_err() {
@@ -269,11 +284,21 @@ impl HostHandle {
         }
     }
 
-    /// Returns the smallest backlog of events among the threads, so that one blocked thread does not make all appear
-    /// behind.
+    /// Returns the smallest backlog of events among the driver's threads, so that one blocked thread does not make all
+    /// appear behind.
     #[must_use]
-    pub fn behind(&self) -> usize {
-        self.0.shards.iter().map(|channel| channel.queued.events.load(Ordering::Relaxed)).min().unwrap_or(0)
+    pub fn behind(&self, driver: usize) -> usize {
+        self.backlogs(driver).map(|queued| queued.events.load(Ordering::Relaxed)).min().unwrap_or(0)
+    }
+
+    /// Returns the number of direct calls that wait for the driver's threads.
+    #[must_use]
+    pub fn queued_calls(&self, driver: usize) -> usize {
+        self.backlogs(driver).map(|queued| queued.calls.load(Ordering::Relaxed)).sum()
+    }
+
+    fn backlogs(&self, driver: usize) -> impl Iterator<Item = &ShardBacklog> {
+        self.0.shards[self.0.layout.threads_of(driver)].iter().map(|channel| &*channel.queued)
     }
 
     /// Returns the results that a flow awaits, or `None` if it is running or has no attempt on this node. The reply
@@ -288,9 +313,7 @@ impl HostHandle {
     /// Returns the index of the thread for this partition key.
     #[must_use]
     pub fn shard_of(&self, partition_key: PartitionKey) -> usize {
-        // The high bits choose the partition; the low ones spread each partition over all threads.
-        let shards = self.0.shards.len() as u64;
-        usize::try_from(partition_key.0 % shards).expect("below the number of threads, a usize")
+        self.0.layout.thread_of(partition_key)
     }
 
     #[must_use]

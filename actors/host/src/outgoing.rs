@@ -55,6 +55,7 @@ pub(crate) fn send<P: Port>(env: &Env<P>, caller: InvocationId, send: OutgoingSe
         idempotency_key: send.idempotency_key,
         attachable: false,
         one_way: true,
+        home: None,
     };
     resolve(env, caller, callee, request)
 }
@@ -87,6 +88,7 @@ pub(crate) fn message<P: Port>(
                 idempotency_key: call.idempotency_key,
                 attachable: false,
                 one_way: false,
+                home: None,
             };
             Some(resolve(env, caller, callee, request)?)
         }
@@ -107,6 +109,7 @@ pub(crate) fn message<P: Port>(
                 idempotency_key: call.idempotency_key,
                 attachable: true,
                 one_way: true,
+                home: None,
             };
             Some(resolve(env, caller, callee, request)?)
         }
@@ -172,6 +175,7 @@ fn resolve<P: Port>(
         scope.qualify_request(request.key.as_mut(), request.idempotency_key.as_mut());
     }
     let options = service.options(number);
+    request.home = env.settings.locality.near_caller(caller, &request, options, || env.random.u64());
     let kept = env.settings.retention;
     let admitted = admit(&*service.executable, number, options, request, kept, env.now(), || env.random.u128());
     let admitted = admitted.and_then(|(_, invoke)| env.settings.format.check(&invoke).map(|()| invoke));

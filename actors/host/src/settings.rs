@@ -9,6 +9,7 @@ use abide_sdk::service::RetryPolicy;
 
 use crate::admission::Retention;
 use crate::format::LogFormat;
+use crate::locality::Locality;
 use crate::throttle::SendAllowance;
 use crate::trace::Tracer;
 
@@ -19,6 +20,8 @@ pub struct HostSettings {
     pub partitions: u32,
     /// The number of handler threads.
     pub threads: usize,
+    /// The node's drivers, which divide the threads among them.
+    pub locality: Locality,
     /// Maximum direct calls that wait for one thread. Further ones are refused as overloaded.
     pub mailbox: usize,
     /// Maximum direct calls that wait for one object. Further ones are refused as overloaded.
@@ -65,6 +68,7 @@ impl Default for HostSettings {
         Self {
             partitions: 8,
             threads: 1,
+            locality: Locality::new(1),
             mailbox: 4096,
             local_queue: 1024,
             idle: Duration::from_secs(60),

@@ -264,8 +264,12 @@ pub struct Handlers {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Storage {
-    /// Memory for the applied changes of all partitions that await a checkpoint, at least 1 MiB.
+    /// Memory for the applied changes of all partitions that await a checkpoint, at least 1 MiB. 0 means 16 to 256 MiB,
+    /// depending on the machine's memory and `processors`.
     pub overlay_bytes: ByteSize,
+    /// Memory for recently read blocks of the tables, at least 1 MiB. 0 means 24 MiB to 2 GiB, depending on the
+    /// machine's memory and `processors`.
+    pub cache_bytes: ByteSize,
     /// Maximum time between checkpoints, which write the applied changes in bulk.
     #[serde(with = "units::duration")]
     #[schemars(with = "String")]
@@ -504,7 +508,8 @@ impl Default for Handlers {
 impl Default for Storage {
     fn default() -> Self {
         Self {
-            overlay_bytes: ByteSize::mib(16),
+            overlay_bytes: ByteSize(0),
+            cache_bytes: ByteSize(0),
             checkpoint_interval: Duration::from_secs(10),
             reserve_bytes: ByteSize::mib(256),
         }
@@ -714,7 +719,11 @@ impl Config {
         check(!self.handlers.suspend_after.is_zero(), "handlers.suspend_after", "must be longer than 0s");
         check(self.handlers.objects > 0, "handlers.objects", "must be at least 1");
         check(self.handlers.object_bytes.0 > 0, "handlers.object_bytes", "must be at least 1 B");
-        check(self.storage.overlay_bytes >= ByteSize::mib(1), "storage.overlay_bytes", "must be at least 1 MiB");
+        for (key, size) in
+            [("storage.overlay_bytes", self.storage.overlay_bytes), ("storage.cache_bytes", self.storage.cache_bytes)]
+        {
+            check(size.0 == 0 || size >= ByteSize::mib(1), key, "must be at least 1 MiB, or 0 for an automatic size");
+        }
         check(!self.storage.checkpoint_interval.is_zero(), "storage.checkpoint_interval", "must be longer than 0s");
         for (key, retention) in [
             ("retention.completed", self.retention.completed),

@@ -1,10 +1,10 @@
 //! A driver: one thread that runs the logs and the tables of its share of a node's partitions. [`shared`] lists
 //! everything that the drivers of a node have in common.
 //!
-//! Each pass of its loop receives events, turns them into entries and writes all entries with one fsync. It then
-//! applies committed entries and dispatches effects and answers. Events that arrive during the fsync form the next
-//! batch, so batches grow under load and an idle node adds no delay. In a cluster, a separate thread performs the
-//! fsync, so the node stays responsive if it hangs ([`disk`]).
+//! Each pass of its loop receives events, turns them into entries and writes all entries with one fsync. Before and
+//! after the fsync, it applies committed entries and dispatches effects and answers. Events that arrive during the
+//! fsync form the next batch, so batches grow under load and an idle node adds no delay. In a cluster, a separate
+//! thread performs the fsync, so the node stays responsive if it hangs ([`disk`]).
 //!
 //! No output leaves before the writes that it depends on are synced. If the log or the tables fail, the outcome of all
 //! work in flight is unknown. The loop then ends with [`Fatal`], and the process must stop.
@@ -26,6 +26,7 @@ mod index;
 #[cfg(feature = "testing")]
 pub(crate) mod inspect;
 mod load;
+mod locality;
 mod peers;
 mod periodic;
 mod replicas;
@@ -217,7 +218,6 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         // Reads must wait, because the tables are complete only after the whole log is committed again.
         while self.replicas.any_dirty() || self.disk.is_writing() {
             self.pump()?;
-            self.finish_write(WRITE_TIMEOUT)?;
         }
         self.replicas.publish_meta(&self.host)?;
         self.host.flush();
@@ -237,23 +237,48 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         self.due.fire_schedules(&mut self.replicas)?;
         self.replicas.begin_rounds()?;
 
-        self.pump()?;
-
-        // This work waited for the entries that are now applied. It goes first, because callers wait for it.
-        self.requests.release_held(&mut self.replicas, &mut self.host)?;
-        self.attempts.start_due(&self.replicas, &mut self.host)?;
-        self.host.flush();
-        self.replicas.report_changes();
+        self.collect_writes()?;
+        if self.disk.can_begin_write() {
+            // Handlers continue from the entries that are already applied, while the disk syncs the next ones.
+            if self.disk.is_inline() {
+                self.dispatch()?;
+                self.begin_write()?;
+            } else {
+                self.begin_write()?;
+                self.dispatch()?;
+            }
+            self.finish_write(WRITE_TIMEOUT)?;
+        }
+        self.dispatch()?;
 
         // No caller waits for the rest of the pass.
         self.replicas.take_exports()?;
         self.replicas.begin_checkpoints()?;
         self.replicas.publish_meta(&self.host)?;
-        self.peers.report_status(self.inputs.ended, &self.disk, &mut self.replicas, &self.attempts)?;
+        self.report_status()?;
         self.review_replicas()?;
         self.peers.flush();
         self.gauges.refresh(&self.replicas, &self.attempts, &mut self.requests);
         Ok(())
+    }
+
+    /// Releases the work that waited for the entries applied so far, and sends the queued events to the handlers.
+    fn dispatch(&mut self) -> Result<(), Fatal> {
+        self.requests.release_held(&mut self.replicas, &mut self.host)?;
+        self.attempts.start_due(&self.replicas, &mut self.host)?;
+        self.host.flush();
+        self.replicas.report_changes();
+        Ok(())
+    }
+
+    /// Publishes this driver's load, and sends the node's status if a report is due.
+    fn report_status(&mut self) -> Result<(), Fatal> {
+        let host = self.host.handle();
+        let driver = self.peers.driver().number;
+        // Most running flows also have a caller, so a sum would count them twice.
+        let accepted = self.requests.in_flight().max(self.attempts.in_flight());
+        host.locality().set_load(driver, accepted + self.inputs.events.len() + host.queued_calls(driver));
+        self.peers.report_status(self.inputs.ended, &self.disk, &mut self.replicas, &self.attempts, host.locality())
     }
 
     fn take_events(&mut self) -> Result<(), Fatal> {
@@ -323,7 +348,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
 
     /// Returns the length of the longest queue of the driver or the handlers.
     fn backlog(&self) -> usize {
-        self.host.handle().behind().max(self.inputs.events.len())
+        self.host.handle().behind(self.peers.driver().number).max(self.inputs.events.len())
     }
 
     /// While checkpoints or the log lag, events stay in their bounded queue, which refuses further ones.
@@ -403,9 +428,18 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         Ok(if accepts { self.replicas.begin_restore(id) } else { None })
     }
 
-    /// Writes the pending entries of all partitions in one batch, then advances the partitions. Follow-up work, such as
-    /// a message to another partition, shares the next pass's fsync. So does work that arrives during a slow write.
+    /// Writes one batch and advances its partitions, without starting any handler.
     fn pump(&mut self) -> Result<(), Fatal> {
+        self.collect_writes()?;
+        if self.disk.can_begin_write() {
+            self.begin_write()?;
+        }
+        self.finish_write(WRITE_TIMEOUT)
+    }
+
+    /// Applies committed entries, and puts the pending entries of all partitions into one batch. Follow-up work, such
+    /// as a message to another partition, shares the next pass's fsync. So does work that arrives during a slow write.
+    fn collect_writes(&mut self) -> Result<(), Fatal> {
         self.replicas.follow_watchers();
         // A finished batch is reported first, because its replicas produce no further write until then.
         self.finish_write(Duration::ZERO)?;
@@ -417,12 +451,11 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         // Followers write at the same time as this node.
         self.peers.flush();
         // Removing a replica waits for the log, so the batch in flight may have ended.
-        self.finish_write(Duration::ZERO)?;
-        if !self.disk.can_begin_write() {
-            return Ok(());
-        }
-        self.disk.begin_write(self.replicas.take_proposed())?;
-        self.finish_write(WRITE_TIMEOUT)
+        self.finish_write(Duration::ZERO)
+    }
+
+    fn begin_write(&mut self) -> Result<(), Fatal> {
+        self.disk.begin_write(self.replicas.take_proposed())
     }
 
     /// Waits up to `timeout` for the batch in flight, and advances its partitions once it is written.

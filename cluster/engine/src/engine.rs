@@ -22,6 +22,7 @@
 
 mod access;
 mod authorize;
+mod batch;
 mod code;
 mod compaction;
 mod deployments;
@@ -75,6 +76,7 @@ use tokio::runtime::Handle;
 pub use self::access::Access;
 use self::authorize::ResolvedHandler;
 pub use self::authorize::{Authorizer, Requester};
+pub use self::batch::{ItemAnswer, ItemError, ItemRequest};
 pub use self::compaction::{CompactionReport, Compactor};
 pub use self::deployments::{DeploymentChange, DeploymentError, Deployments, NewDeployment, Registered};
 pub use self::erasures::{ErasureProgress, Erasures};
@@ -89,7 +91,7 @@ pub use self::order::{Deployment, Order};
 use self::projections::ProjectionBoard;
 pub use self::projections::Projections;
 pub use self::read::{PartitionReader, PartitionTables};
-use self::route::RequestRouter;
+use self::route::{RequestRouter, TurnSubmission};
 pub use self::schedules::{Declared, SCHEDULES_PER_PAGE_MAX, Schedules};
 pub use self::search::Search;
 use self::serve::Serving;
@@ -99,7 +101,7 @@ pub use self::validate::Validator;
 pub use self::watch::Subscription;
 use self::watch::Watches;
 use crate::clock;
-use crate::cluster::{Cluster, PeerRequester};
+use crate::cluster::{Cluster, PeerRequester, Route};
 use crate::driver::DriverHandle;
 use crate::random;
 use crate::request::{Accepted, EngineError, Freshness, InvokeRequest, Pending, Retention};
@@ -267,6 +269,11 @@ impl Engine {
         self.0.router.partitions()
     }
 
+    /// Returns for each partition whether this node leads it.
+    pub fn leaderships(&self) -> impl Iterator<Item = bool> {
+        (0..self.partitions()).map(|partition| self.cluster().route(PartitionId(partition)) == Route::Here)
+    }
+
     #[must_use]
     pub fn reader(&self) -> &PartitionReader {
         &self.0.reader
@@ -359,13 +366,23 @@ impl Engine {
         if request.execute_at.is_some() {
             return Err(EngineError::invalid("a call cannot be delayed; use send"));
         }
-        let freshness =
-            Freshness::of_headers(&request.headers).map_err(|error| EngineError::invalid(error.to_string()))?;
-        let Prepared { id, partition, invoke, form, handler } = self.prepare(request, Delivery::Call)?;
+        let freshness = freshness_of(&request)?;
+        self.submit_call(self.prepare(request, Delivery::Call)?, freshness, &mut TurnSubmission::AtOnce)
+    }
+
+    fn submit_call(
+        &self,
+        prepared: Prepared,
+        freshness: Option<Freshness>,
+        submission: &mut TurnSubmission,
+    ) -> Result<(InvocationId, Pending), EngineError> {
+        let Prepared { id, partition, invoke, form, handler } = prepared;
         let receiver = match freshness {
-            _ if Authorizer::intercepts(form, &invoke) => self.0.authorizer.call(partition, form, invoke, handler)?,
+            _ if Authorizer::intercepts(form, &invoke) => {
+                self.0.authorizer.call(partition, form, invoke, handler, submission)?
+            }
             Some(freshness) => self.0.router.invoke_read(partition, form, invoke, freshness)?,
-            None => self.0.router.invoke(partition, form, invoke)?,
+            None => self.0.router.invoke_with(partition, form, invoke, submission)?,
         };
         Ok((id, receiver))
     }
@@ -380,8 +397,13 @@ impl Engine {
 
     /// Like [`Engine::send`], but keeps the result for at least `retention`.
     pub async fn send_retained(&self, request: InvokeRequest, retention: Duration) -> Result<Accepted, EngineError> {
-        let Prepared { id: invocation, partition, mut invoke, .. } = self.prepare(request, Delivery::OneWay)?;
+        let Prepared { id, mut invoke, .. } = self.prepare(request, Delivery::OneWay)?;
         invoke.retention_ms = invoke.retention_ms.max(Millis::of(retention));
+        self.submit_send(id, invoke).await
+    }
+
+    async fn submit_send(&self, invocation: InvocationId, invoke: Invoke) -> Result<Accepted, EngineError> {
+        let partition = self.0.router.partition(invocation);
         if Authorizer::is_marked(&invoke) {
             // Boxed, so that the future of every other send stays small.
             Box::pin(self.0.authorizer.check_before_storing(&invoke)).await?;
@@ -397,7 +419,10 @@ impl Engine {
     /// # Errors
     /// Fails like [`Engine::call`], and with [`EngineError::Invalid`] for any other kind of handler.
     pub fn watch(&self, request: InvokeRequest) -> Result<Subscription, EngineError> {
-        let Prepared { partition, invoke, .. } = self.prepare(request, Delivery::Call)?;
+        let Prepared { partition, invoke, handler: (code, _), .. } = self.prepare(request, Delivery::Call)?;
+        if code.remote().is_some() {
+            return Err(EngineError::invalid("only a read handler of a native object can be watched"));
+        }
         if let Some(target) = invoke.target.as_ref().filter(|_| caller::is_outside(&invoke.headers)) {
             self.0.authorizer.check_code(target)?;
         }
@@ -576,7 +601,7 @@ impl Engine {
     fn prepare(&self, request: InvokeRequest, delivery: Delivery) -> Result<Prepared, EngineError> {
         let one_way = delivery == Delivery::OneWay;
         let InvokeRequest { service, handler, key, input, headers, idempotency_key, execute_at } = request;
-        let request = HandlerRequest {
+        let mut request = HandlerRequest {
             key,
             input,
             headers,
@@ -584,6 +609,7 @@ impl Engine {
             idempotency_key,
             attachable: one_way,
             one_way,
+            home: None,
         };
         if abide_model::transaction::is_target(&service, &handler) {
             return self.prepare_transaction(request);
@@ -594,6 +620,7 @@ impl Engine {
         let options = executable.descriptor().options_of(index);
         let access = described.access;
         let form = described.form;
+        request.home = self.0.router.host().locality().near_node(&request, &options, random::u64);
         let admitted = admit(&*executable, index, &options, request, self.0.retention, self.clock(), random::u128);
         let (id, mut invoke) = admitted.map_err(|error| EngineError::invalid(error.to_string()))?;
         self.0.router.host().format().check(&invoke).map_err(|error| Refusal::Invalid(error.into()))?;
@@ -623,8 +650,9 @@ impl Engine {
     }
 }
 
+/// Whether a request is a call or a send.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Delivery {
+pub enum Delivery {
     Call,
     /// No caller awaits the result.
     OneWay,
@@ -643,6 +671,10 @@ struct Prepared {
     invoke: Invoke,
     form: Form,
     handler: ResolvedHandler,
+}
+
+fn freshness_of(request: &InvokeRequest) -> Result<Option<Freshness>, EngineError> {
+    Freshness::of_headers(&request.headers).map_err(|error| EngineError::invalid(error.to_string()))
 }
 
 fn fresh_id(partition_key: PartitionKey) -> InvocationId {

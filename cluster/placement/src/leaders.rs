@@ -5,21 +5,27 @@
 //! | on a node that is not active | immediately, to the pinned replica or the node with the fewest leaders |
 //! | not the pinned replica, which is able to lead | to that replica, after leading for a while |
 //! | of an unpinned partition, on a node with two more leaders than another voter's | to that voter, after leading for a while |
+//! | of an unpinned partition, if a swap with another node evens their [drivers](crate::drivers) | to that node, after leading for a while |
 //! | otherwise | none |
 //!
 //! The target must be a reachable, caught-up voter on an active node. A voter with a slow disk is the last resort, and
 //! only for leaving a node that is not active. Leaders on a slow disk transfer leadership by themselves.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use abide_model::id::{NodeId, PartitionId, ReplicaId};
 use abide_model::table::NodeState;
 
 use crate::context::PlanContext;
+use crate::drivers::{DriverCounts, LeaderMove};
 use crate::{Action, GroupSeen};
 
 /// The number of leaders on each open node, excluding meta.
-pub(crate) struct LeaderCounts(BTreeMap<NodeId, usize>);
+pub(crate) struct LeaderCounts {
+    nodes: BTreeMap<NodeId, usize>,
+    drivers: DriverCounts,
+}
 
 impl LeaderCounts {
     pub(crate) fn of(cx: &PlanContext<'_>) -> Self {
@@ -32,21 +38,23 @@ impl LeaderCounts {
                 *count += 1;
             }
         }
-        Self(leads)
+        Self { nodes: leads, drivers: DriverCounts::of(cx.seen) }
     }
 
     fn on(&self, node: NodeId) -> usize {
-        self.0.get(&node).copied().unwrap_or_default()
+        self.nodes.get(&node).copied().unwrap_or_default()
     }
 
     fn moved(&mut self, partition: PartitionId, from: NodeId, to: NodeId) {
         if partition == PartitionId::META {
             return;
         }
-        if let Some(count) = self.0.get_mut(&from) {
+        self.drivers.add(from, partition, -1);
+        self.drivers.add(to, partition, 1);
+        if let Some(count) = self.nodes.get_mut(&from) {
             *count = count.saturating_sub(1);
         }
-        if let Some(count) = self.0.get_mut(&to) {
+        if let Some(count) = self.nodes.get_mut(&to) {
             *count += 1;
         }
     }
@@ -135,7 +143,8 @@ fn fast_successors(
     successors
 }
 
-/// Moves up to `left` leaders until node counts differ by at most one. Uses two hops if no direct move exists.
+/// Moves up to `left` leaders until node counts differ by at most one. Uses two hops if no direct move exists. Then
+/// evens the drivers.
 fn balance(
     cx: &PlanContext<'_>,
     free: BTreeMap<PartitionId, (&GroupSeen, ReplicaId)>,
@@ -149,7 +158,8 @@ fn balance(
         .map(|(partition, (group, leader))| (partition, (leader, fast_successors(cx, partition, group, leader))))
         .collect();
     while left > 0 {
-        let chain = direct(&moves, leads).or_else(|| if left >= 2 { two_hops(&moves, leads) } else { None });
+        let pair = || two_hops(&moves, leads).or_else(|| swap(&moves, leads));
+        let chain = direct(&moves, leads).or_else(|| if left >= 2 { pair() } else { None });
         let Some(chain) = chain else { break };
         for (partition, to) in chain {
             if let Some((leader, _)) = moves.remove(&partition) {
@@ -162,24 +172,32 @@ fn balance(
 
 type Moves = BTreeMap<PartitionId, (ReplicaId, Vec<ReplicaId>)>;
 
-/// Returns the single move that improves the balance most.
+fn each_move(moves: &Moves) -> impl Iterator<Item = LeaderMove> {
+    moves.iter().flat_map(|(partition, (leader, successors))| {
+        successors.iter().map(|to| LeaderMove { partition: *partition, from: leader.node, to: *to })
+    })
+}
+
+/// Returns the single move that improves the balance most. The drivers break ties, which saves later swaps.
 fn direct(moves: &Moves, leads: &LeaderCounts) -> Option<Vec<(PartitionId, ReplicaId)>> {
-    let mut best: Option<(usize, PartitionId, ReplicaId)> = None;
-    for (partition, (leader, successors)) in moves {
-        for successor in successors {
-            let gain = leads.on(leader.node).saturating_sub(leads.on(successor.node));
-            if gain >= 2 && best.is_none_or(|(most, ..)| gain > most) {
-                best = Some((gain, *partition, *successor));
-            }
-        }
-    }
-    best.map(|(_, partition, successor)| vec![(partition, successor)])
+    let gain = |step: &LeaderMove| leads.on(step.from).saturating_sub(leads.on(step.to.node));
+    let driver_gain = |step: &LeaderMove| {
+        leads.drivers.beside(step.from, step.partition) - leads.drivers.beside(step.to.node, step.partition)
+    };
+    let useful = each_move(moves).filter(|step| gain(step) >= 2);
+    let best = useful.min_by_key(|step| Reverse((gain(step), driver_gain(step))))?;
+    Some(vec![(best.partition, best.to)])
+}
+
+fn swap(moves: &Moves, leads: &LeaderCounts) -> Option<Vec<(PartitionId, ReplicaId)>> {
+    let steps = leads.drivers.best_swap(each_move(moves))?;
+    Some(steps.iter().map(|step| (step.partition, step.to)).collect())
 }
 
 /// Returns two moves through an intermediate node.
 fn two_hops(moves: &Moves, leads: &LeaderCounts) -> Option<Vec<(PartitionId, ReplicaId)>> {
-    let least = leads.0.values().min()?;
-    let most = leads.0.values().max()?;
+    let least = leads.nodes.values().min()?;
+    let most = leads.nodes.values().max()?;
     if most - least < 2 {
         return None;
     }

@@ -12,7 +12,7 @@
 //! 1. The meta tables are updated if the wanted placement has changed ([`Action::Meta`]).
 //! 2. Missing replicas join as learners, meta first, in at most [`PlanLimits::joining_max`] partitions at once.
 //! 3. Once all future voters have caught up, one change installs the wanted members.
-//! 4. Leaders leave draining nodes immediately, move to their pinned nodes and are spread evenly.
+//! 4. Leaders leave draining nodes immediately, move to their pinned nodes and spread over nodes and drivers.
 //! 5. When these steps are done and every node is reachable, replicas move one by one until they are spread evenly.
 //!
 //! # Where a partition is wanted
@@ -37,6 +37,7 @@
 
 mod action;
 mod context;
+mod drivers;
 mod leaders;
 mod members;
 mod plan;
@@ -51,6 +52,7 @@ mod testing;
 mod tests;
 
 pub use action::{Action, PlanLimits};
+pub use drivers::driver_of;
 pub use members::voters_wanted;
 pub use plan::{is_empty, plan};
 pub use seen::{GroupSeen, Liveness, ReplicaProgress, Seen};

@@ -20,6 +20,8 @@ pub struct Liveness {
     pub silent_ms: u64,
     /// The disk was slow recently, so the node should not lead.
     pub slow: bool,
+    /// The number of its drivers, or 0 if it is unknown.
+    pub drivers: usize,
 }
 
 /// A leader's report about its group. If several replicas claim leadership, the highest term wins.

@@ -46,6 +46,7 @@ pub(crate) struct ModelCluster {
     /// Milliseconds of silence per node; 0 means alive.
     pub(crate) silent: BTreeMap<NodeId, u64>,
     pub(crate) slow: BTreeSet<NodeId>,
+    pub(crate) drivers: BTreeMap<NodeId, usize>,
     pub(crate) limits: PlanLimits,
     /// Replicas that joined since the beginning.
     pub(crate) joined: Vec<(PartitionId, ReplicaId)>,
@@ -62,7 +63,17 @@ impl ModelCluster {
         let rows = MemoryView::default();
         let groups = BTreeMap::new();
         let limits = PlanLimits::default();
-        let mut world = Self { machine, rows, groups, silent, slow: BTreeSet::new(), limits, joined, transfers: 0 };
+        let mut world = Self {
+            machine,
+            rows,
+            groups,
+            silent,
+            slow: BTreeSet::new(),
+            drivers: BTreeMap::new(),
+            limits,
+            joined,
+            transfers: 0,
+        };
         let found = FoundCluster { cluster_id: "c".into(), partitions, node: 1, info: Some(info(1, "")) };
         assert_eq!(world.order(MetaAction::Found(found)), Answer::Done);
         let first = ReplicaId::first(NodeId(1));
@@ -160,7 +171,8 @@ impl ModelCluster {
     pub(crate) fn seen(&self) -> Seen {
         let liveness = |(node, silent): (&NodeId, &u64)| {
             let slow = self.slow.contains(node);
-            (*node, Liveness { alive: *silent == 0, silent_ms: *silent, slow })
+            let drivers = self.drivers.get(node).copied().unwrap_or_default();
+            (*node, Liveness { alive: *silent == 0, silent_ms: *silent, slow, drivers })
         };
         let groups = self.groups.iter().map(|(partition, group)| {
             let replicas = group.voters.iter().chain(&group.learners).filter(|replica| Some(**replica) != group.leader);

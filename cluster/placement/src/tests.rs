@@ -1,3 +1,4 @@
+mod drivers;
 mod nodes;
 mod rules;
 mod whole;

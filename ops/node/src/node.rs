@@ -6,6 +6,7 @@
 mod certificates;
 mod disk;
 mod drivers;
+mod memory;
 mod ports;
 mod runtimes;
 mod second_cluster;
@@ -33,7 +34,7 @@ use abide_model::error::NODE_REMOVED;
 use abide_otlp::{ExportThread, Exporter};
 use abide_peer::Peers;
 use abide_sdk::{Client, Registry};
-use abide_storage::{DataDir, DataDirError, StorageError};
+use abide_storage::{DataDir, DataDirError, FolderLineage, StorageError};
 use tokio::task::JoinHandle as TaskHandle;
 use tokio::time::{sleep, timeout};
 
@@ -216,14 +217,16 @@ impl Node {
     /// Runs `projections` until the node stops. Call it at most once.
     ///
     /// # Errors
-    /// [`StartError`] if their thread does not start.
-    pub fn project(&mut self, projections: Vec<Projection>) -> Result<(), StartError> {
+    /// [`StartError`] if their thread does not start, or the data directory `data` is not writable.
+    pub fn project(&mut self, projections: Vec<Projection>, data: &Path) -> Result<(), StartError> {
         if projections.is_empty() {
             return Ok(());
         }
+        let lineage = FolderLineage::extend(data, abide_engine::random::u128() as i64)
+            .map_err(|source| StartError::System { what: "the projections", source })?;
         let runtime = runtimes::background("abide-project", "the runtime of the projections", 1)?;
         let runtime = self.projection_runtime.insert(runtime).handle();
-        self.tasks.push(runtime.spawn(self.engine.projections().run(projections, self.stop.clone())));
+        self.tasks.push(runtime.spawn(self.engine.projections().run(projections, &lineage, self.stop.clone())));
         Ok(())
     }
 

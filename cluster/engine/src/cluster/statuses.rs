@@ -34,6 +34,19 @@ struct ReplicaPace {
     at: Instant,
 }
 
+impl NodeStatus {
+    /// Returns the number of the node's drivers, or 0 if its build does not report them.
+    #[must_use]
+    pub fn drivers(&self) -> usize {
+        self.driver_loads.len()
+    }
+
+    /// Returns whether the node gives its leaderships away by itself.
+    pub(crate) fn sheds_leaders(&self) -> bool {
+        self.disk_delay_ms > 0 || self.disk_low || self.stopping
+    }
+}
+
 impl LastStatus {
     /// Returns the age of the report.
     pub fn silent(&self, now: Instant) -> Duration {

@@ -148,6 +148,9 @@ pub struct NodeStatus {
     /// none.
     #[prost(fixed64, repeated, tag = "26")]
     pub names: Vec<u64>,
+    /// The recent peak of each driver's invocations in flight. Older builds report none.
+    #[prost(uint32, repeated, tag = "27")]
+    pub driver_loads: Vec<u32>,
 }
 
 /// The part of a node's status that describes one replica.

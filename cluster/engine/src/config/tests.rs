@@ -156,7 +156,7 @@ fn file_missing_or_malformed_is_reported() {
 fn help_and_version_flags_are_recognized() {
     assert_eq!(parse(&["--help"], &[]), Ok(Parsed::Help));
     assert_eq!(parse(&["-V"], &[]), Ok(Parsed::Version));
-    assert!(usage().contains("storage.overlay_bytes = \"16 MiB\""));
+    assert!(usage().contains("storage.reserve_bytes = \"256 MiB\""));
 }
 
 #[test]

@@ -43,6 +43,8 @@ pub(super) struct Attempts {
     due: VecDeque<InvocationId>,
     /// Due attempts of shared handlers that wait for a prepared part of their object.
     held_reads: BTreeMap<ObjectId, BTreeSet<InvocationId>>,
+    /// The number of this driver's attempts that hold a slot or wait for one.
+    admitted: usize,
     driver: DriverIndex,
     budgets: SharedBudgets,
     /// See [`limits::ConcurrencyLimits::needs_targets`].
@@ -65,6 +67,7 @@ impl Attempts {
         Self {
             due: VecDeque::new(),
             held_reads: BTreeMap::new(),
+            admitted: 0,
             driver,
             budgets: Arc::clone(budgets),
             needs_targets: budgets.lock().limits.needs_targets(),
@@ -87,6 +90,11 @@ impl Attempts {
         if let Some(held) = self.held_reads.remove(object) {
             held.into_iter().rev().for_each(|invocation| self.due.push_front(invocation));
         }
+    }
+
+    /// Returns the number of attempts that are due, queued or running.
+    pub(super) fn in_flight(&self) -> usize {
+        self.due.len() + self.admitted
     }
 
     pub(super) fn any_due(&self) -> bool {
@@ -118,7 +126,8 @@ impl Attempts {
                 None
             };
             let target = target.as_ref().map(|target| (target.service.as_str(), target.handler.as_str()));
-            let has_slot = self.budgets.lock().limits.start(invocation, target);
+            let has_slot =
+                self.budgets.lock().change_limits(&mut self.admitted, |limits| limits.start(invocation, target));
             if has_slot {
                 self.start(invocation, replicas, host)?;
             }
@@ -148,7 +157,7 @@ impl Attempts {
         let partition = replicas.partition_of(invocation.partition_key);
         if let Some(term) = replicas.leadership(partition)
             && let Some(mut attempt) =
-                check_read(partition, load::attempt(replicas.view(partition), partition, invocation, term))?
+                check_read(partition, load::attempt(replicas.partition(partition), partition, invocation, term))?
         {
             if let Some(object) = attempt.object.as_ref().filter(|_| attempt.work.target.access() == Access::Shared)
                 && check_read(partition, load::holds_reads(replicas.view(partition), object))?
@@ -195,7 +204,7 @@ impl Attempts {
         self.shared_flows.end(invocation);
         let mut budgets = self.budgets.lock();
         budgets.memory.forget(|waiting| waiting == invocation);
-        let started = budgets.limits.end(invocation);
+        let started = budgets.change_limits(&mut self.admitted, |limits| limits.end(invocation));
         self.due.extend(budgets.distribute(started, self.driver));
     }
 
@@ -209,7 +218,7 @@ impl Attempts {
         let mut budgets = self.budgets.lock();
         budgets.memory.forget(is_lost);
         budgets.granted[self.driver.number].retain(|invocation| !is_lost(*invocation));
-        let started = budgets.limits.abandon(is_lost);
+        let started = budgets.change_limits(&mut self.admitted, |limits| limits.abandon(is_lost));
         self.due.extend(budgets.distribute(started, self.driver));
     }
 

@@ -2,6 +2,7 @@
 //! drivers.
 
 use abide_model::id::PartitionId;
+pub(super) use abide_placement::driver_of as owner_of;
 
 /// One of a node's drivers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,9 +22,4 @@ impl DriverIndex {
     pub(super) fn owns(self, partition: PartitionId) -> bool {
         owner_of(partition, self.count) == self.number
     }
-}
-
-/// Returns the number of the driver that runs `partition`, among `drivers`.
-pub(super) fn owner_of(partition: PartitionId, drivers: usize) -> usize {
-    if partition == PartitionId::META { 0 } else { partition.0 as usize % drivers }
 }

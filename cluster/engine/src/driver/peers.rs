@@ -8,6 +8,7 @@ mod queues;
 use std::sync::Arc;
 use std::time::Duration;
 
+use abide_host::locality::Locality;
 use abide_model::command::{Body, Command};
 use abide_model::id::{Millis, NodeId, PartitionId};
 use abide_partition::{Dropped, Message};
@@ -41,6 +42,7 @@ pub(super) struct Peers {
     node: NodeId,
     /// See [`super::DriverSettings::start`].
     start: u64,
+    partitions: u32,
     driver: DriverIndex,
     siblings: PeerQueues,
     board: StatusBoard,
@@ -67,6 +69,7 @@ impl Peers {
         Self {
             node: settings.node,
             start: settings.start,
+            partitions: settings.partitions,
             driver,
             siblings: siblings.clone(),
             board: board.clone(),
@@ -77,6 +80,10 @@ impl Peers {
             cluster: cluster.clone(),
             metrics: Arc::clone(metrics),
         }
+    }
+
+    pub(super) fn driver(&self) -> DriverIndex {
+        self.driver
     }
 
     pub(super) fn is_alone(&self) -> bool {
@@ -146,6 +153,7 @@ impl Peers {
         disk: &Disk<impl LogStore>,
         replicas: &mut Replicas<impl StateStore>,
         attempts: &Attempts,
+        locality: &Locality,
     ) -> Result<(), Fatal> {
         let now = Instant::now();
         if !self.status.as_mut().is_some_and(|status| status.take(now)) {
@@ -185,7 +193,9 @@ impl Peers {
             watched: self.cluster.watched().partitions(),
             names: self.cluster.own_names().hashes(),
             backup: Some(self.cluster.backup().clone()),
+            driver_loads: locality.take_peaks(),
         };
+        locality.set_plan(super::locality::plan(&self.cluster, &status, self.partitions));
         for node in self.cluster.contacts() {
             self.outgoing.status(node, status.clone());
         }

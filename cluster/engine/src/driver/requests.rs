@@ -2,6 +2,7 @@
 
 mod copies;
 mod held;
+mod in_flight;
 mod query;
 mod waiters;
 
@@ -25,6 +26,7 @@ use crate::metrics::{self, FlowTimes};
 use crate::request::Freshness;
 use copies::CallCopy;
 use held::{HeldQueues, HeldRequest, HeldWork, QUERIES_PER_PASS_MAX};
+use in_flight::KeyTickets;
 pub(crate) use query::{Query, SendCopy};
 use waiters::{CallVariant, Waiters};
 
@@ -34,6 +36,7 @@ const ACTIVATION_COUNTER_BITS: u32 = 40;
 pub(super) struct Requests {
     waiters: Waiters,
     held: HeldQueues,
+    in_flight: KeyTickets,
     /// The number of activations so far.
     activations: u64,
     completions: metrics::Completions,
@@ -45,6 +48,7 @@ impl Requests {
         Self {
             waiters: Waiters::default(),
             held: HeldQueues::default(),
+            in_flight: KeyTickets::default(),
             activations: 0,
             completions,
             flow_times: FlowTimes::default(),
@@ -66,20 +70,32 @@ impl Requests {
             refuse_job(job, current.is_some(), attempts, host);
             return Ok(());
         }
-        let (round, work) = match job {
+        match job {
             Job::Propose { body, waiter } => {
                 let request = waiter.map_or(0, |waiter| {
                     self.waiters.call(partition, waiter.id, CallVariant::of_command(&body), waiter.responder)
                 });
-                return replicas.propose(partition, Command { request, body: Some(body) });
+                let key = in_flight::key_of(&body);
+                replicas.propose(partition, Command { request, body: Some(body) })?;
+                if let Some(key) = key {
+                    self.in_flight.record(partition, key, replicas.partition(partition).ticket());
+                }
             }
             Job::Answer { activation, is_speculative, outcome, call } => {
-                (replicas.next_round(partition), HeldWork::Answer { activation, is_speculative, outcome, call })
+                let ticket = replicas.partition(partition).ticket();
+                let round = replicas.next_round(partition);
+                let work = HeldWork::Answer { activation, is_speculative, outcome, call };
+                self.held.hold(partition, HeldRequest { ticket, round, work });
             }
             // No read round is needed: each use of the state goes through the log or waits for its own round.
-            Job::Activate { object } => (0, HeldWork::Activate(object)),
-        };
-        self.held.hold(partition, HeldRequest { ticket: replicas.partition(partition).ticket(), round, work });
+            Job::Activate { object } => {
+                let ticket = self.in_flight.latest(partition, PartitionKey::of(&object.key));
+                if ticket <= replicas.partition(partition).applied_ticket() {
+                    return self.activate(partition, object, replicas, host);
+                }
+                self.held.hold(partition, HeldRequest { ticket, round: 0, work: HeldWork::Activate(object) });
+            }
+        }
         Ok(())
     }
 
@@ -291,6 +307,10 @@ impl Requests {
         self.waiters.accepted(request, invocation, known, execute_at);
     }
 
+    pub(super) fn in_flight(&self) -> usize {
+        self.waiters.in_flight()
+    }
+
     pub(super) fn activity(&self) -> &Activity {
         self.completions.activity()
     }
@@ -350,6 +370,7 @@ impl Requests {
     /// Fails the requests of a partition that this node no longer leads.
     pub(super) fn abandon(&mut self, id: PartitionId, replicas: &Replicas<impl StateStore>, host: &mut HostQueue) {
         self.waiters.abandon(id, replicas.partition_count(), &Refusal::Interrupted);
+        self.in_flight.abandon(id);
         for held in self.held.abandon(id) {
             match held.work {
                 HeldWork::Answer { call, .. } => drop(call.responder.send(Err(Refusal::NotLeader))),

@@ -150,11 +150,10 @@ impl LivenessTracker {
             }
             let silent = now.duration_since(*last_seen);
             let alive = report.get(node).is_some_and(|report| report.is_alive(now));
-            // These nodes would give a leadership away again.
-            let slow = report.get(node).is_some_and(|report| {
-                report.status.disk_delay_ms > 0 || report.status.disk_low || report.status.stopping
-            });
-            seen.alive.insert(*node, Liveness { alive, silent_ms: if alive { 0 } else { Millis::of(silent) }, slow });
+            let slow = report.get(node).is_some_and(|report| report.status.sheds_leaders());
+            let drivers = report.get(node).map_or(0, |report| report.status.drivers());
+            let silent_ms = if alive { 0 } else { Millis::of(silent) };
+            seen.alive.insert(*node, Liveness { alive, silent_ms, slow, drivers });
         }
         for (node, report) in &report {
             if seen.alive.get(node).is_some_and(|of| of.alive) {

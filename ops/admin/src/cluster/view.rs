@@ -48,7 +48,8 @@ impl ClusterView {
         for node in view.nodes() {
             let alive = view.is_alive(node);
             let silent_ms = if alive { 0 } else { view.silent(node).map_or(u64::MAX, Millis::of) };
-            seen.alive.insert(node, Liveness { alive, silent_ms, slow: view.disk_delay_ms(node).is_some() });
+            let drivers = view.reports.get(&node).map_or(0, |reported| reported.status.drivers());
+            seen.alive.insert(node, Liveness { alive, silent_ms, slow: view.disk_delay_ms(node).is_some(), drivers });
         }
         for (_, reported) in view.reports.iter().filter(|(node, _)| view.is_alive(**node)) {
             controller::groups(reported, &mut seen);

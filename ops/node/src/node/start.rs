@@ -34,6 +34,7 @@ use abide_engine::request::Retention;
 use abide_engine::transport::Transport;
 use abide_engine::transport::{loan, transfer};
 use abide_engine::{clock, metrics, random};
+use abide_host::locality::Locality;
 use abide_host::{Host, HostSettings};
 use abide_model::codec;
 use abide_model::command::NodeInfo;
@@ -50,6 +51,7 @@ use abide_storage::{
 
 use super::disk::DataDisk;
 use super::drivers::{DriverThreads, exit_fatally};
+use super::memory::StorageMemory;
 use super::ports::{ListenAddresses, Ports, bind};
 use super::runtimes::{Runtimes, background};
 use super::{ABANDON_TIME, DRAIN_TIME, ExportThread, Exporter, Node, StartError, second_cluster};
@@ -82,9 +84,8 @@ pub(super) fn start(
     driver.activity().set_call_bytes(config.retention.recent_calls.bytes());
     let runtimes = Runtimes::new(config.sized_drivers().workers())?;
     let health = Health::default();
-    let carrier = runtimes.listeners.handle().clone();
     let caller = CallerSettings { reach: config.reach(), identity: identity(&config.deployments.identity)? };
-    let deployments = DeploymentPublisher::new(registry.clone(), carrier, caller, config.deployment_defaults());
+    let deployments = DeploymentPublisher::new(registry.clone(), caller, config.deployment_defaults());
     let start = StartContext { config, registry, runtimes, health, driver, deployments, files, version };
     let (ports, at_peer) = bind(config, start.runtimes.listeners.handle(), files)?;
     let (mut member, data) = identify(&start, at_peer, &ports.addresses)?;
@@ -228,7 +229,9 @@ fn open(
     let mut step = |name| metrics::started(name, std::mem::replace(&mut begun, Instant::now()).elapsed());
     // Open the log first, so that a refused log leaves the tables untouched.
     let log = FjallLog::open(&data.log_dir(), log_settings(config))?;
-    let state = Arc::new(FjallState::open(&data.state_dir(), FjallStateSettings::default())?);
+    let memory = StorageMemory::of(config, identity.partitions);
+    let state_settings = FjallStateSettings { cache_bytes: memory.cache.0, ..FjallStateSettings::default() };
+    let state = Arc::new(FjallState::open(&data.state_dir(), state_settings)?);
     step("databases");
     let partitions = identity.partitions;
     let cluster = Cluster::new(*node);
@@ -246,7 +249,7 @@ fn open(
         node: *node,
         start: member.start,
         meta: true,
-        overlay_bytes: config.storage.overlay_bytes.bytes(),
+        overlay_bytes: memory.overlay.bytes(),
         checkpoint_interval: config.storage.checkpoint_interval,
         tail_bytes: abide_partition::TAIL_BYTES,
         election_ticks: abide_partition::ELECTION_TICKS,
@@ -510,6 +513,7 @@ fn host_settings(config: &Config, partitions: u32) -> HostSettings {
     HostSettings {
         partitions,
         threads,
+        locality: Locality::new(config.sized_drivers().count()),
         idle: config.handlers.idle,
         suspend_after: config.handlers.suspend_after,
         // Threads share no objects, so the limits are divided among them.

@@ -42,6 +42,15 @@ impl AttemptBudgets {
         }))
     }
 
+    /// Changes the limits, and updates `own`, the calling driver's count of running and queued attempts. The whole
+    /// difference is that driver's, because it adds and removes only attempts of its own partitions.
+    pub(super) fn change_limits<T>(&mut self, own: &mut usize, change: impl FnOnce(&mut ConcurrencyLimits) -> T) -> T {
+        let before = self.limits.count();
+        let result = change(&mut self.limits);
+        *own = (*own + self.limits.count()).saturating_sub(before);
+        result
+    }
+
     /// Passes attempts that received a slot to their drivers, and returns those of `own`.
     pub(super) fn distribute(&mut self, mut started: Vec<InvocationId>, own: DriverIndex) -> Vec<InvocationId> {
         started.retain(|invocation| {

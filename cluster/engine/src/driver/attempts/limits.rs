@@ -65,6 +65,11 @@ impl ConcurrencyLimits {
         Self { limits, of_service, of_handler, running: BTreeMap::new(), waiting: HashSet::new() }
     }
 
+    /// Returns the number of running and queued attempts.
+    pub(super) fn count(&self) -> usize {
+        self.running.len() + self.waiting.len()
+    }
+
     /// Returns whether any service or handler has its own limit.
     pub(super) fn needs_targets(&self) -> bool {
         self.limits.len() > 1

@@ -70,6 +70,11 @@ impl CallVariant {
 }
 
 impl Waiters {
+    /// Returns the number of calls that await their result, and of sends that await their commit.
+    pub(super) fn in_flight(&self) -> usize {
+        self.completions.len() + self.sends.len()
+    }
+
     /// Registers a call, which is answered on completion or refusal. Returns its request number.
     pub(super) fn call(
         &mut self,

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use abide_host::locality::Locality;
 use abide_host::{Host, HostSettings};
 use abide_model::codec;
 use abide_model::command::NodeInfo;
@@ -140,6 +141,7 @@ async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<No
     let host_settings = HostSettings {
         partitions: *partitions,
         threads: world.plan.threads,
+        locality: Locality::new(world.plan.drivers),
         retention: *retention,
         suspend_after: world.plan.suspend_after,
         idle: world.plan.idle,
