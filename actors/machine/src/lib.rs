@@ -28,6 +28,7 @@
 //! ```
 
 pub mod command;
+mod decoded;
 mod floors;
 mod progress;
 mod rule;
@@ -42,12 +43,14 @@ mod tests;
 use abide_model::codec;
 use abide_model::command::{Body, Command};
 use abide_model::effect::Effect;
-use abide_model::id::{Millis, PartitionId};
+use abide_model::id::{InvocationId, Millis, PartitionId};
 use abide_model::quota::Quotas;
 use abide_model::table::AppliedRow;
 use abide_model::view::{ReadError, RowKey, View, Write};
 use bytes::Bytes;
 
+pub use decoded::DecodedFlow;
+use decoded::DecodedFlows;
 use floors::{Floors, OutboxFloors};
 use progress::FlowProgress;
 use rule::erasure::ErasureIndex;
@@ -82,6 +85,7 @@ pub struct Machine {
     floors: Floors,
     outbox_floors: OutboxFloors,
     progress: FlowProgress,
+    decoded: DecodedFlows,
     erasures: ErasureIndex,
     indexes: IndexCatalog,
     feeds: FeedCatalog,
@@ -105,6 +109,7 @@ impl Machine {
             floors: Floors::default(),
             outbox_floors: OutboxFloors::new(),
             progress: FlowProgress::default(),
+            decoded: DecodedFlows::default(),
             erasures: ErasureIndex::default(),
             indexes: IndexCatalog::default(),
             feeds: FeedCatalog::default(),
@@ -147,9 +152,16 @@ impl Machine {
         self.floors.get::<abide_model::table::Timers>()
     }
 
+    /// Returns the flow whose row in `Invocations` is `stored`, if the machine still has it decoded.
+    #[must_use]
+    pub fn decoded_flow(&self, id: InvocationId, stored: &[u8]) -> Option<&DecodedFlow> {
+        self.decoded.get(id, stored)
+    }
+
     /// Moves log time to `proposed_at` unless it is there already. Called once per entry, before its commands.
     pub fn advance_time(&mut self, proposed_at: Millis) {
         self.log_time = self.log_time.max(proposed_at);
+        self.decoded.expire(self.log_time);
     }
 
     /// Selects the rules of a feature level ([`abide_model::level`]); the default is the newest. Called once per entry,

@@ -1,5 +1,6 @@
 //! One command's transaction: its pending writes, layered over a view of the tables.
 
+mod flow;
 mod writes;
 
 use std::cell::RefCell;
@@ -16,6 +17,7 @@ use abide_model::table::{InvocationRow, Invocations, Journals, Objects, Table};
 use abide_model::view::{ReadError, RowKey, View, WriteOp};
 use bytes::Bytes;
 
+use crate::decoded::DecodedFlows;
 use crate::floors::Floors;
 use crate::progress::{FlowProgress, JournalProgress};
 use crate::rule::erasure::ErasureIndex;
@@ -44,6 +46,9 @@ pub(crate) struct Txn<'v, V> {
     pub(crate) listed: bool,
     pub(crate) floors: Floors,
     progress: FlowProgress,
+    decoded: DecodedFlows,
+    /// Whether this command wrote an invocation's row other than with [`Txn::continue_flow`].
+    pub(crate) may_relist: bool,
     pub(crate) erasures: ErasureIndex,
     pub(crate) indexes: IndexCatalog,
     pub(crate) feeds: FeedCatalog,
@@ -75,6 +80,8 @@ impl<'v, V: View> Txn<'v, V> {
             listed: machine.listed,
             floors: machine.floors,
             progress: std::mem::take(&mut machine.progress),
+            decoded: std::mem::take(&mut machine.decoded),
+            may_relist: false,
             erasures: std::mem::take(&mut machine.erasures),
             indexes: std::mem::take(&mut machine.indexes),
             feeds: std::mem::take(&mut machine.feeds),
@@ -245,6 +252,7 @@ impl<'v, V: View> Txn<'v, V> {
     pub(crate) fn put_at<T: Table>(&mut self, key: RowKey, value: &T::Value) {
         let value = T::encode_value(value);
         self.floors.note(&key);
+        self.may_relist |= T::TAG == Invocations::TAG;
         self.writes.add(key, WriteOp::Put(value));
     }
 
@@ -257,6 +265,7 @@ impl<'v, V: View> Txn<'v, V> {
     pub(crate) fn insert_at<T: Table>(&mut self, key: RowKey, value: &T::Value) {
         let value = T::encode_value(value);
         self.floors.note(&key);
+        self.may_relist |= T::TAG == Invocations::TAG;
         self.writes.add(key, WriteOp::Insert(value));
     }
 
@@ -301,6 +310,7 @@ impl<'v, V: View> Txn<'v, V> {
 
     /// As [`Txn::delete`], with the encoded key.
     pub(crate) fn delete_at<T: Table>(&mut self, key: RowKey) {
+        self.may_relist |= T::TAG == Invocations::TAG;
         if let Some(inserted) = self.writes.add(key, WriteOp::Delete).filter(|_| T::TAG == Journals::TAG) {
             self.unstored.push(inserted);
         }
@@ -386,6 +396,7 @@ impl<'v, V: View> Txn<'v, V> {
         machine.listed = self.listed;
         machine.floors = self.floors;
         machine.progress = self.progress;
+        machine.decoded = self.decoded;
         machine.erasures = self.erasures;
         machine.indexes = self.indexes;
         machine.feeds = self.feeds;

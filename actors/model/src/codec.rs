@@ -15,8 +15,7 @@
 //!
 //! No release wrote levels 2 to 7.
 
-use bytes::BufMut as _;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use prost::Message;
 
 /// The version of rows and messages, and the lowest feature level.
@@ -87,10 +86,10 @@ pub fn encode<M: Message>(message: &M) -> Bytes {
 
 #[must_use]
 pub fn encode_as<M: Message>(version: u8, message: &M) -> Bytes {
-    let mut bytes = BytesMut::with_capacity(1 + message.encoded_len());
-    bytes.put_u8(version);
+    let mut bytes = Vec::with_capacity(1 + message.encoded_len());
+    bytes.push(version);
     message.encode_raw(&mut bytes);
-    bytes.freeze()
+    bytes.into()
 }
 
 /// Decodes a message whose byte fields share the memory of `bytes`.

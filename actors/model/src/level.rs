@@ -106,8 +106,6 @@ pub const INDEXES: u8 = LEVEL_13;
 pub const FEEDS: u8 = LEVEL_13;
 /// A small retained journal is stored in its completion row.
 pub const PACKED_JOURNALS: u8 = LEVEL_13;
-/// A flow that retains nothing is accepted without a lookup of its result, as such turns are.
-pub const UNRETAINED_FLOWS: u8 = LEVEL_13;
 /// Turns can be prepared, for transactions and unique fields. Nodes check this level before they create such a command.
 pub const TRANSACTIONS: u8 = LEVEL_13;
 /// Handlers of deployments can be turns. Below this level, nodes run them as flows.

@@ -18,10 +18,11 @@ use abide_model::erasure::Removal;
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::level;
 use abide_model::protocol::{Code, Failure, Output, OutputResult, PlainCommand, RawMessage};
-use abide_model::table::{Empty, InvocationRow, Invocations, Journals, Status};
+use abide_model::table::{Empty, InvocationRow, Journals, Status};
 use abide_model::trace::SpanOutcome;
 use abide_model::view::{ReadError, View};
 
+use crate::decoded::{DecodedFlow, StepEntry};
 use crate::rule::complete::{EndCause, Record};
 use crate::rule::index::unique;
 use crate::rule::{accept, complete, erasure, notify, removal, signal, start, trace};
@@ -37,6 +38,9 @@ struct AppendingAttempt {
     exclusive: bool,
     state_changed: bool,
     seen: u32,
+    last_step: Option<StepEntry>,
+    /// The last Output of this append.
+    output: Option<Output>,
 }
 
 /// The attempt's state after a message.
@@ -59,7 +63,8 @@ type StepResult = Result<Result<AppendStep, Violation>, ReadError>;
 
 pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, append: Append) -> Result<(), ReadError> {
     let Some(id) = InvocationId::from_bytes(&append.id) else { return Ok(()) };
-    let Some(row) = txn.get::<Invocations>(&id)? else { return Ok(()) };
+    let Some(flow) = txn.flow_before(id)? else { return Ok(()) };
+    let DecodedFlow { row, last_step, .. } = *flow;
     // An attempt that was replaced can still be running, on this leader or on an earlier one (invariant I8).
     let is_current = row.attempt == append.attempt
         && row.is_incarnation(append.incarnation)
@@ -71,7 +76,16 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, append: Append) -> Result<(),
     }
     let exclusive = row.target.as_ref().is_some_and(|target| target.writable_object().is_some());
     let object = row.target.as_ref().and_then(Target::object);
-    let mut attempt = AppendingAttempt { id, row, object, exclusive, state_changed: false, seen: append.seen };
+    let mut attempt = AppendingAttempt {
+        id,
+        row,
+        object,
+        exclusive,
+        state_changed: false,
+        seen: append.seen,
+        last_step,
+        output: None,
+    };
     // The first append pins the version, because the journal now depends on that code.
     if attempt.row.version.is_none() && !append.version.is_empty() {
         attempt.row.version = Some(append.version);
@@ -114,13 +128,13 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, append: Append) -> Result<(),
         }
     }
     state::publish(txn, &attempt)?;
-    txn.put::<Invocations>(&id, &attempt.row);
+    txn.continue_flow(id, attempt.row, attempt.last_step);
     txn.emit(Effect::Appended { invocation: id, attempt: append.attempt });
     Ok(())
 }
 
 fn step<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, message: FlowMessage) -> StepResult {
-    let raw = message.raw();
+    let raw = RawMessage { code: Code::from_stored(message.code), payload: message.payload };
     match raw.code {
         // A flow must be able to end or suspend even if its journal is full.
         Code::END => {
@@ -169,9 +183,19 @@ fn step<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, message: 
         Code::COMPLETE_AWAKEABLE => interact::complete_awakeable(txn, attempt, raw),
         Code::ATTACH_INVOCATION | Code::GET_INVOCATION_OUTPUT => interact::attach(txn, attempt, raw),
         // These entries are decoded again later. Validate them now, because an error then would stop the replica.
-        Code::OUTPUT if raw.decode::<Output>().is_err() => Ok(Err(Violation::new("an Output does not decode"))),
-        Code::RUN if raw.decode::<PlainCommand>().is_err() => Ok(Err(Violation::new("a Run does not decode"))),
-        // Output, Run, eager reads and custom entries are only recorded for replay.
+        Code::OUTPUT => {
+            let Ok(output) = raw.decode() else { return Ok(Err(Violation::new("an Output does not decode"))) };
+            attempt.output = Some(output);
+            attempt.append(txn, raw);
+            Ok(Ok(AppendStep::Continue))
+        }
+        Code::RUN => {
+            let Ok(run) = raw.decode::<PlainCommand>() else { return Ok(Err(Violation::new("a Run does not decode"))) };
+            let index = attempt.append(txn, raw);
+            attempt.last_step = Some(StepEntry { index, completion: run.result_completion_id });
+            Ok(Ok(AppendStep::Continue))
+        }
+        // Eager reads and custom entries are only recorded for replay.
         _ => {
             attempt.append(txn, raw);
             Ok(Ok(AppendStep::Continue))
@@ -204,17 +228,7 @@ impl AppendingAttempt {
 
 /// Ends the invocation with its last Output. `removed` counts only if that is a success.
 fn end<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, removed: Removal) -> Result<(), ReadError> {
-    let mut outcome = None;
-    for index in (1..attempt.row.journal_len).rev() {
-        let Some(entry) = txn.get::<Journals>(&(attempt.id, index))? else { continue };
-        let message = entry.message();
-        if message.code == Code::OUTPUT {
-            let output: Output = message.decode()?;
-            outcome = output.result;
-            break;
-        }
-    }
-    let outcome = match outcome {
+    let outcome = match last_output(txn, attempt)?.and_then(|output| output.result) {
         Some(OutputResult::Value(value)) => Outcome::success(value.content),
         Some(OutputResult::Failure(failure)) => Outcome::failure(failure),
         None => Outcome::failure(Failure::new(500, "the handler ended without an output")),
@@ -232,6 +246,20 @@ fn end<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, removed: R
         removal::carry_out(txn, attempt.id, &target, removed)?;
     }
     finish(txn, attempt, outcome, EndCause::Flow)
+}
+
+fn last_output<V: View>(txn: &Txn<'_, V>, attempt: &mut AppendingAttempt) -> Result<Option<Output>, ReadError> {
+    if let Some(output) = attempt.output.take() {
+        return Ok(Some(output));
+    }
+    for index in (1..attempt.row.journal_len).rev() {
+        let Some(entry) = txn.get::<Journals>(&(attempt.id, index))? else { continue };
+        let message = entry.message();
+        if message.code == Code::OUTPUT {
+            return Ok(Some(message.decode()?));
+        }
+    }
+    Ok(None)
 }
 
 fn finish<V: View>(

@@ -94,8 +94,16 @@ fn accept_with<V: View>(
         return refuse(txn, request, &invoke, failure);
     }
     txn.emit(Effect::Accepted { request, invocation: id, known: false, execute_at: is_delayed.then_some(due) });
-    let mut row = record(txn, id, &invoke, target.clone());
     part::store_later(txn, id, &invoke.parts);
+    let is_free_flow = target.form() == Form::Flow && target.part.is_none() && target.exclusive_object().is_none();
+    if is_free_flow && !is_delayed && first == First::Due && !erasure::is_active(txn, &target) {
+        let input = input_entry(txn, &invoke, &target);
+        let mut row = record_with(txn, id, &invoke, target, &input);
+        start::make_due(txn, id, &mut row);
+        txn.insert_flow(id, row, input);
+        return Ok(());
+    }
+    let mut row = record(txn, id, &invoke, target.clone());
     if is_delayed {
         row.status = Some(Status::Scheduled(due.0));
         if txn.keeps_execution_times() {
@@ -221,6 +229,7 @@ pub(crate) fn answer_if_known<V: View>(
     if erasure::remains::answer(txn, request, id, invoke)? {
         return Ok(true);
     }
+    // Even a request that retains nothing needs this lookup, because its rows would replace a retained journal.
     let stored = super::refused::result_for(txn, id, invoke)?;
     if is_second_run(txn, id, invoke)? {
         let failure = Failure::new(ALREADY_INVOKED, "the workflow method was already invoked");
@@ -272,6 +281,11 @@ pub(crate) fn record<V: View>(
     invoke: &Invoke,
     target: Target,
 ) -> InvocationRow {
+    let input = input_entry(txn, invoke, &target);
+    record_with(txn, id, invoke, target, &input)
+}
+
+fn input_entry<V: View>(txn: &Txn<'_, V>, invoke: &Invoke, target: &Target) -> JournalRow {
     let input = Input {
         headers: invoke.headers.clone(),
         name: String::new(),
@@ -282,14 +296,24 @@ pub(crate) fn record<V: View>(
             Bytes::new()
         },
     };
-    let now = txn.now();
-    let incarnation = txn.next_incarnation();
-    let mut entry = JournalRow::new(RawMessage::new(Code::INPUT, &input), now);
+    let mut entry = JournalRow::new(RawMessage::new(Code::INPUT, &input), txn.now());
     if !invoke.restarted_from.is_empty() && target.form() == Form::Flow && txn.has_level(level::RESTART_ORIGINS) {
         let origin = RestartOrigin { repeats: invoke.restarted_from.clone(), copied: 1, begun_by: Bytes::new() };
         entry.payload = [&entry.payload[..], &origin.encode_to_vec()].concat().into();
     }
-    txn.insert::<Journals>(&(id, 0), &entry);
+    entry
+}
+
+fn record_with<V: View>(
+    txn: &mut Txn<'_, V>,
+    id: InvocationId,
+    invoke: &Invoke,
+    target: Target,
+    entry: &JournalRow,
+) -> InvocationRow {
+    let now = txn.now();
+    let incarnation = txn.next_incarnation();
+    txn.insert::<Journals>(&(id, 0), entry);
     let is_counted = txn.has_quotas() && target.form() == Form::Flow;
     InvocationRow {
         target: Some(target),

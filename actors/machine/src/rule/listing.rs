@@ -32,7 +32,8 @@ pub(crate) fn settle<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
         }
         txn.listed = true;
     }
-    for (key, before, after) in txn.changed::<Invocations>()? {
+    let changed = if txn.may_relist { txn.changed::<Invocations>()? } else { Vec::new() };
+    for (key, before, after) in changed {
         if let (Some(before), Some(after)) = (&before, &after)
             && Listing::both_run(before, after)?
             // Older replicas keep the listing when an invocation replaces another.

@@ -12,6 +12,12 @@ use crate::txn::Txn;
 
 /// Makes the next attempt of `id` due. Attempts are numbered so that late messages from an older one can be dropped.
 pub(crate) fn start<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut InvocationRow) {
+    make_due(txn, id, row);
+    txn.put::<Invocations>(&id, row);
+}
+
+/// As [`start`], but the caller writes the row.
+pub(crate) fn make_due<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut InvocationRow) {
     let ready = ReadyRow { term: if txn.has_level(level::PORTIONED_TAKEOVER) { txn.leader_term() } else { 0 } };
     // Only running invocations already have a ready row. An insert lets the overlay drop a short-lived row.
     if matches!(row.status, Some(Status::Running(_))) {
@@ -21,7 +27,6 @@ pub(crate) fn start<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut I
     }
     begin(txn, id, row);
     row.modified_at = txn.now().0;
-    txn.put::<Invocations>(&id, row);
     txn.emit(Effect::Start { invocation: id });
 }
 

@@ -28,6 +28,9 @@ impl PendingWrites {
     }
 
     pub(super) fn get(&self, key: &RowKey) -> Option<&WriteOp> {
+        if !key.first().is_some_and(|tag| self.may_touch(*tag)) {
+            return None;
+        }
         if !self.many.is_empty() {
             return self.many.get(key);
         }

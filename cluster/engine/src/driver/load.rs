@@ -13,7 +13,8 @@ use abide_model::table::{
     self, Completions, Fields, InvocationRow, Invocations, Journals, Lane, Lanes, MailboxRow, Mailboxes, ObjectRow,
     Objects, Status, Table,
 };
-use abide_model::view::{ReadError, View};
+use abide_model::view::{RawView as _, ReadError, View};
+use abide_partition::Partition;
 use abide_sdk::attempt::Weight;
 use abide_storage::{Overlay, StateStore};
 use bytes::Bytes;
@@ -111,12 +112,18 @@ fn lane_of<V: View>(
 
 /// Loads an attempt. Returns `None` if the invocation is no longer running.
 pub(super) fn attempt<S: StateStore>(
-    view: &Overlay<S>,
+    replica: &Partition<S>,
     partition: PartitionId,
     id: InvocationId,
     term: u64,
 ) -> Result<Option<StartAttempt>, ReadError> {
-    let Some(row) = view.get::<Invocations>(&id)? else { return Ok(None) };
+    let view = replica.view();
+    let Some(encoded) = view.get_raw(&Invocations::encode_key(&id))? else { return Ok(None) };
+    let decoded = replica.decoded_flow(id, &encoded);
+    let row = match decoded {
+        Some(flow) => flow.row.clone(),
+        None => Invocations::decode_value(&encoded)?,
+    };
     if !matches!(row.status, Some(Status::Running(_))) {
         return Ok(None);
     }
@@ -124,7 +131,10 @@ pub(super) fn attempt<S: StateStore>(
     let object = target.object();
     let is_flow = target.form() == Form::Flow;
     let len = if is_flow { row.journal_len } else { 1 };
-    let (journal, stored) = journal::load(view, id, len)?;
+    let (journal, stored) = match decoded.and_then(|flow| flow.input.clone()) {
+        Some(input) => (vec![input], None),
+        None => journal::load(view, id, len)?,
+    };
     let (fields, collections) = match &object {
         Some(object) if target.workflow && !is_flow => workflow_state(view, object)?,
         Some(object) => state(view, object, is_flow && target.access() != Access::Shared)?,

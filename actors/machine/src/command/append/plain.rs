@@ -50,6 +50,10 @@ pub(super) fn run_completion<V: View>(
 /// Returns whether a Run command with this completion is in the journal and has no result. Searched from the end:
 /// nearly always the step is among the last entries.
 fn is_open_run<V: View>(txn: &mut Txn<'_, V>, attempt: &AppendingAttempt, completion: u32) -> Result<bool, ReadError> {
+    if attempt.last_step.is_some_and(|step| step.completion == completion && step.index + 1 == attempt.row.journal_len)
+    {
+        return Ok(true);
+    }
     let last = attempt.row.journal_len.saturating_sub(LAST_ENTRIES).max(1);
     for index in (last..attempt.row.journal_len).rev() {
         let Some(entry) = txn.get::<Journals>(&(attempt.id, index))? else { continue };

@@ -1,0 +1,41 @@
+//! Reads and writes the rows of running flows through [`crate::decoded`].
+
+use abide_model::id::InvocationId;
+use abide_model::table::{InvocationRow, Invocations, JournalRow, Status, Table as _};
+use abide_model::view::{ReadError, View, WriteOp};
+
+use super::Txn;
+use crate::decoded::{DecodedFlow, StepEntry};
+
+impl<V: View> Txn<'_, V> {
+    /// Inserts the row of a new invocation whose first attempt is due.
+    pub(crate) fn insert_flow(&mut self, id: InvocationId, row: InvocationRow, input: JournalRow) {
+        let stored = Invocations::encode_value(&row);
+        self.writes.add(Invocations::encode_key(&id), WriteOp::Insert(stored.clone()));
+        self.may_relist = true;
+        self.decoded.keep(id, DecodedFlow { row, input: Some(input), last_step: None, stored });
+    }
+
+    /// Returns an invocation as it was before this command.
+    pub(crate) fn flow_before(&mut self, id: InvocationId) -> Result<Option<Box<DecodedFlow>>, ReadError> {
+        let key = Invocations::encode_key(&id);
+        let Some(stored) = self.view.get_raw(&key)? else { return Ok(None) };
+        let flow = match self.decoded.take(id, &stored) {
+            Some(flow) => flow,
+            None => {
+                let row = Invocations::decode_value(&stored)?;
+                Box::new(DecodedFlow { row, input: None, last_step: None, stored: stored.clone() })
+            }
+        };
+        self.read.replace(Some((key, stored)));
+        Ok(Some(flow))
+    }
+
+    /// Writes the row of a flow that ran before this command and still runs. Its listing stays as it is.
+    pub(crate) fn continue_flow(&mut self, id: InvocationId, row: InvocationRow, last_step: Option<StepEntry>) {
+        self.may_relist |= !matches!(row.status, Some(Status::Running(_)));
+        let stored = Invocations::encode_value(&row);
+        self.writes.add(Invocations::encode_key(&id), WriteOp::Put(stored.clone()));
+        self.decoded.keep(id, DecodedFlow { row, input: None, last_step, stored });
+    }
+}
