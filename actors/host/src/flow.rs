@@ -8,6 +8,7 @@ mod drive;
 mod lease;
 mod parts;
 mod pool;
+mod routes;
 mod worker;
 
 use std::cell::{Cell, RefCell};
@@ -35,6 +36,7 @@ use crate::trace::LogScope;
 use drive::AttemptTask;
 use lease::LeaseGuard;
 pub(crate) use pool::{CHECK_INTERVAL, FlowPool};
+pub(crate) use routes::FlowRoutes;
 
 /// First retry delay when the partition's queue is full. It doubles up to [`RETRY_MAX`].
 const RETRY_MIN: Duration = Duration::from_millis(5);

@@ -17,7 +17,7 @@ const REVOKED: u8 = 3;
 #[derive(Default)]
 pub(super) struct AttemptLease {
     state: AtomicU8,
-    /// Events that the shard has sent and the attempt has not read.
+    /// Events that were sent to the worker and that the attempt has not read.
     unread: AtomicUsize,
 }
 
@@ -28,6 +28,11 @@ impl AttemptLease {
 
     pub(super) fn revoke(&self) {
         self.state.store(REVOKED, Ordering::Release);
+    }
+
+    /// Returns whether the attempt has ended or will never be polled again.
+    pub(super) fn is_revoked(&self) -> bool {
+        self.state.load(Ordering::Acquire) == REVOKED
     }
 
     /// Revokes the lease if the attempt has work to do and no step in progress. Returns whether it did.
@@ -62,6 +67,7 @@ impl LeaseGuard {
 
 impl Drop for LeaseGuard {
     fn drop(&mut self) {
+        self.lease.revoke();
         // The shard may have stopped.
         let _ = self.ended.send((self.id, Arc::clone(&self.lease)));
     }

@@ -21,6 +21,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use super::lease::{AttemptLease, LeaseGuard};
+use super::routes::{AttemptRoute, FlowRoutes};
 use super::worker::{FlowEvent, FlowWorker};
 use super::{Flows, submit_in_background};
 use crate::backlog::ShardBacklog;
@@ -49,6 +50,8 @@ pub(crate) struct FlowPool<P> {
     /// Index of the worker for handlers that are not known to block.
     shared: Option<usize>,
     placed: HashMap<InvocationId, WorkerAssignment>,
+    /// The part of `workers` and `placed` that the drivers read.
+    routes: Arc<FlowRoutes>,
     /// Handlers with a step that blocked, and the time of the last warning.
     blocking: HashMap<String, Instant>,
     report_end: mpsc::Sender<(InvocationId, Arc<AttemptLease>)>,
@@ -70,12 +73,12 @@ struct WorkerAssignment {
 }
 
 impl<P: Port> FlowPool<P> {
-    pub(crate) fn new(env: Rc<Env<P>>, queued: Option<Arc<ShardBacklog>>) -> Self {
+    pub(crate) fn new(env: Rc<Env<P>>, queued: Option<Arc<ShardBacklog>>, routes: Arc<FlowRoutes>) -> Self {
         let (report_end, ended) = mpsc::channel();
         let local = Flows::new(Rc::clone(&env));
         let placed = HashMap::new();
         let blocking = HashMap::new();
-        Self { env, local, queued, workers: Vec::new(), shared: None, placed, blocking, report_end, ended }
+        Self { env, local, queued, workers: Vec::new(), shared: None, placed, routes, blocking, report_end, ended }
     }
 
     /// Starts an attempt, and ends an older one of the same invocation.
@@ -98,6 +101,7 @@ impl<P: Port> FlowPool<P> {
         let facts = start.last_failure.iter().flat_map(|failure| &failure.metadata);
         let metadata = facts.filter(|fact| fact.key == STEP_FAILURES_METADATA).cloned().collect();
         let previous = Failure { metadata, ..Failure::default() };
+        self.routes.insert(id, AttemptRoute { worker, attempt, lease: Arc::clone(&lease) });
         self.placed.insert(
             id,
             WorkerAssignment {
@@ -141,7 +145,9 @@ impl<P: Port> FlowPool<P> {
             return free;
         }
         let spawned = FlowWorker::spawn(&self.env, self.queued.as_ref()?);
-        self.workers.push(spawned.inspect_err(|error| tracing::warn!(%error, "cannot start a thread for flows")).ok()?);
+        let worker = spawned.inspect_err(|error| tracing::warn!(%error, "cannot start a thread for flows")).ok()?;
+        self.routes.add_worker(worker.sender.clone());
+        self.workers.push(worker);
         Some(self.workers.len() - 1)
     }
 
@@ -189,7 +195,10 @@ impl<P: Port> FlowPool<P> {
     }
 
     fn remove(&mut self, id: InvocationId) -> Option<WorkerAssignment> {
-        self.placed.remove(&id).inspect(|placed| self.workers[placed.worker].attempts -= 1)
+        let placed = self.placed.remove(&id)?;
+        self.routes.remove(id);
+        self.workers[placed.worker].attempts -= 1;
+        Some(placed)
     }
 
     /// Forgets the attempts that have ended on workers.
@@ -248,6 +257,7 @@ impl<P: Port> FlowPool<P> {
     /// Drops all attempts and waits for the workers. The host limits the wait for this thread.
     pub(crate) fn stop(&mut self) {
         self.abort_where(|_| true);
+        self.routes.clear();
         self.queued = None;
         self.shared = None;
         let threads: Vec<_> = self.workers.drain(..).map(FlowWorker::stop).collect();
@@ -256,6 +266,13 @@ impl<P: Port> FlowPool<P> {
                 tracing::error!("a thread for flows ended with a panic");
             }
         }
+    }
+}
+
+impl<P> Drop for FlowPool<P> {
+    fn drop(&mut self) {
+        // The drivers may outlive a shard that ends without a stop, and their senders would keep its workers running.
+        self.routes.clear();
     }
 }
 

@@ -9,7 +9,7 @@ use std::thread::JoinHandle;
 use abide_model::id::InvocationId;
 use abide_model::table::{Awaiting, JournalRow};
 use abide_sdk::attempt::StepProbe;
-use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 
 use super::Flows;
@@ -43,12 +43,32 @@ impl FlowEvent {
     }
 }
 
+/// The sending half of a worker's channel. Its events count towards the shard's backlog.
+#[derive(Clone)]
+pub(super) struct WorkerSender {
+    /// Bounded like the shard's channel: by the work that the node admits.
+    batches: UnboundedSender<Vec<FlowEvent>>,
+    queued: Arc<ShardBacklog>,
+}
+
+impl WorkerSender {
+    pub(super) fn channel(queued: &Arc<ShardBacklog>) -> (Self, UnboundedReceiver<Vec<FlowEvent>>) {
+        let (batches, receiver) = unbounded_channel();
+        (Self { batches, queued: Arc::clone(queued) }, receiver)
+    }
+
+    pub(super) fn send(&self, batch: Vec<FlowEvent>) {
+        self.queued.events.fetch_add(batch.len(), Ordering::Relaxed);
+        if self.batches.send(batch).is_err() {
+            tracing::error!("a thread for flows has ended; its attempts are dropped");
+        }
+    }
+}
+
 /// The shard's handle of a worker. The thread lives as long as the shard, because steps may have spawned tasks on it.
 pub(super) struct FlowWorker {
-    /// Bounded like the shard's channel: by the work that the node admits.
-    sender: UnboundedSender<Vec<FlowEvent>>,
+    pub(super) sender: WorkerSender,
     thread: JoinHandle<()>,
-    queued: Arc<ShardBacklog>,
     probe: StepProbe,
     /// The call of a step that the last check found, and how many checks in a row found it.
     seen: (u64, u32),
@@ -59,7 +79,7 @@ pub(super) struct FlowWorker {
 
 impl FlowWorker {
     pub(super) fn spawn<P: Port>(env: &Env<P>, queued: &Arc<ShardBacklog>) -> io::Result<Self> {
-        let (sender, mut batches) = unbounded_channel::<Vec<FlowEvent>>();
+        let (sender, mut batches) = WorkerSender::channel(queued);
         let probe = StepProbe::default();
         let make_env = env.for_worker();
         let attached = probe.clone();
@@ -82,15 +102,7 @@ impl FlowWorker {
         match std::thread::Builder::new().name("abide-flows".into()).spawn(run) {
             Ok(thread) => {
                 let _ = give.send(runtime);
-                Ok(Self {
-                    sender,
-                    thread,
-                    queued: Arc::clone(queued),
-                    probe,
-                    seen: (0, 0),
-                    batch: Vec::new(),
-                    attempts: 0,
-                })
+                Ok(Self { sender, thread, probe, seen: (0, 0), batch: Vec::new(), attempts: 0 })
             }
             Err(error) => {
                 // Dropping a runtime inside another one panics.
@@ -102,10 +114,7 @@ impl FlowWorker {
 
     pub(super) fn flush(&mut self) {
         if !self.batch.is_empty() {
-            self.queued.events.fetch_add(self.batch.len(), Ordering::Relaxed);
-            if self.sender.send(std::mem::take(&mut self.batch)).is_err() {
-                tracing::error!("a thread for flows has ended; its attempts are dropped");
-            }
+            self.sender.send(std::mem::take(&mut self.batch));
         }
     }
 

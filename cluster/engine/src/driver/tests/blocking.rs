@@ -16,6 +16,13 @@ fn count(list: &Mutex<Vec<String>>, key: &str) -> usize {
     list.lock().unwrap().iter().filter(|listed| *listed == key).count()
 }
 
+fn block_until_released(key: &str) {
+    BEGUN.lock().unwrap().push(key.to_owned());
+    while count(&RELEASED, key) == 0 {
+        std::thread::sleep(Duration::from_millis(5));
+    }
+}
+
 #[object]
 struct Fetcher {}
 
@@ -23,10 +30,7 @@ struct Fetcher {}
 impl Fetcher {
     async fn blocks(&mut self, cx: &mut Flow, name: String) -> Result<(), Terminal> {
         let step = || async move {
-            BEGUN.lock().unwrap().push(name.clone());
-            while count(&RELEASED, &name) == 0 {
-                std::thread::sleep(Duration::from_millis(5));
-            }
+            block_until_released(&name);
             Ok(())
         };
         cx.run("fetch", step).await
@@ -41,6 +45,17 @@ impl Fetcher {
             Ok(())
         };
         cx.run("fetch", step).await
+    }
+
+    async fn continues(&mut self, cx: &mut Flow, name: String) -> Result<(), Terminal> {
+        self.yields(cx, name).await?;
+        cx.run("second", || async { Ok(()) }).await?;
+        cx.sleep(Duration::from_millis(1)).await?;
+        cx.run("third", || async { Ok(()) }).await
+    }
+
+    fn blocks_turns(&mut self, _cx: &mut Turn, name: String) {
+        block_until_released(&name);
     }
 
     #[handler(retry(max_attempts = 1, exhausted = "pause"))]
@@ -95,6 +110,25 @@ async fn blocking_step_lets_other_keys_run_and_repeats_no_step() {
     succeeds(blocking).await;
     succeeds(yielding).await;
     assert_eq!(["waiting", "yielding", "blocking"].map(|key| count(&BEGUN, key)), [1; 3]);
+    world.stop().unwrap();
+}
+
+#[tokio::test]
+async fn running_flow_finishes_without_its_handler_thread() {
+    let world = Headless::with(Registry::builder().bind::<Counter>().bind::<Fetcher>().build());
+    let flow = call(&world, "flow", "continues");
+    begun("flow").await;
+    // These turns commit after the start of the step, so no event of the flow is left for the handler thread.
+    for _ in 0..3 {
+        succeeds(world.engine.call(Headless::request("flow", "add", "1", None)).unwrap()).await;
+    }
+    let turn = call(&world, "turn", "blocks_turns");
+    begun("turn").await;
+
+    RELEASED.lock().unwrap().push("flow".into());
+    succeeds(flow).await;
+    RELEASED.lock().unwrap().push("turn".into());
+    succeeds(turn).await;
     world.stop().unwrap();
 }
 
