@@ -3,6 +3,7 @@
 mod health;
 mod log;
 mod monitor;
+mod parking;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,6 +65,11 @@ impl<L: LogStore> Disk<L> {
     /// Selects whether the driver's own thread writes. This saves a wakeup on a node that has no peers to answer.
     pub(super) fn set_inline(&mut self, inline: bool) {
         self.inline = inline;
+    }
+
+    /// Returns whether [`Disk::begin_write`] may wait for the sync itself.
+    pub(super) fn is_inline(&self) -> bool {
+        self.inline || !self.log.has_thread()
     }
 
     pub(super) fn queue(&mut self, write: LogWrite, sync: bool) {

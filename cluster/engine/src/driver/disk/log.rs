@@ -10,12 +10,13 @@ use std::time::Duration;
 
 use abide_model::id::PartitionId;
 use abide_storage::{LogBatch, LogStore, LogWrite, StorageError};
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
+use crossbeam_channel::{Receiver, RecvTimeoutError};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::health;
 use super::monitor::SyncMonitor;
+use super::parking::{self, ParkingReceiver, ParkingSender};
 use crate::driver::fatal::Fatal;
 use crate::driver::settings::Writers;
 use crate::metrics::DriverMetrics;
@@ -32,12 +33,12 @@ pub(crate) struct LogWriter<L> {
     driver: usize,
     log: Arc<GroupLog<L>>,
     /// `None` if there is no thread.
-    jobs: Option<Sender<WriteJob<L>>>,
+    jobs: Option<ParkingSender<WriteJob<L>>>,
     /// The partitions of the batch in flight.
     writing: Option<Vec<PartitionId>>,
     /// A written batch that the driver has not taken yet.
     written: Option<WrittenBatch>,
-    done: Receiver<WriteReport>,
+    done: ParkingReceiver<WriteReport>,
 }
 
 struct WriteJob<L> {
@@ -83,9 +84,9 @@ impl<L: LogStore> LogWriter<L> {
         let monitor = Mutex::new(SyncMonitor::new(Instant::now()));
         let log = Arc::new(GroupLog { store: Mutex::new(store), monitor, metrics: Arc::clone(metrics) });
         // Each driver has at most one batch in flight.
-        let (reports, done): (Vec<_>, Vec<_>) = (0..drivers).map(|_| crossbeam_channel::bounded(1)).unzip();
+        let (reports, done): (Vec<_>, Vec<_>) = (0..drivers).map(|_| parking::bounded(1)).unzip();
         let jobs = (writers == Writers::Threads).then(|| {
-            let (jobs, queue) = crossbeam_channel::bounded(drivers);
+            let (jobs, queue) = parking::bounded(drivers);
             std::thread::Builder::new()
                 .name("abide-log".into())
                 .spawn(move || run_worker(&queue, &reports))
@@ -143,7 +144,11 @@ impl<L: LogStore> LogWriter<L> {
     }
 
     pub(super) fn done(&self) -> &Receiver<WriteReport> {
-        &self.done
+        self.done.messages()
+    }
+
+    pub(super) fn has_thread(&self) -> bool {
+        self.jobs.is_some()
     }
 
     /// Returns whether this driver has a batch in flight.
@@ -181,12 +186,12 @@ impl<L: LogStore> LogWriter<L> {
     }
 }
 
-fn run_worker<L: LogStore>(queue: &Receiver<WriteJob<L>>, reports: &[Sender<WriteReport>]) {
+fn run_worker<L: LogStore>(queue: &ParkingReceiver<WriteJob<L>>, reports: &[ParkingSender<WriteReport>]) {
     let mut others = Vec::new();
     while let Ok(WriteJob { driver, log, mut batch, mut commands }) = queue.recv() {
         let mut store = log.store.lock();
         // The writes are distinct, because each partition has one driver.
-        for mut job in queue.try_iter() {
+        for mut job in queue.messages().try_iter() {
             batch.writes.append(&mut job.batch.writes);
             batch.sync |= job.batch.sync;
             commands += job.commands;
@@ -209,6 +214,7 @@ fn run_worker<L: LogStore>(queue: &Receiver<WriteJob<L>>, reports: &[Sender<Writ
 mod tests {
     use super::*;
     use abide_storage::{HardState, LogEntry, MemLog, RecoveredLog};
+    use crossbeam_channel::Sender;
 
     const LONG_ENOUGH: Duration = Duration::from_secs(60);
 

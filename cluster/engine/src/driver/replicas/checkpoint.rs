@@ -1,7 +1,7 @@
 //! Checkpoints: a thread writes and syncs the frozen overlays. The log may be trimmed only afterwards (rule P6).
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ pub(super) struct Checkpoints {
 }
 
 enum CheckpointWorker {
-    Thread { jobs: Sender<CheckpointJob>, thread: JoinHandle<()> },
+    Thread { jobs: mpsc::Sender<CheckpointJob>, thread: JoinHandle<()> },
     InPlace { report: Sender<CheckpointReport> },
     Finished,
 }
@@ -66,7 +66,7 @@ impl Checkpoints {
         let worker = match writers {
             Writers::InPlace => CheckpointWorker::InPlace { report },
             Writers::Threads => {
-                let (jobs, queue) = crossbeam_channel::unbounded::<CheckpointJob>();
+                let (jobs, queue) = mpsc::channel::<CheckpointJob>();
                 let run = Arc::clone(&write);
                 let thread = std::thread::Builder::new()
                     .name("abide-checkpoint".into())
@@ -133,7 +133,7 @@ impl Checkpoints {
 }
 
 /// Writes queued jobs and reports them once they are durable, until the driver disconnects.
-fn run_worker(queue: &Receiver<CheckpointJob>, report: &Sender<CheckpointReport>, write: &WriteOut) {
+fn run_worker(queue: &mpsc::Receiver<CheckpointJob>, report: &Sender<CheckpointReport>, write: &WriteOut) {
     while let Ok(first) = queue.recv() {
         let mut jobs = vec![first];
         jobs.extend(queue.try_iter());

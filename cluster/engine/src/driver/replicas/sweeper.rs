@@ -3,8 +3,8 @@
 //! A snapshot must not be loaded into a generation that is being swept, because its rows would be deleted too. Check
 //! [`Sweeper::is_sweeping`] first.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 
 use abide_model::id::PartitionId;
@@ -27,7 +27,7 @@ pub(super) struct Sweeper {
 enum SweepWorker {
     /// A generation can hold gigabytes, so it is removed in the background.
     Thread {
-        jobs: Sender<Generation>,
+        jobs: mpsc::Sender<Generation>,
         stop: Arc<AtomicBool>,
         thread: JoinHandle<()>,
     },
@@ -46,7 +46,7 @@ impl Sweeper {
         let worker = match writers {
             Writers::InPlace => SweepWorker::InPlace { state, failed },
             Writers::Threads => {
-                let (jobs, queue) = crossbeam_channel::unbounded();
+                let (jobs, queue) = mpsc::channel();
                 let stop = Arc::new(AtomicBool::new(false));
                 let stopped = Arc::clone(&stop);
                 let thread = std::thread::Builder::new()
@@ -114,7 +114,7 @@ impl Sweeper {
 
 fn run_worker(
     state: &dyn StateStore,
-    queue: &Receiver<Generation>,
+    queue: &mpsc::Receiver<Generation>,
     gone: &Sender<Generation>,
     failed: &Sender<StorageError>,
     stop: &AtomicBool,
