@@ -19,6 +19,7 @@ mod blocking;
 mod copies;
 mod forms;
 mod group;
+mod held_sync;
 mod schedules;
 mod siblings;
 mod snapshots;

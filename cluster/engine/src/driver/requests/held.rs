@@ -12,7 +12,7 @@ use super::query::Query;
 const VOID_MAX: usize = 65_536;
 /// Reads that may wait in one partition. Further ones are refused as overloaded.
 const HELD_MAX: usize = 16_384;
-/// Queries that one pass runs per partition, so that a backlog does not delay ticks and writes.
+/// Queries per partition that a pass runs before its write and again after it, so that a backlog does not delay ticks.
 pub(super) const QUERIES_PER_PASS_MAX: usize = 256;
 /// An inspection scans many rows, so it counts as this many queries.
 const INSPECTION_COST: usize = 32;
