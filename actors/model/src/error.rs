@@ -55,6 +55,9 @@ pub const CODES: &[(ErrorCode, &str)] = &[
     (FEED_POSITION_FOREIGN, "position of another cluster"),
     (FEED_UNAVAILABLE, "feed or projection unavailable"),
     (NOT_A_TURN, "operation not possible in a turn"),
+    (RESULT_OMITTED, "result omitted"),
+    (RETRY_TOO_LATE, "retry too late"),
+    (HELD_BACK, "item held back"),
     (NODE_REMOVED, "node removed"),
     (BUILD_TOO_OLD, "build too old for the cluster"),
 ];

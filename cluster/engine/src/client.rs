@@ -1,5 +1,6 @@
 //! The client inside the process: typed clients of the SDK over the engine, without HTTP.
 
+mod batch;
 mod query;
 
 use std::future::ready;
@@ -20,7 +21,7 @@ use abide_sdk::client::{
 use bytes::Bytes;
 use futures_util::stream;
 
-use crate::engine::{Engine, Order, QueryCaller, Requester};
+use crate::engine::{Delivery, Engine, Order, QueryCaller, Requester};
 use crate::request::client_error::refused;
 use crate::request::{EngineError, InvokeRequest, permission};
 
@@ -114,11 +115,15 @@ impl Transport for LocalTransport {
             return Box::pin(ready(Err(refusal)));
         }
         let request = self.request(request);
-        Box::pin(async move {
-            let accepted = self.engine.send(request).await.map_err(|error| refused(None, error))?;
-            let status = if accepted.known { AcceptedStatus::PreviouslyAccepted } else { AcceptedStatus::Accepted };
-            Ok(Accepted { id: accepted.invocation, status })
-        })
+        Box::pin(async move { self.engine.send(request).await.map(acceptance).map_err(|error| refused(None, error)) })
+    }
+
+    fn call_batch(&self, requests: Vec<OutgoingRequest>) -> BoxFuture<'_, Vec<Result<Bytes, TransportError>>> {
+        Box::pin(self.batch(requests, Delivery::Call, batch::output))
+    }
+
+    fn send_batch(&self, requests: Vec<OutgoingRequest>) -> BoxFuture<'_, Vec<Result<Accepted, TransportError>>> {
+        Box::pin(self.batch(requests, Delivery::OneWay, batch::accepted))
     }
 
     fn attach(&self, id: InvocationId) -> BoxFuture<'_, Result<Bytes, TransportError>> {
@@ -217,6 +222,11 @@ fn ordered(target: InvocationId, answer: Result<Answer, EngineError>) -> Result<
             Err(TransportError::Rejected { code, message: failure.message })
         }
     }
+}
+
+fn acceptance(accepted: crate::request::Accepted) -> Accepted {
+    let status = if accepted.known { AcceptedStatus::PreviouslyAccepted } else { AcceptedStatus::Accepted };
+    Accepted { id: accepted.invocation, status }
 }
 
 fn result(outcome: Outcome) -> Result<Bytes, TransportError> {

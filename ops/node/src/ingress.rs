@@ -6,7 +6,7 @@
 //! | file | contents |
 //! |---|---|
 //! | `route` | the checks of every request, and the choice of its route |
-//! | `invoke`, `transaction`, `result`, `signal`, `index`, `health`, `query_token` | one function for each route |
+//! | `invoke`, `batch`, `transaction`, `result`, `signal`, `index`, `health`, `query_token` | one function for each route |
 //! | `watch`, `stream`, `subscriptions`, `live` | responses that stay open |
 //! | `path`, `request`, `headers`, `target`, `body` | parse a request |
 //! | `access`, `directory` | decide who may call a handler; clients see only public handlers and their invocations |
@@ -15,6 +15,7 @@
 
 mod access;
 mod answer;
+mod batch;
 mod body;
 mod directory;
 mod error;

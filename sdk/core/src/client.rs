@@ -2,6 +2,7 @@
 
 #[cfg(feature = "axum")]
 mod axum;
+mod batch;
 #[cfg(feature = "http")]
 mod http;
 mod outside;
@@ -9,11 +10,13 @@ mod query;
 mod request;
 mod transaction;
 mod transport;
+mod tuples;
 mod watch;
 
 #[doc(inline)]
 pub use abide_model::index::IndexQuery;
 pub use abide_model::protocol::{SignalId, SignalResult};
+pub use batch::{BatchCall, BatchItems};
 #[cfg(feature = "http")]
 pub use http::{HttpTransport, InvalidBase, InvalidToken};
 pub use outside::{AwakeableClient, Client, InvocationClient, OutsideCaller};

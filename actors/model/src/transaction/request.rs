@@ -3,17 +3,16 @@
 use std::fmt;
 
 use bytes::Bytes;
-use serde::de::{Deserializer, IgnoredAny};
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use crate::batch::{present, short_cause};
 use crate::error::{INVALID_REQUEST, TOO_LARGE};
 use crate::limits::{KEY_BYTES_MAX, NAME_BYTES_MAX, PART_BYTES_MAX, PARTS_MAX, PARTS_MIN};
 use crate::protocol::Failure;
 
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
-/// Bytes of a decoding error that are reported. It can quote the whole argument.
-const CAUSE_BYTES_MAX: usize = 512;
 
 /// One part, as its caller names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,11 +38,6 @@ struct PartDocument<'a> {
     handler: String,
     #[serde(borrow, default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     input: Option<&'a RawValue>,
-}
-
-/// Keeps `null` distinct from a missing argument.
-fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<&'de RawValue>, D::Error> {
-    Deserialize::deserialize(deserializer).map(Some)
 }
 
 /// Returns the parts in the caller's order.
@@ -99,8 +93,7 @@ pub fn encode(parts: &[PartRequest]) -> Result<Bytes, Failure> {
 }
 
 fn malformed(error: serde_json::Error) -> Failure {
-    let mut cause = error.to_string();
-    cause.truncate(cause.floor_char_boundary(CAUSE_BYTES_MAX));
+    let cause = short_cause(&error);
     let text = format!(
         "a transaction is a JSON array of objects with the strings `service`, `key` and `handler`, and an optional \
          `input`: {cause}"

@@ -21,7 +21,7 @@ use abide_sdk::service::{Executable, Kind};
 use bytes::Bytes;
 use futures_util::future::join_all;
 
-use super::route::RequestRouter;
+use super::route::{RequestRouter, TurnSubmission};
 use super::{found, fresh_id};
 use crate::cluster::{Cluster, CodeName};
 use crate::request::{EngineError, Pending, permission};
@@ -163,15 +163,16 @@ impl Authorizer {
         form: Form,
         invoke: Invoke,
         handler: ResolvedHandler,
+        submission: &mut TurnSubmission,
     ) -> Result<Pending, Refusal> {
         if !Self::is_marked(&invoke) {
-            return self.call_plain(partition, form, invoke, handler);
+            return self.call_plain(partition, form, invoke, handler, submission);
         }
         let requester = Requester::of(&invoke);
         let may_share_result = invoke.idempotency_key.is_some();
         let target = invoke.target.clone();
         let pending = if Self::is_screened(form, &invoke) {
-            self.router.invoke(partition, form, invoke)?
+            self.router.invoke_with(partition, form, invoke, submission)?
         } else {
             let authorizer = self.clone();
             Pending::from_future(async move {
@@ -209,9 +210,10 @@ impl Authorizer {
         form: Form,
         invoke: Invoke,
         (service, handler): ResolvedHandler,
+        submission: &mut TurnSubmission,
     ) -> Result<Pending, Refusal> {
         let sender = ResultOwner::of(&invoke.headers);
-        let pending = self.router.invoke(partition, form, invoke)?;
+        let pending = self.router.invoke_with(partition, form, invoke, submission)?;
         let cluster = self.router.cluster().clone();
         Ok(Pending::from_future(async move {
             let completion = pending.await.unwrap_or(Err(Refusal::OutcomeUnknown))?;

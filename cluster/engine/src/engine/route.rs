@@ -8,6 +8,7 @@
 mod leader;
 #[cfg(feature = "testing")]
 mod rule;
+mod submission;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,6 +25,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use self::leader::{AnswerTime, LeaderSearch};
+pub(super) use self::submission::TurnSubmission;
 use super::PeerAccess;
 use crate::cluster::wire::{Forwarded, InvocationRef, PeerRequest, PeerResponse, Proposal, Request};
 use crate::cluster::{Cluster, RequestFailure, Route};
@@ -136,6 +138,17 @@ impl RequestRouter {
 
     /// Submits a call, and returns the receiver of its result. An error means that nothing was accepted.
     pub(super) fn invoke(&self, partition: PartitionId, form: Form, invoke: Invoke) -> Result<Pending, Refusal> {
+        self.invoke_with(partition, form, invoke, &mut TurnSubmission::AtOnce)
+    }
+
+    /// Like [`Self::invoke`], but passes a turn for this node to `submission`.
+    pub(super) fn invoke_with(
+        &self,
+        partition: PartitionId,
+        form: Form,
+        invoke: Invoke,
+        submission: &mut TurnSubmission,
+    ) -> Result<Pending, Refusal> {
         let (responder, receiver) = oneshot::channel();
         let is_large = invoke.input.len() >= LARGE_BYTES_MIN;
         // All calls of a workflow run share one id, and only `route_call` distinguishes retries from other calls.
@@ -155,11 +168,11 @@ impl RequestRouter {
                 if self.0.cluster.route(partition) == Route::Here
                     && let since @ 1.. = self.0.cluster.applied(partition)
                 {
-                    return Ok(self.call_as_leader(partition, form, invoke, since, (responder, receiver)));
+                    return Ok(self.call_as_leader(partition, form, invoke, since, (responder, receiver), submission));
                 }
                 peers.runtime.spawn(self.clone().route_call(partition, form, invoke, None, responder));
             }
-            _ => self.call_here(partition, form, invoke, responder)?,
+            _ => self.submit_here(partition, form, invoke, responder, submission)?,
         }
         Ok(receiver.into())
     }
@@ -172,10 +185,11 @@ impl RequestRouter {
         invoke: Invoke,
         since: u64,
         (responder, mut receiver): (Responder, ResultReceiver),
+        submission: &mut TurnSubmission,
     ) -> Pending {
         let router = self.clone();
         let begun = Instant::now();
-        if let Err(refusal) = self.call_here(partition, form, invoke.clone(), responder) {
+        if let Err(refusal) = self.submit_here(partition, form, invoke.clone(), responder, submission) {
             // The refused call has consumed the responder. A new channel passes the refusal to the retry below.
             let responder;
             (responder, receiver) = oneshot::channel();
@@ -229,11 +243,22 @@ impl RequestRouter {
         invoke: Invoke,
         responder: Responder,
     ) -> Result<(), Refusal> {
+        self.submit_here(partition, form, invoke, responder, &mut TurnSubmission::AtOnce)
+    }
+
+    fn submit_here(
+        &self,
+        partition: PartitionId,
+        form: Form,
+        invoke: Invoke,
+        responder: Responder,
+        submission: &mut TurnSubmission,
+    ) -> Result<(), Refusal> {
         // A turn runs first and enters the log with its result, which saves a commit.
         if form == Form::Turn {
             let call =
                 DirectCall { partition, invoke: Box::new(invoke), leadership: None, is_logged_first: false, responder };
-            self.0.host.call(call).map_err(|refused| refused.1)
+            submission.submit(&self.0.host, call)
         } else {
             self.0.driver.query(Query::Call { partition, invoke, leadership: None, responder })
         }

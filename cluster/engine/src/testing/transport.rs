@@ -1,5 +1,7 @@
 //! The client of a world. It retries requests after a crash, under an idempotency key or under a workflow's id.
 
+mod batch;
+
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -154,6 +156,14 @@ impl Transport for WorldTransport {
             let status = if own && repeated { AcceptedStatus::Accepted } else { accepted.status };
             Ok(Accepted { status, ..accepted })
         })
+    }
+
+    fn call_batch(&self, requests: Vec<OutgoingRequest>) -> BoxFuture<'_, Vec<Result<Bytes, TransportError>>> {
+        Box::pin(self.batch_of_calls(requests))
+    }
+
+    fn send_batch(&self, requests: Vec<OutgoingRequest>) -> BoxFuture<'_, Vec<Result<Accepted, TransportError>>> {
+        Box::pin(self.batch_of_sends(requests))
     }
 
     fn attach(&self, id: InvocationId) -> BoxFuture<'_, Result<Bytes, TransportError>> {

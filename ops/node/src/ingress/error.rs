@@ -17,7 +17,7 @@ use abide_engine::cluster::NotReady;
 use abide_engine::cluster::QuotaExceeded;
 use abide_engine::delay::DelayError;
 use abide_engine::delay::whole_seconds;
-use abide_engine::engine::Engine;
+use abide_engine::engine::{Engine, ItemError};
 use abide_engine::health::Phase;
 use abide_engine::metrics::Rejection;
 use abide_engine::request::EngineError;
@@ -118,6 +118,12 @@ pub(super) enum IngressError {
     Refused { refusal: Refusal, invocation: InvocationId },
     #[error("the id of a transaction depends on its parts: repeat the request with the same idempotency key")]
     TransactionByKey,
+    #[error("a batch takes no `idempotency-key`: give each item its own `idempotencyKey`")]
+    KeyOnBatch,
+    #[error("{}", ItemError::HeldBack)]
+    HeldBack,
+    #[error("{}", ItemError::RetryTooLate)]
+    RetryTooLate,
     /// The message has the form of [`Failure::in_part`].
     #[error("part {position} ({target}): {cause}")]
     InPart { position: u32, target: String, cause: Box<Self> },
@@ -190,6 +196,7 @@ impl IngressError {
             | Self::AwakeableId(_)
             | Self::LookupBody(_)
             | Self::TransactionByKey
+            | Self::KeyOnBatch
             | Self::ReasonEncoding => class(400, error::INVALID_REQUEST),
             Self::IdempotencyKeyEncoding => {
                 ErrorClass { rejection: Some(Rejection::IdempotencyKey), ..class(400, error::INVALID_REQUEST) }
@@ -211,6 +218,8 @@ impl IngressError {
             Self::TooManyWatchers => {
                 ErrorClass { retryable: true, rejection: Some(Rejection::Watchers), ..class(429, error::OVERLOADED) }
             }
+            Self::HeldBack => ErrorClass { retryable: true, ..class(429, error::HELD_BACK) },
+            Self::RetryTooLate => class(412, error::RETRY_TOO_LATE),
             Self::OffsetGone(_) => class(410, error::NOT_FOUND),
             Self::Upload(error) => {
                 let (status, code, rejection) = error.class();

@@ -4,10 +4,10 @@ use std::time::Instant;
 
 use abide_api::Time;
 use abide_engine::delay;
-use abide_engine::request::InvokeRequest;
+use abide_engine::request::{Accepted, InvokeRequest};
 use abide_host::port::{Completion, Refusal};
 use abide_model::command::Outcome;
-use abide_model::id::Millis;
+use abide_model::id::{InvocationId, Millis};
 use http::{Method, StatusCode};
 use serde_json::json;
 
@@ -129,34 +129,65 @@ impl IngressState {
     async fn call(&self, invoke: InvokeRequest, handler: &PublicHandler) -> Result<BufferedResponse, IngressError> {
         let begun = Instant::now();
         let (invocation, result) = self.engine.call(invoke)?;
-        match result.await.unwrap_or(Err(Refusal::OutcomeUnknown)) {
-            Ok(completion) => {
-                // An answer from a stored result is not another execution.
-                if let Some(recent) = handler.recent.as_ref().filter(|_| completion.expires_at.is_none()) {
-                    recent.answered(begun.elapsed());
-                }
-                Ok(answer::completion(completion, handler.output_type.as_ref()))
-            }
-            // Report a repeated run as the invocation's own failure, because clients retry errors of the ingress.
-            Err(Refusal::Invalid(failure)) if handler.run && failure.code == ALREADY_INVOKED => {
-                let outcome = Outcome::failure(failure);
-                Ok(answer::completion(Completion { invocation, outcome, expires_at: None }, None))
-            }
-            Err(refusal) => Err(IngressError::Refused { refusal, invocation }),
-        }
+        let result = result.await.unwrap_or(Err(Refusal::OutcomeUnknown));
+        Ok(answer::completion(completion_of(handler, invocation, result, begun)?, handler.output_type.as_ref()))
     }
 
     pub(super) async fn send(&self, invoke: InvokeRequest) -> Result<BufferedResponse, IngressError> {
         let accepted = self.engine.send(invoke).await?;
-        let mut body = json!({
-            "invocationId": accepted.invocation.to_string(),
-            "status": if accepted.known { "PreviouslyAccepted" } else { "Accepted" },
-        });
-        if let Some(at) = accepted.execute_at {
-            body["executionTime"] = Time(at).to_string().into();
-        }
-        Ok(answer::with_id(answer::json(StatusCode::ACCEPTED, body.to_string()), accepted.invocation))
+        Ok(answer::with_id(answer::json(StatusCode::ACCEPTED, accepted_json(accepted)), accepted.invocation))
     }
+}
+
+/// Checks a target from the body of a transaction or batch, and gives it its stored names.
+pub(super) fn permit_listed<'a>(
+    routed: &RoutedRequest<'a>,
+    path: &mut InvokePath<'_>,
+) -> Result<&'a PublicHandler, IngressError> {
+    routed.directory.use_stored_names(&mut path.service, Some(&mut path.handler));
+    // Permissions come first, so that a caller learns nothing about other services.
+    check_permission(&routed.caller, path)?;
+    if routed.directory.kind(&path.service).is_none() {
+        return Err(IngressError::UnknownService(path.service.to_string()));
+    }
+    let handler = find_handler(routed.directory, path)?;
+    routed.caller.check_requirement(handler.requirement.as_ref())?;
+    headers::warn_of_ignored_priority(routed.head, handler, &path.service, &path.handler);
+    Ok(handler)
+}
+
+/// Converts the end of a call that began at `begun`, and records its latency.
+pub(super) fn completion_of(
+    handler: &PublicHandler,
+    invocation: InvocationId,
+    result: Result<Completion, Refusal>,
+    begun: Instant,
+) -> Result<Completion, IngressError> {
+    match result {
+        Ok(completion) => {
+            // An answer from a stored result is not another execution.
+            if let Some(recent) = handler.recent.as_ref().filter(|_| completion.expires_at.is_none()) {
+                recent.answered(begun.elapsed());
+            }
+            Ok(completion)
+        }
+        // Report a repeated run as the invocation's own failure, because clients retry errors of the ingress.
+        Err(Refusal::Invalid(failure)) if handler.run && failure.code == ALREADY_INVOKED => {
+            Ok(Completion { invocation, outcome: Outcome::failure(failure), expires_at: None })
+        }
+        Err(refusal) => Err(IngressError::Refused { refusal, invocation }),
+    }
+}
+
+pub(super) fn accepted_json(accepted: Accepted) -> String {
+    let mut body = json!({
+        "invocationId": accepted.invocation.to_string(),
+        "status": if accepted.known { "PreviouslyAccepted" } else { "Accepted" },
+    });
+    if let Some(at) = accepted.execute_at {
+        body["executionTime"] = Time(at).to_string().into();
+    }
+    body.to_string()
 }
 
 /// Refuses a caller whose token does not cover the service and the key.

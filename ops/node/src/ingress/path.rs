@@ -20,7 +20,9 @@ pub(super) enum IngressRoute<'a> {
     /// `/{service}[/{key}]/{handler}[/send]`, `/restate[/scope/{scope}]/call|send/…`.
     Invoke(InvokePath<'a>),
     /// The same paths with the target `abide.transaction/run`, which Restate does not have.
-    Transaction(TransactionPath<'a>),
+    Transaction(ListPath<'a>),
+    /// `/restate[/scope/{scope}]/batch/call|send`, which Restate does not have.
+    Batch(ListPath<'a>),
     /// `/restate/invocation/…`, `/restate/workflow/…`, `/restate/attach|output/{id}`.
     Result { of: ResultTarget<'a>, wait: ResultMode },
     /// `/restate/attach|output` with a target in the body.
@@ -53,8 +55,9 @@ pub(super) struct InvokePath<'a> {
     pub(super) send: bool,
 }
 
+/// The path of a request whose targets are in its body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct TransactionPath<'a> {
+pub(super) struct ListPath<'a> {
     pub(super) scope: Option<Scope<'a>>,
     /// See [`InvokePath::send`].
     pub(super) send: bool,
@@ -103,8 +106,9 @@ const SHAPES: &str = "expected /{service}/{handler}[/send], /{object}/{key}/{han
 const KEYED: &str = "the service is an object: expected /{object}/{key}/{handler}[/send]";
 const UNKEYED: &str = "the service has no keys: expected /{service}/{handler}[/send]";
 const TRANSACTION: &str = "expected /abide.transaction/run[/send], with the parts in the body";
+const BATCH: &str = "expected /restate/batch/call or /restate/batch/send, with the items in the body";
 const INDEX: &str = "expected /restate/index/{object}/{index}[/count]";
-const RESERVED: &str = "expected /restate/{call,send,scope,invocation,workflow,attach,output,lookup,awakeables,a,index,live,health,ready}/…";
+const RESERVED: &str = "expected /restate/{call,send,batch,scope,invocation,workflow,attach,output,lookup,awakeables,a,index,live,health,ready}/…";
 
 /// Exceeds the number of segments of every route.
 const SEGMENTS_MAX: usize = 8;
@@ -147,7 +151,7 @@ fn invoke<'a>(
             ([transaction::HANDLER, "send"], None) => true,
             _ => return Err(PathError::Shape(TRANSACTION)),
         };
-        return Ok(IngressRoute::Transaction(TransactionPath { scope, send }));
+        return Ok(IngressRoute::Transaction(ListPath { scope, send }));
     }
     let Some(kind) = kind(&service) else { return Err(PathError::UnknownService(service.into_owned())) };
     let (key, rest) = match kind {
@@ -175,6 +179,14 @@ fn reserved<'a>(segments: &[&'a str], kind: impl Fn(&str) -> Option<Kind>) -> Re
             let scope = Scope::new(name).map_err(PathError::Scope)?;
             return invoke(rest, Some(verb == "send"), Some(scope), kind);
         }
+        ["batch", verb @ ("call" | "send")] => {
+            Some(IngressRoute::Batch(ListPath { scope: None, send: verb == "send" }))
+        }
+        ["scope", name, "batch", verb @ ("call" | "send")] => {
+            let scope = Some(Scope::new(name).map_err(PathError::Scope)?);
+            Some(IngressRoute::Batch(ListPath { scope, send: verb == "send" }))
+        }
+        ["batch", ..] => return Err(PathError::Shape(BATCH)),
         ["health"] => Some(IngressRoute::Health),
         ["ready"] => Some(IngressRoute::Ready),
         ["live"] => Some(IngressRoute::Live),

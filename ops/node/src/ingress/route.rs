@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use abide_engine::health::Phase;
 use abide_engine::metrics::HandlerMetrics;
+use abide_model::batch::LEADS_HEADER;
 use http::request::Parts;
-use http::{Method, header};
+use http::{HeaderName, HeaderValue, Method, header};
 
 use super::access::IngressCaller;
 use super::answer::{self, BufferedResponse};
@@ -15,6 +16,8 @@ use super::error::IngressError;
 use super::path::{self, IngressRoute, PathError};
 use super::trace::RequestSpan;
 use super::{IngressState, query_token, request};
+
+const LEADS: HeaderName = HeaderName::from_static(LEADS_HEADER);
 
 /// A request with a valid path from a caller that may use the ingress.
 pub(super) struct RoutedRequest<'a> {
@@ -69,7 +72,10 @@ impl IngressState {
 
         observed.metrics = route_metrics(&route, directory);
         let routed = RoutedRequest { directory, head, caller };
-        match route {
+        // Health checks need no token, so they reveal no leaders.
+        let reports_leaders =
+            head.headers.contains_key(LEADS) && !matches!(route, IngressRoute::Health | IngressRoute::Ready);
+        let mut response = match route {
             IngressRoute::Invoke(path) => self.invoke(&routed, path, body, observed).await,
             IngressRoute::Result { of, wait } => self.result_by_path(&routed, &of, wait).await,
             IngressRoute::ResultByBody { wait } => self.result_by_body(&routed, wait, body).await,
@@ -79,11 +85,17 @@ impl IngressState {
             // Boxed, so that the future of every other request stays small.
             IngressRoute::Index(path) => Box::pin(self.query_index(&routed, path, body.client)).await,
             IngressRoute::Transaction(path) => Box::pin(self.transaction(&routed, path, body, observed)).await,
+            IngressRoute::Batch(path) => Box::pin(self.batch(&routed, path, body)).await,
             IngressRoute::Live => Box::pin(self.serve_subscriptions(&routed, body)).await,
             IngressRoute::LiveToken => Box::pin(self.issue_query_token(&routed)).await,
             IngressRoute::Health => self.health_check(&routed).await,
             IngressRoute::Ready => self.readiness_check(&routed),
+        }?;
+        if reports_leaders {
+            let digits: String = self.engine.leaderships().map(|leads| if leads { '1' } else { '0' }).collect();
+            response.headers_mut().insert(LEADS, HeaderValue::try_from(digits).expect("digits are a valid value"));
         }
+        Ok(response)
     }
 }
 
@@ -93,6 +105,7 @@ fn route_metrics<'a>(route: &IngressRoute<'_>, directory: &'a HandlerDirectory) 
         IngressRoute::Invoke(_) => &directory.unknown,
         IngressRoute::Result { .. } | IngressRoute::ResultByBody { .. } => &directory.results,
         IngressRoute::Transaction(_) => &directory.transactions,
+        IngressRoute::Batch(_) => &directory.batches,
         IngressRoute::Lookup => &directory.lookups,
         IngressRoute::Awakeable { .. } => &directory.awakeables,
         IngressRoute::Signal { .. } => &directory.signals,

@@ -1,6 +1,7 @@
 //! Tests of the ingress over a real socket, with an in-memory engine.
 
 mod access;
+mod batches;
 mod browser;
 mod client;
 mod limits;

@@ -16,8 +16,8 @@ use super::answer::{self, BufferedResponse};
 use super::body::{RequestBody, UnreadBody};
 use super::directory::PublicHandler;
 use super::error::IngressError;
-use super::invoke::{check_permission, find_handler};
-use super::path::{InvokePath, TransactionPath};
+use super::invoke::permit_listed;
+use super::path::{InvokePath, ListPath};
 use super::route::{Observation, RoutedRequest};
 use super::{IngressState, headers, request};
 
@@ -33,7 +33,7 @@ impl IngressState {
     pub(super) async fn transaction(
         &self,
         routed: &RoutedRequest<'_>,
-        path: TransactionPath<'_>,
+        path: ListPath<'_>,
         body: UnreadBody<impl RequestBody>,
         observed: &mut Observation<'_>,
     ) -> Result<BufferedResponse, IngressError> {
@@ -52,7 +52,7 @@ impl IngressState {
     async fn admit_transaction(
         &self,
         routed: &RoutedRequest<'_>,
-        path: TransactionPath<'_>,
+        path: ListPath<'_>,
         body: UnreadBody<impl RequestBody>,
     ) -> Result<InvokeRequest, IngressError> {
         let RoutedRequest { head, caller, .. } = routed;
@@ -121,7 +121,7 @@ impl IngressState {
 
 fn permit<'a>(
     routed: &RoutedRequest<'a>,
-    TransactionPath { scope, send }: TransactionPath<'_>,
+    ListPath { scope, send }: ListPath<'_>,
     position: u32,
     part: &PartRequest,
 ) -> Result<PermittedPart<'a>, IngressError> {
@@ -132,15 +132,7 @@ fn permit<'a>(
         handler: part.handler.as_str().into(),
         send,
     };
-    routed.directory.use_stored_names(&mut path.service, Some(&mut path.handler));
-    // Permissions come first, so that a caller learns nothing about other services.
-    check_permission(&routed.caller, &path)?;
-    if routed.directory.kind(&path.service).is_none() {
-        return Err(IngressError::UnknownService(path.service.into_owned()));
-    }
-    let handler = find_handler(routed.directory, &path)?;
-    routed.caller.check_requirement(handler.requirement.as_ref())?;
-    headers::warn_of_ignored_priority(routed.head, handler, &path.service, &path.handler);
+    let handler = permit_listed(routed, &mut path)?;
 
     let mut request = PartRequest {
         service: path.service.into_owned(),

@@ -1,13 +1,16 @@
 //! The transport of programs that talk to a node over HTTP.
 
+mod batch;
+mod nodes;
 mod query;
 mod watch;
 
-use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use abide_model::id::{AwakeableId, InvocationId, Millis};
+use abide_model::batch::{ErrorDocument, ItemResult};
+use abide_model::id::{AwakeableId, InvocationId, Millis, PartitionKey};
 use abide_model::index::IndexQuery;
 use abide_model::protocol::{Failure, Metadata, SignalResult};
 use abide_model::transaction;
@@ -21,8 +24,8 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use serde::Deserialize;
 
+use self::nodes::{KnownNodes, NodeChoice};
 use super::request::transaction_id;
 use super::{Accepted, AcceptedStatus, BoxFuture, BoxStream, OutgoingRequest, Start, Stop, Transport, TransportError};
 use crate::wire;
@@ -57,6 +60,8 @@ pub struct HttpTransport {
     http: Client<Connector, Full<Bytes>>,
     /// `Authorization` of every request.
     authorization: Option<HeaderValue>,
+    /// `None` while the transport has only one node.
+    nodes: Option<Arc<KnownNodes>>,
 }
 
 /// The error for an invalid ingress URL.
@@ -155,14 +160,28 @@ impl HttpTransport {
         base: &str,
         connector: impl FnOnce(bool) -> Result<Connector, String>,
     ) -> Result<Self, InvalidBase> {
-        let invalid = |reason: String| InvalidBase { base: base.to_owned(), reason };
-        let uri: Uri = base.parse().map_err(|error: hyper::http::uri::InvalidUri| invalid(error.to_string()))?;
-        if !matches!(uri.scheme_str(), Some("http" | "https")) || uri.authority().is_none() || uri.query().is_some() {
-            return Err(invalid("it needs `http://`, a host, and no query".to_owned()));
-        }
-        let connector = connector(uri.scheme_str() == Some("https")).map_err(invalid)?;
+        let connector =
+            uses_tls(base).and_then(connector).map_err(|reason| InvalidBase { base: base.to_owned(), reason })?;
         let http = Client::builder(TokioExecutor::new()).build(connector);
-        Ok(Self { base: base.trim_end_matches('/').to_owned(), http, authorization: None })
+        Ok(Self { base: base.trim_end_matches('/').to_owned(), http, authorization: None, nodes: None })
+    }
+
+    /// Adds another node of the same cluster.
+    ///
+    /// The transport learns from the responses which node leads each partition, and sends requests there. It uses the
+    /// next node if it cannot connect. It never contacts a node that was not added.
+    ///
+    /// # Errors
+    /// [`InvalidBase`] unless `base` is a URL with the scheme of the first node.
+    pub fn node(mut self, base: &str) -> Result<Self, InvalidBase> {
+        let invalid = |reason: String| InvalidBase { base: base.to_owned(), reason };
+        if Ok(uses_tls(base).map_err(invalid)?) != uses_tls(&self.base) {
+            return Err(invalid("all nodes need the same scheme".to_owned()));
+        }
+        let mut bases = self.nodes.as_ref().map_or_else(|| vec![self.base.clone()], |nodes| nodes.bases.clone());
+        bases.push(base.trim_end_matches('/').to_owned());
+        self.nodes = Some(Arc::new(KnownNodes::new(bases)));
+        Ok(self)
     }
 
     /// Sends `Authorization: Bearer TOKEN` with every request.
@@ -190,18 +209,29 @@ impl HttpTransport {
         request: Result<Request<Full<Bytes>>, TransportError>,
         id: Option<InvocationId>,
     ) -> Result<Response<Incoming>, TransportError> {
-        let unknown = |message: String| TransportError::OutcomeUnknown { id, message };
         let mut request = request?;
         if let Some(authorization) = &self.authorization {
             request.headers_mut().entry(AUTHORIZATION).or_insert_with(|| authorization.clone());
         }
+        match &self.nodes {
+            // Boxed, so that the future of a transport with one node stays small.
+            Some(nodes) => Box::pin(nodes.begin(self, request, id)).await,
+            None => self.begin_at_uri(request, id).await,
+        }
+    }
+
+    async fn begin_at_uri(
+        &self,
+        request: Request<Full<Bytes>>,
+        id: Option<InvocationId>,
+    ) -> Result<Response<Incoming>, TransportError> {
         self.http.request(request).await.map_err(|error| {
             let message = with_causes(&error);
             // Without a connection nothing was sent.
             if error.is_connect() {
                 TransportError::Overloaded { message, retry_after: None }
             } else {
-                unknown(message)
+                TransportError::OutcomeUnknown { id, message }
             }
         })
     }
@@ -215,6 +245,9 @@ impl HttpTransport {
         let mut builder = Request::builder().method(Method::POST).uri(self.url(request) + suffix);
         if !request.input.is_empty() {
             builder = builder.header(CONTENT_TYPE, "application/json");
+        }
+        if let Some((nodes, key)) = self.nodes.as_ref().zip(request.key.as_deref()) {
+            builder = builder.extension::<NodeChoice>(nodes.choose(Some(PartitionKey::of(key))));
         }
         with_headers(builder, request).body(Full::new(request.input.clone())).map_err(rejected)
     }
@@ -245,14 +278,20 @@ impl Transport for HttpTransport {
     fn send(&self, request: OutgoingRequest) -> BoxFuture<'_, Result<Accepted, TransportError>> {
         Box::pin(async move {
             let id = known_id(&request);
-            let suffix = match request.start {
-                Start::After(delay) => format!("/send?delay={}ms", wire::millis(delay)),
-                Start::At(time) => format!("/send?delay={}ms", until(time)),
-                Start::Now => "/send".to_owned(),
-            };
+            let suffix = send_suffix(request.start);
             let body = self.exchange(self.invoke(&request, &suffix), id).await?.into_body(id)?;
-            accepted(&body).map_err(|message| TransportError::OutcomeUnknown { id, message })
+            let result = serde_json::from_slice(&body).map_err(|error| error.to_string());
+            result.and_then(accepted).map_err(|message| TransportError::OutcomeUnknown { id, message })
         })
+    }
+
+    fn call_batch(&self, requests: Vec<OutgoingRequest>) -> BoxFuture<'_, Vec<Result<Bytes, TransportError>>> {
+        Box::pin(self.batch(requests, "/call".to_owned(), batch::output))
+    }
+
+    fn send_batch(&self, requests: Vec<OutgoingRequest>) -> BoxFuture<'_, Vec<Result<Accepted, TransportError>>> {
+        let start = requests.first().map_or(Start::Now, |request| request.start);
+        Box::pin(self.batch(requests, send_suffix(start), accepted))
     }
 
     fn attach(&self, id: InvocationId) -> BoxFuture<'_, Result<Bytes, TransportError>> {
@@ -328,6 +367,23 @@ impl Transport for HttpTransport {
     }
 }
 
+/// Checks the URL of a node, and returns whether its scheme is `https`.
+fn uses_tls(base: &str) -> Result<bool, String> {
+    let uri = base.parse::<Uri>().map_err(|error| error.to_string())?;
+    if !matches!(uri.scheme_str(), Some("http" | "https")) || uri.authority().is_none() || uri.query().is_some() {
+        return Err("it needs `http://`, a host, and no query".to_owned());
+    }
+    Ok(uri.scheme_str() == Some("https"))
+}
+
+fn send_suffix(start: Start) -> String {
+    match start {
+        Start::After(delay) => format!("/send?delay={}ms", wire::millis(delay)),
+        Start::At(time) => format!("/send?delay={}ms", until(time)),
+        Start::Now => "/send".to_owned(),
+    }
+}
+
 fn with_headers(mut builder: Builder, request: &OutgoingRequest) -> Builder {
     if let Some(key) = &request.idempotency_key {
         builder = builder.header("idempotency-key", key);
@@ -376,16 +432,9 @@ fn with_causes(error: &dyn std::error::Error) -> String {
     text
 }
 
-fn accepted(body: &[u8]) -> Result<Accepted, String> {
-    #[derive(Deserialize)]
-    #[serde(rename_all = "camelCase")]
-    struct Body {
-        invocation_id: String,
-        status: String,
-    }
-    let body: Body = serde_json::from_slice(body).map_err(|error| error.to_string())?;
-    let id = body.invocation_id.parse().map_err(|error: abide_model::id::ParseIdError| error.to_string())?;
-    let previously = body.status == "PreviouslyAccepted";
+fn accepted(result: ItemResult) -> Result<Accepted, String> {
+    let id = result.invocation_id.unwrap_or_default().parse::<InvocationId>().map_err(|error| error.to_string())?;
+    let previously = result.status.as_deref() == Some("PreviouslyAccepted");
     let status = if previously { AcceptedStatus::PreviouslyAccepted } else { AcceptedStatus::Accepted };
     Ok(Accepted { id, status })
 }
@@ -396,18 +445,18 @@ struct IngressResponse {
     body: Bytes,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct ErrorBody {
-    code: u32,
-    message: String,
-    metadata: BTreeMap<String, String>,
+fn failure_of(error: ErrorDocument) -> Failure {
+    let metadata = error.metadata.into_iter().map(|(key, value)| Metadata { key, value }).collect();
+    Failure { code: error.code, message: error.message, metadata }
 }
 
-impl ErrorBody {
-    fn into_failure(self) -> Failure {
-        let metadata = self.metadata.into_iter().map(|(key, value)| Metadata { key, value }).collect();
-        Failure { code: self.code, message: self.message, metadata }
+/// Classifies an error that is not the failure of an invocation.
+fn refusal_of(status: u16, message: String, retry_after: Option<Duration>, id: Option<InvocationId>) -> TransportError {
+    match status {
+        404 => TransportError::NotFound { message },
+        429 | 430 | 503 => TransportError::Overloaded { message, retry_after },
+        400..500 => TransportError::Rejected { code: status, message },
+        _ => TransportError::OutcomeUnknown { id, message },
     }
 }
 
@@ -429,21 +478,16 @@ impl IngressResponse {
 
     fn error(&self, id: Option<InvocationId>) -> TransportError {
         let status = self.status.as_u16();
-        let error = serde_json::from_slice(&self.body).unwrap_or_else(|_| ErrorBody {
+        let error = serde_json::from_slice(&self.body).unwrap_or_else(|_| ErrorDocument {
             code: u32::from(status),
             message: String::from_utf8_lossy(&self.body).trim().to_owned(),
-            ..ErrorBody::default()
+            ..ErrorDocument::default()
         });
         let message = if error.message.is_empty() { self.status.to_string() } else { error.message };
         if self.header(ERROR_SOURCE) == Some("invocation") {
-            return TransportError::Failure(ErrorBody { message, ..error }.into_failure());
+            return TransportError::Failure(failure_of(ErrorDocument { message, ..error }));
         }
-        match status {
-            404 => TransportError::NotFound { message },
-            429 | 430 | 503 => TransportError::Overloaded { message, retry_after: self.retry_after() },
-            400..500 => TransportError::Rejected { code: status, message },
-            _ => TransportError::OutcomeUnknown { id, message },
-        }
+        refusal_of(status, message, self.retry_after(), id)
     }
 
     fn header(&self, name: &str) -> Option<&str> {

@@ -100,7 +100,7 @@ impl<C: Caller, T, E> Request<C, T, E> {
 }
 
 impl<C, T, E> Request<C, T, E> {
-    pub(super) fn untyped(self) -> Request<C, (), ()> {
+    pub(super) fn untyped<Other>(self) -> Request<C, (), Other> {
         let Self { caller, target, input, idempotency_key, headers, result: _ } = self;
         Request { caller, target, input, idempotency_key, headers, result: PhantomData }
     }

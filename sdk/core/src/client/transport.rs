@@ -126,6 +126,7 @@ pub enum TransportError {
 impl TransportError {
     /// The status code for an unsupported operation.
     const UNSUPPORTED: u16 = 501;
+    const NO_BATCHES: Self = Self::Unsupported { what: "a batch", instead: "make single requests" };
 
     pub(crate) fn into_call_error<E: HandlerError>(self) -> CallError<E> {
         let message = self.to_string();
@@ -147,6 +148,16 @@ pub trait Transport: Send + Sync + 'static {
 
     /// Invokes; returns as soon as the invocation is durable.
     fn send(&self, request: OutgoingRequest) -> BoxFuture<'_, Result<Accepted, TransportError>>;
+
+    /// Makes the calls of a [`crate::Client::batch`], and returns one result for each. They have equal headers.
+    fn call_batch(&self, requests: Vec<OutgoingRequest>) -> BoxFuture<'_, Vec<Result<Bytes, TransportError>>> {
+        Box::pin(std::future::ready(vec![Err(TransportError::NO_BATCHES); requests.len()]))
+    }
+
+    /// Like [`Transport::call_batch`], for sends. They also have the same start.
+    fn send_batch(&self, requests: Vec<OutgoingRequest>) -> BoxFuture<'_, Vec<Result<Accepted, TransportError>>> {
+        Box::pin(std::future::ready(vec![Err(TransportError::NO_BATCHES); requests.len()]))
+    }
 
     /// Waits for the result of an invocation.
     fn attach(&self, id: InvocationId) -> BoxFuture<'_, Result<Bytes, TransportError>>;

@@ -74,8 +74,8 @@ async fn assert_refused(request: Sent) {
     let path = request.path().to_owned();
     let answer = request.expect().await;
     let text = answer.text();
-    // The shared connection reports the status of each subscription in an event.
-    let is_forbidden = answer.status == 403 || text.contains(r#""status":403"#);
+    // The status of a subscription or of an item of a batch is in the body.
+    let is_forbidden = answer.status == 403 || text.contains(r#""code":403"#);
     assert!(is_forbidden && text.contains(NOT_AUTHORIZED) && !text.contains(LAMP_SUBJECT), "{path}: {answer:?}");
 }
 

@@ -24,13 +24,14 @@ const PARTS: &str =
 const BY_ID: &str = r#"{"target":"invocation","invocationId":"$id"}"#;
 
 /// Requests about the workflow `Invoice`, with their status for a permitted caller. `$id` is the completed run `a-1`.
-const REQUESTS: [(&str, &str, u16); 28] = [
+const REQUESTS: [(&str, &str, u16); 29] = [
     ("POST /Invoice/a-1/run", "", 409),
     ("POST /Invoice/a-2/run/send", "", 202),
     ("POST /restate/call/Invoice/a-1/run", "", 409),
     ("POST /restate/send/Invoice/a-3/run", "", 202),
     ("POST /restate/scope/s/send/Invoice/a-1/run", "", 202),
     ("POST /restate/scope/s/call/Invoice/a-1/run", "", 409),
+    ("POST /restate/batch/send", PARTS, 200),
     ("POST /abide.transaction/run", PARTS, 400),
     ("GET /restate/invocation/$id/attach", "", 200),
     ("GET /restate/invocation/$id/output", "", 200),
@@ -62,7 +63,7 @@ fn variant(line: &str) -> String {
 }
 
 impl TestIngress {
-    async fn restricted(settings: IngressSettings, is_required: bool) -> Self {
+    pub(super) async fn restricted(settings: IngressSettings, is_required: bool) -> Self {
         let log = Arc::default();
         let mut config = config::Config::default();
         let auth = config.auth_mut();
@@ -164,8 +165,8 @@ async fn ingress_routes_refuse_callers_without_permission_and_change_nothing() {
         for (line, body, permitted) in REQUESTS {
             let expected = match (variant(line).as_str(), name) {
                 ("Health" | "Ready", _) | ("Awakeable", "no claim") => permitted,
-                // These routes check the target later, for each subscription.
-                ("Live" | "LiveToken", "no claim" | "other service" | "other keys") => permitted,
+                // These routes check the target later, for each subscription or item.
+                ("Live" | "LiveToken" | "Batch", "no claim" | "other service" | "other keys") => permitted,
                 // A query could return keys without the token's prefix.
                 ("Index", "limited") => 403,
                 _ => refusal.unwrap_or(permitted),

@@ -35,11 +35,12 @@ fn form(route: &IngressRoute<'_>) -> usize {
         IngressRoute::Index(IndexPath { is_count: false, .. }) => 12,
         IngressRoute::Index(IndexPath { is_count: true, .. }) => 13,
         IngressRoute::Transaction(_) => 14,
+        IngressRoute::Batch(_) => 15,
         IngressRoute::Ready => FORMS - 1,
     }
 }
 
-const FORMS: usize = 16;
+const FORMS: usize = 17;
 
 #[test]
 fn documented_routes_exist_and_cover_every_form() {

@@ -97,6 +97,7 @@ fn is_protected(route: &IngressRoute<'_>) -> bool {
     match route {
         IngressRoute::Invoke(_)
         | IngressRoute::Transaction(_)
+        | IngressRoute::Batch(_)
         | IngressRoute::Index(_)
         | IngressRoute::Live
         | IngressRoute::Result { .. }
@@ -197,8 +198,8 @@ fn status(response: &str) -> &str {
 
 #[track_caller]
 fn assert_refused(request: &RouteRequest, response: &str) {
-    // The multiplexed route reports the status of each subscription in an event.
-    let is_forbidden = status(response) == "403" || response.contains(r#""status":403"#);
+    // The status of a subscription or of an item of a batch is in the body.
+    let is_forbidden = status(response) == "403" || response.contains(r#""code":403"#);
     let is_refused = is_forbidden && response.contains(REFUSED) && !response.contains(SECRET);
     assert!(is_refused, "{} {}: {response}", request.line, request.header);
 }

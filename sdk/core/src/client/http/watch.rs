@@ -11,7 +11,7 @@ use hyper::header::{ACCEPT, CONTENT_TYPE};
 use hyper::http::request::Builder;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{ErrorBody, HttpTransport, IngressResponse, rejected};
+use super::{HttpTransport, IngressResponse, failure_of, rejected};
 use crate::client::{BoxStream, TransportError};
 
 const EVENT_STREAM: &str = "text/event-stream";
@@ -108,9 +108,7 @@ fn take_event(buffer: &mut BytesMut) -> Option<Result<Bytes, TransportError>> {
         }
         let data = data.join(&b'\n');
         return Some(match lines().any(|line| line == b"event: failure") {
-            true => Err(TransportError::Failure(
-                serde_json::from_slice::<ErrorBody>(&data).unwrap_or_default().into_failure(),
-            )),
+            true => Err(TransportError::Failure(failure_of(serde_json::from_slice(&data).unwrap_or_default()))),
             false => Ok(data.into()),
         });
     }

@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use super::{ResultsDecoder, TransactionError};
 use crate::client::Request;
 use crate::client::request::{RequestTarget, UNENCODABLE};
+use crate::client::tuples::for_each_tuple;
 use crate::wire::{self, Encoded};
 
 /// The parts of a transaction: a tuple of 2 to 16 requests, or a `Vec` of requests with the same types.
@@ -46,9 +47,8 @@ impl<C, T: DeserializeOwned + 'static, E> TransactionParts<C> for Vec<Request<C,
     }
 }
 
-/// Implements the trait for the tuple in brackets, and for each longer one.
-macro_rules! tuples {
-    ([$(($position:tt $value:ident $error:ident))*]) => {
+macro_rules! parts_of_tuple {
+    ($(($position:tt $value:ident $error:ident))*) => {
         #[diagnostic::do_not_recommend]
         impl<C, $($value: DeserializeOwned + 'static, $error),*> TransactionParts<C>
             for ($(Request<C, $value, $error>),*)
@@ -66,16 +66,9 @@ macro_rules! tuples {
             }
         }
     };
-    ([$($element:tt)*] $next:tt $($rest:tt)*) => {
-        tuples!([$($element)*]);
-        tuples!([$($element)* $next] $($rest)*);
-    };
 }
 
-tuples!(
-    [(0 T0 E0) (1 T1 E1)] (2 T2 E2) (3 T3 E3) (4 T4 E4) (5 T5 E5) (6 T6 E6) (7 T7 E7) (8 T8 E8) (9 T9 E9)
-    (10 T10 E10) (11 T11 E11) (12 T12 E12) (13 T13 E13) (14 T14 E14) (15 T15 E15)
-);
+for_each_tuple!(parts_of_tuple);
 
 /// Returns the argument of the transaction. The node checks the targets and the limits.
 pub(super) fn encode<C>(

@@ -42,6 +42,7 @@ const BY_ID: &str = r#"{"target":"invocation","invocationId":"$finished"}"#;
 const BY_KEY: &str =
     r#"{"target":"idempotentInvocation","service":"$service","key":"$key","handler":"$turn","idempotencyKey":"first"}"#;
 const PARTS: &str = r#"[$part,{"service":"$service","key":"$key","handler":"$turn"}]"#;
+const ITEMS: &str = r#"[{"service":"$service","key":"$key","handler":"$turn","idempotencyKey":"first"}]"#;
 const BY_WORKFLOW: &str = r#"{"target":"workflow","workflowName":"$workflow_name","workflowKey":"$workflow_key"}"#;
 
 /// The signal comes last, because it ends the flow.
@@ -54,6 +55,7 @@ pub(crate) const ROUTE_REQUESTS: &[RouteRequest] = &[
     protected("POST /restate/send/$object/$turn", "idempotency-key: first", ""),
     protected("POST /abide.transaction/run", "", PARTS),
     protected("POST /abide.transaction/run/send", "", PARTS),
+    protected("POST /restate/batch/call", "", ITEMS),
     protected("POST /$workflow/run/send", "", ""),
     protected("GET /$object/$read", "", ""),
     protected("GET /$object/$read", "x-abide-read: stale", ""),
