@@ -20,6 +20,7 @@ const SCRIPTS: &[(&str, &str)] = &[
     ("/page/list.js", include_str!("page/list.js")),
     ("/page/session.js", include_str!("page/session.js")),
     ("/abide/index.js", include_str!("../../../sdk/typescript/src/index.js")),
+    ("/abide/batch.js", include_str!("../../../sdk/typescript/src/batch.js")),
     ("/abide/client.js", include_str!("../../../sdk/typescript/src/client.js")),
     ("/abide/errors.js", include_str!("../../../sdk/typescript/src/errors.js")),
     ("/abide/events.js", include_str!("../../../sdk/typescript/src/events.js")),

@@ -1,3 +1,4 @@
+import { runBatch } from "./batch.js";
 import { invalid } from "./errors.js";
 import * as feeds from "./feeds.js";
 import { Transport } from "./http.js";
@@ -89,6 +90,28 @@ export class Client {
   }
 
   /**
+   * Makes up to 1,000 independent calls in one request. Returns a value or an error for each, in the same order.
+   * @template {readonly types.BatchItem<unknown>[] | []} Items
+   * @param {Items} items
+   * @param {types.CallOptions} [options] An item without its own key gets `idempotencyKey` with its position.
+   * @returns {Promise<types.ItemResults<Items>>}
+   */
+  async batch(items, options = {}) {
+    return /** @type {never} */ (this.#postItems("/restate/batch/call", items, options));
+  }
+
+  /**
+   * Like `batch`, but returns as soon as each item is durable or refused.
+   * @template {readonly types.BatchItem<unknown>[] | []} Items
+   * @param {Items} items
+   * @param {types.SendOptions} [options]
+   * @returns {Promise<types.SentItems<Items>>}
+   */
+  async sendBatch(items, options = {}) {
+    return /** @type {never} */ (this.#postItems(`/restate/batch/send${startQuery(options)}`, items, options));
+  }
+
+  /**
    * Waits for the result of an invocation.
    * @template [Result=unknown]
    * @param {types.Sent<Result> | string} invocation The result of `send`, or an invocation id.
@@ -112,13 +135,20 @@ export class Client {
    * @param {types.CallOptions} options
    */
   #postParts(path, parts, options) {
-    // A refusal would suggest that nothing ran.
-    if (parts.some((part) => part instanceof Promise)) {
-      throw new TypeError("a transaction takes the results of `part`; these calls have already started on their own");
-    }
+    checkParts(parts);
     const request = post(path, parts, options);
     request.idempotencyKey ??= randomId();
     return this.#parts.transport.request(request);
+  }
+
+  /**
+   * @param {string} path
+   * @param {readonly types.BatchItem<unknown>[]} items
+   * @param {types.CallOptions} options
+   */
+  #postItems(path, items, options) {
+    checkParts(items);
+    return runBatch(this.#parts.transport, post(path, undefined, options), items);
   }
 }
 
@@ -241,6 +271,14 @@ function post(path, argument, { signal, headers, idempotencyKey }) {
     throw invalid("an idempotency key cannot be empty, contain control characters, or begin or end with a space");
   }
   return { method: "POST", path, body: stringify(argument), signal, headers, idempotencyKey };
+}
+
+/** @param {readonly types.Part<unknown>[]} parts */
+function checkParts(parts) {
+  // A refusal would suggest that nothing ran.
+  if (parts.some((part) => part instanceof Promise)) {
+    throw new TypeError("pass the results of `part`; these calls have already started on their own");
+  }
 }
 
 /** @param {types.SendOptions} options */

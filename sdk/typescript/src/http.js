@@ -158,7 +158,9 @@ export class Transport {
         const node = this.node;
         const startedAt = performance.now();
         try {
-          return await this.#attempt(node, request, operation.signal);
+          const result = await this.#attempt(node, request, operation.signal);
+          request.onResult?.(result, mayHaveRun);
+          return result;
         } catch (error) {
           operation.signal.throwIfAborted();
           if (error instanceof AbideError) error.idempotencyKey = request.idempotencyKey;
@@ -269,9 +271,9 @@ export class Transport {
 /**
  * Returns the error of a request whose earlier attempt may have run. A later refusal does not disprove that.
  * @param {unknown} error
- * @param {IngressRequest} request
+ * @param {Pick<IngressRequest, "idempotencyKey">} request
  */
-function afterLostAttempt(error, request) {
+export function afterLostAttempt(error, request) {
   if (error instanceof InvocationError || error instanceof OutcomeUnknownError) return error;
   const fields = { status: 0, idempotencyKey: request.idempotencyKey, cause: error };
   return new OutcomeUnknownError(`a response was lost, and the retry failed: ${error}`, fields);

@@ -13,6 +13,11 @@ export { AbideError, InvocationError, OutcomeUnknownError, RefusedError } from "
  */
 
 /**
+ * @template Result
+ * @typedef {import("./types.js").BatchItem<Result>} BatchItem
+ */
+
+/**
  * @template Values
  * @typedef {import("./types.js").Hit<Values>} Hit
  */

@@ -61,7 +61,7 @@ export interface Sent<Result> {
   readonly [RESULT]?: Result;
 }
 
-/** A request that runs only inside a transaction. */
+/** A request that runs only inside a transaction or a batch. */
 export interface Part<Result> {
   readonly service: string;
   readonly key: string;
@@ -72,13 +72,23 @@ export interface Part<Result> {
 }
 
 export type PartResults<Parts> = {
-  -readonly [Position in keyof Parts]: Parts[Position] extends Part<infer Result> ? Result : never;
+  -readonly [Position in keyof Parts]: PartResult<Parts[Position]>;
 };
+
+export interface BatchItem<Result> extends Part<Result> {
+  readonly idempotencyKey?: string | undefined;
+}
+
+type PartResult<Item> = Item extends Part<infer Result> ? Result : never;
+
+export type ItemResults<Items> = { -readonly [Position in keyof Items]: Update<PartResult<Items[Position]>> };
+
+export type SentItems<Items> = { -readonly [Position in keyof Items]: Update<Sent<PartResult<Items[Position]>>> };
 
 /** A JSON array has `null` for a handler without a result. */
 type ArrayElement<Result> = Result extends undefined ? null : Result;
 
-/** A result of a watched handler. The watch continues after an error of the handler. */
+/** A result of an item of a batch, or of a watched handler. A watch continues after an error of the handler. */
 export type Update<Value> = { value: Value; error: undefined } | { value: undefined; error: AbideError };
 
 /** Consecutive entries of a stream. A batch without entries only reports `upToDate`. */
@@ -113,7 +123,7 @@ export interface Target<H extends HandlerTypes> {
     ...rest: WithArgument<H[Name]["argument"], SendOptions>
   ): Promise<Sent<H[Name]["result"]>>;
 
-  /** Describes a call for `client.transaction`, and sends nothing. Only turns and reads of objects can be parts. */
+  /** Describes a call for `client.batch`, or a turn or read for `client.transaction`. It sends nothing. */
   part<Name extends keyof H & string>(
     handler: Name,
     ...rest: WithArgument<H[Name]["argument"], never>
@@ -297,6 +307,15 @@ export interface IngressRequest extends CallOptions {
   body?: string | undefined;
   /** Supplies the result if a retry fails with 409 after an attempt that may have run. */
   onConflict?: () => Promise<unknown>;
+  /** Receives each successful response. It can change `body` and throw a transient error to cause a retry. */
+  onResult?: (result: unknown, mayHaveRun: boolean) => void;
+}
+
+export interface ItemResponse {
+  output?: unknown;
+  error?: ErrorBody;
+  invocationId?: string;
+  retryAfter?: number;
 }
 
 export interface ErrorBody {

@@ -33,7 +33,7 @@ a/../b 1
 zoë 🦀 1
 0
 `;
-const EXPECTED_BANK_OUTPUT = "alice 70\n1\n2\n1\nbob null\n40\n1 409\n40,80\n";
+const EXPECTED_BANK_OUTPUT = "alice 70\n1\n2\n1\nbob null\n40\n1 409\n40,80\n45\n409\n45\n";
 
 /**
  * Runs a program and returns its output.

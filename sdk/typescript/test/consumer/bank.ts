@@ -42,3 +42,11 @@ try {
 
 const audit = await client.sendTransaction([alice.part("balance"), bob.part("balance")], { delay: "10ms" });
 console.log((await client.attach(audit)).join());
+
+// ANCHOR: batch
+const results = await client.batch([{ ...alice.part("deposit", 5), idempotencyKey: "gift" }, bob.part("withdraw", 500)]);
+for (const { value, error } of results) console.log(error ? error.status : value); // 45, and then: 409
+// ANCHOR_END: batch
+
+const [sent] = await client.sendBatch([alice.part("balance")]);
+if (sent.value) console.log((await client.attach(sent.value)).toFixed());
