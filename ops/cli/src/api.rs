@@ -216,7 +216,8 @@ impl HttpClient {
         Err(self.unreachable(self.bases().join(", "), &last))
     }
 
-    fn send_body(&self, method: &Method, path: &Path, body: Option<&str>) -> Result<HttpResponse, CliError> {
+    /// Like [`Self::send`], with a JSON body.
+    pub(crate) fn send_body(&self, method: &Method, path: &Path, body: Option<&str>) -> Result<HttpResponse, CliError> {
         let first = match self.current.get() {
             None if self.nodes.len() > 1 => self.probe()?,
             current => current.unwrap_or_default(),

@@ -5,6 +5,7 @@
 
 mod api;
 mod audit;
+mod call;
 mod cluster;
 mod context;
 mod credentials;
@@ -83,7 +84,7 @@ struct Global {
     /// Address of the admin API. With several, separated by commas, the first that responds is used.
     #[arg(long, global = true, help_heading = GLOBAL_HEADING, env = "ABIDE_ADMIN", hide_env_values = true, default_value = "http://127.0.0.1:9070", value_name = "URL", value_delimiter = ',')]
     admin: Vec<String>,
-    /// Address of the ingress, or several. Only `attach` and `output` use it.
+    /// Address of the ingress, or several. Only `call`, `attach` and `output` use it.
     #[arg(long, global = true, help_heading = GLOBAL_HEADING, env = "ABIDE_INGRESS", hide_env_values = true, default_value = INGRESS_DEFAULT, value_name = "URL", value_delimiter = ',')]
     ingress: Vec<String>,
     #[command(flatten)]
@@ -118,6 +119,8 @@ enum CliCommand {
     /// Inspect and control invocations.
     #[command(subcommand, visible_alias = "inv")]
     Invocations(invocations::InvocationsCommand),
+    /// Call a handler once, or once for each line of a JSON Lines file.
+    Call(call::CallArgs),
     /// Manage schedules.
     #[command(subcommand, visible_alias = "sched")]
     Schedules(schedules::SchedulesCommand),
@@ -226,6 +229,7 @@ fn run(global: Global, command: CliCommand) -> Result<(), CliError> {
         CliCommand::Services(command) => services::run(&context, command),
         CliCommand::Deployments(command) => deployments::run(&context, command),
         CliCommand::Invocations(command) => invocations::run(&context, command),
+        CliCommand::Call(args) => call::run(&context, args),
         CliCommand::Schedules(command) => schedules::run(&context, command),
         CliCommand::Sql(command) => sql::run(&context, command),
         CliCommand::State(command) => state::run(&context, command),

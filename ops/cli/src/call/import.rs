@@ -1,0 +1,178 @@
+//! Selects the lines of the input that still have to run.
+//!
+//! A line is known by its number, so equal lines are separate calls. A repeated run first compares all recorded lines,
+//! because a line that has moved would run again.
+
+use std::fs::File;
+use std::io::{self, BufWriter, Seek as _, Write as _};
+use std::path::{Path, PathBuf};
+
+use ureq::http::Method;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::format::{self, LineError};
+use super::lines::{InputLine, LineReader};
+use super::progress::{LineRecord, LineState, ProgressFile};
+use super::sender::LineSender;
+use super::{CallArgs, UnknownLines};
+use crate::api;
+use crate::context::CliContext;
+use crate::error::CliError;
+
+const STANDARD_INPUT: &str = "-";
+
+pub(super) fn run(context: &CliContext, args: &CallArgs, input: &Path) -> Result<(), CliError> {
+    if args.key_field.is_some() && args.target.as_ref().is_some_and(|target| target.key.is_some()) {
+        return Err(CliError::Usage("with --key-field, the target is OBJECT/HANDLER without a key".to_owned()));
+    }
+    let progress_path = progress_path(args, input)?;
+    let reader = if input == Path::new(STANDARD_INPUT) {
+        LineReader::new(io::stdin())
+    } else {
+        File::open(input).and_then(LineReader::new)
+    };
+    let reader = reader.map_err(|error| unreadable(input, &error))?;
+
+    let ingress = context.ingress(Some(context.timeout))?;
+    // A wrong address must not leave lines that may have run.
+    ingress.send(&Method::GET, &api::Path::of(["restate", "health"]))?;
+    let progress = open_progress(context, &progress_path, ingress.bases())?;
+    let sender = LineSender::new(context, args, &progress, ingress);
+    let mut import = LineImport { args, input, progress: &progress, sender, has_json: progress.recorded_lines > 0 };
+    import.run(reader)?;
+    import.sender.report.finish()
+}
+
+fn progress_path(args: &CallArgs, input: &Path) -> Result<PathBuf, CliError> {
+    if let Some(path) = &args.progress {
+        return Ok(path.clone());
+    }
+    if input == Path::new(STANDARD_INPUT) || input.metadata().is_ok_and(|metadata| !metadata.is_file()) {
+        let text = "the input is not a file: name one with --progress, so that a repeated command can continue";
+        return Err(CliError::Usage(text.to_owned()));
+    }
+    let mut name = input.as_os_str().to_owned();
+    name.push(".progress");
+    Ok(name.into())
+}
+
+fn open_progress(context: &CliContext, path: &Path, mut bases: Vec<String>) -> Result<ProgressFile, CliError> {
+    bases.sort();
+    let addresses = xxh3_64(bases.join(",").as_bytes());
+    let progress = ProgressFile::open(path, addresses)?;
+    let is_new = progress.recorded_lines == 0;
+    let action = if is_new { "Starting a new" } else { "Continuing the" };
+    context.output.note(&format!("{action} import, with its progress in `{}`.", path.display()));
+    if !is_new && progress.addresses != addresses {
+        context.output.note("The import began with another --ingress. Another cluster needs its own --progress.");
+        context.output.confirm("Is this the same cluster?")?;
+    }
+    Ok(progress)
+}
+
+fn unreadable(input: &Path, error: &io::Error) -> CliError {
+    CliError::Usage(format!("cannot read `{}`: {error}", input.display()))
+}
+
+fn spool_error(error: io::Error) -> CliError {
+    CliError::Local(format!("cannot keep the unfinished lines in a temporary file: {error}"))
+}
+
+struct LineImport<'a> {
+    args: &'a CallArgs,
+    input: &'a Path,
+    progress: &'a ProgressFile,
+    sender: LineSender<'a>,
+    /// Whether some line has been valid JSON.
+    has_json: bool,
+}
+
+impl LineImport<'_> {
+    fn run(&mut self, mut reader: LineReader) -> Result<(), CliError> {
+        if self.progress.recorded_lines > 0 {
+            let mut unfinished = self.compare_recorded(&mut reader)?;
+            while let Some(line) = unfinished.read().map_err(spool_error)? {
+                self.submit(&line)?;
+            }
+        }
+        while let Some(line) = reader.read().map_err(|error| unreadable(self.input, &error))? {
+            self.submit(&line)?;
+        }
+        self.sender.flush()
+    }
+
+    /// Checks that the lines that ran are unchanged. Returns a copy in which they are blank, because a pipe cannot be
+    /// read twice.
+    fn compare_recorded(&mut self, reader: &mut LineReader) -> Result<LineReader, CliError> {
+        let mut spool = BufWriter::new(tempfile::tempfile().map_err(spool_error)?);
+        for number in 1..=self.progress.recorded_lines {
+            let line = reader.read().map_err(|error| unreadable(self.input, &error))?;
+            let line = line.unwrap_or(InputLine { number, text: Ok(String::new()) });
+            let record = self.progress.read(number)?;
+            self.check_unchanged(&line, &record)?;
+            match line.text {
+                Ok(_) if record.state == LineState::Succeeded => self.sender.report.counts.skipped += 1,
+                Ok(text) => spool.write_all(text.as_bytes()).map_err(spool_error)?,
+                Err(error) => self.sender.report.fail(number, error),
+            }
+            spool.write_all(b"\n").map_err(spool_error)?;
+            self.sender.report.show_progress();
+        }
+        spool.rewind().and_then(|()| LineReader::new(spool.into_inner()?)).map_err(spool_error)
+    }
+
+    fn check_unchanged(&self, line: &InputLine, record: &LineRecord) -> Result<(), CliError> {
+        let history = match record.state {
+            LineState::Succeeded => "ran",
+            LineState::Sent if self.args.unknown != Some(UnknownLines::Run) => "may have run",
+            LineState::Sent | LineState::Open | LineState::Failed => return Ok(()),
+        };
+        if matches!(format::parse(line, self.args), Ok(Some(item)) if format::fingerprint(&item) == record.fingerprint)
+        {
+            return Ok(());
+        }
+        Err(CliError::Usage(format!(
+            "line {} or its target differs from the one that {history} earlier, so nothing was sent. Keep each line at \
+             its number: empty a line instead of deleting it, and add lines at the end. To run all lines as a new \
+             import, delete `{}`",
+            line.number,
+            self.progress.path.display()
+        )))
+    }
+
+    fn submit(&mut self, line: &InputLine) -> Result<(), CliError> {
+        let number = line.number;
+        let Some(parsed) = format::parse(line, self.args).transpose() else { return Ok(()) };
+        let is_first = !std::mem::replace(&mut self.has_json, true);
+        let item = match parsed {
+            Ok(item) => item,
+            // Some lines of an indented document are valid JSON, and they must not run as calls.
+            Err(error @ (LineError::Syntax(_) | LineError::Encoding(_))) if is_first => {
+                return Err(CliError::Usage(format!(
+                    "the input is not JSON Lines, so nothing was sent: line {number}: {error}"
+                )));
+            }
+            Err(error) => {
+                self.sender.report.fail(number, error);
+                return Ok(());
+            }
+        };
+        match self.next_record(self.progress.read(number)?, format::fingerprint(&item)) {
+            Some(record) => self.sender.push(number, item, record)?,
+            None => self.sender.report.fail(number, "it failed in an earlier run; correct it, or pass --retry-failed"),
+        }
+        Ok(())
+    }
+
+    /// Returns the record with which an unfinished line is sent, or `None` if it must not run again.
+    fn next_record(&self, earlier: LineRecord, fingerprint: u128) -> Option<LineRecord> {
+        let is_changed = earlier.fingerprint != fingerprint;
+        let round = match earlier.state {
+            LineState::Sent if self.args.unknown != Some(UnknownLines::Run) => return Some(earlier),
+            LineState::Open | LineState::Sent => earlier.round + u32::from(is_changed),
+            LineState::Failed if is_changed || self.args.retry_failed => earlier.round + 1,
+            LineState::Failed | LineState::Succeeded => return None,
+        };
+        Some(LineRecord { round, fingerprint, ..LineRecord::default() })
+    }
+}

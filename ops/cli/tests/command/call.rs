@@ -1,0 +1,179 @@
+//! `abide call` against a node in this process.
+
+use std::fs::{self, File};
+use std::process::Command;
+
+use abide::prelude::*;
+use abide::{Config, Running, Server};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::runtime::Runtime;
+
+use crate::fake::{CommandOutput, FakeServer, bare};
+
+#[object]
+struct Till {
+    amounts: Vec<i64>,
+}
+
+#[handlers]
+impl Till {
+    fn add(&mut self, _cx: &mut Turn, amount: i64) -> Result<(), Terminal> {
+        self.amounts.push(amount);
+        if amount < 0 { Err(Terminal::new(422, "negative\u{1b}")) } else { Ok(()) }
+    }
+
+    #[handler(retention = "1s")]
+    fn add_briefly(&mut self, _cx: &mut Turn, amount: i64) {
+        self.amounts.push(amount);
+    }
+
+    fn book(&mut self, _cx: &mut Turn, record: Value) {
+        self.amounts.extend(record["amount"].as_i64());
+    }
+
+    fn amounts(&self, _cx: &Read) -> Vec<i64> {
+        self.amounts.clone()
+    }
+}
+
+struct TillNode {
+    node: Option<Running>,
+    runtime: Runtime,
+    dir: TempDir,
+}
+
+impl TillNode {
+    fn start() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let mut config = Config { data: dir.path().join("data"), partitions: 1, ..Config::default() };
+        for addr in [&mut config.ingress.addr, &mut config.admin.addr, &mut config.peer.addr] {
+            *addr = ([127, 0, 0, 1], 0).into();
+        }
+        config.ingress.body_bytes_max = serde_json::from_value(json!("64 KiB")).unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let node = runtime.block_on(Server::builder().bind::<Till>().config(config).start()).unwrap();
+        Self { node: Some(node), runtime, dir }
+    }
+
+    fn url(&self) -> String {
+        self.node.as_ref().unwrap().ingress_url()
+    }
+
+    fn command(&self, args: &str) -> Command {
+        let mut command = bare(&["call", "--json"]);
+        command.args(args.split_whitespace()).current_dir(&self.dir).env("ABIDE_INGRESS", self.url());
+        command
+    }
+
+    fn call(&self, args: &str) -> CommandOutput {
+        CommandOutput::of(&mut self.command(args))
+    }
+
+    fn import(&self, args: &str, lines: &str) -> CommandOutput {
+        fs::write(self.dir.path().join("input"), lines).unwrap();
+        self.call(&format!("{args} --lines input"))
+    }
+
+    /// Runs an import whose first batch reaches the node, while the command gets no result.
+    fn import_with_lost_response(&self, args: &str, lines: &str) {
+        let proxy = FakeServer::start(&[("POST", 502, "")]);
+        let output = self.import(&format!("{args} --ingress {} --request-timeout 500ms", proxy.addr), lines);
+        assert_reports(&output, 1, &["Repeat the command"]);
+        let agent = ureq::Agent::from(ureq::Agent::config_builder().proxy(None).build());
+        let request = agent.post(format!("{}/restate/batch/call", self.url())).content_type("application/json");
+        request.send(&proxy.requests()[1].raw).unwrap();
+    }
+
+    fn amounts(&self, key: &str) -> Value {
+        self.call(&format!("Till/{key}/amounts")).json()["value"].take()
+    }
+}
+
+impl Drop for TillNode {
+    fn drop(&mut self) {
+        self.runtime.block_on(self.node.take().unwrap().stop());
+    }
+}
+
+#[track_caller]
+fn assert_reports(output: &CommandOutput, code: i32, texts: &[&str]) {
+    assert!(output.code == code && texts.iter().all(|text| output.err.contains(text)), "{output:?}");
+    assert!(!output.err.contains('\u{1b}'), "{output:?}");
+}
+
+#[test]
+fn single_call_prints_its_result_or_its_error() {
+    let node = TillNode::start();
+    assert_eq!(node.call("Till/a/add 5 --idempotency-key k").json(), json!({ "value": null }));
+    assert_eq!(node.call("Till/a/add 5 --idempotency-key k --send").json()["status"], "PreviouslyAccepted");
+    assert_reports(&node.call("Till/a/add -1"), 1, &["422: negative"]);
+    assert_reports(&node.call("Till/a/add five"), 2, &["not JSON"]);
+    assert_reports(&node.call("Till/a/missing"), 3, &["no handler"]);
+    assert_eq!(node.amounts("a"), json!([5]));
+}
+
+#[test]
+fn repeated_import_runs_only_corrected_and_new_lines() {
+    let node = TillNode::start();
+    let add = |lines| node.import("Till/a/add", lines);
+    assert_reports(&add("[\n1\n]"), 2, &["not JSON Lines"]);
+    let faulty = "1\n1\n\n-2\nthree\n4\n";
+    assert_reports(&add(faulty), 1, &["line 4: the invocation failed", "line 5: it is not one JSON", "2 of 5"]);
+    assert_reports(&add(faulty), 1, &["line 4: it failed in an earlier run", "line 5"]);
+    assert_reports(&node.import("Till/a/add --retry-failed", faulty), 1, &["line 4: the invocation failed"]);
+    assert_reports(&add("1\n1\n\n4\n"), 2, &["line 6 or its target differs"]);
+    assert_reports(&node.import("Till/b/add", faulty), 2, &["line 1 or its target differs"]);
+    let corrected = add("\u{feff}1\r\n 1\r\n\r\n2\r\n3\r\n4\r\n1");
+    assert_eq!(corrected.json(), json!({ "succeeded": 3, "skipped": 3, "failed": 0 }));
+    assert_eq!(node.amounts("a"), json!([1, 1, 4, 2, 3, 1]));
+}
+
+#[test]
+fn interrupted_import_runs_no_line_twice() {
+    let node = TillNode::start();
+    node.import_with_lost_response("Till/a/add", "1\n1\n");
+    assert_reports(&node.import("Till/a/add", "1\n1\n"), 2, &["another --ingress"]);
+    assert_reports(&node.import("Till/a/add --yes", "1\n2\n"), 2, &["line 2", "may have run"]);
+    assert_reports(&node.import("Till/a/add --yes", "1\n1\n2\n"), 0, &["Continuing"]);
+    assert_eq!(node.amounts("a"), json!([1, 1, 2]));
+}
+
+#[test]
+fn line_whose_result_may_have_expired_needs_a_decision() {
+    let node = TillNode::start();
+    let args = "Till/a/add_briefly --yes";
+    node.import_with_lost_response(args, "1");
+    assert_reports(&node.import(args, "1"), 1, &["line 1: it may have run"]);
+    fs::copy(node.dir.path().join("input.progress"), node.dir.path().join("copy")).unwrap();
+    assert_eq!(node.import(&format!("{args} --unknown skip"), "1").json()["skipped"], 1);
+    assert_eq!(node.amounts("a"), json!([1]));
+    assert_eq!(node.import(&format!("{args} --unknown run --progress copy"), "1").json()["succeeded"], 1);
+}
+
+#[test]
+fn records_beyond_one_request_keep_their_order_and_an_oversized_one_fails_alone() {
+    let node = TillNode::start();
+    let mut lines: Vec<_> =
+        (0..1_100).map(|amount| json!({ "id": amount % 500, "amount": amount }).to_string()).collect();
+    lines[1] = json!({ "id": "large", "text": "x".repeat(70_000) }).to_string();
+    lines[2] = json!({ "id": 1.5 }).to_string();
+    let output = node.import("Till/book --key-field id", &lines.join("\n"));
+    assert_reports(&output, 1, &["line 2: ", "line 3: its field `id`", "2 of 1100"]);
+    assert_eq!(node.amounts("7"), json!([7, 507, 1007]));
+}
+
+#[test]
+fn standard_input_needs_a_progress_file_of_its_own() {
+    let node = TillNode::start();
+    let input = node.dir.path().join("items");
+    fs::write(&input, r#"{"service":"Till","key":"a","handler":"add","input":1}"#).unwrap();
+    let run = |args| CommandOutput::of(node.command(args).stdin(File::open(&input).unwrap()));
+    assert_reports(&run("--lines -"), 2, &["--progress"]);
+    assert_reports(&run("--lines - --progress items"), 1, &["another kind of file"]);
+    assert_eq!(run("--lines - --progress p --send").json()["succeeded"], 1);
+    assert_eq!(run("--lines - --progress p --send").json()["skipped"], 1);
+    let progress = File::open(node.dir.path().join("p")).unwrap();
+    progress.lock().unwrap();
+    assert_reports(&run("--lines - --progress p"), 1, &["is using it"]);
+}
