@@ -34,10 +34,19 @@ impl Steps {
 
     /// Adds 1 in each of three durable steps.
     async fn three(&self, cx: &mut Flow, number: i64) -> Result<i64, Terminal> {
-        let one = cx.run("first", || async move { Ok(number + 1) }).await?;
-        let two = cx.run("second", || async move { Ok(one + 1) }).await?;
-        cx.run("third", || async move { Ok(two + 1) }).await
+        three_steps(cx, number).await
     }
+
+    #[handler(eager_steps = true)]
+    async fn eager(&self, cx: &mut Flow, number: i64) -> Result<i64, Terminal> {
+        three_steps(cx, number).await
+    }
+}
+
+async fn three_steps(cx: &mut Flow, number: i64) -> Result<i64, Terminal> {
+    let one = cx.run("first", || async move { Ok(number + 1) }).await?;
+    let two = cx.run("second", || async move { Ok(one + 1) }).await?;
+    cx.run("third", || async move { Ok(two + 1) }).await
 }
 
 const SHUT_MAX: Duration = Duration::from_secs(24 * 3_600);

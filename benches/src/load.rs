@@ -8,6 +8,7 @@ pub mod args;
 pub mod report;
 
 pub(crate) mod access;
+mod batch;
 pub(crate) mod http1;
 pub(crate) mod keys;
 mod line;

@@ -9,11 +9,15 @@ use tempfile::TempDir;
 
 use crate::load::report::Report;
 use crate::node::{self, NodeProcess};
+use crate::process::ThreadReading;
 use crate::role::{self, Role};
 use crate::scrape::Page;
 
 /// Timeout for balancing leaders.
-const PATIENCE: Duration = Duration::from_secs(90);
+const PATIENCE: Duration = Duration::from_secs(180);
+/// Time without a change after which the placement counts as final.
+const SETTLE_TIME: Duration = Duration::from_secs(2);
+const REPLICAS_MAX: usize = 3;
 
 /// Nodes with fresh data folders. Dropping them kills the processes and deletes the folders.
 pub(crate) struct Nodes {
@@ -52,20 +56,43 @@ impl Nodes {
         self.processes.iter().map(NodeProcess::pid)
     }
 
-    /// Waits until every group has a leader and no node exceeds its share by more than one.
+    pub(crate) fn threads(&self) -> impl Iterator<Item = ThreadReading> {
+        self.pids().flat_map(ThreadReading::all)
+    }
+
+    /// Waits until every group has its voters and a lasting leader, and no node exceeds its share by more than one.
     fn wait_until_spread(&self, partitions: u32) -> anyhow::Result<()> {
         let (until, groups) = (Instant::now() + PATIENCE, f64::from(partitions + 1));
         let share = (groups / self.processes.len() as f64).ceil() + 1.0;
+        let voters = groups * self.processes.len().min(REPLICAS_MAX) as f64;
+        let mut earlier = Vec::new();
+        let mut changed = Instant::now();
         loop {
-            let count = |node: &NodeProcess| Ok(Page::fetch(node.admin)?.value("abide_partition_leader"));
-            let leads = self.processes.iter().map(count).collect::<anyhow::Result<Vec<f64>>>()?;
-            if (leads.iter().sum::<f64>() - groups).abs() < 0.5 && leads.iter().all(|count| *count <= share) {
+            let pages =
+                self.processes.iter().map(|node| Page::fetch(node.admin)).collect::<anyhow::Result<Vec<_>>>()?;
+            let leads: Vec<f64> = pages.iter().map(|page| page.value("abide_partition_leader")).collect();
+            if leads != earlier || pages.iter().any(|page| page.value("abide_partition_voters") < voters) {
+                earlier.clone_from(&leads);
+                changed = Instant::now();
+            }
+            let is_spread =
+                (leads.iter().sum::<f64>() - groups).abs() < 0.5 && leads.iter().all(|count| *count <= share);
+            if is_spread && (pages.len() == 1 || changed.elapsed() >= SETTLE_TIME) {
                 return Ok(());
             }
             if Instant::now() > until {
                 bail!("leaders are not spread: {leads:?}");
             }
             std::thread::sleep(Duration::from_millis(250));
+        }
+    }
+
+    /// Like [`Nodes::load`], but fails if a call has failed.
+    pub(crate) fn load_without_errors(&self, flags: &[String]) -> anyhow::Result<Report> {
+        let report = self.load(flags)?;
+        match &report.first_error {
+            Some(error) => bail!("a call failed: {error}"),
+            None => Ok(report),
         }
     }
 

@@ -32,11 +32,9 @@ impl Reading {
         let (user_us, system_us) = cpu_us(&read(&format!("/proc/{pid}/stat"))).unwrap_or_default();
         let write_bytes = field(&read(&format!("/proc/{pid}/io")), "write_bytes:").unwrap_or_default();
         let (mut threads, mut waits) = (BTreeMap::new(), 0);
-        for task in fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten() {
-            let file = |name: &str| read(&task.path().join(name).display().to_string());
-            let on_cpu = file("schedstat").split(' ').next().and_then(|ns| ns.parse().ok()).unwrap_or(0);
-            *threads.entry(pool(&file("comm"))).or_default() += on_cpu;
-            waits += field(&file("status"), "voluntary_ctxt_switches:").unwrap_or_default();
+        for thread in ThreadReading::all(pid) {
+            *threads.entry(thread.pool).or_default() += thread.cpu_ns;
+            waits += thread.waits;
         }
         Self { user_us, system_us, write_bytes, waits, threads }
     }
@@ -67,6 +65,30 @@ impl Reading {
     /// Returns the CPU time of checkpoints, flushes and compactions.
     pub(crate) fn storage_ns(&self) -> u64 {
         self.threads.iter().filter(|(name, _)| is_storage(name)).map(|(_, ns)| ns).sum()
+    }
+}
+
+/// The counters of one thread.
+pub(crate) struct ThreadReading {
+    pub(crate) id: String,
+    /// The thread's name without its number.
+    pub(crate) pool: String,
+    cpu_ns: u64,
+    /// Voluntary context switches.
+    pub(crate) waits: u64,
+}
+
+impl ThreadReading {
+    pub(crate) fn all(pid: u32) -> impl Iterator<Item = Self> {
+        fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten().map(|task| {
+            let file = |name: &str| read(&task.path().join(name).display().to_string());
+            Self {
+                id: task.file_name().to_string_lossy().into_owned(),
+                pool: pool(&file("comm")),
+                cpu_ns: file("schedstat").split(' ').next().and_then(|ns| ns.parse().ok()).unwrap_or(0),
+                waits: field(&file("status"), "voluntary_ctxt_switches:").unwrap_or_default(),
+            }
+        })
     }
 }
 

@@ -1,9 +1,41 @@
 //! Renders the runs as Markdown tables.
 
-use super::{CostLoad, CostRow, THREADS, median, thread_costs};
+use super::rates::{CostLoad, CostRow};
+use super::{HANDLER_THREADS, HTTP_THREADS, LOG_THREADS, median};
 use crate::load::report::Report;
+use crate::nodes::Nodes;
+use crate::process;
 
 pub(super) const BUILDS: [&str; 2] = ["this", "other"];
+
+/// The kinds of threads, by the start of their names. All other threads count as the last kind.
+const THREADS: [(&str, &str); 7] = [
+    ("drivers", "abide-driver"),
+    ("HTTP", HTTP_THREADS),
+    ("peers", "abide-peers"),
+    ("handlers", HANDLER_THREADS),
+    ("flows", "abide-flows"),
+    ("log", LOG_THREADS),
+    ("other", ""),
+];
+
+/// Returns the median CPU time per call of each of [`THREADS`], in µs and summed over all nodes.
+fn thread_costs(runs: &[Report]) -> [f64; THREADS.len()] {
+    let kind_of = |name: &str| THREADS.iter().position(|(_, start)| name.starts_with(start));
+    let cost = |run: &Report, kind| {
+        run.threads_us_per_op.iter().filter(|(name, _)| kind_of(name) == Some(kind)).fold(0.0, |sum, (_, us)| sum + us)
+    };
+    std::array::from_fn(|kind| median(runs.iter().map(|run| cost(run, kind))))
+}
+
+/// Rounds a positive number, and separates its thousands by commas.
+pub(super) fn grouped(number: f64) -> String {
+    let mut text = format!("{number:.0}");
+    for position in (1..text.len().saturating_sub(2)).rev().step_by(3) {
+        text.insert(position, ',');
+    }
+    text
+}
 
 pub(super) fn markdown(head: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let lines: String = rows.into_iter().map(|cells| format!("| {} |\n", cells.join(" | "))).collect();
@@ -14,38 +46,39 @@ fn label(row: &CostRow) -> Vec<String> {
     let load = match row.load {
         CostLoad::Flow => "three-step flow",
         CostLoad::Turn => "durable turn",
+        CostLoad::Batch => "turn in a batch",
         CostLoad::Hot => "hot-key turn",
     };
-    vec![load.to_owned(), row.nodes.to_string(), row.callers.to_string()]
+    vec![load.to_owned(), row.nodes.to_string(), grouped(row.in_flight as f64)]
 }
 
 fn cpu_us(run: &Report) -> f64 {
     run.threads_us_per_op.values().sum()
 }
 
-/// Lists the cost of a call in µs, summed over all nodes, and the rate that the busiest kind of thread allows with one
-/// thread per node.
-pub(super) fn threads(rows: &[CostRow]) -> String {
-    let mut head = vec!["load", "nodes", "callers", "build", "/s", "p50 ms", "CPU µs"];
+fn rate(runs: &[Report]) -> String {
+    grouped(median(runs.iter().map(|run| run.ops_per_second)))
+}
+
+pub(super) fn progress(row: &CostRow) -> String {
+    let rates: Vec<String> = row.runs.iter().map(|runs| rate(runs)).collect();
+    format!("{}: {} /s", label(row).join(", "), rates.join(" against "))
+}
+
+/// Lists the cost of a call for one of [`BUILDS`], in µs and summed over all nodes.
+pub(super) fn threads(rows: &[CostRow], build: usize) -> String {
+    let mut head = vec!["load", "nodes", "in flight", "/s", "p50 ms", "CPU µs"];
     head.extend(THREADS.map(|(kind, _)| kind));
-    head.extend(["switches", "syncs per node", "ceiling of one thread /s"]);
-    let line = |row: &CostRow, build: &str, runs: &[Report]| {
-        let of = |figure: fn(&Report) -> f64| median(runs.iter().map(figure));
-        let costs = thread_costs(runs);
+    let line = |row: &CostRow| {
+        let runs = &row.runs[build];
         let mut cells = label(row);
-        cells.push(build.to_owned());
-        cells.push(format!("{:.0}", of(|run| run.ops_per_second)));
-        cells.push(format!("{:.2}", of(|run| run.latency_us.p50 / 1e3)));
-        cells.extend([of(cpu_us)].iter().chain(&costs).map(|us| format!("{us:.1}")));
-        cells.push(format!("{:.2}", of(|run| run.waits_per_op.unwrap_or(0.0))));
-        cells.push(format!("{:.3}", of(|run| run.fsyncs_per_op)));
-        cells.push(format!("{:.0}", 1e6 * f64::from(row.nodes) / costs.into_iter().fold(0.0, f64::max)));
+        cells.push(rate(runs));
+        cells.push(format!("{:.2}", median(runs.iter().map(|run| run.latency_us.p50 / 1e3))));
+        cells.push(grouped(median(runs.iter().map(cpu_us))));
+        cells.extend(thread_costs(runs).map(grouped));
         cells
     };
-    markdown(
-        &head,
-        rows.iter().flat_map(|row| BUILDS.iter().zip(&row.runs).map(|(build, runs)| line(row, build, runs))),
-    )
+    markdown(&head, rows.iter().map(line))
 }
 
 /// Lists this build's figures as ratios to the other build's: the median of the pairs, and their range.
@@ -59,15 +92,14 @@ pub(super) fn ratios(rows: &[CostRow]) -> String {
         };
         label(row).into_iter().chain(figures.map(ratio)).collect()
     };
-    markdown(&["load", "nodes", "callers", "CPU per call", "p50", "rate"], rows.iter().map(line))
+    markdown(&["load", "nodes", "in flight", "CPU per call", "p50", "rate"], rows.iter().map(line))
 }
 
-/// Lists the peak memory of the largest node, by cluster size and build.
-pub(super) fn memory(peaks: &[(u8, Vec<u64>)]) -> String {
-    let lines = peaks.iter().flat_map(|(nodes, peaks)| {
-        let line =
-            |(build, bytes): (&&str, &u64)| vec![nodes.to_string(), (*build).to_owned(), (bytes >> 20).to_string()];
-        BUILDS.iter().zip(peaks).map(line).collect::<Vec<_>>()
+/// Lists the peak memory of each build's largest node.
+pub(super) fn memory(clusters: &[Nodes]) -> String {
+    let lines = BUILDS.iter().zip(clusters).map(|(build, nodes)| {
+        let bytes = nodes.pids().map(process::peak_rss_bytes).max().unwrap_or(0);
+        vec![nodes.processes.len().to_string(), (*build).to_owned(), (bytes >> 20).to_string()]
     });
     markdown(&["nodes", "build", "peak MiB"], lines)
 }

@@ -48,6 +48,10 @@ pub struct Args {
     /// Calls in flight. In an open loop, further calls wait and the wait counts as latency.
     #[arg(long, default_value_t = 64)]
     pub outstanding: usize,
+    /// Calls per request. More than 1 uses the batch route; `--outstanding`, `--rate` and latencies then refer to batches.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=1_000), conflicts_with = "h2c")]
+    #[serde(default)]
+    pub batch: u64,
     /// Open loop: calls per second, evenly spaced. Without it the loop is closed.
     #[arg(long)]
     pub rate: Option<f64>,
@@ -120,6 +124,9 @@ impl Args {
         }
         if !self.h2c && self.mode == Mode::Http && connections != self.outstanding {
             bail!("HTTP/1.1 carries one call a connection: leave --connections out or set it to --outstanding");
+        }
+        if self.batch > 1 && (self.mode != Mode::Http || matches!(self.target, Target::Send | Target::Later)) {
+            bail!("--batch needs --mode http, and a target that is not a send");
         }
         if connections > self.outstanding {
             bail!("{connections} connections cannot all be used by {} calls", self.outstanding);

@@ -57,10 +57,12 @@ impl Connection {
     /// Sends a JSON request and returns the response status and body.
     pub(crate) async fn ask(&mut self, method: &str, path: &str, body: &str) -> anyhow::Result<(u16, &[u8])> {
         self.request.clear();
-        let (length, kind) = (body.len(), "content-type: application/json");
+        let length = body.len();
+        // A deployment's handler without an input refuses a content type.
+        let kind = if body.is_empty() { "" } else { "content-type: application/json\r\n" };
         write!(
             self.request,
-            "{method} {path} HTTP/1.1\r\nhost: localhost\r\n{kind}\r\n{}content-length: {length}\r\n\r\n{body}",
+            "{method} {path} HTTP/1.1\r\nhost: localhost\r\n{kind}{}content-length: {length}\r\n\r\n{body}",
             self.authorization
         )?;
         self.stream.write_all(&self.request).await.context("writing a request")?;

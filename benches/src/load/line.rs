@@ -13,6 +13,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 
 use super::access::NodeAccess;
 use super::args::Target;
+use super::batch;
 use super::http1::Connection;
 use crate::app::{Counter, Steps};
 
@@ -21,7 +22,8 @@ const HOUR: Duration = Duration::from_secs(3_600);
 /// A transport for one call at a time.
 pub(super) enum Line {
     Client(Client),
-    Http1(Connection),
+    /// Connections that are used in turn.
+    Http1(Vec<Connection>),
     /// A connection and the value of its `authorization` header.
     Http2(SendRequest<Full<Bytes>>, Option<String>),
 }
@@ -58,7 +60,7 @@ impl Call {
         }
     }
 
-    fn check(&self, answer: i64) -> anyhow::Result<()> {
+    pub(super) fn check(&self, answer: i64) -> anyhow::Result<()> {
         let right = match self.target {
             Target::Add => answer > 0,
             Target::Get => answer >= 0,
@@ -83,12 +85,26 @@ pub(super) async fn open_http2(to: SocketAddr, access: &NodeAccess) -> anyhow::R
     Ok(sender)
 }
 
+fn next(connections: &mut [Connection]) -> &mut Connection {
+    connections.rotate_left(1);
+    &mut connections[0]
+}
+
 impl Line {
+    /// Sends all `calls` in one request.
+    pub(super) async fn call_all(&mut self, calls: &[Call]) -> anyhow::Result<()> {
+        match (self, calls) {
+            (line, [call]) => line.call(*call).await,
+            (Self::Http1(connections), _) => batch::call(next(connections), calls).await,
+            _ => bail!("batches need HTTP/1.1"),
+        }
+    }
+
     pub(super) async fn call(&mut self, call: Call) -> anyhow::Result<()> {
         let answer = match self {
             Self::Client(client) => in_process(client, call).await?,
-            Self::Http1(connection) => {
-                let (status, body) = connection.post(&call.path(), &call.body()).await?;
+            Self::Http1(connections) => {
+                let (status, body) = next(connections).post(&call.path(), &call.body()).await?;
                 read(status, body)?
             }
             Self::Http2(sender, authorization) => {

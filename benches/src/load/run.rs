@@ -142,9 +142,14 @@ impl Node {
             }
             _ => {
                 let doors: Vec<SocketAddr> = [self.ingress()].into_iter().chain(args.also.iter().copied()).collect();
+                // With fewer callers than nodes, each caller uses all nodes, so the placement of leaders has no effect.
+                let nodes_per_caller = if count < doors.len() { doors.len() } else { 1 };
                 for number in 0..count {
-                    let door = doors[number % doors.len()];
-                    lines.push(Line::Http1(super::http1::Connection::open_with(door, &access).await?));
+                    let mut opened = Vec::new();
+                    for ingress in doors.iter().cycle().skip(number % doors.len()).take(nodes_per_caller) {
+                        opened.push(super::http1::Connection::open_with(*ingress, &access).await?);
+                    }
+                    lines.push(Line::Http1(opened));
                 }
             }
         }
@@ -161,6 +166,8 @@ impl Node {
 /// State shared by the callers, which run on one thread.
 struct Shared {
     target: Target,
+    /// Calls per request.
+    batch: u64,
     /// Start of the measured interval.
     from: Instant,
     to: Instant,
@@ -180,9 +187,9 @@ impl Shared {
             self.first_error.borrow_mut().get_or_insert_with(|| format!("{error:#}"));
             return;
         }
-        self.done.fetch_add(1, Ordering::Relaxed);
+        self.done.fetch_add(self.batch, Ordering::Relaxed);
         if (self.from..self.to).contains(&ended) {
-            self.measured.set(self.measured.get() + 1);
+            self.measured.set(self.measured.get() + self.batch);
         }
         if began >= self.from {
             self.record(ended - began);
@@ -208,6 +215,7 @@ async fn load(args: &Args, connections: usize, node: &Node, device: Option<Devic
     let to = from + Duration::from_secs_f64(args.seconds);
     let shared = Rc::new(Shared {
         target: args.target,
+        batch: args.batch,
         from,
         to,
         done: Arc::default(),
@@ -266,6 +274,7 @@ async fn load(args: &Args, connections: usize, node: &Node, device: Option<Devic
 
 async fn caller(mut line: Line, mut keys: Keys, shared: Rc<Shared>, due: Option<Due>) {
     let mut number = 0;
+    let mut calls = Vec::new();
     loop {
         let began = match &due {
             Some(due) => due.next().await,
@@ -274,8 +283,12 @@ async fn caller(mut line: Line, mut keys: Keys, shared: Rc<Shared>, due: Option<
         if due.is_none() && began >= shared.to {
             return;
         }
-        number += 1;
-        let result = line.call(Call { target: shared.target, key: keys.next(), number }).await;
+        calls.clear();
+        for _ in 0..shared.batch {
+            number += 1;
+            calls.push(Call { target: shared.target, key: keys.next(), number });
+        }
+        let result = line.call_all(&calls).await;
         let failed = result.is_err();
         shared.note(began, Instant::now(), result);
         if failed {
