@@ -307,6 +307,7 @@ impl Cluster {
             program.set_wrapper(Network::wrapper(place));
             program.set_env("ABIDE_PEER__ALLOW_PLAIN_REMOTE", "true");
             program.set_env("ABIDE_ADMIN__ALLOW_REMOTE", "true");
+            program.set_env("ABIDE_DEPLOYMENTS__PRIVATE", "true");
         }
         if let Some(folder) = &self.certificates {
             program.set_env("ABIDE_PEER__CERTS", folder.join(format!("n{}", place + 1)).display().to_string());

@@ -41,6 +41,8 @@ pub enum Action {
     Send(u64),
     /// Runs a flow of two steps.
     Record,
+    /// Like `Record`, but the second step need not wait for the commit of the first.
+    RecordEagerly,
     /// Like `Record`, but waits between the steps until the load ends.
     Wait,
     Transfer {

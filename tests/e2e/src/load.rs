@@ -6,6 +6,8 @@
 //! A request reported as not accepted is retried with a new key. If that report was wrong, the checkers find a
 //! duplicate effect.
 
+mod batches;
+mod deployment;
 mod edges;
 mod waits;
 
@@ -13,13 +15,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};
 use std::time::{Duration, Instant};
 
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
 use crate::history::{Action, Heard, History, Operation, Outcome, Recorder, hear};
 use crate::http::{Http, Sent};
 use crate::random::Random;
 use crate::wait;
+pub use deployment::RegisterDeployment;
 pub use edges::MAILBOX_MAX;
 use waits::Waits;
 
@@ -34,6 +37,8 @@ const STEPS: u64 = 160;
 const ENTRIES: u64 = 80;
 /// Delay between attempts.
 const BREATH: Duration = Duration::from_millis(10);
+/// The first letter of the keys of the deployment's registers.
+const DEPLOYED_PREFIX: char = 'd';
 
 /// Client counts and timeouts of a load.
 #[derive(Clone, Copy, Debug)]
@@ -46,6 +51,9 @@ pub struct Mix {
     pub waits: usize,
     /// Adds two clients that reuse idempotency keys and one that sends an object twice [`MAILBOX_MAX`] messages.
     pub edges: bool,
+    /// Adds a client that sends batches, runs flows with eager steps, and moves half of the registers to a
+    /// [`RegisterDeployment`], which the test must start.
+    pub speed_options: bool,
     /// Maximum pause between a client's operations.
     pub rest: Duration,
     /// Timeout before the client tries the next node.
@@ -62,6 +70,7 @@ impl Default for Mix {
             bankers: 4,
             waits: 0,
             edges: false,
+            speed_options: false,
             rest: Duration::from_millis(60),
             attempt: Duration::from_secs(1),
             patience: Duration::from_secs(20),
@@ -84,7 +93,7 @@ struct Office {
     recorder: Recorder,
     closing: AtomicBool,
     /// Operations per slot, by kind.
-    used: [[AtomicU64; 4]; 3],
+    used: [[AtomicU64; 4]; 4],
     reused_keys: AtomicU64,
     full_mailboxes: AtomicU64,
 }
@@ -92,6 +101,7 @@ struct Office {
 #[derive(Clone, Copy)]
 enum Kind {
     Register,
+    DeployedRegister,
     Ledger,
     Journal,
 }
@@ -125,6 +135,10 @@ impl Load {
         if mix.edges {
             clients.extend((0..2).map(|_| tokio::spawn(Arc::clone(&office).reuse_keys(random.fork()))));
             clients.push(tokio::spawn(Arc::clone(&office).fill_mailboxes(random.fork())));
+        }
+        if mix.speed_options {
+            let client = Client { number: count, node: count_of_nodes - 1, office: Arc::clone(&office) };
+            clients.push(tokio::spawn(client.work_in_batches(random.fork())));
         }
         let waits = Waits::begin(&office).await;
         Self { office, clients, waits }
@@ -170,6 +184,9 @@ impl Load {
             crate::report(&format!("  {reused_keys:?} keys reused, {full_mailboxes:?} mailboxes seen full"));
         }
         let mut history = self.office.recorder.history();
+        if self.office.mix.speed_options {
+            assert_options_ran(&history);
+        }
         for operation in &mut history.operations {
             let Outcome::Unknown(seen) = &operation.outcome else { continue };
             let Action::Transfer { .. } = operation.action else { continue };
@@ -187,6 +204,15 @@ impl Load {
     }
 }
 
+/// The verdict accepts operations without a response, so it would miss an option whose calls all hang.
+fn assert_options_ran(history: &History) {
+    let done = history.operations.iter().filter(|operation| matches!(operation.outcome, Outcome::Done(_)));
+    let flows = done.clone().filter(|operation| operation.action == Action::RecordEagerly).count();
+    let turns = done.filter(|it| it.action == Action::Increment && it.service() == deployment::SERVICE).count();
+    crate::report(&format!("  {turns} turns of the deployment and {flows} flows with eager steps acknowledged"));
+    assert!(turns > 0 && flows > 0, "an option was not exercised");
+}
+
 impl Office {
     /// `number` wraps around.
     fn node(&self, number: usize) -> Http {
@@ -201,6 +227,7 @@ impl Office {
     fn object(&self, kind: Kind, random: &mut Random) -> String {
         let (letter, most) = match kind {
             Kind::Register => ('r', STEPS),
+            Kind::DeployedRegister => (DEPLOYED_PREFIX, STEPS),
             Kind::Ledger => ('l', ENTRIES),
             Kind::Journal => ('j', ENTRIES),
         };
@@ -208,6 +235,11 @@ impl Office {
         let used = &self.used[kind as usize][usize::try_from(slot).unwrap()];
         format!("{letter}{}-{slot}-{}", self.name, used.fetch_add(1, Ordering::Relaxed) / most)
     }
+}
+
+/// Returns the service that holds the register `key`.
+pub(crate) fn register_service(key: &str) -> &'static str {
+    if key.starts_with(DEPLOYED_PREFIX) { deployment::SERVICE } else { "Register" }
 }
 
 impl Operation {
@@ -221,27 +253,47 @@ impl Operation {
     }
 
     fn request(&self, http: &Http) -> Sent {
-        let (key, number) = (&self.key, self.number);
+        let path = format!("/{}/{}/{}", self.service(), self.key, self.handler());
+        match (&self.action, self.input()) {
+            (_, None) => http.get(&path),
+            (Action::Send(_), Some(input)) => {
+                http.json(&format!("{path}/send?delay={}ms", self.number % 5 * 200), input)
+            }
+            (_, Some(input)) => http.json(&path, input),
+        }
+    }
+
+    fn service(&self) -> &'static str {
+        match self.action {
+            Action::Read | Action::Write(_) | Action::Increment => register_service(&self.key),
+            Action::Append(_) | Action::Send(_) => "Ledger",
+            Action::Record | Action::RecordEagerly | Action::Wait => "Journal",
+            Action::Balance | Action::Transfer { .. } => "Account",
+        }
+    }
+
+    fn handler(&self) -> &'static str {
+        match self.action {
+            Action::Read => "read",
+            Action::Write(_) => "write",
+            Action::Increment => "increment",
+            Action::Append(_) | Action::Send(_) => "append",
+            Action::Record => "record",
+            Action::RecordEagerly => "record_eagerly",
+            Action::Wait => "record_when_told",
+            Action::Balance => "balance",
+            Action::Transfer { .. } => "transfer",
+        }
+    }
+
+    fn input(&self) -> Option<Value> {
         match &self.action {
-            Action::Read => http.get(&format!("/Register/{key}/read")),
-            Action::Balance => http.get(&format!("/Account/{key}/balance")),
-            Action::Write(value) => {
-                http.json(&format!("/Register/{key}/write"), json!({ "operation": number, "value": value }))
+            Action::Read | Action::Balance => None,
+            Action::Write(value) | Action::Append(value) | Action::Send(value) => {
+                Some(json!({ "operation": self.number, "value": value }))
             }
-            Action::Increment => http.json(&format!("/Register/{key}/increment"), number),
-            Action::Append(value) => {
-                http.json(&format!("/Ledger/{key}/append"), json!({ "operation": number, "value": value }))
-            }
-            Action::Send(value) => {
-                let delay = number % 5 * 200;
-                let path = format!("/Ledger/{key}/append/send?delay={delay}ms");
-                http.json(&path, json!({ "operation": number, "value": value }))
-            }
-            Action::Record => http.json(&format!("/Journal/{key}/record"), number),
-            Action::Wait => http.json(&format!("/Journal/{key}/record_when_told"), number),
-            Action::Transfer { to, amount } => {
-                http.json(&format!("/Account/{key}/transfer"), json!({ "to": to, "amount": amount }))
-            }
+            Action::Increment | Action::Record | Action::RecordEagerly | Action::Wait => Some(json!(self.number)),
+            Action::Transfer { to, amount } => Some(json!({ "to": to, "amount": amount })),
         }
     }
 
@@ -257,6 +309,14 @@ impl Operation {
     }
 }
 
+/// An operation without a definite outcome.
+struct PendingOperation {
+    operation: Operation,
+    begun: Instant,
+    /// Whether an earlier attempt may have taken effect.
+    is_unknown: bool,
+}
+
 struct Client {
     number: usize,
     node: usize,
@@ -267,26 +327,30 @@ impl Client {
     async fn work(mut self, mut random: Random) {
         let mix = self.office.mix;
         while !self.office.closing.load(Ordering::Relaxed) {
-            let (key, action) = self.choose(&mut random);
+            let (key, action) = self.choose(self.number, &mut random);
             self.perform(key, action).await;
             let rest = random.below(u64::try_from(mix.rest.as_micros()).unwrap().max(1));
             tokio::time::sleep(Duration::from_micros(rest)).await;
         }
     }
 
-    fn choose(&self, random: &mut Random) -> (String, Action) {
+    /// Draws an operation of the kind that the client `number` performs.
+    fn choose(&self, number: usize, random: &mut Random) -> (String, Action) {
         let office = &self.office;
         let mix = office.mix;
-        if self.number < mix.registers {
+        let uses_option = mix.speed_options && random.below(2) == 0;
+        if number < mix.registers {
             let action = match random.below(3) {
                 // Space the values out so that increments cannot turn one into another.
                 0 => Action::Write(Recorder::number() << 16),
                 1 => Action::Increment,
                 _ => Action::Read,
             };
-            (office.object(Kind::Register, random), action)
-        } else if self.number < mix.registers + mix.ledgers {
+            let kind = if uses_option { Kind::DeployedRegister } else { Kind::Register };
+            (office.object(kind, random), action)
+        } else if number < mix.registers + mix.ledgers {
             match random.below(5) {
+                0 | 2 if uses_option => (office.object(Kind::Journal, random), Action::RecordEagerly),
                 0 => (office.object(Kind::Journal, random), Action::Record),
                 1 => (office.object(Kind::Ledger, random), Action::Send(random.below(1_000))),
                 _ => (office.object(Kind::Ledger, random), Action::Append(random.below(1_000))),
@@ -306,31 +370,47 @@ impl Client {
 
     /// Retries until the outcome is definite or the operation times out.
     async fn perform(&mut self, key: String, action: Action) {
-        let (recorder, mix) = (&self.office.recorder, self.office.mix);
-        let mut operation = Operation::new(recorder, self.number, key, action);
-        let begun = Instant::now();
-        let mut unknown = false;
-        operation.outcome = loop {
-            operation.attempts += 1;
-            let sent = operation.sent(&self.office.node(self.node));
-            let (unknown_now, seen) = match hear(&sent.within(mix.attempt).answer().await) {
-                Heard::Done(value) => break Outcome::Done(value),
-                Heard::Refused(said) => break Outcome::Refused(said),
-                Heard::NotAccepted(seen) => (false, seen),
-                Heard::Unknown(seen) => (true, seen),
-            };
-            unknown |= unknown_now;
-            if !unknown {
-                operation.begin_anew();
+        let mut pending = self.begin(key, action);
+        loop {
+            let request = pending.operation.sent(&self.office.node(self.node)).within(self.office.mix.attempt);
+            let result = hear(&request.answer().await);
+            let Some(retry) = self.settle(pending, result) else { return };
+            pending = retry;
+            self.switch_node().await;
+        }
+    }
+
+    fn begin(&self, key: String, action: Action) -> PendingOperation {
+        let operation = Operation::new(&self.office.recorder, self.number, key, action);
+        PendingOperation { operation, begun: Instant::now(), is_unknown: false }
+    }
+
+    /// Records the result of an attempt. Returns the operation if it needs another attempt.
+    fn settle(&self, mut pending: PendingOperation, result: Heard) -> Option<PendingOperation> {
+        let recorder = &self.office.recorder;
+        let is_unknown = matches!(result, Heard::Unknown(_));
+        pending.is_unknown |= is_unknown;
+        pending.operation.attempts += 1;
+        let outcome = match result {
+            Heard::Done(value) => Outcome::Done(value),
+            Heard::Refused(said) => Outcome::Refused(said),
+            Heard::NotAccepted(seen) | Heard::Unknown(seen) => {
+                if !pending.is_unknown {
+                    pending.operation.begin_anew();
+                }
+                recorder.failed(self.node, is_unknown, seen.clone());
+                if pending.begun.elapsed() <= self.office.mix.patience {
+                    return Some(pending);
+                }
+                if pending.is_unknown { Outcome::Unknown(seen) } else { Outcome::NotAccepted(seen) }
             }
-            recorder.failed(self.node, unknown_now, seen.clone());
-            if begun.elapsed() > mix.patience {
-                break if unknown { Outcome::Unknown(seen) } else { Outcome::NotAccepted(seen) };
-            }
-            self.node = (self.node + 1) % self.office.nodes.read().unwrap().len();
-            tokio::time::sleep(BREATH).await;
         };
-        operation.ended = recorder.now();
-        recorder.ended(operation);
+        recorder.ended(Operation { outcome, ended: recorder.now(), ..pending.operation });
+        None
+    }
+
+    async fn switch_node(&mut self) {
+        self.node = (self.node + 1) % self.office.nodes.read().unwrap().len();
+        tokio::time::sleep(BREATH).await;
     }
 }

@@ -6,6 +6,7 @@
 
 use std::env;
 use std::fs;
+use std::net::Ipv4Addr;
 use std::process::Command;
 
 use crate::{in_ci, report};
@@ -70,6 +71,9 @@ pub struct Network {
 }
 
 impl Network {
+    /// The address at which the nodes reach the test's own servers.
+    pub const BRIDGE: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 254);
+
     /// Call this only inside [`enter`], because the names and addresses are fixed.
     #[must_use]
     pub fn new(nodes: usize) -> Self {
@@ -78,7 +82,7 @@ impl Network {
         run("mount -t tmpfs tmpfs /run/netns");
         run("ip link set lo up");
         run("ip link add br0 type bridge");
-        run("ip addr add 10.77.0.254/24 dev br0");
+        run(&format!("ip addr add {}/24 dev br0", Self::BRIDGE));
         run("ip link set br0 up");
         let network = Self { nodes };
         for node in 0..nodes {

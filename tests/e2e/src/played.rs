@@ -3,6 +3,7 @@
 //! It encodes messages field by field, because the product's own types would share the product's bugs.
 
 use std::convert::Infallible;
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
@@ -38,7 +39,11 @@ impl Drop for Played {
 
 impl Played {
     pub async fn start(manifest: &Value) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        Self::start_at(Ipv4Addr::LOCALHOST, manifest).await
+    }
+
+    pub async fn start_at(address: Ipv4Addr, manifest: &Value) -> Self {
+        let listener = TcpListener::bind((address, 0)).await.unwrap();
         let uri = format!("http://{}", listener.local_addr().unwrap());
         let (sender, attempts) = mpsc::unbounded_channel();
         let manifest = Bytes::from(manifest.to_string());
@@ -57,6 +62,11 @@ impl Played {
     /// Waits for the next attempt.
     pub async fn attempt(&mut self) -> Attempt {
         timeout(PATIENCE, self.attempts.recv()).await.expect("no attempt came").expect("the server ended")
+    }
+
+    /// Like [`Played::attempt`], without a timeout.
+    pub async fn next_attempt(&mut self) -> Option<Attempt> {
+        self.attempts.recv().await
     }
 
     pub async fn attempt_within(&mut self, time: Duration) -> Option<Attempt> {
@@ -119,6 +129,10 @@ impl Attempt {
 
     /// Receives the next message, or `None` at the end of the request.
     pub async fn hear(&mut self) -> Option<Message> {
+        timeout(PATIENCE, self.receive()).await.expect("the node said nothing").expect("the request broke off")
+    }
+
+    async fn receive(&mut self) -> hyper::Result<Option<Message>> {
         loop {
             if self.read.len() >= 8 {
                 let length = (&self.read[4..8]).get_u32() as usize;
@@ -126,28 +140,28 @@ impl Attempt {
                     let mut whole = self.read.split_to(8 + length).freeze();
                     let (code, flags) = (whole.get_u16(), whole.get_u16());
                     whole.advance(4);
-                    return Some(Message { code, flags, payload: whole });
+                    return Ok(Some(Message { code, flags, payload: whole }));
                 }
             }
-            match timeout(PATIENCE, self.body.frame()).await.expect("the node said nothing") {
-                Some(frame) => {
-                    let data = frame.expect("the request broke off").into_data().unwrap_or_default();
-                    self.read.extend_from_slice(&data);
-                }
-                None => return None,
-            }
+            let Some(frame) = self.body.frame().await else { return Ok(None) };
+            self.read.extend_from_slice(&frame?.into_data().unwrap_or_default());
         }
     }
 
     /// Receives the Start message and the journal entries that it announces.
     pub async fn journal(&mut self) -> (Message, Vec<Message>) {
-        let start = self.hear().await.expect("a Start");
+        timeout(PATIENCE, self.try_journal()).await.expect("the node said nothing").expect("a whole journal")
+    }
+
+    /// Like [`Attempt::journal`], but returns `None` if the request ends early.
+    pub async fn try_journal(&mut self) -> Option<(Message, Vec<Message>)> {
+        let start = self.receive().await.ok()??;
         assert_eq!(start.code, 0);
         let mut entries = Vec::new();
         for _ in 0..start.number(3) {
-            entries.push(self.hear().await.expect("an entry"));
+            entries.push(self.receive().await.ok()??);
         }
-        (start, entries)
+        Some((start, entries))
     }
 
     /// Starts the response if necessary.

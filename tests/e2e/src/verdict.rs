@@ -8,14 +8,14 @@ use std::fmt::Debug;
 use std::path::Path;
 use std::time::Duration;
 
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::history::{Action, History, Micros, Operation, Outcome};
 use crate::http::Http;
 use crate::linear::{self, Call, Found, Kind, Step, Versioned};
-use crate::load::{Load, OPENING};
+use crate::load::{Load, OPENING, register_service};
 use crate::{ledger, wait};
 
 /// The final state of all objects.
@@ -28,7 +28,7 @@ pub struct Finals {
 }
 
 /// The full state of a register.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Whole {
     pub value: u64,
     /// Operations that changed it, in order.
@@ -126,14 +126,14 @@ pub async fn finals(http: &Http, history: &History, accounts: &[String]) -> Fina
         let of = |action: &Action| match action {
             Action::Write(_) | Action::Increment | Action::Read => "register",
             Action::Append(_) | Action::Send(_) => "ledger",
-            Action::Record | Action::Wait => "journal",
+            Action::Record | Action::RecordEagerly | Action::Wait => "journal",
             Action::Transfer { .. } | Action::Balance => "account",
         };
         history.operations.iter().filter(|op| wanted.contains(&of(&op.action))).map(|op| op.key.clone()).collect()
     };
     let mut finals = Finals::default();
     for key in keys(&["register"]) {
-        finals.registers.insert(key.clone(), ask(http, &format!("/Register/{key}/whole")).await);
+        finals.registers.insert(key.clone(), ask(http, &format!("/{}/{key}/whole", register_service(&key))).await);
     }
     for key in keys(&["journal"]) {
         finals.journals.insert(key.clone(), ask(http, &format!("/Journal/{key}/runs")).await);
@@ -344,8 +344,12 @@ fn entries_of(verdict: &mut Verdict, key: &str, operations: &[&Operation], entri
 
 fn runs_of(verdict: &mut Verdict, key: &str, operations: &[&Operation], runs: &[Run], lines: &BTreeSet<&str>) {
     count(verdict, key, operations, runs.iter().map(|run| run.operation));
+    let eager: BTreeSet<u64> =
+        operations.iter().filter(|op| op.action == Action::RecordEagerly).map(|op| op.number).collect();
     for run in runs {
-        for (step, result) in [("first", &run.first), ("second", &run.second)] {
+        // An eager step may run on a result that never commits. Its own result must then be dropped too.
+        let second = if eager.contains(&run.operation) { &format!("second-after-{}", run.first) } else { "second" };
+        for (step, result) in [("first", &run.first), (second, &run.second)] {
             if !lines.contains(format!("{} {step} {result}", run.operation).as_str()) {
                 verdict.wrong.push(format!("a result that no step gave: {run:?}"));
             }
@@ -455,6 +459,16 @@ mod tests {
         let verdict = judge(&history, &finals, &lines);
         assert!(verdict.is_good(), "{verdict:?}");
         assert_eq!((verdict.acknowledged, verdict.searched, verdict.executed_again), (8, 1, 2));
+    }
+
+    #[test]
+    fn eager_step_after_an_uncommitted_result_is_wrong() {
+        let (mut history, finals, mut lines) = good();
+        history.operations[7].action = Action::RecordEagerly;
+        lines.steps.push("8 second-after-0-9 2-1".to_owned());
+        assert!(judge(&history, &finals, &lines).summary().contains("no step gave"));
+        lines.steps.push("8 second-after-1-1 2-1".to_owned());
+        assert!(judge(&history, &finals, &lines).is_good());
     }
 
     #[test]

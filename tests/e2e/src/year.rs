@@ -331,7 +331,7 @@ fn whole(action: &Action, key: &str) -> String {
     match action {
         Action::Write(_) | Action::Increment | Action::Read => format!("/Register/{key}/whole"),
         Action::Append(_) | Action::Send(_) => format!("/Ledger/{key}/entries"),
-        Action::Record | Action::Wait => format!("/Journal/{key}/runs"),
+        Action::Record | Action::RecordEagerly | Action::Wait => format!("/Journal/{key}/runs"),
         Action::Transfer { .. } | Action::Balance => format!("/Account/{key}/balance"),
     }
 }

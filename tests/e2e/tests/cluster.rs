@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use e2e::load::{Load, Mix};
+use e2e::load::{Load, Mix, RegisterDeployment};
 use e2e::nemesis::Fault;
 use e2e::netns::{self, Network};
 use e2e::random::Random;
@@ -15,7 +15,8 @@ const NETWORK_FAULTS: [Fault; 3] = [Fault::Isolate, Fault::Deafen, Fault::Mute];
 
 async fn keeps_its_word(mut cluster: Cluster, faults: &[Fault]) {
     let mut random = Random::from_environment();
-    let load = Load::start(cluster.doors(), Mix::default(), &mut random).await;
+    let _deployment = RegisterDeployment::for_cluster(&cluster).await;
+    let load = Load::start(cluster.doors(), Mix { speed_options: true, ..Mix::default() }, &mut random).await;
     let bank_check = transactions::start_check(&cluster).await;
     let mut blows = Vec::new();
     for fault in faults {

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use e2e::cluster::Plan;
-use e2e::load::{Load, MAILBOX_MAX, Mix};
+use e2e::load::{Load, MAILBOX_MAX, Mix, RegisterDeployment};
 use e2e::nemesis::Fault;
 use e2e::netns::{self, Network, Place};
 use e2e::random::Random;
@@ -54,7 +54,7 @@ async fn make(plan: Plan) {
     let mut random = Random::from_environment();
     let chosen = std::env::var("E2E_FAULTS").ok();
     let chosen = |fault: Fault| chosen.as_ref().is_none_or(|chosen| chosen.split(',').any(|name| name == fault.name()));
-    let mix = Mix { waits: WAITS, edges: true, ..Mix::default() };
+    let mix = Mix { waits: WAITS, edges: true, speed_options: true, ..Mix::default() };
     let mut table = Table::default();
     let cores = std::thread::available_parallelism().map_or(0, usize::from);
     let build = if cfg!(debug_assertions) { "debug" } else { "release" };
@@ -70,6 +70,11 @@ async fn make(plan: Plan) {
         mix.rest,
         mix.attempt,
     ));
+    table.notes.push(
+        "One more client sends the same operations in batches. Half of the registers are in a deployment that declares \
+         turns, and two thirds of the flows have eager steps."
+            .to_owned(),
+    );
     let lasting = Fault::ALL.iter().filter(|fault| !fault.duration().is_zero());
     let lasting: Vec<_> = lasting.map(|fault| format!("{} {:?}", fault.name(), fault.duration())).collect();
     table.notes.push(format!("Fault durations: {}.", lasting.join(", ")));
@@ -92,10 +97,12 @@ async fn make(plan: Plan) {
             .to_owned(),
     );
     let mut cluster = plan.start(NODES).await;
+    let _deployment = RegisterDeployment::for_cluster(&cluster).await;
     for fault in Fault::ALL.into_iter().filter(|fault| chosen(*fault)) {
         if fault == Fault::BucketDown {
             // Use loopback, where the bucket is reachable.
             let mut cluster = Plan::new(app("register")).bucket().start(NODES).await;
+            let _deployment = RegisterDeployment::for_cluster(&cluster).await;
             // Snapshot often enough that some are due during the outage.
             let node = cluster.node(0);
             let cli = Cli::at(env!("CARGO_BIN_EXE_e2e-abide"), &node.admin, &node.ingress);
@@ -162,8 +169,9 @@ async fn long_waits_under_faults_complete_exactly_once() {
     let plan = plan.env("ABIDE_CLUSTER__LEADER_PATIENCE", format!("{}s", PATIENCE.as_secs()));
     let mut cluster = plan.start(NODES).await;
     let mut random = Random::from_environment();
+    let _deployment = RegisterDeployment::for_cluster(&cluster).await;
     // Keep the load light for small machines.
-    let mix = Mix { registers: 2, ledgers: 2, bankers: 2, waits: WAITS / 4, ..Mix::default() };
+    let mix = Mix { registers: 2, ledgers: 2, bankers: 2, waits: WAITS / 4, speed_options: true, ..Mix::default() };
     let load = Load::start(cluster.doors(), mix, &mut random).await;
     let bank_check = transactions::start_check(&cluster).await;
     let old = Instant::now() + PATIENCE;

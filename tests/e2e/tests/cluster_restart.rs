@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use e2e::load::{Load, Mix};
+use e2e::load::{Load, Mix, RegisterDeployment};
 use e2e::random::Random;
 use e2e::{Cluster, verdict};
 
@@ -14,7 +14,8 @@ const ROUNDS: usize = 3;
 async fn killing_all_nodes_keeps_acknowledged_writes() {
     let mut random = Random::from_environment();
     let mut cluster = Cluster::start(app("register"), 3).await;
-    let load = Load::start(cluster.doors(), Mix::default(), &mut random).await;
+    let _deployment = RegisterDeployment::for_cluster(&cluster).await;
+    let load = Load::start(cluster.doors(), Mix { speed_options: true, ..Mix::default() }, &mut random).await;
     for round in 1..=ROUNDS {
         load.until_acknowledged(round * 70).await;
         tokio::time::sleep(Duration::from_millis(1_000 + random.below(1_000))).await;

@@ -1,9 +1,9 @@
 //! Checks the history of a single node that is killed repeatedly.
 
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, TcpListener};
 use std::time::Duration;
 
-use e2e::load::{Load, Mix};
+use e2e::load::{Load, Mix, RegisterDeployment};
 use e2e::random::Random;
 use e2e::{Http, Program, verdict};
 
@@ -20,7 +20,8 @@ async fn killed_node_stays_consistent() {
     let program = Program::new(app("register")).env("ABIDE_INGRESS", address);
     let mut process = program.start();
     let door = Http::new(process.ingress.base().to_owned());
-    let load = Load::start(vec![door.clone()], Mix::default(), &mut random).await;
+    let _deployment = RegisterDeployment::start(Ipv4Addr::LOCALHOST, &process.admin, &door).await;
+    let load = Load::start(vec![door.clone()], Mix { speed_options: true, ..Mix::default() }, &mut random).await;
     for _ in 0..kills {
         tokio::time::sleep(Duration::from_millis(300 + random.below(700))).await;
         process.kill();

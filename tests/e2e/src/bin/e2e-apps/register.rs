@@ -146,6 +146,17 @@ impl Journal {
         Ok(run)
     }
 
+    /// Like `record`. The line of the second step names the result of the first that it has seen.
+    #[handler(eager_steps = true)]
+    async fn record_eagerly(&mut self, cx: &mut Flow, operation: u64) -> Result<Run, Terminal> {
+        let first = cx.run("first", || async move { Ok(execute(operation, "first")?) }).await?;
+        let step = format!("second-after-{first}");
+        let second = cx.run("second", || async { Ok(execute(operation, &step)?) }).await?;
+        let run = Run { operation, first, second };
+        self.runs.push(run.clone());
+        Ok(run)
+    }
+
     /// Like `record`, with an awakeable between the steps. Only a key's first run waits, so a duplicate completes and
     /// is detected.
     async fn record_when_told(&mut self, cx: &mut Flow, operation: u64) -> Result<Run, Terminal> {
