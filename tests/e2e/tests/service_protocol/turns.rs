@@ -275,6 +275,29 @@ async fn restarted_node_keeps_the_setting_and_runs_the_accepted_turn() {
 }
 
 #[tokio::test]
+async fn backlog_above_the_budget_of_requests_runs_completely() {
+    const KEYS: usize = 1_050;
+    let program = Program::new(app("actors")).env("ABIDE_HANDLERS__THREADS", "1");
+    let process = program.start();
+    let mut played = join(&process, 6, cart()).await;
+    for keys in Vec::from_iter(0..KEYS).chunks(50) {
+        let sends = keys.iter().map(|key| process.ingress.json(&format!("/Cart/{key}/add/send"), 1).expect());
+        assert!(futures_util::future::join_all(sends).await.iter().all(|answer| answer.status == 202));
+    }
+    let mut open = Vec::new();
+    while open.len() < 1_024 {
+        open.push(turn(&mut played, &[]).await);
+    }
+    assert!(played.rests_for(Duration::from_millis(100)).await, "further turns wait");
+    let mut ids = std::collections::BTreeSet::new();
+    while ids.len() < KEYS {
+        let attempt = if let Some(attempt) = open.pop() { attempt } else { turn(&mut played, &[]).await };
+        assert!(ids.insert(id_of(&attempt)), "each turn runs once");
+        attempt.finish("1");
+    }
+}
+
+#[tokio::test]
 async fn shared_turn_cannot_be_watched() {
     let (process, _played) = play(6, cart()).await;
     let watch = process.ingress.get("/Cart/k/show?argument=1").header("accept", "text/event-stream").expect().await;
