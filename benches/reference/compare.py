@@ -41,7 +41,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--seconds", type=int, default=5, help="length of each load (default: 5)")
     parser.add_argument("--connections", type=int, default=255, help="callers of the wide loads (default: 255)")
     parser.add_argument("--nodes", type=int, choices=(1, HOSTS), help="measure only this cluster size")
-    parser.add_argument("--folder", help="parent of the data (default: `target` here, the login folder on hosts)")
+    parser.add_argument("--scratch", help="parent of the data (default: `target` here, the login folder on hosts)")
     arguments = parser.parse_args()
     if len(arguments.hosts) not in (0, HOSTS):
         parser.error("name three hosts or none")
@@ -93,7 +93,7 @@ def main() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     hosts = [Host(name) for name in arguments.hosts] or [Host(None)]
     # The default is not a temporary folder, which may be in memory.
-    folder = arguments.folder or ("." if arguments.hosts else str(Path(__file__).resolve().parents[2] / "target"))
+    folder = arguments.scratch or ("." if arguments.hosts else str(Path(__file__).resolve().parents[2] / "target"))
     comparisons = []
     with ExitStack() as stack:
         for host in hosts:

@@ -53,4 +53,4 @@ for number in "${!addresses[@]}"; do
     fi
 done
 
-bash "$here/../reference.sh" --folder "$repository/target" "$@" "${addresses[@]:1}"
+bash "$here/../reference.sh" --scratch "$repository/target" "$@" "${addresses[@]:1}"
