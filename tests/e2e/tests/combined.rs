@@ -72,6 +72,57 @@ async fn until_only(provider: &mut Provider, job: &str) {
     provider.until(job, |provider| provider.open().map(|call| &call.job).eq([job])).await;
 }
 
+/// Starts two flows that share one permit, and returns their ids.
+async fn start_holder_and_waiter(http: &Http, provider: &mut Provider) -> Vec<String> {
+    let mut flows = Vec::new();
+    for name in ["holder", "waiter"] {
+        let job =
+            Job { provider: provider.address(), name: name.to_owned(), tenant: "t".to_owned(), max: 1, per: None };
+        flows.push(http.json(&format!("/Caller/{name}/acquire_and_call/send"), job).expect().await.invocation());
+        until_only(provider, "holder").await;
+    }
+    flows
+}
+
+async fn forget_killed_calls(provider: &mut Provider) {
+    provider.until("the provider notices the kill", |provider| provider.open().next().is_none()).await;
+    provider.peaks.clear();
+}
+
+async fn finish_one_at_a_time(http: &Http, provider: &mut Provider, flows: &[String]) {
+    for (job, id) in ["holder", "waiter"].into_iter().zip(flows) {
+        until_only(provider, job).await;
+        provider.respond(job, 200);
+        assert_eq!(provider.during(attach(http, id).expect()).await.status, 200, "{job}");
+    }
+    assert_eq!(provider.peaks["t"], 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restore_into_more_partitions_keeps_permits_and_stream_offsets() {
+    let (program, store) = with_store(app("live"), 8);
+    let process = program.start();
+    let cli = Cli::new(ABIDE, &process);
+    let mut provider = Provider::start();
+    let flows = start_holder_and_waiter(&process.ingress, &mut provider).await;
+    let saved_offset = append(&process.ingress, 1).await;
+    snapshot(&process.admin).await;
+    let lost_offset = append(&process.ingress, 2).await;
+    process.kill();
+    forget_killed_calls(&mut provider).await;
+
+    fs::remove_dir_all(program.data()).unwrap();
+    cli.ok(&format!("cluster restore --from {store} --data {} --partitions 32", program.data().display()));
+    let program = program.env("ABIDE_PARTITIONS", "32");
+    let process = program.start();
+    finish_one_at_a_time(&process.ingress, &mut provider, &flows).await;
+    append(&process.ingress, 20).await;
+    for (offset, status) in [(saved_offset, 200), (lost_offset, 410)] {
+        assert_eq!(process.ingress.get(&format!("/Feed/f/entries?offset={offset}")).expect().await.status, status);
+    }
+    assert_eq!(snapshot(&process.admin).await["snapshots"].as_array().unwrap().len(), 33, "all partitions and meta");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restored_cluster_with_a_late_node_continues_watches_limits_schedules_and_deployments() {
     let folder = tempfile::tempdir().unwrap();
@@ -85,13 +136,7 @@ async fn restored_cluster_with_a_late_node_continues_watches_limits_schedules_an
     let bonus = json!({ "every": "365d", "service": "Account", "key": "a", "handler": "deposit", "input": 5 });
     succeed(request(&admin, "PUT /schedules/bonus", bonus)).await;
     let mut provider = Provider::start();
-    let mut flows = Vec::new();
-    for name in ["holder", "waiter"] {
-        let job =
-            Job { provider: provider.address(), name: name.to_owned(), tenant: "t".to_owned(), max: 1, per: None };
-        flows.push(http.json(&format!("/Caller/{name}/acquire_and_call/send"), job).expect().await.invocation());
-        until_only(&mut provider, "holder").await;
-    }
+    let flows = start_holder_and_waiter(&http, &mut provider).await;
     http.json(DEPOSIT, 1).ok::<i64>().await;
     let saved_offset = append(&http, 1).await;
     snapshot(&admin).await;
@@ -107,19 +152,13 @@ async fn restored_cluster_with_a_late_node_continues_watches_limits_schedules_an
     let mut next_balance = async || tokio::time::timeout(wait::PATIENCE, watch.next()).await.unwrap().unwrap().unwrap();
     assert_eq!(next_balance().await, 101);
     cluster.kill(0);
-    provider.until("the provider notices the kill", |provider| provider.open().next().is_none()).await;
-    provider.peaks.clear();
+    forget_killed_calls(&mut provider).await;
     cluster.empty(0);
     cli.ok(&format!("cluster restore --from {store} --data {}", cluster.node(0).data().display()));
     cluster.restart(0);
 
     assert_eq!(next_balance().await, 1);
-    for (job, id) in ["holder", "waiter"].into_iter().zip(&flows) {
-        until_only(&mut provider, job).await;
-        provider.respond(job, 200);
-        assert_eq!(provider.during(attach(&http, id).expect()).await.status, 200, "{job}");
-    }
-    assert_eq!(provider.peaks["t"], 1);
+    finish_one_at_a_time(&http, &mut provider, &flows).await;
 
     let [_, place] = [cluster.grow(), cluster.grow()];
     cluster.wait_healthy().await;

@@ -218,13 +218,13 @@ async fn released_folder_saved_and_restored_keeps_its_content() {
         let output = Command::new(env!("CARGO_BIN_EXE_e2e-abide")).args(arguments).output().unwrap();
         assert!(output.status.success(), "{output:?}");
     };
-    for commit in [RELEASES[0], RELEASES[5]] {
+    for (commit, partitions) in [(RELEASES[0], "8"), (RELEASES[5], "8"), (RELEASES[0], "32"), (RELEASES[5], "24")] {
         let program = unpack(commit, app("bank"));
         let data = program.data().display().to_string();
         let store = program.path("snapshots").display().to_string();
         abide(&["snapshot", "create", "--data", &data, "--to", &store]);
         std::fs::remove_dir_all(&data).unwrap();
-        abide(&["cluster", "restore", "--from", &store, "--data", &data]);
+        abide(&["cluster", "restore", "--from", &store, "--data", &data, "--partitions", partitions]);
         let process = program.start();
         check_content(&process).await;
         check_transactions(&process).await;

@@ -123,6 +123,15 @@ async fn metric(process: &Process, name: &str) -> f64 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn restore_keeps_pending_work() {
+    restore_pending_work(8).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restore_into_more_partitions_keeps_pending_work() {
+    restore_pending_work(32).await;
+}
+
+async fn restore_pending_work(partitions: u32) {
     let s3 = TestS3::start();
     let place = s3.location("all");
     let program = vault(&place);
@@ -160,7 +169,8 @@ async fn restore_keeps_pending_work() {
     // A slow machine may have fired the timer already, before or after the snapshot.
     let early_ticks = ledger::read(&program.ledger(), "tick-soon").len();
 
-    let restored = restore(&program, &place, &[]);
+    let restored = restore(&program, &place, &["--partitions", &partitions.to_string()]);
+    assert_eq!(restored["partition_count"], partitions);
     assert_eq!((&restored["messages"]["lost"], &restored["messages"]["unknown"]), (&json!(0), &json!(0)));
     assert!(restored["cut"].as_u64().is_some(), "they are of one moment: {restored}");
     assert_ne!(restored["cluster_id"], restored["from_cluster_id"]);
@@ -458,7 +468,7 @@ async fn led(process: &Process) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_under_load_restores_to_one_node_and_grows() {
+async fn cluster_under_load_restores_into_more_partitions_and_grows() {
     let s3 = TestS3::start();
     let place = s3.location("three");
     let programs: Vec<_> = (0..3).map(|_| vault(&place)).collect();
@@ -502,7 +512,7 @@ async fn cluster_under_load_restores_to_one_node_and_grows() {
     running.into_iter().for_each(Process::kill);
     others.iter().for_each(|program| fs::remove_dir_all(program.data()).unwrap());
 
-    let restored = restore(&first, &place, &[]);
+    let restored = restore(&first, &place, &["--partitions", "16"]);
     assert_eq!(restored["messages"]["between"], json!([]));
     assert!(restored["cut"].as_u64().is_some(), "{restored}");
     let process = first.start();
@@ -511,13 +521,13 @@ async fn cluster_under_load_restores_to_one_node_and_grows() {
     ranking::assert_matches_accounts(&process.admin, &process.ingress).await;
     // The restored cluster accepts new nodes.
     let joined = Program::new(app("vault")).env("ABIDE_JOIN", process.peer.clone());
-    let joined = joined.start();
+    let joined = joined.env("ABIDE_PARTITIONS", "16").start();
     // The new replicas receive the rows in snapshots, because the log starts at the restore.
     wait::until("the new node scans all partitions itself", || async {
         let before = metric(&joined, "abide_index_scans_total").await;
         assert_eq!(ranking::count(&joined.ingress).await, ACCOUNTS);
         let scans = metric(&joined, "abide_index_scans_total").await - before;
-        if scans >= 8.0 { Ok(()) } else { Err(scans) }
+        if scans >= 16.0 { Ok(()) } else { Err(scans) }
     })
     .await;
     ranking::assert_matches_accounts(&joined.admin, &joined.ingress).await;
