@@ -19,6 +19,7 @@ pub mod node;
 mod nodes;
 pub mod process;
 pub mod queues;
+pub mod restore;
 pub mod role;
 pub mod scrape;
 pub mod suite;

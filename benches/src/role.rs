@@ -8,7 +8,9 @@ use std::process::{Command, ExitCode};
 
 use anyhow::Context as _;
 
-use crate::{app, cluster, collections, cost, growth, indexes, load, node, queues, suite, transactions, watch};
+use crate::{
+    app, cluster, collections, cost, growth, indexes, load, node, queues, restore, suite, transactions, watch,
+};
 
 pub const VARIABLE: &str = "BENCH_ROLE";
 
@@ -21,6 +23,7 @@ pub enum Role {
     Cost,
     Growth,
     Queues,
+    Restore,
     Collections,
     Watch,
     Indexes,
@@ -44,6 +47,7 @@ impl Role {
             Self::Cost => "cost",
             Self::Growth => "growth",
             Self::Queues => "queues",
+            Self::Restore => "restore",
             Self::Collections => "collections",
             Self::Watch => "watch",
             Self::Indexes => "indexes",
@@ -82,9 +86,12 @@ pub fn main(own: Role) -> ExitCode {
         Role::Cost,
         Role::Growth,
         Role::Queues,
+        Role::Restore,
         Role::Collections,
         Role::Watch,
         Role::Indexes,
+        #[cfg(feature = "postgres")]
+        Role::Postgres,
         Role::PlainOrders,
         Role::IndexedOrders,
         Role::Transactions,
@@ -103,6 +110,7 @@ pub fn main(own: Role) -> ExitCode {
         Role::Cost => cost::main(),
         Role::Growth => growth::main(),
         Role::Queues => queues::main(),
+        Role::Restore => restore::main(),
         Role::Collections => collections::main(),
         Role::Watch => watch::main(),
         Role::Indexes => indexes::main(),
