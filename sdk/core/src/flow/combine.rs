@@ -9,6 +9,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use super::Slept;
+#[cfg(feature = "sqlx")]
+use super::transact::Enclosure;
 use crate::attempt::scope;
 use crate::error::{IntoTerminal, Terminal};
 
@@ -74,6 +76,8 @@ impl<A: Future, B: Future> Future for Join<A, B> {
     type Output = (A::Output, B::Output);
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        #[cfg(feature = "sqlx")]
+        let _enclosure = Enclosure::Join.enter();
         let this = &mut *self;
         let a = this.a.advance(cx);
         let b = this.b.advance(cx);
@@ -103,6 +107,8 @@ impl<F: Future> Future for JoinAll<F> {
     type Output = Vec<F::Output>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        #[cfg(feature = "sqlx")]
+        let _enclosure = Enclosure::Join.enter();
         let mut ready = true;
         for branch in &mut self.branches {
             ready &= branch.advance(cx).is_some();
@@ -128,6 +134,8 @@ impl<A: Future, B: Future> Future for Race<A, B> {
     type Output = Either<A::Output, B::Output>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        #[cfg(feature = "sqlx")]
+        let _enclosure = Enclosure::Race.enter();
         let this = &mut *self;
         let a = this.a.advance(cx);
         let b = this.b.advance(cx);
@@ -160,6 +168,8 @@ impl<F: Future> Future for SelectAll<F> {
     type Output = (usize, F::Output);
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        #[cfg(feature = "sqlx")]
+        let _enclosure = Enclosure::Race.enter();
         let mut first: Option<(u64, usize)> = None;
         for (place, branch) in self.branches.iter_mut().enumerate() {
             let found = branch.advance(cx).map(|order| (order, place));
@@ -200,6 +210,8 @@ impl<F: Future> Future for Timeout<F> {
     type Output = Result<F::Output, Elapsed>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        #[cfg(feature = "sqlx")]
+        let _enclosure = Enclosure::Race.enter();
         let this = &mut *self;
         let future = this.future.advance(cx);
         let sleep = this.sleep.advance(cx);

@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 use super::limit::{Limit, StepLimits};
 use super::operation::{Watch, content};
 use crate::attempt::probe::observe;
-use crate::attempt::replay::{OpId, OpResult, Replay};
+use crate::attempt::replay::{OpId, OpResult, Replay, StartCondition};
 use crate::attempt::{bounded, other_type};
 use crate::error::{Retryable, StepError, Terminal};
 use crate::retry::RetryPolicy;
@@ -29,6 +29,7 @@ pub struct Step<F, Fut, T> {
     replay: Rc<RefCell<Replay>>,
     name: String,
     retry: Option<RetryPolicy>,
+    start: StartCondition,
     state: StepState<F, Fut>,
     limits: Option<Box<StepLimits>>,
     value: PhantomData<fn() -> T>,
@@ -88,10 +89,17 @@ where
             replay,
             name: name.to_owned(),
             retry: None,
+            start: StartCondition::Eager,
             state: StepState::New(action),
             limits: None,
             value: PhantomData,
         }
+    }
+
+    /// Makes the step wait until all earlier commands are durable, also in a handler with `eager_steps`.
+    pub(super) fn after_commit(mut self) -> Self {
+        self.start = StartCondition::Durable;
+        self
     }
 
     /// The step's own retry policy instead of the handler's. When it is exhausted, the step's result is the last
@@ -172,8 +180,11 @@ fn with_causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {
-        text.push_str(": ");
-        text.push_str(&error.to_string());
+        let suffix = format!(": {error}");
+        // Some errors, such as those of sqlx, already print their cause.
+        if !text.ends_with(&suffix) {
+            text.push_str(&suffix);
+        }
         cause = error.source();
     }
     text
@@ -201,7 +212,7 @@ where
                         return self.finish(result);
                     }
                     let may_run = match &mut self.limits {
-                        None => self.replay.borrow_mut().may_run(begun.op),
+                        None => self.replay.borrow_mut().may_run(begun.op, self.start),
                         Some(limits) => limits.may_run(begun.op, begun.completion),
                     };
                     if !may_run {

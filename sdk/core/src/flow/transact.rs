@@ -6,6 +6,7 @@
 //! response was lost, and stops every later execution.
 
 mod cleanup;
+mod enclosure;
 mod row;
 mod table;
 
@@ -14,11 +15,14 @@ use std::marker::PhantomData;
 use std::rc::Rc;
 use std::time::Duration;
 
+use abide_model::command::Next;
+use abide_model::protocol::Failure;
 use futures_util::future::LocalBoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sqlx::{PgConnection, PgPool};
 
+pub(super) use self::enclosure::Enclosure;
 use self::row::{StepRow, StepSettlement};
 use super::Flow;
 use crate::{RetryPolicy, StepError, Terminal};
@@ -36,7 +40,13 @@ impl Flow {
     /// waits until Postgres confirms that. If a cancellation comes too late, the step returns its value, and the flow's
     /// next operation is cancelled.
     ///
-    /// A step that [`Flow::timeout`] or [`Flow::race`] drops may have committed. Use [`PostgresStep::timeout`] instead.
+    /// A dropped step could commit unnoticed. Inside [`Flow::timeout`], [`Flow::race`] or [`Flow::select_all`], the
+    /// step therefore fails with code 500 before it starts; use [`PostgresStep::timeout`] instead. If other code drops
+    /// a step that has begun, the flow pauses.
+    ///
+    /// A step that begins while another operation is unfinished needs a name of its own, and a repetition fails with
+    /// code 500. Only the steps that [`Flow::join`] or [`Flow::join_all`] starts together may share one.
+    ///
     /// `action` may run several times, and must not end the transaction itself.
     ///
     /// ```
@@ -90,8 +100,11 @@ where
 
     async fn run(self) -> Result<T, Terminal> {
         let Self { flow, name, pool, action, retry, timeout, .. } = self;
-        let row = StepRow::next(&mut flow.replay.borrow_mut(), &name, pool);
-        let mut step = flow.run(&name, || row.execute(action));
+        let key = admit(&flow, &name).map_err(|cause| Terminal::new(500, format!("step `{name}` {cause}")))?;
+        let row = StepRow::new(&flow.replay.borrow(), key, pool);
+        let unsettled = UnsettledStep { flow: &flow, name: &name };
+        // The transaction commits once, so a crash must not change the results that lead to it.
+        let mut step = flow.run(&name, || row.execute(action)).after_commit();
         if let Some(policy) = retry {
             step = step.retry(policy);
         }
@@ -99,10 +112,54 @@ where
             Some(duration) => flow.timeout(duration, step).await.unwrap_or_else(|elapsed| Err(elapsed.into())),
             None => step.await,
         };
-        match result {
+        let outcome = match result {
             Ok(value) => Ok(value),
             Err(failure) => settle(&flow, &name, &row, failure).await,
-        }
+        };
+        std::mem::forget(unsettled);
+        outcome
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum StepMisuse {
+    #[error(
+        "was not started, because `cx.timeout`, `cx.race` or `cx.select_all` could drop it after its commit: use \
+         `cx.transact(…).timeout(duration)`"
+    )]
+    Droppable,
+    #[error(
+        "was not started, because its name repeats beside unfinished operations, so a restore could swap the results: \
+         add the item or a number to the name"
+    )]
+    AmbiguousName,
+}
+
+/// Returns the key of a step that may begin.
+fn admit(flow: &Flow, name: &str) -> Result<[u8; 32], StepMisuse> {
+    let mut replay = flow.replay.borrow_mut();
+    let number = match Enclosure::current() {
+        Enclosure::Race => return Err(StepMisuse::Droppable),
+        Enclosure::Join => replay.number_joined_step(name),
+        Enclosure::None => replay.number_step(name),
+    };
+    Ok(replay.step_key(name, number.ok_or(StepMisuse::AmbiguousName)?))
+}
+
+/// Pauses the flow when dropped. It has no effect if the whole attempt is dropped with it.
+struct UnsettledStep<'a> {
+    flow: &'a Flow,
+    name: &'a str,
+}
+
+impl Drop for UnsettledStep<'_> {
+    fn drop(&mut self) {
+        let text = format!(
+            "the code dropped step `{}`, whose transaction may have committed: await it to its end, for example with \
+             `cx.join` instead of `select!` or `try_join!`",
+            self.name
+        );
+        self.flow.replay.borrow_mut().fail(Failure::new(500, text), Some(Next::Pause(true)));
     }
 }
 
@@ -118,7 +175,7 @@ async fn settle<T: Serialize + DeserializeOwned + 'static>(
     let policy = RetryPolicy::forever().max_interval(SETTLE_INTERVAL_MAX);
     let mut was_cancelled = failure.is_cancelled();
     let result = loop {
-        match flow.run(&name, || row.give_up(&failure)).retry(policy).await {
+        match flow.run(&name, || row.give_up(&failure)).after_commit().retry(policy).await {
             Ok(StepSettlement::Committed(value)) => break Ok(value),
             Ok(StepSettlement::RolledBack) => break Err(failure.clone()),
             Err(error) if error.is_cancelled() => was_cancelled = true,

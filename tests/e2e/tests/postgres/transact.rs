@@ -230,3 +230,87 @@ async fn deposed_leader_repeats_no_step() {
     cluster.restart_at_once(&followers);
     database.assert_billed_once(&cluster.node(0).ingress, &flow, "cut off").await;
 }
+
+/// Waits until the flow's description contains all of `texts`.
+async fn wait_for_report(node: &Process, flow: &str, texts: &[&str]) {
+    wait::until(&format!("the flow reports {texts:?}"), || async {
+        let report = node.admin.get(&format!("/invocations/{flow}")).expect().await.text();
+        if texts.iter().all(|text| report.contains(text)) { Ok(()) } else { Err(report) }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn droppable_ambiguous_or_oversized_step_is_refused_and_a_dropped_one_pauses() {
+    let Some(database) = InvoiceDatabase::start().await else { return };
+    let program = database.program();
+    let node = program.start();
+    let plan = json!({ "customer": "refused" });
+    assert_eq!(node.ingress.json("/Trial/raced", &plan).ok::<[u16; 3]>().await, [500; 3]);
+    assert_eq!(node.ingress.json("/Trial/oversized", &plan).expect().await.status, 413);
+    assert!(database.invoices("refused").await.is_empty());
+
+    for (rounds, statuses) in [
+        (json!([["a", "b"]]), [200, 200]),
+        (json!([["serial"], ["serial"]]), [200, 200]),
+        (json!([["same", "same"]]), [200, 500]),
+    ] {
+        assert_eq!(node.ingress.json("/Trial/staggered", &rounds).ok::<[u16; 2]>().await, statuses, "{rounds}");
+    }
+    assert_eq!(database.invoices("serial").await.len(), 2);
+    assert_eq!(database.invoices("same").await.len(), 1);
+
+    let flow = send(&node.ingress, "dropped", json!({ "fault": "HeldCommit" })).await;
+    wait_for_report(&node, &flow, &["\"paused\"", "may have committed"]).await;
+}
+
+#[tokio::test]
+async fn step_runs_again_after_a_restart_redrive_or_erasure_but_not_after_a_deploy() {
+    let Some(database) = InvoiceDatabase::start().await else { return };
+    let mut program = database.program().env("ABIDE_RETENTION__JOURNAL", "1h");
+    let node = program.start();
+    let cli = Cli::new(ABIDE, &node);
+    let count = |customer| format!("SELECT count(*) FROM invoices WHERE customer = '{customer}'");
+
+    let flow = send(&node.ingress, "once", json!({ "customer": "restarted" })).await;
+    database.assert_billed_once(&node.ingress, &flow, "restarted").await;
+    for (from, invoices) in [(2, 1), (0, 2)] {
+        let restart = node
+            .admin
+            .request(hyper::Method::PATCH, &format!("/invocations/{flow}/restart-as-new?from={from}"))
+            .ok::<Value>()
+            .await;
+        let id: f64 = result(&node.ingress, restart["new_invocation_id"].as_str().unwrap()).await.json();
+        let all = database.invoices("restarted").await;
+        assert_eq!((all.len(), all.last()), (invoices, Some(&id)));
+    }
+
+    // The stored failure of the first invocation must not decide the second.
+    database.0.rows("ALTER TABLE invoices ADD CONSTRAINT closed CHECK (customer <> 'redriven')").await;
+    let flow = send(&node.ingress, "once", json!({ "customer": "redriven", "attempts": 1 })).await;
+    let failure = result(&node.ingress, &flow).await.field("message").to_string();
+    assert_eq!(failure.matches("violates check constraint").count(), 1, "{failure}");
+    database.0.rows("ALTER TABLE invoices DROP CONSTRAINT closed").await;
+    cli.ok("deadletters redrive --service Trial -y");
+    database.0.wait_for(&count("redriven"), &["1"]).await;
+
+    // The erasure rolls the open transaction back, and the same request then counts as new.
+    let lock = database.lock("invoices").await;
+    let pay = |path| node.ingress.json(path, json!({ "customer": "erased" }));
+    pay("/Payer/ada/once/send").expect().await;
+    database.wait_blocked(1).await;
+    cli.ok("erase Payer ada --yes");
+    drop(lock);
+    let id: f64 = pay("/Payer/ada/once").ok().await;
+    assert_eq!(database.invoices("erased").await, [id]);
+
+    let flow = database.hold_commit(&node, "changed", json!({ "customer": "deployed" })).await;
+    node.kill();
+    database.lose_response().await;
+    program.set_env("BILLING_BUILD", "retyped");
+    let node = program.start();
+    wait_for_report(&node, &flow, &["a value of another type"]).await;
+    node.kill();
+    program.set_env("BILLING_BUILD", "extended");
+    database.assert_billed_once(&program.start().ingress, &flow, "deployed").await;
+}

@@ -201,6 +201,17 @@ impl Operations {
         self.outstanding > 0
     }
 
+    /// Returns whether the code holds an operation whose result it has not taken.
+    #[cfg(feature = "sqlx")]
+    pub(super) fn has_untaken(&self) -> bool {
+        self.ops.values().any(|op| op.kind != OpKind::InvocationId)
+    }
+
+    #[cfg(feature = "sqlx")]
+    pub(super) fn reveals(&self) -> u64 {
+        self.reveals
+    }
+
     /// Returns whether the code waits for any result.
     pub(super) fn is_blocked(&self) -> bool {
         self.ops.values().any(Op::is_blocking)

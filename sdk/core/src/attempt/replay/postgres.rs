@@ -10,12 +10,21 @@ use super::{Replay, ResultEvent};
 pub(super) struct PostgresSteps {
     /// The log time of the flow's input.
     accepted_at: u64,
-    /// The number of begun steps with each name.
-    begun: BTreeMap<String, u64>,
+    /// The latest step of each name.
+    begun: BTreeMap<String, NumberedStep>,
     /// The latest cancellation.
     cancellation: Option<ResultEvent>,
     /// The number of operations that it has interrupted, and that have not deferred it.
     interrupted: usize,
+}
+
+#[derive(Clone, Copy)]
+struct NumberedStep {
+    number: u64,
+    /// Equal for the steps that begin in one poll.
+    reveals: u64,
+    /// Whether no other operation was unfinished, so no result could have started another step first.
+    has_fixed_place: bool,
 }
 
 impl PostgresSteps {
@@ -31,14 +40,38 @@ impl PostgresSteps {
 }
 
 impl Replay {
-    /// Returns the key of the next step with this name. Databases store it, so the derivation must never change.
+    /// Returns the number of the next step with this name, or `None` if it could depend on the order of results.
+    ///
+    /// A restore loses that order, while the rows in Postgres keep their numbers.
+    pub(crate) fn number_step(&mut self, name: &str) -> Option<u64> {
+        let has_fixed_place = !self.ops.has_untaken();
+        let number = match self.postgres.begun.get(name) {
+            None => 1,
+            Some(previous) if previous.has_fixed_place && has_fixed_place => previous.number + 1,
+            Some(_) => return None,
+        };
+        let step = NumberedStep { number, reveals: self.ops.reveals(), has_fixed_place };
+        self.postgres.begun.insert(name.to_owned(), step);
+        Some(number)
+    }
+
+    /// Like [`Replay::number_step`], but also accepts the steps that a join begins in one poll.
+    pub(crate) fn number_joined_step(&mut self, name: &str) -> Option<u64> {
+        match self.postgres.begun.get_mut(name) {
+            Some(latest) if latest.has_fixed_place && latest.reveals == self.ops.reveals() => {
+                latest.number += 1;
+                Some(latest.number)
+            }
+            _ => self.number_step(name),
+        }
+    }
+
+    /// Returns the key of a step. Databases store it, so the derivation must never change.
     ///
     /// The incarnation separates the uses of an id. The time and the token separate clusters, and survive a restore,
     /// unlike the cluster's id. The completion id would not do, because new code can add operations before a step that
     /// has committed but is not journaled.
-    pub(crate) fn next_step_key(&mut self, name: &str) -> [u8; 32] {
-        let number = self.postgres.begun.entry(name.to_owned()).or_default();
-        *number += 1;
+    pub(crate) fn step_key(&self, name: &str, number: u64) -> [u8; 32] {
         Sha256::new()
             .chain_update(self.facts.id.to_bytes())
             .chain_update(self.facts.incarnation.to_be_bytes())

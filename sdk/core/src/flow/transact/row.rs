@@ -47,10 +47,9 @@ pub(super) struct StepRow<'a> {
 }
 
 impl<'a> StepRow<'a> {
-    /// Returns the row of the flow's next step with this name.
-    pub(super) fn next(replay: &mut Replay, name: &str, pool: &'a PgPool) -> Self {
+    pub(super) fn new(replay: &Replay, key: [u8; 32], pool: &'a PgPool) -> Self {
         let flow = FlowIncarnation { id: replay.facts.id, incarnation: replay.facts.incarnation };
-        Self { pool, key: replay.next_step_key(name), flow, queries: replay.facts.queries.clone() }
+        Self { pool, key, flow, queries: replay.facts.queries.clone() }
     }
 
     /// Runs `action` and commits, unless the step already has an outcome.
@@ -78,7 +77,7 @@ impl<'a> StepRow<'a> {
         // This may be the last attempt of the handler's policy, so find the outcome now if that is possible.
         match self.claim().await {
             Ok(RowClaim::Lost(row)) => Ok(outcome(&row)??),
-            Ok(RowClaim::Won(_)) => Err(retryable(error)),
+            Ok(RowClaim::Won(_)) => Err(error.into()),
             Err(_) => Err(StepError::retryable(format!("the outcome of the commit is unknown: {error}"))),
         }
     }
@@ -92,8 +91,8 @@ impl<'a> StepRow<'a> {
             RowClaim::Lost(row) => Ok(outcome(&row)?.map_or(StepSettlement::RolledBack, StepSettlement::Committed)),
             RowClaim::Won(mut tx) => {
                 let json = serde_json::to_vec(failure)?;
-                statement(SET_FAILURE).bind(self.key).bind(json).execute(&mut *tx).await.map_err(retryable)?;
-                tx.commit().await.map_err(retryable)?;
+                statement(SET_FAILURE).bind(self.key).bind(json).execute(&mut *tx).await?;
+                tx.commit().await?;
                 Ok(StepSettlement::RolledBack)
             }
         }
@@ -106,7 +105,7 @@ impl<'a> StepRow<'a> {
             table::create(self.pool).await.map_err(|error| format!("cannot create abide_steps.results: {error}"))?;
             claim = self.insert(&cluster).await;
         }
-        let claim = claim.map_err(retryable)?;
+        let claim = claim?;
         if let Some(queries) = &self.queries {
             cleanup::start_if_due(self.pool, cluster, queries);
         }
@@ -157,9 +156,4 @@ fn after_action(error: sqlx::Error) -> StepError {
 
 fn ended_by_action() -> StepError {
     StepError::terminal(500, "the step ran COMMIT or ROLLBACK itself, so some of its writes may have committed")
-}
-
-/// Drops the causes, because the text of a sqlx error already includes them.
-fn retryable(error: sqlx::Error) -> StepError {
-    StepError::retryable(error)
 }

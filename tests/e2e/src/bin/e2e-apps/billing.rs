@@ -1,9 +1,16 @@
 //! Flows that insert invoices with `cx.transact`.
 
+use std::pin::pin;
 use std::process::ExitCode;
+use std::sync::OnceLock;
 
 use abide::prelude::*;
+use abide_model::limits::POSTGRES_STEP_BYTES_MAX;
 use sqlx::{PgConnection, PgPool};
+
+const STEP_NAME: &str = "invoice \0é";
+
+static PAYER_POOL: OnceLock<PgPool> = OnceLock::new();
 
 // ANCHOR: service
 #[service(bound_with)]
@@ -72,6 +79,74 @@ impl Trial {
         let (billed, signal) = cx.join(bill(cx, &self.pool, &plan), cx.signal::<()>("never")).await;
         [status(billed), status(signal), status(replay(cx).await)]
     }
+
+    /// Returns the status of a step in each combinator that could drop it.
+    async fn raced(&self, cx: &mut Flow, plan: BillingPlan) -> [u16; 3] {
+        let timed = cx.timeout(Duration::from_secs(60), cx.join_all([bill(cx, &self.pool, &plan)])).await;
+        let raced = cx.race(bill(cx, &self.pool, &plan), bill(cx, &self.pool, &plan)).await;
+        let (abide::Either::Left(raced) | abide::Either::Right(raced)) = raced;
+        let (_, selected) = cx.select_all([bill(cx, &self.pool, &plan)]).await;
+        [timed.map_or(408, |mut all| status(all.remove(0))), status(raced), status(selected)]
+    }
+
+    async fn dropped(&self, cx: &mut Flow, plan: BillingPlan) {
+        drop_step(cx, &self.pool, &plan).await;
+    }
+
+    /// Runs rounds of branches, in which a timer precedes each named step. Returns the sorted statuses.
+    async fn staggered(&self, cx: &mut Flow, rounds: Vec<Vec<String>>) -> Vec<u16> {
+        let mut statuses = Vec::new();
+        for names in rounds {
+            let results = cx.join_all(names.iter().map(|name| bill_later(cx, &self.pool, name))).await;
+            statuses.extend(results.into_iter().map(status));
+        }
+        statuses.sort_unstable();
+        statuses
+    }
+
+    async fn oversized(&self, cx: &mut Flow, plan: BillingPlan) -> Result<String, Terminal> {
+        cx.transact("invoice", &self.pool, async |tx| {
+            insert(tx, &plan).await?;
+            Ok("x".repeat(POSTGRES_STEP_BYTES_MAX))
+        })
+        .await
+    }
+
+    /// `BILLING_BUILD` selects a later version of the code. Each adds a step, and `retyped` changes the value's type.
+    async fn changed(&self, cx: &mut Flow, plan: BillingPlan) -> Result<f64, Terminal> {
+        let build = std::env::var("BILLING_BUILD").ok();
+        if build.is_some() {
+            cx.run("added", || async { Ok(()) }).await?;
+        }
+        if build.as_deref() == Some("retyped") {
+            cx.transact(STEP_NAME, &self.pool, async |tx| Ok(insert(tx, &plan).await?.to_string())).await?;
+        }
+        bill(cx, &self.pool, &plan).await
+    }
+}
+
+#[object]
+struct Payer {
+    invoice: f64,
+}
+
+#[handlers]
+impl Payer {
+    async fn once(&mut self, cx: &mut Flow, plan: BillingPlan) -> Result<f64, Terminal> {
+        self.invoice = bill(cx, PAYER_POOL.get().expect("`serve` sets it"), &plan).await?;
+        Ok(self.invoice)
+    }
+}
+
+async fn drop_step(cx: &Flow, pool: &PgPool, plan: &BillingPlan) {
+    let timer = async { cx.sleep(Duration::from_millis(20)).await };
+    futures_util::future::select(pin!(bill(cx, pool, plan)), pin!(timer)).await;
+}
+
+async fn bill_later(cx: &Flow, pool: &PgPool, name: &str) -> Result<f64, Terminal> {
+    cx.sleep(Duration::from_millis(1)).await?;
+    let plan = BillingPlan { customer: name.to_owned(), ..BillingPlan::default() };
+    cx.transact(name, pool, async |tx| insert(tx, &plan).await).await
 }
 
 fn status<T>(result: Result<T, Terminal>) -> u16 {
@@ -89,7 +164,7 @@ fn quick_retries(attempts: u32) -> RetryPolicy {
 }
 
 async fn bill(cx: &Flow, pool: &PgPool, plan: &BillingPlan) -> Result<f64, Terminal> {
-    let mut step = cx.transact("invoice \0é", pool, async |tx| insert(tx, plan).await);
+    let mut step = cx.transact(STEP_NAME, pool, async |tx| insert(tx, plan).await);
     if let Some(attempts) = plan.attempts {
         step = step.retry(quick_retries(attempts));
     }
@@ -124,5 +199,6 @@ pub(crate) fn serve() -> ExitCode {
     let billing_pool = pool.clone();
     let server = abide::Server::builder().bind_with(move || Billing { pool: billing_pool.clone() });
     // ANCHOR_END: pool
-    server.bind_with(move || Trial { pool: pool.clone() }).serve()
+    PAYER_POOL.get_or_init(|| pool.clone());
+    server.bind::<Payer>().bind_with(move || Trial { pool: pool.clone() }).serve()
 }
