@@ -6,6 +6,7 @@
 #[cfg(any(test, feature = "testing"))]
 pub mod memory;
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -13,8 +14,12 @@ use abide_model::collection::CollectionId;
 pub use abide_model::feed::{KeyDigest, key_digest};
 use abide_model::id::PartitionId;
 use abide_model::table::Fields;
+pub use abide_storage::FolderLineage;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+
+/// The latest token of each data folder.
+pub type FolderTokens = BTreeMap<String, i64>;
 
 /// A service and the sink that receives its objects. A node has at most one per service.
 #[derive(Clone)]
@@ -29,6 +34,9 @@ pub trait Sink: Send + Sync + 'static {
     /// Names the destination for operators, without secrets.
     fn describe(&self) -> String;
 
+    /// Stores the folder's token, atomically. Fails with [`SinkError::Copied`] if the lineage lacks the stored one.
+    fn admit<'a>(&'a self, lineage: &'a FolderLineage) -> BoxFuture<'a, Result<(), SinkError>>;
+
     /// Returns the position of a partition. Prepares a new destination first, and makes `origin` its owner.
     ///
     /// The engine calls it before the first write, after every error or conflict, and every few seconds while idle.
@@ -41,8 +49,9 @@ pub trait Sink: Send + Sync + 'static {
     /// Applies a batch atomically, if its origin is the owner and its previous position is the stored one.
     fn write<'a>(&'a self, batch: &'a SinkBatch) -> BoxFuture<'a, Result<BatchOutcome, SinkError>>;
 
-    /// Makes `origin` the owner and removes all positions, atomically. The rows stay until the next pass replaces them.
-    fn reset<'a>(&'a self, origin: &'a str) -> BoxFuture<'a, Result<(), SinkError>>;
+    /// Makes `origin` the owner, replaces all tokens and removes all positions, atomically. The rows stay until
+    /// the next pass replaces them.
+    fn reset<'a>(&'a self, origin: &'a str, tokens: &'a FolderTokens) -> BoxFuture<'a, Result<(), SinkError>>;
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +66,8 @@ pub enum BatchOutcome {
 pub enum SinkError {
     #[error("the destination belongs to another cluster, or to this one before a restore ({owner})")]
     Foreign { owner: String },
+    #[error("the destination belongs to another copy of this node's data folder")]
+    Copied,
     /// A write may or may not have committed.
     #[error("{0}")]
     Failed(String),
@@ -76,8 +87,10 @@ pub struct SinkBatch {
     pub next: String,
     /// Identifies the pass, and is stored with each written row. Passes have no order.
     pub pass: i64,
-    /// Objects to remove together with all of their entries. The key of an erased object is unknown.
-    pub removed: Vec<KeyDigest>,
+    /// Objects to remove together with all of their entries.
+    pub removed: Vec<String>,
+    /// The same for erased objects, whose keys are unknown.
+    pub erased: Vec<KeyDigest>,
     pub truncated: Vec<TruncatedCollection>,
     pub objects: Vec<ProjectedObject>,
     pub entries: Vec<ProjectedEntry>,

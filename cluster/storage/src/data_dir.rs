@@ -6,6 +6,7 @@
 //! <data>/IDENTITY.new  the next `IDENTITY` while it is written
 //! <data>/LOCK       locked while a process uses the directory
 //! <data>/START      number of the node's last start
+//! <data>/LINEAGE    the processes that ran projections; see [`crate::FolderLineage`]
 //! <data>/FOUNDED-AT peer address at which the node founded a cluster from an empty directory
 //! <data>/SECOND-CLUSTER  why the directory must not serve; see [`mark_second_cluster`]
 //! <data>/log/       the log store

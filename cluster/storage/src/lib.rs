@@ -36,6 +36,7 @@ mod watermark;
 
 mod data_dir;
 mod format_guard;
+mod lineage;
 
 pub use compaction::{Compaction, CompactionProgress};
 pub use data_dir::{
@@ -46,6 +47,7 @@ pub use error::StorageError;
 pub use fjall_log::{FjallLog, FjallLogSettings};
 pub use fjall_state::{FjallState, FjallStateSettings};
 pub use format_guard::FormatGuard;
+pub use lineage::FolderLineage;
 pub use log::{
     EntryKind, GENERATIONS, HardState, LogBatch, LogEntry, LogPosition, LogReset, LogStore, LogWrite, Owner,
     PARTITIONS_MAX, RecoveredLog, STRETCH_BYTES, Stretch,

@@ -9,7 +9,10 @@ use tokio_postgres::{Client, Error};
 use crate::json::JsonbEncoder;
 use crate::layout::ProjectionLayout;
 
-type TypedParameter<'a> = (&'a (dyn ToSql + Sync), Type);
+/// Bytes of a key that the column `id` holds. A B-tree cannot hold the longest keys.
+const ID_PREFIX_BYTES: usize = 64;
+
+pub(crate) type TypedParameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
 pub(crate) struct BatchWriter<'a> {
     client: &'a Client,
@@ -21,24 +24,20 @@ pub(crate) struct BatchWriter<'a> {
 /// The primary keys of entries, by column.
 #[derive(Default)]
 struct EntryKeyColumns<'a> {
-    digests: Vec<Vec<u8>>,
+    ids: Vec<Vec<u8>>,
     collections: Vec<String>,
     encoded_keys: Vec<&'a [u8]>,
 }
 
 impl<'a> EntryKeyColumns<'a> {
     fn push(&mut self, key: &str, collection: CollectionId, encoded_key: &'a [u8]) {
-        self.digests.push(key_digest(key).to_vec());
+        self.ids.push(row_id(key));
         self.collections.push(collection.to_string());
         self.encoded_keys.push(encoded_key);
     }
 
     fn parameters(&self) -> [TypedParameter<'_>; 3] {
-        [
-            (&self.digests, Type::BYTEA_ARRAY),
-            (&self.collections, Type::TEXT_ARRAY),
-            (&self.encoded_keys, Type::BYTEA_ARRAY),
-        ]
+        [(&self.ids, Type::BYTEA_ARRAY), (&self.collections, Type::TEXT_ARRAY), (&self.encoded_keys, Type::BYTEA_ARRAY)]
     }
 }
 
@@ -52,6 +51,7 @@ impl<'a> BatchWriter<'a> {
             return Ok(BatchOutcome::Conflict);
         }
         self.remove_objects().await?;
+        self.erase_objects().await?;
         self.truncate_collections().await?;
         self.upsert_objects().await?;
         self.remove_entries().await?;
@@ -71,8 +71,8 @@ impl<'a> BatchWriter<'a> {
                  WHERE projection = $1 AND partition = $2 AND owner = $3 AND position = $5"
             ),
             None => format!(
-                "INSERT INTO {schema}.positions SELECT $1, $2, $3, $4 FROM {schema}.projections \
-                 WHERE projection = $1 AND owner = $3 FOR SHARE ON CONFLICT DO NOTHING"
+                "INSERT INTO {schema}.positions SELECT $1, $2, $3, $4, CASE WHEN was_empty THEN $6 END \
+                 FROM {schema}.projections WHERE projection = $1 AND owner = $3 FOR SHARE ON CONFLICT DO NOTHING"
             ),
         };
         let parameters: &[TypedParameter<'_>] = &[
@@ -81,6 +81,7 @@ impl<'a> BatchWriter<'a> {
             (origin, Type::TEXT),
             (next, Type::TEXT),
             (previous, Type::TEXT),
+            (&self.batch.pass, Type::INT8),
         ];
         Ok(self.client.execute_typed(&statement, parameters).await? == 1)
     }
@@ -89,7 +90,15 @@ impl<'a> BatchWriter<'a> {
         if self.batch.removed.is_empty() {
             return Ok(());
         }
-        let digests: Vec<_> = self.batch.removed.iter().map(KeyDigest::as_slice).collect();
+        let ids: Vec<_> = self.batch.removed.iter().map(|key| row_id(key)).collect();
+        self.delete_from_both_tables("id = ANY ($1)", &[(&ids, Type::BYTEA_ARRAY)]).await
+    }
+
+    async fn erase_objects(&self) -> Result<(), Error> {
+        if self.batch.erased.is_empty() {
+            return Ok(());
+        }
+        let digests: Vec<_> = self.batch.erased.iter().map(KeyDigest::as_slice).collect();
         self.delete_from_both_tables("digest = ANY ($1)", &[(&digests, Type::BYTEA_ARRAY)]).await
     }
 
@@ -108,12 +117,13 @@ impl<'a> BatchWriter<'a> {
         }
         let hashes: Vec<_> = objects.iter().map(|object| signed(PartitionKey::of(&object.key).0)).collect();
         let digests: Vec<_> = objects.iter().map(|object| key_digest(&object.key).to_vec()).collect();
+        let ids: Vec<_> = objects.iter().map(|object| row_id(&object.key)).collect();
         let keys: Vec<_> = objects.iter().map(|object| self.encoder.text(&object.key)).collect();
         let states: Vec<_> = objects.iter().map(|object| self.encoder.state(&object.fields)).collect();
         let upsert = format!(
-            "INSERT INTO {} (hash, digest, key, state, pass) \
-             SELECT unnest($1), unnest($2), unnest($3), unnest($4)::jsonb, $5 \
-             ON CONFLICT (digest) DO UPDATE SET state = excluded.state, pass = excluded.pass",
+            "INSERT INTO {} (hash, digest, key, state, pass, id) \
+             SELECT unnest($1), unnest($2), unnest($3), unnest($4)::jsonb, $5, unnest($6) \
+             ON CONFLICT (id) DO UPDATE SET state = excluded.state, pass = excluded.pass",
             self.layout.qualify(&self.layout.objects)
         );
         let parameters: &[TypedParameter<'_>] = &[
@@ -122,6 +132,7 @@ impl<'a> BatchWriter<'a> {
             (&keys, Type::TEXT_ARRAY),
             (&states, Type::TEXT_ARRAY),
             (pass, Type::INT8),
+            (&ids, Type::BYTEA_ARRAY),
         ];
         self.client.execute_typed(&upsert, parameters).await.map(drop)
     }
@@ -137,12 +148,14 @@ impl<'a> BatchWriter<'a> {
     async fn upsert_entries(&mut self) -> Result<(), Error> {
         let mut keys = EntryKeyColumns::default();
         let mut hashes = Vec::new();
+        let mut digests = Vec::new();
         let mut json_keys = Vec::new();
         let mut values = Vec::new();
         for ProjectedEntry { key, collection, encoded_key, json_key, value } in &self.batch.entries {
             let Some(value) = value else { continue };
             keys.push(key, *collection, encoded_key);
             hashes.push(signed(PartitionKey::of(key).0));
+            digests.push(key_digest(key).to_vec());
             json_keys.push(self.encoder.value(json_key.as_bytes()));
             values.push(self.encoder.value(value));
         }
@@ -150,9 +163,10 @@ impl<'a> BatchWriter<'a> {
             return Ok(());
         }
         let upsert = format!(
-            "INSERT INTO {} (digest, collection, encoded_key, hash, entry_key, value, pass) \
-             SELECT unnest($1), unnest($2), unnest($3), unnest($4), unnest($5)::jsonb, unnest($6)::jsonb, $7 \
-             ON CONFLICT (digest, collection, encoded_key) DO UPDATE SET value = excluded.value, pass = excluded.pass",
+            "INSERT INTO {} (id, collection, encoded_key, hash, entry_key, value, pass, digest) \
+             SELECT unnest($1), unnest($2), unnest($3), unnest($4), unnest($5)::jsonb, unnest($6)::jsonb, $7, \
+             unnest($8) \
+             ON CONFLICT (id, collection, encoded_key) DO UPDATE SET value = excluded.value, pass = excluded.pass",
             self.layout.qualify(&self.layout.entries)
         );
         let mut parameters = keys.parameters().to_vec();
@@ -160,18 +174,26 @@ impl<'a> BatchWriter<'a> {
         parameters.push((&json_keys, Type::TEXT_ARRAY));
         parameters.push((&values, Type::TEXT_ARRAY));
         parameters.push((&self.batch.pass, Type::INT8));
+        parameters.push((&digests, Type::BYTEA_ARRAY));
         self.client.execute_typed(&upsert, &parameters).await.map(drop)
     }
 
-    /// Reads both tables whole. It runs once per partition and pass, while an index would slow every insert.
+    /// Reads both tables whole, unless no other pass has written rows. An index would slow every insert.
     async fn sweep(&self) -> Result<(), Error> {
         let Some(range) = &self.batch.sweep else { return Ok(()) };
         let parameters: &[TypedParameter<'_>] = &[
             (&self.batch.pass, Type::INT8),
             (&signed(*range.start()), Type::INT8),
             (&signed(*range.end()), Type::INT8),
+            (&self.layout.name, Type::TEXT),
+            (&i64::from(self.batch.partition), Type::INT8),
         ];
-        self.delete_from_both_tables("pass <> $1 AND hash BETWEEN $2 AND $3", parameters).await
+        let condition = format!(
+            "pass <> $1 AND hash BETWEEN $2 AND $3 \
+             AND NOT EXISTS (SELECT FROM {}.positions WHERE projection = $4 AND partition = $5 AND first_pass = $1)",
+            self.layout.schema
+        );
+        self.delete_from_both_tables(&condition, parameters).await
     }
 
     async fn delete_from_both_tables(&self, condition: &str, parameters: &[TypedParameter<'_>]) -> Result<(), Error> {
@@ -184,15 +206,23 @@ impl<'a> BatchWriter<'a> {
 
     /// Deletes the entries whose encoded key satisfies `operator` with one of `keys` in the same collection.
     async fn delete_entries(&self, operator: &str, keys: &EntryKeyColumns<'_>) -> Result<(), Error> {
-        if keys.digests.is_empty() {
+        if keys.ids.is_empty() {
             return Ok(());
         }
         let delete = format!(
-            "DELETE FROM {} e USING unnest($1, $2, $3) k (digest, collection, encoded_key) \
-             WHERE e.digest = k.digest AND e.collection = k.collection AND e.encoded_key {operator} k.encoded_key",
+            "DELETE FROM {} e USING unnest($1, $2, $3) k (id, collection, encoded_key) \
+             WHERE e.id = k.id AND e.collection = k.collection AND e.encoded_key {operator} k.encoded_key",
             self.layout.qualify(&self.layout.entries)
         );
         self.client.execute_typed(&delete, &keys.parameters()).await.map(drop)
+    }
+}
+
+/// Returns a unique value that sorts like the key. A backfill runs in that order, so its batches touch few index pages.
+fn row_id(key: &str) -> Vec<u8> {
+    match key.as_bytes().get(..ID_PREFIX_BYTES) {
+        Some(prefix) => [prefix, &key_digest(key)].concat(),
+        None => key.into(),
     }
 }
 

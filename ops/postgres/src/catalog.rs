@@ -4,11 +4,12 @@ use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
 
+use crate::batch::TypedParameter;
 use crate::error::PostgresError;
-use crate::fields::PostgresType;
+use crate::fields::{FieldLookup, PostgresType};
 use crate::layout::ProjectionLayout;
 use crate::quote::SqlName;
-use crate::view::{ExistingColumn, TypedView};
+use crate::view::{ExistingColumn, TypedView, object_view_end};
 
 /// The advisory lock that serializes changes of the schema. Its bytes spell `abide`.
 const SCHEMA_LOCK: i64 = 0x61_62_69_64_65;
@@ -20,27 +21,39 @@ pub(crate) struct SharedTable {
 }
 
 /// `relations` lists the tables and views that projections created, including itself. No other one is ever changed.
-pub(crate) const SHARED_TABLES: [SharedTable; 3] = [
+pub(crate) const SHARED_TABLES: [SharedTable; 5] = [
     SharedTable {
         name: "relations",
         columns: "name text PRIMARY KEY, service text NOT NULL, definition text NOT NULL",
     },
-    SharedTable { name: "projections", columns: "projection text PRIMARY KEY, owner text NOT NULL" },
+    // `was_empty` refers to the last reset. If it is true, `first_pass` names the pass that needs no sweep.
+    SharedTable {
+        name: "projections",
+        columns: "projection text PRIMARY KEY, owner text NOT NULL, was_empty boolean NOT NULL",
+    },
     SharedTable {
         name: "positions",
-        columns: "projection text, partition bigint, owner text NOT NULL, position text NOT NULL, \
+        columns: "projection text, partition bigint, owner text NOT NULL, position text NOT NULL, first_pass bigint, \
                   PRIMARY KEY (projection, partition)",
+    },
+    SharedTable {
+        name: "projection_folders",
+        columns: "projection text, folder text, token bigint NOT NULL, PRIMARY KEY (projection, folder)",
+    },
+    SharedTable {
+        name: "projection_fields",
+        columns: "projection text, name text, aliases text[] NOT NULL, default_json text, \
+                  PRIMARY KEY (projection, name)",
     },
 ];
 /// The service of the shared tables in `relations`.
 const NO_SERVICE: &str = "";
 
-/// The primary keys use the key's SHA-256, because a B-tree cannot hold the longest keys.
-const OBJECT_COLUMNS: &str =
-    "hash bigint NOT NULL, pass bigint NOT NULL, digest bytea PRIMARY KEY, key text NOT NULL, state jsonb NOT NULL";
-const ENTRY_COLUMNS: &str = "hash bigint NOT NULL, pass bigint NOT NULL, digest bytea, collection text COLLATE \"C\", \
-                             encoded_key bytea, entry_key jsonb NOT NULL, value jsonb NOT NULL, \
-                             PRIMARY KEY (digest, collection, encoded_key)";
+const OBJECT_COLUMNS: &str = "hash bigint NOT NULL, pass bigint NOT NULL, id bytea PRIMARY KEY, \
+                              digest bytea NOT NULL, key text NOT NULL, state jsonb NOT NULL";
+const ENTRY_COLUMNS: &str = "hash bigint NOT NULL, pass bigint NOT NULL, id bytea, digest bytea NOT NULL, \
+                             collection text COLLATE \"C\", encoded_key bytea, entry_key jsonb NOT NULL, \
+                             value jsonb NOT NULL, PRIMARY KEY (id, collection, encoded_key)";
 
 /// Changes the schema of one projection inside a transaction.
 pub(crate) struct SchemaEditor<'a> {
@@ -66,7 +79,7 @@ impl<'a> SchemaEditor<'a> {
 
     /// Creates the missing tables and updates the views, unless another cluster owns the projection.
     pub(crate) async fn prepare(&self, origin: &str) -> Result<(), PostgresError> {
-        let ProjectionLayout { service, name, schema, objects, entries, views } = self.layout;
+        let ProjectionLayout { service, name, schema, objects, entries, views, .. } = self.layout;
         let find = format!("SELECT owner FROM {schema}.projections WHERE projection = $1");
         let row = self.client.query_typed_opt(&find, &[(name, Type::TEXT)]).await?;
         let owner: Option<String> = row.map(|row| row.try_get("owner")).transpose()?;
@@ -78,10 +91,56 @@ impl<'a> SchemaEditor<'a> {
         if owner.is_none() || lacked_objects || lacked_entries {
             self.reset(origin).await?;
         }
-        for view in views {
-            self.ensure_view(view).await?;
+        if lacked_objects && lacked_entries {
+            let mark = format!("UPDATE {schema}.projections SET was_empty = true WHERE projection = $1");
+            self.client.execute_typed(&mark, &[(name, Type::TEXT)]).await?;
+        }
+        let fields = self.merge_fields().await?;
+        let other_views = self.views_of_other_names().await?;
+        for view in views.iter().chain(&other_views) {
+            self.ensure_view(view, &fields).await?;
         }
         Ok(())
+    }
+
+    /// Records the fields of this build, and returns those of all builds.
+    async fn merge_fields(&self) -> Result<Vec<FieldLookup>, PostgresError> {
+        let ProjectionLayout { name: projection, schema, fields, .. } = self.layout;
+        let upsert = format!(
+            "INSERT INTO {schema}.projection_fields VALUES ($1, $2, $3, $4) \
+             ON CONFLICT (projection, name) DO UPDATE SET aliases = $3, default_json = $4"
+        );
+        for FieldLookup { name, aliases, default } in fields {
+            let parameters: &[TypedParameter<'_>] =
+                &[(projection, Type::TEXT), (name, Type::TEXT), (aliases, Type::TEXT_ARRAY), (default, Type::TEXT)];
+            self.client.execute_typed(&upsert, parameters).await?;
+        }
+        let list = format!("SELECT * FROM {schema}.projection_fields WHERE projection = $1 ORDER BY name");
+        let mut all = Vec::new();
+        for row in self.client.query_typed(&list, &[(projection, Type::TEXT)]).await? {
+            let default = row.try_get("default_json")?;
+            all.push(FieldLookup { name: row.try_get("name")?, aliases: row.try_get("aliases")?, default });
+        }
+        Ok(all)
+    }
+
+    /// Returns the view of the objects under each name that only other builds give the type.
+    async fn views_of_other_names(&self) -> Result<Vec<TypedView>, PostgresError> {
+        let ProjectionLayout { schema, objects, views, .. } = self.layout;
+        let Some(own) = views.first() else { return Ok(Vec::new()) };
+        let list = format!(
+            "SELECT name FROM {schema}.relations JOIN pg_views ON schemaname = $1 AND viewname = name \
+             WHERE right(relations.definition, length($2)) = $2 ORDER BY name"
+        );
+        let end = object_view_end(&self.layout.qualify(objects));
+        let mut others = Vec::new();
+        for row in self.client.query_typed(&list, &[(&schema.unquoted(), Type::TEXT), (&end, Type::TEXT)]).await? {
+            let name = SqlName::new(row.try_get("name")?);
+            if views.iter().all(|view| view.name != name) {
+                others.push(own.under_other_name(name));
+            }
+        }
+        Ok(others)
     }
 
     /// Makes `origin` the owner, and removes the positions.
@@ -91,7 +150,8 @@ impl<'a> SchemaEditor<'a> {
         self.definition(objects, service).await?;
         // This waits for the batches that insert a first position, so the next statement sees their rows.
         let claim = format!(
-            "INSERT INTO {schema}.projections VALUES ($1, $2) ON CONFLICT (projection) DO UPDATE SET owner = $2"
+            "INSERT INTO {schema}.projections VALUES ($1, $2, false) \
+             ON CONFLICT (projection) DO UPDATE SET owner = $2, was_empty = false"
         );
         self.client.execute_typed(&claim, &[(name, Type::TEXT), (&origin, Type::TEXT)]).await?;
         let forget = format!("DELETE FROM {schema}.positions WHERE projection = $1");
@@ -109,10 +169,10 @@ impl<'a> SchemaEditor<'a> {
         Ok(is_missing)
     }
 
-    async fn ensure_view(&self, view: &TypedView) -> Result<(), PostgresError> {
+    async fn ensure_view(&self, view: &TypedView, fields: &[FieldLookup]) -> Result<(), PostgresError> {
         let name = self.layout.qualify(&view.name);
         let recorded = self.definition(&view.name, &self.layout.service).await?;
-        let query = view.query(&self.columns(&name).await?);
+        let query = view.query(&self.columns(&name).await?, fields);
         // Replacing a view waits for all queries that read it.
         if recorded.as_ref() == Some(&query.text) {
             return Ok(());

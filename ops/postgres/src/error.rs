@@ -59,12 +59,15 @@ pub(crate) enum PostgresError {
     Removed,
     #[error("the tables belong to {owner}")]
     Foreign { owner: String },
+    #[error("the tables belong to another copy of the data folder")]
+    Copied,
 }
 
 impl From<PostgresError> for SinkError {
     fn from(error: PostgresError) -> Self {
         match error {
             PostgresError::Foreign { owner } => Self::Foreign { owner },
+            PostgresError::Copied => Self::Copied,
             other => Self::Failed(other.to_string()),
         }
     }

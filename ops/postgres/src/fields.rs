@@ -10,6 +10,7 @@ use abide_sdk::service::Executable;
 use serde_json::Value;
 
 use crate::json::JsonbEncoder;
+use crate::quote::without_nul;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PostgresType {
@@ -82,11 +83,16 @@ pub(crate) enum FieldContent {
     Log { value: PostgresType },
 }
 
-pub(crate) struct ProjectedField {
+/// Determines the value of a field in a stored state.
+pub(crate) struct FieldLookup {
     pub(crate) name: String,
-    pub(crate) aliases: &'static [&'static str],
+    pub(crate) aliases: Vec<String>,
     /// The JSON that a handler sees if the field is not stored.
     pub(crate) default: Option<String>,
+}
+
+pub(crate) struct ProjectedField {
+    pub(crate) lookup: FieldLookup,
     pub(crate) content: FieldContent,
 }
 
@@ -111,7 +117,8 @@ pub(crate) fn fields_of(code: &dyn Executable) -> Vec<ProjectedField> {
             }
         });
         let aliases = declared.iter().find(|field| field.name == name).map(|field| field.aliases).unwrap_or_default();
-        ProjectedField { name: name.to_owned(), aliases, default, content }
+        let aliases = aliases.iter().copied().map(without_nul).collect();
+        ProjectedField { lookup: FieldLookup { name: without_nul(name), aliases, default }, content }
     };
     let mut seen = BTreeSet::new();
     let names = declared.iter().map(|field| field.name).chain(defaults.keys().map(String::as_str));

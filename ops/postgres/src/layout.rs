@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use abide_sdk::service::Executable;
 
 use crate::error::ProjectionMistake;
-use crate::fields::fields_of;
+use crate::fields::{FieldLookup, fields_of};
 use crate::quote::SqlName;
 use crate::view::{TypedView, ViewSources, avoid};
 
@@ -21,8 +21,9 @@ pub(crate) struct ProjectionLayout {
     pub(crate) schema: SqlName,
     pub(crate) objects: SqlName,
     pub(crate) entries: SqlName,
-    /// A deployment has none, because its fields are unknown.
+    /// The first one shows the objects. A deployment has none, because its fields are unknown.
     pub(crate) views: Vec<TypedView>,
+    pub(crate) fields: Vec<FieldLookup>,
 }
 
 impl ProjectionLayout {
@@ -40,6 +41,7 @@ impl ProjectionLayout {
             entries: SqlName::new(&format!("{name}_{ENTRIES_SUFFIX}")),
             name,
             views: Vec::new(),
+            fields: Vec::new(),
         };
         let Some(code) = code else { return Ok(layout) };
 
@@ -52,10 +54,11 @@ impl ProjectionLayout {
         for prefix in prefixes {
             layout.views.push(sources.object_view(SqlName::new(&prefix), &fields)?);
             for field in &fields {
-                let suffix = avoid(&field.name, &[OBJECTS_SUFFIX, ENTRIES_SUFFIX]);
+                let suffix = avoid(&field.lookup.name, &[OBJECTS_SUFFIX, ENTRIES_SUFFIX]);
                 layout.views.extend(sources.entry_view(SqlName::new(&format!("{prefix}_{suffix}")), field));
             }
         }
+        layout.fields = fields.into_iter().map(|field| field.lookup).collect();
         Ok(layout)
     }
 

@@ -8,7 +8,8 @@
 //! | `connection` | connection strings, TLS and the pool |
 //! | `fields`, `layout`, `view` | the tables and views that a type needs |
 //! | `catalog` | their creation, and the owner of each projection |
-//! | `sink`, `batch`, `json` | positions and rows |
+//! | `folders` | the data folders that may write |
+//! | `sink`, `batch`, `json`, `digest_index` | positions and rows |
 //!
 //! No statement has a name and no setting outlasts its transaction, so a pooler may change the session between
 //! transactions.
@@ -17,8 +18,10 @@ mod batch;
 mod catalog;
 mod connection;
 mod declaration;
+mod digest_index;
 mod error;
 mod fields;
+mod folders;
 mod json;
 mod layout;
 mod quote;

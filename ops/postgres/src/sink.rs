@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use abide_engine::sink::{BatchOutcome, Sink, SinkBatch, SinkError};
+use abide_engine::sink::{BatchOutcome, FolderLineage, FolderTokens, Sink, SinkBatch, SinkError};
 use abide_model::id::PartitionId;
 use futures_util::future::BoxFuture;
 use tokio_postgres::types::Type;
@@ -13,6 +13,7 @@ use crate::catalog::SchemaEditor;
 use crate::connection::PostgresPool;
 use crate::error::PostgresError;
 use crate::layout::ProjectionLayout;
+use crate::{digest_index, folders};
 
 pub(crate) struct PostgresSink {
     pool: Arc<PostgresPool>,
@@ -32,6 +33,15 @@ impl PostgresSink {
         transaction.commit().await?;
         self.is_prepared.store(true, Ordering::Relaxed);
         Ok(())
+    }
+
+    async fn admit_folder(&self, lineage: &FolderLineage) -> Result<(), PostgresError> {
+        let transaction = self.pool.begin().await?;
+        if !self.is_prepared.load(Ordering::Relaxed) {
+            SchemaEditor::open(transaction.client(), &self.layout).await?;
+        }
+        folders::admit(transaction.client(), &self.layout, lineage).await?;
+        transaction.commit().await
     }
 
     async fn read_position(&self, origin: &str, partition: PartitionId) -> Result<Option<String>, PostgresError> {
@@ -62,6 +72,11 @@ impl PostgresSink {
     }
 
     async fn write_batch(&self, batch: &SinkBatch) -> Result<BatchOutcome, PostgresError> {
+        if !batch.erased.is_empty() {
+            for table in [&self.layout.objects, &self.layout.entries] {
+                digest_index::ensure(&self.pool, &self.layout.qualify(table)).await?;
+            }
+        }
         let transaction = self.pool.begin().await?;
         let mut writer = BatchWriter::new(transaction.client(), &self.layout, batch);
         let outcome = writer.write().await?;
@@ -72,9 +87,10 @@ impl PostgresSink {
         Ok(outcome)
     }
 
-    async fn take_over(&self, origin: &str) -> Result<(), PostgresError> {
+    async fn take_over(&self, origin: &str, tokens: &FolderTokens) -> Result<(), PostgresError> {
         let transaction = self.pool.begin().await?;
         SchemaEditor::open(transaction.client(), &self.layout).await?.reset(origin).await?;
+        folders::replace(transaction.client(), &self.layout, tokens).await?;
         transaction.commit().await
     }
 
@@ -91,6 +107,10 @@ impl Sink for PostgresSink {
         format!("postgres://{} {}.{}", self.pool.endpoint.label, self.layout.schema.unquoted(), self.layout.name)
     }
 
+    fn admit<'a>(&'a self, lineage: &'a FolderLineage) -> BoxFuture<'a, Result<(), SinkError>> {
+        self.run(self.admit_folder(lineage))
+    }
+
     fn position<'a>(
         &'a self,
         origin: &'a str,
@@ -103,7 +123,7 @@ impl Sink for PostgresSink {
         self.run(self.write_batch(batch))
     }
 
-    fn reset<'a>(&'a self, origin: &'a str) -> BoxFuture<'a, Result<(), SinkError>> {
-        self.run(self.take_over(origin))
+    fn reset<'a>(&'a self, origin: &'a str, tokens: &'a FolderTokens) -> BoxFuture<'a, Result<(), SinkError>> {
+        self.run(self.take_over(origin, tokens))
     }
 }

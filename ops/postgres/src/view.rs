@@ -3,7 +3,7 @@
 use abide_sdk::__private::MOVES;
 
 use crate::error::ProjectionMistake;
-use crate::fields::{FieldContent, PostgresType, ProjectedField};
+use crate::fields::{FieldContent, FieldLookup, PostgresType, ProjectedField};
 use crate::quote::{SqlName, literal};
 
 const KEY_COLUMN: &str = "key";
@@ -31,12 +31,15 @@ pub(crate) struct ExistingColumn {
     pub(crate) kind: Option<PostgresType>,
 }
 
+#[derive(Clone)]
 pub(crate) struct TypedView {
     pub(crate) name: SqlName,
     columns: Vec<ViewColumn>,
     from: String,
     /// Whether a column that this code lacks is a field of another build.
     has_field_columns: bool,
+    /// Whether only other builds have this view. Its columns then keep their types, and it gains none.
+    is_foreign: bool,
 }
 
 pub(crate) struct ViewQuery {
@@ -46,25 +49,33 @@ pub(crate) struct ViewQuery {
 }
 
 impl TypedView {
+    pub(crate) fn under_other_name(&self, name: SqlName) -> Self {
+        Self { name, is_foreign: true, ..self.clone() }
+    }
+
     /// Keeps the columns of other builds, so that reports survive a deploy and a rollback.
-    pub(crate) fn query(&self, existing: &[ExistingColumn]) -> ViewQuery {
+    pub(crate) fn query(&self, existing: &[ExistingColumn], fields: &[FieldLookup]) -> ViewQuery {
         let mut columns = Vec::new();
         let mut only_appends = true;
         for old in existing {
             let own = self.columns.iter().find(|column| column.name == old.name).cloned();
-            let column = own.or_else(|| self.column_of_other_build(old));
+            let own = own.filter(|column| !self.is_foreign || Some(column.kind) == old.kind);
+            let column = own.or_else(|| self.column_of_other_build(old, fields));
             only_appends &= column.as_ref().is_some_and(|column| Some(column.kind) == old.kind);
             columns.extend(column);
         }
-        columns.extend(self.columns.iter().filter(|new| existing.iter().all(|old| old.name != new.name)).cloned());
+        if !self.is_foreign {
+            let added = self.columns.iter().filter(|new| existing.iter().all(|old| old.name != new.name));
+            columns.extend(added.cloned());
+        }
         let list: Vec<_> = columns.iter().map(|column| format!("{} AS {}", column.expression, column.name)).collect();
         ViewQuery { text: format!("SELECT {} FROM {}", list.join(", "), self.from), only_appends }
     }
 
-    fn column_of_other_build(&self, old: &ExistingColumn) -> Option<ViewColumn> {
-        let name = old.name.unquoted();
-        let json = format!("COALESCE(o.state -> {}, o.state -> {})", literal(name), moved_name(name));
-        old.kind.filter(|_| self.has_field_columns).map(|kind| ViewColumn::from_json(name, kind, &json))
+    fn column_of_other_build(&self, old: &ExistingColumn, fields: &[FieldLookup]) -> Option<ViewColumn> {
+        let kind = old.kind.filter(|_| self.has_field_columns)?;
+        let field = fields.iter().find(|field| SqlName::new(&avoid(&field.name, &[KEY_COLUMN])) == old.name)?;
+        Some(ViewColumn::from_json(old.name.unquoted(), kind, &field_json(field, "o.state")))
     }
 }
 
@@ -77,8 +88,9 @@ pub(crate) struct ViewSources {
 
 impl ViewSources {
     pub(crate) fn new(objects: &str, entries: String, fields: &[ProjectedField]) -> Self {
-        let known = fields.iter().map(|field| literal(&field.name)).collect::<Vec<_>>().join(", ");
-        let objects = format!("(SELECT digest, key, state, state - ARRAY[{known}]::text[] AS others FROM {objects}) o");
+        let known = fields.iter().map(|field| literal(&field.lookup.name)).collect::<Vec<_>>().join(", ");
+        let end = object_view_end(objects);
+        let objects = format!("(SELECT id, key, state, state - ARRAY[{known}]::text[] AS others {end}");
         Self { objects, entries }
     }
 
@@ -86,19 +98,20 @@ impl ViewSources {
         let mut columns = vec![ViewColumn::key()];
         for field in fields {
             let FieldContent::Plain(kind) = field.content else { continue };
-            let column = ViewColumn::from_json(&avoid(&field.name, &[KEY_COLUMN]), kind, &field_json(field));
+            let json = field_json(&field.lookup, "o.others");
+            let column = ViewColumn::from_json(&avoid(&field.lookup.name, &[KEY_COLUMN]), kind, &json);
             if columns.iter().any(|earlier| earlier.name == column.name) {
                 return Err(ProjectionMistake::ColumnCollision(column.name.unquoted().to_owned()));
             }
             columns.push(column);
         }
-        Ok(TypedView { name, columns, from: self.objects.clone(), has_field_columns: true })
+        Ok(TypedView { name, columns, from: self.objects.clone(), has_field_columns: true, is_foreign: false })
     }
 
     /// Returns `None` unless `field` is a map or log. The view includes the entries that a former `Vec` or `BTreeMap`
     /// still holds in the field itself.
     pub(crate) fn entry_view(&self, name: SqlName, field: &ProjectedField) -> Option<TypedView> {
-        let json = field_json(field);
+        let json = field_json(&field.lookup, "o.others");
         let (key, value, inline) = match field.content {
             FieldContent::Plain(_) => return None,
             FieldContent::Map { key, value } => {
@@ -111,12 +124,17 @@ impl ViewSources {
         let Self { objects, entries } = self;
         let from = format!(
             "(SELECT o.key, e.entry_key, e.value FROM {objects} \
-             JOIN {entries} e ON e.digest = o.digest AND e.collection = {json} ->> '$collection' \
+             JOIN {entries} e ON e.id = o.id AND e.collection = {json} ->> '$collection' \
              UNION ALL SELECT o.key, i.* FROM {objects}, LATERAL ({inline}) i) o"
         );
         let columns = vec![ViewColumn::key(), key, ViewColumn::from_json("value", value, "o.value")];
-        Some(TypedView { name, columns, from, has_field_columns: false })
+        Some(TypedView { name, columns, from, has_field_columns: false, is_foreign: false })
     }
+}
+
+/// Returns the text that ends the query of every view of the objects in `table`, and no other query.
+pub(crate) fn object_view_end(table: &str) -> String {
+    format!("FROM {table}) o")
 }
 
 /// Appends `:1` to a reserved name, as the node's own SQL tables do.
@@ -124,8 +142,8 @@ pub(crate) fn avoid(name: &str, reserved: &[&str]) -> String {
     if reserved.contains(&name) { format!("{name}:1") } else { name.to_owned() }
 }
 
-/// Finds a field as a handler does: under its name, an alias, or the name that a later build gave it.
-fn field_json(field: &ProjectedField) -> String {
+/// Finds a field as a handler does: under its name, an alias, or the name that a later build gave it in `moved`.
+fn field_json(field: &FieldLookup, moved: &str) -> String {
     let default = field.default.as_deref().map(|json| format!("{}::jsonb", literal(json)));
     let stored = |name: &str| match default.as_ref().filter(|_| !field.aliases.is_empty()) {
         // A build that knew only one of the names may have written the default under it.
@@ -133,8 +151,8 @@ fn field_json(field: &ProjectedField) -> String {
         None => format!("o.state -> {}", literal(name)),
     };
     let mut places = vec![stored(&field.name)];
-    places.extend(field.aliases.iter().copied().map(stored));
-    places.push(format!("o.others -> {}", moved_name(&field.name)));
+    places.extend(field.aliases.iter().map(String::as_str).map(stored));
+    places.push(format!("{moved} -> {}", moved_name(&field.name)));
     places.extend(default);
     format!("COALESCE({})", places.join(", "))
 }

@@ -324,7 +324,7 @@ impl Running {
             .build(config.postgres(), registry)
             .map_err(|error| StartError::System { what: "the node", source: std::io::Error::other(error) })?;
         let mut node = Node::start(config, registry, router, crate::VERSION)?;
-        if let Err(error) = node.project(projections) {
+        if let Err(error) = node.project(projections, &config.data) {
             node.stop();
             return Err(error);
         }

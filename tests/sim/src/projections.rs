@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use abide::testing::cluster::SimulatedCluster;
 use abide_engine::shutdown::Stop;
-use abide_engine::sink::Projection;
+use abide_engine::sink::{FolderLineage, Projection};
 use abide_model::command::Body;
 use abide_model::feed::FeedOrder;
 use abide_model::id::PartitionId;
+use abide_model::limits::{FEED_MARK_RETENTION_MS, FEED_PAGE_CHANGES_MAX};
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
@@ -46,9 +47,29 @@ impl<'a> ProjectionLoad<'a> {
     pub(crate) async fn run(&self) -> Check {
         if self.scenario.projects {
             let nodes = join_all((0..self.scenario.node_count).map(|place| self.project_on(place)));
-            tokio::join!(biased; self.write(), nodes);
+            if self.scenario.skew_ms >= FEED_MARK_RETENTION_MS {
+                self.expire_mark().await;
+                nodes.await;
+            } else {
+                tokio::join!(biased; self.write(), nodes);
+            }
         }
         pending().await
+    }
+
+    /// Lets a mark expire that follows more than a page of older changes.
+    async fn expire_mark(&self) {
+        let create = || self.cluster.with_engine(0, |engine| async move { engine.feeds().create("Meter").await });
+        while !matches!(create().await, Ok(Ok(()))) {
+            sleep(START_INTERVAL).await;
+        }
+        let mark = self.cluster.ask(0, |client| async move {
+            client.object::<Meter>("old").fill(FEED_PAGE_CHANGES_MAX as u64 + 10).await?;
+            client.object::<Meter>("old").vacate(0).await
+        });
+        assert!(matches!(mark.await, Ok(Ok(()))), "the node of this scenario has no faults");
+        self.cluster.set_clock(0, Duration::from_millis(FEED_MARK_RETENTION_MS));
+        sleep(START_INTERVAL).await;
     }
 
     /// Starts the projections in each process of a machine.
@@ -57,7 +78,11 @@ impl<'a> ProjectionLoad<'a> {
             if place < self.cluster.len() {
                 let sinks = self.sinks.clone().into_iter();
                 let all = sinks.map(|(service, sink)| Projection { service: service.into(), sink }).collect();
-                let _ = self.cluster.with_engine(place, |engine| engine.projections().run(all, Stop::default())).await;
+                let lineage = FolderLineage { folder: place.to_string(), ..FolderLineage::default() };
+                let _ = self
+                    .cluster
+                    .with_engine(place, |engine| engine.projections().run(all, &lineage, Stop::default()))
+                    .await;
             }
             sleep(START_INTERVAL).await;
         }

@@ -30,11 +30,13 @@ pub enum Rule {
     RunsAnswer,
     /// Other calls of a workflow's run are refused.
     RunsHaveOneCaller,
+    /// A replica that lacks committed changes answers no scan of a feed.
+    FeedsAreFresh,
 }
 
 impl Rule {
     /// Every rule.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::CopiesJoin,
         Self::OrdersHaveTerms,
         Self::StatesAreNew,
@@ -48,6 +50,7 @@ impl Rule {
         Self::WaitsLast,
         Self::RunsAnswer,
         Self::RunsHaveOneCaller,
+        Self::FeedsAreFresh,
     ];
 
     /// Returns the rule's name on the simulator's command line.
@@ -67,6 +70,7 @@ impl Rule {
             Self::WaitsLast => "waits-last",
             Self::RunsAnswer => "runs-answer",
             Self::RunsHaveOneCaller => "runs-have-one-caller",
+            Self::FeedsAreFresh => "feeds-are-fresh",
         }
     }
 }

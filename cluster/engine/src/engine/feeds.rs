@@ -5,6 +5,8 @@
 //! | `scan` | reads one partition at its leader |
 //! | `page` | joins the partitions into pages for the admin API |
 
+#[cfg(feature = "testing")]
+mod outdated;
 mod page;
 mod scan;
 
@@ -23,7 +25,7 @@ use abide_sdk::Registry;
 use futures_util::future::try_join_all;
 use tokio::sync::Semaphore;
 
-pub(super) use self::scan::{entry_key_json, unreadable};
+pub(super) use self::scan::{BacklogSnapshot, entry_key_json, unreadable};
 use super::indexes::refused;
 use super::projections::ProjectionBoard;
 use super::read::PartitionReader;
@@ -41,6 +43,8 @@ pub struct Feeds {
     registry: Registry,
     board: ProjectionBoard,
     readers: Arc<Semaphore>,
+    #[cfg(feature = "testing")]
+    outdated: outdated::OutdatedReplicas,
 }
 
 impl Feeds {
@@ -50,7 +54,15 @@ impl Feeds {
         registry: Registry,
         board: ProjectionBoard,
     ) -> Self {
-        Self { router, reader, registry, board, readers: Arc::new(Semaphore::new(READERS_MAX)) }
+        Self {
+            router,
+            reader,
+            registry,
+            board,
+            readers: Arc::new(Semaphore::new(READERS_MAX)),
+            #[cfg(feature = "testing")]
+            outdated: Arc::default(),
+        }
     }
 
     /// Creates the feed of a service. Repeating it completes the feed.

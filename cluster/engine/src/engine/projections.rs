@@ -27,14 +27,14 @@ use tokio::time::{sleep, timeout};
 
 use self::board::LocalProjection;
 pub(super) use self::board::ProjectionBoard;
-use self::copier::PartitionCopier;
+use self::copier::{PartitionCopier, RETRY_MAX};
 use super::feeds::Feeds;
 use super::route::RequestRouter;
 use crate::cluster::Route;
 use crate::cluster::wire::{PeerRequest, PeerResponse};
 use crate::request::EngineError;
 use crate::shutdown::Stop;
-use crate::sink::{Projection, SinkError};
+use crate::sink::{FolderLineage, Projection, SinkError};
 
 /// Time between two updates of the gauges, and the longest time between two checks of a leadership.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
@@ -55,8 +55,15 @@ impl Projections {
     }
 
     /// Registers the projections of this node. The future creates their feeds, and copies them until `stop`.
-    pub fn run(&self, projections: Vec<Projection>, stop: Stop) -> impl Future<Output = ()> + Send + use<> {
-        let local = |it: Projection| Arc::new(LocalProjection::new(self.feeds.stored_name(&it.service), it.sink));
+    pub fn run(
+        &self,
+        projections: Vec<Projection>,
+        lineage: &FolderLineage,
+        stop: Stop,
+    ) -> impl Future<Output = ()> + Send + use<> {
+        let local = |it: Projection| {
+            Arc::new(LocalProjection::new(self.feeds.stored_name(&it.service), it.sink, lineage.clone()))
+        };
         let projections: Vec<_> = projections.into_iter().map(local).collect();
         self.board.register(&projections);
         let runs: Vec<_> = projections.into_iter().map(|projection| self.clone().run_one(projection)).collect();
@@ -79,7 +86,14 @@ impl Projections {
                 sleep(REFRESH_INTERVAL).await;
             }
         };
-        tokio::join!(biased; join_all(tasks), measure);
+        // A node that leads nothing also needs a token, or a copy of its folder would be admitted. Copiers report the
+        // errors.
+        let admit = async {
+            while let Err(SinkError::Failed(_)) = projection.admit().await {
+                sleep(RETRY_MAX).await;
+            }
+        };
+        tokio::join!(biased; join_all(tasks), measure, admit);
     }
 
     /// Copies a partition whenever this node leads it. The sink's position fences a leader that notices too late.
@@ -128,7 +142,8 @@ impl Projections {
     pub(super) async fn serve_reset(&self, service: String) -> Result<(), Refusal> {
         let projection = self.board.local(&service).ok_or_else(|| unknown(&service))?;
         let origin = self.feeds.origin()?;
-        within(RESET_TIMEOUT, projection.sink.reset(&origin)).await.map_err(|cause| {
+        let tokens = self.board.tokens(&service).await;
+        within(RESET_TIMEOUT, projection.sink.reset(&origin, &tokens)).await.map_err(|cause| {
             Refusal::Invalid(Failure::coded(503, error::FEED_UNAVAILABLE, format!("the reset failed: {cause}")))
         })?;
         projection.resets.notify_waiters();

@@ -52,7 +52,11 @@ fn handles_and_inventory_agree() {
     let node = Headless::default();
     let sink = std::sync::Arc::new(crate::sink::memory::MemorySink::default());
     let projection = crate::sink::Projection { service: "Counter".into(), sink };
-    drop(node.engine.projections().run(vec![projection], crate::shutdown::Stop::default()));
+    drop(node.engine.projections().run(
+        vec![projection],
+        &crate::sink::FolderLineage::default(),
+        crate::shutdown::Stop::default(),
+    ));
     node.stop().unwrap();
     set_version("0.1.0 (abc1234)");
     set_deadlocks(1);

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::{BatchOutcome, Sink, SinkBatch, SinkError, key_digest};
+use super::{BatchOutcome, FolderLineage, FolderTokens, Sink, SinkBatch, SinkError, key_digest};
 
 #[derive(Default)]
 pub struct MemorySink {
@@ -21,6 +21,7 @@ pub struct MemorySink {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SinkContents {
     pub owner: Option<String>,
+    pub tokens: FolderTokens,
     pub positions: BTreeMap<u32, String>,
     pub objects: BTreeMap<String, SinkRow<Fields>>,
     /// By object, collection and encoded key.
@@ -57,6 +58,16 @@ impl Sink for MemorySink {
         "memory".to_owned()
     }
 
+    fn admit<'a>(&'a self, lineage: &'a FolderLineage) -> BoxFuture<'a, Result<(), SinkError>> {
+        self.call(|contents| {
+            if contents.tokens.get(&lineage.folder).is_some_and(|stored| !lineage.tokens().contains(stored)) {
+                return Err(SinkError::Copied);
+            }
+            contents.tokens.insert(lineage.folder.clone(), lineage.token);
+            Ok(())
+        })
+    }
+
     fn position<'a>(
         &'a self,
         origin: &'a str,
@@ -72,9 +83,10 @@ impl Sink for MemorySink {
         self.call(|contents| Ok(contents.apply(batch)))
     }
 
-    fn reset<'a>(&'a self, origin: &'a str) -> BoxFuture<'a, Result<(), SinkError>> {
+    fn reset<'a>(&'a self, origin: &'a str, tokens: &'a FolderTokens) -> BoxFuture<'a, Result<(), SinkError>> {
         self.call(|contents| {
             contents.owner = Some(origin.to_owned());
+            contents.tokens.clone_from(tokens);
             contents.positions.clear();
             Ok(())
         })
@@ -88,8 +100,11 @@ impl SinkContents {
             return BatchOutcome::Conflict;
         }
         self.positions.insert(batch.partition, batch.next.clone());
-        if !batch.removed.is_empty() {
-            self.remove(|key, _| batch.removed.contains(&key_digest(key)));
+        for removed in &batch.removed {
+            self.remove(|key, _| key == removed);
+        }
+        if !batch.erased.is_empty() {
+            self.remove(|key, _| batch.erased.contains(&key_digest(key)));
         }
         for cut in &batch.truncated {
             self.entries.retain(|(key, id, entry), _| *key != cut.key || *id != cut.collection || *entry >= cut.below);

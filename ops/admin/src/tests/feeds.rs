@@ -65,7 +65,11 @@ async fn failing_projection_shows_its_error_and_can_be_reset() {
     let sink = Arc::new(MemorySink::default());
     sink.fail(Some("no <table>"));
     let projection = Projection { service: "Locker".into(), sink: sink.clone() };
-    tokio::spawn(api.engine.projections().run(vec![projection], Stop::default()));
+    tokio::spawn(api.engine.projections().run(
+        vec![projection],
+        &abide_engine::sink::FolderLineage::default(),
+        Stop::default(),
+    ));
 
     let failing = wait_for_status(&api, "projections", "failing").await;
     assert_fields(&failing, &json!({ "service": "Locker", "last_error": "no <table>" }));

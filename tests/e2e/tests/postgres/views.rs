@@ -1,6 +1,8 @@
 //! The rows and columns of a projection.
 
+use e2e::cluster::Plan;
 use e2e::postgres::TestPostgres;
+use e2e::{Cli, wait};
 
 use super::cards::{CENTS, book, call, cli, program, wait_for_status};
 use crate::app;
@@ -39,8 +41,12 @@ async fn views_behind_pgbouncer_follow_fields_entries_deletions_and_erasures() {
     postgres.wait_for(stored_entries, &["3"]).await;
 
     call(&node, "a/delete", ()).await;
+    postgres.wait_for("SELECT key FROM abide.gift_card", &["b"]).await;
+    let digest_indexes = "SELECT count(*) FROM pg_indexes WHERE indexdef LIKE '%(digest)'";
+    assert_eq!(postgres.rows(digest_indexes).await, ["0"]);
     cli(&node).ok("erase GiftCard b --yes");
     postgres.wait_for(CENTS, &[]).await;
+    assert_eq!(postgres.rows(digest_indexes).await, ["2"]);
     postgres.wait_for(stored_entries, &["0"]).await;
     book(&node, "a", 4).await;
     postgres.wait_for(log, &["0|4"]).await;
@@ -51,7 +57,7 @@ async fn views_behind_pgbouncer_follow_fields_entries_deletions_and_erasures() {
     postgres.wait_for(unusual, &["4096|nul\u{fffd} \\u0000"]).await;
     let projection = wait_for_status(&node, "current", "").await;
     assert!(projection["last_error"].is_null(), "{projection}");
-    e2e::wait::until("the two replacements are counted", || async {
+    wait::until("the two replacements are counted", || async {
         let metrics = node.admin.get("/metrics").expect().await.text();
         metrics.contains("abide_projection_replaced_values_total{service=\"GiftCard\"} 2\n").then_some(()).ok_or(())
     })
@@ -79,7 +85,7 @@ async fn views_after_a_deploy_and_a_rollback_keep_their_columns_and_readers() {
     wait_for_status(&node, "failing", "view report depends on").await;
     postgres.rows("DROP VIEW report").await;
     call(&node, "b/hand_over", "Bob").await;
-    postgres.wait_for("SELECT * FROM abide.voucher ORDER BY key", &["a|0|5|Ada", "b|1|5|Bob"]).await;
+    postgres.wait_for("SELECT * FROM abide.voucher ORDER BY key", &["a|0|5|Ada|t", "b|1|5|Bob|t"]).await;
     let both_names = r#"SET ROLE "The Reader"; SELECT holder, owner, rate FROM abide.gift_card ORDER BY key"#;
     assert_eq!(postgres.rows(both_names).await, ["Ada|Ada|1.5", "Bob|Bob|1.5"]);
     postgres.wait_for("SELECT * FROM abide.voucher_notes ORDER BY 1, 2", &["a|0|first", "b|0|first", "b|1|Bob"]).await;
@@ -93,7 +99,11 @@ async fn views_after_a_deploy_and_a_rollback_keep_their_columns_and_readers() {
     let node = program.start();
     book(&node, "a", 1).await;
     let rolled_back = "SELECT cents, holder, added FROM abide.gift_card ORDER BY key";
-    postgres.wait_for(rolled_back, &["6|Ada|NULL", "5|Bob|1"]).await;
+    postgres.wait_for(rolled_back, &["6|Ada|0", "5|Bob|1"]).await;
+    for view in ["gift_card", "voucher"] {
+        let newer_fields = format!("SELECT cents, owner, added FROM abide.{view} ORDER BY key");
+        assert_eq!(postgres.rows(&newer_fields).await, ["6|Ada|0", "5|Bob|1"], "{view}");
+    }
     node.stop();
 
     // These forms need a collection of many megabytes, or a build with other types.
@@ -105,4 +115,53 @@ async fn views_after_a_deploy_and_a_rollback_keep_their_columns_and_readers() {
     assert_eq!(postgres.rows(misfits).await, ["NULL|NULL|NULL|NULL"]);
     assert_eq!(postgres.rows("SELECT * FROM abide.voucher_notes WHERE key = 'a'").await, ["a|7|x", "a|8|y"]);
     assert_eq!(postgres.rows("SELECT * FROM abide.voucher_stamps WHERE key = 'a'").await, ["a|9|f"]);
+
+    // The builds have different defaults for this field, and that of the running build applies to both views.
+    postgres.rows("UPDATE abide.gift_card_state SET state = '{}'").await;
+    let defaults = "SELECT is_active FROM abide.gift_card UNION SELECT is_active FROM abide.voucher";
+    assert_eq!(postgres.rows(defaults).await, ["f"]);
+}
+
+#[tokio::test]
+async fn expired_object_leaves_both_tables() {
+    let Some(postgres) = TestPostgres::start().await else { return };
+    let mut program = program(&postgres.url());
+    program.set_exe(app("coupons"));
+    let node = program.start();
+    wait_for_status(&node, "current", "").await;
+    wait::until("the coupon is copied before it expires", || async {
+        node.ingress.post("/Coupon/a/redeem").expect().await;
+        postgres.rows("SELECT key FROM abide.coupon_uses").await.pop().ok_or(())
+    })
+    .await;
+    postgres.wait_for("SELECT id FROM abide.coupon_state UNION SELECT id FROM abide.coupon_state_entries", &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_builds_that_lead_in_turn_fill_the_views_of_both_names() {
+    let Some(postgres) = TestPostgres::start().await else { return };
+    let plan = Plan::new(app("cards")).env("DATABASE_URL", postgres.url()).env("ABIDE_PARTITIONS", "1");
+    let mut cluster = plan.start(3).await;
+    cluster.kill(1);
+    cluster.set_exe(1, app("vouchers"));
+    cluster.restart(1);
+    cluster.wait_healthy().await;
+    for (place, path, holder, expected) in [
+        (1, "/Voucher/a/hand_over", "Ada", &["Ada|1"][..]),
+        (2, "/GiftCard/b/fill", "Bob", &["Ada|1", "Bob|0"]),
+        (1, "/Voucher/b/hand_over", "Cy", &["Ada|1", "Cy|1"]),
+    ] {
+        let id = cluster.id(&cluster.status().await, place).unwrap();
+        let node = cluster.node(place);
+        if cluster.leader_of("p0").await != place {
+            let cli = Cli::at(env!("CARGO_BIN_EXE_e2e-abide"), &node.admin, &node.ingress);
+            cli.ok(&format!("cluster leader transfer p0 {id}"));
+        }
+        wait::until("the node leads", || async { (cluster.leader_of("p0").await == place).then_some(()).ok_or(()) })
+            .await;
+        assert_eq!(node.ingress.json(path, holder).expect().await.status, 200);
+        for view in ["gift_card", "voucher"] {
+            postgres.wait_for(&format!("SELECT owner, added FROM abide.{view} ORDER BY key"), expected).await;
+        }
+    }
 }

@@ -12,6 +12,16 @@ pub(crate) struct Meter {
 
 #[handlers]
 impl Meter {
+    fn fill(&mut self, _cx: &mut Turn, slots: u64) {
+        for slot in 0..slots {
+            self.slots.insert(slot, 0);
+        }
+    }
+
+    fn vacate(&mut self, _cx: &mut Turn, slot: u64) {
+        self.slots.remove(&slot);
+    }
+
     fn tick(&mut self, _cx: &mut Turn) {
         self.ticks += 1;
         let index = self.recent.push(self.ticks);

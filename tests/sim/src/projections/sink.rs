@@ -1,9 +1,10 @@
 //! A sink that is slow, fails, commits late, and loses responses and commits until the calm.
 
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use abide_engine::sink::memory::{MemorySink, SinkContents, SinkRow};
-use abide_engine::sink::{BatchOutcome, Sink, SinkBatch, SinkError};
+use abide_engine::sink::{BatchOutcome, FolderLineage, FolderTokens, Sink, SinkBatch, SinkError};
 use abide_model::id::PartitionId;
 use abide_model::table::Fields;
 use futures_util::future::BoxFuture;
@@ -14,6 +15,9 @@ use crate::monitor::Monitor;
 use crate::rng::Rng;
 use crate::scenario::Scenario;
 use crate::violation::{Invariant, check};
+
+/// Time to write one entry. It bounds the work of a pass that never ends.
+const ENTRY_TIME: Duration = Duration::from_micros(400);
 
 pub(super) struct FaultySink {
     scenario: Scenario,
@@ -82,6 +86,7 @@ impl FaultySink {
         let mut contents = self.stored.contents();
         match self.scenario.canary {
             Some(Canary::IgnorePosition) => batch.previous = contents.positions.get(&batch.partition).cloned(),
+            Some(Canary::OmitPassStart) => batch.next = without_pass_start(&batch.next),
             Some(Canary::SkipSweep) => batch.sweep = None,
             Some(Canary::LoseTrims) => batch.truncated.clear(),
             _ => {}
@@ -100,6 +105,12 @@ impl FaultySink {
     }
 }
 
+fn without_pass_start(position: &str) -> String {
+    let mut position: serde_json::Value = serde_json::from_str(position).expect("a position is JSON");
+    position["pass_start"] = 0.into();
+    position.to_string()
+}
+
 /// Returns the age of a meter, or `None` for another object.
 fn ticks(row: &SinkRow<Fields>) -> Option<u64> {
     serde_json::from_slice(row.value.get("ticks")?).ok()
@@ -108,6 +119,10 @@ fn ticks(row: &SinkRow<Fields>) -> Option<u64> {
 impl Sink for FaultySink {
     fn describe(&self) -> String {
         self.stored.describe()
+    }
+
+    fn admit<'a>(&'a self, lineage: &'a FolderLineage) -> BoxFuture<'a, Result<(), SinkError>> {
+        self.stored.admit(lineage)
     }
 
     fn position<'a>(
@@ -124,12 +139,13 @@ impl Sink for FaultySink {
     fn write<'a>(&'a self, batch: &'a SinkBatch) -> BoxFuture<'a, Result<BatchOutcome, SinkError>> {
         Box::pin(async move {
             self.reach().await?;
+            sleep(ENTRY_TIME * batch.entries.len() as u32).await;
             let is_calm = self.monitor.lock().is_calm;
             if is_calm { Ok(self.apply(batch.clone())) } else { self.write_with_faults(batch) }
         })
     }
 
-    fn reset<'a>(&'a self, origin: &'a str) -> BoxFuture<'a, Result<(), SinkError>> {
-        self.stored.reset(origin)
+    fn reset<'a>(&'a self, origin: &'a str, tokens: &'a FolderTokens) -> BoxFuture<'a, Result<(), SinkError>> {
+        self.stored.reset(origin, tokens)
     }
 }

@@ -15,8 +15,9 @@ use crate::txn::{KeyedRows, Txn};
 pub(super) const PORTION_ROWS: usize = 256;
 /// A portion ends after the row with which it has read this many bytes.
 const PORTION_BYTES_SOFT_MAX: usize = 4 << 20;
-/// The pause between two portions leaves most of the driver's time to requests.
-const PAUSE_MS: u64 = 50;
+/// The shortest pause that gives the next portion a new key in `Expiries`. The driver already delays due work while
+/// requests queue up.
+const PAUSE_MS: u64 = 1;
 
 pub(super) fn run<V: View>(txn: &mut Txn<'_, V>, feed: &mut ActiveFeed) -> Result<(), ReadError> {
     let next_phase = if feed.row.phase() == FeedPhase::Dropping {

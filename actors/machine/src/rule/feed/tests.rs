@@ -161,7 +161,7 @@ fn backfill_with_changes_on_both_sides_of_its_cursor_catches_up_at_its_end() {
     }
     for _ in 0..2 {
         assert_eq!(read_all(&world, START).end(), FeedScanEnd::Building);
-        pass_time(&mut world, 50);
+        pass_time(&mut world, 1);
     }
     let all = read_all(&world, START);
     assert_eq!((all.end(), all.items.len()), (FeedScanEnd::CaughtUp, 600));
@@ -173,12 +173,12 @@ fn drop_during_or_after_the_backfill_removes_all_rows_and_ends_the_passes() {
         let mut world = filled();
         create_feed(&mut world, "S");
         world.apply(clear("000"));
-        (0..portions).for_each(|_| pass_time(&mut world, 50));
+        (0..portions).for_each(|_| pass_time(&mut world, 1));
         let position = read_all(&world, START).next;
         world.apply(Body::Feed(FeedOrder { service: "S".into(), drops: true }));
         assert_eq!(read_all(&world, position).end(), FeedScanEnd::Missing);
         assert_eq!(create_feed(&mut world, "S"), Some(409));
-        (0..3).for_each(|_| pass_time(&mut world, 50));
+        (0..3).for_each(|_| pass_time(&mut world, 1));
         assert!(world.rows.all::<FeedChanges>().is_empty());
         assert_eq!(create_feed(&mut world, "S"), None);
         assert_eq!(read_all(&world, position).end(), FeedScanEnd::Expired);

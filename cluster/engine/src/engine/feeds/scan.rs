@@ -1,13 +1,17 @@
-//! Runs the scan of one partition. Every scan is linearizable, so a reader never sees an older state after a newer one.
+//! Runs the scan of one partition. A scan is linearizable or continues on its predecessor's snapshot, so a reader never
+//! sees an older state after a newer one.
 
 use std::fmt::Display;
+use std::sync::Arc;
 use std::time::Duration;
 
 use abide_host::Refusal;
 use abide_model::error;
-use abide_model::feed::{FeedItem, FeedScan, FeedSlice};
+use abide_model::feed::{FeedItem, FeedScan, FeedScanEnd, FeedSlice};
 use abide_model::id::PartitionId;
 use abide_model::protocol::Failure;
+use abide_storage::TableSnapshot;
+use tokio::time::Instant;
 
 use super::Feeds;
 use crate::cluster::Route;
@@ -19,6 +23,25 @@ use crate::tasks;
 const DRIVER_ROWS_MAX: u64 = 256;
 /// Time that another node may take to answer.
 const PEER_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time for which further scans may use a snapshot. It keeps replaced rows in memory and on disk.
+const SNAPSHOT_AGE_MAX: Duration = Duration::from_secs(1);
+
+/// A snapshot that serves the pages of a backlog, so that the driver need not take one for each.
+pub(in crate::engine) struct BacklogSnapshot {
+    tables: Arc<TableSnapshot>,
+    taken_at: Instant,
+}
+
+impl BacklogSnapshot {
+    /// Leaves the snapshot in `kept` if it has more changes.
+    async fn scan(self, scan: FeedScan, kept: &mut Option<Self>) -> Result<FeedSlice, Refusal> {
+        let tables = Arc::clone(&self.tables);
+        let slice = tasks::blocking(move || scan.run(&*tables)).await.ok_or(Refusal::ShuttingDown)?;
+        let slice = slice.map_err(unreadable)?;
+        *kept = (slice.end() == FeedScanEnd::Full).then_some(self);
+        Ok(slice)
+    }
+}
 
 impl Feeds {
     pub(super) async fn scan_at_leader(&self, scan: &FeedScan) -> Result<FeedSlice, Refusal> {
@@ -38,6 +61,25 @@ impl Feeds {
     }
 
     pub(in crate::engine) async fn scan_here(&self, scan: FeedScan) -> Result<FeedSlice, Refusal> {
+        self.continue_scan(scan, &mut None).await
+    }
+
+    /// `kept` must be empty, or come from the call that returned the scan's position.
+    pub(in crate::engine) async fn continue_scan(
+        &self,
+        scan: FeedScan,
+        kept: &mut Option<BacklogSnapshot>,
+    ) -> Result<FeedSlice, Refusal> {
+        #[cfg(feature = "testing")]
+        if self.router.breaks(crate::driver::Rule::FeedsAreFresh) {
+            return self.scan_outdated(scan).await;
+        }
+        if let Some(snapshot) = kept.take().filter(|snapshot| snapshot.taken_at.elapsed() < SNAPSHOT_AGE_MAX) {
+            let mut slice = snapshot.scan(scan, kept).await?;
+            // Only a new read can show that the reader has caught up.
+            slice.set_end(FeedScanEnd::Full);
+            return Ok(slice);
+        }
         let partition = PartitionId(scan.partition);
         let short = scan.clone();
         let on_driver = self.reader.read_local(partition, move |view| {
@@ -46,8 +88,8 @@ impl Feeds {
         if let Some(slice) = on_driver.await? {
             return Ok(slice);
         }
-        let snapshot = self.reader.local_tables(partition, FeedScan::TABLES, Freshness::Linear).await?;
-        tasks::blocking(move || scan.run(&snapshot)).await.ok_or(Refusal::ShuttingDown)?.map_err(unreadable)
+        let tables = self.reader.local_tables(partition, FeedScan::TABLES, Freshness::Linear).await?;
+        BacklogSnapshot { tables: Arc::new(tables), taken_at: Instant::now() }.scan(scan, kept).await
     }
 }
 

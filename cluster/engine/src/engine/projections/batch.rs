@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use abide_host::Refusal;
 use abide_model::collection::{KEY_END, index_key};
-use abide_model::feed::{FeedItem, FeedItemKind, FeedPosition, key_digest};
+use abide_model::feed::{FeedItem, FeedItemKind, FeedPosition};
 use abide_model::id::PartitionId;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -49,8 +49,8 @@ pub(super) fn fill(batch: &mut SinkBatch, items: Vec<FeedItem>) -> Result<(), Re
             |key, below: &[u8]| TruncatedCollection { key, collection, below: Bytes::copy_from_slice(below) };
         match item.kind() {
             FeedItemKind::Object => batch.objects.push(ProjectedObject { key: item.key, fields: item.fields }),
-            FeedItemKind::RemovedObject => batch.removed.push(key_digest(&item.key)),
-            FeedItemKind::ErasedObject => batch.removed.push(item.digest[..].try_into().map_err(unreadable)?),
+            FeedItemKind::RemovedObject => batch.removed.push(item.key),
+            FeedItemKind::ErasedObject => batch.erased.push(item.digest[..].try_into().map_err(unreadable)?),
             FeedItemKind::TrimmedLog => batch.truncated.push(truncated(item.key, &index_key(item.first))),
             FeedItemKind::RemovedCollection => batch.truncated.push(truncated(item.key, KEY_END)),
             FeedItemKind::Entry => {

@@ -14,11 +14,12 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
-use super::copier::BATCH_INTERVAL;
+use super::copier::{BATCH_INTERVAL, CALL_TIMEOUT};
+use super::within;
 use crate::clock;
 use crate::cluster::wire::{PeerRequest, PeerResponse};
 use crate::engine::route::RequestRouter;
-use crate::sink::Sink;
+use crate::sink::{FolderLineage, FolderTokens, Sink, SinkError};
 
 /// Batches of one projection that a node holds in memory.
 const BATCHES_MAX: usize = 4;
@@ -31,6 +32,7 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct LocalProjection {
     pub(super) service: String,
     pub(super) sink: Arc<dyn Sink>,
+    lineage: FolderLineage,
     pub(super) slots: Semaphore,
     /// Wakes the copiers after a reset on this node.
     pub(super) resets: Notify,
@@ -61,6 +63,8 @@ struct TimedError {
 struct ProjectionReport {
     service: String,
     sink: String,
+    folder: String,
+    token: i64,
     partitions: BTreeMap<u32, ProjectionStatus>,
     lag_ms: u64,
     copied: u64,
@@ -68,11 +72,12 @@ struct ProjectionReport {
 }
 
 impl LocalProjection {
-    pub(super) fn new(service: String, sink: Arc<dyn Sink>) -> Self {
+    pub(super) fn new(service: String, sink: Arc<dyn Sink>, lineage: FolderLineage) -> Self {
         // The sink increments it.
         counter!("abide_projection_replaced_values_total", "service" => service.clone()).increment(0);
         Self {
             sink,
+            lineage,
             slots: Semaphore::new(BATCHES_MAX),
             resets: Notify::new(),
             partitions: Mutex::default(),
@@ -83,6 +88,10 @@ impl LocalProjection {
             errors: counter!("abide_projection_errors_total", "service" => service.clone()),
             service,
         }
+    }
+
+    pub(super) async fn admit(&self) -> Result<(), SinkError> {
+        within(CALL_TIMEOUT, self.sink.admit(&self.lineage)).await
     }
 
     fn progress(&self, partition: PartitionId) -> MappedMutexGuard<'_, CopierProgress> {
@@ -135,6 +144,8 @@ impl LocalProjection {
         ProjectionReport {
             service: self.service.clone(),
             sink: self.sink.describe(),
+            folder: self.lineage.folder.clone(),
+            token: self.lineage.token,
             partitions: partitions.iter().map(|(partition, progress)| (partition.0, progress.status)).collect(),
             lag_ms,
             copied: partitions.values().map(|progress| progress.copied).sum(),
@@ -174,11 +185,21 @@ impl ProjectionBoard {
 
     pub(super) async fn list(&self) -> ProjectionList {
         let mut by_service = BTreeMap::<_, Vec<_>>::new();
-        for report in self.reports_of_others().await.into_values().flatten().chain(self.own_reports()) {
+        for report in self.all_reports().await {
             by_service.entry(report.service.clone()).or_default().push(report);
         }
         let summarize = |(service, reports): (_, Vec<_>)| summary(service, &reports, self.router.partitions());
         ProjectionList { projections: by_service.into_iter().map(summarize).collect() }
+    }
+
+    /// Returns the tokens of the running nodes that project the service.
+    pub(super) async fn tokens(&self, service: &str) -> FolderTokens {
+        let reports = self.all_reports().await.into_iter().filter(|report| report.service == service);
+        reports.map(|report| (report.folder, report.token)).collect()
+    }
+
+    async fn all_reports(&self) -> Vec<ProjectionReport> {
+        self.reports_of_others().await.into_values().flatten().chain(self.own_reports()).collect()
     }
 
     pub(super) fn encoded_reports(&self) -> Bytes {

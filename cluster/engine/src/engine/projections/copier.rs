@@ -15,17 +15,18 @@ use tokio::time::{Instant, sleep, timeout};
 use super::batch::{self, PassPosition};
 use super::board::LocalProjection;
 use super::{Projections, within};
+use crate::engine::feeds::BacklogSnapshot;
 use crate::request::EngineError;
 use crate::sink::{BatchOutcome, SinkBatch, SinkError};
 
 /// Time for which changes collect once the copier has caught up. It is also the first pause after an error.
 pub(super) const BATCH_INTERVAL: Duration = Duration::from_millis(100);
 /// The longest pause after an error.
-const RETRY_MAX: Duration = Duration::from_secs(5);
+pub(super) const RETRY_MAX: Duration = Duration::from_secs(5);
 /// Time after which an idle copier reads the position again, because the sink may have been reset or lost commits.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Time that a call of the sink may take. One batch can remove millions of rows.
-const CALL_TIMEOUT: Duration = Duration::from_secs(600);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Debug, thiserror::Error)]
 enum CopyError {
@@ -53,11 +54,13 @@ enum NextBatch {
 struct KnownPosition {
     text: Option<String>,
     confirmed_at: Instant,
+    /// The snapshot that yielded the position, if it has more changes.
+    snapshot: Option<BacklogSnapshot>,
 }
 
 impl KnownPosition {
     fn confirmed(text: Option<String>) -> Self {
-        Self { text, confirmed_at: Instant::now() }
+        Self { text, confirmed_at: Instant::now(), snapshot: None }
     }
 
     fn is_recent(&self) -> bool {
@@ -128,7 +131,7 @@ impl<'a> PartitionCopier<'a> {
             CopyError::Engine(_) | CopyError::Sink(SinkError::Failed(_)) => {
                 self.projection.note_error(self.partition, ProjectionStatus::Failing, error.to_string());
             }
-            CopyError::UnknownPosition | CopyError::Sink(SinkError::Foreign { .. }) => {
+            CopyError::UnknownPosition | CopyError::Sink(SinkError::Foreign { .. } | SinkError::Copied) => {
                 let text = format!("{error}: run `abide projections reset` to overwrite it");
                 self.projection.note_error(self.partition, ProjectionStatus::Stopped, text);
             }
@@ -139,12 +142,17 @@ impl<'a> PartitionCopier<'a> {
         let Self { node, projection, partition, .. } = *self;
         let _slot = projection.slots.acquire().await;
         let origin = node.feeds.origin()?;
-        let mut known = match self.known.take().filter(KnownPosition::is_recent) {
-            Some(known) => known,
-            None => KnownPosition::confirmed(within(CALL_TIMEOUT, projection.sink.position(&origin, partition)).await?),
+        let mut known = match self.known.take() {
+            Some(known) if known.is_recent() => known,
+            Some(_) => self.fetch_position(&origin).await?,
+            None => {
+                // Reading a position can update the views, which a copy must not do.
+                projection.admit().await?;
+                self.fetch_position(&origin).await?
+            }
         };
         let read_at = Instant::now();
-        let (position, slice) = self.read(known.text.as_deref()).await?;
+        let (position, slice) = self.read(&mut known).await?;
         let end = slice.end();
         let has_swept = position.has_swept || end == FeedScanEnd::CaughtUp;
         let sweeps = has_swept && !position.has_swept;
@@ -166,7 +174,7 @@ impl<'a> PartitionCopier<'a> {
                 return Ok(NextBatch::AfterInterval);
             }
             projection.note_copied(partition, changes as u64);
-            known = KnownPosition::confirmed(Some(batch.next));
+            known = KnownPosition { snapshot: known.snapshot, ..KnownPosition::confirmed(Some(batch.next)) };
         }
         self.known = Some(known);
         projection.set_status(partition, if has_swept { ProjectionStatus::Current } else { ProjectionStatus::Copying });
@@ -180,8 +188,16 @@ impl<'a> PartitionCopier<'a> {
         })
     }
 
+    async fn fetch_position(&self, origin: &str) -> Result<KnownPosition, SinkError> {
+        let text = within(CALL_TIMEOUT, self.projection.sink.position(origin, self.partition)).await?;
+        // A copy of the folder may have taken the sink over, and then the position is not part of this history.
+        self.projection.admit().await?;
+        Ok(KnownPosition::confirmed(text))
+    }
+
     /// Returns the next changes, and the position that they follow. Creates the feed or starts a pass if necessary.
-    async fn read(&mut self, stored: Option<&str>) -> Result<(PassPosition, FeedSlice), CopyError> {
+    async fn read(&mut self, known: &mut KnownPosition) -> Result<(PassPosition, FeedSlice), CopyError> {
+        let stored = known.text.as_deref();
         let mut position = match stored {
             None => PassPosition::new_pass(),
             Some(_) if stored == self.refused.as_deref() => return Err(CopyError::UnknownPosition),
@@ -192,7 +208,7 @@ impl<'a> PartitionCopier<'a> {
             let limit = FEED_PAGE_CHANGES_MAX as u64;
             let scan =
                 FeedScan { partition: self.partition.0, service: service.clone(), after: position.in_feed(), limit };
-            let slice = self.node.feeds.scan_here(scan).await?;
+            let slice = self.node.feeds.continue_scan(scan, &mut known.snapshot).await?;
             match slice.end() {
                 FeedScanEnd::Missing => self.node.feeds.create_in(service, vec![self.partition]).await?,
                 FeedScanEnd::Expired => position = PassPosition::new_pass(),

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use abide_api::{FEED_START, FeedPage, ProjectionStatus, ProjectionSummary};
+use abide_model::feed::{FeedScan, FeedScanEnd};
+use abide_model::id::PartitionKey;
 use abide_model::level;
 use abide_sdk::Registry;
 use serde_json::json;
@@ -106,9 +108,15 @@ impl ShelfNodes {
     }
 
     async fn project(&self, place: usize, service: &str, sink: &Arc<MemorySink>) -> Stop {
+        self.project_as(place, service, sink, 0).await
+    }
+
+    /// Different tokens stand for different copies of the node's folder.
+    async fn project_as(&self, place: usize, service: &str, sink: &Arc<MemorySink>, token: i64) -> Stop {
+        let lineage = FolderLineage { folder: place.to_string(), token, earlier_tokens: Vec::new() };
         let projections = vec![Projection { service: service.into(), sink: sink.clone() }];
         let stop = Stop::default();
-        let run = self.on(place, |engine| engine.projections().run(projections, stop.clone()));
+        let run = self.on(place, |engine| engine.projections().run(projections, &lineage, stop.clone()));
         assert!(timeout(Duration::from_secs(1), run).await.is_err(), "the projection runs until it is stopped");
         stop
     }
@@ -240,6 +248,49 @@ fn sink_of_another_origin_or_a_later_state_stays_unchanged_until_a_reset() {
             assert_eq!(rows(&sink), json!({"a": [20, 20]}));
         });
     }
+}
+
+#[test]
+fn copied_folders_of_a_cluster_write_nothing_until_one_reset_admits_them_all() {
+    with_nodes(4, async |nodes| {
+        let sink = Arc::default();
+        for place in 0..4 {
+            nodes.project(place, "Shelf", &sink).await.request();
+        }
+        assert_eq!(sink.contents().tokens.len(), 4, "the node that leads nothing has a token too");
+        for place in 0..4 {
+            nodes.project_as(place, "Shelf", &sink, 1).await;
+        }
+        call!(nodes, "a", add(1));
+        assert_eq!(nodes.settled().await.status, ProjectionStatus::Stopped);
+        assert_eq!(rows(&sink), json!({}));
+        nodes.reset().await.unwrap();
+        assert!(sink.contents().tokens.values().eq(&[1; 4]));
+        assert_eq!(nodes.settled().await.status, ProjectionStatus::Current);
+        assert_eq!(rows(&sink), json!({"a": [1, 1]}));
+    });
+}
+
+#[test]
+fn pages_of_a_backlog_share_one_snapshot_and_a_new_read_follows() {
+    with_nodes(1, async |nodes| {
+        nodes.create_feed().await;
+        call!(nodes, "a", add(499));
+        let partition = PartitionId::of(PartitionKey::of("a"), 3).0;
+        let mut scan = FeedScan { partition, service: "Shelf".into(), limit: 200, ..FeedScan::default() };
+        let mut kept = None;
+        for (page, changes) in (0..).zip([200, 200, 100, 3]) {
+            let next = scan.clone();
+            let read = |engine: Engine| async move { (engine.feeds().continue_scan(next, &mut kept).await, kept) };
+            let (slice, snapshot) = nodes.on(0, read).await;
+            let slice = slice.unwrap();
+            assert_eq!(slice.items.len(), changes);
+            assert_eq!(slice.end() == FeedScanEnd::CaughtUp, page == 3);
+            kept = snapshot;
+            scan.after = slice.next;
+            call!(nodes, "a", take(page));
+        }
+    });
 }
 
 #[test]

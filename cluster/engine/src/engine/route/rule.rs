@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use super::RequestRouter;
 use crate::driver::Rule;
 use crate::driver::inspect::Probe;
 use crate::engine::Engine;
@@ -10,6 +11,12 @@ impl Engine {
     /// Lets `probe` select the broken rules. Only the first call has an effect.
     pub(crate) fn set_probe(&self, probe: Arc<dyn Probe>) {
         let _ = self.0.router.0.broken_rules.0.set(probe);
+    }
+}
+
+impl RequestRouter {
+    pub(in crate::engine) fn breaks(&self, rule: Rule) -> bool {
+        self.0.broken_rules.breaks(rule)
     }
 }
 

@@ -28,6 +28,7 @@ fn main() -> ExitCode {
         "build-2" => build_2::serve(),
         "cards" => projected::serve_cards(),
         "chat" => samples::chat::program::serve(),
+        "coupons" => projected::serve_coupons(),
         "desk" => samples::desk::serve(),
         "large" => large::serve(),
         "life" => life::serve(),

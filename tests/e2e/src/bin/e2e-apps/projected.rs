@@ -71,6 +71,7 @@ struct Voucher {
     cents: i128,
     #[serde(alias = "holder")]
     owner: String,
+    is_active: Option<bool>,
     notes: Log<String>,
     stamps: Map<u32, bool>,
     #[serde(alias = "entries")]
@@ -84,6 +85,18 @@ impl Voucher {
         self.added += 1;
         self.notes.push(owner.clone());
         self.owner = owner;
+    }
+}
+
+#[object(state_ttl = "1s")]
+struct Coupon {
+    uses: Log<u64>,
+}
+
+#[handlers]
+impl Coupon {
+    fn redeem(&mut self, _cx: &mut Turn) {
+        self.uses.push(1);
     }
 }
 
@@ -137,6 +150,10 @@ pub(crate) fn serve_cards() -> ExitCode {
 
 pub(crate) fn serve_vouchers() -> ExitCode {
     Server::builder().bind::<Voucher>().project::<Voucher>(Postgres::from_env(VARIABLE)).serve()
+}
+
+pub(crate) fn serve_coupons() -> ExitCode {
+    Server::builder().bind::<Coupon>().project::<Coupon>(Postgres::from_env(VARIABLE)).serve()
 }
 
 pub(crate) fn serve_tallies() -> ExitCode {
