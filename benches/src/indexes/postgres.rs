@@ -1,6 +1,7 @@
 //! Measures a feed and its projection into Postgres, with the orders and nodes of the benchmark of indexes.
 
 mod database;
+mod fill;
 mod first_pass;
 mod lag;
 

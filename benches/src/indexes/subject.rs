@@ -1,6 +1,7 @@
 //! A single node under measurement.
 
 use std::cell::RefCell;
+use std::path::Path;
 use std::process::Command;
 use std::rc::Rc;
 
@@ -71,7 +72,17 @@ impl SubjectNode {
     }
 
     pub(super) fn restart_with(self, command: Command) -> anyhow::Result<Self> {
+        self.restart_after(|_| Ok(()), command)
+    }
+
+    /// Like [`Self::restart_with`], and lets `edit` change the data folder while the node is down.
+    pub(super) fn restart_after(
+        self,
+        edit: impl FnOnce(&Path) -> anyhow::Result<()>,
+        command: Command,
+    ) -> anyhow::Result<Self> {
         drop(self.process);
+        edit(&self.data.path().join("node"))?;
         Ok(Self { process: NodeProcess::start_command(command, &self.flags)?, ..self })
     }
 

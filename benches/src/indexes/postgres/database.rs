@@ -44,6 +44,9 @@ impl BenchDatabase {
         command.env("ABIDE_POSTGRES__SERVICES", "Order");
         command.env("ABIDE_POSTGRES__URL", &self.connection);
         command.env("ABIDE_POSTGRES__SCHEMA", &self.schema);
+        // The defaults grow with the machine. A small pass would not fill them, and would seem to need less memory.
+        command.env("ABIDE_STORAGE__OVERLAY_BYTES", "16 MiB");
+        command.env("ABIDE_STORAGE__CACHE_BYTES", "24 MiB");
         Ok(command)
     }
 }

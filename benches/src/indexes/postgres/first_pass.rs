@@ -1,11 +1,13 @@
 //! Compares the first pass of a projection with plain upserts of as many rows.
 
+use std::io::Write as _;
 use std::time::Instant;
 
 use anyhow::ensure;
 use tokio::task::JoinSet;
 
 use super::database::{BenchDatabase, wait_until_current};
+use super::fill;
 use crate::app::now_us;
 use crate::indexes::subject::SubjectNode;
 use crate::indexes::{Args, print_row};
@@ -20,29 +22,48 @@ const MIB: f64 = (1 << 20) as f64;
 pub(super) async fn measure(sizes: &[u64], database: &BenchDatabase, args: &Args) -> anyhow::Result<()> {
     let mut first_peak = None;
     for &objects in sizes {
-        let node = SubjectNode::with_orders(Role::PlainOrders, objects, args).await?;
-        args.wait_for_checkpoint().await;
-        let node = node.restart_with(database.projecting_node().await?)?;
-        let start = Instant::now();
-        let mut peak = 0.0_f64;
-        wait_until_current(&node, || peak = peak.max(anonymous_rss_bytes(node.process.pid()) as f64 / MIB)).await?;
-        let rate = objects as f64 / start.elapsed().as_secs_f64();
-        drop(node);
-
-        let count = format!("SELECT count(*) FROM {}.order_state", database.schema);
-        let copied: i64 = database.client().await?.query_one(&count, &[]).await?.get(0);
-        ensure!(copied.unsigned_abs() == objects, "the table has {copied} of {objects} rows");
-        let plain = plain_upserts_per_second(database, objects).await?;
-        print_row(&format!("objects/s in a first pass over {objects}"), rate, "plain upserts", plain)?;
+        let node = fill::node_with_orders(objects, database.projecting_node().await?, args).await?;
+        let pass = observe_pass(&node, objects, database).await?;
         let baseline = format!("{} objects", sizes[0]);
-        print_row("peak memory of the node in that pass, MiB", peak, &baseline, *first_peak.get_or_insert(peak))?;
+        let measure = format!("peak memory of the node in a first pass over {objects}, MiB");
+        print_row(&measure, pass.peak_mib, &baseline, *first_peak.get_or_insert(pass.peak_mib))?;
+        // Only the first size gets a second pass, which shows the share of the backfill.
+        let idle = (objects == sizes[0]).then(|| node.restart(Role::PlainOrders)).transpose()?;
+        // A vacuum of the projection's table would slow the baseline.
+        database.clear().await?;
+        let plain = plain_upserts_per_second(database, objects).await?;
+        print_row(&format!("objects/s in a first pass over {objects}"), pass.rate, "plain upserts", plain)?;
+        if let Some(node) = idle {
+            let node = node.restart_with(database.projecting_node().await?)?;
+            let pass = observe_pass(&node, objects, database).await?;
+            print_row("the same with an existing feed", pass.rate, "plain upserts", plain)?;
+        }
     }
     Ok(())
 }
 
+struct ObservedPass {
+    /// Objects per second.
+    rate: f64,
+    peak_mib: f64,
+}
+
+async fn observe_pass(node: &SubjectNode, objects: u64, database: &BenchDatabase) -> anyhow::Result<ObservedPass> {
+    let start = Instant::now();
+    let mut peak = 0;
+    wait_until_current(node, || peak = peak.max(anonymous_rss_bytes(node.process.pid()))).await?;
+    let rate = objects as f64 / start.elapsed().as_secs_f64();
+    writeln!(std::io::stderr(), "copied {objects} objects at {rate:.0}/s")?;
+    let count = format!("SELECT count(*) FROM {}.order_state", database.schema);
+    let copied: i64 = database.client().await?.query_one(&count, &[]).await?.get(0);
+    ensure!(copied.unsigned_abs() == objects, "the table has {copied} of {objects} rows");
+    Ok(ObservedPass { rate, peak_mib: peak as f64 / MIB })
+}
+
 async fn plain_upserts_per_second(database: &BenchDatabase, rows: u64) -> anyhow::Result<f64> {
-    let table = format!("{}.plain", database.schema);
-    let create = format!("CREATE TABLE {table} (key text PRIMARY KEY, state jsonb NOT NULL)");
+    let schema = &database.schema;
+    let table = format!("{schema}.plain");
+    let create = format!("CREATE SCHEMA {schema}; CREATE TABLE {table} (key text PRIMARY KEY, state jsonb NOT NULL)");
     database.client().await?.batch_execute(&create).await?;
     let upsert = format!(
         "INSERT INTO {table} SELECT unnest($1::text[]), unnest($2::text[])::jsonb \
@@ -55,7 +76,7 @@ async fn plain_upserts_per_second(database: &BenchDatabase, rows: u64) -> anyhow
         let upsert = client.prepare(&upsert).await?;
         writers.spawn_local(async move {
             for first in (writer * BATCH_ROWS..rows).step_by((CONNECTIONS * BATCH_ROWS) as usize) {
-                let keys: Vec<_> = (first..rows.min(first + BATCH_ROWS)).map(|key| format!("k{key}")).collect();
+                let keys: Vec<_> = (first..rows.min(first + BATCH_ROWS)).map(fill::key).collect();
                 let state = format!(r#"{{"stage":"Open","placed_at":{},"visits":0}}"#, now_us());
                 client.execute(&upsert, &[&keys, &vec![state.as_str(); keys.len()]]).await?;
             }
