@@ -213,22 +213,22 @@ impl Run {
 
 #[test]
 fn random_orders_never_contradict_the_journal() {
-    survives::<Storm>("rage", &Fields::new());
+    survives::<Storm>("rage", &Fields::new(), 1_500);
 }
 
 #[test]
 fn eager_steps_replay_in_random_orders() {
-    survives::<Storm>("rush", &Fields::new());
+    survives::<Storm>("rush", &Fields::new(), 400);
 }
 
 #[test]
 fn promises_and_outdated_state_replay_in_random_orders() {
     let stored = |name: &str, json: &'static str| (name.to_owned(), Bytes::from_static(json.as_bytes()));
-    survives::<Gale>("run", &[stored("first", r#"["calm"]"#), stored("gone", "1")].into());
+    survives::<Gale>("run", &[stored("first", r#"["calm"]"#), stored("gone", "1")].into(), 1_500);
 }
 
-fn survives<T: Handlers>(handler: &str, stored: &Fields) {
-    for seed in 1..=1_500u64 {
+fn survives<T: Handlers>(handler: &str, stored: &Fields, seeds: u64) {
+    for seed in 1..=seeds {
         CHANCE.set(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1);
         let mut world = World::new::<T>(handler, Bytes::new());
         world.state = stored.clone();

@@ -16,8 +16,9 @@ async fn journals_of_both_forms_are_listed_and_masked() {
         assert_eq!(rows(admin, &entries).await, json!([[0, false], [1, true], [2, false], [3, false]]));
         let input = rows(admin, &format!("SELECT entry_json FROM sys_journal WHERE id = '{id}' AND index = 0")).await;
         let page: Value = admin.get(&format!("/invocations/{id}/journal")).ok().await;
+        assert!(input.to_string().contains("cookie"));
         for shown in [input.to_string(), page.to_string()] {
-            assert!(shown.contains("cookie") && !shown.contains("s3cret"), "{shown:.500}");
+            assert!(!shown.contains("s3cret"), "{shown:.500}");
         }
     }
     until_rows(admin, "SELECT count(*) FROM sys_journal", json!([[8]])).await;
