@@ -14,6 +14,8 @@ use crate::protocol::Failure;
 /// The header in which a node reports its leaderships, if the request has it too. The value has one digit for each
 /// partition, which is `1` if the node leads it.
 pub const LEADS_HEADER: &str = "x-abide-leads";
+/// The header of a health check with the time at which the cluster was founded or restored, in ms since 1970.
+pub const FOUNDED_HEADER: &str = "x-abide-founded";
 /// Bytes of a decoding error that are reported. It can quote the whole body.
 const CAUSE_BYTES_MAX: usize = 512;
 

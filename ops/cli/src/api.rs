@@ -9,6 +9,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use abide_api::{Refused, Renewed};
+use abide_model::batch::FOUNDED_HEADER;
 use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -85,6 +86,8 @@ pub(crate) struct HttpResponse {
     pub(crate) status: u16,
     /// The body, with invalid UTF-8 replaced.
     pub(crate) body: String,
+    /// The value of [`FOUNDED_HEADER`].
+    pub(crate) founded_at: Option<u64>,
 }
 
 impl HttpClient {
@@ -270,7 +273,8 @@ impl HttpClient {
         };
         let mut response = sent.map_err(SendFailure::Transport)?;
         let body = response.body_mut().with_config().limit(ANSWER_BYTES_MAX).lossy_utf8(true).read_to_string();
-        Ok(HttpResponse { status: response.status().as_u16(), body: body.map_err(SendFailure::Transport)? })
+        let founded_at = response.headers().get(FOUNDED_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
+        Ok(HttpResponse { status: response.status().as_u16(), body: body.map_err(SendFailure::Transport)?, founded_at })
     }
 
     fn unreachable(&self, address: String, error: &ureq::Error) -> CliError {
@@ -465,7 +469,8 @@ mod tests {
 
     #[test]
     fn errors_are_json_or_text() {
-        let parsed = |status, body: &str| HttpResponse { status, body: body.into() }.error().to_string();
+        let parsed =
+            |status, body: &str| HttpResponse { status, body: body.into(), founded_at: None }.error().to_string();
         assert_eq!(
             parsed(404, r#"{"message":"no such","restate_code":null,"abide_code":"AB0404"}"#),
             "no such [AB0404]"

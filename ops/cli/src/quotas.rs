@@ -137,10 +137,11 @@ mod tests {
 
     #[test]
     fn quota_for_token_in_other_case_gets_a_warning() {
-        let found = HttpResponse { status: 200, body: r#"{"name":"app","role":"invoke"}"#.to_owned() };
+        let found =
+            HttpResponse { status: 200, body: r#"{"name":"app","role":"invoke"}"#.to_owned(), founded_at: None };
         assert_eq!(misspelling("token", "app", &found), None);
         assert!(misspelling("token", "APP", &found).unwrap().contains("`app`"));
-        let missing = HttpResponse { status: 404, body: String::new() };
+        let missing = HttpResponse { status: 404, body: String::new(), founded_at: None };
         assert!(misspelling("token", "other", &missing).unwrap().contains("no token `other`"));
     }
 }

@@ -35,8 +35,10 @@ pub(super) fn run(context: &CliContext, args: &CallArgs, input: &Path) -> Result
 
     let ingress = context.ingress(Some(context.timeout))?;
     // A wrong address must not leave lines that may have run.
-    ingress.send(&Method::GET, &api::Path::of(["restate", "health"]))?;
-    let progress = open_progress(context, &progress_path, ingress.bases())?;
+    let health = ingress.send(&Method::GET, &api::Path::of(["restate", "health"]))?;
+    // A proxy may answer health checks itself. The addresses then stand for the cluster.
+    let cluster = health.founded_at.unwrap_or_else(|| hash_addresses(ingress.bases()));
+    let progress = open_progress(context, &progress_path, cluster)?;
     let sender = LineSender::new(context, args, &progress, ingress);
     let mut import = LineImport { args, input, progress: &progress, sender, has_json: progress.recorded_lines > 0 };
     import.run(reader)?;
@@ -56,16 +58,20 @@ fn progress_path(args: &CallArgs, input: &Path) -> Result<PathBuf, CliError> {
     Ok(name.into())
 }
 
-fn open_progress(context: &CliContext, path: &Path, mut bases: Vec<String>) -> Result<ProgressFile, CliError> {
+fn hash_addresses(mut bases: Vec<String>) -> u64 {
     bases.sort();
-    let addresses = xxh3_64(bases.join(",").as_bytes());
-    let progress = ProgressFile::open(path, addresses)?;
+    xxh3_64(bases.join(",").as_bytes())
+}
+
+fn open_progress(context: &CliContext, path: &Path, cluster: u64) -> Result<ProgressFile, CliError> {
+    let progress = ProgressFile::open(path, cluster)?;
     let is_new = progress.recorded_lines == 0;
     let action = if is_new { "Starting a new" } else { "Continuing the" };
     context.output.note(&format!("{action} import, with its progress in `{}`.", path.display()));
-    if !is_new && progress.addresses != addresses {
-        context.output.note("The import began with another --ingress. Another cluster needs its own --progress.");
-        context.output.confirm("Is this the same cluster?")?;
+    if !is_new && progress.cluster != cluster {
+        context.output.note("The import began on another cluster, before a restore, or with another --ingress.");
+        context.output.note("This cluster may lack the lines that ran. A new --progress runs all lines again.");
+        context.output.confirm("Skip the lines that ran?")?;
     }
     Ok(progress)
 }

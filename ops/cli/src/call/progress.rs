@@ -11,7 +11,7 @@ use crate::error::CliError;
 
 /// Bytes of the header and of each record. It divides the size of a sector, so a crash tears no record.
 const RECORD_BYTES: usize = 32;
-/// The header has this mark, the hash of the addresses, and the id of the import.
+/// The header has this mark, the cluster, and the id of the import.
 const MARK: [u8; 8] = *b"abide-p1";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -65,19 +65,19 @@ pub(super) struct ProgressFile {
     pub(super) path: PathBuf,
     /// Distinguishes the idempotency keys of this import from those of another one with equal lines.
     pub(super) import_id: u128,
-    /// The hash of the addresses with which the import began.
-    pub(super) addresses: u64,
+    /// Identifies the cluster on which the import began. A restore changes it.
+    pub(super) cluster: u64,
     /// The last line that an earlier run has recorded.
     pub(super) recorded_lines: u64,
 }
 
 impl ProgressFile {
     /// Opens or creates the file, and locks it.
-    pub(super) fn open(path: &Path, addresses: u64) -> Result<Self, CliError> {
-        Self::try_open(path, addresses).map_err(|error| unusable(path, error))
+    pub(super) fn open(path: &Path, cluster: u64) -> Result<Self, CliError> {
+        Self::try_open(path, cluster).map_err(|error| unusable(path, error))
     }
 
-    fn try_open(path: &Path, addresses: u64) -> io::Result<Self> {
+    fn try_open(path: &Path, cluster: u64) -> io::Result<Self> {
         let file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
         file.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => io::Error::other("another `abide call` is using it"),
@@ -86,7 +86,7 @@ impl ProgressFile {
         if file.metadata()?.len() == 0 {
             let mut import_id = [0; 16];
             getrandom::fill(&mut import_id).map_err(|error| io::Error::other(error.to_string()))?;
-            file.write_all_at(&[&MARK[..], &addresses.to_le_bytes(), &import_id].concat(), 0)?;
+            file.write_all_at(&[&MARK[..], &cluster.to_le_bytes(), &import_id].concat(), 0)?;
             file.sync_all()?;
             if let Some(folder) = path.canonicalize()?.parent() {
                 File::open(folder)?.sync_all()?;
@@ -102,7 +102,7 @@ impl ProgressFile {
         Ok(Self {
             file,
             path: path.to_owned(),
-            addresses: u64::from_le_bytes(take(&mut header)),
+            cluster: u64::from_le_bytes(take(&mut header)),
             import_id: u128::from_le_bytes(take(&mut header)),
             recorded_lines: length / RECORD_BYTES as u64 - 1,
         })

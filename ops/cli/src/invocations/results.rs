@@ -77,7 +77,7 @@ mod tests {
     use crate::error::Exit;
 
     fn exit(status: u16, body: &str) -> Exit {
-        failure(&HttpResponse { status, body: body.into() }).exit()
+        failure(&HttpResponse { status, body: body.into(), founded_at: None }).exit()
     }
 
     #[test]

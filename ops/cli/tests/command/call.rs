@@ -140,6 +140,17 @@ fn interrupted_import_runs_no_line_twice() {
 }
 
 #[test]
+fn import_asks_after_a_change_of_cluster_but_not_of_address() {
+    let node = TillNode::start();
+    assert_reports(&node.import("Till/a/add", "1\n"), 0, &[]);
+    let alias = node.url().replace("127.0.0.1", "localhost");
+    assert_reports(&node.import(&format!("Till/a/add --ingress {alias}"), "1\n"), 0, &["Continuing"]);
+    let other = TillNode::start();
+    assert_reports(&node.import(&format!("Till/a/add --ingress {}", other.url()), "1\n2\n"), 2, &["before a restore"]);
+    assert_eq!(other.amounts("a"), json!([]));
+}
+
+#[test]
 fn line_whose_result_may_have_expired_needs_a_decision() {
     let node = TillNode::start();
     let args = "Till/a/add_briefly --yes";

@@ -1,6 +1,7 @@
 //! Answers the probes of load balancers and orchestrators. They need no token.
 
 use abide_engine::health::Phase;
+use abide_model::batch::FOUNDED_HEADER;
 use http::{Method, StatusCode};
 use serde_json::json;
 
@@ -16,7 +17,12 @@ impl IngressState {
         let caller = self.authenticate_health_check(routed.head).await;
         let is_visible = |name: &&String| caller.as_ref().is_some_and(|caller| caller.check_service(name).is_ok());
         let names: Vec<_> = routed.directory.public_services.iter().filter(is_visible).collect();
-        Ok(answer::json(StatusCode::OK, json!({ "services": names }).to_string()))
+        let mut response = answer::json(StatusCode::OK, json!({ "services": names }).to_string());
+        let founded_at = self.engine.cluster().wanted().cluster.created_at;
+        if caller.is_some() && founded_at > 0 {
+            response.headers_mut().insert(FOUNDED_HEADER, founded_at.into());
+        }
+        Ok(response)
     }
 
     /// Succeeds only if every partition would accept an invocation from this node.
