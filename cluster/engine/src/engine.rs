@@ -172,7 +172,7 @@ impl Engine {
     ) -> Self {
         cluster.own_names().add_bound(&registry);
         let limiter = Limiter::new(&registry);
-        let router = RequestRouter::new(driver, host, partitions, cluster, peers);
+        let router = RequestRouter::new(registry.clone(), driver, host, partitions, cluster, peers);
         let reader = PartitionReader::new(router.clone());
         let inspection = Inspection::new(router.clone(), reader.clone());
         let search = Search::new(router.clone(), reader.clone(), inspection.clone());

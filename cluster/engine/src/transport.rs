@@ -75,11 +75,9 @@ fn answered(reply: Result<Bytes, RequestError>) -> Result<PeerResponse, RequestF
 /// Classifies a request by its expected duration. Each class has its own queue limit.
 fn class_of(ask: &PeerRequest) -> RequestClass {
     match ask {
-        PeerRequest::Call(Forwarded { invoke: Some(Invoke { target: Some(target), .. }), .. })
-            if target.form() == Form::Turn =>
-        {
-            RequestClass::Work
-        }
+        PeerRequest::Call(Forwarded {
+            invoke: Some(Invoke { target: Some(target), .. }), is_deployed: false, ..
+        }) if target.form() == Form::Turn => RequestClass::Work,
         PeerRequest::Call(_) | PeerRequest::Attach(_) | PeerRequest::Changes(_) | PeerRequest::Run(_) => {
             RequestClass::Long
         }
@@ -139,15 +137,13 @@ mod tests {
     fn requests_are_classified_by_duration() {
         let call = |form: Form| {
             let target = Some(Target { form: form.into(), ..Target::default() });
-            PeerRequest::Call(Forwarded {
-                invoke: Some(Invoke { target, ..Invoke::default() }),
-                ..Forwarded::default()
-            })
+            Forwarded { invoke: Some(Invoke { target, ..Invoke::default() }), ..Forwarded::default() }
         };
         for (ask, expected) in [
             (PeerRequest::Attach(InvocationRef::default()), RequestClass::Long),
-            (call(Form::Flow), RequestClass::Long),
-            (call(Form::Turn), RequestClass::Work),
+            (PeerRequest::Call(call(Form::Flow)), RequestClass::Long),
+            (PeerRequest::Call(call(Form::Turn)), RequestClass::Work),
+            (PeerRequest::Call(Forwarded { is_deployed: true, ..call(Form::Turn) }), RequestClass::Long),
             (PeerRequest::Send(Forwarded::default()), RequestClass::Immediate),
             (PeerRequest::Output(InvocationRef::default()), RequestClass::Immediate),
         ] {

@@ -342,6 +342,9 @@ pub(crate) struct Forwarded {
     /// An applied index from before it was first sent.
     #[prost(uint64, tag = "4")]
     pub(crate) since: u64,
+    /// Whether this call waits for a deployment, which may be absent for long. It selects the sender's queue.
+    #[prost(bool, tag = "5")]
+    pub(crate) is_deployed: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -746,9 +749,9 @@ mod tests {
         let ask = |ask| codec::encode(&Request { ask: Some(ask) });
         let join = Join { store_uuid: "u".into(), address: "a:1".into(), features: 2, ..Join::default() };
         assert_eq!(ask(PeerRequest::Join(join)), [1, 10, 10, 10, 1, b'u', 18, 3, b'a', b':', b'1', 40, 2][..]);
-        let call = Forwarded { partition: 1, invoke: None, repeated: true, since: 5 };
+        let call = Forwarded { partition: 1, invoke: None, repeated: true, since: 5, is_deployed: false };
         assert_eq!(ask(PeerRequest::Call(call)), [1, 18, 6, 8, 1, 24, 1, 32, 5][..]);
-        let send = Forwarded { partition: 1, invoke: None, repeated: true, since: 5 };
+        let send = Forwarded { partition: 1, invoke: None, repeated: true, since: 5, is_deployed: false };
         assert_eq!(ask(PeerRequest::SendAgain(send)), [1, 122, 6, 8, 1, 24, 1, 32, 5][..]);
         let rows = Rows { partition: 1, from: Bytes::from_static(b"a"), to: Bytes::new(), limit: 3 };
         let save = Save { partitions: vec![0, 3], cut: 0 };

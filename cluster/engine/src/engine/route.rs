@@ -19,6 +19,7 @@ use abide_host::{Completion, DirectCall, HostHandle, Refusal, Responder};
 use abide_model::command::{Access, Body, Command, Form, Invoke, Target};
 use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, Millis, NodeId, PartitionId, PartitionKey};
+use abide_sdk::Registry;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
@@ -65,6 +66,7 @@ struct RefusedCopy {
 pub(super) struct RequestRouter(Arc<RouterInner>);
 
 struct RouterInner {
+    registry: Registry,
     driver: DriverHandle,
     host: HostHandle,
     partitions: u32,
@@ -76,6 +78,7 @@ struct RouterInner {
 
 impl RequestRouter {
     pub(super) fn new(
+        registry: Registry,
         driver: DriverHandle,
         host: HostHandle,
         partitions: u32,
@@ -83,6 +86,7 @@ impl RequestRouter {
         peers: Option<PeerAccess>,
     ) -> Self {
         Self(Arc::new(RouterInner {
+            registry,
             driver,
             host,
             partitions,
@@ -91,6 +95,11 @@ impl RequestRouter {
             #[cfg(feature = "testing")]
             broken_rules: rule::BrokenRules::default(),
         }))
+    }
+
+    fn is_deployed(&self, invoke: &Invoke) -> bool {
+        let code = invoke.target.as_ref().and_then(|target| self.0.registry.get(&target.service));
+        code.is_some_and(|code| code.remote().is_some())
     }
 
     pub(super) fn cluster(&self) -> &Cluster {
@@ -363,6 +372,7 @@ impl RequestRouter {
                         invoke: Some(invoke.clone()),
                         repeated: repeated.is_some(),
                         since,
+                        is_deployed: self.is_deployed(&invoke),
                     };
                     let response =
                         self.request_leader(partition, node, PeerRequest::Call(forwarded), CALL_TIMEOUT).await;
@@ -434,8 +444,13 @@ impl RequestRouter {
                     Route::Here => router.send_here(partition, invoke, SendCopy::Unchecked).await,
                     Route::There(node) => loop {
                         let index = since.load(Ordering::Relaxed);
-                        let forwarded =
-                            Forwarded { partition: partition.0, invoke: Some(invoke.clone()), repeated, since: index };
+                        let forwarded = Forwarded {
+                            partition: partition.0,
+                            invoke: Some(invoke.clone()),
+                            repeated,
+                            since: index,
+                            is_deployed: false,
+                        };
                         let request = if repeated && !retained {
                             PeerRequest::SendAgain(forwarded)
                         } else {

@@ -170,7 +170,7 @@ impl Engine {
     }
 
     async fn serve_call(&self, forwarded: Forwarded) -> Result<PeerResponse, Refusal> {
-        let Forwarded { partition, invoke, repeated, since } = forwarded;
+        let Forwarded { partition, invoke, repeated, since, .. } = forwarded;
         let invoke = invoke.ok_or(Refusal::NotFound)?;
         let id = invoke.id().ok_or(Refusal::NotFound)?;
         let partition = PartitionId(partition);
@@ -216,7 +216,7 @@ impl Engine {
     }
 
     async fn serve_send(&self, forwarded: Forwarded, earlier: EarlierResult) -> Result<PeerResponse, Refusal> {
-        let Forwarded { partition, invoke, repeated, since } = forwarded;
+        let Forwarded { partition, invoke, repeated, since, .. } = forwarded;
         let invoke = invoke.ok_or(Refusal::NotFound)?;
         let (start_over, mut newer_index) = oneshot::channel();
         let copy = match (repeated, since) {

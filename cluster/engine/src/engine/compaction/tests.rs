@@ -43,7 +43,14 @@ async fn compaction_with_an_older_member_names_it_and_compacts_the_others() {
     let runtime = tokio::runtime::Handle::current().into();
     let peers = PeerAccess { requester: Arc::new(OlderNode), runtime, leader_patience: CATCH_UP_TIMEOUT };
     let partitions = node.engine.partitions();
-    let router = RequestRouter::new(node.handle.clone(), node.host.handle(), partitions, cluster, Some(peers));
+    let router = RequestRouter::new(
+        abide_sdk::Registry::default(),
+        node.handle.clone(),
+        node.host.handle(),
+        partitions,
+        cluster,
+        Some(peers),
+    );
     let report = Compactor::new(router.clone(), PartitionReader::new(router)).run().await;
     let failed = [(NodeId(2), "the node is unreachable, or its build cannot compact".to_owned())].into();
     assert_eq!(report, CompactionReport { compacted: vec![NodeId(1)], failed });

@@ -52,7 +52,8 @@ impl ServeFixture {
     }
 
     fn serve(&self, invoke: &Invoke) -> tokio::task::JoinHandle<PeerResponse> {
-        let forwarded = Forwarded { partition: 0, invoke: Some(invoke.clone()), repeated: false, since: 5 };
+        let forwarded =
+            Forwarded { partition: 0, invoke: Some(invoke.clone()), repeated: false, since: 5, is_deployed: false };
         let engine = self.engine.clone();
         tokio::spawn(async move { engine.serve(PeerRequest::Call(forwarded)).await })
     }
@@ -137,7 +138,8 @@ async fn overtaken_call_returns_newer_index() {
 async fn repeated_send_reaches_driver_as_retry() {
     let fixture = ServeFixture::new();
     let invoke = Invoke { idempotency_key: None, ..run("") };
-    let forwarded = Forwarded { partition: 2, invoke: Some(invoke.clone()), repeated: true, since: 5 };
+    let forwarded =
+        Forwarded { partition: 2, invoke: Some(invoke.clone()), repeated: true, since: 5, is_deployed: false };
     let accepted = Accepted { invocation: invoke.id().unwrap(), known: true, execute_at: None };
     for (ask, trusts_tables, expected) in [
         (PeerRequest::Send(forwarded.clone()), true, Ok(accepted)),
