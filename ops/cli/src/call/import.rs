@@ -14,7 +14,7 @@ use super::format::{self, LineError};
 use super::lines::{InputLine, LineReader};
 use super::progress::{LineRecord, LineState, ProgressFile};
 use super::sender::LineSender;
-use super::{CallArgs, UnknownLines};
+use super::{CallArgs, OwnedItem, UnknownLines};
 use crate::api;
 use crate::context::CliContext;
 use crate::error::CliError;
@@ -129,21 +129,28 @@ impl LineImport<'_> {
 
     fn check_unchanged(&self, line: &InputLine, record: &LineRecord) -> Result<(), CliError> {
         let history = match record.state {
-            LineState::Succeeded => "ran",
-            LineState::Sent if self.args.unknown != Some(UnknownLines::Run) => "may have run",
+            LineState::Succeeded => "ran earlier, so nothing was sent. If the handler was renamed, pass --was",
+            LineState::Sent if self.args.unknown != Some(UnknownLines::Run) => {
+                "may have run earlier, so nothing was sent. If you have killed its invocation, pass `--unknown run`"
+            }
             LineState::Sent | LineState::Open | LineState::Failed => return Ok(()),
         };
-        if matches!(format::parse(line, self.args), Ok(Some(item)) if format::fingerprint(&item) == record.fingerprint)
-        {
+        if format::parse(line, self.args).ok().flatten().is_some_and(|item| self.is_recorded(item, record)) {
             return Ok(());
         }
         Err(CliError::Usage(format!(
-            "line {} or its target differs from the one that {history} earlier, so nothing was sent. Keep each line at \
-             its number: empty a line instead of deleting it, and add lines at the end. To run all lines as a new \
-             import, delete `{}`",
+            "line {} or its target differs from the one that {history}. Keep each line at its number: empty a line \
+             instead of deleting it, and add lines at the end. To run all lines a second time, delete `{}`",
             line.number,
             self.progress.path.display()
         )))
+    }
+
+    fn is_recorded(&self, item: OwnedItem, record: &LineRecord) -> bool {
+        // An idempotency key holds for one handler, so a line in flight would run again under the new name.
+        let earlier_name = self.args.was.clone().filter(|_| record.state == LineState::Succeeded);
+        let matches = |item: &OwnedItem| format::fingerprint(item) == record.fingerprint;
+        matches(&item) || earlier_name.is_some_and(|handler| matches(&OwnedItem { handler, ..item }))
     }
 
     fn submit(&mut self, line: &InputLine) -> Result<(), CliError> {

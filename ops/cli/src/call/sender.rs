@@ -6,11 +6,12 @@ use abide_model::batch::ItemResult;
 use abide_model::error::{RESULT_OMITTED, RETRY_TOO_LATE};
 use abide_model::id::Millis;
 use abide_model::limits::BATCH_ITEMS_MAX;
+use ureq::http::Method;
 
 use super::progress::{LineRecord, LineState, ProgressFile};
 use super::report::ImportReport;
 use super::{CallArgs, OwnedItem, UnknownLines, error_of, post};
-use crate::api::HttpClient;
+use crate::api::{HttpClient, Path};
 use crate::context::CliContext;
 use crate::error::CliError;
 
@@ -114,13 +115,27 @@ impl<'a> LineSender<'a> {
                 futile_attempts += 1;
             }
             if futile_attempts >= FUTILE_ATTEMPTS_MIN && advanced_at.elapsed() >= self.context.timeout {
-                return Err(error);
+                return Err(self.final_error(&lines, error));
             }
             let reason = error.to_string();
             self.report.note(lines[0].number, format!("retrying: {}", reason.lines().next().unwrap_or_default()));
             std::thread::sleep(pause.max(PAUSE_STEP * futile_attempts));
         }
         Ok(())
+    }
+
+    /// Distinguishes a handler that holds up its batch from a node that does not respond.
+    fn final_error(&self, lines: &[QueuedLine], error: CliError) -> CliError {
+        let is_node_up = || self.ingress.send(&Method::GET, &Path::of(["restate", "health"])).is_ok();
+        if !matches!(error, CliError::Unreachable { .. }) || !is_node_up() {
+            return error;
+        }
+        CliError::Local(format!(
+            "the node responds, but one of the lines {} to {} did not end within --request-timeout. \
+             `abide invocations list` shows the handlers that wait or retry. Pass --send to continue without results",
+            lines[0].number,
+            lines[lines.len() - 1].number
+        ))
     }
 
     /// Splits a batch that is too large for the node or a proxy.

@@ -32,6 +32,10 @@ impl Till {
         self.amounts.extend(record["amount"].as_i64());
     }
 
+    async fn wait(&mut self, cx: &mut Flow, seconds: u64) -> Result<(), Terminal> {
+        cx.sleep(std::time::Duration::from_secs(seconds)).await
+    }
+
     fn amounts(&self, _cx: &Read) -> Vec<i64> {
         self.amounts.clone()
     }
@@ -148,6 +152,22 @@ fn import_asks_after_a_change_of_cluster_but_not_of_address() {
     let other = TillNode::start();
     assert_reports(&node.import(&format!("Till/a/add --ingress {}", other.url()), "1\n2\n"), 2, &["before a restore"]);
     assert_eq!(other.amounts("a"), json!([]));
+}
+
+#[test]
+fn import_under_a_new_handler_name_skips_the_lines_that_ran() {
+    let node = TillNode::start();
+    assert_reports(&node.import("Till/a/add_briefly", "1\n"), 0, &[]);
+    assert_reports(&node.import("Till/a/add", "1\n2\n"), 2, &["--was"]);
+    assert_reports(&node.import("Till/a/add --was add_briefly", "1\n2\n"), 0, &[]);
+    assert_eq!(node.amounts("a"), json!([1, 2]));
+}
+
+#[test]
+fn line_that_never_ends_is_reported_and_can_be_sent() {
+    let node = TillNode::start();
+    assert_reports(&node.import("Till/a/wait --request-timeout 2s", "0\n3600\n"), 1, &["lines 1 to 2", "--send"]);
+    assert_reports(&node.import("Till/a/wait --send", "0\n3600\n"), 0, &[]);
 }
 
 #[test]
