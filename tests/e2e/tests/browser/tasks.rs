@@ -63,7 +63,8 @@ async fn find_slowest_step(process: &Process, browser: &Browser) {
     browser.click("Succeeded", "Checkout/pay").await;
     let found: InvocationDetails = process.admin.get(&path).ok().await;
     let slowest = found.journal.iter().filter_map(|entry| entry.took_ms).max().unwrap();
-    assert!(slowest >= 400, "{found:?}");
+    // The step sleeps for 400 ms. The node's clock counts whole milliseconds and follows the time of day.
+    assert!(slowest >= 390, "{found:?}");
     browser.sees("Step charge the card").await;
     let widest = browser.run("return Math.max(...[...document.querySelectorAll('.track .s-steps')].map(bar => parseFloat(bar.getAttribute('width'))))").await;
     let total = found.completed_at.unwrap().0.0 - found.created_at.0.0;
