@@ -22,6 +22,11 @@ pub(crate) fn founder() -> u64 {
 pub(crate) fn read<S: StateStore>(view: &Overlay<S>, manifest: &Manifest) -> Result<AppliedRow, RestoreError> {
     let partition = manifest.meta.partition;
     let row = view.get::<Applied>(&()).map_err(error::rows(partition))?.unwrap_or_default();
+    check(row, manifest)
+}
+
+/// Returns `row` if it matches the manifest.
+pub(crate) fn check(row: AppliedRow, manifest: &Manifest) -> Result<AppliedRow, RestoreError> {
     let meta = &manifest.meta;
     if (row.index, row.term, row.log_time, row.state_hash) == (meta.index, meta.term, meta.log_time.0, meta.state_hash)
     {

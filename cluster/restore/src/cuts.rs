@@ -23,7 +23,9 @@ impl StoredCuts {
     /// Reads all manifests, because the last whole cut may be arbitrarily old. Snapshots made after `order.as_of` and
     /// partitions that are left out do not count for a whole cut.
     pub(crate) async fn of(repository: &Repository, order: &FillOrder) -> Result<Self, RestoreError> {
-        let (mut all, mut newest, mut passed) = (Vec::new(), 0, BTreeMap::new());
+        let mut all = Vec::new();
+        let mut newest = 0;
+        let mut passed = BTreeMap::new();
         for partition in (0..repository.cluster().partitions).map(PartitionId) {
             let mut candidates = Candidates::of(repository, partition, None).await?;
             let mut cuts = BTreeSet::new();

@@ -80,7 +80,8 @@ impl SequencePairs {
 
     /// Returns the sequence numbers to raise and the mismatches to report.
     pub(crate) fn settle(&self) -> (Vec<Raise>, Vec<Gap>) {
-        let (mut raises, mut gaps) = (Vec::new(), Vec::new());
+        let mut raises = Vec::new();
+        let mut gaps = Vec::new();
         for ((from, to), ends) in &self.ends {
             let settled = ends.settle();
             if settled.sent != ends.sent {

@@ -104,7 +104,12 @@ pub async fn fill<S: StateStore>(
     let split = PartitionSplit::of(repository, order)?;
     let cuts = StoredCuts::of(repository, order).await?;
     let newest_cut = cuts.newest;
-    let loaded = load_all(repository, order, cuts, split, store).await?;
+    let mut loaded = load_all(repository, order, cuts, split, store).await?;
+    for partition in &mut loaded {
+        if let Some(parent_rows) = partition.parent_rows.take() {
+            split.complete(store, partition.id.partition, parent_rows)?;
+        }
+    }
     let gaps = settle(&loaded, split, store)?;
     let mut risks = (!gaps.is_empty() || !order.without.is_empty()).then(TransactionRisks::default);
     for partition in &loaded {
@@ -175,7 +180,8 @@ async fn load_all<S: StateStore>(
     let choice = SnapshotFilter { as_of: order.as_of, cut: None, features: order.features };
     let mut partitions = order.partitions(repository.cluster().partitions)?;
     for cut in whole.into_iter().filter(|_| !order.newest_of_each) {
-        match load_each(repository, &partitions, SnapshotFilter { cut: Some(cut), ..choice }, split, store).await {
+        let of_cut = SnapshotFilter { cut: Some(cut), ..choice };
+        match load_each(repository, order, &partitions, of_cut, split, store).await {
             Ok(loaded) => return Ok(with_passed(loaded, passed)),
             // The previous cut may be sound.
             Err(RestoreError::NothingSound { partition, passed: damaged, .. }) => {
@@ -190,11 +196,12 @@ async fn load_all<S: StateStore>(
             blocking(move || split.unload(&*store, partition)).await?;
         }
     }
-    Ok(with_passed(load_each(repository, &partitions, choice, split, store).await?, passed))
+    Ok(with_passed(load_each(repository, order, &partitions, choice, split, store).await?, passed))
 }
 
 async fn load_each<S: StateStore>(
     repository: &Repository,
+    order: &FillOrder,
     partitions: &[PartitionId],
     choice: SnapshotFilter,
     split: PartitionSplit,
@@ -202,7 +209,7 @@ async fn load_each<S: StateStore>(
 ) -> Result<Vec<LoadedPartition>, RestoreError> {
     let mut loaded = Vec::new();
     for partition in partitions.iter().copied() {
-        loaded.push(load(repository, partition, choice, split, store).await?);
+        loaded.push(load(repository, partition, choice, split, store, &order.spool_folder).await?);
     }
     loaded.sort_by_key(|one| one.id.partition);
     Ok(loaded)
@@ -265,7 +272,8 @@ impl From<LoadedPartition> for Restored {
         let LoadedPartition { id, manifest, passed, of_other_cuts, .. } = loaded;
         let is_damaged = |other: &SnapshotId| passed.iter().any(|passed| passed.id == *other);
         let has_newer = of_other_cuts.iter().any(|other| other.index > id.index && !is_damaged(other));
-        let (rows, bytes) = (manifest.rows(), manifest.raw_bytes());
+        let rows = manifest.rows();
+        let bytes = manifest.raw_bytes();
         let meta = manifest.meta;
         Self { id, log_time: meta.log_time, created_at: meta.created_at, rows, bytes, passed, has_newer }
     }

@@ -60,6 +60,7 @@ pub async fn restore(repository: &Repository, order: &RestoreOrder) -> Result<Re
         without,
         without_deployments,
         partition_count: order.partition_count,
+        spool_folder: order.data.clone(),
         nonce,
     };
     order_of_rows.partitions(repository.cluster().partitions)?;

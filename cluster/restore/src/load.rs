@@ -1,5 +1,6 @@
 //! Loads the newest fully sound snapshot of one partition, from a cut if there is one.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use abide_model::id::{Millis, PartitionId};
@@ -11,6 +12,7 @@ use futures_util::TryStreamExt as _;
 use crate::candidates::Candidates;
 use crate::split::PartitionSplit;
 use crate::split::rows::RowDivider;
+use crate::split::spool::RowSpool;
 use crate::{PassedOver, RestoreError, applied};
 
 /// A partition whose rows are in the store.
@@ -18,11 +20,18 @@ pub(crate) struct LoadedPartition {
     pub(crate) id: SnapshotId,
     pub(crate) manifest: Manifest,
     pub(crate) applied: AppliedRow,
+    /// The rows that a divided partition has yet to write.
+    pub(crate) parent_rows: Option<RowSpool>,
     /// The highest index that any snapshot of the partition claims.
     pub(crate) highest: u64,
     pub(crate) passed: Vec<PassedOver>,
     /// The snapshots that were skipped because they do not belong to the cut.
     pub(crate) of_other_cuts: Vec<SnapshotId>,
+}
+
+struct LoadedSnapshot {
+    applied: AppliedRow,
+    parent_rows: Option<RowSpool>,
 }
 
 /// Which snapshots count.
@@ -43,6 +52,7 @@ pub(crate) async fn load<S: StateStore>(
     choice: SnapshotFilter,
     split: PartitionSplit,
     store: &Arc<S>,
+    spool_folder: &Path,
 ) -> Result<LoadedPartition, RestoreError> {
     let SnapshotFilter { as_of, cut, features } = choice;
     let mut candidates = Candidates::of(repository, partition, as_of).await?;
@@ -57,12 +67,13 @@ pub(crate) async fn load<S: StateStore>(
         if manifest.meta.features > features {
             return Err(RestoreError::NewerFeatures { found: manifest.meta.features, known: features });
         }
-        match load_one(repository, &manifest, split, store).await {
-            Ok(applied) => {
+        match load_one(repository, &manifest, split, store, spool_folder).await {
+            Ok(LoadedSnapshot { applied, parent_rows }) => {
                 return Ok(LoadedPartition {
                     id,
                     manifest,
                     applied,
+                    parent_rows,
                     highest,
                     passed: candidates.passed,
                     of_other_cuts,
@@ -84,22 +95,26 @@ async fn load_one<S: StateStore>(
     manifest: &Manifest,
     split: PartitionSplit,
     store: &Arc<S>,
-) -> Result<AppliedRow, RestoreError> {
+    spool_folder: &Path,
+) -> Result<LoadedSnapshot, RestoreError> {
     let partition = manifest.meta.partition;
     let mut parts = std::pin::pin!(repository.read(manifest));
     if split.divides() {
-        let mut divider = RowDivider::new(Arc::clone(store), split, partition);
+        let mut divider = RowDivider::new(split, partition, spool_folder);
         while let Some(part) = parts.try_next().await? {
-            divider = blocking(move || divider.write(part).map(|()| divider)).await?;
+            divider = blocking(move || divider.divide(part).map(|()| divider)).await?;
         }
-        blocking(move || divider.finish()).await?;
-    } else {
-        while let Some(part) = parts.try_next().await? {
-            let store = Arc::clone(store);
-            blocking(move || load_rows(&*store, partition.0, 0, part)).await?;
-        }
+        let applied = applied::check(divider.applied.clone(), manifest)?;
+        let store = Arc::clone(store);
+        let parent_rows = blocking(move || divider.finish(&*store)).await?;
+        return Ok(LoadedSnapshot { applied, parent_rows: Some(parent_rows) });
     }
-    applied::read(&split.parent_view(store, partition), manifest)
+    while let Some(part) = parts.try_next().await? {
+        let store = Arc::clone(store);
+        blocking(move || load_rows(&*store, partition.0, 0, part)).await?;
+    }
+    let applied = applied::read(&split.parent_view(store, partition), manifest)?;
+    Ok(LoadedSnapshot { applied, parent_rows: None })
 }
 
 pub(crate) async fn blocking<T: Send + 'static, E: Into<RestoreError> + Send + 'static>(

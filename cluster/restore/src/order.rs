@@ -1,6 +1,7 @@
 //! Selects the snapshots and partitions to restore.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use abide_model::id::{Millis, PartitionId};
 
@@ -24,6 +25,8 @@ pub struct FillOrder {
     pub without_deployments: bool,
     /// The number of partitions of the new cluster: a multiple of the saved number. `None` keeps that number.
     pub partition_count: Option<u32>,
+    /// The folder for the temporary files of a restore into more partitions.
+    pub spool_folder: PathBuf,
     /// A random number that distinguishes this restore from others, also of the same snapshots.
     pub nonce: u64,
 }

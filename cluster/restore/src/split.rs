@@ -1,12 +1,13 @@
 //! Divides each saved partition, the *parent*, into *children*.
 //!
 //! Partitions are equal ranges of the hash space, so with a whole factor each child has one parent. [`rows`] writes
-//! each row of a snapshot straight to its child. The rows that stay with the parent wait in a scratch generation, until
-//! [`messages`] has delivered the parent's outbox.
+//! each row of a snapshot to its child, through a [`spool`]. The rows that stay with the parent wait in a scratch
+//! generation, until [`messages`] has delivered the parent's outbox.
 
 mod counts;
 pub(crate) mod messages;
 pub(crate) mod rows;
+pub(crate) mod spool;
 
 use std::sync::Arc;
 
@@ -16,6 +17,7 @@ use abide_model::view::ReadError;
 use abide_snapshot::Repository;
 use abide_storage::{Overlay, StateStore, StorageError, drop_rows};
 
+use self::spool::RowSpool;
 use crate::{FillOrder, RestoreError};
 
 /// A parent's id is also that of some child, so its rows need another generation.
@@ -77,10 +79,22 @@ impl PartitionSplit {
         Overlay::open(parent.0, if self.divides() { SCRATCH_GENERATION } else { 0 }, Arc::clone(store))
     }
 
-    /// Removes all rows that came from a snapshot of `parent`.
+    /// Writes the rows that stay with `parent`, and corrects its children's counts.
+    ///
+    /// These writes are out of key order, so they must wait until the children of all parents are loaded.
+    pub(crate) fn complete<S: StateStore>(
+        self,
+        store: &Arc<S>,
+        parent: PartitionId,
+        parent_rows: RowSpool,
+    ) -> Result<(), RestoreError> {
+        parent_rows.load(&**store, SCRATCH_GENERATION)?;
+        self.children(parent).try_for_each(|child| counts::recount_letters(store, child))
+    }
+
+    /// Removes the rows of the children of `parent`.
     pub(crate) fn unload(self, store: &impl StateStore, parent: PartitionId) -> Result<(), StorageError> {
-        self.children(parent).try_for_each(|child| drop_rows(store, child.0, 0))?;
-        drop_rows(store, parent.0, SCRATCH_GENERATION)
+        self.children(parent).try_for_each(|child| drop_rows(store, child.0, 0))
     }
 
     pub(crate) fn drop_scratch(self, store: &impl StateStore) -> Result<(), StorageError> {

@@ -142,7 +142,8 @@ impl Found {
 
 #[tokio::test]
 async fn restored_folder_belongs_to_founding_node() {
-    let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());
+    let repository = repository().await;
+    let folder = tempfile::tempdir().unwrap();
     save(&repository, P0, 70, codec::features(), vec![]).await;
     save(&repository, P1, 90, codec::features(), vec![]).await;
     let setting =
@@ -169,7 +170,8 @@ async fn restored_folder_belongs_to_founding_node() {
 
 #[tokio::test]
 async fn mismatched_sequences_are_reconciled() {
-    let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());
+    let repository = repository().await;
+    let folder = tempfile::tempdir().unwrap();
     // 5 of the 9 messages of p0 were acknowledged. The snapshot of p1 has received only 2 of them.
     // It also predates the last 3 messages that p1 sent.
     let waiting = (6..=9).map(|seq| row::<Outbox>(&(P1, seq), &OutboxMessage::default()));
@@ -195,7 +197,8 @@ async fn mismatched_sequences_are_reconciled() {
 
 #[tokio::test]
 async fn restore_as_of_selects_snapshots_or_fails() {
-    let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());
+    let repository = repository().await;
+    let folder = tempfile::tempdir().unwrap();
     for index in [50, 60] {
         save(&repository, P0, index, codec::features(), vec![]).await;
     }
@@ -216,7 +219,8 @@ async fn restore_as_of_selects_snapshots_or_fails() {
 
 #[tokio::test]
 async fn kept_id_starts_above_saved_indexes() {
-    let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());
+    let repository = repository().await;
+    let folder = tempfile::tempdir().unwrap();
     save(&repository, P1, 55, codec::features(), vec![]).await;
     for index in [50, 60] {
         save(&repository, P0, index, codec::features(), vec![]).await;
@@ -239,7 +243,8 @@ async fn kept_id_starts_above_saved_indexes() {
 /// The complete cut wins, although one partition has a newer snapshot.
 #[tokio::test]
 async fn restore_prefers_newest_whole_cut() {
-    let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());
+    let repository = repository().await;
+    let folder = tempfile::tempdir().unwrap();
     for (id, index, cut) in [(P0, 40, 2), (P1, 45, 2), (P0, 50, 3), (P1, 55, 3), (P0, 60, 4)] {
         save_for(&repository, id, index, cut, codec::features(), vec![]).await;
     }
@@ -260,7 +265,8 @@ async fn restore_prefers_newest_whole_cut() {
 /// The meta group has snapshots, but no settings.
 #[tokio::test]
 async fn kept_id_without_settings_starts_above_saved_indexes() {
-    let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());
+    let repository = repository().await;
+    let folder = tempfile::tempdir().unwrap();
     for id in [P0, P1, PartitionId::META] {
         save(&repository, id, 40, codec::features(), vec![]).await;
     }
@@ -270,7 +276,8 @@ async fn kept_id_without_settings_starts_above_saved_indexes() {
 
 #[tokio::test]
 async fn snapshot_from_newer_version_is_refused() {
-    let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());
+    let repository = repository().await;
+    let folder = tempfile::tempdir().unwrap();
     save(&repository, P0, 50, codec::features(), vec![]).await;
     save(&repository, P0, 60, codec::features() + 1, vec![]).await;
     save(&repository, P1, 60, codec::features(), vec![]).await;
@@ -279,7 +286,8 @@ async fn snapshot_from_newer_version_is_refused() {
 
 #[tokio::test]
 async fn last_whole_cut_one_partition_fails_to_save_survives_retention() {
-    let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());
+    let repository = repository().await;
+    let folder = tempfile::tempdir().unwrap();
     let save_and_collect = async |id, cut: u64| {
         save_for(&repository, id, cut * 10, cut, codec::features(), vec![]).await;
         repository.collect(id, 1, Duration::ZERO, u64::MAX).await.unwrap().kept.len()
@@ -296,7 +304,8 @@ async fn last_whole_cut_one_partition_fails_to_save_survives_retention() {
 
 #[tokio::test]
 async fn partition_left_out_starts_empty_with_matching_sequences() {
-    let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());
+    let repository = repository().await;
+    let folder = tempfile::tempdir().unwrap();
     let rows = vec![sequences(Direction::Sent, P1, 9), sequences(Direction::Taken, P1, 8)];
     save_for(&repository, P0, 70, 3, codec::features(), rows).await;
     let without = |ids: &[PartitionId]| RestoreOrder { without: ids.iter().copied().collect(), ..order(folder.path()) };
@@ -313,7 +322,8 @@ async fn partition_left_out_starts_empty_with_matching_sequences() {
 #[tokio::test]
 async fn restored_folder_has_the_format_of_its_snapshots() {
     for (level, format) in [(8, 1), (9, 9)] {
-        let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());
+        let repository = repository().await;
+        let folder = tempfile::tempdir().unwrap();
         save(&repository, P0, 50, 8, vec![]).await;
         save(&repository, P1, 50, level, vec![]).await;
         restore(&repository, &order(folder.path())).await.unwrap();
@@ -340,7 +350,8 @@ async fn store_with_several_clusters_lists_them_by_date() {
 async fn restored_logs_record_their_ends() {
     /// More than one page of objects.
     const LOGS: u64 = 5_000;
-    let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());
+    let repository = repository().await;
+    let folder = tempfile::tempdir().unwrap();
     let id = |nonce| CollectionId { created_at: 1, nonce };
     let object = |nonce: u64| {
         let head = CollectionHead { is_log: true, first: 2, len: nonce, ..CollectionHead::default() };
@@ -386,7 +397,8 @@ async fn restored_logs_record_their_ends() {
 
 #[tokio::test]
 async fn copy_applies_uncommitted_entries_or_reports_them() {
-    let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());
+    let repository = repository().await;
+    let folder = tempfile::tempdir().unwrap();
     for id in [P0, P1] {
         save(&repository, id, 70, codec::features(), vec![]).await;
     }
@@ -421,7 +433,8 @@ struct LogEnd {
 
 /// Saves a folder whose log ends at `end`, and returns whether `P0` was saved. Each restore gives `P1` a random term.
 async fn save_survivor(store: &Arc<dyn ObjectStore>, end: LogEnd) -> bool {
-    let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());
+    let repository = repository().await;
+    let folder = tempfile::tempdir().unwrap();
     for id in [P0, P1] {
         save(&repository, id, 70, codec::features(), vec![]).await;
     }
@@ -638,7 +651,8 @@ async fn restore_undoes_a_later_erasure_and_finishes_a_running_one() {
         // Mixed snapshots lose the message that erases the keys of `P1`.
         ([After, Before], 1, [0, second]),
     ] {
-        let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());
+        let repository = repository().await;
+        let folder = tempfile::tempdir().unwrap();
         save_at(&repository, P0, stages[0]).await;
         save_at(&repository, P1, stages[1]).await;
         let report = restore(&repository, &order(folder.path())).await.unwrap();
@@ -670,7 +684,8 @@ async fn only_mismatched_snapshots_list_prepared_turns_and_record_claims_again()
     let unreleased = UniqueValue::of(index.id(), &index, "gone", Some(b"2")).unwrap();
     let turn = InvocationId { partition_key: PartitionKey(1), unique: 99 };
     for lost in [0, 1] {
-        let (repository, folder) = (repository().await, tempfile::tempdir().unwrap());
+        let repository = repository().await;
+        let folder = tempfile::tempdir().unwrap();
         let rows = vec![
             row::<Claims>(&(unreleased, "gone".to_owned()), &Empty {}),
             row::<Duplicates>(&unreleased, &Empty {}),

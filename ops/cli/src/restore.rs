@@ -176,7 +176,7 @@ const COLUMNS: &[TableColumn] = &[
     TableColumn::new("PARTITION"),
     TableColumn::new("INDEX").right(),
     TableColumn::new("LOG TIME"),
-    TableColumn::new("AGE").right(),
+    TableColumn::new("SNAPSHOT TAKEN").right(),
     TableColumn::new("ROWS").optional(1).right(),
     TableColumn::new("SNAPSHOT").optional(2),
 ];
@@ -188,7 +188,7 @@ fn describe(report: &Report, args: &Args, now: Millis, style: &Style) -> String 
             restored.id.partition.to_string().into(),
             restored.id.index.to_string().into(),
             date(Time(restored.log_time)).into(),
-            age(restored.created_at).into(),
+            format!("{} ago", age(restored.created_at)).into(),
             restored.rows.to_string().into(),
             restored.id.to_string().into(),
         ]
@@ -345,6 +345,7 @@ mod tests {
         for part in [
             "Changes after 2023-11-14T22:13:20.000Z (2m ago) are lost.",
             "different times: the newest is from 2023-11-14T22:14:20.000Z (1m later).",
+            "SNAPSHOT TAKEN",
             "2 messages from p0 to p1 are lost",
             "2 cluster settings were restored.",
             "p2 starts empty",

@@ -63,6 +63,7 @@ pub(super) fn fill_order(cluster_id: &str) -> FillOrder {
         without: [].into(),
         without_deployments: false,
         partition_count: None,
+        spool_folder: std::env::temp_dir(),
         nonce: 1,
     }
 }
