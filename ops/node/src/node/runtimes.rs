@@ -1,8 +1,17 @@
 //! The tokio runtimes of a node.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
 use tokio::runtime::Runtime;
 
 use super::StartError;
+
+/// The name of the temporary threads that any of these runtimes starts for blocking work.
+const BLOCKING_THREADS: &str = "abide-blocking";
+/// Idle time after which such a thread ends. The threads take turns, so with Tokio's 10 s the ten disk checks per
+/// second would keep up to 100 threads of a past burst alive.
+const BLOCKING_IDLE_MAX: Duration = Duration::from_millis(500);
 
 pub(super) struct Runtimes {
     pub(super) listeners: BackgroundRuntime,
@@ -40,11 +49,31 @@ pub(super) fn background(
     what: &'static str,
     workers: usize,
 ) -> Result<BackgroundRuntime, StartError> {
+    // Tokio names both kinds of threads alike, but it starts all workers first.
+    let started = AtomicUsize::new(0);
+    let next_name = move || {
+        let is_worker = started.fetch_add(1, Ordering::Relaxed) < workers;
+        String::from(if is_worker { name } else { BLOCKING_THREADS })
+    };
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(workers)
-        .thread_name(name)
+        .thread_name_fn(next_name)
+        .thread_keep_alive(BLOCKING_IDLE_MAX)
         .enable_all()
         .build()
         .map(|runtime| BackgroundRuntime(Some(runtime)))
         .map_err(|source| StartError::System { what, source })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn blocking_thread_is_not_named_like_a_worker() {
+        let runtime = background("worker", "the runtime", 2).unwrap();
+        let name = || std::thread::current().name().unwrap().to_owned();
+        assert_eq!(runtime.handle().spawn_blocking(name).await.unwrap(), BLOCKING_THREADS);
+        assert_eq!(runtime.handle().spawn(async move { name() }).await.unwrap(), "worker");
+    }
 }
