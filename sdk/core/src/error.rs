@@ -51,6 +51,12 @@ impl Terminal {
         self.code == Self::CANCELLED && matches!(self.message.as_str(), "cancelled" | "canceled")
     }
 
+    /// Like [`CallError::taken_field`], for an error that a flow has passed on with `?`.
+    #[must_use]
+    pub fn taken_field(&self) -> Option<&str> {
+        claim::taken_field(&self.message).filter(|_| self.code == 409)
+    }
+
     pub(crate) fn of(failure: &Failure) -> Self {
         Self::new(u16::try_from(failure.code).unwrap_or(500), failure.message.clone())
     }

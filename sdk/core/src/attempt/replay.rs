@@ -1,6 +1,7 @@
 //! State shared by an attempt's operations: the journal left to replay, the issued commands and the awaited results.
 
 mod acquires;
+mod causes;
 mod conversion;
 mod cursor;
 mod eager;
@@ -317,11 +318,16 @@ impl Replay {
         self.outgoing.removal_mut()
     }
 
+    /// Remembers a failure that the flow's code receives, in case the flow returns it.
+    pub(crate) fn record_cause(&mut self, failure: &Failure) {
+        self.outgoing.causes.record(failure);
+    }
+
     /// Ends the journal.
     pub(super) fn end(&mut self, result: HandlerResult) {
         let result = match result {
             Ok(content) => OutputResult::Value(Value { content }),
-            Err(failure) => OutputResult::Failure(failure),
+            Err(failure) => OutputResult::Failure(self.outgoing.causes.with_metadata(failure)),
         };
         self.stage(RawMessage::new(Code::OUTPUT, &Output { name: String::new(), result: Some(result) }));
         self.settle();

@@ -97,8 +97,12 @@ impl Watch {
 
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<OpResult> {
         let Some(op) = self.op else { return Poll::Pending };
-        match self.replay.borrow_mut().poll_op(op, cx.waker()) {
+        let mut replay = self.replay.borrow_mut();
+        match replay.poll_op(op, cx.waker()) {
             Some((order, result)) => {
+                if let Err(failure) = &result {
+                    replay.record_cause(failure);
+                }
                 self.op = None;
                 scope::took(order);
                 Poll::Ready(result)

@@ -38,6 +38,21 @@ async fn client_over_http_receives_the_same_results_and_errors_as_in_process() {
 }
 
 #[tokio::test]
+async fn error_that_a_flow_passes_on_names_its_part_and_field() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path(), Server::builder().bind::<Purse>().bind::<Mirror>().bind::<Member>()).await;
+    let client = node.client();
+    assert!(claim(&client, "a", "x").await);
+    let response = request(node.ingress(), "POST /Member/b/set_and_pay", r#""x""#).await;
+    assert_eq!(response.body["abide_code"], "AB0528", "{}", response.body);
+    assert_eq!(response.body["metadata"]["abide.part"], "1");
+    assert_eq!(response.body["metadata"]["abide.field"], "email");
+    let error = client.object::<Member>("b").set_and_pay("x".to_owned()).await.unwrap_err();
+    assert_eq!(error.domain().unwrap().taken_field(), Some("email"));
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn edit_can_clear_a_unique_field_but_not_set_it() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path(), Server::builder().bind::<Mirror>().bind::<Member>()).await;

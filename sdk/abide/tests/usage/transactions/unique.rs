@@ -40,6 +40,11 @@ impl Member {
         cx.sleep(SECOND).await
     }
 
+    pub(super) async fn set_and_pay(&self, cx: &mut Flow, email: String) -> Result<(), Terminal> {
+        cx.transaction((cx.object::<Purse>("a").add(1), cx.object::<Member>("payer").set(email))).await?;
+        Ok(())
+    }
+
     /// Returns the taken field after a replay.
     async fn set_by_call(&self, cx: &mut Flow, email: String) -> Result<Option<String>, Terminal> {
         let result = cx.object::<Member>(cx.key()).set(email).await;

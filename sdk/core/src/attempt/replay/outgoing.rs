@@ -3,6 +3,7 @@
 use abide_model::erasure::Removal;
 use abide_model::protocol::{Code, RawMessage};
 
+use super::causes::FailureCauses;
 use super::eager::EagerWindow;
 
 #[derive(Default)]
@@ -23,6 +24,8 @@ pub(super) struct Outgoing {
     flushed: u64,
     committed: u64,
     pub(super) window: EagerWindow,
+    /// The metadata that the Output may inherit.
+    pub(super) causes: FailureCauses,
 }
 
 impl Outgoing {
