@@ -21,6 +21,12 @@ const EXIT_FINDINGS: u8 = 1;
 /// The check could not read everything, or the flags are wrong.
 const EXIT_UNCHECKED: u8 = 2;
 
+/// Builds have no order, so the check cannot detect that it prepares a rollback.
+const OLDER_BUILD_HINT: &str = "\
+This report calls the checked build \"new\". If you are about to roll back to it, your verdict is `Deploy`, and
+`Rollback` is about returning to the running build. Then skip the remedies that delete data, indexes or schedules.
+";
+
 /// The output of `--json`.
 #[derive(Serialize)]
 struct JsonReport<'a> {
@@ -77,6 +83,10 @@ pub fn run(build: &NewBuild, flags: &[OsString], out: &mut dyn Write) -> u8 {
     } else {
         if let Some(time) = snapshot_time {
             print(&format_args!("The oldest snapshot is from {time}. Later changes are not checked.\n"));
+        }
+        let has_advice = !(report.is_safe() && report.notes.is_empty() && report.rollback.risks.is_empty());
+        if has_advice {
+            print(&OLDER_BUILD_HINT);
         }
         print(&report);
     }

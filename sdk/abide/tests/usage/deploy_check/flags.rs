@@ -122,6 +122,7 @@ fn node_and_its_snapshots_give_the_same_findings() {
 
     let (code, text) = check::<old::Meter>(&["--check", &url]);
     assert!(code == 0 && text.contains("Deploy:   safe"), "{text}");
+    assert!(text.contains("roll back to it, your verdict is `Deploy`"), "{text}");
     assert_eq!(check_json::<old::Meter>(&url, &["--require-rollback"]).0, 1);
     assert_eq!(check_json::<old::Meter>(&url, &["--require-rollback", "--accept", "unknown:Meter.flows"]).0, 0);
     let serve = Server::builder().bind::<new::Meter>().serve_with([format!("--check={url}").into()]);
