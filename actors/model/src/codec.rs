@@ -11,7 +11,7 @@
 //! | 10 | `fc3c317` | awakeable ids with base64 padding |
 //! | 11 | `bd092dc` | tokens, the audit log, callers, quotas of tokens and services, traces, receipts of orders, times of first failures |
 //! | 12 | `be8915ac` | collections, the output of running steps, limits for the whole cluster |
-//! | 13 | | the rules for changes of code |
+//! | 13 | this version | changes of code, erasure, `authorize`, indexes, feeds, transactions, packed journals, turns of deployments |
 //!
 //! No release wrote levels 2 to 7.
 
@@ -86,7 +86,11 @@ pub fn encode<M: Message>(message: &M) -> Bytes {
 
 #[must_use]
 pub fn encode_as<M: Message>(version: u8, message: &M) -> Bytes {
-    let mut bytes = Vec::with_capacity(1 + message.encoded_len());
+    let len = message.encoded_len();
+    if len == 0 && version == VERSION {
+        return Bytes::from_static(&[VERSION]);
+    }
+    let mut bytes = Vec::with_capacity(1 + len);
     bytes.push(version);
     message.encode_raw(&mut bytes);
     bytes.into()
