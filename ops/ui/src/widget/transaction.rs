@@ -15,7 +15,7 @@ pub(crate) fn card(transaction: Option<&TransactionSummary>) -> Markup {
     let tools = html! { @if !is_whole { a class="button" href=(Address::invocation(id)) { "Show all parts" } } };
     let body = html! {
         (super::table(&COLUMNS, parts.iter().map(row)))
-        footer { "The parts run in this order. All of them commit, or none does." }
+        footer { "The parts run in this order, but are numbered as in the request. All of them commit, or none does." }
     };
     super::card("Transaction", tools, body)
 }
@@ -29,7 +29,7 @@ fn row(part: &PartSummary) -> Markup {
             td class="title" {
                 a href=[object.map(|(service, key)| Address::object(service, key))] { (text::name(&part.target)) }
             }
-            td class="wide" { @if let Some(input) = &part.input { (value::inline_content(input)) } }
+            td class="wide" { @if let Some(input) = &part.input { (value::inline_content(input)) } @else { "–" } }
         }
     }
 }

@@ -230,6 +230,7 @@ fn describe(entry: &JournalEntry) -> (&str, SpentOn) {
         "OneWayCall" => ("Send", SpentOn::Calls),
         "AttachInvocation" => ("Wait for", SpentOn::Calls),
         "GetEagerState" | "GetLazyState" => ("Get", SpentOn::Code),
+        "GetEagerStateKeys" | "GetLazyStateKeys" => ("List the fields", SpentOn::Code),
         "SetState" => ("Set", SpentOn::Code),
         "ReadEntries" => ("Get", SpentOn::Code),
         "WriteEntries" => ("Change", SpentOn::Code),

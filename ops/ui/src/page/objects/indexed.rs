@@ -121,7 +121,9 @@ impl IndexFilter<'_> {
         let keys = page.hits.iter().map(|hit| hit.key.clone()).collect();
         let scope = self.here.query.filled("scope").map(str::to_owned);
         let previews = preview::fetch(visit, service, &PreviewBody { keys, scope }).await?;
-        let mut columns = vec![("Key", "w-short")];
+        // Each further field takes room from the key.
+        let key_width = if fields.len() <= 2 { "w-target" } else { "w-short" };
+        let mut columns = vec![("Key", key_width)];
         columns.extend(fields.iter().map(|field| (field.name.as_str(), "w-short")));
         columns.push(("Other state", ""));
         let rows = page.hits.iter().zip(previews).map(|(hit, mut object)| {
