@@ -100,7 +100,8 @@ async fn run(args: &Args) -> anyhow::Result<()> {
             growths.push(node.activation_bytes().await? / 1024.0);
         }
         growths.sort_by(f64::total_cmp);
-        let (least, most) = (growths[0], growths[growths.len() - 1]);
+        let least = growths[0];
+        let most = growths[growths.len() - 1];
         let field = if number < args.sizes.len() { "Map" } else { "BTreeMap" };
         writeln!(out, "| `{field}` | {} | {:.0} | {least:.0} to {most:.0} |", node.size, median(growths))?;
     }
@@ -118,7 +119,8 @@ fn print_costs(out: &mut impl Write, sizes: &[u64], costs: &[CallCosts]) -> std:
         for (rounds, smallest) in cost.rounds.iter().zip(&costs[0].rounds) {
             let mut ratios: Vec<f64> = rounds.iter().zip(smallest).map(|(own, smallest)| own / smallest).collect();
             ratios.sort_by(f64::total_cmp);
-            let (low, high) = (ratios[ratios.len() / 4], ratios[ratios.len() * 3 / 4]);
+            let low = ratios[ratios.len() / 4];
+            let high = ratios[ratios.len() * 3 / 4];
             write!(out, " {:.1} | {:.2} ({low:.2}–{high:.2}) |", median(rounds.iter().copied()), median(ratios))?;
         }
         writeln!(out, " {:.1} |", cost.storage)?;

@@ -51,7 +51,9 @@ pub async fn run(args: Args) -> anyhow::Result<String> {
     let client = running.client();
     let mut workers = tokio::task::JoinSet::new();
     for worker in 0..args.outstanding {
-        let (client, results, step) = (client.clone(), args.results, args.outstanding);
+        let client = client.clone();
+        let results = args.results;
+        let step = args.outstanding;
         workers.spawn(async move {
             for number in (worker..results).step_by(usize::try_from(step).unwrap_or(1)) {
                 let counter = client.object::<Counter>(format!("k{}", number % 10_000));

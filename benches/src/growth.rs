@@ -46,7 +46,8 @@ pub fn main() -> anyhow::Result<()> {
          start after a kill ms | cold reads /s | p99 ms | peak MiB |\n|{}",
         "---|".repeat(13)
     )?;
-    let (mut filled, mut objects) = (0, FIRST);
+    let mut filled = 0;
+    let mut objects = FIRST;
     while objects <= args.objects {
         let node = NodeProcess::start(&flags)?;
         let begun = Instant::now();
@@ -55,7 +56,8 @@ pub fn main() -> anyhow::Result<()> {
         filled = objects;
         let few = load(&node, "add", FIRST, args.seconds, &[])?;
         let all = load(&node, "add", objects, args.seconds, &[])?;
-        let (peak, disk) = (process::peak_rss_bytes(node.pid()), process::disk_bytes(&data)?);
+        let peak = process::peak_rss_bytes(node.pid());
+        let disk = process::disk_bytes(&data)?;
         // Dropping kills the process.
         drop(node);
         let node = NodeProcess::start(&flags)?;

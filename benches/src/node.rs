@@ -61,7 +61,9 @@ impl NodeProcess {
         let mut child =
             command.args(flags).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().context("starting the node")?;
         let mut output = BufReader::new(child.stdout.take().context("the output of the node")?);
-        let (mut ingress, mut admin, mut peer) = (None, None, None);
+        let mut ingress = None;
+        let mut admin = None;
+        let mut peer = None;
         let mut line = String::new();
         while output.read_line(&mut line).context("reading the output of the node")? > 0 {
             match line.split_once("http://").or_else(|| line.split_once("https://")) {

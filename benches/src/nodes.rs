@@ -62,7 +62,8 @@ impl Nodes {
 
     /// Waits until every group has its voters and a lasting leader, and no node exceeds its share by more than one.
     fn wait_until_spread(&self, partitions: u32) -> anyhow::Result<()> {
-        let (until, groups) = (Instant::now() + PATIENCE, f64::from(partitions + 1));
+        let until = Instant::now() + PATIENCE;
+        let groups = f64::from(partitions + 1);
         let share = (groups / self.processes.len() as f64).ceil() + 1.0;
         let voters = groups * self.processes.len().min(REPLICAS_MAX) as f64;
         let mut earlier = Vec::new();

@@ -31,7 +31,8 @@ impl Reading {
     pub fn of(pid: u32) -> Self {
         let (user_us, system_us) = cpu_us(&read(&format!("/proc/{pid}/stat"))).unwrap_or_default();
         let write_bytes = field(&read(&format!("/proc/{pid}/io")), "write_bytes:").unwrap_or_default();
-        let (mut threads, mut waits) = (BTreeMap::new(), 0);
+        let mut threads = BTreeMap::new();
+        let mut waits = 0;
         for thread in ThreadReading::all(pid) {
             *threads.entry(thread.pool).or_default() += thread.cpu_ns;
             waits += thread.waits;

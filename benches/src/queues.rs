@@ -198,10 +198,12 @@ async fn fill(
     path: impl Fn(u64) -> String + Clone + 'static,
     body: &'static str,
 ) -> anyhow::Result<f64> {
-    let (begun, next) = (Instant::now(), Rc::new(Cell::new(0)));
+    let begun = Instant::now();
+    let next = Rc::new(Cell::new(0));
     let mut fillers = Vec::new();
     for _ in 0..FILLERS {
-        let (next, path) = (Rc::clone(&next), path.clone());
+        let next = Rc::clone(&next);
+        let path = path.clone();
         fillers.push(tokio::task::spawn_local(async move {
             let mut connection = Connection::open(to).await?;
             while next.get() < count {

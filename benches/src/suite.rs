@@ -78,7 +78,8 @@ pub fn main() -> anyhow::Result<()> {
         fsyncs.push(facts::fsync_p50_us(folder.path())?);
         for (row, found) in rows.iter().zip(&mut reports) {
             let report = load(&args, row).with_context(|| row.name.clone())?;
-            let (ops, p50) = (report.ops_per_second, report.latency_us.p50);
+            let ops = report.ops_per_second;
+            let p50 = report.latency_us.p50;
             eprintln!("{}/{runs} {}: {ops:.0}/s, p50 {p50:.0} µs, {} errors", run + 1, row.name, report.errors);
             found.push(report);
         }

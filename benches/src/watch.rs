@@ -67,28 +67,34 @@ pub fn main() -> anyhow::Result<()> {
 async fn run(args: &Args, nodes: &Nodes) -> anyhow::Result<()> {
     let ingress = |number: usize| nodes.processes[number % NODES].ingress;
     let resident = || nodes.pids().map(process::anonymous_rss_bytes).sum::<u64>() as f64;
-    let (watchers, objects) = (args.watchers as usize, args.objects as usize);
+    let watchers = args.watchers as usize;
+    let objects = args.objects as usize;
     create_objects(ingress(0), objects).await?;
     sleep(PAUSE).await;
     let unwatched = resident();
     let kb_per_watcher = || (resident() - unwatched) / 1e3 / f64::from(args.watchers);
 
-    let (tally, mut tasks) = (Rc::new(RefCell::new(EventTally::new()?)), JoinSet::new());
+    let tally = Rc::new(RefCell::new(EventTally::new()?));
+    let mut tasks = JoinSet::new();
     for number in 0..watchers {
         // The watchers of one object are spread over the nodes as well.
-        let (object, copy) = (number % objects, number / objects);
+        let object = number % objects;
+        let copy = number / objects;
         let watcher = Watcher::open(ingress(object + copy), &format!("/Beacon/k{object}/get")).await;
         tasks.spawn_local(watcher.with_context(|| format!("opening watch {number}"))?.count(Rc::clone(&tally)));
     }
     sleep(PAUSE).await;
     let idle_kb = kb_per_watcher();
 
-    let (due, written) = (Due::default(), Rc::new(RefCell::new((0..objects).cycle())));
+    let due = Due::default();
+    let written = Rc::new(RefCell::new((0..objects).cycle()));
     for number in 0..WRITERS {
         tasks.spawn_local(write(Connection::open(ingress(number)).await?, due.clone(), Rc::clone(&written)));
     }
     let rate = f64::from(args.events) * f64::from(args.objects) / f64::from(args.watchers);
-    let (start, warmup, length) = (Instant::now(), Duration::from_secs(args.warmup), Duration::from_secs(args.seconds));
+    let start = Instant::now();
+    let warmup = Duration::from_secs(args.warmup);
+    let length = Duration::from_secs(args.seconds);
     tally.borrow_mut().from_us = now_us() + warmup.as_micros() as u64;
     tokio::task::spawn_local(due.clone().fill(pace::metronome(rate, start, start + warmup + length)));
     let cpu_us = || [nodes.pids().map(|pid| Reading::of(pid).cpu_us()).sum(), Reading::of(std::process::id()).cpu_us()];
@@ -102,7 +108,8 @@ async fn run(args: &Args, nodes: &Nodes) -> anyhow::Result<()> {
     }
     ensure!(due.is_empty(), "the nodes cannot take {rate:.0} writes per second; lower `--objects` or `--events`");
 
-    let (tally, mut out) = (tally.borrow(), std::io::stdout());
+    let tally = tally.borrow();
+    let mut out = std::io::stdout();
     let [node_cores, own_cores] = [0, 1].map(|side| (after[side] - before[side]) as f64 / 1e6 / length.as_secs_f64());
     writeln!(
         out,

@@ -33,7 +33,8 @@ pub(super) async fn measure(node: &mut FilledNode, call: MapCall, shape: RoundSh
     for _ in 0..shape.callers {
         connections.push(Connection::open(node.process.ingress).await?);
     }
-    let (mut keys, mut removal_ns) = (Keys::new(node.size, shape.seed, call as u64), 0);
+    let mut keys = Keys::new(node.size, shape.seed, call as u64);
+    let mut removal_ns = 0;
     let before = node.foreground_ns();
     match call {
         MapCall::Insert => {
@@ -65,7 +66,8 @@ pub(super) async fn measure(node: &mut FilledNode, call: MapCall, shape: RoundSh
 async fn remove_inserted(node: &mut FilledNode, connection: &mut Connection) -> anyhow::Result<u64> {
     let before = node.foreground_ns();
     while !node.inserted.is_empty() {
-        let (from, to) = (node.inserted.start, node.inserted.end.min(node.inserted.start + ENTRIES_PER_TURN_MAX));
+        let from = node.inserted.start;
+        let to = node.inserted.end.min(node.inserted.start + ENTRIES_PER_TURN_MAX);
         let len = connection.call(&node.path("remove"), &format!("[{from},{to}]")).await?;
         let expected = node.size + node.inserted.end - to;
         ensure!(len == expected.to_string(), "the map has {len} entries instead of {expected}");
@@ -81,9 +83,11 @@ async fn call_all(
     bodies: impl Iterator<Item = String> + 'static,
     expected: &'static str,
 ) -> anyhow::Result<Vec<Connection>> {
-    let (bodies, mut callers) = (Rc::new(RefCell::new(bodies)), JoinSet::new());
+    let bodies = Rc::new(RefCell::new(bodies));
+    let mut callers = JoinSet::new();
     for mut connection in connections {
-        let (bodies, path) = (Rc::clone(&bodies), path.to_owned());
+        let bodies = Rc::clone(&bodies);
+        let path = path.to_owned();
         callers.spawn_local(async move {
             let next = || bodies.borrow_mut().next();
             while let Some(body) = next() {

@@ -121,7 +121,8 @@ impl Report {
 }
 
 fn cpu(before: &Reading, after: &Reading, ops: f64) -> Cpu {
-    let (user, system) = (after.user_us - before.user_us, after.system_us - before.system_us);
+    let user = after.user_us - before.user_us;
+    let system = after.system_us - before.system_us;
     Cpu { total: (user + system) as f64 / ops, user: user as f64 / ops, system: system as f64 / ops }
 }
 

@@ -36,7 +36,8 @@ pub(super) fn run(args: &Args) -> anyhow::Result<Report> {
     let scratch = args.scratch.clone().map_or_else(role::scratch, Ok)?;
     let data = tempfile::Builder::new().prefix("bench-data-").tempdir_in(scratch).context("making a data folder")?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let (node, callers) = (Place::open(args, data.path())?, LocalSet::new());
+    let node = Place::open(args, data.path())?;
+    let callers = LocalSet::new();
     let report = callers.block_on(&runtime, async {
         let node = node.start(args).await?;
         let device = if args.to.is_some() { None } else { Device::under(data.path()) };
@@ -141,12 +142,13 @@ impl Node {
                 }
             }
             _ => {
-                let doors: Vec<SocketAddr> = [self.ingress()].into_iter().chain(args.also.iter().copied()).collect();
+                let listeners: Vec<SocketAddr> =
+                    [self.ingress()].into_iter().chain(args.also.iter().copied()).collect();
                 // With fewer callers than nodes, each caller uses all nodes, so the placement of leaders has no effect.
-                let nodes_per_caller = if count < doors.len() { doors.len() } else { 1 };
+                let nodes_per_caller = if count < listeners.len() { listeners.len() } else { 1 };
                 for number in 0..count {
                     let mut opened = Vec::new();
-                    for ingress in doors.iter().cycle().skip(number % doors.len()).take(nodes_per_caller) {
+                    for ingress in listeners.iter().cycle().skip(number % listeners.len()).take(nodes_per_caller) {
                         opened.push(super::http1::Connection::open_with(*ingress, &access).await?);
                     }
                     lines.push(Line::Http1(opened));
@@ -304,7 +306,8 @@ async fn visit(args: &Args, node: &Node, target: Target, from: u64) -> anyhow::R
     let count = TOUCHERS.min(usize::try_from(args.keys).unwrap_or(TOUCHERS));
     let mut touchers = Vec::with_capacity(count);
     for mut line in node.lines(args, count, 1).await? {
-        let (next, keys) = (Rc::clone(&next), args.keys);
+        let next = Rc::clone(&next);
+        let keys = args.keys;
         touchers.push(tokio::task::spawn_local(async move {
             while next.get() < keys {
                 let key = next.replace(next.get() + 1);

@@ -68,7 +68,9 @@ impl Load {
         if partitions != PARTITIONS {
             name.push_str(&format!(", {partitions} partitions"));
         }
-        let (outstanding, keys, partitions) = (outstanding.to_string(), keys.to_string(), partitions.to_string());
+        let outstanding = outstanding.to_string();
+        let keys = keys.to_string();
+        let partitions = partitions.to_string();
         let mut flags: Vec<String> =
             ["--mode", mode, "--target", target, "--outstanding", &outstanding].map(Into::into).into();
         flags.extend(["--keys", &keys, "--partitions", &partitions].map(Into::into));

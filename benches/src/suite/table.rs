@@ -36,7 +36,8 @@ pub(super) fn markdown(suite: &Suite) -> String {
 
 fn row(out: &mut String, found: &Found) {
     let report = &found.median;
-    let (low, high) = (found.ops_per_second.first(), found.ops_per_second.last());
+    let low = found.ops_per_second.first();
+    let high = found.ops_per_second.last();
     let shares = report.config.mode == crate::load::args::Mode::InProcess;
     // In a shared process, thread names separate the generator from the node.
     let own = report.threads_us_per_op.iter().filter(|(name, _)| name.starts_with("bench-")).map(|(_, us)| us);

@@ -50,7 +50,8 @@ impl Watcher {
     pub(crate) async fn count(mut self, tally: Rc<RefCell<EventTally>>) -> anyhow::Result<()> {
         loop {
             let (due_us, run_us) = self.next_value().await?;
-            let (now, mut tally) = (now_us(), tally.borrow_mut());
+            let now = now_us();
+            let mut tally = tally.borrow_mut();
             if due_us >= tally.from_us {
                 tally.since_due.record(now.saturating_sub(due_us))?;
                 tally.since_run.record(now.saturating_sub(run_us))?;

@@ -111,7 +111,8 @@ async fn flipped_bit_in_part_is_detected() {
 async fn swapped_parts_are_detected() {
     let world = World::new().await;
     let parts = &world.second.manifest.parts;
-    let (one, other) = (World::part_key(&parts[2]), World::part_key(&parts[3]));
+    let one = World::part_key(&parts[2]);
+    let other = World::part_key(&parts[3]);
     let (content, other_content) = (world.memory.content(&one).unwrap(), world.memory.content(&other).unwrap());
     world.memory.overwrite(&one, other_content);
     world.memory.overwrite(&other, content);
@@ -186,7 +187,8 @@ async fn foreign_manifest_is_refused() {
 async fn reordered_parts_are_refused() {
     let world = World::new().await;
     let lies = plant(&world, |manifest| {
-        let (one, other) = (manifest.parts[1].first_key.clone(), manifest.parts[2].first_key.clone());
+        let one = manifest.parts[1].first_key.clone();
+        let other = manifest.parts[2].first_key.clone();
         manifest.parts.swap(1, 2);
         manifest.parts[1].first_key = one;
         manifest.parts[2].first_key = other;
@@ -346,7 +348,8 @@ async fn foreign_cluster_descriptor_is_refused() {
 async fn shared_part_damaged_is_uploaded_again_after_a_check() {
     let memory = MemoryStore::new();
     let store: Arc<dyn ObjectStore> = Arc::new(memory.clone());
-    let (leader, next_leader) = (repository(&store).await, repository(&store).await);
+    let leader = repository(&store).await;
+    let next_leader = repository(&store).await;
     let first = create(&leader, 10, rows(500, 0)).await.unwrap();
     assert!(leader.check(P3, &[first.id], Millis(7)).await.unwrap().is_empty());
     assert_eq!(next_leader.checked_at(P3).await.unwrap(), Some(Millis(7)));

@@ -92,8 +92,10 @@ fn region_with_endpoint_prefers_location_then_variable_then_profile() {
 /// Sets no region, so a store that ignored the endpoint would fail to open instead of contacting AWS.
 #[test]
 fn endpoint_prefers_location_then_s3_variable_then_general_variable() {
-    let (aws, other) = (AwsFixture::new(), TestS3::start());
-    let (right, wrong) = (aws.s3.endpoint(), other.endpoint());
+    let aws = AwsFixture::new();
+    let other = TestS3::start();
+    let right = aws.s3.endpoint();
+    let wrong = other.endpoint();
     let location = "s3://bucket?allow_http=true";
     aws.upload(location, &[KEY, SECRET, ("AWS_ENDPOINT_URL", &right)]).unwrap();
     aws.upload(location, &[KEY, SECRET, ("AWS_ENDPOINT_URL", &wrong), ("AWS_ENDPOINT_URL_S3", &right)]).unwrap();

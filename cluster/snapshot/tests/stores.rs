@@ -170,7 +170,9 @@ async fn lists(store: &dyn ObjectStore) {
 }
 
 async fn list(store: &dyn ObjectStore, prefix: &str, depth: Depth) -> (Vec<String>, Vec<String>) {
-    let (mut keys, mut folders, mut next) = (Vec::new(), Vec::new(), None);
+    let mut keys = Vec::new();
+    let mut folders = Vec::new();
+    let mut next = None;
     loop {
         let page = store.list(prefix, depth, next.as_deref()).await.unwrap();
         keys.extend(page.objects.into_iter().map(|object| object.key));
@@ -191,7 +193,8 @@ async fn one_wins(store: Arc<dyn ObjectStore>) {
             Some(_) => Some(store.get("race", 100).await.unwrap().tag),
         };
         let writers = (0..8).map(|writer| {
-            let (store, tag) = (Arc::clone(&store), tag.clone());
+            let store = Arc::clone(&store);
+            let tag = tag.clone();
             tokio::spawn(async move {
                 let bytes = Bytes::from(format!("round {round} writer {writer}"));
                 let result = match &tag {
@@ -217,7 +220,8 @@ async fn folder_open_removes_interrupted_writes() {
     let dir = TempDir::new().unwrap();
     let store = FolderStore::open(dir.path()).await.unwrap();
     store.put("a/b", Bytes::from_static(b"x")).await.unwrap();
-    let (left, written) = (dir.path().join(".tmp/1-left"), dir.path().join(".tmp/2-written"));
+    let left = dir.path().join(".tmp/1-left");
+    let written = dir.path().join(".tmp/2-written");
     std::fs::write(&left, "half").unwrap();
     std::fs::write(&written, "half").unwrap();
     let file = std::fs::File::open(&written).unwrap();

@@ -148,7 +148,8 @@ fn compare(model: &mut MemLog, real: &mut FjallLog) {
 
 fn run_log(ops: &[LogOp]) {
     let dir = tempfile::tempdir().unwrap();
-    let (mut model, mut real) = (MemLog::new(), open_log(dir.path()).unwrap());
+    let mut model = MemLog::new();
+    let mut real = open_log(dir.path()).unwrap();
     for op in ops {
         match op {
             LogOp::Commit { parts, sync } => {
@@ -274,7 +275,8 @@ fn scan(store: &impl StateStore, from: &[u8], to: &[u8], limit: usize) -> Vec<(V
 
 fn run_state(ops: &[StateOp]) {
     let dir = tempfile::tempdir().unwrap();
-    let (model, mut real) = (MemState::new(), open_state(dir.path()).unwrap());
+    let model = MemState::new();
+    let mut real = open_state(dir.path()).unwrap();
     for op in ops {
         match op {
             StateOp::Write(rows) => {
@@ -287,7 +289,8 @@ fn run_state(ops: &[StateOp]) {
                 real.sync().unwrap();
             }
             StateOp::Scan(from, to) => {
-                let (from, to) = (key(*from), key(*to));
+                let from = key(*from);
+                let to = key(*to);
                 assert_eq!(model.get(&from).unwrap(), real.get(&from).unwrap());
                 for limit in [1, 3, usize::MAX] {
                     assert_eq!(scan(&model, &from, &to, limit), scan(&real, &from, &to, limit));
@@ -340,7 +343,8 @@ fn run_overlay(base: Arc<impl StateStore>, ops: &[OverlayOp]) {
     }
     let mut overlay = Overlay::new(1, Arc::clone(&base));
     let mut reference: BTreeMap<Box<[u8]>, Bytes> = BTreeMap::new();
-    let (mut in_flight, mut exports) = (None, Vec::new());
+    let mut in_flight = None;
+    let mut exports = Vec::new();
     for op in ops {
         match op {
             OverlayOp::Apply(rows) => {
@@ -361,7 +365,8 @@ fn run_overlay(base: Arc<impl StateStore>, ops: &[OverlayOp]) {
                 overlay.apply(writes);
             }
             OverlayOp::Freeze => {
-                let (busy, all) = (overlay.is_frozen(), !overlay.is_sealed());
+                let busy = overlay.is_frozen();
+                let all = !overlay.is_sealed();
                 if let Some(checkpoint) = overlay.freeze() {
                     assert!(!busy);
                     assert!(overlay.active_bytes() == 0 || !all);

@@ -239,7 +239,8 @@ fn no_flipped_bit_loses_an_acknowledged_batch_silently() {
     let pristine = fs::read(&path).unwrap();
     assert!(pristine.len() > 10_000, "{} bytes", pristine.len());
     let last = batches(&pristine)[99].start;
-    let (mut refused, mut unnoticed) = (0, 0);
+    let mut refused = 0;
+    let mut unnoticed = 0;
     for at in 0..pristine.len() {
         let mut journal = pristine.clone();
         journal[at] ^= 1 << (at % 8);

@@ -36,8 +36,9 @@ impl Console {
         let terminal = io::stdout().is_terminal();
         let quiet = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
         let dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
-        let asked = std::env::var("COLUMNS").ok().and_then(|columns| columns.parse().ok()).filter(|width| *width > 0);
-        let width = asked.or_else(|| Table::new().width().map(usize::from).filter(|width| terminal && *width > 0));
+        let configured =
+            std::env::var("COLUMNS").ok().and_then(|columns| columns.parse().ok()).filter(|width| *width > 0);
+        let width = configured.or_else(|| Table::new().width().map(usize::from).filter(|width| terminal && *width > 0));
         Style { width, colors: terminal && !quiet && !dumb, absolute: self.absolute, now: SystemTime::now() }
     }
 

@@ -36,7 +36,7 @@ async fn query(body: String) -> &'static str {
 
 /// Returns a UI whose API has one invocation with a script in its key, and refuses cluster requests.
 fn ui() -> (Router, RequestLog) {
-    let asked = RequestLog::default();
+    let requests = RequestLog::default();
     let invocation = || Invocation {
         id: "inv_1a".into(),
         target: "Mail/<script>alert(1)</script>/send".into(),
@@ -47,7 +47,7 @@ fn ui() -> (Router, RequestLog) {
         let refused = Refused { message: "the cluster is not known yet".into(), ..Refused::default() };
         (StatusCode::SERVICE_UNAVAILABLE, json(&refused))
     };
-    let remembered = Arc::clone(&asked);
+    let remembered = Arc::clone(&requests);
     let order = |request: Request| async move {
         let method = request.method().to_string();
         let uri = request.uri().to_string();
@@ -64,7 +64,7 @@ fn ui() -> (Router, RequestLog) {
         .route("/whoami", get(whoami))
         .route("/query", axum::routing::post(query))
         .fallback(order);
-    (router(api).layer(axum::middleware::from_fn(deliver)), asked)
+    (router(api).layer(axum::middleware::from_fn(deliver)), requests)
 }
 
 async fn call(ui: &Router, request: Request<Body>) -> (StatusCode, HeaderMap, String) {
@@ -101,7 +101,7 @@ async fn failed_section_shows_its_error_beside_the_others() {
 
 #[tokio::test]
 async fn forms_send_orders_and_redirect_only_within_the_ui() {
-    let (ui, asked) = ui();
+    let (ui, requests) = ui();
     let send = |form: &str| {
         let request = Request::post("/ui/do").header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
         call(&ui, request.body(Body::from(form.to_owned())).unwrap())
@@ -112,9 +112,9 @@ async fn forms_send_orders_and_redirect_only_within_the_ui() {
         let (_, headers, _) = send(&format!("of=node&order=drain&id=n1&back={elsewhere}")).await;
         assert_eq!(headers[header::LOCATION], "/ui", "{elsewhere}");
     }
-    let asked = std::mem::take(&mut *asked.lock().unwrap());
-    assert_eq!(asked[0].1, "/invocations/inv_1a/cancel");
-    assert_eq!((asked[1].0.as_str(), asked[1].1.as_str()), ("POST", "/cluster/nodes/n1/drain"));
+    let requests = std::mem::take(&mut *requests.lock().unwrap());
+    assert_eq!(requests[0].1, "/invocations/inv_1a/cancel");
+    assert_eq!((requests[1].0.as_str(), requests[1].1.as_str()), ("POST", "/cluster/nodes/n1/drain"));
     let (status, _, page) = send("of=field&order=set&service=S&key=k&field=f&version=1.1&value=yes").await;
     assert_eq!(status, StatusCode::BAD_REQUEST);
     assert!(page.contains("is not JSON") && page.contains(">yes</textarea>") && !page.contains("data-live"), "{page}");
@@ -167,10 +167,10 @@ async fn controls_follow_the_role() {
 
 #[tokio::test]
 async fn forms_that_start_invocations_pass_their_key_on() {
-    let (ui, asked) = ui();
+    let (ui, requests) = ui();
     for form in ["of=schedule&order=trigger", "of=letter&order=redrive&partition=p0", "of=letter&order=redrive-all"] {
         submit(&ui, format!("{form}&id=1&service=S&idempotency_key=k1")).await;
-        assert!(asked.lock().unwrap().pop().unwrap().1.contains("idempotency_key=k1"), "{form}");
+        assert!(requests.lock().unwrap().pop().unwrap().1.contains("idempotency_key=k1"), "{form}");
     }
 }
 

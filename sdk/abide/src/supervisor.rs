@@ -32,7 +32,8 @@ impl Supervisor {
         let (starting, started) = mpsc::channel();
         let supervisor =
             Self { stop: Arc::default(), reload: Arc::default(), starting: Some(starting), signals: signals.handle() };
-        let (stop, reload) = (Arc::clone(&supervisor.stop), Arc::clone(&supervisor.reload));
+        let stop = Arc::clone(&supervisor.stop);
+        let reload = Arc::clone(&supervisor.reload);
         std::thread::Builder::new().name("abide-signals".to_owned()).spawn(move || {
             for signal in &mut signals {
                 if signal == SIGHUP {

@@ -223,7 +223,8 @@ impl S3 for Memory {
         let prefix = input.prefix.unwrap_or_default();
         let after = input.continuation_token.or(input.start_after);
         let most = input.max_keys.and_then(|most| usize::try_from(most).ok()).unwrap_or(PAGE_ENTRIES).min(PAGE_ENTRIES);
-        let (mut contents, mut folders) = (Vec::new(), BTreeSet::new());
+        let mut contents = Vec::new();
+        let mut folders = BTreeSet::new();
         let mut last = None;
         let mut is_truncated = false;
         let inner = self.0.lock();

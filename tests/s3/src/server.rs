@@ -24,7 +24,8 @@ const SKEW_MAX: Duration = Duration::from_secs(15 * 60);
 pub(crate) async fn serve(listener: &TcpListener, service: S3Service, bucket: Arc<Bucket>) {
     loop {
         let Ok((socket, _)) = listener.accept().await else { continue };
-        let (service, bucket) = (service.clone(), Arc::clone(&bucket));
+        let service = service.clone();
+        let bucket = Arc::clone(&bucket);
         tokio::spawn(async move {
             let service = service_fn(move |request| dated_answer(service.clone(), Arc::clone(&bucket), request));
             // Faults close connections early on purpose.
@@ -103,8 +104,12 @@ fn is_in_time<B>(request: &hyper::Request<B>, now: SystemTime) -> bool {
 /// Reads a time such as `20261217T221700Z`.
 fn read_time(text: &str) -> Option<Timestamp> {
     let part = |range| text.get(range);
-    let (year, month, day) = (part(0..4)?, part(4..6)?, part(6..8)?);
-    let (hour, minute, second) = (part(9..11)?, part(11..13)?, part(13..15)?);
+    let year = part(0..4)?;
+    let month = part(4..6)?;
+    let day = part(6..8)?;
+    let hour = part(9..11)?;
+    let minute = part(11..13)?;
+    let second = part(13..15)?;
     let text = format!("{year}-{month}-{day}T{hour}:{minute}:{second}Z");
     Timestamp::parse(TimestampFormat::DateTime, &text).ok()
 }

@@ -33,7 +33,8 @@ async fn errors_distinguish_unsent_from_unknown() {
     let limits = PeerLimits { frame_bytes: 1 << 20, asks_in_flight: 1, ..PeerLimits::default() };
     let settings = PeerSettings { limits, ..PeerSettings::default() };
     let local = "127.0.0.1:0".parse::<SocketAddr>().unwrap();
-    let (one, two) = (start_with(identity(1, 1), settings.clone(), local), start_with(identity(2, 1), settings, local));
+    let one = start_with(identity(1, 1), settings.clone(), local);
+    let two = start_with(identity(2, 1), settings, local);
     let not_sent = |reason| Err(RequestError::NotSent(reason));
     assert_eq!(one.request(2, b"x").await, not_sent(NotSent::NotAPeer));
     let nobody = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
@@ -68,10 +69,13 @@ async fn errors_distinguish_unsent_from_unknown() {
 async fn request_reported_unsent_is_never_handled() {
     let timing = Timing { backoff_max: Duration::from_millis(50), ..Timing::default() };
     let settings = PeerSettings { timing, ..PeerSettings::default() };
-    let (one, two) = (start_with(identity(1, 1), settings, "127.0.0.1:0".parse().unwrap()), start(identity(2, 1)));
+    let one = start_with(identity(1, 1), settings, "127.0.0.1:0".parse().unwrap());
+    let two = start(identity(2, 1));
     let network = Network::before(two.addr).await;
     one.join(&[(2, network.addr)]).await;
-    let (mut not_sent, mut unknown, mut answered) = (HashSet::new(), 0, 0);
+    let mut not_sent = HashSet::new();
+    let mut unknown = 0;
+    let mut answered = 0;
     for round in 0..20_u32 {
         one.until_connected(2).await;
         let asks = (0..200_u32).map(|number| {

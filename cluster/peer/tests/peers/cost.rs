@@ -31,7 +31,8 @@ async fn cost() {
         let frame = Bytes::from(vec![1; bytes]);
         two.seen.received.store(0, Ordering::Relaxed);
         two.seen.batches.store(0, Ordering::Relaxed);
-        let (began, busy) = (Instant::now(), cpu());
+        let began = Instant::now();
+        let busy = cpu();
         for _ in 0..count {
             while one.peers.send(2, frame.clone()).is_err() {
                 tokio::time::sleep(Duration::from_micros(100)).await;
@@ -40,7 +41,8 @@ async fn cost() {
         while two.seen.received.load(Ordering::Relaxed) < count {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        let (time, busy) = (began.elapsed().as_secs_f64(), (cpu() - busy).as_secs_f64());
+        let time = began.elapsed().as_secs_f64();
+        let busy = (cpu() - busy).as_secs_f64();
         println!(
             "frames of {bytes} B: {:.0}/s, {:.0} MB/s, {:.2} us CPU each, {:.0} per batch",
             count as f64 / time,
@@ -51,7 +53,8 @@ async fn cost() {
     }
     for callers in [1, 16, 256] {
         let count = if callers == 1 { 10_000 } else { 60_000 };
-        let (began, busy) = (Instant::now(), cpu());
+        let began = Instant::now();
+        let busy = cpu();
         let peers = Arc::new(one.peers.clone());
         let tasks: Vec<_> = (0..callers)
             .map(|_| {
@@ -67,7 +70,8 @@ async fn cost() {
         for task in tasks {
             task.await.unwrap();
         }
-        let (time, busy) = (began.elapsed().as_secs_f64(), (cpu() - busy).as_secs_f64());
+        let time = began.elapsed().as_secs_f64();
+        let busy = (cpu() - busy).as_secs_f64();
         println!(
             "asks by {callers} callers: {:.0}/s, {:.0} us each, {:.1} us CPU each (both ends)",
             f64::from(count) / time,

@@ -9,8 +9,10 @@ use crate::support::{Network, SOON, identity, start, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn silent_peer_is_disconnected() {
-    let (one, two) = (start(identity(1, 1)), start(identity(2, 1)));
-    let (to_two, to_one) = (Network::before(two.addr).await, Network::before(one.addr).await);
+    let one = start(identity(1, 1));
+    let two = start(identity(2, 1));
+    let to_two = Network::before(two.addr).await;
+    let to_one = Network::before(one.addr).await;
     one.join(&[(2, to_two.addr)]).await;
     two.join(&[(1, to_one.addr)]).await;
     // Busy and idle connections alike.

@@ -156,7 +156,8 @@ pub(crate) fn start(identity: PeerIdentity) -> Node {
 pub(crate) fn start_with(identity: PeerIdentity, settings: PeerSettings, addr: SocketAddr) -> Node {
     let listener = TcpListener::bind(addr).unwrap();
     let addr = listener.local_addr().unwrap();
-    let (seen, gate) = (Arc::new(Seen::default()), Arc::new(Semaphore::new(0)));
+    let seen = Arc::new(Seen::default());
+    let gate = Arc::new(Semaphore::new(0));
     let probe = Probe { seen: seen.clone(), gate: gate.clone() };
     let peers = Peers::start(&Handle::current(), listener, identity, settings, probe).unwrap();
     Node { peers, addr, seen, gate }
@@ -208,7 +209,8 @@ impl Node {
 
 /// Two nodes, 1 and 2, connected both ways.
 pub(crate) async fn pair() -> (Node, Node) {
-    let (one, two) = (start(identity(1, 1)), start(identity(2, 1)));
+    let one = start(identity(1, 1));
+    let two = start(identity(2, 1));
     one.join(&[(2, two.addr)]).await;
     two.join(&[(1, one.addr)]).await;
     (one, two)
@@ -236,7 +238,8 @@ impl Network {
         let addr = listener.local_addr().unwrap();
         let silent = Arc::new(AtomicBool::new(false));
         let connections: Arc<Mutex<Vec<tokio::task::AbortHandle>>> = Arc::default();
-        let (hush, made) = (silent.clone(), connections.clone());
+        let hush = silent.clone();
+        let made = connections.clone();
         tokio::spawn(async move {
             while let Ok((near, _)) = listener.accept().await {
                 near.set_nodelay(true).unwrap();

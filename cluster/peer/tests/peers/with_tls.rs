@@ -42,7 +42,8 @@ fn refused(addr: &str, settings: PeerSettings) -> PeerError {
 async fn adjacent_tls_modes_interoperate() {
     use TlsMode::{Allow, Off, Require};
     let dir = tempfile::tempdir().unwrap();
-    let (first, second) = (issue(dir.path(), Some(1)), issue(dir.path(), None));
+    let first = issue(dir.path(), Some(1));
+    let second = issue(dir.path(), None);
     for (ours, theirs, fits) in [
         (Off, Off, true),
         (Off, Allow, true),
@@ -54,7 +55,8 @@ async fn adjacent_tls_modes_interoperate() {
         (Require, Allow, true),
         (Require, Require, true),
     ] {
-        let (one, two) = (start_tls(1, ours, &first), start_tls(2, theirs, &second));
+        let one = start_tls(1, ours, &first);
+        let two = start_tls(2, theirs, &second);
         one.aim(&[(2, two.addr)]);
         if fits {
             one.until_connected(2).await;
@@ -73,7 +75,8 @@ async fn adjacent_tls_modes_interoperate() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn other_authorities_are_not_trusted() {
-    let (ours, theirs) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let ours = tempfile::tempdir().unwrap();
+    let theirs = tempfile::tempdir().unwrap();
     let one = start_tls(1, TlsMode::Require, &issue(ours.path(), None));
     let two = start_tls(2, TlsMode::Require, &issue(theirs.path(), None));
     one.aim(&[(2, two.addr)]);
@@ -182,14 +185,16 @@ async fn unsafe_settings_fail_to_start() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn files_with_a_byte_order_mark_or_in_utf16_are_read() {
     let dir = tempfile::tempdir().unwrap();
-    let (first, second) = (issue(dir.path(), Some(1)), issue(dir.path(), Some(2)));
+    let first = issue(dir.path(), Some(1));
+    let second = issue(dir.path(), Some(2));
     let marked = |path: &Path| format!("\u{feff}{}", std::fs::read_to_string(path).unwrap());
     std::fs::write(&first.certificate, marked(&first.certificate)).unwrap();
     for path in [&first.key, &first.ca, &dir.path().join("ca/ca.pem")] {
         let utf16: Vec<u8> = marked(path).encode_utf16().flat_map(u16::to_le_bytes).collect();
         std::fs::write(path, utf16).unwrap();
     }
-    let (one, two) = (start_tls(1, TlsMode::Require, &first), start_tls(2, TlsMode::Require, &second));
+    let one = start_tls(1, TlsMode::Require, &first);
+    let two = start_tls(2, TlsMode::Require, &second);
     one.aim(&[(2, two.addr)]);
     one.until_connected(2).await;
     assert!(issue(dir.path(), Some(3)).certificate.exists());

@@ -27,7 +27,8 @@ fn stores_with_many_tables_stay_within_open_files_max() {
     let _alone = crate::run_alone();
     let temp = tempfile::tempdir().unwrap();
     let root = temp.path().canonicalize().unwrap();
-    let (log_dir, state_dir) = (root.join("log"), root.join("state"));
+    let log_dir = root.join("log");
+    let state_dir = root.join("state");
     let entries = (1..=ROWS).flat_map(|index| batch(index, ROW_BYTES).writes.remove(0).entries).collect();
     let writes = vec![LogWrite { entries, ..LogWrite::default() }];
     open_log(&log_dir).unwrap().commit(&LogBatch { writes, sync: true }).unwrap();
@@ -37,7 +38,8 @@ fn stores_with_many_tables_stay_within_open_files_max() {
     split_tables(&log_dir, "log");
     split_tables(&state_dir, "state");
 
-    let (mut log, state) = (open_log(&log_dir).unwrap(), open_state(&state_dir).unwrap());
+    let mut log = open_log(&log_dir).unwrap();
+    let state = open_state(&state_dir).unwrap();
     assert_eq!(log.recover(0).unwrap().last().index, ROWS);
     for row in 1..=ROWS {
         assert_eq!(state.get(&row.to_be_bytes()).unwrap().as_ref(), Some(&value));

@@ -72,7 +72,8 @@ impl JwtVerifier {
         let busy = |_| JwtError::Unavailable("too many sign-ins are in progress; try again".to_owned());
         let _permit = self.provider.exchanges.try_acquire().map_err(busy)?;
         let endpoints = self.provider.endpoints().await.map_err(failed)?;
-        let (client, secret) = (self.settings.client_id.as_str(), self.settings.client_secret.expose());
+        let client = self.settings.client_id.as_str();
+        let secret = self.settings.client_secret.expose();
         let mut request =
             Request::builder().method(Method::POST).header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
         let mut fields = vec![

@@ -252,9 +252,9 @@ mod tests {
         };
         let signal = |kind| JournalEntry { signal: Some(Signal::Number(1)), ..entry(2, kind, "2026-05-01T11:59:30Z") };
         for (kind, shown) in [("Signal", true), ("SendSignal", false)] {
-            let mut asked = invocation.clone();
-            asked.journal.push(signal(kind));
-            assert_eq!(render(&asked, &noon()).contains("cancel requested 30s ago\n"), shown, "{kind}");
+            let mut signalled = invocation.clone();
+            signalled.journal.push(signal(kind));
+            assert_eq!(render(&signalled, &noon()).contains("cancel requested 30s ago\n"), shown, "{kind}");
         }
         assert_eq!(
             render(&invocation, &noon()),

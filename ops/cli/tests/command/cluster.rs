@@ -156,7 +156,8 @@ fn unreachable_address_falls_back_to_the_next() {
         let ran = CommandOutput::of(bare(args).env("ABIDE_ADMIN", &addresses));
         assert_eq!(ran.code, 0, "{ran:?}");
     }
-    let (one, other) = (gone(), gone());
+    let one = gone();
+    let other = gone();
     let ran = CommandOutput::of(bare(&["cluster", "status"]).args(["--admin", &one, "--admin", &other]));
     assert!(ran.code == 5 && ran.err.contains(&one) && ran.err.contains(&other), "{ran:?}");
 }
@@ -213,7 +214,8 @@ fn certificates_are_replaced_only_with_force() {
         assert!(folder.path().join(file).is_file(), "{file}");
     }
     let read = |file: &str| std::fs::read(folder.path().join(file)).unwrap();
-    let (authority, first) = (read("ca.pem"), read("n1/node.pem"));
+    let authority = read("ca.pem");
+    let first = read("n1/node.pem");
     let again = create(&["--node", "n1"]);
     assert!(again.code == 1 && again.err.contains("PE011") && again.err.contains("--force"), "{again:?}");
     assert_eq!(read("n1/node.pem"), first);

@@ -22,7 +22,8 @@ fn sent(fake: &FakeServer, command: &mut Command) -> String {
 
 #[test]
 fn token_from_a_flag_overrides_the_variables() {
-    let (fake, file) = (server(), tempfile::NamedTempFile::new().unwrap());
+    let fake = server();
+    let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, "\u{feff}file\r\n").unwrap();
     let list = |variable| {
         let mut command = fake.command(&LIST);
@@ -40,7 +41,8 @@ fn token_from_a_flag_overrides_the_variables() {
 
 #[test]
 fn token_file_may_be_read_by_its_group_but_not_by_others() {
-    let (fake, file) = (server(), tempfile::NamedTempFile::new().unwrap());
+    let fake = server();
+    let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, "mounted\n").unwrap();
     let list = |mode| {
         fs::set_permissions(&file, Permissions::from_mode(mode)).unwrap();
@@ -65,7 +67,9 @@ fn variables_lose_their_comments() {
 
 #[test]
 fn stored_token_reaches_only_its_own_address() {
-    let (own, other, home) = (server(), server(), tempfile::tempdir().unwrap());
+    let own = server();
+    let other = server();
+    let home = tempfile::tempdir().unwrap();
     let run = |fake: &FakeServer, args: &[&str]| sent(fake, fake.command(args).env("HOME", home.path()));
     let stored = home.path().join(".config/abide/credentials.json");
     let refusing = FakeServer::start(&[("", 401, "")]);

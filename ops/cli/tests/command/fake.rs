@@ -113,7 +113,8 @@ fn answer(mut stream: TcpStream, answers: &Answers, remembered: &Mutex<Vec<Recei
     let mut reader = BufReader::new(stream.try_clone().unwrap());
     let mut first = String::new();
     reader.read_line(&mut first).unwrap();
-    let (mut length, mut token) = (0, None);
+    let mut length = 0;
+    let mut token = None;
     loop {
         let mut header = String::new();
         reader.read_line(&mut header).unwrap();

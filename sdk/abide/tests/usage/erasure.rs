@@ -327,7 +327,8 @@ async fn second_compaction_at_once_succeeds_or_names_the_first() {
     responses.sort_by_key(|response| response.status);
     assert_eq!(responses[0].status, 200, "{}", responses[0].body);
     // The first rewrite may end before the second one begins.
-    let (status, body) = (responses[1].status, responses[1].body.to_string());
+    let status = responses[1].status;
+    let body = responses[1].body.to_string();
     assert!(status == 200 || (status == 503 && body.contains("already running")), "{status}: {body}");
     assert_eq!(ticket.add().await.unwrap(), 2);
     node.stop().await;

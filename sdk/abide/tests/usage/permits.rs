@@ -131,7 +131,8 @@ impl Depot {
 }
 
 fn release(provider: &Provider, limit: &Limit) -> WorldBuilder {
-    let (provider, limit) = (provider.clone(), limit.clone());
+    let provider = provider.clone();
+    let limit = limit.clone();
     World::builder()
         .suspend_after(SUSPEND_AFTER)
         .bind_with(move || Depot { provider: provider.clone(), limit: limit.clone() })

@@ -169,16 +169,21 @@ fn world(seed: u64) -> WorldBuilder {
 }
 
 async fn compare(world: World, seed: u64, calls: usize) {
-    let (mut rng, mut model, client) = (fastrand::Rng::with_seed(seed), Model::default(), world.client());
+    let mut rng = fastrand::Rng::with_seed(seed);
+    let mut model = Model::default();
+    let client = world.client();
     let store = client.object::<Store>("a");
     for _ in 0..calls {
-        let (mut after, mut ops, mut expected) = (model.clone(), Vec::new(), Vec::new());
+        let mut after = model.clone();
+        let mut ops = Vec::new();
+        let mut expected = Vec::new();
         for _ in 0..rng.usize(1..7) {
             let op = random_op(&mut rng, after.log.len() as u64);
             expected.push(after.apply(op.clone()));
             ops.push(op);
         }
-        let (is_flow, fails) = (rng.u8(..3) == 0, rng.u8(..6) == 0);
+        let is_flow = rng.u8(..3) == 0;
+        let fails = rng.u8(..6) == 0;
         let request = if is_flow { store.in_flow((ops.clone(), fails)) } else { store.in_turn((ops.clone(), fails)) };
         assert_eq!(
             request.await.map_err(|error| error.to_string().contains("undone")),

@@ -63,7 +63,8 @@ async fn watch_yields_each_changed_result(world: World) {
 #[abide::test(bind(Account))]
 async fn slow_watcher_skips_to_the_newest_result(world: World) {
     let account = world.client().object::<Account>("a");
-    let (mut fast, mut slow) = (account.balance().watch(), account.balance().watch());
+    let mut fast = account.balance().watch();
+    let mut slow = account.balance().watch();
     assert_eq!((fast.next().await.unwrap().unwrap(), slow.next().await.unwrap().unwrap()), (0, 0));
     account.add(1).await.unwrap();
     assert_eq!(fast.next().await.unwrap().unwrap(), 1);

@@ -55,9 +55,9 @@ async fn allowed_origin_may_send_and_read_everything_of_the_live_routes() {
     const ORIGIN: &str = "https://app.example";
     let config = config::Ingress { origins: vec![ORIGIN.to_owned()], ..config::Ingress::default() };
     let site = Site::start(IngressSettings::new(&config, config.addr, limit(100)), &config::Config::default()).await;
-    let asked = [("origin", ORIGIN), ("access-control-request-headers", "authorization,content-type")];
+    let requested = [("origin", ORIGIN), ("access-control-request-headers", "authorization,content-type")];
     for path in ["/restate/live", "/restate/live/token"] {
-        let preflight = request(site.ingress.addr, &format!("OPTIONS {path}"), &asked, "").await;
+        let preflight = request(site.ingress.addr, &format!("OPTIONS {path}"), &requested, "").await;
         assert_eq!(preflight.header("access-control-allow-headers"), Some("authorization,content-type"));
 
         let body = r#"{"subscriptions":[{"id":"1","watch":"/Board/a/count"}]}"#;
