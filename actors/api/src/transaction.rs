@@ -54,11 +54,16 @@ impl fmt::Display for PreparedDecision {
     }
 }
 
-impl FromStr for PreparedDecision {
-    type Err = String;
+/// A word that names no [`PreparedDecision`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("`decision` must be commit or abort, not '{0:.64}'")]
+pub struct UnknownDecision(String);
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for PreparedDecision {
+    type Err = UnknownDecision;
+
+    fn from_str(text: &str) -> Result<Self, UnknownDecision> {
         let known = [Self::Commit, Self::Abort].into_iter().find(|decision| decision.word() == text);
-        known.ok_or_else(|| format!("`decision` must be commit or abort, not '{text:.64}'"))
+        known.ok_or_else(|| UnknownDecision(text.to_owned()))
     }
 }

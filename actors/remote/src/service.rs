@@ -1,6 +1,7 @@
 //! Services of a deployment as executables.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use abide_model::command::Access;
 use abide_model::id::InvocationId;
@@ -10,7 +11,7 @@ use abide_model::restart::RestartOrigin;
 use abide_model::table::JournalRow;
 use abide_model::trace::TraceParent;
 use abide_sdk::__private::TurnResponse;
-use abide_sdk::attempt::{AttemptStart, Execution, StoredJournal};
+use abide_sdk::attempt::{AttemptStart, Execution, JournalReadError, StoredJournal};
 use abide_sdk::service::{Executable, Fields, Instance, Kind, Remote, ServiceDescriptor, StateError};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
@@ -51,6 +52,7 @@ pub fn services(
             descriptor,
             attempt_settings: service.attempt_settings(defaults),
             protocol,
+            hold_time: defaults.hold_time,
             content_type: header_value(format!("application/vnd.restate.invocation.v{protocol}")),
             is_open: manifest.protocol_mode == ProtocolMode::BidiStream,
             endpoint: Arc::clone(endpoint),
@@ -66,6 +68,7 @@ struct RemoteService {
     /// By handler.
     paths: Vec<Arc<str>>,
     protocol: u32,
+    hold_time: Duration,
     content_type: HeaderValue,
     /// Whether requests stay open while the code runs.
     is_open: bool,
@@ -97,7 +100,7 @@ impl Remote for RemoteService {
         start: AttemptStart,
         stored: &StoredJournal,
         handler: usize,
-    ) -> Result<Box<dyn Execution>, String> {
+    ) -> Result<Box<dyn Execution>, JournalReadError> {
         self.begin_traced(start, Some(stored), handler, None)
     }
 
@@ -107,7 +110,7 @@ impl Remote for RemoteService {
         stored: Option<&StoredJournal>,
         handler: usize,
         span: Option<TraceParent>,
-    ) -> Result<Box<dyn Execution>, String> {
+    ) -> Result<Box<dyn Execution>, JournalReadError> {
         let Some(stored) = stored else { return Ok(self.begin_loaded(start, handler, span)) };
         let entries = stored.entries();
         let loaded = start.journal.len();
@@ -197,7 +200,14 @@ impl RemoteService {
             change: kind.is_keyed() && access != Access::Shared,
             promises: kind == Kind::Workflow,
         };
-        let attempt = RemoteAttempt::new(exchange.outbox.clone(), received, self.protocol, rights, &start.journal);
+        let attempt = RemoteAttempt::new(
+            exchange.outbox.clone(),
+            received,
+            self.protocol,
+            rights,
+            self.hold_time,
+            &start.journal,
+        );
         PreparedAttempt { attempt, exchange, events }
     }
 

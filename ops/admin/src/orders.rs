@@ -105,7 +105,8 @@ async fn resolve(
     RawQuery(query): RawQuery,
 ) -> Result<StatusCode, AdminError> {
     let id = request::id(&id)?;
-    let decision = Parameters(query).get("decision").unwrap_or_default().parse().map_err(AdminError::invalid)?;
+    let decision = Parameters(query).get("decision").unwrap_or_default().parse::<abide_api::PreparedDecision>();
+    let decision = decision.map_err(|error| AdminError::invalid(error.to_string()))?;
     effect_of(id, engine.resolve(id, decision).await?).map(|_| StatusCode::OK)
 }
 

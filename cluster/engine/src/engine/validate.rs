@@ -66,7 +66,7 @@ impl Validator {
         let stored = self.inspection.state(object.clone()).await?.fields;
         let edit = edit.clone();
         let checked = run_user_code(move || abide_sdk::__private::check_edit(code.as_ref(), &stored, &edit)).await;
-        checked.ok_or(Refusal::ShuttingDown)?.map_err(EngineError::invalid)
+        checked.ok_or(Refusal::ShuttingDown)?.map_err(|error| EngineError::invalid(error.to_string()))
     }
 
     /// Checks that the object's type can read the entries that `edit` sets.

@@ -33,7 +33,7 @@ pub(super) async fn change(
 }
 
 fn change_of(key: &RawValue, value: Option<&RawValue>) -> Result<EntryChange, AdminError> {
-    let key = entry_key_from_json(key.get()).map_err(AdminError::invalid)?;
+    let key = entry_key_from_json(key.get()).map_err(|error| AdminError::invalid(error.to_string()))?;
     let value = value.map(|value| Bytes::copy_from_slice(value.get().as_bytes()));
     match entry_excess(&key, value.as_ref()) {
         Some(failure) => Err(AdminError::refused(&failure)),

@@ -175,7 +175,7 @@ impl CollectionHandle {
         self.check(Encoded::verified(value).and_then(Encoded::lossless))
     }
 
-    pub(super) fn check(&self, encoded: Result<Bytes, String>) -> Option<Bytes> {
+    pub(super) fn check(&self, encoded: Result<Bytes, impl std::fmt::Display>) -> Option<Bytes> {
         let failure = |reason| Failure::coded(500, STATE_MISMATCH, format!("an entry was not stored: {reason}"));
         encoded.map_err(|reason| self.lock().refuse(failure(reason))).ok()
     }

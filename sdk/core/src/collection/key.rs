@@ -24,14 +24,25 @@ const ARRAY: u8 = 0x30;
 
 const SIGN_BIT: u64 = 1 << 63;
 
+/// The reason why a value cannot be the key of an entry.
+#[derive(Debug, thiserror::Error)]
+pub enum EntryKeyError {
+    /// The key does not serialize, or its text is not JSON.
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    /// The key contains a JSON object.
+    #[error("a key cannot contain named fields; use strings, numbers or tuples of them")]
+    NamedFields,
+}
+
 /// Returns the stored form of a key.
 ///
 /// # Errors
 /// The key does not serialize, or contains a map or a struct with named fields.
-pub fn encode<K: Serialize + ?Sized>(key: &K) -> Result<Bytes, String> {
+pub fn encode<K: Serialize + ?Sized>(key: &K) -> Result<Bytes, EntryKeyError> {
     let Ok(value) = serde_json::to_value(key) else {
         // A `Value` cannot hold an integer of more than 64 bits.
-        return from_json(&serde_json::to_string(key).map_err(|error| error.to_string())?);
+        return from_json(&serde_json::to_string(key)?);
     };
     let mut out = Vec::with_capacity(32);
     write(&value, &mut out)?;
@@ -42,15 +53,15 @@ pub fn encode<K: Serialize + ?Sized>(key: &K) -> Result<Bytes, String> {
 ///
 /// # Errors
 /// The text is not JSON, or contains an object.
-pub fn from_json(json: &str) -> Result<Bytes, String> {
+pub fn from_json(json: &str) -> Result<Bytes, EntryKeyError> {
     // This parse also bounds the depth of the recursion.
-    serde_json::from_str::<Value>(json).map_err(|error| error.to_string())?;
+    serde_json::from_str::<Value>(json)?;
     let mut out = Vec::with_capacity(32);
     write_json(json.trim(), &mut out)?;
     Ok(out.into())
 }
 
-fn write_json(json: &str, out: &mut Vec<u8>) -> Result<(), String> {
+fn write_json(json: &str, out: &mut Vec<u8>) -> Result<(), EntryKeyError> {
     if let Ok(elements) = serde_json::from_str::<Vec<&RawValue>>(json) {
         out.push(ARRAY);
         elements.iter().try_for_each(|element| write_json(element.get(), out))?;
@@ -62,12 +73,12 @@ fn write_json(json: &str, out: &mut Vec<u8>) -> Result<(), String> {
         out.push(WIDE_NEGATIVE);
         out.extend(number.to_be_bytes());
     } else {
-        write(&serde_json::from_str(json).map_err(|error| error.to_string())?, out)?;
+        write(&serde_json::from_str(json)?, out)?;
     }
     Ok(())
 }
 
-fn write(value: &Value, out: &mut Vec<u8>) -> Result<(), String> {
+fn write(value: &Value, out: &mut Vec<u8>) -> Result<(), EntryKeyError> {
     match value {
         Value::Null => out.push(NULL),
         Value::Bool(value) => out.push(if *value { TRUE } else { FALSE }),
@@ -101,9 +112,7 @@ fn write(value: &Value, out: &mut Vec<u8>) -> Result<(), String> {
             elements.iter().try_for_each(|element| write(element, out))?;
             out.push(END);
         }
-        Value::Object(_) => {
-            return Err("a key cannot contain named fields; use strings, numbers or tuples of them".to_owned());
-        }
+        Value::Object(_) => return Err(EntryKeyError::NamedFields),
     }
     Ok(())
 }
@@ -276,6 +285,6 @@ mod tests {
 
     #[test]
     fn key_with_named_fields_is_refused() {
-        assert!(encode(&json!({ "a": 1 })).unwrap_err().contains("named fields"));
+        assert!(encode(&json!({ "a": 1 })).unwrap_err().to_string().contains("named fields"));
     }
 }

@@ -37,7 +37,7 @@ pub(super) fn other_spellings<K: Serialize + DeserializeOwned>(stored: &[u8]) ->
     }
     let spellings = key::decode(stored).map(|value| spell(&value, &synonyms)).unwrap_or_default();
     let is_same_key =
-        |other: &Bytes| key::decode_as::<K>(other).and_then(|it| key::encode(&it)).is_ok_and(|it| it == stored);
+        |other: &Bytes| key::decode_as::<K>(other).is_ok_and(|it| key::encode(&it).is_ok_and(|it| it == stored));
     spellings
         .iter()
         .filter_map(|value| key::encode(value).ok())

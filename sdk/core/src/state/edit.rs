@@ -14,13 +14,31 @@ use crate::service::{Executable, Fields};
 /// Most members of one field that are tested for being unknown. Each test decodes the state twice.
 const PROBES_MAX: usize = 32;
 
+/// The reason for refusing an edit.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum StateEditError {
+    #[error("duplicate field `{other}`: `{field}` is another name of it, so set only one of them")]
+    DuplicateField { field: String, other: String },
+    #[error("field `{field}` cannot refer to another collection; give its entries, or remove the field")]
+    OtherCollection { field: String },
+    #[error("field `{field}` must keep the keys and the lengths of lists in its `rest`")]
+    ChangedRest { field: String },
+    #[error("{0}")]
+    Unreadable(StateError),
+    #[error("state of `{object}`, field `{field}`: expected a finite number")]
+    NotFinite { object: String, field: String },
+    #[error("`{object}` has no field `{path}`")]
+    UnknownField { object: String, path: String },
+}
+
 /// Checks that `service` can read `stored` after `edit`, and uses every value that the edit sets. Runs user code.
 ///
 /// Faults in fields that the edit does not change are ignored, so an operator can repair one field at a time.
 ///
 /// # Errors
 /// The reason for refusing the edit, with the name of the field.
-pub fn check_edit(service: &dyn Executable, stored: &Fields, edit: &StateEdit) -> Result<(), String> {
+pub fn check_edit(service: &dyn Executable, stored: &Fields, edit: &StateEdit) -> Result<(), StateEditError> {
     let mut fields = if edit.replace { Fields::new() } else { stored.clone() };
     for change in &edit.changes {
         match &change.value {
@@ -33,16 +51,14 @@ pub fn check_edit(service: &dyn Executable, stored: &Fields, edit: &StateEdit) -
     let layout = service.instantiate(&Fields::new()).map_or(StateLayout::UNKNOWN, |instance| instance.layout());
     for (field, value) in &changed {
         if let Some(other) = layout.other_name(&fields, field) {
-            return Err(format!("duplicate field `{other}`: `{field}` is another name of it, so set only one of them"));
+            return Err(StateEditError::DuplicateField { field: field.clone(), other: other.to_owned() });
         }
         let referred = CollectionId::referred_by(value);
         if referred.is_some() && referred != stored.get(field).and_then(|stored| CollectionId::referred_by(stored)) {
-            return Err(format!(
-                "field `{field}` cannot refer to another collection; give its entries, or remove the field"
-            ));
+            return Err(StateEditError::OtherCollection { field: field.clone() });
         }
         if referred.is_some() && stored.get(field).is_some_and(|stored| !has_same_keys(stored, value)) {
-            return Err(format!("field `{field}` must keep the keys and the lengths of lists in its `rest`"));
+            return Err(StateEditError::ChangedRest { field: field.clone() });
         }
     }
     let (read, report) = loop {
@@ -54,16 +70,17 @@ pub fn check_edit(service: &dyn Executable, stored: &Fields, edit: &StateEdit) -
                 fields.remove(&field);
             }
             Err(_) if changed.is_empty() && reload(service, stored).is_err() => return Ok(()),
-            Err(error) => return Err(error.to_string()),
+            Err(error) => return Err(StateEditError::Unreadable(error)),
         }
     };
     let object = &service.descriptor().name;
     for (field, value) in &changed {
         if report.non_finite(field) > 0 {
-            return Err(format!("state of `{object}`, field `{field}`: expected a finite number"));
+            return Err(StateEditError::NotFinite { object: object.clone(), field: field.clone() });
         }
         if let Some(pointer) = unknown_member(service, &fields, &read, field, value, stored.get(field)) {
-            return Err(format!("`{object}` has no field `{field}{}`", pointer.replace('/', ".")));
+            let path = format!("{field}{}", pointer.replace('/', "."));
+            return Err(StateEditError::UnknownField { object: object.clone(), path });
         }
     }
     Ok(())
