@@ -4,8 +4,8 @@
 //! therefore collect in an ordered map. A checkpoint freezes the map and writes it as one atomic batch on another
 //! thread. Rows inserted and deleted between two checkpoints never reach the disk, not even as tombstones.
 //!
-//! Reads check the active map, the map sealed by an export, the frozen map and the store, in this order. The owner
-//! bounds memory: it stops accepting commands when [`Overlay::bytes`] is too high.
+//! Reads check the rows of recent invocations, the active map, the map sealed by an export, the frozen map and the
+//! store, in this order. The owner bounds memory: it stops accepting commands when [`Overlay::bytes`] is too high.
 
 mod entries;
 mod export;
@@ -13,6 +13,7 @@ mod gaps;
 mod generation;
 mod indexes;
 mod layer;
+mod recent;
 mod tables;
 
 use std::mem;
@@ -30,6 +31,7 @@ use generation::{join, prefix};
 pub use indexes::IndexSnapshot;
 pub use layer::SLOT_OVERHEAD_BYTES;
 use layer::{LAYERS, Layer, MergedLayers};
+use recent::RecentInvocations;
 pub use tables::TableSnapshot;
 
 /// Write-back overlay of one partition.
@@ -38,6 +40,7 @@ pub use tables::TableSnapshot;
 #[derive(Debug)]
 pub struct Overlay<S> {
     prefix: [u8; 2],
+    recent: RecentInvocations,
     active: Layer,
     /// Writes up to the last export, waiting for their checkpoint.
     sealed: Option<Arc<Layer>>,
@@ -59,7 +62,15 @@ impl<S: StateStore> Overlay<S> {
     }
 
     fn with_prefix(prefix: [u8; 2], base: Arc<S>) -> Self {
-        Self { prefix, active: Layer::default(), sealed: None, frozen: None, base, gaps: Arc::default() }
+        Self {
+            prefix,
+            recent: RecentInvocations::default(),
+            active: Layer::default(),
+            sealed: None,
+            frozen: None,
+            base,
+            gaps: Arc::default(),
+        }
     }
 
     /// Drops all buffered writes and switches to another generation.
@@ -86,6 +97,7 @@ impl<S: StateStore> Overlay<S> {
     /// # Errors
     /// Any [`StorageError`] is fatal.
     pub fn export(&mut self) -> Result<Option<Export>, StorageError> {
+        self.recent.move_into(&mut self.active);
         if !self.active.slots.is_empty() {
             if self.sealed.is_some() {
                 return Ok(None);
@@ -101,8 +113,14 @@ impl<S: StateStore> Overlay<S> {
     ///
     /// An [`WriteOp::Insert`] of a key without a slot in the active map makes a *fresh* slot: deleting it again before
     /// the next checkpoint removes the slot without a tombstone. A slot that exists keeps its freshness.
-    pub fn apply(&mut self, writes: Vec<Write>) {
-        for write in writes {
+    pub fn apply(&mut self, writes: impl IntoIterator<Item = Write>) {
+        if self.recent.is_full() {
+            self.recent.move_into(&mut self.active);
+        }
+        for mut write in writes {
+            if self.recent.absorb(&mut write) {
+                continue;
+            }
             if indexes::is_index_key(&write.key) {
                 if write.op != WriteOp::Delete {
                     self.note_index_row(&write.key);
@@ -116,13 +134,13 @@ impl<S: StateStore> Overlay<S> {
     /// Memory in use by all maps, in bytes, estimated: keys, values and [`SLOT_OVERHEAD_BYTES`] each.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.layers().into_iter().flatten().map(|layer| layer.bytes).sum()
+        self.recent.bytes() + self.layers().into_iter().flatten().map(|layer| layer.bytes).sum::<usize>()
     }
 
     /// As [`Overlay::bytes`], of the writes since the last [`Overlay::freeze`] or [`Overlay::export`].
     #[must_use]
     pub fn active_bytes(&self) -> usize {
-        self.active.bytes
+        self.recent.bytes() + self.active.bytes
     }
 
     #[must_use]
@@ -143,6 +161,7 @@ impl<S: StateStore> Overlay<S> {
         if self.frozen.is_some() {
             return None;
         }
+        self.recent.move_into(&mut self.active);
         let layer = match self.sealed.take() {
             Some(sealed) => sealed,
             None if self.active.slots.is_empty() => return None,
@@ -166,6 +185,9 @@ impl<S: StateStore> Overlay<S> {
 
 impl<S: StateStore> RawView for Overlay<S> {
     fn get_raw(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
+        if let Some(value) = self.recent.get(key) {
+            return Ok(Some(value.clone()));
+        }
         let known = RowKey::from(key);
         if let Some(slot) = self.layers().into_iter().flatten().find_map(|layer| layer.slots.get(&known)) {
             return Ok(slot.value.clone());
@@ -182,7 +204,10 @@ impl<S: StateStore> RawView for Overlay<S> {
         if from >= to {
             return Ok(());
         }
-        let mut upper = MergedLayers::of(self.layers(), from, Bound::Excluded(to));
+        let mut recent = Layer::default();
+        self.recent.copy_into(&mut recent, from, to);
+        let [active, sealed, frozen] = self.layers();
+        let mut upper = MergedLayers::of([Some(&recent), active, sealed, frozen], from, Bound::Excluded(to));
         let mut flow = ControlFlow::Continue(());
         self.base
             .scan(&join(self.prefix, from), &join(self.prefix, to), &mut |full, value| {

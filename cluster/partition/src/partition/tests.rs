@@ -146,7 +146,7 @@ fn clock_ahead_while_following_does_not_reach_log() {
 fn counter_in(cut: &Exported) -> Option<String> {
     let rows = abide_storage::paged_rows(|after| cut.rows.page(after, 1_000)).map(Result::unwrap);
     let mut tables = Overlay::new(0, Arc::new(MemState::new()));
-    tables.apply(rows.map(|(key, value)| Write { key: (*key).into(), op: WriteOp::Put(value) }).collect());
+    tables.apply(rows.map(|(key, value)| Write { key: (*key).into(), op: WriteOp::Put(value) }));
     counter_of(&tables)
 }
 

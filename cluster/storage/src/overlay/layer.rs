@@ -93,11 +93,11 @@ pub(super) const LAYERS: usize = 3;
 static NOTHING: BTreeMap<RowKey, LayerSlot> = BTreeMap::new();
 
 /// The layers of an overlay, the newest first, merged while the base store is scanned: the newest wins.
-pub(super) struct MergedLayers<'a>([Slots<'a>; LAYERS]);
+pub(super) struct MergedLayers<'a, const N: usize>([Slots<'a>; N]);
 
-impl<'a> MergedLayers<'a> {
+impl<'a, const N: usize> MergedLayers<'a, N> {
     /// The writes that `layers` have in a range.
-    pub(super) fn of(layers: [Option<&'a Layer>; LAYERS], from: &[u8], to: Bound<&[u8]>) -> Self {
+    pub(super) fn of(layers: [Option<&'a Layer>; N], from: &[u8], to: Bound<&[u8]>) -> Self {
         Self(layers.map(|layer| layer.map_or_else(|| NOTHING.range::<[u8], _>(..).peekable(), |it| it.range(from, to))))
     }
 
@@ -159,6 +159,7 @@ impl<'a> MergedLayers<'a> {
 
 pub(super) type Visit<'a> = dyn FnMut(&[u8], &Bytes) -> ControlFlow<()> + 'a;
 
-fn cost(key_len: usize, value: Option<&Bytes>) -> usize {
+#[inline]
+pub(super) fn cost(key_len: usize, value: Option<&Bytes>) -> usize {
     key_len + value.map_or(0, Bytes::len) + SLOT_OVERHEAD_BYTES
 }

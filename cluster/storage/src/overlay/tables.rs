@@ -29,8 +29,13 @@ impl<S: StateStore> Overlay<S> {
     /// [`ReadError`] when the store has failed.
     pub fn snapshot(&self, tags: &'static [u8]) -> Result<TableSnapshot, ReadError> {
         let slots = tags.iter().flat_map(|tag| self.active.range(&[*tag], Bound::Excluded(&[tag + 1])));
-        let active =
+        let mut recent = Layer::default();
+        for tag in tags {
+            self.recent.copy_into(&mut recent, &[*tag], &[tag + 1]);
+        }
+        let mut active =
             Layer { slots: slots.map(|(key, slot)| (key.clone(), slot.clone())).collect(), ..Layer::default() };
+        active.slots.extend(recent.slots);
         let layers = [Some(Arc::new(active)), self.sealed.clone(), self.frozen.clone()];
         Ok(TableSnapshot { prefix: self.prefix, tags, layers, base: self.base.snapshot().map_err(read_error)? })
     }
@@ -102,7 +107,7 @@ mod tests {
         assert!(!overlay.is_sealed());
         store.write(checkpoint.writes()).unwrap();
         overlay.checkpointed();
-        overlay.apply((1..6).map(|key| put(key, "later")).collect());
+        overlay.apply((1..6).map(|key| put(key, "later")));
         store.write(overlay.freeze().unwrap().writes()).unwrap();
 
         let mut values = Vec::new();
