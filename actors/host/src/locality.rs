@@ -17,6 +17,8 @@ use crate::admission::HandlerRequest;
 
 /// Each report lowers a driver's peak by one in this many parts, so that one quiet interval does not erase it.
 const PEAK_DECAY_PARTS: usize = 4;
+/// Consecutive requests of a driver that go to one partition. Requests in flight then share their raft entries.
+const RUN_LENGTH: usize = 256;
 
 /// The loads of a node's drivers, and the partitions that may keep new work. Clones share them.
 #[derive(Clone, Debug)]
@@ -36,6 +38,8 @@ struct DriverLoad {
     /// The driver's last count, plus the invocations that were placed since.
     current: AtomicUsize,
     peak: AtomicUsize,
+    /// The number of clients' requests that the driver has kept.
+    kept: AtomicUsize,
 }
 
 /// The drivers that may keep new work. The default has none.
@@ -104,7 +108,8 @@ impl Locality {
         // The driver is drawn first, because drivers lead different numbers of partitions.
         let (earlier, later) = plan.drivers.split_at(draw_index(plan.drivers.len(), &draw)?);
         let driver = later.iter().chain(earlier).find(|driver| self.reserve(driver))?;
-        let partition = driver.led[draw_index(driver.led.len(), &draw)?];
+        let run = self.0.loads[driver.number].kept.fetch_add(1, Ordering::Relaxed) / RUN_LENGTH;
+        let partition = driver.led[run.checked_rem(driver.led.len())?];
         Some(key_in(partition, plan.partitions, draw()))
     }
 
@@ -200,6 +205,13 @@ mod tests {
         assert_even(&keys, 2, |key| u64::from(PartitionId::of(key, 8).0 % 2));
         assert_even(&keys, 6, |key| key.0 % 6);
         assert_even(&keys, 4, |key| u64::from(PartitionId::of(key, 32).0 % 4));
+    }
+
+    #[test]
+    fn consecutive_requests_of_a_driver_share_a_partition() {
+        let partitions = kept_keys(&node(3 * RUN_LENGTH), 12_000).into_iter().map(|key| PartitionId::of(key, 8).0);
+        let of_first_driver = Vec::from_iter(partitions.filter(|partition| *partition != 5));
+        assert_eq!(of_first_driver, [[0; RUN_LENGTH], [2; RUN_LENGTH], [0; RUN_LENGTH]].concat());
     }
 
     #[test]
