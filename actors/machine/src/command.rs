@@ -21,14 +21,9 @@ use abide_model::command::{Body, Command};
 use abide_model::id::PartitionId;
 use abide_model::view::{ReadError, View};
 
-use crate::floors::OutboxFloors;
 use crate::txn::Txn;
 
-pub(crate) fn apply<V: View>(
-    txn: &mut Txn<'_, V>,
-    outbox_floors: &mut OutboxFloors,
-    command: Command,
-) -> Result<(), ReadError> {
+pub(crate) fn apply<V: View>(txn: &mut Txn<'_, V>, command: Command) -> Result<(), ReadError> {
     let request = command.request;
     match command.body {
         Some(Body::LeaderStart(_)) => leader_start::apply(txn),
@@ -45,7 +40,7 @@ pub(crate) fn apply<V: View>(
         Some(Body::Control(control)) => control::apply(txn, request, &control),
         Some(Body::FireTimers(_)) => fire_timers::apply(txn),
         Some(Body::Deliver(delivery)) => deliver::apply(txn, delivery),
-        Some(Body::OutboxAck(ack)) => outbox_ack::apply(txn, outbox_floors, ack),
+        Some(Body::OutboxAck(ack)) => outbox_ack::apply(txn, ack),
         Some(Body::Letter(order)) => letter::apply(txn, request, &order),
         Some(Body::Schedule(order)) => schedule::apply(txn, request, *order),
         Some(Body::Erasure(order)) => erasure::apply(txn, request, *order),

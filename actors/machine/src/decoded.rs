@@ -3,8 +3,6 @@
 //! The tables stay the only truth. A cached flow counts only while its stored row has the same bytes, so no other rule
 //! maintains the cache, and a replica without it reaches the same decisions.
 
-use std::collections::BTreeMap;
-
 use abide_model::id::{InvocationId, Millis};
 use abide_model::table::{InvocationRow, JournalRow};
 use bytes::Bytes;
@@ -18,7 +16,8 @@ const LIFETIME_MS: u64 = 1_000;
 /// A running flow, as its last command left it.
 #[derive(Clone, Debug)]
 pub struct DecodedFlow {
-    pub row: InvocationRow,
+    pub(crate) id: InvocationId,
+    pub row: Box<InvocationRow>,
     /// The first entry of the journal, until the first append.
     pub input: Option<JournalRow>,
     pub(crate) last_step: Option<StepEntry>,
@@ -34,32 +33,44 @@ pub(crate) struct StepEntry {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DecodedFlows {
-    flows: BTreeMap<InvocationId, Box<DecodedFlow>>,
+    /// Empty, or [`FLOWS_MAX`] slots. A flow replaces any other in its slot.
+    slots: Vec<Option<Box<DecodedFlow>>>,
     cleared_at: Millis,
 }
 
 impl DecodedFlows {
     pub(crate) fn get(&self, id: InvocationId, stored: &[u8]) -> Option<&DecodedFlow> {
-        self.flows.get(&id).map(Box::as_ref).filter(|flow| flow.stored == stored)
+        self.slots.get(slot_of(id))?.as_deref().filter(|flow| flow.id == id && flow.stored == stored)
     }
 
     pub(crate) fn take(&mut self, id: InvocationId, stored: &[u8]) -> Option<Box<DecodedFlow>> {
-        self.flows.remove(&id).filter(|flow| flow.stored == stored)
+        self.slots.get_mut(slot_of(id))?.take_if(|flow| flow.id == id).filter(|flow| flow.stored == stored)
     }
 
-    pub(crate) fn keep(&mut self, id: InvocationId, flow: DecodedFlow) {
+    #[inline]
+    pub(crate) fn keep(&mut self, flow: DecodedFlow) {
         let bytes = flow.stored.len() + flow.input.as_ref().map_or(0, |input| input.payload.len());
-        if bytes <= FLOW_BYTES_MAX && self.flows.len() < FLOWS_MAX {
-            self.flows.insert(id, Box::new(flow));
+        if bytes > FLOW_BYTES_MAX {
+            return;
         }
+        if self.slots.is_empty() {
+            self.slots.resize(FLOWS_MAX, None);
+        }
+        let slot = slot_of(flow.id);
+        self.slots[slot] = Some(Box::new(flow));
     }
 
     pub(crate) fn expire(&mut self, now: Millis) {
         if now >= self.cleared_at.plus(LIFETIME_MS) {
-            self.flows.clear();
+            self.slots.clear();
             self.cleared_at = now;
         }
     }
+}
+
+/// The low bits of an id are random or a hash.
+fn slot_of(id: InvocationId) -> usize {
+    (id.unique % FLOWS_MAX as u128) as usize
 }
 
 #[cfg(test)]

@@ -33,6 +33,7 @@ impl Floors {
     }
 
     /// Lowers the floor to include a written key.
+    #[inline]
     pub(crate) fn note(&mut self, key: &[u8]) {
         let Some((tag, parts)) = key.split_first() else { return };
         let Some(floor) = self.of(*tag) else { return };

@@ -183,20 +183,37 @@ impl Machine {
     /// # Errors
     /// [`ReadError`] when `view` cannot be read. The state is then not trustworthy and the process must stop.
     pub fn apply<V: View>(&mut self, view: &V, command: Command) -> Result<Transition, ReadError> {
+        let mut transition = Transition::default();
+        self.apply_into(view, command, &mut transition)?;
+        Ok(transition)
+    }
+
+    /// As [`Machine::apply`], but replaces the contents of `transition` to reuse its memory.
+    ///
+    /// # Errors
+    /// As [`Machine::apply`].
+    #[inline]
+    pub fn apply_into<V: View>(
+        &mut self,
+        view: &V,
+        command: Command,
+        transition: &mut Transition,
+    ) -> Result<(), ReadError> {
         if let Some(Body::LeaderStart(start)) = &command.body {
             self.leader_term = self.leader_term.max(start.term);
         }
         self.erasures.ensure_loaded(view)?;
         self.indexes.ensure_loaded(view)?;
         self.feeds.ensure_loaded(view)?;
-        let mut txn = Txn::new(view, self);
-        command::apply(&mut txn, &mut self.outbox_floors, command)?;
+        let mut txn = Txn::new(view, self, transition);
+        command::apply(&mut txn, command)?;
         rule::route::settle(&mut txn)?;
         rule::erasure::withhold_attempts(&mut txn)?;
         // Indexes and feeds are derived from the net changes of the command, so they come last.
         rule::index::settle(&mut txn)?;
         rule::feed::settle(&mut txn)?;
         rule::listing::settle(&mut txn)?;
-        Ok(txn.finish(self))
+        txn.finish();
+        Ok(())
     }
 }

@@ -18,7 +18,7 @@ use abide_model::view::{ReadError, RowKey, View, WriteOp};
 use bytes::Bytes;
 
 use crate::decoded::DecodedFlows;
-use crate::floors::Floors;
+use crate::floors::{Floors, OutboxFloors};
 use crate::progress::{FlowProgress, JournalProgress};
 use crate::rule::erasure::ErasureIndex;
 use crate::rule::feed::FeedCatalog;
@@ -40,25 +40,26 @@ pub(crate) struct Txn<'v, V> {
     pub(crate) quotas: Quotas,
     now: Millis,
     leader_term: u64,
-    last_incarnation: u64,
-    forgotten_version: u64,
+    last_incarnation: &'v mut u64,
+    forgotten_version: &'v mut u64,
     /// Whether the index has every invocation ([`crate::rule::listing`]).
-    pub(crate) listed: bool,
-    pub(crate) floors: Floors,
-    progress: FlowProgress,
-    decoded: DecodedFlows,
+    pub(crate) listed: &'v mut bool,
+    pub(crate) floors: &'v mut Floors,
+    pub(crate) outbox_floors: &'v mut OutboxFloors,
+    progress: &'v mut FlowProgress,
+    decoded: &'v mut DecodedFlows,
     /// Whether this command wrote an invocation's row other than with [`Txn::continue_flow`].
     pub(crate) may_relist: bool,
-    pub(crate) erasures: ErasureIndex,
-    pub(crate) indexes: IndexCatalog,
-    pub(crate) feeds: FeedCatalog,
+    pub(crate) erasures: &'v mut ErasureIndex,
+    pub(crate) indexes: &'v mut IndexCatalog,
+    pub(crate) feeds: &'v mut FeedCatalog,
     /// The invocation row last read from the view. It saves a second read when the index is updated.
     read: RefCell<Option<(RowKey, Bytes)>>,
     /// The same for the row of an object or its absence, if the partition has indexes or the object has a feed.
     read_object: RefCell<Option<(RowKey, Option<Bytes>)>>,
     writes: PendingWrites,
-    effects: Vec<Effect>,
-    unstored: Vec<(RowKey, Bytes)>,
+    /// It receives `writes` at the end.
+    transition: &'v mut Transition,
     /// Messages to this partition, handled before the command ends.
     pub(crate) local: VecDeque<OutboxMessage>,
     /// The journal entries of the invocations that this command has killed.
@@ -66,7 +67,10 @@ pub(crate) struct Txn<'v, V> {
 }
 
 impl<'v, V: View> Txn<'v, V> {
-    pub(crate) fn new(view: &'v V, machine: &mut Machine) -> Self {
+    pub(crate) fn new(view: &'v V, machine: &'v mut Machine, transition: &'v mut Transition) -> Self {
+        transition.writes.clear();
+        transition.effects.clear();
+        transition.unstored.clear();
         Self {
             view,
             partition: machine.partition,
@@ -75,21 +79,21 @@ impl<'v, V: View> Txn<'v, V> {
             quotas: machine.quotas,
             now: machine.log_time,
             leader_term: machine.leader_term,
-            last_incarnation: machine.last_incarnation,
-            forgotten_version: machine.forgotten_version,
-            listed: machine.listed,
-            floors: machine.floors,
-            progress: std::mem::take(&mut machine.progress),
-            decoded: std::mem::take(&mut machine.decoded),
+            last_incarnation: &mut machine.last_incarnation,
+            forgotten_version: &mut machine.forgotten_version,
+            listed: &mut machine.listed,
+            floors: &mut machine.floors,
+            outbox_floors: &mut machine.outbox_floors,
+            progress: &mut machine.progress,
+            decoded: &mut machine.decoded,
             may_relist: false,
-            erasures: std::mem::take(&mut machine.erasures),
-            indexes: std::mem::take(&mut machine.indexes),
-            feeds: std::mem::take(&mut machine.feeds),
+            erasures: &mut machine.erasures,
+            indexes: &mut machine.indexes,
+            feeds: &mut machine.feeds,
             read: RefCell::new(None),
             read_object: RefCell::new(None),
-            writes: PendingWrites::default(),
-            effects: Vec::new(),
-            unstored: Vec::new(),
+            writes: PendingWrites::in_buffer(std::mem::take(&mut transition.writes)),
+            transition,
             local: VecDeque::new(),
             killed_entries: 0,
         }
@@ -103,7 +107,7 @@ impl<'v, V: View> Txn<'v, V> {
     /// Returns whether the invocation index is maintained. An existing index is maintained at every level, because a
     /// new leader may not know the current level yet.
     pub(crate) fn lists(&self) -> bool {
-        self.listed || self.has_level(level::INVOCATION_INDEX)
+        *self.listed || self.has_level(level::INVOCATION_INDEX)
     }
 
     /// Returns whether every replica checks the conditions of schedule edits.
@@ -151,17 +155,17 @@ impl<'v, V: View> Txn<'v, V> {
 
     /// Returns an incarnation that this partition has never used.
     pub(crate) fn next_incarnation(&mut self) -> u64 {
-        self.last_incarnation += 1;
-        self.last_incarnation
+        *self.last_incarnation += 1;
+        *self.last_incarnation
     }
 
     pub(crate) fn forget_version(&mut self, version: u64) {
-        self.forgotten_version = self.forgotten_version.max(version);
+        *self.forgotten_version = version.max(*self.forgotten_version);
     }
 
     /// Returns a version above `version` and above those of all removed states.
     pub(crate) fn version_above(&self, version: u64) -> u64 {
-        version.max(self.forgotten_version) + 1
+        version.max(*self.forgotten_version) + 1
     }
 
     pub(crate) fn partition(&self) -> PartitionId {
@@ -172,16 +176,17 @@ impl<'v, V: View> Txn<'v, V> {
         self.partitions
     }
 
+    #[inline]
     pub(crate) fn emit(&mut self, effect: Effect) {
-        self.effects.push(effect);
+        self.transition.effects.push(effect);
     }
 
     pub(crate) fn effects(&self) -> &[Effect] {
-        &self.effects
+        &self.transition.effects
     }
 
     pub(crate) fn retain_effects(&mut self, keeps: impl FnMut(&Effect) -> bool) {
-        self.effects.retain(keeps);
+        self.transition.effects.retain(keeps);
     }
 
     pub(crate) fn get<T: Table>(&self, key: &T::Key) -> Result<Option<T::Value>, ReadError> {
@@ -284,14 +289,15 @@ impl<'v, V: View> Txn<'v, V> {
         if !self.writes.may_touch(T::TAG) {
             return Ok(Vec::new());
         }
-        let changes = self.writes.of_table(T::TAG).filter(|(key, _)| selects(key)).map(|(key, op)| {
-            Ok(match op {
+        let mut changes = Vec::with_capacity(1);
+        for (key, op) in self.writes.of_table(T::TAG).filter(|(key, _)| selects(key)) {
+            changes.push(match op {
                 WriteOp::Insert(value) => (key.clone(), None, Some(value.clone())),
                 WriteOp::Put(value) => (key.clone(), self.before(key)?, Some(value.clone())),
                 WriteOp::Delete => (key.clone(), self.before(key)?, None),
-            })
-        });
-        changes.collect()
+            });
+        }
+        Ok(changes)
     }
 
     /// Lowers the floor of `T` to include this command's writes.
@@ -312,7 +318,7 @@ impl<'v, V: View> Txn<'v, V> {
     pub(crate) fn delete_at<T: Table>(&mut self, key: RowKey) {
         self.may_relist |= T::TAG == Invocations::TAG;
         if let Some(inserted) = self.writes.add(key, WriteOp::Delete).filter(|_| T::TAG == Journals::TAG) {
-            self.unstored.push(inserted);
+            self.transition.unstored.push(inserted);
         }
     }
 
@@ -387,19 +393,11 @@ impl<'v, V: View> Txn<'v, V> {
         keys.iter().take(limit).map(|key| T::decode_key(key)).collect()
     }
 
-    /// Returns the command's writes and effects, and moves the counters and caches back into `machine`.
-    pub(crate) fn finish(self, machine: &mut Machine) -> Transition {
+    /// Completes the transition.
+    #[inline]
+    pub(crate) fn finish(self) {
         // Messages to this partition have no outbox row, so one that is left here would be lost.
         assert!(self.local.is_empty(), "I16: a command ended with undelivered local messages");
-        machine.last_incarnation = self.last_incarnation;
-        machine.forgotten_version = self.forgotten_version;
-        machine.listed = self.listed;
-        machine.floors = self.floors;
-        machine.progress = self.progress;
-        machine.decoded = self.decoded;
-        machine.erasures = self.erasures;
-        machine.indexes = self.indexes;
-        machine.feeds = self.feeds;
-        Transition { writes: self.writes.into_vec(), effects: self.effects, unstored: self.unstored }
+        self.transition.writes = self.writes.into_vec();
     }
 }

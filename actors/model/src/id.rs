@@ -312,6 +312,7 @@ impl InvocationId {
 
     /// Returns the binary form: both numbers big endian, so that ids of one partition are neighbours.
     #[must_use]
+    #[inline]
     pub fn to_bytes(self) -> [u8; Self::LEN] {
         let mut bytes = [0; Self::LEN];
         bytes[..8].copy_from_slice(&self.partition_key.0.to_be_bytes());
@@ -322,6 +323,7 @@ impl InvocationId {
     /// Returns the inverse of [`InvocationId::to_bytes`]; `None` unless `bytes` has exactly [`InvocationId::LEN`]
     /// bytes.
     #[must_use]
+    #[inline]
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let bytes: &[u8; Self::LEN] = bytes.try_into().ok()?;
         let (key, unique) = bytes.split_at(8);

@@ -59,6 +59,7 @@
 //! | 3D | [`Claims`] | index u64, hash of a value, key | – (the object has this unique value) |
 //! | 3E | [`Duplicates`] | index u64, hash of a value | – (several objects have it) |
 
+mod encoding;
 mod fields;
 pub mod key;
 mod listing;
@@ -151,7 +152,7 @@ pub trait Table {
 }
 
 macro_rules! table {
-    ($(#[$doc:meta])* $name:ident, $tag:literal, $label:literal, $key:ty => $value:ty,
+    ($(#[$doc:meta])* $name:ident, $tag:literal, $label:literal, $key:ty => $value:ty $(as $encode:path)?,
      |$k:ident, $out:ident| $write:block, |$parts:ident| $read:block,
      |$row_key:ident, $row_value:ident| $owner:expr) => {
         $(#[$doc])*
@@ -164,6 +165,11 @@ macro_rules! table {
             type Key = $key;
             type Value = $value;
 
+            $(fn encode_value(value: &Self::Value) -> Bytes {
+                $encode(value)
+            })?
+
+            #[inline]
             fn write_key($k: &Self::Key, $out: &mut key::KeyWriter) $write
 
             fn read_key($parts: &mut key::KeyReader<'_>) -> Option<Self::Key> $read
@@ -196,7 +202,7 @@ table! {
 }
 table! {
     /// Journal entries, from index 0 (the Input) without gaps.
-    Journals, 0x04, "journals", (InvocationId, u32) => JournalRow,
+    Journals, 0x04, "journals", (InvocationId, u32) => JournalRow as encoding::journal_entry,
     |key, out| { out.invocation(key.0); out.u32(key.1); }, |parts| { Some((parts.invocation()?, parts.u32()?)) },
     |key, _value| RowOwner::invocation(key.0)
 }
@@ -255,7 +261,7 @@ table! {
 }
 table! {
     /// Invocations whose attempt is due or running. A new leader starts them again.
-    Ready, 0x0B, "ready", InvocationId => ReadyRow,
+    Ready, 0x0B, "ready", InvocationId => ReadyRow as encoding::ready,
     |key, out| { out.invocation(*key); }, |parts| { parts.invocation() },
     |key, _value| RowOwner::invocation(*key)
 }
@@ -414,7 +420,7 @@ table! {
 }
 table! {
     /// The number of invocations per group.
-    Counts, 0x18, "counts", Group => CountRow,
+    Counts, 0x18, "counts", Group => CountRow as encoding::count,
     |key, out| { write_group(key, out); }, |parts| { read_group(parts) },
     |_key, _value| RowOwner::Derived
 }
@@ -676,7 +682,7 @@ pub enum Expiry {
     ErasedRequest(InvocationId),
     /// The pause before the next portion of an index that is being built or dropped.
     Index(IndexId),
-    /// The pause before the next portion of a service's feed that is being built or dropped.
+    /// The pause before the next portion of a service's feed that is being dropped.
     Feed(String),
     /// A row of [`FeedChanges`] that reports a removal.
     FeedMark { service: String, number: u64 },

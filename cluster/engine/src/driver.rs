@@ -288,10 +288,11 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             let Ok(input) = self.inputs.peers.try_recv() else { break };
             self.on_peer_input(input)?;
         }
+        // One check serves the whole pass, because events neither apply entries nor begin writes.
+        if !self.accepts_events() {
+            return Ok(());
+        }
         for _ in 0..EVENTS_PER_PASS_MAX {
-            if !self.accepts_events() {
-                break;
-            }
             let Ok(event) = self.inputs.events.try_recv() else { break };
             self.on_event(event)?;
         }

@@ -78,7 +78,7 @@ struct CachedFlow {
     /// 1 when something failed, else 0.
     class: usize,
     completion: Bytes,
-    journal: Vec<Bytes>,
+    journal: CachedJournal,
     /// Whether the tables keep its result.
     is_stored: bool,
     listing: Option<RowKey>,
@@ -86,8 +86,32 @@ struct CachedFlow {
 
 impl CachedFlow {
     fn bytes(&self) -> usize {
-        let rows = self.journal.iter().map(|row| row.len() + ROW_OVERHEAD_BYTES);
-        rows.sum::<usize>() + self.completion.len() + ROW_OVERHEAD_BYTES
+        self.journal.rows.len() + self.completion.len() + (self.journal.ends.len() + 1) * ROW_OVERHEAD_BYTES
+    }
+}
+
+/// The rows of a journal in one allocation. Many small ones that stay for seconds would fragment the driver's heap.
+#[derive(Debug)]
+struct CachedJournal {
+    rows: Vec<u8>,
+    /// The end of each row in `rows`.
+    ends: Vec<usize>,
+}
+
+impl CachedJournal {
+    fn new(rows: &[Bytes]) -> Self {
+        let mut end = 0;
+        let ends = rows.iter().map(|row| {
+            end += row.len();
+            end
+        });
+        Self { rows: rows.concat(), ends: ends.collect() }
+    }
+
+    fn row(&self, index: usize) -> Option<Bytes> {
+        let end = *self.ends.get(index)?;
+        let start = index.checked_sub(1).map_or(0, |previous| self.ends[previous]);
+        Some(Bytes::copy_from_slice(&self.rows[start..end]))
     }
 }
 
@@ -199,6 +223,7 @@ impl FinishedFlows {
         let is_stored = record.expires_at > 0;
         let listing = Listing::of_completion(id, &record).as_ref().map(Listings::encode_key);
         let completion = Completions::encode_value(&CompletionRow { journal_len, remembered: true, ..record });
+        let journal = CachedJournal::new(&journal);
         self.count += 1;
         self.add(id, CachedFlow { number: self.count, class, completion, journal, is_stored, listing });
         Ok(())
@@ -237,12 +262,12 @@ impl FinishedFlows {
         }
     }
 
-    fn row(&self, key: &[u8]) -> Option<&Bytes> {
+    fn row(&self, key: &[u8]) -> Option<Bytes> {
         match *key.first()? {
-            Completions::TAG => Some(&self.flows.get(&Completions::decode_key(key).ok()?)?.completion),
+            Completions::TAG => Some(self.flows.get(&Completions::decode_key(key).ok()?)?.completion.clone()),
             Journals::TAG => {
                 let (id, index) = Journals::decode_key(key).ok()?;
-                self.flows.get(&id)?.journal.get(index as usize)
+                self.flows.get(&id)?.journal.row(index as usize)
             }
             _ => None,
         }
@@ -258,7 +283,7 @@ pub(crate) struct InspectionView<'a> {
 impl RawView for InspectionView<'_> {
     fn get_raw(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
         match self.finished.row(key) {
-            Some(row) => Ok(Some(row.clone())),
+            Some(row) => Ok(Some(row)),
             None => self.tables.get_raw(key),
         }
     }

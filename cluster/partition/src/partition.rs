@@ -47,6 +47,7 @@ pub struct Partition<S> {
     settings: PartitionSettings,
     raft: RawNode<RaftLog>,
     machine: Machine,
+    buffers: apply::ApplyBuffers,
     overlay: Overlay<S>,
     /// The position of the tables, as the overlay stores it.
     applied: AppliedRow,
@@ -108,6 +109,7 @@ impl<S: StateStore> Partition<S> {
             now: Millis(applied.log_time),
             applied,
             waiting: VecDeque::new(),
+            buffers: apply::ApplyBuffers::default(),
             outputs: VecDeque::new(),
             leadership: None,
             election: Election::default(),

@@ -21,6 +21,7 @@ use abide_model::protocol::{Code, Failure, Output, OutputResult, PlainCommand, R
 use abide_model::table::{Empty, InvocationRow, Journals, Status};
 use abide_model::trace::SpanOutcome;
 use abide_model::view::{ReadError, View};
+use prost::Message as _;
 
 use crate::decoded::{DecodedFlow, StepEntry};
 use crate::rule::complete::{EndCause, Record};
@@ -31,7 +32,7 @@ use crate::txn::Txn;
 /// The attempt whose append is being applied.
 struct AppendingAttempt {
     id: InvocationId,
-    row: InvocationRow,
+    row: Box<InvocationRow>,
     /// The object whose state the flow may read.
     object: Option<ObjectId>,
     /// Whether the flow may also write that state.
@@ -190,7 +191,9 @@ fn step<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, message: 
             Ok(Ok(AppendStep::Continue))
         }
         Code::RUN => {
-            let Ok(run) = raw.decode::<PlainCommand>() else { return Ok(Err(Violation::new("a Run does not decode"))) };
+            let Ok(run) = PlainCommand::decode(&*raw.payload) else {
+                return Ok(Err(Violation::new("a Run does not decode")));
+            };
             let index = attempt.append(txn, raw);
             attempt.last_step = Some(StepEntry { index, completion: run.result_completion_id });
             Ok(Ok(AppendStep::Continue))

@@ -5,20 +5,19 @@ use abide_model::id::PartitionId;
 use abide_model::table::{Direction, Outbox, Sequences, Table};
 use abide_model::view::{ReadError, View};
 
-use crate::floors::OutboxFloors;
 use crate::txn::Txn;
 
-pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, floors: &mut OutboxFloors, ack: OutboxAck) -> Result<(), ReadError> {
+pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, ack: OutboxAck) -> Result<(), ReadError> {
     let to = PartitionId(ack.by);
     let Some(sent) = txn.get::<Sequences>(&(Direction::Sent, to))? else { return Ok(()) };
     // The floor must not pass unassigned numbers.
     let end = ack.up_to.min(sent.last).saturating_add(1);
-    let floor = floors.entry(to).or_default();
-    if *floor < end {
-        for key in txn.keys::<Outbox>(&Outbox::encode_key(&(to, *floor)), &Outbox::encode_key(&(to, end)))? {
+    let floor = txn.outbox_floors.get(&to).copied().unwrap_or_default();
+    if floor < end {
+        for key in txn.keys::<Outbox>(&Outbox::encode_key(&(to, floor)), &Outbox::encode_key(&(to, end)))? {
             txn.delete::<Outbox>(&key);
         }
-        *floor = end;
+        txn.outbox_floors.insert(to, end);
     }
     Ok(())
 }

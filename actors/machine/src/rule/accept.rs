@@ -98,7 +98,7 @@ fn accept_with<V: View>(
     let is_free_flow = target.form() == Form::Flow && target.part.is_none() && target.exclusive_object().is_none();
     if is_free_flow && !is_delayed && first == First::Due && !erasure::is_active(txn, &target) {
         let input = input_entry(txn, &invoke, &target);
-        let mut row = record_with(txn, id, &invoke, target, &input);
+        let mut row = Box::new(record_with(txn, id, &invoke, target, &input));
         start::make_due(txn, id, &mut row);
         txn.insert_flow(id, row, input);
         return Ok(());

@@ -21,7 +21,7 @@ pub(crate) fn settle<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
     if !txn.lists() {
         return Ok(());
     }
-    if !txn.listed {
+    if !*txn.listed {
         let unfinished =
             txn.pick_before::<Invocations, _>(|id, row| Some(Listings::encode_key(&Listing::of(id, &row))))?;
         let failed = txn.pick_before::<Completions, _>(|id, row| {
@@ -30,7 +30,7 @@ pub(crate) fn settle<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
         for listing in unfinished.into_iter().chain(failed) {
             enter(txn, listing)?;
         }
-        txn.listed = true;
+        *txn.listed = true;
     }
     let changed = if txn.may_relist { txn.changed::<Invocations>()? } else { Vec::new() };
     for (key, before, after) in changed {

@@ -9,11 +9,11 @@ use crate::decoded::{DecodedFlow, StepEntry};
 
 impl<V: View> Txn<'_, V> {
     /// Inserts the row of a new invocation whose first attempt is due.
-    pub(crate) fn insert_flow(&mut self, id: InvocationId, row: InvocationRow, input: JournalRow) {
+    pub(crate) fn insert_flow(&mut self, id: InvocationId, row: Box<InvocationRow>, input: JournalRow) {
         let stored = Invocations::encode_value(&row);
         self.writes.add(Invocations::encode_key(&id), WriteOp::Insert(stored.clone()));
         self.may_relist = true;
-        self.decoded.keep(id, DecodedFlow { row, input: Some(input), last_step: None, stored });
+        self.decoded.keep(DecodedFlow { id, row, input: Some(input), last_step: None, stored });
     }
 
     /// Returns an invocation as it was before this command.
@@ -23,8 +23,8 @@ impl<V: View> Txn<'_, V> {
         let flow = match self.decoded.take(id, &stored) {
             Some(flow) => flow,
             None => {
-                let row = Invocations::decode_value(&stored)?;
-                Box::new(DecodedFlow { row, input: None, last_step: None, stored: stored.clone() })
+                let row = Box::new(Invocations::decode_value(&stored)?);
+                Box::new(DecodedFlow { id, row, input: None, last_step: None, stored: stored.clone() })
             }
         };
         self.read.replace(Some((key, stored)));
@@ -32,10 +32,10 @@ impl<V: View> Txn<'_, V> {
     }
 
     /// Writes the row of a flow that ran before this command and still runs. Its listing stays as it is.
-    pub(crate) fn continue_flow(&mut self, id: InvocationId, row: InvocationRow, last_step: Option<StepEntry>) {
+    pub(crate) fn continue_flow(&mut self, id: InvocationId, row: Box<InvocationRow>, last_step: Option<StepEntry>) {
         self.may_relist |= !matches!(row.status, Some(Status::Running(_)));
         let stored = Invocations::encode_value(&row);
         self.writes.add(Invocations::encode_key(&id), WriteOp::Put(stored.clone()));
-        self.decoded.keep(id, DecodedFlow { row, input: None, last_step, stored });
+        self.decoded.keep(DecodedFlow { id, row, input: None, last_step, stored });
     }
 }

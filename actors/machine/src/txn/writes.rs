@@ -9,8 +9,6 @@ use bytes::Bytes;
 
 /// Writes that stay in a sorted vector. Most commands have fewer, and a tree would cost them more.
 const FEW_MAX: usize = 48;
-/// Initial capacity of the vector. It fits the writes of a turn or a step.
-const FEW_EXPECTED: usize = 12;
 
 /// At most one of the two containers has elements.
 #[derive(Default)]
@@ -22,6 +20,11 @@ pub(super) struct PendingWrites {
 }
 
 impl PendingWrites {
+    /// Reuses the memory of `buffer`, which must be empty.
+    pub(super) fn in_buffer(buffer: Vec<Write>) -> Self {
+        Self { few: buffer, many: BTreeMap::new(), tables: 0 }
+    }
+
     /// Returns `false` only if no write has a key that starts with `tag`.
     pub(super) fn may_touch(&self, tag: u8) -> bool {
         self.tables & bit(tag) != 0
@@ -38,8 +41,18 @@ impl PendingWrites {
     }
 
     /// Adds a write. Returns the row if the write deletes one that this command has inserted.
+    #[inline]
     pub(super) fn add(&mut self, key: RowKey, op: WriteOp) -> Option<(RowKey, Bytes)> {
         self.tables |= key.first().copied().map_or(0, bit);
+        let is_last = self.few.last().map_or(self.many.is_empty(), |last| last.key < key);
+        if is_last && self.few.len() < FEW_MAX {
+            self.few.push(Write { key, op });
+            return None;
+        }
+        self.add_in_order(key, op)
+    }
+
+    fn add_in_order(&mut self, key: RowKey, op: WriteOp) -> Option<(RowKey, Bytes)> {
         if self.few.len() == FEW_MAX {
             self.many = self.few.drain(..).map(|Write { key, op }| (key, op)).collect();
         }
@@ -49,9 +62,6 @@ impl PendingWrites {
         match self.position(&key) {
             Ok(at) => merge(&mut self.few[at].op, op).map(|inserted| (self.few.remove(at).key, inserted)),
             Err(at) => {
-                if self.few.is_empty() {
-                    self.few = Vec::with_capacity(FEW_EXPECTED);
-                }
                 self.few.insert(at, Write { key, op });
                 None
             }
@@ -84,6 +94,7 @@ impl PendingWrites {
         few.map(|write| (&write.key, &write.op)).chain(many)
     }
 
+    #[inline]
     pub(super) fn into_vec(self) -> Vec<Write> {
         if self.many.is_empty() { self.few } else { self.many.into_iter().map(|(key, op)| Write { key, op }).collect() }
     }

@@ -8,6 +8,7 @@ use crate::raw::RowKey;
 pub struct KeyWriter(RowKey);
 
 impl KeyWriter {
+    #[inline]
     #[must_use]
     pub fn new(tag: u8) -> Self {
         Self(RowKey::from(&[tag][..]))

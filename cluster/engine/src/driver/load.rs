@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 
 use abide_host::{HostEvent, Queued, StartAttempt};
 use abide_model::collection::StoredCollections;
-use abide_model::command::{Access, Form, Priority};
+use abide_model::command::{Access, Form, Priority, Target};
 use abide_model::effect::Work;
 use abide_model::id::{ActivationId, InvocationId, ObjectId, PartitionId};
 use abide_model::table::{
@@ -121,13 +121,14 @@ pub(super) fn attempt<S: StateStore>(
     let Some(encoded) = view.get_raw(&Invocations::encode_key(&id))? else { return Ok(None) };
     let decoded = replica.decoded_flow(id, &encoded);
     let row = match decoded {
-        Some(flow) => flow.row.clone(),
-        None => Invocations::decode_value(&encoded)?,
+        Some(flow) => &*flow.row,
+        None => &Invocations::decode_value(&encoded)?,
     };
     if !matches!(row.status, Some(Status::Running(_))) {
         return Ok(None);
     }
-    let target = row.target.clone().unwrap_or_default();
+    let no_target = Target::default();
+    let target = row.target.as_ref().unwrap_or(&no_target);
     let object = target.object();
     let is_flow = target.form() == Form::Flow;
     let len = if is_flow { row.journal_len } else { 1 };
@@ -140,20 +141,20 @@ pub(super) fn attempt<S: StateStore>(
         Some(object) => state(view, object, is_flow && target.access() != Access::Shared)?,
         None => (Fields::new(), None),
     };
-    let work = Work::read(id, &row, journal.first())?;
+    let work = Work::read(id, row, journal.first())?;
     // The idempotency key of a workflow's run is internal to the engine.
     let is_run = target.run_object().is_some();
     Ok(Some(StartAttempt {
-        idempotency_key: row.idempotency_key.filter(|_| !is_run),
+        idempotency_key: row.idempotency_key.clone().filter(|_| !is_run),
         weight: Weight::default(),
         partition,
         work,
         object,
         term,
         attempt: row.attempt,
-        version: row.version,
+        version: row.version.clone(),
         failures: row.failures,
-        last_failure: row.last_failure.filter(|_| row.failures > 0),
+        last_failure: row.last_failure.clone().filter(|_| row.failures > 0),
         journal: if is_flow { journal } else { Vec::new() },
         stored,
         fields,

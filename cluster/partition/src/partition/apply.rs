@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
+use abide_machine::Transition;
 use abide_model::codec;
 use abide_model::command::{Body, Entry as CommandEntry, Verb};
 use abide_model::effect::Effect;
@@ -12,7 +13,7 @@ use abide_model::table::{Applied, Outbox, Table};
 use abide_model::view::{View, Write, WriteOp};
 use abide_storage::StateStore;
 use raft::eraftpb::{Entry, EntryType};
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
 
 use super::Partition;
 use crate::recent::token_of;
@@ -23,6 +24,25 @@ use crate::{ChangedRows, FeedRequest, Output, PartitionError, inputs};
 const HASH_EVERY: u64 = 64;
 /// Number of recorded state hashes to keep.
 const HASH_POINTS: usize = 64;
+/// Bytes of writes that are hashed together. One long slice is cheaper than many short ones.
+const HASHED_BYTES_MIN: usize = 2 << 10;
+/// Capacity in bytes above which the buffers are freed after an entry.
+const BUFFER_BYTES_MAX: usize = 32 << 10;
+
+/// Memory that each entry reuses.
+#[derive(Default)]
+pub(super) struct ApplyBuffers {
+    transition: Transition,
+    hashed: Vec<u8>,
+}
+
+impl ApplyBuffers {
+    fn is_large(&self) -> bool {
+        let writes = self.transition.writes.capacity() * size_of::<Write>();
+        let effects = self.transition.effects.capacity() * size_of::<Effect>();
+        writes + effects + self.hashed.capacity() > BUFFER_BYTES_MAX
+    }
+}
 
 impl<S: StateStore> Partition<S> {
     pub(super) fn apply(&mut self, entries: Vec<Entry>) -> Result<(), PartitionError> {
@@ -101,10 +121,13 @@ impl<S: StateStore> Partition<S> {
         self.machine.set_version(raft_entry.data.first().copied().unwrap_or(codec::VERSION));
         self.machine.set_quotas(entry.quotas.unwrap_or(Quotas::IMPLIED));
         // Each hash includes the previous one, so equal hashes at an index imply equal writes up to it (invariant I9).
-        let mut hash = Xxh3::with_seed(self.applied.state_hash);
-        hash.update(&raft_entry.index.to_be_bytes());
-        // Hashing one buffer is cheaper than hashing many short slices.
-        let mut hashed = Vec::with_capacity(1 << 10);
+        let seed = self.applied.state_hash;
+        // Most entries fit into one buffer, and a streaming hasher is costly to set up.
+        let mut hasher = None;
+        let mut buffers = std::mem::take(&mut self.buffers);
+        let ApplyBuffers { transition, hashed } = &mut buffers;
+        hashed.clear();
+        hashed.extend_from_slice(&raft_entry.index.to_be_bytes());
         let commands = entry.commands.len();
         for command in entry.commands {
             match &command.body {
@@ -114,17 +137,18 @@ impl<S: StateStore> Partition<S> {
                 _ => {}
             }
             let token = token_of(&command);
-            let mut transition = self
-                .machine
-                .apply(&self.overlay, command)
+            self.machine
+                .apply_into(&self.overlay, command, transition)
                 .map_err(|source| PartitionError::State { partition, source })?;
-            hashed.clear();
             for write in &transition.writes {
-                put_hashed(&mut hashed, write);
+                put_hashed(hashed, write);
             }
-            hash.update(&hashed);
+            if hashed.len() >= HASHED_BYTES_MIN {
+                hasher.get_or_insert_with(|| Xxh3::with_seed(seed)).update(hashed);
+                hashed.clear();
+            }
             self.finished
-                .take(&self.overlay, &transition, self.machine.log_time())
+                .take(&self.overlay, transition, self.machine.log_time())
                 .map_err(|source| PartitionError::State { partition, source })?;
             self.finished.feed.record(&transition.writes);
             if let Some(changed) = &mut self.changed {
@@ -132,18 +156,28 @@ impl<S: StateStore> Partition<S> {
                 super::changes::record_ended_runs(changed, &transition.effects);
             }
             if leads {
-                inputs::attach(&self.overlay, &mut transition, commands)
+                inputs::attach(&self.overlay, transition, commands)
                     .map_err(|source| PartitionError::State { partition, source })?;
             }
-            self.overlay.apply(transition.writes);
+            self.overlay.apply(transition.writes.drain(..));
             if let Some(recent) = &mut self.recent {
                 recent.observe(raft_entry.index, token, &transition.effects);
             }
-            for effect in transition.effects {
-                if leads || matches!(effect, Effect::Erased { .. }) {
-                    self.emit(effect);
-                }
+            if !leads {
+                transition.effects.retain(|effect| matches!(effect, Effect::Erased { .. }));
             }
+            transition.effects.drain(..).for_each(|effect| self.emit(effect));
+        }
+        self.applied.state_hash = match &mut hasher {
+            Some(hasher) => {
+                hasher.update(hashed);
+                hasher.digest()
+            }
+            None => xxh3_64_with_seed(hashed, seed),
+        };
+        transition.unstored.clear();
+        if !buffers.is_large() {
+            self.buffers = buffers;
         }
         if leads {
             self.proposals.count_applied(commands);
@@ -155,12 +189,9 @@ impl<S: StateStore> Partition<S> {
         self.applied.last_incarnation = self.machine.last_incarnation();
         self.applied.forgotten_version = self.machine.forgotten_version();
         self.applied.listed = self.machine.listed();
-        self.applied.state_hash = hash.digest();
         // The position is a row like any other, so a checkpoint stores it atomically with the changes (rule P4).
-        self.overlay.apply(vec![Write {
-            key: Applied::encode_key(&()),
-            op: WriteOp::Put(Applied::encode_value(&self.applied)),
-        }]);
+        self.overlay
+            .apply([Write { key: Applied::encode_key(&()), op: WriteOp::Put(Applied::encode_value(&self.applied)) }]);
         if raft_entry.index.is_multiple_of(HASH_EVERY) {
             note(&mut self.hashes, raft_entry.index, self.applied.state_hash);
         }
@@ -196,6 +227,7 @@ impl<S: StateStore> Partition<S> {
     }
 
     /// Handles shipping, timer and erasure effects, and outputs the others.
+    #[inline]
     fn emit(&mut self, effect: Effect) {
         match effect {
             Effect::Ship { to, seq, message } => self.shipping.ship(to, seq, message),
@@ -223,14 +255,15 @@ fn note(hashes: &mut VecDeque<(u64, u64)>, index: u64, hash: u64) {
 }
 
 /// Appends `write` to the input of the state hash.
+#[inline]
 fn put_hashed(hashed: &mut Vec<u8>, write: &Write) {
-    hashed.extend((write.key.len() as u64).to_be_bytes());
+    hashed.extend_from_slice(&(write.key.len() as u64).to_be_bytes());
     hashed.extend_from_slice(&write.key);
     match &write.op {
         WriteOp::Put(value) | WriteOp::Insert(value) => {
-            hashed.extend((value.len() as u64 + 1).to_be_bytes());
+            hashed.extend_from_slice(&(value.len() as u64 + 1).to_be_bytes());
             hashed.extend_from_slice(value);
         }
-        WriteOp::Delete => hashed.extend([0; 8]),
+        WriteOp::Delete => hashed.extend_from_slice(&[0; 8]),
     }
 }

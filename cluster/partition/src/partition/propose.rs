@@ -111,14 +111,14 @@ impl Proposals {
     fn next_entry(&mut self, now: Millis, cut: u64) -> (CommandEntry, usize) {
         let carries_quotas = self.entry_version >= level::QUOTAS && self.quotas != Quotas::IMPLIED;
         let quotas = carries_quotas.then_some(self.quotas);
-        let mut entry = CommandEntry { proposed_at: now.0, commands: Vec::new(), cut, quotas };
+        let mut count = 0;
         let mut bytes = 0;
-        while entry.commands.len() < COMMANDS_PER_ENTRY_MAX && bytes < ENTRY_BYTES_SOFT_MAX {
-            let Some((command, length)) = self.pending.pop_front() else { break };
-            bytes += length;
-            entry.commands.push(command);
+        while count < self.pending.len().min(COMMANDS_PER_ENTRY_MAX) && bytes < ENTRY_BYTES_SOFT_MAX {
+            bytes += self.pending[count].1;
+            count += 1;
         }
-        (entry, bytes)
+        let commands = self.pending.drain(..count).map(|(command, _)| command).collect();
+        (CommandEntry { proposed_at: now.0, commands, cut, quotas }, bytes)
     }
 
     /// Returns the commands of a refused entry to the front of the queue, in their order.

@@ -98,6 +98,7 @@ fn text(bytes: &[u8]) -> Result<&str, ReadError> {
     std::str::from_utf8(bytes).map_err(|_| malformed())
 }
 
+#[cold]
 fn malformed() -> ReadError {
     ReadError("a row of invocations does not decode".into())
 }
@@ -110,7 +111,9 @@ enum WireValue<'a> {
     Bytes(&'a [u8]),
 }
 
+#[expect(clippy::inline_always, reason = "a call costs more than reading a field")]
 impl<'a> WireFields<'a> {
+    #[inline(always)]
     fn next(&mut self) -> Result<Option<(u32, WireValue<'a>)>, ReadError> {
         if self.0.is_empty() {
             return Ok(None);
@@ -129,7 +132,7 @@ impl<'a> WireFields<'a> {
         Ok(Some((tag, WireValue::Bytes(bytes))))
     }
 
-    #[inline]
+    #[inline(always)]
     fn varint(&mut self) -> Result<u64, ReadError> {
         match self.0.split_first() {
             Some((&byte, rest)) if byte < 0x80 => {
