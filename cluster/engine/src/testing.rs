@@ -67,7 +67,7 @@ pub use deploys::deploy_at_every_commit;
 use deploys::{PlannedDeploy, Release};
 use machine::{WorldMachine, WorldPlan};
 pub use rehearsal::{Stranded, rehearse};
-use run::{Failed, RunResult};
+use run::{BoxedTest, Failed, RunResult};
 use shared::Shared;
 use transport::WorldTransport;
 
@@ -227,11 +227,17 @@ impl WorldBuilder {
     /// # Panics
     /// Panics if the test panics or can make no progress.
     pub fn run<T>(self, test: impl AsyncFnOnce(World) -> T) -> T {
+        let mut value = None;
+        self.run_boxed(run::boxed(test, &mut value));
+        value.expect("a test that passes has returned a value")
+    }
+
+    fn run_boxed(self, test: BoxedTest<'_>) {
         let seed = seed::choose(self.seed);
-        let RunResult { result, trace, .. } = self.seed(seed).execute(Vec::new(), test);
+        let RunResult { result, trace, .. } = self.seed(seed).execute_boxed(Vec::new(), test);
         let hint = || eprintln!("{trace}run the test again with {}={seed}", seed::VARIABLE);
         match result {
-            Ok(value) => value,
+            Ok(()) => {}
             Err(Failed::Panic(panic)) => {
                 hint();
                 std::panic::resume_unwind(panic)
@@ -243,7 +249,11 @@ impl WorldBuilder {
         }
     }
 
-    fn execute<T>(self, crashes: Vec<Crash>, test: impl AsyncFnOnce(World) -> T) -> RunResult<T> {
+    fn execute(self, crashes: Vec<Crash>, test: impl AsyncFnOnce(World)) -> RunResult<()> {
+        self.execute_boxed(crashes, run::boxed(test, &mut None))
+    }
+
+    fn execute_boxed(self, crashes: Vec<Crash>, test: BoxedTest<'_>) -> RunResult<()> {
         let plan = WorldPlan {
             release: Release::new(self.registry, self.schedules),
             deploys: self.deploys.into(),

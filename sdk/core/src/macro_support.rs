@@ -99,13 +99,22 @@ impl<T: HandlerContext> IsContext<T> {
 /// # Errors
 /// [`StateError`] when the stored fields do not fit.
 pub fn load<T: Entity + State>(fields: &Fields) -> Result<T, StateError> {
-    let defaults = || capture(false, || T::default().save()).map(|(fields, _)| fields);
     let loaded = if T::__LAYOUT.reads_directly(fields) {
         decode_fields(fields)
     } else {
-        T::__LAYOUT.view(fields, defaults).and_then(|view| decode_fields(&view.fields))
+        viewed_fields(&T::__LAYOUT, fields, || T::default().save()).and_then(|fields| decode_fields(&fields))
     };
     loaded.map_err(|error| error.of(T::NAME))
+}
+
+/// Returns `stored` under the names of `layout`. It is not generic, so that all object types share its code.
+fn viewed_fields(
+    layout: &StateLayout,
+    stored: &Fields,
+    save_default: fn() -> Result<Fields, StateError>,
+) -> Result<Fields, StateError> {
+    let defaults = || capture(false, save_default).map(|(fields, _)| fields);
+    Ok(layout.view(stored, &defaults)?.fields)
 }
 
 /// Encodes an object's state.

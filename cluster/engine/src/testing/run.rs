@@ -25,6 +25,14 @@ use crate::clock;
 /// A test is stuck after this much idle time. Only the driver's timers can be longer, and they are checked separately.
 const FOREVER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
+/// A test without its type, so that the loop and Tokio's runtime are compiled once instead of once per test.
+pub(super) type BoxedTest<'a> = Box<dyn FnOnce(World) -> Pin<Box<dyn Future<Output = ()> + 'a>> + 'a>;
+
+/// Returns a test that runs `test` and stores its result in `value`.
+pub(super) fn boxed<'a, T>(test: impl AsyncFnOnce(World) -> T + 'a, value: &'a mut Option<T>) -> BoxedTest<'a> {
+    Box::new(move |world| Box::pin(async move { *value = Some(test(world).await) }))
+}
+
 pub(super) struct RunResult<T> {
     pub(super) result: Result<T, Failed>,
     pub(super) trace: String,

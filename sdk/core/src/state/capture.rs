@@ -12,6 +12,7 @@ use abide_model::protocol::Failure;
 use serde::Serialize;
 
 use super::StateError;
+use super::layout::Reload;
 use crate::collection::handle::{CollectionHandle, take_changes};
 use crate::collection::source::EntrySource;
 use crate::json::{Scan, Sets, equivalent};
@@ -127,32 +128,41 @@ pub(super) fn record<T: Serialize + ?Sized>(field: &str, value: &T, json: &str) 
 /// object with a new collection is read back.
 pub(crate) fn save<T: Entity>(entity: &T) -> Result<Fields, StateError> {
     let fields = entity.save()?;
-    let is_new = |collection: &CollectionHandle| !collection.lock().is_loadable;
-    let has_new_collection = || REPORT.with_borrow(|report| report.iter().any(|it| it.collections.iter().any(is_new)));
-    if T::KIND.is_keyed()
-        && (observer::is_installed() || has_new_collection())
-        && let Some(mut report) = REPORT.take()
-    {
-        report.unreadable = report.collections.iter().any(is_new).then(|| check_loads::<T>(&fields, &report)).flatten();
-        if report.unreadable.is_none() && observer::is_installed() {
-            report.unreadable = round_trip::<T>(&fields, &report);
-        }
-        REPORT.set(Some(report));
+    if T::KIND.is_keyed() {
+        read_back(&fields, |fields| T::load(fields).err(), |fields| T::load(fields)?.save());
     }
     Ok(fields)
 }
 
+/// Loads an object from its fields, and returns only the error.
+type LoadCheck = fn(&Fields) -> Option<StateError>;
+
+/// Performs the checks of [`save`]. It is not generic, so that all object types share its code.
+fn read_back(fields: &Fields, load: LoadCheck, reload: Reload) {
+    let is_new = |collection: &CollectionHandle| !collection.lock().is_loadable;
+    let has_new_collection = || REPORT.with_borrow(|report| report.iter().any(|it| it.collections.iter().any(is_new)));
+    if (observer::is_installed() || has_new_collection())
+        && let Some(mut report) = REPORT.take()
+    {
+        report.unreadable = report.collections.iter().any(is_new).then(|| check_loads(fields, &report, load)).flatten();
+        if report.unreadable.is_none() && observer::is_installed() {
+            report.unreadable = round_trip(fields, &report, reload);
+        }
+        REPORT.set(Some(report));
+    }
+}
+
 /// A collection cannot load where serde buffers its value, so storing it there would make the object unusable.
-fn check_loads<T: Entity>(fields: &Fields, report: &StateReport) -> Option<String> {
-    if let Err(error) = T::load(fields) {
+fn check_loads(fields: &Fields, report: &StateReport, load: LoadCheck) -> Option<String> {
+    if let Some(error) = load(fields) {
         return Some(format!("it cannot be read back: {error}; a `Map` or `Log` cannot be inside `#[serde(flatten)]`"));
     }
     report.collections.iter().for_each(|collection| collection.lock().is_loadable = true);
     None
 }
 
-fn round_trip<T: Entity>(fields: &Fields, report: &StateReport) -> Option<String> {
-    let (again, kept) = match capture(false, || T::load(fields)?.save()) {
+fn round_trip(fields: &Fields, report: &StateReport, reload: Reload) -> Option<String> {
+    let (again, kept) = match capture(false, || reload(fields)) {
         Ok(decoded) => decoded,
         Err(error) => return Some(format!("it cannot be read back: {error}")),
     };

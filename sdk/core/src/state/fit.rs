@@ -57,7 +57,7 @@ pub fn state_fit(service: &dyn Executable, stored: &Fields) -> Result<StateFit, 
         return Ok(StateFit::default());
     }
     let layout = instance.layout();
-    let view = layout.view(stored, || load_and_save(service, &Fields::new()))?;
+    let view = layout.view(stored, &|| load_and_save(service, &Fields::new()))?;
     let mut fit =
         StateFit { removed: view.removed, migrated: view.migrated, renamed: view.renamed, ..StateFit::default() };
     if let Some(migrate) = layout.migrate.filter(|_| !fit.migrated.is_empty()) {

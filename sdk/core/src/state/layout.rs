@@ -27,7 +27,7 @@ pub struct StateLayout {
     pub reload: Option<Reload>,
 }
 
-type Reload = fn(&Fields) -> Result<Fields, StateError>;
+pub(super) type Reload = fn(&Fields) -> Result<Fields, StateError>;
 
 /// The names of one field.
 #[derive(Clone, Copy, Debug)]
@@ -100,7 +100,7 @@ impl StateLayout {
     pub(crate) fn view(
         &self,
         stored: &Fields,
-        defaults: impl Fn() -> Result<Fields, StateError>,
+        defaults: &dyn Fn() -> Result<Fields, StateError>,
     ) -> Result<StateView, StateError> {
         let mut view = StateView { fields: stored.clone(), ..StateView::default() };
         if let Some(moves) = stored.get(MOVES).and_then(|json| serde_json::from_slice(json).ok()) {
@@ -123,7 +123,7 @@ impl StateLayout {
         }
         for field in self.fields {
             for alias in field.aliases {
-                resolve_alias(&mut view, field.name, alias, &defaults)?;
+                resolve_alias(&mut view, field.name, alias, defaults)?;
             }
         }
         Ok(view)
@@ -169,7 +169,7 @@ fn resolve_alias(
     view: &mut StateView,
     name: &str,
     alias: &str,
-    defaults: impl Fn() -> Result<Fields, StateError>,
+    defaults: &dyn Fn() -> Result<Fields, StateError>,
 ) -> Result<(), StateError> {
     let Some(old) = view.fields.remove(alias) else { return Ok(()) };
     view.renamed.push((alias.to_owned(), name.to_owned()));

@@ -64,7 +64,7 @@ impl StateWriter {
         form: WriterForm,
         rules: StateRules,
     ) -> Result<Self, StateError> {
-        let view = layout.view(stored, || layout.load_and_save(service, &Fields::new()))?;
+        let view = layout.view(stored, &|| layout.load_and_save(service, &Fields::new()))?;
         let is_unknown = |name: &&String| !seen.contains_key(*name) && layout.field(name).is_none();
         let mut unknown: Vec<_> = view.fields.keys().filter(is_unknown).cloned().collect();
         let moves =
