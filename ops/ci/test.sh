@@ -1,0 +1,55 @@
+#!/usr/bin/env bash
+# Tests checks.sh and failures.awk with stand-in commands, and rustc.sh with a small program.
+set -euo pipefail
+here=$(cd "$(dirname "$0")" && pwd)
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+
+# Fails with the output of a Rust test program in which the named tests have panicked.
+rust_tests() {
+    printf 'test %s ... FAILED\n' "$@"
+    printf '\nfailures:\n\n'
+    for name in "$@"; do
+        printf '%s\n' "---- $name stdout ----" "error: printed by the test" \
+            "thread 'handler' (7) panicked at src/app.rs:1:1:" "expected" \
+            "thread '$name' (8) panicked at tests/main.rs:2:5:" "sums differ" "  left: 1" "stack backtrace:" "  0: main" \
+            "thread 'client' (9) panicked at src/load.rs:3:1:" "a consequence"
+    done
+    printf '%s\n' "failures:" "test result: FAILED." "error: test failed, to rerun pass --lib"
+    return 101
+}
+
+fail_with() {
+    printf '%s\n' "$@" >&2
+    return 1
+}
+export -f rust_tests fail_with
+
+# Runs the script $1. Its last 20 lines and its exit status must end with the remaining arguments.
+expect_end() {
+    local status=0
+    timeout 60 bash -euc "source \"\$0\" \"\$1\"; $1" "$here/checks.sh" "$work" >"$work/output" 2>&1 || status=$?
+    diff <(printf '%s\n' "${@:2}") <({ tail -n 20 "$work/output" && echo "exit $status"; } | tail -n $(($# - 1)))
+}
+
+panic='at tests/main.rs:2:5: sums differ'
+expect_end 'start early true; require join early; check late seq 2' 1 2 'exit 0'
+expect_end 'check first true; false; echo unreachable' 'exit 1'
+expect_end 'start slow rust_tests b::two; check quick rust_tests a::one; join slow; require check noise seq 100' \
+    "FAILED a::one $panic" '    left: 1' "FAILED b::two $panic" '    left: 1' 'FAILED checks: quick, slow' 'exit 1'
+expect_end 'require check build fail_with "error[E0425]: no x" " --> a.rs:1:1" "" other; check unreachable false' \
+    'FAILED error[E0425]: no x: --> a.rs:1:1' 'FAILED checks: build' 'exit 1'
+expect_end 'check node fail_with "not ok 3 - retries" "  ---" "  error: |-" "    1 !== 2" "  stack: |-" "    frame"' \
+    'FAILED retries: 1 !== 2' 'FAILED checks: node' 'exit 1'
+expect_end 'check silent false; check script fail_with {1..9}' \
+    'FAILED silent: ' 'FAILED script: 4' '    '{5..9} 'FAILED checks: silent, script' 'exit 1'
+expect_end 'check many rust_tests t{1..20}' \
+    'FAILED t'{1..17}" $panic" 'FAILED 3 more: t18, t19, t20' 'FAILED checks: many' 'exit 1'
+# The process that this check leaves behind lives as long as the script.
+expect_end 'leak() { tail --follow --pid=$$ /dev/null & }; check leak leak; echo ended' ended 'exit 0'
+
+# A compiler that ignored the wrapper's `cfg` would silently drop our debug assertions.
+mkdir "$work/src"
+echo 'fn main() { debug_assert!(std::env::args().count() > 1, "asserted"); }' >"$work/src/main.rs"
+CARGO_PKG_NAME=example CARGO_MANIFEST_DIR=$work "$here/rustc.sh" rustc "$work/src/main.rs" -o "$work/example"
+grep -x asserted <("$work/example" 2>&1)
