@@ -110,3 +110,5 @@ pub const PACKED_JOURNALS: u8 = LEVEL_13;
 pub const TRANSACTIONS: u8 = LEVEL_13;
 /// Handlers of deployments can be turns. Below this level, nodes run them as flows.
 pub const DEPLOYED_TURNS: u8 = LEVEL_13;
+/// The first attempt of an exclusive turn gets a number if it fails.
+pub const FIRST_TURN_ATTEMPTS: u8 = LEVEL_13;

@@ -413,12 +413,16 @@ impl PartitionModel {
     }
 
     fn start(&mut self, id: InvocationId) {
+        self.count_attempt(id);
+        self.set(id, ModelStatus::Running);
+    }
+
+    fn count_attempt(&mut self, id: InvocationId) {
         if let Some(inv) = self.invocations.get_mut(&id) {
             if inv.attempt == 0 {
                 inv.times.1 = self.log_time;
             }
             inv.attempt += 1;
-            inv.status = ModelStatus::Running;
         }
     }
 

@@ -79,6 +79,10 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, failed: Attempt
     {
         return complete::complete(txn, id, &row, Outcome::failure(failure), EndCause::Order, Record::Retained);
     }
+    // A queued turn runs without a start, so its attempt has no number yet.
+    if matches!(row.status, Some(Status::Queued(_))) && txn.has_level(level::FIRST_TURN_ATTEMPTS) {
+        start::count_attempt(txn, &mut row);
+    }
     if !failed.uncounted {
         row.failures += 1;
     }

@@ -33,11 +33,15 @@ pub(crate) fn make_due<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mu
 /// Counts a new attempt in `row`, without making the host run it.
 pub(crate) fn begin<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut InvocationRow) {
     trace::begin_attempt(txn, id, row);
+    count_attempt(txn, row);
+    row.status = Some(Status::Running(Empty {}));
+}
+
+pub(crate) fn count_attempt<V: View>(txn: &Txn<'_, V>, row: &mut InvocationRow) {
     if row.attempt == 0 && txn.has_level(level::START_TIMES) {
         row.started_at = txn.now().0;
     }
     row.attempt += 1;
-    row.status = Some(Status::Running(Empty {}));
 }
 
 /// Moves `id` to a status in which no attempt is due or running.

@@ -177,6 +177,9 @@ impl PartitionModel {
             self.counts.count("restarts refused in replay");
             return self.complete(id, &Outcome::failure(refused_replay(mismatch)), EndCause::Order, true);
         }
+        if inv.status == ModelStatus::Queued {
+            self.count_attempt(id);
+        }
         self.remember(id, &failed);
         match failed.next {
             Some(Next::RetryAfter(ms)) => {

@@ -1,4 +1,4 @@
-use abide_model::codec::{LEVEL_10, LEVEL_11};
+use abide_model::codec::{LEVEL_10, LEVEL_11, LEVEL_12, LEVEL_13};
 use abide_model::command::{AttemptFailed, Body, Invoke, Next, Verb};
 use abide_model::limits::FAILURES_KEPT;
 use abide_model::table::Failures;
@@ -19,6 +19,21 @@ fn first_failure_time_from_level_11_outlasts_the_history() {
             world.at(retry).apply(fire());
         }
         assert_eq!(world.rows.row::<Failures>(&id).unwrap().since(), since);
+    }
+}
+
+#[test]
+fn exclusive_turn_from_level_13_has_as_many_attempts_as_failures() {
+    for (level, numbers) in [(LEVEL_12, [0, 1]), (LEVEL_13, [1, 2])] {
+        let mut world = World::new();
+        world.machine.set_version(level);
+        world.apply(invoked(invoke(1, turn_on("k"))));
+        world.fail(id(1), RETRY);
+        world.at(1100).apply(fire());
+        world.fail(id(1), RETRY);
+        let history = world.rows.row::<Failures>(&id(1)).unwrap();
+        assert_eq!(history.attempts.iter().map(|failed| failed.attempt).collect::<Vec<_>>(), numbers);
+        assert_eq!((world.row(id(1)).attempt, history.total), (numbers[1], 2));
     }
 }
 
@@ -102,8 +117,8 @@ fn only_the_first_turn_of_the_mailbox_can_fail() {
     // The invocation keeps its position and the key.
     assert_eq!((world.object().head, world.status(id(2))), (0, "pending"));
     assert_eq!(world.at(1100).apply(fire()), [start(id(1))]);
-    assert_eq!(world.row(id(1)).attempt, 1);
-    world.apply(failed(id(1), 1, 1, Next::Fail(true)));
+    assert_eq!(world.row(id(1)).attempt, 2);
+    world.apply(failed(id(1), 1, 2, Next::Fail(true)));
     assert_eq!(world.object().head, 1);
 }
 
@@ -116,7 +131,8 @@ fn started_turn_fails_by_its_attempt_only() {
     world.at(1100).apply(fire());
     world.ignores(failed(id(1), 0, 0, RETRY));
     world.ignores(failed(id(1), 1, 0, RETRY));
-    assert_eq!(world.apply(failed(id(1), 1, 1, RETRY)), [attempt_stopped(id(1)), timer_set(1200)]);
+    world.ignores(failed(id(1), 1, 1, RETRY));
+    assert_eq!(world.apply(failed(id(1), 1, 2, RETRY)), [attempt_stopped(id(1)), timer_set(1200)]);
 }
 
 #[test]
