@@ -1,11 +1,11 @@
 //! State shared by all tasks of one shard.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use abide_model::command::{Form, HandlerForm, Next, Target};
+use abide_model::command::{Form, HandlerForm, Next, Outcome, Target};
 use abide_model::id::{Millis, PartitionId, PartitionKey};
 use abide_model::index::IndexDefinition;
 use abide_model::protocol::Failure;
@@ -19,7 +19,7 @@ use crate::deployed::RequestBudget;
 use crate::event::StartAttempt;
 use crate::fault::AttemptFault;
 use crate::metrics::{FailureKind, ServiceMetrics, ShardMetrics};
-use crate::port::{DirectCall, HostRequest, Port, Refusal, Refused};
+use crate::port::{DirectCall, HostRequest, Port, ReadCounter, Refusal, Refused};
 use crate::random::SeededRandom;
 use crate::settings::HostSettings;
 
@@ -46,6 +46,7 @@ pub(crate) struct BoundService {
     pub(crate) unique: Vec<IndexDefinition>,
     /// Limits the turns that this thread runs in the service's deployment.
     pub(crate) requests: RequestBudget,
+    read_counters: Vec<OnceCell<ReadCounter>>,
 }
 
 impl BoundService {
@@ -63,6 +64,7 @@ impl BoundService {
             next_access_warning: Cell::default(),
             unique: indexes.filter(|definition| definition.is_unique).collect(),
             requests: RequestBudget::default(),
+            read_counters: descriptor.handlers.iter().map(|_| OnceCell::new()).collect(),
         }
     }
 
@@ -134,7 +136,9 @@ impl BoundService {
     }
 }
 
-pub(crate) fn not_registered(service: &str, handler: &str) -> Failure {
+/// Returns the failure of an attempt that needs a handler which the current code lacks.
+#[must_use]
+pub fn not_registered(service: &str, handler: &str) -> Failure {
     Failure::new(404, format!("{service}/{handler} is not registered"))
 }
 
@@ -358,6 +362,15 @@ impl<P: Port> Env<P> {
     /// See [`Port::read`].
     pub(crate) fn read_committed(&self, call: DirectCall) {
         self.port.read(call);
+    }
+
+    /// See [`Port::read_counter`].
+    pub(crate) fn count_read(&self, service: &BoundService, handler: usize, outcome: &Outcome) {
+        let count = service.read_counters[handler].get_or_init(|| {
+            let descriptor = service.executable.descriptor();
+            self.port.read_counter(&descriptor.name, &descriptor.handlers[handler].name)
+        });
+        count(outcome);
     }
 
     /// Submits a request that matters only to a waiting caller. A refusal goes to that caller.

@@ -60,6 +60,7 @@ mod turn;
 mod testing;
 
 pub use admission::Retention;
+pub use env::not_registered;
 pub use event::{Fields, HostEvent, Queued, StartAttempt};
 pub use guard::print_panics_once;
 pub use host::{Host, HostHandle, StartError};

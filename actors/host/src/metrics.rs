@@ -126,6 +126,11 @@ impl ServiceMetrics {
         Self { turns, names, warned_at: Cell::new(None) }
     }
 
+    /// Times a turn of a deployment. It blocks no thread, so a long one causes no warning.
+    pub(crate) fn deployed_turn(&self, handler: usize) -> TurnTimer<'_> {
+        TurnTimer { histogram: &self.turns[handler], begun: Instant::now() }
+    }
+
     pub(crate) fn turn(&self, handler: usize, took: Duration) {
         self.turns[handler].record(took.as_secs_f64());
         if took > TURN_LONG && self.warned_at.get().is_none_or(|warned_at| warned_at.elapsed() > TURN_WARNING_INTERVAL)
@@ -139,6 +144,18 @@ impl ServiceMetrics {
                  `tokio::task::spawn_blocking` inside `cx.run`"
             );
         }
+    }
+}
+
+/// Records its lifetime when it is dropped, so that a request which times out counts too.
+pub(crate) struct TurnTimer<'a> {
+    histogram: &'a Histogram,
+    begun: Instant,
+}
+
+impl Drop for TurnTimer<'_> {
+    fn drop(&mut self) {
+        self.histogram.record(self.begun.elapsed().as_secs_f64());
     }
 }
 

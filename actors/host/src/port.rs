@@ -19,7 +19,13 @@ pub trait Port: Clone + Send + 'static {
     /// Returns `call` as [`crate::event::HostEvent::Read`], with a state that includes every earlier commit. A refusal
     /// goes to the caller.
     fn read(&self, call: DirectCall);
+
+    /// Returns the counter for the calls of a handler whose results do not pass a driver.
+    fn read_counter(&self, service: &str, handler: &str) -> ReadCounter;
 }
+
+/// Adds a completed call to the statistics of one handler.
+pub type ReadCounter = Box<dyn Fn(&Outcome)>;
 
 #[derive(Debug, thiserror::Error)]
 #[error("the request was refused: {refusal}")]

@@ -217,6 +217,15 @@ impl Recent {
         }
     }
 
+    /// Counts a read of a deployment. It keeps neither the call nor its failure, because the key may have been erased
+    /// while the read ran.
+    pub(crate) fn count_read(&self, outcome: &Outcome) {
+        let mut state = lock(&self.state);
+        let slot = state.timeline.slot(clock::steady());
+        slot.ended += 1;
+        slot.failed += u64::from(outcome.is_failure());
+    }
+
     /// Records the time that a client waited for a turn.
     pub fn answered(&self, took: Duration) {
         lock(&self.state).timeline.slot(clock::steady()).latencies.record(took);

@@ -21,6 +21,7 @@ use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use crate::activity::SECONDS_BUCKETS;
 use crate::shutdown::Stop;
 pub use archive::{ArchiveMetrics, BackupAges};
+pub(crate) use driver::read_counter;
 pub use driver::{Completions, DriverMetrics};
 pub(crate) use flows::FlowTimes;
 pub use inventory::{INVENTORY, MetricDoc, MetricKind, inventory_table};

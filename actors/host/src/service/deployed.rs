@@ -42,7 +42,10 @@ pub(super) fn call<P: Port>(turn: DeployedTurn<P>, id: InvocationId, call: Direc
         let env = &turn.env;
         let is_read = turn.service.is_keyed();
         match turn.run_direct(&call.invoke, Instant::now() + DIRECT_TIME).await.map(ServiceTurnEnd::from) {
-            Some(end) if is_read => end_read(env, id, call, end.outcome),
+            Some(end) if is_read => {
+                env.count_read(&turn.service, turn.handler, &end.outcome);
+                end_read(env, id, call, end.outcome);
+            }
             Some(end) => end_call(env, id, call, leadership, end),
             None if is_read && call.responder.is_closed() => {}
             None => place(env, id, call, leadership),

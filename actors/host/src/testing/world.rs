@@ -102,6 +102,10 @@ impl WorldPort {
 }
 
 impl Port for WorldPort {
+    fn read_counter(&self, _service: &str, _handler: &str) -> crate::port::ReadCounter {
+        Box::new(|_| ())
+    }
+
     fn read(&self, call: crate::DirectCall) {
         self.act(|world| {
             let object = call.invoke.target.as_ref().and_then(Target::object).expect("a read has a key");

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use abide_host::port::ReadCounter;
 use abide_host::{DirectCall, HostRequest, Port, Refusal, Refused};
 use abide_model::id::PartitionId;
 use abide_partition::{ChangedRows, FeedRequest};
@@ -146,6 +147,10 @@ impl DriverHandle {
 }
 
 impl Port for DriverHandle {
+    fn read_counter(&self, service: &str, handler: &str) -> ReadCounter {
+        crate::metrics::read_counter(&self.activity, service, handler)
+    }
+
     fn read(&self, call: DirectCall) {
         let DirectCall { partition, invoke, responder, .. } = call;
         let query = Query::Read { partition, invoke: *invoke, freshness: Freshness::Linear, responder };

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use abide_host::port::ReadCounter;
 use abide_model::id::PartitionId;
 use abide_model::table::StatusKind;
 use abide_partition::{Dropped, Stats};
@@ -255,6 +256,16 @@ fn outcome_counters(service: &str, handler: &str) -> [Counter; 2] {
     ["success", "failure"].map(|outcome| {
         counter!("abide_invocations_completed_total",
             "service" => service.to_owned(), "handler" => handler.to_owned(), "outcome" => outcome)
+    })
+}
+
+/// Returns a counter for a handler thread. It adds to the same series and statistics as [`Completions`].
+pub(crate) fn read_counter(activity: &Activity, service: &str, handler: &str) -> ReadCounter {
+    let counters = outcome_counters(service, handler);
+    let recent = activity.of(service, handler);
+    Box::new(move |outcome| {
+        counters[usize::from(outcome.is_failure())].increment(1);
+        recent.count_read(outcome);
     })
 }
 
