@@ -144,6 +144,12 @@ impl Tally {
         all
     }
 
+    /// Returns the number of invocations that have `cause`.
+    #[must_use]
+    pub fn affected_by(&self, cause: &Cause) -> u64 {
+        self.causes.get(cause).map_or(0, |affected| affected.count)
+    }
+
     /// Returns up to `limit` keys with the longest queues, and their lengths.
     #[must_use]
     pub fn queues(&self, limit: usize) -> Vec<(ObjectId, u64)> {

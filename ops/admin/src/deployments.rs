@@ -1,5 +1,7 @@
 //! The `/deployments` routes.
 
+mod removed;
+
 use std::collections::BTreeMap;
 
 use abide_api::{
@@ -87,6 +89,7 @@ async fn register(
         dry_run: body.dry_run,
     };
     let is_forced = new.force;
+    let before: Vec<_> = admin.engine.registry().services().collect();
     let Registered { id, row, known } = admin.engine.deployed().register(new).await?;
     if is_v2 && known && !is_forced {
         return Err(AdminError::conflict(format!(
@@ -97,6 +100,9 @@ async fn register(
     let mut document = admin.document(&id, &row, client);
     if document.credentials {
         document.info.push(DeploymentNotice { message: CREDENTIALS_NOTICE.to_owned() });
+    }
+    if is_forced || !known {
+        document.info.extend(removed::notices(&before, &document));
     }
     // Restate's command reads 200 as "already registered", also in a dry run.
     let status = if known && !is_v2 { StatusCode::OK } else { StatusCode::CREATED };
@@ -124,8 +130,11 @@ async fn change(
         overwrite: body.overwrite,
         dry_run: body.dry_run,
     };
+    let before: Vec<_> = admin.engine.registry().services().filter(|code| code.descriptor().version == id).collect();
     let Registered { id, row, .. } = admin.engine.deployed().change(&id, change).await?;
-    Ok(answer::json(&admin.document(&id, &row, client)))
+    let mut document = admin.document(&id, &row, client);
+    document.info = removed::notices(&before, &document);
+    Ok(answer::json(&document))
 }
 
 /// Removes a deployment. A deployment that is in use requires `force`.

@@ -112,7 +112,7 @@ impl Overview {
         let failed = [failures::rates(&activity, now.at), failures::letters(letters), failures::schedules(schedules)];
         let unfinished = erasures::rows(erasures, now.at);
         let others = [unfinished, indexes, projections];
-        for mut rows in failed.into_iter().chain(others).chain(self.stranded(&tally.handlers()).await) {
+        for mut rows in failed.into_iter().chain(others).chain(self.stranded(&tally).await) {
             rows.sort_by_key(|row| (row.severity, Reverse(row.count)));
             let rows = truncated(&mut now, rows, ROWS_MAX);
             now.problems.extend(rows);

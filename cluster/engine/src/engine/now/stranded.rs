@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use abide_api::input::quote;
-use abide_api::{HandlerNow, ProblemKind, ProblemRow, Severity};
-use abide_inspect::{self as inspect, StoredObjects};
+use abide_api::{HandlerNow, ProblemKind, ProblemRow, Severity, Status, TroubleKind};
+use abide_inspect::{self as inspect, StoredObjects, Tally};
 use abide_model::command::ScheduleDefinition;
 use abide_model::id::PartitionId;
+use abide_model::table::fixed_part;
 use abide_model::transaction::{self, PartRequest};
 use abide_model::view::RowKey;
 use abide_sdk::Registry;
@@ -91,6 +92,9 @@ impl RunningCode {
 
     /// Returns the advice that brings back the code of a stored target.
     fn restore(&self, service: &str, handler: &str) -> String {
+        if self.registry.get(service).is_some_and(|code| code.remote().is_some()) {
+            return "register a deployment that has the handler".to_owned();
+        }
         let has_type = self.registry.get(service).is_some() || self.peers.define(CodeName::Service(service));
         match has_type {
             true => format!("restore the handler, with `was = {handler:?}` if it was renamed"),
@@ -98,18 +102,21 @@ impl RunningCode {
         }
     }
 
-    fn work_row(&self, work: &HandlerNow) -> Option<ProblemRow> {
+    fn work_row(&self, work: &HandlerNow, tally: &Tally) -> Option<ProblemRow> {
         let HandlerNow { service, handler, .. } = work;
-        if work.total() == 0 || handler == EDIT || self.has_handler(service, handler) {
+        if work.total() == 0 || handler == EDIT || self.can_start(service, handler) {
             return None;
         }
-        let filter = format!("service={} handler={}", quoted(service), quoted(handler));
+        let StrandedWork { count, filter } = match self.has_handler(service, handler) {
+            true => StrandedWork::unpinned(work, tally)?,
+            false => StrandedWork::all(work),
+        };
         Some(ProblemRow {
             kind: ProblemKind::WorkWithoutCode,
             severity: Severity::Bad,
             name: format!("{service}/{handler}"),
             cause: "no running node has the handler of these unfinished invocations".to_owned(),
-            count: work.total(),
+            count,
             action: Some(format!(
                 "{}; or end them with `{}`",
                 self.restore(service, handler),
@@ -152,6 +159,46 @@ impl RunningCode {
     }
 }
 
+/// The invocations of one handler that cannot run.
+struct StrandedWork {
+    count: u64,
+    filter: String,
+}
+
+impl StrandedWork {
+    fn all(work: &HandlerNow) -> Self {
+        let filter = format!("service={} handler={}", quoted(&work.service), quoted(&work.handler));
+        Self { count: work.total(), filter }
+    }
+
+    /// Selects among the invocations of a handler that only an earlier version or deployment has. Such code serves only
+    /// the flows that started on it, and the filter leaves those out.
+    fn unpinned(work: &HandlerNow, tally: &Tally) -> Option<Self> {
+        let failure = abide_host::not_registered(&work.service, &work.handler).message;
+        let cause = inspect::Cause {
+            kind: TroubleKind::Failing,
+            service: work.service.clone(),
+            handler: work.handler.clone(),
+            failure: fixed_part(&failure).to_owned(),
+        };
+        let retrying = tally.affected_by(&cause);
+        let count_of = |status| work.counts.get(&status).copied().unwrap_or(0);
+        let scheduled = count_of(Status::Scheduled);
+        let all = Self::all(work);
+        if retrying + scheduled == 0 {
+            // A pending invocation proves nothing, because it may be a restart on the earlier code.
+            None
+        } else if retrying + scheduled + count_of(Status::Pending) == all.count {
+            Some(all)
+        } else if retrying > 0 {
+            let filter = format!("{} status=backing-off error={}", all.filter, quoted(&failure));
+            Some(Self { count: retrying, filter })
+        } else {
+            Some(Self { count: scheduled, filter: format!("{} status=scheduled", all.filter) })
+        }
+    }
+}
+
 fn restore_type(service: &str) -> String {
     format!("bind the type again, with `was = {service:?}` if it was renamed")
 }
@@ -185,9 +232,8 @@ fn state_rows(partitions: impl Iterator<Item = StoredObjects>) -> Vec<ProblemRow
 }
 
 impl Overview {
-    /// Returns the problems of each kind. `work` has the counts of unfinished invocations. Skips partitions that do not
-    /// respond.
-    pub(super) async fn stranded(&self, work: &[HandlerNow]) -> [Vec<ProblemRow>; 3] {
+    /// Returns the problems of each kind. Skips partitions that do not respond.
+    pub(super) async fn stranded(&self, tally: &Tally) -> [Vec<ProblemRow>; 3] {
         let code = Arc::new(RunningCode::new(&self.registry, self.router.cluster()));
         let partitions = self.router.cluster().availability((0..self.router.partitions()).map(PartitionId));
         let scans = partitions.into_iter().filter(|(_, state)| state.serves).map(|(partition, _)| {
@@ -202,7 +248,7 @@ impl Overview {
         });
         let (objects, schedules): (Vec<_>, Vec<_>) = join_all(scans).await.into_iter().unzip();
         [
-            work.iter().filter_map(|work| code.work_row(work)).collect(),
+            tally.handlers().iter().filter_map(|work| code.work_row(work, tally)).collect(),
             state_rows(objects.into_iter().flatten().flatten()),
             schedules.into_iter().flatten().flatten().collect(),
         ]
@@ -235,7 +281,7 @@ impl Overview {
                 self.schedules.mark_declared_schedules().await;
                 let (survey, silent) = self.survey_all().await;
                 let mut present = BTreeSet::new();
-                let kinds = self.stranded(&survey.tally.handlers()).await;
+                let kinds = self.stranded(&survey.tally).await;
                 for ProblemRow { kind, name, cause, count, action, .. } in
                     kinds.into_iter().flat_map(|rows| rows.into_iter().take(ROWS_MAX))
                 {
