@@ -232,6 +232,8 @@ pub const PLACE_METADATA: &str = "at";
 pub const STACK_METADATA: &str = "stacktrace";
 /// The key in the metadata of a deployment's handler or service that declares turns. Its value is `true` or `false`.
 pub const TURN_METADATA: &str = "abide.turn";
+/// The metadata of a native service or handler that holds the option `eager_steps`.
+pub const EAGER_STEPS_METADATA: &str = "abide.eager_steps";
 
 /// The failure of an invocation, attempt or step.
 #[derive(Clone, PartialEq, Eq, Message)]

@@ -117,8 +117,10 @@ fn post(ingress: &HttpClient, args: &CallArgs, items: &[&OwnedItem]) -> Result<V
 
 fn error_of(error: &ErrorDocument) -> CliError {
     let message = clean(&error.message);
+    // A handler can set the code through the metadata of its failure.
+    let abide_code = error.abide_code.as_deref().map(clean);
     if error.is_from_invocation() && !error.has_code(abide_model::error::RESULT_OMITTED) {
-        return CliError::InvocationFailed { code: error.code.into(), message };
+        return CliError::InvocationFailed { code: error.code.into(), message, abide_code };
     }
-    CliError::Answered { status: u16::try_from(error.code).unwrap_or(500), message, code: error.abide_code.clone() }
+    CliError::Answered { status: u16::try_from(error.code).unwrap_or(500), message, code: abide_code }
 }

@@ -44,8 +44,8 @@ pub(crate) enum CliError {
     /// The printed result reports a problem.
     #[error("{message}")]
     Shown { message: String, exit: Exit },
-    #[error("the invocation failed with code {code}: {message}")]
-    InvocationFailed { code: u64, message: String },
+    #[error("the invocation failed with code {code}: {message}{}", code_note(.abide_code))]
+    InvocationFailed { code: u64, message: String, abide_code: Option<String> },
     /// The operator declined the confirmation.
     #[error("aborted; nothing was changed")]
     Aborted,
@@ -104,6 +104,9 @@ impl CliError {
             error["message"] = message.as_str().into();
             error["status"] = (*status).into();
             error["code"] = code.as_deref().into();
+        }
+        if let Self::InvocationFailed { abide_code: Some(code), .. } = self {
+            error["code"] = code.as_str().into();
         }
         json!({ "error": error })
     }

@@ -1,6 +1,7 @@
 //! `abide services`: inspects and configures services.
 
-use abide_api::{Handler, HandlerKind, RetryPolicy, Service, ServiceChange, Services};
+use abide_api::{Handler, HandlerKind, NATIVE_DEPLOYMENT, RetryPolicy, Service, ServiceChange, Services};
+use abide_model::protocol::EAGER_STEPS_METADATA;
 use clap::{Args, Subcommand};
 use ureq::http::Method;
 
@@ -139,8 +140,6 @@ fn describe(service: &Service, style: &Style) -> String {
     }
     let text = |text: &Option<String>| text.as_deref().map(clean);
     let limits = &service.limits;
-    let turns = service.handlers.iter().filter(|handler| handler.turn);
-    let turns: Vec<_> = turns.map(|handler| clean(&handler.name)).collect();
     for (title, value) in [
         ("public", Some(yes_no(service.public).to_owned())),
         ("version", text(&service.version)),
@@ -155,7 +154,8 @@ fn describe(service: &Service, style: &Style) -> String {
         ("concurrency", limits.concurrency.map(|most| most.to_string())),
         ("suspends after", Some(clean(&service.inactivity_timeout))),
         ("aborts after", Some(clean(&service.abort_timeout))),
-        ("turns", (!turns.is_empty()).then(|| turns.join(", "))),
+        ("turns", handler_names(service, |handler| handler.turn)),
+        ("eager steps", handler_names(service, |handler| has_eager_steps(service, handler))),
         ("retries", policy(&service.retry_policy)),
     ] {
         if let Some(value) = value {
@@ -166,6 +166,18 @@ fn describe(service: &Service, style: &Style) -> String {
     let rows: Vec<_> = service.handlers.iter().map(handler).collect();
     out.push_str(&render(HANDLERS, &rows, style));
     out
+}
+
+fn handler_names(service: &Service, is_selected: impl Fn(&Handler) -> bool) -> Option<String> {
+    let selected = service.handlers.iter().filter(|handler| is_selected(handler));
+    let names: Vec<_> = selected.map(|handler| clean(&handler.name)).collect();
+    (!names.is_empty()).then(|| names.join(", "))
+}
+
+/// A handler inherits the option from its service. Only native flows obey it.
+fn has_eager_steps(service: &Service, handler: &Handler) -> bool {
+    let option = handler.metadata.get(EAGER_STEPS_METADATA).or_else(|| service.metadata.get(EAGER_STEPS_METADATA));
+    option.is_some_and(|value| value == "true") && !handler.turn && service.deployment_id == NATIVE_DEPLOYMENT
 }
 
 fn handler(handler: &Handler) -> Vec<TableCell> {

@@ -10,6 +10,7 @@ use crate::api::{HttpClient, HttpResponse, Path};
 use crate::context::CliContext;
 use crate::editor::JsonObject;
 use crate::error::CliError;
+use crate::text::clean;
 
 /// The status that the ingress returns while there is no result.
 const NOT_READY: u16 = 470;
@@ -66,7 +67,8 @@ fn failure(answer: &HttpResponse) -> CliError {
     if document["source"] == "invocation" && document["message"] != "not found" {
         let code = document["code"].as_u64().unwrap_or(u64::from(answer.status));
         let message = document["message"].as_str().unwrap_or_default().to_owned();
-        return CliError::InvocationFailed { code, message };
+        let abide_code = document["abide_code"].as_str().map(clean);
+        return CliError::InvocationFailed { code, message, abide_code };
     }
     answer.error()
 }

@@ -11,7 +11,7 @@ use tokio::runtime::Runtime;
 
 use crate::fake::{CommandOutput, FakeServer, bare};
 
-#[object]
+#[object(eager_steps = true)]
 struct Till {
     amounts: Vec<i64>,
 }
@@ -34,6 +34,11 @@ impl Till {
 
     async fn wait(&mut self, cx: &mut Flow, seconds: u64) -> Result<(), Terminal> {
         cx.sleep(std::time::Duration::from_secs(seconds)).await
+    }
+
+    #[handler(eager_steps = false)]
+    async fn close(&mut self, _cx: &mut Flow) {
+        self.amounts.clear();
     }
 
     fn amounts(&self, _cx: &Read) -> Vec<i64> {
@@ -115,6 +120,14 @@ fn single_call_prints_its_result_or_its_error() {
     assert_reports(&node.call("Till/a/add five"), 2, &["not JSON"]);
     assert_reports(&node.call("Till/a/missing"), 3, &["no handler"]);
     assert_eq!(node.amounts("a"), json!([5]));
+}
+
+#[test]
+fn description_names_the_flows_that_inherit_eager_steps() {
+    let node = TillNode::start();
+    let admin = node.node.as_ref().unwrap().admin_url();
+    let output = CommandOutput::of(&mut bare(&["services", "describe", "Till", "--admin", &admin]));
+    assert!(output.out.contains("  eager steps         wait\n"), "{output:?}");
 }
 
 #[test]

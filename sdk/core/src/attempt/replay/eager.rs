@@ -12,11 +12,9 @@
 //! | a failed step, a cancellation, a dropped operation | The step may compensate, and a replay might not. |
 
 use abide_model::limits::{UNCOMMITTED_STEP_BYTES_MAX, UNCOMMITTED_STEPS_MAX};
-use abide_model::protocol::{Code, RawMessage};
+use abide_model::protocol::{Code, EAGER_STEPS_METADATA, RawMessage};
 
 use crate::service::ServiceDescriptor;
-
-const EAGER_STEPS_METADATA: &str = "abide.eager_steps";
 
 /// The earliest time at which a step may start.
 #[derive(Clone, Copy, PartialEq, Eq)]
