@@ -2,6 +2,7 @@
 
 mod commits;
 mod restate_command;
+mod rust_client;
 mod traces;
 
 use std::net::TcpListener;
@@ -44,10 +45,15 @@ pub(crate) fn installed(sample: &str, program: &str) -> Option<(PathBuf, PathBuf
     Some((folder, program))
 }
 
+/// Serves `app` in hypercorn's own process, because a worker would outlive the kill of its parent.
+fn hypercorn_args(app: &str, port: u16) -> [String; 5] {
+    ["--workers", "0", "--bind", &format!("127.0.0.1:{port}"), app].map(str::to_owned)
+}
+
 fn python(port: u16) -> Option<Service> {
     let (folder, program) = installed("python", ".venv/bin/hypercorn")?;
     let mut command = Command::new(program);
-    command.args(["--bind", &format!("127.0.0.1:{port}"), "service:app"]).current_dir(folder);
+    command.args(hypercorn_args("service:app", port)).current_dir(folder);
     Some(start(command, port))
 }
 
@@ -93,7 +99,7 @@ fn probe(sdk: Sdk, mode: &Mode, identity: &str) -> Option<(String, Service)> {
     let mut command = Command::new(program);
     match sdk {
         Sdk::TypeScript => command.arg("probe.cjs").env("NODE_PATH", folder.join("node_modules")),
-        Sdk::Python => command.args(["--bind", &format!("127.0.0.1:{port}"), "probe:app"]),
+        Sdk::Python => command.args(hypercorn_args("probe:app", port)),
         Sdk::Rust => &mut command,
     };
     command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("services"));
@@ -382,7 +388,7 @@ async fn service_is_reachable_over_tls() {
     let Some((folder, hypercorn)) = installed("python", ".venv/bin/hypercorn") else { return };
     let port = free_port();
     let mut command = Command::new(hypercorn);
-    command.args(["--bind", &format!("127.0.0.1:{port}"), "service:app"]).current_dir(folder);
+    command.args(hypercorn_args("service:app", port)).current_dir(folder);
     command.arg("--certfile").arg(&certificate).arg("--keyfile").arg(&key);
     let mut service = start(command, port);
     service.uri = format!("https://localhost:{port}");

@@ -1,5 +1,6 @@
 //! Snapshots and restores with folders and buckets, under load, and with unavailable or damaged stores.
 
+mod batches;
 mod recovery;
 
 use std::collections::BTreeSet;
@@ -283,6 +284,7 @@ async fn snapshot_under_load_is_consistent_after_bucket_outage() {
     let failures = metric(&process, "abide_snapshot_failures_total").await;
     assert!(failures > 0.0);
     // The bucket recovers but is slow. The first round starts automatically.
+    let recovered_at = Instant::now();
     s3.set_fault(Some(Fault::Slow(Duration::from_millis(20))));
     wait::until("snapshots are made", || async {
         let made = metric(&process, "abide_snapshots_total").await;
@@ -290,11 +292,6 @@ async fn snapshot_under_load_is_consistent_after_bucket_outage() {
     })
     .await;
     s3.set_fault(None);
-    wait::until("the age falls", || async {
-        let age = metric(&process, "abide_snapshot_age_seconds").await;
-        if age < second { Ok(()) } else { Err(age) }
-    })
-    .await;
     // Take a consistent snapshot under load.
     let cli = Cli::new(ABIDE, &process);
     for _ in 0..3 {
@@ -304,6 +301,12 @@ async fn snapshot_under_load_is_consistent_after_bucket_outage() {
             saved["snapshots"].as_array().unwrap().iter().filter_map(|one| one["uploaded_bytes"].as_u64()).sum();
         report(&format!("a round of {} under load: {:?}, {sent} bytes sent", made(&saved).len(), begun.elapsed()));
     }
+    // A round can take longer than the outage, so the age need not fall below its earlier value.
+    wait::until("the age no longer includes the outage", || async {
+        let age = metric(&process, "abide_snapshot_age_seconds").await;
+        if age < recovered_at.elapsed().as_secs_f64() { Ok(()) } else { Err(age) }
+    })
+    .await;
     tokio::time::sleep(Duration::from_millis(300)).await;
     load.stop.store(true, Ordering::Relaxed);
     process.kill();

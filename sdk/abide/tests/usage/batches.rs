@@ -5,7 +5,7 @@ use std::pin::pin;
 
 use abide::Registry;
 use abide::prelude::*;
-use abide::testing::{Side, World};
+use abide::testing::{Side, World, deploy_at_every_commit};
 
 use crate::rolling::Trio;
 use crate::{SECOND, assert_fails};
@@ -47,6 +47,26 @@ impl Tape {
 
     async fn hold(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
         cx.signal("go").await
+    }
+}
+
+/// A later build, which renames `mark` and removes most other handlers.
+#[object(name = "Tape")]
+struct NewTape {
+    marks: Vec<usize>,
+}
+
+#[handlers]
+impl NewTape {
+    #[handler(was = "mark")]
+    fn punch(&mut self, _cx: &mut Turn, mark: usize) -> usize {
+        self.marks.push(mark);
+        self.marks.len()
+    }
+
+    async fn mark_in_flow(&mut self, _cx: &mut Flow, mark: usize) -> usize {
+        self.marks.push(mark);
+        self.marks.len()
     }
 }
 
@@ -128,6 +148,37 @@ fn crash_at_each_commit_keeps_the_order_and_a_run_gets_its_later_vote() {
         run(Some((commit, Side::Before)));
         run(Some((commit, Side::After)));
     }
+}
+
+#[test]
+fn deploy_and_rollback_at_each_commit_run_each_item_once_and_in_order() {
+    deploy_at_every_commit(
+        || World::builder().bind::<Tape>(),
+        || World::builder().bind::<NewTape>(),
+        async |world| {
+            let client = world.client();
+            let tape = client.object::<Tape>("a");
+            assert_eq!(client.batch(vec![tape.mark(1), tape.mark_in_flow(2), tape.mark(3)]).await, [1, 2, 3].map(Ok));
+            assert_eq!(world.state::<Tape>("a").marks, [1, 2, 3]);
+        },
+    );
+}
+
+#[abide::test(bind(Tape))]
+async fn repeated_batch_after_a_deploy_or_an_erasure_runs_no_item_twice(world: World) {
+    let client = world.client();
+    let old = client.object::<Tape>("a");
+    assert_eq!(client.batch(vec![old.mark(1).idempotency_key("one")]).await, [Ok(1)]);
+    world.deploy(World::builder().bind::<NewTape>()).await;
+    let new = client.object::<NewTape>("a");
+    let (repeated, removed, next) =
+        client.batch((new.punch(1).idempotency_key("one"), old.rewind(), old.mark(2))).await;
+    assert_eq!((repeated, next), (Ok(1), Ok(2)));
+    assert_fails(removed, "rewind");
+    world.erase::<NewTape>("a").await.unwrap();
+    let (erased, next) = client.batch((new.punch(1).idempotency_key("one"), new.punch(3))).await;
+    assert_fails(erased, "erased");
+    assert_eq!(next, Ok(1));
 }
 
 #[test]

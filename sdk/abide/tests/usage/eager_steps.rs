@@ -6,6 +6,7 @@ use abide::prelude::*;
 use abide::testing::{OperatorOrder, OrderDeployment, World, deploy_at_every_commit};
 use abide::{Limit, Log};
 
+use crate::ended_flows::restart_at;
 use crate::{SECOND, assert_fails};
 
 thread_local! {
@@ -39,7 +40,7 @@ struct Relay {
 
 #[handlers]
 impl Relay {
-    #[handler(eager_steps = true)]
+    #[handler(eager_steps = true, retention = "1h", journal_retention = "1h")]
     async fn work(&mut self, cx: &mut Flow, names: String) -> Result<(), Terminal> {
         perform(cx, &names).await?;
         self.finished += 1;
@@ -138,6 +139,32 @@ async fn results_commit_during_a_long_step_and_survive_a_pause(world: World) {
     world.advance(120 * SECOND).await;
     assert_fails(world.client().invocation(id).attach::<()>().await, "killed");
     assert_eq!(STARTED.take(), "abzz");
+}
+
+#[abide::test(bind(Relay))]
+async fn restart_at_a_step_repeats_the_later_ones_until_the_journal_expires(world: World) {
+    STARTED.take();
+    let id = world.client().object::<Relay>("r").work("a\0éb".into()).send().await.unwrap().id;
+    world.advance(SECOND).await;
+    restart_at(&world, id, "é").await.unwrap();
+    world.advance(3_601 * SECOND).await;
+    assert_eq!(STARTED.take(), "a\0ébéb");
+    assert_eq!(world.state::<Relay>("r").finished, 2);
+    assert_eq!(world.invocation(id), None);
+}
+
+#[abide::test(bind(Relay))]
+async fn operator_sees_a_long_step_and_an_erasure_stops_the_later_ones(world: World) {
+    STARTED.take();
+    let id = world.client().object::<Relay>("r").work("abzc".into()).send().await.unwrap().id;
+    world.advance(SECOND).await;
+    let journal = world.invocation(id).unwrap().journal;
+    let steps = journal.into_iter().filter(|entry| entry.kind == "Run").filter_map(|entry| entry.name);
+    assert_eq!(steps.collect::<String>(), "abz");
+    world.erase::<Relay>("r").await.unwrap();
+    world.advance(120 * SECOND).await;
+    assert_eq!(STARTED.take(), "abz");
+    assert_eq!(world.state::<Relay>("r").finished, 0);
 }
 
 #[test]

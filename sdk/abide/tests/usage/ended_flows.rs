@@ -18,7 +18,7 @@ async fn restart(world: &World, id: InvocationId, from: u32) -> Result<Invocatio
 }
 
 /// Restarts `id` at its step `name`, as the UI does.
-async fn restart_at(world: &World, id: InvocationId, name: &str) -> Result<InvocationId, String> {
+pub(crate) async fn restart_at(world: &World, id: InvocationId, name: &str) -> Result<InvocationId, String> {
     let journal = world.invocation(id).unwrap().journal;
     let step = journal.iter().find(|entry| entry.name.as_deref() == Some(name)).unwrap();
     restart(world, id, step.index - 1).await

@@ -1,5 +1,7 @@
 //! Exports traces to a receiver that decodes them with the official `opentelemetry-proto` package.
 
+mod turns;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpListener;
 use std::path::Path;
@@ -12,7 +14,7 @@ use e2e::{Http, Program, wait};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Service, free_port, installed, register, start};
+use super::{Service, free_port, hypercorn_args, installed, register, start};
 use crate::app;
 
 const TRACE: &str = "0123456789abcdef0123456789abcdef";
@@ -82,9 +84,8 @@ fn edges(spans: &[Span]) -> BTreeMap<String, usize> {
 async fn trace_through_three_nodes_python_and_a_failover_has_every_parent() {
     let Some(collector) = collector().await else { return };
     let port = free_port();
-    let bind = format!("127.0.0.1:{port}");
-    let mut command = python(&["-m", "hypercorn", "--workers", "0", "--bind", &bind, "traced:app"]).unwrap();
-    command.env("COLLECTOR", &collector.uri);
+    let mut command = python(&["-m", "hypercorn"]).unwrap();
+    command.args(hypercorn_args("traced:app", port)).env("COLLECTOR", &collector.uri);
     let service = start(command, port);
     let mut cluster = Plan::new(app("life"))
         .env("ABIDE_PARTITIONS", PARTITIONS.to_string())

@@ -1,5 +1,7 @@
 //! Handlers of a deployment that are declared as turns.
 
+mod combined;
+
 use e2e::Answer;
 use e2e::look::{becomes, counted};
 use e2e::played::{CALL, END, OUTPUT, SEND};

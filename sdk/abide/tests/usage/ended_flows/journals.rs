@@ -3,7 +3,7 @@
 use abide::prelude::*;
 use abide::testing::{OperatorOrder, World};
 
-use super::restart_at;
+use super::{failure_of, restart_at};
 use crate::{SECOND, assert_fails};
 
 /// The lengths of a step's result that lead to each form.
@@ -22,6 +22,13 @@ impl Press {
         cx.run("bind", || async { Ok(()) }).await?;
         self.printed += 1;
         Ok(text.matches('é').count())
+    }
+
+    #[handler(retention = "1h", journal_retention = "1h")]
+    async fn proofread(&self, cx: &mut Flow, length: usize) -> Result<(), Terminal> {
+        cx.run("read", || async move { Ok("é".repeat(length)) }).await?;
+        cx.sleep(600 * SECOND).await?;
+        Err(Terminal::new(422, "a misprint"))
     }
 }
 
@@ -70,5 +77,31 @@ async fn erasure_removes_the_journal(world: World) {
         let id = print(&world, length).await;
         world.erase::<Press>("p").await.unwrap();
         assert_eq!(world.invocation(id), None);
+    }
+}
+
+#[abide::test(bind(Press))]
+async fn failed_cancelled_or_killed_flow_keeps_its_journal_after_its_code_is_gone(world: World) {
+    let mut journals = Vec::new();
+    for length in LENGTHS {
+        for (order, failure) in
+            [(None, "misprint"), (Some(OperatorOrder::Cancel), "cancel"), (Some(OperatorOrder::Kill), "kill")]
+        {
+            let id = world.client().object::<Press>("p").proofread(length).send().await.unwrap().id;
+            world.advance(60 * SECOND).await;
+            let suspended = world.invocation(id).unwrap().journal;
+            if let Some(order) = order {
+                world.control(id, order).await.unwrap();
+            }
+            assert_fails(world.client().invocation(id).attach::<()>().await, failure);
+            let journal = world.invocation(id).unwrap().journal;
+            assert_eq!(journal[..3], suspended[..3], "the input, the step and its result");
+            journals.push((id, journal));
+        }
+    }
+    world.deploy(World::builder()).await;
+    for (id, journal) in journals {
+        assert!(failure_of(&world, id).is_some());
+        assert_eq!(world.invocation(id).unwrap().journal, journal);
     }
 }
