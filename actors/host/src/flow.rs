@@ -261,7 +261,7 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
     if let Some(remote) = service.executable.remote() {
         let span = TraceContext::of(&work.headers).map(|it| it.traceparent(it.attempt_span(id, attempt)));
         let attempt = remote.begin_traced(start, stored.as_ref(), handler, span);
-        return attempt.map(Guarded::new).map_err(|error| AttemptFault::error(Failure::new(500, error.to_string())));
+        return attempt.map(Guarded::new).map_err(|reason| AttemptFault::error(Failure::new(500, reason)));
     }
     match catch(|| Attempt::start_stored(start, stored, collections, &service.executable, handler)) {
         Ok(Ok(attempt)) => {

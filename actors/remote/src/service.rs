@@ -11,7 +11,7 @@ use abide_model::restart::RestartOrigin;
 use abide_model::table::JournalRow;
 use abide_model::trace::TraceParent;
 use abide_sdk::__private::TurnResponse;
-use abide_sdk::attempt::{AttemptStart, Execution, JournalReadError, StoredJournal};
+use abide_sdk::attempt::{AttemptStart, Execution, StoredJournal};
 use abide_sdk::service::{Executable, Fields, Instance, Kind, Remote, ServiceDescriptor, StateError};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
@@ -100,7 +100,7 @@ impl Remote for RemoteService {
         start: AttemptStart,
         stored: &StoredJournal,
         handler: usize,
-    ) -> Result<Box<dyn Execution>, JournalReadError> {
+    ) -> Result<Box<dyn Execution>, String> {
         self.begin_traced(start, Some(stored), handler, None)
     }
 
@@ -110,7 +110,7 @@ impl Remote for RemoteService {
         stored: Option<&StoredJournal>,
         handler: usize,
         span: Option<TraceParent>,
-    ) -> Result<Box<dyn Execution>, JournalReadError> {
+    ) -> Result<Box<dyn Execution>, String> {
         let Some(stored) = stored else { return Ok(self.begin_loaded(start, handler, span)) };
         let entries = stored.entries();
         let loaded = start.journal.len();

@@ -28,7 +28,7 @@ pub use probe::StepProbe;
 pub use replay::RehearsalReport;
 pub use scope::at_await;
 #[doc(hidden)]
-pub use stored::{JournalReadError, StoredJournal};
+pub use stored::StoredJournal;
 pub use weight::Weight;
 
 use std::cell::RefCell;

@@ -10,7 +10,7 @@ use abide_model::protocol::Failure;
 use abide_model::trace::TraceParent;
 use bytes::Bytes;
 
-use crate::attempt::{AttemptStart, Execution, JournalReadError, StoredJournal};
+use crate::attempt::{AttemptStart, Execution, StoredJournal};
 pub use abide_model::table::Fields;
 
 use crate::index::declaration::{IndexDeclaration, UnfitIndex};
@@ -236,7 +236,7 @@ pub trait Remote {
         mut start: AttemptStart,
         stored: &StoredJournal,
         handler: usize,
-    ) -> Result<Box<dyn Execution>, JournalReadError> {
+    ) -> Result<Box<dyn Execution>, String> {
         for index in (0..stored.entries()).skip(start.journal.len()) {
             start.journal.push(stored.read(index)?);
         }
@@ -254,7 +254,7 @@ pub trait Remote {
         stored: Option<&StoredJournal>,
         handler: usize,
         _span: Option<TraceParent>,
-    ) -> Result<Box<dyn Execution>, JournalReadError> {
+    ) -> Result<Box<dyn Execution>, String> {
         match stored {
             Some(stored) => self.begin_stored(start, stored, handler),
             None => Ok(self.begin(start, handler)),

@@ -7,32 +7,18 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use abide_model::id::InvocationId;
 use abide_model::protocol::{Code, RawMessage};
 use abide_model::table::JournalRow;
-use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use super::compare;
-
-/// The reason why an entry of a [`StoredJournal`] is unavailable.
-#[doc(hidden)]
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum JournalReadError {
-    #[error(transparent)]
-    Store(#[from] ReadError),
-    /// The invocation has ended meanwhile.
-    #[error("the journal of {0} was removed")]
-    Removed(InvocationId),
-}
 
 /// A journal whose entries are read on demand, from any thread.
 #[doc(hidden)]
 #[derive(Clone)]
 pub struct StoredJournal {
     entries: u32,
-    read: Arc<dyn Fn(u32) -> Result<JournalRow, JournalReadError> + Send + Sync>,
+    read: Arc<dyn Fn(u32) -> Result<JournalRow, String> + Send + Sync>,
 }
 
 impl StoredJournal {
@@ -40,10 +26,7 @@ impl StoredJournal {
     pub const KEPT_BYTES_MAX: usize = 256;
 
     /// Creates a journal of `entries` entries, which `read` returns by index.
-    pub fn new(
-        entries: u32,
-        read: impl Fn(u32) -> Result<JournalRow, JournalReadError> + Send + Sync + 'static,
-    ) -> Self {
+    pub fn new(entries: u32, read: impl Fn(u32) -> Result<JournalRow, String> + Send + Sync + 'static) -> Self {
         Self { entries, read: Arc::new(read) }
     }
 
@@ -57,7 +40,7 @@ impl StoredJournal {
     ///
     /// # Errors
     /// Fails when the store does, or when the invocation has ended meanwhile.
-    pub fn read(&self, index: u32) -> Result<JournalRow, JournalReadError> {
+    pub fn read(&self, index: u32) -> Result<JournalRow, String> {
         let mut entry = (self.read)(index)?;
         if entry.payload.len() <= Self::KEPT_BYTES_MAX {
             // A slice would keep the store's whole block alive.
@@ -103,7 +86,7 @@ impl UnloadedEntries {
 
     pub(super) fn read(&self, index: u32) -> Result<RawMessage, String> {
         let journal = self.journal.as_ref().expect("only entries of a stored journal are unloaded");
-        journal.read(index).map(|entry| entry.message()).map_err(|error| error.to_string())
+        journal.read(index).map(|entry| entry.message())
     }
 
     /// Returns whether a recorded command uses `completion`.

@@ -9,7 +9,7 @@ use abide_host::StartAttempt;
 use abide_model::id::InvocationId;
 use abide_model::table::{JournalRow, Journals};
 use abide_model::view::{ReadError, View};
-use abide_sdk::attempt::{JournalReadError, StoredJournal};
+use abide_sdk::attempt::StoredJournal;
 use abide_storage::{Overlay, StateStore};
 
 /// Bytes of a journal above which it is read on demand.
@@ -69,9 +69,9 @@ fn reader<S: StateStore>(view: &Overlay<S>, id: InvocationId, len: u32) -> Resul
         if let Some(entry) = unwritten.get(&index) {
             return Ok(entry.clone());
         }
-        let found = store.get::<Journals>(&(id, index))?;
+        let found = store.get::<Journals>(&(id, index)).map_err(|error| error.to_string())?;
         // A newer entry belongs to a later invocation with the same id.
-        found.filter(|entry| entry.appended_at <= written_at).ok_or(JournalReadError::Removed(id))
+        found.filter(|entry| entry.appended_at <= written_at).ok_or_else(|| format!("the journal of {id} was removed"))
     }))
 }
 
