@@ -23,13 +23,13 @@ pub struct FeedList {
 pub struct FeedSummary {
     /// The stored name of its service.
     pub service: String,
-    /// Its state in all partitions together. A feed has the states of an index.
+    /// Its state in all partitions together. It is `ready`, `missing` or `dropping`.
     pub status: IndexStatus,
     /// The number of partitions of the cluster.
     pub partitions: u32,
-    /// The number of partitions that have finished the backfill.
+    /// The number of partitions that have the feed.
     pub ready_partitions: u32,
-    /// The number of changes since its creation, including those of the backfill.
+    /// The number of changes since its creation.
     pub changes: u64,
     /// The time at which it was created.
     #[serde(skip_serializing_if = "Option::is_none")]

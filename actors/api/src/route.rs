@@ -232,8 +232,7 @@ pub const ROUTES: &[Route] = &[
             ("wait", "The longest wait for a change, such as `20s`; up to 60 s"),
         ])
         .answers(of::<FeedPage>),
-    put("/feeds/{service}", Admin, "Create the feed of a service")
-        .statuses(&[(202, "The feed exists, and the stored objects are being added")]),
+    put("/feeds/{service}", Admin, "Create the feed of a service").statuses(&[(202, "The feed exists")]),
     delete("/feeds/{service}", Admin, "Drop a feed that no running node projects")
         .statuses(&[(202, "The rows are being removed")]),
     get("/projections", View, "List the projections, with their lag and last error").answers(of::<ProjectionList>),

@@ -3,9 +3,13 @@
 //! A *subject* is an object, a collection or an entry. It has at most one row in [`FeedChanges`], and each change moves
 //! that row to the partition's next number. The row holds no state, so a reader looks up the current one. The row of a
 //! removed subject is a *mark*, and expires.
+//!
+//! A subject has no row until its first change after the feed's creation. A pass therefore starts with a *walk*, which
+//! reads the objects and entries in key order. It then reads the changes since its start.
 
 mod cursor;
 mod scan;
+mod walk;
 
 use bytes::Bytes;
 use prost::Message;
@@ -57,16 +61,15 @@ pub struct FeedOrder {
 #[repr(i32)]
 pub enum FeedPhase {
     Absent = 0,
-    Building = 1,
-    Ready = 2,
-    Dropping = 3,
+    Ready = 1,
+    Dropping = 2,
 }
 
 impl FeedPhase {
     /// Returns whether the feed records changes and can be read.
     #[must_use]
     pub fn is_maintained(self) -> bool {
-        matches!(self, Self::Building | Self::Ready)
+        self == Self::Ready
     }
 }
 
@@ -85,7 +88,7 @@ pub struct FeedRow {
     /// Removals up to this number may have no mark.
     #[prost(uint64, tag = "5")]
     pub forgotten_number: u64,
-    /// The encoded key at which the backfill or the drop continues.
+    /// The encoded key at which the drop continues.
     #[prost(bytes = "bytes", tag = "6")]
     pub cursor: Bytes,
     #[prost(uint64, tag = "7")]

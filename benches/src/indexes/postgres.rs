@@ -48,7 +48,7 @@ struct PostgresArgs {
 enum PostgresMeasurement {
     /// The CPU time of a turn with a feed.
     Feed,
-    /// The rate and the memory of a first pass, including the backfill of its feed.
+    /// The rate and the memory of a first pass, including the creation of its feed.
     Pass,
     /// The time until a change is visible in Postgres, at half the node's top rate.
     Lag,

@@ -83,10 +83,12 @@ pub struct SinkBatch {
     pub partition: u32,
     /// `None` if the partition must have no position yet.
     pub previous: Option<String>,
-    /// The position to store. It is short ASCII text that only the engine interprets.
+    /// The position to store. It is ASCII text that only the engine interprets.
     pub next: String,
     /// Identifies the pass, and is stored with each written row. Passes have no order.
     pub pass: i64,
+    /// Promises that the pass has not written any of these objects and entries before.
+    pub is_new_to_pass: bool,
     /// Objects to remove together with all of their entries.
     pub removed: Vec<String>,
     /// The same for erased objects, whose keys are unknown.

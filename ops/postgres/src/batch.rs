@@ -4,7 +4,7 @@ use abide_engine::sink::{BatchOutcome, KeyDigest, ProjectedEntry, SinkBatch, key
 use abide_model::collection::CollectionId;
 use abide_model::id::PartitionKey;
 use tokio_postgres::types::{ToSql, Type};
-use tokio_postgres::{Client, Error};
+use tokio_postgres::{Client, Error, Row};
 
 use crate::json::JsonbEncoder;
 use crate::layout::ProjectionLayout;
@@ -13,6 +13,25 @@ use crate::layout::ProjectionLayout;
 const ID_PREFIX_BYTES: usize = 64;
 
 pub(crate) type TypedParameter<'a> = (&'a (dyn ToSql + Sync), Type);
+
+/// The way to write rows that the tables should not have yet.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NewRowWrite {
+    /// Saves Postgres an index search and a log record per row, but fails if a row exists.
+    Insert,
+    Upsert,
+}
+
+impl NewRowWrite {
+    fn conflict_clause(self, key: &str, column: &str) -> String {
+        match self {
+            Self::Insert => String::new(),
+            Self::Upsert => {
+                format!("ON CONFLICT ({key}) DO UPDATE SET {column} = excluded.{column}, pass = excluded.pass")
+            }
+        }
+    }
+}
 
 pub(crate) struct BatchWriter<'a> {
     client: &'a Client,
@@ -46,23 +65,24 @@ impl<'a> BatchWriter<'a> {
         Self { client, layout, batch, encoder: JsonbEncoder::default() }
     }
 
-    pub(crate) async fn write(&mut self) -> Result<BatchOutcome, Error> {
-        if !self.advance_position().await? {
-            return Ok(BatchOutcome::Conflict);
-        }
+    pub(crate) async fn write(&mut self, new_rows: NewRowWrite) -> Result<BatchOutcome, Error> {
+        let Some(position) = self.advance_position().await? else { return Ok(BatchOutcome::Conflict) };
+        let first_pass: Option<i64> = position.try_get("first_pass")?;
+        let is_new = self.batch.is_new_to_pass && first_pass == Some(self.batch.pass);
+        let write = if is_new { new_rows } else { NewRowWrite::Upsert };
         self.remove_objects().await?;
         self.erase_objects().await?;
         self.truncate_collections().await?;
-        self.upsert_objects().await?;
+        self.upsert_objects(write).await?;
         self.remove_entries().await?;
-        self.upsert_entries().await?;
+        self.upsert_entries(write).await?;
         self.sweep().await?;
         Ok(BatchOutcome::Committed)
     }
 
-    /// Returns whether the owner and the previous position match. The row's lock then holds back all other writers of
-    /// the partition, and a reset.
-    async fn advance_position(&self) -> Result<bool, Error> {
+    /// Returns the partition's row if the owner and the previous position match. Its lock then holds back all other
+    /// writers of the partition, and a reset.
+    async fn advance_position(&self) -> Result<Option<Row>, Error> {
         let ProjectionLayout { name, schema, .. } = self.layout;
         let SinkBatch { origin, previous, next, .. } = self.batch;
         let statement = match previous {
@@ -83,7 +103,7 @@ impl<'a> BatchWriter<'a> {
             (previous, Type::TEXT),
             (&self.batch.pass, Type::INT8),
         ];
-        Ok(self.client.execute_typed(&statement, parameters).await? == 1)
+        self.client.query_typed_opt(&format!("{statement} RETURNING first_pass"), parameters).await
     }
 
     async fn remove_objects(&self) -> Result<(), Error> {
@@ -110,7 +130,7 @@ impl<'a> BatchWriter<'a> {
         self.delete_entries("<", &bounds).await
     }
 
-    async fn upsert_objects(&mut self) -> Result<(), Error> {
+    async fn upsert_objects(&mut self, write: NewRowWrite) -> Result<(), Error> {
         let SinkBatch { objects, pass, .. } = self.batch;
         if objects.is_empty() {
             return Ok(());
@@ -122,9 +142,9 @@ impl<'a> BatchWriter<'a> {
         let states: Vec<_> = objects.iter().map(|object| self.encoder.state(&object.fields)).collect();
         let upsert = format!(
             "INSERT INTO {} (hash, digest, key, state, pass, id) \
-             SELECT unnest($1), unnest($2), unnest($3), unnest($4)::jsonb, $5, unnest($6) \
-             ON CONFLICT (id) DO UPDATE SET state = excluded.state, pass = excluded.pass",
-            self.layout.qualify(&self.layout.objects)
+             SELECT unnest($1), unnest($2), unnest($3), unnest($4)::jsonb, $5, unnest($6) {}",
+            self.layout.qualify(&self.layout.objects),
+            write.conflict_clause("id", "state")
         );
         let parameters: &[TypedParameter<'_>] = &[
             (&hashes, Type::INT8_ARRAY),
@@ -145,7 +165,7 @@ impl<'a> BatchWriter<'a> {
         self.delete_entries("=", &removed).await
     }
 
-    async fn upsert_entries(&mut self) -> Result<(), Error> {
+    async fn upsert_entries(&mut self, write: NewRowWrite) -> Result<(), Error> {
         let mut keys = EntryKeyColumns::default();
         let mut hashes = Vec::new();
         let mut digests = Vec::new();
@@ -165,9 +185,9 @@ impl<'a> BatchWriter<'a> {
         let upsert = format!(
             "INSERT INTO {} (id, collection, encoded_key, hash, entry_key, value, pass, digest) \
              SELECT unnest($1), unnest($2), unnest($3), unnest($4), unnest($5)::jsonb, unnest($6)::jsonb, $7, \
-             unnest($8) \
-             ON CONFLICT (id, collection, encoded_key) DO UPDATE SET value = excluded.value, pass = excluded.pass",
-            self.layout.qualify(&self.layout.entries)
+             unnest($8) {}",
+            self.layout.qualify(&self.layout.entries),
+            write.conflict_clause("id, collection, encoded_key", "value")
         );
         let mut parameters = keys.parameters().to_vec();
         parameters.push((&hashes, Type::INT8_ARRAY));
@@ -218,7 +238,7 @@ impl<'a> BatchWriter<'a> {
     }
 }
 
-/// Returns a unique value that sorts like the key. A backfill runs in that order, so its batches touch few index pages.
+/// Returns a unique value that sorts like the key. A pass starts in that order, so its batches touch few index pages.
 fn row_id(key: &str) -> Vec<u8> {
     match key.as_bytes().get(..ID_PREFIX_BYTES) {
         Some(prefix) => [prefix, &key_digest(key)].concat(),

@@ -63,6 +63,12 @@ pub(crate) enum PostgresError {
     Copied,
 }
 
+impl PostgresError {
+    pub(crate) fn is_duplicate(&self) -> bool {
+        matches!(self, Self::Driver(error) if error.code() == Some(&SqlState::UNIQUE_VIOLATION))
+    }
+}
+
 impl From<PostgresError> for SinkError {
     fn from(error: PostgresError) -> Self {
         match error {

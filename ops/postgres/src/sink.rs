@@ -8,7 +8,7 @@ use abide_model::id::PartitionId;
 use futures_util::future::BoxFuture;
 use tokio_postgres::types::Type;
 
-use crate::batch::BatchWriter;
+use crate::batch::{BatchWriter, NewRowWrite};
 use crate::catalog::SchemaEditor;
 use crate::connection::PostgresPool;
 use crate::error::PostgresError;
@@ -77,9 +77,17 @@ impl PostgresSink {
                 digest_index::ensure(&self.pool, &self.layout.qualify(table)).await?;
             }
         }
+        match self.commit_batch(batch, NewRowWrite::Insert).await {
+            // An operator may have added rows, or restored a table without the positions.
+            Err(error) if error.is_duplicate() => self.commit_batch(batch, NewRowWrite::Upsert).await,
+            outcome => outcome,
+        }
+    }
+
+    async fn commit_batch(&self, batch: &SinkBatch, new_rows: NewRowWrite) -> Result<BatchOutcome, PostgresError> {
         let transaction = self.pool.begin().await?;
         let mut writer = BatchWriter::new(transaction.client(), &self.layout, batch);
-        let outcome = writer.write().await?;
+        let outcome = writer.write(new_rows).await?;
         let replaced = writer.encoder.replaced;
         transaction.commit().await?;
         metrics::counter!("abide_projection_replaced_values_total", "service" => self.layout.service.clone())

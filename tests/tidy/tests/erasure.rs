@@ -66,7 +66,7 @@ const DECISIONS: &[(&str, Decision)] = &[
     ("Prepared", Follows(&["Invocations"])),
     ("Claims", Follows(&["Objects"])),
     ("Duplicates", Follows(&["Objects"])),
-    ("FeedDefinitions", Stays("feed that is being built")),
+    ("FeedDefinitions", NoData),
     ("FeedChanges", Stays("SHA-256 of an erased key")),
     ("FeedSubjects", Scanned),
 ];

@@ -3,7 +3,7 @@
 //! After each command, [`settle`] derives the changed subjects from the command's writes. One rule therefore covers
 //! turns, flows, edits, expiry and deployments.
 //!
-//! A feed that is building or dropping has exactly one entry in `Expiries`, which drives its next portion.
+//! A feed that is dropping has exactly one entry in `Expiries`, which drives its next portion.
 
 mod follow;
 mod portion;
@@ -100,11 +100,8 @@ pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: FeedOrder) -> Resu
         return Ok(refusal::conflict(format!("the feed of `{service}` is being dropped: create it again afterwards")));
     }
     if drops && phase.is_maintained() {
-        // A backfill already has an entry in `Expiries`, which now drives the removal.
-        feed.is_due = phase == FeedPhase::Ready;
-        feed.is_changed = true;
+        feed.is_due = true;
         feed.row.set_phase(FeedPhase::Dropping);
-        feed.row.cursor = Bytes::new();
     }
     Ok(Answer::Done)
 }
@@ -120,14 +117,14 @@ fn create<V: View>(txn: &mut Txn<'_, V>, position: usize, service: String) -> Re
     let number = txn.get::<FeedDefinitions>(&service)?.unwrap_or_default().last_number + 1;
     let row = FeedRow {
         service,
-        phase: FeedPhase::Building.into(),
+        phase: FeedPhase::Ready.into(),
         last_number: number,
         first_number: number,
         forgotten_number: number,
         cursor: Bytes::new(),
         created_at: txn.now().0,
     };
-    txn.feeds.feeds.insert(position, ActiveFeed { is_due: true, ..ActiveFeed::new(row) });
+    txn.feeds.feeds.insert(position, ActiveFeed { is_changed: true, ..ActiveFeed::new(row) });
     Ok(Answer::Done)
 }
 
@@ -173,7 +170,6 @@ pub(crate) fn settle<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
     }
     let mut feeds = std::mem::take(&mut txn.feeds.feeds);
     for feed in &mut feeds {
-        // A portion reads the state from before this command, so the command's changes must follow it.
         if std::mem::take(&mut feed.is_due) {
             portion::run(txn, feed)?;
         }

@@ -4,18 +4,26 @@ use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
 use prost::Message;
 
 /// The position of a pass in one partition. The default starts a pass.
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
+#[derive(Clone, PartialEq, Eq, Message)]
 pub struct FeedPosition {
-    /// The last number read.
+    /// The last number read. During the walk, it is the feed's last number when the pass began.
     #[prost(uint64, tag = "1")]
     pub number: u64,
-    /// The feed's last number when the pass began, or 0 once `number` has reached it. The pass needs no earlier marks,
-    /// because it has never seen their subjects.
-    #[prost(uint64, tag = "2")]
-    pub pass_start: u64,
+    /// The encoded key of the object or entry at which the walk continues. It is empty after the walk.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub walk_key: Bytes,
+}
+
+impl FeedPosition {
+    /// Returns whether the pass has not finished its walk.
+    #[must_use]
+    pub fn is_walking(&self) -> bool {
+        self.number == 0 || !self.walk_key.is_empty()
+    }
 }
 
 /// The position of a pass in all partitions.

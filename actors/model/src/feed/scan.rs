@@ -5,7 +5,8 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use prost::Message;
 
-use super::{FeedChangeRow, FeedPhase, FeedPosition, change_key};
+use super::walk::FeedWalk;
+use super::{FeedChangeRow, FeedPosition, change_key};
 use crate::collection::{CollectionId, row_key};
 use crate::id::ObjectId;
 use crate::limits::FEED_PAGE_BYTES_SOFT_MAX;
@@ -48,9 +49,7 @@ pub enum FeedScanEnd {
     Ahead = 2,
     /// The slice has reached a limit.
     Full = 3,
-    /// All rows are read, but the backfill will add more.
-    Building = 4,
-    CaughtUp = 5,
+    CaughtUp = 4,
 }
 
 /// The current state of a subject. Its kind names the members in use, besides `key` and `collection`.
@@ -89,16 +88,37 @@ pub enum FeedItemKind {
     Entry = 5,
 }
 
+/// The rows that a scan may still visit, and the bytes that it may still return.
+#[derive(Clone, Copy)]
+pub(super) struct SliceBudget {
+    rows: u64,
+    bytes: usize,
+}
+
+impl SliceBudget {
+    pub(super) fn is_spent(self) -> bool {
+        self.rows == 0 || self.bytes == 0
+    }
+
+    pub(super) fn spend_row(&mut self, bytes: usize) {
+        self.rows = self.rows.saturating_sub(1);
+        self.bytes = self.bytes.saturating_sub(bytes);
+    }
+}
+
 impl FeedScan {
     /// The tables that a scan reads.
     pub const TABLES: &'static [u8] =
-        &[Objects::TAG, States::TAG, Entries::TAG, FeedDefinitions::TAG, FeedChanges::TAG];
+        &[Objects::TAG, States::TAG, Entries::TAG, FeedDefinitions::TAG, FeedChanges::TAG, FeedSubjects::TAG];
 
     /// Returns an upper bound for the rows after the position.
     ///
     /// # Errors
     /// [`ReadError`] when the view cannot be read.
     pub fn backlog(&self, view: &dyn RawView) -> Result<u64, ReadError> {
+        if self.after.is_walking() {
+            return Ok(u64::MAX);
+        }
         let feed = view.get::<FeedDefinitions>(&self.service)?.unwrap_or_default();
         Ok(feed.last_number.saturating_sub(self.after.number))
     }
@@ -109,50 +129,55 @@ impl FeedScan {
     /// [`ReadError`] when the view cannot be read.
     pub fn run(&self, view: &dyn RawView) -> Result<FeedSlice, ReadError> {
         let feed = view.get::<FeedDefinitions>(&self.service)?.unwrap_or_default();
-        let mut slice = FeedSlice { next: self.after, ..FeedSlice::default() };
+        let mut slice = FeedSlice { next: self.after.clone(), ..FeedSlice::default() };
         if self.after == FeedPosition::default() {
-            slice.next = FeedPosition { number: feed.first_number, pass_start: feed.last_number };
+            slice.next.number = feed.last_number;
         }
-        let seen = slice.next.number.max(slice.next.pass_start);
-        let end = if seen > feed.last_number {
+        let mut budget = SliceBudget { rows: self.limit, bytes: FEED_PAGE_BYTES_SOFT_MAX };
+        let has_changes = slice.next.number < feed.last_number;
+        let walk = FeedWalk { view, service: &self.service, has_changes };
+        let end = if slice.next.number > feed.last_number {
             FeedScanEnd::Ahead
         } else if !feed.phase().is_maintained() {
             FeedScanEnd::Missing
-        } else if seen < feed.forgotten_number {
+        } else if slice.next.number < feed.forgotten_number {
             FeedScanEnd::Expired
-        } else if slice.next.number < feed.last_number && self.fill(view, &mut slice)?.is_break() {
+        } else if (self.after.is_walking() && walk.fill(&mut slice, &mut budget)?.is_break())
+            || (has_changes && self.fill(view, &mut slice, budget)?.is_break())
+        {
             FeedScanEnd::Full
         } else {
             slice.next.number = feed.last_number;
-            if feed.phase() == FeedPhase::Ready { FeedScanEnd::CaughtUp } else { FeedScanEnd::Building }
+            FeedScanEnd::CaughtUp
         };
-        if slice.next.number >= slice.next.pass_start {
-            slice.next.pass_start = 0;
-        }
         slice.set_end(end);
         Ok(slice)
     }
 
-    /// Adds the items after the slice's position, and breaks if rows remain.
-    fn fill(&self, view: &dyn RawView, slice: &mut FeedSlice) -> Result<ControlFlow<()>, ReadError> {
+    /// Adds the changes after the slice's position, and breaks if rows remain.
+    fn fill(
+        &self,
+        view: &dyn RawView,
+        slice: &mut FeedSlice,
+        mut budget: SliceBudget,
+    ) -> Result<ControlFlow<()>, ReadError> {
         let from = change_key(&self.service, slice.next.number + 1);
         let mut rows = Vec::new();
         let mut flow = ControlFlow::Continue(());
         view.scan_bytes::<FeedChanges>(&from, &change_key(&self.service, u64::MAX), &mut |(_, number), row| {
-            if rows.len() as u64 == self.limit {
+            if rows.len() as u64 == budget.rows {
                 flow = ControlFlow::Break(());
             } else {
                 rows.push((number, row));
             }
             flow
         })?;
-        let mut bytes = 0;
         for (number, row) in rows {
-            if bytes >= FEED_PAGE_BYTES_SOFT_MAX {
+            if budget.is_spent() {
                 return Ok(ControlFlow::Break(()));
             }
             if let Some(item) = look_up(view, row)? {
-                bytes += item.encoded_len();
+                budget.spend_row(item.encoded_len());
                 slice.items.push(item);
             }
             slice.next.number = number;

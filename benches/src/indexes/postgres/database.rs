@@ -37,6 +37,13 @@ impl BenchDatabase {
         Ok(self.client().await?.batch_execute(&format!("DROP SCHEMA IF EXISTS {} CASCADE", self.schema)).await?)
     }
 
+    /// Keeps a projection from creating the schema until the client is dropped.
+    pub(super) async fn hold_schema(&self) -> anyhow::Result<Client> {
+        let client = self.client().await?;
+        client.batch_execute(&format!("BEGIN; CREATE SCHEMA {}", self.schema)).await?;
+        Ok(client)
+    }
+
     /// Empties the schema, and returns the command of a node that projects its orders there.
     pub(super) async fn projecting_node(&self) -> anyhow::Result<Command> {
         self.clear().await?;

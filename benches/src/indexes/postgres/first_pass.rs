@@ -1,7 +1,7 @@
 //! Compares the first pass of a projection with plain upserts of as many rows.
 
 use std::io::Write as _;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use tokio::task::JoinSet;
@@ -12,32 +12,39 @@ use crate::app::now_us;
 use crate::indexes::subject::SubjectNode;
 use crate::indexes::{Args, print_row};
 use crate::process::anonymous_rss_bytes;
-use crate::role::Role;
 
 /// The plain upserts use the batch size and the connections of a projection.
 const BATCH_ROWS: u64 = 1_000;
 const CONNECTIONS: u64 = 4;
+/// Time for the node to finish its start. The projection waits up to ten seconds for a lock.
+const START_WAIT: Duration = Duration::from_secs(3);
 const MIB: f64 = (1 << 20) as f64;
 
 pub(super) async fn measure(sizes: &[u64], database: &BenchDatabase, args: &Args) -> anyhow::Result<()> {
-    let mut first_peak = None;
+    let mut first_memory = None;
     for &objects in sizes {
-        let node = fill::node_with_orders(objects, database.projecting_node().await?, args).await?;
+        let command = database.projecting_node().await?;
+        let hold = database.hold_schema().await?;
+        let node = fill::node_with_orders(objects, command, args).await?;
+        tokio::time::sleep(START_WAIT).await;
+        let idle_mib = anonymous_rss_bytes(node.process.pid()) as f64 / MIB;
+        drop(hold);
         let pass = observe_pass(&node, objects, database).await?;
-        let baseline = format!("{} objects", sizes[0]);
-        let measure = format!("peak memory of the node in a first pass over {objects}, MiB");
-        print_row(&measure, pass.peak_mib, &baseline, *first_peak.get_or_insert(pass.peak_mib))?;
-        // Only the first size gets a second pass, which shows the share of the backfill.
-        let idle = (objects == sizes[0]).then(|| node.restart(Role::PlainOrders)).transpose()?;
+        drop(node);
+        let memory = [idle_mib, pass.peak_mib, pass.peak_mib - idle_mib];
+        let names = ["memory of the node before", "peak memory of the node in", "memory added by"];
+        for ((name, mib), first_mib) in names.into_iter().zip(memory).zip(*first_memory.get_or_insert(memory)) {
+            print_row(
+                &format!("{name} a first pass over {objects}, MiB"),
+                mib,
+                &format!("{} objects", sizes[0]),
+                first_mib,
+            )?;
+        }
         // A vacuum of the projection's table would slow the baseline.
         database.clear().await?;
         let plain = plain_upserts_per_second(database, objects).await?;
         print_row(&format!("objects/s in a first pass over {objects}"), pass.rate, "plain upserts", plain)?;
-        if let Some(node) = idle {
-            let node = node.restart_with(database.projecting_node().await?)?;
-            let pass = observe_pass(&node, objects, database).await?;
-            print_row("the same with an existing feed", pass.rate, "plain upserts", plain)?;
-        }
     }
     Ok(())
 }

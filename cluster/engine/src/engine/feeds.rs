@@ -157,8 +157,6 @@ fn summary(service: String, rows: &[FeedRow], partitions: u32) -> FeedSummary {
         IndexStatus::Dropping
     } else if ready_partitions == partitions {
         IndexStatus::Ready
-    } else if ready_partitions + count(FeedPhase::Building) == partitions {
-        IndexStatus::Building
     } else {
         IndexStatus::Missing
     };

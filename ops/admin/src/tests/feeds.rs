@@ -40,7 +40,6 @@ async fn feed_is_created_followed_and_dropped() {
     assert_eq!(api.send(Method::GET, "/feeds/Locker", "").await.0, 404);
     assert_eq!(api.send(Method::PUT, "/feeds/Locker", "").await.0, 202);
     wait_for_status(&api, "feeds", "ready").await;
-    assert!(api.page("services/Locker").await.contains("1 change"));
 
     let first = api.get("/feeds/Locker").await;
     assert_eq!(first["changes"][0]["state"]["size"], 1);
@@ -48,6 +47,7 @@ async fn feed_is_created_followed_and_dropped() {
     let next = format!("/feeds/Locker?wait=30s&after={}", first["next"].as_str().unwrap());
     let (second, ()) = tokio::join!(api.get(&next), set_size(&api, 2));
     assert_eq!(second["changes"][0]["state"]["size"], 2);
+    assert!(api.page("services/Locker").await.contains("1 change"));
     for parameter in ["after=nonsense", "limit=0", "wait=soon", "aftre=start"] {
         assert_eq!(api.send(Method::GET, &format!("/feeds/Locker?{parameter}"), "").await.0, 400, "{parameter}");
     }

@@ -5,6 +5,7 @@ use std::process::Command;
 
 use abide_model::id::{PartitionId, PartitionKey};
 use e2e::postgres::TestPostgres;
+use futures_util::future::join_all;
 
 use super::cards::{CENTS, book, cli, program, wait_for_status};
 
@@ -37,6 +38,29 @@ async fn projection_after_an_outage_lost_commits_or_a_dropped_table_catches_up()
     postgres.rows("DROP TABLE abide.gift_card_state CASCADE").await;
     book(&node, "b", 1).await;
     postgres.wait_for(CENTS, &["a|2", "b|2"]).await;
+}
+
+#[tokio::test]
+async fn first_pass_of_several_batches_fills_new_tables_and_replaces_unexpected_rows() {
+    let Some(postgres) = TestPostgres::start().await else { return };
+    let program = program(&postgres.url()).env("ABIDE_PARTITIONS", "1");
+    let node = program.start();
+    // Each card also has two entries, so the first batch writes both tables.
+    let keys: Vec<_> = (0..400).map(|key| key.to_string()).collect();
+    for group in keys.chunks(50) {
+        join_all(group.iter().map(|key| book(&node, key, 1))).await;
+    }
+    let totals = "SELECT sum(cents), (SELECT count(*) FROM abide.gift_card_state_entries) FROM abide.gift_card";
+    postgres.wait_for(totals, &["400|800"]).await;
+
+    postgres.rows("DROP SCHEMA abide CASCADE").await;
+    book(&node, "0", 1).await;
+    postgres.wait_for(totals, &["401|801"]).await;
+
+    // The next pass still expects empty tables.
+    postgres.rows("DELETE FROM abide.positions").await;
+    book(&node, "0", 1).await;
+    postgres.wait_for(totals, &["402|802"]).await;
 }
 
 #[tokio::test]

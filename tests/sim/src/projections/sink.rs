@@ -105,9 +105,12 @@ impl FaultySink {
     }
 }
 
+/// Makes a walk start at the creation of its feed.
 fn without_pass_start(position: &str) -> String {
     let mut position: serde_json::Value = serde_json::from_str(position).expect("a position is JSON");
-    position["pass_start"] = 0.into();
+    if position["walk_key"].get(0).is_some() {
+        position["number"] = 1.into();
+    }
     position.to_string()
 }
 

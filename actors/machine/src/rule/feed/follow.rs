@@ -21,10 +21,10 @@ pub(super) fn objects<V: View>(txn: &mut Txn<'_, V>, feed: &mut ActiveFeed) -> R
         if !is_changed {
             continue;
         }
-        if has_data(txn, &key, &after)? {
+        if has_data(&key, &after, |from, to| txn.first_keys::<States>(from, to, 1))? {
             feed.record_change(txn, subject_key(&key))?;
-        } else {
-            feed.record_removal_if_listed(txn, subject_key(&key))?;
+        } else if has_data(&key, &before, |from, to| txn.scan_before::<States>(from, to, 1))? {
+            feed.record_removal(txn, subject_key(&key))?;
         }
     }
     Ok(())
@@ -34,8 +34,12 @@ fn decode(row: Option<Bytes>) -> Result<ObjectRow, ReadError> {
     Ok(row.as_ref().map(Objects::decode_value).transpose()?.unwrap_or_default())
 }
 
-/// Returns whether the feed lists an object. A flow can hold a collection while the object has no field.
-pub(super) fn has_data<V: View>(txn: &Txn<'_, V>, key: &RowKey, row: &ObjectRow) -> Result<bool, ReadError> {
+/// Returns whether readers receive an object. A flow can hold a collection while the object has no field.
+fn has_data<T>(
+    key: &RowKey,
+    row: &ObjectRow,
+    scan_fields: impl FnOnce(&[u8], &[u8]) -> Result<Vec<T>, ReadError>,
+) -> Result<bool, ReadError> {
     Ok(match &row.fields {
         _ if !row.collections.is_empty() => true,
         Some(FieldsPlace::Here(inline)) => !inline.is_empty(),
@@ -43,7 +47,7 @@ pub(super) fn has_data<V: View>(txn: &Txn<'_, V>, key: &RowKey, row: &ObjectRow)
         _ if row.state_bytes > 0 => true,
         _ => {
             let (from, to) = fields_apart(&Objects::decode_key(key)?);
-            !txn.first_keys::<States>(&from, &to, 1)?.is_empty()
+            !scan_fields(&from, &to)?.is_empty()
         }
     })
 }
@@ -77,10 +81,10 @@ pub(super) fn entries<V: View>(txn: &mut Txn<'_, V>, feed: &mut ActiveFeed) -> R
         }
         let (object, id, entry_key) = Entries::decode_key(&key)?;
         let head = txn.get::<Objects>(&object)?.and_then(|row| row.collection_head(id));
-        if head.is_some_and(|head| !head.has_trimmed(&entry_key)) {
-            feed.record_removal_if_listed(txn, subject_key(&key))?;
-        } else {
+        if head.is_none_or(|head| head.has_trimmed(&entry_key)) {
             feed.forget_subject(txn, subject_key(&key))?;
+        } else if txn.get_before::<Entries>(&(object, id, entry_key))?.is_some() {
+            feed.record_removal(txn, subject_key(&key))?;
         }
     }
     Ok(())

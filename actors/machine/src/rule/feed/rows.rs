@@ -20,16 +20,6 @@ impl ActiveFeed {
         self.record(txn, subject, mark_expiry(txn))
     }
 
-    /// As [`Self::record_removal`], but leaves no mark for a subject that no reader can have seen.
-    pub(super) fn record_removal_if_listed<V: View>(
-        &mut self,
-        txn: &mut Txn<'_, V>,
-        subject: RowKey,
-    ) -> Result<(), ReadError> {
-        let is_listed = txn.get_at::<FeedSubjects>(&subject)?.is_some_and(|place| place.expires_at == 0);
-        if is_listed { self.record_removal(txn, subject) } else { Ok(()) }
-    }
-
     pub(super) fn record_erasure<V: View>(&mut self, txn: &mut Txn<'_, V>, key: &str) {
         let subject = Bytes::copy_from_slice(&key_digest(key));
         self.append(txn, &FeedChangeRow { subject, is_erased: true, expires_at: mark_expiry(txn) });

@@ -32,14 +32,14 @@ pub(super) fn structure(rows: &MemoryView) {
 
     for (service, feed) in rows.all::<FeedDefinitions>() {
         let portions = expiries().filter(|key| key.what == Expiry::Feed(service.clone())).count();
-        assert_eq!(portions, usize::from(matches!(feed.phase(), FeedPhase::Building | FeedPhase::Dropping)));
+        assert_eq!(portions, usize::from(feed.phase() == FeedPhase::Dropping));
         if feed.phase() == FeedPhase::Ready {
-            lists_all_data(rows, &service);
+            marks_only_removed_data(rows, &service);
         }
     }
 }
 
-fn lists_all_data(rows: &MemoryView, service: &str) {
+fn marks_only_removed_data(rows: &MemoryView, service: &str) {
     let mut stored = BTreeSet::new();
     for (object, row) in rows.all::<Objects>() {
         if has_fields(rows, &object, &row).unwrap() || !row.collections.is_empty() {
@@ -47,11 +47,11 @@ fn lists_all_data(rows: &MemoryView, service: &str) {
         }
     }
     stored.extend(rows.all::<Entries>().into_iter().map(|((object, id, key), _)| (object, Some(id), key)));
-    stored.retain(|(object, ..)| object.service == service);
-    let mut listed = rows.all::<FeedSubjects>();
-    listed.retain(|((object, id, key), place)| {
+    for (subject, place) in rows.all::<FeedSubjects>() {
+        let (object, id, key) = &subject;
         let is_collection = id.is_some() && key.is_empty();
-        object.service == service && place.expires_at == 0 && !is_collection
-    });
-    assert_eq!(stored, listed.into_iter().map(|(subject, _)| subject).collect());
+        if object.service == service && !is_collection {
+            assert_eq!(stored.contains(&subject), place.expires_at == 0, "{subject:?}");
+        }
+    }
 }

@@ -79,21 +79,25 @@ impl Feeds {
             let partition = cursor.next_partition;
             let position = &mut cursor.positions[partition as usize];
             let limit = (limit - changes.len()) as u64;
-            let scan = FeedScan { partition, service: cursor.service.clone(), after: *position, limit };
+            let scan = FeedScan { partition, service: cursor.service.clone(), after: position.clone(), limit };
             let slice = self.scan_at_leader(&scan).await?;
             match slice.end() {
                 FeedScanEnd::Missing => return Err(self.missing(&scan.service).await),
                 FeedScanEnd::Expired => return Err(expired()),
                 FeedScanEnd::Ahead => return Err(foreign()),
-                FeedScanEnd::Full | FeedScanEnd::Building => caught_up = false,
+                FeedScanEnd::Full => caught_up = false,
                 FeedScanEnd::CaughtUp => {}
             }
-            *position = slice.next;
-            cursor.next_partition = (partition + 1) % self.router.partitions();
             bytes += slice.encoded_len();
             for item in slice.items {
                 changes.push(document(item)?);
             }
+            *position = slice.next;
+            // A position must fit into a URL, so only one partition at a time may add a key to it.
+            if position.is_walking() {
+                break;
+            }
+            cursor.next_partition = (partition + 1) % self.router.partitions();
         }
         Ok(FeedPage { changes, next: cursor.to_string(), caught_up })
     }

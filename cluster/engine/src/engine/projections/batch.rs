@@ -14,23 +14,23 @@ use crate::random;
 use crate::sink::{ProjectedEntry, ProjectedObject, SinkBatch, TruncatedCollection};
 
 /// Sinks store this as JSON, so the names of the fields must not change.
-#[derive(Clone, Copy, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 pub(super) struct PassPosition {
     /// Random, because a restore or a reset would repeat the values of a counter.
     pub(super) pass: i64,
     pub(super) number: u64,
-    pub(super) pass_start: u64,
+    pub(super) walk_key: Vec<u8>,
     /// Whether the pass has caught up once, and has removed the rows of other passes.
     pub(super) has_swept: bool,
 }
 
 impl PassPosition {
     pub(super) fn new_pass() -> Self {
-        Self { pass: random::u64().cast_signed(), number: 0, pass_start: 0, has_swept: false }
+        Self { pass: random::u64().cast_signed(), number: 0, walk_key: Vec::new(), has_swept: false }
     }
 
-    pub(super) fn in_feed(self) -> FeedPosition {
-        FeedPosition { number: self.number, pass_start: self.pass_start }
+    pub(super) fn in_feed(&self) -> FeedPosition {
+        FeedPosition { number: self.number, walk_key: Bytes::copy_from_slice(&self.walk_key) }
     }
 }
 

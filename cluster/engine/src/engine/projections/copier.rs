@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use abide_api::ProjectionStatus;
 use abide_host::Refusal;
-use abide_model::feed::{FeedPosition, FeedScan, FeedScanEnd, FeedSlice};
+use abide_model::feed::{FeedScan, FeedScanEnd, FeedSlice};
 use abide_model::id::PartitionId;
 use abide_model::limits::FEED_PAGE_CHANGES_MAX;
 use tokio::time::{Instant, sleep, timeout};
@@ -157,14 +157,15 @@ impl<'a> PartitionCopier<'a> {
         let has_swept = position.has_swept || end == FeedScanEnd::CaughtUp;
         let sweeps = has_swept && !position.has_swept;
         if sweeps || slice.next != position.in_feed() {
-            let FeedPosition { number, pass_start } = slice.next;
-            let next = PassPosition { number, pass_start, has_swept, ..position };
+            let walk_key = slice.next.walk_key.to_vec();
+            let next = PassPosition { pass: position.pass, number: slice.next.number, walk_key, has_swept };
             let mut batch = SinkBatch {
                 origin,
                 partition: partition.0,
                 previous: known.text,
                 next: serde_json::to_string(&next).expect("numbers and booleans are JSON"),
                 pass: position.pass,
+                is_new_to_pass: slice.next.is_walking(),
                 sweep: sweeps.then(|| batch::hash_range(partition, node.router.partitions())),
                 ..SinkBatch::default()
             };
@@ -178,14 +179,11 @@ impl<'a> PartitionCopier<'a> {
         }
         self.known = Some(known);
         projection.set_status(partition, if has_swept { ProjectionStatus::Current } else { ProjectionStatus::Copying });
-        Ok(match end {
-            FeedScanEnd::CaughtUp => {
-                projection.note_caught_up(partition, read_at);
-                NextBatch::AfterChange
-            }
-            FeedScanEnd::Full => NextBatch::AtOnce,
-            _ => NextBatch::AfterInterval,
-        })
+        if end == FeedScanEnd::Full {
+            return Ok(NextBatch::AtOnce);
+        }
+        projection.note_caught_up(partition, read_at);
+        Ok(NextBatch::AfterChange)
     }
 
     async fn fetch_position(&self, origin: &str) -> Result<KnownPosition, SinkError> {
@@ -216,7 +214,7 @@ impl<'a> PartitionCopier<'a> {
                     self.refused = stored.map(str::to_owned);
                     return Err(CopyError::UnknownPosition);
                 }
-                FeedScanEnd::Full | FeedScanEnd::Building | FeedScanEnd::CaughtUp => return Ok((position, slice)),
+                FeedScanEnd::Full | FeedScanEnd::CaughtUp => return Ok((position, slice)),
             }
         }
     }

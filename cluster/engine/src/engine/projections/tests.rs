@@ -227,6 +227,7 @@ fn sink_of_another_origin_or_a_later_state_stays_unchanged_until_a_reset() {
     for has_other_origin in [true, false] {
         let sink = Arc::default();
         with_nodes(1, async |nodes| {
+            nodes.create_feed().await;
             call!(nodes, "a", add(5));
             call!(nodes, "lost", add(1));
             nodes.project(0, "Shelf", &sink).await;
@@ -359,6 +360,8 @@ fn pages_from_changing_nodes_list_each_change_once_and_wait_for_the_next() {
         for place in 0..4 {
             assert!(!page.caught_up);
             page = nodes.read(place, &page.next, 5).await.unwrap();
+            let positions = abide_model::feed::FeedCursor::parse(&page.next).unwrap().positions;
+            assert!(positions.iter().filter(|position| !position.walk_key.is_empty()).count() <= 1);
             changes.append(&mut page.changes);
         }
         assert_eq!((changes.len(), page.caught_up), (18, true));
