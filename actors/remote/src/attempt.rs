@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use abide_model::command::Next;
 use abide_model::protocol::{
@@ -129,6 +130,7 @@ impl RemoteAttempt {
         events: InboxReceiver,
         protocol: u32,
         rights: HandlerRights,
+        hold_time: Duration,
         journal: &[JournalRow],
     ) -> Self {
         let mut attempt = Self {
@@ -136,7 +138,7 @@ impl RemoteAttempt {
             events,
             open: OpenCompletions::default(),
             acks: PendingAcks::default(),
-            held: HeldMessages::default(),
+            held: HeldMessages::new(hold_time),
             uncommitted: VecDeque::new(),
             protocol,
             delivered: 0,
@@ -386,7 +388,7 @@ mod tests {
         for event in events {
             sender.send(event).now_or_never().unwrap();
         }
-        (RemoteAttempt::new(RequestQueue::default(), receiver, protocol, ALL, &[]), sender)
+        (RemoteAttempt::new(RequestQueue::default(), receiver, protocol, ALL, HOLD_TIME, &[]), sender)
     }
 
     fn poll(attempt: &mut RemoteAttempt) -> Progress {
@@ -540,7 +542,7 @@ mod tests {
             let (sender, receiver) = inbox::channel();
             sender.send(message(Code::SLEEP, &[0x58, 9])).now_or_never().unwrap();
             sender.send(sent).now_or_never().unwrap();
-            let mut attempt = RemoteAttempt::new(RequestQueue::default(), receiver, 6, rights, &[]);
+            let mut attempt = RemoteAttempt::new(RequestQueue::default(), receiver, 6, rights, HOLD_TIME, &[]);
             let Progress::Failed { messages, failure, next: None } = poll(&mut attempt) else { panic!("{rights:?}") };
             assert_eq!((messages.len(), failure.code), (1, VIOLATION), "{}", failure.message);
         }
@@ -567,7 +569,7 @@ mod tests {
                 sender.send(ExchangeEvent::Message(ProtocolFrame { message, wants_ack })).now_or_never().unwrap();
             }
             let journal: Vec<_> = journal.iter().map(|(code, payload)| entry(Code(*code), payload)).collect();
-            let mut attempt = RemoteAttempt::new(RequestQueue::default(), receiver, protocol, ALL, &journal);
+            let mut attempt = RemoteAttempt::new(RequestQueue::default(), receiver, protocol, ALL, HOLD_TIME, &journal);
             let (Progress::Pending { messages, .. } | Progress::Done { messages } | Progress::Failed { messages, .. }) =
                 poll(&mut attempt);
             prop_assert!(messages.len() <= count);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use abide_model::protocol::{Code, RawMessage};
 use tokio::time::{Sleep, sleep};
 
-/// Maximum time for which a message is held, so that a long step shows in the journal.
+/// Default of the maximum time for which a message is held, so that a long step shows in the journal.
 pub(crate) const HOLD_TIME: Duration = Duration::from_millis(5);
 /// A batch ends once its messages have this many bytes.
 const BATCH_BYTES_SOFT_MAX: usize = 1 << 20;
@@ -29,8 +29,8 @@ pub(crate) fn is_local(code: Code) -> bool {
 }
 
 /// The next batch of an attempt.
-#[derive(Default)]
 pub(crate) struct HeldMessages {
+    hold_time: Duration,
     messages: Vec<RawMessage>,
     bytes: usize,
     is_awaited: bool,
@@ -39,6 +39,10 @@ pub(crate) struct HeldMessages {
 }
 
 impl HeldMessages {
+    pub(crate) fn new(hold_time: Duration) -> Self {
+        Self { hold_time, messages: Vec::new(), bytes: 0, is_awaited: false, deadline: None }
+    }
+
     pub(crate) fn push(&mut self, message: RawMessage) {
         self.is_awaited |= !is_local(message.code) && message.code != Code::RUN;
         self.bytes += message.payload.len();
@@ -55,7 +59,7 @@ impl HeldMessages {
     }
 
     pub(crate) fn take(&mut self) -> Vec<RawMessage> {
-        std::mem::take(self).messages
+        std::mem::replace(self, Self::new(self.hold_time)).messages
     }
 
     /// Returns the messages if they must be proposed now. Otherwise `cx` wakes when they are due.
@@ -63,7 +67,7 @@ impl HeldMessages {
         if self.messages.is_empty() || self.is_awaited || self.is_full() {
             return self.take();
         }
-        let deadline = self.deadline.get_or_insert_with(|| Box::pin(sleep(HOLD_TIME)));
+        let deadline = self.deadline.get_or_insert_with(|| Box::pin(sleep(self.hold_time)));
         if deadline.as_mut().poll(cx).is_ready() { self.take() } else { Vec::new() }
     }
 }

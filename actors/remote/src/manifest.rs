@@ -14,6 +14,8 @@ use abide_sdk::service::{
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::held::HOLD_TIME;
+
 /// The oldest supported protocol version.
 pub const PROTOCOL_MIN: u32 = 5;
 /// The newest supported protocol version.
@@ -26,6 +28,8 @@ pub struct Defaults {
     pub inactivity: Duration,
     /// Further silence after which it is aborted.
     pub abort: Duration,
+    /// Maximum time for which commands wait to share a commit with later ones.
+    pub hold_time: Duration,
     /// Retention of journals.
     pub journal: Duration,
     /// Retention of workflow results.
@@ -40,7 +44,7 @@ impl Default for Defaults {
         let day = Duration::from_secs(24 * 60 * 60);
         let inactivity = Duration::from_secs(60);
         let abort = Duration::from_secs(600);
-        Self { inactivity, abort, journal: day, workflow: day, protocol_max: PROTOCOL_MAX }
+        Self { inactivity, abort, hold_time: HOLD_TIME, journal: day, workflow: day, protocol_max: PROTOCOL_MAX }
     }
 }
 

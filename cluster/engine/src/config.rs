@@ -327,6 +327,11 @@ pub struct Deployments {
     #[serde(with = "units::duration")]
     #[schemars(with = "String")]
     pub abort_timeout: Duration,
+    /// Time for which a running handler's commands wait to share a commit with later ones. A longer time saves commits
+    /// with a slow deployment, but its steps and changes of state become visible later.
+    #[serde(with = "units::duration")]
+    #[schemars(with = "String")]
+    pub hold_time: Duration,
     /// Time to keep the journal of a completed invocation in a deployment, unless its service sets another.
     #[serde(with = "units::duration")]
     #[schemars(with = "String")]
@@ -403,6 +408,7 @@ impl Config {
         Defaults {
             inactivity: self.deployments.inactivity_timeout,
             abort: self.deployments.abort_timeout,
+            hold_time: self.deployments.hold_time,
             journal: self.deployments.journal_retention,
             workflow: self.retention.workflow,
             protocol_max: self.deployments.protocol_max,
@@ -544,13 +550,14 @@ impl Default for Retry {
 
 impl Default for Deployments {
     fn default() -> Self {
-        let Defaults { inactivity, abort, journal, protocol_max, .. } = Defaults::default();
+        let Defaults { inactivity, abort, hold_time, journal, protocol_max, .. } = Defaults::default();
         Self {
             loopback: false,
             private: false,
             identity: PathBuf::new(),
             inactivity_timeout: inactivity,
             abort_timeout: abort,
+            hold_time,
             journal_retention: journal,
             protocol_max,
         }

@@ -4,7 +4,7 @@ use e2e::look::counted;
 
 use super::*;
 
-/// Maximum calls per count. A busy machine can delay a message past its hold time, which adds a commit.
+/// Maximum calls per count. The node's own commands count too, such as those after its start.
 const CALLS_MAX: usize = 50;
 
 fn cashback(sdk: Sdk) -> Option<Service> {
@@ -19,7 +19,7 @@ fn cashback(sdk: Sdk) -> Option<Service> {
         }
         Sdk::Python => {
             command = Command::new(installed("python", ".venv/bin/hypercorn")?.1);
-            command.args(["--bind", &format!("127.0.0.1:{port}"), "cashback:app"]).env("PYTHONDONTWRITEBYTECODE", "1");
+            command.args(hypercorn_args("cashback:app", port)).env("PYTHONDONTWRITEBYTECODE", "1");
         }
     }
     command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("services"));
@@ -41,7 +41,8 @@ async fn assert_commits(process: &Process, path: &str, argument: Option<Value>, 
 
 async fn check(sdk: Sdk) {
     let Some(service) = cashback(sdk) else { return };
-    let program = Program::new(app("bank"));
+    // A busy machine delays messages past the default, and each such delay adds a commit.
+    let program = Program::new(app("bank")).env("ABIDE_DEPLOYMENTS__HOLD_TIME", "1h");
     let process = program.start();
     register(&process.admin, &service).await;
     assert_commits(&process, "/Parcel/ship", Some(json!("a lamp")), 5.0).await;
