@@ -15,6 +15,8 @@ use abide_model::id::Millis;
 
 /// Maximum difference between clocks that agree. It allows for the delay of status reports.
 pub const TOLERANCE_MS: u64 = 5_000;
+/// Maximum error in the difference between two clocks that count whole milliseconds.
+const ROUNDING_MS: i64 = 1;
 
 static CLOCK: OnceLock<(Instant, ProcessClock)> = OnceLock::new();
 
@@ -171,8 +173,34 @@ pub(crate) fn raise(time: Millis) {
 /// offsets from [`ahead_of_steady`]. `leads` is whether this node leads a partition.
 pub(crate) fn follow(others: &[i64], leads: bool) {
     if virtual_time().is_none() {
-        let own = ahead_of_steady(system());
-        with(|clock, elapsed| clock.follow(agreed(own, others), leads, elapsed));
+        let sample = ClockSample::take();
+        with(|clock, elapsed| {
+            let own = sample.offset(clock.shift.load(Ordering::Relaxed));
+            clock.follow(agreed(own, others), leads, elapsed);
+        });
+    }
+}
+
+/// A reading of the system clock between two readings of the steady clock.
+struct ClockSample {
+    before: i64,
+    system: i64,
+    after: i64,
+}
+
+impl ClockSample {
+    fn take() -> Self {
+        let before = signed(steady());
+        let system = signed(system());
+        Self { before, system, after: signed(steady()) }
+    }
+
+    /// Returns the system clock's offset from the steady clock, which stays `known` unless the sample rules that out.
+    /// Rounding, or a pause of the thread between the readings, would otherwise set the time of day back.
+    fn offset(&self, known: i64) -> i64 {
+        let lowest = self.system - self.after;
+        let highest = self.system - self.before;
+        if (lowest - ROUNDING_MS..=highest + ROUNDING_MS).contains(&known) { known } else { lowest }
     }
 }
 
@@ -289,6 +317,14 @@ mod tests {
         assert_eq!(clock.now(30 * SECOND), START + HOUR + 25 * SECOND);
         assert_eq!(clock.now(3 * HOUR), START + 3 * HOUR);
         assert_eq!(clock.steady(3 * HOUR), START + 3 * HOUR);
+    }
+
+    #[test]
+    fn offset_ignores_rounding_and_pauses_but_follows_the_system_clock() {
+        let offset = |system, after| ClockSample { before: 100, system, after }.offset(0);
+        assert_eq!([offset(99, 100), offset(101, 100)], [0, 0]);
+        assert_eq!([offset(100, 180), offset(180, 180)], [0, 0]);
+        assert_eq!([offset(98, 100), offset(100 + HOUR, 100)], [-2, HOUR]);
     }
 
     #[test]

@@ -63,7 +63,7 @@ async fn find_slowest_step(process: &Process, browser: &Browser) {
     browser.click("Succeeded", "Checkout/pay").await;
     let found: InvocationDetails = process.admin.get(&path).ok().await;
     let slowest = found.journal.iter().filter_map(|entry| entry.took_ms).max().unwrap();
-    // The step sleeps for 400 ms. The node's clock counts whole milliseconds and follows the time of day.
+    // The step sleeps for 400 ms. The node's clock follows small corrections of the system clock.
     assert!(slowest >= 390, "{found:?}");
     browser.sees("Step charge the card").await;
     let widest = browser.run("return Math.max(...[...document.querySelectorAll('.track .s-steps')].map(bar => parseFloat(bar.getAttribute('width'))))").await;
