@@ -33,7 +33,7 @@ pub struct Sent {
     path: String,
     headers: Vec<(String, String)>,
     body: Bytes,
-    patience: Duration,
+    patience: Option<Duration>,
 }
 
 /// A request without a response. It may or may not have taken effect.
@@ -92,7 +92,7 @@ impl Http {
     #[must_use]
     pub fn request(&self, method: Method, path: &str) -> Sent {
         let (http, path) = (self.clone(), path.to_owned());
-        Sent { http, method, path, headers: Vec::new(), body: Bytes::new(), patience: TIMEOUT }
+        Sent { http, method, path, headers: Vec::new(), body: Bytes::new(), patience: None }
     }
 }
 
@@ -123,7 +123,7 @@ impl Sent {
     /// Sets the timeout.
     #[must_use]
     pub fn within(mut self, patience: Duration) -> Self {
-        self.patience = patience;
+        self.patience = Some(patience);
         self
     }
 
@@ -141,7 +141,8 @@ impl Sent {
 
     /// Sends the request and waits for the response.
     pub async fn answer(self) -> Result<Answer, Lost> {
-        let (url, patience) = (format!("{}{}", self.http.base, self.path), self.patience);
+        let url = format!("{}{}", self.http.base, self.path);
+        let patience = self.patience.unwrap_or(TIMEOUT);
         let lost = |reason| Lost { url: url.clone(), reason, connected: true };
         let exchange = async {
             let (head, body) = self.begin().await?.into_parts();
@@ -151,8 +152,9 @@ impl Sent {
         tokio::time::timeout(patience, exchange).await.unwrap_or_else(|_| Err(lost("timeout".to_owned())))
     }
 
-    /// Like [`Sent::answer`], but panics if no response arrives.
-    pub async fn expect(self) -> Answer {
+    /// Like [`Sent::answer`], but panics if no response arrives. It waits longer by default, because nothing retries it.
+    pub async fn expect(mut self) -> Answer {
+        self.patience.get_or_insert(wait::PATIENCE);
         self.answer().await.unwrap_or_else(|lost| panic!("{lost}"))
     }
 

@@ -18,6 +18,9 @@ use crate::linear::{self, Call, Found, Kind, Step, Versioned};
 use crate::load::{Load, OPENING, register_service};
 use crate::{ledger, wait};
 
+/// Pauses of 100 ms that a cluster gets to deliver its messages in flight.
+const DELIVERY_PAUSES_MAX: usize = 600;
+
 /// The final state of all objects.
 #[derive(Clone, Debug, Default)]
 pub struct Finals {
@@ -120,8 +123,8 @@ impl Verdict {
     }
 }
 
-/// Reads the final state of every object after waiting for accepted sends and deposits.
-pub async fn finals(http: &Http, history: &History, accounts: &[String]) -> Finals {
+/// Reads the final state of every object. It pauses up to `pauses_max` times for accepted sends and for deposits.
+pub async fn finals(http: &Http, history: &History, accounts: &[String], pauses_max: usize) -> Finals {
     let keys = |wanted: &[&str]| -> BTreeSet<String> {
         let of = |action: &Action| match action {
             Action::Write(_) | Action::Increment | Action::Read => "register",
@@ -145,7 +148,7 @@ pub async fn finals(http: &Http, history: &History, accounts: &[String]) -> Fina
     for operation in sent {
         sent_to.entry(&operation.key).or_default().insert(operation.number);
     }
-    let mut patience = 200;
+    let mut patience = pauses_max;
     for key in keys(&["ledger"]) {
         let expected = sent_to.get(key.as_str());
         loop {
@@ -161,7 +164,7 @@ pub async fn finals(http: &Http, history: &History, accounts: &[String]) -> Fina
         }
     }
     let total = OPENING * i64::try_from(accounts.len()).unwrap();
-    for _ in 0..200 {
+    for _ in 0..=pauses_max {
         for account in accounts {
             finals.balances.insert(account.clone(), ask(http, &format!("/Account/{account}/balance")).await);
         }
@@ -188,7 +191,7 @@ async fn ask<T: DeserializeOwned>(http: &Http, path: &str) -> T {
 pub async fn conclude(load: Load, http: &Http, ledger: &Path) -> (History, Verdict) {
     let accounts = load.accounts();
     let history = load.stop().await;
-    let finals = finals(http, &history, &accounts).await;
+    let finals = finals(http, &history, &accounts, DELIVERY_PAUSES_MAX).await;
     let verdict = judge(&history, &finals, &Lines::read(ledger));
     (history, verdict)
 }

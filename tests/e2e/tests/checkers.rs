@@ -227,7 +227,8 @@ async fn conclude(server: &Server, load: Load, door: &Http, ledger: &Path) -> (e
         let (state, _) = &*server.state.lock().unwrap();
         std::fs::write(ledger, state.appends.join("\n") + "\n" + &state.steps.join("\n") + "\n").unwrap();
     }
-    let finals = verdict::finals(door, &history, &accounts).await;
+    // This server delivers a message at once or never.
+    let finals = verdict::finals(door, &history, &accounts, 0).await;
     let verdict = verdict::judge(&history, &finals, &verdict::Lines::read(ledger));
     (history, verdict)
 }

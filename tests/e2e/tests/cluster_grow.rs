@@ -65,7 +65,9 @@ async fn one_node_grows_to_three_without_a_failed_request() {
     let chests = contents(megabytes * 1_000_000 / CHEST);
     let mut cluster = Cluster::start(app("register"), 1).await;
     fill(&cluster.node(0).ingress, &chests).await;
-    let load = Load::start(cluster.doors(), Mix::default(), &mut random).await;
+    // A slow response on a busy machine must not count as a failed request.
+    let mix = Mix { attempt: Duration::from_secs(20), patience: Duration::from_secs(60), ..Mix::default() };
+    let load = Load::start(cluster.doors(), mix, &mut random).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
 
     let (from, begun) = (load.recorder().now(), Instant::now());

@@ -28,6 +28,7 @@ async fn killed_node_stays_consistent() {
         process = tokio::task::block_in_place(|| program.start());
     }
     tokio::time::sleep(Duration::from_millis(500)).await;
+    load.until_acknowledged(300).await;
     let (history, verdict) = verdict::conclude(load, &door, &program.ledger()).await;
     let measure = history.measure(0, u64::MAX >> 1);
     e2e::report(&format!("history: {kills} kills; {}; latency at most {:?}", verdict.summary(), measure.latency_max));

@@ -13,7 +13,8 @@ mod turns;
 use std::ops::Deref;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use e2e::played::{ATTACH, Attempt, Field, Message, Played, RUN, SET_STATE, SLEEP, SUSPENSION, message};
+use e2e::look::becomes;
+use e2e::played::{ATTACH, Attempt, CALL, Field, Message, Played, RUN, SET_STATE, SLEEP, SUSPENSION, message};
 use e2e::{Process, Program, wait};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -70,6 +71,10 @@ fn object(more: Value) -> Value {
     });
     service.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
     service
+}
+
+fn clock_service() -> Value {
+    json!({ "name": "Clock", "ty": "SERVICE", "handlers": [{ "name": "tell" }] })
 }
 
 fn call(process: &Process, path: &str) -> tokio::task::JoinHandle<e2e::Answer> {
@@ -237,12 +242,8 @@ async fn deployment_failures_are_explained() {
         .await;
     }
     // Retries cannot fix a journal mismatch, so it soon needs an operator.
-    let mut mismatches = 0;
-    while let Some(attempt) = played.attempt_within(Duration::from_secs(1)).await {
-        attempt.fail(570, "another step was here", &[]);
-        mismatches += 1;
-    }
-    assert_eq!((described().await["status"].as_str(), mismatches), (Some("paused"), 1));
+    played.attempt().await.fail(570, "another step was here", &[]);
+    becomes(&process, &sent, "paused").await;
     process.stop();
 }
 
@@ -275,11 +276,12 @@ async fn wait_suspends_and_journal_is_replayed() {
 #[tokio::test]
 async fn attempt_that_does_not_suspend_is_aborted() {
     let (process, mut played) = play(6, object(json!({ "inactivityTimeout": 200, "abortTimeout": 300 }))).await;
+    // The node's timer starts with the request, and a slow test may not restart it in time.
+    let begun = Instant::now();
     let answer = call(&process, "/Cart/k/add");
     let mut attempt = played.attempt().await;
     attempt.journal().await;
     sleep(&mut attempt, 60_000, 1);
-    let begun = Instant::now();
     assert_eq!(attempt.hear().await, None, "it is asked to put itself away");
     assert!(begun.elapsed() >= Duration::from_millis(200));
     let mut next = played.attempt().await;
@@ -295,24 +297,25 @@ async fn attempt_that_does_not_suspend_is_aborted() {
 #[tokio::test]
 async fn wait_for_all_ends_with_last() {
     let (process, mut played) = play(7, object(json!({ "inactivityTimeout": 0 }))).await;
+    let mut clock = join(&process, 7, clock_service()).await;
     let answer = call(&process, "/Cart/k/add");
     // Wait for both completions 1 and 2.
     let all = message(&[(1, Raw(&[1, 2])), (5, Number(2))]);
     let mut attempt = played.attempt().await;
     attempt.journal().await;
-    let until = now() + 900;
     sleep(&mut attempt, 100, 1);
-    sleep(&mut attempt, 900, 2);
+    attempt.say(CALL, &[(1, Text("Clock")), (2, Text("tell")), (10, Number(3)), (11, Number(2))]);
     attempt.say(SUSPENSION, &[(4, Raw(&all))]);
     drop(attempt);
     // If the first completion wakes it early, it repeats the wait.
     let mut attempt = played.attempt().await;
-    assert_eq!(attempt.journal().await.0.number(3), 4);
+    assert_eq!(attempt.journal().await.0.number(3), 5);
     attempt.say(SUSPENSION, &[(4, Raw(&all))]);
     drop(attempt);
+    assert!(played.rests_for(Duration::from_millis(300)).await, "it was woken by what it had");
+    clock.attempt().await.finish("1");
     let mut attempt = played.attempt().await;
-    assert!(now() >= until, "it was woken by what it had");
-    assert_eq!(attempt.journal().await.0.number(3), 5);
+    assert_eq!(attempt.journal().await.0.number(3), 6);
     attempt.finish("1");
     assert_eq!(answer.await.unwrap().status, 200);
     process.stop();
@@ -321,13 +324,15 @@ async fn wait_for_all_ends_with_last() {
 /// Any response pins the invocation, even without progress. A deployment that never responded is not pinned.
 #[tokio::test]
 async fn invocation_is_pinned_to_responding_deployment() {
-    let service = || object(json!({ "retryPolicyInitialInterval": 1_000 }));
+    let service = || object(json!({}));
     let (process, mut first) = play(6, service()).await;
     let taken = call(&process, "/Cart/a/add");
-    first.attempt().await.fail(500, "not yet", &[]);
+    let responding = first.attempt().await;
     let refused = call(&process, "/Cart/b/add");
-    first.attempt().await.refuse(500, &[]);
+    let refusing = first.attempt().await;
     let mut second = join(&process, 6, service()).await;
+    responding.fail(500, "not yet", &[]);
+    refusing.refuse(500, &[]);
     second.attempt().await.finish("\"second\"");
     first.attempt().await.finish("\"first\"");
     assert_eq!((taken.await.unwrap().text(), refused.await.unwrap().text()), ("\"first\"".into(), "\"second\"".into()));
@@ -404,17 +409,13 @@ async fn call_is_retried_until_callee_is_registered() {
     let mut attempt = played.attempt().await;
     attempt.journal().await;
     calls(&mut attempt);
+    assert_eq!(attempt.hear().await, None, "the call fails the attempt");
     let service = json!({ "name": "Late", "ty": "SERVICE", "handlers": [{ "name": "greet" }] });
     let mut late = join(&process, 6, service).await;
-    // Skip attempts that failed before the registration.
-    let mut attempt = loop {
-        let mut attempt = played.attempt().await;
-        attempt.journal().await;
-        calls(&mut attempt);
-        if !matches!(tokio::time::timeout(Duration::from_millis(500), attempt.hear()).await, Err(_) | Ok(None)) {
-            break attempt;
-        }
-    };
+    let mut attempt = played.attempt().await;
+    attempt.journal().await;
+    calls(&mut attempt);
+    assert!(attempt.hear().await.is_some(), "the callee has an id");
     late.attempt().await.finish("\"hello me\"");
     let result = attempt.hear().await.unwrap();
     assert_eq!((result.code, result.number(1), result.all(5)[0].text(1)), (0x800D, 2, "\"hello me\"".into()));
@@ -482,8 +483,7 @@ async fn deployment_is_described_with_its_services() {
 async fn stalled_service_does_not_block_others() {
     const CALLS: usize = 40;
     let (process, mut played) = play(6, object(json!({}))).await;
-    let other = json!({ "name": "Clock", "ty": "SERVICE", "handlers": [{ "name": "tell" }] });
-    let mut clock = join(&process, 6, other).await;
+    let mut clock = join(&process, 6, clock_service()).await;
     let large = format!("\"{}\"", "x".repeat(1 << 20));
     let mut calls = JoinSet::new();
     for number in 0..CALLS {

@@ -153,12 +153,13 @@ async fn two_builds_that_lead_in_turn_fill_the_views_of_both_names() {
     ] {
         let id = cluster.id(&cluster.status().await, place).unwrap();
         let node = cluster.node(place);
-        if cluster.leader_of("p0").await != place {
-            let cli = Cli::at(env!("CARGO_BIN_EXE_e2e-abide"), &node.admin, &node.ingress);
-            cli.ok(&format!("cluster leader transfer p0 {id}"));
-        }
-        wait::until("the node leads", || async { (cluster.leader_of("p0").await == place).then_some(()).ok_or(()) })
-            .await;
+        let cli = Cli::at(env!("CARGO_BIN_EXE_e2e-abide"), &node.admin, &node.ingress);
+        // A transfer can time out on a busy machine.
+        wait::until("the node leads", || async {
+            let leads = cluster.leader_of("p0").await == place;
+            if leads { Ok(()) } else { Err(cli.run(&format!("cluster leader transfer p0 {id}"))) }
+        })
+        .await;
         assert_eq!(node.ingress.json(path, holder).expect().await.status, 200);
         for view in ["gift_card", "voucher"] {
             postgres.wait_for(&format!("SELECT owner, added FROM abide.{view} ORDER BY key"), expected).await;
