@@ -124,6 +124,7 @@ fn journal_with_another_list_order_or_set_member_is_a_mismatch() {
 fn edit(stored: Pairs<'_>, field: &str, value: Option<&'static str>) -> Result<(), String> {
     let changes = vec![FieldChange { field: field.to_owned(), value: value.map(Bytes::from) }];
     check_edit(&Executor::<Meter>::new(), &fields(stored), &StateEdit { changes, ..StateEdit::default() })
+        .map_err(|error| error.to_string())
 }
 
 #[test]
