@@ -154,13 +154,13 @@ async fn restart_at_a_step_repeats_the_later_ones_until_the_journal_expires(worl
 }
 
 #[abide::test(bind(Relay))]
-async fn operator_sees_a_long_step_and_an_erasure_stops_the_later_ones(world: World) {
+async fn operator_sees_ended_steps_and_an_erasure_stops_the_later_ones(world: World) {
     STARTED.take();
     let id = world.client().object::<Relay>("r").work("abzc".into()).send().await.unwrap().id;
     world.advance(SECOND).await;
     let journal = world.invocation(id).unwrap().journal;
     let steps = journal.into_iter().filter(|entry| entry.kind == "Run").filter_map(|entry| entry.name);
-    assert_eq!(steps.collect::<String>(), "abz");
+    assert_eq!(steps.collect::<String>(), "ab", "a step is journaled when it ends");
     world.erase::<Relay>("r").await.unwrap();
     world.advance(120 * SECOND).await;
     assert_eq!(STARTED.take(), "abz");
