@@ -36,7 +36,9 @@ fn signal_reaches_its_target_in_every_place() {
             assert_eq!(answer(&effects), expected, "{form:?} {place}");
             match place {
                 "running" => {
-                    let notified = |it: &Effect| matches!(it, Effect::Notify { index: 1, attempt: 1, .. });
+                    let current = world.row(id(1)).attempt;
+                    let notified =
+                        |it: &Effect| matches!(it, Effect::Notify { index: 1, attempt, .. } if *attempt == current);
                     assert!(effects.iter().any(notified), "{effects:?}");
                 }
                 "suspended" => assert_eq!((effects[0].clone(), world.status(id(1))), (start(id(1)), "running")),
