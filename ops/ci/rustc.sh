@@ -31,11 +31,12 @@ fi
 if $is_library && [[ " ${OPTIMIZED:-} " == *" $package "* ]]; then
     flags+=(-C opt-level=1 -C codegen-units=4 -C lto=off)
 fi
-# The option `debug-assertions` also adds the standard library's checks of unsafe code, which slow the build and the
-# tests. The `cfg` alone keeps our own assertions, and those with which clap checks our command line.
-flags+=(-C debug-assertions=off -C overflow-checks=on)
+# Debug assertions enable the standard library's checks of unsafe code, which take a tenth of the tests' time.
+# They stay on where we have assertions of our own, and in clap, which checks our command line with them.
 if [ "$package" = clap_builder ] || { $is_ours && grep -rqs --include='*.rs' debug_assert "$CARGO_MANIFEST_DIR/src"; }; then
-    flags+=(--cfg debug_assertions -A explicit_builtin_cfgs_in_flags)
+    flags+=(-C debug-assertions=on)
+else
+    flags+=(-C debug-assertions=off -C overflow-checks=on)
 fi
 # Rust links with LLD on x86-64. The other cores are busy, and test programs need neither merged strings nor an id.
 if $is_ours && [ "$HOSTTYPE" = x86_64 ]; then

@@ -48,7 +48,7 @@ expect_end 'check many rust_tests t{1..20}' \
 # The process that this check leaves behind lives as long as the script.
 expect_end 'leak() { tail --follow --pid=$$ /dev/null & }; check leak leak; echo ended' ended 'exit 0'
 
-# A compiler that ignored the wrapper's `cfg` would silently drop our debug assertions.
+# A wrong flag of the wrapper would silently drop our debug assertions.
 mkdir "$work/src"
 echo 'fn main() { debug_assert!(std::env::args().count() > 1, "asserted"); }' >"$work/src/main.rs"
 CARGO_PKG_NAME=example CARGO_MANIFEST_DIR=$work "$here/rustc.sh" rustc "$work/src/main.rs" -o "$work/example"
