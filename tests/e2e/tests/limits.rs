@@ -1,9 +1,9 @@
 //! Rate limits, concurrency limits and deadlock detection.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use e2e::look::lines;
-use e2e::{Program, ledger};
+use e2e::{Program, ledger, wait};
 use serde_json::Value;
 
 use crate::app;
@@ -29,12 +29,26 @@ async fn request_above_rate_limit_is_refused_and_never_runs() {
         assert!(refused.header("x-restate-id").is_empty(), "{:?}", refused.headers);
     }
     // Per-key limits are independent, and a retry after the advertised delay succeeds.
+    let begun = Instant::now();
     http.post("/Gate/a/rated_by_key").ok::<()>().await;
     http.post("/Gate/b/rated_by_key").ok::<()>().await;
-    let refused = http.post("/Gate/a/rated_by_key").expect().await;
+    // Slow calls let the bucket refill, but only once per second. The margin covers the node's coarser clock.
+    let mut admitted = vec!["a", "b"];
+    let mut next_refill = begun;
+    let refused = loop {
+        let answer = http.post("/Gate/a/rated_by_key").expect().await;
+        if answer.status != 200 {
+            break answer;
+        }
+        next_refill += Duration::from_millis(990);
+        assert!(Instant::now() >= next_refill, "a call above the limit ran after {admitted:?}");
+        assert!(begun.elapsed() < wait::PATIENCE, "no call was refused");
+        admitted.push("a");
+    };
     assert_eq!((refused.status, refused.header("retry-after")), (429, "1"), "{}", refused.text());
     tokio::time::sleep(Duration::from_millis(1_050)).await;
     http.post("/Gate/a/rated_by_key").ok::<()>().await;
+    admitted.push("a");
     // Refused requests create no invocations.
     let known: Value = process.admin.get("/invocations?filter=handler%3Drated").ok().await;
     assert_eq!(known["invocations"].as_array().unwrap().len(), 1, "{known}");
@@ -42,7 +56,7 @@ async fn request_above_rate_limit_is_refused_and_never_runs() {
     let mut ran = ledger::read(&program.ledger(), "rated");
     ran.sort();
     assert_eq!(ran, ["a", "b"]);
-    assert_eq!(ledger::read(&program.ledger(), "rated-by-key"), ["a", "b", "a"]);
+    assert_eq!(ledger::read(&program.ledger(), "rated-by-key"), admitted);
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use e2e::{Process, Program, ledger, wait};
 use serde_json::json;
+use tokio::net::TcpStream;
 
 use crate::app;
 
@@ -33,7 +34,10 @@ async fn slow_turn_is_answered_and_later_requests_are_refused() {
     let slow = tokio::spawn(process.ingress.json("/Counter/c/slow", 1_500).answer());
     until_line(&program, "c", "slow").await;
     process.terminate();
-    // Give the node time to handle the signal.
+    let address = process.ingress.base().trim_start_matches("http://");
+    wait::until("the listener is closed", || async { TcpStream::connect(address).await.err().ok_or("it accepts") })
+        .await;
+    // An open connection can deliver a request for another 250 ms.
     tokio::time::sleep(Duration::from_millis(300)).await;
     is_refused(&process).await;
     let answer = slow.await.unwrap().unwrap();

@@ -500,15 +500,15 @@ async fn cluster_under_load_restores_into_more_partitions_and_grows() {
     // Any node accepts the request. Each snapshots the partitions it leads while transfers continue.
     let load = Load::start(&running[1].ingress);
     tokio::time::sleep(Duration::from_millis(500)).await;
-    let saved = wait::until("all are saved", || async {
+    // A node that stalls loses its partitions until the leaders are balanced again.
+    let saved = wait::until("all are saved, by three nodes", || async {
         let saved: Value = running[1].admin.json("/cluster/snapshots", json!({})).ok().await;
-        if saved["failed"] == json!([]) { Ok(saved) } else { Err(saved) }
+        let makers: BTreeSet<_> =
+            saved["snapshots"].as_array().unwrap().iter().map(|one| one["node"].to_string()).collect();
+        if saved["failed"] == json!([]) && makers.len() == 3 { Ok(saved) } else { Err(saved) }
     })
     .await;
     assert_eq!(made(&saved).len(), 9);
-    let makers: BTreeSet<_> =
-        saved["snapshots"].as_array().unwrap().iter().map(|one| one["node"].to_string()).collect();
-    assert_eq!(makers.len(), 3, "{saved}");
     tokio::time::sleep(Duration::from_millis(300)).await;
     load.stop.store(true, Ordering::Relaxed);
     report(&format!("{} transfers", load.ended().await));

@@ -9,6 +9,8 @@ use serde_json::{Value, json};
 use crate::app;
 
 const ABIDE: &str = env!("CARGO_BIN_EXE_e2e-abide");
+/// Pages that the test reads. An idle follower prints empty ones forever.
+const PAGES_MAX: usize = 8;
 
 #[tokio::test]
 async fn feed_commands_create_page_follow_and_drop() {
@@ -30,7 +32,9 @@ async fn feed_commands_create_page_follow_and_drop() {
     follow.args(["--json", "--admin", node.admin.base(), "feeds", "read", "Account", "--follow", "--after"]);
     let mut follower = follow.arg(first["next"].as_str().unwrap()).stdout(Stdio::piped()).spawn().unwrap();
     let lines = BufReader::new(follower.stdout.take().unwrap()).lines();
-    let mut pages = lines.map(|line| serde_json::from_str::<Value>(&line.unwrap()).unwrap());
+    let pages = lines.map(|line| serde_json::from_str::<Value>(&line.unwrap()).unwrap());
+    // A read that precedes the deposit only advances the position, and yields an empty page.
+    let mut pages = pages.take(PAGES_MAX).filter(|page| page["changes"] != json!([]));
     for key in ["bob", "cy"] {
         deposit(key).await;
         let changes = pages.next().unwrap()["changes"].take();

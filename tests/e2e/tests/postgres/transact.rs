@@ -24,11 +24,12 @@ impl InvoiceDatabase {
             "ALTER SYSTEM SET synchronous_commit = local",
             "ALTER SYSTEM SET synchronous_standby_names = 'absent'",
             "SELECT pg_reload_conf()",
-            // The checkpointer puts the list of standbys into force.
-            "CHECKPOINT",
         ] {
             client.batch_execute(statement).await.unwrap();
         }
+        // The checkpointer puts the list of standbys into force. This uses a new connection, because the server
+        // forwards the reload before it accepts one.
+        postgres.rows("CHECKPOINT").await;
         Some(Self(postgres))
     }
 
@@ -63,6 +64,11 @@ impl InvoiceDatabase {
 
     async fn wait_blocked(&self, transactions: usize) {
         self.0.wait_for(LOCK_WAITS, &[&transactions.to_string()]).await;
+    }
+
+    /// Accepts more than `minimum` inserts, because each unplanned change of the leader adds one.
+    async fn wait_blocked_inserts(&self, minimum: usize) {
+        self.0.wait_for(&format!("SELECT ({LOCK_WAITS} AND query LIKE 'INSERT%') >= {minimum}"), &["t"]).await;
     }
 
     /// Asserts that the customer has one invoice, and that the flow has returned its id.
@@ -208,10 +214,10 @@ async fn deposed_leader_repeats_no_step() {
     // The leader freezes inside its transaction, and wakes while its successor waits for the row.
     let lock = database.lock("invoices").await;
     let flow = send(&cluster.node(0).ingress, "once", json!({ "customer": "frozen" })).await;
-    database.wait_blocked(1).await;
+    database.wait_blocked_inserts(1).await;
     let leader = cluster.leader_of("p0").await;
     cluster.pause(leader);
-    database.wait_blocked(2).await;
+    database.wait_blocked_inserts(2).await;
     drop(lock);
     cluster.resume(leader);
     database.assert_billed_once(&cluster.node(0).ingress, &flow, "frozen").await;
@@ -220,7 +226,7 @@ async fn deposed_leader_repeats_no_step() {
     // Without a quorum, the leader cannot tell a new row from one that the cleanup has removed.
     let lock = database.lock("abide_steps.results").await;
     let flow = send(&cluster.node(0).ingress, "once", json!({ "customer": "cut off" })).await;
-    database.0.wait_for(&format!("{LOCK_WAITS} AND query LIKE 'INSERT%'"), &["1"]).await;
+    database.wait_blocked_inserts(1).await;
     let leader = cluster.leader_of("p0").await;
     let followers = [(leader + 1) % 3, (leader + 2) % 3];
     followers.into_iter().for_each(|place| cluster.kill(place));

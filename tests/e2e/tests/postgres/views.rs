@@ -151,10 +151,16 @@ async fn two_builds_that_lead_in_turn_fill_the_views_of_both_names() {
         (2, "/GiftCard/b/fill", "Bob", &["Ada|1", "Bob|0"]),
         (1, "/Voucher/b/hand_over", "Cy", &["Ada|1", "Cy|1"]),
     ] {
-        let id = cluster.id(&cluster.status().await, place).unwrap();
+        let id = wait::until("it serves", || async { cluster.id(&cluster.status().await, place).ok_or(()) }).await;
         let node = cluster.node(place);
         let cli = Cli::at(env!("CARGO_BIN_EXE_e2e-abide"), &node.admin, &node.ingress);
-        // A transfer can time out on a busy machine.
+        // The other build lacks the handler, so the leadership must return after an election.
+        wait::until("the leader is pinned", || async {
+            let pinned = cli.run(&format!("cluster leader pin p0 {id}"));
+            if pinned.code == 0 { Ok(()) } else { Err(pinned) }
+        })
+        .await;
+        // A transfer is faster than the pin, but can time out on a busy machine.
         wait::until("the node leads", || async {
             let leads = cluster.leader_of("p0").await == place;
             if leads { Ok(()) } else { Err(cli.run(&format!("cluster leader transfer p0 {id}"))) }
