@@ -51,7 +51,6 @@ impl Counter {
 
     async fn slowly(&mut self, cx: &mut Flow, amount: i64) -> Result<i64, Terminal> {
         let first = cx.run("first", move || async move { Ok(amount) }).await?;
-        // Long enough for a test's concurrent requests on a busy machine.
         cx.sleep(Duration::from_millis(500)).await?;
         self.value += first;
         Ok(self.value)

@@ -257,13 +257,16 @@ fn read_after_cancelling_a_queued_invocation_is_answered() {
     let world = Headless::default();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     assert_eq!(world.value("a"), 0);
-    let (_, flow) = world.engine.call(Headless::request("a", "slowly", "7", None)).unwrap();
+    let (id, flow) = world.engine.call(Headless::request("a", "wait", "", None)).unwrap();
     let queued = runtime.block_on(world.engine.send(Headless::request("a", "add", "1", None))).unwrap();
     let answer = runtime.block_on(world.engine.control(queued.invocation, Order::Cancel)).unwrap();
     assert_eq!(answer, abide_model::effect::Answer::Done);
     let (_, read) = world.engine.call(Headless::request("a", "get", "", None)).unwrap();
     assert!(read.into_receiver().blocking_recv().unwrap().is_ok());
+    let go = SignalResult::Value(Value { content: "\"go\"".into() });
+    runtime.block_on(world.engine.signal(id, "go".into(), go)).unwrap();
     flow.into_receiver().blocking_recv().unwrap().unwrap();
+    assert_eq!(world.call("a", "kept", "7"), Some(Ok("7".into())));
     assert_eq!(world.value("a"), 7);
     world.stop().unwrap();
 }

@@ -69,16 +69,17 @@ impl TimerPacer {
 
 #[cfg(test)]
 mod tests {
-    use abide_model::command::{Access, Body, Command, Form, Invoke, Target};
-    use abide_model::id::{InvocationId, PartitionKey};
-    use bytes::Bytes;
-
     use super::*;
     use crate::driver::Query;
 
     /// Under load a write is always in flight, so due timers must join the next one.
+    #[cfg(feature = "testing")]
     #[test]
     fn timers_do_not_wait_for_a_pause_between_writes() {
+        use abide_model::command::{Access, Body, Command, Form, Invoke, Target};
+        use abide_model::id::{InvocationId, PartitionKey};
+        use bytes::Bytes;
+
         let (mut driver, host, _) = crate::driver::tests::idle_driver_with_handle();
         let invoke = |unique, execute_at: Millis| {
             let id = InvocationId { partition_key: PartitionKey::of("k"), unique };
@@ -96,10 +97,11 @@ mod tests {
             Input::Propose(Command::new(Body::Invoke(Box::new(invoke))))
         };
         let partition = PartitionId(0);
-        driver.replicas.handle(partition, invoke(1, clock::now().plus(5))).unwrap();
+        let _clock = clock::follow_tokio(clock::now());
+        driver.replicas.handle(partition, invoke(1, clock::now().plus(30_000))).unwrap();
         driver.pump().unwrap();
         assert!(driver.replicas.partition(partition).poll_timeout().is_some());
-        std::thread::sleep(Duration::from_millis(6));
+        clock::skip(Duration::from_secs(31));
         driver.replicas.handle(partition, invoke(2, Millis(0))).unwrap();
         driver.drain(partition).unwrap();
         assert!(driver.replicas.partition(partition).is_writing());

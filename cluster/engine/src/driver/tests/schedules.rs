@@ -77,7 +77,8 @@ fn periodic_schedule_continues_after_a_crash() {
 fn schedule_due_during_downtime_runs_once() {
     let world = Headless::default();
     let at = clock::now().plus(300);
-    world.put(Schedule::at("once", at.0.to_string()).call("Counter", "add").key("a").input(&5));
+    // `put` would refuse the schedule if this thread paused until `at`.
+    world.put_overdue(&Schedule::at("once", at.0.to_string()).call("Counter", "add").key("a").input(&5), at);
     let (log, state) = world.crash();
     while clock::now() <= at {
         std::thread::sleep(Duration::from_millis(20));
