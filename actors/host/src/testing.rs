@@ -3,7 +3,7 @@
 mod services;
 mod world;
 
-pub(crate) use services::{COUNTER, GREETER, inject_panics, registry, runs};
+pub(crate) use services::{COUNTER, GREETER, inject_panics, registry, runs, unblock};
 pub(crate) use world::{Status, WorldPort};
 
 use abide_model::command::{Access, Form, Invoke, OutcomeKind, Target};

@@ -14,7 +14,7 @@ use crate::port::{DirectCall, Refusal};
 use crate::settings::HostSettings;
 use crate::testing::{
     COUNTER, Caller, GREETER, PARTITIONS, Reply, Status, WorldPort, direct, id, inject_panics, invoke, object,
-    registry, runs, value,
+    registry, runs, unblock, value,
 };
 
 struct Bench {
@@ -100,18 +100,23 @@ fn objects_of_all_threads_count_exactly() {
 
 #[test]
 fn idle_objects_are_evicted_and_reloaded() {
-    let bench = Bench::new(HostSettings { idle: Duration::from_millis(500), ..HostSettings::default() });
+    let idle = Duration::from_millis(500);
+    let bench = Bench::new(HostSettings { idle, ..HostSettings::default() });
     assert_eq!(bench.add("a", 1), value("1"));
     assert_eq!(bench.applied("activate"), 1);
     std::thread::sleep(Duration::from_secs(2));
+    let mut last_call = Instant::now();
     assert_eq!(bench.add("a", 2), value("2"));
     assert_eq!(bench.applied("activate"), 2);
     // An object in constant use stays in memory.
     for number in 3..23 {
         std::thread::sleep(Duration::from_millis(5));
+        let loads = bench.applied("activate");
+        let previous_call = std::mem::replace(&mut last_call, Instant::now());
         assert_eq!(bench.add("a", number), value(&number.to_string()));
+        // A pause of this thread can leave the object idle after all.
+        assert!(bench.applied("activate") == loads || previous_call.elapsed() >= idle);
     }
-    assert_eq!(bench.applied("activate"), 2);
 }
 
 #[test]
@@ -240,10 +245,9 @@ fn sleeping_flow_suspends_and_resumes() {
 fn suspension_reports_delivered_entries() {
     let bench = Bench::new(HostSettings { suspend_after: Duration::from_millis(150), ..HostSettings::default() });
     let flow = id("steps-seen", 1);
-    bench.start(flow, GREETER, None, "steps", "");
-    eventually("it sleeps", || bench.journal(flow).contains(&Code::SLEEP));
     // An unrelated sleep ends. It becomes journal entry 4, and the flow does not await it.
-    bench.port.act(|world| world.wake(flow, SLEEP_IN_STEPS + 100));
+    bench.port.world().wake_at_sleep = Some(SLEEP_IN_STEPS + 100);
+    bench.start(flow, GREETER, None, "steps", "");
     eventually("it is suspended", || matches!(bench.status(flow), Some(Status::Suspended(_))));
     assert_eq!(bench.port.world().suspended_having_seen, 5);
 }
@@ -352,12 +356,13 @@ fn killed_flow_is_dropped_and_frees_its_object() {
 fn full_thread_refuses_calls() {
     let bench = Bench::new(HostSettings { mailbox: 2, ..HostSettings::default() });
     let blocking = id("full", 1);
-    let blocked = bench.call(blocking, GREETER, None, "block", "200");
+    let blocked = bench.call(blocking, GREETER, None, "block", "late");
     eventually("it blocks", || runs(blocking, "blocked") == 1);
     let callers: Vec<_> = (2..5).map(|number| bench.call(id("full", number), GREETER, None, "hello", "you")).collect();
+    unblock(blocking);
     let reply: Vec<_> = callers.into_iter().map(Caller::wait).collect();
     assert_eq!(reply, [value("hello you"), value("hello you"), Reply::Refused(Refusal::Overloaded)]);
-    assert_eq!(blocked.wait(), value("hello 200"));
+    assert_eq!(blocked.wait(), value("hello late"));
 }
 
 /// This holds even if leadership changes several times before the work ends.
@@ -372,12 +377,13 @@ fn requests_carry_their_original_leadership() {
     assert_eq!(bench.add("led", 1), value("1"));
     assert_eq!(named(), [7, 7], "one load and one turn");
     let blocking = id("led", 2);
-    let blocked = bench.call(blocking, GREETER, None, "block", "200");
+    let blocked = bench.call(blocking, GREETER, None, "block", "late");
     eventually("it blocks", || runs(blocking, "blocked") == 1);
     let behind = bench.call(id("led", 3), COUNTER, Some("led"), "add", "1");
     send(|partition| HostEvent::Lost { partition });
     send(|partition| HostEvent::Leading { partition, leadership: 9 });
-    assert_eq!((blocked.wait(), behind.wait()), (value("hello 200"), value("2")));
+    unblock(blocking);
+    assert_eq!((blocked.wait(), behind.wait()), (value("hello late"), value("2")));
     assert_eq!(named(), [7, 7]);
     assert_eq!(bench.add("led", 4), value("3"));
     assert_eq!(named(), [9, 9], "a new leadership reloads the state");
@@ -425,11 +431,12 @@ fn draining_host_starts_nothing_and_stops() {
 fn blocked_handler_does_not_hold_up_the_stop() {
     let bench = Bench::new(HostSettings { stop_timeout: Duration::from_millis(50), ..HostSettings::default() });
     let blocking = id("stuck", 1);
-    let _blocked = bench.call(blocking, GREETER, None, "block", "30000");
+    let _blocked = bench.call(blocking, GREETER, None, "block", "late");
     eventually("it blocks", || runs(blocking, "blocked") == 1);
     let begun = Instant::now();
     bench.host.stop();
     assert!(begun.elapsed() < Duration::from_secs(20), "it waited for the handler");
+    unblock(blocking);
 }
 
 /// Prints how many turns a second one thread carries out, with the model of the machine on the same thread.

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, LazyLock, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use abide_model::command::{Access, Form};
 use abide_model::id::InvocationId;
@@ -97,6 +97,19 @@ fn ran(id: InvocationId, step: &'static str) {
 
 pub(crate) fn runs(id: InvocationId, step: &'static str) -> u32 {
     RUNS.lock().expect("never held while panicking").get(&(id, step)).copied().unwrap_or_default()
+}
+
+/// Blocks the thread until [`unblock`]. The deadline keeps a failing test from hanging.
+fn block(id: InvocationId) {
+    ran(id, "blocked");
+    let deadline = Instant::now() + Duration::from_secs(30);
+    while runs(id, "unblocked") == 0 && Instant::now() < deadline {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
+
+pub(crate) fn unblock(id: InvocationId) {
+    ran(id, "unblocked");
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -257,7 +270,7 @@ impl Handlers for Greeter {
         ]
     }
 
-    /// `hello` greets, `announce` also sends an `add`, `block` holds the thread up for its argument in ms.
+    /// `hello` greets, `announce` also sends an `add`, `block` holds the thread up until [`unblock`].
     fn turn(&mut self, handler: usize, cx: &mut Turn, input: Bytes) -> HandlerResult {
         let input = argument(&input);
         panic_if_injected(cx.id());
@@ -265,8 +278,7 @@ impl Handlers for Greeter {
             cx.object::<Counter>(input.clone()).add(1).send();
         }
         if handler == 5 {
-            ran(cx.id(), "blocked");
-            std::thread::sleep(Duration::from_millis(input.parse().expect("a number of milliseconds")));
+            block(cx.id());
         }
         text(format!("hello {input}"))
     }

@@ -40,6 +40,8 @@ pub(crate) struct World {
     pub(crate) known: HashSet<InvocationId>,
     /// The number of seen journal entries that the last suspension reported.
     pub(crate) suspended_having_seen: u32,
+    /// The completion id of a sleep that ends as soon as a flow appends its next sleep.
+    pub(crate) wake_at_sleep: Option<u32>,
     /// Commands applied, by kind.
     pub(crate) applied: BTreeMap<&'static str, usize>,
     /// Versions that invocations are pinned to.
@@ -558,6 +560,10 @@ impl World {
                     notifications.push((call.invocation_id_notification_idx, Code::CALL_INVOCATION_ID, callee_id));
                     let sink = abide_model::command::Sink::new(id, 1, call.result_completion_id, Code::CALL_DONE);
                     self.accept(Invoke { sink: Some(sink), ..*callee }, None);
+                }
+                Code::SLEEP => {
+                    let slept = |completion| (completion, Code::SLEEP_DONE, NotificationResult::Void(Void {}));
+                    notifications.extend(self.wake_at_sleep.take().map(slept));
                 }
                 Code::ONE_WAY_CALL => {
                     self.accept(*message.callee.expect("the host resolves calls"), None);
