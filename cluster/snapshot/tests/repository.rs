@@ -264,7 +264,19 @@ async fn slow_store_limits_read_ahead() {
         counter.fetch_add(1, Ordering::Relaxed);
     });
     let creation = slow.create_with_sizes(meta(10), rows.map(Ok::<_, Infallible>), SIZES);
-    assert!(tokio::time::timeout(Duration::from_millis(500), creation).await.is_err());
+    let stalled = async {
+        // The thread that reads the rows may start late.
+        for _ in 0..120 {
+            tokio::time::sleep(Duration::from_millis(500)).await;
+            if taken.load(Ordering::Relaxed) >= 100 {
+                break;
+            }
+        }
+    };
+    tokio::select! {
+        _ = creation => panic!("the creation ended without its parts"),
+        () = stalled => {}
+    }
     let rows_of_a_part = SIZES.max / 60;
     let most = 7 * rows_of_a_part;
     let taken = taken.load(Ordering::Relaxed);

@@ -4,8 +4,9 @@ use std::{collections::HashSet, net::SocketAddr, sync::atomic::Ordering, time::D
 
 use abide_peer::{Bound, Declined, NotSent, PeerLimits, PeerSettings, RequestClass, RequestError, Timing};
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 
-use crate::support::{Network, SOON, identity, pair, start, start_with, until};
+use crate::support::{Network, SOON, identity, pair, refusing_address, start, start_with, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_requests_get_own_responses() {
@@ -37,7 +38,7 @@ async fn errors_distinguish_unsent_from_unknown() {
     let two = start_with(identity(2, 1), settings, local);
     let not_sent = |reason| Err(RequestError::NotSent(reason));
     assert_eq!(one.request(2, b"x").await, not_sent(NotSent::NotAPeer));
-    let nobody = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let (nobody, _socket) = refusing_address();
     one.aim(&[(2, nobody)]);
     assert_eq!(one.request(2, b"x").await, not_sent(NotSent::NotConnected));
     let by_addr = one.peers.request_addr(&nobody.to_string(), Bytes::new(), SOON).await;
@@ -52,8 +53,11 @@ async fn errors_distinguish_unsent_from_unknown() {
         other => panic!("{other:?}"),
     };
     assert!(unknown(one.request(2, b"large").await).contains("too large"));
-    let late = one.peers.request(2, Bytes::from_static(b"never"), Duration::from_millis(50)).await;
-    assert!(unknown(late).contains("within 50 ms"));
+    // The first poll sends the request. It cannot time out before the next poll, so it reaches its handler.
+    let mut late = Box::pin(one.peers.request(2, Bytes::from_static(b"never"), Duration::from_millis(50)));
+    assert!(late.as_mut().now_or_never().is_none());
+    until(|| two.seen.callers.lock().unwrap().len() == 2, || "not handled".to_owned()).await;
+    assert!(unknown(late.await).contains("within 50 ms"));
     until(|| two.seen.given_up.load(Ordering::Relaxed) == 1, || "the handler still waits".to_owned()).await;
     let peers = one.peers.clone();
     let waits = tokio::spawn(async move { peers.request(2, Bytes::from_static(b"never"), SOON).await });

@@ -5,7 +5,7 @@ use std::{net::SocketAddr, sync::atomic::Ordering, time::Duration};
 use abide_peer::{PeerLimits, PeerSettings, SendError};
 use bytes::Bytes;
 
-use crate::support::{Network, identity, pair, start, start_with, until};
+use crate::support::{Network, identity, pair, refusing_address, start, start_with, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn frames_arrive_in_order_in_both_directions() {
@@ -45,7 +45,7 @@ async fn large_and_empty_frames_pass() {
 async fn unsendable_frame_returns_error() {
     let one = start(identity(1, 1));
     assert_eq!(one.peers.send(2, Bytes::new()), Err(SendError::Unknown));
-    let nobody = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let (nobody, _socket) = refusing_address();
     one.aim(&[(1, one.addr), (2, nobody)]);
     assert_eq!(one.peers.send(2, Bytes::new()), Err(SendError::NotConnected));
     assert_eq!(one.peers.send(1, Bytes::new()), Err(SendError::Unknown), "a node is no peer of its own");

@@ -2,15 +2,16 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use abide_peer::RequestError;
+use abide_peer::{PeerSettings, RequestError};
 use bytes::Bytes;
 
-use crate::support::{Network, SOON, identity, start, until};
+use crate::support::{Network, SOON, identity, start_with, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn silent_peer_is_disconnected() {
-    let one = start(identity(1, 1));
-    let two = start(identity(2, 1));
+    let start = |node| start_with(identity(node, 1), PeerSettings::default(), "127.0.0.1:0".parse().unwrap());
+    let one = start(1);
+    let two = start(2);
     let to_two = Network::before(two.addr).await;
     let to_one = Network::before(one.addr).await;
     one.join(&[(2, to_two.addr)]).await;

@@ -12,11 +12,12 @@ use std::{
 
 use abide_peer::{
     Declined, NodeId, PartStream, PeerCaller, PeerHandler, PeerIdentity, PeerSettings, PeerStatus, Peers,
-    ProtocolRange, Refusal,
+    ProtocolRange, Refusal, Timing,
 };
 use bytes::Bytes;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpSocket,
     runtime::Handle,
     sync::Semaphore,
 };
@@ -149,8 +150,10 @@ pub(crate) fn identity(node: NodeId, boot_id: u64) -> PeerIdentity {
     }
 }
 
+/// Starts a node whose connections outlast a pause of the other end.
 pub(crate) fn start(identity: PeerIdentity) -> Node {
-    start_with(identity, PeerSettings::default(), "127.0.0.1:0".parse().unwrap())
+    let timing = Timing { keepalive_timeout: SOON, ..Timing::default() };
+    start_with(identity, PeerSettings { timing, ..PeerSettings::default() }, "127.0.0.1:0".parse().unwrap())
 }
 
 pub(crate) fn start_with(identity: PeerIdentity, settings: PeerSettings, addr: SocketAddr) -> Node {
@@ -205,6 +208,13 @@ impl Node {
     pub(crate) async fn request(&self, to: NodeId, request: &'static [u8]) -> Result<Bytes, abide_peer::RequestError> {
         self.peers.request(to, Bytes::from_static(request), SOON).await
     }
+}
+
+/// Returns an address that refuses connections. The socket keeps other tests from listening on it.
+pub(crate) fn refusing_address() -> (SocketAddr, TcpSocket) {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    (socket.local_addr().unwrap(), socket)
 }
 
 /// Two nodes, 1 and 2, connected both ways.

@@ -10,7 +10,7 @@ use std::{
 
 use abide_peer::{NotSent, RequestError};
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{FutureExt as _, Stream, StreamExt, stream};
 
 use crate::support::{Node, identity, pair, start, until};
 
@@ -78,19 +78,20 @@ async fn aborted_transfer_is_reported_incomplete() {
         let two = two.seen.clone();
         until(move || two.cut_transfers.load(Ordering::Relaxed) == count, || "not cut".to_owned())
     };
+    let received = |count| {
+        let two = two.seen.clone();
+        until(move || two.parts.load(Ordering::Relaxed) == count, || "no part".to_owned())
+    };
     // The sender gives up.
     let endless = stream::iter([Bytes::from_static(b"a")]).chain(stream::pending());
-    let transfer = stream_to(&one, b"sum", endless);
-    assert!(tokio::time::timeout(Duration::from_millis(200), transfer).await.is_err());
+    tokio::select! {
+        result = stream_to(&one, b"sum", endless) => panic!("{result:?}"),
+        () = received(1) => {}
+    }
     cut(1).await;
-    // A part is too large.
-    let large =
-        stream::iter([Bytes::from_static(b"a"), Bytes::from(vec![0; abide_peer::FRAME_BYTES_MAX + 1]), Bytes::new()]);
-    // Not before the handler sees the first part.
-    let large = large.then(|part| async {
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        part
-    });
+    // A part is too large. It follows once the handler has the first part.
+    let rest = stream::iter([Bytes::from(vec![0; abide_peer::FRAME_BYTES_MAX + 1]), Bytes::new()]);
+    let large = stream::iter([Bytes::from_static(b"a")]).chain(received(2).map(move |()| rest).flatten_stream());
     let result = stream_to(&one, b"sum", large).await;
     assert!(matches!(&result, Err(RequestError::Unknown(reason)) if reason.contains("larger")), "{result:?}");
     cut(2).await;
