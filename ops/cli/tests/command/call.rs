@@ -86,8 +86,9 @@ impl TillNode {
 
     /// Runs an import whose first batch reaches the node, while the command gets no result.
     fn import_with_lost_response(&self, args: &str, lines: &str) {
-        let proxy = FakeServer::start(&[("POST", 502, "")]);
-        let output = self.import(&format!("{args} --ingress {} --request-timeout 500ms", proxy.addr), lines);
+        // The refusal ends the retries. A short timeout could end the command before it has sent the batch.
+        let proxy = FakeServer::scripted(&[("GET", 404, ""), ("POST", 502, ""), ("POST", 403, "")]);
+        let output = self.import(&format!("{args} --ingress {}", proxy.addr), lines);
         assert_reports(&output, 1, &["Repeat the command"]);
         let agent = ureq::Agent::from(ureq::Agent::config_builder().proxy(None).build());
         let request = agent.post(format!("{}/restate/batch/call", self.url())).content_type("application/json");

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::fake::{CommandOutput, FakeServer, bare};
+use crate::fake::{CommandOutput, FakeServer, bare, refusing_address};
 
 const NODE: &str = r#"{"id":"n1","state":"active","alive":true,"stopping":false,"leaders":1,"leads":["p0"],"replicas":2,
     "empty":false}"#;
@@ -146,18 +146,17 @@ fn hash_verdict_selects_the_exit_code() {
 
 #[test]
 fn unreachable_address_falls_back_to_the_next() {
-    let gone = || TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let gone = [refusing_address(), refusing_address()];
+    let [one, other] = gone.each_ref().map(|(addr, _)| addr.to_string());
     let fake = FakeServer::start(&[("GET /cluster", 200, ALL), ("POST /cluster/nodes/n2/drain", 200, DRAINING)]);
     let there = fake.command(&[]).get_envs().find(|(name, _)| *name == "ABIDE_ADMIN").unwrap().1.unwrap().to_owned();
-    let addresses = format!("{},{}", gone(), there.to_str().unwrap());
+    let addresses = format!("{one},{}", there.to_str().unwrap());
     for args in [&["cluster", "status"][..], &["cluster", "nodes", "drain", "n2"]] {
         let ran = CommandOutput::of(bare(args).args(["--admin", &addresses]));
         assert_eq!(ran.code, 0, "{ran:?}");
         let ran = CommandOutput::of(bare(args).env("ABIDE_ADMIN", &addresses));
         assert_eq!(ran.code, 0, "{ran:?}");
     }
-    let one = gone();
-    let other = gone();
     let ran = CommandOutput::of(bare(&["cluster", "status"]).args(["--admin", &one, "--admin", &other]));
     assert!(ran.code == 5 && ran.err.contains(&one) && ran.err.contains(&other), "{ran:?}");
 }

@@ -6,6 +6,7 @@ use std::process::{Command, Output, Stdio};
 use std::sync::{Arc, Mutex};
 
 use serde_json::Value;
+use tokio::net::TcpSocket;
 
 /// `GET /path?query` and its body.
 #[derive(Clone, Debug, PartialEq)]
@@ -27,15 +28,27 @@ pub(crate) struct FakeServer {
 impl FakeServer {
     /// Responds with the first of `answers` that is a prefix of `METHOD /path?query`, or with 404.
     pub(crate) fn start(answers: &[(&'static str, u16, &str)]) -> Self {
+        Self::serve(answers, false)
+    }
+
+    /// Responds to one request with each of `answers`, in their order.
+    pub(crate) fn scripted(answers: &[(&'static str, u16, &str)]) -> Self {
+        Self::serve(answers, true)
+    }
+
+    fn serve(answers: &[(&'static str, u16, &str)], is_scripted: bool) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let addr = listener.local_addr().unwrap();
         let asked = Arc::new(Mutex::new(Vec::new()));
         let remembered = Arc::clone(&asked);
-        let answers: Answers =
+        let mut answers: Answers =
             answers.iter().map(|(line, status, body)| (*line, *status, (*body).to_owned())).collect();
         std::thread::spawn(move || {
             for stream in listener.incoming() {
                 answer(stream.unwrap(), &answers, &remembered);
+                if is_scripted {
+                    answers.remove(0);
+                }
             }
         });
         Self { addr, asked }
@@ -61,6 +74,13 @@ impl FakeServer {
     pub(crate) fn run(&self, args: &[&str]) -> CommandOutput {
         CommandOutput::of(&mut self.command(args))
     }
+}
+
+/// Returns an address that refuses connections. The socket keeps other tests from listening on it.
+pub(crate) fn refusing_address() -> (SocketAddr, TcpSocket) {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    (socket.local_addr().unwrap(), socket)
 }
 
 /// The command without a server.

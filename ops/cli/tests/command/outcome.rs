@@ -6,7 +6,7 @@ use std::process::Stdio;
 
 use serde_json::{Value, json};
 
-use crate::fake::{CommandOutput, FakeServer, bare};
+use crate::fake::{CommandOutput, FakeServer, bare, refusing_address};
 
 #[test]
 fn statuses_become_exit_codes() {
@@ -38,7 +38,7 @@ fn errors_may_be_plain_text() {
 
 #[test]
 fn unreachable_server_error_names_address_and_flag() {
-    let addr = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let (addr, _socket) = refusing_address();
     let ran = CommandOutput::of(bare(&["services", "list"]).env("ABIDE_ADMIN", format!("http://{addr}")));
     assert_eq!(ran.code, 5, "{ran:?}");
     for word in [&format!("http://{addr}"), "--admin", "ABIDE_ADMIN", "refused"] {
