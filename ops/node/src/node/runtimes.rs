@@ -1,7 +1,7 @@
 //! The tokio runtimes of a node.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::runtime::Runtime;
 
@@ -12,6 +12,9 @@ const BLOCKING_THREADS: &str = "abide-blocking";
 /// Idle time after which such a thread ends. The threads take turns, so with Tokio's 10 s the ten disk checks per
 /// second would keep up to 100 threads of a past burst alive.
 const BLOCKING_IDLE_MAX: Duration = Duration::from_millis(500);
+/// Maximum wait for a runtime's workers. Tokio continues with fewer if the system refuses a thread.
+const WORKER_START_MAX: Duration = Duration::from_secs(10);
+const WORKER_POLL_INTERVAL: Duration = Duration::from_micros(200);
 
 pub(super) struct Runtimes {
     pub(super) listeners: BackgroundRuntime,
@@ -55,14 +58,26 @@ pub(super) fn background(
         let is_worker = started.fetch_add(1, Ordering::Relaxed) < workers;
         String::from(if is_worker { name } else { BLOCKING_THREADS })
     };
-    tokio::runtime::Builder::new_multi_thread()
+    let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(workers)
         .thread_name_fn(next_name)
         .thread_keep_alive(BLOCKING_IDLE_MAX)
         .enable_all()
         .build()
-        .map(|runtime| BackgroundRuntime(Some(runtime)))
-        .map_err(|source| StartError::System { what, source })
+        .map_err(|source| StartError::System { what, source })?;
+    wait_for_workers(&runtime);
+    Ok(BackgroundRuntime(Some(runtime)))
+}
+
+/// Blocks until each worker of a new runtime has parked once. Workers and blocking tasks share one queue, so a thread
+/// for an early blocking task could otherwise become a worker.
+fn wait_for_workers(runtime: &Runtime) {
+    let metrics = runtime.metrics();
+    let begun = Instant::now();
+    let is_starting = |worker| metrics.worker_park_count(worker) == 0;
+    while (0..metrics.num_workers()).any(is_starting) && begun.elapsed() < WORKER_START_MAX {
+        std::thread::sleep(WORKER_POLL_INTERVAL);
+    }
 }
 
 #[cfg(test)]
@@ -71,9 +86,12 @@ mod tests {
 
     #[tokio::test]
     async fn blocking_thread_is_not_named_like_a_worker() {
-        let runtime = background("worker", "the runtime", 2).unwrap();
         let name = || std::thread::current().name().unwrap().to_owned();
-        assert_eq!(runtime.handle().spawn_blocking(name).await.unwrap(), BLOCKING_THREADS);
-        assert_eq!(runtime.handle().spawn(async move { name() }).await.unwrap(), "worker");
+        // The first task races with the start of the workers.
+        for _ in 0..50 {
+            let runtime = background("worker", "the runtime", 4).unwrap();
+            assert_eq!(runtime.handle().spawn_blocking(name).await.unwrap(), BLOCKING_THREADS);
+            assert_eq!(runtime.handle().spawn(async move { name() }).await.unwrap(), "worker");
+        }
     }
 }
