@@ -1,7 +1,7 @@
 //! State shared by all tasks of one shard.
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -165,9 +165,9 @@ pub(crate) struct Env<P> {
 #[derive(Default)]
 struct RegistryCache {
     revision: Option<u64>,
-    services: HashMap<String, Rc<BoundService>>,
+    services: BTreeMap<String, Rc<BoundService>>,
     /// Code of earlier versions, by service and version.
-    kept: HashMap<(String, String), Rc<BoundService>>,
+    kept: BTreeMap<(String, String), Rc<BoundService>>,
 }
 
 impl RegistryCache {

@@ -3,7 +3,7 @@
 //! One channel carries both direct calls and events, so a call sees every event delivered before it. The shard reads
 //! the channel in batches and handles inputs that need no object immediately.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -54,7 +54,7 @@ pub(crate) struct Shard<P: Port> {
     /// Counts of queued inputs, which senders use to admit or refuse calls.
     queued: Arc<ShardBacklog>,
     /// By service, then by key.
-    objects: HashMap<String, HashMap<String, ActiveObject<P>>>,
+    objects: BTreeMap<String, HashMap<String, ActiveObject<P>>>,
     live: usize,
     /// Searching for objects to evict is pointless before this time.
     crowded_until: Option<Instant>,
@@ -66,7 +66,7 @@ pub(crate) struct Shard<P: Port> {
     /// Whether the next check for blocked steps is planned.
     checking: bool,
     /// This node's latest leadership of each partition.
-    leaderships: HashMap<PartitionId, u64>,
+    leaderships: BTreeMap<PartitionId, u64>,
     /// Closed when the shard has stopped.
     _running: tokio::sync::oneshot::Sender<()>,
 }
@@ -92,7 +92,7 @@ impl<P: Port> Shard<P> {
             env,
             inputs: Some(inputs),
             queued,
-            objects: HashMap::new(),
+            objects: BTreeMap::new(),
             live: 0,
             crowded_until: None,
             sweeping: false,
@@ -100,7 +100,7 @@ impl<P: Port> Shard<P> {
             deployed: DeployedAttempts::default(),
             routes,
             checking: false,
-            leaderships: HashMap::new(),
+            leaderships: BTreeMap::new(),
             _running: running,
         }
     }

@@ -4,7 +4,7 @@
 //! may hold [`FREE_MULTIPLE`] times the free amount. A single client gets three quarters of the total. Its share
 //! shrinks as others take more, and some always remains for the next client.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,13 +25,13 @@ pub(crate) struct Shares {
 struct ShareLedger {
     free: usize,
     /// Clients that hold nothing have no entry.
-    held: HashMap<IpAddr, usize>,
+    held: BTreeMap<IpAddr, usize>,
 }
 
 impl Shares {
     pub(crate) fn new(amount: usize) -> Arc<Self> {
         Arc::new(Self {
-            taken: Mutex::new(ShareLedger { free: amount, held: HashMap::new() }),
+            taken: Mutex::new(ShareLedger { free: amount, held: BTreeMap::new() }),
             returned: Notify::new(),
         })
     }

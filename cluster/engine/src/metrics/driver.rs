@@ -1,6 +1,6 @@
 //! Metrics of the driver: proposing, syncing and applying commands.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -277,7 +277,7 @@ pub struct Completions {
     activity: Activity,
     /// The registry's revision when the counters were created.
     revision: u64,
-    services: HashMap<String, HashMap<String, HandlerCounters>>,
+    services: BTreeMap<String, BTreeMap<String, HandlerCounters>>,
     unknown: [Counter; 2],
 }
 
@@ -289,7 +289,7 @@ impl Completions {
             registry: registry.clone(),
             activity: activity.clone(),
             revision: registry.revision(),
-            services: HashMap::new(),
+            services: BTreeMap::new(),
             unknown: outcome_counters(UNKNOWN, UNKNOWN),
         };
         completions.renew();

@@ -4,7 +4,7 @@
 //! handlers and their invocations as nonexistent, so call sites need no check of their own.
 
 use std::borrow::Cow;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Once, PoisonError, RwLock};
 
 use abide_model::command::{Access, Form, Target};
@@ -22,9 +22,9 @@ use abide_engine::request::permission::Requirement;
 
 pub(super) struct HandlerDirectory {
     /// By their stored names.
-    services: HashMap<String, ServiceEntry>,
+    services: BTreeMap<String, ServiceEntry>,
     /// The stored names of renamed services, by their later names.
-    stored_names: HashMap<String, String>,
+    stored_names: BTreeMap<String, String>,
     /// Whether any service or handler is renamed.
     has_renames: bool,
     /// The sorted names of the services that have a public handler.
@@ -87,10 +87,10 @@ fn read(registry: &Registry, activity: &Activity) -> (u64, Arc<HandlerDirectory>
 pub(super) struct ServiceEntry {
     pub(super) kind: Kind,
     /// Public handlers only.
-    handlers: HashMap<String, PublicHandler>,
-    private: HashSet<String>,
+    handlers: BTreeMap<String, PublicHandler>,
+    private: BTreeSet<String>,
     /// The stored names of renamed handlers, by their later names.
-    stored_names: HashMap<String, String>,
+    stored_names: BTreeMap<String, String>,
     has_requirements: bool,
 }
 
@@ -144,9 +144,9 @@ pub(super) const PLATFORM: &str = "restate";
 impl HandlerDirectory {
     pub(super) fn new<'a>(services: impl Iterator<Item = &'a ServiceDescriptor>, activity: &Activity) -> Self {
         let descriptors: Vec<_> = services.collect();
-        let stored_names: HashMap<_, _> =
+        let stored_names: BTreeMap<_, _> =
             descriptors.iter().flat_map(|service| renames(&service.name, service.names())).collect();
-        let services: HashMap<_, _> = descriptors
+        let services: BTreeMap<_, _> = descriptors
             .iter()
             .map(|descriptor| (descriptor.name.clone(), ServiceEntry::new(descriptor, activity)))
             .collect();
