@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use abide_model::error::{self, ErrorCode};
 use bytes::{Bytes, BytesMut};
+use futures_util::future::poll_immediate;
 use http::{HeaderMap, StatusCode, header};
-use http_body::Body;
+use http_body::{Body, Frame};
 use http_body_util::BodyExt;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -116,39 +117,58 @@ impl Uploads {
         // The size hint comes from `content-length`.
         let mut body = pin!(body);
         if body.size_hint().lower() > self.bytes_max as u64 {
-            discard(body).await;
+            Box::pin(discard(body)).await;
             return Err(UploadError::TooLarge { limit: self.bytes_max });
         }
-        let collected = self.collect(client, body.as_mut(), waits).await;
+        let announced =
+            body.size_hint().exact().filter(|_| waits).and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(0);
+        // Most bodies arrive with their head and need no timer. The others are boxed, so that this future stays small.
+        let arrived = match poll_immediate(body.frame()).await {
+            Some(Some(frame)) => data_of(frame)?,
+            Some(None) => return Ok(Bytes::new()),
+            None => Bytes::new(),
+        };
+        let collected = if arrived.len() > self.bytes_max {
+            Err(UploadError::TooLarge { limit: self.bytes_max })
+        } else if body.is_end_stream() {
+            Ok(arrived)
+        } else {
+            Box::pin(self.collect(client, arrived, body.as_mut(), announced)).await
+        };
         if matches!(collected, Err(UploadError::TooLarge { .. } | UploadError::Budget)) {
-            discard(body).await;
+            Box::pin(discard(body)).await;
         }
         collected
     }
 
-    async fn collect<B>(&self, client: IpAddr, mut body: Pin<&mut B>, waits: bool) -> Result<Bytes, UploadError>
+    /// Reads the rest of a body after its `first` chunk, which may be empty. It waits for `announced` bytes of memory,
+    /// unless that is 0.
+    async fn collect<B>(
+        &self,
+        client: IpAddr,
+        mut first: Bytes,
+        mut body: Pin<&mut B>,
+        announced: usize,
+    ) -> Result<Bytes, UploadError>
     where
         B: Body<Data = Bytes>,
         B::Error: std::fmt::Display,
     {
-        let announced =
-            body.size_hint().exact().filter(|_| waits).and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(0);
         // A body that reserves its full length must arrive at a rate in proportion to that length.
         let pieces = (self.pace.whole.as_millis() / self.pace.piece.as_millis().max(1)).max(1);
         let piece_bytes = PIECE_BYTES.max(announced / usize::try_from(pieces).unwrap_or(1) / 2);
         let mut begun = Instant::now();
         let mut due = begun + self.pace.piece;
-        let mut arrived = 0;
-        let mut first = Bytes::new();
+        let mut arrived = if first.len() < piece_bytes { first.len() } else { 0 };
         let mut joined = BytesMut::new();
         let mut held: Option<Reservation> = None;
         while !body.is_end_stream() {
             let frame = timeout_at(due.min(begun + self.pace.whole), body.frame()).await;
             let Some(frame) = frame.map_err(|_| UploadError::Slow(self.pace))? else { break };
-            // Skip trailers.
-            let Ok(data) = frame.map_err(|error| UploadError::Broken(error.to_string()))?.into_data() else {
+            let data = data_of(frame)?;
+            if data.is_empty() {
                 continue;
-            };
+            }
             if data.len() > self.bytes_max - first.len().max(joined.len()) {
                 return Err(UploadError::TooLarge { limit: self.bytes_max });
             }
@@ -189,6 +209,12 @@ impl Uploads {
             None => first,
         })
     }
+}
+
+/// Returns the bytes of a frame. Trailers have none.
+fn data_of(frame: Result<Frame<Bytes>, impl std::fmt::Display>) -> Result<Bytes, UploadError> {
+    let frame = frame.map_err(|error| UploadError::Broken(error.to_string()))?;
+    Ok(frame.into_data().unwrap_or_default())
 }
 
 /// A body that counts against the budget until it is dropped, after it is logged or refused.

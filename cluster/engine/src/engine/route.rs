@@ -179,7 +179,8 @@ impl RequestRouter {
                 {
                     return Ok(self.call_as_leader(partition, form, invoke, since, (responder, receiver), submission));
                 }
-                peers.runtime.spawn(self.clone().route_call(partition, form, invoke, None, responder));
+                // Boxed, because Tokio copies a task's future several times.
+                peers.runtime.spawn(Box::pin(self.clone().route_call(partition, form, invoke, None, responder)));
             }
             _ => self.submit_here(partition, form, invoke, responder, submission)?,
         }

@@ -116,7 +116,7 @@ impl IngressState {
         if self.authenticator.is_required() {
             let verified = match query_token::credential(head) {
                 Some(token) => Box::pin(self.authenticator.authenticate_query(&token)).await,
-                None => self.authenticator.authenticate(abide_access::bearer(&head.headers)).await,
+                None => Box::pin(self.authenticator.authenticate(abide_access::bearer(&head.headers))).await,
             };
             if let Some(identity) = verified.map_err(IngressError::Denied)? {
                 permission::check_role(&identity)?;

@@ -45,7 +45,7 @@ impl IngressState {
         let send = path.send;
         let AdmittedRequest { handler, mut invoke, mode } = self.admit(routed, path, body, observed).await?;
 
-        // Open responses are boxed, so that the future of every other request stays small.
+        // Open responses and sends are boxed, so that the future of a call stays small.
         match mode {
             ResponseMode::Watch => Box::pin(self.watch(self.live_client(client, head, caller)?, head, invoke)).await,
             ResponseMode::Stream => Box::pin(self.read_stream(client, caller, head, invoke)).await,
@@ -54,7 +54,7 @@ impl IngressState {
                     watch::apply_argument(head, &mut invoke)?;
                 }
                 observed.span.begin(&self.engine, &head.method, &mut invoke, send);
-                if send { self.send(invoke).await } else { self.call(invoke, handler).await }
+                if send { Box::pin(self.send(invoke)).await } else { self.call(invoke, handler).await }
             }
         }
     }
@@ -108,6 +108,9 @@ impl IngressState {
 
     /// Returns the start time that `query` requests, or `None` for an immediate start.
     pub(super) fn start_time(&self, query: &str, send: bool) -> Result<Option<Millis>, IngressError> {
+        if query.is_empty() {
+            return Ok(None);
+        }
         // Calls take no start time, and webhooks append short names that resemble `at`.
         let known: &[&str] = if send { &["delay", "at"] } else { &["delay"] };
         delay::check_spelling(query, known).map_err(IngressError::BadDelay)?;

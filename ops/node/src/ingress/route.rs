@@ -77,18 +77,18 @@ impl IngressState {
             head.headers.contains_key(LEADS) && !matches!(route, IngressRoute::Health | IngressRoute::Ready);
         let mut response = match route {
             IngressRoute::Invoke(path) => self.invoke(&routed, path, body, observed).await,
-            IngressRoute::Result { of, wait } => self.result_by_path(&routed, &of, wait).await,
-            IngressRoute::ResultByBody { wait } => self.result_by_body(&routed, wait, body).await,
-            IngressRoute::Lookup => self.lookup(&routed, body).await,
-            IngressRoute::Awakeable { id, verb } => self.awakeable(&routed, &id, verb, body).await,
-            IngressRoute::Signal { id, name } => self.signal(&routed, &id, name.into_owned(), body).await,
-            // Boxed, so that the future of every other request stays small.
+            // The other routes are boxed, so that the future of a call stays small.
+            IngressRoute::Result { of, wait } => Box::pin(self.result_by_path(&routed, &of, wait)).await,
+            IngressRoute::ResultByBody { wait } => Box::pin(self.result_by_body(&routed, wait, body)).await,
+            IngressRoute::Lookup => Box::pin(self.lookup(&routed, body)).await,
+            IngressRoute::Awakeable { id, verb } => Box::pin(self.awakeable(&routed, &id, verb, body)).await,
+            IngressRoute::Signal { id, name } => Box::pin(self.signal(&routed, &id, name.into_owned(), body)).await,
             IngressRoute::Index(path) => Box::pin(self.query_index(&routed, path, body.client)).await,
             IngressRoute::Transaction(path) => Box::pin(self.transaction(&routed, path, body, observed)).await,
             IngressRoute::Batch(path) => Box::pin(self.batch(&routed, path, body)).await,
             IngressRoute::Live => Box::pin(self.serve_subscriptions(&routed, body)).await,
             IngressRoute::LiveToken => Box::pin(self.issue_query_token(&routed)).await,
-            IngressRoute::Health => self.health_check(&routed).await,
+            IngressRoute::Health => Box::pin(self.health_check(&routed)).await,
             IngressRoute::Ready => self.readiness_check(&routed),
         }?;
         if reports_leaders {

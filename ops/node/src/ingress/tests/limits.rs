@@ -318,3 +318,13 @@ async fn malformed_request_is_counted() {
         tokio::task::yield_now().await;
     }
 }
+
+/// Each call copies this future, and holds it while it waits.
+#[tokio::test]
+async fn future_of_a_call_fits_into_four_kibibytes() {
+    let ingress = TestIngress::open(settings());
+    let request = Request::new(http_body_util::Empty::<Bytes>::new());
+    let answer = ingress.service.answer_mounted(request);
+    let bytes = size_of_val(&answer);
+    assert!(bytes <= 4 << 10, "{bytes} bytes: box the new step unless every call takes it");
+}
