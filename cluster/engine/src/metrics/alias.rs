@@ -8,8 +8,10 @@ use super::inventory::ALIASES;
 /// Returns the aliases of the metrics in `page`, in the Prometheus text format.
 pub(super) fn render(page: &str) -> String {
     let mut out = String::new();
+    // A page has thousands of lines, so it is split once for all aliases.
+    let lines: Vec<_> = page.lines().collect();
     for (alias, kind, original) in ALIASES {
-        let samples = page.lines().filter_map(|line| line.strip_prefix(original));
+        let samples = lines.iter().filter_map(|line| line.strip_prefix(original));
         let mut samples = samples.filter(|rest| rest.starts_with([' ', '{'])).peekable();
         if samples.peek().is_some() {
             out.push_str(&format!("# HELP {alias} Same values as {original}.\n# TYPE {alias} {}\n", kind.word()));
