@@ -444,10 +444,11 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         self.replicas.follow_watchers();
         // A finished batch is reported first, because its replicas produce no further write until then.
         self.finish_write(Duration::ZERO)?;
-        for id in self.replicas.ids() {
-            if self.replicas.take_dirty(id) {
-                self.drain(id)?;
-            }
+        let mut previous = None;
+        while let Some(id) = self.replicas.next_dirty(previous) {
+            previous = Some(id);
+            self.replicas.mark_clean(id);
+            self.drain(id)?;
         }
         // Followers write at the same time as this node.
         self.peers.flush();
@@ -463,12 +464,12 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
     fn finish_write(&mut self, timeout: Duration) -> Result<(), Fatal> {
         let Some(written) = self.disk.wait(timeout)? else { return Ok(()) };
         self.replicas.on_written(&written, &mut self.disk)?;
-        for id in self.replicas.ids() {
-            if self.replicas.is_dirty(id) {
-                // Only finished outputs leave now. A further write waits for the next pass.
-                while let Some(output) = self.replicas.take_output(id) {
-                    self.on_output(id, output)?;
-                }
+        let mut previous = None;
+        while let Some(id) = self.replicas.next_dirty(previous) {
+            previous = Some(id);
+            // Only finished outputs leave now. A further write waits for the next pass.
+            while let Some(output) = self.replicas.take_output(id) {
+                self.on_output(id, output)?;
             }
         }
         self.peers.flush();

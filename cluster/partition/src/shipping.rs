@@ -146,6 +146,9 @@ impl Shipping {
     /// Emits the buffered messages and acknowledgements, batching consecutive numbers. `cut` is the partition's latest
     /// cut.
     pub(crate) fn flush(&mut self, from: PartitionId, cut: u64, mut emit: impl FnMut(Output)) {
+        if self.messages.is_empty() && self.acks.is_empty() {
+            return;
+        }
         for (to, messages) in std::mem::take(&mut self.messages) {
             let mut delivery: Option<Deliver> = None;
             let mut bytes = 0;

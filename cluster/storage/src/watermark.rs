@@ -31,6 +31,8 @@ const NAME: &str = "WATERMARK";
 const SLOT_BYTES: usize = 64 << 10;
 const SLOTS: u64 = 3;
 const HEADER_BYTES: usize = 12;
+/// The protobuf tag of [`WatermarkRow::marks`].
+const MARKS_TAG: u32 = 2;
 /// Tags, a partition number and four full-size numbers.
 const MARK_BYTES_MAX: usize = 2 + 3 + 4 * 11;
 
@@ -67,16 +69,22 @@ pub(crate) struct Watermark {
     file: File,
     path: PathBuf,
     row: WatermarkRow,
+    /// Each of the row's marks as a protobuf field. A commit changes few marks, but writes all.
+    fields: Vec<Vec<u8>>,
 }
 
 impl Watermark {
+    fn new(file: File, path: &Path, row: WatermarkRow) -> Self {
+        Self { file, path: path.to_owned(), fields: row.marks.iter().map(field_of).collect(), row }
+    }
+
     pub(crate) fn create(root: &Path) -> Result<Self, StorageError> {
         let path = root.join(NAME);
         let create = || {
             let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(&path)?;
             // Zeros on disk, so that later writes need no space.
             file.write_all_at(&vec![0; SLOT_BYTES * 3], 0)?;
-            let mut created = Self { file, path: path.clone(), row: WatermarkRow { sequence: 1, marks: Vec::new() } };
+            let mut created = Self::new(file, &path, WatermarkRow { sequence: 1, marks: Vec::new() });
             created.write_anchor()?;
             crate::files::sync_dir(root)?;
             Ok(created)
@@ -105,7 +113,7 @@ impl Watermark {
             }
         }
         let row = row.ok_or_else(|| damaged("no slot has a valid checksum"))?;
-        let mut watermark = Self { file, path: path.clone(), row };
+        let mut watermark = Self::new(file, &path, row);
         watermark.anchor()?;
         Ok(watermark)
     }
@@ -117,8 +125,14 @@ impl Watermark {
     /// Updates a mark in memory.
     pub(crate) fn set(&mut self, mark: Mark) {
         match self.row.marks.binary_search_by_key(&mark.partition, |mark| mark.partition) {
-            Ok(at) => self.row.marks[at] = mark,
-            Err(at) => self.row.marks.insert(at, mark),
+            Ok(at) => {
+                self.fields[at] = field_of(&mark);
+                self.row.marks[at] = mark;
+            }
+            Err(at) => {
+                self.fields.insert(at, field_of(&mark));
+                self.row.marks.insert(at, mark);
+            }
         }
     }
 
@@ -126,7 +140,7 @@ impl Watermark {
     pub(crate) fn write(&mut self) -> io::Result<()> {
         self.row.sequence += 1;
         let slot = 1 + self.row.sequence % (SLOTS - 1);
-        self.file.write_all_at(&encode(&self.row), slot * SLOT_BYTES as u64)
+        self.file.write_all_at(&encode(self.row.sequence, &self.fields), slot * SLOT_BYTES as u64)
     }
 
     /// Writes the marks durably.
@@ -142,17 +156,27 @@ impl Watermark {
 
     fn write_anchor(&mut self) -> io::Result<()> {
         self.row.sequence += 1;
-        self.file.write_all_at(&encode(&self.row), 0)?;
+        self.file.write_all_at(&encode(self.row.sequence, &self.fields), 0)?;
         self.file.sync_all()
     }
 }
 
-fn encode(row: &WatermarkRow) -> Vec<u8> {
-    let payload = row::envelope(row);
-    let len = u32::try_from(payload.len()).expect("a slot is smaller than 4 GiB").to_le_bytes();
-    let mut slot = vec![0; 8];
-    slot.extend(len);
-    slot.extend(&payload);
+fn field_of(mark: &Mark) -> Vec<u8> {
+    let mut field = Vec::with_capacity(MARK_BYTES_MAX);
+    prost::encoding::message::encode(MARKS_TAG, mark, &mut field);
+    field
+}
+
+fn encode(sequence: u64, fields: &[Vec<u8>]) -> Vec<u8> {
+    let start = row::envelope(&WatermarkRow { sequence, marks: Vec::new() });
+    let len = start.len() + fields.iter().map(Vec::len).sum::<usize>();
+    let mut slot = Vec::with_capacity(HEADER_BYTES + len);
+    slot.extend([0; 8]);
+    slot.extend(u32::try_from(len).expect("a slot is smaller than 4 GiB").to_le_bytes());
+    slot.extend_from_slice(&start);
+    for field in fields {
+        slot.extend_from_slice(field);
+    }
     let checksum = xxh3_64(&slot[8..]).to_le_bytes();
     slot[..8].copy_from_slice(&checksum);
     slot
@@ -182,9 +206,8 @@ mod tests {
 
     #[test]
     fn slot_encoding_is_stable() {
-        let row = WatermarkRow { sequence: 9, marks: vec![mark(1, 300)] };
         let payload = [1, 8, 9, 18, 12, 8, 1, 16, 172, 2, 24, 3, 32, 2, 40, 172, 2];
-        let slot = encode(&row);
+        let slot = encode(9, &[field_of(&mark(1, 300))]);
         assert_eq!(slot[8..12], [17, 0, 0, 0]);
         assert_eq!(slot[12..], payload);
         assert_eq!(u64::from_le_bytes(slot[..8].try_into().unwrap()), xxh3_64(&slot[8..]));

@@ -18,6 +18,7 @@ mod successor;
 mod sweeper;
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use abide_model::command::Command;
@@ -339,8 +340,14 @@ impl<S: StateStore> Replicas<S> {
         self.open.entry(id).and_modify(|local| local.dirty = true);
     }
 
-    pub(super) fn take_dirty(&mut self, id: PartitionId) -> bool {
-        self.open.get_mut(&id).is_some_and(|local| std::mem::take(&mut local.dirty))
+    pub(super) fn mark_clean(&mut self, id: PartitionId) {
+        self.open.entry(id).and_modify(|local| local.dirty = false);
+    }
+
+    /// Returns the first partition after `previous` that may have outputs.
+    pub(super) fn next_dirty(&self, previous: Option<PartitionId>) -> Option<PartitionId> {
+        let start = previous.map_or(Bound::Unbounded, Bound::Excluded);
+        self.open.range((start, Bound::Unbounded)).find(|(_, local)| local.dirty).map(|(id, _)| *id)
     }
 
     /// Returns the next output, and turns waiting proposals into entries.

@@ -162,7 +162,7 @@ impl Requests {
         replicas: &mut Replicas<impl StateStore>,
         host: &mut HostQueue,
     ) -> Result<(), Fatal> {
-        for id in replicas.ids() {
+        for id in self.held.partitions() {
             let mut cost = 0;
             while let Some(held) = self.held.take_if(id, |held| replicas.has_reached(id, held.ticket, held.round)) {
                 cost += held.work.cost();

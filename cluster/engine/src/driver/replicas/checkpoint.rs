@@ -175,8 +175,9 @@ impl<S: StateStore> Replicas<S> {
         // The limits apply to the sums, so all partitions write together and can share one sync.
         let is_large = bytes > self.settings.overlay_bytes || commands > REPLAY_COMMANDS_SOFT_MAX;
         let now = Instant::now();
+        let old_before = now.checked_sub(self.settings.checkpoint_interval);
         for (&id, local) in &mut self.open {
-            let is_old = now.duration_since(local.last_checkpoint) > self.settings.checkpoint_interval;
+            let is_old = old_before.is_some_and(|limit| local.last_checkpoint < limit);
             let view = local.partition.view();
             let is_wanted =
                 local.durable < local.checkpoint_goal && local.checkpoint_goal <= local.partition.applied_index();

@@ -108,6 +108,11 @@ impl HeldQueues {
         object.and_then(|object| self.disturbed.get(object)).is_some_and(|last| activation <= *last)
     }
 
+    /// Returns the partitions in which work waits.
+    pub(super) fn partitions(&self) -> Vec<PartitionId> {
+        self.held.iter().filter(|(_, queue)| !queue.is_empty()).map(|(id, _)| *id).collect()
+    }
+
     /// Removes the oldest element of a partition if it is ready.
     pub(super) fn take_if(
         &mut self,
