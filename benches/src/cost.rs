@@ -4,6 +4,7 @@ mod counts;
 mod meter;
 mod prediction;
 mod rates;
+mod ratios;
 mod sdks;
 mod table;
 mod tracer;
@@ -30,7 +31,7 @@ const LOG_THREADS: &str = "abide-log";
 struct Args {
     #[arg(value_enum, default_value = "rates")]
     part: CostPart,
-    /// A benchmark program of another build, such as its `bench-node`, with which `rates` alternates.
+    /// A benchmark program of another build, such as its `bench-node`, with which `rates` and `ratios` alternate.
     #[arg(long)]
     against: Option<PathBuf>,
     /// Runs per row and build.
@@ -67,6 +68,8 @@ impl Args {
 enum CostPart {
     /// Rates, latencies and CPU time by thread.
     Rates,
+    /// The rates as ratios to those of `--against`, with their margins of error.
+    Ratios,
     /// Syncs, forwards, sleeps and system calls. Needs `perf`, and the repository as the current folder.
     Counts,
     /// The predicted rate of flows on three nodes with 32 processors each. Needs `strace`.
@@ -77,6 +80,7 @@ pub fn main() -> anyhow::Result<()> {
     let args = Args::parse();
     match args.part {
         CostPart::Rates => rates::print(&args),
+        CostPart::Ratios => ratios::print(&args),
         CostPart::Counts => counts::print(&args),
         CostPart::Prediction => prediction::print(&args),
     }

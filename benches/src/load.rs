@@ -9,6 +9,7 @@ pub mod report;
 
 pub(crate) mod access;
 mod batch;
+pub(crate) mod burst;
 pub(crate) mod http1;
 pub(crate) mod keys;
 mod line;

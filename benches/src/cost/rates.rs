@@ -32,7 +32,7 @@ pub(super) enum CostLoad {
 
 impl CostLoad {
     /// Returns the calls in flight for a value of `--callers`, or `None` if this load has no such row.
-    fn in_flight(self, callers: usize) -> Option<usize> {
+    pub(super) fn in_flight(self, callers: usize) -> Option<usize> {
         match self {
             Self::Flow | Self::Turn => Some(callers),
             Self::Batch => callers.is_multiple_of(BATCH_CALLS).then_some(callers),
@@ -41,11 +41,11 @@ impl CostLoad {
     }
 
     /// Returns the load of the other build, which may lack the batch route.
-    fn baseline(self) -> Self {
+    pub(super) fn baseline(self) -> Self {
         if self == Self::Batch { Self::Turn } else { self }
     }
 
-    fn flags(self, in_flight: usize) -> Vec<String> {
+    pub(super) fn flags(self, in_flight: usize) -> Vec<String> {
         let target = if self == Self::Flow { "three" } else { "add" };
         let keys = if self == Self::Hot { 1 } else { KEYS };
         let batch = if self == Self::Batch { BATCH_CALLS } else { 1 };

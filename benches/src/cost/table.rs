@@ -43,13 +43,17 @@ pub(super) fn markdown(head: &[&str], rows: impl IntoIterator<Item = Vec<String>
 }
 
 fn label(row: &CostRow) -> Vec<String> {
-    let load = match row.load {
+    load_label(row.load, row.nodes, row.in_flight)
+}
+
+pub(super) fn load_label(load: CostLoad, nodes: usize, in_flight: usize) -> Vec<String> {
+    let load = match load {
         CostLoad::Flow => "three-step flow",
         CostLoad::Turn => "durable turn",
         CostLoad::Batch => "turn in a batch",
         CostLoad::Hot => "hot-key turn",
     };
-    vec![load.to_owned(), row.nodes.to_string(), grouped(row.in_flight as f64)]
+    vec![load.to_owned(), nodes.to_string(), grouped(in_flight as f64)]
 }
 
 fn cpu_us(run: &Report) -> f64 {

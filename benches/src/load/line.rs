@@ -75,6 +75,25 @@ impl Call {
     }
 }
 
+/// Opens HTTP/1.1 transports for `count` callers, spread over the `listeners`.
+pub(super) async fn open_http1(
+    listeners: &[SocketAddr],
+    count: usize,
+    access: &NodeAccess,
+) -> anyhow::Result<Vec<Line>> {
+    let mut lines = Vec::with_capacity(count);
+    // With fewer callers than nodes, each caller uses all nodes, so the placement of leaders has no effect.
+    let nodes_per_caller = if count < listeners.len() { listeners.len() } else { 1 };
+    for number in 0..count {
+        let mut opened = Vec::new();
+        for ingress in listeners.iter().cycle().skip(number % listeners.len()).take(nodes_per_caller) {
+            opened.push(Connection::open_with(*ingress, access).await?);
+        }
+        lines.push(Line::Http1(opened));
+    }
+    Ok(lines)
+}
+
 /// Opens an HTTP/2 connection with prior knowledge.
 pub(super) async fn open_http2(to: SocketAddr, access: &NodeAccess) -> anyhow::Result<SendRequest<Full<Bytes>>> {
     let stream = access.connect(to).await?;

@@ -144,15 +144,7 @@ impl Node {
             _ => {
                 let listeners: Vec<SocketAddr> =
                     [self.ingress()].into_iter().chain(args.also.iter().copied()).collect();
-                // With fewer callers than nodes, each caller uses all nodes, so the placement of leaders has no effect.
-                let nodes_per_caller = if count < listeners.len() { listeners.len() } else { 1 };
-                for number in 0..count {
-                    let mut opened = Vec::new();
-                    for ingress in listeners.iter().cycle().skip(number % listeners.len()).take(nodes_per_caller) {
-                        opened.push(super::http1::Connection::open_with(*ingress, &access).await?);
-                    }
-                    lines.push(Line::Http1(opened));
-                }
+                lines = line::open_http1(&listeners, count, &access).await?;
             }
         }
         Ok(lines)
