@@ -4,6 +4,7 @@ mod health;
 mod log;
 mod monitor;
 mod parking;
+mod pressure;
 
 use std::sync::Arc;
 use std::time::Duration;

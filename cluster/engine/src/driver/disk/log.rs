@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::health;
 use super::monitor::SyncMonitor;
 use super::parking::{self, ParkingReceiver, ParkingSender};
+use super::pressure::BatchPressure;
 use crate::driver::fatal::Fatal;
 use crate::driver::settings::Writers;
 use crate::metrics::DriverMetrics;
@@ -39,6 +40,7 @@ pub(crate) struct LogWriter<L> {
     /// A written batch that the driver has not taken yet.
     written: Option<WrittenBatch>,
     done: ParkingReceiver<WriteReport>,
+    pressure: BatchPressure,
 }
 
 struct WriteJob<L> {
@@ -96,7 +98,7 @@ impl<L: LogStore> LogWriter<L> {
         let writer = |(driver, done)| {
             let log = Arc::clone(&log);
             let jobs = jobs.clone();
-            Self { driver, log, jobs, writing: None, written: None, done }
+            Self { driver, log, jobs, writing: None, written: None, done, pressure: BatchPressure::default() }
         };
         done.into_iter().enumerate().map(writer).collect()
     }
@@ -110,6 +112,7 @@ impl<L: LogStore> LogWriter<L> {
             "P1: a batch begins before the previous one is reported"
         );
         self.writing = Some(batch.writes.iter().map(|write| PartitionId(write.partition)).collect());
+        self.pressure.record(commands);
         let report = match &self.jobs {
             None => self.log.commit(&mut self.log.store.lock(), &batch, commands),
             // Queued batches go first, or a busy driver could keep the thread from the lock.
@@ -134,6 +137,9 @@ impl<L: LogStore> LogWriter<L> {
     /// Waits up to `timeout` for the batch in flight, and returns it if it is written.
     pub(super) fn wait(&mut self, timeout: Duration) -> Result<Option<WrittenBatch>, Fatal> {
         if self.writing.is_some() {
+            if !timeout.is_zero() {
+                (0..self.pressure.yields()).for_each(|_| std::thread::yield_now());
+            }
             match self.done.recv_timeout(timeout) {
                 Ok(done) => self.take(done)?,
                 Err(RecvTimeoutError::Timeout) => {}

@@ -1,7 +1,7 @@
 //! A bounded channel whose receiver sleeps at once.
 //!
 //! The `recv` of crossbeam spins and yields several times before it sleeps. The answer to a sync never arrives that
-//! soon, so these system calls only delay other threads. The channel of the standard library does not spin, but it has
+//! soon, so these system calls only delay a lone call. The channel of the standard library does not spin, but it has
 //! no length and cannot join a `select!`. Here the first carries the messages, and the second wakes the receiver.
 
 use std::sync::mpsc;
