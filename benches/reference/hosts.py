@@ -30,7 +30,9 @@ class Host:
         self.programs = {program: shlex.split(os.environ[program]) for program in PROGRAMS}
         if name is not None:
             destination, _, address = name.partition("=")
-            self.shell = [*shlex.split(os.environ.get("SSH", "ssh")), "-T", "-o", "BatchMode=yes", "--", destination]
+            # The timeouts end the command when a host stops answering.
+            options = ["-T", "-o", "BatchMode=yes", "-o", "ConnectTimeout=30", "-o", "ServerAliveInterval=15"]
+            self.shell = [*shlex.split(os.environ.get("SSH", "ssh")), *options, "--", destination]
             try:
                 self.address = socket.gethostbyname(address or destination.rpartition("@")[2])
             except OSError as error:
