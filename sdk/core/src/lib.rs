@@ -89,6 +89,7 @@ mod json;
 mod payload;
 mod random;
 mod registry;
+mod released;
 mod remote_turn;
 mod retry;
 mod retry_after;
@@ -133,8 +134,7 @@ pub mod __private {
     pub use crate::collection::fit::{CollectionField, EntryFit, collection_fields};
     pub use crate::collection::inline::{inline_entries, needs_level_13};
     pub use crate::collection::key::{
-        EntryKeyError, decode as decode_entry_key, encode as encode_entry_key, from_json as entry_key_from_json,
-        to_json as entry_key_json,
+        EntryKeyError, decode as decode_entry_key, from_json as entry_key_from_json, to_json as entry_key_json,
     };
     pub use crate::collection::page::STREAM_METADATA;
     pub use crate::collection::source::EntrySource;
@@ -142,9 +142,10 @@ pub mod __private {
     pub use crate::index::source::{FlowIncarnation, QuerySlot, QuerySource};
     pub use crate::macro_support;
     pub use crate::outline;
+    pub use crate::released::{check_edit, encode_entry_key};
     pub use crate::remote_turn::{RemoteFailure, TurnResponse};
     pub use crate::state::capture::{SavedState, default_fields, state_after_turn};
-    pub use crate::state::edit::{StateEditError, check_edit};
+    pub use crate::state::edit::{StateEditError, validate_edit};
     pub use crate::state::fit::{StateFit, UnknownMember, state_fit};
     pub use crate::state::layout::MOVES;
     pub use crate::state::writer::{Baseline, StateRules};

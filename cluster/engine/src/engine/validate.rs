@@ -65,7 +65,7 @@ impl Validator {
         let Some(code) = code else { return Ok(()) };
         let stored = self.inspection.state(object.clone()).await?.fields;
         let edit = edit.clone();
-        let checked = run_user_code(move || abide_sdk::__private::check_edit(code.as_ref(), &stored, &edit)).await;
+        let checked = run_user_code(move || abide_sdk::__private::validate_edit(code.as_ref(), &stored, &edit)).await;
         checked.ok_or(Refusal::ShuttingDown)?.map_err(|error| EngineError::invalid(error.to_string()))
     }
 

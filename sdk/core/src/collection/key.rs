@@ -39,7 +39,7 @@ pub enum EntryKeyError {
 ///
 /// # Errors
 /// The key does not serialize, or contains a map or a struct with named fields.
-pub fn encode<K: Serialize + ?Sized>(key: &K) -> Result<Bytes, EntryKeyError> {
+pub(crate) fn encode<K: Serialize + ?Sized>(key: &K) -> Result<Bytes, EntryKeyError> {
     let Ok(value) = serde_json::to_value(key) else {
         // A `Value` cannot hold an integer of more than 64 bits.
         return from_json(&serde_json::to_string(key)?);

@@ -38,7 +38,7 @@ pub enum StateEditError {
 ///
 /// # Errors
 /// The reason for refusing the edit, with the name of the field.
-pub fn check_edit(service: &dyn Executable, stored: &Fields, edit: &StateEdit) -> Result<(), StateEditError> {
+pub fn validate_edit(service: &dyn Executable, stored: &Fields, edit: &StateEdit) -> Result<(), StateEditError> {
     let mut fields = if edit.replace { Fields::new() } else { stored.clone() };
     for change in &edit.changes {
         match &change.value {
