@@ -10,6 +10,8 @@ pub enum Canary {
     Rule(Rule),
     /// The network alters forwarded requests.
     Wire(WireCanary),
+    /// An old replica answers the scans of a feed.
+    StaleFeeds,
 
     // In `monitor::disks`.
     SkipFsync,
@@ -122,6 +124,7 @@ const NAMES: &[(&str, Canary)] = &[
     ("lose-index-changes", Canary::LoseIndexChanges),
     ("ignore-position", Canary::IgnorePosition),
     ("omit-pass-start", Canary::OmitPassStart),
+    ("feeds-are-fresh", Canary::StaleFeeds),
     ("skip-sweep", Canary::SkipSweep),
     ("lose-trims", Canary::LoseTrims),
     ("kill-prepared", Canary::KillPrepared),

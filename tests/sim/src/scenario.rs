@@ -314,6 +314,7 @@ impl Scenario {
             Canary::IgnorePosition | Canary::SkipSweep | Canary::LoseTrims => {
                 Self { projects: true, worker_count: 0, think_ms: 50, storm_ms: 5_000, calm_ms: 10_000, ..single }
             }
+            Canary::StaleFeeds => Self::aim(seed, Canary::SkipSweep),
             Canary::OmitPassStart => Self {
                 partition_count: 1,
                 skew_ms: abide_model::limits::FEED_MARK_RETENTION_MS,
@@ -388,7 +389,6 @@ impl Scenario {
             Rule::OrdersHaveTerms => {
                 Self { swing: ALWAYS, client_count: 8, think_ms: 200, workflows: 0, kinds: &[Relayed], ..self }
             }
-            Rule::FeedsAreFresh => Self::aim(self.seed, Canary::SkipSweep),
             Rule::StatesAreNew => joining,
             Rule::LoadsEnd => Self { cut_snapshot: ALWAYS, ..slow_join },
             Rule::LogsWait => Self {
@@ -466,8 +466,10 @@ impl Scenario {
         plan.sync = Duration::from_millis(self.sync_ms);
         plan.block = Duration::from_millis(self.block_ms);
         plan.leader_patience = Duration::from_millis(self.leader_timeout_ms);
-        if let Some(Canary::Rule(rule)) = self.canary {
-            plan.broken = Some(rule);
+        match self.canary {
+            Some(Canary::Rule(rule)) => plan.broken = Some(rule),
+            Some(Canary::StaleFeeds) => plan.allow_stale_feeds(),
+            _ => {}
         }
     }
 }

@@ -1,4 +1,6 @@
 //! Rules of the driver and the engine that the simulator can break to test its own checks.
+//!
+//! [`Rule`] is released and exhaustive, so a new canary needs a method of `Probe` instead of a variant.
 
 /// A rule without which a request runs twice, runs too early or never ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,13 +32,11 @@ pub enum Rule {
     RunsAnswer,
     /// Other calls of a workflow's run are refused.
     RunsHaveOneCaller,
-    /// A replica that lacks committed changes answers no scan of a feed.
-    FeedsAreFresh,
 }
 
 impl Rule {
     /// Every rule.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 13] = [
         Self::CopiesJoin,
         Self::OrdersHaveTerms,
         Self::StatesAreNew,
@@ -50,7 +50,6 @@ impl Rule {
         Self::WaitsLast,
         Self::RunsAnswer,
         Self::RunsHaveOneCaller,
-        Self::FeedsAreFresh,
     ];
 
     /// Returns the rule's name on the simulator's command line.
@@ -70,7 +69,6 @@ impl Rule {
             Self::WaitsLast => "waits-last",
             Self::RunsAnswer => "runs-answer",
             Self::RunsHaveOneCaller => "runs-have-one-caller",
-            Self::FeedsAreFresh => "feeds-are-fresh",
         }
     }
 }

@@ -71,7 +71,7 @@ impl Feeds {
         kept: &mut Option<BacklogSnapshot>,
     ) -> Result<FeedSlice, Refusal> {
         #[cfg(feature = "testing")]
-        if self.router.breaks(crate::driver::Rule::FeedsAreFresh) {
+        if self.router.has_stale_feeds() {
             return self.scan_outdated(scan).await;
         }
         if let Some(snapshot) = kept.take().filter(|snapshot| snapshot.taken_at.elapsed() < SNAPSHOT_AGE_MAX) {

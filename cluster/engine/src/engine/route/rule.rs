@@ -15,8 +15,8 @@ impl Engine {
 }
 
 impl RequestRouter {
-    pub(in crate::engine) fn breaks(&self, rule: Rule) -> bool {
-        self.0.broken_rules.breaks(rule)
+    pub(in crate::engine) fn has_stale_feeds(&self) -> bool {
+        self.0.broken_rules.0.get().is_some_and(|probe| probe.has_stale_feeds())
     }
 }
 
