@@ -4,6 +4,7 @@
 mod cluster;
 mod collections;
 mod flows;
+mod hidden;
 mod options;
 mod patterns;
 mod server;
