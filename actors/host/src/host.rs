@@ -270,7 +270,8 @@ impl HostHandle {
 
     /// Delivers events, which the shard handles in order and before any later direct call. This never blocks, because
     /// the channel is unbounded. Admission limits its length, since each event belongs to an admitted command. Events
-    /// are dropped only if the thread has ended. A batch that concerns only running flows goes straight to their workers.
+    /// are dropped only if the thread has ended. A batch that concerns only running flows goes straight to their
+    /// workers.
     pub fn deliver(&self, shard: usize, events: Vec<HostEvent>) {
         if events.is_empty() {
             return;

@@ -175,5 +175,6 @@ const _: () = assert!(STATE_VALUE_BYTES_MAX < TURN_BYTES_MAX);
 const _: () = assert!(JOURNAL_ENTRIES_FOR_FLOW < JOURNAL_ENTRIES_MAX);
 const _: () = assert!(KEY_BYTES_MAX + 2 * NAME_BYTES_MAX < 60_000);
 const _: () = assert!(PARTITIONS_MAX == crate::id::PartitionId::META.0);
-// An oversized response would be replaced with a failure, which would abort the earlier parts of a committed transaction.
+// An oversized response would be replaced with a failure, which would abort the earlier parts of a committed
+// transaction.
 const _: () = assert!((PARTS_MAX + 1) * PART_BYTES_MAX < RESULT_BYTES_MAX);

@@ -35,7 +35,7 @@ struct RetryTimeouts {
 }
 
 struct Bank {
-    doors: Vec<Client>,
+    listeners: Vec<Client>,
     accounts: u64,
     timeouts: RetryTimeouts,
     /// Distinguishes this run's accounts and requests from those of other runs.
@@ -56,8 +56,8 @@ impl Bank {
     async fn open(urls: &[String], accounts: u64, timeouts: RetryTimeouts, counts: &Counts) -> Result<Self, String> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_err(|error| error.to_string())?;
         let client = |url: &String| HttpTransport::new(url).map(|transport| Client::new(Arc::new(transport)));
-        let doors = urls.iter().map(client).collect::<Result<_, _>>().map_err(|error| error.to_string())?;
-        let bank = Self { doors, accounts, timeouts, run: now.as_millis().to_string() };
+        let listeners = urls.iter().map(client).collect::<Result<_, _>>().map_err(|error| error.to_string())?;
+        let bank = Self { listeners, accounts, timeouts, run: now.as_millis().to_string() };
         for account in 0..accounts {
             let key = bank.key(account);
             let once = format!("{}-open-{account}", bank.run);
@@ -80,8 +80,8 @@ impl Bank {
     {
         let started = Instant::now();
         for attempt in first.. {
-            let door = usize::try_from(attempt).unwrap_or(0) % self.doors.len();
-            let answer = tokio::time::timeout(self.timeouts.attempt, ask(&self.doors[door])).await;
+            let listener = usize::try_from(attempt).unwrap_or(0) % self.listeners.len();
+            let answer = tokio::time::timeout(self.timeouts.attempt, ask(&self.listeners[listener])).await;
             let elapsed = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
             match answer {
                 Ok(Ok(value)) => {
@@ -104,9 +104,9 @@ impl Bank {
 
     async fn transfer(&self, counts: &Counts, number: u64) -> Answer<i64> {
         let draw = draw(number);
-        let (from, to) = (draw % ACCOUNTS, (draw >> 8) % ACCOUNTS);
+        let from = self.key(draw % ACCOUNTS);
+        let to = self.key((draw >> 8) % ACCOUNTS);
         let amount = 1 + i64::try_from((draw >> 16) % 100).unwrap_or(0);
-        let (from, to) = (self.key(from), self.key(to));
         let key = format!("{}-{number}", self.run);
         self.ask(counts, number, |client| {
             let transfer = Transfer { to: to.clone(), amount };
@@ -135,14 +135,15 @@ fn draw(number: u64) -> u64 {
 }
 
 /// Checks the bank at the given ingress URLs for `time` and prints progress. The error describes the violation.
-pub async fn check(doors: &[String], time: Duration, print: impl FnMut(&str)) -> Result<(), String> {
+pub async fn check(listeners: &[String], time: Duration, print: impl FnMut(&str)) -> Result<(), String> {
     let counts = Arc::new(Counts::default());
     let timeouts = RetryTimeouts { attempt: PATIENCE, request: PATIENCE };
-    let bank = Arc::new(Bank::open(doors, ACCOUNTS, timeouts, &counts).await?);
+    let bank = Arc::new(Bank::open(listeners, ACCOUNTS, timeouts, &counts).await?);
     let until = Instant::now() + time;
     let mut clients = tokio::task::JoinSet::new();
     for number in 0..CLIENTS {
-        let (bank, counts) = (Arc::clone(&bank), Arc::clone(&counts));
+        let bank = Arc::clone(&bank);
+        let counts = Arc::clone(&counts);
         clients.spawn(async move {
             let mut number = number;
             while Instant::now() < until {

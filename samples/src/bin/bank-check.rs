@@ -18,14 +18,15 @@ use std::time::Duration;
 use samples::bank::check::{check, check_transactions};
 
 fn main() -> ExitCode {
-    let (mut doors, mut seconds) = (Vec::new(), 60);
+    let mut listeners = Vec::new();
+    let mut seconds = 60;
     let mut has_transactions = false;
     let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {
         if argument == "--transactions" {
             has_transactions = true;
         } else if argument != "--seconds" {
-            doors.push(argument);
+            listeners.push(argument);
         } else if let Some(number) = arguments.next().and_then(|text| text.parse().ok()) {
             seconds = number;
         } else {
@@ -33,8 +34,8 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     }
-    if doors.is_empty() {
-        doors.push("http://127.0.0.1:8080".to_owned());
+    if listeners.is_empty() {
+        listeners.push("http://127.0.0.1:8080".to_owned());
     }
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
@@ -45,9 +46,9 @@ fn main() -> ExitCode {
     };
     let time = Duration::from_secs(seconds);
     let verdict = if has_transactions {
-        runtime.block_on(check_transactions(&doors, time, say))
+        runtime.block_on(check_transactions(&listeners, time, say))
     } else {
-        runtime.block_on(check(&doors, time, say))
+        runtime.block_on(check(&listeners, time, say))
     };
     match verdict {
         Ok(()) => {

@@ -19,7 +19,8 @@ fn main() -> ExitCode {
         .bind::<Reminders>()
         .schedule(digest)
         .hint(|node| {
-            let (url, admin) = (node.ingress_url(), node.admin_url());
+            let url = node.ingress_url();
+            let admin = node.admin_url();
             format!(
                 "\nTry:\n  \
                  curl {url}/Reminders/ada/remind --json '{{\"text\":\"water the plants\",\"in_seconds\":5}}'\n  \

@@ -8,7 +8,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() -> ExitCode {
     samples::trouble::server()
         .hint(|node| {
-            let (ingress, admin) = (node.ingress_url(), node.admin_url());
+            let ingress = node.ingress_url();
+            let admin = node.admin_url();
             format!("\nMake trouble:\n  curl -X POST {ingress}/Trouble/make\nand look at it:\n  {admin}/")
         })
         .serve()

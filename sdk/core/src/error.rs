@@ -447,8 +447,14 @@ impl<T, E: HandlerError> OrTerminal<T> for Result<T, CallError<E>> {
     }
 }
 
-/// Separates the callee's own error from all other failures of a call:
-/// `match cx.object::<Account>("a").withdraw(5).await.or_domain()? { Ok(left) => …, Err(BankError::Overdrawn { by }) => … }`.
+/// Separates the callee's own error from all other failures of a call.
+///
+/// ```text
+/// match cx.object::<Account>("a").withdraw(5).await.or_domain()? {
+///     Ok(left) => …,
+///     Err(BankError::Overdrawn { by }) => …,
+/// }
+/// ```
 pub trait OrDomain<T, E> {
     /// Returns the handler's own result, with its error in the inner `Result`.
     ///

@@ -221,7 +221,8 @@ impl Flow {
     /// ```
     /// # use abide_sdk::{Flow, Terminal};
     /// async fn load(cx: &Flow) -> Result<String, Terminal> {
-    ///     cx.run("load", || async { Ok(tokio::task::spawn_blocking(|| std::fs::read_to_string("terms.txt")).await??) }).await
+    ///     let read = || std::fs::read_to_string("terms.txt");
+    ///     cx.run("load", move || async move { Ok(tokio::task::spawn_blocking(read).await??) }).await
     /// }
     /// ```
     ///

@@ -202,7 +202,9 @@ impl Turn {
     /// impl Cart {
     ///     /// Reminds an hour after the last change, and not after earlier ones.
     ///     fn add(&mut self, cx: &mut Turn) {
-    ///         let remind = |items: u32| cx.object::<Cart>(cx.key()).remind().idempotency_key(format!("after {items}"));
+    ///         let remind = |items: u32| {
+    ///             cx.object::<Cart>(cx.key()).remind().idempotency_key(format!("after {items}"))
+    ///         };
     ///         if let Some(before) = remind(self.items).invocation_id() {
     ///             cx.cancel(before);
     ///         }

@@ -152,7 +152,8 @@ impl Sent {
         tokio::time::timeout(patience, exchange).await.unwrap_or_else(|_| Err(lost("timeout".to_owned())))
     }
 
-    /// Like [`Sent::answer`], but panics if no response arrives. It waits longer by default, because nothing retries it.
+    /// Like [`Sent::answer`], but panics if no response arrives. It waits longer by default, because nothing retries
+    /// it.
     pub async fn expect(mut self) -> Answer {
         self.patience.get_or_insert(wait::PATIENCE);
         self.answer().await.unwrap_or_else(|lost| panic!("{lost}"))

@@ -73,7 +73,8 @@ impl FromStr for SortCursor {
     fn from_str(cursor: &str) -> Result<Self, BadCursor> {
         let parse = || {
             let (sort, bytes) = cursor.split_once('.')?;
-            let (sort, bytes): (Sort, _) = (sort.parse().ok()?, URL_SAFE_NO_PAD.decode(bytes).ok()?);
+            let sort: Sort = sort.parse().ok()?;
+            let bytes = URL_SAFE_NO_PAD.decode(bytes).ok()?;
             let (&[backward, past], rest) = bytes.split_first_chunk::<2>()?;
             let (&first, rest) = rest.split_first_chunk()?;
             let (&second, rest) = rest.split_first_chunk()?;

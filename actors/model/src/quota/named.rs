@@ -77,7 +77,8 @@ impl QuotaLimits {
     #[must_use]
     pub fn decode(value: &str) -> Option<Self> {
         let (rate, bytes) = value.split_once(' ')?;
-        let (rate, bytes): (u32, u64) = (rate.parse().ok()?, bytes.parse().ok()?);
+        let rate: u32 = rate.parse().ok()?;
+        let bytes: u64 = bytes.parse().ok()?;
         let limits =
             Self { requests_per_second: (rate > 0).then_some(rate), stored_bytes: (bytes > 0).then_some(bytes) };
         (limits != Self::default()).then_some(limits)

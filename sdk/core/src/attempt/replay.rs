@@ -59,7 +59,6 @@ use outgoing::Outgoing;
 use permits::StepPermits;
 use restart::Repetition;
 use results::{PendingResults, ResultEvent};
-use shared::SharedEntries;
 pub(crate) use shared::entries_gone;
 use state::StateTracker;
 use steps::StepStarts;
@@ -103,8 +102,6 @@ pub(crate) struct Replay {
     outgoing: Outgoing,
     state: StateTracker,
     entries: FlowEntries,
-    /// Present only in a shared flow whose struct has collections.
-    shared: Option<Box<SharedEntries>>,
     steps: StepStarts,
     failures: StepFailures,
     permits: StepPermits,
@@ -153,7 +150,6 @@ impl Replay {
             outgoing: Outgoing::default(),
             state: StateTracker::new(start.fields),
             entries: FlowEntries::default(),
-            shared: None,
             steps: StepStarts::default(),
             failures: StepFailures::new(start.failures),
             permits: StepPermits::default(),
@@ -320,14 +316,14 @@ impl Replay {
 
     /// Remembers a failure that the flow's code receives, in case the flow returns it.
     pub(crate) fn record_cause(&mut self, failure: &Failure) {
-        self.outgoing.causes.record(failure);
+        self.outgoing.record_cause(failure);
     }
 
     /// Ends the journal.
     pub(super) fn end(&mut self, result: HandlerResult) {
         let result = match result {
             Ok(content) => OutputResult::Value(Value { content }),
-            Err(failure) => OutputResult::Failure(self.outgoing.causes.with_metadata(failure)),
+            Err(failure) => OutputResult::Failure(self.outgoing.inherit_metadata(failure)),
         };
         self.stage(RawMessage::new(Code::OUTPUT, &Output { name: String::new(), result: Some(result) }));
         self.settle();
@@ -373,7 +369,7 @@ impl Replay {
 
     fn begin(&mut self, on: NotificationId, kind: OpKind) -> OpId {
         if kind != OpKind::Step {
-            self.outgoing.window.close();
+            self.outgoing.close_window();
         }
         self.ops.begin(on, kind, self.outgoing.staged_count())
     }
@@ -418,7 +414,7 @@ impl Replay {
     /// Forgets an operation whose future was dropped.
     pub(crate) fn abandon(&mut self, id: OpId) {
         if self.ops.notification_of(id).is_some() {
-            self.outgoing.window.close();
+            self.outgoing.close_window();
         }
         self.ops.abandon(id);
         self.permits.live.completed(id, false);

@@ -1,7 +1,7 @@
 //! Checks that the clients' history is strictly serializable. It uses neither the log nor the model.
 //!
-//! The final ledgers give the order of each wallet's writes, and decide the operations with an unknown outcome. A serial
-//! order that respects real time exists if, and only if, the graph of all [`Precedence`]s has no cycle.
+//! The final ledgers give the order of each wallet's writes, and decide the operations with an unknown outcome. A
+//! serial order that respects real time exists if, and only if, the graph of all [`Precedence`]s has no cycle.
 
 use std::collections::BTreeMap;
 

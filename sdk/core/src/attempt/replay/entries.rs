@@ -18,6 +18,7 @@ use abide_model::protocol::{Code, Failure, RawMessage};
 
 use super::history::{EntryHistory, Unanswered};
 use super::reads::{LATE_READ_LIMIT, QueryKey, RecordedReads, key_of};
+use super::shared::SharedEntries;
 use super::{RecordedCommand, Replay};
 use crate::attempt::compare::{self, mismatch};
 use crate::collection::handle::{CollectionHandle, take_changes};
@@ -42,9 +43,23 @@ pub(super) struct FlowEntries {
     created: u64,
     /// The journaled collections whose fields the code no longer has.
     removed: BTreeSet<CollectionId>,
+    /// Present only in a shared flow whose struct has collections.
+    shared: Option<Box<SharedEntries>>,
 }
 
 impl FlowEntries {
+    pub(super) fn set_shared(&mut self, shared: SharedEntries) {
+        self.shared = Some(Box::new(shared));
+    }
+
+    pub(super) fn has_shared(&self) -> bool {
+        self.shared.is_some()
+    }
+
+    pub(super) fn shared_mut(&mut self) -> Option<&mut SharedEntries> {
+        self.shared.as_deref_mut()
+    }
+
     pub(super) fn push_read(&mut self, read: RecordedCommand) {
         self.reads.push(read);
     }

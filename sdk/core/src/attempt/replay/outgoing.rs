@@ -1,10 +1,11 @@
 //! The messages of an attempt on their way to the journal: staged, emitted, flushed and committed.
 
 use abide_model::erasure::Removal;
-use abide_model::protocol::{Code, RawMessage};
+use abide_model::protocol::{Code, Failure, RawMessage};
 
 use super::causes::FailureCauses;
 use super::eager::EagerWindow;
+use crate::service::ServiceDescriptor;
 
 #[derive(Default)]
 pub(super) struct Outgoing {
@@ -23,9 +24,9 @@ pub(super) struct Outgoing {
     removal: Removal,
     flushed: u64,
     committed: u64,
-    pub(super) window: EagerWindow,
+    window: EagerWindow,
     /// The metadata that the Output may inherit.
-    pub(super) causes: FailureCauses,
+    causes: FailureCauses,
 }
 
 impl Outgoing {
@@ -107,6 +108,29 @@ impl Outgoing {
 
     pub(super) fn has_flush_in_flight(&self) -> bool {
         self.flushed != self.committed
+    }
+
+    pub(super) fn record_cause(&mut self, failure: &Failure) {
+        self.causes.record(failure);
+    }
+
+    /// Adds the metadata of the recorded cause that has the code and message of the flow's `own` failure.
+    pub(super) fn inherit_metadata(&self, own: Failure) -> Failure {
+        self.causes.with_metadata(own)
+    }
+
+    pub(super) fn configure_window(&mut self, service: &ServiceDescriptor, handler: usize) {
+        self.window.configure(service, handler);
+    }
+
+    /// Makes eager steps wait until all commands are durable.
+    pub(super) fn close_window(&mut self) {
+        self.window.close();
+    }
+
+    /// Call it only while all commands are durable.
+    pub(super) fn reopen_window(&mut self) {
+        self.window.reopen();
     }
 
     /// Returns whether a step may pass every command that is not durable.

@@ -42,7 +42,7 @@ impl Replay {
         // A local step is revealed before its commit only if no other result can get an earlier place in the journal.
         let may_be_overtaken = self.ops.has_outstanding();
         // A shared flow with collections receives the changes during its step together with the step's commit.
-        let needs_commit = self.shared.is_some();
+        let needs_commit = self.entries.has_shared();
         !may_be_overtaken && !needs_commit && self.reveal_local(0)
     }
 
@@ -93,7 +93,7 @@ impl Replay {
     /// Cancels unfinished callees and interrupts all awaited operations.
     fn cancel(&mut self) {
         self.observation.set_cancelled();
-        self.outgoing.window.close();
+        self.outgoing.close_window();
         for target_invocation_id in self.ops.callees() {
             let message = cancel_message(target_invocation_id);
             // Earlier builds did not cancel a callee whose id arrived after the cancellation.

@@ -90,7 +90,7 @@ impl Replay {
         for collection in collections {
             collection.lock().is_followed = true;
         }
-        self.shared = Some(Box::new(SharedEntries {
+        self.entries.set_shared(SharedEntries {
             service: Arc::clone(service),
             layout: instance.layout(),
             latest: None,
@@ -99,18 +99,18 @@ impl Replay {
             loaded: None,
             journaled: BTreeMap::new(),
             waits: 0,
-        }));
+        });
     }
 
     pub(in crate::attempt) fn set_latest_state(&mut self, latest: Option<LatestState>) {
-        if let Some(shared) = &mut self.shared {
+        if let Some(shared) = self.entries.shared_mut() {
             shared.latest = latest;
         }
     }
 
     /// Moves to the newest version of the object, because the code receives a result.
     pub(super) fn end_wait(&mut self) {
-        let Some(shared) = &mut self.shared else { return };
+        let Some(shared) = self.entries.shared_mut() else { return };
         shared.waits += 1;
         if let Some(version) = shared.latest.as_ref().and_then(LatestState::take) {
             shared.source.replace(version.collections);
@@ -122,7 +122,7 @@ impl Replay {
     /// Returns the current form of `initial`, which is a collection of the flow's struct.
     pub(crate) fn current_collection(&mut self, initial: &CollectionHandle) -> CollectionHandle {
         let field = initial.lock().field.clone().unwrap_or_default();
-        let Some(shared) = &mut self.shared else { return initial.clone() };
+        let Some(shared) = self.entries.shared_mut() else { return initial.clone() };
         if scope::is_in_step() {
             return shared.newest(&field).ok().flatten().unwrap_or_else(|| initial.clone());
         }
@@ -139,7 +139,7 @@ impl Replay {
             Ok(None) => {}
             Err(failure) => self.fail(failure, None),
         }
-        if let Some(shared) = &mut self.shared {
+        if let Some(shared) = self.entries.shared_mut() {
             shared.journaled.insert(field, JournaledCollection { handle: handle.clone(), waits });
         }
         handle
@@ -154,7 +154,7 @@ impl Replay {
         }
         // Earlier builds cannot replay this read.
         let may_journal = !self.is_replaying() && self.state_rules() == StateRules::Level13;
-        let Some(shared) = self.shared.as_mut().filter(|_| may_journal) else { return Ok(None) };
+        let Some(shared) = self.entries.shared_mut().filter(|_| may_journal) else { return Ok(None) };
         let Some(newest) = shared.newest(field)? else { return Ok(None) };
         let answer = newest.describe_version(initial);
         Ok(Some(self.emit_read(query, answer)))
@@ -162,7 +162,7 @@ impl Replay {
 
     /// Fails the invocation if collection `id` no longer exists, because a read would find it empty.
     pub(super) fn require_collection(&mut self, id: CollectionId) -> Result<(), Failure> {
-        let Some(shared) = self.shared.as_mut().filter(|shared| shared.source.head(id).is_none()) else {
+        let Some(shared) = self.entries.shared_mut().filter(|shared| shared.source.head(id).is_none()) else {
             return Ok(());
         };
         if shared.load()?.iter().any(|handle| handle.lock().id == Some(id)) {

@@ -48,7 +48,7 @@ impl StepStarts {
 impl Replay {
     /// Applies the options of the handler at index `handler`.
     pub(in crate::attempt) fn configure_steps(&mut self, service: &ServiceDescriptor, handler: usize) {
-        self.outgoing.window.configure(service, handler);
+        self.outgoing.configure_window(service, handler);
     }
 
     /// Returns the step's completion id and operation.
@@ -91,7 +91,7 @@ impl Replay {
 
     /// Makes the next step wait until all earlier commands are durable, also in a handler with `eager_steps`.
     pub(crate) fn hold_next_step(&mut self) {
-        self.outgoing.window.close();
+        self.outgoing.close_window();
     }
 
     pub(crate) fn step_stopped(&mut self) {
@@ -122,7 +122,7 @@ impl Replay {
     /// Lets steps start in the next poll, if any can.
     pub(in crate::attempt) fn start_steps(&mut self) -> bool {
         if self.outgoing.is_durable() {
-            self.outgoing.window.reopen();
+            self.outgoing.reopen_window();
         }
         let can_start = self.steps.blocked && (self.is_quiet() || self.steps.has_eager && self.may_start_early());
         self.steps.starting = can_start && !self.observation.is_rehearsal();
@@ -147,7 +147,7 @@ impl Replay {
         self.stage(run_message(completion, name));
         self.stage(proposal(completion, took_ms, result.clone()));
         if result.is_err() {
-            self.outgoing.window.close();
+            self.outgoing.close_window();
         }
         let on = NotificationId::Completion(completion);
         let result = result.map(|content| NotificationResult::Value(Value { content }));
@@ -170,7 +170,7 @@ impl Replay {
         let saw_all = !self.missed_some();
         self.stage(run_message(completion, name));
         self.stage(proposal(completion, 0, Ok(value.clone())));
-        self.outgoing.window.close();
+        self.outgoing.close_window();
         if saw_all {
             // The value is not visible outside the flow, so an error may still undo the changes before and after it.
             self.saw_all();
