@@ -107,8 +107,8 @@ impl Proposals {
         self.pending.push_front((command, length));
     }
 
-    /// Moves the oldest commands into an entry. Also returns their size in bytes.
-    fn next_entry(&mut self, now: Millis, cut: u64) -> (CommandEntry, usize) {
+    /// Moves the oldest commands into an entry. Also returns their encoded lengths.
+    fn next_entry(&mut self, now: Millis, cut: u64) -> (CommandEntry, Vec<usize>) {
         let carries_quotas = self.entry_version >= level::QUOTAS && self.quotas != Quotas::IMPLIED;
         let quotas = carries_quotas.then_some(self.quotas);
         let mut count = 0;
@@ -117,8 +117,9 @@ impl Proposals {
             bytes += self.pending[count].1;
             count += 1;
         }
+        let lengths = self.pending.range(..count).map(|(_, length)| *length).collect();
         let commands = self.pending.drain(..count).map(|(command, _)| command).collect();
-        (CommandEntry { proposed_at: now.0, commands, cut, quotas }, bytes)
+        (CommandEntry { proposed_at: now.0, commands, cut, quotas }, lengths)
     }
 
     /// Returns the commands of a refused entry to the front of the queue, in their order.
@@ -199,9 +200,9 @@ impl<S: StateStore> Partition<S> {
         {
             self.proposals.end_deferral();
             let cut = self.cuts.next(self.applied.cut);
-            let (entry, bytes) = self.proposals.next_entry(self.now, cut);
-            proposed_bytes += bytes;
-            let data = codec::encode_as(self.proposals.entry_version, &entry).into();
+            let (entry, lengths) = self.proposals.next_entry(self.now, cut);
+            proposed_bytes += lengths.iter().sum::<usize>();
+            let data = entry.encode_measured(self.proposals.entry_version, &lengths);
             match self.raft.propose(Vec::new(), data) {
                 Ok(()) => self.proposals.proposed.push_back((self.raft.raft.raft_log.last_index(), entry)),
                 // A transfer is in progress or too much is uncommitted.
