@@ -11,7 +11,7 @@ use abide_model::command::OutboxMessage;
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, Millis, PartitionId};
 use abide_model::level;
-use abide_model::limits::SizeLimits;
+use abide_model::limits::{NUMBERS_SKIPPED_MIN, SizeLimits};
 use abide_model::quota::Quotas;
 use abide_model::table::{InvocationRow, Invocations, Journals, Objects, Table};
 use abide_model::view::{ReadError, RowKey, View, WriteOp};
@@ -166,6 +166,11 @@ impl<'v, V: View> Txn<'v, V> {
     /// Returns a version above `version` and above those of all removed states.
     pub(crate) fn version_above(&self, version: u64) -> u64 {
         version.max(*self.forgotten_version) + 1
+    }
+
+    /// Returns a number above all those that the partition can have used before its last restore, or 0 without one.
+    pub(crate) fn restore_floor(&self) -> u64 {
+        if *self.forgotten_version >= NUMBERS_SKIPPED_MIN { *self.forgotten_version } else { 0 }
     }
 
     pub(crate) fn partition(&self) -> PartitionId {

@@ -112,3 +112,5 @@ pub const TRANSACTIONS: u8 = LEVEL_13;
 pub const DEPLOYED_TURNS: u8 = LEVEL_13;
 /// The first attempt of an exclusive turn gets a number if it fails.
 pub const FIRST_TURN_ATTEMPTS: u8 = LEVEL_13;
+/// After a restore, the numbers of new dead letters skip those of the lost period.
+pub const RESTORED_LETTER_NUMBERS: u8 = LEVEL_13;

@@ -125,6 +125,9 @@ pub const FAILURES_KEPT: usize = 10;
 /// Number of newest dead letters that a partition keeps for a service. Older ones are dropped, unless a handler sent
 /// them.
 pub const LETTERS_MAX: u64 = 1_000;
+/// State versions and numbers of dead letters that a restore skips at least. No partition uses this many between two
+/// snapshots.
+pub const NUMBERS_SKIPPED_MIN: u64 = 1 << 32;
 /// Maximum key holders in a call chain. A deeper chain is treated as runaway recursion.
 pub const CALL_CHAIN_MAX: usize = 64;
 /// Maximum invocations that wait for one result, or for one promise.

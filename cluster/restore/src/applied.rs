@@ -1,6 +1,7 @@
 //! The applied position and members with which a restored partition starts.
 
 use abide_model::id::{NodeId, PartitionId, ReplicaId};
+use abide_model::limits::NUMBERS_SKIPPED_MIN;
 use abide_model::table::{Applied, AppliedRow, Table};
 use abide_model::view::View;
 use abide_snapshot::{Manifest, SnapshotError};
@@ -8,8 +9,6 @@ use abide_storage::{HardState, LogPosition, LogReset, LogWrite, Overlay, Owner, 
 
 use crate::{RestoreError, error};
 
-/// State versions that a restore skips at least. No object changes this often between two snapshots.
-const VERSIONS_SKIPPED_MIN: u64 = 1 << 32;
 /// Terms that a restore skips at least. The number is small, because an activation's id holds only 24 bits of the term.
 pub(crate) const TERMS_SKIPPED_MIN: u64 = 1 << 10;
 
@@ -36,6 +35,11 @@ pub(crate) fn check(row: AppliedRow, manifest: &Manifest) -> Result<AppliedRow, 
     Err(SnapshotError::Damaged { object: manifest.id().to_string(), reason }.into())
 }
 
+/// Returns how many state versions and numbers of dead letters the restore with this `nonce` skips.
+pub(crate) fn numbers_skipped(nonce: u64) -> u64 {
+    NUMBERS_SKIPPED_MIN + nonce % NUMBERS_SKIPPED_MIN
+}
+
 /// Skips the state versions that the lost period may have used, so that a conditional edit cannot mistake a new state
 /// for a lost one.
 ///
@@ -43,7 +47,7 @@ pub(crate) fn check(row: AppliedRow, manifest: &Manifest) -> Result<AppliedRow, 
 /// random `nonce` separates two restores of one snapshot.
 pub(crate) fn skip_lost_versions(row: AppliedRow, nonce: u64) -> AppliedRow {
     AppliedRow {
-        forgotten_version: row.forgotten_version + VERSIONS_SKIPPED_MIN + nonce % VERSIONS_SKIPPED_MIN,
+        forgotten_version: row.forgotten_version + numbers_skipped(nonce),
         term: row.term + TERMS_SKIPPED_MIN + nonce % TERMS_SKIPPED_MIN,
         ..row
     }

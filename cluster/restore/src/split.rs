@@ -5,6 +5,7 @@
 //! generation, until [`messages`] has delivered the parent's outbox.
 
 mod counts;
+mod letters;
 pub(crate) mod messages;
 pub(crate) mod rows;
 pub(crate) mod spool;
@@ -18,7 +19,7 @@ use abide_snapshot::Repository;
 use abide_storage::{Overlay, StateStore, StorageError, drop_rows};
 
 use self::spool::RowSpool;
-use crate::{FillOrder, RestoreError};
+use crate::{FillOrder, RestoreError, applied};
 
 /// A parent's id is also that of some child, so its rows need another generation.
 const SCRATCH_GENERATION: u8 = 1;
@@ -30,6 +31,8 @@ const BATCH_BYTES_SOFT_MAX: usize = 4 << 20;
 pub(crate) struct PartitionSplit {
     saved: u32,
     pub(crate) restored: u32,
+    /// The amount that a division adds to the number of each dead letter.
+    letter_shift: u64,
 }
 
 impl PartitionSplit {
@@ -39,7 +42,7 @@ impl PartitionSplit {
         if !(saved..=PARTITIONS_MAX).contains(&restored) || !restored.is_multiple_of(saved) {
             return Err(RestoreError::InvalidPartitionCount { saved, wanted: restored });
         }
-        let split = Self { saved, restored };
+        let split = Self { saved, restored, letter_shift: applied::numbers_skipped(order.nonce) };
         // The store records one number of partitions for each cluster id.
         if split.divides() && order.cluster_id == repository.cluster().cluster_id {
             return Err(RestoreError::SplitConflict { flag: "--keep-cluster-id" });
@@ -89,7 +92,7 @@ impl PartitionSplit {
         parent_rows: RowSpool,
     ) -> Result<(), RestoreError> {
         parent_rows.load(&**store, SCRATCH_GENERATION)?;
-        self.children(parent).try_for_each(|child| counts::recount_letters(store, child))
+        self.children(parent).try_for_each(|child| letters::recount(store, child))
     }
 
     /// Removes the rows of the children of `parent`.

@@ -164,6 +164,10 @@ fn add<V: View>(txn: &mut Txn<'_, V>, letter: LetterRow) -> Result<(), ReadError
         bounds.count -= 1;
         bounds.dropped += 1;
     }
+    // An operator may still hold the address of a letter that a restore has lost.
+    if txn.has_level(level::RESTORED_LETTER_NUMBERS) {
+        bounds.next = bounds.next.max(txn.restore_floor());
+    }
     txn.insert::<Letters>(&(service.clone(), bounds.next), &letter);
     bounds.next += 1;
     bounds.count += 1;

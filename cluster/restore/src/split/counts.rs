@@ -1,19 +1,11 @@
 //! Divides the numbers in a parent's rows, so that their sums over the cluster stay the same.
 
-use std::ops::ControlFlow;
-use std::sync::Arc;
-
 use abide_model::codec;
 use abide_model::erasure::{ErasedCounts, ErasureRow};
-use abide_model::id::PartitionId;
 use abide_model::index::IndexDefinitionRow;
-use abide_model::table::{CountRow, Erasures, IndexDefinitions, LetterBounds, LetterBoundsRow, Letters, Table};
-use abide_model::view::{RawView as _, ReadError, RowKey};
-use abide_storage::StateStore;
+use abide_model::table::{CountRow, Erasures, IndexDefinitions, LetterBounds, LetterBoundsRow, Table};
+use abide_model::view::{ReadError, RowKey};
 use bytes::Bytes;
-
-use crate::RestoreError;
-use crate::rewrite::{put, update};
 
 /// Counts the listings or index rows of one child. The rows of a group are neighbours, so one number is enough.
 pub(super) struct GroupCounter {
@@ -50,20 +42,5 @@ pub(super) fn without_totals(tag: u8, value: &Bytes) -> Result<Bytes, ReadError>
             codec::encode(&IndexDefinitionRow { backfilled: 0, ..IndexDefinitions::decode_value(value)? })
         }
         _ => value.clone(),
-    })
-}
-
-/// Replaces the parent's numbers of stored dead letters with those of `child`.
-pub(super) fn recount_letters<S: StateStore>(store: &Arc<S>, child: PartitionId) -> Result<(), RestoreError> {
-    update::<S, LetterBounds>(store, child, |view, service, bounds| {
-        let key = |seq| Letters::encode_key(&(service.clone(), seq));
-        let oldest = key(bounds.oldest);
-        let mut own = LetterBoundsRow { count: 0, kept: 0, ..bounds };
-        view.scan_raw(&key(0), &key(bounds.next), &mut |letter, _| {
-            own.count += 1;
-            own.kept += u64::from(*letter < *oldest);
-            ControlFlow::Continue(())
-        })?;
-        Ok(vec![put::<LetterBounds>(&service, &own)])
     })
 }

@@ -6,8 +6,8 @@ use std::path::Path;
 use abide_model::id::{Millis, PartitionId};
 use abide_model::index::{self, IndexDefinition, IndexId};
 use abide_model::table::{
-    self, Applied, AppliedRow, Empty, Expiries, Expiry, ExpiryKey, FeedChanges, IndexDefinitions, IndexRows, Listings,
-    RowOwner, Table,
+    self, Applied, AppliedRow, Empty, Expiries, Expiry, ExpiryKey, FeedChanges, IndexDefinitions, IndexRows,
+    LetterBounds, Letters, Listings, RowOwner, Table,
 };
 use abide_model::view::{ReadError, RowKey};
 use abide_storage::{StateStore, StorageError};
@@ -15,6 +15,7 @@ use bytes::Bytes;
 
 use super::PartitionSplit;
 use super::counts::{self, GroupCounter};
+use super::letters;
 use super::spool::RowSpool;
 use crate::{RestoreError, error};
 
@@ -65,6 +66,10 @@ impl RowDivider {
 
     fn route(&mut self, key: &[u8], value: &Bytes) -> Result<(), ReadError> {
         match RowOwner::of_row(key, value)? {
+            RowOwner::Hash(hash) if key[0] == Letters::TAG => {
+                let child = self.split.child_with(self.parent, hash)?;
+                self.children_rows.push(child, &letters::shift_key(key, self.split.letter_shift)?, value);
+            }
             RowOwner::Hash(hash) => {
                 let child = self.split.child_with(self.parent, hash)?;
                 match key[0] {
@@ -75,6 +80,9 @@ impl RowDivider {
                 self.children_rows.push(child, key, value);
             }
             RowOwner::IndexedObject => self.add_index_row(key, value)?,
+            RowOwner::AllChildren if key[0] == LetterBounds::TAG => {
+                self.add_to_all(key, &letters::shift_bounds(value, self.split.letter_shift)?)?;
+            }
             RowOwner::AllChildren => self.add_to_all(key, value)?,
             RowOwner::FirstChild => self.children_rows.push(self.split.first_child(self.parent), key, value),
             RowOwner::Parent => {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use abide_model::command::OutboxBody;
 use abide_model::feed::{FeedItemKind, FeedOrder, FeedScan, FeedScanEnd};
 use abide_model::index::IndexPhase;
+use abide_model::limits::NUMBERS_SKIPPED_MIN;
 use abide_model::table::{
     Erasures, IndexCounts, IndexDefinitions, IndexRows, LetterBounds, LetterBoundsRow, LetterRow, Letters, Mailboxes,
     UnauditedErasures,
@@ -253,19 +254,27 @@ async fn feed_of_keys_that_return_after_their_erasure_reports_no_removal() {
 }
 
 #[tokio::test]
-async fn dead_letters_keep_their_numbers_and_are_counted_by_their_child() {
+async fn dead_letters_leave_their_old_addresses_and_are_counted_by_their_child() {
     let bounds = LetterBoundsRow { next: 4, count: 4, dropped: 7, oldest: 2, kept: 2 };
     let mut rows = vec![row::<LetterBounds>(&"Customer".to_owned(), &bounds)];
     for (seq, child) in (0..).zip([5, 4, 5, 5]) {
         let letter = LetterRow { invocation: first_turn(&key_of_child(child), 1).id, ..LetterRow::default() };
         rows.push(row::<Letters>(&("Customer".to_owned(), seq), &letter));
     }
+    let cluster = DividedCluster::with_rows(rows).await;
+    let found = cluster.all::<LetterBounds>();
+    let shift = found[0].next - bounds.next;
+    assert!(shift >= NUMBERS_SKIPPED_MIN);
+    let shifted = LetterBoundsRow { next: 4 + shift, oldest: 2 + shift, ..bounds };
     let expected = [
-        LetterBoundsRow { count: 0, kept: 0, ..bounds },
-        LetterBoundsRow { count: 1, kept: 1, dropped: 0, ..bounds },
-        LetterBoundsRow { count: 3, kept: 1, dropped: 0, ..bounds },
+        LetterBoundsRow { count: 0, kept: 0, ..shifted },
+        LetterBoundsRow { count: 1, kept: 1, dropped: 0, ..shifted },
+        LetterBoundsRow { count: 3, kept: 1, dropped: 0, ..shifted },
     ];
-    assert_eq!(DividedCluster::with_rows(rows).await.all::<LetterBounds>(), expected);
+    assert_eq!(found, expected);
+    let has_letter =
+        |seq| cluster.partitions[4].view().get::<Letters>(&("Customer".to_owned(), seq)).unwrap().is_some();
+    assert!(has_letter(1 + shift) && !has_letter(1));
 }
 
 #[tokio::test]

@@ -86,7 +86,7 @@ async fn divide(cut: &[&Capture], omitted_tables: &[u8], partition_count: u32) -
 
 fn check_nothing_is_lost(parent: &Capture, children: &[DividedPartition]) -> Check {
     for (key, value) in &parent.rows {
-        let is_kept = children.iter().any(|child| child.tables.0.get(&key[..]) == Some(value));
+        let is_kept = children.iter().any(|child| child.has_row(key, value));
         check(is_kept || may_be_dropped(key, value), Invariant::I24Restored, || {
             format!("the division of {} lost the row {key:?}", parent.meta.partition)
         })?;
@@ -107,6 +107,15 @@ fn is_mark(key: &ExpiryKey) -> bool {
 }
 
 impl DividedPartition {
+    /// Returns whether the partition has a row of its parent. A dead letter must have a new number.
+    fn has_row(&self, key: &[u8], value: &Bytes) -> bool {
+        if key[0] != table::Letters::TAG {
+            return self.tables.0.get(key) == Some(value);
+        }
+        let (from, to) = table::Letters::whole();
+        !self.tables.0.contains_key(key) && self.tables.0.range(from..to).any(|(_, letter)| letter == value)
+    }
+
     /// Checks that each row is where the requests for it arrive. It uses no [`Table::owner`], and follows the
     /// references between objects and invocations.
     fn check_owners(&self) -> Check {

@@ -3,7 +3,8 @@
 use abide_model::command::{Access, Body, FlowMessage, Invoke, LetterOrder, Next, Outcome, Sink, Target, Turn, Verb};
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::InvocationId;
-use abide_model::limits::{LETTERS_MAX, MAILBOX_MAX};
+use abide_model::level;
+use abide_model::limits::{LETTERS_MAX, MAILBOX_MAX, NUMBERS_SKIPPED_MIN};
 use abide_model::protocol::{Code, Failure, Header, Output, OutputResult};
 use abide_model::restart::RestartOrigin;
 use abide_model::table::{LetterBounds, LetterBoundsRow, LetterRow, Letters, ObjectRow, Objects, Table};
@@ -199,6 +200,27 @@ fn run_of_a_workflow_is_not_redriven() {
     world.rows.0.insert(Letters::encode_key(&("S".into(), 0)), Letters::encode_value(&letter));
     assert_eq!(refusal(&world.changes_nothing(5, to(0, bytes(id(50))))), Some(422));
     assert_eq!(world.apply_request(5, to(0, Bytes::new())), [answered(5, Answer::Done)]);
+}
+
+#[test]
+fn letter_after_a_restore_has_no_number_of_the_lost_period() {
+    let restored = NUMBERS_SKIPPED_MIN + 7;
+    let cases = [
+        (restored, level::RESTORED_LETTER_NUMBERS, [restored, restored + 1]),
+        (restored, level::RESTORED_LETTER_NUMBERS - 1, [0, 1]),
+        (7, level::RESTORED_LETTER_NUMBERS, [0, 1]),
+    ];
+    for (forgotten_version, level, expected) in cases {
+        let mut world = World::new();
+        world.machine.forgotten_version = forgotten_version;
+        world.machine.set_version(level);
+        for n in [1, 2] {
+            world.apply(invoked(one_way_to(n, flow_on("k"))));
+            world.append(id(n), failing(400));
+        }
+        let numbers: Vec<_> = letters(&world).into_iter().map(|((_, seq), _)| seq).collect();
+        assert_eq!(numbers, expected);
+    }
 }
 
 /// Services do not push out each other's letters, and numbers are never used again.
