@@ -62,7 +62,7 @@ pub(crate) struct CallArgs {
     /// Decide about lines that may have run, and whose results may have expired. By default they are reported.
     #[arg(long, value_name = "ACTION", requires = "lines", conflicts_with = "argument")]
     unknown: Option<UnknownLines>,
-    /// The handler's name when earlier lines succeeded, if it was renamed during the import.
+    /// The handler's earlier name, if it was renamed during the import.
     #[arg(long, value_name = "HANDLER", requires = "lines", conflicts_with = "argument")]
     was: Option<String>,
 }

@@ -15,7 +15,7 @@ use crate::transaction;
 
 #[derive(Subcommand)]
 pub(crate) enum LettersCommand {
-    /// List dead letters, oldest first.
+    /// List dead letters by partition and service, each group oldest first.
     List {
         /// Show only the dead letters of this service.
         #[arg(long)]

@@ -131,11 +131,12 @@ impl LineImport<'_> {
         let history = match record.state {
             LineState::Succeeded => "ran earlier, so nothing was sent. If the handler was renamed, pass --was",
             LineState::Sent if self.args.unknown != Some(UnknownLines::Run) => {
-                "may have run earlier, so nothing was sent. If you have killed its invocation, pass `--unknown run`"
+                "may have run earlier, so nothing was sent. If the handler was renamed, pass --was. If you have killed \
+                 the line's invocation, pass `--unknown run`, which may repeat all lines that were in flight"
             }
             LineState::Sent | LineState::Open | LineState::Failed => return Ok(()),
         };
-        if format::parse(line, self.args).ok().flatten().is_some_and(|item| self.is_recorded(item, record)) {
+        if format::parse(line, self.args).ok().flatten().is_some_and(|item| self.is_recorded(&item, record)) {
             return Ok(());
         }
         Err(CliError::Usage(format!(
@@ -146,11 +147,14 @@ impl LineImport<'_> {
         )))
     }
 
-    fn is_recorded(&self, item: OwnedItem, record: &LineRecord) -> bool {
-        // An idempotency key holds for one handler, so a line in flight would run again under the new name.
-        let earlier_name = self.args.was.clone().filter(|_| record.state == LineState::Succeeded);
-        let matches = |item: &OwnedItem| format::fingerprint(item) == record.fingerprint;
-        matches(&item) || earlier_name.is_some_and(|handler| matches(&OwnedItem { handler, ..item }))
+    fn is_recorded(&self, item: &OwnedItem, record: &LineRecord) -> bool {
+        format::fingerprint(item) == record.fingerprint || self.under_earlier_name(item, record).is_some()
+    }
+
+    /// Returns `item` with the handler of `--was`, if `record` was made under that name.
+    fn under_earlier_name(&self, item: &OwnedItem, record: &LineRecord) -> Option<OwnedItem> {
+        let earlier = OwnedItem { handler: self.args.was.clone()?, ..item.clone() };
+        (format::fingerprint(&earlier) == record.fingerprint).then_some(earlier)
     }
 
     fn submit(&mut self, line: &InputLine) -> Result<(), CliError> {
@@ -170,7 +174,13 @@ impl LineImport<'_> {
                 return Ok(());
             }
         };
-        match self.next_record(self.progress.read(number)?, format::fingerprint(&item)) {
+        let earlier = self.progress.read(number)?;
+        if earlier.state == LineState::Sent && self.args.unknown != Some(UnknownLines::Run) {
+            // An idempotency key holds for one handler, so the line would run again under a new name.
+            let item = self.under_earlier_name(&item, &earlier).unwrap_or(item);
+            return self.sender.push(number, item, earlier);
+        }
+        match self.next_record(&item, earlier) {
             Some(record) => self.sender.push(number, item, record)?,
             None => self.sender.report.fail(number, "it failed in an earlier run; correct it, or pass --retry-failed"),
         }
@@ -178,10 +188,10 @@ impl LineImport<'_> {
     }
 
     /// Returns the record with which an unfinished line is sent, or `None` if it must not run again.
-    fn next_record(&self, earlier: LineRecord, fingerprint: u128) -> Option<LineRecord> {
-        let is_changed = earlier.fingerprint != fingerprint;
+    fn next_record(&self, item: &OwnedItem, earlier: LineRecord) -> Option<LineRecord> {
+        let fingerprint = format::fingerprint(item);
+        let is_changed = earlier.fingerprint != fingerprint && self.under_earlier_name(item, &earlier).is_none();
         let round = match earlier.state {
-            LineState::Sent if self.args.unknown != Some(UnknownLines::Run) => return Some(earlier),
             LineState::Open | LineState::Sent => earlier.round + u32::from(is_changed),
             LineState::Failed if is_changed || self.args.retry_failed => earlier.round + 1,
             LineState::Failed | LineState::Succeeded => return None,

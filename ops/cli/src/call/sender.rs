@@ -198,7 +198,10 @@ impl<'a> LineSender<'a> {
                 line.record.state = LineState::Failed;
                 self.report.fail(line.number, error_of(&error));
             }
-            Some(error) if error.has_code(RETRY_TOO_LATE) => self.on_expired(line),
+            Some(error) if error.has_code(RETRY_TOO_LATE) => self.on_unknown(line, "its result may have expired"),
+            Some(error) if error.code == 404 && self.is_sent_under_earlier_name(line) => {
+                self.on_unknown(line, "its earlier handler is gone, unless you register that name again");
+            }
             Some(error) => {
                 let error = error_of(&error);
                 let fault = AttemptFault::of(&error);
@@ -215,13 +218,17 @@ impl<'a> LineSender<'a> {
         None
     }
 
-    fn on_expired(&mut self, line: &mut QueuedLine) {
+    fn is_sent_under_earlier_name(&self, line: &QueuedLine) -> bool {
+        line.record.state == LineState::Sent && self.args.was.as_ref() == Some(&line.item.handler)
+    }
+
+    fn on_unknown(&mut self, line: &mut QueuedLine, cause: &str) {
         if self.args.unknown == Some(UnknownLines::Skip) {
             line.record.state = LineState::Succeeded;
             self.report.counts.skipped += 1;
             self.report.note(line.number, "skipped, because it may have run");
         } else {
-            let text = "it may have run, and its result may have expired; pass `--unknown run` or `--unknown skip`";
+            let text = format!("it may have run, and {cause}; pass `--unknown run` or `--unknown skip`");
             self.report.fail(line.number, text);
         }
     }

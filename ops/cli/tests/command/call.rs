@@ -178,6 +178,33 @@ fn import_under_a_new_handler_name_skips_the_lines_that_ran() {
 }
 
 #[test]
+fn line_in_flight_during_a_rename_is_repeated_under_its_earlier_name() {
+    let node = TillNode::start();
+    node.import_with_lost_response("Till/a/add --yes", "1\n");
+    assert_reports(&node.import("Till/a/add_briefly --yes", "1\n2\n"), 2, &["--was"]);
+    assert_reports(&node.import("Till/a/add_briefly --yes --was add", "1\n2\n"), 0, &[]);
+    assert_eq!(node.amounts("a"), json!([1, 2]));
+}
+
+#[test]
+fn line_in_flight_to_a_removed_handler_needs_a_decision() {
+    let node = TillNode::start();
+    node.import_with_lost_response("Till/a/removed --yes", "1\n");
+    let args = "Till/a/add --yes --was removed";
+    assert_reports(&node.import(args, "1\n2\n"), 1, &["line 1: it may have run, and its earlier handler is gone"]);
+    assert_eq!(node.amounts("a"), json!([2]));
+    assert_reports(&node.import(&format!("{args} --unknown run"), "1\n2\n"), 0, &[]);
+    assert_eq!(node.amounts("a"), json!([2, 1]));
+}
+
+#[test]
+fn failed_line_after_a_rename_does_not_run_again() {
+    let node = TillNode::start();
+    assert_reports(&node.import("Till/a/add", "-1\n"), 1, &["negative"]);
+    assert_reports(&node.import("Till/a/add_briefly --was add", "-1\n"), 1, &["--retry-failed"]);
+}
+
+#[test]
 fn line_that_never_ends_is_reported_and_can_be_sent() {
     let node = TillNode::start();
     assert_reports(&node.import("Till/a/wait --request-timeout 2s", "0\n3600\n"), 1, &["lines 1 to 2", "--send"]);
