@@ -42,7 +42,9 @@ async fn list(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Result
             }
         }
     };
-    page.invocations.iter_mut().for_each(Invocation::fill_aliases);
+    for invocation in &mut page.invocations {
+        complete(&engine, invocation);
+    }
     Ok(answer::json(&page))
 }
 
@@ -51,10 +53,22 @@ async fn describe(State(engine): State<Engine>, Path(id): Path<String>) -> Resul
     let id = request::id(&id)?;
     let mut found =
         engine.search().describe_with_recent(id).await?.ok_or_else(|| AdminError::unknown_invocation(id))?;
-    found.summary.fill_aliases();
+    complete(&engine, &mut found.summary);
     found.summary.why = engine.inspection().why(id).await;
     found.spent = abide_inspect::spent(&found, Time(engine.clock()));
     Ok(answer::json(&found))
+}
+
+/// Adds the fields that the invocation's row does not hold.
+fn complete(engine: &Engine, invocation: &mut Invocation) {
+    invocation.fill_aliases();
+    // A turn is never pinned, and a flow only with its first journal entry.
+    if invocation.version.is_none()
+        && let Some(code) = engine.registry().get(&invocation.target_service_name)
+        && code.remote().is_some()
+    {
+        invocation.deployment_id.clone_from(&code.descriptor().version);
+    }
 }
 
 async fn journal(

@@ -159,6 +159,9 @@ async fn failing_deployment_is_retried_from_the_log_until_the_policy_pauses() {
         }
         let paused = becomes(&process, &id, "paused").await;
         assert!(paused.to_string().contains("no database"), "{paused}");
+        let name = paused["target_service_name"].as_str().unwrap();
+        let service: Value = process.admin.get(&format!("/services/{name}")).ok().await;
+        assert_eq!(paused["deployment_id"], service["deployment_id"]);
         order(&process, &id, "resume").await;
         turn(played, &[]).await.finish("7");
         assert_eq!(answer.await.unwrap().text(), "7");
