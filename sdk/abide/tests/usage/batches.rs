@@ -5,8 +5,9 @@ use std::pin::pin;
 
 use abide::Registry;
 use abide::prelude::*;
-use abide::testing::{Side, World, deploy_at_every_commit};
+use abide::testing::{OperatorOrder, Side, World, deploy_at_every_commit};
 
+use crate::combined::{RESUME, order};
 use crate::rolling::Trio;
 use crate::{SECOND, assert_fails};
 
@@ -209,6 +210,24 @@ async fn killed_item_fails_alone_and_delays_no_other_object(world: World) {
     let ((killed, queued, ..), ()) = tokio::join!(batch.call(), kill);
     assert_fails(killed, "kill");
     assert_eq!(queued, Ok(1));
+}
+
+#[abide::test(bind(Tape))]
+async fn paused_item_holds_its_key_until_it_is_resumed(world: World) {
+    let client = world.client();
+    let held = client.object::<Tape>("held");
+    let hold = held.hold().idempotency_key("hold");
+    let id = hold.invocation_id().unwrap();
+    let operator = async {
+        world.advance(SECOND).await;
+        order(&world, id, OperatorOrder::Pause).await;
+        client.invocation(id).signal("go", &()).await.unwrap();
+        world.advance(SECOND).await;
+        assert!(held.marks().await.unwrap().is_empty());
+        order(&world, id, RESUME).await;
+    };
+    let (results, ()) = tokio::join!(client.batch((hold, held.mark(1), held.mark(2))).call(), operator);
+    assert_eq!(results, (Ok(()), Ok(1), Ok(2)));
 }
 
 #[abide::test(bind(Tape))]
