@@ -1,5 +1,7 @@
 //! Data folders written by released commits. `folders/README.md` describes their content.
 
+mod level_13;
+
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -11,7 +13,16 @@ use serde_json::{Value, json};
 
 use crate::app;
 
-const RELEASES: [&str; 6] = ["3afbe5d", "5a508b6", "de7fa5a", "fc3c317", "bd092dce", "be8915ac"];
+const RELEASES: [&str; 7] = ["3afbe5d", "5a508b6", "de7fa5a", "fc3c317", "bd092dce", "be8915ac", "80b251e5"];
+
+/// Returns whether the delayed deposit still waits and the results of `80b251e5` still exist.
+fn is_before_20_december_2036() -> bool {
+    SystemTime::now() < UNIX_EPOCH + Duration::from_secs(2_113_344_000)
+}
+
+fn has_level_13(released_program: &str) -> bool {
+    Path::new(released_program).ends_with("80b251e5/bank")
+}
 
 /// Returns the released programs `COMMIT/bank` that exist in the folder `E2E_RELEASED`.
 fn released_programs() -> Vec<String> {
@@ -46,14 +57,17 @@ async fn check_content(process: &Process) {
         })
         .await
     };
-    let delayed = only("/invocations?filter=status%3Dscheduled", "invocations").await;
-    assert_eq!(delayed["target"], "Account/k4/deposit");
-    assert!(delayed["scheduled_start_at"].as_str().unwrap().starts_with("2036-12-21"), "{delayed}");
-    let sorted = only("/invocations?sort=newest&filter=search%3Daccount/k4+status%3Dscheduled", "invocations").await;
-    assert_eq!(sorted["id"], delayed["id"]);
-    // Scripts written for `3afbe5d` read these fields.
-    assert_eq!(delayed["scheduled_at"], delayed["scheduled_start_at"]);
-    assert!(delayed["failures"] == 0 && delayed.get("version").is_some(), "{delayed}");
+    if is_before_20_december_2036() {
+        let delayed = only("/invocations?filter=status%3Dscheduled", "invocations").await;
+        assert_eq!(delayed["target"], "Account/k4/deposit");
+        assert!(delayed["scheduled_start_at"].as_str().unwrap().starts_with("2036-12-21"), "{delayed}");
+        let sorted =
+            only("/invocations?sort=newest&filter=search%3Daccount/k4+status%3Dscheduled", "invocations").await;
+        assert_eq!(sorted["id"], delayed["id"]);
+        // Scripts written for `3afbe5d` read these fields.
+        assert_eq!(delayed["scheduled_at"], delayed["scheduled_start_at"]);
+        assert!(delayed["failures"] == 0 && delayed.get("version").is_some(), "{delayed}");
+    }
     let service: Value = process.admin.get("/services/Account").ok().await;
     assert_eq!(service.get("version"), Some(&Value::Null), "{service}");
     let schedule = only("/schedules", "schedules").await;
@@ -73,6 +87,11 @@ async fn check_transactions(process: &Process) {
         let balances: [i64; 2] = call_once(nodes, transactions::RUN, transactions::transfer(from, to, 5), from).await;
         assert_eq!(balances, expected);
     }
+}
+
+fn abide(arguments: &[&str]) {
+    let output = Command::new(env!("CARGO_BIN_EXE_e2e-abide")).args(arguments).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
 }
 
 fn unpack(commit: &str, exe: &str) -> Program {
@@ -95,14 +114,21 @@ async fn upgrade(commit: &str, released_format: u32) {
     let mut program = unpack(commit, app("bank"));
     assert_eq!(format(&program), released_format);
     let process = program.start();
+    if commit == level_13::RELEASE {
+        level_13::check_additions(&process).await;
+        level_13::check_feed_continues(&process).await;
+    }
     check_content(&process).await;
     wait_for_newest_level(&process).await;
     assert_eq!(process.ingress.json("/Account/gold/deposit", 100).ok::<i64>().await, 100);
     check_transactions(&process).await;
-    assert!(format(&program) > released_format, "released builds would open the folder and misread it");
+    let level = abide_model::codec::features();
+    if level > released_format {
+        assert!(format(&program) > released_format, "released builds would open the folder and misread it");
+    }
     process.stop();
 
-    for released in released_programs() {
+    for released in released_programs().into_iter().filter(|released| level > 13 || !has_level_13(released)) {
         program.set_exe(&released);
         let ended = program.run();
         assert!(ended.code == Some(1) && ended.stderr.contains("DD004"), "{released}: {ended:?}");
@@ -141,6 +167,11 @@ async fn folder_of_bd092dce_upgraded_keeps_its_data_and_refuses_rollback() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn folder_of_be8915ac_upgraded_keeps_its_data_and_refuses_rollback() {
     upgrade(RELEASES[5], 12).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn folder_of_80b251e5_upgraded_keeps_its_data_and_finishes_its_work() {
+    upgrade(RELEASES[6], 13).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -196,7 +227,7 @@ async fn released_cluster_partly_upgraded_allows_rollback() {
             cluster.restart(1);
             cluster.wait_healthy().await;
             assert_eq!(cluster.node(1).ingress.json("/Account/gold/deposit", 1).ok::<i64>().await, balance);
-            if exe != released {
+            if exe != released && !has_level_13(&released) {
                 let transfer = transactions::transfer("gold", "silver", 1);
                 let refused = cluster.node(1).ingress.json(transactions::RUN, transfer).expect().await;
                 assert!(refused.status == 503 && refused.field("abide_code") == "AB0481", "{refused:?}");
@@ -214,10 +245,6 @@ async fn released_cluster_partly_upgraded_allows_rollback() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn released_folder_saved_and_restored_keeps_its_content() {
-    let abide = |arguments: &[&str]| {
-        let output = Command::new(env!("CARGO_BIN_EXE_e2e-abide")).args(arguments).output().unwrap();
-        assert!(output.status.success(), "{output:?}");
-    };
     for (commit, partitions) in [(RELEASES[0], "8"), (RELEASES[5], "8"), (RELEASES[0], "32"), (RELEASES[5], "24")] {
         let program = unpack(commit, app("bank"));
         let data = program.data().display().to_string();
