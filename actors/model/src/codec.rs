@@ -12,6 +12,7 @@
 //! | 11 | `bd092dc` | tokens, the audit log, callers, quotas of tokens and services, traces, receipts of orders, times of first failures |
 //! | 12 | `be8915ac` | collections, the output of running steps, limits for the whole cluster |
 //! | 13 | `80b251e5` | changes of code, erasure, `authorize`, indexes, feeds, transactions, packed journals, turns of deployments |
+//! | 14 | this version | holds |
 //!
 //! No release wrote levels 2 to 7.
 
@@ -26,8 +27,9 @@ pub const LEVEL_10: u8 = 10;
 pub const LEVEL_11: u8 = 11;
 pub const LEVEL_12: u8 = 12;
 pub const LEVEL_13: u8 = 13;
+pub const LEVEL_14: u8 = 14;
 /// The newest version that this build can apply.
-const KNOWN: u8 = LEVEL_13;
+const KNOWN: u8 = LEVEL_14;
 
 #[cfg(feature = "next")]
 static IS_NEXT: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);

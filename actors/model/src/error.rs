@@ -58,6 +58,7 @@ pub const CODES: &[(ErrorCode, &str)] = &[
     (RESULT_OMITTED, "result omitted"),
     (RETRY_TOO_LATE, "retry too late"),
     (HELD_BACK, "item held back"),
+    (HANDLER_HELD, "handler paused, quarantined or stuck"),
     (NODE_REMOVED, "node removed"),
     (BUILD_TOO_OLD, "build too old for the cluster"),
 ];
@@ -147,6 +148,8 @@ pub const RESULT_OMITTED: ErrorCode = ErrorCode(545);
 pub const RETRY_TOO_LATE: ErrorCode = ErrorCode(546);
 /// An earlier item of the batch for the same object needs a retry, so this one was not accepted. The status is 429.
 pub const HELD_BACK: ErrorCode = ErrorCode(547);
+/// A hold covers the handler or its key. Nothing was accepted. The HTTP status is 503.
+pub const HANDLER_HELD: ErrorCode = ErrorCode(548);
 /// A deployment's handler is declared as a turn, but used an operation of flows. The HTTP status is 500.
 pub const NOT_A_TURN: ErrorCode = ErrorCode(541);
 /// The node or its data directory was permanently removed from the cluster.

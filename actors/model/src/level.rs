@@ -3,7 +3,7 @@
 //! Old and new builds must apply an entry identically, so a changed rule compares the entry's level with a constant.
 //! The constants never change, because old logs contain entries of every level. [`crate::codec`] lists the releases.
 
-use crate::codec::{LEVEL_8, LEVEL_9, LEVEL_10, LEVEL_11, LEVEL_12, LEVEL_13};
+use crate::codec::{LEVEL_8, LEVEL_9, LEVEL_10, LEVEL_11, LEVEL_12, LEVEL_13, LEVEL_14};
 
 /// An awakeable is completed only with its token.
 pub const AWAKEABLE_TOKENS: u8 = LEVEL_8;
@@ -114,3 +114,6 @@ pub const DEPLOYED_TURNS: u8 = LEVEL_13;
 pub const FIRST_TURN_ATTEMPTS: u8 = LEVEL_13;
 /// After a restore, the numbers of new dead letters skip those of the lost period.
 pub const RESTORED_LETTER_NUMBERS: u8 = LEVEL_13;
+
+/// The meta group stores pauses and quarantines. Nodes check this level before they create such an order.
+pub const HOLDS: u8 = LEVEL_14;

@@ -30,6 +30,7 @@ pub mod effect;
 pub mod erasure;
 pub mod error;
 pub mod feed;
+pub mod hold;
 pub mod id;
 pub mod index;
 pub mod journal;

@@ -37,6 +37,7 @@
 //! | 21 | [`AccessTokens`] | name | a token, with the hash of its secret |
 //! | 22 | [`AuditEntries`] | class u8, seq u64 | an entry of the audit log |
 //! | 23 | [`AuditBounds`] | class u8 | bounds of its entries |
+//! | 24 | [`Holds`] | – | pauses and quarantines |
 //! | 28 | [`Receipts`] | hash of an idempotency key | the invocation that an order created |
 //! | 29 | [`Entries`] | service, key, collection, encoded key | an entry of a map or log |
 //! | 2A | [`Limits`] | limit | the counts of a cluster-wide limit |
@@ -81,6 +82,7 @@ use crate::collection::{self, CollectionId, EntryRow};
 use crate::command::{OutboxMessage, Priority, Receipt};
 use crate::erasure::{ActiveErasureRow, ErasedRequestRow, ErasureId, ErasureRow, HeldRow, UnauditedRow};
 use crate::feed::{FeedChangeRow, FeedRow, FeedSubjectRow};
+use crate::hold::HoldsRow;
 use crate::id::{InvocationId, Millis, NodeId, ObjectId, PartitionId, ScheduleId};
 use crate::index::claim::UniqueValue;
 use crate::index::{IndexDefinitionRow, IndexId, IndexRow};
@@ -442,6 +444,11 @@ table! {
 
 table! {
     AccessPolicy, 0x20, "access policy", () => AccessRow,
+    |_key, _out| {}, |_parts| { Some(()) },
+    |_key, _value| RowOwner::Meta
+}
+table! {
+    Holds, 0x24, "holds", () => HoldsRow,
     |_key, _out| {}, |_parts| { Some(()) },
     |_key, _value| RowOwner::Meta
 }

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use abide_model::access::{AccessRow, TokenRow};
+use abide_model::hold::HoldsRow;
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::setting::Setting;
 use abide_model::table::{
-    AccessPolicy, AccessTokens, Cluster, ClusterRow, DeploymentRow, Deployments, NodeRow, Nodes, PlacementRow,
+    AccessPolicy, AccessTokens, Cluster, ClusterRow, DeploymentRow, Deployments, Holds, NodeRow, Nodes, PlacementRow,
     Placements, Settings, Table,
 };
 use abide_model::view::{ReadError, View};
@@ -27,6 +28,7 @@ pub struct Wanted {
     pub access: AccessRow,
     /// Tokens by name.
     pub tokens: BTreeMap<String, TokenRow>,
+    pub holds: HoldsRow,
 }
 
 impl Wanted {
@@ -48,6 +50,7 @@ impl Wanted {
             deployments: all::<Deployments>(view)?,
             access: view.get::<AccessPolicy>(&())?.unwrap_or_default(),
             tokens: all::<AccessTokens>(view)?,
+            holds: view.get::<Holds>(&())?.unwrap_or_default(),
         }))
     }
 

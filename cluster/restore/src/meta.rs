@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use abide_model::id::{Millis, PartitionId};
 use abide_model::table::{
-    AccessPolicy, AccessTokens, AppliedRow, AuditBounds, AuditEntries, Cluster, Deployments, Nodes, Placements,
+    AccessPolicy, AccessTokens, AppliedRow, AuditBounds, AuditEntries, Cluster, Deployments, Holds, Nodes, Placements,
     Settings, Table,
 };
 use abide_model::view::ReadError;
@@ -39,6 +39,8 @@ const TABLES: &[(u8, TableDecision)] = &[
     (AccessTokens::TAG, TableDecision::Restore),
     (AuditEntries::TAG, TableDecision::Restore),
     (AuditBounds::TAG, TableDecision::Restore),
+    // The partitions still have the work that was held.
+    (Holds::TAG, TableDecision::Restore),
 ];
 
 /// A deployment in the snapshot of the meta group. Its headers are omitted, because they may be secret.

@@ -14,6 +14,7 @@ mod audit;
 mod deploy;
 mod features;
 mod found;
+mod hold;
 mod info;
 mod join;
 mod node_state;
@@ -64,6 +65,7 @@ fn carry_out<V: View>(txn: &mut Txn<'_, V>, action: MetaAction) -> Result<Answer
         (Some(_), MetaAction::Deploy(order)) => deploy::carry_out(txn, order),
         (Some(_), MetaAction::Undeploy(order)) => deploy::undo(txn, &order),
         (Some(_), MetaAction::Access(order)) => access::carry_out(txn, order),
+        (Some(_), MetaAction::Hold(order)) => hold::carry_out(txn, *order),
     }
 }
 

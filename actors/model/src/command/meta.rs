@@ -4,11 +4,12 @@ use prost::Message;
 
 use crate::access::AccessOrder;
 use crate::cluster::{DeploymentRow, NodeInfo, NodeState};
+use crate::hold::HoldOrder;
 
 /// An order that changes the cluster's nodes, placements or settings.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct MetaOrder {
-    #[prost(oneof = "MetaAction", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
+    #[prost(oneof = "MetaAction", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13")]
     pub action: Option<MetaAction>,
 }
 
@@ -47,6 +48,9 @@ pub enum MetaAction {
     /// level 13.
     #[prost(uint32, tag = "12")]
     ReplaceNode(u32),
+    /// Needs [`crate::level::HOLDS`].
+    #[prost(message, tag = "13")]
+    Hold(Box<HoldOrder>),
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
