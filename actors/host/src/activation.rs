@@ -18,6 +18,7 @@
 //! [`Activation::handle`] and sets a timer from [`Activation::retry_after`]. Requests go to the
 //! port immediately, because the next step depends on whether the port accepts them.
 
+mod away;
 mod deployed;
 mod queue;
 mod ready;
@@ -33,9 +34,11 @@ use abide_model::id::{ActivationId, InvocationId, ObjectId, PartitionId};
 use tokio::time::Instant;
 
 use crate::authorize;
+use crate::containment::LaneKey;
 use crate::env::{BoundService, Env};
 use crate::event::{Fields, Queued, StartAttempt};
 use crate::port::{DirectCall, HostRequest, Job, Port, Refusal};
+pub(crate) use away::{AwayObject, AwayObjects};
 use deployed::DeploymentWork;
 use ready::Ready;
 
@@ -46,8 +49,10 @@ const RETRY_MAX: Duration = Duration::from_secs(1);
 pub(crate) enum ActivationInput {
     Call(Box<DirectCall>),
     Enqueued(Work),
-    /// The mailbox has work from before this leadership.
+    /// The mailbox has work from before this leadership, or a hold has ended.
     StillQueued,
+    /// Inputs were dropped, so the state in memory is invalid.
+    Overflowed,
     Activated(Box<LoadedObject>),
     /// A turn that failed before is due again.
     Start(Box<StartAttempt>),
@@ -67,6 +72,7 @@ pub(crate) enum ActivationInput {
 
 /// The result of loading an object.
 pub(crate) struct LoadedObject {
+    pub(crate) loader: u32,
     pub(crate) activation: ActivationId,
     pub(crate) version: StateVersion,
     pub(crate) fields: Fields,
@@ -78,7 +84,7 @@ pub(crate) struct LoadedObject {
 
 pub(crate) struct Activation<P> {
     env: Rc<Env<P>>,
-    object: ObjectId,
+    object: Rc<ObjectId>,
     partition: PartitionId,
     service: Rc<BoundService>,
     /// Sent with every request. It changes only when the state in memory is dropped.
@@ -91,6 +97,17 @@ pub(crate) struct Activation<P> {
     /// The delay before refused durable work is tried again; `None` when nothing was refused.
     retry: Option<Duration>,
     deployment: DeploymentWork,
+    /// Whether a hold covers the head of the mailbox.
+    is_held: bool,
+    /// While this is set, the activation runs nothing and must not receive inputs.
+    interruption: Option<Interruption>,
+}
+
+pub(crate) enum Interruption {
+    /// Its slice is spent. [`Activation::proceed`] continues.
+    Yielded,
+    /// The next turn is slow. [`Activation::leave`] continues on a side thread.
+    Leaving(LaneKey),
 }
 
 enum ActivationPhase {
@@ -117,7 +134,45 @@ impl<P: Port> Activation<P> {
         let retry = None;
         let deployment = DeploymentWork::default();
         let phase = ActivationPhase::Unloaded;
-        Self { env, object, partition, service, leadership, phase, waiting, due, retry, deployment }
+        let object = Rc::new(object);
+        Self {
+            env,
+            object,
+            partition,
+            service,
+            leadership,
+            phase,
+            waiting,
+            due,
+            retry,
+            deployment,
+            is_held: false,
+            interruption: None,
+        }
+    }
+
+    pub(crate) fn env(&self) -> &Env<P> {
+        &self.env
+    }
+
+    pub(crate) fn interruption(&self) -> Option<&Interruption> {
+        self.interruption.as_ref()
+    }
+
+    /// Continues the work that was left when the activation yielded.
+    pub(crate) fn proceed(&mut self, now: Instant) {
+        if self.interruption.take().is_some() {
+            self.run_queue(now);
+            self.run_waiting(now);
+        }
+    }
+
+    /// Returns whether the activation must stop before its next turn.
+    fn is_interrupted(&mut self) -> bool {
+        if self.interruption.is_none() && self.env.is_slice_spent() {
+            self.interruption = Some(Interruption::Yielded);
+        }
+        self.interruption.is_some()
     }
 
     pub(crate) fn handle(&mut self, input: ActivationInput, now: Instant) {
@@ -128,8 +183,13 @@ impl<P: Port> Activation<P> {
             ActivationInput::StillQueued => {
                 if matches!(self.phase, ActivationPhase::Unloaded) {
                     self.load(now);
+                } else if self.is_held {
+                    self.run_queue(now);
                 }
             }
+            ActivationInput::Overflowed if self.is_loading() => {}
+            ActivationInput::Overflowed => self.load(now),
+            ActivationInput::Activated(snapshot) if snapshot.loader != self.env.loader => {}
             ActivationInput::Activated(snapshot) => self.activated(*snapshot, now),
             ActivationInput::Start(start) => self.start(&start, now),
             ActivationInput::Ended(id) => self.ended(id, now),
@@ -176,7 +236,7 @@ impl<P: Port> Activation<P> {
         let quiet = match &self.phase {
             ActivationPhase::Unloaded => true,
             ActivationPhase::Loading { .. } => false,
-            ActivationPhase::Ready(ready) => ready.queue.is_waiting(),
+            ActivationPhase::Ready(ready) => self.interruption.is_none() && (self.is_held || ready.queue.is_waiting()),
         };
         quiet && self.waiting.is_empty() && self.due.is_none() && self.retry.is_none() && !self.awaits_deployment()
     }
@@ -196,7 +256,7 @@ impl<P: Port> Activation<P> {
     }
 
     fn call(&mut self, call: Box<DirectCall>, now: Instant) {
-        if self.env.draining.get() {
+        if self.env.is_draining() {
             return self.refuse(*call, Refusal::ShuttingDown);
         }
         match &self.phase {
@@ -254,7 +314,7 @@ impl<P: Port> Activation<P> {
         self.interrupt_deployment();
         self.env.metrics.activated.increment(1);
         let has_parts = snapshot.queue.iter().any(|queued| queued.work.target.part.is_some());
-        self.phase = ActivationPhase::Ready(Ready::new(snapshot, self.env.settings.mirror));
+        self.phase = ActivationPhase::Ready(Ready::new(Rc::clone(&self.object), snapshot, self.env.settings.mirror));
         if has_parts {
             // The next part would hold the waiting reads again, so a busy object would starve them.
             self.run_waiting(now);
@@ -265,7 +325,7 @@ impl<P: Port> Activation<P> {
 
     fn run_waiting(&mut self, now: Instant) {
         for call in std::mem::take(&mut self.waiting) {
-            self.call(call, now);
+            if self.is_interrupted() { self.waiting.push_back(call) } else { self.call(call, now) }
         }
     }
 
@@ -300,7 +360,7 @@ impl<P: Port> Activation<P> {
     }
 
     fn tick(&mut self, now: Instant) {
-        if self.env.draining.get() {
+        if self.env.is_draining() {
             self.retry = None;
             return self.refuse_waiting(&Refusal::ShuttingDown);
         }
@@ -326,7 +386,7 @@ impl<P: Port> Activation<P> {
     fn load(&mut self, now: Instant) {
         self.interrupt_deployment();
         self.phase = ActivationPhase::Unloaded;
-        match self.env.submit(self.order(Job::Activate { object: self.object.clone() })) {
+        match self.env.submit(self.order(Job::Activate { object: (*self.object).clone(), loader: self.env.loader })) {
             Ok(()) => {
                 self.phase = ActivationPhase::Loading { since: now };
                 self.retry = None;

@@ -4,12 +4,16 @@
 //! message that was readable when it was accepted ([`Target::waits_for_code`]) waits like one for a missing handler.
 //! Any other bad argument fails, so that it cannot block a key.
 
+use std::sync::Arc;
+
 use abide_model::command::{Invoke, Outcome, OutcomeKind, Target};
 use abide_model::effect::Work;
+use abide_model::hold::{CodePhase, CodeSite};
 use abide_model::protocol::Failure;
 use abide_sdk::service::Executable;
 use bytes::Bytes;
 
+use crate::containment::{Containment, marker};
 use crate::env::{BoundService, Env};
 use crate::fault::AttemptFault;
 use crate::guard::catch;
@@ -20,10 +24,42 @@ const BAD_ARGUMENT: u32 = 400;
 /// Minimum time between two warnings of a thread about the turns of one service, in ms.
 const WARNING_INTERVAL_MS: u64 = 60_000;
 
-/// Returns whether the handler at index `handler` is native and can decode `input`.
-#[must_use]
-pub fn is_readable(service: &dyn Executable, handler: usize, input: &Bytes) -> bool {
-    service.remote().is_none() && catch(|| service.check_argument(handler, input)) == Ok(Ok(()))
+/// The argument of a message that is about to be accepted.
+#[derive(Clone, Copy)]
+pub struct NewArgument<'a> {
+    pub service: &'a Arc<dyn Executable>,
+    /// The index of the handler.
+    pub handler: usize,
+    pub site: CodeSite<'a>,
+    pub input: &'a Bytes,
+}
+
+impl<'a> NewArgument<'a> {
+    #[must_use]
+    pub fn of(service: &'a Arc<dyn Executable>, handler: usize, invoke: &'a Invoke) -> Self {
+        Self { service, handler, site: CodeSite::of_invoke(invoke), input: &invoke.input }
+    }
+
+    /// Returns whether the handler is native, is not held and can decode the argument. It decodes on a side thread.
+    pub async fn is_readable(self, containment: &Containment) -> bool {
+        if self.service.remote().is_some() {
+            return false;
+        }
+        let service = Arc::clone(self.service);
+        let input = self.input.clone();
+        let decodes = move || service.check_argument(self.handler, &input).is_ok();
+        containment.check(self.site, CodePhase::Argument, decodes).await.unwrap_or(false)
+    }
+
+    /// Like [`Self::is_readable`], on a thread that runs user code anyway.
+    #[must_use]
+    pub fn is_readable_here(self, containment: &Containment) -> bool {
+        if self.service.remote().is_some() || containment.holds().find(|| self.site).is_some() {
+            return false;
+        }
+        let _entered = marker::enter(self.site, CodePhase::Argument);
+        catch(|| self.service.check_argument(self.handler, self.input)) == Ok(Ok(()))
+    }
 }
 
 /// Sets [`Target::waits_for_code`]. The feature level 13 must be in force.

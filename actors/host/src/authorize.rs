@@ -7,6 +7,7 @@ use abide_model::authorization::{AccessOperation, ResultOwner};
 use abide_model::command::{Invoke, Outcome, OutcomeKind, Target};
 use abide_model::effect::Work;
 use abide_model::error::{HANDLER_PANIC, STATE_MISMATCH};
+use abide_model::hold::CodePhase;
 use abide_model::id::InvocationId;
 use abide_model::protocol::{Failure, Header, caller};
 use abide_sdk::__private::{EntrySource, take_caller_read};
@@ -14,6 +15,7 @@ use abide_sdk::AccessRequest;
 use abide_sdk::service::Fields;
 use bytes::Bytes;
 
+use crate::containment::marker;
 use crate::env::{BoundService, Env};
 use crate::event::StartAttempt;
 use crate::fault::AttemptFault;
@@ -128,7 +130,8 @@ fn decide(
     let name = name.strip_prefix("r#").unwrap_or(name);
     let key = target.key.as_deref().unwrap_or_default();
     let request = AccessRequest::new(operation, key, name, headers, !state.fields.is_empty());
-    let is_allowed = catch(|| instance.authorize(handler, &request)).map_err(|panic| AttemptFault::panic(&panic))?;
+    let decided = marker::in_phase(CodePhase::Authorize, || catch(|| instance.authorize(handler, &request)));
+    let is_allowed = decided.map_err(|panic| AttemptFault::panic(&panic))?;
     *state.instance = Some(instance);
     Ok(is_allowed)
 }

@@ -10,6 +10,8 @@ pub(crate) struct ShardBacklog {
     /// Direct calls, including those in events.
     pub(crate) calls: AtomicUsize,
     pub(crate) events: AtomicUsize,
+    /// Objects with stored turns that wait for their load.
+    pub(crate) loads: AtomicUsize,
 }
 
 pub(crate) fn calls_in(events: &[HostEvent]) -> usize {

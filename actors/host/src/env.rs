@@ -4,8 +4,11 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::time::Duration;
 
 use abide_model::command::{Form, HandlerForm, Next, Outcome, Target};
+use abide_model::hold::CodeSite;
 use abide_model::id::{Millis, PartitionId, PartitionKey};
 use abide_model::index::IndexDefinition;
 use abide_model::protocol::Failure;
@@ -15,16 +18,23 @@ use abide_sdk::service::{Executable, HandlerDescriptor, Kind, Options, Registry,
 use bytes::Bytes;
 
 use crate::clock::NodeClock;
+use crate::containment::marker::{self, Marker};
+use crate::containment::{KnownHolds, LaneKey};
 use crate::deployed::RequestBudget;
 use crate::event::StartAttempt;
 use crate::fault::AttemptFault;
 use crate::metrics::{FailureKind, ServiceMetrics, ShardMetrics};
-use crate::port::{DirectCall, HostRequest, Port, ReadCounter, Refusal, Refused};
+use crate::port::{DirectCall, HostRequest, Job, Port, ReadCounter, Refusal, Refused};
 use crate::random::SeededRandom;
 use crate::settings::HostSettings;
 
 /// Maximum attempts of a panicking turn while a caller waits for it.
 const PANICS_AWAITED_MAX: u32 = 3;
+
+/// Time in turns after which a key or handler lets the other work of its thread run.
+const SLICE: Duration = Duration::from_millis(2);
+/// The [`Env::loader`] of side threads.
+const SIDE_LOADER: u32 = u32::MAX;
 
 /// A bound service with its metrics and options.
 pub(crate) struct BoundService {
@@ -153,8 +163,13 @@ pub(crate) struct Env<P> {
     pub(crate) draining: Cell<bool>,
     /// Bytes of state that activated objects hold.
     pub(crate) memory: Rc<Cell<usize>>,
-    /// This thread's part of the gauge of active flows.
-    pub(crate) flows_counted: Cell<f64>,
+    /// This thread's part of the gauge of active flows. A successor continues from it.
+    pub(crate) flows_counted: Arc<AtomicUsize>,
+    /// See [`Job::Activate`].
+    pub(crate) loader: u32,
+    marker: Arc<Marker>,
+    /// Time in turns since [`Env::begin_slice`].
+    slice: Cell<Duration>,
     shard: usize,
     pub(crate) registry: Registry,
     known: RefCell<RegistryCache>,
@@ -205,7 +220,10 @@ impl<P: Port> Env<P> {
             registry: registry.clone(),
             known: RefCell::new(known),
             memory: Rc::default(),
-            flows_counted: Cell::default(),
+            flows_counted: Arc::default(),
+            loader: 0,
+            marker: marker::current(),
+            slice: Cell::default(),
             shard,
             random: SeededRandom::new(settings.seed, shard),
             clock: Rc::new(NodeClock(settings.clock)),
@@ -225,6 +243,54 @@ impl<P: Port> Env<P> {
         let port = self.port.clone();
         let shard = self.shard;
         move || Self::new(&registry, port, settings, shard)
+    }
+
+    /// Runs `job` on a side thread, with an environment of that thread.
+    pub(crate) fn run_aside(&self, lane: LaneKey, job: impl FnOnce(&Rc<Self>) + Send + 'static) {
+        let make_env = self.for_worker();
+        self.settings.containment.run_aside(lane, move |cache| {
+            let env = cache.get_or_insert_with(|| Box::new(Rc::new(Self { loader: SIDE_LOADER, ..make_env() })));
+            job(env.downcast_ref().expect("all threads of a host have the same port"));
+        });
+    }
+
+    /// Returns whether this is a side thread, which has no event loop.
+    pub(crate) fn is_aside(&self) -> bool {
+        self.loader == SIDE_LOADER
+    }
+
+    #[inline]
+    pub(crate) fn must_run_aside<'a>(&self, site: impl FnOnce() -> CodeSite<'a>) -> bool {
+        let containment = &self.settings.containment;
+        containment.is_slow(site) && !self.is_aside() && containment.is_watched()
+    }
+
+    pub(crate) fn holds(&self) -> &KnownHolds {
+        self.settings.containment.holds()
+    }
+
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.marker.is_abandoned()
+    }
+
+    /// Returns whether no new work may start on this thread.
+    pub(crate) fn is_draining(&self) -> bool {
+        self.draining.get() || self.is_abandoned() || (self.is_aside() && !self.settings.containment.is_watched())
+    }
+
+    pub(crate) fn begin_slice(&self) {
+        self.slice.set(Duration::ZERO);
+    }
+
+    /// Records the duration of a turn or read.
+    pub(crate) fn count_turn(&self, service: &BoundService, handler: usize, took: Duration) {
+        service.metrics.turn(handler, took);
+        self.slice.set(self.slice.get().saturating_add(took));
+    }
+
+    /// A simulation never yields, because real time would make its runs differ.
+    pub(crate) fn is_slice_spent(&self) -> bool {
+        self.slice.get() >= SLICE && !self.is_aside() && self.settings.containment.is_watched()
     }
 
     pub(crate) fn now(&self) -> Millis {
@@ -351,7 +417,13 @@ impl<P: Port> Env<P> {
         self.next_after(fault, of, failures)
     }
 
-    pub(crate) fn submit(&self, order: HostRequest) -> Result<(), Box<Refused>> {
+    pub(crate) fn submit(&self, mut order: HostRequest) -> Result<(), Box<Refused>> {
+        if !self.marker.begin_submission() {
+            return Err(Box::new(Refused { order, refusal: Refusal::ShuttingDown }));
+        }
+        if let Job::Answer { call, .. } = &mut order.job {
+            call.responder.unpark();
+        }
         self.port.submit(order).inspect_err(|refused| {
             if refused.refusal == Refusal::Overloaded {
                 self.metrics.overloaded_log.increment(1);

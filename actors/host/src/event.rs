@@ -1,8 +1,11 @@
 //! Events from the consensus side to the handler threads. Each shard receives its events in log order.
 
+mod attempt_ref;
+
 use abide_model::collection::StoredCollections;
 use abide_model::command::StateVersion;
 use abide_model::effect::Work;
+use abide_model::hold::CodeSite;
 use abide_model::id::{ActivationId, InvocationId, ObjectId, PartitionId};
 use abide_model::table::JournalRow;
 use abide_sdk::attempt::{LatestState, StoredJournal, Weight};
@@ -10,6 +13,7 @@ use abide_sdk::attempt::{LatestState, StoredJournal, Weight};
 use crate::port::DirectCall;
 
 pub use abide_model::table::Fields;
+pub use attempt_ref::AttemptRef;
 
 #[derive(Debug)]
 pub enum HostEvent {
@@ -17,6 +21,8 @@ pub enum HostEvent {
     /// every earlier [`HostEvent::Enqueued`].
     Activated {
         object: ObjectId,
+        /// As in the request.
+        loader: u32,
         activation: ActivationId,
         version: StateVersion,
         fields: Fields,
@@ -31,7 +37,8 @@ pub enum HostEvent {
     },
     /// An exclusive invocation entered a mailbox, after all others of its priority.
     Enqueued { object: ObjectId, work: Work },
-    /// A turn from before this leadership holds its key. An object that is already loaded knows it.
+    /// A turn holds its key that was queued before this leadership, or before the end of a hold. An object that is
+    /// already loaded knows it.
     StillQueued { object: ObjectId, work: Work },
     /// An attempt is due: a flow, a shared or service turn, or the retry of an exclusive turn.
     Start(Box<StartAttempt>),
@@ -66,6 +73,10 @@ pub enum HostEvent {
     Lost { partition: PartitionId },
     /// The answer to [`crate::port::Job::Activate`] when the node does not lead the object's partition.
     NotLeading { object: ObjectId },
+    /// This attempt was running when a thread was abandoned. The shard restarts it, unless it has it.
+    Recover(Box<AttemptRef>),
+    /// Flows have begun to wait for slots, so idle attempts should suspend.
+    Crowded,
     /// Stop starting new work: the node is shutting down.
     Drain,
 }
@@ -109,6 +120,11 @@ pub struct StartAttempt {
 }
 
 impl StartAttempt {
+    #[must_use]
+    pub fn site(&self) -> CodeSite<'_> {
+        CodeSite::new(&self.work.target, self.work.id)
+    }
+
     /// Returns whether code has added a command to the journal. Signals can arrive before that.
     pub(crate) fn has_begun(&self) -> bool {
         let is_command = |entry: &JournalRow| entry.code().is_command();

@@ -5,6 +5,8 @@
 //! machine starts a new one when an awaited result arrives.
 
 mod drive;
+mod halt;
+mod idle;
 mod lease;
 mod parts;
 mod pool;
@@ -15,10 +17,12 @@ use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, VecDeque};
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use std::task::Waker;
 use std::time::Duration;
 
-use abide_model::command::Access;
+use abide_model::command::{Access, Target};
+use abide_model::hold::{CodePhase, CodeSite};
 use abide_model::id::InvocationId;
 use abide_model::protocol::Failure;
 use abide_model::table::{Awaiting, JournalRow};
@@ -27,15 +31,16 @@ use abide_sdk::attempt::{Attempt, AttemptStart, Execution};
 
 use crate::argument;
 use crate::authorize;
+use crate::containment::marker;
 use crate::env::Env;
-use crate::event::StartAttempt;
+use crate::event::{AttemptRef, StartAttempt};
 use crate::fault::AttemptFault;
 use crate::guard::{Guarded, catch};
 use crate::port::{HostRequest, Port, Refusal};
 use crate::trace::LogScope;
 use drive::AttemptTask;
 use lease::LeaseGuard;
-pub(crate) use pool::{CHECK_INTERVAL, FlowPool};
+pub(crate) use pool::{CHECK_INTERVAL, FlowPool, WorkerSet};
 pub(crate) use routes::FlowRoutes;
 
 /// First retry delay when the partition's queue is full. It doubles up to [`RETRY_MAX`].
@@ -53,7 +58,8 @@ type RunningAttempts = RefCell<HashMap<InvocationId, Rc<AttemptSlot>>>;
 
 /// State shared by the shard and the task of an attempt.
 struct AttemptSlot {
-    number: u32,
+    reference: AttemptRef,
+    target: Target,
     /// Present on a worker thread.
     lease: Option<LeaseGuard>,
     /// Absent once the attempt is over.
@@ -73,6 +79,10 @@ enum JournalEvent {
 }
 
 impl AttemptSlot {
+    fn site(&self) -> CodeSite<'_> {
+        CodeSite::new(&self.target, self.reference.id)
+    }
+
     /// Journal entries below this index are known to the code.
     fn seen(&self) -> u32 {
         let own = self.attempt.borrow().as_ref().and_then(|attempt| attempt.seen());
@@ -110,24 +120,37 @@ impl AttemptSlot {
     /// Drops the attempt now, and lets its task end.
     fn end(&self) {
         let attempt = self.attempt.borrow_mut().take();
-        drop(attempt);
+        if attempt.is_some() {
+            let _entered = marker::enter(self.site(), CodePhase::Flow);
+            drop(attempt);
+        }
         self.wake();
     }
 }
 
 impl<P: Port> Flows<P> {
     pub(crate) fn new(env: Rc<Env<P>>) -> Self {
-        Self { env, running: Rc::default() }
+        let flows = Self { env, running: Rc::default() };
+        flows.count();
+        flows
     }
 
     /// Starts an attempt, and ends an older one of the same invocation.
     fn start(&self, start: StartAttempt, lease: Option<LeaseGuard>) {
         let id = start.work.id;
         self.abort(id);
+        if lease.as_ref().is_some_and(|lease| lease.lease.is_revoked()) {
+            return;
+        }
+        let reference = AttemptRef::of(&start);
+        if let Some(hold) = self.env.holds().find(|| start.site()) {
+            return submit_in_background(&self.env, reference.defer(&hold));
+        }
+        let _entered = marker::enter(start.site(), CodePhase::Flow);
         self.env.metrics.flow_attempts.increment(1);
         let task = AttemptTask::new(Rc::clone(&self.env), &start);
         let seen = Cell::new(start.journal_len());
-        let number = start.attempt;
+        let target = start.work.target.clone();
         let scope = LogScope::new(id, &start.work.headers);
         let begun = match scope.run(|| authorize::recheck_flow(&self.env, &start)) {
             Ok(None) => scope.run(|| begin(&self.env, start)),
@@ -145,7 +168,8 @@ impl<P: Port> Flows<P> {
             }
         };
         let slot = Rc::new(AttemptSlot {
-            number,
+            reference,
+            target,
             lease,
             attempt: RefCell::new(Some(attempt)),
             events: RefCell::default(),
@@ -185,6 +209,18 @@ impl<P: Port> Flows<P> {
         attempt.as_ref()?.waiting()
     }
 
+    pub(crate) fn contains(&self, id: InvocationId) -> bool {
+        self.running.borrow().contains_key(&id)
+    }
+
+    /// Polls all attempts, so that idle ones notice that their slots are needed.
+    pub(crate) fn wake_all(&self) {
+        let mut slots: Vec<_> = self.running.borrow().values().cloned().collect();
+        // Sort to keep simulations deterministic.
+        slots.sort_unstable_by_key(|slot| slot.reference.id);
+        slots.iter().for_each(|slot| slot.wake());
+    }
+
     pub(crate) fn abort(&self, id: InvocationId) {
         let slot = self.running.borrow_mut().remove(&id);
         if let Some(slot) = slot {
@@ -210,7 +246,7 @@ impl<P: Port> Flows<P> {
     }
 
     fn current(&self, id: InvocationId, attempt: u32) -> Option<Rc<AttemptSlot>> {
-        self.running.borrow().get(&id).filter(|slot| slot.number == attempt).map(Rc::clone)
+        self.running.borrow().get(&id).filter(|slot| slot.reference.attempt == attempt).map(Rc::clone)
     }
 
     fn count(&self) {
@@ -227,10 +263,14 @@ fn forget(running: &RunningAttempts, id: InvocationId, slot: &Rc<AttemptSlot>) {
 }
 
 fn set_active<P: Port>(env: &Env<P>, running: &RunningAttempts) {
-    #[expect(clippy::cast_precision_loss, reason = "a count of tasks in memory")]
-    let active = running.borrow().len() as f64;
+    if env.is_abandoned() {
+        return;
+    }
+    let active = running.borrow().len();
+    let before = env.flows_counted.swap(active, Ordering::Relaxed);
     // The threads of a shard share one gauge.
-    env.metrics.flows_active.increment(active - env.flows_counted.replace(active));
+    #[expect(clippy::cast_precision_loss, reason = "counts of tasks in memory")]
+    env.metrics.flows_active.increment(active as f64 - before as f64);
 }
 
 fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn Execution>>, AttemptFault> {
@@ -263,7 +303,8 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
         let attempt = remote.begin_traced(start, stored.as_ref(), handler, span);
         return attempt.map(Guarded::new).map_err(|reason| AttemptFault::error(Failure::new(500, reason)));
     }
-    match catch(|| Attempt::start_stored(start, stored, collections, &service.executable, handler)) {
+    let load = || Attempt::start_stored(start, stored, collections, &service.executable, handler);
+    match marker::in_phase(CodePhase::Load, || catch(load)) {
         Ok(Ok(attempt)) => {
             let attempt = attempt.with_state_rules(env.settings.format.state_rules()).with_latest_state(latest);
             let attempt = attempt.with_queries(Rc::clone(&env.queries)).with_incarnation(work.incarnation);
@@ -279,17 +320,22 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
 }
 
 /// Submits a request that must not be lost while this node leads, and retries it in the background.
-pub(crate) fn submit_in_background<P: Port>(env: &Rc<Env<P>>, order: HostRequest) {
-    if let Err(refused) = env.submit(order) {
-        if refused.refusal == Refusal::ShuttingDown {
-            return;
+pub(crate) fn submit_in_background<P: Port>(env: &Rc<Env<P>>, mut order: HostRequest) {
+    loop {
+        match env.submit(order) {
+            Err(refused) if refused.refusal != Refusal::ShuttingDown => order = refused.order,
+            _ => return,
         }
-        let env = Rc::clone(env);
-        actix::spawn(async move {
-            tokio::time::sleep(RETRY_MIN).await;
-            submit_with_retries(&env, refused.order, || true).await;
-        });
+        if !env.is_aside() {
+            break;
+        }
+        std::thread::sleep(RETRY_MIN);
     }
+    let env = Rc::clone(env);
+    actix::spawn(async move {
+        tokio::time::sleep(RETRY_MIN).await;
+        submit_with_retries(&env, order, || true).await;
+    });
 }
 
 /// Submits a request, retrying while the partition's queue is full and `wanted` holds. Returns

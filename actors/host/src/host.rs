@@ -4,7 +4,6 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc as blocking;
-use std::thread::JoinHandle;
 use std::time::Instant;
 
 use abide_model::id::{InvocationId, PartitionId, PartitionKey};
@@ -14,10 +13,13 @@ use abide_sdk::__private::QuerySlot;
 use abide_sdk::service::Registry;
 use actix::Actor;
 use metrics::Counter;
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use parking_lot::Mutex;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 
 use crate::backlog::{ShardBacklog, calls_in};
+use crate::containment::Containment;
+use crate::containment::watchdog::WatchdogThread;
 use crate::env::Env;
 use crate::event::HostEvent;
 use crate::flow::FlowRoutes;
@@ -27,21 +29,18 @@ use crate::locality::Locality;
 use crate::metrics::{SpanMetrics, overloaded_mailbox};
 use crate::port::{DirectCall, Port, Refusal};
 use crate::settings::HostSettings;
-use crate::shard::{Inbound, Shard};
+use crate::shard::thread::{ShardSpawner, ShardThread};
+use crate::shard::{Inbound, Shard, ShardEstate};
 use crate::throttle::SendAllowance;
 use crate::trace::Tracer;
 
 /// Owns the handler threads. Dropping it stops them without waiting.
 pub struct Host {
     handle: HostHandle,
-    threads: Vec<Thread>,
+    /// The current thread of each shard.
+    threads: Vec<Arc<Mutex<Option<ShardThread>>>>,
     settings: HostSettings,
-}
-
-struct Thread {
-    join: JoinHandle<()>,
-    /// Closed when the thread ends.
-    ended: blocking::Receiver<()>,
+    _watchdog: Option<WatchdogThread>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -63,33 +62,22 @@ impl Host {
         }
         let mut threads = Vec::with_capacity(settings.threads);
         let mut shards = Vec::with_capacity(settings.threads);
+        let watchdog = WatchdogThread::start(&settings).map_err(|source| StartError::Thread { shard: 0, source })?;
         for shard in 0..settings.threads {
-            let (channel, inputs, counter) = ShardSender::new();
-            let routes = Arc::clone(&channel.routes);
-            let registry = registry.clone();
-            let port = port.clone();
-            let settings = settings.clone();
-            let (ready, started) = blocking::channel();
-            let (alive, ended) = blocking::channel::<()>();
-            let run = move || {
-                let _alive = alive;
-                actix::System::new().block_on(async move {
-                    let env = Env::new(&registry, port, settings, shard);
-                    let (running, stopped) = oneshot::channel();
-                    Shard::new(env, inputs, counter, routes, running).with_workers().start();
-                    // This fails only if the host was dropped, which drops its sender too.
-                    let _ = ready.send(());
-                    // The sender is never used, only dropped with the shard.
-                    let _ = stopped.await;
-                });
+            let (channel, estate) = ShardSender::new();
+            let spawner = ShardSpawner {
+                shard,
+                registry: registry.clone(),
+                port: port.clone(),
+                settings: settings.clone(),
+                estate,
+                current: Arc::default(),
             };
-            let thread = std::thread::Builder::new().name(format!("abide-handlers-{shard}")).spawn(run);
-            let join = thread.map_err(|source| StartError::Thread { shard, source })?;
-            started.recv().map_err(|_| StartError::Ended { shard })?;
-            threads.push(Thread { join, ended });
+            spawner.start()?;
+            threads.push(spawner.current);
             shards.push(channel);
         }
-        Ok(Self { handle: HostHandle::new(shards, &settings), threads, settings })
+        Ok(Self { handle: HostHandle::new(shards, &settings), threads, settings, _watchdog: Some(watchdog) })
     }
 
     /// Starts the shards as tasks of the current [`tokio::task::LocalSet`] instead of as threads. They run while the
@@ -102,15 +90,15 @@ impl Host {
             return Err(StartError::Settings(fault));
         }
         let shards = (0..settings.threads).map(|shard| {
-            let (channel, inputs, counter) = ShardSender::new();
+            let (channel, estate) = ShardSender::new();
             let env = Env::new(registry, port.clone(), settings.clone(), shard);
             // The shard is dropped with the task set, so nothing awaits its stop.
             let (running, _) = oneshot::channel();
-            Shard::new(env, inputs, counter, Arc::clone(&channel.routes), running).start();
+            Shard::new(env, estate, running).start();
             channel
         });
         let shards = shards.collect();
-        Ok(Self { handle: HostHandle::new(shards, &settings), threads: Vec::new(), settings })
+        Ok(Self { handle: HostHandle::new(shards, &settings), threads: Vec::new(), settings, _watchdog: None })
     }
 
     #[must_use]
@@ -120,10 +108,11 @@ impl Host {
 
     /// Stops the threads and drops their attempts and objects, whose progress is in the log. Waits up to
     /// [`HostSettings::stop_timeout`] for running handlers, then detaches any thread that is still blocked.
-    pub fn stop(mut self) {
+    pub fn stop(self) {
         self.order_stop();
         let deadline = Instant::now() + self.settings.stop_timeout;
-        for (shard, Thread { join, ended }) in std::mem::take(&mut self.threads).into_iter().enumerate() {
+        for (shard, thread) in self.threads.iter().enumerate() {
+            let Some(ShardThread { join, ended }) = thread.lock().take() else { continue };
             let left = deadline.saturating_duration_since(Instant::now());
             if ended.recv_timeout(left) == Err(blocking::RecvTimeoutError::Timeout) {
                 tracing::warn!(shard, "a handler is still running; detaching its thread");
@@ -162,6 +151,7 @@ struct HostChannels {
     sends: SendAllowance,
     queries: QuerySlot,
     tracer: Option<Tracer>,
+    containment: Containment,
 }
 
 struct ShardSender {
@@ -171,10 +161,10 @@ struct ShardSender {
 }
 
 impl ShardSender {
-    fn new() -> (Self, UnboundedReceiver<Inbound>, Arc<ShardBacklog>) {
+    fn new() -> (Self, Arc<ShardEstate>) {
         let (sender, inputs) = unbounded_channel();
-        let queued = Arc::new(ShardBacklog::default());
-        (Self { sender, queued: Arc::clone(&queued), routes: Arc::default() }, inputs, queued)
+        let estate = Arc::new(ShardEstate::new(inputs));
+        (Self { sender, queued: Arc::clone(&estate.queued), routes: Arc::clone(&estate.routes) }, estate)
     }
 }
 
@@ -195,6 +185,7 @@ impl HostHandle {
             sends: settings.sends.clone(),
             queries: settings.queries.clone(),
             tracer: settings.tracer.clone(),
+            containment: settings.containment.clone(),
         }))
     }
 
@@ -207,6 +198,12 @@ impl HostHandle {
     #[must_use]
     pub fn locality(&self) -> &Locality {
         &self.0.locality
+    }
+
+    #[must_use]
+    #[inline]
+    pub fn containment(&self) -> &Containment {
+        &self.0.containment
     }
 
     /// Returns the allowance that limits the messages of handlers.
@@ -290,6 +287,14 @@ impl HostHandle {
     #[must_use]
     pub fn behind(&self, driver: usize) -> usize {
         self.backlogs(driver).map(|queued| queued.events.load(Ordering::Relaxed)).min().unwrap_or(0)
+    }
+
+    /// Returns the number of events and loads that wait for the driver's threads.
+    #[must_use]
+    pub fn stored_backlog(&self, driver: usize) -> usize {
+        let stored =
+            |queued: &ShardBacklog| queued.events.load(Ordering::Relaxed) + queued.loads.load(Ordering::Relaxed);
+        self.backlogs(driver).map(stored).sum()
     }
 
     /// Returns the number of direct calls that wait for the driver's threads.

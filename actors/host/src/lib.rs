@@ -22,10 +22,12 @@
 //! | [`authorize`] | runs `authorize` functions, and marks results with their caller |
 //! | `outgoing` | resolves the sends and calls of handlers |
 //! | [`trace`] | sampling, the queue of spans, ids in logs |
+//! | [`containment`] | watches user code, and keeps held code from starting |
+//! | `parking` | keeps direct calls reachable while their thread may get stuck |
 //! | `metrics` | every metric by name |
 //!
-//! A turn that blocks holds up its own shard only. Flows run on worker threads (`flow::pool`), and consensus runs
-//! elsewhere.
+//! A turn that blocks holds up its shard until that is replaced. Flows run on worker threads (`flow::pool`), and
+//! consensus runs elsewhere.
 
 mod activation;
 pub mod admission;
@@ -33,6 +35,7 @@ pub mod argument;
 pub mod authorize;
 mod backlog;
 mod clock;
+pub mod containment;
 mod deployed;
 mod env;
 pub mod event;
@@ -46,8 +49,10 @@ pub mod locality;
 mod metrics;
 mod object;
 mod outgoing;
+mod parking;
 pub mod port;
 mod random;
+mod rotation;
 mod service;
 mod settings;
 mod shard;
@@ -61,9 +66,10 @@ mod testing;
 
 pub use admission::Retention;
 pub use env::not_registered;
-pub use event::{Fields, HostEvent, Queued, StartAttempt};
+pub use event::{AttemptRef, Fields, HostEvent, Queued, StartAttempt};
 pub use guard::print_panics_once;
 pub use host::{Host, HostHandle, StartError};
+pub use parking::CallResponder;
 pub use port::{Completion, DirectCall, HostRequest, Job, Port, Refusal, Refused, Responder, Waiter};
 pub use settings::HostSettings;
 pub use throttle::SendAllowance;

@@ -5,12 +5,16 @@
 //! describes the metrics.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use ::metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 use abide_model::collection::CollectionChange;
+use abide_model::hold::{HoldScope, SlowCall};
 use abide_sdk::service::ServiceDescriptor;
 
+const BLOCKED_THREADS: &str = "abide_host_blocked_threads";
+const REPLACED_THREADS: &str = "abide_host_threads_replaced_total";
 const ACTIVATIONS: &str = "abide_host_activations";
 const ACTIVATED: &str = "abide_host_activated_total";
 const PASSIVATED: &str = "abide_host_passivated_total";
@@ -144,6 +148,31 @@ impl ServiceMetrics {
                  `tokio::task::spawn_blocking` inside `cx.run`"
             );
         }
+    }
+}
+
+pub(crate) struct WatchdogMetrics {
+    pub(crate) replaced: Counter,
+    /// The handlers whose gauge is not zero.
+    blocked: BTreeMap<HoldScope, u32>,
+}
+
+impl WatchdogMetrics {
+    pub(crate) fn new() -> Self {
+        // Alerts expect the metric on every node.
+        gauge!(BLOCKED_THREADS, "service" => "", "handler" => "").set(0);
+        Self { replaced: counter!(REPLACED_THREADS), blocked: BTreeMap::new() }
+    }
+
+    pub(crate) fn set_slow(&mut self, calls: &[SlowCall]) {
+        self.blocked.values_mut().for_each(|count| *count = 0);
+        for call in calls {
+            *self.blocked.entry(call.site.for_all_keys()).or_default() += 1;
+        }
+        self.blocked.retain(|code, count| {
+            gauge!(BLOCKED_THREADS, "service" => code.service.clone(), "handler" => code.handler.clone()).set(*count);
+            *count > 0
+        });
     }
 }
 

@@ -7,13 +7,21 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{self, Poll};
 
 use actix::{Actor, ActorFuture, AsyncContext, Context, Handler, Message, SpawnHandle};
 use tokio::time::Instant;
 
-use crate::activation::{Activation, ActivationInput};
+use crate::activation::{Activation, ActivationInput, AwayObject, AwayObjects, Interruption};
+use crate::parking::CallPark;
 use crate::port::Port;
+
+/// The parts of a shard that its objects need to move between threads.
+pub(crate) struct ObjectHome {
+    pub(crate) calls: CallPark,
+    pub(crate) away: AwayObjects,
+}
 
 /// State shared by the shard and an object's actor, which run on the same thread.
 pub(crate) struct ObjectInbox {
@@ -31,11 +39,16 @@ pub(crate) struct ObjectInbox {
     /// The size of this object's state. `memory` is the total of the shard.
     bytes: Cell<usize>,
     memory: Rc<Cell<usize>>,
+    home: Rc<ObjectHome>,
+    /// Receives the inputs while the object is on a side thread.
+    away: RefCell<Option<Arc<AwayObject>>>,
 }
 
 impl ObjectInbox {
-    pub(crate) fn new(now: Instant, memory: Rc<Cell<usize>>) -> Self {
+    pub(crate) fn new(now: Instant, memory: Rc<Cell<usize>>, home: Rc<ObjectHome>) -> Self {
         Self {
+            home,
+            away: RefCell::default(),
             bytes: Cell::new(0),
             memory,
             inputs: RefCell::default(),
@@ -52,11 +65,45 @@ impl ObjectInbox {
     /// Adds an input. Returns whether the actor needs a [`Wake`].
     #[must_use]
     pub(crate) fn push(&self, input: ActivationInput) -> bool {
+        let input = if self.is_away() { self.forward(input) } else { Some(input) };
+        let Some(input) = input else { return false };
+        self.enqueue(input);
+        !self.waking.replace(true)
+    }
+
+    /// Returns the input if the object has come back.
+    #[cold]
+    fn forward(&self, input: ActivationInput) -> Option<ActivationInput> {
+        let input = self.away.borrow().as_ref()?.forward(input)?;
+        for mut earlier in self.away.take()?.take_back() {
+            if let ActivationInput::Call(call) = &mut earlier {
+                self.home.calls.park(call);
+            }
+            self.enqueue(earlier);
+        }
+        Some(input)
+    }
+
+    pub(crate) fn is_away(&self) -> bool {
+        self.away.borrow().is_some()
+    }
+
+    /// Forwards the waiting inputs and all later ones.
+    pub(crate) fn follow(&self, away: Arc<AwayObject>) {
+        self.away.replace(Some(away));
+        self.calls.set(0);
+        for input in self.inputs.take() {
+            // Inputs wait only while the actor is awake.
+            let _ = self.push(input);
+        }
+    }
+
+    #[inline]
+    fn enqueue(&self, input: ActivationInput) {
         if matches!(input, ActivationInput::Call(_)) {
             self.calls.set(self.calls.get() + 1);
         }
         self.inputs.borrow_mut().push_back(input);
-        !self.waking.replace(true)
     }
 
     /// Returns the number of direct calls that the actor has not yet handled.
@@ -79,7 +126,8 @@ impl ObjectInbox {
 
     /// Returns the time of last use, if the object may be evicted.
     pub(crate) fn idle_since(&self) -> Option<Instant> {
-        (self.is_idle.get() && self.inputs.borrow().is_empty()).then(|| self.used_at.get())
+        let is_here = self.away.borrow().as_ref().is_none_or(|away| away.has_ended());
+        (is_here && self.is_idle.get() && self.inputs.borrow().is_empty()).then(|| self.used_at.get())
     }
 
     /// Records the current size of the object's state in memory.
@@ -88,10 +136,18 @@ impl ObjectInbox {
         self.memory.set(self.memory.get() - before + bytes);
     }
 
-    fn take(&self) -> VecDeque<ActivationInput> {
+    fn pop(&self) -> Option<ActivationInput> {
+        let input = self.inputs.borrow_mut().pop_front()?;
+        if matches!(input, ActivationInput::Call(_)) {
+            self.calls.set(self.calls.get() - 1);
+        }
+        Some(input)
+    }
+
+    /// Lets the next input wake the actor. An idle object keeps no buffer.
+    fn rest(&self) {
         self.waking.set(false);
-        self.calls.set(0);
-        std::mem::take(&mut *self.inputs.borrow_mut())
+        self.inputs.take();
     }
 }
 
@@ -109,6 +165,35 @@ impl<P: Port> ObjectActor<P> {
         Self { activation, inbox, retry: None, is_polling: false }
     }
 
+    /// Handles inputs for one slice.
+    fn run(&mut self, cx: &mut Context<Self>) {
+        let now = Instant::now();
+        self.activation.env().begin_slice();
+        self.activation.proceed(now);
+        // A successor has the calls of an abandoned thread.
+        while !self.activation.env().is_abandoned() {
+            if matches!(self.activation.interruption(), Some(Interruption::Leaving(_)))
+                && let Some(away) = self.activation.leave(&self.inbox.home.away)
+            {
+                self.inbox.follow(away);
+                self.activation.handle(ActivationInput::Lost, now);
+            }
+            if self.activation.interruption().is_some() || self.activation.env().is_slice_spent() {
+                wake_later(cx);
+                break;
+            }
+            let Some(input) = self.inbox.pop() else {
+                self.inbox.rest();
+                break;
+            };
+            if !matches!(input, ActivationInput::Tick) {
+                self.inbox.used_at.set(now);
+            }
+            self.activation.handle(input, now);
+        }
+        self.settle(cx);
+    }
+
     fn settle(&mut self, cx: &mut Context<Self>) {
         self.inbox.is_idle.set(self.activation.is_idle());
         self.inbox.is_loading.set(self.activation.is_loading());
@@ -123,11 +208,22 @@ impl<P: Port> ObjectActor<P> {
         {
             self.retry = Some(cx.run_later(delay, |object, cx| {
                 object.retry = None;
-                object.activation.handle(ActivationInput::Tick, Instant::now());
-                object.settle(cx);
+                if object.inbox.push(ActivationInput::Tick) {
+                    object.run(cx);
+                }
             }));
         }
     }
+}
+
+/// Wakes the actor after all other work of the thread. A message to itself would come before inputs from other threads.
+fn wake_later<P: Port>(cx: &Context<ObjectActor<P>>) {
+    let actor = cx.address();
+    actix::spawn(async move {
+        tokio::task::yield_now().await;
+        // An error means that the shard has stopped.
+        let _ = actor.try_send(Wake);
+    });
 }
 
 impl<P: Port> Actor for ObjectActor<P> {
@@ -146,6 +242,7 @@ impl<P: Port> ActorFuture<ObjectActor<P>> for DeploymentPoller {
         cx: &mut Context<ObjectActor<P>>,
         task: &mut task::Context<'_>,
     ) -> Poll<()> {
+        object.activation.env().begin_slice();
         let polled = object.activation.poll_deployment(task);
         object.is_polling = polled.is_pending();
         object.settle(cx);
@@ -164,13 +261,6 @@ impl<P: Port> Handler<Wake> for ObjectActor<P> {
     type Result = ();
 
     fn handle(&mut self, _wake: Wake, cx: &mut Context<Self>) {
-        let now = Instant::now();
-        for input in self.inbox.take() {
-            if !matches!(input, ActivationInput::Tick) {
-                self.inbox.used_at.set(now);
-            }
-            self.activation.handle(input, now);
-        }
-        self.settle(cx);
+        self.run(cx);
     }
 }

@@ -185,7 +185,9 @@ fn resolve<P: Port>(
         failure
     })?;
     if env.settings.format.has_code_marks()
-        && (callee.is_typed || argument::is_readable(&*service.executable, number, &invoke.input))
+        && (callee.is_typed
+            || argument::NewArgument::of(&service.executable, number, &invoke)
+                .is_readable_here(&env.settings.containment))
     {
         argument::wait_for_code(&mut invoke);
     }

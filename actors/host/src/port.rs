@@ -1,11 +1,14 @@
 //! Requests from the handler threads to the consensus side.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use abide_model::command::{Body, Invoke, Outcome};
 use abide_model::error::{self, ErrorCode};
 use abide_model::id::{ActivationId, InvocationId, Millis, ObjectId, PartitionId};
 use abide_model::protocol::Failure;
+
+use crate::parking::CallResponder;
 
 /// The host's access to the partitions' logs. The node's driver implements it.
 ///
@@ -39,7 +42,7 @@ impl Refused {
     pub(crate) fn reply(self) {
         let responder = match self.order.job {
             Job::Propose { waiter, .. } => waiter.map(|waiter| waiter.responder),
-            Job::Answer { call, .. } => Some(call.responder),
+            Job::Answer { call, .. } => Some(call.responder.into_sender()),
             Job::Activate { .. } => None,
         };
         if let Some(responder) = responder {
@@ -82,7 +85,11 @@ pub enum Job {
     },
     /// Loads an object's applied state; answered by [`crate::event::HostEvent::Activated`]. It must wait until the
     /// earlier turns of the object are applied, because no event reports their changes.
-    Activate { object: ObjectId },
+    Activate {
+        object: ObjectId,
+        /// Identifies the thread. Its successor must ignore the reply, or it would take an outdated one for its own.
+        loader: u32,
+    },
 }
 
 /// A caller on this node that waits for a result.
@@ -175,15 +182,16 @@ impl Refusal {
             Self::NotLeader | Self::Overloaded | Self::MailboxFull | Self::RateLimited { .. } | Self::ShuttingDown => {
                 Self::OutcomeUnknown
             }
-            refusal if refusal.is_code_elsewhere() => Self::OutcomeUnknown,
+            refusal if refusal.is_code_elsewhere() || refusal.code() == error::HANDLER_HELD => Self::OutcomeUnknown,
             refusal => refusal,
         }
     }
 }
 
-/// Returns the code of a failure from an `authorize` function, from its preconditions, or from an index.
+/// Returns the code of a failure from an `authorize` function, from its preconditions, an index or a hold.
 fn code_of_check(failure: &Failure) -> Option<ErrorCode> {
     let codes = [
+        error::HANDLER_HELD,
         error::NOT_AUTHORIZED,
         error::HANDLER_PANIC,
         error::STATE_MISMATCH,
@@ -201,19 +209,40 @@ fn code_of_check(failure: &Failure) -> Option<ErrorCode> {
 #[derive(Debug)]
 pub struct DirectCall {
     pub partition: PartitionId,
-    pub invoke: Box<Invoke>,
+    pub invoke: Arc<Invoke>,
     /// The leadership that found no earlier copy of the request. Under another one a copy may have been executed
     /// elsewhere, so the request is refused. Absent when there is no other copy.
     pub leadership: Option<u64>,
     /// Whether the thread only runs `authorize`, and then proposes the request without running it.
     pub is_logged_first: bool,
+    pub responder: CallResponder,
+}
+
+/// A direct call that leaves its handler thread.
+pub struct OwnedCall {
+    pub partition: PartitionId,
+    pub invoke: Box<Invoke>,
     pub responder: Responder,
 }
 
 impl DirectCall {
-    pub(crate) fn refuse(self, refusal: Refusal) {
-        // The caller may have disconnected.
-        let _ = self.responder.send(Err(refusal));
+    /// Creates the only copy of a request.
+    #[must_use]
+    #[inline]
+    pub fn new(partition: PartitionId, invoke: Invoke, responder: Responder) -> Self {
+        let invoke = Arc::new(invoke);
+        Self { partition, invoke, leadership: None, is_logged_first: false, responder: responder.into() }
+    }
+
+    #[must_use]
+    pub fn into_owned(self) -> OwnedCall {
+        // This drops the parked copy, so the request is not cloned.
+        let responder = self.responder.into_sender();
+        OwnedCall { partition: self.partition, invoke: Box::new(Arc::unwrap_or_clone(self.invoke)), responder }
+    }
+
+    pub fn refuse(self, refusal: Refusal) {
+        self.responder.send(Err(refusal));
     }
 }
 

@@ -1,8 +1,10 @@
 //! Turns that need no activation: turns of un-keyed services, and durable shared turns, which read the applied state.
 
 pub(crate) mod deployed;
+pub(crate) mod queue;
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use abide_model::collection::StoredCollections;
 use abide_model::command::{Access, AttemptFailed, Body, Invoke, Next, Outcome, Turn};
@@ -15,12 +17,13 @@ use crate::argument;
 use crate::authorize::{self, CheckedState, Screened};
 use crate::deployed::DeployedTurn;
 use crate::env::{BoundService, Env};
-use crate::event::{Fields, StartAttempt};
+use crate::event::{AttemptRef, Fields, StartAttempt};
 use crate::fault::{AttemptFault, FailedTurn};
-use crate::port::{Completion, DirectCall, HostRequest, Job, Port, Refusal, Waiter};
+use crate::port::{Completion, DirectCall, HostRequest, Job, OwnedCall, Port, Refusal, Waiter};
 use crate::turn::{self, LoadedInstance, Messages, TurnError, TurnRequest};
 use crate::{flow, throttle};
 use deployed::DeployedAttempts;
+use queue::StatelessTurn;
 
 /// The state that a turn runs on. It is committed, or empty for a service.
 struct AppliedState<'a> {
@@ -52,19 +55,12 @@ fn screen<P: Port>(
         Some(Screened::Refusal(refusal)) => Err(refusal),
         None => return Some(call),
     };
-    // The caller may have disconnected.
-    let _ = call.responder.send(response);
+    call.responder.send(response);
     None
 }
 
 /// Runs a direct call of an un-keyed service under `leadership`.
-pub(crate) fn call<P: Port>(
-    env: &Rc<Env<P>>,
-    service: &Rc<BoundService>,
-    id: InvocationId,
-    call: DirectCall,
-    leadership: u64,
-) {
+fn call<P: Port>(env: &Rc<Env<P>>, service: &Rc<BoundService>, id: InvocationId, call: DirectCall, leadership: u64) {
     let fields = Fields::new();
     let mut state = AppliedState { fields: &fields, entries: None, instance: None };
     let Some(call) = screen(env, service, id, call, &mut state) else { return };
@@ -92,7 +88,7 @@ fn end_call<P: Port>(env: &Env<P>, id: InvocationId, call: DirectCall, leadershi
     env.metrics.calls_turn.increment(1);
     let partition = call.partition;
     let job = if call.invoke.idempotency_key.is_some() || !end.messages.is_empty() {
-        let DirectCall { invoke, responder, .. } = call;
+        let OwnedCall { invoke, responder, .. } = call.into_owned();
         Job::Propose { body: Body::Turn(end.record(id, 0, Some(invoke))), waiter: Some(Waiter { id, responder }) }
     } else {
         Job::Answer { activation: ActivationId(0), is_speculative: false, outcome: end.outcome, call: Box::new(call) }
@@ -102,7 +98,7 @@ fn end_call<P: Port>(env: &Env<P>, id: InvocationId, call: DirectCall, leadershi
 
 /// Runs a shared turn on a replica's applied state, without a record. A failed attempt goes to the
 /// leader, which records retries.
-pub(crate) fn read<P: Port>(
+fn read<P: Port>(
     env: &Rc<Env<P>>,
     service: &Rc<BoundService>,
     id: InvocationId,
@@ -135,8 +131,7 @@ fn end_read<P: Port>(env: &Env<P>, id: InvocationId, call: DirectCall, outcome: 
     if let Some(tracer) = &env.settings.tracer {
         tracer.end_unlogged(&call.invoke, &outcome);
     }
-    // The caller may have disconnected.
-    let _ = call.responder.send(Ok(Completion { invocation: id, outcome, expires_at: None }));
+    call.responder.send(Ok(Completion { invocation: id, outcome, expires_at: None }));
 }
 
 pub(crate) fn resolve(service: &BoundService, invoke: &Invoke) -> Result<usize, Refusal> {
@@ -157,13 +152,14 @@ pub(crate) fn unresolved<P: Port>(
     refusal: Refusal,
 ) {
     // The other node repeats a read freely, so a read must not gain effects.
-    if let (Some(id), Some(target)) = (call.invoke.id(), &mut call.invoke.target)
+    let invoke = Arc::make_mut(&mut call.invoke);
+    if let (Some(id), Some(target)) = (invoke.id(), &mut invoke.target)
         && (target.key.is_none() || target.access() == Access::Exclusive)
         && let Some(new) = env.changed_form(service, target)
     {
         target.access = new.access;
         target.form = new.form;
-        call.invoke.awakeable_token = new.awakeable_token;
+        invoke.awakeable_token = new.awakeable_token;
         place(env, id, call, leadership);
     } else if let Some(id) = call.invoke.id().filter(|_| !call.invoke.parts.is_empty()) {
         // The part fails in the mailbox, so its caller gets the same error as for a later part.
@@ -177,7 +173,7 @@ pub(crate) fn unresolved<P: Port>(
 /// Proposes the request without running it.
 fn place<P: Port>(env: &Env<P>, id: InvocationId, call: DirectCall, leadership: u64) {
     env.metrics.calls_queued.increment(1);
-    let DirectCall { partition, invoke, responder, .. } = call;
+    let OwnedCall { partition, invoke, responder } = call.into_owned();
     let job = Job::Propose { body: Body::Invoke(invoke), waiter: Some(Waiter { id, responder }) };
     env.submit_or_refuse(HostRequest { partition, leadership, job });
 }
@@ -193,7 +189,7 @@ pub(crate) fn fail_call<P: Port>(
 ) -> Option<Next> {
     env.metrics.calls_failed.increment(1);
     env.metrics.attempt_failed(fault.kind);
-    let DirectCall { partition, invoke, responder, .. } = call;
+    let OwnedCall { partition, invoke, responder } = call.into_owned();
     let id = invoke.id()?;
     let next = env.next(Some((service, handler)), 1);
     let body = Body::AttemptFailed(AttemptFailed {
@@ -211,33 +207,45 @@ pub(crate) fn fail_call<P: Port>(
     env.submit_or_refuse(HostRequest { partition, leadership, job }).then_some(next)
 }
 
-/// Runs an attempt of a durable turn that is not exclusive.
-pub(crate) fn start<P: Port>(env: &Rc<Env<P>>, start: StartAttempt, deployed: &DeployedAttempts) {
+/// Starts an attempt of a durable turn that is not exclusive. Returns it if it is native and ready to run.
+pub(crate) fn start<P: Port>(
+    env: &Rc<Env<P>>,
+    start: Box<StartAttempt>,
+    deployed: &DeployedAttempts,
+) -> Option<StatelessTurn> {
     let target = &start.work.target;
-    let (service, handler) = match env.resolve(target) {
+    let Ok((service, handler)) = env.resolve(target) else { return Some(StatelessTurn::Attempt(start)) };
+    if service.is_deployed() {
+        let turn = DeployedTurn { env: Rc::clone(env), service, handler, fields: start.fields.clone() };
+        deployed.start(turn, *start);
+        return None;
+    }
+    if !env.slows(&service, target) {
+        return Some(StatelessTurn::Attempt(start));
+    }
+    let env = Rc::clone(env);
+    // A turn acts only through its record, and the log ignores the record if the attempt has ended meanwhile.
+    actix::spawn(async move {
+        if throttle::wait(&env, || true).await {
+            StatelessTurn::Attempt(start).run(&env);
+        }
+    });
+    None
+}
+
+fn run_attempt<P: Port>(env: &Rc<Env<P>>, mut start: StartAttempt) {
+    let (service, handler) = match env.resolve(&start.work.target) {
+        // A deployment has registered the handler since the attempt was queued.
+        Ok((service, _)) if service.is_deployed() => {
+            return flow::submit_in_background(env, AttemptRef::of(&start).restart("the handler was registered", 0));
+        }
         Ok(resolved) => resolved,
         Err(failure) => {
             let next = env.without_code(start.attempt);
             return end_attempt(env, &start, Err(FailedTurn::new(&env.metrics, AttemptFault::missing(failure), next)));
         }
     };
-    if service.is_deployed() {
-        let turn = DeployedTurn { env: Rc::clone(env), service, handler, fields: start.fields.clone() };
-        return deployed.start(turn, start);
-    }
-    if !env.slows(&service, target) {
-        return run_attempt(env, &service, handler, start);
-    }
-    let env = Rc::clone(env);
-    // A turn acts only through its record, and the log ignores the record if the attempt has ended meanwhile.
-    actix::spawn(async move {
-        if throttle::wait(&env, || true).await {
-            run_attempt(&env, &service, handler, start);
-        }
-    });
-}
-
-fn run_attempt<P: Port>(env: &Rc<Env<P>>, service: &BoundService, handler: usize, mut start: StartAttempt) {
+    let service = &*service;
     let entries = start.collections.take().map(EntrySource::new);
     let state = AppliedState { fields: &start.fields, entries, instance: None };
     let ended = run_stored(env, service, handler, state, &start.work).map_err(|fault| {

@@ -8,6 +8,7 @@ use abide_sdk::__private::QuerySlot;
 use abide_sdk::service::RetryPolicy;
 
 use crate::admission::Retention;
+use crate::containment::Containment;
 use crate::format::LogFormat;
 use crate::locality::Locality;
 use crate::throttle::SendAllowance;
@@ -37,6 +38,9 @@ pub struct HostSettings {
     pub load_timeout: Duration,
     /// Time to wait for the threads at shutdown. A thread that blocks longer is detached.
     pub stop_timeout: Duration,
+    /// Time in one call of user code after which its key is held and its thread is replaced.
+    pub stuck_after: Duration,
+    pub containment: Containment,
     /// The default retry policy of handlers.
     pub retry: RetryPolicy,
     pub retention: Retention,
@@ -76,6 +80,8 @@ impl Default for HostSettings {
             mirror: 256,
             load_timeout: Duration::from_secs(10),
             stop_timeout: Duration::from_secs(5),
+            stuck_after: Duration::from_secs(5),
+            containment: Containment::default(),
             retry: RetryPolicy::default(),
             retention: Retention {
                 completed_ms: RETENTION_DEFAULT_MS,

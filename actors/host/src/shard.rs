@@ -1,37 +1,47 @@
 //! The actor of a handler thread. It routes each input to its object, flow or service.
 //!
 //! One channel carries both direct calls and events, so a call sees every event delivered before it. The shard reads
-//! the channel in batches and handles inputs that need no object immediately.
+//! the channel in batches. It runs no user code while it routes one, so a successor can continue with the next.
 
+mod delayed;
+mod estate;
+mod loads;
+pub(crate) mod thread;
+
+use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::Poll;
 use std::time::Duration;
 
-use abide_model::collection::StoredCollections;
 use abide_model::command::{Access, AttemptFailed, Body, Form, Target};
 use abide_model::effect::Work;
+use abide_model::hold::CodeSite;
 use abide_model::id::{InvocationId, ObjectId, PartitionId};
 use abide_model::protocol::Failure;
 use abide_model::table::Awaiting;
 use actix::{Actor, ActorContext, Addr, AsyncContext, Context, StreamHandler};
 use bytes::Bytes;
 use futures_util::stream;
-use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::activation::{Activation, ActivationInput, LoadedObject};
-use crate::backlog::{ShardBacklog, calls_in};
+use crate::backlog::calls_in;
 use crate::env::{BoundService, Env, not_registered};
-use crate::event::{Fields, HostEvent, StartAttempt};
+use crate::event::{AttemptRef, HostEvent, StartAttempt};
 use crate::fault::AttemptFault;
-use crate::flow::{CHECK_INTERVAL, FlowPool, FlowRoutes, submit_in_background};
-use crate::object::{ObjectActor, ObjectInbox, Wake};
+use crate::flow::{CHECK_INTERVAL, FlowPool, submit_in_background};
+use crate::object::{ObjectActor, ObjectHome, ObjectInbox, Wake};
 use crate::port::{DirectCall, HostRequest, Job, Port, Refusal};
 use crate::service::deployed::DeployedAttempts;
+use crate::service::queue::{ReplicaState, StatelessTurn, TurnQueue};
 use crate::{authorize, service};
+use delayed::DelayedCalls;
+pub(crate) use estate::ShardEstate;
+use loads::{LoadPermit, StoredLoads};
 
 /// Maximum inputs to handle before yielding to objects and flows.
 const BATCH: usize = 256;
@@ -50,9 +60,10 @@ pub(crate) enum Inbound {
 
 pub(crate) struct Shard<P: Port> {
     env: Rc<Env<P>>,
-    inputs: Option<UnboundedReceiver<Inbound>>,
-    /// Counts of queued inputs, which senders use to admit or refuse calls.
-    queued: Arc<ShardBacklog>,
+    estate: Arc<ShardEstate>,
+    home: Rc<ObjectHome>,
+    /// The calls that the previous thread left.
+    inherited: Vec<DirectCall>,
     /// By service, then by key.
     objects: BTreeMap<String, HashMap<String, ActiveObject<P>>>,
     live: usize,
@@ -62,10 +73,12 @@ pub(crate) struct Shard<P: Port> {
     sweeping: bool,
     flows: FlowPool<P>,
     deployed: DeployedAttempts,
-    routes: Arc<FlowRoutes>,
-    /// Whether the next check for blocked steps is planned.
+    turns: Rc<TurnQueue>,
+    loads: StoredLoads,
+    delayed: DelayedCalls,
+    /// Whether the next check for blocked steps and delayed calls is planned.
     checking: bool,
-    /// This node's latest leadership of each partition.
+    /// This node's latest leadership of each partition. Empty outside of [`Shard::route`].
     leaderships: BTreeMap<PartitionId, u64>,
     /// Closed when the shard has stopped.
     _running: tokio::sync::oneshot::Sender<()>,
@@ -76,46 +89,86 @@ struct ActiveObject<P: Port> {
     addr: Addr<ObjectActor<P>>,
     inbox: Rc<ObjectInbox>,
     service: Rc<BoundService>,
+    /// Present during a load for stored work.
+    permit: Cell<Option<LoadPermit>>,
 }
 
 impl<P: Port> Shard<P> {
-    pub(crate) fn new(
-        env: Env<P>,
-        inputs: UnboundedReceiver<Inbound>,
-        queued: Arc<ShardBacklog>,
-        routes: Arc<FlowRoutes>,
-        running: tokio::sync::oneshot::Sender<()>,
-    ) -> Self {
+    /// Continues the work of the estate's previous shard, if it had one.
+    pub(crate) fn new(mut env: Env<P>, estate: Arc<ShardEstate>, running: oneshot::Sender<()>) -> Self {
+        let mut state = estate.state.lock();
+        env.loader = state.shards;
+        env.flows_counted = Arc::clone(&estate.flows_counted);
+        state.shards += 1;
+        let inherited = std::mem::take(&mut state.calls).evacuate();
+        let home = Rc::new(ObjectHome { calls: state.calls.clone(), away: Arc::clone(&estate.away) });
+        drop(state);
         let env = Rc::new(env);
-        let flows = FlowPool::new(Rc::clone(&env), None, Arc::clone(&routes));
+        // Without a watchdog, flows stay on this thread.
+        let queued = env.settings.containment.is_watched().then(|| Arc::clone(&estate.queued));
+        let flows = FlowPool::new(Rc::clone(&env), queued, Arc::clone(&estate.routes));
         Self {
+            delayed: DelayedCalls::new(env.holds()),
             env,
-            inputs: Some(inputs),
-            queued,
+            estate,
+            home,
+            inherited,
             objects: BTreeMap::new(),
             live: 0,
             crowded_until: None,
             sweeping: false,
             flows,
             deployed: DeployedAttempts::default(),
-            routes,
+            turns: Rc::default(),
+            loads: StoredLoads::default(),
             checking: false,
             leaderships: BTreeMap::new(),
             _running: running,
         }
     }
 
-    /// Runs native flows on threads of their own.
-    pub(crate) fn with_workers(mut self) -> Self {
-        self.flows = FlowPool::new(Rc::clone(&self.env), Some(Arc::clone(&self.queued)), Arc::clone(&self.routes));
-        self
+    /// Runs `work` with the state that a successor would need, and then the turns that it queued. The thread cannot be
+    /// replaced during `work`.
+    fn route(&mut self, cx: &mut Context<Self>, work: impl FnOnce(&mut Self, &mut Context<Self>)) {
+        if self.env.is_abandoned() {
+            return cx.stop();
+        }
+        let estate = Arc::clone(&self.estate);
+        let mut state = estate.state.lock();
+        state.exchange(&mut self.flows.set, &mut self.leaderships);
+        // Later calls must not overtake these.
+        for call in self.delayed.take_due(self.env.holds()) {
+            self.call(call);
+        }
+        work(self, cx);
+        self.begin_loads();
+        estate.queued.loads.store(self.loads.waiting(), Ordering::Relaxed);
+        self.plan_check(cx);
+        self.plan_sweep(cx);
+        state.exchange(&mut self.flows.set, &mut self.leaderships);
+        drop(state);
+        self.turns.run(&self.env);
     }
 
-    fn call(&mut self, call: Box<DirectCall>) {
+    /// Takes over the objects on side threads and the calls of the previous shard.
+    fn inherit(&mut self) {
+        let all = self.estate.away.lock().clone();
+        for (object, away) in all.into_iter().filter(|(_, away)| !away.has_ended()) {
+            if let Some(service) = self.env.service(&object.service) {
+                self.activate(object, &service).inbox.follow(away);
+            }
+        }
+        for call in std::mem::take(&mut self.inherited) {
+            self.call(Box::new(call));
+        }
+    }
+
+    fn call(&mut self, mut call: Box<DirectCall>) {
+        self.home.calls.park(&mut call);
         let Some(id) = call.invoke.id() else {
             return self.refuse(*call, Refusal::Invalid(Failure::new(400, "the invocation id is malformed")));
         };
-        if self.env.draining.get() {
+        if self.env.is_draining() {
             return self.refuse(*call, Refusal::ShuttingDown);
         }
         let leadership = self.leadership(call.partition);
@@ -126,8 +179,14 @@ impl<P: Port> Shard<P> {
         let Some(service) = self.env.service(&target.service) else {
             return self.refuse(*call, Refusal::NotFound);
         };
+        if let Some(hold) = self.env.holds().find(|| CodeSite::new(target, id)) {
+            if let Some(call) = self.delayed.push(call, &hold) {
+                self.refuse(*call, Refusal::Invalid(hold.failure()));
+            }
+            return;
+        }
         if !service.is_keyed() {
-            return service::call(&self.env, &service, id, *call, leadership);
+            return self.turns.push(&self.env, StatelessTurn::Call { call, leadership, state: None });
         }
         let Some(key) = &target.key else {
             let text = format!("{} has keys: name one", target.service);
@@ -148,7 +207,7 @@ impl<P: Port> Shard<P> {
             return;
         }
         let object = ObjectId { service: target.service.clone(), key: key.clone() };
-        self.activate(object, &service, ActivationInput::Call(call));
+        self.activate(object, &service).send(ActivationInput::Call(call));
     }
 
     /// Returns 0 if this node never led the partition.
@@ -163,13 +222,24 @@ impl<P: Port> Shard<P> {
 
     fn event(&mut self, event: HostEvent) {
         match event {
-            HostEvent::Activated { object, activation, version, fields, collections, queue, more, holds_reads } => {
-                let snapshot = LoadedObject { activation, version, fields, collections, queue, more, holds_reads };
+            HostEvent::Activated {
+                object,
+                loader,
+                activation,
+                version,
+                fields,
+                collections,
+                queue,
+                more,
+                holds_reads,
+            } => {
+                let snapshot =
+                    LoadedObject { loader, activation, version, fields, collections, queue, more, holds_reads };
                 self.send_active(&object, ActivationInput::Activated(Box::new(snapshot)));
             }
             HostEvent::Enqueued { object, work } => self.enqueued(object, work),
             HostEvent::StillQueued { object, work } => match self.code_of(&object) {
-                Some(service) => self.send(object, &service, ActivationInput::StillQueued),
+                Some(_) => self.offer(object, work, |_| ActivationInput::StillQueued),
                 None => self.fail_unregistered(&work, None),
             },
             HostEvent::Start(start) => self.start(start),
@@ -191,7 +261,14 @@ impl<P: Port> Shard<P> {
             }
             HostEvent::StateChanged { object } => self.send_active(&object, ActivationInput::StateChanged),
             HostEvent::Call(call) => self.call(call),
-            HostEvent::Read { call, fields, collections } => self.read(*call, fields, collections),
+            HostEvent::Read { mut call, fields, collections } => {
+                self.home.calls.park(&mut call);
+                let leadership = self.leadership(call.partition);
+                let state = Some(ReplicaState { fields, collections });
+                self.turns.push(&self.env, StatelessTurn::Call { call, leadership, state });
+            }
+            HostEvent::Recover(attempt) => self.recover(&attempt),
+            HostEvent::Crowded => self.flows.wake_all(),
             HostEvent::Leading { partition, leadership } => {
                 self.leaderships.insert(partition, leadership);
                 self.send_all(partition, || ActivationInput::Leading(leadership));
@@ -207,13 +284,10 @@ impl<P: Port> Shard<P> {
         }
     }
 
-    /// Runs a shared turn on the state that came with it.
-    fn read(&self, call: DirectCall, fields: Fields, collections: Option<StoredCollections>) {
-        let service = call.invoke.target.as_ref().and_then(|target| self.env.service(&target.service));
-        let leadership = self.leadership(call.partition);
-        match (service, call.invoke.id()) {
-            (Some(service), Some(id)) => service::read(&self.env, &service, id, call, fields, collections, leadership),
-            _ => call.refuse(Refusal::NotFound),
+    /// Restarts an attempt that an abandoned thread may have. The log ignores the restart of one that has ended.
+    fn recover(&self, attempt: &AttemptRef) {
+        if !self.flows.contains(attempt.id) && !self.deployed.contains(attempt.id) {
+            submit_in_background(&self.env, attempt.restart("moved to another thread, because this one is stuck", 0));
         }
     }
 
@@ -222,6 +296,8 @@ impl<P: Port> Shard<P> {
         let is_lost = |id: InvocationId| PartitionId::of(id.partition_key, self.env.settings.partitions) == partition;
         self.flows.abort_where(is_lost);
         self.deployed.abort_where(is_lost);
+        self.delayed.refuse_partition(partition);
+        self.loads.retain(|object| self.env.partition_of(&object.key) != partition);
         self.send_all(partition, || ActivationInput::Lost);
     }
 
@@ -237,23 +313,48 @@ impl<P: Port> Shard<P> {
     }
 
     fn enqueued(&mut self, object: ObjectId, work: Work) {
-        let Some(service) = self.code_of(&object) else {
+        if self.code_of(&object).is_none() {
             // A flow's own start reports this.
             if work.target.form() == Form::Turn {
                 self.fail_unregistered(&work, None);
             }
             return;
-        };
+        }
         if work.target.form() == Form::Flow {
             // A flow needs no activation, but an existing one must stop running turns.
             self.send_active(&object, ActivationInput::Enqueued(work));
         } else {
-            self.send(object, &service, ActivationInput::Enqueued(work));
+            self.offer(object, work, ActivationInput::Enqueued);
+        }
+    }
+
+    /// Passes a stored turn to its object, or queues the object's load. The end of a hold offers held turns again.
+    fn offer(&mut self, object: ObjectId, work: Work, input: impl FnOnce(Work) -> ActivationInput) {
+        if let Some(active) = self.find(&object.service, &object.key) {
+            active.send(input(work));
+        } else if self.env.holds().find(|| CodeSite::new(&work.target, work.id)).is_none() {
+            self.loads.push(object);
+            self.begin_loads();
+        }
+    }
+
+    fn begin_loads(&mut self) {
+        while let Some((object, permit)) = self.loads.pop(self.env.holds()) {
+            if let Some(active) = self.find(&object.service, &object.key) {
+                active.send(ActivationInput::StillQueued);
+            } else if let Some(service) = self.env.service(&object.service) {
+                let active = self.activate(object, &service);
+                active.permit.set(Some(permit));
+                active.send(ActivationInput::StillQueued);
+            } else {
+                // The deployment is gone. The next offer fails the turn, which reports that.
+                self.env.holds().request_scan(&object.service);
+            }
         }
     }
 
     fn start(&mut self, start: Box<StartAttempt>) {
-        if self.env.draining.get() {
+        if self.env.is_draining() {
             return;
         }
         let target: &Target = &start.work.target;
@@ -263,7 +364,11 @@ impl<P: Port> Shard<P> {
                 Some(service) => self.send(object.clone(), &service, ActivationInput::Start(start)),
                 None => self.fail_unregistered(&start.work, Some(&start)),
             },
-            (Form::Turn, _, _) => service::start(&self.env, *start, &self.deployed),
+            (Form::Turn, _, _) => {
+                if let Some(turn) = service::start(&self.env, start, &self.deployed) {
+                    self.turns.push(&self.env, turn);
+                }
+            }
             // The machine applies edits itself.
             (Form::Edit, _, _) => tracing::error!(invocation = %start.work.id, "an edit of a state was started"),
         }
@@ -313,23 +418,20 @@ impl<P: Port> Shard<P> {
     /// Sends an input to an object, activating it if needed.
     fn send(&mut self, object: ObjectId, service: &Rc<BoundService>, input: ActivationInput) {
         match self.find(&object.service, &object.key) {
-            Some(found) => {
-                found.send(input);
-            }
-            None => self.activate(object, service, input),
-        }
+            Some(found) => found.send(input),
+            None => self.activate(object, service).send(input),
+        };
     }
 
-    fn activate(&mut self, id: ObjectId, service: &Rc<BoundService>, input: ActivationInput) {
+    fn activate(&mut self, id: ObjectId, service: &Rc<BoundService>) -> &ActiveObject<P> {
         self.evict();
-        let inbox = Rc::new(ObjectInbox::new(Instant::now(), Rc::clone(&self.env.memory)));
+        let inbox = Rc::new(ObjectInbox::new(Instant::now(), Rc::clone(&self.env.memory), Rc::clone(&self.home)));
         let leadership = self.leadership(self.env.partition_of(&id.key));
         let activation = Activation::new(Rc::clone(&self.env), id.clone(), Rc::clone(service), leadership);
         let addr = ObjectActor::new(activation, Rc::clone(&inbox)).start();
-        let object = ActiveObject { addr, inbox, service: Rc::clone(service) };
-        object.send(input);
-        self.objects.entry(id.service).or_default().insert(id.key, object);
+        let object = ActiveObject { addr, inbox, service: Rc::clone(service), permit: Cell::default() };
         self.live += 1;
+        self.objects.entry(id.service).or_default().entry(id.key).insert_entry(object).into_mut()
     }
 
     /// Evicts idle objects at the memory limits. It removes a quarter of them at once to amortize
@@ -361,13 +463,12 @@ impl<P: Port> Shard<P> {
         self.env.metrics.evicted.increment((before - self.live) as u64);
     }
 
-    /// Sends events to the workers, and plans the next check for blocked steps while they have attempts.
-    fn flush_flows(&mut self, cx: &mut Context<Self>) {
-        if self.flows.flush() && !std::mem::replace(&mut self.checking, true) {
+    /// Sends events to the workers, and plans the next check while they have attempts or calls are delayed.
+    fn plan_check(&mut self, cx: &mut Context<Self>) {
+        if (self.flows.flush() || !self.delayed.is_empty()) && !std::mem::replace(&mut self.checking, true) {
             cx.run_later(CHECK_INTERVAL, |shard, cx| {
                 shard.checking = false;
-                shard.flows.check();
-                shard.flush_flows(cx);
+                shard.route(cx, |shard, _| shard.flows.check());
             });
         }
     }
@@ -380,8 +481,7 @@ impl<P: Port> Shard<P> {
         let every = (self.env.settings.idle / 4).clamp(Duration::from_millis(10), Duration::from_secs(5));
         cx.run_later(every, |shard, cx| {
             shard.sweeping = false;
-            shard.sweep();
-            shard.plan_sweep(cx);
+            shard.route(cx, |shard, _| shard.sweep());
         });
     }
 
@@ -398,7 +498,7 @@ impl<P: Port> Shard<P> {
                     object.send(ActivationInput::Tick);
                 }
                 let stays = object.inbox.idle_since().is_none_or(|since| now.duration_since(since) < idle);
-                if stays && object.inbox.pins_rows() {
+                if stays && (object.inbox.pins_rows() || object.inbox.is_away()) {
                     object.send(ActivationInput::Tick);
                 }
                 gone += usize::from(!stays);
@@ -414,6 +514,7 @@ impl<P: Port> Shard<P> {
     fn stop(&mut self, cx: &mut Context<Self>) {
         self.env.draining.set(true);
         self.flows.stop();
+        self.loads.retain(|_| false);
         self.objects.clear();
         self.live = 0;
         set(&self.env.metrics.activations, 0);
@@ -424,6 +525,9 @@ impl<P: Port> Shard<P> {
 impl<P: Port> ActiveObject<P> {
     /// Returns `false` if the actor has stopped, which only a panic in the host can cause.
     fn send(&self, input: ActivationInput) -> bool {
+        if matches!(input, ActivationInput::Activated(_) | ActivationInput::Leading(_) | ActivationInput::Lost) {
+            self.permit.take();
+        }
         !self.inbox.push(input) || self.addr.try_send(Wake).is_ok()
     }
 }
@@ -444,24 +548,42 @@ impl<P: Port> Actor for Shard<P> {
     type Context = Context<Self>;
 
     fn started(&mut self, cx: &mut Context<Self>) {
-        if let Some(mut inputs) = self.inputs.take() {
-            cx.add_stream(stream::poll_fn(move |cx| {
-                let mut batch = Vec::new();
-                inputs.poll_recv_many(cx, &mut batch, BATCH).map(|count| (count > 0).then_some(batch))
-            }));
+        self.route(cx, |shard, _| shard.inherit());
+        let estate = Arc::clone(&self.estate);
+        let env = Rc::clone(&self.env);
+        cx.add_stream(stream::poll_fn(move |cx| {
+            if env.is_abandoned() {
+                return Poll::Ready(None);
+            }
+            let mut batch = Vec::new();
+            estate.state.lock().inputs.poll_recv_many(cx, &mut batch, BATCH).map(|count| (count > 0).then_some(batch))
+        }));
+    }
+}
+
+impl<P: Port> Drop for Shard<P> {
+    fn drop(&mut self) {
+        if !self.env.is_abandoned() {
+            self.estate.close();
         }
     }
 }
 
 impl<P: Port> StreamHandler<Vec<Inbound>> for Shard<P> {
     fn handle(&mut self, batch: Vec<Inbound>, cx: &mut Context<Self>) {
+        self.route(cx, |shard, cx| shard.route_batch(batch, cx));
+    }
+}
+
+impl<P: Port> Shard<P> {
+    fn route_batch(&mut self, batch: Vec<Inbound>, cx: &mut Context<Self>) {
         let calls = |inbound: &Inbound| match inbound {
             Inbound::Call(_) => 1,
             Inbound::Events(events) => calls_in(events),
             Inbound::Waiting(..) | Inbound::Stop => 0,
         };
         let calls = batch.iter().map(calls).sum();
-        let before = self.queued.calls.fetch_sub(calls, Ordering::Relaxed);
+        let before = self.estate.queued.calls.fetch_sub(calls, Ordering::Relaxed);
         set(&self.env.metrics.mailbox_depth, before.saturating_sub(calls));
         self.flows.reap();
         let event_batches = batch.iter().filter(|inbound| matches!(inbound, Inbound::Events(_))).count();
@@ -471,15 +593,14 @@ impl<P: Port> StreamHandler<Vec<Inbound>> for Shard<P> {
                 Inbound::Events(events) => {
                     let count = events.len();
                     events.into_iter().for_each(|event| self.event(event));
-                    self.queued.events.fetch_sub(count, Ordering::Relaxed);
+                    self.estate.queued.events.fetch_sub(count, Ordering::Relaxed);
                 }
                 Inbound::Waiting(id, responder) => self.flows.waiting(id, responder),
                 Inbound::Stop => return self.stop(cx),
             }
         }
-        self.flush_flows(cx);
-        self.routes.count_handled(event_batches);
-        self.plan_sweep(cx);
+        self.flows.flush();
+        self.estate.routes.count_handled(event_batches);
     }
 }
 

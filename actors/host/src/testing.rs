@@ -94,8 +94,5 @@ pub(crate) fn direct(invoke: Invoke) -> (DirectCall, Caller) {
     let (responder, receiver) = oneshot::channel();
     let id = invoke.id().expect("a well-formed id");
     let partition = PartitionId::of(id.partition_key, PARTITIONS);
-    (
-        DirectCall { partition, invoke: Box::new(invoke), leadership: None, is_logged_first: false, responder },
-        Caller(receiver),
-    )
+    (DirectCall::new(partition, invoke, responder), Caller(receiver))
 }

@@ -79,7 +79,7 @@ pub(crate) async fn wait<P: Port>(env: &Env<P>, wanted: impl Fn() -> bool) -> bo
     let mut delay = POLL_MIN;
     while env.settings.sends.is_spent() {
         tokio::time::sleep(delay).await;
-        if !wanted() || env.draining.get() {
+        if !wanted() || env.is_draining() {
             return false;
         }
         delay = (delay * 2).min(POLL_MAX);

@@ -7,6 +7,7 @@ use abide_model::command::{FieldChange, Invoke, Target};
 use abide_model::effect::Work;
 use abide_model::erasure::Removal;
 use abide_model::error::TOO_LARGE;
+use abide_model::hold::CodePhase;
 use abide_model::id::InvocationId;
 use abide_model::index::{IndexDefinition, claim};
 use abide_model::limits;
@@ -18,6 +19,7 @@ use abide_sdk::turn::{Read, Turn, TurnStart};
 use bytes::Bytes;
 use prost::Message as _;
 
+use crate::containment::marker;
 use crate::env::{BoundService, Env};
 use crate::fault::AttemptFault;
 use crate::guard::{Guarded, catch};
@@ -112,7 +114,8 @@ pub(crate) fn instantiate(
     fields: &Fields,
     entries: Option<&EntrySource>,
 ) -> Result<LoadedInstance, AttemptFault> {
-    match catch(|| EntrySource::attach(entries, || service.executable.instantiate(fields))) {
+    let load = || EntrySource::attach(entries, || service.executable.instantiate(fields));
+    match marker::in_phase(CodePhase::Load, || catch(load)) {
         Ok(Ok(instance)) => Ok(LoadedInstance { code: Guarded::new(instance), baseline: Baseline::default() }),
         Ok(Err(error)) => Err(AttemptFault::state(&error)),
         Err(panic) => Err(AttemptFault::panic(&panic)),
@@ -157,7 +160,7 @@ fn run_turn<P: Port>(
         state.fields = baseline.write(executable, before, state.fields);
         Ok((value, state, cx.into_sends(), cancels, removal))
     });
-    service.metrics.turn(handler, begun.elapsed());
+    env.count_turn(service, handler, begun.elapsed());
     let (value, SavedState { mut fields, mut collections }, sends, cancels, removal) = match ran {
         Ok(done) => done?,
         Err(panic) => return Err(TurnError::Broken(AttemptFault::panic(&panic))),
@@ -282,7 +285,7 @@ fn run_read<P: Port>(
     let begun = Instant::now();
     let cx = Read::new(start(env, request));
     let ran = catch(|| instance.code.read(handler, &cx, request.input.clone()));
-    service.metrics.turn(handler, begun.elapsed());
+    env.count_turn(service, handler, begun.elapsed());
     // This comes before a panic too, whose message may quote the header of another subscriber.
     if let Some(read) = cx.uncompared_read() {
         return Err(TurnError::Failed(read.report()));

@@ -115,7 +115,9 @@ impl Transport for LocalTransport {
             return Box::pin(ready(Err(refusal)));
         }
         let request = self.request(request);
-        Box::pin(async move { self.engine.send(request).await.map(acceptance).map_err(|error| refused(None, error)) })
+        Box::pin(async move {
+            self.engine.send_in_process(request).await.map(acceptance).map_err(|error| refused(None, error))
+        })
     }
 
     fn call_batch(&self, requests: Vec<OutgoingRequest>) -> BoxFuture<'_, Vec<Result<Bytes, TransportError>>> {

@@ -245,7 +245,7 @@ pub const HANDLER_THREADS_MAX: u32 = 256;
 #[serde(default, deny_unknown_fields)]
 pub struct Handlers {
     /// Number of handler threads, up to 256. 0 means one per two processors. A handler that blocks its thread stalls
-    /// the keys that share it.
+    /// the keys that share it, for at most `handlers.stuck_after`.
     pub threads: u32,
     /// Time after which an idle object leaves memory.
     #[serde(with = "units::duration")]
@@ -259,6 +259,15 @@ pub struct Handlers {
     pub objects: u32,
     /// Size of object state in memory above which idle objects are evicted early.
     pub object_bytes: ByteSize,
+    /// Time in one call of user code after which its key is held and its thread is replaced, at least 1s.
+    #[serde(with = "units::duration")]
+    #[schemars(with = "String")]
+    pub stuck_after: Duration,
+    /// Code that this node does not run until an operator resumes it: `*`, `Service`, `Service/handler`,
+    /// `Service/key/*` or `Service/key/handler`. It needs no quorum.
+    pub paused: Vec<String>,
+    /// Number of quarantines within ten minutes from which their whole handler is held. 0 means never.
+    pub quarantine_keys_max: u32,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -507,6 +516,9 @@ impl Default for Handlers {
             suspend_after: Duration::from_secs(30),
             objects: 20_000,
             object_bytes: ByteSize::mib(64),
+            stuck_after: Duration::from_secs(5),
+            paused: Vec::new(),
+            quarantine_keys_max: 3,
         }
     }
 }
@@ -724,6 +736,12 @@ impl Config {
         check(self.handlers.threads <= HANDLER_THREADS_MAX, "handlers.threads", "must be at most 256");
         check(!self.handlers.idle.is_zero(), "handlers.idle", "must be longer than 0s");
         check(!self.handlers.suspend_after.is_zero(), "handlers.suspend_after", "must be longer than 0s");
+        check(self.handlers.stuck_after >= Duration::from_secs(1), "handlers.stuck_after", "must be at least 1s");
+        check(
+            self.handlers.paused.iter().all(|scope| abide_model::hold::HoldScope::parse(scope).is_some()),
+            "handlers.paused",
+            "must list `*`, `Service`, `Service/handler`, `Service/key/*` or `Service/key/handler`",
+        );
         check(self.handlers.objects > 0, "handlers.objects", "must be at least 1");
         check(self.handlers.object_bytes.0 > 0, "handlers.object_bytes", "must be at least 1 B");
         for (key, size) in

@@ -9,9 +9,9 @@
 //! No output leaves before the writes that it depends on are synced. If the log or the tables fail, the outcome of all
 //! work in flight is unknown. The loop then ends with [`Fatal`], and the process must stop.
 //!
-//! The state and the rules live in six components. Each receives shared handles through its constructor and earlier
-//! components as arguments: [`disk`], [`replicas`], [`attempts`], [`requests`], [`peers`] and [`due`]. This file holds
-//! the order of a pass and routes inputs and outputs between them.
+//! The state and the rules live in seven components. Each receives shared handles through its constructor and earlier
+//! components as arguments: [`disk`], [`replicas`], [`attempts`], [`offers`], [`requests`], [`peers`] and [`due`]. This
+//! file holds the order of a pass and routes inputs and outputs between them.
 
 mod attempts;
 #[cfg(feature = "testing")]
@@ -27,10 +27,12 @@ mod index;
 pub(crate) mod inspect;
 mod load;
 mod locality;
+mod offers;
 mod peers;
 mod periodic;
 mod replicas;
 mod requests;
+mod room;
 #[cfg(feature = "testing")]
 mod rule;
 mod settings;
@@ -54,7 +56,7 @@ use crate::deployments::DeploymentPublisher;
 use crate::metrics::{Completions, DriverMetrics};
 use crate::schedule::Runner;
 use attempts::{AttemptBudgets, Attempts};
-pub(crate) use attempts::{AttemptEvent, Lender, LentCollections, Loan, LoanEvent, attempt_of};
+pub(crate) use attempts::{AttemptEvent, Lender, LentCollections, Loan, LoanEvent, SlotLimit, attempt_of};
 use disk::{Disk, LogFetch, LogWriter};
 use due::Due;
 pub(crate) use event::Event;
@@ -63,6 +65,7 @@ pub use fatal::Fatal;
 use gauges::Gauges;
 use host::HostQueue;
 use index::DriverIndex;
+use offers::Offers;
 pub use peers::Unsaved;
 pub(crate) use peers::{PeerInput, decode_frame};
 use peers::{Peers, StatusBoard};
@@ -72,6 +75,7 @@ pub(crate) use replicas::{
 use replicas::{Presence, Replicas, Review};
 use requests::Requests;
 pub(crate) use requests::{Query, SendCopy};
+use room::QueueRoom;
 #[cfg(feature = "testing")]
 pub use rule::Rule;
 pub use settings::{DriverSettings, FOUNDER, Writers};
@@ -106,6 +110,7 @@ pub struct Driver<L, S> {
     replicas: Replicas<S>,
     requests: Requests,
     attempts: Attempts,
+    offers: Offers,
     peers: Peers,
     due: Due,
     gauges: Gauges,
@@ -115,6 +120,7 @@ pub struct Driver<L, S> {
 
 struct DriverInputs {
     events: Receiver<Event>,
+    room: Arc<QueueRoom>,
     peers: Receiver<PeerInput>,
     /// Set once [`Event::Stop`] has arrived or every handle is dropped.
     ended: bool,
@@ -123,7 +129,7 @@ struct DriverInputs {
 impl Drop for DriverInputs {
     fn drop(&mut self) {
         // A bounded channel keeps its messages while a sender exists, so their callers would wait for good.
-        self.events.try_iter().for_each(drop);
+        self.events.try_iter().for_each(|event| self.room.release(&event));
     }
 }
 
@@ -138,7 +144,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         registry: &Registry,
     ) -> Result<Vec<Self>, Fatal> {
         let Surroundings { events, host, cluster, frames, snapshots, lender, unsaved, deployments } = surroundings;
-        let Events { events, mail, siblings, activity } = events;
+        let Events { events, rooms, mail, siblings, activity } = events;
         let count = siblings.drivers();
         let now = Instant::now();
         let metrics = Arc::new(DriverMetrics::new(settings.partitions));
@@ -152,11 +158,12 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             let index = DriverIndex { number, count };
             let runner = Runner::new(registry.clone(), settings.retention).with_tracer(host.tracer());
             let mut driver = Self {
-                inputs: DriverInputs { events, peers, ended: false },
+                inputs: DriverInputs { events, room: Arc::clone(&rooms[number]), peers, ended: false },
                 host: HostQueue::new(host.clone()),
                 disk: Disk::new(log, index, cluster, metrics),
                 requests: Requests::new(Completions::new(registry, &activity)),
                 attempts: Attempts::new(&shared, index, registry, lender.clone()),
+                offers: Offers::new(index),
                 peers: Peers::new(&shared, index, frames.clone(), unsaved.clone(), now),
                 due: Due::new(runner, &shared, index, now),
                 gauges: Gauges::new(cluster, metrics, now),
@@ -235,6 +242,9 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         self.due.fire_timers(self.backlog(), &mut self.replicas)?;
         self.due.send_acks(&mut self.replicas, &mut self.peers)?;
         self.due.fire_schedules(&mut self.replicas)?;
+        if self.offers.is_due(&self.host) {
+            self.offers.advance(&self.replicas, &mut self.host)?;
+        }
         self.replicas.begin_rounds()?;
 
         self.collect_writes()?;
@@ -278,7 +288,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         // Most running flows also have a caller, so a sum would count them twice.
         let accepted = self.requests.in_flight().max(self.attempts.in_flight());
         host.locality().set_load(driver, accepted + self.inputs.events.len() + host.queued_calls(driver));
-        self.peers.report_status(self.inputs.ended, &self.disk, &mut self.replicas, &self.attempts, host.locality())
+        self.peers.report_status(self.inputs.ended, &self.disk, &mut self.replicas, &self.attempts, host)
     }
 
     fn take_events(&mut self) -> Result<(), Fatal> {
@@ -312,6 +322,9 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         self.due.pace_senders(&self.host);
         self.replicas.poll_snapshots()?;
         self.peers.continue_retirement(&mut self.replicas)?;
+        self.offers.advance(&self.replicas, &mut self.host)?;
+        self.attempts.publish_crowding(&mut self.host);
+        self.attempts.recover(&self.replicas, &mut self.host)?;
         self.attempts.end_broken_loans(&mut self.replicas, &mut self.host)
     }
 
@@ -340,7 +353,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
     /// Returns the time until work other than a tick is due.
     fn time_to_work(&self) -> Option<Duration> {
         let now = Instant::now();
-        if self.attempts.any_due() || self.replicas.has_work(now) {
+        if self.attempts.any_due() || self.offers.is_due(&self.host) || self.replicas.has_work(now) {
             return Some(Duration::ZERO);
         }
         let due = self.due.time_to_work(now, || self.backlog(), &self.replicas);
@@ -358,6 +371,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
     }
 
     fn on_event(&mut self, event: Event) -> Result<(), Fatal> {
+        self.inputs.room.release(&event);
         #[cfg(feature = "testing")]
         let event = match &self.canary {
             Some(canary) => canary.alter_event(event, &self.replicas),
@@ -373,6 +387,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
                 // The caller may have stopped waiting.
                 let _ = responder.send(replicas.trim_all(*request)?);
             }
+            Event::SlotWait(id, responder) => drop(responder.send(attempts.awaited_limit(id))),
             Event::Rewrite(responder) => replicas.begin_rewrite(responder, &mut self.disk)?,
             Event::Retire(done) => {
                 attempts.stop_borrowing();
@@ -396,7 +411,10 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             PeerInput::Propose { .. } if replicas.is_stalled(disk) || replicas.is_flooded() => Ok(()),
             PeerInput::Propose { partition, command } => replicas.propose(partition, *command),
             PeerInput::GroupChange(change) => replicas.change_group(change),
-            PeerInput::Status { from, status } => peers.on_status(from, *status, replicas),
+            PeerInput::Status { from, status } => {
+                self.host.handle().containment().follow_peer(from, &status.holds, &status.slow_calls);
+                peers.on_status(from, *status, replicas)
+            }
             PeerInput::Disconnected(node) => replicas.on_disconnect(node),
             PeerInput::BeginRestore { partition, replica, ready } => {
                 // If the receiver is gone, the restore is cleaned up like any interrupted one.

@@ -15,6 +15,7 @@
 //! | [`Indexes`] | finds objects by their fields; adds and drops indexes |
 //! | [`Feeds`], [`Projections`] | list the changes of a service, and copy them into sinks |
 //! | [`Schedules`], [`Deployments`], [`Access`], [`ClusterLimits`], [`Snapshots`], [`Erasures`] | the operations on each of these |
+//! | [`Holds`] | pauses, resumes and quarantines handlers |
 //! | [`Authorizer`] | runs `authorize` functions for sends, flows, results and signals |
 //! | [`Validator`] | checks outside values against the types of the handlers |
 //! | [`QuotaUsage`] | measures stored bytes |
@@ -30,6 +31,7 @@ mod entries;
 mod erasures;
 mod feeds;
 mod flow_queries;
+mod holds;
 mod indexes;
 mod inspection;
 mod limiter;
@@ -58,13 +60,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use abide_host::admission::{HandlerRequest, admit, check_lengths};
-use abide_host::argument;
+use abide_host::argument::{self, NewArgument};
 use abide_host::trace::Tracer;
 use abide_host::{Completion, HostHandle, Refusal};
 use abide_inspect::LetterAddress;
 use abide_model::command::{self, Body, Control, Form, Invoke, LetterOrder, Signal, StateEdit, Target};
 use abide_model::effect::Answer;
 use abide_model::error::UNSUPPORTED;
+use abide_model::hold::CodeSite;
 use abide_model::id::{AwakeableId, InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
 use abide_model::protocol::{Failure, SignalId, SignalResult, caller};
 use abide_sdk::service::Kind;
@@ -81,6 +84,7 @@ pub use self::compaction::{CompactionReport, Compactor};
 pub use self::deployments::{DeploymentChange, DeploymentError, Deployments, NewDeployment, Registered};
 pub use self::erasures::{ErasureProgress, Erasures};
 pub use self::feeds::Feeds;
+pub use self::holds::{Holds, NodeCall};
 pub use self::indexes::{Indexes, LiveQuery, QueryCaller, StoredIndex};
 pub use self::inspection::{Inspection, KeyCount};
 use self::limiter::Limiter;
@@ -134,6 +138,7 @@ struct EngineInner {
     erasures: Erasures,
     indexes: Indexes,
     feeds: Feeds,
+    holds: Holds,
     projections: Projections,
     /// Forwarded invocations in flight on this node.
     serving: Serving,
@@ -174,6 +179,7 @@ impl Engine {
         let limiter = Limiter::new(&registry);
         let router = RequestRouter::new(registry.clone(), driver, host, partitions, cluster, peers);
         let reader = PartitionReader::new(router.clone());
+        let holds = Holds::new(router.clone(), reader.clone(), registry.clone());
         let inspection = Inspection::new(router.clone(), reader.clone());
         let search = Search::new(router.clone(), reader.clone(), inspection.clone());
         let watches = Watches::new(router.clone(), reader.clone());
@@ -222,6 +228,7 @@ impl Engine {
             erasures,
             indexes,
             feeds,
+            holds,
             projections,
             serving: Serving::default(),
         });
@@ -351,6 +358,11 @@ impl Engine {
     }
 
     #[must_use]
+    pub fn holds(&self) -> &Holds {
+        &self.0.holds
+    }
+
+    #[must_use]
     pub fn feeds(&self) -> &Feeds {
         &self.0.feeds
     }
@@ -397,13 +409,30 @@ impl Engine {
 
     /// Like [`Engine::send`], but keeps the result for at least `retention`.
     pub async fn send_retained(&self, request: InvokeRequest, retention: Duration) -> Result<Accepted, EngineError> {
-        let Prepared { id, mut invoke, .. } = self.prepare(request, Delivery::OneWay)?;
-        invoke.retention_ms = invoke.retention_ms.max(Millis::of(retention));
-        self.submit_send(id, invoke).await
+        let mut prepared = self.prepare(request, Delivery::OneWay)?;
+        prepared.invoke.retention_ms = prepared.invoke.retention_ms.max(Millis::of(retention));
+        self.submit_send(prepared, DecodingThread::Side).await
     }
 
-    async fn submit_send(&self, invocation: InvocationId, invoke: Invoke) -> Result<Accepted, EngineError> {
-        let partition = self.0.router.partition(invocation);
+    /// Like [`Engine::send`], for the program's own code. Its sends reach the driver in the order of their first polls.
+    pub(crate) async fn send_in_process(&self, request: InvokeRequest) -> Result<Accepted, EngineError> {
+        self.submit_send(self.prepare(request, Delivery::OneWay)?, DecodingThread::Caller).await
+    }
+
+    async fn submit_send(&self, prepared: Prepared, thread: DecodingThread) -> Result<Accepted, EngineError> {
+        let Prepared { id: invocation, partition, mut invoke, handler: (code, index), .. } = prepared;
+        let host = self.0.router.host();
+        // No caller can repeat a send. If this build reads its argument, a leader that cannot must wait for other code.
+        if host.format().has_code_marks() && invoke.target.as_ref().is_some_and(|target| target.part.is_none()) {
+            let argument = NewArgument::of(&code, index, &invoke);
+            let is_readable = match thread {
+                DecodingThread::Side => argument.is_readable(host.containment()).await,
+                DecodingThread::Caller => argument.is_readable_here(host.containment()),
+            };
+            if is_readable {
+                argument::wait_for_code(&mut invoke);
+            }
+        }
         if Authorizer::is_marked(&invoke) {
             // Boxed, so that the future of every other send stays small.
             Box::pin(self.0.authorizer.check_before_storing(&invoke)).await?;
@@ -628,6 +657,9 @@ impl Engine {
         if executable.descriptor().authorizes(Some(index)) {
             self.0.authorizer.mark(&mut invoke)?;
         }
+        if !one_way {
+            self.0.router.host().containment().holds().admit(|| CodeSite::of_invoke(&invoke))?;
+        }
         // Reads write nothing, so they continue on a full disk.
         let writes = one_way || !route::is_read(&invoke);
         if writes {
@@ -636,11 +668,6 @@ impl Engine {
         let key = invoke.target.as_ref().and_then(|target| target.key.as_deref());
         let admitted = self.0.limiter.admit(&executable.descriptor().name, index, key, clock::steady());
         admitted.map_err(|retry_after| Refusal::RateLimited { retry_after })?;
-        // No caller can repeat a send. If this build reads its argument, a leader that cannot must wait for other code.
-        let can_wait_for_code = one_way && self.0.router.host().format().has_code_marks();
-        if can_wait_for_code && argument::is_readable(&*executable, index, &invoke.input) {
-            argument::wait_for_code(&mut invoke);
-        }
         if access == command::Access::Workflow && !one_way {
             // Only the call that starts a workflow receives its result. All calls share one id, so this key
             // distinguishes retries of this call from other calls.
@@ -663,6 +690,13 @@ enum EditKind {
     Change,
     /// Removes all state, so it needs no code.
     Reset,
+}
+
+/// The thread that runs the user's `Deserialize` on the argument of a send.
+#[derive(Clone, Copy)]
+enum DecodingThread {
+    Side,
+    Caller,
 }
 
 struct Prepared {

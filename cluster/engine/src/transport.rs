@@ -98,6 +98,7 @@ fn class_of(ask: &PeerRequest) -> RequestClass {
         | PeerRequest::Share(_)
         | PeerRequest::AttemptEvent(_)
         | PeerRequest::AttemptCommands(_)
+        | PeerRequest::HoldsChanged(_)
         | PeerRequest::Meet(_)
         | PeerRequest::Waiting(_) => RequestClass::Immediate,
     }

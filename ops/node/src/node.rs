@@ -4,8 +4,10 @@
 //! order, so accepted work is either finished or durable in the log.
 
 mod certificates;
+mod crashes;
 mod disk;
 mod drivers;
+mod last_words;
 mod memory;
 mod ports;
 mod runtimes;
@@ -39,6 +41,7 @@ use tokio::task::JoinHandle as TaskHandle;
 use tokio::time::{sleep, timeout};
 
 use self::certificates::ListenerCertificates;
+pub use self::last_words::quarantine_crashes;
 use self::ports::ListenAddresses;
 use self::runtimes::{BackgroundRuntime, Runtimes};
 #[cfg(not(feature = "otlp"))]
@@ -189,6 +192,7 @@ pub struct Node {
     projection_runtime: Option<BackgroundRuntime>,
     peers: Peers,
     host: Host,
+    _witness: Arc<last_words::Witness>,
     driver: DriverHandle,
     driver_threads: drivers::DriverThreads,
     exporter: Option<ExportThread>,

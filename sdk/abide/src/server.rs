@@ -10,7 +10,7 @@ use abide_node::Node;
 use abide_node::check::{self, NewBuild};
 use abide_node::config::{Parsed, usage};
 use abide_node::ingress::{Router, RouterFactory};
-use abide_node::node::{EXIT_REMOVED, removal_message, start_failure_message};
+use abide_node::node::{EXIT_REMOVED, quarantine_crashes, removal_message, start_failure_message};
 use abide_node::schedule::Schedule;
 #[cfg(feature = "postgres")]
 use abide_postgres::PostgresProjections;
@@ -36,6 +36,18 @@ const EXIT_USAGE: u8 = 2;
 pub struct Server;
 
 impl Server {
+    /// Makes the nodes of this process quarantine a handler that ends it, for example by a stack overflow.
+    ///
+    /// [`ServerBuilder::serve`] does this by itself. A program that uses [`ServerBuilder::start`] calls it once, before
+    /// that. It installs process-wide handlers for `exit`, SIGABRT, SIGSEGV, SIGBUS, SIGILL and SIGFPE. Earlier
+    /// handlers still run, and the process still ends, up to two seconds later.
+    ///
+    /// # Errors
+    /// Fails if the system refuses a thread or a socket.
+    pub fn quarantine_crashes() -> std::io::Result<()> {
+        quarantine_crashes()
+    }
+
     /// Returns a builder without handlers.
     #[must_use]
     pub fn builder() -> ServerBuilder {
@@ -235,7 +247,8 @@ impl ServerBuilder {
 
     fn run(self, config: &Config, flags: &[OsString], mut logging: Logging) -> ExitCode {
         let console = Console(config.log().format);
-        let mut supervisor = match Supervisor::listen() {
+        let mut supervisor = match quarantine_crashes().and_then(|()| Supervisor::listen(config.ingress.shutdown_delay))
+        {
             Ok(supervisor) => supervisor,
             Err(error) => {
                 console.error(format!("cannot install signal handlers: {error}"));

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use sd_notify::NotifyState;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
@@ -13,6 +13,9 @@ use tokio::sync::Notify;
 /// Time that a starting node has to become ready after a stop signal. It may already have accepted requests, which a
 /// regular stop answers.
 const STARTUP_GRACE: Duration = Duration::from_millis(500);
+/// Time after the shutdown delay at which a stopping process is ended. Code in its own routes can block a regular stop.
+const STOP_TIME_MAX: Duration = Duration::from_secs(60);
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) struct Supervisor {
     /// Notified on SIGTERM and SIGINT.
@@ -27,13 +30,14 @@ pub(crate) struct Supervisor {
 impl Supervisor {
     /// Installs the signal handlers. Call this before the node starts, because process 1 ignores signals that have no
     /// handler.
-    pub(crate) fn listen() -> io::Result<Self> {
+    pub(crate) fn listen(shutdown_delay: Duration) -> io::Result<Self> {
         let mut signals = Signals::new([SIGTERM, SIGINT, SIGHUP])?;
         let (starting, started) = mpsc::channel();
         let supervisor =
             Self { stop: Arc::default(), reload: Arc::default(), starting: Some(starting), signals: signals.handle() };
         let stop = Arc::clone(&supervisor.stop);
         let reload = Arc::clone(&supervisor.reload);
+        let handle = signals.handle();
         std::thread::Builder::new().name("abide-signals".to_owned()).spawn(move || {
             for signal in &mut signals {
                 if signal == SIGHUP {
@@ -47,6 +51,7 @@ impl Supervisor {
                     std::process::exit(0);
                 }
                 stop.notify_one();
+                enforce_stop(&handle, shutdown_delay.saturating_add(STOP_TIME_MAX));
             }
         })?;
         Ok(supervisor)
@@ -61,6 +66,18 @@ impl Supervisor {
 impl Drop for Supervisor {
     fn drop(&mut self) {
         self.signals.close();
+    }
+}
+
+/// Ends the process unless the [`Supervisor`] is dropped within `patience`. The log has all acknowledged work.
+fn enforce_stop(signals: &Handle, patience: Duration) {
+    let begun = Instant::now();
+    while !signals.is_closed() {
+        if begun.elapsed() >= patience {
+            tracing::error!(?patience, "the node has not stopped in time; ending the process");
+            std::process::exit(1);
+        }
+        std::thread::sleep(STOP_POLL_INTERVAL);
     }
 }
 

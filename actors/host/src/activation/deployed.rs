@@ -16,6 +16,7 @@ use std::task::{Context, Poll, ready};
 
 use abide_model::command::{Access, Form, Target};
 use abide_model::effect::Work;
+use abide_model::hold::CodeSite;
 use abide_model::id::InvocationId;
 use abide_model::protocol::Failure;
 use futures_util::future::LocalBoxFuture;
@@ -120,7 +121,7 @@ impl<P: Port> Activation<P> {
 
     fn start_direct_turn(&mut self, now: Instant) {
         let (ActivationPhase::Ready(ready), Some(first)) = (&self.phase, self.deployment.calls.front()) else { return };
-        if self.env.draining.get() {
+        if self.env.is_draining() {
             self.interrupt_deployment();
             return self.refuse_waiting(&Refusal::ShuttingDown);
         }
@@ -130,7 +131,8 @@ impl<P: Port> Activation<P> {
         let deadline = first.deadline;
         let invoke = first.call.invoke.clone();
         let turn = invoke.target.as_ref().and_then(|target| self.deployed_turn(target, &ready.fields).ok());
-        let Some(turn) = turn.filter(|_| now < deadline) else { return self.log_direct_calls(now) };
+        let is_held = self.env.holds().find(|| CodeSite::of_invoke(&invoke)).is_some();
+        let Some(turn) = turn.filter(|_| now < deadline && !is_held) else { return self.log_direct_calls(now) };
         let run = async move { turn.run_direct(&invoke, deadline).await };
         self.deployment.running = Some(RunningTurn::Direct(Box::pin(run)));
     }

@@ -1,26 +1,30 @@
 //! An activation whose state is loaded.
 
+use std::rc::Rc;
+
 use abide_model::collection::CollectionChange;
 use abide_model::command::{
     Access, AttemptFailed, Body, FieldChange, Form, Invoke, Next, Outcome, StateVersion, Target, Turn,
 };
 use abide_model::effect::Work;
-use abide_model::id::{ActivationId, InvocationId};
+use abide_model::hold::{CodePhase, CodeSite};
+use abide_model::id::{ActivationId, InvocationId, ObjectId};
 use abide_model::protocol::Failure;
 use abide_sdk::__private::EntrySource;
 use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::queue::{Hold, MailboxMirror, MirrorEntry};
-use super::{Activation, ActivationPhase, DueAttempt, LoadedObject};
+use super::{Activation, ActivationPhase, DueAttempt, Interruption, LoadedObject};
 use crate::argument;
 use crate::authorize::{self, CheckedState, Screened};
+use crate::containment::{LaneKey, marker};
 use crate::deployed::TurnResult;
 use crate::env::{BoundService, Env};
 use crate::event::Fields;
 use crate::fault::{AttemptFault, FailedTurn};
 use crate::metrics::FailureKind;
-use crate::port::{DirectCall, Job, Port, Refusal, Refused, Waiter};
+use crate::port::{DirectCall, Job, OwnedCall, Port, Refusal, Refused, Waiter};
 use crate::service;
 use crate::turn::{self, LoadedInstance, Messages, TurnError, TurnOutput, TurnRequest};
 
@@ -29,6 +33,7 @@ const WRITTEN_BYTES_SOFT_MAX: usize = 2 << 20;
 
 /// The speculative state of an object.
 pub(super) struct Ready {
+    object: Rc<ObjectId>,
     pub(super) activation: ActivationId,
     /// The version after all proposed turns.
     version: StateVersion,
@@ -86,7 +91,20 @@ impl TurnEnd {
     }
 }
 
+impl Drop for Ready {
+    fn drop(&mut self) {
+        self.drop_instance();
+    }
+}
+
 impl Ready {
+    fn drop_instance(&mut self) {
+        if self.instance.is_some() {
+            let _entered = marker::enter(CodeSite::of_object(&self.object), CodePhase::Drop);
+            self.instance = None;
+        }
+    }
+
     /// Bytes of the fields' names and values, and of the changed entries.
     pub(super) fn bytes(&self) -> usize {
         let entries = self.entries.as_ref().map_or(0, EntrySource::written_bytes);
@@ -97,7 +115,7 @@ impl Ready {
     /// Drops the entries. The next use loads the object again.
     pub(super) fn release_entries(&mut self) {
         self.entries = None;
-        self.instance = None;
+        self.drop_instance();
         self.pins_rows = false;
         self.stale = true;
     }
@@ -111,8 +129,9 @@ impl Ready {
         }
     }
 
-    pub(super) fn new(snapshot: LoadedObject, mirror: usize) -> Self {
+    pub(super) fn new(object: Rc<ObjectId>, snapshot: LoadedObject, mirror: usize) -> Self {
         Self {
+            object,
             activation: snapshot.activation,
             version: snapshot.version,
             loaded: snapshot.version,
@@ -216,6 +235,19 @@ impl Ready {
 impl<P: Port> Activation<P> {
     /// Runs a direct call. The state must not be stale.
     pub(super) fn call_ready(&mut self, call: DirectCall, now: Instant) {
+        let (Some(id), Some(target)) = (call.invoke.id(), &call.invoke.target) else {
+            return self.refuse(call, Refusal::Invalid(Failure::new(400, "the invocation id is malformed")));
+        };
+        let site = CodeSite::new(target, id);
+        if let Some(hold) = self.env.holds().find_lasting(|| site) {
+            return self.refuse(call, Refusal::Invalid(hold.failure()));
+        }
+        if self.env.must_run_aside(|| site) && !self.service.is_deployed() {
+            self.interruption = Some(Interruption::Leaving(LaneKey::for_turns(site)));
+            return self.waiting.push_back(Box::new(call));
+        }
+        let phase = if target.access() == Access::Shared { CodePhase::Read } else { CodePhase::Turn };
+        let _entered = marker::enter(site, phase);
         if authorize::may_apply(&self.service, &call.invoke) {
             let ActivationPhase::Ready(ready) = &mut self.phase else { return };
             match authorize::screen(&self.env, &self.service, &call.invoke, ready.checked_state()) {
@@ -230,9 +262,6 @@ impl<P: Port> Activation<P> {
                 self.log_direct_calls(now);
                 return service::unresolved(&self.env, &self.service, call, self.leadership, refusal);
             }
-        };
-        let Some(id) = call.invoke.id() else {
-            return self.refuse(call, Refusal::Invalid(Failure::new(400, "the invocation id is malformed")));
         };
         if self.service.is_deployed() {
             return self.call_deployment(id, call, now);
@@ -273,7 +302,7 @@ impl<P: Port> Activation<P> {
     /// Proposes the request without running it.
     fn place(&mut self, id: InvocationId, call: DirectCall) -> bool {
         self.env.metrics.calls_queued.increment(1);
-        let DirectCall { invoke, responder, .. } = call;
+        let OwnedCall { invoke, responder, .. } = call.into_owned();
         let waiter = Some(Waiter { id, responder });
         self.env.submit_or_refuse(self.order(Job::Propose { body: Body::Invoke(invoke), waiter }))
     }
@@ -302,7 +331,7 @@ impl<P: Port> Activation<P> {
         if call.invoke.idempotency_key.is_none() && !end.has_effects() && call.invoke.parts.is_empty() {
             return self.answer(end.outcome, call);
         }
-        let DirectCall { invoke, responder, .. } = call;
+        let OwnedCall { invoke, responder, .. } = call.into_owned();
         let waiter = Some(Waiter { id, responder });
         if let Err(refused) = self.propose(invoke.id.clone(), 0, Some(invoke), end, waiter) {
             self.env.metrics.calls_refused.increment(1);
@@ -316,7 +345,7 @@ impl<P: Port> Activation<P> {
         match ready.read(&self.env, &self.service, handler, &TurnRequest::of_invoke(id, &call.invoke)) {
             Ok(outcome) if keyed => {
                 self.env.metrics.calls_read.increment(1);
-                let DirectCall { invoke, responder, .. } = call;
+                let OwnedCall { invoke, responder, .. } = call.into_owned();
                 let body = Body::Turn(Turn {
                     id: invoke.id.clone(),
                     accept: Some(invoke),
@@ -409,7 +438,8 @@ impl<P: Port> Activation<P> {
 
     /// Runs the turns in the mailbox until an invocation holds the key.
     pub(super) fn run_queue(&mut self, now: Instant) {
-        while !self.env.draining.get() && !self.awaits_deployment() {
+        self.is_held = false;
+        while !self.env.is_draining() && !self.awaits_deployment() && !self.is_interrupted() {
             let ActivationPhase::Ready(ready) = &mut self.phase else { return };
             let Some(head) = ready.queue.head() else {
                 if ready.queue.is_spent() {
@@ -423,6 +453,12 @@ impl<P: Port> Activation<P> {
                 Hold::Held | Hold::Unconfirmed if is_due => {}
                 Hold::Held | Hold::Unconfirmed | Hold::Flow => return,
             }
+            let site = CodeSite::new(&head.work.target, head.work.id);
+            if self.env.holds().find(|| site).is_some() {
+                self.is_held = true;
+                self.retry = None;
+                return;
+            }
             if ready.stale {
                 return self.load(now);
             }
@@ -433,6 +469,11 @@ impl<P: Port> Activation<P> {
                 let work = head.work.clone();
                 return self.start_queued_turn(work);
             }
+            if self.env.must_run_aside(|| site) {
+                self.interruption = Some(Interruption::Leaving(LaneKey::for_turns(site)));
+                return;
+            }
+            let _entered = marker::enter(site, CodePhase::Turn);
             let Some(item) = ready.queue.pop() else { return };
             let due = self.due.take_if(|due| due.id == item.work.id);
             if !self.run_item(item, due) {

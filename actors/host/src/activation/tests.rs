@@ -114,6 +114,7 @@ impl Bench {
             let input = match event {
                 HostEvent::Activated { activation, version, fields, collections, queue, more, .. } => {
                     ActivationInput::Activated(Box::new(LoadedObject {
+                        loader: 0,
                         activation,
                         version,
                         fields,

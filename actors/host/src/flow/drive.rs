@@ -1,15 +1,14 @@
 //! The task of one attempt.
 
-use std::future::{Future, poll_fn};
-use std::pin::Pin;
+use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use abide_model::command::{Append, AttemptFailed, Body, FlowMessage, HandlerForm, Next, Outcome, OutcomeKind};
 use abide_model::error::{BUILD_TOO_OLD, JOURNAL_MISMATCH};
+use abide_model::hold::{CodePhase, Hold};
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::protocol::{CODE_METADATA, Code, Failure, PLACE_METADATA, RawMessage, STACK_METADATA, Suspension};
 use abide_model::protocol::{End, Output, OutputResult};
@@ -18,11 +17,13 @@ use abide_model::table::Awaiting;
 use abide_sdk::__private::take_caller_read;
 use abide_sdk::attempt::{Progress, STEP_FAILURES_METADATA, Weight};
 use bytes::Bytes;
-use tokio::time::{Instant, Sleep};
 
+use super::halt::{Halt, HaltStep};
+use super::idle::IdleTimer;
 use super::parts::parts;
 use super::{AttemptSlot, JournalEvent, submit_with_retries};
 use crate::authorize::FlowOwner;
+use crate::containment::{Containment, marker};
 use crate::env::Env;
 use crate::event::StartAttempt;
 use crate::fault::AttemptFault;
@@ -37,9 +38,6 @@ const JOURNAL_BYTES_WARNED: u64 = Quotas::IMPLIED.journal_bytes / 2;
 
 /// Maximum attempts with a journal mismatch before the invocation pauses for an operator.
 const MISMATCHES_MAX: u32 = 5;
-
-/// Time between two checks of an idle attempt for flows that wait for its memory.
-const CONTENTION_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Drives one attempt and identifies it in every proposal.
 pub(super) struct AttemptTask<P> {
@@ -74,6 +72,7 @@ pub(super) struct AttemptTask<P> {
 enum PollOutcome {
     /// The attempt was aborted.
     Gone,
+    Held(Arc<Hold>),
     Pending(Vec<RawMessage>),
     /// The attempt has waited long enough to be suspended.
     Idle(Awaiting),
@@ -140,12 +139,13 @@ impl<P: Port> AttemptTask<P> {
     pub(super) async fn run(mut self, slot: &AttemptSlot) {
         let mut idle_timer =
             IdleTimer::new(self.env.settings.suspend_after, self.weight.as_ref().and_then(Weight::contention));
+        let mut halt = Halt::default();
         loop {
             let alive = || slot.is_alive();
             let polled = poll_fn(|cx| {
                 // Other handlers run on this thread between two polls.
                 let _ = take_caller_read();
-                let polled = poll(slot, &mut idle_timer, cx);
+                let polled = poll(slot, &self.env.settings.containment, &mut idle_timer, &mut halt, cx);
                 if let Some(owner) = self.owner.as_mut().filter(|_| take_caller_read()) {
                     owner.note_caller_read();
                 }
@@ -154,6 +154,10 @@ impl<P: Port> AttemptTask<P> {
             .await;
             match polled {
                 PollOutcome::Gone => return,
+                PollOutcome::Held(hold) => {
+                    submit_with_retries(&self.env, slot.reference.defer(&hold), alive).await;
+                    return;
+                }
                 PollOutcome::Pending(messages) => match self.append(slot, messages).await {
                     Appended::Yes => {}
                     Appended::GivenUp => return,
@@ -381,7 +385,7 @@ impl<P: Port> AttemptTask<P> {
         submit_with_retries(&self.env, self.propose(body), wanted).await;
     }
 
-    /// Logs a failed attempt. The 1st, 10th, 100th and so on are warnings.
+    /// Logs a failed attempt. The 1st, 10th, 100th and so on are warnings, within the budget of the handler.
     fn log_failure(&self, failure: &Failure, next: Next) {
         let failures = self.failures + 1;
         let next = match next {
@@ -392,8 +396,11 @@ impl<P: Port> AttemptTask<P> {
         let id = self.id;
         let target = format_args!("{}/{}", self.service, self.handler);
         let failure = failure.message.as_str();
-        if failures == 10_u32.pow(failures.ilog10()) {
-            tracing::warn!(%target, failures, failure, next, "an attempt failed; `abide invocations describe {id}` shows more");
+        if failures == 10_u32.pow(failures.ilog10())
+            && let Some(omitted) = self.env.settings.containment.warnings().admit(target.to_string(), self.env.now())
+        {
+            let omitted = (omitted > 0).then_some(omitted);
+            tracing::warn!(%target, failures, failure, next, omitted, "an attempt failed; `abide invocations describe {id}` shows more");
         } else {
             tracing::debug!(%target, failures, failure, next, invocation = %id, "an attempt failed");
         }
@@ -456,19 +463,31 @@ enum Appended {
 }
 
 /// Delivers pending events to the attempt and polls user code.
-fn poll(slot: &AttemptSlot, idle_timer: &mut IdleTimer, cx: &mut Context<'_>) -> Poll<PollOutcome> {
+fn poll(
+    slot: &AttemptSlot,
+    containment: &Containment,
+    idle_timer: &mut IdleTimer,
+    halt: &mut Halt,
+    cx: &mut Context<'_>,
+) -> Poll<PollOutcome> {
     if !slot.waker.borrow().as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
         *slot.waker.borrow_mut() = Some(cx.waker().clone());
     }
     let mut attempt = slot.attempt.borrow_mut();
     let Some(attempt) = attempt.as_mut() else { return Poll::Ready(PollOutcome::Gone) };
-    let events = std::mem::take(&mut *slot.events.borrow_mut());
+    let step = halt.poll(containment.holds().find_lasting(|| slot.site()), cx);
+    let events = match step {
+        HaltStep::Run => std::mem::take(&mut *slot.events.borrow_mut()),
+        HaltStep::FinishSteps => Default::default(),
+        HaltStep::Stop(hold) => return Poll::Ready(PollOutcome::Held(hold)),
+    };
     if slot.lease.as_ref().is_some_and(|lease| !lease.enter(events.len())) {
         return Poll::Ready(PollOutcome::Gone);
     }
     if !events.is_empty() {
         idle_timer.restart();
     }
+    let _entered = marker::enter(slot.site(), CodePhase::Flow);
     let progress = catch(|| {
         for events in events {
             match events {
@@ -479,16 +498,17 @@ fn poll(slot: &AttemptSlot, idle_timer: &mut IdleTimer, cx: &mut Context<'_>) ->
         }
         attempt.poll(cx)
     });
-    if let (Some(lease), Ok(Progress::Pending { messages, .. })) = (&slot.lease, &progress)
-        && messages.is_empty()
-        && !attempt.runs_step()
-    {
+    let is_quiet = matches!(&progress, Ok(Progress::Pending { messages, .. }) if messages.is_empty());
+    halt.is_busy = !is_quiet || attempt.runs_step();
+    if let Some(lease) = slot.lease.as_ref().filter(|_| !halt.is_busy) {
         lease.rest();
     }
     match progress {
+        // A suspension would count the undelivered events as seen.
+        _ if is_quiet && halt.has_begun() => Poll::Pending,
         Err(panic) => Poll::Ready(PollOutcome::Panicked { messages: attempt.salvage(), panic }),
         Ok(Progress::Pending { messages, waiting: Some(awaiting) }) if messages.is_empty() => {
-            idle_timer.poll(cx).map(|()| PollOutcome::Idle(awaiting))
+            idle_timer.poll(containment, cx).map(|()| PollOutcome::Idle(awaiting))
         }
         Ok(Progress::Pending { messages, .. }) => {
             idle_timer.restart();
@@ -498,47 +518,5 @@ fn poll(slot: &AttemptSlot, idle_timer: &mut IdleTimer, cx: &mut Context<'_>) ->
         Ok(Progress::Failed { messages, failure, next }) => {
             Poll::Ready(PollOutcome::Failed { messages, failure, next })
         }
-    }
-}
-
-/// Decides when a waiting attempt is suspended.
-struct IdleTimer {
-    limit: Duration,
-    timer: Option<Pin<Box<Sleep>>>,
-    running: bool,
-    /// Set while other flows wait for memory. `None` if the memory of this attempt is not counted.
-    contended: Option<Arc<AtomicBool>>,
-    /// The next check of `contended`. A restart keeps it, so a flow that wakes often also suspends.
-    check: Option<Pin<Box<Sleep>>>,
-}
-
-impl IdleTimer {
-    fn new(limit: Duration, contended: Option<Arc<AtomicBool>>) -> Self {
-        Self { limit, timer: None, running: false, contended, check: None }
-    }
-
-    /// Restarts the wait at the next poll.
-    fn restart(&mut self) {
-        self.running = false;
-    }
-
-    /// Ready when the attempt has waited long enough without a restart, or other flows need its memory.
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if let Some(contended) = &self.contended {
-            let check = self.check.get_or_insert_with(|| Box::pin(tokio::time::sleep(CONTENTION_INTERVAL)));
-            while check.as_mut().poll(cx).is_ready() {
-                check.as_mut().reset(Instant::now() + CONTENTION_INTERVAL);
-                if contended.load(Ordering::Relaxed) {
-                    return Poll::Ready(());
-                }
-            }
-        }
-        let limit = self.limit;
-        let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(limit)));
-        if !self.running {
-            timer.as_mut().reset(Instant::now() + limit);
-            self.running = true;
-        }
-        timer.as_mut().poll(cx)
     }
 }

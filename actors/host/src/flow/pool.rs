@@ -2,8 +2,8 @@
 //!
 //! Native flows run on one shared worker, apart from the turns. When a step blocks it, another worker becomes the
 //! shared one, and later attempts of the blocking handler get workers of their own. Futures of flows are not `Send`, so
-//! a stalled attempt moves by ending and being replayed. An attempt with a step in progress stays, because a replay
-//! would repeat the step.
+//! a stalled attempt moves by ending and being replayed. An attempt with a step in progress stays until the worker counts
+//! as stuck, because a replay repeats the step.
 //!
 //! Attempts in deployments run no user code here and stay on the shard's thread. So do all attempts in a simulation.
 
@@ -12,12 +12,9 @@ use std::rc::Rc;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use abide_model::command::{AttemptFailed, Body, Next};
-use abide_model::id::{InvocationId, PartitionId};
-use abide_model::protocol::Failure;
+use abide_model::hold::CodePhase;
+use abide_model::id::InvocationId;
 use abide_model::table::{Awaiting, JournalRow};
-use abide_sdk::attempt::STEP_FAILURES_METADATA;
-use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use super::lease::{AttemptLease, LeaseGuard};
@@ -25,12 +22,13 @@ use super::routes::{AttemptRoute, FlowRoutes};
 use super::worker::{FlowEvent, FlowWorker};
 use super::{Flows, submit_in_background};
 use crate::backlog::ShardBacklog;
+use crate::containment::watchdog::{SAMPLE_INTERVAL, samples_in};
 use crate::env::Env;
-use crate::event::StartAttempt;
-use crate::port::{HostRequest, Job, Port};
+use crate::event::{AttemptRef, StartAttempt};
+use crate::port::Port;
 
 /// Time between two calls of [`FlowPool::check`].
-pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(25);
+pub(crate) const CHECK_INTERVAL: Duration = SAMPLE_INTERVAL;
 /// Workers of a shard that blocking handlers may use. Further attempts of them queue.
 const BLOCKING_WORKERS_MAX: usize = 32;
 /// Workers of a shard, including replacements for the shared one.
@@ -46,16 +44,29 @@ pub(crate) struct FlowPool<P> {
     local: Flows<P>,
     /// The shard's backlog, to which workers add theirs. `None` if no threads may be started.
     queued: Option<Arc<ShardBacklog>>,
+    /// The part of `set` that the drivers read.
+    routes: Arc<FlowRoutes>,
+    /// Empty unless the shard has taken it from its estate.
+    pub(crate) set: Box<WorkerSet>,
+}
+
+/// The workers of a shard and their attempts. They keep running when the shard's thread is replaced.
+pub(crate) struct WorkerSet {
     workers: Vec<FlowWorker>,
     /// Index of the worker for handlers that are not known to block.
     shared: Option<usize>,
     placed: HashMap<InvocationId, WorkerAssignment>,
-    /// The part of `workers` and `placed` that the drivers read.
-    routes: Arc<FlowRoutes>,
     /// Handlers with a step that blocked, and the time of the last warning.
     blocking: HashMap<String, Instant>,
     report_end: mpsc::Sender<(InvocationId, Arc<AttemptLease>)>,
     ended: mpsc::Receiver<(InvocationId, Arc<AttemptLease>)>,
+}
+
+impl Default for WorkerSet {
+    fn default() -> Self {
+        let (report_end, ended) = mpsc::channel();
+        Self { workers: Vec::new(), shared: None, placed: HashMap::new(), blocking: HashMap::new(), report_end, ended }
+    }
 }
 
 /// An attempt on a worker.
@@ -64,21 +75,12 @@ struct WorkerAssignment {
     lease: Arc<AttemptLease>,
     /// `Service/handler`.
     handler: String,
-    partition: PartitionId,
-    term: u64,
-    attempt: u32,
-    incarnation: u64,
-    /// The failure before this attempt, with nothing but the failure counts of steps. A move passes them on.
-    previous: Failure,
+    reference: AttemptRef,
 }
 
 impl<P: Port> FlowPool<P> {
     pub(crate) fn new(env: Rc<Env<P>>, queued: Option<Arc<ShardBacklog>>, routes: Arc<FlowRoutes>) -> Self {
-        let (report_end, ended) = mpsc::channel();
-        let local = Flows::new(Rc::clone(&env));
-        let placed = HashMap::new();
-        let blocking = HashMap::new();
-        Self { env, local, queued, workers: Vec::new(), shared: None, placed, routes, blocking, report_end, ended }
+        Self { local: Flows::new(Rc::clone(&env)), env, queued, routes, set: Box::default() }
     }
 
     /// Starts an attempt, and ends an older one of the same invocation.
@@ -90,65 +92,62 @@ impl<P: Port> FlowPool<P> {
         let code = self.env.code(&target.service, &target.handler, start.version.as_deref());
         let handler = [target.service.as_str(), &target.handler].join("/");
         let worker = match code.is_ok_and(|code| code.executable.remote().is_none()) {
-            true if self.blocking.contains_key(&handler) => self.isolated_worker(),
+            true if self.set.blocking.contains_key(&handler) => self.isolated_worker(&handler),
             true => self.shared_worker(),
             false => None,
         };
         let Some(worker) = worker else { return FlowEvent::Start(start, None).apply(&self.local) };
         let lease = Arc::<AttemptLease>::default();
-        let guard = LeaseGuard { id, lease: Arc::clone(&lease), ended: self.report_end.clone() };
-        let StartAttempt { partition, term, attempt, .. } = *start;
-        let facts = start.last_failure.iter().flat_map(|failure| &failure.metadata);
-        let metadata = facts.filter(|fact| fact.key == STEP_FAILURES_METADATA).cloned().collect();
-        let previous = Failure { metadata, ..Failure::default() };
-        self.routes.insert(id, AttemptRoute { worker, attempt, lease: Arc::clone(&lease) });
-        self.placed.insert(
-            id,
-            WorkerAssignment {
-                worker,
-                lease,
-                handler,
-                partition,
-                term,
-                attempt,
-                incarnation: start.work.incarnation,
-                previous,
-            },
-        );
-        self.workers[worker].attempts += 1;
-        self.workers[worker].batch.push(FlowEvent::Start(start, Some(guard)));
+        let guard = LeaseGuard { id, lease: Arc::clone(&lease), ended: self.set.report_end.clone() };
+        self.routes.insert(id, AttemptRoute { worker, attempt: start.attempt, lease: Arc::clone(&lease) });
+        self.set.placed.insert(id, WorkerAssignment { worker, lease, handler, reference: AttemptRef::of(&start) });
+        self.set.workers[worker].attempts += 1;
+        self.set.workers[worker].batch.push(FlowEvent::Start(start, Some(guard)));
     }
 
     /// Returns the shared worker, after replacing a blocked one if possible.
     fn shared_worker(&mut self) -> Option<usize> {
-        if self.shared.is_none_or(|shared| self.workers[shared].is_blocked()) {
-            self.shared = self.free_worker(WORKERS_MAX).or(self.shared);
+        if self.set.shared.is_none_or(|shared| self.set.workers[shared].is_blocked()) {
+            self.set.shared = self.free_worker(WORKERS_MAX).or(self.set.shared);
         }
-        self.shared
+        self.set.shared
     }
 
-    fn isolated_worker(&mut self) -> Option<usize> {
-        let free = self.free_worker(BLOCKING_WORKERS_MAX);
-        let load = |index: usize| (index, self.workers[index].is_blocked(), self.workers[index].attempts);
-        free.or_else(|| least_loaded(self.unshared(BLOCKING_WORKERS_MAX).map(load))).or(self.shared)
+    fn isolated_worker(&mut self, handler: &str) -> Option<usize> {
+        let free = self.free_worker(BLOCKING_WORKERS_MAX).or_else(|| self.spare_worker(handler));
+        let load = |index: usize| (index, self.set.workers[index].is_blocked(), self.set.workers[index].attempts);
+        free.or_else(|| least_loaded(self.unshared(BLOCKING_WORKERS_MAX).map(load))).or(self.set.shared)
+    }
+
+    /// Finds a worker for a handler that blocks none, while other handlers block all of theirs.
+    fn spare_worker(&mut self, handler: &str) -> Option<usize> {
+        let is_other = |index: usize| {
+            self.set.workers[index].blocker.as_ref().is_some_and(|call| call.site.for_all_keys().to_string() != handler)
+        };
+        if !self.unshared(BLOCKING_WORKERS_MAX).all(is_other) {
+            return None;
+        }
+        let own = self.set.placed.values().find(|placed| placed.handler == handler && !is_other(placed.worker));
+        own.map(|placed| placed.worker).or_else(|| self.free_worker(WORKERS_MAX - 1))
     }
 
     fn unshared(&self, limit: usize) -> impl Iterator<Item = usize> {
-        (0..self.workers.len().min(limit)).filter(|index| Some(*index) != self.shared)
+        (0..self.set.workers.len().min(limit)).filter(|index| Some(*index) != self.set.shared)
     }
 
     /// Finds or starts a worker without attempts among the first `limit`.
     fn free_worker(&mut self, limit: usize) -> Option<usize> {
-        let free =
-            self.unshared(limit).find(|index| self.workers[*index].attempts == 0 && !self.workers[*index].is_blocked());
-        if free.is_some() || self.workers.len() >= limit {
+        let free = self
+            .unshared(limit)
+            .find(|index| self.set.workers[*index].attempts == 0 && !self.set.workers[*index].is_blocked());
+        if free.is_some() || self.set.workers.len() >= limit {
             return free;
         }
         let spawned = FlowWorker::spawn(&self.env, self.queued.as_ref()?);
         let worker = spawned.inspect_err(|error| tracing::warn!(%error, "cannot start a thread for flows")).ok()?;
         self.routes.add_worker(worker.sender.clone());
-        self.workers.push(worker);
-        Some(self.workers.len() - 1)
+        self.set.workers.push(worker);
+        Some(self.set.workers.len() - 1)
     }
 
     pub(crate) fn notify(&mut self, id: InvocationId, attempt: u32, index: u32, entry: JournalRow) {
@@ -160,10 +159,10 @@ impl<P: Port> FlowPool<P> {
     }
 
     fn route(&mut self, id: InvocationId, attempt: u32, event: FlowEvent) {
-        match self.placed.get(&id).filter(|placed| placed.attempt == attempt) {
+        match self.set.placed.get(&id).filter(|placed| placed.reference.attempt == attempt) {
             Some(placed) => {
                 placed.lease.count_event();
-                self.workers[placed.worker].batch.push(event);
+                self.set.workers[placed.worker].batch.push(event);
             }
             None => event.apply(&self.local),
         }
@@ -172,9 +171,20 @@ impl<P: Port> FlowPool<P> {
     /// Reports what an attempt waits for. One on a blocked worker counts as running.
     pub(crate) fn waiting(&mut self, id: InvocationId, responder: oneshot::Sender<Option<Awaiting>>) {
         let event = FlowEvent::Waiting(id, responder);
-        match self.placed.get(&id).map(|placed| &mut self.workers[placed.worker]) {
+        match self.set.placed.get(&id).map(|placed| &mut self.set.workers[placed.worker]) {
             Some(worker) if !worker.is_blocked() => worker.batch.push(event),
             _ => event.apply(&self.local),
+        }
+    }
+
+    pub(crate) fn contains(&self, id: InvocationId) -> bool {
+        self.set.placed.contains_key(&id) || self.local.contains(id)
+    }
+
+    pub(crate) fn wake_all(&mut self) {
+        self.local.wake_all();
+        for worker in self.set.workers.iter_mut().filter(|worker| worker.attempts > 0 && !worker.is_blocked()) {
+            worker.batch.push(FlowEvent::WakeAll);
         }
     }
 
@@ -182,29 +192,29 @@ impl<P: Port> FlowPool<P> {
         match self.remove(id) {
             Some(placed) => {
                 placed.lease.revoke();
-                self.workers[placed.worker].batch.push(FlowEvent::Abort(id));
+                self.set.workers[placed.worker].batch.push(FlowEvent::Abort(id));
             }
             None => self.local.abort(id),
         }
     }
 
     pub(crate) fn abort_where(&mut self, of: impl Fn(InvocationId) -> bool) {
-        let ids: Vec<_> = self.placed.keys().copied().filter(|id| of(*id)).collect();
+        let ids: Vec<_> = self.set.placed.keys().copied().filter(|id| of(*id)).collect();
         ids.into_iter().for_each(|id| self.abort(id));
         self.local.abort_where(of);
     }
 
     fn remove(&mut self, id: InvocationId) -> Option<WorkerAssignment> {
-        let placed = self.placed.remove(&id)?;
+        let placed = self.set.placed.remove(&id)?;
         self.routes.remove(id);
-        self.workers[placed.worker].attempts -= 1;
+        self.set.workers[placed.worker].attempts -= 1;
         Some(placed)
     }
 
     /// Forgets the attempts that have ended on workers.
     pub(crate) fn reap(&mut self) {
-        while let Ok((id, lease)) = self.ended.try_recv() {
-            if self.placed.get(&id).is_some_and(|placed| Arc::ptr_eq(&placed.lease, &lease)) {
+        while let Ok((id, lease)) = self.set.ended.try_recv() {
+            if self.set.placed.get(&id).is_some_and(|placed| Arc::ptr_eq(&placed.lease, &lease)) {
                 self.remove(id);
             }
         }
@@ -212,42 +222,49 @@ impl<P: Port> FlowPool<P> {
 
     /// Sends the gathered events to the workers. Returns whether [`FlowPool::check`] has anything to watch.
     pub(crate) fn flush(&mut self) -> bool {
-        self.workers.iter_mut().for_each(FlowWorker::flush);
-        !self.placed.is_empty() || self.workers.iter().any(FlowWorker::is_blocked)
+        self.set.workers.iter_mut().for_each(FlowWorker::flush);
+        !self.set.placed.is_empty() || self.set.workers.iter().any(FlowWorker::was_busy)
     }
 
     /// Detects blocked workers and moves the attempts that they stall.
     pub(crate) fn check(&mut self) {
         self.reap();
-        self.blocking.retain(|_, warned| warned.elapsed() < ISOLATION_TIME);
-        for (id, step) in self.workers.iter_mut().filter_map(FlowWorker::check) {
-            if let Some(WorkerAssignment { handler, .. }) = self.placed.get(&id)
-                && self.blocking.get(handler).is_none_or(|warned| warned.elapsed() >= WARNING_INTERVAL)
-            {
-                self.blocking.insert(handler.clone(), Instant::now());
+        self.set.blocking.retain(|_, warned| warned.elapsed() < ISOLATION_TIME);
+        for call in self.set.workers.iter_mut().filter_map(FlowWorker::check) {
+            let handler = call.site.for_all_keys().to_string();
+            if self.set.blocking.get(&handler).is_some_and(|warned| warned.elapsed() < WARNING_INTERVAL) {
+                continue;
+            }
+            // The watchdog reports the other phases.
+            if let Some(id) = call.site.as_site().invocation.filter(|_| call.phase() == CodePhase::Step) {
                 tracing::warn!(
-                    handler, step, invocation = %id,
+                    handler, step = call.step, invocation = %id,
                     "a step blocks its thread; use an async client, or wrap the call in `tokio::task::spawn_blocking`"
                 );
             }
+            self.set.blocking.insert(handler, Instant::now());
         }
-        if self.workers.iter().any(FlowWorker::is_blocked) && !self.env.draining.get() {
+        if self.set.workers.iter().any(FlowWorker::is_blocked) && !self.env.is_draining() {
             self.move_stalled();
         }
     }
 
     fn move_stalled(&mut self) {
-        let shared_runs = self.shared_worker().is_some_and(|shared| !self.workers[shared].is_blocked());
-        let occupied = |index: &usize| self.workers[*index].is_blocked();
+        let shared_runs = self.shared_worker().is_some_and(|shared| !self.set.workers[shared].is_blocked());
+        let occupied = |index: &usize| self.set.workers[*index].is_blocked();
         let mut free =
             (BLOCKING_WORKERS_MAX - 1).saturating_sub(self.unshared(BLOCKING_WORKERS_MAX).filter(occupied).count());
         let mut moved = Vec::new();
-        for (id, placed) in self.placed.iter().filter(|(_, placed)| self.workers[placed.worker].is_blocked()) {
-            let blocks = self.blocking.contains_key(&placed.handler);
+        for (id, placed) in self.set.placed.iter().filter(|(_, placed)| self.set.workers[placed.worker].is_blocked()) {
+            let blocks = self.set.blocking.contains_key(&placed.handler);
             let has_worker = if blocks { free > 0 } else { shared_runs };
-            if has_worker && placed.lease.revoke_if_stalled() {
+            let worker = &self.set.workers[placed.worker];
+            let is_blocker = worker.blocker.as_ref().is_some_and(|call| call.site.as_site().invocation == Some(*id));
+            let is_stuck = worker.checks >= samples_in(self.env.settings.stuck_after);
+            if has_worker && !is_blocker && (is_stuck || placed.lease.revoke_if_stalled()) {
                 free -= usize::from(blocks);
-                submit_in_background(&self.env, placed.restart(*id));
+                let reason = "moved to another thread, because a step of another flow blocks this one";
+                submit_in_background(&self.env, placed.reference.restart(reason, 0));
                 moved.push(*id);
             }
         }
@@ -259,8 +276,8 @@ impl<P: Port> FlowPool<P> {
         self.abort_where(|_| true);
         self.routes.clear();
         self.queued = None;
-        self.shared = None;
-        let threads: Vec<_> = self.workers.drain(..).map(FlowWorker::stop).collect();
+        self.set.shared = None;
+        let threads: Vec<_> = self.set.workers.drain(..).map(FlowWorker::stop).collect();
         for thread in threads {
             if thread.join().is_err() {
                 tracing::error!("a thread for flows ended with a panic");
@@ -269,35 +286,9 @@ impl<P: Port> FlowPool<P> {
     }
 }
 
-impl<P> Drop for FlowPool<P> {
-    fn drop(&mut self) {
-        // The drivers may outlive a shard that ends without a stop, and their senders would keep its workers running.
-        self.routes.clear();
-    }
-}
-
 /// Chooses among `(index, is_blocked, attempts)`. Blocked workers come last, because their steps may never return.
 fn least_loaded(workers: impl Iterator<Item = (usize, bool, usize)>) -> Option<usize> {
     workers.min_by_key(|&(_, is_blocked, attempts)| (is_blocked, attempts)).map(|(index, ..)| index)
-}
-
-impl WorkerAssignment {
-    /// Returns the request that starts the next attempt at once. It does not count for the retry
-    /// policy.
-    fn restart(&self, id: InvocationId) -> HostRequest {
-        let message = "moved to another thread, because a step of another flow blocks this one".to_owned();
-        let body = Body::AttemptFailed(AttemptFailed {
-            id: Bytes::copy_from_slice(&id.to_bytes()),
-            term: self.term,
-            attempt: self.attempt,
-            incarnation: self.incarnation,
-            failure: Some(Failure { code: 503, message, ..self.previous.clone() }),
-            next: Some(Next::RetryAfter(0)),
-            uncounted: true,
-            ..AttemptFailed::default()
-        });
-        HostRequest { partition: self.partition, leadership: self.term, job: Job::Propose { body, waiter: None } }
-    }
 }
 
 #[cfg(test)]

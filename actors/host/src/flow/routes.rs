@@ -65,7 +65,7 @@ impl FlowRoutes {
     }
 
     /// Drops all routes and senders. A worker ends only after its last sender is dropped.
-    pub(super) fn clear(&self) {
+    pub(crate) fn clear(&self) {
         *self.table() = WorkerTable::default();
     }
 

@@ -6,21 +6,26 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 
+use abide_model::hold::{CodePhase, SlowCall};
 use abide_model::id::InvocationId;
 use abide_model::table::{Awaiting, JournalRow};
-use abide_sdk::attempt::StepProbe;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 
 use super::Flows;
 use super::lease::LeaseGuard;
 use crate::backlog::ShardBacklog;
+use crate::containment::STACK_BYTES;
+use crate::containment::marker::{Marker, MarkerSample};
+use crate::containment::watchdog::ThreadRole;
 use crate::env::Env;
 use crate::event::StartAttempt;
 use crate::port::Port;
 
 /// Checks in a row that find a thread in the same call of a step before it counts as blocked.
 const BLOCKED_CHECKS: u32 = 3;
+/// The same outside of steps, where the replay of a long journal takes its time.
+const BLOCKED_CHECKS_OUTSIDE_STEPS: u32 = 20;
 
 /// An input for the attempts of one thread.
 pub(super) enum FlowEvent {
@@ -28,6 +33,7 @@ pub(super) enum FlowEvent {
     Notify { id: InvocationId, attempt: u32, index: u32, entry: JournalRow },
     Appended { id: InvocationId, attempt: u32 },
     Abort(InvocationId),
+    WakeAll,
     Waiting(InvocationId, oneshot::Sender<Option<Awaiting>>),
 }
 
@@ -38,6 +44,7 @@ impl FlowEvent {
             Self::Notify { id, attempt, index, entry } => flows.notify(id, attempt, index, entry),
             Self::Appended { id, attempt } => flows.appended(id, attempt),
             Self::Abort(id) => flows.abort(id),
+            Self::WakeAll => flows.wake_all(),
             Self::Waiting(id, responder) => drop(responder.send(flows.waiting(id))),
         }
     }
@@ -69,9 +76,12 @@ impl WorkerSender {
 pub(super) struct FlowWorker {
     pub(super) sender: WorkerSender,
     thread: JoinHandle<()>,
-    probe: StepProbe,
-    /// The call of a step that the last check found, and how many checks in a row found it.
-    seen: (u64, u32),
+    marker: Arc<Marker>,
+    seen: MarkerSample,
+    /// The checks in a row that found `seen`.
+    pub(super) checks: u32,
+    /// The call that blocks the thread.
+    pub(super) blocker: Option<SlowCall>,
     /// Events for the next [`FlowWorker::flush`].
     pub(super) batch: Vec<FlowEvent>,
     pub(super) attempts: usize,
@@ -80,16 +90,17 @@ pub(super) struct FlowWorker {
 impl FlowWorker {
     pub(super) fn spawn<P: Port>(env: &Env<P>, queued: &Arc<ShardBacklog>) -> io::Result<Self> {
         let (sender, mut batches) = WorkerSender::channel(queued);
-        let probe = StepProbe::default();
+        let marker = Arc::<Marker>::default();
+        let containment = env.settings.containment.clone();
         let make_env = env.for_worker();
-        let attached = probe.clone();
+        let attached = Arc::clone(&marker);
         let counter = Arc::clone(queued);
         // Built here, so that a lack of file descriptors is an error for the caller.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (give, take) = std::sync::mpsc::channel();
         let run = move || {
             let Ok(runtime): Result<tokio::runtime::Runtime, _> = take.recv() else { return };
-            attached.attach();
+            let _watched = containment.watch_thread(attached, ThreadRole::Flows);
             actix::System::with_tokio_rt(|| runtime).block_on(async move {
                 let flows = Flows::new(Rc::new(make_env()));
                 while let Some(batch) = batches.recv().await {
@@ -99,10 +110,19 @@ impl FlowWorker {
                 flows.abort_all();
             });
         };
-        match std::thread::Builder::new().name("abide-flows".into()).spawn(run) {
+        match std::thread::Builder::new().name("abide-flows".into()).stack_size(STACK_BYTES).spawn(run) {
             Ok(thread) => {
                 let _ = give.send(runtime);
-                Ok(Self { sender, thread, probe, seen: (0, 0), batch: Vec::new(), attempts: 0 })
+                Ok(Self {
+                    sender,
+                    thread,
+                    marker,
+                    seen: MarkerSample::default(),
+                    checks: 0,
+                    blocker: None,
+                    batch: Vec::new(),
+                    attempts: 0,
+                })
             }
             Err(error) => {
                 // Dropping a runtime inside another one panics.
@@ -118,16 +138,29 @@ impl FlowWorker {
         }
     }
 
-    /// Samples the thread. Returns the invocation and the step at the moment when it starts to count as blocked.
-    pub(super) fn check(&mut self) -> Option<(InvocationId, String)> {
-        let (before, checks) = std::mem::take(&mut self.seen);
-        let (serial, id, step) = self.probe.current()?;
-        self.seen = (serial, if serial == before { checks.saturating_add(1) } else { 1 });
-        (self.seen.1 == BLOCKED_CHECKS).then_some((id, step))
+    /// Samples the thread. Returns its call at the moment when it starts to count as blocked.
+    pub(super) fn check(&mut self) -> Option<SlowCall> {
+        let sample = self.marker.sample();
+        if std::mem::replace(&mut self.seen, sample) != sample || !sample.is_open() {
+            self.checks = 0;
+            self.blocker = None;
+        }
+        self.checks = self.checks.saturating_add(1);
+        if self.is_blocked() || self.checks < BLOCKED_CHECKS {
+            return None;
+        }
+        let is_due = |call: &SlowCall| call.phase() == CodePhase::Step || self.checks >= BLOCKED_CHECKS_OUTSIDE_STEPS;
+        self.blocker = self.marker.describe(sample).filter(is_due);
+        self.blocker.clone()
+    }
+
+    /// Returns whether the last check found the thread in user code.
+    pub(super) fn was_busy(&self) -> bool {
+        self.seen.is_open()
     }
 
     pub(super) fn is_blocked(&self) -> bool {
-        self.seen.1 >= BLOCKED_CHECKS
+        self.blocker.is_some()
     }
 
     /// Closes the channel. The thread drops its attempts and ends.

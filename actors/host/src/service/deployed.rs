@@ -74,6 +74,10 @@ impl DeployedAttempts {
         self.0.borrow_mut().insert(id, task);
     }
 
+    pub(crate) fn contains(&self, id: InvocationId) -> bool {
+        self.0.borrow().contains_key(&id)
+    }
+
     pub(crate) fn abort(&self, id: InvocationId) {
         if let Some(task) = self.0.borrow_mut().remove(&id) {
             task.abort();

@@ -160,10 +160,10 @@ impl World {
                     self.events.push(HostEvent::Call(call));
                 } else {
                     let invocation = call.invoke.id().expect("well-formed");
-                    let _ = call.responder.send(Ok(Completion { invocation, outcome, expires_at: None }));
+                    call.responder.send(Ok(Completion { invocation, outcome, expires_at: None }));
                 }
             }
-            Job::Activate { object } => self.activate(object),
+            Job::Activate { object, loader } => self.activate(object, loader),
         }
         true
     }
@@ -224,7 +224,7 @@ impl World {
         *self.applied.entry(kind).or_default() += 1;
     }
 
-    fn activate(&mut self, id: ObjectId) {
+    fn activate(&mut self, id: ObjectId, loader: u32) {
         self.count("activate");
         self.activations += 1;
         let object = self.objects.entry(id.clone()).or_default();
@@ -236,6 +236,7 @@ impl World {
             Queued { work: row.work.clone(), held }
         });
         self.events.push(HostEvent::Activated {
+            loader,
             collections: None,
             activation: object.activation,
             version: object.version,
@@ -599,7 +600,11 @@ fn key_of(event: &HostEvent) -> PartitionKey {
         | HostEvent::Appended { invocation, .. }
         | HostEvent::Abort { invocation, .. } => invocation.partition_key,
         HostEvent::Call(call) | HostEvent::Read { call, .. } => call.invoke.id().expect("well-formed").partition_key,
-        HostEvent::Drain | HostEvent::Leading { .. } | HostEvent::Lost { .. } => {
+        HostEvent::Drain
+        | HostEvent::Crowded
+        | HostEvent::Recover(_)
+        | HostEvent::Leading { .. }
+        | HostEvent::Lost { .. } => {
             unreachable!("tests deliver it themselves")
         }
     }

@@ -5,6 +5,7 @@ use abide_host::{Completion, Refusal};
 use abide_model::command::{Command, Invoke, Outcome};
 use abide_model::effect::Answer;
 use abide_model::feed::{FeedScan, FeedSlice};
+use abide_model::hold::{Hold, HoldOrder, SlowCall};
 use abide_model::id::{InvocationId, Millis, NodeId};
 use abide_model::index::ScanResult;
 use abide_model::protocol::Failure;
@@ -151,6 +152,14 @@ pub struct NodeStatus {
     /// The recent peak of each driver's invocations in flight. Older builds report none.
     #[prost(uint32, repeated, tag = "27")]
     pub driver_loads: Vec<u32>,
+    /// The holds that only this node has.
+    #[prost(message, repeated, tag = "50")]
+    pub holds: Vec<Hold>,
+    #[prost(message, repeated, tag = "51")]
+    pub slow_calls: Vec<SlowCall>,
+    /// The fingerprint of its program; 0 for builds up to level 13.
+    #[prost(fixed64, tag = "52")]
+    pub build: u64,
 }
 
 /// The part of a node's status that describes one replica.
@@ -239,7 +248,7 @@ pub struct HashPoint {
 pub(crate) struct Request {
     #[prost(
         oneof = "PeerRequest",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 14, 15, 16, 17, 25, 26, 30, 31, 32, 36, 37, 38"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 14, 15, 16, 17, 25, 26, 30, 31, 32, 36, 37, 38, 50"
     )]
     pub(crate) ask: Option<PeerRequest>,
 }
@@ -310,6 +319,9 @@ pub(crate) enum PeerRequest {
     /// Resets the projection of this service.
     #[prost(string, tag = "38")]
     ResetProjection(String),
+    /// Follows a change of the holds. The answer comes once the node obeys it.
+    #[prost(message, tag = "50")]
+    HoldsChanged(Box<HoldOrder>),
 }
 
 /// A request to join the cluster.

@@ -4,20 +4,23 @@
 //! whole node.
 
 mod budgets;
+mod held;
 mod limits;
 mod loans;
 mod memory;
 mod shared;
+mod shares;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use abide_host::HostEvent;
-use abide_model::command::Access;
+use abide_host::{AttemptRef, HostEvent};
+use abide_model::command::{Access, Target};
+use abide_model::hold::CodeSite;
 use abide_model::id::{InvocationId, ObjectId, PartitionId};
 use abide_model::quota::FLOW_MEMORY;
-use abide_model::table::Invocations;
+use abide_model::table::{Invocations, Status};
 use abide_model::view::View as _;
 use abide_sdk::Registry;
 use abide_storage::StateStore;
@@ -32,12 +35,20 @@ use crate::cluster::Cluster;
 use crate::cluster::wire::CodeStatus;
 use crate::metrics::DriverMetrics;
 pub(super) use budgets::{AttemptBudgets, SharedBudgets};
+use held::HeldAttempts;
+pub(crate) use limits::SlotLimit;
 use loans::Loans;
 pub(crate) use loans::{AttemptEvent, Lender, LentCollections, Loan, LoanEvent, attempt_of};
 use shared::SharedFlows;
 
 /// Attempts whose journals one pass reads, so that a restart with many flows does not delay other requests.
 const STARTS_PER_PASS_MAX: usize = 256;
+
+enum Admission {
+    Granted,
+    Queued,
+    Held { service: String },
+}
 
 pub(super) struct Attempts {
     due: VecDeque<InvocationId>,
@@ -47,8 +58,9 @@ pub(super) struct Attempts {
     admitted: usize,
     driver: DriverIndex,
     budgets: SharedBudgets,
-    /// See [`limits::ConcurrencyLimits::needs_targets`].
-    needs_targets: bool,
+    held: HeldAttempts,
+    /// The number of abandoned threads whose attempts this driver has recovered.
+    recovered: u64,
     /// Whether an attempt of any driver waited for memory when this one last checked.
     lacks_memory: bool,
     /// The revision of the cluster's settings that set the memory of flows.
@@ -70,7 +82,8 @@ impl Attempts {
             admitted: 0,
             driver,
             budgets: Arc::clone(budgets),
-            needs_targets: budgets.lock().limits.needs_targets(),
+            held: HeldAttempts::default(),
+            recovered: 0,
             lacks_memory: false,
             meta_revision: 0,
             loans: Loans::new(registry, lender, driver.count),
@@ -82,6 +95,7 @@ impl Attempts {
     }
 
     pub(super) fn push_due(&mut self, invocation: InvocationId) {
+        self.held.remove(invocation);
         self.due.push_back(invocation);
     }
 
@@ -98,7 +112,7 @@ impl Attempts {
     }
 
     pub(super) fn any_due(&self) -> bool {
-        !self.due.is_empty()
+        !self.due.is_empty() || self.held.any_released()
     }
 
     /// Returns the time until the next check for free memory, if an attempt waits for it.
@@ -116,20 +130,82 @@ impl Attempts {
         while let Some(invocation) = self.poll_budgets(replicas) {
             self.start(invocation, replicas, host)?;
         }
+        self.held.follow(host.handle().containment().holds());
+        for _ in 0..STARTS_PER_PASS_MAX {
+            let Some(invocation) = self.held.pop_released() else { break };
+            self.admit(invocation, replicas, host)?;
+        }
         for _ in 0..STARTS_PER_PASS_MAX {
             let Some(invocation) = self.due.pop_front() else { break };
-            let partition = replicas.partition_of(invocation.partition_key);
-            let target = if self.needs_targets && replicas.leads(partition) {
-                check_read(partition, replicas.view(partition).get::<Invocations>(&invocation))?
-                    .and_then(|row| row.target)
-            } else {
-                None
-            };
-            let target = target.as_ref().map(|target| (target.service.as_str(), target.handler.as_str()));
+            self.admit(invocation, replicas, host)?;
+        }
+        Ok(())
+    }
+
+    /// Starts an attempt unless it is held or must wait for a slot.
+    fn admit(
+        &mut self,
+        invocation: InvocationId,
+        replicas: &Replicas<impl StateStore>,
+        host: &mut HostQueue,
+    ) -> Result<(), Fatal> {
+        let partition = replicas.partition_of(invocation.partition_key);
+        let containment = host.handle().containment();
+        let decide = |target: &Target| {
+            let site = CodeSite::new(target, invocation);
+            if containment.holds().find(|| site).is_some() {
+                return Admission::Held { service: target.service.clone() };
+            }
             let has_slot =
-                self.budgets.lock().change_limits(&mut self.admitted, |limits| limits.start(invocation, target));
-            if has_slot {
-                self.start(invocation, replicas, host)?;
+                self.budgets.lock().change_limits(&mut self.admitted, |limits| limits.start(invocation, site));
+            if has_slot { Admission::Granted } else { Admission::Queued }
+        };
+        let admission = match replicas.leads(partition) {
+            true => check_read(partition, load::with_target(replicas.partition(partition), invocation, decide))?,
+            false => None,
+        };
+        match admission {
+            Some(Admission::Granted) => self.start(invocation, replicas, host)?,
+            Some(Admission::Queued) => self.publish_crowding(host),
+            Some(Admission::Held { service }) => {
+                self.end(invocation);
+                self.held.push(invocation, service);
+            }
+            None => self.end(invocation),
+        }
+        Ok(())
+    }
+
+    /// Makes idle flows suspend while others wait for the node's slots.
+    pub(super) fn publish_crowding(&self, host: &mut HostQueue) {
+        let budgets = self.budgets.lock();
+        let is_crowded = budgets.limits.is_node_full();
+        if !host.handle().containment().set_crowded(is_crowded) && is_crowded {
+            host.broadcast(|| HostEvent::Crowded);
+        }
+    }
+
+    pub(super) fn awaited_limit(&self, invocation: InvocationId) -> Option<SlotLimit> {
+        self.budgets.lock().limits.awaited_limit(invocation)
+    }
+
+    /// Lists the running attempts for the handler threads, if one of those was abandoned since the last call.
+    pub(super) fn recover(&mut self, replicas: &Replicas<impl StateStore>, host: &mut HostQueue) -> Result<(), Fatal> {
+        let abandoned = host.handle().containment().abandoned();
+        if std::mem::replace(&mut self.recovered, abandoned) == abandoned {
+            return Ok(());
+        }
+        let budgets = self.budgets.lock();
+        let unstarted: BTreeSet<_> = self.due.iter().chain(&budgets.granted[self.driver.number]).copied().collect();
+        let started: Vec<_> = budgets.limits.running().filter(|id| !unstarted.contains(id)).collect();
+        drop(budgets);
+        for id in started.into_iter().filter(|id| !self.loans.is_lent(*id)) {
+            let partition = replicas.partition_of(id.partition_key);
+            if let Some(term) = replicas.leadership(partition)
+                && let Some(row) = check_read(partition, replicas.view(partition).get::<Invocations>(&id))?
+                && matches!(row.status, Some(Status::Running(_)))
+            {
+                host.push(id.partition_key, HostEvent::Recover(AttemptRef::of_row(partition, term, id, &row).into()));
             }
         }
         Ok(())
@@ -200,6 +276,7 @@ impl Attempts {
 
     /// Releases an attempt's resources. Attempts that waited for its slot become due.
     pub(super) fn end(&mut self, invocation: InvocationId) {
+        self.held.remove(invocation);
         self.loans.end(invocation);
         self.shared_flows.end(invocation);
         let mut budgets = self.budgets.lock();
@@ -213,6 +290,7 @@ impl Attempts {
         let is_lost = |invocation: InvocationId| replicas.partition_of(invocation.partition_key) == id;
         self.due.retain(|invocation| !is_lost(*invocation));
         self.held_reads.retain(|_, held| !held.first().copied().is_some_and(is_lost));
+        self.held.abandon(is_lost);
         self.loans.abandon(is_lost);
         self.shared_flows.abandon(is_lost);
         let mut budgets = self.budgets.lock();
@@ -235,6 +313,8 @@ impl Attempts {
     pub(super) fn set_gauges(&self) {
         let mut budgets = self.budgets.lock();
         budgets.memory.set_gauges();
+        metrics::gauge!("abide_flows_waiting_for_slots")
+            .set(u32::try_from(budgets.limits.queued()).unwrap_or(u32::MAX));
         budgets.borrowed[self.driver.number] = self.loans.borrowed();
         self.metrics.set_attempts_borrowed(budgets.borrowed.iter().sum());
     }

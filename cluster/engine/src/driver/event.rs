@@ -2,18 +2,19 @@
 
 use std::sync::Arc;
 
-use abide_host::port::ReadCounter;
+use abide_host::port::{OwnedCall, ReadCounter};
 use abide_host::{DirectCall, HostRequest, Port, Refusal, Refused};
-use abide_model::id::PartitionId;
+use abide_model::id::{InvocationId, PartitionId};
 use abide_partition::{ChangedRows, FeedRequest};
 use crossbeam_channel::{Receiver, Sender, TrySendError};
 use tokio::sync::oneshot;
 
-use super::attempts::LoanEvent;
+use super::attempts::{LoanEvent, SlotLimit};
 use super::index::owner_of;
 use super::peers::{PeerInput, PeerQueues};
 use super::replicas::{RewriteError, RewriteResponder, TrimDelay, TrimRequest};
 use super::requests::Query;
+use super::room::{QueueRoom, SHARES};
 use crate::activity::Activity;
 use crate::request::Freshness;
 
@@ -29,6 +30,8 @@ pub(crate) enum Event {
     TrimAll(Box<TrimRequest>, oneshot::Sender<Option<TrimDelay>>),
     /// Rewrites the files of the node's stores.
     Rewrite(RewriteResponder),
+    /// Queries the limit for whose slot an attempt waits.
+    SlotWait(InvocationId, oneshot::Sender<Option<SlotLimit>>),
     /// Hands over every leadership that another node can take, then notifies the sender.
     Retire(oneshot::Sender<()>),
     /// Writes a final checkpoint and ends the loop.
@@ -40,6 +43,8 @@ pub struct Events {
     /// By driver.
     pub(crate) events: Vec<Receiver<Event>>,
     /// By driver.
+    pub(super) rooms: Arc<[Arc<QueueRoom>]>,
+    /// By driver.
     pub(super) mail: Vec<Receiver<PeerInput>>,
     pub(super) siblings: PeerQueues,
     pub(super) activity: Activity,
@@ -49,23 +54,31 @@ pub struct Events {
 #[derive(Clone)]
 pub struct DriverHandle {
     events: Arc<[Sender<Event>]>,
+    rooms: Arc<[Arc<QueueRoom>]>,
     mail: PeerQueues,
     activity: Activity,
 }
 
 impl DriverHandle {
-    /// Creates the queues of one driver, with room for `capacity` events.
+    /// Creates the queues of one driver, with room for `capacity` events of each share.
     pub fn new(capacity: usize) -> (Self, Events) {
         Self::for_drivers(1, capacity)
     }
 
-    /// Creates the queues of at least one driver, each with room for `capacity` events.
+    /// Creates the queues of at least one driver, each with room for `capacity` events of each share.
     pub fn for_drivers(drivers: usize, capacity: usize) -> (Self, Events) {
-        let (senders, events): (Vec<_>, _) = (0..drivers.max(1)).map(|_| crossbeam_channel::bounded(capacity)).unzip();
+        let (senders, events): (Vec<_>, _) =
+            (0..drivers.max(1)).map(|_| crossbeam_channel::bounded(SHARES * capacity)).unzip();
+        let rooms: Arc<[_]> = senders.iter().map(|_| Arc::new(QueueRoom::new(capacity))).collect();
         let (siblings, mail) = PeerQueues::new(senders.len());
         let activity = Activity::default();
-        let handle = Self { events: senders.into(), mail: siblings.clone(), activity: activity.clone() };
-        (handle, Events { events, mail, siblings, activity })
+        let handle = Self {
+            events: senders.into(),
+            rooms: Arc::clone(&rooms),
+            mail: siblings.clone(),
+            activity: activity.clone(),
+        };
+        (handle, Events { events, rooms, mail, siblings, activity })
     }
 
     /// Returns the recent statistics of this node's handlers.
@@ -110,12 +123,30 @@ impl DriverHandle {
         self.try_send(PartitionId::META, Event::Rewrite(responder)).map(|()| result)
     }
 
-    fn queue(&self, partition: PartitionId) -> &Sender<Event> {
-        &self.events[owner_of(partition, self.events.len())]
+    /// The response is `None` unless this node leads `partition` and the attempt is queued.
+    pub(crate) fn slot_wait(
+        &self,
+        partition: PartitionId,
+        id: InvocationId,
+    ) -> Result<oneshot::Receiver<Option<SlotLimit>>, Refusal> {
+        let (responder, limit) = oneshot::channel();
+        self.try_send(partition, Event::SlotWait(id, responder)).map(|()| limit)
+    }
+
+    fn push(&self, partition: PartitionId, event: Event) -> Result<(), TrySendError<Event>> {
+        let driver = owner_of(partition, self.events.len());
+        let queue = &self.events[driver];
+        let room = &self.rooms[driver];
+        if !room.take(&event, queue.len()) {
+            return Err(TrySendError::Full(event));
+        }
+        queue
+            .try_send(event)
+            .inspect_err(|(TrySendError::Full(event) | TrySendError::Disconnected(event))| room.release(event))
     }
 
     fn try_send(&self, partition: PartitionId, event: Event) -> Result<(), Refusal> {
-        self.queue(partition).try_send(event).map_err(|error| match error {
+        self.push(partition, event).map_err(|error| match error {
             TrySendError::Full(_) => Refusal::Overloaded,
             TrySendError::Disconnected(_) => Refusal::ShuttingDown,
         })
@@ -152,9 +183,9 @@ impl Port for DriverHandle {
     }
 
     fn read(&self, call: DirectCall) {
-        let DirectCall { partition, invoke, responder, .. } = call;
+        let OwnedCall { partition, invoke, responder } = call.into_owned();
         let query = Query::Read { partition, invoke: *invoke, freshness: Freshness::Linear, responder };
-        match self.queue(partition).try_send(Event::Query(Box::new(query))) {
+        match self.push(partition, Event::Query(Box::new(query))) {
             Err(TrySendError::Full(Event::Query(query))) => query.refuse(Refusal::Overloaded),
             Err(TrySendError::Disconnected(Event::Query(query))) => query.refuse(Refusal::ShuttingDown),
             _ => {}
@@ -162,7 +193,7 @@ impl Port for DriverHandle {
     }
 
     fn submit(&self, order: HostRequest) -> Result<(), Box<Refused>> {
-        self.queue(order.partition).try_send(Event::HostRequest(Box::new(order))).map_err(|error| {
+        self.push(order.partition, Event::HostRequest(Box::new(order))).map_err(|error| {
             let (event, refusal) = match error {
                 TrySendError::Full(event) => (event, Refusal::Overloaded),
                 TrySendError::Disconnected(event) => (event, Refusal::ShuttingDown),
@@ -174,6 +205,7 @@ impl Port for DriverHandle {
                 | Event::Feed(..)
                 | Event::TrimAll(..)
                 | Event::Rewrite(_)
+                | Event::SlotWait(..)
                 | Event::Retire(_)
                 | Event::Stop => {
                     unreachable!("the queue returns the event that was sent")

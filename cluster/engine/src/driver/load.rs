@@ -10,8 +10,8 @@ use abide_model::command::{Access, Form, Priority, Target};
 use abide_model::effect::Work;
 use abide_model::id::{ActivationId, InvocationId, ObjectId, PartitionId};
 use abide_model::table::{
-    self, Completions, Fields, InvocationRow, Invocations, Journals, Lane, Lanes, MailboxRow, Mailboxes, ObjectRow,
-    Objects, Status, Table,
+    self, Completions, Fields, InvocationRow, Invocations, Journals, Lane, Lanes, MailboxPosition, MailboxRow,
+    Mailboxes, ObjectRow, Objects, Status, Table,
 };
 use abide_model::view::{RawView as _, ReadError, View};
 use abide_partition::Partition;
@@ -28,6 +28,7 @@ const QUEUE_BYTES_MAX: usize = 1 << 20;
 pub(super) fn object<S: StateStore>(
     view: &Overlay<S>,
     object: ObjectId,
+    loader: u32,
     activation: ActivationId,
 ) -> Result<HostEvent, ReadError> {
     let row = view.get::<Objects>(&object)?.unwrap_or_default();
@@ -60,7 +61,37 @@ pub(super) fn object<S: StateStore>(
     let version = row.version();
     let holds_reads = row.holds_reads;
     let collections = collections(view, &object, row, false)?;
-    Ok(HostEvent::Activated { object, activation, version, fields, collections, queue, more, holds_reads })
+    Ok(HostEvent::Activated { object, loader, activation, version, fields, collections, queue, more, holds_reads })
+}
+
+/// Returns the turn that holds the key of `object`, if it is at `position` and needs no further event to run.
+pub(super) fn due_turn<V: View>(
+    view: &V,
+    object: &ObjectId,
+    position: MailboxPosition,
+    slot: &MailboxRow,
+) -> Result<Option<Work>, ReadError> {
+    let holder = view.get::<Objects>(object)?.and_then(|row| row.holder());
+    let Some(id) = InvocationId::from_bytes(&slot.invocation).filter(|_| holder == Some(position)) else {
+        return Ok(None);
+    };
+    let row = invocation(view, id)?;
+    let is_turn = row.target.as_ref().is_some_and(|target| target.form() == Form::Turn);
+    let is_due = matches!(row.status, Some(Status::Queued(_) | Status::Running(_)));
+    (is_turn && is_due).then(|| work(view, id, &row)).transpose()
+}
+
+/// Applies `read` to the target of an invocation. The row of a new flow needs no decoding.
+pub(super) fn with_target<S: StateStore, T>(
+    replica: &Partition<S>,
+    id: InvocationId,
+    read: impl FnOnce(&Target) -> T,
+) -> Result<Option<T>, ReadError> {
+    let Some(encoded) = replica.view().get_raw(&Invocations::encode_key(&id))? else { return Ok(None) };
+    Ok(match replica.decoded_flow(id, &encoded) {
+        Some(flow) => flow.row.target.as_ref().map(read),
+        None => Invocations::decode_value(&encoded)?.target.as_ref().map(read),
+    })
 }
 
 /// Returns whether reads of `object` must wait for a prepared part.

@@ -8,7 +8,7 @@ mod queues;
 use std::sync::Arc;
 use std::time::Duration;
 
-use abide_host::locality::Locality;
+use abide_host::HostHandle;
 use abide_model::command::{Body, Command};
 use abide_model::id::{Millis, NodeId, PartitionId};
 use abide_partition::{Dropped, Message};
@@ -37,6 +37,8 @@ pub(super) use queues::PeerQueues;
 const STATUS_INTERVAL: Duration = Duration::from_millis(200);
 /// The other drivers post their parts more often than the first one sends, so that the parts are recent.
 const POST_INTERVAL: Duration = Duration::from_millis(40);
+/// Maximum holds, and maximum slow calls, in one status.
+const REPORTED_MAX: usize = 64;
 
 pub(super) struct Peers {
     node: NodeId,
@@ -153,7 +155,7 @@ impl Peers {
         disk: &Disk<impl LogStore>,
         replicas: &mut Replicas<impl StateStore>,
         attempts: &Attempts,
-        locality: &Locality,
+        host: &HostHandle,
     ) -> Result<(), Fatal> {
         let now = Instant::now();
         if !self.status.as_mut().is_some_and(|status| status.take(now)) {
@@ -171,6 +173,8 @@ impl Peers {
             return Ok(());
         };
         clock::follow(&self.cluster.clocks(), all.leads_any);
+        let locality = host.locality();
+        let containment = host.containment();
         let status = NodeStatus {
             boot: self.start,
             replicas: all.replicas,
@@ -194,6 +198,9 @@ impl Peers {
             names: self.cluster.own_names().hashes(),
             backup: Some(self.cluster.backup().clone()),
             driver_loads: locality.take_peaks(),
+            holds: containment.holds().own().into_iter().take(REPORTED_MAX).collect(),
+            slow_calls: containment.slow_calls().into_iter().take(REPORTED_MAX).collect(),
+            build: containment.crashes().facts().map_or(0, |facts| facts.build),
         };
         locality.set_plan(super::locality::plan(&self.cluster, &status, self.partitions));
         for node in self.cluster.contacts() {

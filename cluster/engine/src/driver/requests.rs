@@ -88,12 +88,13 @@ impl Requests {
                 self.held.hold(partition, HeldRequest { ticket, round, work });
             }
             // No read round is needed: each use of the state goes through the log or waits for its own round.
-            Job::Activate { object } => {
+            Job::Activate { object, loader } => {
                 let ticket = self.in_flight.latest(partition, PartitionKey::of(&object.key));
                 if ticket <= replicas.partition(partition).applied_ticket() {
-                    return self.activate(partition, object, replicas, host);
+                    return self.activate(partition, object, loader, replicas, host);
                 }
-                self.held.hold(partition, HeldRequest { ticket, round: 0, work: HeldWork::Activate(object) });
+                self.held
+                    .hold(partition, HeldRequest { ticket, round: 0, work: HeldWork::Activate { object, loader } });
             }
         }
         Ok(())
@@ -170,7 +171,7 @@ impl Requests {
                     HeldWork::Answer { activation, is_speculative, outcome, call } => {
                         self.answer(activation, is_speculative, outcome, call, host)
                     }
-                    HeldWork::Activate(object) => self.activate(id, object, replicas, host)?,
+                    HeldWork::Activate { object, loader } => self.activate(id, object, loader, replicas, host)?,
                     HeldWork::Query(query) => self.run_read(*query, replicas, host)?,
                 }
                 if cost >= QUERIES_PER_PASS_MAX {
@@ -251,7 +252,7 @@ impl Requests {
         }
         // No handler ran, so the request leaves no record among the recent calls.
         if abide_host::authorize::is_verdict(&call.invoke, &outcome) {
-            let _ = call.responder.send(abide_host::authorize::response(invocation, outcome));
+            call.responder.send(abide_host::authorize::response(invocation, outcome));
             return;
         }
         if let Some(tracer) = host.handle().tracer() {
@@ -269,13 +270,14 @@ impl Requests {
                 recent.ended_unlogged(invocation, target, &outcome, origin)
             });
         }
-        let _ = call.responder.send(Ok(Completion { invocation, outcome, expires_at: None }));
+        call.responder.send(Ok(Completion { invocation, outcome, expires_at: None }));
     }
 
     fn activate(
         &mut self,
         id: PartitionId,
         object: ObjectId,
+        loader: u32,
         replicas: &Replicas<impl StateStore>,
         host: &mut HostQueue,
     ) -> Result<(), Fatal> {
@@ -283,7 +285,7 @@ impl Requests {
         let partition = replicas.partition(id);
         let activation = activation_id(partition.leading(), self.activations);
         let key = PartitionKey::of(&object.key);
-        host.push(key, check_read(id, load::object(partition.view(), object, activation))?);
+        host.push(key, check_read(id, load::object(partition.view(), object, loader, activation))?);
         Ok(())
     }
 
@@ -373,9 +375,9 @@ impl Requests {
         self.in_flight.abandon(id);
         for held in self.held.abandon(id) {
             match held.work {
-                HeldWork::Answer { call, .. } => drop(call.responder.send(Err(Refusal::NotLeader))),
+                HeldWork::Answer { call, .. } => call.refuse(Refusal::NotLeader),
                 HeldWork::Query(query) => query.refuse(Refusal::NotLeader),
-                HeldWork::Activate(object) => host.push_for(object, |object| HostEvent::NotLeading { object }),
+                HeldWork::Activate { object, .. } => host.push_for(object, |object| HostEvent::NotLeading { object }),
             }
         }
     }
@@ -391,11 +393,11 @@ fn refuse_job(job: Job, leads: bool, attempts: &mut Attempts, host: &mut HostQue
     match job {
         Job::Propose { waiter: Some(waiter), .. } => drop(waiter.responder.send(Err(Refusal::NotLeader))),
         Job::Propose { body, waiter: None } => attempts.send_to_lender(body),
-        Job::Answer { call, .. } => drop(call.responder.send(Err(Refusal::NotLeader))),
+        Job::Answer { call, .. } => call.refuse(Refusal::NotLeader),
         // The object is about to learn of the new leadership and then retries. A refusal could arrive after work of
         // that leadership and void it.
         Job::Activate { .. } if leads => {}
-        Job::Activate { object } => host.push_for(object, |object| HostEvent::NotLeading { object }),
+        Job::Activate { object, .. } => host.push_for(object, |object| HostEvent::NotLeading { object }),
     }
 }
 
@@ -429,13 +431,7 @@ fn run_shared_turn(
     let is_workflow = invoke.target.as_ref().is_some_and(|target| target.workflow);
     let loaded = if is_workflow { load::workflow_state(view, &object) } else { load::state(view, &object, false) };
     let (fields, collections) = check_read(partition, loaded)?;
-    let call = Box::new(DirectCall {
-        partition,
-        invoke: Box::new(invoke),
-        leadership: None,
-        is_logged_first: false,
-        responder,
-    });
+    let call = Box::new(DirectCall::new(partition, invoke, responder));
     host.push(PartitionKey::of(&object.key), HostEvent::Read { call, fields, collections });
     Ok(())
 }

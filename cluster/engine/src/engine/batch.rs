@@ -259,9 +259,8 @@ impl<'a, Report: FnMut(usize, ItemOutcome)> BatchRun<'a, Report> {
             return Err(ItemError::RetryTooLate);
         }
         if self.delivery == Delivery::OneWay {
-            let sent = engine.submit_send(prepared.id, prepared.invoke).map(move |accepted| ItemEvent::Ended {
-                position,
-                outcome: accepted.map(ItemAnswer::Accepted).map_err(ItemError::Engine),
+            let sent = engine.submit_send(prepared, super::DecodingThread::Side).map(move |accepted| {
+                ItemEvent::Ended { position, outcome: accepted.map(ItemAnswer::Accepted).map_err(ItemError::Engine) }
             });
             self.polled.push(sent.boxed());
             return Ok(());

@@ -176,7 +176,7 @@ impl Indexes {
         })?;
         let scan = IndexScan::plan(&index.definition, &query, self.0.router.partitions()).map_err(invalid)?;
         if let QueryCaller::Outside(identity) = caller {
-            access::authorize(index, &scan, identity.as_ref())?;
+            access::authorize(self.0.router.host().containment(), index, &scan, identity.as_ref()).await?;
         }
         Ok(scan)
     }

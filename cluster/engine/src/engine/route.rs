@@ -266,9 +266,7 @@ impl RequestRouter {
     ) -> Result<(), Refusal> {
         // A turn runs first and enters the log with its result, which saves a commit.
         if form == Form::Turn {
-            let call =
-                DirectCall { partition, invoke: Box::new(invoke), leadership: None, is_logged_first: false, responder };
-            submission.submit(&self.0.host, call)
+            submission.submit(&self.0.host, DirectCall::new(partition, invoke, responder))
         } else {
             self.0.driver.query(Query::Call { partition, invoke, leadership: None, responder })
         }

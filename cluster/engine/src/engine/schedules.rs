@@ -107,9 +107,10 @@ impl Schedules {
                         self.router.host().format().check_transactions().map_err(Refusal::Invalid)?;
                     }
                     self.runner().run(&definition, now, now)?;
-                    Some(self.marked(definition, stored.as_ref()))
+                    Some(self.marked(definition, stored.as_ref()).await)
                 }
-                None => stored.as_ref().and_then(|row| self.remarked(row)),
+                None if let Some(row) = &stored => self.remarked(row).await,
+                None => None,
             };
             let Some(definition) = definition else { return Ok(()) };
             let edit = ScheduleEdit { expected: stored.as_ref().map(ScheduleRow::version), paused };
@@ -177,7 +178,7 @@ impl Schedules {
     /// Updates the marks of a stored schedule, and nothing else. A concurrent edit sets them itself.
     async fn mark_schedule(&self, name: &str) -> Result<(), EngineError> {
         let Some(row) = self.schedule_row(name).await? else { return Ok(()) };
-        let Some(definition) = self.remarked(&row) else { return Ok(()) };
+        let Some(definition) = self.remarked(&row).await else { return Ok(()) };
         let edit = ScheduleEdit { expected: Some(row.version()), paused: None };
         match self.order_schedule_if(name, ScheduleAction::Put(definition), Some(edit), None).await {
             Err(EngineError::Refused(Refusal::Invalid(_))) => Ok(()),

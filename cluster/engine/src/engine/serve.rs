@@ -160,6 +160,9 @@ impl Engine {
             PeerRequest::ResetProjection(service) => {
                 Box::pin(self.0.projections.serve_reset(service)).await.map(|()| PeerResponse::ProjectionReset(true))
             }
+            PeerRequest::HoldsChanged(order) => {
+                Box::pin(self.0.holds.follow(&order)).await.map(|()| PeerResponse::NoResult(true))
+            }
             PeerRequest::Run(attempt) => loans::serve_run(&self.0.router, attempt).await,
             PeerRequest::AttemptEvent(events) => loans::serve_attempt_events(&self.0.router, events).await,
             PeerRequest::AttemptCommands(commands) => loans::serve_attempt_commands(&self.0.router, commands).await,

@@ -4,6 +4,7 @@ use abide_host::Refusal;
 use abide_host::admission::HandlerRequest;
 use abide_host::transaction::TransactionPlan;
 use abide_model::command::Form;
+use abide_model::hold::CodeSite;
 use abide_model::id::PartitionKey;
 use abide_model::transaction::{self, SERVICE};
 
@@ -32,6 +33,11 @@ impl Engine {
         let mut charges = Vec::new();
         for part in plan.parts() {
             let key = &part.request.key;
+            // Even a sent transaction cannot wait for a hold, because its earlier parts would keep their keys.
+            let service = part.service.descriptor();
+            let handler = &service.handlers[part.handler].name;
+            let site = CodeSite { service: &service.name, handler, key, invocation: None };
+            router.host().containment().holds().admit(|| site)?;
             self.cluster().check_space(router.partition_of(PartitionKey::of(key)))?;
             charges.extend(self.0.limiter.charge(&part.service.descriptor().name, part.handler, Some(key)));
         }

@@ -2,14 +2,15 @@
 //!
 //! Services of deployments choose their own encodings, so their values are not checked.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use abide_api::input::json_body;
 use abide_api::{Binary, Recording};
 use abide_host::Refusal;
+use abide_host::containment::CheckError;
 use abide_model::collection::{CollectionId, EntryEdit};
 use abide_model::command::StateEdit;
+use abide_model::hold::{CodePhase, CodeSite};
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::protocol::credentials::MASK;
 use abide_model::protocol::{Input, SignalResult};
@@ -30,7 +31,6 @@ use super::route::RequestRouter;
 use super::{Inspection, replay};
 use crate::clock;
 use crate::request::EngineError;
-use crate::tasks;
 
 /// Longest time spent on finding the type of an awakeable. After that, any JSON is accepted.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -54,6 +54,23 @@ impl Validator {
         Self { router, reader, inspection, registry }
     }
 
+    /// Runs the code of a bound type on a watched thread. Returns `None` if it panics.
+    ///
+    /// # Errors
+    /// [`EngineError::Refused`] if that code is quarantined or stuck.
+    pub async fn run_user_code<T: Send + 'static>(
+        &self,
+        site: CodeSite<'_>,
+        code: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<Option<T>, EngineError> {
+        let site = CodeSite { service: self.registry.stored_name(site.service), ..site };
+        match self.router.host().containment().check(site, CodePhase::Check, code).await {
+            Ok(result) => Ok(Some(result)),
+            Err(CheckError::Panicked) => Ok(None),
+            Err(CheckError::Refused(refusal)) => Err(refusal.into()),
+        }
+    }
+
     /// Checks that the object's type can read its current state after `edit`, and knows every field that the edit sets.
     ///
     /// # Errors
@@ -65,7 +82,8 @@ impl Validator {
         let Some(code) = code else { return Ok(()) };
         let stored = self.inspection.state(object.clone()).await?.fields;
         let edit = edit.clone();
-        let checked = run_user_code(move || abide_sdk::__private::validate_edit(code.as_ref(), &stored, &edit)).await;
+        let check = move || abide_sdk::__private::validate_edit(code.as_ref(), &stored, &edit);
+        let checked = self.run_user_code(CodeSite::of_object(object), check).await?;
         checked.ok_or(Refusal::ShuttingDown)?.map_err(|error| EngineError::invalid(error.to_string()))
     }
 
@@ -75,7 +93,8 @@ impl Validator {
             return Ok(());
         };
         let stored = self.inspection.state(object.clone()).await?.fields;
-        let checked = run_user_code(move || entries_fit(code.as_ref(), &stored, &edit)).await;
+        let check = move || entries_fit(code.as_ref(), &stored, &edit);
+        let checked = self.run_user_code(CodeSite::of_object(object), check).await?;
         let checked = checked.unwrap_or_else(|| Err("the code that reads the entries panicked".to_owned()));
         checked.map_err(EngineError::invalid)
     }
@@ -144,11 +163,14 @@ impl Validator {
         let body = check_json(&body).unwrap_or(body);
         let value = body.clone();
         let now = clock::now();
-        let typed = run_user_code(move || {
+        let Recording { service, handler, key, .. } = &flow;
+        let [service, handler, key] = [service.clone(), handler.clone(), key.clone().unwrap_or_default()];
+        let site = CodeSite { service: &service, handler: &handler, key: &key, invocation: Some(id) };
+        let typed = self.run_user_code(site, move || {
             flow.state = fields.into_iter().map(|(field, value)| (field, Binary(value.into()))).collect();
             replay::attempt(&code, &flow, now).ok()?.check_awakeable(signal, &value)
         });
-        Ok(match typed.await.flatten() {
+        Ok(match typed.await?.flatten() {
             Some(Ok(())) => Ok(body),
             Some(Err(reason)) => {
                 check_json(&body).and(Err(format!("the value does not fit the awaited type: {reason}")))
@@ -217,11 +239,4 @@ fn check_json(body: &Bytes) -> Result<Bytes, String> {
         serde_json::from_slice::<IgnoredAny>(json).map_err(|error| format!("the body is not JSON: {error}"))?;
     }
     Ok(body.slice_ref(json))
-}
-
-/// Runs `work` where it may block. Returns `None` if it panics or the node stops.
-async fn run_user_code<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-    let work = move || catch_unwind(AssertUnwindSafe(work)).ok();
-    // A test world stays on one thread, so that equal seeds give equal runs.
-    if abide_sdk::observer::is_installed() { work() } else { tasks::blocking(work).await? }
 }

@@ -51,10 +51,11 @@ use abide_storage::{
 
 use super::disk::DataDisk;
 use super::drivers::{DriverThreads, exit_fatally};
+use super::last_words::{RunningNode, Witness};
 use super::memory::StorageMemory;
 use super::ports::{ListenAddresses, Ports, bind};
 use super::runtimes::{Runtimes, background};
-use super::{ABANDON_TIME, DRAIN_TIME, ExportThread, Exporter, Node, StartError, second_cluster};
+use super::{ABANDON_TIME, DRAIN_TIME, ExportThread, Exporter, Node, StartError, crashes, second_cluster};
 use crate::ingress::{self, Ingress, RouterContext, RouterFactory};
 use crate::open_files::FileBudget;
 
@@ -74,6 +75,9 @@ pub(super) fn start(
     config.validate()?;
     for ignored in &config.ignored {
         tracing::warn!("{ignored} It is ignored.");
+    }
+    if cfg!(panic = "abort") {
+        tracing::warn!("this program was built with `panic = \"abort\"`, so every panic of a handler ends the process");
     }
     let exporter = Exporter::configure(config.tracing()).map_err(std::io::Error::other).map_err(export_failed)?;
     let files = FileBudget::claim(config.ingress.connections_max as usize);
@@ -210,6 +214,7 @@ fn identify(
 struct OpenedNode {
     cluster: Cluster,
     host: Host,
+    witness: Arc<Witness>,
     driver_threads: DriverThreads,
     /// The snapshot destination and its upload queue, if configured.
     archive: Option<(SnapshotLocation, Unsaved)>,
@@ -241,6 +246,8 @@ fn open(
     let known = cluster.clone();
     let log = FormatGuard::new(log, &data, move || level_bound(&known));
     let handlers = host_settings(config, partitions);
+    crashes::restore_holds(&handlers.containment, config, registry, *node);
+    let witness = Witness::register(handlers.containment.clone(), config.handlers.quarantine_keys_max);
     let started = exporter.map(|it| it.start(&identity.cluster_id, *node, start.version, handlers.format.clone()));
     let (tracer, exporter) = started.transpose().map_err(export_failed)?.unzip();
     let host = Host::start((*registry).clone(), driver.clone(), HostSettings { tracer, ..handlers })?;
@@ -280,7 +287,7 @@ fn open(
     step("logs");
     let driver_threads = DriverThreads::start(drivers, data, disk)?;
     step("replay");
-    Ok(OpenedNode { cluster, host, driver_threads, archive, exporter })
+    Ok(OpenedNode { cluster, host, witness, driver_threads, archive, exporter })
 }
 
 fn lead(start: &StartContext<'_>, member: &mut NodeMembership, opened: &OpenedNode) -> Result<Engine, StartError> {
@@ -301,6 +308,11 @@ fn lead(start: &StartContext<'_>, member: &mut NodeMembership, opened: &OpenedNo
         cluster.clone(),
         Some(others),
     );
+    opened.witness.running.get_or_init(|| RunningNode {
+        engine: engine.clone(),
+        health: start.health.clone(),
+        runtime: runtime.clone(),
+    });
     engine.search().set_index_bytes(config.limits.list_index.bytes());
     engine.deployed().set_publisher(start.deployments.clone());
     member.service.open(engine.clone());
@@ -328,7 +340,7 @@ fn serve(
 ) -> Result<Node, StartError> {
     let StartContext { config, runtimes, health, driver, .. } = start;
     let NodeMembership { node, info, joined, peers, transport, identity, founded_here, .. } = member;
-    let OpenedNode { cluster, host, driver_threads, archive, exporter } = opened;
+    let OpenedNode { cluster, host, witness, driver_threads, archive, exporter } = opened;
     let runtime = runtimes.listeners.handle();
     let peer_runtime = runtimes.peers.handle();
     let Ports { addresses, certificates, ingress: at_ingress, admin_api, admin_task, stop } = ports;
@@ -345,6 +357,7 @@ fn serve(
         peer_runtime.spawn(controller::run(engine.clone(), Arc::new(transport.clone()), stop.clone())),
         runtime.spawn(metrics::upkeep(stop.clone())),
         runtime.spawn(engine.erasures().clone().audit(stop.clone())),
+        runtime.spawn(engine.holds().clone().keep(config.handlers.quarantine_keys_max, stop.clone())),
         runtime.spawn(engine.indexes().clone().declare(stop.clone())),
         runtime.spawn(engine.quota_usage().clone().measure(stop.clone())),
         runtime.spawn(engine.overview().clone().log_stranded(stop.clone())),
@@ -415,6 +428,7 @@ fn serve(
         projection_runtime: None,
         peers,
         host,
+        _witness: witness,
         driver,
         driver_threads,
         exporter,
@@ -516,6 +530,7 @@ fn host_settings(config: &Config, partitions: u32) -> HostSettings {
         locality: Locality::new(config.sized_drivers().count()),
         idle: config.handlers.idle,
         suspend_after: config.handlers.suspend_after,
+        stuck_after: config.handlers.stuck_after,
         // Threads share no objects, so the limits are divided among them.
         objects: (config.handlers.objects as usize).div_ceil(threads),
         object_bytes: config.handlers.object_bytes.bytes().div_ceil(threads),

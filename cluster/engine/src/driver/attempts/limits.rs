@@ -1,32 +1,52 @@
 //! Limits concurrent attempts. Further attempts queue here by id alone.
 //!
-//! One limit covers the node. Services and handlers can set their own ([`abide_sdk::service::Options::concurrency`]).
+//! One limit covers the node, and [`super::shares`] divides it. Services and handlers can set their own
+//! ([`abide_sdk::service::Options::concurrency`]).
 //! An attempt takes a slot under all of its limits at once. It queues at the first limit that is reached, so a limit
 //! never delays unrelated attempts.
 
-use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 
+use abide_model::hold::CodeSite;
 use abide_model::id::InvocationId;
 use abide_sdk::Registry;
 
-/// The index of a limit. The node's limit has index 0.
+use super::shares::{FairSlots, ShareId};
+
 type LimitIndex = usize;
 
+/// The kind of limit at which an attempt queues.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SlotLimit {
+    /// `limits.flows`.
+    Node,
+    /// The `concurrency` of its service or handler.
+    Concurrency,
+}
+
+/// The slots that one attempt needs.
+struct SlotClaim {
+    id: InvocationId,
+    share: ShareId,
+    limits: Vec<LimitIndex>,
+}
+
 pub(super) struct ConcurrencyLimits {
+    node: FairSlots<SlotClaim>,
     limits: Vec<SlotPool>,
     of_service: HashMap<String, LimitIndex>,
     of_handler: HashMap<(String, String), LimitIndex>,
     /// Running attempts and their limits.
-    running: BTreeMap<InvocationId, Vec<LimitIndex>>,
+    running: BTreeMap<InvocationId, SlotClaim>,
     /// Queued attempts. Each is in exactly one queue.
-    waiting: HashSet<InvocationId>,
+    waiting: HashMap<InvocationId, SlotLimit>,
 }
 
 /// The slots of one concurrency limit and the queue for them.
 struct SlotPool {
     max: usize,
     taken: usize,
-    queue: VecDeque<(InvocationId, Vec<LimitIndex>)>,
+    queue: VecDeque<SlotClaim>,
 }
 
 impl SlotPool {
@@ -42,7 +62,7 @@ impl SlotPool {
 impl ConcurrencyLimits {
     /// Allows `max` attempts in total, and adds the limits of the services in `registry`.
     pub(super) fn new(max: usize, registry: &Registry) -> Self {
-        let mut limits = vec![SlotPool::new(max)];
+        let mut limits = Vec::new();
         let mut of_service = HashMap::new();
         let mut of_handler = HashMap::new();
         let mut limit = |max: Option<u32>| {
@@ -62,7 +82,14 @@ impl ConcurrencyLimits {
                 }
             }
         }
-        Self { limits, of_service, of_handler, running: BTreeMap::new(), waiting: HashSet::new() }
+        Self {
+            node: FairSlots::new(max),
+            limits,
+            of_service,
+            of_handler,
+            running: BTreeMap::new(),
+            waiting: HashMap::new(),
+        }
     }
 
     /// Returns the number of running and queued attempts.
@@ -70,53 +97,72 @@ impl ConcurrencyLimits {
         self.running.len() + self.waiting.len()
     }
 
-    /// Returns whether any service or handler has its own limit.
-    pub(super) fn needs_targets(&self) -> bool {
-        self.limits.len() > 1
+    pub(super) fn queued(&self) -> usize {
+        self.waiting.len()
     }
 
-    /// Takes a slot, or queues the attempt and returns `false`. `target` names its service and handler, and is required
-    /// only if [`Self::needs_targets`].
-    pub(super) fn start(&mut self, id: InvocationId, target: Option<(&str, &str)>) -> bool {
+    pub(super) fn is_node_full(&self) -> bool {
+        self.node.has_waiters()
+    }
+
+    pub(super) fn awaited_limit(&self, id: InvocationId) -> Option<SlotLimit> {
+        self.waiting.get(&id).copied()
+    }
+
+    pub(super) fn running(&self) -> impl Iterator<Item = InvocationId> {
+        self.running.keys().copied()
+    }
+
+    /// Takes a slot, or queues the attempt and returns `false`.
+    pub(super) fn start(&mut self, id: InvocationId, site: CodeSite<'_>) -> bool {
         if self.running.contains_key(&id) {
             return true;
         }
-        if self.waiting.contains(&id) {
+        if self.waiting.contains_key(&id) {
             return false;
         }
-        let mut limits = vec![0];
-        if let Some((service, handler)) = target {
-            limits.extend(self.of_service.get(service));
-            limits.extend(self.of_handler.get(&(service.to_owned(), handler.to_owned())));
+        let mut limits = Vec::new();
+        if !self.limits.is_empty() {
+            limits.extend(self.of_service.get(site.service));
+            limits.extend(self.of_handler.get(&(site.service.to_owned(), site.handler.to_owned())));
         }
-        self.admit(id, limits)
+        self.admit(SlotClaim { id, share: ShareId::of(site), limits })
     }
 
-    fn admit(&mut self, id: InvocationId, limits: Vec<LimitIndex>) -> bool {
-        match limits.iter().find(|limit| self.limits[**limit].is_full()) {
-            Some(full) => {
-                let full = *full;
-                self.waiting.insert(id);
-                self.limits[full].queue.push_back((id, limits));
-                false
-            }
-            None => {
-                for limit in &limits {
-                    self.limits[*limit].taken += 1;
-                }
-                self.running.insert(id, limits);
-                true
-            }
+    fn admit(&mut self, claim: SlotClaim) -> bool {
+        if !self.node.has_slot_for(claim.share) {
+            self.waiting.insert(claim.id, SlotLimit::Node);
+            self.node.push(claim.share, claim);
+            return false;
         }
+        if let Some(full) = claim.limits.iter().copied().find(|limit| self.limits[*limit].is_full()) {
+            self.waiting.insert(claim.id, SlotLimit::Concurrency);
+            self.limits[full].queue.push_back(claim);
+            return false;
+        }
+        self.node.take(claim.share);
+        for limit in &claim.limits {
+            self.limits[*limit].taken += 1;
+        }
+        self.running.insert(claim.id, claim);
+        true
+    }
+
+    /// Returns the id if the attempt has got its slots. One that reaches another limit moves to that queue.
+    fn readmit(&mut self, claim: SlotClaim) -> Option<InvocationId> {
+        let id = claim.id;
+        self.waiting.remove(&id);
+        self.admit(claim).then_some(id)
     }
 
     /// Removes the running and queued attempts that match `of`. Returns the invocations that can start in the freed
     /// slots.
     pub(super) fn abandon(&mut self, of: impl Fn(InvocationId) -> bool) -> Vec<InvocationId> {
         for pool in &mut self.limits {
-            pool.queue.retain(|(id, _)| !of(*id));
+            pool.queue.retain(|claim| !of(claim.id));
         }
-        self.waiting.retain(|id| !of(*id));
+        self.node.retain(|claim| !of(claim.id));
+        self.waiting.retain(|id, _| !of(*id));
         let lost: Vec<InvocationId> = self.running.keys().copied().filter(|id| of(*id)).collect();
         lost.into_iter().flat_map(|id| self.end(id)).collect()
     }
@@ -124,19 +170,19 @@ impl ConcurrencyLimits {
     /// Frees an attempt's slots. Returns the queued attempts that took them.
     pub(super) fn end(&mut self, id: InvocationId) -> Vec<InvocationId> {
         let Some(freed) = self.running.remove(&id) else { return Vec::new() };
-        for limit in &freed {
+        self.node.release(freed.share);
+        for limit in &freed.limits {
             self.limits[*limit].taken -= 1;
         }
         let mut next = Vec::new();
-        for limit in freed {
-            // An attempt that reaches another limit moves to that queue and leaves the slot to the next one.
+        while let Some(claim) = self.node.pop() {
+            next.extend(self.readmit(claim));
+        }
+        for limit in freed.limits {
             while !self.limits[limit].is_full()
-                && let Some((waiting, limits)) = self.limits[limit].queue.pop_front()
+                && let Some(claim) = self.limits[limit].queue.pop_front()
             {
-                self.waiting.remove(&waiting);
-                if self.admit(waiting, limits) {
-                    next.push(waiting);
-                }
+                next.extend(self.readmit(claim));
             }
         }
         next
@@ -151,6 +197,10 @@ mod tests {
 
     fn id(n: u64) -> InvocationId {
         InvocationId { partition_key: PartitionKey(n), unique: 0 }
+    }
+
+    fn site<'a>(service: &'a str, handler: &'a str) -> CodeSite<'a> {
+        CodeSite { service, handler, ..CodeSite::default() }
     }
 
     fn attempts(max: usize, services: &[(&str, usize)], handlers: &[(&str, &str, usize)]) -> ConcurrencyLimits {
@@ -169,22 +219,21 @@ mod tests {
     #[test]
     fn attempt_over_the_limit_queues_once_and_starts_later() {
         let mut attempts = attempts(1, &[], &[]);
-        assert!(!attempts.needs_targets());
-        assert!(attempts.start(id(1), None));
-        assert!(attempts.start(id(1), None), "a new attempt of a running invocation needs no new slot");
-        assert!(!attempts.start(id(2), None));
-        assert!(!attempts.start(id(2), None), "it waits once");
+        assert!(attempts.start(id(1), site("S", "h")));
+        assert!(attempts.start(id(1), site("S", "h")), "a new attempt of a running invocation needs no new slot");
+        assert!(!attempts.start(id(2), site("S", "h")));
+        assert!(!attempts.start(id(2), site("S", "h")), "it waits once");
         assert_eq!(attempts.end(id(3)), []);
         assert_eq!(attempts.end(id(1)), [id(2)]);
         assert_eq!(attempts.end(id(2)), []);
-        assert!(attempts.start(id(3), None));
+        assert!(attempts.start(id(3), site("S", "h")));
     }
 
     #[test]
     fn lost_partition_frees_its_slots() {
         let mut attempts = attempts(2, &[], &[]);
-        assert!(attempts.start(id(1), None) && attempts.start(id(2), None));
-        assert!(!attempts.start(id(3), None) && !attempts.start(id(4), None));
+        assert!(attempts.start(id(1), site("S", "h")) && attempts.start(id(2), site("S", "h")));
+        assert!(!attempts.start(id(3), site("S", "h")) && !attempts.start(id(4), site("S", "h")));
         assert_eq!(attempts.abandon(|lost| lost == id(1) || lost == id(3)), [id(4)]);
         assert_eq!(attempts.end(id(2)), []);
     }
@@ -192,15 +241,37 @@ mod tests {
     #[test]
     fn full_handler_does_not_delay_others() {
         let mut attempts = attempts(10, &[("S", 2)], &[("S", "h", 1)]);
-        assert!(attempts.start(id(1), Some(("S", "h"))));
-        assert!(!attempts.start(id(2), Some(("S", "h"))));
-        assert!(attempts.start(id(3), Some(("S", "g"))));
-        assert!(!attempts.start(id(4), Some(("S", "g"))), "the service is full");
-        assert!(attempts.start(id(5), Some(("T", "h"))));
+        assert!(attempts.start(id(1), site("S", "h")));
+        assert!(!attempts.start(id(2), site("S", "h")));
+        assert!(attempts.start(id(3), site("S", "g")));
+        assert!(!attempts.start(id(4), site("S", "g")), "the service is full");
+        assert!(attempts.start(id(5), site("T", "h")));
         // The attempt that waits for the handler's slot also needs one of the service.
         assert_eq!(attempts.end(id(1)), [id(4)]);
         assert_eq!(attempts.end(id(3)), [id(2)]);
         assert_eq!(attempts.end(id(2)), []);
+    }
+
+    #[test]
+    fn flood_of_one_handler_leaves_slots_for_other_handlers_and_scopes() {
+        let mut attempts = attempts(1_000, &[], &[]);
+        let mut started = |ids: std::ops::Range<u64>, site| ids.filter(|n| attempts.start(id(*n), site)).count();
+        assert_eq!(started(0..5_000, site("S", "flood")), 900);
+        assert_eq!(started(5_000..5_100, site("S", "other")), 10);
+        assert_eq!(started(6_000..6_001, CodeSite { key: "⟦tenant⟧a", ..site("S", "flood") }), 1);
+        assert_eq!(attempts.awaited_limit(id(5_010)), Some(SlotLimit::Node));
+        let next: Vec<_> = (0..13).flat_map(|n| attempts.end(id(n))).collect();
+        assert_eq!(next, [id(5_010), id(5_011)], "the smaller share goes first, once the reserve is free again");
+    }
+
+    #[test]
+    fn equal_shares_take_turns() {
+        let mut attempts = attempts(1, &[], &[]);
+        for (n, handler) in (0..).zip(["a", "a", "a", "b"]) {
+            attempts.start(id(n), site("S", handler));
+        }
+        assert_eq!(attempts.end(id(0)), [id(1)]);
+        assert_eq!(attempts.end(id(1)), [id(3)]);
     }
 
     proptest! {
@@ -214,7 +285,7 @@ mod tests {
             let mut ran = 0;
             let mut ends = ends.into_iter();
             for (n, (service, handler)) in (0..).zip(&targets) {
-                if attempts.start(id(n), Some((services[*service], ["x", "y", "z"][*handler]))) {
+                if attempts.start(id(n), site(services[*service], ["x", "y", "z"][*handler])) {
                     running.push(id(n));
                 }
                 if let Some(end) = ends.next() && !running.is_empty() && end % 2 == 0 {
@@ -223,7 +294,8 @@ mod tests {
                     running.extend(attempts.end(over));
                 }
                 prop_assert!(attempts.limits.iter().all(|pool| pool.taken <= pool.max));
-                prop_assert_eq!(attempts.limits[0].taken, running.len());
+                prop_assert_eq!(attempts.running.len(), running.len());
+                prop_assert!(running.len() <= 4);
             }
             while let Some(over) = running.pop() {
                 ran += 1;

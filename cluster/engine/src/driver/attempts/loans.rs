@@ -148,6 +148,10 @@ impl Loans {
         Self { registry: registry.clone(), code, lender, lent_max, lent: BTreeMap::new(), borrowed: BTreeMap::new() }
     }
 
+    pub(super) fn is_lent(&self, id: InvocationId) -> bool {
+        self.lent.contains_key(&id)
+    }
+
     pub(super) fn code(&self) -> Vec<CodeStatus> {
         self.code.clone()
     }

@@ -32,6 +32,7 @@ impl<S: StateStore> Replicas<S> {
         if let Some(deployments) = &self.deployments {
             deployments.publish(&wanted);
         }
+        host.handle().containment().holds().set_stored(&wanted.holds.holds);
         self.cluster.set_wanted(wanted);
         self.follow_meta()?;
         // The handler threads come last, because every driver must know a level before its commands arrive.

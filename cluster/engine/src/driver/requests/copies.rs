@@ -21,6 +21,7 @@
 
 use abide_host::{Completion, DirectCall, HostEvent, Refusal, Responder};
 use abide_model::command::{Body, Command, Form, Invoke, Target};
+use abide_model::hold::CodeSite;
 use abide_model::id::{InvocationId, Millis, PartitionId};
 use abide_model::table::{Completions, Invocations};
 use abide_model::view::View;
@@ -88,12 +89,17 @@ impl Requests {
         let may_attach = is_known && is_same_caller(partition, id, &invoke, replicas)?;
         let is_turn = invoke.target.as_ref().map_or(Form::Turn, Target::form) == Form::Turn;
         let is_logged_first = is_retry || is_known;
+        let hold = host.handle().containment().holds().find_lasting(|| CodeSite::of_invoke(&invoke));
         match (recent, start_over) {
             // A second proposal could be applied after the end of the first, and would then run again.
             _ if is_active && may_attach => self.waiters.attach(id, responder),
+            // The first copy may have ended the previous leader. In the log, this one would block its key.
+            (RecentRequest::NotDone, _) if let Some(hold) = hold.filter(|_| !is_known) => {
+                let _ = responder.send(Err(Refusal::Invalid(hold.failure())));
+            }
             (RecentRequest::NotDone, _) if is_turn && (!is_logged_first || invoke.needs_authorize) => {
                 let leadership = replicas.leadership(partition);
-                let call = DirectCall { partition, invoke: Box::new(invoke), leadership, is_logged_first, responder };
+                let call = DirectCall { leadership, is_logged_first, ..DirectCall::new(partition, invoke, responder) };
                 pass_to_host(id, call, host);
             }
             (RecentRequest::NotDone, _) => return self.propose_call(partition, invoke, responder, replicas),
@@ -160,7 +166,7 @@ impl Requests {
 
 fn pass_to_host(id: InvocationId, call: DirectCall, host: &mut HostQueue) {
     if !host.handle().has_room(id.partition_key) {
-        let _ = call.responder.send(Err(Refusal::Overloaded));
+        call.responder.send(Err(Refusal::Overloaded));
         return;
     }
     // This queue orders the call after the event that announces the leadership to the handler thread.

@@ -44,7 +44,10 @@ pub(super) enum HeldWork {
         call: Box<DirectCall>,
     },
     /// An object to load. Loading it earlier would miss the in-flight writes of its previous activation.
-    Activate(ObjectId),
+    Activate {
+        object: ObjectId,
+        loader: u32,
+    },
     Query(Box<Query>),
 }
 
@@ -54,7 +57,7 @@ impl HeldWork {
         match self {
             Self::Query(query) if matches!(**query, Query::Inspect { .. } | Query::Tables { .. }) => INSPECTION_COST,
             Self::Query(_) => 1,
-            Self::Answer { .. } | Self::Activate(_) => 0,
+            Self::Answer { .. } | Self::Activate { .. } => 0,
         }
     }
 }
@@ -67,7 +70,7 @@ impl HeldQueues {
         let is_full = queue.len() >= HELD_MAX;
         match held.work {
             HeldWork::Query(query) if is_full => query.refuse(Refusal::Overloaded),
-            HeldWork::Answer { call, .. } if is_full => drop(call.responder.send(Err(Refusal::Overloaded))),
+            HeldWork::Answer { call, .. } if is_full => call.refuse(Refusal::Overloaded),
             _ => queue.push_back(held),
         }
     }

@@ -105,10 +105,10 @@ impl Steps {
         let (responder, answer) = oneshot::channel();
         let call = DirectCall {
             partition: P0,
-            invoke: Box::new(invoke.clone()),
+            invoke: std::sync::Arc::new(invoke.clone()),
             leadership: None,
             is_logged_first: false,
-            responder,
+            responder: responder.into(),
         };
         self.host.handle().call(call).unwrap();
         answer
@@ -236,8 +236,13 @@ fn output_of_an_earlier_leadership_is_refused() {
     steps.submit(abide_host::HostRequest { leadership: before, ..order });
 
     let (responder, mut read) = oneshot::channel();
-    let call =
-        DirectCall { partition: P0, invoke: Box::new(add(2)), leadership: None, is_logged_first: false, responder };
+    let call = DirectCall {
+        partition: P0,
+        invoke: std::sync::Arc::new(add(2)),
+        leadership: None,
+        is_logged_first: false,
+        responder: responder.into(),
+    };
     let job = Job::Answer {
         activation: abide_model::id::ActivationId(0),
         is_speculative: false,

@@ -2,10 +2,10 @@
 //!
 //! A query is allowed or refused as a whole. Filtering its hits would still leak the others through counts and cursors.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-
 use abide_api::Identity;
+use abide_host::containment::{CheckError, Containment};
 use abide_model::error;
+use abide_model::hold::{CodePhase, CodeSite};
 use abide_model::index::{IndexQuery, IndexScan};
 use abide_model::protocol::caller::REQUIRE_METADATA;
 use abide_model::protocol::scope::Scope;
@@ -55,7 +55,8 @@ fn check_identity(
 }
 
 /// Runs the index's `authorize` function, if it has one.
-pub(super) fn authorize(
+pub(super) async fn authorize(
+    containment: &Containment,
     index: &IndexDeclaration,
     scan: &IndexScan,
     identity: Option<&Identity>,
@@ -66,12 +67,17 @@ pub(super) fn authorize(
         permission::add_caller(&mut headers, identity);
     }
     let name = &index.definition.name;
-    match catch_unwind(AssertUnwindSafe(|| allows(&IndexRequest::new(scan, &headers)))) {
+    let site = CodeSite { service: &index.definition.service, handler: name, ..CodeSite::default() };
+    let scan = scan.clone();
+    match containment.check(site, CodePhase::Authorize, move || allows(&IndexRequest::new(&scan, &headers))).await {
         Ok(true) => Ok(()),
         Ok(false) => {
             count_rejection("permission");
             Err(refused(403, error::NOT_AUTHORIZED, format!("the index `{name}` does not allow this query")))
         }
-        Err(_) => Err(refused(500, error::HANDLER_PANIC, format!("`authorize` of the index `{name}` panicked"))),
+        Err(CheckError::Refused(refusal)) => Err(refusal.into()),
+        Err(CheckError::Panicked) => {
+            Err(refused(500, error::HANDLER_PANIC, format!("`authorize` of the index `{name}` panicked")))
+        }
     }
 }

@@ -1,7 +1,8 @@
 //! Relates schedules to the code of this node: the stored names of their targets, and the marks that outlast a deploy.
 
-use abide_host::argument;
+use abide_host::argument::NewArgument;
 use abide_model::command::ScheduleDefinition;
+use abide_model::hold::CodeSite;
 use abide_model::table::ScheduleRow;
 use abide_model::transaction;
 use abide_schedule::Spec;
@@ -56,7 +57,7 @@ impl Schedules {
     }
 
     /// Sets the marks of a definition that replaces `stored`.
-    pub(super) fn marked(
+    pub(super) async fn marked(
         &self,
         mut definition: ScheduleDefinition,
         stored: Option<&ScheduleRow>,
@@ -64,23 +65,29 @@ impl Schedules {
         if !self.router.host().format().has_code_marks() {
             return definition;
         }
-        let ScheduleDefinition { name, service, handler, input, .. } = &definition;
+        let ScheduleDefinition { name, service, handler, key, input, .. } = &definition;
         let was_readable = stored.and_then(|row| row.definition.as_ref()).is_some_and(|known| {
             known.input_was_readable && known.service == *service && known.handler == *handler && known.input == *input
         });
-        let code = self.registry.handler(service, handler);
-        let is_readable = code.is_ok_and(|(code, index)| argument::is_readable(&*code, index, input));
+        let is_readable = match self.registry.handler(service, handler) {
+            Ok((code, index)) if !was_readable => {
+                let site = CodeSite { service, handler, key: key.as_deref().unwrap_or_default(), invocation: None };
+                let argument = NewArgument { service: &code, handler: index, site, input };
+                argument.is_readable(self.router.host().containment()).await
+            }
+            _ => was_readable,
+        };
         definition.declared = self.router.cluster().own_names().contains(CodeName::Schedule(name));
-        definition.input_was_readable = was_readable || is_readable;
+        definition.input_was_readable = is_readable;
         definition
     }
 
     /// Returns the stored definition with other marks, if they have changed. Storing it keeps the due time.
-    pub(super) fn remarked(&self, row: &ScheduleRow) -> Option<ScheduleDefinition> {
+    pub(super) async fn remarked(&self, row: &ScheduleRow) -> Option<ScheduleDefinition> {
         let known = row.definition.as_ref()?;
         // A put would repeat the only run of a one-time schedule that fires meanwhile.
         let repeats = matches!(known.spec.parse(), Ok(Spec::Cron(_) | Spec::Every(_))) && (row.paused || row.due != 0);
-        let marked = self.marked(known.clone(), Some(row));
+        let marked = self.marked(known.clone(), Some(row)).await;
         (repeats && marked != *known).then_some(ScheduleDefinition { create_only: false, ..marked })
     }
 }

@@ -1,0 +1,189 @@
+//! Keeps the faults of one handler or key away from all others (decision 0038).
+//!
+//! | file | duty |
+//! |---|---|
+//! | `marker` | shows other threads which user code a thread runs |
+//! | `watchdog` | samples the markers: reports slow code, holds stuck code and replaces its thread |
+//! | `holds` | the holds that this node knows |
+//! | `slow` | the keys and handlers that stay off the shared threads |
+//! | `lanes` | the threads for those, and for checks of requests |
+//! | `crashes` | the file that names the code which ended the process |
+//! | `memory` | finds the call that makes the process grow |
+//! | `warnings` | limits the log lines of each handler |
+
+mod crashes;
+mod holds;
+mod lanes;
+pub(crate) mod marker;
+mod memory;
+mod slow;
+mod warnings;
+pub(crate) mod watchdog;
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use abide_model::hold::{CodePhase, CodeSite, HoldAction, HoldScope, SlowCall};
+use abide_model::id::NodeId;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+pub use self::crashes::{CrashFile, NodeFacts, Verdict};
+pub use self::holds::KnownHolds;
+pub(crate) use self::lanes::{LaneCache, LaneKey};
+use crate::guard::catch;
+use crate::port::Refusal;
+
+/// Stack size of every thread that runs user code. It equals that of a main thread on Linux.
+pub(crate) const STACK_BYTES: usize = 8 << 20;
+
+/// One node's knowledge of faulty user code. Clones share it.
+#[derive(Clone, Default)]
+pub struct Containment(Arc<ContainmentInner>);
+
+#[derive(Default)]
+struct ContainmentInner {
+    holds: KnownHolds,
+    slow: slow::SlowScopes,
+    lanes: lanes::SideLanes,
+    crashes: CrashFile,
+    warnings: warnings::WarningBudget,
+    /// Apart from `watchdog`, because the report of a death must not wait for a thread that allocates.
+    markers: Mutex<Vec<Arc<marker::Marker>>>,
+    watchdog: Mutex<watchdog::Watchdog>,
+    slow_calls: Mutex<Vec<SlowCall>>,
+    /// Set while a watchdog runs. A simulation has none, and starts no threads.
+    is_watched: AtomicBool,
+    is_crowded: AtomicBool,
+    abandoned: AtomicU64,
+}
+
+/// The reason why [`Containment::check`] has no result.
+#[derive(Debug)]
+pub enum CheckError {
+    Panicked,
+    /// The code is held or has not returned, or too many checks wait for it.
+    Refused(Refusal),
+}
+
+impl Containment {
+    #[must_use]
+    #[inline]
+    pub fn holds(&self) -> &KnownHolds {
+        &self.0.holds
+    }
+
+    #[must_use]
+    pub fn crashes(&self) -> &CrashFile {
+        &self.0.crashes
+    }
+
+    /// Returns the calls that block threads of this node now, oldest first.
+    #[must_use]
+    pub fn slow_calls(&self) -> Vec<SlowCall> {
+        self.0.slow_calls.lock().clone()
+    }
+
+    /// Adopts the report of another node. Its slow calls may be repeated here, after a timeout or a failover.
+    pub fn follow_peer(&self, node: NodeId, holds: &[abide_model::hold::Hold], slow_calls: &[SlowCall]) {
+        slow_calls.iter().for_each(|call| self.0.slow.mark_call(call));
+        self.0.holds.set_reported(node, holds);
+    }
+
+    /// Applies a removal to the holds that only this node has.
+    pub fn remove_local(&self, removal: &HoldAction) {
+        self.0.watchdog.lock().remove(self, removal);
+        if matches!(removal, HoldAction::Erase(_)) {
+            self.0.slow.remove(removal);
+        }
+        self.0.holds.remove_local(removal);
+        self.0.crashes.remove(removal);
+    }
+
+    /// Returns the number of threads that were abandoned so far. Their stored work must be offered again.
+    #[must_use]
+    pub fn abandoned(&self) -> u64 {
+        self.0.abandoned.load(Ordering::Acquire)
+    }
+
+    /// Records whether flows wait for one of the node's slots. Returns the previous value.
+    pub fn set_crowded(&self, is_crowded: bool) -> bool {
+        self.0.is_crowded.swap(is_crowded, Ordering::Relaxed)
+    }
+
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.0.is_crowded.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn is_watched(&self) -> bool {
+        self.0.is_watched.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether `site` must run on a side thread.
+    #[inline]
+    pub(crate) fn is_slow<'a>(&self, site: impl FnOnce() -> CodeSite<'a>) -> bool {
+        self.0.slow.covers(site)
+    }
+
+    pub(crate) fn warnings(&self) -> &warnings::WarningBudget {
+        &self.0.warnings
+    }
+
+    /// Returns whether a lane accepts the job of another request.
+    pub(crate) fn lane_has_room(&self, lane: &LaneKey) -> bool {
+        self.0.lanes.has_room(lane)
+    }
+
+    pub(crate) fn run_aside(&self, lane: LaneKey, job: impl FnOnce(&mut LaneCache) + Send + 'static) {
+        self.0.lanes.push(self, lane, Box::new(job));
+    }
+
+    /// Runs user code for a request on a watched thread, so that the caller's thread never blocks. It works on any
+    /// executor, and gives up after [`crate::HostSettings::stuck_after`].
+    ///
+    /// A hold refuses the check, except that [`CodePhase::Check`] passes a pause. Operators repair paused objects.
+    pub async fn check<T: Send + 'static>(
+        &self,
+        site: CodeSite<'_>,
+        phase: CodePhase,
+        code: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, CheckError> {
+        let hold = || self.holds().for_check(site, phase).map(|hold| Refusal::Invalid(hold.failure()));
+        if let Some(refusal) = hold() {
+            return Err(CheckError::Refused(refusal));
+        }
+        if !self.is_watched() {
+            return catch(code).map_err(|_| CheckError::Panicked);
+        }
+        let lane = LaneKey::for_checks(site);
+        if !self.lane_has_room(&lane) {
+            return Err(CheckError::Refused(Refusal::Overloaded));
+        }
+        let (sender, receiver) = oneshot::channel();
+        let reply = self.0.lanes.expiring(sender);
+        let mut scope = HoldScope::default();
+        scope.assign(site);
+        let containment = self.clone();
+        self.run_aside(lane, move |_| {
+            let site = scope.as_site();
+            if reply.is_awaited() && containment.holds().for_check(site, phase).is_none() {
+                let _entered = marker::enter(site, phase);
+                reply.send(catch(code).map_err(|_| CheckError::Panicked));
+            }
+        });
+        receiver.await.unwrap_or_else(|_| Err(CheckError::Refused(hold().unwrap_or(Refusal::Overloaded))))
+    }
+
+    /// Makes the drivers offer all stored work again, because an abandoned thread keeps the events that it received.
+    pub(crate) fn count_abandoned(&self) {
+        self.0.abandoned.fetch_add(1, Ordering::Release);
+        self.0.holds.request_scan("");
+    }
+}
+
+impl fmt::Debug for Containment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Containment").finish_non_exhaustive()
+    }
+}

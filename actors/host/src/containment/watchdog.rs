@@ -1,0 +1,331 @@
+//! Samples the markers of all threads that run user code. It counts samples and not time, so a paused machine accuses
+//! no handler.
+//!
+//! | one call lasts | action |
+//! |---|---|
+//! | one second | it is logged and reported; later calls of its key run on side threads |
+//! | [`HostSettings::stuck_after`] | its key is held until it returns; a handler thread is replaced |
+//!
+//! A step may block by design, so it is reported but never held. `flow::pool` moves other flows away from it.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use abide_model::hold::{CodePhase, Hold, HoldAction, HoldCause, HoldScope, SlowCall};
+use abide_model::id::Millis;
+
+use super::Containment;
+use super::lanes::LANE_THREADS_MAX;
+use super::marker::{Marker, MarkerSample};
+use super::memory::GrowthMeter;
+use crate::metrics::WatchdogMetrics;
+use crate::settings::HostSettings;
+
+pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(25);
+/// Samples of one call from which it is slow: one second.
+const SLOW_SAMPLES: u32 = 40;
+/// Calls and submissions between two samples up to which a handler's turns count as long.
+const LONG_TURNS_PROGRESS_MAX: u64 = 8;
+/// Stuck calls from which their whole handler is held. This bounds the threads that one handler can take.
+const STUCK_CALLS_MAX: usize = LANE_THREADS_MAX;
+/// Further samples that a check waits, so that its caller finds the hold.
+const CHECK_MARGIN_SAMPLES: u64 = 8;
+
+pub(crate) enum ThreadRole {
+    Shard(Box<dyn ReplaceableThread>),
+    Flows,
+    Side { on_abandon: Box<dyn Fn() + Send> },
+}
+
+pub(crate) trait ReplaceableThread: Send {
+    fn publish_gauges(&self);
+
+    /// Starts a successor, unless the thread has made progress since `sample`. Returns whether it did.
+    fn replace(&mut self, marker: &Marker, sample: MarkerSample) -> bool;
+}
+
+#[derive(Default)]
+pub(super) struct Watchdog {
+    threads: Vec<WatchedThread>,
+    /// By handler, the samples of its longest call that returned. Off the handler threads, a call may take twice that.
+    longest: BTreeMap<HoldScope, u32>,
+    stuck_samples: u32,
+    metrics: Option<WatchdogMetrics>,
+}
+
+struct WatchedThread {
+    marker: Arc<Marker>,
+    role: ThreadRole,
+    sample: MarkerSample,
+    /// Further samples that found the same call.
+    repeats: u32,
+    slow: Option<SlowCall>,
+    verdict: CallVerdict,
+    streak: LongTurns,
+    growth: GrowthMeter,
+}
+
+enum CallVerdict {
+    Running,
+    Stuck(Hold),
+    /// An operator has resumed or erased the key.
+    Dismissed,
+}
+
+/// The samples in a row that found new, long turns of one handler.
+#[derive(Default)]
+struct LongTurns {
+    code: HoldScope,
+    samples: u32,
+    calls: u32,
+}
+
+/// Ends the watch of the current thread.
+pub(crate) struct ThreadWatch {
+    containment: Containment,
+    marker: Arc<Marker>,
+}
+
+impl Drop for ThreadWatch {
+    fn drop(&mut self) {
+        let inner = &self.containment.0;
+        inner.markers.lock().retain(|marker| !Arc::ptr_eq(marker, &self.marker));
+        let mut watchdog = inner.watchdog.lock();
+        if let Some(index) = watchdog.threads.iter().position(|thread| Arc::ptr_eq(&thread.marker, &self.marker)) {
+            let mut thread = watchdog.threads.remove(index);
+            thread.end_call(&self.containment, &mut watchdog.longest);
+        }
+    }
+}
+
+/// Stops the watchdog and the side threads when it is dropped.
+pub(crate) struct WatchdogThread {
+    containment: Containment,
+    _running: mpsc::Sender<()>,
+}
+
+impl WatchdogThread {
+    pub(crate) fn start(settings: &HostSettings) -> io::Result<Self> {
+        let containment = settings.containment.clone();
+        let stuck_samples = samples_in(settings.stuck_after);
+        {
+            let mut watchdog = containment.0.watchdog.lock();
+            watchdog.stuck_samples = stuck_samples;
+            watchdog.metrics = Some(WatchdogMetrics::new());
+        }
+        let (running, stopped) = mpsc::channel();
+        std::thread::Builder::new().name("abide-watchdog".into()).spawn(move || {
+            while stopped.recv_timeout(SAMPLE_INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout) {
+                containment.0.watchdog.lock().sample(&containment);
+                containment.0.lanes.sample(&containment, u64::from(stuck_samples) + CHECK_MARGIN_SAMPLES);
+                containment.0.slow.expire();
+            }
+        })?;
+        settings.containment.0.is_watched.store(true, Ordering::Relaxed);
+        Ok(Self { containment: settings.containment.clone(), _running: running })
+    }
+}
+
+impl Drop for WatchdogThread {
+    fn drop(&mut self) {
+        let inner = &self.containment.0;
+        inner.is_watched.store(false, Ordering::Relaxed);
+        inner.lanes.stop();
+        inner.crashes.close();
+    }
+}
+
+pub(crate) fn samples_in(time: Duration) -> u32 {
+    u32::try_from(time.as_millis() / SAMPLE_INTERVAL.as_millis()).unwrap_or(u32::MAX).max(1)
+}
+
+impl Containment {
+    /// Attaches `marker` to the current thread, and samples it until the result is dropped.
+    pub(crate) fn watch_thread(&self, marker: Arc<Marker>, role: ThreadRole) -> ThreadWatch {
+        marker.attach();
+        self.0.markers.lock().push(Arc::clone(&marker));
+        self.0.watchdog.lock().threads.push(WatchedThread {
+            marker: Arc::clone(&marker),
+            role,
+            sample: MarkerSample::default(),
+            repeats: 0,
+            slow: None,
+            verdict: CallVerdict::Running,
+            streak: LongTurns::default(),
+            growth: GrowthMeter::for_this_thread(),
+        });
+        ThreadWatch { containment: self.clone(), marker }
+    }
+}
+
+impl Watchdog {
+    fn sample(&mut self, containment: &Containment) {
+        for thread in &mut self.threads {
+            thread.sample(containment, &mut self.longest, self.stuck_samples);
+        }
+        // A successor must find the hold, or it would run the same call.
+        self.publish(containment);
+        for thread in self.threads.iter_mut().filter(|thread| !thread.marker.is_abandoned()) {
+            let ThreadRole::Shard(shard) = &mut thread.role else { continue };
+            shard.publish_gauges();
+            if !matches!(thread.verdict, CallVerdict::Running) && shard.replace(&thread.marker, thread.sample) {
+                containment.count_abandoned();
+                self.metrics.iter().for_each(|metrics| metrics.replaced.increment(1));
+            }
+        }
+        let suspects = self.threads.iter().filter_map(|thread| thread.growth.suspect().cloned());
+        containment.0.crashes.set_suspects(suspects.collect());
+    }
+
+    fn publish(&mut self, containment: &Containment) {
+        let mut holds = Vec::new();
+        let mut counts = BTreeMap::<HoldScope, usize>::new();
+        for thread in &self.threads {
+            let (CallVerdict::Stuck(hold), Some(call)) = (&thread.verdict, &thread.slow) else { continue };
+            holds.push(hold.clone());
+            let count = counts.entry(call.site.for_all_keys()).or_default();
+            *count += 1;
+            if *count == STUCK_CALLS_MAX {
+                let reason = format!("{STUCK_CALLS_MAX} of its calls have not returned");
+                holds.push(Hold { scope: call.site.for_all_keys(), reason, culprit: Vec::new(), ..hold.clone() });
+            }
+        }
+        containment.holds().set_stuck(&holds);
+        let mut calls: Vec<_> = self.threads.iter().filter_map(|thread| thread.slow.clone()).collect();
+        calls.sort_by_key(|call| call.since);
+        if let Some(metrics) = &mut self.metrics {
+            metrics.set_slow(&calls);
+        }
+        *containment.0.slow_calls.lock() = calls;
+    }
+
+    /// Ends the holds of stuck calls that `removal` selects. Their threads stay blocked and reported.
+    pub(super) fn remove(&mut self, containment: &Containment, removal: &HoldAction) {
+        if matches!(removal, HoldAction::Lift(_)) {
+            return;
+        }
+        containment.holds().count_resume();
+        for thread in &mut self.threads {
+            let Some(call) = thread.slow.as_mut().filter(|call| removal.removes(&call.site, call.since)) else {
+                continue;
+            };
+            if matches!(removal, HoldAction::Erase(_)) {
+                call.site.key.clear();
+            } else {
+                containment.0.slow.mark_call(call);
+            }
+            if matches!(thread.verdict, CallVerdict::Stuck(_)) {
+                thread.verdict = CallVerdict::Dismissed;
+                if let ThreadRole::Side { on_abandon } = &thread.role
+                    && thread.marker.abandon(thread.sample)
+                {
+                    on_abandon();
+                    containment.count_abandoned();
+                }
+            }
+        }
+        self.publish(containment);
+    }
+}
+
+impl WatchedThread {
+    fn sample(&mut self, containment: &Containment, longest: &mut BTreeMap<HoldScope, u32>, stuck_samples: u32) {
+        let sample = self.marker.sample();
+        self.marker.note_sampled(sample);
+        let progress = sample.progress_since(self.sample);
+        if sample.is_open() && sample == self.sample {
+            self.repeats = self.repeats.saturating_add(1);
+        } else {
+            self.end_call(containment, longest);
+            self.sample = sample;
+        }
+        let current = sample.is_open().then(|| self.marker.describe(sample)).flatten();
+        self.growth.sample(current.as_ref());
+        if !matches!(self.role, ThreadRole::Flows) {
+            self.streak.sample(containment, current.as_ref(), progress);
+        }
+        if let Some(call) = current.filter(|_| self.slow.is_none() && self.repeats >= SLOW_SAMPLES.min(stuck_samples)) {
+            self.report_slow(containment, call);
+        }
+        let Some(call) = self.slow.as_ref().filter(|call| call.phase() != CodePhase::Step) else { return };
+        let usual = match self.role {
+            ThreadRole::Shard(_) => 0,
+            ThreadRole::Flows | ThreadRole::Side { .. } => longest.get(&call.site.for_all_keys()).map_or(0, |it| *it),
+        };
+        if matches!(self.verdict, CallVerdict::Running) && self.repeats >= stuck_samples.max(usual.saturating_mul(2)) {
+            warn(containment, call, "user code is stuck; its key is held until it returns, and other work continues");
+            self.verdict = CallVerdict::Stuck(hold_of(containment, call));
+        }
+    }
+
+    fn report_slow(&mut self, containment: &Containment, mut call: SlowCall) {
+        call.since = crate::clock::system().0.saturating_sub(Millis::of(SAMPLE_INTERVAL * self.repeats));
+        containment.0.slow.mark_call(&call);
+        warn(containment, &call, "user code blocks its thread and is still running");
+        self.slow = Some(call);
+    }
+
+    fn end_call(&mut self, containment: &Containment, longest: &mut BTreeMap<HoldScope, u32>) {
+        let repeats = std::mem::take(&mut self.repeats);
+        let Some(call) = self.slow.take() else { return };
+        // The mark may have expired, and an abandoned call is about to run again.
+        containment.0.slow.mark_call(&call);
+        let known = longest.entry(call.site.for_all_keys()).or_default();
+        *known = repeats.max(*known);
+        if !matches!(std::mem::replace(&mut self.verdict, CallVerdict::Running), CallVerdict::Running) {
+            warn(containment, &call, "stuck user code has returned");
+        }
+    }
+}
+
+impl LongTurns {
+    /// Marks a handler as slow once its turns have kept a thread busy for a second. Yielding between them is not
+    /// enough, because each of its keys would get a slice.
+    fn sample(&mut self, containment: &Containment, current: Option<&SlowCall>, progress: u64) {
+        let code = current.filter(|_| progress <= LONG_TURNS_PROGRESS_MAX).map(|call| call.site.for_all_keys());
+        if code.as_ref() != Some(&self.code) {
+            *self = Self { code: code.unwrap_or_default(), samples: 0, calls: 0 };
+            return;
+        }
+        self.samples = self.samples.saturating_add(1);
+        self.calls += u32::from(progress > 0);
+        if self.samples >= SLOW_SAMPLES && self.calls > 1 {
+            containment.0.slow.mark(std::mem::take(self).code);
+        }
+    }
+}
+
+fn hold_of(containment: &Containment, call: &SlowCall) -> Hold {
+    let mut scope = call.site.clone();
+    // Later calls of other handlers must not overtake a turn.
+    scope.widen_for(if call.phase() == CodePhase::Turn { CodePhase::Load } else { call.phase() });
+    Hold {
+        scope,
+        cause: HoldCause::Stuck.into(),
+        reason: format!("{} has not returned", call.phase().subject()),
+        since: call.since,
+        node: containment.crashes().facts().map_or(0, |facts| facts.node.0),
+        build: 0,
+        culprit: call.site.invocation.clone(),
+    }
+}
+
+fn warn(containment: &Containment, call: &SlowCall, message: &str) {
+    let handler = call.site.for_all_keys().to_string();
+    let Some(omitted) = containment.warnings().admit(format!("{handler} {message}"), crate::clock::system()) else {
+        return;
+    };
+    let site = call.site.as_site();
+    tracing::warn!(
+        handler,
+        key = Some(site.key).filter(|key| !key.is_empty()),
+        phase = call.phase().word(),
+        step = Some(call.step.as_str()).filter(|step| !step.is_empty()),
+        invocation = site.invocation.map(tracing::field::display),
+        omitted = (omitted > 0).then_some(omitted),
+        "{message}"
+    );
+}

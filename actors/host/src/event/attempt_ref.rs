@@ -1,0 +1,69 @@
+//! Ends an attempt that has done nothing wrong, so that the next one can start elsewhere or later.
+
+use abide_model::command::{AttemptFailed, Body, Next};
+use abide_model::hold::Hold;
+use abide_model::id::{InvocationId, PartitionId};
+use abide_model::protocol::Failure;
+use abide_model::table::InvocationRow;
+use abide_sdk::attempt::STEP_FAILURES_METADATA;
+use bytes::Bytes;
+
+use super::StartAttempt;
+use crate::port::{HostRequest, Job};
+
+/// Delay before the attempt after a held one. Its leader may not know the hold, if it has lent the attempt.
+const HELD_DELAY_MS: u64 = 250;
+
+/// Identifies a running attempt.
+#[derive(Clone, Debug)]
+pub struct AttemptRef {
+    pub(crate) id: InvocationId,
+    pub(crate) attempt: u32,
+    partition: PartitionId,
+    term: u64,
+    incarnation: u64,
+    /// The failure before this attempt, with nothing but the failure counts of steps. A restart passes them on.
+    previous: Failure,
+}
+
+impl AttemptRef {
+    #[must_use]
+    pub fn of_row(partition: PartitionId, term: u64, id: InvocationId, row: &InvocationRow) -> Self {
+        let previous = step_failures(row.last_failure.as_ref().filter(|_| row.failures > 0));
+        Self { id, attempt: row.attempt, partition, term, incarnation: row.incarnation, previous }
+    }
+
+    pub(crate) fn of(start: &StartAttempt) -> Self {
+        let StartAttempt { partition, term, attempt, .. } = *start;
+        let previous = step_failures(start.last_failure.as_ref());
+        Self { id: start.work.id, attempt, partition, term, incarnation: start.work.incarnation, previous }
+    }
+
+    /// Returns the request that starts the next attempt after `delay_ms`. It does not count for the retry policy.
+    pub(crate) fn restart(&self, reason: &str, delay_ms: u64) -> HostRequest {
+        let body = Body::AttemptFailed(AttemptFailed {
+            id: Bytes::copy_from_slice(&self.id.to_bytes()),
+            term: self.term,
+            attempt: self.attempt,
+            incarnation: self.incarnation,
+            failure: Some(Failure { code: 503, message: reason.to_owned(), ..self.previous.clone() }),
+            next: Some(Next::RetryAfter(delay_ms)),
+            uncounted: true,
+            ..AttemptFailed::default()
+        });
+        HostRequest { partition: self.partition, leadership: self.term, job: Job::Propose { body, waiter: None } }
+    }
+
+    /// Returns the request that passes the invocation back to its driver, which keeps it until the hold ends.
+    pub(crate) fn defer(&self, hold: &Hold) -> HostRequest {
+        self.restart(&format!("stopped, because its handler or key was {}", hold.cause().word()), HELD_DELAY_MS)
+    }
+}
+
+fn step_failures(last: Option<&Failure>) -> Failure {
+    let facts = last.iter().flat_map(|failure| &failure.metadata);
+    Failure {
+        metadata: facts.filter(|fact| fact.key == STEP_FAILURES_METADATA).cloned().collect(),
+        ..Failure::default()
+    }
+}

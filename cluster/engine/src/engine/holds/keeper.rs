@@ -1,0 +1,105 @@
+//! Stores the deaths of this node in the meta group, and ends quarantines once their build is gone.
+
+use std::time::Duration;
+
+use abide_host::Refusal;
+use abide_model::hold::{Hold, HoldAction, HoldCause};
+use abide_model::id::PartitionId;
+use abide_model::table::NodeState;
+use tokio::time::{Instant, sleep};
+
+use super::Holds;
+use crate::cluster::Route;
+use crate::shutdown::Stop;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Time between two releases. A build that still has the bug shows it meanwhile.
+const TRIAL_TIME: Duration = Duration::from_secs(2);
+/// Time for which the quarantine of a dead node counts, if it could not be stored. Its supervisor restarts it sooner.
+const UNSTORED_TIME: Duration = Duration::from_secs(60);
+
+impl Holds {
+    /// Runs until the node stops. See [`abide_model::hold::HoldOrder::widen_at`].
+    pub async fn keep(self, widen_at: u32, stop: Stop) {
+        let observe = async {
+            loop {
+                self.expire_reports();
+                self.set_gauges();
+                sleep(CHECK_INTERVAL).await;
+            }
+        };
+        // These orders wait for a quorum, and a failed one is repeated in the next round.
+        let order = async {
+            loop {
+                let _ = self.report_deaths(widen_at).await;
+                let has_released = self.release_one().await;
+                sleep(if has_released { TRIAL_TIME } else { CHECK_INTERVAL }).await;
+            }
+        };
+        tokio::select! {
+            () = stop.requested() => {}
+            _ = observe => {}
+            _ = order => {}
+        }
+    }
+
+    /// Moves this node's records of deaths into the meta group. While older nodes are members, quarantines stay local.
+    pub async fn report_deaths(&self, widen_at: u32) -> Result<(), Refusal> {
+        for hold in self.containment().holds().own() {
+            match hold.cause() {
+                HoldCause::Quarantined | HoldCause::Suspected if self.can_store() => {
+                    self.change(HoldAction::Put(hold.clone()), widen_at).await?;
+                    self.containment().remove_local(&HoldAction::Lift(hold));
+                }
+                // The record stays in the file, where the next start counts it.
+                HoldCause::Suspected if !self.router.cluster().wanted().nodes.is_empty() => {
+                    self.containment().holds().remove_local(&HoldAction::Lift(hold));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends one quarantine whose build no member runs any more. Returns whether it tried.
+    async fn release_one(&self) -> bool {
+        let cluster = self.router.cluster();
+        let wanted = cluster.wanted();
+        let quarantines = || wanted.holds.holds.iter().filter(|hold| hold.cause() == HoldCause::Quarantined);
+        if quarantines().next().is_none() || cluster.route(PartitionId::META) != Route::Here {
+            return false;
+        }
+        let statuses = cluster.statuses();
+        let members = wanted.nodes.iter().filter(|(_, row)| row.state() != NodeState::Removed);
+        let build_of =
+            |node| statuses.get(node).filter(|last| last.is_alive(Instant::now())).map(|last| last.status.build);
+        let Some(builds) = members.map(|(node, _)| build_of(node)).collect::<Option<Vec<_>>>() else { return false };
+        let may_recur = |hold: &Hold| {
+            let code = hold.scope.for_all_keys();
+            quarantines().any(|other| other.scope.for_all_keys() == code && builds.contains(&other.build))
+        };
+        // A hold of a whole handler comes after those of its keys, and hides them.
+        let Some(hold) = quarantines().rfind(|hold| !may_recur(hold)) else { return false };
+        if self.change(HoldAction::Lift(hold.clone()), 0).await.is_ok() {
+            tracing::info!(handler = %hold.scope.for_all_keys(), "all nodes run another build, so a quarantine has ended");
+        }
+        true
+    }
+
+    fn expire_reports(&self) {
+        let cluster = self.router.cluster();
+        self.containment().holds().retain_reported(|node, hold| {
+            let Some(last) = cluster.statuses().remove(&node) else { return true };
+            let now = Instant::now();
+            last.is_alive(now) || (hold.cause() == HoldCause::Quarantined && last.silent(now) < UNSTORED_TIME)
+        });
+    }
+
+    fn set_gauges(&self) {
+        let holds = self.list();
+        for word in [HoldCause::Paused, HoldCause::Quarantined, HoldCause::Stuck].map(HoldCause::word) {
+            let count: u32 = holds.iter().map(|hold| u32::from(hold.cause().word() == word)).sum();
+            metrics::gauge!("abide_holds", "cause" => word).set(count);
+        }
+    }
+}
