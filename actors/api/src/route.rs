@@ -6,13 +6,14 @@ use crate::Role::{self, Admin, Operate, Read, View};
 use crate::{
     AnswerBody, Audit, Batch, BatchDone, Cluster, CollectionPage, Compacted, CreatedToken, Deployment, DeploymentBody,
     DeploymentChange, Deployments, Edited, EntriesChange, Erasure, ErasureBody, FeedList, FeedPage, Handler, Handlers,
-    Hashes, Health, History, IndexBody, IndexList, IndexMatches, IndexSummary, IndexTotal, InvocationDetails,
-    InvocationOrder, Invocations, InvokeBody, Invoked, Journal, Keys, LetterDetails, Letters, LimitReport, LimitUsages,
-    Migrated, NodeBody, NodeDetails, Nodes, Now, Partition, PartitionMoved, Partitions, PermitsReleased, PreviewBody,
-    ProjectionList, QueryBody, Quota, QuotaBody, Quotas, Recording, Redriven, Renewed, RestartBody, ScheduleBody,
-    ScheduleDetails, Schedules, SearchResults, Service, ServiceChange, Services, Setting, SettingBody, Settings,
-    SnapshotBody, Snapshots, SnapshotsMade, State, StateChange, StatePreviews, StateReplacement, TokenBody,
-    TokenDetails, Tokens, Transfers, Verified, VerifyBody, Version, Whoami,
+    Hashes, Health, History, Hold, Holds, IndexBody, IndexList, IndexMatches, IndexSummary, IndexTotal,
+    InvocationDetails, InvocationOrder, Invocations, InvokeBody, Invoked, Journal, Keys, LetterDetails, Letters,
+    LimitReport, LimitUsages, Migrated, NodeBody, NodeDetails, Nodes, Now, Partition, PartitionMoved, Partitions,
+    PauseBody, PermitsReleased, PreviewBody, ProjectionList, QueryBody, Quota, QuotaBody, Quotas, Recording, Redriven,
+    Renewed, RestartBody, ResumeBody, Resumed, ScheduleBody, ScheduleDetails, Schedules, SearchResults, Service,
+    ServiceChange, Services, Setting, SettingBody, Settings, SnapshotBody, Snapshots, SnapshotsMade, State,
+    StateChange, StatePreviews, StateReplacement, TokenBody, TokenDetails, Tokens, Transfers, Verified, VerifyBody,
+    Version, Whoami,
 };
 
 #[derive(Clone, Copy, Debug)]
@@ -123,6 +124,11 @@ pub const ROUTES: &[Route] = &[
         .query(&[("wait", "Wait this long for the result, up to `1m`"), IDEMPOTENCY_KEY])
         .takes(of::<InvokeBody>)
         .answers(of::<Invoked>),
+    // Holds.
+    get("/holds", View, "List paused, quarantined and stuck code, and the calls that block threads")
+        .answers(of::<Holds>),
+    post("/holds/pause", Operate, "Pause a service, a handler or a key").takes(of::<PauseBody>).answers(of::<Hold>),
+    post("/holds/resume", Operate, "End the holds within a scope").takes(of::<ResumeBody>).answers(of::<Resumed>),
     // Deployments.
     get("/deployments", View, "List deployments, newest first").answers(of::<Deployments>),
     post("/deployments", Admin, "Register a deployment and route new invocations to it")

@@ -6,7 +6,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Failure, Time, is_default, span};
+use crate::{Failure, Hold, Time, is_default, span};
 
 /// The maximum number of links described in full. The middle of a longer chain is omitted.
 const LINKS_SHOWN_MAX: usize = 4;
@@ -170,6 +170,16 @@ pub enum Cause {
         /// The required version.
         version: String,
     },
+    /// The end of a hold on its code.
+    Hold {
+        /// A hold that covers the invocation.
+        hold: Box<Hold>,
+    },
+    /// A free slot for its attempt.
+    Slot {
+        /// The full limit: the setting `limits.flows`, or the `concurrency` of its service or handler.
+        setting: String,
+    },
     /// An invocation that waits for this one, so the two are deadlocked.
     Cycle,
     /// The cause is unknown, because the partition does not respond.
@@ -242,7 +252,12 @@ impl Cause {
     pub fn is_trouble(&self) -> bool {
         matches!(
             self,
-            Self::Retry { .. } | Self::Operator { .. } | Self::Version { .. } | Self::Cycle | Self::Silence { .. }
+            Self::Retry { .. }
+                | Self::Operator { .. }
+                | Self::Version { .. }
+                | Self::Hold { .. }
+                | Self::Cycle
+                | Self::Silence { .. }
         )
     }
 }
@@ -332,6 +347,8 @@ impl WhyLink {
                 write!(out, "is paused after it failed{}", describe_failures(total(failures), failure.as_ref()))
             }
             Cause::Version { version } => write!(out, "waits for a node that has version `{version}` of its code"),
+            Cause::Hold { hold } => write!(out, "waits because {} is {}", hold.subject(), hold.condition()),
+            Cause::Slot { setting } => write!(out, "waits for a free slot under `{setting}`"),
             Cause::Cycle => write!(out, "is deadlocked in a cycle of waits"),
             Cause::Silence { partition } => write!(out, "is in partition {partition}, which does not answer"),
             Cause::Unknown => write!(out, "waits for an unknown event"),

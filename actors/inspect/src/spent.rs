@@ -108,9 +108,9 @@ fn waits_for(found: &InvocationDetails) -> SpentOn {
         Some(Cause::Sleep { .. }) => SpentOn::Sleep,
         Some(Cause::Result { .. } | Cause::Part { .. } | Cause::Reservation { .. } | Cause::Cycle) => SpentOn::Calls,
         Some(Cause::Promise { .. } | Cause::Awakeable { .. } | Cause::Signal { .. }) => SpentOn::Signals,
-        Some(Cause::Limit { .. }) => SpentOn::Limits,
+        Some(Cause::Limit { .. } | Cause::Slot { .. }) => SpentOn::Limits,
         Some(Cause::Retry { .. } | Cause::Version { .. }) => SpentOn::Retries,
-        Some(Cause::Operator { .. }) => SpentOn::Paused,
+        Some(Cause::Operator { .. } | Cause::Hold { .. }) => SpentOn::Paused,
         Some(Cause::Code { .. } | Cause::Silence { .. } | Cause::Unknown) | None => SpentOn::Code,
     }
 }

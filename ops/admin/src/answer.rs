@@ -98,6 +98,7 @@ impl AdminError {
         // Refused cluster orders carry their stable code in the metadata.
         let stated = failure.metadata.iter().find(|fact| fact.key == CODE_METADATA).map(|fact| fact.value.as_str());
         let known = error::CODES.iter().map(|(code, _)| *code).find(|code| stated == Some(code.to_string().as_str()));
+        let status = if known == Some(error::HANDLER_HELD) { StatusCode::SERVICE_UNAVAILABLE } else { status };
         Self::new(status, known.unwrap_or(code), failure.message.clone())
     }
 }

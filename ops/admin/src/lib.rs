@@ -19,6 +19,7 @@ mod erasures;
 mod export;
 mod feeds;
 mod history;
+mod holds;
 mod idempotency;
 mod indexes;
 mod invocations;
@@ -77,6 +78,7 @@ pub fn router(
         .merge(export::routes())
         .merge(feeds::routes())
         .merge(history::routes())
+        .merge(holds::routes())
         .merge(indexes::routes())
         .merge(invocations::routes())
         .merge(invoke::routes())

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Severity, Time, Why, is_default};
+use crate::{BlockedCall, Hold, Severity, Time, Why, is_default};
 
 /// A row of the table of problems. The texts may contain keys and error messages, which are not escaped.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -39,6 +39,12 @@ pub struct ProblemRow {
     /// The number of invocations that wait for the affected keys.
     #[serde(default, skip_serializing_if = "is_default")]
     pub waiting: u64,
+    /// The hold, for the kind `hold`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hold: Option<Box<Hold>>,
+    /// The call that blocks a thread, for the kind `slow-call` and for a hold on stuck code.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub call: Option<Box<BlockedCall>>,
 }
 
 /// The kind of a problem.
@@ -47,6 +53,10 @@ pub struct ProblemRow {
 pub enum ProblemKind {
     /// A problem of `GET /cluster`, or partitions that do not respond. Counts nodes or partitions.
     Cluster,
+    /// Code is paused, quarantined or stuck. Counts nothing.
+    Hold,
+    /// A call of user code blocks its thread. Counts nothing.
+    SlowCall,
     /// Invocations wait for each other in a cycle. Counts the invocations of the cycle.
     Deadlock,
     /// Invocations are paused. Counts invocations.
@@ -95,6 +105,8 @@ impl ProblemKind {
     pub const fn manual_page(self) -> &'static str {
         match self {
             Self::Cluster => "ops/manual/src/operate/clusters.md#faults",
+            Self::Hold => "ops/manual/src/operate/faulty-handlers.md",
+            Self::SlowCall => "ops/manual/src/operate/faulty-handlers.md#stuck-code",
             Self::Deadlock => "ops/manual/src/reference/limits.md#deadlocks",
             Self::Paused => "ops/manual/src/guides/errors.md#resume-a-paused-invocation",
             Self::Version => "ops/manual/src/guides/deploys.md#keep-an-old-version-of-a-flow",
@@ -130,7 +142,13 @@ impl ProblemKind {
             Self::Schedule => Some("failed run"),
             Self::DeadLetters => Some("dead letter"),
             Self::Held => Some("key"),
-            Self::Cluster | Self::StaleSchedule | Self::Index | Self::Projection | Self::Unknown => None,
+            Self::Cluster
+            | Self::Hold
+            | Self::SlowCall
+            | Self::StaleSchedule
+            | Self::Index
+            | Self::Projection
+            | Self::Unknown => None,
         }
     }
 }

@@ -264,7 +264,7 @@ impl Overview {
             handler: Some(cause.handler),
             filter: Some(filter.clone()),
             why: Some(why.clone()),
-            waiting: 0,
+            ..ProblemRow::default()
         };
         let invocation_id = oldest.to_string();
         Some((Trouble { kind: cause.kind, target, invocation_id, why, count, waiting: 0, since, filter }, row))

@@ -20,6 +20,7 @@ const SUBJECTS: &[(&str, &[&str])] = &[
     ("/tokens", &["name", "role", "expires", "claims", "services", "key_prefixes"]),
     ("/deployments", &["uri", "dry_run"]),
     ("/erasures", &["service"]),
+    ("/holds/", &["service", "key", "handler", "invocation"]),
     ("/indexes/", &["fields", "counted", "public"]),
     ("/internal/", &["dry_run", "filter", "invocation_ids"]),
     ("/services/", &["key", "object_key", "public"]),

@@ -12,6 +12,7 @@ const DIAGNOSES: &[&str] = &[
     "/whoami",
     "/now",
     "/history",
+    "/holds",
     "/cluster",
     "/cluster/nodes",
     "/cluster/nodes/{id}",

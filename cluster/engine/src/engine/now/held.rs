@@ -132,6 +132,7 @@ impl Overview {
             filter: Some(filter),
             why: Some(why),
             waiting: keys.iter().map(|key| key.waiting).sum(),
+            ..ProblemRow::default()
         })
     }
 }

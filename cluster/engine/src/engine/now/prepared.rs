@@ -51,7 +51,7 @@ impl Overview {
             service: Some(service),
             handler: Some(handler),
             why: Some(why),
-            waiting: 0,
+            ..ProblemRow::default()
         })
     }
 

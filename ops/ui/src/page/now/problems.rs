@@ -40,6 +40,8 @@ fn example(problem: &ProblemRow) -> Option<&WhyLink> {
 fn row(visit: &Visit, problem: &ProblemRow) -> Markup {
     let kind = match problem.kind {
         ProblemKind::Cluster => "Cluster",
+        ProblemKind::Hold => "Held",
+        ProblemKind::SlowCall => "Slow call",
         ProblemKind::Deadlock => "Deadlock",
         ProblemKind::Paused => "Paused",
         ProblemKind::ClosedLimit => "Limit of 0",
