@@ -7,6 +7,7 @@ pub(crate) mod deployment;
 pub(crate) mod feed;
 pub(crate) mod member;
 pub(crate) mod meter;
+mod observed;
 pub(crate) mod scripts;
 pub(crate) mod tally;
 pub(crate) mod ticket;
@@ -46,5 +47,6 @@ pub(crate) fn registry(build: Build, scenario: Scenario) -> abide::Registry {
         .bind::<feed::Feed>()
         .bind::<meter::Meter>()
         .bind::<visit::Visit>();
-    deployment::move_services(native, scenario).build()
+    let all = deployment::move_services(native, scenario);
+    if scenario.pauses_handlers { observed::wrap_services(all).build() } else { all.build() }
 }

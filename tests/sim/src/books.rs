@@ -9,6 +9,7 @@ use tokio::time::sleep;
 use crate::app::book::{Book, BookContents};
 use crate::app::scripts::any_key;
 use crate::monitor::Monitor;
+use crate::pauses::is_held;
 use crate::rng::Rng;
 use crate::violation::{Check, Invariant, check};
 
@@ -27,17 +28,25 @@ pub(crate) async fn write(cluster: &SimulatedCluster, monitor: &Monitor, rng: &m
         let book = client.object::<Book>(key.clone());
         async move {
             if is_slow {
-                book.write_slowly(request).await.ok()
+                book.write_slowly(request).await.map_err(|error| is_held(&error))
             } else if request.is_multiple_of(3) {
-                book.write_and_look(request).await.ok()
+                book.write_and_look(request).await.map_err(|error| is_held(&error))
             } else {
-                book.write(request).await.ok()
+                book.write(request).await.map_err(|error| is_held(&error))
             }
         }
     });
-    if let Ok(Some(place)) = answer.await {
-        note(Some(place));
-        monitor.count("collection writes");
+    match answer.await {
+        Ok(Ok(place)) => {
+            note(Some(place));
+            monitor.count("collection writes");
+        }
+        Ok(Err(was_held)) if was_held => {
+            // The audit rejects an entry without a request.
+            monitor.lock().books.entry(key).or_default().remove(&request);
+            monitor.count("held calls");
+        }
+        _ => {}
     }
 }
 

@@ -53,6 +53,11 @@ pub enum Canary {
     // In `eager`.
     SkipSave,
 
+    // In `pauses` and `clients`.
+    IgnorePause,
+    BlameKills,
+    QueueHeld,
+
     // In `projections`.
     IgnorePosition,
     OmitPassStart,
@@ -112,6 +117,9 @@ const NAMES: &[(&str, Canary)] = &[
     ("stale-read", Canary::StaleRead),
     ("ignore-abort", Canary::IgnoreAbort),
     ("skip-save", Canary::SkipSave),
+    ("ignore-pause", Canary::IgnorePause),
+    ("blame-kills", Canary::BlameKills),
+    ("queue-held", Canary::QueueHeld),
     ("stale-watch", Canary::StaleWatch),
     ("lose-changes", Canary::Wire(WireCanary::LostChanges)),
     ("ignore-limit", Canary::IgnoreLimit),

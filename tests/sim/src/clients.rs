@@ -13,7 +13,9 @@ use tokio::time::{Instant, sleep};
 
 use crate::app::scripts::any_key;
 use crate::app::tally::{Once, Relay, Tally, TallyInput};
+use crate::canary::Canary;
 use crate::monitor::Monitor;
+use crate::pauses;
 use crate::rng::Rng;
 use crate::scenario::{RequestKind, Scenario};
 use crate::violation::{Check, Invariant, check};
@@ -36,6 +38,8 @@ enum Belief {
     Done,
     /// The request was not accepted and may be retried.
     NotDone,
+    /// Like `NotDone`, because of a pause.
+    Held,
     /// The request is invalid.
     Refused,
     Unknown,
@@ -102,7 +106,7 @@ impl<'a> Clients<'a> {
                 let times = executions.get(&request).copied().unwrap_or(0);
                 let allowed = match belief {
                     Belief::Done => 1..=1,
-                    Belief::NotDone | Belief::Refused => 0..=0,
+                    Belief::NotDone | Belief::Held | Belief::Refused => 0..=0,
                     Belief::Unknown => 0..=1,
                 };
                 let invariant = if times == 0 { Invariant::I1NoLostWork } else { Invariant::I4EffectOnce };
@@ -150,11 +154,15 @@ impl<'a> Clients<'a> {
         let request = input.request;
         let start = Instant::now();
         self.open.borrow_mut().insert(request, name(kind));
+        let mut may_have_run = false;
         let belief = loop {
             let place = rng.index(self.cluster.len());
             tracing::info!(request, to = input.to, caller, place, ?kind, retries, "request sent");
             let belief = submit(self.cluster, place, kind, caller.clone(), input.clone(), retries).await;
-            if !retries || matches!(belief, Belief::Done | Belief::Refused) {
+            may_have_run |= belief == Belief::Unknown;
+            // A successful retry would hide the effect of a held call, so some clients give up.
+            let gives_up = belief == Belief::Held && !may_have_run && rng.chance(5_000);
+            if !retries || gives_up || matches!(belief, Belief::Done | Belief::Refused) {
                 break belief;
             }
             if matches!(kind, RequestKind::Attach) && belief == Belief::Unknown && self.scenario.keeps_leaders() {
@@ -162,6 +170,9 @@ impl<'a> Clients<'a> {
             }
             sleep(rng.millis(1, 300)).await;
         };
+        if belief == Belief::Held && self.scenario.has(Canary::QueueHeld) {
+            submit(self.cluster, 0, RequestKind::Message, caller, input.clone(), retries).await;
+        }
         let nap = Duration::from_millis(input.nap_ms);
         let elapsed = start.elapsed();
         let is_early = elapsed + SKEW_TOLERANCE < nap && self.scenario.clocks_agree();
@@ -227,6 +238,7 @@ impl<'a> Clients<'a> {
         self.monitor.count(match belief {
             Belief::Done => kind,
             Belief::NotDone | Belief::Refused => "refusals",
+            Belief::Held => "held calls",
             Belief::Unknown => "unknown outcomes",
         });
     }
@@ -297,6 +309,7 @@ fn of<T, E: HandlerError>(result: Result<T, CallError<E>>) -> Belief {
 /// Returns the documented meaning of an error.
 fn of_error<E: HandlerError>(error: &CallError<E>) -> Belief {
     match error {
+        _ if pauses::is_held(error) => Belief::Held,
         CallError::Rejected { .. } => Belief::Refused,
         CallError::Overloaded { .. } | CallError::NotFound { .. } => Belief::NotDone,
         _ => Belief::Unknown,

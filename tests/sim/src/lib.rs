@@ -13,6 +13,7 @@
 //! | `projections` | faulty sinks, with their checks |
 //! | `transactions` | transfers, unique values and erasures, with the check of strict serializability |
 //! | `storm`, `membership` | faults of processes, links and clocks; lost disks and changes of members |
+//! | `pauses` | pauses and resumes handlers, with its checks |
 //! | `deploys` | switches between two builds of the handlers, with its checks |
 //! | `monitor` | hooks that observe the nodes and inject faults into disks and frames |
 //! | `history`, `consensus`, `steps`, `holders` | checks of committed entries, of raft messages, of running steps and of limits |
@@ -36,6 +37,7 @@ mod membership;
 mod model;
 mod monitor;
 mod operator;
+mod pauses;
 mod progress;
 mod projections;
 mod queries;

@@ -7,7 +7,7 @@ mod wire;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use abide::testing::cluster::hooks::{ClusterHooks, FrameContents, HookedState};
+use abide::testing::cluster::hooks::{ClusterHooks, FrameContents, HookedState, KnownHolds};
 use abide_engine::driver::Fatal;
 use abide_model::effect::Effect;
 use abide_model::id::{Millis, NodeId, PartitionId};
@@ -25,7 +25,7 @@ use crate::history::CommitHistory;
 use crate::scenario::Scenario;
 use crate::transactions::WalletHistory;
 use crate::violation::{Check, Violation, stopped};
-use crate::{eager, holders, steps};
+use crate::{eager, holders, pauses, steps};
 use disks::FaultyDisks;
 use replicas::{GroupProgress, MonitoredReplica};
 use wire::FaultyWire;
@@ -167,6 +167,11 @@ impl ClusterHooks for Monitor {
             let latest = time.plus(Millis::of(start.elapsed()) + seen.scenario.skew_ms);
             seen.effects.drain(..).try_for_each(|effect| seen.history.check_effect(&effect, latest))
         });
+    }
+
+    fn holds(&self, place: usize, holds: &KnownHolds) {
+        pauses::checks::apply_canary(self, holds);
+        pauses::checks::check_holds(place, holds);
     }
 
     fn before_handlers(&self, place: usize) {

@@ -15,6 +15,8 @@ use crate::counts::EventCounts;
 use crate::deploys::{self, Deploys};
 use crate::monitor::{Monitor, Observations};
 use crate::operator::SimulatedOperator;
+use crate::pauses::PausingOperator;
+use crate::pauses::checks::PauseChecks;
 use crate::progress::{self, CalmProgress};
 use crate::projections::ProjectionLoad;
 use crate::queries::QueryClients;
@@ -112,6 +114,8 @@ async fn simulate(scenario: Scenario, cluster: &SimulatedCluster, monitor: &Arc<
     let watchers = Watchers::new(scenario, cluster, monitor);
     let queries = QueryClients::new(scenario, cluster, monitor);
     let projections = ProjectionLoad::new(scenario, cluster, monitor);
+    let pauses = PausingOperator { scenario, cluster, monitor };
+    let _pause_checks = PauseChecks::start(cluster, monitor);
     let check_readers = || watchers.check_current().and(queries.check_current()).and(projections.check_current());
     let calm = RefCell::new(CalmProgress::default());
     let await_active_work = || calm.borrow_mut().await_ends(progress::active(&monitor.lock().history.model));
@@ -122,6 +126,7 @@ async fn simulate(scenario: Scenario, cluster: &SimulatedCluster, monitor: &Arc<
         let workload = Workload { scenario, cluster, monitor };
         let faults = async {
             tokio::join!(biased; storm.run(), workload.run(), membership::disturb(scenario, cluster, monitor));
+            wait_until(|| pauses.check_resumed().is_ok()).await;
             // The clients go on meanwhile, because replicas must also catch up under load.
             wait_until(|| check_health(cluster).is_ok()).await;
             clients.stop();
@@ -163,6 +168,7 @@ async fn simulate(scenario: Scenario, cluster: &SimulatedCluster, monitor: &Arc<
         result = watchers.run() => result,
         result = queries.run() => result,
         result = projections.run() => result,
+        result = pauses.run() => result,
         result = phases => result,
     };
     monitor.lock().counts.add("simulated seconds", start.elapsed().as_secs());
@@ -196,6 +202,7 @@ async fn supervise(
         let stalled = calm.borrow_mut().stalled_for(&progress::active(&monitor.lock().history.model));
         if stalled > Duration::from_millis(scenario.calm_ms) {
             check_health(cluster)
+                .and(PausingOperator { scenario, cluster, monitor }.check_resumed())
                 .and(clients.check_answered())
                 .and(check_work(monitor))
                 .and(check_readers())

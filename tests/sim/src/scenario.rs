@@ -63,6 +63,8 @@ pub(crate) struct Scenario {
     pub(crate) has_eager_steps: bool,
     /// Whether counters, accounts and tallies run as turns of a deployment.
     pub(crate) has_deployed_turns: bool,
+    /// Whether an operator pauses and resumes handlers.
+    pub(crate) pauses_handlers: bool,
     /// Whether the nodes run projections.
     pub(crate) projects: bool,
     /// Whether the run produces more dead letters than a partition keeps.
@@ -246,6 +248,7 @@ impl Scenario {
             projects: Rng::stream(seed, "projections").chance(1_000),
             has_eager_steps: Rng::stream(seed, "eager steps").chance(3_333),
             has_deployed_turns: Rng::stream(seed, "deployed turns").chance(2_500),
+            pauses_handlers: Rng::stream(seed, "pauses").chance(7_000),
             floods: rng.chance(200),
             backs_up: !is_bulky && rng.chance(6_000),
             handler_failure: class(2_500),
@@ -351,6 +354,10 @@ impl Scenario {
             Canary::IgnoreFence => Self { activities: &[Flow], handler_failure: 3_000, late_record: ALWAYS, ..single },
             Canary::ReuseIds => Self { activities: &[Workflow], late_record: ALWAYS, storm_ms: 8_000, ..single },
             Canary::SkipSave => Self { activities: &[Flow], has_eager_steps: true, storm_ms: 1_000, ..cluster },
+            Canary::IgnorePause | Canary::QueueHeld => {
+                Self { pauses_handlers: true, client_count: 4, worker_count: 0, ..single }
+            }
+            Canary::BlameKills => Self { kill: ALWAYS, worker_count: 0, storm_ms: 500, ..single },
             Canary::IgnoreAbort => Self { activities: &[Flow, Order], ..single },
             Canary::SendBeforePersist | Canary::AckBeforeQuorum => Self { activities: &[Count], ..cluster },
             Canary::PartialSnapshot => Self { activities: &[Pay], tail_bytes: 0, join_gap_ms: 2_000, ..cluster },

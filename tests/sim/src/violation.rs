@@ -44,6 +44,8 @@ pub enum Invariant {
     I41Serializable,
     I43Projections,
     I44EagerSteps,
+    I45Paused,
+    I46NoFalseHolds,
     L1Leaders,
     L4Converges,
     L5NotJoint,

@@ -53,6 +53,11 @@ canaries! {
     early_steps_are_detected {
         "skip-save" => I44EagerSteps,
     }
+    hold_bugs_are_detected {
+        "ignore-pause" => I45Paused,
+        "blame-kills" => I46NoFalseHolds,
+        "queue-held" => I4EffectOnce,
+    }
     early_timers_are_detected {
         "early-timers" => I13Timers,
         "clocks-agree" => I13Timers,

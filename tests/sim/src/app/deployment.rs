@@ -15,6 +15,7 @@ use abide_sdk::service::{Executable, Fields, Instance, RegistryBuilder, Remote, 
 use abide_sdk::turn::{OutgoingSend, Read, Turn, TurnStart};
 use tokio::time::sleep;
 
+use crate::pauses::checks::check_start;
 use crate::rng::Rng;
 use crate::scenario::Scenario;
 use crate::{EventCounts, steps};
@@ -69,10 +70,12 @@ impl Executable for SimulatedDeployment {
 
 impl Remote for SimulatedDeployment {
     fn begin(&self, start: AttemptStart, handler: usize) -> Box<dyn Execution> {
+        check_start(self.descriptor(), handler, start.key.as_deref().unwrap_or_default());
         Box::new(Attempt::start(start, &self.0, handler).expect("the journal and the state decode"))
     }
 
     fn turn(&self, start: AttemptStart, handler: usize, _: Option<TraceParent>) -> TurnResponse {
+        check_start(self.descriptor(), handler, start.key.as_deref().unwrap_or_default());
         let code = Arc::clone(&self.0);
         let mut rng = Rng::stream(steps::draw(), "deployment");
         Box::pin(async move {

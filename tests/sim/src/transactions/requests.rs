@@ -1,8 +1,9 @@
 //! The requests of the wallets' clients, and the meaning of their answers.
 
 use abide::testing::cluster::now;
-use abide_engine::request::InvokeRequest;
+use abide_engine::request::{EngineError, InvokeRequest};
 use abide_model::command::{Outcome, OutcomeKind, Target};
+use abide_model::error::HANDLER_HELD;
 use abide_model::protocol::{Failure, Header};
 use abide_model::transaction::{self, PartRequest};
 use serde::Deserialize;
@@ -183,7 +184,12 @@ impl WalletClients<'_> {
         let is_transaction = request.service == transaction::SERVICE;
         let mut is_repeated = false;
         loop {
-            match self.call(request.clone(), rng).await.and_then(|outcome| outcome.kind) {
+            let answer = self.call(request.clone(), rng).await;
+            if !is_repeated && matches!(&answer, Some(Err(error)) if error.code() == HANDLER_HELD) {
+                self.monitor.count("held calls of wallets");
+                return ObservedOutcome::Failed;
+            }
+            match answer.and_then(Result::ok).and_then(|outcome| outcome.kind) {
                 Some(OutcomeKind::Success(json)) => return outcome_of(&json),
                 Some(OutcomeKind::Failure(failure)) if is_transaction && is_final(&failure, is_repeated) => {
                     return ObservedOutcome::Failed;
@@ -195,10 +201,14 @@ impl WalletClients<'_> {
         }
     }
 
-    async fn call(&self, request: InvokeRequest, rng: &mut Rng) -> Option<Outcome> {
+    async fn call(&self, request: InvokeRequest, rng: &mut Rng) -> Option<Result<Outcome, EngineError>> {
         let patience = if request.idempotency_key.is_some() { rng.millis(10, 500) } else { ACTIVITY_TIMEOUT };
         let call = self.cluster.with_engine(rng.index(self.cluster.len()), |engine| async move {
-            Some(engine.call(request).ok()?.1.await.ok()?.ok()?.outcome)
+            let answer = match engine.call(request) {
+                Ok((_, pending)) => pending.await.ok()?.map_err(EngineError::from),
+                Err(error) => Err(error),
+            };
+            Some(answer.map(|completion| completion.outcome))
         });
         timeout(patience, call).await.ok()?.ok()?
     }

@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 use std::sync::{Arc, PoisonError};
 
+pub use abide_host::containment::KnownHolds;
 use abide_model::codec;
 use abide_model::command::Command;
 use abide_model::effect::Effect;
@@ -45,6 +46,9 @@ pub trait ClusterHooks: Send + Sync {
 
     /// Called after each pass of a driver, including one that failed.
     fn after_pass(&self, _place: usize, _log: &MemLog, _replicas: &[(PartitionId, &Partition<HookedState>)]) {}
+
+    /// Receives the holds that a node obeys, after each pass of a driver.
+    fn holds(&self, _place: usize, _holds: &KnownHolds) {}
 
     /// Called each time before a machine's handlers are polled.
     fn before_handlers(&self, _place: usize) {}

@@ -186,8 +186,10 @@ async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<No
         Ok(drivers) => drivers,
         Err(fatal) => return fatal,
     };
+    let containment = host.handle().containment().clone();
     let report = |driver: &SimulatedDriver| {
         hooks.hooks.after_pass(place, &log, &driver.inspect().partitions().collect::<Vec<_>>());
+        hooks.hooks.holds(place, containment.holds());
         hooks.report_cuts(node, &unsaved);
     };
     for driver in &mut drivers {
