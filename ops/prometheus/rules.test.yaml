@@ -412,3 +412,46 @@ tests:
             exp_annotations:
               summary: "Partitions in which no node projects Cart: 1."
               runbook: ops/manual/src/operate/alerts.md#abideprojectionunattended
+
+  - interval: 1m
+    input_series:
+      - {series: 'abide_host_blocked_threads{job="abide", instance="a", service="Mail", handler="send"}', values: 0x9 1x80}
+      - {series: 'abide_host_blocked_threads{job="abide", instance="b", service="Mail", handler="send"}', values: 0x9 1x80}
+    alert_rule_test:
+      - {alertname: AbideThreadBlocked, eval_time: 10m, exp_alerts: []}
+      - alertname: AbideThreadBlocked
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide, service: Mail, handler: send}
+            exp_annotations:
+              summary: "Code of Mail/send blocks threads: 2."
+              runbook: ops/manual/src/operate/alerts.md#abidethreadblocked
+
+  - interval: 1m
+    input_series:
+      - {series: 'abide_holds{job="abide", instance="a", cause="quarantined"}', values: 0x9 1x80}
+      - {series: 'abide_holds{job="abide", instance="b", cause="quarantined"}', values: 0x9 1x80}
+      - {series: 'abide_holds{job="abide", instance="a", cause="paused"}', values: 0x9 1x80}
+    alert_rule_test:
+      - {alertname: AbideCodeHeld, eval_time: 10m, exp_alerts: []}
+      - alertname: AbideCodeHeld
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: abide, cause: quarantined}
+            exp_annotations:
+              summary: "Code is quarantined, and its calls fail. Holds: 1."
+              runbook: ops/manual/src/operate/alerts.md#abidecodeheld
+
+  - interval: 1m
+    input_series:
+      - {series: 'abide_holds{job="abide", instance="a", cause="paused"}', values: 0x9 1x80}
+      - {series: 'abide_holds{job="abide", instance="b", cause="paused"}', values: 0x9 1x80}
+    alert_rule_test:
+      - {alertname: AbideCodePaused, eval_time: 24m, exp_alerts: []}
+      - alertname: AbideCodePaused
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide}
+            exp_annotations:
+              summary: "Code is still paused. Holds: 1."
+              runbook: ops/manual/src/operate/alerts.md#abidecodepaused

@@ -249,3 +249,27 @@ groups:
         annotations:
           summary: "Partitions in which no node projects {{ $labels.service }}: {{ $value }}."
           runbook: ops/manual/src/operate/alerts.md#abideprojectionunattended
+
+      - alert: AbideThreadBlocked
+        expr: sum by (job, service, handler) (abide_host_blocked_threads) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Code of {{ $labels.service }}/{{ $labels.handler }} blocks threads: {{ $value }}."
+          runbook: ops/manual/src/operate/alerts.md#abidethreadblocked
+
+      - alert: AbideCodeHeld
+        expr: max by (job, cause) (abide_holds{cause!="paused"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Code is {{ $labels.cause }}, and its calls fail. Holds: {{ $value }}."
+          runbook: ops/manual/src/operate/alerts.md#abidecodeheld
+
+      - alert: AbideCodePaused
+        expr: max by (job) (abide_holds{cause="paused"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Code is still paused. Holds: {{ $value }}."
+          runbook: ops/manual/src/operate/alerts.md#abidecodepaused
