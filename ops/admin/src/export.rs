@@ -3,6 +3,7 @@
 use abide_engine::check::{export_index, export_page};
 use abide_engine::engine::Engine;
 use abide_model::error;
+use abide_model::hold::CodeSite;
 use abide_model::id::PartitionId;
 use axum::Router;
 use axum::extract::{Path, RawQuery, State};
@@ -15,12 +16,19 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use super::answer::{self, AdminError};
 use super::request::Parameters;
 
+/// The service that reports name while the types of all services are described. A hold on it stops no handler.
+const EXPORT_SERVICE: &str = "abide.export";
+
 pub(super) fn routes() -> Router<Engine> {
     Router::new().route("/export", get(index)).route("/export/{partition}", get(page))
 }
 
-async fn index(State(engine): State<Engine>) -> Response {
-    answer::json(&export_index(&engine))
+async fn index(State(engine): State<Engine>) -> Result<Response, AdminError> {
+    let site = CodeSite { service: EXPORT_SERVICE, ..CodeSite::default() };
+    let described = engine.clone();
+    let index = engine.validator().run_user_code(site, move || export_index(&described)).await?;
+    let index = index.ok_or_else(|| AdminError::conflict("the `Deserialize` of a bound type panicked"))?;
+    Ok(answer::json(&index))
 }
 
 async fn page(

@@ -9,7 +9,7 @@ mod source;
 mod state;
 mod transaction;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use abide_admin::{AdminError, parse_json};
 use abide_api::{Identity, QueryBody, QueryTable, Refused};
@@ -27,6 +27,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use axum::{Extension, Router};
 use bytes::Bytes;
+use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use tokio::runtime::Handle;
 
@@ -45,8 +46,7 @@ struct SqlState {
     engine: Engine,
     api: Router,
     runner: QueryRunner,
-    /// Filled by the first query, on its thread, because it runs user code.
-    object_types: OnceLock<Vec<Arc<state::ObjectType>>>,
+    object_types: Vec<state::BoundType>,
 }
 
 /// Enables SQL on the nodes that this process starts from now on.
@@ -64,7 +64,8 @@ fn extend(api: Router, engine: &Engine, config: &Config) -> Router {
         queries: settings.queries,
         busy_cpu_percent: settings.busy_cpu_percent,
     });
-    let state = SqlState { engine: engine.clone(), api: api.clone(), runner, object_types: OnceLock::new() };
+    let object_types = state::BoundType::all(engine.registry());
+    let state = SqlState { engine: engine.clone(), api: api.clone(), runner, object_types };
     api.route("/query", post(query).with_state(Arc::new(state)))
 }
 
@@ -89,6 +90,7 @@ async fn query(
         freshness: freshness(&parameters, &headers)?,
         identity: identity.map(|identity| identity.0),
     });
+    join_all(state.object_types.iter().map(|kind| kind.describe(&state.engine))).await;
     let shared = Arc::clone(&state);
     let tables = Box::new(move || tables(&shared, &source));
     let mut output = state.runner.start(SqlQuery { text, format, max_rows }, tables).await.map_err(refusal)?;
@@ -104,8 +106,7 @@ fn tables(shared: &SqlState, source: &Arc<TableSource>) -> Vec<Table> {
     tables.push(entries::table(source));
     tables.extend(queues::tables(source));
     tables.extend(documents::tables(source));
-    let types = shared.object_types.get_or_init(|| state::ObjectType::all(shared.engine.registry()));
-    tables.extend(types.iter().map(|kind| kind.table(source)));
+    tables.extend(shared.object_types.iter().map(|kind| kind.table(source)));
     tables
 }
 

@@ -1,5 +1,6 @@
 //! The tables `state` and `sys_promise`.
 
+mod bound;
 mod lookup;
 mod objects;
 mod typed;
@@ -14,8 +15,8 @@ use abide_sql::ColumnType::{Binary, Bool, Text, U64};
 use abide_sql::{Cell, Scan, Table};
 use bytes::Bytes;
 
+pub(super) use self::bound::BoundType;
 use self::objects::{StateValueFilter, read_indexed};
-pub(super) use self::typed::ObjectType;
 use super::source::{
     ColumnSpec, ScanResult, TableSource, failure_cell, push, rows, scope_cell, services, unavailable, utf8_cell,
 };

@@ -9,6 +9,7 @@ use abide_api::{Migrated, SkippedObject};
 use abide_engine::engine::Engine;
 use abide_engine::request::EngineError;
 use abide_model::command::{OutcomeKind, StateEdit};
+use abide_model::hold::CodeSite;
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::level;
 use abide_model::protocol::Failure;
@@ -35,6 +36,7 @@ enum ObjectMigration {
 /// The reason why an object keeps its stored form.
 enum MigrationError {
     Busy,
+    Panicked,
     Unreadable(StateError),
     Engine(EngineError),
     Refused(Failure),
@@ -51,6 +53,7 @@ impl fmt::Display for MigrationError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Busy => f.write_str("an invocation is using it; repeat the migration after that has ended"),
+            Self::Panicked => f.write_str("the code that reads its state panicked"),
             Self::Unreadable(error) => error.fmt(f),
             Self::Engine(error) => error.fmt(f),
             Self::Refused(failure) => f.write_str(&failure.message),
@@ -102,8 +105,9 @@ async fn migrate(
     }
     let has_level = engine.cluster().wanted().cluster.features >= u32::from(level::CODE_MARKS);
     let rules = if has_level { StateRules::Level13 } else { StateRules::BeforeLevel13 };
-    let changes = tokio::task::spawn_blocking(move || rules.migration(code.as_ref(), &state.fields));
-    let changes = changes.await.map_err(|_| MigrationError::Unknown)?.map_err(MigrationError::Unreadable)?;
+    let migration = move || rules.migration(code.as_ref(), &state.fields);
+    let changes = engine.validator().run_user_code(CodeSite::of_object(&object), migration).await?;
+    let changes = changes.ok_or(MigrationError::Panicked)?.map_err(MigrationError::Unreadable)?;
     if changes.is_empty() {
         return Ok(ObjectMigration::Current);
     }

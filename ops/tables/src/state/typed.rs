@@ -9,7 +9,6 @@ use abide_api::Role;
 use abide_model::id::ObjectId;
 use abide_model::table::{Fields, ObjectRow, Objects, Table as _};
 use abide_model::view::RawView;
-use abide_sdk::Registry;
 use abide_sdk::service::Executable;
 use abide_sql::{Cell, ColumnType, Scan, SqlColumn, Table};
 use serde_json::Value;
@@ -30,12 +29,7 @@ pub(crate) struct ObjectType {
 }
 
 impl ObjectType {
-    pub(crate) fn all(registry: &Registry) -> Vec<Arc<Self>> {
-        let keyed = registry.bound().filter(|code| code.descriptor().kind.is_keyed());
-        keyed.map(|code| Arc::new(Self::of(code.as_ref()))).collect()
-    }
-
-    fn of(code: &dyn Executable) -> Self {
+    pub(super) fn of(code: &dyn Executable) -> Self {
         let defaults = catch_unwind(AssertUnwindSafe(|| abide_sdk::__private::default_fields(code)));
         let defaults = defaults.ok().and_then(Result::ok).unwrap_or_default();
         let mut fields: BTreeMap<_, _> =
