@@ -5,6 +5,7 @@
 //! the ingress measures it.
 
 mod calls;
+mod erased;
 mod latency;
 mod slots;
 
@@ -17,13 +18,14 @@ use abide_api::Activity as Document;
 use abide_inspect::RecentCall;
 use abide_model::command::{Form, Outcome, OutcomeKind, Target};
 use abide_model::effect::Origin;
-use abide_model::erasure::KeySelection;
 use abide_model::id::{InvocationId, Millis};
+use abide_partition::ErasedShare;
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
 use crate::clock;
 use calls::{CallLog, Sampler};
+use erased::ErasedBacklog;
 use latency::Latencies;
 use slots::{FINE_MS, Timeline};
 pub(crate) use slots::{HISTORY, SlotCounts, SlotRange};
@@ -44,6 +46,7 @@ pub struct Activity {
     handlers: Arc<Mutex<RecentByHandler>>,
     calls: Arc<CallLog>,
     forgettings: Arc<AtomicU64>,
+    erased: Arc<ErasedBacklog>,
     /// The steady time at which counting began.
     started: Millis,
 }
@@ -103,7 +106,13 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Default for Activity {
     fn default() -> Self {
-        Self { handlers: Arc::default(), calls: Arc::default(), forgettings: Arc::default(), started: clock::steady() }
+        Self {
+            handlers: Arc::default(),
+            calls: Arc::default(),
+            forgettings: Arc::default(),
+            erased: Arc::default(),
+            started: clock::steady(),
+        }
     }
 }
 
@@ -130,8 +139,13 @@ impl Activity {
     }
 
     /// Drops the calls of erased keys. The service's last failure messages go too, because their keys are unknown.
-    pub(crate) fn forget_keys(&self, keys: &KeySelection) {
-        self.forget(Some(&keys.service), |call| keys.contains_target(call.target()));
+    pub(crate) fn forget_keys(&self, share: &ErasedShare) {
+        self.erased.push(share);
+        self.forget(Some(&share.keys.service), |call| share.keys.contains_target(call.target()));
+    }
+
+    pub(crate) fn erased(&self) -> &ErasedBacklog {
+        &self.erased
     }
 
     /// Drops the calls of a partition whose erasures this node may miss, and all last failure messages.

@@ -180,7 +180,7 @@ impl Engine {
         let router = RequestRouter::new(registry.clone(), driver, host, partitions, cluster, peers);
         let reader = PartitionReader::new(router.clone());
         let holds = Holds::new(router.clone(), reader.clone(), registry.clone());
-        let inspection = Inspection::new(router.clone(), reader.clone());
+        let inspection = Inspection::new(router.clone(), reader.clone(), holds.clone());
         let search = Search::new(router.clone(), reader.clone(), inspection.clone());
         let watches = Watches::new(router.clone(), reader.clone());
         let schedules = Schedules::new(router.clone(), reader.clone(), registry.clone(), retention);
@@ -205,7 +205,7 @@ impl Engine {
         );
         let validator = Validator::new(router.clone(), reader.clone(), inspection.clone(), registry.clone());
         let usage = QuotaUsage::new(router.clone(), reader.clone());
-        let erasures = Erasures::new(router.clone(), reader.clone(), registry.clone());
+        let erasures = Erasures::new(router.clone(), reader.clone(), holds.clone(), registry.clone());
         let inner = Arc::new(EngineInner {
             registry,
             retention,

@@ -99,6 +99,7 @@ fn class_of(ask: &PeerRequest) -> RequestClass {
         | PeerRequest::AttemptEvent(_)
         | PeerRequest::AttemptCommands(_)
         | PeerRequest::HoldsChanged(_)
+        | PeerRequest::SlotWait(_)
         | PeerRequest::Meet(_)
         | PeerRequest::Waiting(_) => RequestClass::Immediate,
     }

@@ -109,7 +109,7 @@ pub enum Output {
     /// Emitted only by a leader, for entries of its own term.
     Effect(Effect),
     /// The tables hold no more data of these keys, so the node must drop its copies. Emitted by every replica.
-    Erased(Box<KeySelection>),
+    Erased(Box<ErasedShare>),
     /// Propose this in another partition.
     Deliver {
         to: PartitionId,
@@ -185,4 +185,12 @@ pub struct Stats {
     pub members: Members,
     /// Empty unless this replica leads.
     pub progress: Vec<FollowerProgress>,
+}
+
+/// One partition's finished share of an erasure. A restart reports the shares after its checkpoint again.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ErasedShare {
+    pub partition: PartitionId,
+    pub keys: KeySelection,
+    pub log_time: Millis,
 }

@@ -32,7 +32,7 @@ mod wire;
 pub use failure::PartitionError;
 pub use feed::{ChangedRows, FeedRequest};
 pub use guard::Dropped;
-pub use io::{FollowerProgress, Input, Output, Stats};
+pub use io::{ErasedShare, FollowerProgress, Input, Output, Stats};
 pub use partition::{Exported, Partition, object_hash};
 pub use recent::RecentRequest;
 pub use settings::{Bounds, ELECTION_TICKS, PartitionSettings, TAIL_BYTES};

@@ -67,8 +67,12 @@ async fn start(State(control): State<ErasureControl>, body: Bytes) -> Result<Res
     let id = engine.erasures().start(keys.clone()).await?;
     access.flush_audit().await;
     audit::redact_selection(&engine, &keys).await?;
-    // The progress below reports a late or failed wait.
-    let _ = timeout(ERASURE_WAIT, engine.erasures().wait(id)).await;
+    let finish = async {
+        engine.erasures().wait(id).await?;
+        engine.erasures().clear_holds().await
+    };
+    // The progress below reports a late or failed wait, and the nodes also clear holds on their own.
+    let _ = timeout(ERASURE_WAIT, finish).await;
     let erasure = erasure(&engine, id).await?;
     let status = if erasure.finished_at.is_some() { StatusCode::OK } else { StatusCode::ACCEPTED };
     Ok(answer::json_with(status, &erasure))

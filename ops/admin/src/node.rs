@@ -38,6 +38,13 @@ struct LocalNode {
 }
 
 impl LocalNode {
+    /// Completes a cached report with the current holds and slow calls.
+    fn report(&self, mut now: Now) -> Response {
+        self.engine.overview().add_faulty_code(&mut now);
+        now.problems.sort_by_key(|row| (row.severity, row.kind, Reverse(row.count)));
+        answer::json(&now)
+    }
+
     /// Returns the reason why requests to this node would fail.
     fn not_ready(&self) -> Option<String> {
         match self.health.phase() {
@@ -103,21 +110,20 @@ async fn now(State(node): State<Arc<LocalNode>>) -> Response {
         && counted.elapsed() < NOW_TIME
         && now.not_ready == node.not_ready()
     {
-        return answer::json(now);
+        return node.report(now.clone());
     }
     // The task fills the cache even if this client stops waiting, so that its next request need not start again.
     tokio::spawn(refresh(node, last)).await.unwrap_or_else(|_| StatusCode::INTERNAL_SERVER_ERROR.into_response())
 }
 
 async fn refresh(node: Arc<LocalNode>, mut last: OwnedMutexGuard<Option<(Instant, Now)>>) -> Response {
-    let mut now = node.engine.overview().now().await;
+    let mut now = node.engine.overview().stored_work().await;
     now.not_ready = node.not_ready();
     now.problems.splice(..0, problems::rows(node.engine.cluster()));
-    now.problems.sort_by_key(|row| (row.severity, row.kind, Reverse(row.count)));
     if let Some((_, before)) = last.as_ref().filter(|(counted, _)| counted.elapsed() < CONTINUITY_MAX) {
         keep_since(&mut now.problems, &before.problems);
     }
-    let response = answer::json(&now);
+    let response = node.report(now.clone());
     *last = Some((Instant::now(), now));
     response
 }

@@ -69,6 +69,7 @@ const DECISIONS: &[(&str, Decision)] = &[
     ("FeedDefinitions", NoData),
     ("FeedChanges", Stays("SHA-256 of an erased key")),
     ("FeedSubjects", Scanned),
+    ("Holds", Stays("reason of a wider pause")),
 ];
 
 #[test]

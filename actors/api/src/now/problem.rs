@@ -42,7 +42,7 @@ pub struct ProblemRow {
     /// The hold, for the kind `hold`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hold: Option<Box<Hold>>,
-    /// The call that blocks a thread, for the kind `slow-call` and for a hold on stuck code.
+    /// The call that blocks a thread, for the kind `slow-call`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub call: Option<Box<BlockedCall>>,
 }

@@ -248,7 +248,7 @@ pub struct HashPoint {
 pub(crate) struct Request {
     #[prost(
         oneof = "PeerRequest",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 14, 15, 16, 17, 25, 26, 30, 31, 32, 36, 37, 38, 50"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 14, 15, 16, 17, 25, 26, 30, 31, 32, 36, 37, 38, 50, 51"
     )]
     pub(crate) ask: Option<PeerRequest>,
 }
@@ -322,6 +322,9 @@ pub(crate) enum PeerRequest {
     /// Follows a change of the holds. The answer comes once the node obeys it.
     #[prost(message, tag = "50")]
     HoldsChanged(Box<HoldOrder>),
+    /// Requests the limit at which an attempt waits for a slot.
+    #[prost(message, tag = "51")]
+    SlotWait(InvocationRef),
 }
 
 /// A request to join the cluster.
@@ -431,7 +434,7 @@ pub struct SavedPartition {
 pub(crate) struct Reply {
     #[prost(
         oneof = "PeerResponse",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 14, 15, 16, 25, 26, 30, 31, 32, 36, 37, 38"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 14, 15, 16, 25, 26, 30, 31, 32, 36, 37, 38, 51"
     )]
     pub(crate) response: Option<PeerResponse>,
 }
@@ -489,6 +492,9 @@ pub(crate) enum PeerResponse {
     Projections(Bytes),
     #[prost(bool, tag = "38")]
     ProjectionReset(bool),
+    /// The name of the full limit.
+    #[prost(string, tag = "51")]
+    SlotWait(String),
 }
 
 /// Recent statistics of a node's handlers.

@@ -1,6 +1,7 @@
 //! Starts erasures for operators, and reads the progress of all erasures.
 
 mod audit;
+mod holds;
 
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep};
 
+use super::Holds;
 use super::read::PartitionReader;
 use super::route::RequestRouter;
 use crate::clock;
@@ -57,12 +59,13 @@ impl ErasureProgress {
 pub struct Erasures {
     router: RequestRouter,
     reader: PartitionReader,
+    holds: Holds,
     registry: Registry,
 }
 
 impl Erasures {
-    pub(super) fn new(router: RequestRouter, reader: PartitionReader, registry: Registry) -> Self {
-        Self { router, reader, registry }
+    pub(super) fn new(router: RequestRouter, reader: PartitionReader, holds: Holds, registry: Registry) -> Self {
+        Self { router, reader, holds, registry }
     }
 
     /// Starts an erasure, and returns once it is durable. The service needs no code, because its type may be gone.
@@ -132,8 +135,8 @@ impl Erasures {
         Ok(ids)
     }
 
-    /// Waits until the erasures that were committed before this call have ended, and no outbox names their keys. It has
-    /// no time limit.
+    /// Waits until the erasures that were committed before this call have ended, and no outbox or hold names their keys.
+    /// It has no time limit.
     pub async fn settle(&self) -> Result<(), EngineError> {
         self.deliver_messages().await?;
         loop {
@@ -143,7 +146,7 @@ impl Erasures {
                 self.wait(id).await?;
             }
             if is_complete {
-                return Ok(());
+                return self.clear_holds().await;
             }
         }
     }

@@ -2,6 +2,7 @@
 //! for long.
 
 mod keys;
+mod obstacles;
 mod prepared;
 mod previews;
 
@@ -11,12 +12,15 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use abide_api::{Binary, Cause, Invocation, InvocationDetails, Journal, PermitHolder, RecordedEntry, Recording, Why};
+use abide_api::{
+    Binary, Cause, Invocation, InvocationDetails, Journal, PermitHolder, RecordedEntry, Recording, Why, WhyLink,
+};
 use abide_inspect::{
     self as inspect, Cursor, EntryPage, Filter, KeyCursor, Letter, LetterAddress, LetterCursor, ListCursor,
     ObjectState, Page, ScanPlan, ScanStep, Wait, Walk,
 };
 use abide_model::command::Target;
+use abide_model::hold::Hold;
 use abide_model::id::{InvocationId, ObjectId, PartitionId, PartitionKey};
 use abide_model::permit::PermitClaim;
 use abide_model::table::Awaiting;
@@ -26,12 +30,10 @@ use tokio::time::{Instant, timeout};
 
 pub use self::keys::KeyCount;
 pub(super) use self::prepared::RequestProgress;
+use super::Holds;
 use super::read::PartitionReader;
 use super::route::RequestRouter;
-use super::route::invocation_ref;
 use crate::clock;
-use crate::cluster::Route;
-use crate::cluster::wire::{PeerRequest, PeerResponse};
 use crate::request::EngineError;
 
 /// Timeout of each query that explains a wait. It is short because operators use these queries on unhealthy clusters.
@@ -55,11 +57,12 @@ type ScanFn<T> = fn(&dyn RawView, &ScanPlan, &ListCursor, usize) -> Result<ScanS
 pub struct Inspection {
     router: RequestRouter,
     reader: PartitionReader,
+    holds: Holds,
 }
 
 impl Inspection {
-    pub(super) fn new(router: RequestRouter, reader: PartitionReader) -> Self {
-        Self { router, reader }
+    pub(super) fn new(router: RequestRouter, reader: PartitionReader, holds: Holds) -> Self {
+        Self { router, reader, holds }
     }
 
     pub async fn describe(&self, id: InvocationId) -> Result<Option<InvocationDetails>, EngineError> {
@@ -75,11 +78,13 @@ impl Inspection {
     /// the chain.
     pub async fn why(&self, id: InvocationId) -> Option<Why> {
         let mut walk = Walk::new(id);
+        let holds = self.holds.list();
         let mut silent = BTreeSet::new();
         let mut claims = BTreeMap::new();
         while let Some(next) = walk.next() {
             let partition = self.router.partition(next);
-            let wait = async { if silent.contains(&partition) { None } else { self.wait(partition, next).await } };
+            let wait =
+                async { if silent.contains(&partition) { None } else { self.wait(partition, next, &holds).await } };
             match wait.await {
                 Some(mut wait) => {
                     claims.extend(wait.as_mut().and_then(|wait| Some((next, wait.claim.take()?))));
@@ -124,15 +129,23 @@ impl Inspection {
         }
     }
 
-    /// Adds the events that running flows await, which the tables do not record.
+    /// Adds holds, full slots and the events that running flows await, which the tables do not record.
     pub(super) async fn add_awaited_events(&self, found: &mut [Invocation]) {
+        let holds = &self.holds.list();
+        for why in found.iter_mut().filter_map(|found| found.why.as_mut()) {
+            if let Some(first) = why.links.first()
+                && let Some(cause) = self.hold_wait(holds, first)
+            {
+                *why = Why::new(vec![WhyLink { cause, ..first.clone() }]);
+            }
+        }
         let runs = |found: &&mut Invocation| {
             let first = found.why.as_ref().and_then(|why| why.links.first());
             matches!(first.map(|link| &link.cause), Some(Cause::Code { .. }))
         };
         let queries = found.iter_mut().filter(runs).take(IN_MEMORY_MAX).map(|found| async move {
             let Ok(id) = found.id.parse::<InvocationId>() else { return };
-            if let Some(Some(wait)) = self.wait(self.router.partition(id), id).await {
+            if let Some(Some(wait)) = self.wait(self.router.partition(id), id, holds).await {
                 found.why = Some(Why::new(vec![wait.link]));
             }
         });
@@ -140,34 +153,27 @@ impl Inspection {
     }
 
     /// Returns the reason why an invocation waits. The outer `None` means that its partition did not answer in time.
-    async fn wait(&self, partition: PartitionId, id: InvocationId) -> Option<Option<Wait>> {
+    async fn wait(&self, partition: PartitionId, id: InvocationId, holds: &[Hold]) -> Option<Option<Wait>> {
         let inspection = |awaiting: Option<Awaiting>| async move {
             let seen = self.reader.inspect(partition, move |view| inspect::waits(view, id, awaiting.as_ref()));
             timeout(WHY_TIMEOUT, seen).await.ok()?.ok()
         };
-        let seen = inspection(None).await?;
-        if !seen.as_ref().is_some_and(|wait| wait.in_memory) {
-            return Some(seen);
+        let Some(mut seen) = inspection(None).await? else { return Some(None) };
+        if let Some(cause) = self.hold_wait(holds, &seen.link) {
+            return Some(Some(Wait { link: WhyLink { cause, ..seen.link }, ..Wait::default() }));
         }
         // Only the node that runs the code knows what it awaits. Fall back to the tables if that node does not answer.
-        match timeout(WHY_TIMEOUT, self.waiting(partition, id)).await {
-            Ok(Some(awaiting)) => inspection(Some(awaiting)).await,
-            Ok(None) | Err(_) => Some(seen),
+        if seen.in_memory
+            && let Ok(Some(awaiting)) = timeout(WHY_TIMEOUT, self.waiting(partition, id)).await
+        {
+            return inspection(Some(awaiting)).await;
         }
-    }
-
-    /// Queries the partition's leader for the events that a flow's code awaits.
-    pub(super) async fn waiting(&self, partition: PartitionId, id: InvocationId) -> Option<Awaiting> {
-        match self.router.cluster().route(partition) {
-            Route::Here => self.router.host().waiting(id).await,
-            Route::There(node) => {
-                match self.router.request(node, PeerRequest::Waiting(invocation_ref(id)), WHY_TIMEOUT).await {
-                    Ok(PeerResponse::Waits(awaiting)) => Some(awaiting),
-                    _ => None,
-                }
-            }
-            Route::NoLeader => None,
+        if matches!(seen.link.cause, Cause::Code { .. } | Cause::Step { .. })
+            && let Some(cause) = self.slot_wait(id).await
+        {
+            seen.link.cause = cause;
         }
+        Some(Some(seen))
     }
 
     /// Returns up to `limit` journal entries from index `from`, or `None` for an unknown invocation.

@@ -4,6 +4,7 @@ mod deadlocks;
 mod duplicates;
 mod erasures;
 mod failures;
+mod faulty;
 mod held;
 mod indexes;
 mod prepared;
@@ -26,7 +27,7 @@ use tokio::time::{Instant, timeout};
 
 use super::read::PartitionReader;
 use super::route::RequestRouter;
-use super::{ClusterLimits, Indexes, Inspection, Projections, Schedules};
+use super::{ClusterLimits, Holds, Indexes, Inspection, Projections, Schedules};
 use crate::activity::HandlerActivity;
 use crate::clock;
 use crate::cluster::wire::{PeerRequest, PeerResponse};
@@ -57,6 +58,7 @@ struct Survey {
 pub struct Overview {
     router: RequestRouter,
     reader: PartitionReader,
+    holds: Holds,
     inspection: Inspection,
     limits: ClusterLimits,
     schedules: Schedules,
@@ -77,11 +79,30 @@ impl Overview {
         registry: Registry,
     ) -> Self {
         let reader = PartitionReader::new(router.clone());
-        Self { router, reader, inspection, limits, schedules, indexes, projections, registry, started: Instant::now() }
+        let holds = Holds::new(router.clone(), reader.clone(), registry.clone());
+        Self {
+            router,
+            reader,
+            holds,
+            inspection,
+            limits,
+            schedules,
+            indexes,
+            projections,
+            registry,
+            started: Instant::now(),
+        }
     }
 
     /// Returns the work in progress and its problems. The admin API adds the problems of the cluster and sorts them.
     pub async fn now(&self) -> Now {
+        let mut now = self.stored_work().await;
+        self.add_faulty_code(&mut now);
+        now
+    }
+
+    /// Returns the part of [`Self::now`] that reads the partitions, and is thus worth a cache.
+    pub async fn stored_work(&self) -> Now {
         let projections = Box::pin(self.projection_problems());
         let ((survey, silent), activity, indexes, projections) =
             join4(self.survey_all(), self.activity(), Box::pin(self.index_problems()), projections).await;

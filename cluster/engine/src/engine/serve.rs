@@ -141,7 +141,13 @@ impl Engine {
             PeerRequest::Rows(rows) => self.serve_rows(rows).await.map(PeerResponse::Rows),
             PeerRequest::Save(save) => Ok(PeerResponse::Saved(self.0.snapshots.serve_save(&save).await)),
             PeerRequest::Waiting(known) => match InvocationId::from_bytes(&known.id) {
-                Some(id) => self.0.router.host().waiting(id).await.map(PeerResponse::Waits).ok_or(Refusal::NotFound),
+                Some(id) => {
+                    Box::pin(self.0.inspection.waiting_here(id)).await.map(PeerResponse::Waits).ok_or(Refusal::NotFound)
+                }
+                None => Err(Refusal::NotFound),
+            },
+            PeerRequest::SlotWait(known) => match InvocationId::from_bytes(&known.id) {
+                Some(id) => self.0.inspection.serve_slot_wait(id).await,
                 None => Err(Refusal::NotFound),
             },
             PeerRequest::Activity(_) => {

@@ -18,7 +18,7 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
 use super::Partition;
 use crate::recent::token_of;
 use crate::shipping::ResendWindow;
-use crate::{ChangedRows, FeedRequest, Output, PartitionError, inputs};
+use crate::{ChangedRows, ErasedShare, FeedRequest, Output, PartitionError, inputs};
 
 /// Entries between recorded state hashes.
 const HASH_EVERY: u64 = 64;
@@ -240,7 +240,9 @@ impl<S: StateStore> Partition<S> {
             }
             Effect::Erased { keys } => {
                 self.finished.erase(&keys);
-                self.outputs.push_back(Output::Erased(keys));
+                let share =
+                    ErasedShare { partition: self.settings.partition, keys: *keys, log_time: self.machine.log_time() };
+                self.outputs.push_back(Output::Erased(Box::new(share)));
             }
             other => self.outputs.push_back(Output::Effect(other)),
         }

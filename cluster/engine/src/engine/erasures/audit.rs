@@ -11,6 +11,7 @@ use abide_model::erasure::{ErasureId, ErasureOrder, UnauditedRow};
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::table::{Table, UnauditedErasures};
 use abide_model::view::{RawView, ReadError, View};
+use futures_util::future::join;
 use tokio::time::timeout;
 
 use super::Erasures;
@@ -26,8 +27,12 @@ const INTERVAL: Duration = Duration::from_millis(500);
 const SENDER: u32 = 0;
 
 impl Erasures {
-    /// Writes the audit entries of the partitions that this node leads, until `stop`.
+    /// Writes the audit entries of the partitions that this node leads, and clears holds, until `stop`.
     pub async fn audit(self, stop: Stop) {
+        join(self.write_entries(&stop), self.keep_holds_clear(&stop)).await;
+    }
+
+    async fn write_entries(&self, stop: &Stop) {
         // The tables are read only after an erasure or a change of leader, because each read needs a quorum.
         let mut done = None;
         while timeout(INTERVAL, stop.requested()).await.is_err() {

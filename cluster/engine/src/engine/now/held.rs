@@ -87,6 +87,7 @@ impl Overview {
         match why.links.first()?.cause {
             Cause::Code { since } | Cause::Step { since, .. } | Cause::Limit { since, .. } if is_recent(since) => None,
             Cause::Part { since, .. } | Cause::Reservation { since, .. } if is_recent(since) => None,
+            Cause::Slot { .. } if is_recent(key.since) => None,
             _ => Some(why),
         }
     }

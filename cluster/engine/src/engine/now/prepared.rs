@@ -38,7 +38,10 @@ impl Overview {
         let UndecidedTurn { id, service, handler, since } = turns.into_iter().min_by_key(|turn| turn.since)?;
         let why = self.inspection.why(id).await?;
         let remedy = self.remedy_for_loss(why.last()?).await;
-        let patience = "it ends when the awaited partition responds; check `abide cluster status`";
+        let patience = match &why.last()?.cause {
+            Cause::Hold { hold } => format!("it waits for held code, which `{}` releases", hold.resume_command()),
+            _ => "it ends when the awaited partition responds; check `abide cluster status`".to_owned(),
+        };
         Some(ProblemRow {
             kind: ProblemKind::Prepared,
             severity: if remedy.is_some() { Severity::Bad } else { Severity::Warning },
@@ -46,7 +49,7 @@ impl Overview {
             cause: why.text.clone(),
             count,
             since: Some(Time(since)),
-            action: Some(remedy.unwrap_or_else(|| patience.to_owned())),
+            action: Some(remedy.unwrap_or(patience)),
             filter: Some(format!("status=suspended service={} handler={}", quoted(&service), quoted(&handler))),
             service: Some(service),
             handler: Some(handler),

@@ -1,0 +1,88 @@
+//! Removes erased keys from holds, suspects and slow calls.
+//!
+//! Every replica of a key's partition does this, so the loss of a node loses no removal. It waits for that partition's
+//! share of the erasure, because an earlier release would start the held work.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use abide_model::erasure::KeySelection;
+use abide_model::hold::{ErasedKeys, HoldScope};
+use abide_model::id::{PartitionId, PartitionKey};
+use abide_model::view::View as _;
+use abide_model::{level, table};
+use tokio::time::{sleep, timeout};
+
+use super::Erasures;
+use crate::clock;
+use crate::request::EngineError;
+use crate::shutdown::Stop;
+
+const INTERVAL: Duration = Duration::from_millis(250);
+/// Time for the last round of a node that stops.
+const STOP_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// A hold, a suspect or a slow call that names a key.
+struct KeyRecord {
+    scope: HoldScope,
+    /// In ms since the Unix epoch.
+    since: u64,
+}
+
+impl Erasures {
+    pub(super) async fn keep_holds_clear(&self, stop: &Stop) {
+        let rounds = async {
+            loop {
+                sleep(INTERVAL).await;
+                // The next round repeats a failed one.
+                let _ = self.clear_holds().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = stop.requested() => {}
+            _ = rounds => {}
+        }
+        // The last checkpoint keeps the next start from replaying these erasures.
+        let _ = timeout(STOP_TIMEOUT, self.clear_holds()).await;
+    }
+
+    /// Clears the holds of the keys whose erasure this node has applied. It commits nothing for a key without one.
+    pub async fn clear_holds(&self) -> Result<(), EngineError> {
+        let backlog = self.router.driver().activity().erased();
+        let shares = backlog.all();
+        if shares.is_empty() {
+            return Ok(());
+        }
+        let records = self.key_records().await?;
+        for share in shares {
+            // A restart replays erasures, and must keep the later holds of a reused key.
+            let at = share.log_time.0.saturating_sub(clock::ahead());
+            let is_erased = |KeyRecord { scope, since }: &&KeyRecord| {
+                *since <= at
+                    && share.keys.contains(&scope.service, &scope.key)
+                    && self.router.partition_of(PartitionKey::of(&scope.key)) == share.partition
+            };
+            let keys: BTreeSet<_> = records.iter().filter(is_erased).map(|record| record.scope.key.clone()).collect();
+            for key in keys {
+                self.holds.erase(ErasedKeys { keys: KeySelection::key(&share.keys.service, key), at }).await?;
+            }
+            backlog.finish(&share);
+        }
+        Ok(())
+    }
+
+    async fn key_records(&self) -> Result<Vec<KeyRecord>, EngineError> {
+        let mut holds = self.holds.list();
+        holds.extend(self.router.host().containment().crashes().records());
+        if self.router.cluster().wanted().cluster.features >= u32::from(level::HOLDS) {
+            let stored = self.reader.read_local(PartitionId::META, |view| view.get::<table::Holds>(&())).await?;
+            let stored = stored.unwrap_or_default();
+            holds.extend(stored.holds.into_iter().chain(stored.suspects));
+        }
+        let holds = holds.into_iter().map(|hold| KeyRecord { scope: hold.scope, since: hold.since });
+        let calls = self.holds.slow_calls().into_iter();
+        let calls = calls.map(|slow| KeyRecord { scope: slow.call.site, since: slow.call.since });
+        Ok(holds.chain(calls).filter(|record| !record.scope.key.is_empty()).collect())
+    }
+}

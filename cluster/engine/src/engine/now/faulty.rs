@@ -1,0 +1,81 @@
+//! Reports holds and slow calls. It reads only this node's memory, so it needs neither a quorum nor a handler thread.
+
+use abide_api::input::quote;
+use abide_api::{BlockedCall, Hold, HoldKind, Now, ProblemKind, ProblemRow, Severity};
+use abide_model::hold::{self as stored, CodePhase, HoldScope};
+
+use super::{Overview, ROWS_MAX, quoted, truncated};
+use crate::engine::NodeCall;
+
+impl Overview {
+    /// Adds the problems that [`Self::stored_work`] omits.
+    pub fn add_faulty_code(&self, now: &mut Now) {
+        let holds: Vec<_> = self.holds.list().iter().map(hold_row).collect();
+        let calls = self.holds.slow_calls().iter().map(call_row).collect();
+        for mut rows in [holds, calls] {
+            rows.sort_by_key(|row| row.severity);
+            let rows = truncated(now, rows, ROWS_MAX);
+            now.problems.extend(rows);
+        }
+    }
+}
+
+fn hold_row(stored: &stored::Hold) -> ProblemRow {
+    let hold = Hold::from(stored);
+    let resume = hold.resume_command();
+    let action = match (hold.cause, &hold.culprit) {
+        (HoldKind::Quarantined, Some(id)) => format!("deploy a fix, or kill {id} if it is stored and run `{resume}`"),
+        (HoldKind::Quarantined, None) => format!("deploy a fix, or remove the cause and run `{resume}`"),
+        (HoldKind::Stuck, _) => format!("wait for the call, deploy a fix, or give up on the call with `{resume}`"),
+        (HoldKind::Paused | HoldKind::Unknown, _) => format!("stored work waits until you run `{resume}`"),
+    };
+    ProblemRow {
+        kind: ProblemKind::Hold,
+        severity: if hold.cause == HoldKind::Paused { Severity::Warning } else { Severity::Bad },
+        name: hold.subject(),
+        cause: hold.condition(),
+        since: Some(hold.since),
+        action: Some(action),
+        hold: Some(Box::new(hold)),
+        ..row_of(&stored.scope)
+    }
+}
+
+fn call_row(NodeCall { node, call }: &NodeCall) -> ProblemRow {
+    let blocked = BlockedCall::new(*node, call);
+    let subject = blocked.step.as_ref().map_or(call.phase().subject().to_owned(), |step| format!("step `{step}`"));
+    let action = match call.phase() {
+        CodePhase::Step => "move blocking work into `spawn_blocking`, and give it a timeout".to_owned(),
+        CodePhase::Check => "look for a lock or a loop in the type's `Default`, `Deserialize` or `migrate`".to_owned(),
+        _ => {
+            let code = quote(&call.site.for_all_keys().to_string());
+            format!("look for a lock, a loop or blocking I/O; `abide pause {code}` stops further calls")
+        }
+    };
+    ProblemRow {
+        kind: ProblemKind::SlowCall,
+        severity: Severity::Warning,
+        name: blocked.scope.clone(),
+        cause: format!("{subject} blocks a thread of {node}"),
+        since: Some(blocked.since),
+        action: Some(action),
+        call: Some(Box::new(blocked)),
+        ..row_of(&call.site)
+    }
+}
+
+fn row_of(HoldScope { service, handler, key, .. }: &HoldScope) -> ProblemRow {
+    let mut filter = "status=pending,running,backing-off,suspended".to_owned();
+    for (name, value) in [("service", service), ("handler", handler), ("key", key)] {
+        if !value.is_empty() {
+            filter.push_str(&format!(" {name}={}", quoted(value)));
+        }
+    }
+    ProblemRow {
+        count: 1,
+        service: (!service.is_empty()).then(|| service.clone()),
+        handler: (!handler.is_empty()).then(|| handler.clone()),
+        filter: Some(filter),
+        ..ProblemRow::default()
+    }
+}
