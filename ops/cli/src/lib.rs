@@ -15,6 +15,7 @@ mod editor;
 mod erase;
 mod error;
 mod feeds;
+mod holds;
 mod indexes;
 mod invocations;
 mod limits;
@@ -121,6 +122,12 @@ enum CliCommand {
     Invocations(invocations::InvocationsCommand),
     /// Call a handler once, or once for each line of a JSON Lines file.
     Call(call::CallArgs),
+    /// Pause a service, a handler or a key. Calls get 503, and stored work waits.
+    Pause(holds::PauseArgs),
+    /// End all pauses, quarantines and holds on stuck code within a scope.
+    Resume(holds::ResumeArgs),
+    /// List paused, quarantined and stuck code, and the calls that block threads.
+    Holds,
     /// Manage schedules.
     #[command(subcommand, visible_alias = "sched")]
     Schedules(schedules::SchedulesCommand),
@@ -230,6 +237,9 @@ fn run(global: Global, command: CliCommand) -> Result<(), CliError> {
         CliCommand::Deployments(command) => deployments::run(&context, command),
         CliCommand::Invocations(command) => invocations::run(&context, command),
         CliCommand::Call(args) => call::run(&context, args),
+        CliCommand::Pause(args) => holds::pause(&context, args),
+        CliCommand::Resume(args) => holds::resume(&context, args),
+        CliCommand::Holds => holds::list(&context),
         CliCommand::Schedules(command) => schedules::run(&context, command),
         CliCommand::Sql(command) => sql::run(&context, command),
         CliCommand::State(command) => state::run(&context, command),

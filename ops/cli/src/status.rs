@@ -166,6 +166,7 @@ fn render_problem(row: &ProblemRow, now: &Now, style: &Style) -> String {
         Some(why) if row.kind == ProblemKind::Held => format!("{name} holds its key and {}", style.why(why)),
         Some(why) => format!("{name} {}", style.why(why)),
         None if row.kind == ProblemKind::Cluster && row.cause.contains(&row.name) => clean(&row.cause),
+        None if row.kind == ProblemKind::Hold => format!("{name} is {}", clean(&row.cause)),
         None => format!("{name}: {}", clean(&row.cause)),
     };
     let only = row.why.as_ref().and_then(|why| why.links.first()).filter(|_| row.count == 1);

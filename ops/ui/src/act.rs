@@ -10,6 +10,7 @@ pub(crate) mod call;
 mod cluster;
 mod erasure;
 mod field;
+pub(crate) mod hold;
 pub(crate) mod invocation;
 mod letter;
 pub(crate) mod panel;
@@ -84,6 +85,7 @@ async fn panel(visit: &Visit, draft: &Draft) -> Result<Panel, ApiError> {
         Subject::Handler => call::panel(visit, draft, None).await,
         Subject::Field => field::panel(visit, draft).await,
         Subject::Erasure => erasure::panel(draft),
+        Subject::Hold => hold::panel(visit, draft).await,
         Subject::Schedule => schedule::panel(visit, draft).await,
         Subject::Letter => letter::panel(visit, draft).await,
         subject @ (Subject::Node | Subject::Leaders | Subject::Snapshot) => cluster::panel(subject, draft),
@@ -99,6 +101,7 @@ async fn execute(visit: &Visit, draft: &Draft) -> Result<Reply, ApiError> {
         Subject::Handler => call::execute(visit, draft).await,
         Subject::Field => field::execute(visit, draft).await,
         Subject::Erasure => erasure::execute(visit, draft).await,
+        Subject::Hold => hold::execute(visit, draft).await,
         Subject::Schedule => schedule::execute(visit, draft).await,
         Subject::Letter => letter::execute(visit, draft).await,
         Subject::Node => cluster::change_node(visit, draft).await,

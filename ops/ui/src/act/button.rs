@@ -21,10 +21,11 @@ pub(crate) enum Subject {
     Leaders,
     Snapshot,
     Erasure,
+    Hold,
 }
 
 /// Each subject in declaration order, with its name in forms and the API route that decides its role.
-const SUBJECTS: [(Subject, &str, (&str, &str)); 11] = [
+const SUBJECTS: [(Subject, &str, (&str, &str)); 12] = [
     (Subject::Invocation, "invocation", ("patch", "/invocations/{id}/{order}")),
     (Subject::Answer, "answer", ("post", "/invocations/{id}/awakeables/{number}")),
     (Subject::Batch, "invocations", ("post", "/internal/invocations_batch_operations/{order}")),
@@ -36,6 +37,7 @@ const SUBJECTS: [(Subject, &str, (&str, &str)); 11] = [
     (Subject::Leaders, "leaders", ("post", "/cluster/leaders/balance")),
     (Subject::Snapshot, "snapshot", ("post", "/cluster/snapshots")),
     (Subject::Erasure, "erasure", ("post", "/erasures")),
+    (Subject::Hold, "hold", ("post", "/holds/pause")),
 ];
 
 impl Subject {

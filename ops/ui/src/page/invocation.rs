@@ -61,7 +61,7 @@ fn situation(visit: &Visit, found: &InvocationDetails) -> Markup {
     let Some((first, rest)) = found.why.as_ref().and_then(|why| why.links.split_first()) else { return html! {} };
     let last = rest.last().unwrap_or(first);
     let tone = match last.cause {
-        Cause::Retry { .. } => "warn",
+        Cause::Retry { .. } | Cause::Hold { .. } => "warn",
         Cause::Operator { .. } => "bad",
         _ => "busy",
     };
@@ -76,6 +76,9 @@ fn situation(visit: &Visit, found: &InvocationDetails) -> Markup {
                 (value::failure(failure))
             }
             @if let Cause::Limit { queue: Some(queue), .. } = &last.cause { (cause::holders(queue)) }
+            @if let Cause::Hold { hold } = &last.cause {
+                div class="actions" { (crate::act::hold::resume(visit, hold).opens("Resume the held code")) }
+            }
             (answer(visit, last))
         }
     }

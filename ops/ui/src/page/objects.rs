@@ -14,6 +14,7 @@ use crate::act::{Action, Subject, call};
 use crate::address::Address;
 use crate::api::ApiError;
 use crate::visit::Visit;
+use crate::widget::holds::PageHolds;
 use crate::widget::{self, icon, value};
 use crate::{filter, text};
 
@@ -109,16 +110,20 @@ pub(super) async fn one(visit: &Visit, service: &str, key: &str) -> PageContent 
     let calls = invocations::fetch(visit, &filter, Sort::Queue.word(), "", PER_PAGE).await;
     let calls = invocations::excerpt(calls, &Address::list(&filter).with("sort", Sort::Queue));
     let name = format!("{service}/{key}");
-    let handlers = visit.api.get::<Service>(Address::new("/services").join(service)).await.map(|found| found.handlers);
-    let forms = html! { @for handler in handlers.iter().flatten() { (call::action(visit, service, &handler.name).with("key", key).opens(&handler.name)) } };
+    let code = visit.api.get::<Service>(Address::new("/services").join(service)).await.ok();
+    let holds = PageHolds::fetch(visit, code.as_ref().map_or(service, |code| code.name.as_str()), Some(key)).await;
+    let handlers = code.iter().flat_map(|code| &code.handlers);
+    let forms = html! { @for handler in handlers { (call::action(visit, service, &handler.name).with("key", key).opens(&handler.name)) } };
     let actions = html! {
         a class="button" href=(Address::service(service)) { "Show service" }
         @if !forms.0.is_empty() { (widget::dropdown("Call a handler", forms)) }
+        (holds.switch(None))
         (erase(visit, "key", service, key).opens("Erase"))
     };
     let body = html! {
         (widget::parent("Objects", &Address::objects(service)))
         (widget::heading(&name, "", actions))
+        (holds.card())
         (widget::card("State", "", state))
         (entries)
         (widget::card("Calls", html! { span class="hint" { "The holder of the key, its queue, then other calls" } }, calls))

@@ -9,6 +9,7 @@ use crate::act::call;
 use crate::address::Address;
 use crate::api::ApiError;
 use crate::visit::Visit;
+use crate::widget::holds::PageHolds;
 use crate::widget::{self, chart};
 use crate::{filter, text};
 
@@ -26,12 +27,14 @@ pub(super) async fn page(visit: &Visit, name: &str) -> Result<PageContent, ApiEr
         indexes,
         feed
     );
+    let holds = PageHolds::fetch(visit, &service.name, None).await;
     let series =
         |name: &str| Some(&history.as_ref().ok()?.handlers.iter().find(|handler| handler.handler == name)?.series);
-    let columns: Vec<_> = [("Handler", "")].into_iter().chain(activity::COLUMNS).chain([("", "w-s")]).collect();
-    let rows = service.handlers.iter().map(|handler| row(visit, name, handler, series(&handler.name)));
+    let columns: Vec<_> = [("Handler", "")].into_iter().chain(activity::COLUMNS).chain([("", "w-m")]).collect();
+    let rows = service.handlers.iter().map(|handler| row(visit, name, handler, series(&handler.name), &holds));
     let actions = html! {
         @if service.kind.is_keyed() { a class="button" href=(Address::objects(name)) { "Show objects" } }
+        (holds.switch(None))
         (chart::range_picker(&visit.here))
     };
     let about = text::prose(service.documentation.as_deref().unwrap_or_default());
@@ -39,6 +42,7 @@ pub(super) async fn page(visit: &Visit, name: &str) -> Result<PageContent, ApiEr
     let body = html! {
         (widget::parent("Services", &Address::new("/ui/services")))
         (widget::heading(html! { (name) " " span class="tag" { (service.kind.word()) } }, html! { p { (about) } }, actions))
+        (holds.card())
         section class="card" {
             nav class="tabs" aria-label="Handler" {
                 (widget::choice(&visit.here.with("handler", ""), selected.is_empty(), "All handlers"))
@@ -58,7 +62,7 @@ pub(super) async fn page(visit: &Visit, name: &str) -> Result<PageContent, ApiEr
     Ok(PageContent::new(name, body))
 }
 
-fn row(visit: &Visit, service: &str, handler: &Handler, series: Option<&Series>) -> Markup {
+fn row(visit: &Visit, service: &str, handler: &Handler, series: Option<&Series>, holds: &PageHolds<'_>) -> Markup {
     html! {
         tr {
             td class="title wide" {
@@ -70,7 +74,10 @@ fn row(visit: &Visit, service: &str, handler: &Handler, series: Option<&Series>)
                 @if let Some(about) = &handler.documentation { small { (text::prose(about)) } }
             }
             (activity::cells(&filter::handler(service, &handler.name), series))
-            td class="end" { (call::action(visit, service, &handler.name).opens("Call")) }
+            td class="end" { div class="actions" {
+                (call::action(visit, service, &handler.name).opens("Call"))
+                (widget::more(holds.switch(Some(&handler.name))))
+            } }
         }
     }
 }

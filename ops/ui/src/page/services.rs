@@ -1,6 +1,6 @@
 //! The list of services and deployments.
 
-use abide_api::{Deployment, Deployments, NATIVE_DEPLOYMENT, Now, Service, Services};
+use abide_api::{Deployment, Deployments, NATIVE_DEPLOYMENT, Now, ProblemRow, Service, Services};
 use maud::{Markup, html};
 
 use super::PageContent;
@@ -63,7 +63,10 @@ fn health(service: &str, now: Option<&Now>) -> Markup {
     else {
         return html! { td class="hint" colspan="2" { "Unknown" } };
     };
-    let problems: Vec<_> = now.problems.iter().filter(|problem| problem.service.as_deref() == Some(service)).collect();
+    // A hold without a service covers all of them.
+    let applies =
+        |problem: &&ProblemRow| problem.service.as_ref().map_or(problem.hold.is_some(), |name| name == service);
+    let problems: Vec<_> = now.problems.iter().filter(applies).collect();
     let unfinished =
         now.handlers.iter().filter(|handler| handler.service == service).map(|handler| handler.total()).sum();
     html! {

@@ -205,6 +205,8 @@ fn unjournaled(of: &InvocationDetails, depth: usize) -> Option<Line> {
         Cause::Start { .. } => ("Wait for the start time", SpentOn::Start, of.created_at),
         Cause::Retry { .. } => ("Fail and retry", SpentOn::Retries, last_entry),
         Cause::Operator { .. } => ("Paused", SpentOn::Paused, of.modified_at),
+        Cause::Hold { .. } => ("Wait for a hold to end", SpentOn::Paused, of.modified_at),
+        Cause::Slot { .. } => ("Wait for a slot", SpentOn::Limits, of.modified_at),
         Cause::Code { since } => ("Run", SpentOn::Code, *since),
         _ => return None,
     };

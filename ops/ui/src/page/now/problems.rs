@@ -1,9 +1,9 @@
 //! The table of problems. All buttons of a row act on the same invocations.
 
-use abide_api::{InvocationOrder, Now, ProblemKind, ProblemRow, Severity, WhyLink};
+use abide_api::{Cause, InvocationOrder, Now, ProblemKind, ProblemRow, Severity, Why, WhyLink};
 use maud::{Markup, html};
 
-use crate::act::{batch, invocation};
+use crate::act::{batch, hold, invocation};
 use crate::address::Address;
 use crate::page::cluster::tone;
 use crate::text;
@@ -40,7 +40,7 @@ fn example(problem: &ProblemRow) -> Option<&WhyLink> {
 fn row(visit: &Visit, problem: &ProblemRow) -> Markup {
     let kind = match problem.kind {
         ProblemKind::Cluster => "Cluster",
-        ProblemKind::Hold => "Held",
+        ProblemKind::Hold => problem.hold.as_deref().map_or("Held", widget::holds::label),
         ProblemKind::SlowCall => "Slow call",
         ProblemKind::Deadlock => "Deadlock",
         ProblemKind::Paused => "Paused",
@@ -113,6 +113,7 @@ fn explanation(problem: &ProblemRow) -> Markup {
 fn has_advice(kind: ProblemKind) -> bool {
     use ProblemKind::{Cluster, Duplicates, Index, Projection, StaleSchedule, StateWithoutCode, WorkWithoutCode};
     matches!(kind, Cluster | Duplicates | Index | Projection | StateWithoutCode | WorkWithoutCode | StaleSchedule)
+        || matches!(kind, ProblemKind::Hold | ProblemKind::SlowCall)
 }
 
 fn destination(problem: &ProblemRow) -> Address {
@@ -136,6 +137,11 @@ fn destination(problem: &ProblemRow) -> Address {
 fn actions(visit: &Visit, problem: &ProblemRow) -> Markup {
     use InvocationOrder::{Cancel, Kill, Resume};
     use ProblemKind::{Deadlock, Failing, Held, Paused};
+    // The holder of a blocked key is not at fault if a hold stops it.
+    let root = problem.why.as_ref().and_then(Why::last).map(|link| &link.cause);
+    if let (Some(held), _) | (_, Some(Cause::Hold { hold: held })) = (&problem.hold, root) {
+        return hold::resume(visit, held).opens("Resume");
+    }
     // The end of one invocation breaks a cycle.
     let only = example(problem).filter(|_| problem.count == 1 || problem.kind == Deadlock);
     match (problem.kind, only, &problem.filter) {
