@@ -2,6 +2,7 @@
 //!
 //! The sample creates a held key with five queued messages, an endlessly failing step and a paused invocation. It also
 //! creates a chain of five calls that awaits approval, a delayed call, a fan-out and a slow checkout.
+//! [`Printer`] shows a stuck turn.
 
 use abide::prelude::*;
 use abide::{RetryPolicy, Schedule, Server, ServerBuilder};
@@ -11,6 +12,7 @@ const AUDIT_TIME: Duration = Duration::from_secs(2 * 60 * 60);
 /// Approval levels after the first.
 const LEVELS: u8 = 4;
 const PARTS: u8 = 12;
+const PAGE_TIME: Duration = Duration::from_secs(1);
 
 /// Returns the sample's bindings and its schedule.
 #[must_use]
@@ -22,6 +24,7 @@ pub fn server() -> ServerBuilder {
         .bind::<Contract>()
         .bind::<Report>()
         .bind::<Checkout>()
+        .bind::<Printer>()
         .schedule(Schedule::cron("monthly-report", "0 6 1 * *").call("Report", "make").input(&3))
 }
 
@@ -64,6 +67,22 @@ impl Order {
     fn add(&mut self, _cx: &mut Turn, item: String) -> usize {
         self.items.push(item);
         self.items.len()
+    }
+}
+
+/// A printer whose turn blocks its thread. Real code must do such work in a step of a flow.
+#[object]
+pub struct Printer {
+    printed: u64,
+}
+
+#[handlers]
+impl Printer {
+    /// Blocks for a second per page, and returns the total of pages. A long job gets its key held as stuck.
+    fn print(&mut self, _cx: &mut Turn, pages: u16) -> u64 {
+        std::thread::sleep(PAGE_TIME * u32::from(pages));
+        self.printed += u64::from(pages);
+        self.printed
     }
 }
 

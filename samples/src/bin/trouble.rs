@@ -10,7 +10,15 @@ fn main() -> ExitCode {
         .hint(|node| {
             let ingress = node.ingress_url();
             let admin = node.admin_url();
-            format!("\nMake trouble:\n  curl -X POST {ingress}/Trouble/make\nand look at it:\n  {admin}/")
+            format!(
+                r#"
+Make trouble:
+  curl -X POST {ingress}/Trouble/make
+  curl {ingress}/Printer/lobby/print/send --json 600
+  curl {admin}/holds/pause --json '{{"service": "Checkout", "handler": "refund", "reason": "the bank is closed"}}'
+and look at it:
+  {admin}/"#
+            )
         })
         .serve()
 }
