@@ -428,9 +428,7 @@ impl Cluster {
         let begun = Instant::now();
         let nodes = self.nodes.iter_mut().enumerate().filter(|(place, _)| places.contains(place));
         let start = |node: &mut Node| {
-            assert!(node.process.is_none(), "it runs");
-            node.program.set_log(format!("log-{}", node.starts));
-            node.starts += 1;
+            node.open_next_log();
             let process = node.program.start();
             assert_eq!(process.peer, node.address);
             node.process = Some(process);
@@ -444,6 +442,22 @@ impl Cluster {
             });
         });
         begun.elapsed()
+    }
+
+    /// Starts a stopped node without waiting for it.
+    pub(crate) fn begin(&mut self, place: usize) {
+        let node = &mut self.nodes[place];
+        node.open_next_log();
+        node.process = Some(node.program.begin());
+    }
+
+    /// Like [`Cluster::kill`], but the process may have exited.
+    pub(crate) fn discard(&mut self, place: usize) {
+        self.nodes[place].process = None;
+    }
+
+    pub(crate) fn has_ended(&mut self, place: usize) -> bool {
+        self.nodes[place].process.as_mut().is_none_or(|process| process.has_ended().is_some())
     }
 
     /// Deletes a stopped node's data and configures it to join as a new node.
@@ -637,6 +651,12 @@ impl Cluster {
 }
 
 impl Node {
+    fn open_next_log(&mut self) {
+        assert!(self.process.is_none(), "it runs");
+        self.program.set_log(format!("log-{}", self.starts));
+        self.starts += 1;
+    }
+
     /// Returns the process id if the node is running.
     #[must_use]
     pub fn process(&self) -> Option<u32> {

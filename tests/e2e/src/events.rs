@@ -22,6 +22,21 @@ impl Events {
         Self { body: response.into_body(), buffer: Vec::new() }
     }
 
+    /// Opens a watch and waits for its first result, without a timeout. The error describes any other outcome.
+    pub async fn first_result(request: Sent) -> Result<(), String> {
+        let response = request.header("accept", "text/event-stream").begin().await.map_err(|lost| lost.to_string())?;
+        let mut body = response.into_body();
+        let mut text = String::new();
+        let is_result = |event: &str| event.contains("data: ") && !event.contains("event: ");
+        while let Some(Ok(frame)) = body.frame().await {
+            text += &String::from_utf8_lossy(&frame.into_data().unwrap_or_default());
+            if text.split("\n\n").any(is_result) {
+                return Ok(());
+            }
+        }
+        Err(format!("the response has ended: {text}"))
+    }
+
     /// Returns the data of the next event, or `None` if the node has ended the response. Skips comments and control
     /// events. Panics if the connection breaks.
     pub async fn next<T: DeserializeOwned>(&mut self) -> Option<T> {

@@ -34,6 +34,7 @@ mod cluster_workflow;
 mod cluster_year;
 mod collections;
 mod combined;
+mod containment;
 mod control;
 mod credentials;
 mod deployments;

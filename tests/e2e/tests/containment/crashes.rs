@@ -1,0 +1,67 @@
+//! The holds that follow repeated deaths of one node.
+
+use e2e::trap::{Bug, Place};
+use e2e::wait;
+use serde_json::Value;
+
+use super::{arm, assert_held, assert_tally_becomes, holds, lone_node, resume_all, wait_for_hold};
+
+/// Crashes without a suspect from which a node starts paused.
+const UNEXPLAINED_CRASHES: usize = 5;
+
+#[tokio::test]
+async fn handler_with_three_bad_keys_is_held() {
+    let program = lone_node();
+    let mut process = program.start();
+    let trap = arm(&program, Place::Turn, "bad", Bug::Abort);
+    for key in ["a", "b", "c"] {
+        process.ingress.json("/InTurn/healthy/write", "healthy").ok::<()>().await;
+        let _ = process.ingress.json(&format!("/InTurn/{key}/write"), "bad").answer().await;
+        assert_eq!(process.ended().code, None);
+        process = program.start();
+        assert_held(process.ingress.json(&format!("/InTurn/{key}/write"), "bad")).await;
+    }
+    wait_for_hold(&process.admin, "quarantined InTurn/write").await;
+    assert_held(process.ingress.json("/InTurn/d/write", "bad")).await;
+    process.ingress.json("/InTurn/d/flow", "healthy").ok::<()>().await;
+    assert_eq!(trap.hits().len(), 3);
+}
+
+#[tokio::test]
+async fn node_after_five_crashes_in_spawned_thread_starts_paused() {
+    let program = lone_node();
+    for _ in 0..UNEXPLAINED_CRASHES {
+        let process = program.start();
+        let trap = arm(&program, Place::Read, "bad", Bug::AbortInThread);
+        process.ingress.json("/InRead/bad/read", "bad").ok::<String>().await;
+        trap.disarm();
+        assert_eq!(process.ended().code, None);
+    }
+    let process = program.start();
+    assert_held(process.ingress.json("/Tally/other/push", 1)).await;
+    assert_eq!(holds(&process.admin).await, ["paused *"]);
+    resume_all(&process.admin).await;
+    process.ingress.json("/Tally/other/push", 1).ok::<()>().await;
+    process.kill();
+    assert_eq!(holds(&program.start().admin).await, [""; 0]);
+}
+
+#[tokio::test]
+async fn blocking_step_through_repeated_kills_is_not_held() {
+    let program = lone_node();
+    let mut process = program.start();
+    let trap = arm(&program, Place::Step, "innocent", Bug::Gate);
+    process.ingress.json("/InStep/innocent/flow/send", "innocent").expect().await.invocation();
+    for _ in 0..UNEXPLAINED_CRASHES {
+        wait::until("the node reports the step", || async {
+            let list: Value = process.admin.get("/holds").ok().await;
+            if list["blocked"][0]["step"] == "work" { Ok(()) } else { Err(list) }
+        })
+        .await;
+        process.kill();
+        process = program.start();
+        assert_eq!(holds(&process.admin).await, [""; 0]);
+    }
+    trap.disarm();
+    assert_tally_becomes(&process.ingress, "innocent", &[1]).await;
+}

@@ -1,0 +1,94 @@
+//! Code that does not return costs one thread.
+
+use e2e::trap::{Bug, Place};
+use e2e::{Http, Program, Sent};
+use futures_util::future::join_all;
+use hyper::Method;
+use serde_json::{Value, json};
+
+use super::{arm, assert_held, assert_tally_becomes, holds, lone_node, wait_for_hold};
+
+fn impatient_node() -> Program {
+    lone_node().env("ABIDE_HANDLERS__STUCK_AFTER", "1s")
+}
+
+async fn assert_hang_spares_listeners(place: Place, request: impl Fn(&Http) -> Sent) {
+    let program = impatient_node();
+    let process = program.start();
+    let trap = arm(&program, place, "bad", Bug::Deadlock);
+    tokio::spawn(request(&process.ingress).answer());
+    trap.wait_for_hits(1).await;
+    assert_eq!(process.admin.get("/live").expect().await.status, 200);
+    process.ingress.json("/Tally/other/push", 1).ok::<()>().await;
+    tokio::task::block_in_place(|| process.stop());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hang_in_argument_of_send_spares_live_and_sigterm() {
+    assert_hang_spares_listeners(Place::Argument, |ingress| ingress.json("/InArgument/bad/write/send", "bad")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hang_in_authorize_of_index_spares_live_and_sigterm() {
+    assert_hang_spares_listeners(Place::Index, |ingress| ingress.get("/restate/index/InIndex/by_owner?eq=bad")).await;
+}
+
+#[tokio::test]
+async fn slow_direct_turn_on_replaced_thread_answers_and_commits_once() {
+    let program = impatient_node();
+    let process = program.start();
+    let trap = arm(&program, Place::Turn, "slow", Bug::Gate);
+    let call = tokio::spawn(process.ingress.json("/InTurn/slow/write", "slow").ok::<()>());
+    trap.wait_for_hits(1).await;
+    process.ingress.json("/Tally/other/push", 1).ok::<()>().await;
+    trap.arm(Bug::Slow);
+    call.await.unwrap();
+
+    // This turn follows any duplicate of the first.
+    process.ingress.json("/InTurn/slow/write/send", "next").expect().await.invocation();
+    assert_tally_becomes(&process.ingress, "next", &[1]).await;
+    assert_tally_becomes(&process.ingress, "slow", &[1]).await;
+}
+
+#[tokio::test]
+async fn work_behind_stuck_turn_finishes_without_repeating_step() {
+    let program = impatient_node();
+    let process = program.start();
+    let ingress = &process.ingress;
+    let step = arm(&program, Place::Step, "running", Bug::Gate);
+    let flow = tokio::spawn(ingress.json("/InStep/running/flow", "running").ok::<()>());
+    step.wait_for_hits(1).await;
+    let turn = arm(&program, Place::Turn, "bad", Bug::Deadlock);
+    tokio::spawn(ingress.json("/InTurn/bad/write", "bad").answer());
+    turn.wait_for_hits(1).await;
+
+    let keys: Vec<_> = (0..24).map(|number| format!("trapped{number}")).collect();
+    join_all(keys.iter().map(|key| ingress.json(&format!("/InTurn/{key}/write"), key).ok::<()>())).await;
+    // The trap stays armed, so that it counts a repeat.
+    step.arm(Bug::Slow);
+    flow.await.unwrap();
+    for key in keys.iter().map(String::as_str).chain(["running"]) {
+        assert_tally_becomes(ingress, key, &[1]).await;
+    }
+    assert_eq!(step.hits().len(), 1);
+    assert_eq!(turn.hits().len(), 1);
+}
+
+#[tokio::test]
+async fn stuck_key_after_kill_and_resume_runs_its_queue() {
+    let program = impatient_node();
+    let process = program.start();
+    let trap = arm(&program, Place::Turn, "bad", Bug::Deadlock);
+    let culprit = process.ingress.json("/InTurn/alice/write/send", "bad").expect().await.invocation();
+    wait_for_hold(&process.admin, "stuck InTurn/alice/*").await;
+    process.ingress.json("/InTurn/alice/write/send", "queued").expect().await.invocation();
+    assert_held(process.ingress.json("/InTurn/alice/write", "refused")).await;
+
+    process.admin.request(Method::PATCH, &format!("/invocations/{culprit}/kill")).ok::<Value>().await;
+    process.admin.json("/holds/resume", json!({ "service": "InTurn", "key": "alice" })).ok::<Value>().await;
+    assert_tally_becomes(&process.ingress, "queued", &[1]).await;
+    process.ingress.json("/InTurn/alice/write", "later").ok::<()>().await;
+    assert_tally_becomes(&process.ingress, "refused", &[]).await;
+    assert_eq!(holds(&process.admin).await, [""; 0]);
+    assert_eq!(trap.hits().len(), 1);
+}
