@@ -10,12 +10,13 @@ use std::time::Duration;
 
 use abide_model::command::{Invoke, Next};
 use abide_model::effect::Work;
+use abide_model::hold::CodeSite;
 use abide_model::protocol::{Code, Failure, Input, PLACE_METADATA, RawMessage, STACK_METADATA, Value};
 use abide_model::table::JournalRow;
 use abide_model::trace::{Span, SpanId, SpanKind, SpanOutcome, TraceContext, TraceParent};
 use abide_sdk::__private::RemoteFailure;
 use abide_sdk::attempt::{AttemptStart, Weight};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
 
 use crate::env::{BoundService, Env};
@@ -49,11 +50,7 @@ impl RequestBudget {
     /// Returns a failed attempt if the budget is used up. The retry then waits in the driver's queue, which needs no
     /// state in memory.
     pub(crate) fn defer_if_spent(&self) -> Option<FailedTurn> {
-        (self.0.available_permits() == 0).then(|| FailedTurn {
-            failure: Failure::new(503, "the turn waits, because the deployment runs too many turns at once"),
-            next: Next::RetryAfter(1),
-            is_uncounted: true,
-        })
+        (self.0.available_permits() == 0).then(|| FailedTurn::deferred("the deployment runs too many turns at once"))
     }
 }
 
@@ -69,7 +66,11 @@ impl<P: Port> DeployedTurn<P> {
     /// Runs a call that is not in the log. Returns `None` if it must enter the log.
     pub(crate) async fn run_direct(&self, invoke: &Invoke, deadline: Instant) -> Option<TurnResult> {
         let request = TurnRequest::of_invoke(invoke.id()?, invoke);
-        let result = timeout_at(deadline, self.run(&request, 0)).await.ok().and_then(Result::ok);
+        let run = async {
+            let _permits = self.admit(&request).await.ok()?;
+            self.run(&request, 0).await.ok()
+        };
+        let result = timeout_at(deadline, run).await.ok().flatten();
         if result.is_none() {
             self.env.metrics.calls_failed.increment(1);
         }
@@ -78,7 +79,9 @@ impl<P: Port> DeployedTurn<P> {
 
     /// Runs an invocation from the log, which has failed `failures` times.
     pub(crate) async fn run_logged(&self, work: &Work, failures: u32) -> Result<TurnResult, FailedTurn> {
-        let ended = self.run(&TurnRequest::of_work(work), failures).await;
+        let request = TurnRequest::of_work(work);
+        let _permits = self.admit(&request).await?;
+        let ended = self.run(&request, failures).await;
         ended.map_err(|failed| self.decide_retry(work, failed, failures + 1))
     }
 
@@ -91,20 +94,31 @@ impl<P: Port> DeployedTurn<P> {
         };
         let is_final = matches!(next, Next::Fail(_));
         let fault = AttemptFault::error(if is_final { for_caller(failed.failure) } else { failed.failure });
-        if failures == 10_u32.pow(failures.ilog10()) {
+        let target = format_args!("{}/{}", work.target.service, work.target.handler);
+        if failures == 10_u32.pow(failures.ilog10())
+            && let Some(omitted) = self.env.settings.containment.warnings().admit(target.to_string(), self.env.now())
+        {
             let id = work.id;
-            let target = format_args!("{}/{}", work.target.service, work.target.handler);
+            let omitted = (omitted > 0).then_some(omitted);
             let failure = fault.failure.message.as_str();
-            tracing::warn!(%target, failures, failure, "a turn failed; `abide invocations describe {id}` shows more");
+            tracing::warn!(%target, failures, failure, omitted, "a turn failed; `abide invocations describe {id}` shows more");
         }
         FailedTurn::new(&self.env.metrics, fault, next)
     }
 
-    /// Runs one attempt within the budget, and reports its span.
-    async fn run(&self, request: &TurnRequest<'_>, failures: u32) -> Result<TurnResult, RemoteFailure> {
+    /// Waits for room in the budget. A hold may begin meanwhile, so that is checked last.
+    async fn admit(&self, request: &TurnRequest<'_>) -> Result<SemaphorePermit<'_>, FailedTurn> {
         let bytes = request.input.len() + self.fields.values().map(|value| value.len()).sum::<usize>();
         let permits = u32::try_from(1 + bytes / REQUEST_BYTES).unwrap_or(u32::MAX).min(REQUESTS_MAX);
-        let _permits = self.service.requests.0.acquire_many(permits).await;
+        let permits = self.service.requests.0.acquire_many(permits).await.expect("the semaphore is never closed");
+        match request.target.and_then(|target| self.env.holds().find(|| CodeSite::new(target, request.id))) {
+            Some(hold) => Err(FailedTurn::deferred(&format!("its handler or key is {}", hold.cause().word()))),
+            None => Ok(permits),
+        }
+    }
+
+    /// Runs one attempt, and reports its span.
+    async fn run(&self, request: &TurnRequest<'_>, failures: u32) -> Result<TurnResult, RemoteFailure> {
         let tracer = self.env.settings.tracer.as_ref();
         let context = tracer.and_then(|_| TraceContext::of(request.headers));
         let parent = context.map(|context| context.traceparent(SpanId(self.env.random.u64().max(1))));

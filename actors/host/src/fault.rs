@@ -76,6 +76,12 @@ pub(crate) struct FailedTurn {
 }
 
 impl FailedTurn {
+    /// Creates the end of an attempt that has not begun. The next one waits in the driver.
+    pub(crate) fn deferred(cause: &str) -> Self {
+        let failure = Failure::new(503, format!("the turn waits, because {cause}"));
+        Self { failure, next: Next::RetryAfter(1), is_uncounted: true }
+    }
+
     /// Also counts the fault in `metrics`.
     pub(crate) fn new(metrics: &ShardMetrics, fault: AttemptFault, next: Next) -> Self {
         metrics.attempt_failed(fault.kind);

@@ -14,14 +14,7 @@ use actix::{Actor, ActorFuture, AsyncContext, Context, Handler, Message, SpawnHa
 use tokio::time::Instant;
 
 use crate::activation::{Activation, ActivationInput, AwayObject, AwayObjects, Interruption};
-use crate::parking::CallPark;
 use crate::port::Port;
-
-/// The parts of a shard that its objects need to move between threads.
-pub(crate) struct ObjectHome {
-    pub(crate) calls: CallPark,
-    pub(crate) away: AwayObjects,
-}
 
 /// State shared by the shard and an object's actor, which run on the same thread.
 pub(crate) struct ObjectInbox {
@@ -39,15 +32,15 @@ pub(crate) struct ObjectInbox {
     /// The size of this object's state. `memory` is the total of the shard.
     bytes: Cell<usize>,
     memory: Rc<Cell<usize>>,
-    home: Rc<ObjectHome>,
+    all_away: AwayObjects,
     /// Receives the inputs while the object is on a side thread.
     away: RefCell<Option<Arc<AwayObject>>>,
 }
 
 impl ObjectInbox {
-    pub(crate) fn new(now: Instant, memory: Rc<Cell<usize>>, home: Rc<ObjectHome>) -> Self {
+    pub(crate) fn new(now: Instant, memory: Rc<Cell<usize>>, all_away: AwayObjects) -> Self {
         Self {
-            home,
+            all_away,
             away: RefCell::default(),
             bytes: Cell::new(0),
             memory,
@@ -75,12 +68,7 @@ impl ObjectInbox {
     #[cold]
     fn forward(&self, input: ActivationInput) -> Option<ActivationInput> {
         let input = self.away.borrow().as_ref()?.forward(input)?;
-        for mut earlier in self.away.take()?.take_back() {
-            if let ActivationInput::Call(call) = &mut earlier {
-                self.home.calls.park(call);
-            }
-            self.enqueue(earlier);
-        }
+        self.enqueue(self.away.take()?.take_back());
         Some(input)
     }
 
@@ -173,7 +161,7 @@ impl<P: Port> ObjectActor<P> {
         // A successor has the calls of an abandoned thread.
         while !self.activation.env().is_abandoned() {
             if matches!(self.activation.interruption(), Some(Interruption::Leaving(_)))
-                && let Some(away) = self.activation.leave(&self.inbox.home.away)
+                && let Some(away) = self.activation.leave(&self.inbox.all_away)
             {
                 self.inbox.follow(away);
                 self.activation.handle(ActivationInput::Lost, now);

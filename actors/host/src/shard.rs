@@ -34,7 +34,8 @@ use crate::env::{BoundService, Env, not_registered};
 use crate::event::{AttemptRef, HostEvent, StartAttempt};
 use crate::fault::AttemptFault;
 use crate::flow::{CHECK_INTERVAL, FlowPool, submit_in_background};
-use crate::object::{ObjectActor, ObjectHome, ObjectInbox, Wake};
+use crate::object::{ObjectActor, ObjectInbox, Wake};
+use crate::parking::CallPark;
 use crate::port::{DirectCall, HostRequest, Job, Port, Refusal};
 use crate::service::deployed::DeployedAttempts;
 use crate::service::queue::{ReplicaState, StatelessTurn, TurnQueue};
@@ -61,7 +62,7 @@ pub(crate) enum Inbound {
 pub(crate) struct Shard<P: Port> {
     env: Rc<Env<P>>,
     estate: Arc<ShardEstate>,
-    home: Rc<ObjectHome>,
+    calls: CallPark,
     /// The calls that the previous thread left.
     inherited: Vec<DirectCall>,
     /// By service, then by key.
@@ -101,17 +102,18 @@ impl<P: Port> Shard<P> {
         env.flows_counted = Arc::clone(&estate.flows_counted);
         state.shards += 1;
         let inherited = std::mem::take(&mut state.calls).evacuate();
-        let home = Rc::new(ObjectHome { calls: state.calls.clone(), away: Arc::clone(&estate.away) });
+        let calls = state.calls.clone();
         drop(state);
         let env = Rc::new(env);
         // Without a watchdog, flows stay on this thread.
         let queued = env.settings.containment.is_watched().then(|| Arc::clone(&estate.queued));
         let flows = FlowPool::new(Rc::clone(&env), queued, Arc::clone(&estate.routes));
         Self {
-            delayed: DelayedCalls::new(env.holds()),
+            loads: StoredLoads::new(&env.settings),
+            delayed: DelayedCalls::default(),
             env,
             estate,
-            home,
+            calls,
             inherited,
             objects: BTreeMap::new(),
             live: 0,
@@ -120,7 +122,6 @@ impl<P: Port> Shard<P> {
             flows,
             deployed: DeployedAttempts::default(),
             turns: Rc::default(),
-            loads: StoredLoads::default(),
             checking: false,
             leaderships: BTreeMap::new(),
             _running: running,
@@ -138,7 +139,7 @@ impl<P: Port> Shard<P> {
         state.exchange(&mut self.flows.set, &mut self.leaderships);
         // Later calls must not overtake these.
         for call in self.delayed.take_due(self.env.holds()) {
-            self.call(call);
+            self.call(Box::new(call));
         }
         work(self, cx);
         self.begin_loads();
@@ -164,7 +165,7 @@ impl<P: Port> Shard<P> {
     }
 
     fn call(&mut self, mut call: Box<DirectCall>) {
-        self.home.calls.park(&mut call);
+        self.calls.park(&mut call);
         let Some(id) = call.invoke.id() else {
             return self.refuse(*call, Refusal::Invalid(Failure::new(400, "the invocation id is malformed")));
         };
@@ -180,7 +181,7 @@ impl<P: Port> Shard<P> {
             return self.refuse(*call, Refusal::NotFound);
         };
         if let Some(hold) = self.env.holds().find(|| CodeSite::new(target, id)) {
-            if let Some(call) = self.delayed.push(call, &hold) {
+            if let Some(call) = self.delayed.push(call, &hold, self.env.holds()) {
                 self.refuse(*call, Refusal::Invalid(hold.failure()));
             }
             return;
@@ -262,7 +263,7 @@ impl<P: Port> Shard<P> {
             HostEvent::StateChanged { object } => self.send_active(&object, ActivationInput::StateChanged),
             HostEvent::Call(call) => self.call(call),
             HostEvent::Read { mut call, fields, collections } => {
-                self.home.calls.park(&mut call);
+                self.calls.park(&mut call);
                 let leadership = self.leadership(call.partition);
                 let state = Some(ReplicaState { fields, collections });
                 self.turns.push(&self.env, StatelessTurn::Call { call, leadership, state });
@@ -425,7 +426,8 @@ impl<P: Port> Shard<P> {
 
     fn activate(&mut self, id: ObjectId, service: &Rc<BoundService>) -> &ActiveObject<P> {
         self.evict();
-        let inbox = Rc::new(ObjectInbox::new(Instant::now(), Rc::clone(&self.env.memory), Rc::clone(&self.home)));
+        let inbox =
+            Rc::new(ObjectInbox::new(Instant::now(), Rc::clone(&self.env.memory), Arc::clone(&self.estate.away)));
         let leadership = self.leadership(self.env.partition_of(&id.key));
         let activation = Activation::new(Rc::clone(&self.env), id.clone(), Rc::clone(service), leadership);
         let addr = ObjectActor::new(activation, Rc::clone(&inbox)).start();
@@ -468,7 +470,10 @@ impl<P: Port> Shard<P> {
         if (self.flows.flush() || !self.delayed.is_empty()) && !std::mem::replace(&mut self.checking, true) {
             cx.run_later(CHECK_INTERVAL, |shard, cx| {
                 shard.checking = false;
-                shard.route(cx, |shard, _| shard.flows.check());
+                shard.route(cx, |shard, _| {
+                    shard.flows.check();
+                    shard.delayed.expire(shard.env.holds());
+                });
             });
         }
     }

@@ -8,7 +8,9 @@ use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use abide_model::error::HANDLER_HELD;
 use abide_model::id::ObjectId;
+use abide_model::protocol::Failure;
 use parking_lot::{Condvar, Mutex};
 use tokio::time::Instant;
 
@@ -98,14 +100,20 @@ impl AwayObject {
         self.channel.lock().has_ended
     }
 
-    /// Returns the first inputs for the object's next activation. Only an abandoned thread leaves calls.
-    pub(crate) fn take_back(&self) -> impl Iterator<Item = ActivationInput> + use<> {
-        let calls = self.calls.evacuate().into_iter().filter(|call| !call.responder.is_closed());
+    /// Returns the first input for the object's next activation. It refuses the calls that an abandoned thread has
+    /// left, because one of them would hang again.
+    pub(crate) fn take_back(&self) -> ActivationInput {
+        for call in self.calls.evacuate() {
+            call.refuse(Refusal::Invalid(Failure::coded(
+                503,
+                HANDLER_HELD,
+                "this key was stuck; nothing was accepted",
+            )));
+        }
         let mut channel = self.channel.lock();
         channel.has_ended = true;
         channel.inputs.clear();
-        let calls = calls.map(|call| ActivationInput::Call(Box::new(call)));
-        std::iter::once(ActivationInput::Leading(channel.leadership)).chain(calls)
+        ActivationInput::Leading(channel.leadership)
     }
 
     /// Waits for an input. Returns `None` once the activation is idle and has none.

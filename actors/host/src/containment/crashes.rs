@@ -9,7 +9,7 @@ use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
 use abide_fatal::{Death, DeathKind};
-use abide_model::hold::{CodeSite, Hold, HoldAction, HoldCause, HoldScope, REASON_BYTES_MAX, SlowCall};
+use abide_model::hold::{CodePhase, CodeSite, Hold, HoldAction, HoldCause, HoldScope, REASON_BYTES_MAX, SlowCall};
 use abide_model::id::NodeId;
 use abide_model::limits::{KEY_BYTES_MAX, NAME_BYTES_MAX};
 use parking_lot::Mutex;
@@ -54,6 +54,8 @@ struct OpenCrashFile {
     suspects: Vec<SlowCall>,
     /// Has capacity for any record, because a dying thread may hold the allocator's lock.
     draft: Hold,
+    /// Set once the cause of this death is known.
+    is_dying: bool,
 }
 
 impl CrashFile {
@@ -72,7 +74,7 @@ impl CrashFile {
         let reason = String::with_capacity(REASON_BYTES_MAX);
         let culprit = Vec::with_capacity(ID_BYTES_MAX);
         let draft = Hold { scope, reason, culprit, node: facts.node.0, build: facts.build, ..Hold::default() };
-        let mut open = OpenCrashFile { file, deaths, suspects: Vec::new(), draft };
+        let mut open = OpenCrashFile { file, deaths, suspects: Vec::new(), draft, is_dying: false };
         open.retain(|record| record.build == facts.build && is_current(record));
         *self.open.lock() = Some(open);
         Ok(())
@@ -100,7 +102,7 @@ impl CrashFile {
 
     pub(super) fn set_suspects(&self, suspects: Vec<SlowCall>) {
         let mut open = self.open.lock();
-        let Some(open) = open.as_mut().filter(|open| open.suspects != suspects) else { return };
+        let Some(open) = open.as_mut().filter(|open| !open.is_dying && open.suspects != suspects) else { return };
         let length = open.deaths.len();
         open.draft.since = crate::clock::system().0;
         for call in &suspects {
@@ -139,13 +141,15 @@ impl OpenCrashFile {
     }
 
     /// Completes the draft, whose scope names one call, and appends it.
-    fn push(&mut self, cause: HoldCause, phase: abide_model::hold::CodePhase, predicate: &str) {
+    fn push(&mut self, cause: HoldCause, phase: CodePhase, predicate: &str) {
         let draft = &mut self.draft;
         draft.culprit.clone_from(&draft.scope.invocation);
         draft.scope.widen_for(phase);
         draft.set_cause(cause);
         draft.reason.clear();
-        draft.reason.extend([phase.subject(), predicate]);
+        // Reading the name of a step would allocate, so a marker alone does not show one.
+        let subject = if phase == CodePhase::Flow { "a flow or its step" } else { phase.subject() };
+        draft.reason.extend([subject, predicate]);
         if self.deaths.capacity() - self.deaths.len() >= RECORD_BYTES_MAX {
             draft.encode_length_delimited(&mut self.deaths).expect("a vector has room");
         }
@@ -163,6 +167,7 @@ impl Containment {
     pub fn record_death(&self, death: Death) -> Verdict {
         let mut open = self.0.crashes.open.lock();
         let Some(open) = &mut *open else { return Verdict::Unknown };
+        open.is_dying = true;
         let markers = self.0.markers.lock();
         let dying = markers.iter().find(|marker| marker.thread.get() == Some(&death.thread));
         open.draft.since = crate::clock::system().0;
@@ -183,7 +188,7 @@ impl Containment {
                 open.push_call(marker, HoldCause::Suspected, " was running when another thread crashed the process");
             }
             open.draft.scope.assign(CodeSite::default());
-            open.push(HoldCause::Suspected, Default::default(), "");
+            open.push(HoldCause::Suspected, CodePhase::Turn, "");
         }
         open.write();
         Verdict::Unknown

@@ -15,7 +15,7 @@ use crate::port::Refusal;
 pub struct KnownHolds {
     has_any: AtomicBool,
     revision: AtomicU64,
-    resumes: AtomicU64,
+    dismissals: AtomicU64,
     /// In the order of their causes, so that a lasting hold hides a transient one.
     effective: RwLock<Vec<Arc<Hold>>>,
     sources: Mutex<HoldSources>,
@@ -103,13 +103,13 @@ impl KnownHolds {
         }
     }
 
-    /// Returns the number of times that an operator has resumed anything.
-    pub(crate) fn resumes(&self) -> u64 {
-        self.resumes.load(Ordering::Acquire)
+    /// Returns the number of stuck calls on this node whose hold an operator has ended.
+    pub(crate) fn dismissals(&self) -> u64 {
+        self.dismissals.load(Ordering::Acquire)
     }
 
-    pub(super) fn count_resume(&self) {
-        self.resumes.fetch_add(1, Ordering::Release);
+    pub(super) fn count_dismissal(&self) {
+        self.dismissals.fetch_add(1, Ordering::Release);
     }
 
     pub(crate) fn request_scan(&self, service: &str) {

@@ -11,8 +11,11 @@ use abide_model::hold::SlowCall;
 const SUSPECT_BYTES_MIN: u64 = 64 << 20;
 /// Samples for which a flow stays responsible between its polls.
 const PAUSE_SAMPLES_MAX: u32 = 8;
-/// Samples without growth after which a call is no longer a suspect. The kernel swaps for a while before it kills.
-const QUIET_SAMPLES_MAX: u32 = 400;
+/// Samples without growth after which a call is no longer a suspect.
+const QUIET_SAMPLES_MAX: u32 = 20;
+/// The numbers of fields in `proc_pid_stat(5)`.
+const MINOR_FAULTS_FIELD: usize = 10;
+const MAJOR_FAULTS_FIELD: usize = 12;
 
 /// Attributes the growth of the process to the calls of one thread.
 pub(super) struct GrowthMeter {
@@ -30,6 +33,8 @@ struct MemoryReading {
     resident: u64,
     thread_faults: u64,
     process_faults: u64,
+    /// Faults of the process that had to read from disk.
+    major_faults: u64,
 }
 
 impl GrowthMeter {
@@ -64,7 +69,8 @@ impl GrowthMeter {
         let all = now.process_faults.saturating_sub(before.process_faults).max(own).max(1);
         let grown = now.resident.saturating_sub(before.resident).saturating_mul(own) / all;
         self.bytes = (self.bytes + grown).saturating_sub(before.resident.saturating_sub(now.resident));
-        if grown > 0 {
+        // At its limit, a process cannot grow. The kernel drops its other pages for a while before it kills.
+        if grown > 0 || now.major_faults > before.major_faults {
             self.quiet = 0;
         }
     }
@@ -79,15 +85,18 @@ impl GrowthMeter {
             let line = status.lines().find_map(|line| line.strip_prefix(name))?;
             line.split_whitespace().next()?.parse::<u64>().ok()
         };
+        let thread = std::fs::read_to_string(self.stat.as_ref()?).ok()?;
+        let process = std::fs::read_to_string("/proc/self/stat").ok()?;
         Some(MemoryReading {
             resident: (kib("VmRSS:")? + kib("VmSwap:").unwrap_or(0)) << 10,
-            thread_faults: minor_faults(&std::fs::read_to_string(self.stat.as_ref()?).ok()?)?,
-            process_faults: minor_faults(&std::fs::read_to_string("/proc/self/stat").ok()?)?,
+            thread_faults: field(&thread, MINOR_FAULTS_FIELD)?,
+            process_faults: field(&process, MINOR_FAULTS_FIELD)?,
+            major_faults: field(&process, MAJOR_FAULTS_FIELD)?,
         })
     }
 }
 
-/// Returns the tenth field of a `stat` file. The second one is a name in parentheses, which may contain spaces.
-fn minor_faults(stat: &str) -> Option<u64> {
-    stat.rsplit_once(')')?.1.split_whitespace().nth(7)?.parse().ok()
+/// Returns a field of a `stat` file. The second one is a name in parentheses, which may contain spaces.
+fn field(stat: &str, number: usize) -> Option<u64> {
+    stat.rsplit_once(')')?.1.split_whitespace().nth(number - 3)?.parse().ok()
 }

@@ -207,7 +207,6 @@ impl Watchdog {
         if matches!(removal, HoldAction::Lift(_)) {
             return;
         }
-        containment.holds().count_resume();
         for thread in &mut self.threads {
             let Some(call) = thread.slow.as_mut().filter(|call| removal.removes(&call.site, call.since)) else {
                 continue;
@@ -219,6 +218,7 @@ impl Watchdog {
             }
             if matches!(thread.verdict, CallVerdict::Stuck(_)) {
                 thread.verdict = CallVerdict::Dismissed;
+                containment.holds().count_dismissal();
                 if let ThreadRole::Side { on_abandon } = &thread.role
                     && thread.marker.abandon(thread.sample)
                 {

@@ -1,57 +1,94 @@
 //! Keeps the direct calls that were admitted before their key got stuck. A slow turn thus still answers its caller.
 
-use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
 
-use abide_model::hold::Hold;
+use abide_model::hold::{CodeSite, Hold};
 use abide_model::id::PartitionId;
+use tokio::time::Instant;
 
 use crate::containment::KnownHolds;
 use crate::port::{DirectCall, Refusal};
 
-/// Further calls are refused like new ones.
-const CALLS_MAX: usize = 1024;
+/// Further calls are refused like new ones, because each keeps a share of the listeners' limits.
+const CALLS_MAX: usize = 256;
+/// Time after which the calls behind a stuck one are refused.
+const WAIT_MAX: Duration = Duration::from_secs(60);
 
+#[derive(Default)]
 pub(super) struct DelayedCalls {
-    calls: VecDeque<Box<DirectCall>>,
-    /// The values of [`KnownHolds`] at the last check.
+    calls: Vec<DelayedCall>,
+    /// [`KnownHolds::revision`] at the last check.
     revision: u64,
-    resumes: u64,
+}
+
+struct DelayedCall {
+    call: Box<DirectCall>,
+    hold: Arc<Hold>,
+    /// `None` for the stuck call itself.
+    deadline: Option<Instant>,
+    /// [`KnownHolds::dismissals`] at its arrival.
+    dismissals: u64,
+}
+
+impl DelayedCall {
+    fn refuse(self) {
+        self.call.refuse(Refusal::Invalid(self.hold.failure()));
+    }
 }
 
 impl DelayedCalls {
-    pub(super) fn new(holds: &KnownHolds) -> Self {
-        Self { calls: VecDeque::new(), revision: holds.revision(), resumes: holds.resumes() }
-    }
-
     pub(super) fn is_empty(&self) -> bool {
         self.calls.is_empty()
     }
 
     /// Returns the call if it must be refused.
-    pub(super) fn push(&mut self, call: Box<DirectCall>, hold: &Hold) -> Option<Box<DirectCall>> {
-        if !hold.cause().is_transient() || self.calls.len() >= CALLS_MAX {
+    pub(super) fn push(
+        &mut self,
+        call: Box<DirectCall>,
+        hold: &Arc<Hold>,
+        holds: &KnownHolds,
+    ) -> Option<Box<DirectCall>> {
+        let is_culprit = hold.culprit == call.invoke.id;
+        if !hold.cause().is_transient() || (self.calls.len() >= CALLS_MAX && !is_culprit) {
             return Some(call);
         }
-        self.calls.push_back(call);
+        let deadline = (!is_culprit).then(|| Instant::now() + WAIT_MAX);
+        self.calls.push(DelayedCall { call, hold: Arc::clone(hold), deadline, dismissals: holds.dismissals() });
         None
     }
 
-    /// Returns all calls if a hold has ended.
+    /// Returns the calls whose hold has ended.
     ///
-    /// After a resume, calls without a caller are dropped. One of them may hang again, and no operator can kill it.
-    pub(super) fn take_due(&mut self, holds: &KnownHolds) -> VecDeque<Box<DirectCall>> {
-        let revision = holds.revision();
-        let resumes = holds.resumes();
-        if std::mem::replace(&mut self.resumes, resumes) != resumes {
-            self.calls.retain(|call| !call.responder.is_closed());
+    /// If an operator ended it, they are refused instead. One of them would hang again, and it cannot be killed,
+    /// because it is not stored.
+    pub(super) fn take_due(&mut self, holds: &KnownHolds) -> Vec<DirectCall> {
+        let mut due = Vec::new();
+        if std::mem::replace(&mut self.revision, holds.revision()) == self.revision {
+            return due;
         }
-        let has_changed = std::mem::replace(&mut self.revision, revision) != revision;
-        if has_changed { std::mem::take(&mut self.calls) } else { VecDeque::new() }
+        let is_delayed = |call: &DirectCall| {
+            holds.find(|| CodeSite::of_invoke(&call.invoke)).is_some_and(|hold| hold.cause().is_transient())
+        };
+        for delayed in self.calls.extract_if(.., |delayed| !is_delayed(&delayed.call)) {
+            if delayed.dismissals == holds.dismissals() { due.push(*delayed.call) } else { delayed.refuse() }
+        }
+        due
+    }
+
+    /// Refuses the calls that have waited too long, or that a pause now covers.
+    pub(super) fn expire(&mut self, holds: &KnownHolds) {
+        let now = Instant::now();
+        let is_over = |delayed: &mut DelayedCall| {
+            delayed.deadline.is_some_and(|at| at <= now)
+                || holds.find_lasting(|| CodeSite::of_invoke(&delayed.call.invoke)).is_some()
+        };
+        self.calls.extract_if(.., is_over).for_each(DelayedCall::refuse);
     }
 
     pub(super) fn refuse_partition(&mut self, partition: PartitionId) {
-        for call in std::mem::take(&mut self.calls) {
-            if call.partition == partition { call.refuse(Refusal::NotLeader) } else { self.calls.push_back(call) }
+        for delayed in self.calls.extract_if(.., |delayed| delayed.call.partition == partition) {
+            delayed.call.refuse(Refusal::NotLeader);
         }
     }
 }

@@ -8,6 +8,7 @@ use abide_model::id::ObjectId;
 
 use crate::containment::KnownHolds;
 use crate::rotation::{GroupId, Rotation};
+use crate::settings::HostSettings;
 
 /// Loads in flight. Each one follows the earlier turns through the driver's queue, so this bounds those too.
 const LOADS_MAX: usize = 512;
@@ -17,8 +18,8 @@ const WAITING_MAX: usize = 65_536;
 /// Counts one load until it is dropped.
 pub(super) type LoadPermit = Rc<()>;
 
-#[derive(Default)]
 pub(super) struct StoredLoads {
+    loads_max: usize,
     waiting: Rotation<ObjectId>,
     permits: LoadPermit,
     /// The services whose objects did not all fit.
@@ -26,6 +27,13 @@ pub(super) struct StoredLoads {
 }
 
 impl StoredLoads {
+    pub(super) fn new(settings: &HostSettings) -> Self {
+        // Loads use the clients' room in a driver's queue, which has the size of a mailbox.
+        let threads_per_driver = settings.threads.div_ceil(settings.locality.drivers());
+        let loads_max = (settings.mailbox / (4 * threads_per_driver)).clamp(1, LOADS_MAX);
+        Self { loads_max, waiting: Rotation::default(), permits: LoadPermit::default(), overflowed: BTreeSet::new() }
+    }
+
     pub(super) fn push(&mut self, object: ObjectId) {
         let group = GroupId::of(&object.service);
         // After an overflow the queue must run empty, or the scan would never be due.
@@ -41,7 +49,7 @@ impl StoredLoads {
             let drained = self.overflowed.extract_if(.., |service| self.waiting.len_of(GroupId::of(service)) == 0);
             drained.for_each(|service| holds.request_scan(&service));
         }
-        if self.waiting.is_empty() || Rc::strong_count(&self.permits) > LOADS_MAX {
+        if self.waiting.is_empty() || Rc::strong_count(&self.permits) > self.loads_max {
             return None;
         }
         Some((self.waiting.pop()?, Rc::clone(&self.permits)))
@@ -63,7 +71,7 @@ mod tests {
     #[test]
     fn flood_is_paced_and_its_overflow_requests_a_scan() {
         let holds = KnownHolds::default();
-        let mut loads = StoredLoads::default();
+        let mut loads = StoredLoads::new(&HostSettings::default());
         for key in 0..=WAITING_MAX {
             loads.push(ObjectId { service: "Flood".into(), key: key.to_string() });
         }

@@ -120,6 +120,10 @@ impl Requests {
             return Ok(());
         }
         match query {
+            Query::Call { ref invoke, .. } if let Some(refusal) = copies::held(invoke, host) => {
+                query.refuse(refusal);
+                Ok(())
+            }
             Query::Call { invoke, responder, .. } => self.propose_call(partition, invoke, responder, replicas),
             Query::Again { invoke, since, responder, .. } => {
                 self.call_copy(CallCopy { partition, invoke, since, start_over: None, responder }, replicas, host)

@@ -1,6 +1,7 @@
 //! Converts the engine's errors into those of the SDK's clients.
 
 use abide_host::Refusal;
+use abide_model::error::HANDLER_HELD;
 use abide_model::id::InvocationId;
 use abide_sdk::client::TransportError;
 
@@ -25,7 +26,9 @@ pub(crate) fn refused(id: Option<InvocationId>, error: EngineError) -> Transport
             }
             Refusal::OutcomeUnknown | Refusal::Interrupted => TransportError::OutcomeUnknown { id, message },
             Refusal::NotFound => TransportError::NotFound { message },
-            refusal if refusal.is_code_elsewhere() => TransportError::Overloaded { message, retry_after: None },
+            refusal if refusal.is_code_elsewhere() || refusal.code() == HANDLER_HELD => {
+                TransportError::Overloaded { message, retry_after: None }
+            }
             Refusal::Invalid(failure) => {
                 TransportError::Rejected { code: u16::try_from(failure.code).unwrap_or(400), message }
             }

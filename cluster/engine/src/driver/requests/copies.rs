@@ -89,13 +89,12 @@ impl Requests {
         let may_attach = is_known && is_same_caller(partition, id, &invoke, replicas)?;
         let is_turn = invoke.target.as_ref().map_or(Form::Turn, Target::form) == Form::Turn;
         let is_logged_first = is_retry || is_known;
-        let hold = host.handle().containment().holds().find_lasting(|| CodeSite::of_invoke(&invoke));
         match (recent, start_over) {
             // A second proposal could be applied after the end of the first, and would then run again.
             _ if is_active && may_attach => self.waiters.attach(id, responder),
             // The first copy may have ended the previous leader. In the log, this one would block its key.
-            (RecentRequest::NotDone, _) if let Some(hold) = hold.filter(|_| !is_known) => {
-                let _ = responder.send(Err(Refusal::Invalid(hold.failure())));
+            (RecentRequest::NotDone, _) if !is_known && let Some(refusal) = held(&invoke, host) => {
+                let _ = responder.send(Err(refusal));
             }
             (RecentRequest::NotDone, _) if is_turn && (!is_logged_first || invoke.needs_authorize) => {
                 let leadership = replicas.leadership(partition);
@@ -162,6 +161,12 @@ impl Requests {
         let request = self.waiters.send(partition, id, invoke.request_token, responder);
         replicas.propose(partition, Command { request, body: Some(Body::Invoke(Box::new(invoke))) })
     }
+}
+
+/// Returns the refusal of a call that this leader would not run. An edit runs no code.
+pub(super) fn held(invoke: &Invoke, host: &HostQueue) -> Option<Refusal> {
+    let hold = host.handle().containment().holds().find_lasting(|| CodeSite::of_invoke(invoke))?;
+    (invoke.target.as_ref()?.form() != Form::Edit).then(|| Refusal::Invalid(hold.failure()))
 }
 
 fn pass_to_host(id: InvocationId, call: DirectCall, host: &mut HostQueue) {
