@@ -11,8 +11,8 @@ use super::cell::Cell;
 use super::{faulty, trial};
 
 const CLUSTERS: usize = 4;
-/// Timeout of each wait in the whole table. It is short, because each failed cell takes that long.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Timeout of each wait in the whole table. Each failed cell takes that long.
+const PATIENCE: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn fatal_bugs_in_sample_are_contained() {

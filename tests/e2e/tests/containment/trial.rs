@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::cell::{Cell, Delivery, Listeners};
 use super::client::{StubbornClients, succeed, tally};
-use super::{faulty, resume_all};
+use super::{HELD, faulty, resume_all};
 
 const NODES: usize = 3;
 const DEATHS_PER_CELL_MAX: usize = 4;
@@ -128,9 +128,22 @@ impl Trial {
     }
 
     async fn contains(&self, cell: Cell) -> Result<(), String> {
+        if cell.bug == Bug::OomKill && cell.place == Place::Drop {
+            self.until("the object is loaded again", || self.reload_after_death(cell)).await?;
+        }
         self.until("the culprit is named", || self.names(cell)).await?;
         cell.trap(&self.ledger).arm(cell.bug);
         self.until("healthy keys answer", || self.has_recovered(cell)).await
+    }
+
+    /// Only a second kill quarantines, and no client repeats a request that succeeded before the `Drop`.
+    async fn reload_after_death(&self, cell: Cell) -> Result<(), String> {
+        ensure(self.deaths(cell) > 0, || "no death".to_owned())?;
+        let path = format!("/{}/{}/read", cell.service(), cell.label());
+        match succeed(self.nodes[0].ingress.json(&path, "reload")).await {
+            Err(failure) if !failure.contains(HELD) => Err(failure),
+            _ => Ok(()),
+        }
     }
 
     async fn crash_loop(&self, cell: Cell) -> String {
