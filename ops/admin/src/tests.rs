@@ -6,6 +6,7 @@ mod collections;
 mod erasures;
 mod feeds;
 mod fixtures;
+mod holds;
 mod idempotency;
 mod indexes;
 mod invocations;

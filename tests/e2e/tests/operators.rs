@@ -1,7 +1,7 @@
 //! Panics, pauses, cancel, kill and resume through the admin API.
 
 use e2e::look::{becomes, lines};
-use e2e::{Cli, Process, Program, ledger};
+use e2e::{Cli, Process, Program, ledger, wait};
 use hyper::Method;
 use serde_json::Value;
 
@@ -110,6 +110,50 @@ async fn cancel_allows_cleanup_and_kill_does_not() {
         assert_eq!(process.ingress.json(&format!("/Steps/{key}/run"), plan).ok::<u64>().await, 0);
     }
     process.stop();
+}
+
+#[tokio::test]
+async fn command_pauses_and_resumes_a_key() {
+    let (_program, process) = actors();
+    let command = Cli::new(env!("CARGO_BIN_EXE_e2e-abide"), &process);
+    command.ok("pause Counter/a/* --reason repair");
+    // Enough refusals for a failure rate, which they must not cause.
+    for _ in 0..20 {
+        let refused = process.ingress.json("/Counter/a/add", 1).expect().await;
+        assert!(refused.status == 503 && refused.text().contains("repair"), "{}", refused.text());
+    }
+    let status = command.ok("status");
+    let problems = status["now"]["problems"].as_array().unwrap();
+    let kinds: Vec<_> = problems.iter().filter(|row| row["service"] == "Counter").map(|row| &row["kind"]).collect();
+    assert_eq!(kinds, ["hold"]);
+    assert_eq!(command.ok("holds")["holds"][0]["key"], "a");
+    assert_eq!(command.run("pause Counter/").code, 2);
+    assert_eq!(command.run("resume Counter/a/add").code, 4);
+    command.ok("resume Counter");
+    assert_eq!(process.ingress.json("/Counter/a/add", 1).ok::<i64>().await, 1);
+    process.stop();
+}
+
+#[tokio::test]
+async fn stuck_turn_is_named_until_its_key_is_erased() {
+    let program = Program::new(app("trouble")).env("ABIDE_HANDLERS__STUCK_AFTER", "1s");
+    let process = program.start();
+    process.ingress.json("/Printer/lobby/print/send", 600).expect().await;
+    let call = wait::until("the turn is stuck", || async {
+        let now: abide_api::Now = process.admin.get("/now").ok().await;
+        let is_held = now.problems.iter().any(|row| row.hold.is_some());
+        now.problems.iter().find_map(|row| row.call.clone()).filter(|_| is_held).ok_or(now.problems)
+    })
+    .await;
+    assert_eq!((call.scope.as_str(), call.phase.as_str()), ("Printer/lobby/print", "turn"));
+    let command = Cli::new(env!("CARGO_BIN_EXE_e2e-abide"), &process);
+    command.ok("erase Printer lobby -y");
+    wait::until("no report names the key", || async {
+        let report = process.admin.get("/holds").expect().await.text();
+        if report.contains("lobby") { Err(report) } else { Ok(()) }
+    })
+    .await;
+    process.kill();
 }
 
 #[tokio::test]

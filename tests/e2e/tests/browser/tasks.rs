@@ -1,4 +1,4 @@
-//! Ten tasks of an operator. Each starts on the overview and has a budget of clicks.
+//! Common tasks of an operator. Each starts on the overview and has a budget of clicks.
 
 use std::time::Instant;
 
@@ -30,6 +30,21 @@ async fn tasks_on_one_node_stay_within_their_clicks() {
     task(browser, overview, "reschedule a call", 3, reschedule(process, browser)).await;
     task(browser, overview, "edit a field despite a conflict", 4, edit_field(process, browser)).await;
     task(browser, overview, "call a handler", 3, call_handler(browser)).await;
+    task(browser, overview, "resume a paused key", 2, pause_and_resume(process, browser)).await;
+}
+
+async fn pause_and_resume(process: &Process, browser: &Browser) {
+    browser.open(&ui(process, "/objects/Order/o9")).await;
+    browser.click("", "Pause").await;
+    browser.write("Pause Order/o9?", "reason", "stocktaking").await;
+    browser.click("Pause Order/o9?", "Pause").await;
+    browser.sees("is paused: stocktaking").await;
+    assert_eq!(process.ingress.json("/Order/o9/add", "lamp").expect().await.status, 503);
+    browser.open(&ui(process, "")).await;
+    browser.click("stocktaking", "Resume").await;
+    browser.click("Resume Order/o9?", "Resume").await;
+    browser.sees_no("stocktaking").await;
+    assert_eq!(process.ingress.json("/Order/o9/add", "lamp").ok::<usize>().await, 1);
 }
 
 async fn explain_blocked_key(browser: &Browser) {

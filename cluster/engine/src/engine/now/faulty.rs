@@ -26,7 +26,9 @@ fn hold_row(stored: &stored::Hold) -> ProblemRow {
     let action = match (hold.cause, &hold.culprit) {
         (HoldKind::Quarantined, Some(id)) => format!("deploy a fix, or kill {id} if it is stored and run `{resume}`"),
         (HoldKind::Quarantined, None) => format!("deploy a fix, or remove the cause and run `{resume}`"),
-        (HoldKind::Stuck, _) => format!("wait for the call, deploy a fix, or give up on the call with `{resume}`"),
+        (HoldKind::Stuck, _) => {
+            format!("wait for the call, deploy a fix, or kill it if it is stored and run `{resume}`")
+        }
         (HoldKind::Paused | HoldKind::Unknown, _) => format!("stored work waits until you run `{resume}`"),
     };
     ProblemRow {
