@@ -34,17 +34,17 @@ async fn tasks_on_one_node_stay_within_their_clicks() {
 }
 
 async fn pause_and_resume(process: &Process, browser: &Browser) {
-    browser.open(&ui(process, "/objects/Order/o9")).await;
+    browser.open(&ui(process, "/objects/Order/stock")).await;
     browser.click("", "Pause").await;
-    browser.write("Pause Order/o9?", "reason", "stocktaking").await;
-    browser.click("Pause Order/o9?", "Pause").await;
+    browser.write("Pause Order/stock?", "reason", "stocktaking").await;
+    browser.click("Pause Order/stock?", "Pause").await;
     browser.sees("is paused: stocktaking").await;
-    assert_eq!(process.ingress.json("/Order/o9/add", "lamp").expect().await.status, 503);
+    assert_eq!(process.ingress.json("/Order/stock/add", "lamp").expect().await.status, 503);
     browser.open(&ui(process, "")).await;
     browser.click("stocktaking", "Resume").await;
-    browser.click("Resume Order/o9?", "Resume").await;
+    browser.click("Resume Order/stock?", "Resume").await;
     browser.sees_no("stocktaking").await;
-    assert_eq!(process.ingress.json("/Order/o9/add", "lamp").ok::<usize>().await, 1);
+    assert_eq!(process.ingress.json("/Order/stock/add", "lamp").ok::<usize>().await, 1);
 }
 
 async fn explain_blocked_key(browser: &Browser) {
