@@ -140,7 +140,8 @@ impl Containment {
     }
 
     /// Runs user code for a request on a watched thread, so that the caller's thread never blocks. It works on any
-    /// executor, and gives up after [`crate::HostSettings::stuck_after`].
+    /// executor, and gives up after [`crate::HostSettings::stuck_after`]. Only the caller of an `authorize` function that
+    /// has started waits longer, like the caller of a slow turn.
     ///
     /// A hold refuses the check, except that [`CodePhase::Check`] passes a pause. Operators repair paused objects.
     pub async fn check<T: Send + 'static>(
@@ -168,6 +169,7 @@ impl Containment {
         self.run_aside(lane, move |_| {
             let site = scope.as_site();
             if reply.is_awaited() && containment.holds().for_check(site, phase).is_none() {
+                let reply = if phase == CodePhase::Authorize { reply.detach() } else { reply };
                 let _entered = marker::enter(site, phase);
                 reply.send(catch(code).map_err(|_| CheckError::Panicked));
             }

@@ -9,8 +9,8 @@
 //! No output leaves before the writes that it depends on are synced. If the log or the tables fail, the outcome of all
 //! work in flight is unknown. The loop then ends with [`Fatal`], and the process must stop.
 //!
-//! The state and the rules live in seven components. Each receives shared handles through its constructor and earlier
-//! components as arguments: [`disk`], [`replicas`], [`attempts`], [`offers`], [`requests`], [`peers`] and [`due`]. This
+//! The state and the rules live in six components. Each receives shared handles through its constructor and earlier
+//! components as arguments: [`disk`], [`replicas`], [`attempts`], [`requests`], [`peers`] and [`due`]. This
 //! file holds the order of a pass and routes inputs and outputs between them.
 
 mod attempts;
@@ -65,7 +65,6 @@ pub use fatal::Fatal;
 use gauges::Gauges;
 use host::HostQueue;
 use index::DriverIndex;
-use offers::Offers;
 pub use peers::Unsaved;
 pub(crate) use peers::{PeerInput, decode_frame};
 use peers::{Peers, StatusBoard};
@@ -110,7 +109,6 @@ pub struct Driver<L, S> {
     replicas: Replicas<S>,
     requests: Requests,
     attempts: Attempts,
-    offers: Offers,
     peers: Peers,
     due: Due,
     gauges: Gauges,
@@ -163,7 +161,6 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
                 disk: Disk::new(log, index, cluster, metrics),
                 requests: Requests::new(Completions::new(registry, &activity)),
                 attempts: Attempts::new(&shared, index, registry, lender.clone()),
-                offers: Offers::new(index),
                 peers: Peers::new(&shared, index, frames.clone(), unsaved.clone(), now),
                 due: Due::new(runner, &shared, index, now),
                 gauges: Gauges::new(cluster, metrics, now),
@@ -242,8 +239,8 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         self.due.fire_timers(self.backlog(), &mut self.replicas)?;
         self.due.send_acks(&mut self.replicas, &mut self.peers)?;
         self.due.fire_schedules(&mut self.replicas)?;
-        if self.offers.is_due(&self.host) {
-            self.offers.advance(&self.replicas, &mut self.host)?;
+        if self.attempts.has_due_offers(&self.host) {
+            self.attempts.offer_turns(&self.replicas, &mut self.host)?;
         }
         self.replicas.begin_rounds()?;
 
@@ -322,7 +319,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
         self.due.pace_senders(&self.host);
         self.replicas.poll_snapshots()?;
         self.peers.continue_retirement(&mut self.replicas)?;
-        self.offers.advance(&self.replicas, &mut self.host)?;
+        self.attempts.offer_turns(&self.replicas, &mut self.host)?;
         self.attempts.publish_crowding(&mut self.host);
         self.attempts.recover(&self.replicas, &mut self.host)?;
         self.attempts.end_broken_loans(&mut self.replicas, &mut self.host)
@@ -353,7 +350,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
     /// Returns the time until work other than a tick is due.
     fn time_to_work(&self) -> Option<Duration> {
         let now = Instant::now();
-        if self.attempts.any_due() || self.offers.is_due(&self.host) || self.replicas.has_work(now) {
+        if self.attempts.any_due() || self.attempts.has_due_offers(&self.host) || self.replicas.has_work(now) {
             return Some(Duration::ZERO);
         }
         let due = self.due.time_to_work(now, || self.backlog(), &self.replicas);

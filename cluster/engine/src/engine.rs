@@ -421,6 +421,10 @@ impl Engine {
 
     async fn submit_send(&self, prepared: Prepared, thread: DecodingThread) -> Result<Accepted, EngineError> {
         let Prepared { id: invocation, partition, mut invoke, handler: (code, index), .. } = prepared;
+        if Authorizer::is_marked(&invoke) {
+            // Boxed, so that the future of every other send stays small.
+            Box::pin(self.0.authorizer.check_before_storing(&invoke)).await?;
+        }
         let host = self.0.router.host();
         // No caller can repeat a send. If this build reads its argument, a leader that cannot must wait for other code.
         if host.format().has_code_marks() && invoke.target.as_ref().is_some_and(|target| target.part.is_none()) {
@@ -432,10 +436,6 @@ impl Engine {
             if is_readable {
                 argument::wait_for_code(&mut invoke);
             }
-        }
-        if Authorizer::is_marked(&invoke) {
-            // Boxed, so that the future of every other send stays small.
-            Box::pin(self.0.authorizer.check_before_storing(&invoke)).await?;
         }
         self.0.router.route_send(partition, invoke).await.map_err(|refusal| match refusal {
             Refusal::OutcomeUnknown | Refusal::Interrupted => EngineError::Unknown { invocation },

@@ -184,8 +184,10 @@ impl Containment {
         // Other threads have good reasons to call `exit`.
         if death.kind != DeathKind::Exit || dying.is_some() {
             // When one call has taken all memory, the allocation of any thread can fail.
-            for marker in markers.iter().filter(|marker| marker.is_lasting() && !marker.is_abandoned()) {
-                open.push_call(marker, HoldCause::Suspected, " was running when another thread crashed the process");
+            for index in 0..open.suspects.len() {
+                open.draft.scope.assign(open.suspects[index].site.as_site());
+                let phase = open.suspects[index].phase();
+                open.push(HoldCause::Suspected, phase, " was filling the memory when the process crashed");
             }
             open.draft.scope.assign(CodeSite::default());
             open.push(HoldCause::Suspected, CodePhase::Turn, "");

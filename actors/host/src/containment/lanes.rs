@@ -94,6 +94,11 @@ impl<T> ExpiringReply<T> {
         self.0.lock().as_ref().is_some_and(|sender| !sender.is_closed())
     }
 
+    /// Returns the same channel without a deadline.
+    pub(super) fn detach(&self) -> Arc<Self> {
+        Arc::new(Self(Mutex::new(self.0.lock().take())))
+    }
+
     pub(super) fn send(&self, value: T) {
         let sender = self.0.lock().take();
         if let Some(sender) = sender {

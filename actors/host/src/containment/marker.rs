@@ -19,8 +19,6 @@ thread_local! {
 pub(crate) struct Marker {
     /// Grows when the thread enters or leaves user code, and with each submission. It is odd inside user code.
     state: AtomicU64,
-    /// The state at the watchdog's latest sample.
-    sampled: AtomicU64,
     phase: AtomicI32,
     pub(super) site: Mutex<HoldScope>,
     steps: StepProbe,
@@ -36,11 +34,6 @@ impl MarkerSample {
     pub(crate) fn is_open(self) -> bool {
         self.0 & OPEN != 0
     }
-
-    /// Returns the number of calls and submissions since `earlier`.
-    pub(super) fn progress_since(self, earlier: Self) -> u64 {
-        (self.0 - earlier.0) / 2
-    }
 }
 
 impl Marker {
@@ -53,16 +46,6 @@ impl Marker {
 
     pub(crate) fn sample(&self) -> MarkerSample {
         MarkerSample(self.state.load(Ordering::Acquire) & !ABANDONED)
-    }
-
-    pub(super) fn note_sampled(&self, sample: MarkerSample) {
-        self.sampled.store(sample.0, Ordering::Relaxed);
-    }
-
-    /// Returns whether the thread is in a call that the watchdog has already seen.
-    pub(super) fn is_lasting(&self) -> bool {
-        let sample = self.sample();
-        sample.is_open() && sample.0 == self.sampled.load(Ordering::Relaxed)
     }
 
     /// Returns [`CodePhase::Flow`] also during a step.

@@ -69,6 +69,10 @@ impl GrowthMeter {
         let all = now.process_faults.saturating_sub(before.process_faults).max(own).max(1);
         let grown = now.resident.saturating_sub(before.resident).saturating_mul(own) / all;
         self.bytes = (self.bytes + grown).saturating_sub(before.resident.saturating_sub(now.resident));
+        if grown > 0 {
+            // The phase may have changed since the first sample.
+            self.call = current.cloned();
+        }
         // At its limit, a process cannot grow. The kernel drops its other pages for a while before it kills.
         if grown > 0 || now.major_faults > before.major_faults {
             self.quiet = 0;

@@ -38,7 +38,7 @@ impl SlowScopes {
         }
     }
 
-    pub(super) fn mark(&self, scope: HoldScope) {
+    fn mark(&self, scope: HoldScope) {
         let mut marked_at = self.marked_at.write();
         let code = scope.for_all_keys();
         let others = marked_at.keys().filter(|known| **known != scope && known.for_all_keys() == code).count();

@@ -27,12 +27,12 @@ use crate::settings::HostSettings;
 pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(25);
 /// Samples of one call from which it is slow: one second.
 const SLOW_SAMPLES: u32 = 40;
-/// Calls and submissions between two samples up to which a handler's turns count as long.
-const LONG_TURNS_PROGRESS_MAX: u64 = 8;
 /// Stuck calls from which their whole handler is held. This bounds the threads that one handler can take.
 const STUCK_CALLS_MAX: usize = LANE_THREADS_MAX;
 /// Further samples that a check waits, so that its caller finds the hold.
 const CHECK_MARGIN_SAMPLES: u64 = 8;
+/// Replaces an erased key. An empty key would widen a later hold to all keys.
+const ERASED_KEY: &str = "(erased)";
 
 pub(crate) enum ThreadRole {
     Shard(Box<dyn ReplaceableThread>),
@@ -64,7 +64,6 @@ struct WatchedThread {
     repeats: u32,
     slow: Option<SlowCall>,
     verdict: CallVerdict,
-    streak: LongTurns,
     growth: GrowthMeter,
 }
 
@@ -73,14 +72,6 @@ enum CallVerdict {
     Stuck(Hold),
     /// An operator has resumed or erased the key.
     Dismissed,
-}
-
-/// The samples in a row that found new, long turns of one handler.
-#[derive(Default)]
-struct LongTurns {
-    code: HoldScope,
-    samples: u32,
-    calls: u32,
 }
 
 /// Ends the watch of the current thread.
@@ -154,7 +145,6 @@ impl Containment {
             repeats: 0,
             slow: None,
             verdict: CallVerdict::Running,
-            streak: LongTurns::default(),
             growth: GrowthMeter::for_this_thread(),
         });
         ThreadWatch { containment: self.clone(), marker }
@@ -212,7 +202,7 @@ impl Watchdog {
                 continue;
             };
             if matches!(removal, HoldAction::Erase(_)) {
-                call.site.key.clear();
+                ERASED_KEY.clone_into(&mut call.site.key);
             } else {
                 containment.0.slow.mark_call(call);
             }
@@ -234,8 +224,6 @@ impl Watchdog {
 impl WatchedThread {
     fn sample(&mut self, containment: &Containment, longest: &mut BTreeMap<HoldScope, u32>, stuck_samples: u32) {
         let sample = self.marker.sample();
-        self.marker.note_sampled(sample);
-        let progress = sample.progress_since(self.sample);
         if sample.is_open() && sample == self.sample {
             self.repeats = self.repeats.saturating_add(1);
         } else {
@@ -244,9 +232,6 @@ impl WatchedThread {
         }
         let current = sample.is_open().then(|| self.marker.describe(sample)).flatten();
         self.growth.sample(current.as_ref());
-        if !matches!(self.role, ThreadRole::Flows) {
-            self.streak.sample(containment, current.as_ref(), progress);
-        }
         if let Some(call) = current.filter(|_| self.slow.is_none() && self.repeats >= SLOW_SAMPLES.min(stuck_samples)) {
             self.report_slow(containment, call);
         }
@@ -277,23 +262,6 @@ impl WatchedThread {
         *known = repeats.max(*known);
         if !matches!(std::mem::replace(&mut self.verdict, CallVerdict::Running), CallVerdict::Running) {
             warn(containment, &call, "stuck user code has returned");
-        }
-    }
-}
-
-impl LongTurns {
-    /// Marks a handler as slow once its turns have kept a thread busy for a second. Yielding between them is not
-    /// enough, because each of its keys would get a slice.
-    fn sample(&mut self, containment: &Containment, current: Option<&SlowCall>, progress: u64) {
-        let code = current.filter(|_| progress <= LONG_TURNS_PROGRESS_MAX).map(|call| call.site.for_all_keys());
-        if code.as_ref() != Some(&self.code) {
-            *self = Self { code: code.unwrap_or_default(), samples: 0, calls: 0 };
-            return;
-        }
-        self.samples = self.samples.saturating_add(1);
-        self.calls += u32::from(progress > 0);
-        if self.samples >= SLOW_SAMPLES && self.calls > 1 {
-            containment.0.slow.mark(std::mem::take(self).code);
         }
     }
 }

@@ -29,6 +29,7 @@ use super::fatal::{Fatal, check_read};
 use super::host::HostQueue;
 use super::index::DriverIndex;
 use super::load;
+use super::offers::Offers;
 use super::replicas::Replicas;
 use super::shared::Shared;
 use crate::cluster::Cluster;
@@ -59,6 +60,7 @@ pub(super) struct Attempts {
     driver: DriverIndex,
     budgets: SharedBudgets,
     held: HeldAttempts,
+    offers: Offers,
     /// The number of abandoned threads whose attempts this driver has recovered.
     recovered: u64,
     /// Whether an attempt of any driver waited for memory when this one last checked.
@@ -83,6 +85,7 @@ impl Attempts {
             driver,
             budgets: Arc::clone(budgets),
             held: HeldAttempts::default(),
+            offers: Offers::new(driver),
             recovered: 0,
             lacks_memory: false,
             meta_revision: 0,
@@ -183,6 +186,19 @@ impl Attempts {
         if !host.handle().containment().set_crowded(is_crowded) && is_crowded {
             host.broadcast(|| HostEvent::Crowded);
         }
+    }
+
+    pub(super) fn has_due_offers(&self, host: &HostQueue) -> bool {
+        self.offers.is_due(host)
+    }
+
+    /// Offers one portion of the queued turns that a hold or an abandoned thread has left.
+    pub(super) fn offer_turns(
+        &mut self,
+        replicas: &Replicas<impl StateStore>,
+        host: &mut HostQueue,
+    ) -> Result<(), Fatal> {
+        self.offers.advance(replicas, host)
     }
 
     pub(super) fn awaited_limit(&self, invocation: InvocationId) -> Option<SlotLimit> {

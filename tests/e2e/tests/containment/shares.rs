@@ -70,7 +70,7 @@ async fn fan_out_beyond_queue_refuses_no_client_or_operator() {
     const OBSERVED_TURNS: usize = 4_000;
     let program = lone_node().env("ABIDE_LIMITS__OUTSTANDING", "64");
     let process = program.start();
-    process.ingress.json("/Crowd/root/spread", LEVELS).ok::<()>().await;
+    process.ingress.json("/Crowd/first/spread", LEVELS).ok::<()>().await;
     wait::within(wait::PATIENCE, Duration::from_millis(10), "the messages spread", || async {
         process.ingress.json("/Tally/other/push", 1).ok::<()>().await;
         process.admin.get("/invocations?limit=1").ok::<Value>().await;
