@@ -175,17 +175,17 @@ impl Relay {
         let RelayTarget { service, key } = target;
         let argument = KeyArgument(key.clone());
         match service.as_str() {
-            "InTurn" => _ = cx.object::<InTurn>(&key).write(argument).send(),
-            "InKeyless" => _ = cx.service::<InKeyless>().write(key).send(),
-            "InRead" => _ = cx.object::<InRead>(&key).read(argument).send(),
-            "InFlow" => _ = cx.object::<InFlow>(&key).flow(argument).send(),
-            "InStep" => _ = cx.object::<InStep>(&key).flow(argument).send(),
-            "InMigrate" => _ = cx.object::<InMigrate>(&key).write(argument).send(),
-            "InArgument" => _ = cx.object::<InArgument>(&key).write(argument).send(),
-            "InState" => _ = cx.object::<InState>(&key).write(argument).send(),
-            "InSerialize" => _ = cx.object::<InSerialize>(&key).write(argument).send(),
-            "InDefault" => _ = cx.object::<InDefault>(&key).write(argument).send(),
-            "InDrop" => _ = cx.object::<InDrop>(&key).write(argument).send(),
+            "InTurn" => cx.object::<InTurn>(&key).write(argument).send(),
+            "InKeyless" => cx.service::<InKeyless>().write(key).send(),
+            "InRead" => cx.object::<InRead>(&key).read(argument).send(),
+            "InFlow" => cx.object::<InFlow>(&key).flow(argument).send(),
+            "InStep" => cx.object::<InStep>(&key).flow(argument).send(),
+            "InMigrate" => cx.object::<InMigrate>(&key).write(argument).send(),
+            "InArgument" => cx.object::<InArgument>(&key).write(argument).send(),
+            "InState" => cx.object::<InState>(&key).write(argument).send(),
+            "InSerialize" => cx.object::<InSerialize>(&key).write(argument).send(),
+            "InDefault" => cx.object::<InDefault>(&key).write(argument).send(),
+            "InDrop" => cx.object::<InDrop>(&key).write(argument).send(),
             other => panic!("`{other}` takes no messages"),
         }
     }
