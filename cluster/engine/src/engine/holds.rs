@@ -51,7 +51,10 @@ pub struct NodeCall {
 
 impl Holds {
     pub(super) fn new(router: RequestRouter, reader: PartitionReader, registry: Registry) -> Self {
-        Self { router, reader, registry }
+        let holds = Self { router, reader, registry };
+        // Alerts expect the gauges from the start.
+        holds.set_gauges();
+        holds
     }
 
     /// Returns the holds of the cluster and of each running node, oldest first. It needs no quorum.

@@ -32,6 +32,7 @@ impl AttemptBudgets {
         drivers: usize,
         wake: impl Fn(usize) + Send + 'static,
     ) -> SharedBudgets {
+        metrics::gauge!("abide_flows_waiting_for_slots").set(0);
         Arc::new(Mutex::new(Self {
             limits: ConcurrencyLimits::new(settings.attempts, registry),
             memory: AttemptMemory::new(registry),

@@ -95,7 +95,7 @@ impl Holds {
         });
     }
 
-    fn set_gauges(&self) {
+    pub(super) fn set_gauges(&self) {
         let holds = self.list();
         for word in [HoldCause::Paused, HoldCause::Quarantined, HoldCause::Stuck].map(HoldCause::word) {
             let count: u32 = holds.iter().map(|hold| u32::from(hold.cause().word() == word)).sum();
