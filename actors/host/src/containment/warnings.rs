@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use abide_model::id::Millis;
 use parking_lot::Mutex;
 
-const WARNINGS_PER_PERIOD_MAX: u32 = 5;
+const WARNINGS_PER_PERIOD_MAX: u32 = 10;
 const PERIOD_MS: u64 = 60_000;
 
 #[derive(Default)]
@@ -44,8 +44,8 @@ mod tests {
     #[test]
     fn flood_of_one_topic_is_counted_and_spares_others() {
         let budget = WarningBudget::default();
-        assert_eq!((0..20_000).filter_map(|_| budget.admit("a".into(), Millis(1))).count(), 5);
+        assert_eq!((0..20_000).filter_map(|_| budget.admit("a".into(), Millis(1))).count(), 10);
         assert_eq!(budget.admit("b".into(), Millis(1)), Some(0));
-        assert_eq!(budget.admit("a".into(), Millis(1 + PERIOD_MS)), Some(19_995));
+        assert_eq!(budget.admit("a".into(), Millis(1 + PERIOD_MS)), Some(19_990));
     }
 }

@@ -12,7 +12,6 @@ use abide_model::id::{ObjectId, PartitionId};
 use abide_model::table::{Lanes, MailboxPosition, MailboxRow, Mailboxes, Table};
 use abide_model::view::{ReadError, RowKey, View};
 use abide_storage::StateStore;
-use bytes::Bytes;
 
 use super::fatal::{Fatal, check_read};
 use super::host::HostQueue;
@@ -115,7 +114,7 @@ impl MailboxScan {
             let Some(FirstSlot { object, position, slot }) = self.next(view)? else { return Ok(false) };
             if let Some(mut work) = load::due_turn(view, &object, position, &slot)? {
                 // The object's load reads the argument again.
-                bytes += std::mem::replace(&mut work.input, Bytes::new()).len();
+                bytes += std::mem::take(&mut work.input).len();
                 host.push_for(object, |object| HostEvent::StillQueued { object, work });
             }
             if bytes >= PORTION_BYTES_SOFT_MAX {
