@@ -162,7 +162,7 @@ impl From<&stored::Hold> for Hold {
     fn from(hold: &stored::Hold) -> Self {
         let ResumeBody { service, handler, key, invocation } = (&hold.scope).into();
         let cause = match hold.cause() {
-            stored::HoldCause::Paused | stored::HoldCause::Startup => HoldKind::Paused,
+            stored::HoldCause::Paused | stored::HoldCause::Startup | stored::HoldCause::Unconfirmed => HoldKind::Paused,
             stored::HoldCause::Quarantined | stored::HoldCause::Suspected => HoldKind::Quarantined,
             stored::HoldCause::Stuck => HoldKind::Stuck,
         };

@@ -20,6 +20,7 @@ pub const DELAY_MS_MAX: u16 = 2_000;
 const SIGNALS: [c_int; 5] = [libc::SIGABRT, libc::SIGSEGV, libc::SIGBUS, libc::SIGILL, libc::SIGFPE];
 /// Stands for `exit` in place of a signal.
 const EXIT: c_int = 0;
+const SIGNAL_STACK_BYTES: usize = 128 << 10;
 
 static HOOKS: OnceLock<Hooks> = OnceLock::new();
 
@@ -85,6 +86,34 @@ impl Deaths {
     pub fn release(&self) {
         // After an error, the process ends at the deadline.
         let _ = (&self.0).write_all(&[0]);
+    }
+}
+
+/// A stack for the signal handlers of one thread. An overflow nests SIGABRT in SIGSEGV, and the standard library's stack
+/// barely holds two frames with wide vector registers.
+pub struct SignalStack {
+    /// Its pointer also keeps this value on its thread.
+    stack: libc::stack_t,
+    _memory: Vec<u8>,
+}
+
+impl SignalStack {
+    /// Replaces the signal stack of the current thread. After the drop, the thread has none.
+    #[must_use]
+    pub fn install() -> Self {
+        let mut memory = Vec::<u8>::with_capacity(SIGNAL_STACK_BYTES);
+        let stack = libc::stack_t { ss_sp: memory.as_mut_ptr().cast(), ss_flags: 0, ss_size: SIGNAL_STACK_BYTES };
+        // SAFETY: Nothing else uses the memory, and `drop` disables the stack before it is freed.
+        unsafe { libc::sigaltstack(&raw const stack, ptr::null_mut()) };
+        Self { stack, _memory: memory }
+    }
+}
+
+impl Drop for SignalStack {
+    fn drop(&mut self) {
+        self.stack.ss_flags = libc::SS_DISABLE;
+        // SAFETY: The call only reads its argument. It fails only inside a signal handler, and none drops this value.
+        unsafe { libc::sigaltstack(&raw const self.stack, ptr::null_mut()) };
     }
 }
 

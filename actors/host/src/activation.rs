@@ -99,6 +99,8 @@ pub(crate) struct Activation<P> {
     deployment: DeploymentWork,
     /// Whether a hold covers the head of the mailbox.
     is_held: bool,
+    /// Whether the waiting calls precede the mailbox after a load.
+    prefers_calls: bool,
     /// While this is set, the activation runs nothing and must not receive inputs.
     interruption: Option<Interruption>,
 }
@@ -147,6 +149,7 @@ impl<P: Port> Activation<P> {
             retry,
             deployment,
             is_held: false,
+            prefers_calls: false,
             interruption: None,
         }
     }
@@ -315,7 +318,7 @@ impl<P: Port> Activation<P> {
         self.env.metrics.activated.increment(1);
         let has_parts = snapshot.queue.iter().any(|queued| queued.work.target.part.is_some());
         self.phase = ActivationPhase::Ready(Ready::new(Rc::clone(&self.object), snapshot, self.env.settings.mirror));
-        if has_parts {
+        if has_parts || self.prefers_calls {
             // The next part would hold the waiting reads again, so a busy object would starve them.
             self.run_waiting(now);
         }

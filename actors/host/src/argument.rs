@@ -54,7 +54,7 @@ impl<'a> NewArgument<'a> {
     /// Like [`Self::is_readable`], on a thread that runs user code anyway.
     #[must_use]
     pub fn is_readable_here(self, containment: &Containment) -> bool {
-        if self.service.remote().is_some() || containment.holds().find(|| self.site).is_some() {
+        if self.service.remote().is_some() || containment.holds().for_check(self.site, CodePhase::Argument).is_some() {
             return false;
         }
         let _entered = marker::enter(self.site, CodePhase::Argument);

@@ -23,6 +23,7 @@ pub(crate) mod watchdog;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use abide_model::hold::{CodePhase, CodeSite, HoldAction, HoldScope, SlowCall};
 use abide_model::id::NodeId;
@@ -37,6 +38,8 @@ use crate::port::Refusal;
 
 /// Stack size of every thread that runs user code. It equals that of a main thread on Linux.
 pub(crate) const STACK_BYTES: usize = 8 << 20;
+/// Time after which the calls behind a stuck one are refused.
+pub(crate) const DELAY_MAX: Duration = Duration::from_secs(60);
 
 /// One node's knowledge of faulty user code. Clones share it.
 #[derive(Clone, Default)]
@@ -132,7 +135,11 @@ impl Containment {
 
     /// Returns whether a lane accepts the job of another request.
     pub(crate) fn lane_has_room(&self, lane: &LaneKey) -> bool {
-        self.0.lanes.has_room(lane)
+        self.0.lanes.waiting(lane) < lanes::LANE_JOBS_MAX
+    }
+
+    pub(crate) fn lane_has_waiters(&self, lane: &LaneKey) -> bool {
+        self.0.lanes.waiting(lane) > 0
     }
 
     pub(crate) fn run_aside(&self, lane: LaneKey, job: impl FnOnce(&mut LaneCache) + Send + 'static) {

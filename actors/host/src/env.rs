@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use abide_model::command::{Form, HandlerForm, Next, Outcome, Target};
-use abide_model::hold::CodeSite;
+use abide_model::hold::{CodeSite, Hold, HoldCause};
 use abide_model::id::{Millis, PartitionId, PartitionKey};
 use abide_model::index::IndexDefinition;
 use abide_model::protocol::Failure;
@@ -269,6 +269,19 @@ impl<P: Port> Env<P> {
         self.settings.containment.holds()
     }
 
+    /// Returns the hold that refuses a direct call which is about to run. A stuck key does not, because its hold outlives
+    /// the call before this one by a sample. A stuck handler does, because it must take no further threads.
+    #[inline]
+    pub(crate) fn refusing_hold(&self, site: CodeSite<'_>) -> Option<Arc<Hold>> {
+        let hold = self.holds().find(|| site)?;
+        if !hold.cause().is_transient() {
+            return Some(hold);
+        }
+        self.holds()
+            .find(|| CodeSite { key: "", invocation: None, ..site })
+            .filter(|hold| hold.cause() == HoldCause::Stuck)
+    }
+
     pub(crate) fn is_abandoned(&self) -> bool {
         self.marker.is_abandoned()
     }
@@ -290,7 +303,7 @@ impl<P: Port> Env<P> {
 
     /// A simulation never yields, because real time would make its runs differ.
     pub(crate) fn is_slice_spent(&self) -> bool {
-        self.slice.get() >= SLICE && !self.is_aside() && self.settings.containment.is_watched()
+        self.slice.get() >= SLICE && self.settings.containment.is_watched()
     }
 
     pub(crate) fn now(&self) -> Millis {

@@ -24,6 +24,8 @@ struct ParkedCalls {
 
 struct ParkedCall {
     arrival: u64,
+    /// See [`CallResponder::begin`].
+    has_begun: bool,
     call: DirectCall,
 }
 
@@ -38,7 +40,7 @@ impl CallPark {
             parked.slots.len() - 1
         });
         parked.arrivals += 1;
-        parked.slots[slot] = Some(ParkedCall { arrival: parked.arrivals, call: copy });
+        parked.slots[slot] = Some(ParkedCall { arrival: parked.arrivals, has_begun: false, call: copy });
         call.responder.0 = ReplyPlace::Parked { park: self.clone(), slot };
     }
 
@@ -47,6 +49,19 @@ impl CallPark {
         let mut calls: Vec<_> = self.0.lock().slots.iter_mut().filter_map(Option::take).collect();
         calls.sort_unstable_by_key(|parked| parked.arrival);
         calls.into_iter().map(|parked| parked.call).collect()
+    }
+
+    /// Refuses the calls for which `refusal` has a reason, unless they have begun. Their thread must use
+    /// [`CallResponder::begin`].
+    pub(crate) fn refuse_waiting(&self, refusal: impl Fn(&DirectCall) -> Option<Refusal>) {
+        for slot in &mut self.0.lock().slots {
+            if let Some(refusal) =
+                slot.as_ref().filter(|parked| !parked.has_begun).and_then(|parked| refusal(&parked.call))
+                && let Some(parked) = slot.take()
+            {
+                parked.call.refuse(refusal);
+            }
+        }
     }
 
     fn remove(&self, slot: usize) -> Option<Responder> {
@@ -81,6 +96,12 @@ impl CallResponder {
             }
             ReplyPlace::Gone => true,
         }
+    }
+
+    /// Keeps other threads from refusing the call. Returns `false` if one has done so, and the call must not run.
+    pub(crate) fn begin(&self) -> bool {
+        let ReplyPlace::Parked { park, slot } = &self.0 else { return true };
+        park.0.lock().slots[*slot].as_mut().map(|parked| parked.has_begun = true).is_some()
     }
 
     pub(crate) fn unpark(&mut self) {

@@ -2,6 +2,7 @@
 
 pub(crate) mod deployed;
 pub(crate) mod queue;
+pub(crate) mod tickets;
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use crate::turn::{self, LoadedInstance, Messages, TurnError, TurnRequest};
 use crate::{flow, throttle};
 use deployed::DeployedAttempts;
 use queue::StatelessTurn;
+use tickets::AttemptTickets;
 
 /// The state that a turn runs on. It is committed, or empty for a service.
 struct AppliedState<'a> {
@@ -212,22 +214,23 @@ pub(crate) fn start<P: Port>(
     env: &Rc<Env<P>>,
     start: Box<StartAttempt>,
     deployed: &DeployedAttempts,
+    tickets: &AttemptTickets,
 ) -> Option<StatelessTurn> {
+    let ticket = tickets.issue(start.work.id);
     let target = &start.work.target;
-    let Ok((service, handler)) = env.resolve(target) else { return Some(StatelessTurn::Attempt(start)) };
+    let Ok((service, handler)) = env.resolve(target) else { return Some(StatelessTurn::Attempt { start, ticket }) };
     if service.is_deployed() {
         let turn = DeployedTurn { env: Rc::clone(env), service, handler, fields: start.fields.clone() };
         deployed.start(turn, *start);
         return None;
     }
     if !env.slows(&service, target) {
-        return Some(StatelessTurn::Attempt(start));
+        return Some(StatelessTurn::Attempt { start, ticket });
     }
     let env = Rc::clone(env);
-    // A turn acts only through its record, and the log ignores the record if the attempt has ended meanwhile.
     actix::spawn(async move {
         if throttle::wait(&env, || true).await {
-            StatelessTurn::Attempt(start).run(&env);
+            StatelessTurn::Attempt { start, ticket }.run(&env);
         }
     });
     None

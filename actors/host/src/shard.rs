@@ -181,8 +181,8 @@ impl<P: Port> Shard<P> {
             return self.refuse(*call, Refusal::NotFound);
         };
         if let Some(hold) = self.env.holds().find(|| CodeSite::new(target, id)) {
-            if let Some(call) = self.delayed.push(call, &hold, self.env.holds()) {
-                self.refuse(*call, Refusal::Invalid(hold.failure()));
+            if let Some(call) = self.delayed.push(call, &hold) {
+                self.refuse(*call, delayed::refusal_for(&hold));
             }
             return;
         }
@@ -251,6 +251,7 @@ impl<P: Port> Shard<P> {
             HostEvent::Abort { invocation, object } => {
                 self.flows.abort(invocation);
                 self.deployed.abort(invocation);
+                self.estate.tickets.abort(invocation);
                 if let Some(object) = object {
                     self.send_active(&object, ActivationInput::Ended(invocation));
                 }
@@ -287,7 +288,10 @@ impl<P: Port> Shard<P> {
 
     /// Restarts an attempt that an abandoned thread may have. The log ignores the restart of one that has ended.
     fn recover(&self, attempt: &AttemptRef) {
-        if !self.flows.contains(attempt.id) && !self.deployed.contains(attempt.id) {
+        if !self.flows.contains(attempt.id)
+            && !self.deployed.contains(attempt.id)
+            && !self.estate.tickets.contains(attempt.id)
+        {
             submit_in_background(&self.env, attempt.restart("moved to another thread, because this one is stuck", 0));
         }
     }
@@ -297,6 +301,7 @@ impl<P: Port> Shard<P> {
         let is_lost = |id: InvocationId| PartitionId::of(id.partition_key, self.env.settings.partitions) == partition;
         self.flows.abort_where(is_lost);
         self.deployed.abort_where(is_lost);
+        self.estate.tickets.abort_where(is_lost);
         self.delayed.refuse_partition(partition);
         self.loads.retain(|object| self.env.partition_of(&object.key) != partition);
         self.send_all(partition, || ActivationInput::Lost);
@@ -366,7 +371,7 @@ impl<P: Port> Shard<P> {
                 None => self.fail_unregistered(&start.work, Some(&start)),
             },
             (Form::Turn, _, _) => {
-                if let Some(turn) = service::start(&self.env, start, &self.deployed) {
+                if let Some(turn) = service::start(&self.env, start, &self.deployed, &self.estate.tickets) {
                     self.turns.push(&self.env, turn);
                 }
             }

@@ -29,13 +29,15 @@ pub enum HoldCause {
     Stuck = 3,
     /// The code may have ended a process. It waits only until the meta group has counted that death.
     Suspected = 4,
+    /// The node has just started, and may not know the latest stored holds.
+    Unconfirmed = 5,
 }
 
 impl HoldCause {
     /// Returns whether such a hold can end without an operator or a deploy. Work in flight then waits in place.
     #[must_use]
     pub fn is_transient(self) -> bool {
-        matches!(self, Self::Stuck | Self::Suspected)
+        matches!(self, Self::Stuck | Self::Suspected | Self::Unconfirmed)
     }
 
     #[must_use]
@@ -45,6 +47,7 @@ impl HoldCause {
             Self::Quarantined => "quarantined",
             Self::Stuck => "stuck",
             Self::Suspected => "suspected",
+            Self::Unconfirmed => "waiting for its node to start",
         }
     }
 }

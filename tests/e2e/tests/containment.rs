@@ -7,12 +7,14 @@ mod client;
 mod crashes;
 mod pauses;
 mod shares;
+mod side_threads;
 mod stuck;
 mod table;
 mod trial;
 
 use e2e::trap::{Bug, Place, Trap};
 use e2e::{Http, Program, Sent, wait};
+use hyper::Method;
 use serde_json::{Value, json};
 
 const HELD: &str = "AB0548";
@@ -24,6 +26,10 @@ fn faulty() -> String {
 /// All keys share one handler thread, whatever the machine.
 fn lone_node() -> Program {
     Program::new(&faulty()).env("ABIDE_DRIVERS", "1").env("ABIDE_HANDLERS__THREADS", "1")
+}
+
+fn impatient_node() -> Program {
+    lone_node().env("ABIDE_HANDLERS__STUCK_AFTER", "1s")
 }
 
 fn arm(program: &Program, place: Place, key: &str, bug: Bug) -> Trap {
@@ -49,6 +55,10 @@ async fn wait_for_hold(admin: &Http, expected: &str) {
 
 async fn resume_all(admin: &Http) {
     wait::until("all holds end", || client::succeed(admin.json("/holds/resume", json!({ "service": "*" })))).await;
+}
+
+async fn kill(admin: &Http, invocation: &str) {
+    admin.request(Method::PATCH, &format!("/invocations/{invocation}/kill")).ok::<Value>().await;
 }
 
 /// Returns the text of the refusal.

@@ -1,26 +1,30 @@
 //! Runs the activation of a slow object on a side thread, until it is idle.
 //!
-//! Both moves are evictions: the new activation loads the object again. The shard forwards all inputs meanwhile, so
-//! the object never has two activations.
+//! Busy objects take turns at the threads of a lane. Every move is an eviction: the new activation loads the object
+//! again. The shard forwards all inputs meanwhile, so the object never has two activations.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use abide_model::error::HANDLER_HELD;
-use abide_model::id::ObjectId;
+use abide_model::hold::CodeSite;
+use abide_model::id::{Millis, ObjectId};
 use abide_model::protocol::Failure;
 use parking_lot::{Condvar, Mutex};
 use tokio::time::Instant;
 
 use super::{Activation, ActivationInput, DueAttempt, Interruption};
 use crate::containment::marker::{self, Marker};
+use crate::containment::{Containment, DELAY_MAX, LaneKey};
 use crate::env::Env;
 use crate::parking::CallPark;
 use crate::port::{Port, Refusal};
 
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
+/// Time after which an object passes its thread to a waiting job. Each move costs a load.
+const VISIT_TIME: Duration = Duration::from_millis(100);
 /// Waiting inputs from which mailbox entries stay on disk. Each may carry a large argument.
 const ENTRIES_MAX: usize = 16;
 
@@ -32,14 +36,15 @@ pub(crate) struct AwayObject {
     filled: Condvar,
     calls: CallPark,
     calls_max: usize,
-    /// Set once a thread has taken the object.
-    thread: OnceLock<Arc<Marker>>,
+    containment: Containment,
 }
 
 struct AwayChannel {
     inputs: VecDeque<ActivationInput>,
     leadership: u64,
     has_ended: bool,
+    /// `None` while the object waits for a thread.
+    thread: Option<Arc<Marker>>,
 }
 
 impl<P: Port> Activation<P> {
@@ -48,22 +53,28 @@ impl<P: Port> Activation<P> {
     pub(crate) fn leave(&mut self, all: &AwayObjects) -> Option<Arc<AwayObject>> {
         let Some(Interruption::Leaving(lane)) = self.interruption.take() else { return None };
         let leadership = self.leadership;
-        let inputs = VecDeque::from([ActivationInput::StillQueued]);
         let away = Arc::new(AwayObject {
-            channel: Mutex::new(AwayChannel { inputs, leadership, has_ended: false }),
+            channel: Mutex::new(AwayChannel { inputs: VecDeque::new(), leadership, has_ended: false, thread: None }),
             filled: Condvar::new(),
             calls: CallPark::default(),
             calls_max: self.env.settings.local_queue,
-            thread: OnceLock::new(),
+            containment: self.env.settings.containment.clone(),
         });
         for call in self.waiting.drain(..) {
             away.forward(ActivationInput::Call(call));
         }
         let object = (*self.object).clone();
         all.lock().insert(object.clone(), Arc::clone(&away));
-        let visit =
-            SideVisit { object, leadership, due: self.due.take(), away: Arc::clone(&away), all: Arc::clone(all) };
-        self.env.run_aside(lane, move |env| visit.run(env));
+        SideVisit {
+            object,
+            lane,
+            leadership,
+            due: self.due.take(),
+            prefers_calls: false,
+            away: Arc::clone(&away),
+            all: Arc::clone(all),
+        }
+        .queue(&self.env);
         Some(away)
     }
 }
@@ -72,7 +83,7 @@ impl AwayObject {
     /// Returns the input if the object is no longer away. [`Self::take_back`] must then come first.
     pub(crate) fn forward(&self, mut input: ActivationInput) -> Option<ActivationInput> {
         let mut channel = self.channel.lock();
-        if channel.has_ended || self.thread.get().is_some_and(|thread| thread.is_abandoned()) {
+        if channel.has_ended || channel.thread.as_ref().is_some_and(|thread| thread.is_abandoned()) {
             return Some(input);
         }
         let waiting = channel.inputs.len();
@@ -84,7 +95,10 @@ impl AwayObject {
             ActivationInput::Call(ref mut call) => self.calls.park(call),
             ActivationInput::Leading(leadership) => channel.leadership = leadership,
             // The thread has its own ticks.
-            ActivationInput::Tick => return None,
+            ActivationInput::Tick => {
+                self.refuse_held_calls();
+                return None;
+            }
             ActivationInput::Activated(_) | ActivationInput::Start(_) | ActivationInput::Lost => {}
             _ if waiting < ENTRIES_MAX => {}
             _ if matches!(channel.inputs.back(), Some(ActivationInput::Overflowed)) => return None,
@@ -93,6 +107,15 @@ impl AwayObject {
         channel.inputs.push_back(input);
         self.filled.notify_one();
         None
+    }
+
+    /// Answers the calls behind a stuck one, which their own thread cannot do.
+    fn refuse_held_calls(&self) {
+        let overdue_since = crate::clock::system().0.saturating_sub(Millis::of(DELAY_MAX));
+        self.calls.refuse_waiting(|call| {
+            let hold = self.containment.holds().find(|| CodeSite::of_invoke(&call.invoke))?;
+            (!hold.cause().is_transient() || hold.since <= overdue_since).then(|| Refusal::Invalid(hold.failure()))
+        });
     }
 
     /// Returns whether the side thread has left the object idle.
@@ -133,27 +156,59 @@ impl AwayObject {
 /// The job of a side thread.
 struct SideVisit {
     object: ObjectId,
+    lane: LaneKey,
     leadership: u64,
     due: Option<DueAttempt>,
+    /// Alternates, because a visit may have time for only one turn.
+    prefers_calls: bool,
     away: Arc<AwayObject>,
     all: AwayObjects,
 }
 
 impl SideVisit {
+    fn queue<P: Port>(self, env: &Env<P>) {
+        env.run_aside(self.lane.clone(), move |env| self.run(env));
+    }
+
     fn run<P: Port>(self, env: &Rc<Env<P>>) {
-        let Self { object, leadership, due, away, all } = self;
-        away.thread.get_or_init(marker::current);
-        let service = env.service(&object.service).expect("native code never changes within a process");
-        let mut activation = Activation::new(Rc::clone(env), object.clone(), service, leadership);
-        activation.due = due;
-        while !env.is_draining()
-            && let Some(input) = away.next(&activation)
-        {
-            activation.handle(input, Instant::now());
+        self.away.channel.lock().thread = Some(marker::current());
+        let service = env.service(&self.object.service).expect("native code never changes within a process");
+        let mut activation = Activation::new(Rc::clone(env), self.object.clone(), service, self.leadership);
+        activation.due = self.due;
+        activation.prefers_calls = self.prefers_calls;
+        let begun = Instant::now();
+        activation.handle(ActivationInput::StillQueued, begun);
+        while !env.is_draining() {
+            if begun.elapsed() >= VISIT_TIME
+                && !activation.is_loading()
+                && self.away.containment.lane_has_waiters(&self.lane)
+                && !(activation.is_idle() && self.away.channel.lock().inputs.is_empty())
+            {
+                return self.queue_again(&mut activation);
+            }
+            env.begin_slice();
+            if activation.interruption.is_some() {
+                activation.proceed(Instant::now());
+            } else if let Some(input) = self.away.next(&activation) {
+                activation.handle(input, Instant::now());
+            } else {
+                break;
+            }
         }
-        let mut all = all.lock();
-        if all.get(&object).is_some_and(|known| Arc::ptr_eq(known, &away)) {
-            all.remove(&object);
+        let mut all = self.all.lock();
+        if all.get(&self.object).is_some_and(|known| Arc::ptr_eq(known, &self.away)) {
+            all.remove(&self.object);
         }
+    }
+
+    fn queue_again<P: Port>(self, activation: &mut Activation<P>) {
+        let mut channel = self.away.channel.lock();
+        channel.thread = None;
+        for call in activation.waiting.drain(..).rev() {
+            channel.inputs.push_front(ActivationInput::Call(call));
+        }
+        drop(channel);
+        let Activation { leadership, due, prefers_calls, .. } = *activation;
+        Self { leadership, due, prefers_calls: !prefers_calls, ..self }.queue(&activation.env);
     }
 }

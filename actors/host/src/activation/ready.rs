@@ -239,7 +239,10 @@ impl<P: Port> Activation<P> {
             return self.refuse(call, Refusal::Invalid(Failure::new(400, "the invocation id is malformed")));
         };
         let site = CodeSite::new(target, id);
-        if let Some(hold) = self.env.holds().find_lasting(|| site) {
+        if self.env.is_aside() && !call.responder.begin() {
+            return;
+        }
+        if let Some(hold) = self.env.refusing_hold(site) {
             return self.refuse(call, Refusal::Invalid(hold.failure()));
         }
         if self.env.must_run_aside(|| site) && !self.service.is_deployed() {

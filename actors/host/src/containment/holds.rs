@@ -15,7 +15,6 @@ use crate::port::Refusal;
 pub struct KnownHolds {
     has_any: AtomicBool,
     revision: AtomicU64,
-    dismissals: AtomicU64,
     /// In the order of their causes, so that a lasting hold hides a transient one.
     effective: RwLock<Vec<Arc<Hold>>>,
     sources: Mutex<HoldSources>,
@@ -28,6 +27,9 @@ struct HoldSources {
     /// Pauses from this node's start, and deaths that the meta group has not stored yet.
     local: Vec<Hold>,
     stuck: Vec<Hold>,
+    unconfirmed: Vec<Hold>,
+    /// The binary ids of stuck calls whose hold an operator has ended.
+    dismissed: Vec<Vec<u8>>,
     /// By service, the latest revision at which its mailboxes needed a scan. The empty name stands for all services.
     scans: BTreeMap<String, u64>,
 }
@@ -52,13 +54,18 @@ impl KnownHolds {
         if !self.has_any.load(Ordering::Acquire) {
             return Ok(());
         }
-        let hold = self.search(site(), |cause| !matches!(cause, HoldCause::Suspected | HoldCause::Startup));
+        let hold =
+            self.search(site(), |cause| matches!(cause, HoldCause::Paused | HoldCause::Quarantined | HoldCause::Stuck));
         hold.map_or(Ok(()), |hold| Err(Refusal::Invalid(hold.failure())))
     }
 
     pub(crate) fn for_check(&self, site: CodeSite<'_>, phase: CodePhase) -> Option<Arc<Hold>> {
         self.find(|| site)?;
-        self.search(site, |cause| phase != CodePhase::Check || !matches!(cause, HoldCause::Paused | HoldCause::Startup))
+        self.search(site, |cause| match cause {
+            HoldCause::Paused | HoldCause::Startup => phase != CodePhase::Check,
+            HoldCause::Quarantined | HoldCause::Stuck | HoldCause::Suspected => true,
+            HoldCause::Unconfirmed => false,
+        })
     }
 
     #[cold]
@@ -103,20 +110,27 @@ impl KnownHolds {
         }
     }
 
-    /// Returns the number of stuck calls on this node whose hold an operator has ended.
-    pub(crate) fn dismissals(&self) -> u64 {
-        self.dismissals.load(Ordering::Acquire)
+    /// Holds all stored work and calls until [`Self::confirm`].
+    pub fn await_confirmation(&self) {
+        let hold = Hold { cause: HoldCause::Unconfirmed.into(), ..Hold::default() };
+        self.replace(&[hold], |sources| &mut sources.unconfirmed);
     }
 
-    pub(super) fn count_dismissal(&self) {
-        self.dismissals.fetch_add(1, Ordering::Release);
+    pub fn confirm(&self) {
+        self.replace(&[], |sources| &mut sources.unconfirmed);
+    }
+
+    /// Returns whether an operator has ended the hold of the stuck call with this binary id.
+    pub(crate) fn is_dismissed(&self, id: &[u8]) -> bool {
+        !id.is_empty() && self.sources.lock().dismissed.iter().any(|dismissed| dismissed == id)
     }
 
     pub(crate) fn request_scan(&self, service: &str) {
         self.add_scan(&mut self.sources.lock(), service);
     }
 
-    pub(super) fn set_stuck(&self, holds: &[Hold]) {
+    pub(super) fn set_stuck(&self, holds: &[Hold], dismissed: Vec<Vec<u8>>) {
+        self.sources.lock().dismissed = dismissed;
         self.replace(holds, |sources| &mut sources.stuck);
     }
 
@@ -149,7 +163,9 @@ impl KnownHolds {
     }
 
     fn publish(&self, sources: &mut HoldSources) {
-        let all = [&sources.stored, &sources.local, &sources.stuck].into_iter().chain(sources.reported.values());
+        let all = [&sources.stored, &sources.local, &sources.stuck, &sources.unconfirmed]
+            .into_iter()
+            .chain(sources.reported.values());
         let mut holds: Vec<_> = all.flatten().cloned().map(Arc::new).collect();
         holds.sort_by_key(|hold| hold.cause);
         let before = std::mem::replace(&mut *self.effective.write(), holds.clone());

@@ -1,10 +1,11 @@
 //! Side threads for user code that may block. Each handler has a lane of its own, so it cannot take another's threads.
 //!
-//! A lane begins with one thread. The watchdog adds another whenever the queue has not moved for three samples.
+//! A lane of turns starts a thread for each job that finds none idle. Checks are usually short, so their lane grows only
+//! when a job has waited. A stuck thread leaves its lane, so that the waiting jobs can find the hold.
 
 use std::any::Any;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -14,12 +15,13 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use super::watchdog::ThreadRole;
-use super::{Containment, STACK_BYTES, marker};
+use super::{Containment, STACK_BYTES};
 
-pub(super) const LANE_THREADS_MAX: usize = 8;
+/// A node with more handler threads allows that number.
+const LANE_THREADS_MAX: usize = 8;
 /// Waiting jobs from which a lane refuses requests. Slots and the pacing of loads bound the jobs of stored work.
-const LANE_JOBS_MAX: usize = 16_384;
-const STALLED_SAMPLES: u32 = 3;
+pub(super) const LANE_JOBS_MAX: usize = 16_384;
+const STALLED_SAMPLES: u64 = 3;
 /// Time without a job after which a thread ends.
 const IDLE_TIME: Duration = Duration::from_secs(5);
 
@@ -49,6 +51,7 @@ pub(super) struct SideLanes {
     lanes: Mutex<BTreeMap<LaneKey, Arc<SideLane>>>,
     replies: Mutex<VecDeque<AwaitedReply>>,
     samples: AtomicU64,
+    pub(super) handler_threads: AtomicUsize,
 }
 
 #[derive(Default)]
@@ -61,11 +64,11 @@ struct SideLane {
 struct LaneQueue {
     jobs: VecDeque<LaneJob>,
     threads: usize,
-    /// Samples since a thread last took a job.
-    stalled: u32,
 }
 
 struct LaneJob {
+    /// The sample at its arrival.
+    sample: u64,
     run: Box<dyn FnOnce(&mut LaneCache) + Send>,
     /// The runtime of the thread that queued the job, because user code may spawn tasks.
     runtime: Option<Handle>,
@@ -109,20 +112,24 @@ impl<T> ExpiringReply<T> {
 }
 
 impl SideLanes {
-    pub(super) fn has_room(&self, key: &LaneKey) -> bool {
-        self.lanes.lock().get(key).is_none_or(|lane| lane.queue.lock().jobs.len() < LANE_JOBS_MAX)
+    pub(super) fn waiting(&self, key: &LaneKey) -> usize {
+        self.lanes.lock().get(key).map_or(0, |lane| lane.queue.lock().jobs.len())
+    }
+
+    fn threads_max(&self) -> usize {
+        LANE_THREADS_MAX.max(self.handler_threads.load(Ordering::Relaxed))
     }
 
     pub(super) fn push(&self, containment: &Containment, key: LaneKey, run: Box<dyn FnOnce(&mut LaneCache) + Send>) {
+        let threads_at_once = if key.is_for_checks { 1 } else { self.threads_max() };
+        let sample = self.samples.load(Ordering::Relaxed);
         let mut lanes = self.lanes.lock();
         let lane = Arc::clone(lanes.entry(key).or_default());
         let mut queue = lane.queue.lock();
-        queue.jobs.push_back(LaneJob { run, runtime: Handle::try_current().ok() });
-        if queue.threads == 0 {
+        queue.jobs.push_back(LaneJob { sample, run, runtime: Handle::try_current().ok() });
+        if !lane.filled.notify_one() && queue.threads < threads_at_once {
             lane.add_thread(&mut queue, containment);
         }
-        drop((queue, lanes));
-        lane.filled.notify_one();
     }
 
     pub(super) fn expiring<T: Send + 'static>(&self, sender: oneshot::Sender<T>) -> Arc<ExpiringReply<T>> {
@@ -145,9 +152,8 @@ impl SideLanes {
         });
         self.lanes.lock().retain(|_, lane| {
             let mut queue = lane.queue.lock();
-            queue.stalled = if queue.jobs.is_empty() { 0 } else { queue.stalled.saturating_add(1) };
-            if queue.stalled >= STALLED_SAMPLES && queue.threads < LANE_THREADS_MAX {
-                queue.stalled = 0;
+            let is_stalled = queue.jobs.front().is_some_and(|job| now >= job.sample + STALLED_SAMPLES);
+            if is_stalled && queue.threads < self.threads_max() {
                 lane.add_thread(&mut queue, containment);
             }
             queue.threads > 0 || !queue.jobs.is_empty()
@@ -178,15 +184,12 @@ impl SideLane {
     }
 
     fn serve(self: Arc<Self>, containment: &Containment) {
-        let lane = Arc::clone(&self);
-        let on_abandon = Box::new(move || lane.queue.lock().threads -= 1);
-        let _watched = containment.watch_thread(Arc::default(), ThreadRole::Side { on_abandon });
-        let marker = marker::current();
+        let seat = Arc::new(LaneSeat { lane: Arc::clone(&self), is_vacated: AtomicBool::new(false) });
+        let _watched = containment.watch_thread(Arc::default(), ThreadRole::Side(Arc::clone(&seat)));
         let mut cache = None;
         let mut queue = self.queue.lock();
-        while !marker.is_abandoned() {
+        while !seat.is_vacated.load(Ordering::Relaxed) {
             if let Some(job) = queue.jobs.pop_front() {
-                queue.stalled = 0;
                 MutexGuard::unlocked(&mut queue, || {
                     let _runtime = job.runtime.as_ref().map(Handle::enter);
                     (job.run)(&mut cache);
@@ -195,9 +198,27 @@ impl SideLane {
             }
             let is_over = !containment.is_watched() || self.filled.wait_for(&mut queue, IDLE_TIME).timed_out();
             if is_over && queue.jobs.is_empty() {
-                queue.threads -= 1;
-                return;
+                return seat.vacate_in(&mut queue);
             }
+        }
+    }
+}
+
+/// The place of one thread in its lane.
+pub(crate) struct LaneSeat {
+    lane: Arc<SideLane>,
+    is_vacated: AtomicBool,
+}
+
+impl LaneSeat {
+    /// Makes room for another thread. This one ends after its current job.
+    pub(super) fn vacate(&self) {
+        self.vacate_in(&mut self.lane.queue.lock());
+    }
+
+    fn vacate_in(&self, queue: &mut LaneQueue) {
+        if !self.is_vacated.swap(true, Ordering::Relaxed) {
+            queue.threads -= 1;
         }
     }
 }

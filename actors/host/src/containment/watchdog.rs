@@ -14,11 +14,12 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use abide_fatal::SignalStack;
 use abide_model::hold::{CodePhase, Hold, HoldAction, HoldCause, HoldScope, SlowCall};
 use abide_model::id::Millis;
 
 use super::Containment;
-use super::lanes::LANE_THREADS_MAX;
+use super::lanes::LaneSeat;
 use super::marker::{Marker, MarkerSample};
 use super::memory::GrowthMeter;
 use crate::metrics::WatchdogMetrics;
@@ -28,7 +29,7 @@ pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(25);
 /// Samples of one call from which it is slow: one second.
 const SLOW_SAMPLES: u32 = 40;
 /// Stuck calls from which their whole handler is held. This bounds the threads that one handler can take.
-const STUCK_CALLS_MAX: usize = LANE_THREADS_MAX;
+const STUCK_CALLS_MAX: usize = 8;
 /// Further samples that a check waits, so that its caller finds the hold.
 const CHECK_MARGIN_SAMPLES: u64 = 8;
 /// Replaces an erased key. An empty key would widen a later hold to all keys.
@@ -37,7 +38,7 @@ const ERASED_KEY: &str = "(erased)";
 pub(crate) enum ThreadRole {
     Shard(Box<dyn ReplaceableThread>),
     Flows,
-    Side { on_abandon: Box<dyn Fn() + Send> },
+    Side(Arc<LaneSeat>),
 }
 
 pub(crate) trait ReplaceableThread: Send {
@@ -78,6 +79,7 @@ enum CallVerdict {
 pub(crate) struct ThreadWatch {
     containment: Containment,
     marker: Arc<Marker>,
+    _signal_stack: SignalStack,
 }
 
 impl Drop for ThreadWatch {
@@ -107,6 +109,7 @@ impl WatchdogThread {
             watchdog.stuck_samples = stuck_samples;
             watchdog.metrics = Some(WatchdogMetrics::new());
         }
+        containment.0.lanes.handler_threads.store(settings.threads, Ordering::Relaxed);
         let (running, stopped) = mpsc::channel();
         std::thread::Builder::new().name("abide-watchdog".into()).spawn(move || {
             while stopped.recv_timeout(SAMPLE_INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout) {
@@ -147,7 +150,7 @@ impl Containment {
             verdict: CallVerdict::Running,
             growth: GrowthMeter::for_this_thread(),
         });
-        ThreadWatch { containment: self.clone(), marker }
+        ThreadWatch { containment: self.clone(), marker, _signal_stack: SignalStack::install() }
     }
 }
 
@@ -159,6 +162,9 @@ impl Watchdog {
         // A successor must find the hold, or it would run the same call.
         self.publish(containment);
         for thread in self.threads.iter_mut().filter(|thread| !thread.marker.is_abandoned()) {
+            if let (ThreadRole::Side(seat), CallVerdict::Stuck(_)) = (&thread.role, &thread.verdict) {
+                seat.vacate();
+            }
             let ThreadRole::Shard(shard) = &mut thread.role else { continue };
             shard.publish_gauges();
             if !matches!(thread.verdict, CallVerdict::Running) && shard.replace(&thread.marker, thread.sample) {
@@ -183,7 +189,9 @@ impl Watchdog {
                 holds.push(Hold { scope: call.site.for_all_keys(), reason, culprit: Vec::new(), ..hold.clone() });
             }
         }
-        containment.holds().set_stuck(&holds);
+        let dismissed = self.threads.iter().filter(|thread| matches!(thread.verdict, CallVerdict::Dismissed));
+        let dismissed = dismissed.filter_map(|thread| Some(thread.slow.as_ref()?.site.invocation.clone()));
+        containment.holds().set_stuck(&holds, dismissed.collect());
         let mut calls: Vec<_> = self.threads.iter().filter_map(|thread| thread.slow.clone()).collect();
         calls.sort_by_key(|call| call.since);
         if let Some(metrics) = &mut self.metrics {
@@ -208,11 +216,7 @@ impl Watchdog {
             }
             if matches!(thread.verdict, CallVerdict::Stuck(_)) {
                 thread.verdict = CallVerdict::Dismissed;
-                containment.holds().count_dismissal();
-                if let ThreadRole::Side { on_abandon } = &thread.role
-                    && thread.marker.abandon(thread.sample)
-                {
-                    on_abandon();
+                if matches!(thread.role, ThreadRole::Side(_)) && thread.marker.abandon(thread.sample) {
                     containment.count_abandoned();
                 }
             }
@@ -238,7 +242,7 @@ impl WatchedThread {
         let Some(call) = self.slow.as_ref().filter(|call| call.phase() != CodePhase::Step) else { return };
         let usual = match self.role {
             ThreadRole::Shard(_) => 0,
-            ThreadRole::Flows | ThreadRole::Side { .. } => longest.get(&call.site.for_all_keys()).map_or(0, |it| *it),
+            ThreadRole::Flows | ThreadRole::Side(_) => longest.get(&call.site.for_all_keys()).map_or(0, |it| *it),
         };
         if matches!(self.verdict, CallVerdict::Running) && self.repeats >= stuck_samples.max(usual.saturating_mul(2)) {
             warn(containment, call, "user code is stuck; its key is held until it returns, and other work continues");

@@ -4,8 +4,9 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use abide_model::collection::StoredCollections;
-use abide_model::hold::{CodePhase, CodeSite};
+use abide_model::hold::{CodePhase, CodeSite, HoldCause};
 
+use super::tickets::AttemptTicket;
 use crate::containment::{LaneKey, marker};
 use crate::env::Env;
 use crate::event::{AttemptRef, Fields, StartAttempt};
@@ -20,7 +21,10 @@ pub(crate) enum StatelessTurn {
         leadership: u64,
         state: Option<ReplicaState>,
     },
-    Attempt(Box<StartAttempt>),
+    Attempt {
+        start: Box<StartAttempt>,
+        ticket: AttemptTicket,
+    },
 }
 
 pub(crate) struct ReplicaState {
@@ -32,7 +36,7 @@ impl StatelessTurn {
     fn site(&self) -> CodeSite<'_> {
         match self {
             Self::Call { call, .. } => CodeSite::of_invoke(&call.invoke),
-            Self::Attempt(start) => start.site(),
+            Self::Attempt { start, .. } => start.site(),
         }
     }
 
@@ -40,13 +44,20 @@ impl StatelessTurn {
         if env.is_draining() {
             return self.refuse(env, Refusal::ShuttingDown);
         }
+        if matches!(&self, Self::Attempt { ticket, .. } if !ticket.move_to(Some(marker::current()))) {
+            return;
+        }
         if let Some(hold) = env.holds().find(|| self.site()) {
-            match &self {
-                Self::Attempt(start) => return submit_in_background(env, AttemptRef::of(start).defer(&hold)),
-                Self::Call { state: None, .. } if hold.cause().is_transient() => {}
+            match (&self, env.refusing_hold(self.site())) {
+                (Self::Attempt { start, .. }, _) => {
+                    return submit_in_background(env, AttemptRef::of(start).defer(&hold));
+                }
+                (_, Some(hold)) => return self.refuse(env, Refusal::Invalid(hold.failure())),
+                (Self::Call { state: None, .. }, None) => {}
+                // A stale read needs no quorum.
+                _ if hold.cause() == HoldCause::Unconfirmed => {}
                 // The leader delays the read.
-                Self::Call { .. } if hold.cause().is_transient() => return self.refuse(env, Refusal::NotLeader),
-                Self::Call { .. } => return self.refuse(env, Refusal::Invalid(hold.failure())),
+                _ => return self.refuse(env, Refusal::NotLeader),
             }
         }
         let site = self.site();
@@ -55,7 +66,7 @@ impl StatelessTurn {
         }
         let _entered = marker::enter(site, if site.key.is_empty() { CodePhase::Turn } else { CodePhase::Read });
         let (call, leadership, state) = match self {
-            Self::Attempt(start) => return super::run_attempt(env, *start),
+            Self::Attempt { start, .. } => return super::run_attempt(env, *start),
             Self::Call { call, leadership, state } => (*call, leadership, state),
         };
         let service = call.invoke.target.as_ref().and_then(|target| env.service(&target.service));
@@ -68,6 +79,9 @@ impl StatelessTurn {
 
     fn run_aside<P: Port>(mut self, env: &Env<P>) {
         let lane = LaneKey::for_turns(self.site());
+        if let Self::Attempt { ticket, .. } = &self {
+            ticket.move_to(None);
+        }
         if let Self::Call { call, .. } = &mut self {
             call.responder.unpark();
             if !env.settings.containment.lane_has_room(&lane) {

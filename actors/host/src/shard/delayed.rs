@@ -1,19 +1,16 @@
 //! Keeps the direct calls that were admitted before their key got stuck. A slow turn thus still answers its caller.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use abide_model::hold::{CodeSite, Hold};
+use abide_model::hold::{CodeSite, Hold, HoldCause};
 use abide_model::id::PartitionId;
 use tokio::time::Instant;
 
-use crate::containment::KnownHolds;
+use crate::containment::{DELAY_MAX, KnownHolds};
 use crate::port::{DirectCall, Refusal};
 
 /// Further calls are refused like new ones, because each keeps a share of the listeners' limits.
 const CALLS_MAX: usize = 256;
-/// Time after which the calls behind a stuck one are refused.
-const WAIT_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(super) struct DelayedCalls {
@@ -27,14 +24,17 @@ struct DelayedCall {
     hold: Arc<Hold>,
     /// `None` for the stuck call itself.
     deadline: Option<Instant>,
-    /// [`KnownHolds::dismissals`] at its arrival.
-    dismissals: u64,
 }
 
 impl DelayedCall {
     fn refuse(self) {
-        self.call.refuse(Refusal::Invalid(self.hold.failure()));
+        self.call.refuse(refusal_for(&self.hold));
     }
+}
+
+pub(super) fn refusal_for(hold: &Hold) -> Refusal {
+    // The caller's node retries until this one has started.
+    if hold.cause() == HoldCause::Unconfirmed { Refusal::NotLeader } else { Refusal::Invalid(hold.failure()) }
 }
 
 impl DelayedCalls {
@@ -43,18 +43,13 @@ impl DelayedCalls {
     }
 
     /// Returns the call if it must be refused.
-    pub(super) fn push(
-        &mut self,
-        call: Box<DirectCall>,
-        hold: &Arc<Hold>,
-        holds: &KnownHolds,
-    ) -> Option<Box<DirectCall>> {
+    pub(super) fn push(&mut self, call: Box<DirectCall>, hold: &Arc<Hold>) -> Option<Box<DirectCall>> {
         let is_culprit = hold.culprit == call.invoke.id;
         if !hold.cause().is_transient() || (self.calls.len() >= CALLS_MAX && !is_culprit) {
             return Some(call);
         }
-        let deadline = (!is_culprit).then(|| Instant::now() + WAIT_MAX);
-        self.calls.push(DelayedCall { call, hold: Arc::clone(hold), deadline, dismissals: holds.dismissals() });
+        let deadline = (!is_culprit).then(|| Instant::now() + DELAY_MAX);
+        self.calls.push(DelayedCall { call, hold: Arc::clone(hold), deadline });
         None
     }
 
@@ -71,7 +66,8 @@ impl DelayedCalls {
             holds.find(|| CodeSite::of_invoke(&call.invoke)).is_some_and(|hold| hold.cause().is_transient())
         };
         for delayed in self.calls.extract_if(.., |delayed| !is_delayed(&delayed.call)) {
-            if delayed.dismissals == holds.dismissals() { due.push(*delayed.call) } else { delayed.refuse() }
+            let is_dismissed = holds.is_dismissed(&delayed.hold.culprit) || holds.is_dismissed(&delayed.call.invoke.id);
+            if is_dismissed { delayed.refuse() } else { due.push(*delayed.call) }
         }
         due
     }

@@ -13,12 +13,14 @@ use crate::activation::AwayObjects;
 use crate::backlog::ShardBacklog;
 use crate::flow::{FlowRoutes, WorkerSet};
 use crate::parking::CallPark;
+use crate::service::tickets::AttemptTickets;
 
 pub(crate) struct ShardEstate {
     /// Counts of queued inputs, which senders use to admit or refuse calls.
     pub(crate) queued: Arc<ShardBacklog>,
     pub(crate) routes: Arc<FlowRoutes>,
     pub(super) away: AwayObjects,
+    pub(super) tickets: AttemptTickets,
     pub(super) flows_counted: Arc<AtomicUsize>,
     /// The shard holds this lock while it routes inputs, but not while it runs turns.
     pub(super) state: Mutex<RoutingState>,
@@ -42,6 +44,7 @@ impl ShardEstate {
             queued: Arc::default(),
             routes: Arc::default(),
             away: AwayObjects::default(),
+            tickets: AttemptTickets::default(),
             flows_counted: Arc::default(),
             state: Mutex::new(state),
         }

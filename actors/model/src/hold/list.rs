@@ -85,7 +85,9 @@ impl HoldsRow {
             HoldAction::Put(hold) => match hold.cause() {
                 HoldCause::Quarantined => self.quarantine(hold, widen_at),
                 HoldCause::Suspected => self.suspect(hold, widen_at),
-                HoldCause::Paused | HoldCause::Startup | HoldCause::Stuck => return self.pause(hold),
+                HoldCause::Paused | HoldCause::Startup | HoldCause::Stuck | HoldCause::Unconfirmed => {
+                    return self.pause(hold);
+                }
             },
             removal => {
                 self.holds.retain(|hold| !removal.removes(&hold.scope, hold.since));

@@ -205,6 +205,14 @@ impl Holds {
         if !self.can_store() {
             return Ok(());
         }
+        self.confirm().await
+    }
+
+    /// Waits until this node obeys all holds that are stored now. A node that has just started then begins its work.
+    ///
+    /// # Errors
+    /// Fails without a quorum.
+    pub async fn confirm(&self) -> Result<(), Refusal> {
         let read = self.reader.read_local(PartitionId::META, |view| view.get::<table::Holds>(&()));
         let version = read.await?.map_or(0, |row| row.version);
         // The driver publishes the tables later in the pass that answered the read.
@@ -212,6 +220,7 @@ impl Holds {
         while self.router.cluster().wanted().holds.version < version {
             changes.changed().await.map_err(|_| Refusal::ShuttingDown)?;
         }
+        self.containment().holds().confirm();
         Ok(())
     }
 

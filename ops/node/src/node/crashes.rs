@@ -20,8 +20,10 @@ const UNEXPLAINED_MAX: usize = 5;
 const SAMPLED_BLOCKS: u64 = 32;
 const BLOCK_BYTES: usize = 2048;
 
-/// Opens the crash file, and adds the holds that it and `handlers.paused` demand.
+/// Opens the crash file, and adds the holds that it and `handlers.paused` demand. All other work waits for
+/// [`Holds::confirm`].
 pub(super) fn restore_holds(containment: &Containment, config: &Config, registry: &Registry, node: NodeId) {
+    containment.holds().await_confirmation();
     let now = clock::system().0;
     let facts = NodeFacts { node, build: fingerprint().unwrap_or(0) };
     let is_current =

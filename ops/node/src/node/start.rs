@@ -327,6 +327,10 @@ fn lead(start: &StartContext<'_>, member: &mut NodeMembership, opened: &OpenedNo
         let joined = join_cluster(config, runtimes, &member.peers, member.service.callers(), &member.info)?;
         member.joined = Some(joined);
     }
+    if cluster.is_alone() {
+        // A lone node does not retry refused calls. After a failure, `Holds::keep` tries again.
+        let _ = runtime.block_on(engine.holds().confirm());
+    }
     Ok(engine)
 }
 

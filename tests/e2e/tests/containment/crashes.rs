@@ -28,10 +28,13 @@ async fn handler_with_three_bad_keys_is_held() {
 }
 
 #[tokio::test]
-async fn node_after_five_crashes_in_spawned_thread_starts_paused() {
+async fn node_after_five_crashes_in_spawned_thread_starts_paused_and_accuses_no_call() {
     let program = lone_node();
-    for _ in 0..UNEXPLAINED_CRASHES {
+    let bystander = arm(&program, Place::Step, "innocent", Bug::Gate);
+    for round in 1..=UNEXPLAINED_CRASHES {
         let process = program.start();
+        process.ingress.json("/InStep/innocent/flow/send", "innocent").key("once").expect().await.invocation();
+        bystander.wait_for_hits(round).await;
         let trap = arm(&program, Place::Read, "bad", Bug::AbortInThread);
         process.ingress.json("/InRead/bad/read", "bad").ok::<String>().await;
         trap.disarm();

@@ -3,7 +3,7 @@
 use e2e::cluster::Plan;
 use e2e::http::{call_once, outcome_once};
 use e2e::load::RegisterDeployment;
-use e2e::trap::{Bug, Place};
+use e2e::trap::{Bug, Place, Trap};
 use e2e::verdict::Whole;
 use e2e::{Cluster, wait};
 use serde_json::{Value, json};
@@ -123,6 +123,30 @@ async fn paused_flows_at_head_of_queue_hold_later_turns() {
     assert_both_have_run(&cluster, 1).await;
     resume_all(&cluster.node(0).admin).await;
     assert_both_have_run(&cluster, 2 * SENDS_PER_PHASE).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pause_just_before_kill_of_all_nodes_holds_after_restart() {
+    const KEYS: usize = 24;
+    let mut cluster = Plan::new(&faulty()).env("ABIDE_PARTITIONS", "6").start_at_once(3).await;
+    let trap = Trap::new(&cluster.ledger(), Place::Turn, "due");
+    let item = |key: usize| json!({ "service": "InTurn", "key": key.to_string(), "handler": "write", "input": "due" });
+    let items: Value = (0..KEYS).map(item).collect();
+    cluster.node(0).ingress.json("/restate/batch/send?delay=1s", items).ok::<Value>().await;
+    cluster.node(0).admin.json("/holds/pause", json!({ "service": "InTurn" })).ok::<Value>().await;
+    for place in cluster.running() {
+        cluster.kill(place);
+    }
+    trap.arm(Bug::Slow);
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    cluster.restart_at_once(&[0, 1, 2]);
+    for key in 0..KEYS {
+        call_once::<()>(&cluster.doors(), &format!("/Tally/{key}/push"), 1, "healthy").await;
+    }
+    assert!(trap.hits().is_empty());
+    trap.disarm();
+    resume_all(&cluster.node(0).admin).await;
+    assert_tally_becomes(&cluster.node(0).ingress, "due", &[1; KEYS]).await;
 }
 
 #[tokio::test]

@@ -1,16 +1,11 @@
 //! Code that does not return costs one thread.
 
 use e2e::trap::{Bug, Place};
-use e2e::{Http, Program, Sent};
+use e2e::{Http, Sent};
 use futures_util::future::join_all;
-use hyper::Method;
 use serde_json::{Value, json};
 
-use super::{arm, assert_held, assert_tally_becomes, holds, lone_node, wait_for_hold};
-
-fn impatient_node() -> Program {
-    lone_node().env("ABIDE_HANDLERS__STUCK_AFTER", "1s")
-}
+use super::{arm, assert_held, assert_tally_becomes, holds, impatient_node, kill, wait_for_hold};
 
 async fn assert_hang_spares_listeners(place: Place, request: impl Fn(&Http) -> Sent) {
     let program = impatient_node();
@@ -84,11 +79,29 @@ async fn stuck_key_after_kill_and_resume_runs_its_queue() {
     process.ingress.json("/InTurn/alice/write/send", "queued").expect().await.invocation();
     assert_held(process.ingress.json("/InTurn/alice/write", "refused")).await;
 
-    process.admin.request(Method::PATCH, &format!("/invocations/{culprit}/kill")).ok::<Value>().await;
+    kill(&process.admin, &culprit).await;
     process.admin.json("/holds/resume", json!({ "service": "InTurn", "key": "alice" })).ok::<Value>().await;
     assert_tally_becomes(&process.ingress, "queued", &[1]).await;
     process.ingress.json("/InTurn/alice/write", "later").ok::<()>().await;
     assert_tally_becomes(&process.ingress, "refused", &[]).await;
     assert_eq!(holds(&process.admin).await, [""; 0]);
     assert_eq!(trap.hits().len(), 1);
+}
+
+#[tokio::test]
+async fn resume_of_stuck_key_refuses_only_its_own_call() {
+    let program = impatient_node();
+    let process = program.start();
+    let slow = arm(&program, Place::Read, "slow", Bug::Gate);
+    let slow_call = tokio::spawn(process.ingress.json("/InRead/slow/read", "slow").ok::<String>());
+    wait_for_hold(&process.admin, "stuck InRead/slow/read").await;
+    arm(&program, Place::Turn, "bad", Bug::Deadlock);
+    let bad_call = tokio::spawn(assert_held(process.ingress.json("/InTurn/bad/write", "bad")));
+    wait_for_hold(&process.admin, "stuck InTurn/bad/*").await;
+    process.ingress.json("/Tally/other/push", 1).ok::<()>().await;
+
+    process.admin.json("/holds/resume", json!({ "service": "InTurn" })).ok::<Value>().await;
+    bad_call.await.unwrap();
+    slow.disarm();
+    slow_call.await.unwrap();
 }

@@ -257,11 +257,24 @@ mod tests {
         let mut attempts = attempts(1_000, &[], &[]);
         let mut started = |ids: std::ops::Range<u64>, site| ids.filter(|n| attempts.start(id(*n), site)).count();
         assert_eq!(started(0..5_000, site("S", "flood")), 900);
-        assert_eq!(started(5_000..5_100, site("S", "other")), 10);
         assert_eq!(started(6_000..6_001, CodeSite { key: "⟦tenant⟧a", ..site("S", "flood") }), 1);
-        assert_eq!(attempts.awaited_limit(id(5_010)), Some(SlotLimit::Node));
-        let next: Vec<_> = (0..13).flat_map(|n| attempts.end(id(n))).collect();
-        assert_eq!(next, [id(5_010), id(5_011)], "the smaller share goes first, once the reserve is free again");
+        assert_eq!(started(5_000..5_100, site("S", "other")), 49);
+        assert_eq!(started(7_000..7_100, site("S", "third")), 10);
+        assert_eq!(attempts.awaited_limit(id(7_010)), Some(SlotLimit::Node));
+        let next: Vec<_> = (0..12).flat_map(|n| attempts.end(id(n))).collect();
+        assert_eq!(next, [id(7_010), id(7_011)], "the smallest share goes first");
+    }
+
+    #[test]
+    fn handler_with_many_scopes_counts_as_one() {
+        let mut attempts = attempts(100, &[], &[]);
+        let in_own_scope =
+            |n: &u64| attempts.start(id(*n), CodeSite { key: &format!("⟦t{n}⟧a"), ..site("S", "flood") });
+        assert_eq!((0..500).filter(in_own_scope).count(), 95);
+        assert!(attempts.start(id(1_000), site("S", "other")));
+        assert!(!attempts.start(id(1_001), site("S", "other")));
+        let next: Vec<_> = (0..3).flat_map(|n| attempts.end(id(n))).collect();
+        assert_eq!(next, [id(1_001), id(95)]);
     }
 
     #[test]

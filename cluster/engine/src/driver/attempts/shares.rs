@@ -1,5 +1,8 @@
-//! Divides the node's slots among handlers and scopes. A free slot goes to the share that holds the fewest. The last
-//! tenth is reserved for shares that hold under 1 %, because a step that never ends cannot give its slot back.
+//! Divides the node's slots among handlers, and those of a handler among its scopes. A free slot goes to the one that
+//! holds the fewest.
+//!
+//! A step that never ends cannot give its slot back. The last tenth is thus reserved for handlers that hold under 10 % and
+//! scopes that hold under 1 %. Its second half is only for handlers that hold under 1 %.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
@@ -7,46 +10,62 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use abide_model::hold::CodeSite;
 use abide_model::protocol::scope::Scope;
 
-const RESERVED_DIVISOR: usize = 10;
+const RESERVE_DIVISOR: usize = 10;
 const SMALL_SHARE_DIVISOR: usize = 100;
 
-/// The hash of a service, a handler and a scope.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct ShareId(u64);
+type NameHash = u64;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ShareId {
+    handler: NameHash,
+    scope: NameHash,
+}
 
 impl ShareId {
     pub(super) fn of(site: CodeSite<'_>) -> Self {
-        let scope = Scope::split(site.key).map_or("", |(scope, _)| scope.name());
-        Self(BuildHasherDefault::<DefaultHasher>::default().hash_one((site.service, site.handler, scope)))
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        let scope = Scope::split(site.key).map_or(0, |(scope, _)| hasher.hash_one(scope.name()));
+        Self { handler: hasher.hash_one((site.service, site.handler)), scope }
     }
 }
 
 pub(super) struct FairSlots<T> {
     max: usize,
     taken: usize,
-    /// Only shares that hold a slot or wait for one.
-    shares: BTreeMap<ShareId, SlotShare<T>>,
-    /// The shares with waiters, in the order in which they are served.
-    contenders: BTreeSet<ShareRank>,
-    arrivals: u64,
+    /// Entries stay, because there are few handlers.
+    handlers: BTreeMap<NameHash, HandlerShare<T>>,
+    /// The handlers with waiters.
+    contenders: BTreeSet<NameHash>,
+    ticks: u64,
 }
 
-struct SlotShare<T> {
+struct HandlerShare<T> {
     taken: usize,
-    queue: VecDeque<(u64, T)>,
+    /// The tick of its latest slot, so that equal shares take turns.
+    served: u64,
+    /// Only scopes that hold a slot or wait for one.
+    scopes: BTreeMap<NameHash, ScopeShare<T>>,
+    /// The scopes with waiters, in the order in which they are served.
+    contenders: BTreeSet<ScopeRank>,
+}
+
+struct ScopeShare<T> {
+    taken: usize,
+    /// The tick of its latest slot, or of its first waiter.
+    served: u64,
+    queue: VecDeque<T>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct ShareRank {
+struct ScopeRank {
     taken: usize,
-    /// The moment at which its first waiter became the first, so that equal shares take turns.
-    since: u64,
-    id: ShareId,
+    served: u64,
+    scope: NameHash,
 }
 
 impl<T> FairSlots<T> {
     pub(super) fn new(max: usize) -> Self {
-        Self { max, taken: 0, shares: BTreeMap::new(), contenders: BTreeSet::new(), arrivals: 0 }
+        Self { max, taken: 0, handlers: BTreeMap::new(), contenders: BTreeSet::new(), ticks: 0 }
     }
 
     pub(super) fn has_waiters(&self) -> bool {
@@ -54,62 +73,78 @@ impl<T> FairSlots<T> {
     }
 
     pub(super) fn has_slot_for(&self, id: ShareId) -> bool {
-        let is_small = || self.shares.get(&id).is_none_or(|share| share.taken * SMALL_SHARE_DIVISOR < self.max);
-        self.taken < self.max - self.max / RESERVED_DIVISOR || (self.taken < self.max && is_small())
+        let free = self.max - self.taken;
+        let reserve = self.max / RESERVE_DIVISOR;
+        if free > reserve {
+            return true;
+        }
+        let Some(handler) = self.handlers.get(&id.handler) else { return free > 0 };
+        let is_small = |taken: usize| taken * SMALL_SHARE_DIVISOR < self.max;
+        if free > reserve / 2 {
+            return handler.taken < reserve || handler.scopes.get(&id.scope).is_none_or(|scope| is_small(scope.taken));
+        }
+        free > 0 && is_small(handler.taken)
     }
 
     pub(super) fn take(&mut self, id: ShareId) {
-        self.taken += 1;
         self.change(id, |share| share.taken += 1);
     }
 
     pub(super) fn release(&mut self, id: ShareId) {
-        self.taken -= 1;
         self.change(id, |share| share.taken -= 1);
     }
 
     pub(super) fn push(&mut self, id: ShareId, waiter: T) {
-        let now = self.tick();
-        self.change(id, |share| share.queue.push_back((now, waiter)));
+        self.change(id, |share| share.queue.push_back(waiter));
     }
 
     /// Removes the next waiter for which a slot is free.
     pub(super) fn pop(&mut self) -> Option<T> {
-        let id = self.contenders.first().map(|rank| rank.id).filter(|id| self.has_slot_for(*id))?;
-        let now = self.tick();
-        self.change(id, |share| {
-            let (_, waiter) = share.queue.pop_front()?;
-            if let Some((since, _)) = share.queue.front_mut() {
-                *since = now;
-            }
-            Some(waiter)
-        })
+        let first_scopes = self.contenders.iter().filter_map(|handler| self.waiting_scopes(*handler).next());
+        let id = first_scopes.filter(|id| self.has_slot_for(*id)).min_by_key(|id| {
+            let handler = &self.handlers[&id.handler];
+            (handler.taken, handler.served)
+        })?;
+        self.change(id, |share| share.queue.pop_front())
     }
 
     pub(super) fn retain(&mut self, keeps: impl Fn(&T) -> bool) {
-        for rank in self.contenders.clone() {
-            self.change(rank.id, |share| share.queue.retain(|(_, waiter)| keeps(waiter)));
+        let waiting: Vec<_> = self.contenders.iter().flat_map(|handler| self.waiting_scopes(*handler)).collect();
+        for id in waiting {
+            self.change(id, |share| share.queue.retain(&keeps));
         }
     }
 
-    fn tick(&mut self) -> u64 {
-        self.arrivals += 1;
-        self.arrivals
+    fn waiting_scopes(&self, handler: NameHash) -> impl Iterator<Item = ShareId> {
+        self.handlers[&handler].contenders.iter().map(move |rank| ShareId { handler, scope: rank.scope })
     }
 
-    fn change<R>(&mut self, id: ShareId, change: impl FnOnce(&mut SlotShare<T>) -> R) -> R {
-        let share = self.shares.entry(id).or_insert_with(|| SlotShare { taken: 0, queue: VecDeque::new() });
-        let rank = |share: &SlotShare<T>| {
-            share.queue.front().map(|(since, _)| ShareRank { taken: share.taken, since: *since, id })
-        };
-        if let Some(before) = rank(share) {
-            self.contenders.remove(&before);
-        }
+    /// Changes the share of a scope, and updates the totals and ranks.
+    fn change<R>(&mut self, id: ShareId, change: impl FnOnce(&mut ScopeShare<T>) -> R) -> R {
+        self.ticks += 1;
+        let served = self.ticks;
+        let new_handler = || HandlerShare { taken: 0, served, scopes: BTreeMap::new(), contenders: BTreeSet::new() };
+        let handler = self.handlers.entry(id.handler).or_insert_with(new_handler);
+        let share =
+            handler.scopes.entry(id.scope).or_insert_with(|| ScopeShare { taken: 0, served, queue: VecDeque::new() });
+        let before = ScopeRank { taken: share.taken, served: share.served, scope: id.scope };
+        handler.contenders.remove(&before);
         let result = change(share);
-        self.contenders.extend(rank(share));
-        if share.taken == 0 && share.queue.is_empty() {
-            self.shares.remove(&id);
+        if share.taken > before.taken {
+            share.served = served;
+            handler.served = served;
         }
+        handler.taken = handler.taken + share.taken - before.taken;
+        self.taken = self.taken + share.taken - before.taken;
+        if !share.queue.is_empty() {
+            handler.contenders.insert(ScopeRank { taken: share.taken, served: share.served, scope: id.scope });
+        } else if share.taken == 0 {
+            handler.scopes.remove(&id.scope);
+        }
+        match handler.contenders.is_empty() {
+            true => self.contenders.remove(&id.handler),
+            false => self.contenders.insert(id.handler),
+        };
         result
     }
 }

@@ -1,4 +1,4 @@
-//! Stores the deaths of this node in the meta group, and ends quarantines once their build is gone.
+//! Learns the holds at the start, stores the deaths of this node, and ends quarantines once their build is gone.
 
 use std::time::Duration;
 
@@ -17,6 +17,9 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const TRIAL_TIME: Duration = Duration::from_secs(2);
 /// Time for which the quarantine of a dead node counts, if it could not be stored. Its supervisor restarts it sooner.
 const UNSTORED_TIME: Duration = Duration::from_secs(60);
+const CONFIRM_INTERVAL: Duration = Duration::from_millis(20);
+/// Time for which a leader that has just started waits for the meta group. Partitions must also work without it.
+const UNCONFIRMED_TIME_MAX: Duration = Duration::from_secs(5);
 
 impl Holds {
     /// Runs until the node stops. See [`abide_model::hold::HoldOrder::widen_at`].
@@ -30,6 +33,7 @@ impl Holds {
         };
         // These orders wait for a quorum, and a failed one is repeated in the next round.
         let order = async {
+            self.confirm_at_start().await;
             loop {
                 let _ = self.report_deaths(widen_at).await;
                 let has_released = self.release_one().await;
@@ -40,6 +44,28 @@ impl Holds {
             () = stop.requested() => {}
             _ = observe => {}
             _ = order => {}
+        }
+    }
+
+    /// A partition can elect this node before its replica of the meta group has applied a recent hold.
+    async fn confirm_at_start(&self) {
+        let confirmed = async {
+            while self.confirm().await.is_err() {
+                sleep(CONFIRM_INTERVAL).await;
+            }
+        };
+        let overdue = async {
+            let is_led_here = |number| self.router.cluster().route(PartitionId(number)) == Route::Here;
+            while !(0..self.router.partitions()).any(is_led_here) {
+                sleep(CHECK_INTERVAL).await;
+            }
+            sleep(UNCONFIRMED_TIME_MAX).await;
+            tracing::warn!("the meta group does not answer; handlers start under the holds that this node knows");
+            self.containment().holds().confirm();
+        };
+        tokio::select! {
+            () = confirmed => {}
+            () = overdue => {}
         }
     }
 

@@ -24,8 +24,12 @@ fn hold_row(stored: &stored::Hold) -> ProblemRow {
     let hold = Hold::from(stored);
     let resume = hold.resume_command();
     let action = match (hold.cause, &hold.culprit) {
-        (HoldKind::Quarantined, Some(id)) => format!("deploy a fix, or kill {id} if it is stored and run `{resume}`"),
-        (HoldKind::Quarantined, None) => format!("deploy a fix, or remove the cause and run `{resume}`"),
+        (HoldKind::Quarantined, Some(id)) => {
+            format!("deploy a fix to every member, or kill {id} if it is stored and run `{resume}`")
+        }
+        (HoldKind::Quarantined, None) => {
+            format!("deploy a fix to every member, or remove the cause and run `{resume}`")
+        }
         (HoldKind::Stuck, _) => {
             format!("wait for the call, deploy a fix, or kill it if it is stored and run `{resume}`")
         }
