@@ -134,12 +134,12 @@ impl Containment {
     }
 
     /// Returns whether a lane accepts the job of another request.
-    pub(crate) fn lane_has_room(&self, lane: &LaneKey) -> bool {
+    pub(crate) fn lane_has_room(&self, lane: LaneKey) -> bool {
         self.0.lanes.waiting(lane) < lanes::LANE_JOBS_MAX
     }
 
-    pub(crate) fn lane_has_waiters(&self, lane: &LaneKey) -> bool {
-        self.0.lanes.waiting(lane) > 0
+    pub(crate) fn lane_backlog(&self, lane: LaneKey) -> usize {
+        self.0.lanes.waiting(lane)
     }
 
     pub(crate) fn run_aside(&self, lane: LaneKey, job: impl FnOnce(&mut LaneCache) + Send + 'static) {
@@ -165,7 +165,7 @@ impl Containment {
             return catch(code).map_err(|_| CheckError::Panicked);
         }
         let lane = LaneKey::for_checks(site);
-        if !self.lane_has_room(&lane) {
+        if !self.lane_has_room(lane) {
             return Err(CheckError::Refused(Refusal::Overloaded));
         }
         let (sender, receiver) = oneshot::channel();

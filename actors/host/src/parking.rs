@@ -6,6 +6,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use abide_model::error::HANDLER_HELD;
+use abide_model::protocol::Failure;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -49,6 +51,14 @@ impl CallPark {
         let mut calls: Vec<_> = self.0.lock().slots.iter_mut().filter_map(Option::take).collect();
         calls.sort_unstable_by_key(|parked| parked.arrival);
         calls.into_iter().map(|parked| parked.call).collect()
+    }
+
+    /// Refuses all calls of an abandoned side thread, because one of them would hang again.
+    pub(crate) fn refuse_stuck(&self) {
+        for call in self.evacuate() {
+            let failure = Failure::coded(503, HANDLER_HELD, "this call was stuck; nothing was accepted");
+            call.refuse(Refusal::Invalid(failure));
+        }
     }
 
     /// Refuses the calls for which `refusal` has a reason, unless they have begun. Their thread must use

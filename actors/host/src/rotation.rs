@@ -3,17 +3,23 @@
 use std::collections::VecDeque;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 
+use abide_model::hold::CodeSite;
+
 /// Identifies a group by the hash of its name.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct GroupId(u64);
 
 impl GroupId {
+    pub(crate) fn of_handler(site: CodeSite<'_>) -> Self {
+        Self::of([site.service, site.handler])
+    }
+
     pub(crate) fn of(name: impl Hash) -> Self {
         Self(BuildHasherDefault::<DefaultHasher>::default().hash_one(name))
     }
 }
 
-/// Groups are services or handlers, so there are few. Each keeps the order of its items.
+/// Groups are handlers, so there are few. Each keeps the order of its items.
 pub(crate) struct Rotation<T>(VecDeque<RotationGroup<T>>);
 
 struct RotationGroup<T> {
@@ -49,7 +55,11 @@ impl<T> Rotation<T> {
     }
 
     pub(crate) fn pop(&mut self) -> Option<T> {
-        let mut group = self.0.pop_front()?;
+        self.pop_where(|_| true)
+    }
+
+    pub(crate) fn pop_where(&mut self, is_open: impl Fn(GroupId) -> bool) -> Option<T> {
+        let mut group = self.0.remove(self.0.iter().position(|group| is_open(group.id))?)?;
         let item = group.items.pop_front();
         if !group.items.is_empty() {
             self.0.push_back(group);

@@ -37,6 +37,7 @@ use crate::flow::{CHECK_INTERVAL, FlowPool, submit_in_background};
 use crate::object::{ObjectActor, ObjectInbox, Wake};
 use crate::parking::CallPark;
 use crate::port::{DirectCall, HostRequest, Job, Port, Refusal};
+use crate::rotation::GroupId;
 use crate::service::deployed::DeployedAttempts;
 use crate::service::queue::{ReplicaState, StatelessTurn, TurnQueue};
 use crate::{authorize, service};
@@ -339,13 +340,13 @@ impl<P: Port> Shard<P> {
         if let Some(active) = self.find(&object.service, &object.key) {
             active.send(input(work));
         } else if self.env.holds().find(|| CodeSite::new(&work.target, work.id)).is_none() {
-            self.loads.push(object);
+            self.loads.push(GroupId::of_handler(CodeSite::new(&work.target, work.id)), object);
             self.begin_loads();
         }
     }
 
     fn begin_loads(&mut self) {
-        while let Some((object, permit)) = self.loads.pop(self.env.holds()) {
+        while let Some((object, permit)) = self.loads.pop(&self.env.settings.containment) {
             if let Some(active) = self.find(&object.service, &object.key) {
                 active.send(ActivationInput::StillQueued);
             } else if let Some(service) = self.env.service(&object.service) {
@@ -470,9 +471,10 @@ impl<P: Port> Shard<P> {
         self.env.metrics.evicted.increment((before - self.live) as u64);
     }
 
-    /// Sends events to the workers, and plans the next check while they have attempts or calls are delayed.
+    /// Sends events to the workers, and plans the next check while they have attempts or other work waits.
     fn plan_check(&mut self, cx: &mut Context<Self>) {
-        if (self.flows.flush() || !self.delayed.is_empty()) && !std::mem::replace(&mut self.checking, true) {
+        let has_waiters = !self.delayed.is_empty() || self.loads.waiting() > 0;
+        if (self.flows.flush() || has_waiters) && !std::mem::replace(&mut self.checking, true) {
             cx.run_later(CHECK_INTERVAL, |shard, cx| {
                 shard.checking = false;
                 shard.route(cx, |shard, _| {

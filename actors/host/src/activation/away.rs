@@ -6,12 +6,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use abide_model::error::HANDLER_HELD;
 use abide_model::hold::CodeSite;
 use abide_model::id::{Millis, ObjectId};
-use abide_model::protocol::Failure;
 use parking_lot::{Condvar, Mutex};
 use tokio::time::Instant;
 
@@ -123,16 +122,9 @@ impl AwayObject {
         self.channel.lock().has_ended
     }
 
-    /// Returns the first input for the object's next activation. It refuses the calls that an abandoned thread has
-    /// left, because one of them would hang again.
+    /// Returns the first input for the object's next activation.
     pub(crate) fn take_back(&self) -> ActivationInput {
-        for call in self.calls.evacuate() {
-            call.refuse(Refusal::Invalid(Failure::coded(
-                503,
-                HANDLER_HELD,
-                "this key was stuck; nothing was accepted",
-            )));
-        }
+        self.calls.refuse_stuck();
         let mut channel = self.channel.lock();
         channel.has_ended = true;
         channel.inputs.clear();
@@ -167,7 +159,12 @@ struct SideVisit {
 
 impl SideVisit {
     fn queue<P: Port>(self, env: &Env<P>) {
-        env.run_aside(self.lane.clone(), move |env| self.run(env));
+        env.run_aside(self.lane, move |env| {
+            let marker = marker::current();
+            marker.has_activation.store(true, Ordering::Relaxed);
+            self.run(env);
+            marker.has_activation.store(false, Ordering::Relaxed);
+        });
     }
 
     fn run<P: Port>(self, env: &Rc<Env<P>>) {
@@ -181,7 +178,7 @@ impl SideVisit {
         while !env.is_draining() {
             if begun.elapsed() >= VISIT_TIME
                 && !activation.is_loading()
-                && self.away.containment.lane_has_waiters(&self.lane)
+                && self.away.containment.lane_backlog(self.lane) > 0
                 && !(activation.is_idle() && self.away.channel.lock().inputs.is_empty())
             {
                 return self.queue_again(&mut activation);

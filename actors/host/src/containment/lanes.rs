@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 
 use super::watchdog::ThreadRole;
 use super::{Containment, STACK_BYTES};
+use crate::rotation::GroupId;
 
 /// A node with more handler threads allows that number.
 const LANE_THREADS_MAX: usize = 8;
@@ -28,17 +29,20 @@ const IDLE_TIME: Duration = Duration::from_secs(5);
 /// A value that the jobs of one thread may reuse.
 pub(crate) type LaneCache = Option<Box<dyn Any>>;
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LaneKey {
-    service: String,
-    handler: String,
+    handler: GroupId,
     /// Checks never wait for turns, so a slow handler still accepts messages.
     is_for_checks: bool,
 }
 
 impl LaneKey {
     pub(crate) fn for_turns(site: CodeSite<'_>) -> Self {
-        Self { service: site.service.to_owned(), handler: site.handler.to_owned(), is_for_checks: false }
+        Self::for_turns_of(GroupId::of_handler(site))
+    }
+
+    pub(crate) fn for_turns_of(handler: GroupId) -> Self {
+        Self { handler, is_for_checks: false }
     }
 
     pub(super) fn for_checks(site: CodeSite<'_>) -> Self {
@@ -112,8 +116,8 @@ impl<T> ExpiringReply<T> {
 }
 
 impl SideLanes {
-    pub(super) fn waiting(&self, key: &LaneKey) -> usize {
-        self.lanes.lock().get(key).map_or(0, |lane| lane.queue.lock().jobs.len())
+    pub(super) fn waiting(&self, key: LaneKey) -> usize {
+        self.lanes.lock().get(&key).map_or(0, |lane| lane.queue.lock().jobs.len())
     }
 
     fn threads_max(&self) -> usize {

@@ -2,11 +2,13 @@
 
 use std::cell::OnceCell;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 
 use abide_model::hold::{CodePhase, CodeSite, HoldScope, SlowCall};
 use abide_sdk::attempt::StepProbe;
 use parking_lot::Mutex;
+
+use crate::parking::CallPark;
 
 const OPEN: u64 = 1;
 const ABANDONED: u64 = 1 << 63;
@@ -22,6 +24,10 @@ pub(crate) struct Marker {
     phase: AtomicI32,
     pub(super) site: Mutex<HoldScope>,
     steps: StepProbe,
+    /// Set while a side thread has an object, whose other handlers then wait for it.
+    pub(crate) has_activation: AtomicBool,
+    /// The call that a side thread runs without an object.
+    pub(crate) calls: CallPark,
     /// See [`abide_fatal::current_thread`].
     pub(super) thread: std::sync::OnceLock<usize>,
 }

@@ -28,7 +28,7 @@ use crate::settings::HostSettings;
 pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(25);
 /// Samples of one call from which it is slow: one second.
 const SLOW_SAMPLES: u32 = 40;
-/// Stuck calls from which their whole handler is held. This bounds the threads that one handler can take.
+/// Stuck keys or invocations from which their whole handler is held. This bounds the threads that one handler can take.
 const STUCK_CALLS_MAX: usize = 8;
 /// Further samples that a check waits, so that its caller finds the hold.
 const CHECK_MARGIN_SAMPLES: u64 = 8;
@@ -177,10 +177,14 @@ impl Watchdog {
     }
 
     fn publish(&mut self, containment: &Containment) {
-        let mut holds = Vec::new();
+        let mut holds = Vec::<Hold>::new();
         let mut counts = BTreeMap::<HoldScope, usize>::new();
         for thread in &self.threads {
             let (CallVerdict::Stuck(hold), Some(call)) = (&thread.verdict, &thread.slow) else { continue };
+            // Clients may have repeated a read of one key before it was held.
+            if holds.iter().any(|known| known.scope == hold.scope) {
+                continue;
+            }
             holds.push(hold.clone());
             let count = counts.entry(call.site.for_all_keys()).or_default();
             *count += 1;
@@ -217,6 +221,7 @@ impl Watchdog {
             if matches!(thread.verdict, CallVerdict::Stuck(_)) {
                 thread.verdict = CallVerdict::Dismissed;
                 if matches!(thread.role, ThreadRole::Side(_)) && thread.marker.abandon(thread.sample) {
+                    thread.marker.calls.refuse_stuck();
                     containment.count_abandoned();
                 }
             }
@@ -246,7 +251,7 @@ impl WatchedThread {
         };
         if matches!(self.verdict, CallVerdict::Running) && self.repeats >= stuck_samples.max(usual.saturating_mul(2)) {
             warn(containment, call, "user code is stuck; its key is held until it returns, and other work continues");
-            self.verdict = CallVerdict::Stuck(hold_of(containment, call));
+            self.verdict = CallVerdict::Stuck(hold_of(containment, call, &self.marker));
         }
     }
 
@@ -270,10 +275,11 @@ impl WatchedThread {
     }
 }
 
-fn hold_of(containment: &Containment, call: &SlowCall) -> Hold {
+fn hold_of(containment: &Containment, call: &SlowCall, marker: &Marker) -> Hold {
     let mut scope = call.site.clone();
     // Later calls of other handlers must not overtake a turn.
-    scope.widen_for(if call.phase() == CodePhase::Turn { CodePhase::Load } else { call.phase() });
+    let blocks_key = call.phase() == CodePhase::Turn || marker.has_activation.load(Ordering::Relaxed);
+    scope.widen_for(if blocks_key { CodePhase::Load } else { call.phase() });
     Hold {
         scope,
         cause: HoldCause::Stuck.into(),

@@ -53,6 +53,9 @@ impl StatelessTurn {
                     return submit_in_background(env, AttemptRef::of(start).defer(&hold));
                 }
                 (_, Some(hold)) => return self.refuse(env, Refusal::Invalid(hold.failure())),
+                (Self::Call { state: None, .. }, None) if hold.cause() == HoldCause::Stuck => {
+                    return self.refuse(env, Refusal::Invalid(hold.failure()));
+                }
                 (Self::Call { state: None, .. }, None) => {}
                 // A stale read needs no quorum.
                 _ if hold.cause() == HoldCause::Unconfirmed => {}
@@ -65,10 +68,13 @@ impl StatelessTurn {
             return self.run_aside(env);
         }
         let _entered = marker::enter(site, if site.key.is_empty() { CodePhase::Turn } else { CodePhase::Read });
-        let (call, leadership, state) = match self {
+        let (mut call, leadership, state) = match self {
             Self::Attempt { start, .. } => return super::run_attempt(env, *start),
             Self::Call { call, leadership, state } => (*call, leadership, state),
         };
+        if env.is_aside() {
+            marker::current().calls.park(&mut call);
+        }
         let service = call.invoke.target.as_ref().and_then(|target| env.service(&target.service));
         let (Some(service), Some(id)) = (service, call.invoke.id()) else { return call.refuse(Refusal::NotFound) };
         match state {
@@ -84,7 +90,7 @@ impl StatelessTurn {
         }
         if let Self::Call { call, .. } = &mut self {
             call.responder.unpark();
-            if !env.settings.containment.lane_has_room(&lane) {
+            if !env.settings.containment.lane_has_room(lane) {
                 return self.refuse(env, Refusal::Overloaded);
             }
         }
@@ -110,8 +116,7 @@ pub(crate) struct TurnQueue {
 impl TurnQueue {
     /// Refuses a call if its handler has a full mailbox of turns here. Slots bound the attempts.
     pub(crate) fn push<P: Port>(&self, env: &Env<P>, turn: StatelessTurn) {
-        let site = turn.site();
-        let group = GroupId::of([site.service, site.handler]);
+        let group = GroupId::of_handler(turn.site());
         let mut turns = self.turns.borrow_mut();
         let is_direct = matches!(turn, StatelessTurn::Call { .. });
         if is_direct && self.is_yielding.get() && turns.len_of(group) >= env.settings.mailbox {

@@ -1,19 +1,21 @@
-//! Paces the loads of objects that have stored turns. Services take turns, so a flood of messages to new keys neither
-//! fills the driver's queue nor delays the messages of other services.
+//! Paces the loads of objects that have stored turns. Handlers take turns, so a flood of messages to new keys neither
+//! fills the driver's queue nor delays the messages of other handlers.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use abide_model::id::ObjectId;
 
-use crate::containment::KnownHolds;
+use crate::containment::{Containment, LaneKey};
 use crate::rotation::{GroupId, Rotation};
 use crate::settings::HostSettings;
 
 /// Loads in flight. Each one follows the earlier turns through the driver's queue, so this bounds those too.
 const LOADS_MAX: usize = 512;
-/// Waiting objects of one service. A scan of its mailboxes finds the further ones.
+/// Waiting objects of one handler. A scan of its service's mailboxes finds the further ones.
 const WAITING_MAX: usize = 65_536;
+/// Jobs that wait for a handler's side threads from which its further objects stay on disk.
+const LANE_BACKLOG_MAX: usize = 256;
 
 /// Counts one load until it is dropped.
 pub(super) type LoadPermit = Rc<()>;
@@ -22,8 +24,8 @@ pub(super) struct StoredLoads {
     loads_max: usize,
     waiting: Rotation<ObjectId>,
     permits: LoadPermit,
-    /// The services whose objects did not all fit.
-    overflowed: BTreeSet<String>,
+    /// The handlers whose objects did not all fit, with their services.
+    overflowed: BTreeMap<GroupId, String>,
 }
 
 impl StoredLoads {
@@ -31,28 +33,28 @@ impl StoredLoads {
         // Loads use the clients' room in a driver's queue, which has the size of a mailbox.
         let threads_per_driver = settings.threads.div_ceil(settings.locality.drivers());
         let loads_max = (settings.mailbox / (4 * threads_per_driver)).clamp(1, LOADS_MAX);
-        Self { loads_max, waiting: Rotation::default(), permits: LoadPermit::default(), overflowed: BTreeSet::new() }
+        Self { loads_max, waiting: Rotation::default(), permits: LoadPermit::default(), overflowed: BTreeMap::new() }
     }
 
-    pub(super) fn push(&mut self, object: ObjectId) {
-        let group = GroupId::of(&object.service);
+    pub(super) fn push(&mut self, group: GroupId, object: ObjectId) {
         // After an overflow the queue must run empty, or the scan would never be due.
-        if self.waiting.len_of(group) < WAITING_MAX && !self.overflowed.contains(&object.service) {
+        if self.waiting.len_of(group) < WAITING_MAX && !self.overflowed.contains_key(&group) {
             self.waiting.push(group, object);
         } else {
-            self.overflowed.insert(object.service);
+            self.overflowed.insert(group, object.service);
         }
     }
 
-    pub(super) fn pop(&mut self, holds: &KnownHolds) -> Option<(ObjectId, LoadPermit)> {
+    pub(super) fn pop(&mut self, containment: &Containment) -> Option<(ObjectId, LoadPermit)> {
         if !self.overflowed.is_empty() {
-            let drained = self.overflowed.extract_if(.., |service| self.waiting.len_of(GroupId::of(service)) == 0);
-            drained.for_each(|service| holds.request_scan(&service));
+            let drained = self.overflowed.extract_if(.., |group, _| self.waiting.len_of(*group) == 0);
+            drained.for_each(|(_, service)| containment.holds().request_scan(&service));
         }
         if self.waiting.is_empty() || Rc::strong_count(&self.permits) > self.loads_max {
             return None;
         }
-        Some((self.waiting.pop()?, Rc::clone(&self.permits)))
+        let has_room = |group| containment.lane_backlog(LaneKey::for_turns_of(group)) < LANE_BACKLOG_MAX;
+        Some((self.waiting.pop_where(has_room)?, Rc::clone(&self.permits)))
     }
 
     pub(super) fn waiting(&self) -> usize {
@@ -70,18 +72,19 @@ mod tests {
 
     #[test]
     fn flood_is_paced_and_its_overflow_requests_a_scan() {
-        let holds = KnownHolds::default();
+        let containment = Containment::default();
+        let holds = containment.holds();
         let mut loads = StoredLoads::new(&HostSettings::default());
         for key in 0..=WAITING_MAX {
-            loads.push(ObjectId { service: "Flood".into(), key: key.to_string() });
+            loads.push(GroupId::of("Flood"), ObjectId { service: "Flood".into(), key: key.to_string() });
         }
-        loads.push(ObjectId { service: "Other".into(), key: "a".into() });
-        let in_flight: Vec<_> = std::iter::from_fn(|| loads.pop(&holds)).collect();
+        loads.push(GroupId::of("Other"), ObjectId { service: "Other".into(), key: "a".into() });
+        let in_flight: Vec<_> = std::iter::from_fn(|| loads.pop(&containment)).collect();
         assert_eq!(in_flight.len(), LOADS_MAX);
         assert_eq!(in_flight[1].0.service, "Other");
         assert!(holds.scans_after(0).is_empty());
         drop(in_flight);
-        assert_eq!(std::iter::from_fn(|| loads.pop(&holds)).count(), WAITING_MAX + 1 - LOADS_MAX);
+        assert_eq!(std::iter::from_fn(|| loads.pop(&containment)).count(), WAITING_MAX + 1 - LOADS_MAX);
         assert_eq!(holds.scans_after(0), ["Flood"]);
     }
 }

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
+use std::time::Duration;
 
 use abide_engine::clock;
 use abide_engine::config::Config;
@@ -13,6 +14,8 @@ use abide_model::id::{InvocationId, NodeId};
 use abide_sdk::Registry;
 use sha2::{Digest as _, Sha256};
 
+/// Time for which the ingress stays closed while the node learns the stored holds.
+pub(super) const CONFIRM_TIME: Duration = Duration::from_secs(1);
 const CRASH_FILE: &str = "CRASHES";
 /// Recent crashes outside of any handler from which a node starts with all handlers paused.
 const UNEXPLAINED_MAX: usize = 5;

@@ -327,10 +327,6 @@ fn lead(start: &StartContext<'_>, member: &mut NodeMembership, opened: &OpenedNo
         let joined = join_cluster(config, runtimes, &member.peers, member.service.callers(), &member.info)?;
         member.joined = Some(joined);
     }
-    if cluster.is_alone() {
-        // A lone node does not retry refused calls. After a failure, `Holds::keep` tries again.
-        let _ = runtime.block_on(engine.holds().confirm());
-    }
     Ok(engine)
 }
 
@@ -399,6 +395,8 @@ fn serve(
             () = cluster::until_known(&cluster, identity.partitions) => {}
             () = health.removed() => {}
         }
+        // Reads and checks of requests do not wait for the holds. After a failure, `Holds::keep` tries again.
+        let _ = tokio::time::timeout(crashes::CONFIRM_TIME, engine.holds().confirm()).await;
     };
     runtime.block_on(async { tokio::join!(open_admin, learn_leaders).0 }).map_err(StartError::Access)?;
     let settings = ingress::IngressSettings::new(&config.ingress, addresses.ingress, start.files.ingress);

@@ -5,7 +5,9 @@ use e2e::{Process, Program, wait};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
-use super::{arm, assert_held, assert_tally_becomes, impatient_node, kill, lone_node, wait_for_hold};
+use super::{
+    arm, assert_held, assert_tally_becomes, holds, impatient_node, kill, lone_node, resume_all, wait_for_hold,
+};
 
 const SIDE_THREADS: usize = 8;
 
@@ -13,7 +15,7 @@ const SIDE_THREADS: usize = 8;
 async fn make_slow(program: &Program, process: &Process, place: Place, paths: [&str; 2]) {
     for path in paths {
         let trap = arm(program, place, "first", Bug::Gate);
-        let call = tokio::spawn(process.ingress.json(path, "first").ok::<()>());
+        let call = tokio::spawn(process.ingress.json(path, "first").ok::<Value>());
         wait_for_blocked(process, 1).await;
         trap.disarm();
         call.await.unwrap();
@@ -102,8 +104,38 @@ async fn call_behind_blocked_side_thread_is_refused_by_pause_and_never_runs() {
 
     trap.disarm();
     ahead.await.unwrap();
-    super::resume_all(&process.admin).await;
+    resume_all(&process.admin).await;
     process.ingress.json("/InTurn/c/write", "later").ok::<()>().await;
     assert_tally_becomes(&process.ingress, "later", &[1]).await;
     assert_tally_becomes(&process.ingress, "behind", &[]).await;
+}
+
+#[tokio::test]
+async fn many_stuck_calls_of_one_key_hold_only_that_key() {
+    let program = impatient_node();
+    let process = program.start();
+    arm(&program, Place::Argument, "bad", Bug::Deadlock);
+    // The delay keeps the messages from running.
+    let send = |_| process.ingress.json("/InArgument/bad/write/send?delay=1h", "bad").expect();
+    join_all((0..SIDE_THREADS).map(send)).await;
+    wait_for_blocked(&process, SIDE_THREADS).await;
+    assert_eq!(holds(&process.admin).await, ["stuck InArgument/bad/write"]);
+}
+
+#[tokio::test]
+async fn stuck_calls_on_side_threads_hold_their_object_and_end_at_resume() {
+    let program = lone_node().env("ABIDE_HANDLERS__STUCK_AFTER", "2s").env("ABIDE_HANDLERS__IDLE", "1s");
+    let process = program.start();
+    make_slow(&program, &process, Place::Keyless, ["/InKeyless/write"; 2]).await;
+    make_slow(&program, &process, Place::Read, ["/InRead/a/read", "/InRead/b/read"]).await;
+    arm(&program, Place::Keyless, "bad", Bug::Deadlock);
+    arm(&program, Place::Read, "bad", Bug::Deadlock);
+    let calls = ["/InKeyless/write", "/InRead/c/read"]
+        .map(|path| tokio::spawn(assert_held(process.ingress.json(path, "bad").key("once"))));
+    wait_for_hold(&process.admin, "stuck InRead/c/*").await;
+    wait_for_hold(&process.admin, "stuck InKeyless/write").await;
+    resume_all(&process.admin).await;
+    for call in calls {
+        call.await.unwrap();
+    }
 }
