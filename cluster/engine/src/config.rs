@@ -738,7 +738,10 @@ impl Config {
         check(!self.handlers.suspend_after.is_zero(), "handlers.suspend_after", "must be longer than 0s");
         check(self.handlers.stuck_after >= Duration::from_secs(1), "handlers.stuck_after", "must be at least 1s");
         check(
-            self.handlers.paused.iter().all(|scope| abide_model::hold::HoldScope::parse(scope).is_some()),
+            self.handlers
+                .paused
+                .iter()
+                .all(|scope| abide_model::hold::HoldScope::parse(scope).is_some_and(|scope| scope.key != "*")),
             "handlers.paused",
             "must list `*`, `Service`, `Service/handler`, `Service/key/*` or `Service/key/handler`",
         );

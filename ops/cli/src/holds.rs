@@ -16,6 +16,7 @@ const HOLD_COLUMNS: &[TableColumn] = &[
     TableColumn::new("CAUSE"),
     TableColumn::new("SINCE"),
     TableColumn::new("NODE").optional(1),
+    TableColumn::new("CULPRIT").optional(2),
     TableColumn::new("REASON").shrinks(20),
 ];
 const CALL_COLUMNS: &[TableColumn] = &[
@@ -96,6 +97,7 @@ fn hold_row(hold: &Hold, style: &Style) -> Vec<TableCell> {
         TableCell::toned(hold.cause.word(), tone),
         style.time(hold.since).into(),
         hold.node.as_deref().map(clean).into(),
+        hold.culprit.as_deref().map(clean).into(),
         clean(&hold.reason).into(),
     ]
 }

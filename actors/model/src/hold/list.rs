@@ -102,6 +102,7 @@ impl HoldsRow {
         let limit = if hold.scope == hold.scope.for_all_keys() { 2 * HOLDS_MAX } else { HOLDS_MAX };
         let is_full = self.holds.len() >= limit;
         match self.holds.iter_mut().find(|known| known.cause == hold.cause && known.scope == hold.scope) {
+            Some(_) if hold.reason.is_empty() => {}
             Some(known) => known.reason = hold.reason,
             None if is_full => return Err(TooManyHolds),
             None => self.holds.push(hold),
@@ -133,8 +134,11 @@ impl HoldsRow {
         let is_sibling =
             |known: &&Hold| known.cause == hold.cause && known.scope.for_all_keys() == code && is_recent(known, &hold);
         let count = self.holds.iter().filter(is_sibling).count();
-        if is_full || (widen_at > 0 && count >= widen_at as usize) {
-            self.add_quarantine(Hold { scope: code, culprit: Vec::new(), ..hold });
+        if hold.scope == code {
+            self.add_quarantine(hold);
+        } else if is_full || (widen_at > 0 && count >= widen_at as usize) {
+            let reason = format!("too many of its calls were quarantined; in the last, {}", hold.reason);
+            self.add_quarantine(Hold { scope: code, reason, culprit: Vec::new(), ..hold });
         }
     }
 
@@ -181,6 +185,15 @@ mod tests {
         assert!(after([1, 1]).is_empty());
         assert!(after([1, QUARANTINE_WINDOW_MS + 2]).is_empty());
         assert_eq!(after([1, 2]), ["S/a/h"]);
+    }
+
+    #[test]
+    fn repeated_pause_without_reason_keeps_the_reason() {
+        let mut row = HoldsRow::default();
+        for reason in ["first", "second", ""] {
+            row.apply(HoldAction::Put(Hold { reason: reason.into(), ..Hold::default() }), 0).unwrap();
+        }
+        assert_eq!(row.holds[0].reason, "second");
     }
 
     #[test]

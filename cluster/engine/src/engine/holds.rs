@@ -122,6 +122,12 @@ impl Holds {
     /// Fails like [`Holds::resolve`], without a quorum, and while older nodes are members.
     pub async fn pause(&self, scope: HoldScope, reason: String) -> Result<Hold, EngineError> {
         let scope = Self::resolve(&self.registry, scope)?;
+        if scope.key == "*" {
+            return Err(EngineError::invalid(format!(
+                "a key is no pattern; `{}` covers all keys",
+                scope.for_all_keys()
+            )));
+        }
         let hold = Hold { scope, cause: HoldCause::Paused.into(), reason, since: clock::wall().0, ..Hold::default() };
         if let Some(fault) = hold.fault() {
             return Err(EngineError::invalid(fault));

@@ -93,6 +93,7 @@ async fn invalid_order_changes_no_hold() {
         (json!({ "service": "Cart", "key": "a".repeat(5_000) }), [400, 400]),
         (json!({ "service": "Cart", "reason": "a".repeat(513) }), [400, 422]),
         (json!({ "service": "Cart", "invocation": "" }), [422, 400]),
+        (json!({ "service": "Cart", "key": "*" }), [400, 200]),
         (json!({ "service": "Crat" }), [404, 404]),
         (json!({ "service": "Cart", "handler": "a" }), [404, 404]),
     ] {

@@ -107,7 +107,7 @@ impl Holds {
         // A hold of a whole handler comes after those of its keys, and hides them.
         let Some(hold) = quarantines().rfind(|hold| !may_recur(hold)) else { return false };
         if self.change(HoldAction::Lift(hold.clone()), 0).await.is_ok() {
-            tracing::info!(handler = %hold.scope.for_all_keys(), "all nodes run another build, so a quarantine has ended");
+            tracing::warn!(handler = %hold.scope.for_all_keys(), "all nodes run another build, so a quarantine has ended");
         }
         true
     }

@@ -30,8 +30,14 @@ fn hold_row(stored: &stored::Hold) -> ProblemRow {
         (HoldKind::Quarantined, None) => {
             format!("deploy a fix to every member, or remove the cause and run `{resume}`")
         }
-        (HoldKind::Stuck, _) => {
-            format!("wait for the call, deploy a fix, or kill it if it is stored and run `{resume}`")
+        (HoldKind::Stuck, Some(id)) => {
+            format!("wait for the call, deploy a fix, or kill {id} if it is stored and run `{resume}`")
+        }
+        _ if stored.cause() == stored::HoldCause::Startup => format!(
+            "pause or fix the faulty code and restart the node; `{resume}` also ends all holds within that scope"
+        ),
+        (HoldKind::Stuck, None) => {
+            format!("wait for the call, deploy a fix, or remove the cause and run `{resume}`")
         }
         (HoldKind::Paused | HoldKind::Unknown, _) => format!("stored work waits until you run `{resume}`"),
     };
@@ -55,7 +61,9 @@ fn call_row(NodeCall { node, call }: &NodeCall) -> ProblemRow {
         CodePhase::Check => "look for a lock or a loop in the type's `Default`, `Deserialize` or `migrate`".to_owned(),
         _ => {
             let code = quote(&call.site.for_all_keys().to_string());
-            format!("look for a lock, a loop or blocking I/O; `abide pause {code}` stops further calls")
+            format!(
+                "look for a lock, a loop or blocking I/O; `abide pause {code}` stops further calls, and a restart frees the thread"
+            )
         }
     };
     ProblemRow {
