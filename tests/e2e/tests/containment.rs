@@ -13,7 +13,7 @@ mod table;
 mod trial;
 
 use e2e::trap::{Bug, Place, Trap};
-use e2e::{Http, Program, Sent, wait};
+use e2e::{Http, Process, Program, Sent, wait};
 use hyper::Method;
 use serde_json::{Value, json};
 
@@ -55,6 +55,18 @@ async fn wait_for_hold(admin: &Http, expected: &str) {
 
 async fn resume_all(admin: &Http) {
     wait::until("all holds end", || client::succeed(admin.json("/holds/resume", json!({ "service": "*" })))).await;
+}
+
+async fn wait_for_blocked(process: &Process, count: usize) {
+    wait::until(&format!("{count} calls block a thread"), || async {
+        let list: Value = process.admin.get("/holds").ok().await;
+        if list["blocked"].as_array().unwrap().len() == count { Ok(()) } else { Err(list) }
+    })
+    .await;
+}
+
+async fn send(process: &Process, path: &str, label: &str) -> String {
+    process.ingress.json(&format!("{path}/send"), label).expect().await.invocation()
 }
 
 async fn kill(admin: &Http, invocation: &str) {

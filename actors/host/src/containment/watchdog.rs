@@ -213,14 +213,20 @@ impl Watchdog {
             let Some(call) = thread.slow.as_mut().filter(|call| removal.removes(&call.site, call.since)) else {
                 continue;
             };
-            if matches!(removal, HoldAction::Erase(_)) {
+            let is_erased = matches!(removal, HoldAction::Erase(_));
+            if is_erased {
                 ERASED_KEY.clone_into(&mut call.site.key);
             } else {
                 containment.0.slow.mark_call(call);
             }
-            if matches!(thread.verdict, CallVerdict::Stuck(_)) {
+            // No later hold could name the erased key that a side thread keeps.
+            let hides_key = is_erased && thread.marker.has_activation.load(Ordering::Relaxed);
+            if hides_key || matches!(thread.verdict, CallVerdict::Stuck(_)) {
                 thread.verdict = CallVerdict::Dismissed;
-                if matches!(thread.role, ThreadRole::Side(_)) && thread.marker.abandon(thread.sample) {
+                if let ThreadRole::Side(seat) = &thread.role
+                    && thread.marker.abandon(thread.sample)
+                {
+                    seat.vacate();
                     thread.marker.calls.refuse_stuck();
                     containment.count_abandoned();
                 }

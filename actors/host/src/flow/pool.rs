@@ -29,8 +29,10 @@ use crate::port::Port;
 
 /// Time between two calls of [`FlowPool::check`].
 pub(crate) const CHECK_INTERVAL: Duration = SAMPLE_INTERVAL;
-/// Workers of a shard that blocking handlers may use. Further attempts of them queue.
-const BLOCKING_WORKERS_MAX: usize = 32;
+/// Workers of a shard that one blocking handler may use. Its further attempts queue.
+const HANDLER_WORKERS_MAX: usize = 32;
+/// The same for all blocking handlers, including workers that ended attempts still block.
+const BLOCKING_WORKERS_MAX: usize = 3 * HANDLER_WORKERS_MAX;
 /// Workers of a shard, including replacements for the shared one.
 const WORKERS_MAX: usize = BLOCKING_WORKERS_MAX + 8;
 /// Time for which a handler is kept off the shared worker after a warning.
@@ -114,21 +116,31 @@ impl<P: Port> FlowPool<P> {
     }
 
     fn isolated_worker(&mut self, handler: &str) -> Option<usize> {
-        let free = self.free_worker(BLOCKING_WORKERS_MAX).or_else(|| self.spare_worker(handler));
+        if self.owned_by(handler).count() < HANDLER_WORKERS_MAX
+            && let Some(free) = self.free_worker(BLOCKING_WORKERS_MAX)
+        {
+            self.set.workers[free].owner = Some(handler.to_owned());
+            return Some(free);
+        }
         let load = |index: usize| (index, self.set.workers[index].is_blocked(), self.set.workers[index].attempts);
-        free.or_else(|| least_loaded(self.unshared(BLOCKING_WORKERS_MAX).map(load))).or(self.set.shared)
+        let of_others = || least_loaded(self.unshared(BLOCKING_WORKERS_MAX).map(load));
+        least_loaded(self.owned_by(handler).map(load)).or_else(of_others).or(self.set.shared)
     }
 
-    /// Finds a worker for a handler that blocks none, while other handlers block all of theirs.
-    fn spare_worker(&mut self, handler: &str) -> Option<usize> {
-        let is_other = |index: usize| {
-            self.set.workers[index].blocker.as_ref().is_some_and(|call| call.site.for_all_keys().to_string() != handler)
-        };
-        if !self.unshared(BLOCKING_WORKERS_MAX).all(is_other) {
-            return None;
-        }
-        let own = self.set.placed.values().find(|placed| placed.handler == handler && !is_other(placed.worker));
-        own.map(|placed| placed.worker).or_else(|| self.free_worker(WORKERS_MAX - 1))
+    fn owned_by(&self, handler: &str) -> impl Iterator<Item = usize> {
+        self.unshared(WORKERS_MAX).filter(move |index| {
+            let worker = &self.set.workers[*index];
+            !worker.is_free() && worker.owner.as_deref() == Some(handler)
+        })
+    }
+
+    /// Returns the number of workers that could run an attempt of a blocking handler now.
+    fn room_for(&self, handler: &str) -> usize {
+        let workers = &self.set.workers;
+        let used = self.unshared(BLOCKING_WORKERS_MAX).filter(|index| !workers[*index].is_free()).count();
+        let unclaimed = HANDLER_WORKERS_MAX.saturating_sub(self.owned_by(handler).count());
+        let running = self.owned_by(handler).filter(|index| !workers[*index].is_blocked()).count();
+        running + unclaimed.min((BLOCKING_WORKERS_MAX - 1).saturating_sub(used))
     }
 
     fn unshared(&self, limit: usize) -> impl Iterator<Item = usize> {
@@ -137,9 +149,7 @@ impl<P: Port> FlowPool<P> {
 
     /// Finds or starts a worker without attempts among the first `limit`.
     fn free_worker(&mut self, limit: usize) -> Option<usize> {
-        let free = self
-            .unshared(limit)
-            .find(|index| self.set.workers[*index].attempts == 0 && !self.set.workers[*index].is_blocked());
+        let free = self.unshared(limit).find(|index| self.set.workers[*index].is_free());
         if free.is_some() || self.set.workers.len() >= limit {
             return free;
         }
@@ -192,7 +202,12 @@ impl<P: Port> FlowPool<P> {
         match self.remove(id) {
             Some(placed) => {
                 placed.lease.revoke();
-                self.set.workers[placed.worker].batch.push(FlowEvent::Abort(id));
+                let worker = &mut self.set.workers[placed.worker];
+                if worker.is_blocked_by(id) {
+                    // A kill cannot free the thread, but it lets the handler start another.
+                    worker.owner = None;
+                }
+                worker.batch.push(FlowEvent::Abort(id));
             }
             None => self.local.abort(id),
         }
@@ -230,8 +245,10 @@ impl<P: Port> FlowPool<P> {
     pub(crate) fn check(&mut self) {
         self.reap();
         self.set.blocking.retain(|_, warned| warned.elapsed() < ISOLATION_TIME);
-        for call in self.set.workers.iter_mut().filter_map(FlowWorker::check) {
+        for worker in &mut self.set.workers {
+            let Some(call) = worker.check() else { continue };
             let handler = call.site.for_all_keys().to_string();
+            worker.owner = Some(handler.clone());
             if self.set.blocking.get(&handler).is_some_and(|warned| warned.elapsed() < WARNING_INTERVAL) {
                 continue;
             }
@@ -251,18 +268,18 @@ impl<P: Port> FlowPool<P> {
 
     fn move_stalled(&mut self) {
         let shared_runs = self.shared_worker().is_some_and(|shared| !self.set.workers[shared].is_blocked());
-        let occupied = |index: &usize| self.set.workers[*index].is_blocked();
-        let mut free =
-            (BLOCKING_WORKERS_MAX - 1).saturating_sub(self.unshared(BLOCKING_WORKERS_MAX).filter(occupied).count());
+        let mut rooms: HashMap<_, _> =
+            self.set.blocking.keys().map(|handler| (handler, self.room_for(handler))).collect();
         let mut moved = Vec::new();
         for (id, placed) in self.set.placed.iter().filter(|(_, placed)| self.set.workers[placed.worker].is_blocked()) {
-            let blocks = self.set.blocking.contains_key(&placed.handler);
-            let has_worker = if blocks { free > 0 } else { shared_runs };
+            let room = rooms.get_mut(&placed.handler);
+            let has_worker = room.as_deref().map_or(shared_runs, |room| *room > 0);
             let worker = &self.set.workers[placed.worker];
-            let is_blocker = worker.blocker.as_ref().is_some_and(|call| call.site.as_site().invocation == Some(*id));
             let is_stuck = worker.checks >= samples_in(self.env.settings.stuck_after);
-            if has_worker && !is_blocker && (is_stuck || placed.lease.revoke_if_stalled()) {
-                free -= usize::from(blocks);
+            if has_worker && !worker.is_blocked_by(*id) && (is_stuck || placed.lease.revoke_if_stalled()) {
+                if let Some(room) = room {
+                    *room -= 1;
+                }
                 let reason = "moved to another thread, because a step of another flow blocks this one";
                 submit_in_background(&self.env, placed.reference.restart(reason, 0));
                 moved.push(*id);

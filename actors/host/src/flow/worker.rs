@@ -85,6 +85,8 @@ pub(super) struct FlowWorker {
     /// Events for the next [`FlowWorker::flush`].
     pub(super) batch: Vec<FlowEvent>,
     pub(super) attempts: usize,
+    /// The blocking handler whose limit counts this worker while it is in use, as `Service/handler`.
+    pub(super) owner: Option<String>,
 }
 
 impl FlowWorker {
@@ -122,6 +124,7 @@ impl FlowWorker {
                     blocker: None,
                     batch: Vec::new(),
                     attempts: 0,
+                    owner: None,
                 })
             }
             Err(error) => {
@@ -161,6 +164,14 @@ impl FlowWorker {
 
     pub(super) fn is_blocked(&self) -> bool {
         self.blocker.is_some()
+    }
+
+    pub(super) fn is_free(&self) -> bool {
+        self.attempts == 0 && !self.is_blocked()
+    }
+
+    pub(super) fn is_blocked_by(&self, id: InvocationId) -> bool {
+        self.blocker.as_ref().is_some_and(|call| call.site.as_site().invocation == Some(id))
     }
 
     /// Closes the channel. The thread drops its attempts and ends.

@@ -1,12 +1,13 @@
 //! The keys of a slow handler share its side threads.
 
 use e2e::trap::{Bug, Place};
-use e2e::{Process, Program, wait};
+use e2e::{Process, Program};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use super::{
-    arm, assert_held, assert_tally_becomes, holds, impatient_node, kill, lone_node, resume_all, wait_for_hold,
+    arm, assert_held, assert_tally_becomes, holds, impatient_node, kill, lone_node, resume_all, send, wait_for_blocked,
+    wait_for_hold,
 };
 
 const SIDE_THREADS: usize = 8;
@@ -21,18 +22,6 @@ async fn make_slow(program: &Program, process: &Process, place: Place, paths: [&
         call.await.unwrap();
         wait_for_blocked(process, 0).await;
     }
-}
-
-async fn wait_for_blocked(process: &Process, count: usize) {
-    wait::until(&format!("{count} calls block a thread"), || async {
-        let list: Value = process.admin.get("/holds").ok().await;
-        if list["blocked"].as_array().unwrap().len() == count { Ok(()) } else { Err(list) }
-    })
-    .await;
-}
-
-async fn send(process: &Process, path: &str, label: &str) -> String {
-    process.ingress.json(&format!("{path}/send"), label).expect().await.invocation()
 }
 
 #[tokio::test]
@@ -138,4 +127,17 @@ async fn stuck_calls_on_side_threads_hold_their_object_and_end_at_resume() {
     for call in calls {
         call.await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn erased_key_on_blocked_side_thread_works_again() {
+    let program = lone_node().env("ABIDE_HANDLERS__STUCK_AFTER", "1h");
+    let process = program.start();
+    make_slow(&program, &process, Place::Turn, ["/InTurn/a/write", "/InTurn/b/write"]).await;
+    arm(&program, Place::Turn, "bad", Bug::Deadlock);
+    send(&process, "/InTurn/c/write", "bad").await;
+    wait_for_blocked(&process, 1).await;
+    process.admin.json("/erasures", json!({ "service": "InTurn", "key": "c" })).ok::<Value>().await;
+    send(&process, "/InTurn/c/write", "later").await;
+    assert_tally_becomes(&process.ingress, "later", &[1]).await;
 }

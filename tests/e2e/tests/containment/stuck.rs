@@ -5,7 +5,9 @@ use e2e::{Http, Sent};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
-use super::{arm, assert_held, assert_tally_becomes, holds, impatient_node, kill, wait_for_hold};
+use super::{
+    arm, assert_held, assert_tally_becomes, holds, impatient_node, kill, send, wait_for_blocked, wait_for_hold,
+};
 
 async fn assert_hang_spares_listeners(place: Place, request: impl Fn(&Http) -> Sent) {
     let program = impatient_node();
@@ -104,4 +106,24 @@ async fn resume_of_stuck_key_refuses_only_its_own_call() {
     bad_call.await.unwrap();
     slow.disarm();
     slow_call.await.unwrap();
+}
+
+#[tokio::test]
+async fn stuck_steps_on_all_threads_of_handler_spare_others_and_yield_to_kill() {
+    const HANDLER_THREADS: usize = 32;
+    let program = impatient_node();
+    let process = program.start();
+    arm(&program, Place::Step, "bad", Bug::Deadlock);
+    let mut culprits = Vec::new();
+    for key in 0..HANDLER_THREADS {
+        culprits.push(send(&process, &format!("/InStep/{key}/flow"), "bad").await);
+    }
+    wait_for_blocked(&process, HANDLER_THREADS).await;
+    send(&process, "/InFlow/a/flow", "bad").await;
+    wait_for_blocked(&process, HANDLER_THREADS + 1).await;
+    process.ingress.json("/InFlow/b/flow", "other").ok::<()>().await;
+
+    send(&process, "/InStep/good/flow", "good").await;
+    kill(&process.admin, &culprits[0]).await;
+    assert_tally_becomes(&process.ingress, "good", &[1]).await;
 }
