@@ -67,6 +67,10 @@ pub(crate) fn write_of<V: View>(
     if !row.collections.is_empty() {
         collection::bind(txn, &mut row.collections, changes);
     }
+    if let Some(place) = row.overwritten_here(changes)? {
+        row.fields = Some(place);
+        return Ok(());
+    }
     let begins = row.is_stateless() && txn.has_level(level::INLINE_STATE);
     let Some(mut fields) = row.fields_here()?.or_else(|| begins.then(Fields::new)) else {
         row.state_bytes = if txn.has_quotas() { state_size::apart(txn, object, row)? } else { 0 };

@@ -17,7 +17,7 @@ use super::key::KeyWriter;
 use super::{FieldsPlace, ObjectRow, States, Table};
 use crate::codec::CodecError;
 use crate::collection::{CollectionHead, CollectionId};
-use crate::command::StateVersion;
+use crate::command::{FieldChange, StateVersion};
 use crate::id::ObjectId;
 use crate::raw::{RawView, ReadError, RowKey};
 
@@ -29,6 +29,7 @@ pub const FIELDS_HERE_BYTES_MAX: usize = 512;
 
 #[derive(Clone, PartialEq, Eq, Message)]
 struct FieldsHere {
+    /// In the order of their names.
     #[prost(message, repeated, tag = "1")]
     fields: Vec<FieldHere>,
 }
@@ -41,13 +42,24 @@ struct FieldHere {
     value: Bytes,
 }
 
+impl FieldsHere {
+    fn of(row: &ObjectRow) -> Result<Option<Self>, CodecError> {
+        let Some(FieldsPlace::Here(bytes)) = &row.fields else { return Ok(None) };
+        let decoded = Self::decode(bytes.clone()).map(Some);
+        decoded.map_err(|error| CodecError::Malformed { what: "the state of an object", reason: error.to_string() })
+    }
+
+    fn place(&self) -> Option<FieldsPlace> {
+        (self.encoded_len() <= FIELDS_HERE_BYTES_MAX).then(|| FieldsPlace::Here(self.encode_to_vec().into()))
+    }
+}
+
 impl FieldsPlace {
     /// Encodes `fields` for the object's row, or returns `None` if they are too large.
     #[must_use]
     pub fn here(fields: &Fields) -> Option<Self> {
         let of = |(name, value): (&String, &Bytes)| FieldHere { name: name.clone(), value: value.clone() };
-        let message = FieldsHere { fields: fields.iter().map(of).collect() };
-        (message.encoded_len() <= FIELDS_HERE_BYTES_MAX).then(|| Self::Here(message.encode_to_vec().into()))
+        FieldsHere { fields: fields.iter().map(of).collect() }.place()
     }
 }
 
@@ -57,10 +69,25 @@ impl ObjectRow {
     /// # Errors
     /// [`ReadError`] when they do not decode.
     pub fn fields_here(&self) -> Result<Option<Fields>, ReadError> {
-        let Some(FieldsPlace::Here(bytes)) = &self.fields else { return Ok(None) };
-        let here = FieldsHere::decode(bytes.clone())
-            .map_err(|error| CodecError::Malformed { what: "the state of an object", reason: error.to_string() })?;
-        Ok(Some(here.fields.into_iter().map(|field| (field.name, field.value)).collect()))
+        Ok(FieldsHere::of(self)?.map(|here| here.fields.into_iter().map(|field| (field.name, field.value)).collect()))
+    }
+
+    /// Returns the inline fields with new values, without building a map. Returns `None` unless all changed fields are
+    /// inline before and after.
+    ///
+    /// # Errors
+    /// [`ReadError`] when they do not decode.
+    pub fn overwritten_here(&self, changes: &[FieldChange]) -> Result<Option<FieldsPlace>, ReadError> {
+        let Some(mut here) = FieldsHere::of(self)? else { return Ok(None) };
+        for change in changes {
+            let (Ok(index), Some(value)) =
+                (here.fields.binary_search_by(|field| field.name.cmp(&change.field)), &change.value)
+            else {
+                return Ok(None);
+            };
+            here.fields[index].value = value.clone();
+        }
+        Ok(here.place())
     }
 
     #[must_use]
@@ -151,4 +178,21 @@ pub fn fields<V: RawView + ?Sized>(view: &V, object: &ObjectId, row: &ObjectRow)
         decoded?;
     }
     Ok(fields)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn overwritten_field_gives_the_bytes_of_a_full_write() {
+        let place =
+            |value: &'static str| FieldsPlace::here(&[("a".into(), "1".into()), ("b".into(), value.into())].into());
+        let row = ObjectRow { fields: place("2"), ..ObjectRow::default() };
+        let after = |field: &str, value| row.overwritten_here(&[FieldChange { field: field.into(), value }]).unwrap();
+        assert_eq!(after("b", Some("30".into())), place("30"));
+        assert_eq!(after("b", Some(vec![0; FIELDS_HERE_BYTES_MAX].into())), None);
+        assert_eq!(after("b", None), None);
+        assert_eq!(after("c", Some("3".into())), None);
+    }
 }
