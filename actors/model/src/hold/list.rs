@@ -133,7 +133,11 @@ impl HoldsRow {
         }
         let is_sibling =
             |known: &&Hold| known.cause == hold.cause && known.scope.for_all_keys() == code && is_recent(known, &hold);
-        let count = self.holds.iter().filter(is_sibling).count();
+        // The hold of an invocation does not stop a client that repeats its call, so its first death counts too.
+        let is_keyless_suspect =
+            |known: &Hold| known.scope.key.is_empty() && known.scope.for_all_keys() == code && is_recent(known, &hold);
+        let count =
+            self.holds.iter().filter(is_sibling).count() + usize::from(self.suspects.iter().any(is_keyless_suspect));
         if hold.scope == code {
             self.add_quarantine(hold);
         } else if is_full || (widen_at > 0 && count >= widen_at as usize) {
@@ -194,6 +198,18 @@ mod tests {
             row.apply(HoldAction::Put(Hold { reason: reason.into(), ..Hold::default() }), 0).unwrap();
         }
         assert_eq!(row.holds[0].reason, "second");
+    }
+
+    #[test]
+    fn third_kill_by_repeated_service_call_holds_the_handler() {
+        let mut row = HoldsRow::default();
+        let handler = HoldScope::parse("S/h").unwrap();
+        for death in 1..=3 {
+            let scope = HoldScope { invocation: vec![death], ..handler.clone() };
+            let hold = Hold { scope, cause: HoldCause::Suspected.into(), since: death.into(), ..Hold::default() };
+            row.apply(HoldAction::Put(hold), 3).unwrap();
+            assert_eq!(row.holds.iter().any(|hold| hold.scope == handler), death == 3);
+        }
     }
 
     #[test]
