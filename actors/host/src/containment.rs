@@ -32,7 +32,7 @@ use tokio::sync::oneshot;
 
 pub use self::crashes::{CrashFile, NodeFacts, Verdict};
 pub use self::holds::KnownHolds;
-pub(crate) use self::lanes::{LaneCache, LaneKey};
+pub(crate) use self::lanes::{JobSource, LaneCache, LaneKey};
 use crate::guard::catch;
 use crate::port::Refusal;
 
@@ -142,8 +142,17 @@ impl Containment {
         self.0.lanes.waiting(lane)
     }
 
-    pub(crate) fn run_aside(&self, lane: LaneKey, job: impl FnOnce(&mut LaneCache) + Send + 'static) {
-        self.0.lanes.push(self, lane, Box::new(job));
+    pub(crate) fn lane_loads(&self, lane: LaneKey) -> usize {
+        self.0.lanes.waiting_loads(lane)
+    }
+
+    pub(crate) fn run_aside(
+        &self,
+        lane: LaneKey,
+        source: JobSource,
+        job: impl FnOnce(&mut LaneCache) + Send + 'static,
+    ) {
+        self.0.lanes.push(self, lane, source, Box::new(job));
     }
 
     /// Runs user code for a request on a watched thread, so that the caller's thread never blocks. It works on any
@@ -173,7 +182,7 @@ impl Containment {
         let mut scope = HoldScope::default();
         scope.assign(site);
         let containment = self.clone();
-        self.run_aside(lane, move |_| {
+        self.run_aside(lane, JobSource::Other, move |_| {
             let site = scope.as_site();
             if reply.is_awaited() && containment.holds().for_check(site, phase).is_none() {
                 let reply = if phase == CodePhase::Authorize { reply.detach() } else { reply };

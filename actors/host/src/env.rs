@@ -19,7 +19,7 @@ use bytes::Bytes;
 
 use crate::clock::NodeClock;
 use crate::containment::marker::{self, Marker};
-use crate::containment::{KnownHolds, LaneKey};
+use crate::containment::{JobSource, KnownHolds, LaneKey};
 use crate::deployed::RequestBudget;
 use crate::event::StartAttempt;
 use crate::fault::AttemptFault;
@@ -246,9 +246,9 @@ impl<P: Port> Env<P> {
     }
 
     /// Runs `job` on a side thread, with an environment of that thread.
-    pub(crate) fn run_aside(&self, lane: LaneKey, job: impl FnOnce(&Rc<Self>) + Send + 'static) {
+    pub(crate) fn run_aside(&self, lane: LaneKey, source: JobSource, job: impl FnOnce(&Rc<Self>) + Send + 'static) {
         let make_env = self.for_worker();
-        self.settings.containment.run_aside(lane, move |cache| {
+        self.settings.containment.run_aside(lane, source, move |cache| {
             let env = cache.get_or_insert_with(|| Box::new(Rc::new(Self { loader: SIDE_LOADER, ..make_env() })));
             job(env.downcast_ref().expect("all threads of a host have the same port"));
         });

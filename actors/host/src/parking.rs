@@ -56,7 +56,8 @@ impl CallPark {
     /// Refuses all calls of an abandoned side thread, because one of them would hang again.
     pub(crate) fn refuse_stuck(&self) {
         for call in self.evacuate() {
-            let failure = Failure::coded(503, HANDLER_HELD, "this call was stuck; nothing was accepted");
+            let failure =
+                Failure::coded(503, HANDLER_HELD, "this call was stuck, or its key was erased; nothing was accepted");
             call.refuse(Refusal::Invalid(failure));
         }
     }

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::{Activation, ActivationInput, DueAttempt, Interruption};
 use crate::containment::marker::{self, Marker};
-use crate::containment::{Containment, DELAY_MAX, LaneKey};
+use crate::containment::{Containment, DELAY_MAX, JobSource, LaneKey};
 use crate::env::Env;
 use crate::parking::CallPark;
 use crate::port::{Port, Refusal};
@@ -59,6 +59,7 @@ impl<P: Port> Activation<P> {
             calls_max: self.env.settings.local_queue,
             containment: self.env.settings.containment.clone(),
         });
+        let source = if self.waiting.is_empty() { JobSource::Load } else { JobSource::Other };
         for call in self.waiting.drain(..) {
             away.forward(ActivationInput::Call(call));
         }
@@ -73,7 +74,7 @@ impl<P: Port> Activation<P> {
             away: Arc::clone(&away),
             all: Arc::clone(all),
         }
-        .queue(&self.env);
+        .queue(&self.env, source);
         Some(away)
     }
 }
@@ -158,8 +159,8 @@ struct SideVisit {
 }
 
 impl SideVisit {
-    fn queue<P: Port>(self, env: &Env<P>) {
-        env.run_aside(self.lane, move |env| {
+    fn queue<P: Port>(self, env: &Env<P>, source: JobSource) {
+        env.run_aside(self.lane, source, move |env| {
             let marker = marker::current();
             marker.has_activation.store(true, Ordering::Relaxed);
             self.run(env);
@@ -206,6 +207,6 @@ impl SideVisit {
         }
         drop(channel);
         let Activation { leadership, due, prefers_calls, .. } = *activation;
-        Self { leadership, due, prefers_calls: !prefers_calls, ..self }.queue(&activation.env);
+        Self { leadership, due, prefers_calls: !prefers_calls, ..self }.queue(&activation.env, JobSource::Other);
     }
 }

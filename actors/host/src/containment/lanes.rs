@@ -67,10 +67,20 @@ struct SideLane {
 #[derive(Default)]
 struct LaneQueue {
     jobs: VecDeque<LaneJob>,
+    /// The number of `jobs` from [`JobSource::Load`].
+    loads: usize,
     threads: usize,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum JobSource {
+    /// An object that was loaded for its messages. Only such jobs delay further loads, or callers could starve those.
+    Load,
+    Other,
+}
+
 struct LaneJob {
+    source: JobSource,
     /// The sample at its arrival.
     sample: u64,
     run: Box<dyn FnOnce(&mut LaneCache) + Send>,
@@ -120,17 +130,28 @@ impl SideLanes {
         self.lanes.lock().get(&key).map_or(0, |lane| lane.queue.lock().jobs.len())
     }
 
+    pub(super) fn waiting_loads(&self, key: LaneKey) -> usize {
+        self.lanes.lock().get(&key).map_or(0, |lane| lane.queue.lock().loads)
+    }
+
     fn threads_max(&self) -> usize {
         LANE_THREADS_MAX.max(self.handler_threads.load(Ordering::Relaxed))
     }
 
-    pub(super) fn push(&self, containment: &Containment, key: LaneKey, run: Box<dyn FnOnce(&mut LaneCache) + Send>) {
+    pub(super) fn push(
+        &self,
+        containment: &Containment,
+        key: LaneKey,
+        source: JobSource,
+        run: Box<dyn FnOnce(&mut LaneCache) + Send>,
+    ) {
         let threads_at_once = if key.is_for_checks { 1 } else { self.threads_max() };
         let sample = self.samples.load(Ordering::Relaxed);
         let mut lanes = self.lanes.lock();
         let lane = Arc::clone(lanes.entry(key).or_default());
         let mut queue = lane.queue.lock();
-        queue.jobs.push_back(LaneJob { sample, run, runtime: Handle::try_current().ok() });
+        queue.loads += usize::from(source == JobSource::Load);
+        queue.jobs.push_back(LaneJob { source, sample, run, runtime: Handle::try_current().ok() });
         if !lane.filled.notify_one() && queue.threads < threads_at_once {
             lane.add_thread(&mut queue, containment);
         }
@@ -194,6 +215,7 @@ impl SideLane {
         let mut queue = self.queue.lock();
         while !seat.is_vacated.load(Ordering::Relaxed) {
             if let Some(job) = queue.jobs.pop_front() {
+                queue.loads -= usize::from(job.source == JobSource::Load);
                 MutexGuard::unlocked(&mut queue, || {
                     let _runtime = job.runtime.as_ref().map(Handle::enter);
                     (job.run)(&mut cache);

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use abide_model::hold::CodePhase;
+use abide_model::hold::{CodePhase, SlowCall};
 use abide_model::id::InvocationId;
 use abide_model::table::{Awaiting, JournalRow};
 use tokio::sync::oneshot;
@@ -116,11 +116,23 @@ impl<P: Port> FlowPool<P> {
     }
 
     fn isolated_worker(&mut self, handler: &str) -> Option<usize> {
-        if self.owned_by(handler).count() < HANDLER_WORKERS_MAX
-            && let Some(free) = self.free_worker(BLOCKING_WORKERS_MAX)
+        let owned = self.owned_by(handler).count();
+        let is_blocker = |call: &SlowCall| call.site.for_all_keys().to_string() == handler;
+        // Others may have taken all workers for good, so a handler that has none may use a spare one.
+        let has_none =
+            owned == 0 && !self.set.workers.iter().filter_map(|worker| worker.blocker.as_ref()).any(is_blocker);
+        let limit = if has_none { WORKERS_MAX - 1 } else { BLOCKING_WORKERS_MAX };
+        if owned < HANDLER_WORKERS_MAX
+            && let Some(free) = self.free_worker(limit)
         {
             self.set.workers[free].owner = Some(handler.to_owned());
             return Some(free);
+        }
+        if self.env.settings.containment.warnings().admit(format!("{handler} threads"), self.env.now()).is_some() {
+            tracing::warn!(
+                handler,
+                "flows wait, because the threads for blocking steps are in use; `abide holds` lists the steps"
+            );
         }
         let load = |index: usize| (index, self.set.workers[index].is_blocked(), self.set.workers[index].attempts);
         let of_others = || least_loaded(self.unshared(BLOCKING_WORKERS_MAX).map(load));

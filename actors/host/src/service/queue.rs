@@ -7,7 +7,7 @@ use abide_model::collection::StoredCollections;
 use abide_model::hold::{CodePhase, CodeSite, HoldCause};
 
 use super::tickets::AttemptTicket;
-use crate::containment::{LaneKey, marker};
+use crate::containment::{JobSource, LaneKey, marker};
 use crate::env::Env;
 use crate::event::{AttemptRef, Fields, StartAttempt};
 use crate::flow::submit_in_background;
@@ -94,7 +94,7 @@ impl StatelessTurn {
                 return self.refuse(env, Refusal::Overloaded);
             }
         }
-        env.run_aside(lane, move |env| self.run(env));
+        env.run_aside(lane, JobSource::Other, move |env| self.run(env));
     }
 
     /// The next leader finds a dropped attempt in the log.

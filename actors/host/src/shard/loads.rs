@@ -14,7 +14,7 @@ use crate::settings::HostSettings;
 const LOADS_MAX: usize = 512;
 /// Waiting objects of one handler. A scan of its service's mailboxes finds the further ones.
 const WAITING_MAX: usize = 65_536;
-/// Jobs that wait for a handler's side threads from which its further objects stay on disk.
+/// Loaded objects that wait for a handler's side threads from which its further objects stay on disk.
 const LANE_BACKLOG_MAX: usize = 256;
 
 /// Counts one load until it is dropped.
@@ -53,7 +53,7 @@ impl StoredLoads {
         if self.waiting.is_empty() || Rc::strong_count(&self.permits) > self.loads_max {
             return None;
         }
-        let has_room = |group| containment.lane_backlog(LaneKey::for_turns_of(group)) < LANE_BACKLOG_MAX;
+        let has_room = |group| containment.lane_loads(LaneKey::for_turns_of(group)) < LANE_BACKLOG_MAX;
         Some((self.waiting.pop_where(has_room)?, Rc::clone(&self.permits)))
     }
 
@@ -68,7 +68,29 @@ impl StoredLoads {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use parking_lot::RwLock;
+
     use super::*;
+    use crate::containment::JobSource;
+
+    #[test]
+    fn full_lane_delays_loads_unless_callers_fill_it() {
+        for (source, may_load) in [(JobSource::Load, false), (JobSource::Other, true)] {
+            let containment = Containment::default();
+            let group = GroupId::of("Slow");
+            let gate = Arc::new(RwLock::new(()));
+            let _closed = gate.write();
+            for _ in 0..2 * LANE_BACKLOG_MAX {
+                let gate = Arc::clone(&gate);
+                containment.run_aside(LaneKey::for_turns_of(group), source, move |_| drop(gate.read()));
+            }
+            let mut loads = StoredLoads::new(&HostSettings::default());
+            loads.push(group, ObjectId { service: "Slow".into(), key: "a".into() });
+            assert_eq!(loads.pop(&containment).is_some(), may_load);
+        }
+    }
 
     #[test]
     fn flood_is_paced_and_its_overflow_requests_a_scan() {
