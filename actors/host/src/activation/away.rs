@@ -68,13 +68,14 @@ impl<P: Port> Activation<P> {
         SideVisit {
             object,
             lane,
+            source,
             leadership,
             due: self.due.take(),
             prefers_calls: false,
             away: Arc::clone(&away),
             all: Arc::clone(all),
         }
-        .queue(&self.env, source);
+        .queue(&self.env);
         Some(away)
     }
 }
@@ -150,6 +151,7 @@ impl AwayObject {
 struct SideVisit {
     object: ObjectId,
     lane: LaneKey,
+    source: JobSource,
     leadership: u64,
     due: Option<DueAttempt>,
     /// Alternates, because a visit may have time for only one turn.
@@ -159,8 +161,8 @@ struct SideVisit {
 }
 
 impl SideVisit {
-    fn queue<P: Port>(self, env: &Env<P>, source: JobSource) {
-        env.run_aside(self.lane, source, move |env| {
+    fn queue<P: Port>(self, env: &Env<P>) {
+        env.run_aside(self.lane, self.source, move |env| {
             let marker = marker::current();
             marker.has_activation.store(true, Ordering::Relaxed);
             self.run(env);
@@ -205,8 +207,10 @@ impl SideVisit {
         for call in activation.waiting.drain(..).rev() {
             channel.inputs.push_front(ActivationInput::Call(call));
         }
+        let has_calls = channel.inputs.iter().any(|input| matches!(input, ActivationInput::Call(_)));
         drop(channel);
+        let source = if has_calls { JobSource::Other } else { self.source };
         let Activation { leadership, due, prefers_calls, .. } = *activation;
-        Self { leadership, due, prefers_calls: !prefers_calls, ..self }.queue(&activation.env, JobSource::Other);
+        Self { source, leadership, due, prefers_calls: !prefers_calls, ..self }.queue(&activation.env);
     }
 }

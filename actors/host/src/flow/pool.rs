@@ -35,6 +35,8 @@ const HANDLER_WORKERS_MAX: usize = 32;
 const BLOCKING_WORKERS_MAX: usize = 3 * HANDLER_WORKERS_MAX;
 /// Workers of a shard, including replacements for the shared one.
 const WORKERS_MAX: usize = BLOCKING_WORKERS_MAX + 8;
+/// Spare workers have lower indexes. The last worker is reserved to replace the shared one.
+const SPARE_WORKERS_END: usize = WORKERS_MAX - 1;
 /// Time for which a handler is kept off the shared worker after a warning.
 const ISOLATION_TIME: Duration = Duration::from_secs(3600);
 /// Time between two warnings about one handler.
@@ -117,11 +119,7 @@ impl<P: Port> FlowPool<P> {
 
     fn isolated_worker(&mut self, handler: &str) -> Option<usize> {
         let owned = self.owned_by(handler).count();
-        let is_blocker = |call: &SlowCall| call.site.for_all_keys().to_string() == handler;
-        // Others may have taken all workers for good, so a handler that has none may use a spare one.
-        let has_none =
-            owned == 0 && !self.set.workers.iter().filter_map(|worker| worker.blocker.as_ref()).any(is_blocker);
-        let limit = if has_none { WORKERS_MAX - 1 } else { BLOCKING_WORKERS_MAX };
+        let limit = if self.may_use_spare(handler) { SPARE_WORKERS_END } else { BLOCKING_WORKERS_MAX };
         if owned < HANDLER_WORKERS_MAX
             && let Some(free) = self.free_worker(limit)
         {
@@ -139,6 +137,13 @@ impl<P: Port> FlowPool<P> {
         least_loaded(self.owned_by(handler).map(load)).or_else(of_others).or(self.set.shared)
     }
 
+    /// Others may have taken all workers for good, so a handler that has none may use a spare one.
+    fn may_use_spare(&self, handler: &str) -> bool {
+        let is_blocker = |call: &SlowCall| call.site.for_all_keys().to_string() == handler;
+        let mut blockers = self.set.workers.iter().filter_map(|worker| worker.blocker.as_ref());
+        self.owned_by(handler).next().is_none() && !blockers.any(is_blocker)
+    }
+
     fn owned_by(&self, handler: &str) -> impl Iterator<Item = usize> {
         self.unshared(WORKERS_MAX).filter(move |index| {
             let worker = &self.set.workers[*index];
@@ -152,7 +157,10 @@ impl<P: Port> FlowPool<P> {
         let used = self.unshared(BLOCKING_WORKERS_MAX).filter(|index| !workers[*index].is_free()).count();
         let unclaimed = HANDLER_WORKERS_MAX.saturating_sub(self.owned_by(handler).count());
         let running = self.owned_by(handler).filter(|index| !workers[*index].is_blocked()).count();
-        running + unclaimed.min((BLOCKING_WORKERS_MAX - 1).saturating_sub(used))
+        let regular = running + unclaimed.min((BLOCKING_WORKERS_MAX - 1).saturating_sub(used));
+        let has_spare =
+            workers.len() < SPARE_WORKERS_END || self.unshared(SPARE_WORKERS_END).any(|index| workers[index].is_free());
+        regular.max(usize::from(has_spare && self.may_use_spare(handler)))
     }
 
     fn unshared(&self, limit: usize) -> impl Iterator<Item = usize> {

@@ -1,13 +1,17 @@
 //! Code that does not return costs one thread.
 
 use e2e::trap::{Bug, Place};
-use e2e::{Http, Sent};
+use e2e::{Http, Process, Program, Sent};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use super::{
     arm, assert_held, assert_tally_becomes, holds, impatient_node, kill, send, wait_for_blocked, wait_for_hold,
 };
+
+const HANDLER_THREADS: usize = 32;
+/// The shared thread is one of the 96.
+const BLOCKING_THREADS: usize = 3 * HANDLER_THREADS - 1;
 
 async fn assert_hang_spares_listeners(place: Place, request: impl Fn(&Http) -> Sent) {
     let program = impatient_node();
@@ -110,7 +114,6 @@ async fn resume_of_stuck_key_refuses_only_its_own_call() {
 
 #[tokio::test]
 async fn stuck_steps_on_all_threads_of_handler_spare_others_and_yield_to_kill() {
-    const HANDLER_THREADS: usize = 32;
     let program = impatient_node();
     let process = program.start();
     arm(&program, Place::Step, "bad", Bug::Deadlock);
@@ -126,4 +129,58 @@ async fn stuck_steps_on_all_threads_of_handler_spare_others_and_yield_to_kill() 
     send(&process, "/InStep/good/flow", "good").await;
     kill(&process.admin, &culprits[0]).await;
     assert_tally_becomes(&process.ingress, "good", &[1]).await;
+}
+
+/// Marks `InFlow/flow` as blocking, and then leaks all regular threads for such flows through another handler.
+async fn leak_flow_threads(program: &Program, process: &Process) {
+    let trap = arm(program, Place::Step, "first", Bug::Gate);
+    send(process, "/InFlow/first/flow", "first").await;
+    wait_for_blocked(process, 1).await;
+    trap.disarm();
+    wait_for_blocked(process, 0).await;
+
+    arm(program, Place::Step, "bad", Bug::Deadlock);
+    let paths: Vec<_> = (0..BLOCKING_THREADS).map(|key| format!("/InStep/{key}/flow")).collect();
+    let mut leaked = 0;
+    for round in paths.chunks(HANDLER_THREADS) {
+        let culprits = join_all(round.iter().map(|path| send(process, path, "bad"))).await;
+        leaked += culprits.len();
+        wait_for_blocked(process, leaked).await;
+        join_all(culprits.iter().map(|culprit| kill(&process.admin, culprit))).await;
+    }
+}
+
+#[tokio::test]
+async fn blocking_handler_after_leak_of_all_threads_gets_spare_one() {
+    let program = impatient_node();
+    let process = program.start();
+    leak_flow_threads(&program, &process).await;
+    // These flows would take every spare thread if their handler could use them.
+    for key in 0..HANDLER_THREADS {
+        send(&process, &format!("/InStep/more{key}/flow"), "bad").await;
+    }
+
+    let trap = arm(&program, Place::Step, "spare", Bug::Gate);
+    send(&process, "/InFlow/spare/flow", "spare").await;
+    trap.wait_for_hits(1).await;
+    process.ingress.json("/Tally/other/push_in_flow", 1).ok::<()>().await;
+    trap.disarm();
+    assert_tally_becomes(&process.ingress, "spare", &[1]).await;
+    assert_eq!(trap.hits().len(), 1);
+}
+
+#[tokio::test]
+async fn flow_behind_leaked_thread_moves_to_freed_spare_one() {
+    let program = impatient_node();
+    let process = program.start();
+    leak_flow_threads(&program, &process).await;
+    let trap = arm(&program, Place::Step, "killed", Bug::Gate);
+    let killed = send(&process, "/InFlow/a/flow", "killed").await;
+    wait_for_blocked(&process, BLOCKING_THREADS + 1).await;
+    kill(&process.admin, &killed).await;
+    send(&process, "/InFlow/a/flow", "waiting").await;
+    // This flow starts later, so the waiting one has been placed when it returns.
+    process.ingress.json("/Tally/other/push_in_flow", 1).ok::<()>().await;
+    trap.disarm();
+    assert_tally_becomes(&process.ingress, "waiting", &[1]).await;
 }
