@@ -21,8 +21,6 @@ use crate::port::Port;
 
 /// The code of the failure for an argument that does not decode.
 const BAD_ARGUMENT: u32 = 400;
-/// Minimum time between two warnings of a thread about the turns of one service, in ms.
-const WARNING_INTERVAL_MS: u64 = 60_000;
 
 /// The argument of a message that is about to be accepted.
 #[derive(Clone, Copy)]
@@ -98,9 +96,7 @@ pub(crate) fn check_after_turn<P: Port>(
         return Ok(());
     }
     check(service, handler, &work.target, &work.input).inspect_err(|fault| {
-        let now = env.now();
-        if now >= service.next_warning.get() {
-            service.next_warning.set(now.plus(WARNING_INTERVAL_MS));
+        if service.may_warn(env.now()) {
             let id = work.id;
             let target = format_args!("{}/{}", work.target.service, work.target.handler);
             let failure = fault.failure.message.as_str();

@@ -155,7 +155,10 @@ fn conceal<P: Port>(env: &Env<P>, service: &BoundService, target: &Target, fault
         let failure = fault.failure.message.as_str();
         tracing::warn!(%target, failure, "`authorize` could not decide, so the request does not run");
     }
-    if fault.kind == FailureKind::Panic {
+    if fault.is_uncounted() {
+        // The wait for other code names only fields.
+        fault.failure.clone()
+    } else if fault.kind == FailureKind::Panic {
         Failure::coded(500, HANDLER_PANIC, "`authorize` panicked; the node's log has the message")
     } else {
         Failure::coded(500, STATE_MISMATCH, "`authorize` cannot read the state; the node's log has the cause")

@@ -59,7 +59,19 @@ pub(crate) struct BoundService {
     read_counters: Vec<OnceCell<ReadCounter>>,
 }
 
+/// Minimum time between two warnings of a thread about the turns of one service, in ms.
+const WARNING_INTERVAL_MS: u64 = 60_000;
+
 impl BoundService {
+    /// Returns whether a warning about work that waits for other code is due, and starts the next interval.
+    pub(crate) fn may_warn(&self, now: Millis) -> bool {
+        let is_due = now >= self.next_warning.get();
+        if is_due {
+            self.next_warning.set(now.plus(WARNING_INTERVAL_MS));
+        }
+        is_due
+    }
+
     fn new(executable: &Arc<dyn Executable>) -> Self {
         let descriptor = executable.descriptor();
         let indexes = executable.indexes().into_iter().map(|declared| declared.definition);

@@ -4,9 +4,11 @@ use abide_model::command::Next;
 use abide_model::error::{HANDLER_PANIC, NO_CODE, STATE_MISMATCH};
 use abide_model::limits;
 use abide_model::protocol::Failure;
+use abide_sdk::__private::needs_other_code;
 use abide_sdk::service::StateError;
 
 use crate::metrics::{FailureKind, ShardMetrics};
+use crate::port::Refusal;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AttemptFault {
@@ -21,6 +23,12 @@ impl AttemptFault {
     }
 
     pub(crate) fn state(error: &StateError) -> Self {
+        if needs_other_code(error) {
+            let StateError { object, reason, .. } = error;
+            let text =
+                format!("this `{object}` waits for other code: {reason}; finish the deploy, or undo the rollback");
+            return Self::missing(Failure::coded(503, NO_CODE, truncated(text)));
+        }
         Self { kind: FailureKind::Mismatch, failure: coded(STATE_MISMATCH, format!("{STATE_MISMATCH}: {error}")) }
     }
 
@@ -56,6 +64,11 @@ impl AttemptFault {
     /// Returns whether no code ran, in which case the attempt does not count as a failure of the handler.
     pub(crate) fn is_uncounted(&self) -> bool {
         self.kind == FailureKind::NoCode
+    }
+
+    /// Returns the refusal of a direct call whose object needs the code of another build.
+    pub(crate) fn refusal(&self) -> Option<Refusal> {
+        self.is_uncounted().then(|| Refusal::Invalid(self.failure.clone())).filter(Refusal::is_code_elsewhere)
     }
 
     pub(crate) fn mismatch(failure: Failure) -> Self {

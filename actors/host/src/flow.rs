@@ -27,7 +27,8 @@ use abide_model::id::InvocationId;
 use abide_model::protocol::Failure;
 use abide_model::table::{Awaiting, JournalRow};
 use abide_model::trace::TraceContext;
-use abide_sdk::attempt::{Attempt, AttemptStart, Execution};
+use abide_sdk::__private::needs_other_code;
+use abide_sdk::attempt::{Attempt, AttemptError, AttemptStart, Execution};
 
 use crate::argument;
 use crate::authorize;
@@ -310,6 +311,7 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
             let attempt = attempt.with_queries(Rc::clone(&env.queries)).with_incarnation(work.incarnation);
             Ok(Guarded::new(Box::new(attempt.retrying(last_failure.as_ref()))))
         }
+        Ok(Err(AttemptError::State(error))) if needs_other_code(&error) => Err(AttemptFault::state(&error)),
         Ok(Err(error)) => {
             let failure = error.failure();
             let failure = Failure { message: format!("AB{:04}: {}", failure.code, failure.message), ..failure };

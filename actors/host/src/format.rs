@@ -9,7 +9,7 @@ use abide_model::error::BUILD_TOO_OLD;
 use abide_model::level;
 use abide_model::limits::SizeLimits;
 use abide_model::protocol::{Failure, scope};
-use abide_sdk::__private::StateRules;
+use abide_sdk::__private::StateLevel;
 
 use crate::admission::{Inadmissible, check_against};
 
@@ -52,8 +52,8 @@ impl LogFormat {
         self.0.load(Ordering::Relaxed) >= level::HEADER_READS
     }
 
-    pub(crate) fn state_rules(&self) -> StateRules {
-        if self.has_code_marks() { StateRules::Level13 } else { StateRules::BeforeLevel13 }
+    pub(crate) fn state_rules(&self) -> StateLevel {
+        StateLevel::of(self.0.load(Ordering::Relaxed).into())
     }
 
     /// Checks that every node supports collections and cluster-wide limits.

@@ -11,7 +11,7 @@ use abide_model::collection::StoredCollections;
 use abide_model::command::{Access, AttemptFailed, Body, Invoke, Next, Outcome, Turn};
 use abide_model::effect::Work;
 use abide_model::id::{ActivationId, InvocationId};
-use abide_sdk::__private::EntrySource;
+use abide_sdk::__private::{EntrySource, READERS};
 use bytes::Bytes;
 
 use crate::argument;
@@ -54,6 +54,10 @@ fn screen<P: Port>(
     }
     let response = match authorize::screen(env, service, &call.invoke, state.checked()) {
         Some(Screened::Answer(outcome)) => authorize::response(id, outcome),
+        // The leader may have the code that this replica lacks.
+        Some(Screened::Refusal(refusal)) if refusal.is_code_elsewhere() && state.fields.contains_key(READERS) => {
+            Err(Refusal::NotLeader)
+        }
         Some(Screened::Refusal(refusal)) => Err(refusal),
         None => return Some(call),
     };

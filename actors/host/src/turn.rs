@@ -13,7 +13,7 @@ use abide_model::index::{IndexDefinition, claim};
 use abide_model::limits;
 use abide_model::protocol::{Failure, Header};
 use abide_model::trace::{Span, SpanId, SpanKind, SpanOutcome, TraceContext};
-use abide_sdk::__private::{Baseline, EntrySource, SavedState, state_after_turn};
+use abide_sdk::__private::{Baseline, EntrySource, SavedState};
 use abide_sdk::service::{Fields, Instance};
 use abide_sdk::turn::{Read, Turn, TurnStart};
 use bytes::Bytes;
@@ -104,6 +104,11 @@ impl LoadedInstance {
         self.baseline.bytes()
     }
 
+    /// See [`Baseline::needs_reload`].
+    pub(crate) fn needs_reload(&self) -> bool {
+        self.baseline.needs_reload()
+    }
+
     pub(crate) fn authorize(&self, handler: Option<usize>, request: &abide_sdk::AccessRequest<'_>) -> bool {
         self.code.authorize(handler, request)
     }
@@ -155,9 +160,8 @@ fn run_turn<P: Port>(
         let failed = |failure| TurnError::Failed(bounded(failure, env.settings.format.sizes().result));
         let value = result.map_err(failed)?;
         let create = || CollectionId { created_at: env.now().0, nonce: env.random.u64() };
-        let state = state_after_turn(executable, instance.as_ref(), before, entries, create);
-        let mut state = state.map_err(broken)?.map_err(failed)?;
-        state.fields = baseline.write(executable, before, state.fields);
+        let state = baseline.save(executable, instance.as_ref(), before, entries, create);
+        let state = state.map_err(broken)?.map_err(failed)?;
         Ok((value, state, cx.into_sends(), cancels, removal))
     });
     env.count_turn(service, handler, begun.elapsed());
@@ -191,7 +195,7 @@ fn run_turn<P: Port>(
         let size = size(large);
         return Err(too_large(format!("field `{field}` has {size} bytes, more than {}", sizes.state_value)));
     }
-    let unique: Vec<_> = service.unique.iter().filter(|index| sets_value(&changes, index)).cloned().collect();
+    let unique: Vec<_> = service.unique.iter().filter(|index| sets_value(&changes, baseline, index)).cloned().collect();
     if !unique.is_empty() {
         env.settings
             .format
@@ -237,9 +241,10 @@ pub(crate) fn prepare_sends<P: Port>(
     }
 }
 
-fn sets_value(changes: &[FieldChange], index: &IndexDefinition) -> bool {
+/// A migrated value is recorded without a check, because the handler cannot choose another one.
+fn sets_value(changes: &[FieldChange], baseline: &Baseline, index: &IndexDefinition) -> bool {
     let change = changes.iter().find(|change| Some(change.field.as_str()) == index.unique_field());
-    change.is_some_and(|change| claim::is_value(change.value.as_ref()))
+    change.is_some_and(|change| claim::is_value(change.value.as_ref()) && !baseline.is_converted(&change.field))
 }
 
 /// Checks the total size, because a turn is one log command.

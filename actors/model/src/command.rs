@@ -428,6 +428,14 @@ pub struct StateEdit {
     pub changes: Vec<FieldChange>,
 }
 
+/// Marks a [`StateEdit`] that `migrate` has computed. Its encoding follows that of the edit.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct MigrationMark {
+    /// Whether new unique values are recorded without a check. Since [`crate::level::STATE_READERS`].
+    #[prost(bool, tag = "6")]
+    pub is_migration: bool,
+}
+
 /// The end of an invocation.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Outcome {

@@ -64,7 +64,7 @@ use abide_host::argument::{self, NewArgument};
 use abide_host::trace::Tracer;
 use abide_host::{Completion, HostHandle, Refusal};
 use abide_inspect::LetterAddress;
-use abide_model::command::{self, Body, Control, Form, Invoke, LetterOrder, Signal, StateEdit, Target};
+use abide_model::command::{self, Body, Control, Form, Invoke, LetterOrder, MigrationMark, Signal, StateEdit, Target};
 use abide_model::effect::Answer;
 use abide_model::error::UNSUPPORTED;
 use abide_model::hold::CodeSite;
@@ -550,6 +550,16 @@ impl Engine {
     pub fn edit(&self, object: ObjectId, edit: &StateEdit) -> Result<(InvocationId, Pending), EngineError> {
         let kind = if edit.replace && edit.changes.is_empty() { EditKind::Reset } else { EditKind::Change };
         self.queue_edit(object, edit.encode_to_vec().into(), kind)
+    }
+
+    /// Like [`Engine::edit`], for the result of `migrate`. From level 14 on, it may set unique fields.
+    ///
+    /// # Errors
+    /// As for [`Engine::edit`].
+    pub fn migrate(&self, object: ObjectId, edit: &StateEdit) -> Result<(InvocationId, Pending), EngineError> {
+        let is_migration = self.cluster().wanted().cluster.features >= u32::from(abide_model::level::STATE_READERS);
+        let input = [edit.encode_to_vec(), MigrationMark { is_migration }.encode_to_vec()].concat();
+        self.queue_edit(object, input.into(), EditKind::Change)
     }
 
     fn queue_edit(

@@ -51,8 +51,9 @@ use crate::collection::source::EntrySource;
 use crate::index::source::QuerySlot;
 use crate::service::{Executable, Fields, FlowFuture, HandlerResult, Instance};
 use crate::state::StateError;
-use crate::state::capture::capture;
-use crate::state::writer::StateRules;
+use crate::state::capture::capture_write;
+use crate::state::readers::{READERS, needs_other_code};
+use crate::state::rules::StateLevel;
 use replay::{AttemptFailure, Replay};
 
 /// Name of the metadata in which the failure of an attempt carries the failure counts of its steps.
@@ -218,11 +219,19 @@ impl Attempt {
         handler: usize,
     ) -> Result<Self, AttemptError> {
         let applied = (start.shared && start.key.is_some()).then(|| start.fields.clone());
+        let migrated = start.fields.contains_key(READERS).then(|| start.fields.clone());
         let (mut replay, input) = Replay::new(start, stored, service.descriptor().kind)?;
         replay.configure_steps(service.descriptor(), handler);
         // The object of a shared flow may gain collections, and its journal may refer to some that are gone.
         let source = collections.map(EntrySource::new).or_else(|| applied.is_some().then(EntrySource::default));
         let instance = EntrySource::attach(source.as_ref(), || service.instantiate(replay.initial_state()))?;
+        // The journal restores the state of the flow's start, which may precede a migration.
+        if let Some(migrated) = migrated.filter(|fields| fields.get(READERS) != replay.initial_state().get(READERS))
+            && let Some(error) =
+                instance.layout().load_and_save(service.as_ref(), &migrated).err().filter(needs_other_code)
+        {
+            return Err(error.into());
+        }
         replay.set_source(source.clone());
         if replay.is_exclusive() {
             replay.saw_state(service, instance.as_ref())?;
@@ -247,7 +256,8 @@ impl Attempt {
     /// Sets the rules by which the flow stores its state.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_state_rules(self, rules: StateRules) -> Self {
+    pub fn with_state_rules(self, rules: impl Into<StateLevel>) -> Self {
+        let rules = rules.into();
         self.replay.borrow_mut().set_state_rules(rules);
         self.replay.borrow_mut().set_permit_rules(rules);
         self
@@ -424,7 +434,10 @@ impl Execution for Attempt {
 fn finish(replay: &mut Replay, instance: &dyn Instance, result: HandlerResult) -> Progress {
     let result = bounded(format_args!("the result"), result);
     if replay.is_exclusive() && (result.is_ok() || replay.missed_some()) {
-        replay.stage_state(capture(replay.is_replaying(), || instance.fields()));
+        if result.is_ok() {
+            replay.create_object();
+        }
+        replay.stage_state(capture_write(replay.is_replaying(), || instance.fields()));
     } else if replay.is_exclusive() {
         replay.report_dropped(instance);
     }

@@ -262,12 +262,17 @@ impl Flow {
     ///
     /// # Errors
     /// [`Terminal`] if the flow is cancelled meanwhile. The changes are kept in that case too.
+    ///
+    /// [`Terminal`] with code 500 if a field or an entry would not load as it was written. Nothing is saved then, and the
+    /// flow can correct the value. Any other `.await` ends the flow with that error.
     pub fn save(&self) -> impl Future<Output = Result<(), Terminal>> + use<> {
         let replay = Rc::clone(&self.replay);
+        replay.borrow_mut().begin_save();
         // The `.await` journals the state, and a step starts only when that is durable.
         self.run("save", move || {
             replay.borrow_mut().hold_next_step();
-            std::future::ready(Ok(()))
+            let refusal = replay.borrow_mut().end_save();
+            std::future::ready(refusal.map_or(Ok(()), |failure| Err(Terminal::of(&failure).into())))
         })
     }
 

@@ -1,11 +1,19 @@
 //! The differences between Rust values and their JSON: lost values, and order that has no meaning.
 
 mod compare;
+mod composition;
 mod difference;
+pub(crate) mod dropped;
 mod ignored;
+pub(crate) mod losses;
+pub(crate) mod members;
+pub(crate) mod proof;
+mod read_back;
 mod scan;
 
-pub(crate) use compare::{Sets, equivalent};
-pub(crate) use difference::{Difference, Recode, ValueType, ValueTypes, recode};
+pub(crate) use compare::{Sets, equivalent, is_same};
+pub(crate) use composition::Composition;
+pub(crate) use difference::{Difference, Recode, ValueType, ValueTypes, is_blank, recode};
 pub(crate) use ignored::ignored_members;
+pub(crate) use read_back::{Encoding, read_back};
 pub(crate) use scan::Scan;

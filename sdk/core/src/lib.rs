@@ -131,6 +131,7 @@ pub mod __private {
     pub use abide_macros::test;
 
     pub use crate::access::take_caller_read;
+    pub use crate::attempt::replay::MIGRATION_ENTRY;
     pub use crate::collection::fit::{CollectionField, EntryFit, collection_fields};
     pub use crate::collection::inline::{inline_entries, needs_level_13};
     pub use crate::collection::key::{
@@ -140,15 +141,18 @@ pub mod __private {
     pub use crate::collection::source::EntrySource;
     pub use crate::index::declaration::IndexDeclaration;
     pub use crate::index::source::{FlowIncarnation, QuerySlot, QuerySource};
+    pub use crate::json::losses::{Loss, LossKind};
     pub use crate::macro_support;
     pub use crate::outline;
     pub use crate::released::{check_edit, encode_entry_key};
     pub use crate::remote_turn::{RemoteFailure, TurnResponse};
+    pub use crate::state::baseline::Baseline;
     pub use crate::state::capture::{SavedState, default_fields, state_after_turn};
     pub use crate::state::edit::{StateEditError, validate_edit};
-    pub use crate::state::fit::{StateFit, UnknownMember, state_fit};
-    pub use crate::state::layout::MOVES;
-    pub use crate::state::writer::{Baseline, StateRules};
+    pub use crate::state::fit::{StateComparison, StateFit, UnknownMember, compare_state, state_fit};
+    pub use crate::state::layout::{MOVES, is_record};
+    pub use crate::state::readers::{READERS, needs_other_code};
+    pub use crate::state::rules::{StateLevel, StateRules};
     pub use crate::wire::encode;
 }
 

@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub use crate::access::AccessRequest;
-pub use crate::attempt::scope::{after_await, after_streaming, at_await};
+pub use crate::attempt::scope::{after_await, after_streaming, at_await, at_save};
 pub use crate::client::{Callable, Caller, InsideCaller, Request};
 pub use crate::collection::LogPage;
 pub use crate::collection::page::{answer_page, as_stream};
@@ -28,9 +28,11 @@ pub use crate::payload::{Payload, PayloadOf, WithSchema, WithoutSchema};
 pub use crate::retry::{Exhausted, RetryPolicy};
 pub use crate::service::{Fields, HandlerDescriptor, HandlerResult, Kind, Options, Rate};
 pub use crate::state::StateError;
-use crate::state::capture::capture;
 pub use crate::state::layout::{FieldNames, StateLayout};
-use crate::state::{State, decode_fields};
+pub use crate::state::loading::load;
+pub use crate::state::saving::{
+    DescribedField, NamedField, OtherField, describes_fields, save, store_omitted, stores_omitted,
+};
 pub use crate::turn::{Read, Turn};
 use crate::wire;
 
@@ -92,37 +94,6 @@ impl HandlerContext for Flow {}
 impl<T: HandlerContext> IsContext<T> {
     /// Whether the type is a context.
     pub const YES: bool = true;
-}
-
-/// Decodes an object's state.
-///
-/// # Errors
-/// [`StateError`] when the stored fields do not fit.
-pub fn load<T: Entity + State>(fields: &Fields) -> Result<T, StateError> {
-    let loaded = if T::__LAYOUT.reads_directly(fields) {
-        decode_fields(fields)
-    } else {
-        viewed_fields(&T::__LAYOUT, fields, || T::default().save()).and_then(|fields| decode_fields(&fields))
-    };
-    loaded.map_err(|error| error.of(T::NAME))
-}
-
-/// Returns `stored` under the names of `layout`. It is not generic, so that all object types share its code.
-fn viewed_fields(
-    layout: &StateLayout,
-    stored: &Fields,
-    save_default: fn() -> Result<Fields, StateError>,
-) -> Result<Fields, StateError> {
-    let defaults = || capture(false, save_default).map(|(fields, _)| fields);
-    Ok(layout.view(stored, &defaults)?.fields)
-}
-
-/// Encodes an object's state.
-///
-/// # Errors
-/// [`StateError`] when a field does not serialize.
-pub fn save<T: Entity + State>(entity: &T) -> Result<Fields, StateError> {
-    crate::state::encode_fields(entity).map_err(|error| error.of(T::NAME))
 }
 
 /// Returns the schema of the `whole` state if its type has one, or else combines the schemas of its `fields`.
@@ -187,7 +158,7 @@ pub fn documentation(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
 }
 
-/// Sets the argument of `request`. Typed clients know that it can be decoded, so test worlds check its round trip.
+/// Sets the argument of `request`. Typed clients know that it can be decoded, so it is read back.
 pub fn with_argument<A: Serialize + DeserializeOwned, C, T, E>(
     mut request: Request<C, T, E>,
     argument: &A,
@@ -201,7 +172,7 @@ pub fn with_argument<A: Serialize + DeserializeOwned, C, T, E>(
 /// # Errors
 /// A 400 that names the handler.
 pub fn argument<T: DeserializeOwned + 'static>(handler: &str, input: &Bytes) -> Result<T, Failure> {
-    wire::decode(input).map_err(|reason| {
+    wire::parse(input).map_err(|reason| {
         let found = if input.is_empty() { " (the body is empty)" } else { "" };
         Failure::new(400, format!("argument of `{handler}`: {reason}{found}"))
     })

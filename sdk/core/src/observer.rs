@@ -39,7 +39,7 @@ pub enum DeployRule {
     ReadsKeepTheirPlace,
 }
 
-/// Receives events that the journal does not show. While one is installed, every written value is also read back.
+/// Receives events that the journal does not show.
 pub trait Observer {
     /// A flow returned an error, which dropped its latest changes of `fields`.
     fn dropped(&self, invocation: InvocationId, fields: &[String]);

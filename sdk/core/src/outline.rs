@@ -1,17 +1,21 @@
 //! Describes the types and operations of handlers without running them, for the check before a deploy.
 
+mod decoding;
+mod origin;
 mod probe;
 mod shape;
 mod trace;
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
 use std::marker::PhantomData;
 
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub use self::decoding::{decoding_losses, first_undecoded, ignored_members};
+pub(crate) use self::decoding::{record_losses, undecoded};
+pub(crate) use self::probe::sample_text;
 pub use self::shape::{Member, Shape};
-pub(crate) use self::trace::{saw_log, saw_map};
+pub(crate) use self::trace::{derived_shape, saw_log, saw_map, shape_of};
 
 /// The parts of a service that `#[handlers]` can describe.
 #[derive(Clone, Debug)]
@@ -51,6 +55,10 @@ impl ValueType {
     pub fn shape(&self) -> Shape {
         trace::shape(self.0)
     }
+
+    pub(crate) fn member_shape(self, name: &'static str) -> Shape {
+        trace::member_shape(self.0, name)
+    }
 }
 
 /// Stands for a type in [`Decodable`] and [`NotDecodable`]. Method resolution selects the trait, as for
@@ -79,51 +87,26 @@ pub trait NotDecodable {
 
 impl<T> NotDecodable for &TypeOf<T> {}
 
-thread_local! {
-    /// The first decoding error since [`first_undecoded`] began.
-    static UNDECODED: RefCell<Option<String>> = const { RefCell::new(None) };
-    /// Whether this thread is inside [`ignored_members`]. Every decoding reads it, so it has no destructor.
-    static FINDS_IGNORED: Cell<bool> = const { Cell::new(false) };
-    static IGNORED: RefCell<BTreeSet<String>> = const { RefCell::new(BTreeSet::new()) };
+/// Compares the values of types that implement `Serialize` with their encoding.
+pub trait Recodable {
+    /// Reports the losses of `json` to [`decoding_losses`].
+    fn report_losses(&self, json: &[u8]);
 }
 
-/// Runs `work`, and also returns the paths of the members that the arguments and results which it decodes have lost.
-/// `work` must not panic.
-pub fn ignored_members<T>(work: impl FnOnce() -> T) -> (T, BTreeSet<String>) {
-    FINDS_IGNORED.set(true);
-    let result = work();
-    FINDS_IGNORED.set(false);
-    (result, IGNORED.take())
-}
-
-/// Records the members of `json` that `T` skips, for [`ignored_members`].
-#[inline]
-pub(crate) fn decoded<T: DeserializeOwned>(json: &[u8]) {
-    if FINDS_IGNORED.get() {
-        record_ignored(crate::json::ignored_members::<T>(json));
+impl<T: Serialize + DeserializeOwned + 'static> Recodable for TypeOf<T> {
+    fn report_losses(&self, json: &[u8]) {
+        crate::wire::compare_recoded::<T>(json);
     }
 }
 
-#[cold]
-fn record_ignored(paths: Vec<String>) {
-    IGNORED.with_borrow_mut(|ignored| ignored.extend(paths));
+/// Searches the values of all other types for ignored members.
+pub trait NotRecodable {
+    /// See [`Recodable::report_losses`].
+    fn report_losses(&self, json: &[u8]);
 }
 
-/// Runs `work`, and also returns the first error from decoding a result, a signal or a promise.
-///
-/// A flow receives most of these errors as a `Terminal`, so its rehearsal does not fail.
-pub fn first_undecoded<T>(work: impl FnOnce() -> T) -> (T, Option<String>) {
-    UNDECODED.set(None);
-    let result = work();
-    (result, UNDECODED.take())
-}
-
-/// Records a decoding error for [`first_undecoded`], and returns its text.
-#[cold]
-pub(crate) fn undecoded(error: &serde_json::Error) -> String {
-    let reason = error.to_string();
-    UNDECODED.with_borrow_mut(|first| {
-        first.get_or_insert_with(|| reason.clone());
-    });
-    reason
+impl<T: DeserializeOwned> NotRecodable for &TypeOf<T> {
+    fn report_losses(&self, json: &[u8]) {
+        record_losses(json, crate::json::ignored_members::<T>);
+    }
 }

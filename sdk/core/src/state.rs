@@ -1,14 +1,21 @@
 //! State of objects: every field of the struct is stored under its serde name, as JSON.
 
+pub(crate) mod baseline;
 pub(crate) mod capture;
 mod decode;
 pub(crate) mod edit;
 mod encode;
 pub(crate) mod fit;
 pub(crate) mod layout;
+pub(crate) mod loading;
 mod merge;
 mod migration;
 pub(crate) mod nan;
+pub(crate) mod read_back;
+pub(crate) mod readers;
+pub(crate) mod rules;
+pub(crate) mod saving;
+pub(crate) mod upgrade;
 pub(crate) mod writer;
 
 use serde::Serialize;

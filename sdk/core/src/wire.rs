@@ -8,8 +8,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::attempt::scope;
-use crate::json::{Recode, Scan, Sets, ValueType, equivalent, recode};
-use crate::observer;
+use crate::json::losses::recode_losses;
+use crate::json::proof::TypeProof;
+use crate::json::{Encoding, Recode, Scan, Sets, ValueType, ignored_members, read_back, recode};
+use crate::outline::{record_losses, undecoded};
 
 /// The JSON of a value.
 #[derive(Default)]
@@ -24,29 +26,18 @@ pub(crate) struct Encoded {
 impl Encoded {
     /// Encodes `value` and checks its numbers.
     pub(crate) fn new<T: Serialize>(value: &T) -> Result<Self, String> {
-        Self::of_type(value, None)
+        let Encoding { json, scan } = encoding(value, None)?;
+        Ok(Self { bytes: json.into(), loss: scan.lost_number(), sets: scan.sets })
     }
 
-    /// `recode` is present if `T` can be decoded.
-    fn of_type<T: Serialize>(value: &T, recode: Option<Recode>) -> Result<Self, String> {
-        let json = to_json(value)?;
-        let is_replaying = scope::is_replaying();
-        if is_replaying {
-            let encode_only = || ValueType::EncodeOnly(Scan::structs_of(value));
-            scope::encoded(&json, recode.map_or_else(encode_only, ValueType::Decodable));
-        }
-        let scan = Scan::of(value, &json, is_replaying);
-        let loss = scan.as_ref().and_then(Scan::lost_number);
-        Ok(Self { bytes: json.into(), loss, sets: scan.and_then(|scan| scan.sets) })
-    }
-
-    /// Like [`Encoded::new`], and checks the whole round trip in a test world.
+    /// Like [`Encoded::new`], and checks that the bytes load as `value`.
     pub(crate) fn verified<T: Serialize + DeserializeOwned>(value: &T) -> Result<Self, String> {
-        let mut encoded = Self::of_type(value, Some(recode::<T>))?;
-        if encoded.loss.is_none() && observer::is_installed() {
-            encoded.loss = round_trip(value).err();
+        let Encoding { json, scan } = encoding(value, Some(recode::<T>))?;
+        let mut loss = scan.lost_number();
+        if loss.is_none() && !TypeProof::of::<T>().covers(&scan.composition) {
+            loss = read_back(value, &json);
         }
-        Ok(encoded)
+        Ok(Self { bytes: json.into(), loss, sets: scan.sets })
     }
 
     /// Returns the bytes, unless they lose a part of the value.
@@ -59,15 +50,15 @@ fn to_json<T: Serialize>(value: &T) -> Result<String, String> {
     serde_json::to_string(value).map_err(|error| error.to_string())
 }
 
-fn round_trip<T: Serialize + DeserializeOwned>(value: &T) -> Result<(), String> {
-    let json = to_json(value)?;
-    let decoded: T = serde_json::from_str(&json).map_err(|error| format!("the value cannot be read back: {error}"))?;
-    let again = to_json(&decoded)?;
-    if !equivalent(json.as_bytes(), again.as_bytes(), &Sets::ALL) {
-        return Err(format!("`{json:.200}` is read back as `{again:.200}`"));
+/// `recode` is present if `T` can be decoded.
+fn encoding<T: Serialize>(value: &T, recode: Option<Recode>) -> Result<Encoding, String> {
+    let is_replaying = scope::is_replaying();
+    let encoding = Encoding::of(value, is_replaying).map_err(|error| error.to_string())?;
+    if is_replaying {
+        let encode_only = || ValueType::EncodeOnly(Scan::structs_of(value));
+        scope::encoded(&encoding.json, recode.map_or_else(encode_only, ValueType::Decodable));
     }
-    let kept = Scan::of(&decoded, &again, false);
-    Scan::of(value, &json, false).and_then(|scan| scan.lost_some(kept.as_ref())).map_or(Ok(()), Err)
+    Ok(encoding)
 }
 
 /// Returns the JSON of `value`.
@@ -84,13 +75,23 @@ pub(crate) fn encode_result<T: Serialize + 'static>(value: &T) -> Result<Bytes, 
     if TypeId::of::<T>() == TypeId::of::<()>() { Ok(Bytes::new()) } else { to_json(value).map(Bytes::from) }
 }
 
-/// The value in a body. An empty body is `null`; `()` is read from any body.
+/// Returns the value in a body. An empty body is `null`; `()` is read from any body.
+pub(crate) fn parse<T: DeserializeOwned + 'static>(bytes: &[u8]) -> Result<T, String> {
+    serde_json::from_slice(json_for::<T>(bytes)).map_err(|error| undecoded(&error))
+}
+
+fn json_for<T: 'static>(bytes: &[u8]) -> &[u8] {
+    if bytes.is_empty() || TypeId::of::<T>() == TypeId::of::<()>() { b"null" } else { bytes }
+}
+
+/// Like [`parse`]. In a check before a deploy, it also reports the members that `T` ignores.
 pub(crate) fn decode<T: DeserializeOwned + 'static>(bytes: &[u8]) -> Result<T, String> {
-    let nothing = bytes.is_empty() || TypeId::of::<T>() == TypeId::of::<()>();
-    let json = if nothing { b"null" } else { bytes };
-    let value = serde_json::from_slice(json).map_err(|error| crate::outline::undecoded(&error))?;
-    crate::outline::decoded::<T>(json);
-    Ok(value)
+    parse(bytes).inspect(|_| record_losses(json_for::<T>(bytes), ignored_members::<T>))
+}
+
+/// In a check before a deploy, compares a body that decodes with its encoding by `T`.
+pub(crate) fn compare_recoded<T: Serialize + DeserializeOwned + 'static>(bytes: &[u8]) {
+    record_losses(json_for::<T>(bytes), |json| recode_losses(json, &recode::<T>));
 }
 
 /// Rounds up to milliseconds, so that no timer fires early.

@@ -31,7 +31,12 @@ impl VisitMut for Rewriter {
         let Expr::Await(ExprAwait { attrs, base, await_token, .. }) = expression else { return };
         // Report compile errors at the `.await` rather than at `#[handlers]`.
         let span = Span::call_site().located_at(await_token.span);
-        let hand_over = quote_spanned!(span=> ::abide::__private::macro_support::at_await(&*self));
+        let hand_over = match &**base {
+            Expr::MethodCall(call) if call.method == "save" && call.args.is_empty() => {
+                quote_spanned!(span=> ::abide::__private::macro_support::at_save(&*self))
+            }
+            _ => quote_spanned!(span=> ::abide::__private::macro_support::at_await(&*self)),
+        };
         let rewritten = if is_streaming_step(base) && borrows_only_streamed_logs(base) {
             quote_spanned!(span=> #(#attrs)* {
                 #hand_over;

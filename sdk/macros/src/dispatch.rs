@@ -278,7 +278,8 @@ pub(crate) fn implementation(entity: &Ident, receiver: &TokenStream, handlers: &
         let conditions = &handler.conditions;
         let pattern = number_pattern(&named[..index]);
         let read = handler.read_argument();
-        quote!(#(#[cfg(#conditions)])* #pattern => { #read })
+        let compare = handler.signature.argument.as_ref().map(|argument| outline::compare_argument(&argument.ty));
+        quote!(#(#[cfg(#conditions)])* #pattern => { #read #compare })
     });
     let authorize = authorize_method(&named);
     let outline = outline::method(entity, &named);

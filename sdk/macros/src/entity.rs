@@ -66,7 +66,8 @@ pub(crate) fn expand(role: Role, options: TokenStream, item: TokenStream) -> Res
         let fields = quote_spanned!(span=> fields);
         let this = quote_spanned!(span=> self);
         let load = quote_spanned!(ident.span()=> #support::load::<Self>(#fields));
-        (state_attributes(&item, &derives), load, quote_spanned!(ident.span()=> #support::save::<Self>(#this)))
+        let encode = quote_spanned!(ident.span()=> #support::save::<Self>(#this));
+        (state_attributes(&item, &derives), load, crate::save::body(&item, &encode))
     };
     let (kind, (attributes, load, save)) = match role {
         Role::Object => (quote!(Object), keyed()),

@@ -23,6 +23,7 @@ mod namesakes;
 mod options;
 mod outline;
 mod own_default;
+mod save;
 mod signature;
 mod state_schema;
 mod stream;

@@ -85,6 +85,16 @@ fn literal_argument(tokens: &[TokenTree]) -> Option<String> {
     syn::parse2::<LitStr>(first.into()).ok().map(|literal| literal.value())
 }
 
+/// Generates the statement that reports the losses of `input`. The argument of a kept flow may lack `Serialize`.
+pub(crate) fn compare_argument(ty: &syn::Type) -> TokenStream {
+    let outline = quote!(::abide::__private::outline);
+    quote!({
+        #[allow(unused_imports)]
+        use #outline::{NotRecodable as _, Recodable as _};
+        (&#outline::TypeOf::<#ty>(::core::marker::PhantomData)).report_losses(&input);
+    })
+}
+
 /// Generates the method for `entity`. `named` pairs each handler with a name under which it is registered.
 pub(crate) fn method(entity: &Ident, named: &[(&HandlerMethod, LitStr)]) -> TokenStream {
     let outline = quote!(::abide::__private::outline);

@@ -177,7 +177,7 @@ impl Ready {
         let mut end = match turn::run(env, service, &mut instance, (&self.fields, &mut self.entries), handler, request)
         {
             Ok(done) => {
-                self.instance = Some(instance);
+                self.instance = (!instance.needs_reload()).then_some(instance);
                 // The machine prepares a turn with a new unique value.
                 self.stale |= !done.messages.unique.is_empty();
                 TurnEnd::done(done)
@@ -315,7 +315,9 @@ impl<P: Port> Activation<P> {
         let ended = ready.run(&self.env, &self.service, handler, &TurnRequest::of_invoke(id, &call.invoke));
         match ended {
             Ok(end) => self.end_call(id, call, end),
-            Err(fault) if fault.kind == FailureKind::Panic || !call.invoke.parts.is_empty() => {
+            Err(fault)
+                if fault.kind == FailureKind::Panic || !call.invoke.parts.is_empty() && fault.refusal().is_none() =>
+            {
                 let work = work_of(id, &call.invoke);
                 let next = service::fail_call(&self.env, &self.service, handler, call, self.leadership, fault);
                 if let (Some(Next::RetryAfter(_) | Next::Pause(_)), Some(work), ActivationPhase::Ready(ready)) =
@@ -378,8 +380,17 @@ impl<P: Port> Activation<P> {
     }
 
     fn answer_fault(&mut self, fault: AttemptFault, call: DirectCall) {
-        self.env.metrics.calls_failed.increment(1);
         self.env.metrics.attempt_failed(fault.kind);
+        if let Some(refusal) = fault.refusal() {
+            if self.service.may_warn(self.env.now()) {
+                tracing::warn!(
+                    failure = fault.failure.message,
+                    "calls are refused until their objects have other code"
+                );
+            }
+            return self.refuse(call, refusal);
+        }
+        self.env.metrics.calls_failed.increment(1);
         self.answer(Outcome::failure(fault.failure), call);
     }
 

@@ -10,10 +10,14 @@ use abide_model::command::{Append, AttemptFailed, Body, FlowMessage, HandlerForm
 use abide_model::error::{BUILD_TOO_OLD, JOURNAL_MISMATCH};
 use abide_model::hold::{CodePhase, Hold};
 use abide_model::id::{InvocationId, PartitionId};
-use abide_model::protocol::{CODE_METADATA, Code, Failure, PLACE_METADATA, RawMessage, STACK_METADATA, Suspension};
+use abide_model::index::IndexDefinition;
+use abide_model::protocol::{
+    CODE_METADATA, Code, Failure, PLACE_METADATA, RawMessage, STACK_METADATA, SetState, Suspension,
+};
 use abide_model::protocol::{End, Output, OutputResult};
 use abide_model::quota::{JOURNAL_ENTRY_OVERHEAD_BYTES, Quotas, journal_entry_bytes};
 use abide_model::table::Awaiting;
+use abide_sdk::__private::MIGRATION_ENTRY;
 use abide_sdk::__private::take_caller_read;
 use abide_sdk::attempt::{Progress, STEP_FAILURES_METADATA, Weight};
 use bytes::Bytes;
@@ -329,8 +333,10 @@ impl<P: Port> AttemptTask<P> {
         let is_checked = messages.iter().any(|message| message.code() == Code::SET_STATE)
             && self.env.settings.format.check_transactions().is_ok();
         let service = is_checked.then(|| self.env.service(&self.service)).flatten();
+        let mut unique = service.map(|service| service.unique.clone()).unwrap_or_default();
+        unique.retain(|index| messages.iter().any(|message| is_chosen_value(message, index)));
         Append {
-            unique: service.map(|service| service.unique.clone()).unwrap_or_default(),
+            unique,
             id: Bytes::copy_from_slice(&self.id.to_bytes()),
             term: self.term,
             attempt: self.attempt,
@@ -519,4 +525,10 @@ fn poll(
             Poll::Ready(PollOutcome::Failed { messages, failure, next })
         }
     }
+}
+
+/// Returns whether the handler sets the unique field of `index`. A migrated value is recorded without a check.
+fn is_chosen_value(message: &FlowMessage, index: &IndexDefinition) -> bool {
+    let is_chosen = |set: SetState| set.name != MIGRATION_ENTRY && index.unique_field().is_some_and(|it| set.key == it);
+    message.code() == Code::SET_STATE && message.raw().decode().is_ok_and(is_chosen)
 }

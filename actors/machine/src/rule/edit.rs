@@ -12,7 +12,7 @@
 //! | the mailbox is not empty | queues like a turn, and can be cancelled or killed like one |
 //! | the state differs from the expected one | fails with 409 |
 //! | the state would exceed its limit | fails with 413 |
-//! | the edit gives a unique field a new value | fails with 422 |
+//! | the edit gives a unique field a new value, and is no migration | fails with 422 |
 //! | the edit names entries that cannot be changed | fails with 404 or 409 |
 //! | otherwise | writes a new version of the state, and succeeds with an empty result |
 //! | no field remains, and the object becomes idle | the object's row is removed too |
@@ -20,7 +20,7 @@
 mod entries;
 
 use abide_model::collection::EntryEdit;
-use abide_model::command::{Outcome, StateEdit, Target};
+use abide_model::command::{MigrationMark, Outcome, StateEdit, Target};
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::level;
 use abide_model::limits::SizeLimits;
@@ -93,7 +93,11 @@ pub(crate) fn carry_out<V: View>(
     if let Some(failure) = state_size::excess(txn, object, &stored, &edit.changes, edit.replace)? {
         return Ok(EditResult { outcome: Outcome::failure(failure), emptied: false });
     }
-    if let Some(failure) = unique::refuse_unprepared(txn, unique::stored(txn, object), object, &edit.changes)? {
+    // Nodes mark an edit only at level 14, so no older build applies one.
+    let is_migration = MigrationMark::decode(input.clone()).is_ok_and(|mark| mark.is_migration);
+    if !is_migration
+        && let Some(failure) = unique::refuse_unprepared(txn, unique::stored(txn, object), object, &edit.changes)?
+    {
         return Ok(EditResult { outcome: Outcome::failure(failure), emptied: false });
     }
     if let Some(field) = collection::dangling(txn, &stored, &edit.changes).filter(|_| txn.has_level(level::COLLECTIONS))

@@ -11,9 +11,8 @@ use abide_engine::request::EngineError;
 use abide_model::command::{OutcomeKind, StateEdit};
 use abide_model::hold::CodeSite;
 use abide_model::id::{InvocationId, ObjectId};
-use abide_model::level;
 use abide_model::protocol::Failure;
-use abide_sdk::__private::StateRules;
+use abide_sdk::__private::StateLevel;
 use abide_sdk::StateError;
 use abide_sdk::service::{Executable, Kind};
 use axum::extract::{Path, RawQuery, State};
@@ -103,8 +102,7 @@ async fn migrate(
     if state.fields.is_empty() {
         return Ok(ObjectMigration::Current);
     }
-    let has_level = engine.cluster().wanted().cluster.features >= u32::from(level::CODE_MARKS);
-    let rules = if has_level { StateRules::Level13 } else { StateRules::BeforeLevel13 };
+    let rules = StateLevel::of(engine.cluster().wanted().cluster.features);
     let migration = move || rules.migration(code.as_ref(), &state.fields);
     let changes = engine.validator().run_user_code(CodeSite::of_object(&object), migration).await?;
     let changes = changes.ok_or(MigrationError::Panicked)?.map_err(MigrationError::Unreadable)?;
@@ -115,7 +113,7 @@ async fn migrate(
     if state.queued > 0 || is_workflow && is_running(&engine, &object).await? {
         return Err(MigrationError::Busy);
     }
-    let (_, pending) = engine.edit(object, &StateEdit { expected: Some(state.version), replace: false, changes })?;
+    let (_, pending) = engine.migrate(object, &StateEdit { expected: Some(state.version), replace: false, changes })?;
     let Ok(Ok(Ok(completion))) = timeout(EDIT_WAIT, pending).await else { return Err(MigrationError::Unknown) };
     match completion.outcome.kind {
         Some(OutcomeKind::Failure(failure)) => Err(MigrationError::Refused(failure)),

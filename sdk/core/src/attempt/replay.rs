@@ -60,6 +60,7 @@ use permits::StepPermits;
 use restart::Repetition;
 use results::{PendingResults, ResultEvent};
 pub(crate) use shared::entries_gone;
+pub use state::MIGRATION_ENTRY;
 use state::StateTracker;
 use steps::StepStarts;
 

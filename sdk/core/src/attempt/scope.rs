@@ -6,7 +6,7 @@ use std::rc::Rc;
 use super::replay::Replay;
 use crate::entity::Entity;
 use crate::json::ValueType;
-use crate::state::capture::{capture, save};
+use crate::state::capture::{capture, capture_write, save};
 
 thread_local! {
     static CURRENT: RefCell<Option<Rc<RefCell<Replay>>>> = const { RefCell::new(None) };
@@ -38,9 +38,20 @@ impl Drop for Scope {
 pub fn at_await<T: Entity>(entity: &T) {
     let Some(replay) = CURRENT.with_borrow(Clone::clone) else { return };
     let replaying = replay.borrow().is_replaying();
-    let state = capture(replaying, || save(entity));
+    let state = if replaying { capture(true, || save(entity)) } else { capture_write(false, || save(entity)) };
     let mut replay = replay.borrow_mut();
     replay.stage_state(state);
+    replay.settle();
+    replay.saw_all();
+}
+
+/// Like [`at_await`], for an operand that may be [`crate::Flow::save`]. That operation returns a refusal of the state.
+pub fn at_save<T: Entity>(entity: &T) {
+    let Some(replay) = current().filter(|replay| replay.borrow().is_saving()) else { return at_await(entity) };
+    let replaying = replay.borrow().is_replaying();
+    let state = capture_write(replaying, || save(entity));
+    let mut replay = replay.borrow_mut();
+    replay.stage_save(state);
     replay.settle();
     replay.saw_all();
 }
@@ -82,7 +93,7 @@ pub(crate) fn current() -> Option<Rc<RefCell<Replay>>> {
 }
 
 /// Runs user code that must not reach the current attempt.
-pub(super) fn outside<T>(run: impl FnOnce() -> T) -> T {
+pub(crate) fn outside<T>(run: impl FnOnce() -> T) -> T {
     let _scope = Scope { previous: CURRENT.take() };
     run()
 }

@@ -1,11 +1,14 @@
 //! Checks stored entries against the types that the code declares for them.
 
+use std::collections::BTreeSet;
+
 use abide_model::collection::{CollectionId, EntryChange};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::key;
-use crate::json::ignored_members;
+use crate::json::losses::{Loss, LossKind, recode_losses};
+use crate::json::{Recode, ignored_members};
 use crate::service::{Executable, Fields, StateError};
 use crate::state::capture::capture;
 
@@ -20,13 +23,15 @@ pub enum EntryFit {
     ChangedKey,
     /// The value does not decode, for this reason.
     UnreadableValue(String),
-    /// The type ignores the members at these paths, so a rewrite of the entry drops them. Members that serde buffers,
-    /// in internally tagged enums and flattened structs, are not found.
+    /// The type ignores the members at these paths, so a rewrite of the entry drops them.
     DroppedMembers(Vec<String>),
 }
 
+/// The losses of an entry that the code can find and read, or else the reason why it cannot.
+type EntryLosses = Result<BTreeSet<Loss>, EntryFit>;
+
 /// Checks an encoded key and its JSON value.
-pub(super) type EntryCheck = fn(&[u8], &[u8]) -> EntryFit;
+pub(super) type EntryCheck = fn(&[u8], &[u8], Option<Recode>) -> EntryLosses;
 
 /// A field of type `Map` or `Log`.
 #[derive(Clone, Debug)]
@@ -40,13 +45,28 @@ pub struct CollectionField {
     /// The entries that a conversion has not moved from the field to rows.
     pub unconverted: Vec<EntryChange>,
     check: EntryCheck,
+    recode: Option<Recode>,
 }
 
 impl CollectionField {
     /// Reads one entry, given by its encoded key and its JSON value. Runs user code.
     #[must_use]
     pub fn check(&self, key: &[u8], value: &[u8]) -> EntryFit {
-        (self.check)(key, value)
+        let losses = match self.compare(key, value) {
+            Ok(losses) => losses,
+            Err(misfit) => return misfit,
+        };
+        let unread = losses.iter().filter(|loss| loss.kind == LossKind::Unread);
+        let paths: Vec<_> = unread.map(|loss| loss.path.trim_start_matches('.').to_owned()).collect();
+        if paths.is_empty() { EntryFit::Fits } else { EntryFit::DroppedMembers(paths) }
+    }
+
+    /// Compares one entry with its encoding by today's type. Runs user code.
+    ///
+    /// # Errors
+    /// The reason why the code cannot find or read the entry.
+    pub fn compare(&self, key: &[u8], value: &[u8]) -> EntryLosses {
+        (self.check)(key, value, self.recode)
     }
 }
 
@@ -67,6 +87,7 @@ pub fn collection_fields(service: &dyn Executable, fields: &Fields) -> Result<Ve
             id: state.id,
             unconverted,
             check: state.check?,
+            recode: state.recode,
         })
     });
     Ok(described.collect())
@@ -75,15 +96,16 @@ pub fn collection_fields(service: &dyn Executable, fields: &Fields) -> Result<Ve
 pub(super) fn check_map_entry<K: Serialize + DeserializeOwned, V: DeserializeOwned>(
     key: &[u8],
     value: &[u8],
-) -> EntryFit {
+    recode: Option<Recode>,
+) -> EntryLosses {
     match check_key::<K>(key) {
-        EntryFit::Fits => check_value::<V>(value),
-        misfit => misfit,
+        EntryFit::Fits => check_value::<V>(value, recode),
+        misfit => Err(misfit),
     }
 }
 
-pub(super) fn check_log_entry<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> EntryFit {
-    check_map_entry::<u64, T>(key, value)
+pub(super) fn check_log_entry<T: DeserializeOwned>(key: &[u8], value: &[u8], recode: Option<Recode>) -> EntryLosses {
+    check_map_entry::<u64, T>(key, value, recode)
 }
 
 pub(super) fn check_key<K: Serialize + DeserializeOwned>(stored: &[u8]) -> EntryFit {
@@ -94,12 +116,9 @@ pub(super) fn check_key<K: Serialize + DeserializeOwned>(stored: &[u8]) -> Entry
     }
 }
 
-fn check_value<V: DeserializeOwned>(value: &[u8]) -> EntryFit {
-    if let Err(error) = crate::state::nan::from_slice::<V>(value) {
-        return EntryFit::UnreadableValue(error.to_string());
-    }
-    let ignored = ignored_members::<V>(value);
-    if ignored.is_empty() { EntryFit::Fits } else { EntryFit::DroppedMembers(ignored) }
+fn check_value<V: DeserializeOwned>(value: &[u8], recode: Option<Recode>) -> EntryLosses {
+    crate::state::nan::from_slice::<V>(value).map_err(|error| EntryFit::UnreadableValue(error.to_string()))?;
+    Ok(recode.map_or_else(|| ignored_members::<V>(value), |recode| recode_losses(value, &recode)))
 }
 
 #[cfg(test)]
@@ -126,13 +145,15 @@ mod tests {
 
     #[test]
     fn check_of_an_entry_names_its_misfit() {
-        let check =
-            |key: &str, value: &str| check_map_entry::<Size, Item>(&key::encode(key).unwrap(), value.as_bytes());
+        let check = check_map_entry::<Size, Item>;
+        let field =
+            CollectionField { name: String::new(), is_log: false, id: None, unconverted: vec![], check, recode: None };
+        let check = |key: &str, value: &str| field.check(&key::encode(key).unwrap(), value.as_bytes());
         assert_eq!(check("Little", r#"{"price":1,"note":{"any":1}}"#), EntryFit::Fits);
         assert_eq!(check("Small", r#"{"cents":1}"#), EntryFit::ChangedKey);
         assert!(matches!(check("Large", r#"{"cents":1}"#), EntryFit::UnreadableKey(_)));
         assert!(matches!(check("Little", "{}"), EntryFit::UnreadableValue(_)));
-        let dropped = EntryFit::DroppedMembers(vec!["parts.0.tax".to_owned(), "unit".to_owned()]);
+        let dropped = EntryFit::DroppedMembers(vec!["parts[].tax".to_owned(), "unit".to_owned()]);
         assert_eq!(check("Little", r#"{"cents":1,"unit":"kg","parts":[{"cents":2,"tax":{"a":1}}]}"#), dropped);
     }
 }

@@ -21,6 +21,7 @@ use super::key;
 use super::source::EntrySource;
 use super::spellings::other_spellings;
 use crate::attempt::scope;
+use crate::json::Recode;
 use crate::service::Fields;
 use crate::state::{capture, nan};
 use crate::wire::Encoded;
@@ -68,8 +69,8 @@ pub(crate) struct CollectionState {
     replaced: Option<CollectionId>,
     /// The first change that cannot be stored. The next save fails with it.
     fault: Option<Failure>,
-    /// Whether the object is known to load with this collection in its place.
-    pub(crate) is_loadable: bool,
+    /// Decodes and encodes an entry. A save that is no write sets it, if the entries have `Serialize`.
+    pub(crate) recode: Option<Recode>,
     /// The field in which the last save found it.
     pub(crate) field: Option<String>,
     /// Whether it belongs to the struct of a shared flow, which reads [`CollectionHandle::current`] in its place.
@@ -92,7 +93,7 @@ impl CollectionHandle {
         let json = Box::<RawValue>::deserialize(deserializer)?;
         let field = json.get();
         let id = CollectionId::referred_by(field.as_bytes());
-        let mut state = CollectionState { is_log, id, check: Some(check), is_loadable: true, ..Default::default() };
+        let mut state = CollectionState { is_log, id, check: Some(check), ..Default::default() };
         let entries = match id {
             None => Some(read(FieldEntries::Plain(field))),
             Some(_) => CollectionId::referred_with_rest_by(field.as_bytes())
@@ -172,12 +173,20 @@ impl CollectionHandle {
 
     /// Encodes a value. An error fails the next save, because the methods of collections are infallible.
     pub(super) fn encode<T: Serialize + DeserializeOwned>(&self, value: &T) -> Option<Bytes> {
-        self.check(Encoded::verified(value).and_then(Encoded::lossless))
+        self.check(Encoded::verified(value).and_then(admit))
     }
 
     pub(super) fn check(&self, encoded: Result<Bytes, impl std::fmt::Display>) -> Option<Bytes> {
         let failure = |reason| Failure::coded(500, STATE_MISMATCH, format!("an entry was not stored: {reason}"));
         encoded.map_err(|reason| self.lock().refuse(failure(reason))).ok()
+    }
+}
+
+/// A flow journals a refusal, because earlier releases accepted such entries.
+fn admit(entry: Encoded) -> Result<Bytes, String> {
+    match entry.loss.as_ref().and_then(|_| scope::journaling()) {
+        Some(replay) => replay.borrow_mut().admit(entry),
+        None => entry.lossless(),
     }
 }
 
@@ -366,6 +375,13 @@ impl CollectionState {
 
     pub(super) fn refuse(&mut self, failure: Failure) {
         self.fault.get_or_insert(failure);
+    }
+
+    /// Returns the failure of a refused change, and lets later saves succeed.
+    pub(crate) fn take_refusal(&mut self) -> Option<Failure> {
+        let failure = self.fault.as_ref().and_then(|_| self.excess());
+        self.fault = None;
+        failure
     }
 
     pub(crate) fn is_due(&self) -> bool {

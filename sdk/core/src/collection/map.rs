@@ -177,6 +177,8 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
 impl<K: Ord + Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V> {
     /// Iterates over a range of keys in [order](Map#order), reading entries as it goes. Use `rev` to start at the end.
     ///
+    /// Bounds that ascend only in [stored order](Map::stored_order) select their entries in that order.
+    ///
     /// # Panics
     /// Panics if a bound is not a valid key.
     pub fn range<Q, R>(&self, range: R) -> impl DoubleEndedIterator<Item = (K, V)> + use<'_, K, V, Q, R>

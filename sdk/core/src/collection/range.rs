@@ -76,6 +76,9 @@ impl<'a, K: Ord + Serialize + DeserializeOwned> MapRange<'a, K> {
                 });
                 Self::Checked { rows: stored_range::<K>(map, start, end), front, back }
             }
+            KeyOrder::Grouped(_) if has_stored_bounds::<K>(&start, &end) => {
+                Self::Plain(stored_range::<K>(map, start, end))
+            }
             KeyOrder::Grouped(grouping) if may_sort(map, &stored_bounds(start.clone(), end.clone())) => {
                 if grouping.elements == 0 {
                     warn_of_whole_sort::<K>();
@@ -87,6 +90,17 @@ impl<'a, K: Ord + Serialize + DeserializeOwned> MapRange<'a, K> {
             KeyOrder::Plain | KeyOrder::Grouped(_) => Self::Plain(stored_range::<K>(map, start, end)),
         }
     }
+}
+
+/// Returns whether the bounds ascend only in stored order. Programs of `be8915ac` were written for that order.
+fn has_stored_bounds<K: Ord + DeserializeOwned>(start: &Bound<Bytes>, end: &Bound<Bytes>) -> bool {
+    let (Bound::Included(start) | Bound::Excluded(start), Bound::Included(end) | Bound::Excluded(end)) = (start, end)
+    else {
+        return false;
+    };
+    start < end
+        && matches!((key::decode_as::<K>(start), key::decode_as::<K>(end)), (Ok(start), Ok(end)) if start > end)
+        && scope::journaling().is_none_or(|replay| replay.borrow_mut().follows_stored_bounds())
 }
 
 /// Returns `false` while a flow replays a range that it first read in stored order, and in flows before level 13.

@@ -19,7 +19,7 @@ use super::range::stored_range;
 /// A map dereferences to this type. Its `range` and `iter` therefore have this order where the key type is not known to
 /// be `Ord`.
 pub struct StoredOrder<K, V> {
-    pub(super) handle: CollectionHandle,
+    pub(crate) handle: CollectionHandle,
     pub(super) types: PhantomData<fn() -> (K, V)>,
 }
 

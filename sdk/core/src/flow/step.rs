@@ -165,7 +165,7 @@ where
     }
 
     fn decode(&self, value: &Bytes) -> Poll<Result<T, Terminal>> {
-        match wire::decode(value) {
+        match wire::parse(value).inspect(|_| wire::compare_recoded::<T>(value)) {
             Ok(value) => Poll::Ready(Ok(value)),
             Err(reason) => {
                 self.replay.borrow_mut().fail(other_type(&format!("step `{}`", self.name), &reason), None);

@@ -54,6 +54,11 @@ pub(crate) fn equivalent(recorded: &[u8], issued: &[u8], sets: &Sets) -> bool {
         }
 }
 
+/// Returns whether two texts encode the same value, whatever the order of their arrays.
+pub(crate) fn is_same(one: impl AsRef<[u8]>, other: impl AsRef<[u8]>) -> bool {
+    equivalent(one.as_ref(), other.as_ref(), &Sets::ALL)
+}
+
 /// Works on raw texts, because `serde_json::Value` rounds integers above 64 bits.
 fn matches(recorded: &str, issued: &str, sets: &Sets, depth: usize) -> bool {
     if recorded == issued || depth == 0 {
@@ -67,7 +72,8 @@ fn matches(recorded: &str, issued: &str, sets: &Sets, depth: usize) -> bool {
     if issued.starts_with('[') {
         let Some((a, b)) = decode::<Vec<&RawValue>>(recorded, issued) else { return false };
         return a.len() == b.len()
-            && (a.iter().zip(&b).all(nested) || sets.contains(issued) && sorted(&a) == sorted(&b));
+            && (a.iter().zip(&b).all(nested)
+                || sets.contains(issued) && sorted(&a, sets, depth) == sorted(&b, sets, depth));
     }
     let are_floats = [recorded, issued].iter().all(|text| text.contains(['.', 'e']));
     are_floats && decode::<f64>(recorded, issued).is_some_and(|(a, b)| (a - b).abs() <= a.abs() * FLOAT_TOLERANCE)
@@ -77,10 +83,24 @@ fn decode<'a, T: Deserialize<'a>>(a: &'a str, b: &'a str) -> Option<(T, T)> {
     Some((serde_json::from_str(a).ok()?, serde_json::from_str(b).ok()?))
 }
 
-fn sorted<'a>(members: &[&'a RawValue]) -> Vec<&'a str> {
-    let mut texts: Vec<_> = members.iter().map(|member| member.get()).collect();
+fn sorted(members: &[&RawValue], sets: &Sets, depth: usize) -> Vec<String> {
+    let mut texts: Vec<_> = members.iter().map(|member| canonical(member.get(), sets, depth - 1)).collect();
     texts.sort_unstable();
     texts
+}
+
+/// Returns a text that is the same for every order of the maps and sets in `json`.
+fn canonical(json: &str, sets: &Sets, depth: usize) -> String {
+    match json.as_bytes().first().filter(|_| sets.all && depth > 0) {
+        Some(b'[') if let Ok(elements) = serde_json::from_str::<Vec<&RawValue>>(json) => {
+            format!("[{}]", sorted(&elements, sets, depth).join(","))
+        }
+        Some(b'{') if let Ok(members) = serde_json::from_str::<BTreeMap<String, &RawValue>>(json) => {
+            let texts = members.iter().map(|(name, it)| format!("{name:?}:{}", canonical(it.get(), sets, depth - 1)));
+            format!("{{{}}}", Vec::from_iter(texts).join(","))
+        }
+        _ => json.to_owned(),
+    }
 }
 
 #[cfg(test)]

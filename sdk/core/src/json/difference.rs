@@ -220,7 +220,7 @@ impl Comparison<'_> {
 }
 
 /// Returns whether `json` is the default value of a standard type.
-fn is_blank(json: &str) -> bool {
+pub(crate) fn is_blank(json: &str) -> bool {
     matches!(json, "null" | "false" | "0" | "0.0" | "\"\"" | "[]" | "{}")
 }
 
@@ -267,7 +267,7 @@ mod tests {
         ];
         for is_decodable in [true, false] {
             let mut types = ValueTypes::default();
-            types.sets.extend(Scan::of(&order, &issued, true).unwrap().sets);
+            types.sets.extend(Scan::of(&order, true).sets);
             let encode_only = ValueType::EncodeOnly(Scan::structs_of(&order));
             types.insert(&issued, if is_decodable { ValueType::Decodable(recode::<Order>) } else { encode_only });
             let path = |recorded: String| {

@@ -1,68 +1,78 @@
-//! Finds the members of a value that its type ignores. It needs no `Serialize`, and does not mistake an alias for a
-//! lost member.
+//! Finds the members of a value that its type ignores, for types without `Serialize`.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use serde::de::DeserializeOwned;
-use serde_json::value::RawValue;
 
-/// Maximum members of one value that are tested for being ignored. Each test decodes the value.
-const PROBES_MAX: usize = 64;
+use super::compare::DEPTH_MAX;
+use super::dropped::FOREIGN_VALUES;
+use super::losses::{Loss, LossKind, TESTED_BYTES_MAX};
+use super::members::{Members, parse_elements};
+use crate::outline::{Shape, shape_of};
+
 /// A value that only a type which skips it can pass: the string is not UTF-8, and the number is out of range.
 const PROBE: &[u8] = b"[\"\xFF\",1e999]";
 
-/// Returns the paths of the members of `value` that `T` skips, such as `parts.0.tax`. A `null` is not listed.
-pub(crate) fn ignored_members<T: DeserializeOwned>(value: &[u8]) -> Vec<String> {
-    search(value, |json| serde_json::from_slice::<T>(json).is_ok())
+/// Returns the members of `value` that `T` skips or may skip. A `null` is not listed.
+pub(crate) fn ignored_members<T: DeserializeOwned>(value: &[u8]) -> BTreeSet<Loss> {
+    search(value, |json| serde_json::from_slice::<T>(json).is_ok(), shape_of::<T>)
 }
 
-fn search(value: &[u8], decodes: fn(&[u8]) -> bool) -> Vec<String> {
-    let mut search = MemberSearch { value, decodes, probes: 0, ignored: Vec::new() };
-    if let Ok(whole) = serde_json::from_slice(value) {
-        search.visit(whole, "");
-    }
-    search.ignored
+fn search(value: &[u8], decodes: fn(&[u8]) -> bool, shape: fn() -> Shape) -> BTreeSet<Loss> {
+    let mut search = MemberSearch { value, decodes, shape, tested: BTreeSet::new(), found: BTreeSet::new() };
+    search.visit(str::from_utf8(value).unwrap_or_default(), "", 0);
+    search.found
 }
 
 struct MemberSearch<'a> {
     value: &'a [u8],
     decodes: fn(&[u8]) -> bool,
-    probes: usize,
-    ignored: Vec<String>,
+    shape: fn() -> Shape,
+    /// The paths of the members that the type reads.
+    tested: BTreeSet<String>,
+    found: BTreeSet<Loss>,
 }
 
 impl MemberSearch<'_> {
-    /// `part` must be a slice of the value, and `path` is empty or ends with a dot.
-    fn visit(&mut self, part: &RawValue, path: &str) {
-        let json = part.get();
-        if json.starts_with('[') {
-            // An element counts as a probe, so that the depth is bounded too.
-            for (index, element) in serde_json::from_str::<Vec<&RawValue>>(json).into_iter().flatten().enumerate() {
-                if element.get().starts_with(['[', '{']) && self.may_probe() {
-                    self.visit(element, &format!("{path}{index}."));
-                }
+    /// `part` must be a slice of the value.
+    fn visit(&mut self, part: &str, path: &str, depth: usize) {
+        if depth > DEPTH_MAX {
+            return;
+        }
+        for element in parse_elements(part).unwrap_or_default() {
+            self.visit(element, &format!("{path}[]"), depth + 1);
+        }
+        for (name, member) in Members::parse(part).unwrap_or_default().ordered {
+            let path = format!("{path}.{name}");
+            if member == "null" || self.found.iter().any(|loss| loss.path == path) {
+                continue;
             }
-        } else if json.starts_with('{') {
-            for (name, member) in serde_json::from_str::<BTreeMap<String, &RawValue>>(json).unwrap_or_default() {
-                if !self.may_probe() {
-                    return;
-                }
-                if member.get() != "null" && self.is_ignored(member.get()) {
-                    self.ignored.push(format!("{path}{name}"));
-                } else {
-                    self.visit(member, &format!("{path}{name}."));
-                }
+            if (self.tested.len() + self.found.len()) * self.value.len() > TESTED_BYTES_MAX {
+                self.found.insert(Loss { path: String::new(), kind: LossKind::Unchecked });
+                return;
+            }
+            if !self.tested.contains(&path)
+                && let Some(kind) = self.loss_of(member)
+            {
+                self.found.insert(Loss { path, kind });
+            } else {
+                self.tested.insert(path.clone());
+                self.visit(member, &path, depth + 1);
             }
         }
     }
 
-    fn may_probe(&mut self) -> bool {
-        self.probes += 1;
-        self.probes <= PROBES_MAX
-    }
-
-    fn is_ignored(&self, member: &str) -> bool {
+    fn loss_of(&self, member: &str) -> Option<LossKind> {
         let start = member.as_ptr().addr() - self.value.as_ptr().addr();
-        (self.decodes)(&[&self.value[..start], PROBE, &self.value[start + member.len()..]].concat())
+        let accepts =
+            |json: &[u8]| (self.decodes)(&[&self.value[..start], json, &self.value[start + member.len()..]].concat());
+        if !FOREIGN_VALUES.iter().all(|foreign| accepts(foreign.as_bytes())) {
+            return None;
+        }
+        if accepts(PROBE) {
+            return Some(LossKind::Unread);
+        }
+        // Where serde buffers, an ignored member looks like one that holds any JSON.
+        (self.shape)().has_opaque_part().then_some(LossKind::Unchecked)
     }
 }

@@ -1,10 +1,13 @@
 //! A serializer that writes nothing, and finds the parts of a value that its JSON does not show.
 
+use std::any::type_name;
+
 use serde::Serialize;
 use serde::ser::{self, Serializer};
 use serde_json::{Error, Result};
 
 use super::Sets;
+use super::composition::{Composition, digest};
 use super::difference::Structs;
 
 /// The occurrences of one kind of value.
@@ -27,6 +30,7 @@ impl Occurrences {
 /// The findings in one value.
 #[derive(Default)]
 pub(crate) struct Scan {
+    pub(crate) composition: Composition,
     /// NaN and infinities, which `serde_json` writes as `null`.
     pub(crate) non_finite: Occurrences,
     /// `Some(None)` and other `Some` values that are written as `null`.
@@ -38,14 +42,18 @@ pub(crate) struct Scan {
 }
 
 impl Scan {
-    /// Scans `value`, whose encoding is `json`. Returns `None` when the text shows that there is nothing to find.
-    pub(crate) fn of<T: Serialize + ?Sized>(value: &T, json: &str, with_sets: bool) -> Option<Self> {
-        if !(json.contains("null") || with_sets && json.contains('[')) {
-            return None;
-        }
+    /// Scans a value that has been encoded.
+    pub(crate) fn of<T: Serialize + ?Sized>(value: &T, with_sets: bool) -> Self {
         let mut scan = Self { sets: with_sets.then(Sets::default), ..Self::default() };
-        value.serialize(&mut scan).ok()?;
-        Some(scan)
+        let has_failed = value.serialize(scan.enter::<T>()).is_err();
+        scan.composition.is_irregular |= has_failed || scan.null_somes.count > 0;
+        scan
+    }
+
+    /// Notes a `serialize_with`, which serde calls through a type of this name. Only a scan with sets pays for that.
+    fn enter<T: ?Sized>(&mut self) -> &mut Self {
+        self.composition.is_irregular |= self.sets.is_some() && type_name::<T>().contains("__SerializeWith");
+        self
     }
 
     /// Returns the structs in `value`.
@@ -54,6 +62,7 @@ impl Scan {
         value.serialize(&mut scan).ok().and(scan.structs).unwrap_or_default()
     }
 
+    #[inline]
     fn container(&mut self, is_struct: bool) -> Container<'_> {
         let members = (is_struct && self.structs.is_some()).then(Box::default);
         Container { scan: self, index: 0, members }
@@ -66,43 +75,66 @@ impl Scan {
     }
 
     /// Describes a `Some` that is missing in `decoded`, the scan of the value after a round trip.
-    pub(crate) fn lost_some(&self, decoded: Option<&Self>) -> Option<String> {
+    pub(crate) fn lost_some(&self, decoded: &Self) -> Option<String> {
         let found = &self.null_somes;
-        let kept = decoded.map_or(0, |scan| scan.null_somes.count);
-        (found.count > kept)
+        (found.count > decoded.null_somes.count)
             .then(|| format!("{} is a `Some` that is stored as `null` and read back as `None`", found.subject()))
     }
 
     /// Scans a nested value. Paths are built on the way back, so values without findings allocate nothing.
     fn nested<T: Serialize + ?Sized>(&mut self, value: &T, segment: impl Fn() -> String) -> Result<()> {
         let before = [self.non_finite.count, self.null_somes.count];
-        value.serialize(&mut *self)?;
-        for (found, before) in [&mut self.non_finite, &mut self.null_somes].into_iter().zip(before) {
+        value.serialize(self.enter::<T>())?;
+        if before != [self.non_finite.count, self.null_somes.count] {
+            self.extend_paths(before, &segment);
+        }
+        Ok(())
+    }
+
+    #[cold]
+    fn extend_paths(&mut self, counts_before: [usize; 2], segment: &dyn Fn() -> String) {
+        for (found, before) in [&mut self.non_finite, &mut self.null_somes].into_iter().zip(counts_before) {
             if before == 0 && found.count > 0 {
                 found.path.insert_str(0, &segment());
             }
         }
-        Ok(())
     }
 }
 
 /// Returns whether `T` is a hash set of any crate. Serde has no notion of sets, so only the type's name shows it.
 fn is_hash_set<T>() -> bool {
-    std::any::type_name::<T>().split('<').next().is_some_and(|name| name.ends_with("HashSet"))
+    type_name::<T>().split('<').next().is_some_and(|name| name.ends_with("HashSet"))
 }
 
 macro_rules! leaves {
-    ($is_null:literal: $($method:ident($($type:ty),*))*) => {
-        $(fn $method(self, $(_: $type),*) -> Result<bool> { Ok($is_null) })*
-    };
+    ($is_null:literal: $($method:ident($($type:ty),*))*) => {$(
+        #[inline]
+        fn $method(self, $(_: $type),*) -> Result<bool> {
+            self.composition.add(const { digest(stringify!($method)) });
+            Ok($is_null)
+        }
+    )*};
 }
 
 macro_rules! containers {
-    ($is_struct:literal: $($kind:ident $method:ident($($type:ty),*))*) => {$(
-        type $kind = Container<'a>;
+    ($is_struct:literal: $named:ident $of_type:ident, $variant:ident $of_variant:ident) => {
+        type $named = Container<'a>;
+        type $variant = Container<'a>;
 
-        fn $method(self, $(_: $type),*) -> Result<Container<'a>> { Ok(self.container($is_struct)) }
-    )*};
+        #[inline]
+        fn $of_type(self, name: &'static str, len: usize) -> Result<Container<'a>> {
+            match $is_struct {
+                true => self.composition.add(digest(name)),
+                false => self.composition.add_variant(name, 0, len),
+            }
+            Ok(self.container($is_struct))
+        }
+
+        fn $of_variant(self, name: &'static str, index: u32, _: &'static str, len: usize) -> Result<Container<'a>> {
+            self.composition.add_variant(name, index, len);
+            Ok(self.container($is_struct))
+        }
+    };
 }
 
 impl<'a> Serializer for &'a mut Scan {
@@ -114,24 +146,29 @@ impl<'a> Serializer for &'a mut Scan {
         false: serialize_bool(bool) serialize_char(char) serialize_str(&str) serialize_bytes(&[u8])
         serialize_i8(i8) serialize_i16(i16) serialize_i32(i32) serialize_i64(i64) serialize_i128(i128)
         serialize_u8(u8) serialize_u16(u16) serialize_u32(u32) serialize_u64(u64) serialize_u128(u128)
-        serialize_unit_variant(&'static str, u32, &'static str)
     }
 
     leaves! { true: serialize_none() serialize_unit() serialize_unit_struct(&'static str) }
 
-    containers! {
-        false: SerializeSeq serialize_seq(Option<usize>)
-        SerializeTuple serialize_tuple(usize)
-        SerializeTupleStruct serialize_tuple_struct(&'static str, usize)
-        SerializeTupleVariant serialize_tuple_variant(&'static str, u32, &'static str, usize)
-    }
+    containers!(false: SerializeTupleStruct serialize_tuple_struct, SerializeTupleVariant serialize_tuple_variant);
+    containers!(true: SerializeStruct serialize_struct, SerializeStructVariant serialize_struct_variant);
 
-    containers! {
-        true: SerializeStruct serialize_struct(&'static str, usize)
-        SerializeStructVariant serialize_struct_variant(&'static str, u32, &'static str, usize)
-    }
-
+    type SerializeSeq = Container<'a>;
+    type SerializeTuple = Container<'a>;
     type SerializeMap = Container<'a>;
+
+    fn serialize_seq(self, _: Option<usize>) -> Result<Container<'a>> {
+        Ok(self.container(false))
+    }
+
+    fn serialize_tuple(self, _: usize) -> Result<Container<'a>> {
+        Ok(self.container(false))
+    }
+
+    fn serialize_unit_variant(self, name: &'static str, index: u32, _: &'static str) -> Result<bool> {
+        self.composition.add_variant(name, index, 0);
+        Ok(false)
+    }
 
     /// A struct with `#[serde(flatten)]` is written as a map of unknown length.
     fn serialize_map(self, len: Option<usize>) -> Result<Container<'a>> {
@@ -149,26 +186,29 @@ impl<'a> Serializer for &'a mut Scan {
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<bool> {
         let is_null = value.serialize(&mut *self)?;
+        self.composition.add(const { digest("Some") });
         self.null_somes.count += usize::from(is_null);
         Ok(is_null)
     }
 
-    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Result<bool> {
-        value.serialize(self)
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, name: &'static str, value: &T) -> Result<bool> {
+        self.composition.add(digest(name));
+        value.serialize(self.enter::<T>())
     }
 
     fn serialize_newtype_variant<T: Serialize + ?Sized>(
         self,
-        _: &'static str,
-        _: u32,
+        name: &'static str,
+        index: u32,
         variant: &'static str,
         value: &T,
     ) -> Result<bool> {
+        self.composition.add_variant(name, index, 0);
         self.nested(value, || format!(".{variant}")).map(|()| false)
     }
 
     fn collect_str<T: std::fmt::Display + ?Sized>(self, _: &T) -> Result<bool> {
-        Ok(false)
+        self.serialize_str("")
     }
 
     fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result<bool> {
@@ -201,6 +241,7 @@ struct StructMembers {
 }
 
 impl Container<'_> {
+    #[inline]
     fn finish(self) -> Result<bool> {
         if let (Some(members), Some(structs)) = (self.members, &mut self.scan.structs) {
             structs.insert(members.written, members.skipped);
@@ -209,6 +250,11 @@ impl Container<'_> {
     }
 
     fn skip(&mut self, name: &'static str) -> Result<()> {
+        let composition = &mut self.scan.composition;
+        composition.is_irregular = true;
+        if self.scan.sets.is_some() && !composition.skipped.contains(&name) {
+            composition.skipped.push(name);
+        }
         if let Some(members) = &mut self.members {
             members.skipped.push(name);
         }
@@ -277,6 +323,7 @@ impl ser::SerializeMap for Container<'_> {
         {
             members.written.push(name);
         }
+        key.serialize(&mut *self.scan)?;
         self.scan.nested(value, || format!("[{}]", serde_json::to_string(key).unwrap_or_default()))
     }
 

@@ -12,6 +12,7 @@ use serde::de::{
 };
 
 use super::Shape;
+use super::origin::AcceptedCode;
 
 /// Maximum nesting of a sample. It ends types whose first variant is recursive.
 const SAMPLE_DEPTH_MAX: usize = 64;
@@ -24,7 +25,7 @@ pub(super) type Names = &'static [&'static str];
 pub(super) type Reader = fn(Probe<'_>) -> Result<(), Reply>;
 
 pub(super) fn read<T: DeserializeOwned>(probe: Probe<'_>) -> Result<(), Reply> {
-    T::deserialize(probe).map(drop)
+    T::deserialize(probe.for_type::<T>()).map(drop)
 }
 
 /// One step into a value.
@@ -104,15 +105,28 @@ pub(super) struct Probe<'a> {
     /// The rest of the path, or `None` to produce a sample.
     path: Option<&'a [Turnoff]>,
     depth: usize,
+    accepted: AcceptedCode,
 }
 
 impl<'a> Probe<'a> {
-    pub(super) fn along(path: &'a [Turnoff]) -> Self {
-        Self { path: Some(path), depth: 0 }
+    pub(super) fn along(path: &'a [Turnoff], accepted: AcceptedCode) -> Self {
+        Self { path: Some(path), depth: 0, accepted }
+    }
+
+    fn for_type<T>(self) -> Self {
+        Self { accepted: self.accepted.for_type(type_name::<T>()), ..self }
+    }
+
+    fn feed<'de, S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Reply> {
+        seed.deserialize(self.for_type::<S::Value>())
+    }
+
+    fn admit<'de, V: Visitor<'de>>(self) -> Result<Self, Reply> {
+        if self.accepted.includes::<V>() { Ok(self) } else { Err(Reply::Refused) }
     }
 
     fn sample(self) -> Self {
-        Self { path: None, depth: self.depth + 1 }
+        Self { path: None, depth: self.depth + 1, ..self }
     }
 
     /// Returns the next turnoff with the probe that continues there. A sample has no turnoff. At the end of the path,
@@ -122,7 +136,7 @@ impl<'a> Probe<'a> {
             _ if self.depth > SAMPLE_DEPTH_MAX => Err(Reply::Refused),
             None => Ok((None, self.sample())),
             Some([]) => Err(Reply::Reached(node)),
-            Some([next, rest @ ..]) => Ok((Some(next), Self { path: Some(rest), depth: self.depth + 1 })),
+            Some([next, rest @ ..]) => Ok((Some(next), Self { path: Some(rest), depth: self.depth + 1, ..self })),
         }
     }
 
@@ -137,7 +151,7 @@ impl<'a> Probe<'a> {
     /// Visits an array. A sample has `sample_len` elements.
     fn elements<'de, V: Visitor<'de>>(self, node: Node, sample_len: usize, visitor: V) -> Result<V::Value, Reply> {
         let sample = self.sample();
-        match self.enter(node)? {
+        match self.admit::<V>()?.enter(node)? {
             (None, _) => visitor.visit_seq(Elements { samples: sample_len, sample, last: None }),
             (Some(Turnoff::Element(index)), last) => {
                 visitor.visit_seq(Elements { samples: *index, sample, last: Some(last) })
@@ -174,7 +188,7 @@ impl<'a> Probe<'a> {
 macro_rules! leaves {
     ($($method:ident: $shape:expr => $visit:ident($($sample:expr)?);)*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Reply> {
-            self.leaf($shape)?;
+            self.admit::<V>()?.leaf($shape)?;
             visitor.$visit($($sample)?)
         }
     )*};
@@ -207,13 +221,13 @@ impl<'de> Deserializer<'de> for Probe<'_> {
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Reply> {
         let is_json = type_name::<V::Value>() == type_name::<serde_json::Value>();
-        self.leaf(if is_json { Shape::Any } else { Shape::Opaque })?;
+        self.admit::<V>()?.leaf(if is_json { Shape::Any } else { Shape::Opaque })?;
         visitor.visit_unit()
     }
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Reply> {
         let name = short_name(type_name::<V::Value>());
-        self.leaf(Shape::Text(name.to_owned()))?;
+        self.admit::<V>()?.leaf(Shape::Text(name.to_owned()))?;
         visitor.visit_str(sample_text(name))
     }
 
@@ -222,9 +236,9 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Reply> {
-        match self.enter(Node::Option)? {
+        match self.admit::<V>()?.enter(Node::Option)? {
             (None, _) => visitor.visit_none(),
-            (Some(_), inner) => visitor.visit_some(inner),
+            (Some(_), inner) => visitor.visit_some(Self { accepted: inner.accepted.inside_option(), ..inner }),
         }
     }
 
@@ -237,7 +251,12 @@ impl<'de> Deserializer<'de> for Probe<'_> {
             self.enter(Node::Raw)?;
             return Err(Reply::Refused);
         }
-        visitor.visit_newtype_struct(Self { depth: self.depth + 1, ..self })
+        let inner = Self { depth: self.depth + 1, ..self.admit::<V>()? };
+        match self.accepted {
+            AcceptedCode::Any => visitor.visit_newtype_struct(inner),
+            // Only the seed of an element names the inner type.
+            AcceptedCode::Derived(_) => visitor.visit_seq(Elements { samples: 0, sample: inner, last: Some(inner) }),
+        }
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Reply> {
@@ -258,9 +277,13 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Reply> {
-        let (turnoff, value) = self.enter(Node::Map)?;
+        let (turnoff, value) = self.admit::<V>()?.enter(Node::Map)?;
         let key = match turnoff {
             None => None,
+            // A struct with `flatten` asks for a map.
+            Some(Turnoff::Named(name)) => {
+                return visitor.visit_map(Members { names: std::slice::from_ref(name), value: Some(value) });
+            }
             Some(Turnoff::Value) => Some(self.sample()),
             Some(_) => Some(value),
         };
@@ -268,11 +291,12 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     }
 
     fn deserialize_struct<V: Visitor<'de>>(self, _: &'static str, names: Names, visitor: V) -> Result<V::Value, Reply> {
-        self.members(Some(type_name::<V::Value>()), names, visitor)
+        self.admit::<V>()?.members(Some(type_name::<V::Value>()), names, visitor)
     }
 
     fn deserialize_enum<V: Visitor<'de>>(self, _: &'static str, names: Names, visitor: V) -> Result<V::Value, Reply> {
-        let (turnoff, content) = self.enter(Node::Enum { rust_type: type_name::<V::Value>(), variants: names })?;
+        let (turnoff, content) =
+            self.admit::<V>()?.enter(Node::Enum { rust_type: type_name::<V::Value>(), variants: names })?;
         visitor.visit_enum(match turnoff {
             None => Variant { name: names.first().ok_or(Reply::Refused)?, content: Some(content) },
             Some(Turnoff::Named(name)) => Variant { name, content: Some(content) },
@@ -289,7 +313,7 @@ fn short_name(name: &str) -> &str {
 }
 
 /// Returns a string that the common type with this name accepts.
-fn sample_text(rust_type: &str) -> &'static str {
+pub(crate) fn sample_text(rust_type: &str) -> &'static str {
     match rust_type {
         "Uuid" => "00000000-0000-0000-0000-000000000000",
         "DateTime" | "OffsetDateTime" | "Timestamp" => "2000-01-01T00:00:00Z",
@@ -320,7 +344,7 @@ impl<'de> SeqAccess<'de> for Elements<'_> {
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Reply> {
         let next = if self.samples > 0 { Some(self.sample) } else { self.last.take() };
         self.samples = self.samples.saturating_sub(1);
-        next.map(|probe| seed.deserialize(probe)).transpose()
+        next.map(|probe| probe.feed(seed)).transpose()
     }
 }
 
@@ -334,11 +358,11 @@ impl<'de> MapAccess<'de> for Entry<'_> {
     type Error = Reply;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Reply> {
-        self.key.take().map(|probe| seed.deserialize(probe)).transpose()
+        self.key.take().map(|probe| probe.feed(seed)).transpose()
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Reply> {
-        seed.deserialize(self.value)
+        self.value.feed(seed)
     }
 }
 
@@ -358,7 +382,7 @@ impl<'de> MapAccess<'de> for Members<'_> {
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Reply> {
-        seed.deserialize(self.value.ok_or(Reply::Refused)?)
+        self.value.ok_or(Reply::Refused)?.feed(seed)
     }
 }
 
@@ -389,7 +413,7 @@ impl<'de> VariantAccess<'de> for Probe<'_> {
     }
 
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Reply> {
-        seed.deserialize(self)
+        self.feed(seed)
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, Reply> {

@@ -47,6 +47,31 @@ pub enum Shape {
     Opaque,
 }
 
+impl Shape {
+    pub(crate) fn has_opaque_part(&self) -> bool {
+        match self {
+            Self::Opaque => true,
+            Self::Option(inner) | Self::List(inner) | Self::Map(_, inner) => inner.has_opaque_part(),
+            Self::Tuple(elements) => elements.iter().any(Self::has_opaque_part),
+            Self::Struct { members, .. } | Self::Enum(members) => members.iter().any(|it| it.shape.has_opaque_part()),
+            _ => false,
+        }
+    }
+
+    /// Returns the shape of the value under `name` in a JSON object.
+    pub(crate) fn member(&self, name: &str) -> &Self {
+        match self {
+            Self::Option(inner) => inner.member(name),
+            Self::Map(_, value) => value,
+            Self::Struct { members, .. } | Self::Enum(members) => {
+                let member = members.iter().find(|member| member.names.iter().any(|known| known == name));
+                member.map_or(&Self::Opaque, |member| &member.shape)
+            }
+            _ => &Self::Opaque,
+        }
+    }
+}
+
 /// A member of a struct, or a variant of an enum.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {

@@ -5,6 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use serde::de::DeserializeOwned;
 
+use super::origin::AcceptedCode;
 use super::probe::{Names, Node, Probe, Reader, Reply, Turnoff, read};
 use super::{Member, Shape};
 
@@ -39,11 +40,26 @@ pub(crate) fn saw_log<T: DeserializeOwned>() {
 }
 
 pub(super) fn shape(reader: Reader) -> Shape {
-    Tracer::new(reader, 0).shape()
+    Tracer::new(reader, AcceptedCode::Any, 0).shape()
+}
+
+pub(crate) fn shape_of<T: DeserializeOwned>() -> Shape {
+    shape(read::<T>)
+}
+
+/// Returns the shape of one member, even if `flatten` hides the shape of its struct.
+pub(super) fn member_shape(reader: Reader, name: &'static str) -> Shape {
+    Tracer::new(reader, AcceptedCode::Any, 0).child(Turnoff::Named(name))
+}
+
+/// Returns a shape in which every type with handwritten code is opaque. Such code receives no samples.
+pub(crate) fn derived_shape<T: DeserializeOwned>() -> Shape {
+    Tracer::new(read::<T>, AcceptedCode::Derived(""), 0).shape()
 }
 
 struct Tracer {
     reader: Reader,
+    accepted: AcceptedCode,
     path: Vec<Turnoff>,
     /// The nesting at which `path` starts.
     depth: usize,
@@ -53,14 +69,14 @@ struct Tracer {
 }
 
 impl Tracer {
-    fn new(reader: Reader, depth: usize) -> Self {
-        Self { reader, path: Vec::new(), depth, enclosing: Vec::new(), places: 0 }
+    fn new(reader: Reader, accepted: AcceptedCode, depth: usize) -> Self {
+        Self { reader, accepted, path: Vec::new(), depth, enclosing: Vec::new(), places: 0 }
     }
 
     fn probe(&self) -> Reply {
         COLLECTION.set(None);
         // A manual `Deserialize` may panic on a sample.
-        let outcome = catch_unwind(AssertUnwindSafe(|| (self.reader)(Probe::along(&self.path))));
+        let outcome = catch_unwind(AssertUnwindSafe(|| (self.reader)(Probe::along(&self.path, self.accepted))));
         outcome.ok().and_then(Result::err).unwrap_or(Reply::Refused)
     }
 
@@ -89,7 +105,7 @@ impl Tracer {
         match node {
             Node::Leaf(shape) => shape,
             Node::Raw => {
-                let trace = |reader| Box::new(Self::new(reader, depth + 1).shape());
+                let trace = |reader| Box::new(Self::new(reader, self.accepted, depth + 1).shape());
                 match COLLECTION.take() {
                     Some(EntryTypes { key: Some(key), value }) => Shape::DurableMap(trace(key), trace(value)),
                     Some(EntryTypes { key: None, value }) => Shape::DurableLog(trace(value)),

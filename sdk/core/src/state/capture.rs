@@ -5,6 +5,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use abide_model::collection::{CollectionChange, CollectionId};
 use abide_model::error::STATE_MISMATCH;
@@ -13,11 +14,13 @@ use serde::Serialize;
 
 use super::StateError;
 use super::layout::Reload;
+use super::read_back::read_back;
+use crate::Entity;
 use crate::collection::handle::{CollectionHandle, take_changes};
 use crate::collection::source::EntrySource;
-use crate::json::{Scan, Sets, equivalent};
+use crate::json::proof::TypeProof;
+use crate::json::{Composition, Scan, Sets};
 use crate::service::{Executable, Fields, Instance};
-use crate::{Entity, observer};
 
 thread_local! {
     static REPORT: RefCell<Option<StateReport>> = const { RefCell::new(None) };
@@ -26,11 +29,20 @@ thread_local! {
 /// The findings in the state of one object.
 #[derive(Default)]
 pub(crate) struct StateReport {
-    scans: BTreeMap<String, Scan>,
+    /// Whether the fields are about to be stored, so that they must be read back.
+    pub(super) is_write: bool,
+    /// The proof of the struct in a write, if the macros generated its code.
+    pub(super) proof: Option<Rc<TypeProof>>,
+    /// The sum over all fields.
+    pub(super) composition: Composition,
+    /// The fields with lost numbers. A report with sets has all fields.
+    pub(super) scans: BTreeMap<String, Scan>,
+    /// The fields that are stored although `skip_serializing_if` omits them.
+    pub(crate) omitted: Vec<&'static str>,
     /// The hash sets, if requested.
     pub(crate) sets: Option<Sets>,
-    /// A failed round trip.
-    unreadable: Option<String>,
+    /// The reason why the fields would not load as the saved struct.
+    pub(super) unreadable: Option<String>,
     /// The maps and logs, in the order of their fields.
     pub(crate) collections: Vec<CollectionHandle>,
     /// The number of `collections` whose field is known.
@@ -48,6 +60,11 @@ impl StateReport {
             }
             _ => Err("a `Map` or `Log` cannot be nested in a field; make it a field of the object".to_owned()),
         }
+    }
+
+    #[inline]
+    pub(super) fn is_proved(&self) -> bool {
+        self.proof.as_ref().is_some_and(|proof| proof.covers(&self.composition))
     }
 
     /// Returns the number of NaNs and infinities in `field`.
@@ -81,9 +98,29 @@ pub(crate) fn capture(
     with_sets: bool,
     save: impl FnOnce() -> Result<Fields, StateError>,
 ) -> Result<(Fields, StateReport), StateError> {
-    let report = StateReport { sets: with_sets.then(Sets::default), ..StateReport::default() };
+    run(StateReport { sets: with_sets.then(Sets::default), ..StateReport::default() }, save)
+}
+
+/// Like [`capture`], and checks that the fields load as the saved struct.
+pub(crate) fn capture_write(
+    with_sets: bool,
+    save: impl FnOnce() -> Result<Fields, StateError>,
+) -> Result<(Fields, StateReport), StateError> {
+    run(StateReport { is_write: true, sets: with_sets.then(Sets::default), ..StateReport::default() }, save)
+}
+
+fn run(
+    report: StateReport,
+    save: impl FnOnce() -> Result<Fields, StateError>,
+) -> Result<(Fields, StateReport), StateError> {
     let _outer = ReportGuard(REPORT.replace(Some(report)));
     Ok((save()?, REPORT.take().unwrap_or_default()))
+}
+
+/// Returns `None` outside [`capture`]. `change` must not run user code.
+#[inline]
+pub(super) fn with_report<T>(change: impl FnOnce(&mut StateReport) -> T) -> Option<T> {
+    REPORT.with_borrow_mut(|report| report.as_mut().map(change))
 }
 
 /// Returns whether this thread is inside [`capture`].
@@ -111,70 +148,45 @@ pub(super) fn record<T: Serialize + ?Sized>(field: &str, value: &T, json: &str) 
         }
         report => Ok(report.as_ref().is_some_and(|report| report.sets.is_some())),
     })?;
-    let Some(mut scan) = Scan::of(value, json, with_sets) else { return Ok(()) };
+    add_scan(field, Scan::of(value, with_sets))
+}
+
+fn add_scan(field: &str, mut scan: Scan) -> Result<(), String> {
     REPORT.with_borrow_mut(|report| {
         let Some(report) = report else { return scan.lost_number().map_or(Ok(()), Err) };
+        report.composition.extend(&scan.composition);
         if let Some(sets) = &mut report.sets {
             sets.extend(scan.sets.take());
         }
-        if scan.non_finite.count > 0 || observer::is_installed() {
+        if scan.non_finite.count > 0 || report.sets.is_some() {
+            // A flattened map can repeat the name of a field.
+            if let Some(earlier) = report.scans.get(field) {
+                scan.composition.extend(&earlier.composition);
+            }
             report.scans.insert(field.to_owned(), scan);
         }
         Ok(())
     })
 }
 
-/// Saves `entity`. In a test world, also reads the fields back and reports the first difference. Elsewhere, only an
-/// object with a new collection is read back.
+/// Saves `entity`. A write also reads the fields back, unless the type proves that unnecessary.
 pub(crate) fn save<T: Entity>(entity: &T) -> Result<Fields, StateError> {
     let fields = entity.save()?;
     if T::KIND.is_keyed() {
-        read_back(&fields, |fields| T::load(fields).err(), |fields| T::load(fields)?.save());
+        verify(&fields, &|| entity.save(), |fields| T::load(fields)?.save());
     }
     Ok(fields)
 }
 
-/// Loads an object from its fields, and returns only the error.
-type LoadCheck = fn(&Fields) -> Option<StateError>;
-
 /// Performs the checks of [`save`]. It is not generic, so that all object types share its code.
-fn read_back(fields: &Fields, load: LoadCheck, reload: Reload) {
-    let is_new = |collection: &CollectionHandle| !collection.lock().is_loadable;
-    let has_new_collection = || REPORT.with_borrow(|report| report.iter().any(|it| it.collections.iter().any(is_new)));
-    if (observer::is_installed() || has_new_collection())
+fn verify(fields: &Fields, save: &dyn Fn() -> Result<Fields, StateError>, reload: Reload) {
+    let is_due = |report: &mut StateReport| report.is_write && report.unreadable.is_none() && !report.is_proved();
+    if with_report(is_due) == Some(true)
         && let Some(mut report) = REPORT.take()
     {
-        report.unreadable = report.collections.iter().any(is_new).then(|| check_loads(fields, &report, load)).flatten();
-        if report.unreadable.is_none() && observer::is_installed() {
-            report.unreadable = round_trip(fields, &report, reload);
-        }
+        report.unreadable = read_back(fields, &report, save, reload);
         REPORT.set(Some(report));
     }
-}
-
-/// A collection cannot load where serde buffers its value, so storing it there would make the object unusable.
-fn check_loads(fields: &Fields, report: &StateReport, load: LoadCheck) -> Option<String> {
-    if let Some(error) = load(fields) {
-        return Some(format!("it cannot be read back: {error}; a `Map` or `Log` cannot be inside `#[serde(flatten)]`"));
-    }
-    report.collections.iter().for_each(|collection| collection.lock().is_loadable = true);
-    None
-}
-
-fn round_trip(fields: &Fields, report: &StateReport, reload: Reload) -> Option<String> {
-    let (again, kept) = match capture(false, || reload(fields)) {
-        Ok(decoded) => decoded,
-        Err(error) => return Some(format!("it cannot be read back: {error}")),
-    };
-    fields.keys().chain(again.keys()).find_map(|field| {
-        let reason = match (fields.get(field), again.get(field)) {
-            (Some(written), Some(read)) if equivalent(written, read, &Sets::ALL) => {
-                report.scans.get(field)?.lost_some(kept.scans.get(field))?
-            }
-            _ => "another value is read back".to_owned(),
-        };
-        Some(format!("field `{field}`: {reason}"))
-    })
 }
 
 /// Returns the fields of an object that has no stored state.
@@ -207,7 +219,20 @@ pub fn state_after_turn(
     source: &mut Option<EntrySource>,
     create: impl FnMut() -> CollectionId,
 ) -> Result<Result<SavedState, Failure>, StateError> {
-    let (mut fields, report) = capture(false, || instance.fields())?;
+    let (fields, report) = capture_write(false, || instance.fields())?;
+    admit_turn(service, fields, &report, before, source, create)
+}
+
+/// The part of [`state_after_turn`] that follows the encoding.
+#[inline]
+pub(super) fn admit_turn(
+    service: &dyn Executable,
+    mut fields: Fields,
+    report: &StateReport,
+    before: &Fields,
+    source: &mut Option<EntrySource>,
+    create: impl FnMut() -> CollectionId,
+) -> Result<Result<SavedState, Failure>, StateError> {
     if report.refusal(|_| 0).is_some() {
         let (_, stored) = capture(false, || service.instantiate(before)?.fields())?;
         let allowed = |field: &str| if before.contains_key(field) { stored.non_finite(field) } else { 0 };

@@ -7,7 +7,8 @@ use serde_json::Value;
 
 use super::StateError;
 use super::layout::StateLayout;
-use super::writer::{is_same_state, reload};
+use super::loading::reload;
+use super::read_back::is_same_state;
 use crate::collection::inline::has_same_keys;
 use crate::service::{Executable, Fields};
 

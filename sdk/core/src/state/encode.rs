@@ -4,8 +4,9 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::ser::{Impossible, SerializeMap, SerializeStruct, Serializer};
 
-use super::layout::MOVES;
+use super::layout::is_record;
 use super::{FieldError, capture};
+use crate::json::is_same;
 use crate::service::Fields;
 
 pub(super) struct FieldsSerializer;
@@ -28,6 +29,12 @@ impl Collector {
             Err(reason) => Err(FieldError { field: Some(name), found: None, reason }),
         }
     }
+}
+
+/// Refuses the write. Keys come from callers, so an error that is retried would let them block an object.
+fn refuse(field: &str, reason: &str) -> Result<(), FieldError> {
+    let noted = capture::with_report(|report| report.unreadable = Some(format!("field `{field}`: {reason}")));
+    noted.ok_or_else(|| FieldError { field: Some(field.to_owned()), found: None, reason: reason.to_owned() })
 }
 
 fn unsupported<T>(what: &str) -> Result<T, FieldError> {
@@ -145,6 +152,14 @@ impl SerializeStruct for Collector {
         self.put(name.to_owned(), value)
     }
 
+    fn skip_field(&mut self, name: &'static str) -> Result<(), FieldError> {
+        capture::with_report(|report| {
+            report.composition.is_irregular = true;
+            report.composition.skipped.push(name);
+        });
+        Ok(())
+    }
+
     fn end(self) -> Result<Fields, FieldError> {
         Ok(self.fields)
     }
@@ -160,8 +175,8 @@ impl SerializeMap for Collector {
             serde_json::Value::String(name) => name,
             other => other.to_string(),
         };
-        if name == MOVES {
-            return Err(FieldError::plain(format!("the name `{MOVES}` is reserved")));
+        if is_record(&name) {
+            refuse(&name, "the name is reserved")?;
         }
         self.key = Some(name);
         Ok(())
@@ -169,7 +184,13 @@ impl SerializeMap for Collector {
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), FieldError> {
         let name = self.key.take().ok_or_else(|| FieldError::plain("a map value without a key"))?;
-        self.put(name, value)
+        let Some(earlier) = self.fields.get(&name).cloned() else { return self.put(name, value) };
+        self.put(name.clone(), value)?;
+        // Two flattened parts may both read one member.
+        if is_same(earlier, &self.fields[&name]) {
+            return Ok(());
+        }
+        refuse(&name, "a flattened map or struct has another value under the same name")
     }
 
     fn end(self) -> Result<Fields, FieldError> {

@@ -1,19 +1,19 @@
 //! Describes how a struct reads and rewrites stored fields, for the check before a deploy.
 
+use std::cell::LazyCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use serde_json::Value;
+use bytes::Bytes;
 
 use super::StateError;
 use super::capture::capture;
-use super::merge::{DroppedMember, Segment, StoredValue};
-use super::writer::{is_same_state, load_and_save, text};
-use crate::json::{Sets, equivalent};
+use super::merge::is_struct;
+use super::read_back::is_same_state;
+use super::upgrade::{LoadedStruct, text};
+use crate::json::losses::{Loss, LossKind, losses};
+use crate::json::{is_blank, is_same};
+use crate::outline::Shape;
 use crate::service::{Executable, Fields};
-
-/// Most unknown members that are examined in one field.
-const MEMBERS_MAX: usize = 64;
-const EMPTY_VALUES: [&str; 4] = ["null", "[]", "{}", "\"\""];
 
 /// The differences between the stored fields of one object and a struct that can read them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,31 +51,63 @@ pub struct UnknownMember {
 /// # Errors
 /// [`StateError`] when the struct cannot read the state.
 pub fn state_fit(service: &dyn Executable, stored: &Fields) -> Result<StateFit, StateError> {
-    let instance = service.instantiate(stored)?;
-    let (loaded, _) = capture(false, || instance.fields())?;
-    if loaded == *stored {
-        return Ok(StateFit::default());
-    }
-    let layout = instance.layout();
-    let view = layout.view(stored, &|| load_and_save(service, &Fields::new()))?;
-    let mut fit =
-        StateFit { removed: view.removed, migrated: view.migrated, renamed: view.renamed, ..StateFit::default() };
-    if let Some(migrate) = layout.migrate.filter(|_| !fit.migrated.is_empty()) {
-        examine_migration(&mut fit, migrate, stored, &view.fields);
-    }
-    for (name, value) in &view.fields {
-        if let (Some(stored), Some(encoded)) = (text(Some(value)), text(loaded.get(name))) {
-            let value = StoredValue { stored, loaded: encoded, default: None };
-            add_members(&mut fit, service, &loaded, name, value);
-        } else if layout.field(name).is_some() {
-            // The struct reads the field, and `skip_serializing_if` omits it.
-        } else if !layout.may_read_others() || is_ignored(service, stored, name) {
-            fit.hidden.push(name.clone());
-        } else if fit.migrated.is_empty() {
-            fit.renamed_members.push(name.clone());
+    let StateComparison { mut fit, losses, .. } = compare_state(service, stored)?;
+    for Loss { path, kind } in losses {
+        match kind {
+            LossKind::Renamed => fit.renamed_members.push(path),
+            LossKind::Hidden | LossKind::Unread => {
+                fit.unknown_members.push(UnknownMember { path, is_kept: kind == LossKind::Hidden });
+            }
+            _ => {}
         }
     }
     Ok(fit)
+}
+
+/// The result of [`compare_state`].
+#[non_exhaustive]
+pub struct StateComparison {
+    /// The differences between whole fields. Its lists of members are empty.
+    pub fit: StateFit,
+    /// The differences within fields. Each path starts with the name of its field.
+    pub losses: Vec<Loss>,
+    /// The encoding of the loaded struct.
+    pub loaded: Fields,
+}
+
+/// Compares `stored` with its encoding by `service`. Runs user code, but no handler.
+///
+/// # Errors
+/// [`StateError`] when the struct cannot read the state.
+pub fn compare_state(service: &dyn Executable, stored: &Fields) -> Result<StateComparison, StateError> {
+    let instance = service.instantiate(stored)?;
+    let (loaded, _) = capture(false, || instance.fields())?;
+    if loaded == *stored {
+        return Ok(StateComparison { fit: StateFit::default(), losses: Vec::new(), loaded });
+    }
+    let layout = instance.layout();
+    // The function of `bind_prepared` may have changed fields.
+    let loaded = layout.load_and_save(service, stored)?;
+    let view = layout.view(stored, &|| layout.load_and_save(service, &Fields::new()))?;
+    let mut fit =
+        StateFit { removed: view.removed, migrated: view.migrated, renamed: view.renamed, ..StateFit::default() };
+    if let Some(migrate) = layout.migrate.filter(|_| !fit.migrated.is_empty()) {
+        examine_migration(&mut fit, migrate, &view.unmigrated, &view.fields);
+    }
+    let object = LoadedStruct { service, layout, stored, seen: &loaded };
+    let mut losses = Vec::new();
+    for (name, value) in &view.fields {
+        if loaded.contains_key(name) {
+            losses.extend(field_losses(object, name, value));
+        } else if layout.may_read_others() && !is_dispensable(object, name) {
+            losses.extend(fit.migrated.is_empty().then(|| Loss { path: name.clone(), kind: LossKind::Renamed }));
+        } else if !object.reads(name) {
+            fit.hidden.push(name.clone());
+        } else if !text(value).is_some_and(is_blank) {
+            losses.push(Loss { path: name.clone(), kind: LossKind::Unwritten });
+        }
+    }
+    Ok(StateComparison { fit, losses, loaded })
 }
 
 fn examine_migration(fit: &mut StateFit, migrate: fn(&mut Fields), stored: &Fields, migrated: &Fields) {
@@ -87,13 +119,13 @@ fn examine_migration(fit: &mut StateFit, migrate: fn(&mut Fields), stored: &Fiel
     };
     let agrees = |fields: &Option<Fields>, name: &String| {
         let value = fields.as_ref().and_then(|fields| fields.get(name));
-        value.zip(migrated.get(name)).is_some_and(|(value, migrated)| equivalent(value, migrated, &Sets::ALL))
+        value.zip(migrated.get(name)).is_some_and(|(value, migrated)| is_same(value, migrated))
     };
     let again = run_without(migrated, &[]);
     fit.unstable
         .extend(fit.migrated.iter().filter(|name| migrated.contains_key(*name) && !agrees(&again, name)).cloned());
     let is_overwritten = |name: &&String| {
-        text(stored.get(*name)).is_some_and(|value| value != "0" && !EMPTY_VALUES.contains(&value))
+        stored.get(*name).and_then(text).is_some_and(|value| !is_blank(value))
             && !fit.removed.is_empty()
             && agrees(&run_without(stored, std::slice::from_ref(*name)), name)
             && !agrees(&run_without(stored, &fit.removed), name)
@@ -101,52 +133,24 @@ fn examine_migration(fit: &mut StateFit, migrate: fn(&mut Fields), stored: &Fiel
     fit.overwritten = fit.migrated.iter().filter(is_overwritten).cloned().collect();
 }
 
-fn is_ignored(service: &dyn Executable, stored: &Fields, name: &str) -> bool {
-    let mut without = stored.clone();
+/// Returns whether the struct has the same encoding without the stored field `name`.
+fn is_dispensable(object: LoadedStruct<'_>, name: &str) -> bool {
+    let mut without = object.stored.clone();
     without.remove(name);
-    match (load_and_save(service, stored), load_and_save(service, &without)) {
-        (Ok(with), Ok(without)) => is_same_state(&with, &without),
-        _ => false,
-    }
+    object.layout.load_and_save(object.service, &without).is_ok_and(|read| is_same_state(&read, object.seen))
 }
 
-fn add_members(fit: &mut StateFit, service: &dyn Executable, loaded: &Fields, field: &str, value: StoredValue<'_>) {
-    if value.dropped_members(1).is_empty() {
-        return;
-    }
-    let defaults = load_and_save(service, &Fields::new()).unwrap_or_default();
-    let value = StoredValue { default: text(defaults.get(field)), ..value };
-    for member in value.dropped_members(MEMBERS_MAX) {
-        let mut path = field.to_owned();
-        for segment in &member.path {
-            match segment {
-                Segment::Name(name) => path.extend([".", name]),
-                Segment::Index(_) => path.push_str("[]"),
-            }
-        }
-        let is_listed = fit.renamed_members.contains(&path) || fit.unknown_members.iter().any(|it| it.path == path);
-        // An empty value holds no data, and `skip_serializing_if` may be the reason why it is missing.
-        if is_listed || EMPTY_VALUES.contains(&member.value) {
-            continue;
-        }
-        if is_alias(service, loaded, field, &member).unwrap_or(false) {
-            fit.renamed_members.push(path);
-        } else {
-            fit.unknown_members.push(UnknownMember { path, is_kept: member.is_kept });
-        }
-    }
+fn field_losses(object: LoadedStruct<'_>, field: &str, value: &Bytes) -> Vec<Loss> {
+    let shape = LazyCell::new(|| object.layout.shape_of_field(object.service, field));
+    let locate = |Loss { path, kind }| {
+        let is_hidden = kind == LossKind::Unread && is_fixed(&shape, &path);
+        Loss { path: format!("{field}{path}"), kind: if is_hidden { LossKind::Hidden } else { kind } }
+    };
+    object.examine_field(field, value, losses).into_iter().flatten().map(locate).collect()
 }
 
-/// Returns whether the struct refuses `member` beside the members that it writes, as a duplicate.
-fn is_alias(service: &dyn Executable, loaded: &Fields, field: &str, member: &DroppedMember<'_>) -> Option<bool> {
-    let mut whole: Value = serde_json::from_slice(loaded.get(field)?).ok()?;
-    let (Segment::Name(name), parents) = member.path.split_last()? else { return None };
-    let parent = parents.iter().try_fold(&mut whole, |value, segment| match segment {
-        Segment::Name(name) => value.get_mut(name),
-        Segment::Index(index) => value.get_mut(index),
-    })?;
-    parent.as_object_mut()?.insert(name.clone(), serde_json::from_str(member.value).ok()?);
-    let mut fields = loaded.clone();
-    fields.insert(field.to_owned(), whole.to_string().into());
-    Some(load_and_save(service, &fields).is_err_and(|error| error.reason.starts_with("duplicate field")))
+/// Returns whether only structs lie on the way to the member at `path`.
+fn is_fixed(shape: &Shape, path: &str) -> bool {
+    let mut names = path.split('.').skip(1);
+    names.try_fold(shape, |shape, name| is_struct(shape).then(|| shape.member(name))).is_some()
 }

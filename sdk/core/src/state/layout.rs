@@ -3,14 +3,24 @@
 //! A build that renames a field with `#[serde(alias)]` moves the value, and records the move in the field [`MOVES`]. A
 //! build that knows only the old name follows that record, so both builds read and write one value.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::StateError;
+use super::readers::{READERS, ReaderRecord};
 use crate::json::{Sets, equivalent};
 use crate::service::Fields;
 
 /// The stored field that maps the old names of renamed fields to their current names, as a JSON object.
 pub const MOVES: &str = "$abide.moved";
+
+/// Returns whether a stored field is a record of Abide, and no part of the struct.
+#[must_use]
+pub fn is_record(name: &str) -> bool {
+    name == MOVES || name == READERS
+}
+
+/// Returns the fields of a new object.
+pub(super) type Defaults<'a> = &'a dyn Fn() -> Result<Fields, StateError>;
 
 /// The stored names of a struct's fields, as `#[object]` reads them from its attributes.
 #[derive(Clone, Copy, Debug)]
@@ -58,7 +68,17 @@ pub(crate) struct StateView {
     /// The fields that `migrate` added or changed.
     pub(super) migrated: Vec<String>,
     /// The content of [`MOVES`].
-    moves: BTreeMap<String, String>,
+    pub(super) moves: BTreeMap<String, String>,
+    /// The input of `migrate`.
+    pub(super) unmigrated: Fields,
+    pub(super) readers: ReaderRecord,
+}
+
+impl StateView {
+    /// Returns whether `migrate` has added the field.
+    pub(super) fn is_added(&self, name: &String) -> bool {
+        self.migrated.contains(name) && !self.unmigrated.contains_key(name)
+    }
 }
 
 impl StateLayout {
@@ -71,7 +91,17 @@ impl StateLayout {
 
     /// Returns whether the struct can decode `stored` without a [`StateView`].
     pub(crate) fn reads_directly(&self, stored: &Fields) -> bool {
-        self.migrate.is_none() && self.removed.is_empty() && !self.has_aliases() && !stored.contains_key(MOVES)
+        self.migrate.is_none()
+            && self.removed.is_empty()
+            && !self.has_aliases()
+            && !stored.contains_key(MOVES)
+            && !stored.contains_key(READERS)
+    }
+
+    /// Returns the names of the struct's fields. Only the defaults show those of flattened structs.
+    pub(super) fn names(&self, defaults: Defaults<'_>) -> Result<BTreeSet<String>, StateError> {
+        let hidden = if self.is_complete { Fields::new() } else { defaults()? };
+        Ok(self.fields.iter().map(|field| field.name.to_owned()).chain(hidden.into_keys()).collect())
     }
 
     pub(super) fn field(&self, name: &str) -> Option<&FieldNames> {
@@ -93,16 +123,13 @@ impl StateLayout {
         field.all().map(str::to_owned).chain(moved()).find(|other| other != name && stored.contains_key(other))
     }
 
-    /// Returns `stored` as the struct reads it. `defaults` returns the fields of a new object.
+    /// Returns `stored` as the struct reads it.
     ///
     /// # Errors
     /// [`StateError`] when two names of one field hold different values.
-    pub(crate) fn view(
-        &self,
-        stored: &Fields,
-        defaults: &dyn Fn() -> Result<Fields, StateError>,
-    ) -> Result<StateView, StateError> {
+    pub(crate) fn view(&self, stored: &Fields, defaults: Defaults<'_>) -> Result<StateView, StateError> {
         let mut view = StateView { fields: stored.clone(), ..StateView::default() };
+        view.readers = ReaderRecord::take(&mut view.fields)?;
         if let Some(moves) = stored.get(MOVES).and_then(|json| serde_json::from_slice(json).ok()) {
             view.fields.remove(MOVES);
             view.moves = moves;
@@ -117,6 +144,7 @@ impl StateLayout {
             };
             let changed = view.fields.iter().filter(|(name, value)| !is_same(name, value));
             view.migrated.extend(changed.map(|(name, _)| name.clone()));
+            view.unmigrated = before;
         }
         for name in self.removed {
             view.removed.extend(view.fields.remove(*name).map(|_| (*name).to_owned()));
@@ -165,12 +193,7 @@ impl StateLayout {
 /// Moves the value of `alias` to `name`.
 ///
 /// Both names hold a value if a build wrote one of them without knowing the other. It then usually wrote its default.
-fn resolve_alias(
-    view: &mut StateView,
-    name: &str,
-    alias: &str,
-    defaults: &dyn Fn() -> Result<Fields, StateError>,
-) -> Result<(), StateError> {
+fn resolve_alias(view: &mut StateView, name: &str, alias: &str, defaults: Defaults<'_>) -> Result<(), StateError> {
     let Some(old) = view.fields.remove(alias) else { return Ok(()) };
     view.renamed.push((alias.to_owned(), name.to_owned()));
     if let Some(new) = view.fields.get(name) {

@@ -3,39 +3,61 @@
 use abide_model::command::FieldChange;
 
 use super::StateError;
-use super::fit::state_fit;
-use super::writer::{StateRules, StateWriter, WriterForm, guarded};
-use crate::json::{Sets, equivalent};
+use super::capture::capture;
+use super::fit::{StateComparison, compare_state};
+use super::loading::guarded;
+use super::rules::{StateLevel, StateRules};
+use super::upgrade::{LoadedStruct, WriterForm};
+use crate::json::is_same;
+use crate::json::losses::LossKind;
 use crate::service::{Executable, Fields};
 
 impl StateRules {
+    /// See [`StateLevel::migration`].
+    ///
+    /// # Errors
+    /// As for that function.
+    pub fn migration(self, service: &dyn Executable, stored: &Fields) -> Result<Vec<FieldChange>, StateError> {
+        StateLevel::from(self).migration(service, stored)
+    }
+}
+
+impl StateLevel {
     /// Returns the changes after which `service` reads `stored` without `migrate`, `removed` or an alias. Runs user
     /// code.
     ///
     /// Unknown fields are kept. A field with unknown nested members keeps its stored form.
     ///
     /// # Errors
-    /// [`StateError`] when the struct cannot read the state, its code panics, or `migrate` does not leave its own
-    /// result unchanged.
+    /// [`StateError`] when the struct cannot read the state, its code panics, `migrate` does not leave its own result
+    /// unchanged, or a stored value has `skip_serializing`.
     pub fn migration(self, service: &dyn Executable, stored: &Fields) -> Result<Vec<FieldChange>, StateError> {
         let mut changes = Vec::new();
         guarded(service, || {
             let instance = service.instantiate(stored)?;
-            let loaded = instance.fields()?;
-            let mut writer =
-                StateWriter::new(service, instance.layout(), stored, loaded.clone(), WriterForm::Flow, self)?;
-            let mut next = writer.write(service, stored, loaded.clone());
-            let fit = state_fit(service, stored)?;
+            let (loaded, report) = capture(false, || instance.fields())?;
+            let object = LoadedStruct { service, layout: instance.layout(), stored, seen: &loaded };
+            let mut next = object.upgrade(WriterForm::Flow, self)?.fields;
+            next.retain(|name, _| stored.contains_key(name) || report.non_finite(name) == 0);
+            let StateComparison { fit, mut losses, .. } = compare_state(service, stored)?;
+            losses.retain(|loss| !matches!(loss.kind, LossKind::Renamed | LossKind::Changed));
+            if let Some(loss) = losses.iter().find(|loss| loss.kind == LossKind::Unwritten) {
+                let reason = "it has `skip_serializing`, so a rewrite would delete its value".to_owned();
+                let object = service.descriptor().name.clone();
+                return Err(StateError { object, field: Some(loss.path.clone()), found: None, reason });
+            }
             if let Some(field) = fit.unstable.into_iter().next() {
                 let reason = "`migrate` changes its own result, so each write would change the value again".to_owned();
                 let object = service.descriptor().name.clone();
                 return Err(StateError { object, field: Some(field), found: None, reason });
             }
             for (name, value) in &loaded {
-                let is_inside = |path: &str| path.strip_prefix(name).is_some_and(|rest| rest.starts_with(['.', '[']));
+                let is_inside = |path: &str| {
+                    path.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
+                };
                 if let Some(current) = next.get_mut(name)
-                    && !equivalent(current, value, &Sets::ALL)
-                    && !fit.unknown_members.iter().any(|member| is_inside(&member.path))
+                    && !is_same(&current, value)
+                    && !losses.iter().any(|loss| is_inside(&loss.path))
                 {
                     current.clone_from(value);
                 }

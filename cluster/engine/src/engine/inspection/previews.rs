@@ -7,7 +7,7 @@ use abide_api::StatePreview;
 use abide_model::id::{ObjectId, PartitionKey};
 use abide_model::table::{Objects, States, fields_apart};
 use abide_model::view::{RawView, ReadError, View as _};
-use abide_sdk::__private::MOVES;
+use abide_sdk::__private::is_record;
 use futures_util::future::try_join_all;
 
 use super::Inspection;
@@ -64,7 +64,7 @@ fn read(view: &dyn RawView, object: &ObjectId, read_bytes: &mut usize) -> Result
 fn add(preview: &mut StatePreview, name: String, value: &[u8]) {
     if preview.fields.len() == FIELDS_MAX {
         preview.fields_cut = true;
-    } else if name != MOVES {
+    } else if !is_record(&name) {
         preview.fields.insert(name, excerpt(value));
     }
 }

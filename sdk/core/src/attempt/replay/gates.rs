@@ -15,7 +15,7 @@ use abide_model::protocol::{Code, Failure, PlainCommand, RawMessage};
 
 use super::{JournalCursor, Outgoing, RecordedCommand, Replay};
 use crate::attempt::Attempt;
-use crate::state::writer::StateRules;
+use crate::state::rules::StateLevel;
 
 #[derive(Default)]
 pub(super) struct Gates {
@@ -29,6 +29,8 @@ pub(super) struct Gates {
 
 /// Ranges of maps after this entry have the order of their key type. Earlier builds read them in stored order.
 const KEY_ORDER_GATE: &str = "$abide.key order";
+/// In a flow with this gate, bounds that ascend only in stored order select entries. Level 13 returned none.
+const STORED_BOUNDS_GATE: &str = "$abide.stored bounds";
 
 impl Gates {
     fn restore(&mut self, name: String, index: u32) {
@@ -88,11 +90,17 @@ impl Replay {
             return is_past_gate || read.is_some_and(|id| !self.has_read_range(id));
         }
         // An earlier build may take the flow over, and would replay the range in stored order.
-        if self.gates.key_order.is_none() && self.state_rules() == StateRules::BeforeLevel13 {
+        if self.gates.key_order.is_none() && self.state_rules() == StateLevel::BeforeLevel13 {
             return false;
         }
         self.gates.open_key_order(&mut self.outgoing);
         true
+    }
+
+    /// See [`STORED_BOUNDS_GATE`]. The gate opens only once no earlier build can take the flow over.
+    pub(crate) fn follows_stored_bounds(&mut self) -> bool {
+        let may_open = self.state_rules() != StateLevel::Level13 && self.state_rules() != StateLevel::BeforeLevel13;
+        (may_open || self.gates.recorded.contains(STORED_BOUNDS_GATE)) && self.pass_gate(STORED_BOUNDS_GATE)
     }
 
     /// Returns whether the flow takes the new path at gate `name`.
@@ -120,7 +128,8 @@ impl Attempt {
     pub fn rehearse_report(self) -> RehearsalReport {
         let replay = Rc::clone(&self.replay);
         let result = self.rehearse();
-        let gates = std::mem::take(&mut replay.borrow_mut().gates.evaluated);
+        let mut gates = std::mem::take(&mut replay.borrow_mut().gates.evaluated);
+        gates.remove(STORED_BOUNDS_GATE);
         RehearsalReport { result, gates }
     }
 }

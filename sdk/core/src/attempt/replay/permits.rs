@@ -12,7 +12,7 @@ use super::acquires::RecordedAcquires;
 use super::unpolled::StepPolls;
 use super::withdrawals::LiveAcquires;
 use super::{OpId, Replay, StartCondition};
-use crate::state::writer::StateRules;
+use crate::state::rules::StateLevel;
 
 /// The delay between the attempts of a flow that waits for the upgrade of the cluster, in ms.
 const UPGRADE_RETRY_MS: u64 = 5_000;
@@ -62,8 +62,8 @@ impl StepPermits {
 }
 
 impl Replay {
-    pub(in crate::attempt) fn set_permit_rules(&mut self, rules: StateRules) {
-        self.permits.is_before_level_13 = rules == StateRules::BeforeLevel13;
+    pub(in crate::attempt) fn set_permit_rules(&mut self, rules: StateLevel) {
+        self.permits.is_before_level_13 = rules == StateLevel::BeforeLevel13;
     }
 
     /// Fails the attempt if the partition cannot hold work under a limit of 0 yet.

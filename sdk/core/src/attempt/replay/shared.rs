@@ -21,7 +21,7 @@ use crate::collection::source::EntrySource;
 use crate::service::{Executable, Fields, Instance};
 use crate::state::capture::capture;
 use crate::state::layout::StateLayout;
-use crate::state::writer::StateRules;
+use crate::state::rules::StateLevel;
 
 /// The collections of a shared flow whose struct has any.
 pub(super) struct SharedEntries {
@@ -153,7 +153,7 @@ impl Replay {
             return Ok(Some(answer));
         }
         // Earlier builds cannot replay this read.
-        let may_journal = !self.is_replaying() && self.state_rules() == StateRules::Level13;
+        let may_journal = !self.is_replaying() && self.state_rules() >= StateLevel::Level13;
         let Some(shared) = self.entries.shared_mut().filter(|_| may_journal) else { return Ok(None) };
         let Some(newest) = shared.newest(field)? else { return Ok(None) };
         let answer = newest.describe_version(initial);

@@ -1,5 +1,6 @@
 //! Tracks a flow's view of its object: the initial state and the changes since.
 
+mod saves;
 pub(super) mod writes;
 
 use std::collections::BTreeSet;
@@ -17,11 +18,18 @@ use super::Replay;
 use super::removed::removed_collections;
 use crate::attempt::compare;
 use crate::collection::handle::CollectionHandle;
-use crate::service::{Executable, Fields, Instance, StateError};
+use crate::service::{Executable, Fields, Instance, Kind, StateError};
 use crate::state::capture::{StateReport, capture};
 use crate::state::layout::StateLayout;
-use crate::state::writer::{StateRules, StateWriter, WriterForm};
+use crate::state::read_back::is_same_state;
+use crate::state::rules::StateLevel;
+use crate::state::upgrade::{LoadedStruct, StateUpgrade, WriterForm};
+use crate::state::writer::StateWriter;
+use saves::SavePhase;
 use writes::{RecordedWrite, ReplayedState, changed_fields};
+
+/// The name of a journal entry that stores a value from `migrate` or an alias.
+pub const MIGRATION_ENTRY: &str = "migration";
 
 #[derive(Default)]
 pub(super) struct StateTracker {
@@ -35,12 +43,17 @@ pub(super) struct StateTracker {
     seen_at: CodePosition,
     /// The struct of an exclusive flow.
     code: Option<StateCode>,
-    rules: StateRules,
+    rules: StateLevel,
     /// Created for the first change that the journal does not have.
     writer: Option<StateWriter>,
     /// Fields whose initial value is in the journal. A shared flow records all of them at once and sets `introduced`.
     recorded: BTreeSet<String>,
     introduced: bool,
+    /// Whether a key without state gets its defaults although the flow has changed nothing.
+    creates_object: bool,
+    /// The missing fields whose defaults JSON cannot hold.
+    unstorable: Vec<String>,
+    save: SavePhase,
 }
 
 struct StateCode {
@@ -58,21 +71,58 @@ impl StateTracker {
     fn write(&mut self, fields: &Fields) -> Result<Vec<RawMessage>, StateError> {
         let Some(StateCode { service, layout }) = &self.code else { return Ok(Vec::new()) };
         let service = service.as_ref();
+        let mut initial = None;
         let mut writer = match self.writer.take() {
             Some(writer) => writer,
-            None => StateWriter::new(service, *layout, &self.stored, self.seen.clone(), WriterForm::Flow, self.rules)?,
+            None => {
+                let object = LoadedStruct { service, layout: *layout, stored: &self.stored, seen: &self.seen };
+                let mut upgrade = object.upgrade(WriterForm::Flow, self.rules)?;
+                upgrade.fields.retain(|field, _| self.stored.contains_key(field) || !self.unstorable.contains(field));
+                initial = self.initial_after(object, &upgrade);
+                StateWriter::new(*layout, self.seen.clone(), upgrade)
+            }
         };
         let next = writer.write(service, &self.stored, fields.clone());
-        self.writer = Some(writer);
+        let mut written = changed_fields(&self.stored, &next, None);
+        written.extend(initial.iter().flat_map(|initial| changed_fields(initial, &next, None)));
         let mut messages = Vec::new();
-        for field in changed_fields(&self.stored, &next, None) {
+        for field in written {
             if self.recorded.insert(field.clone()) {
-                messages.push(eager_state(&Bytes::from(field.clone().into_bytes()), &self.stored));
+                let key = Bytes::from(field.clone().into_bytes());
+                messages.push(eager_state(&key, initial.as_ref().unwrap_or(&self.stored)));
             }
-            messages.push(set_state(&field, &next));
+            let is_migration = self.rules >= StateLevel::Level14 && writer.is_converted(&field);
+            messages.push(set_state(&field, &next, if is_migration { MIGRATION_ENTRY } else { "" }));
         }
+        self.writer = Some(writer);
         self.stored = next;
         Ok(messages)
+    }
+
+    /// Returns the upgraded fields if the journal can name them as the flow's initial state. Every replay then starts
+    /// with the same values, even if a default is random or a later build changes it.
+    fn initial_after(&self, object: LoadedStruct<'_>, upgrade: &StateUpgrade) -> Option<Fields> {
+        if self.rules < StateLevel::Level14 || upgrade.fields == self.stored {
+            return None;
+        }
+        // The journal already has the initial values of these fields, in their old form.
+        if !self.recorded.is_empty() && upgrade.has_conversions {
+            return None;
+        }
+        let mut initial = upgrade.fields.clone();
+        initial.extend(upgrade.unwritten.clone());
+        let loads_alike =
+            || object.layout.load_and_save(object.service, &initial).is_ok_and(|read| is_same_state(&read, &self.seen));
+        (initial == self.seen || loads_alike()).then_some(initial)
+    }
+
+    /// Returns whether the stored fields may lack a default, a migration or a record.
+    fn is_upgrade_due(&self) -> bool {
+        let has_migration = self.code.as_ref().is_some_and(|code| code.layout.migrate.is_some());
+        self.rules >= StateLevel::Level14
+            && self.writer.is_none()
+            && (self.creates_object || !self.stored.is_empty())
+            && (has_migration || self.seen != self.stored)
     }
 }
 
@@ -106,6 +156,9 @@ impl Replay {
         (self.state.seen, self.state.seen_report) = capture(false, || instance.fields())?;
         let layout = instance.layout();
         self.state.code = Some(StateCode { service: Arc::clone(service), layout });
+        self.state.creates_object = service.descriptor().kind == Kind::Workflow;
+        let unstorable = self.state.seen.keys().filter(|field| self.state.seen_report.non_finite(field) > 0);
+        self.state.unstorable = unstorable.cloned().collect();
         if self.entries.has_writes() {
             let read_ids = |stored: &Fields| {
                 let (_, report) = layout.load_and_report(service.as_ref(), stored).ok()?;
@@ -117,11 +170,16 @@ impl Replay {
         Ok(())
     }
 
-    pub(in crate::attempt) fn set_state_rules(&mut self, rules: StateRules) {
+    /// Makes the next save store the defaults of a new key. A flow that fails without a change must leave no object.
+    pub(in crate::attempt) fn create_object(&mut self) {
+        self.state.creates_object = true;
+    }
+
+    pub(in crate::attempt) fn set_state_rules(&mut self, rules: StateLevel) {
         self.state.rules = rules;
     }
 
-    pub(super) fn state_rules(&self) -> StateRules {
+    pub(super) fn state_rules(&self) -> StateLevel {
         self.state.rules
     }
 
@@ -150,6 +208,7 @@ impl Replay {
 
     /// Stages the changes since the state was last seen, before everything else that is staged.
     pub(in crate::attempt) fn stage_state(&mut self, state: Result<(Fields, StateReport), StateError>) {
+        self.state.save = SavePhase::Idle;
         let (mut fields, mut report) = match state {
             Ok(state) => state,
             Err(error) => return self.fail(Failure::new(u32::from(STATE_MISMATCH.0), error.to_string()), None),
@@ -164,7 +223,10 @@ impl Replay {
         }
         self.journal.add_sets(report.sets.take());
         self.state.seen_report = report;
-        let is_stored = if replaying { self.replay_writes(&fields) } else { fields == self.state.seen };
+        let is_stored = match replaying {
+            true => self.replay_writes(&fields),
+            false => fields == self.state.seen && !self.state.is_upgrade_due(),
+        };
         if !is_stored {
             // During a replay these commands differ from the journal, unless it ends among them.
             match self.state.write(&fields) {
@@ -203,7 +265,8 @@ impl Replay {
         let code = self.state.code.as_ref();
         let load = |stored: &Fields| code.and_then(|it| it.layout.load_and_save(it.service.as_ref(), stored).ok());
         let sets = self.journal.sets();
-        let state = ReplayedState { stored: &self.state.stored, fields, changed, sets, load: &load };
+        let omitted = &self.state.seen_report.omitted;
+        let state = ReplayedState { stored: &self.state.stored, fields, changed, omitted, sets, load: &load };
         if let Some(count) = state.matching(writes) {
             return Some(count);
         }
@@ -213,7 +276,7 @@ impl Replay {
         let journal_continues = self.journal.code_at(writes.last()?.end).is_some();
         let differences = state.differences(&read);
         let field = differences.intersection(changed).find(|it| journal_continues || is_written.contains(*it))?;
-        let failure = compare::difference(index, &set_state(field, &read), &set_state(field, fields), sets)?;
+        let failure = compare::difference(index, &set_state(field, &read, ""), &set_state(field, fields, ""), sets)?;
         self.fail(failure, None);
         None
     }
@@ -281,12 +344,13 @@ impl Replay {
 }
 
 /// Returns the command that gives `field` its value in `fields`.
-fn set_state(field: &str, fields: &Fields) -> RawMessage {
+fn set_state(field: &str, fields: &Fields, entry_name: &str) -> RawMessage {
     let key = Bytes::copy_from_slice(field.as_bytes());
     match fields.get(field).cloned() {
-        Some(content) => {
-            RawMessage::new(Code::SET_STATE, &SetState { key, value: Some(Value { content }), name: String::new() })
-        }
+        Some(content) => RawMessage::new(
+            Code::SET_STATE,
+            &SetState { key, value: Some(Value { content }), name: entry_name.to_owned() },
+        ),
         None => RawMessage::new(Code::CLEAR_STATE, &StateKeyCommand { key, ..StateKeyCommand::default() }),
     }
 }

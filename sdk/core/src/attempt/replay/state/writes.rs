@@ -62,6 +62,8 @@ pub(super) struct ReplayedState<'a> {
     pub(super) fields: &'a Fields,
     /// The fields that the code has changed since the previous await.
     pub(super) changed: &'a BTreeSet<String>,
+    /// The fields that `skip_serializing_if` omits. Earlier releases cleared them.
+    pub(super) omitted: &'a [&'static str],
     pub(super) sets: &'a Sets,
     /// Returns stored fields as the struct encodes them, or `None` if it cannot read them.
     pub(super) load: &'a dyn Fn(&Fields) -> Option<Fields>,
@@ -108,7 +110,8 @@ impl ReplayedState<'_> {
             (Some(recorded), Some(current)) => equivalent(recorded, current, self.sets),
             // Otherwise it may be the old name of a field that the next write sets.
             (None, None) => self.changed.contains(field),
-            _ => false,
+            (None, Some(_)) => self.changed.contains(field) && self.omitted.contains(&field),
+            (Some(_), None) => false,
         }
     }
 }

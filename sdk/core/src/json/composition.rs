@@ -1,0 +1,73 @@
+//! Distinguishes values that have the same JSON, such as `None` and `Some(None)`.
+
+use std::any::type_name;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::mem::discriminant;
+
+/// A variant of an enum, or a tuple struct.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct VariantId {
+    of: &'static str,
+    index: u32,
+    /// Only the length shows that `skip_serializing_if` has left out an element of a tuple.
+    len: usize,
+}
+
+/// The Rust types that make up a value.
+#[derive(Default)]
+pub(crate) struct Composition {
+    /// A sum over the types of all parts, so it ignores their order.
+    pub(crate) digest: u64,
+    /// Whether JSON may not show all of the value, even if its type is plain.
+    pub(crate) is_irregular: bool,
+    pub(super) variants: Vec<VariantId>,
+    /// The members that `skip_serializing_if` left out. They are collected together with the sets.
+    pub(crate) skipped: Vec<&'static str>,
+}
+
+impl Composition {
+    #[inline]
+    pub(crate) fn extend(&mut self, other: &Self) {
+        self.add(other.digest);
+        self.is_irregular |= other.is_irregular;
+        other.variants.iter().for_each(|variant| self.list(*variant));
+        self.skipped.extend(&other.skipped);
+    }
+
+    /// Adds the variant of `value`, which serde does not report for an untagged enum.
+    pub(crate) fn add_discriminant<T>(&mut self, value: &T) {
+        // A borrowed `Cow` equals the owned one that is read back.
+        if !type_name::<T>().starts_with("alloc::") {
+            self.add(BuildHasherDefault::<DefaultHasher>::default().hash_one(discriminant(value)));
+        }
+    }
+
+    #[inline]
+    pub(super) fn add(&mut self, part: u64) {
+        self.digest = self.digest.wrapping_add(part);
+    }
+
+    pub(super) fn add_variant(&mut self, of: &'static str, index: u32, len: usize) {
+        let position = u64::from(index) + 1;
+        self.add(digest(of).wrapping_mul(position).rotate_left(index));
+        self.list(VariantId { of, index, len });
+    }
+
+    fn list(&mut self, variant: VariantId) {
+        if !self.variants.contains(&variant) {
+            self.variants.push(variant);
+        }
+    }
+}
+
+/// Returns the FNV-1a hash of a name. The compiler folds it into a constant.
+#[inline]
+pub(super) const fn digest(name: &str) -> u64 {
+    let mut hash = 0xcbf2_9ce4_8422_2325_u64;
+    let mut rest = name.as_bytes();
+    while let [byte, later @ ..] = rest {
+        hash = (hash ^ *byte as u64).wrapping_mul(0x0100_0000_01b3);
+        rest = later;
+    }
+    hash
+}

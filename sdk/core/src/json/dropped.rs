@@ -1,0 +1,126 @@
+//! Finds the stored members that a type does not write back, and tests whether it reads them.
+//!
+//! A member that the type ignores belongs to another build. One that it reads is an alias, or has `skip_serializing` or
+//! `skip_serializing_if`.
+
+use std::collections::BTreeMap;
+
+use super::is_same;
+use super::members::{Members, member_text, object_text, paired_elements, replace_parts};
+
+/// Most places of one value that are tested. Each test decodes the value up to twice.
+const PLACES_MAX: usize = 256;
+/// Values that no type accepts both of, unless it accepts any JSON.
+pub(crate) const FOREIGN_VALUES: [&str; 2] = ["true", r#"["?"]"#];
+
+/// Decodes a text in today's type and encodes it again.
+pub(crate) type Recoder<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+/// Identifies a member in all elements of a list or map.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct MemberPlace {
+    pub(crate) depth: usize,
+    pub(crate) name: String,
+}
+
+pub(crate) struct DroppedMember<'a> {
+    pub(crate) place: MemberPlace,
+    value: &'a str,
+}
+
+/// Returns the members of `stored` that `loaded` lacks, in their order.
+pub(crate) fn dropped_members<'a>(stored: &'a str, loaded: &str) -> Vec<DroppedMember<'a>> {
+    let mut found = Vec::new();
+    find_dropped(stored, loaded, 0, &mut found);
+    found
+}
+
+fn find_dropped<'a>(stored: &'a str, loaded: &str, depth: usize, found: &mut Vec<DroppedMember<'a>>) {
+    if is_same(stored, loaded) {
+        return;
+    }
+    if let (Some(stored), Some(loaded)) = (Members::parse(stored), Members::parse(loaded)) {
+        for (name, value) in stored.ordered {
+            match loaded.get(&name) {
+                Some(loaded) => find_dropped(value, loaded, depth + 1, found),
+                None => found.push(DroppedMember { place: MemberPlace { depth, name }, value }),
+            }
+        }
+    }
+    for (stored, loaded) in paired_elements(stored, loaded).unwrap_or_default() {
+        find_dropped(stored, loaded, depth + 1, found);
+    }
+}
+
+/// A stored value with its encoding by today's type.
+#[derive(Clone, Copy)]
+pub(crate) struct RecodedValue<'a> {
+    pub(crate) stored: &'a str,
+    pub(crate) loaded: &'a str,
+    pub(crate) recode: Recoder<'a>,
+}
+
+/// A stored value in today's form.
+pub(crate) struct RenewedValue {
+    pub(crate) json: String,
+    /// Whether it lacks members that the type has read.
+    pub(crate) drops_members: bool,
+}
+
+impl RecodedValue<'_> {
+    /// Returns whether the type ignores `parts` of the stored text.
+    pub(crate) fn ignores(self, parts: &[&str]) -> bool {
+        FOREIGN_VALUES.iter().all(|foreign| self.loads_alike(&replace_parts(self.stored, parts, foreign)))
+    }
+
+    fn loads_alike(self, json: &str) -> bool {
+        // A random default differs after each load.
+        let is_unstable = || (self.recode)(self.stored).is_some_and(|again| !is_same(again, self.loaded));
+        (self.recode)(json).is_some_and(|read| is_same(read, self.loaded) || is_unstable())
+    }
+
+    /// Adds the defaults of missing members, and removes the members that the type reads but does not write.
+    pub(crate) fn renew(self) -> RenewedValue {
+        let mut by_place = BTreeMap::<_, Vec<_>>::new();
+        for member in dropped_members(self.stored, self.loaded) {
+            by_place.entry(member.place).or_default().push(member.value);
+        }
+        let read = by_place.into_iter().take(PLACES_MAX).filter(|(_, parts)| !self.ignores(parts));
+        let read: Vec<_> = read.map(|(place, _)| place).collect();
+        let drops_members = !read.is_empty();
+        let json = match renew_part(self.stored, self.loaded, 0, &read) {
+            json if is_same(&json, self.stored) => self.stored.to_owned(),
+            json if self.loads_alike(&json) => json,
+            // The elements of a set have another order after a load, so they cannot be paired.
+            _ if drops_members => self.loaded.to_owned(),
+            _ => self.stored.to_owned(),
+        };
+        RenewedValue { json, drops_members }
+    }
+}
+
+fn renew_part(stored: &str, loaded: &str, depth: usize, read: &[MemberPlace]) -> String {
+    if is_same(stored, loaded) {
+        return stored.to_owned();
+    }
+    if let Some(pairs) = paired_elements(stored, loaded) {
+        let elements: Vec<_> =
+            pairs.iter().map(|(stored, loaded)| renew_part(stored, loaded, depth + 1, read)).collect();
+        return format!("[{}]", elements.join(","));
+    }
+    let (Some(old), Some(new)) = (Members::parse(stored), Members::parse(loaded)) else { return stored.to_owned() };
+    let dropped = old.ordered.iter().filter(|(name, _)| new.get(name).is_none());
+    let (replaced, unknown): (Vec<_>, Vec<_>) =
+        dropped.partition(|(name, _)| read.iter().any(|place| place.depth == depth && place.name == *name));
+    let mut members = Vec::new();
+    for (name, value) in &new.ordered {
+        match old.get(name) {
+            Some(stored) => members.push(member_text(name, &renew_part(stored, value, depth + 1, read))),
+            // An unknown member may be this one under a new name. A default beside it would be a duplicate.
+            None if replaced.is_empty() && !unknown.is_empty() => {}
+            None => members.push(member_text(name, value)),
+        }
+    }
+    members.extend(unknown.iter().map(|(name, value)| member_text(name, value)));
+    object_text(&members)
+}

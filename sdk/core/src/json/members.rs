@@ -1,0 +1,82 @@
+//! Takes JSON apart without decoding its values, so that numbers keep all their digits.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
+use serde_json::value::RawValue;
+
+pub(crate) fn member_text(name: &str, value: &str) -> String {
+    format!("{}:{value}", serde_json::Value::from(name))
+}
+
+pub(crate) fn object_text(members: &[String]) -> String {
+    format!("{{{}}}", members.join(","))
+}
+
+/// Replaces `parts`, which must be separate slices of `whole` in their order.
+pub(crate) fn replace_parts(whole: &str, parts: &[&str], replacement: &str) -> String {
+    let mut replaced = String::new();
+    let mut copied = 0;
+    for part in parts {
+        let start = part.as_ptr().addr() - whole.as_ptr().addr();
+        replaced.extend([&whole[copied..start], replacement]);
+        copied = start + part.len();
+    }
+    replaced + &whole[copied..]
+}
+
+/// Returns the elements of two arrays of one length, in pairs.
+pub(crate) fn paired_elements<'a, 'b>(one: &'a str, other: &'b str) -> Option<Vec<(&'a str, &'b str)>> {
+    let one = parse_elements(one)?;
+    let other = parse_elements(other).filter(|other| other.len() == one.len())?;
+    Some(one.into_iter().zip(other).collect())
+}
+
+pub(crate) fn parse_elements(json: &str) -> Option<Vec<&str>> {
+    let elements: Vec<&RawValue> = serde_json::from_str(json).ok()?;
+    Some(elements.into_iter().map(RawValue::get).collect())
+}
+
+/// The members of a JSON object as raw texts. Their order matters to types such as `IndexMap`.
+#[derive(Default)]
+pub(crate) struct Members<'a> {
+    pub(crate) ordered: Vec<(String, &'a str)>,
+    by_name: BTreeMap<String, &'a str>,
+}
+
+impl<'a> Members<'a> {
+    pub(crate) fn parse(json: &'a str) -> Option<Self> {
+        serde_json::from_str(json).ok()
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<&'a str> {
+        self.by_name.get(name).copied()
+    }
+
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.ordered.iter().map(|(name, _)| name.as_str())
+    }
+}
+
+impl<'de> Deserialize<'de> for Members<'de> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Self::default())
+    }
+}
+
+impl<'de> Visitor<'de> for Members<'de> {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
+        while let Some((name, value)) = map.next_entry::<String, &RawValue>()? {
+            self.by_name.insert(name.clone(), value.get());
+            self.ordered.push((name, value.get()));
+        }
+        Ok(self)
+    }
+}

@@ -1,0 +1,49 @@
+//! Decodes a value that is about to be stored, and compares the result with it.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{Difference, Scan, Sets, is_same};
+
+/// Everything that serde shows of one value.
+pub(crate) struct Encoding {
+    pub(crate) json: String,
+    pub(crate) scan: Scan,
+}
+
+impl Encoding {
+    pub(crate) fn of<T: Serialize>(value: &T, with_sets: bool) -> serde_json::Result<Self> {
+        Ok(Self { json: serde_json::to_string(value)?, scan: Scan::of(value, with_sets) })
+    }
+
+    fn with_variant<T: Serialize>(value: &T) -> serde_json::Result<Self> {
+        let mut encoding = Self::of(value, false)?;
+        encoding.scan.composition.add_discriminant(value);
+        Ok(encoding)
+    }
+
+    /// Describes the first difference of `read` from this value. It quotes no data, because callers see the text.
+    pub(crate) fn difference(&self, read: &Self) -> Option<String> {
+        if !is_same(&self.json, &read.json) {
+            let path = Difference::exact(&self.json, &read.json, &Sets::ALL).map(|it| it.path).unwrap_or_default();
+            return Some(match path.trim_start_matches('.') {
+                "" => "another value is read back".to_owned(),
+                path => format!("another value is read back for `{path}`"),
+            });
+        }
+        let other_type = || "it is read back as another variant or type with the same JSON".to_owned();
+        (self.scan.composition.digest != read.scan.composition.digest)
+            .then(|| self.scan.lost_some(&read.scan).unwrap_or_else(other_type))
+    }
+}
+
+/// Returns the reason why `json`, the encoding of `value`, would not load as that value.
+pub(crate) fn read_back<T: Serialize + DeserializeOwned>(value: &T, json: &str) -> Option<String> {
+    let read = match serde_json::from_str::<T>(json).and_then(|read| Encoding::with_variant(&read)) {
+        Ok(read) => read,
+        Err(error) => return Some(format!("the value cannot be read back: {error}")),
+    };
+    let written = Encoding::with_variant(value).ok()?;
+    // An encoding with a random part, such as an encrypted one, cannot be compared.
+    written.difference(&read).filter(|_| is_same(json, &written.json))
+}

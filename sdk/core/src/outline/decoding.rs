@@ -1,0 +1,57 @@
+//! Reports the errors and losses of the values that a rehearsal decodes.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+
+use crate::json::losses::{Loss, LossKind};
+
+thread_local! {
+    /// The first decoding error since [`first_undecoded`] began.
+    static UNDECODED: RefCell<Option<String>> = const { RefCell::new(None) };
+    /// Whether this thread is inside [`decoding_losses`]. Every decoding reads it, so it has no destructor.
+    static FINDS_LOSSES: Cell<bool> = const { Cell::new(false) };
+    static LOSSES: RefCell<BTreeSet<Loss>> = const { RefCell::new(BTreeSet::new()) };
+}
+
+/// Runs `work`, and also returns the losses of the arguments and results that it decodes. `work` must not panic.
+pub fn decoding_losses<T>(work: impl FnOnce() -> T) -> (T, BTreeSet<Loss>) {
+    FINDS_LOSSES.set(true);
+    let result = work();
+    FINDS_LOSSES.set(false);
+    (result, LOSSES.take())
+}
+
+/// Like [`decoding_losses`], but returns only the paths of unread members.
+pub fn ignored_members<T>(work: impl FnOnce() -> T) -> (T, BTreeSet<String>) {
+    let (result, losses) = decoding_losses(work);
+    let unread = losses.iter().filter(|loss| loss.kind == LossKind::Unread);
+    (result, unread.map(|loss| loss.path.trim_start_matches('.').to_owned()).collect())
+}
+
+/// Calls `find` only inside [`decoding_losses`].
+#[inline]
+pub(crate) fn record_losses(json: &[u8], find: fn(&[u8]) -> BTreeSet<Loss>) {
+    if FINDS_LOSSES.get() && !json.is_empty() {
+        let found = find(json);
+        LOSSES.with_borrow_mut(|losses| losses.extend(found));
+    }
+}
+
+/// Runs `work`, and also returns the first error from decoding a result, a signal or a promise.
+///
+/// A flow receives most of these errors as a `Terminal`, so its rehearsal does not fail.
+pub fn first_undecoded<T>(work: impl FnOnce() -> T) -> (T, Option<String>) {
+    UNDECODED.set(None);
+    let result = work();
+    (result, UNDECODED.take())
+}
+
+/// Records a decoding error for [`first_undecoded`], and returns its text.
+#[cold]
+pub(crate) fn undecoded(error: &serde_json::Error) -> String {
+    let reason = error.to_string();
+    UNDECODED.with_borrow_mut(|first| {
+        first.get_or_insert_with(|| reason.clone());
+    });
+    reason
+}

@@ -1,0 +1,107 @@
+//! Connects the turns of a loaded object with its stored fields.
+
+use abide_model::collection::CollectionId;
+use abide_model::protocol::Failure;
+
+use super::StateError;
+use super::capture::{SavedState, admit_turn, capture, capture_write};
+use super::rules::StateLevel;
+use super::upgrade::{LoadedStruct, WriterForm};
+use super::writer::StateWriter;
+use crate::collection::source::EntrySource;
+use crate::observer::{self, DeployRule};
+use crate::service::{Executable, Fields, Instance};
+
+/// The record of a loaded object that its turns need to keep the data of other builds.
+#[derive(Default)]
+pub struct Baseline {
+    is_taken: bool,
+    needs_reload: bool,
+    /// `None` in the usual case that the stored fields are exactly those of the struct.
+    writer: Option<Box<StateWriter>>,
+}
+
+impl Baseline {
+    /// Compares `instance` with the fields from which it was loaded. Call it before each turn; only the first call
+    /// works.
+    ///
+    /// # Errors
+    /// [`StateError`] when a field does not serialize.
+    #[inline]
+    pub fn take(
+        &mut self,
+        service: &dyn Executable,
+        instance: &dyn Instance,
+        stored: &Fields,
+        level: impl Into<StateLevel>,
+    ) -> Result<(), StateError> {
+        if std::mem::replace(&mut self.is_taken, true) {
+            return Ok(());
+        }
+        let layout = instance.layout();
+        let has_records = layout.has_aliases() || layout.migrate.is_some();
+        if stored.is_empty() && !has_records {
+            return Ok(());
+        }
+        let (seen, _) = capture(false, || instance.fields())?;
+        if seen != *stored || has_records {
+            let upgrade =
+                LoadedStruct { service, layout, stored, seen: &seen }.upgrade(WriterForm::Turn, level.into())?;
+            self.needs_reload = !upgrade.unwritten.is_empty();
+            self.writer = Some(Box::new(StateWriter::new(layout, seen, upgrade)));
+        }
+        Ok(())
+    }
+
+    /// Returns the state to store after a turn that began with `stored`, or the failure that refuses it. A new
+    /// collection gets its id from `create`, and reads from `source`, which is created if needed.
+    ///
+    /// # Errors
+    /// [`StateError`] when a field does not serialize.
+    #[inline]
+    pub fn save(
+        &mut self,
+        service: &dyn Executable,
+        instance: &dyn Instance,
+        stored: &Fields,
+        source: &mut Option<EntrySource>,
+        create: impl FnMut() -> CollectionId,
+    ) -> Result<Result<SavedState, Failure>, StateError> {
+        let (fields, report) = capture_write(false, || instance.fields())?;
+        self.needs_reload |= report.proof.as_ref().is_some_and(|proof| proof.has_unwritten);
+        let saved = admit_turn(service, fields, &report, stored, source, create)?;
+        Ok(saved.map(|saved| SavedState { fields: self.write(service, stored, saved.fields), ..saved }))
+    }
+
+    /// Returns whether the struct may hold values with `skip_serializing`. The next handler must not see them, because
+    /// it would not after a restart.
+    #[inline]
+    #[must_use]
+    pub fn needs_reload(&self) -> bool {
+        self.needs_reload
+    }
+
+    /// Returns whether the value of a field comes from `migrate` or an alias, and not from a handler.
+    #[must_use]
+    pub fn is_converted(&self, field: &str) -> bool {
+        self.writer.as_ref().is_some_and(|writer| writer.is_converted(field))
+    }
+
+    /// Returns the fields to store in place of `stored`, after a turn left the struct encoding as `after`.
+    #[inline]
+    pub fn write(&mut self, service: &dyn Executable, stored: &Fields, after: Fields) -> Fields {
+        let writer = self.writer.as_mut().filter(|_| observer::keeps(DeployRule::KeepsUnknownFields));
+        let Some(writer) = writer else { return after };
+        let next = writer.write(service, stored, after);
+        if writer.is_spent(&next) {
+            self.writer = None;
+        }
+        next
+    }
+
+    /// Returns an upper bound for its memory, in bytes.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.writer.iter().flat_map(|writer| &writer.seen).map(|(name, value)| name.len() + value.len()).sum()
+    }
+}

@@ -1,0 +1,141 @@
+//! Records which code can read an object after `migrate` or `removed`, and keeps other code from loading it.
+//!
+//! Builds have no order, so the record names fields instead of versions (decision 0039).
+
+use std::collections::BTreeSet;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use serde::{Deserialize, Serialize};
+
+use super::StateError;
+use super::layout::{Defaults, StateLayout, StateView};
+use crate::service::Fields;
+
+/// The stored field that holds the record, as a JSON object.
+pub const READERS: &str = "$abide.readers";
+
+type Names = BTreeSet<String>;
+
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct ReaderRecord {
+    /// The fields that `migrate` or `removed` has deleted. A reader must not use them.
+    #[serde(skip_serializing_if = "Names::is_empty")]
+    retired: Names,
+    /// The fields that a migration has added. A reader must know them.
+    #[serde(skip_serializing_if = "Names::is_empty")]
+    needs: Names,
+    /// The fields of the last writer with `migrate`. An object that this writer created never had the old fields, so a
+    /// reader must not both lack one of these and miss one of its own.
+    #[serde(skip_serializing_if = "Names::is_empty")]
+    fields: Names,
+}
+
+/// Returns whether `error` means that the object needs the code of another build.
+#[must_use]
+pub fn needs_other_code(error: &StateError) -> bool {
+    error.field.as_deref() == Some(READERS)
+}
+
+fn refusal(reason: String) -> StateError {
+    StateError { object: String::new(), field: Some(READERS.to_owned()), found: None, reason }
+}
+
+impl ReaderRecord {
+    /// Removes the record from `fields`.
+    pub(super) fn take(fields: &mut Fields) -> Result<Self, StateError> {
+        let Some(json) = fields.remove(READERS) else { return Ok(Self::default()) };
+        serde_json::from_slice(&json).map_err(|error| refusal(format!("this build cannot read the record: {error}")))
+    }
+
+    /// Adds the record to `fields`, unless it is empty.
+    pub(super) fn store(&self, fields: &mut Fields) {
+        if *self != Self::default() {
+            fields.insert(READERS.to_owned(), serde_json::to_vec(self).expect("names are JSON").into());
+        }
+    }
+
+    /// Fails if the struct of `layout` would see a default or an outdated value in `view`.
+    pub(super) fn admit(
+        &self,
+        layout: &StateLayout,
+        view: &StateView,
+        defaults: Defaults<'_>,
+    ) -> Result<(), StateError> {
+        if *self == Self::default() {
+            return Ok(());
+        }
+        let own = layout.names(defaults)?;
+        let is_stored = |name: &String| view.fields.contains_key(name);
+        let is_retired = |name: &String| {
+            let mut aliases = layout.field(name).into_iter().flat_map(|field| field.aliases);
+            self.retired.contains(name) || aliases.any(|it| self.retired.contains(*it))
+        };
+        if let Some(name) = own.iter().find(|name| !is_stored(name) && is_retired(name)) {
+            return Err(refusal(format!("another build has migrated or removed `{name}`, which this build reads")));
+        }
+        let is_unknown = |name: &&String| is_stored(name) && !own.contains(*name) && !is_input(layout, view, name);
+        if let Some(name) = self.needs.iter().find(is_unknown) {
+            return Err(refusal(format!("another build has migrated the object to `{name}`, which this build lacks")));
+        }
+        let is_missing = |name: &&String| !self.fields.contains(*name) && (!is_stored(name) || view.is_added(name));
+        let Some(missing) = own.iter().find(is_missing) else { return Ok(()) };
+        self.fields.iter().find(is_unknown).map_or(Ok(()), |unknown| {
+            Err(refusal(format!("a build with `migrate` has stored `{unknown}`, but not this build's `{missing}`")))
+        })
+    }
+
+    /// Attributes a field that does not decode to the migration that may have changed its type.
+    pub(super) fn explain(&self, error: StateError) -> StateError {
+        match error.field.as_ref().filter(|field| self.fields.contains(*field)) {
+            Some(name) => {
+                refusal(format!("a build with `migrate` has stored `{name}` in a type that this build lacks"))
+            }
+            None => error,
+        }
+    }
+
+    /// Returns the record after a write by the struct of `layout`, whose fields are `own`.
+    pub(super) fn after_write(layout: &StateLayout, view: &StateView, own: Names) -> Self {
+        let old = &view.readers;
+        let earlier_names = view.moves.iter().filter(|(_, new)| view.removed.contains(new)).map(|(old, _)| old);
+        let retired = old.retired.iter().chain(&view.removed).chain(earlier_names);
+        let retired = retired.filter(|name| !own.contains(*name)).cloned().collect();
+        let stored_name = |name: &String| view.redirects.get(name).unwrap_or(name).clone();
+        let is_kept = |name: &&String| view.fields.contains_key(*name) || view.redirects.values().any(|it| it == *name);
+        let mut needs: Names = old.needs.iter().filter(is_kept).cloned().collect();
+        if layout.migrate.is_some() {
+            // A new field with a default may mark a value that was converted in its place.
+            let has_rewritten = view.migrated.iter().any(|name| !view.is_added(name));
+            let is_new = |name: &&String| view.is_added(name) || has_rewritten && !view.fields.contains_key(*name);
+            needs.extend(own.iter().filter(is_new).map(stored_name));
+            let fields: Names = own.iter().map(stored_name).collect();
+            needs.retain(|name| fields.contains(name));
+            return Self { retired, needs, fields };
+        }
+        if old.fields.iter().all(|name| own.contains(name) || !is_kept(&name)) {
+            // This is a later build, which has deleted the function.
+            return Self { retired, ..Self::default() };
+        }
+        Self { retired, needs, fields: old.fields.clone() }
+    }
+
+    /// Adds `names` to the retired fields of the record in `fields`, if there is one.
+    pub(super) fn retire(fields: &mut Fields, names: Vec<String>) {
+        if fields.contains_key(READERS)
+            && let Ok(mut record) = Self::take(fields)
+        {
+            record.retired.extend(names);
+            record.store(fields);
+        }
+    }
+}
+
+/// Returns whether `migrate` has converted the field `name` without removing it.
+fn is_input(layout: &StateLayout, view: &StateView, name: &str) -> bool {
+    let Some(migrate) = layout.migrate.filter(|_| !view.migrated.is_empty()) else { return false };
+    let mut fields = view.unmigrated.clone();
+    fields.remove(name);
+    let has_panicked = catch_unwind(AssertUnwindSafe(|| migrate(&mut fields))).is_err();
+    has_panicked || view.migrated.iter().any(|output| fields.get(output) != view.fields.get(output))
+}

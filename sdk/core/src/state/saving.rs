@@ -1,0 +1,122 @@
+//! The calls of a generated `Entity::save`. They reach the fields by their types, which serde hides.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::capture::{capture, with_report};
+use super::read_back::prove;
+use super::{State, StateError, encode_fields, nan};
+use crate::collection::handle::CollectionHandle;
+use crate::json::Composition;
+use crate::json::proof::TypeProof;
+use crate::service::Fields;
+use crate::{Entity, Log, Map};
+
+/// Encodes an object's state.
+///
+/// # Errors
+/// [`StateError`] when a field does not serialize.
+pub fn save<T: Entity + State>(entity: &T) -> Result<Fields, StateError> {
+    attach_proof(prove::<T>);
+    encode_fields(entity).map_err(|error| error.of(T::NAME))
+}
+
+fn attach_proof(prove: fn() -> TypeProof) {
+    if with_report(|report| report.is_write) == Some(true) {
+        let proof = TypeProof::cached(prove);
+        with_report(|report| report.proof = Some(proof));
+    }
+}
+
+/// Returns whether omitted fields are stored. A struct that omits everything, as its default does, has no state.
+#[must_use]
+pub fn stores_omitted<T: State>(fields: &Fields) -> bool {
+    let has_empty_default = || capture(false, || encode_fields(&T::default())).is_ok_and(|(it, _)| it.is_empty());
+    with_report(|_| ()).is_some() && !(fields.is_empty() && has_empty_default())
+}
+
+/// Stores a field that `skip_serializing_if` has omitted, because a missing field would load as the struct's default.
+pub fn store_omitted<F: Serialize + DeserializeOwned>(
+    fields: &mut Fields,
+    name: &'static str,
+    value: &F,
+    is_omitted: fn(&F) -> bool,
+) {
+    // Some types have no JSON for their absent value.
+    if !fields.contains_key(name)
+        && let Ok(json) = serde_json::to_string(value)
+        && serde_json::from_str(&json).is_ok_and(|read| is_omitted(&read))
+    {
+        fields.insert(name.to_owned(), json.into());
+        with_report(|report| report.omitted.push(name));
+    }
+}
+
+/// Returns whether the save must pass its fields to [`DescribedField`] or [`OtherField`].
+#[inline]
+#[must_use]
+pub fn describes_fields() -> bool {
+    with_report(|report| !report.is_proved()) == Some(true)
+}
+
+/// A field with its stored name. Method resolution selects [`DescribedField`] before [`OtherField`].
+pub struct NamedField<'a, F>(pub &'static str, pub &'a F);
+
+/// The field types whose contents can be reached.
+pub trait DescribedField {
+    /// Adds the facts that the field's JSON does not show to the report of the save.
+    fn describe_field(&self);
+}
+
+/// All other field types.
+pub trait OtherField {
+    /// See [`DescribedField::describe_field`].
+    fn describe_field(&self);
+}
+
+impl<F> OtherField for &NamedField<'_, F> {
+    fn describe_field(&self) {
+        add_variants(self.0, std::slice::from_ref(self.1));
+    }
+}
+
+impl<T> DescribedField for NamedField<'_, Option<T>> {
+    fn describe_field(&self) {
+        add_variants(self.0, self.1.as_slice());
+    }
+}
+
+impl<T> DescribedField for NamedField<'_, Vec<T>> {
+    fn describe_field(&self) {
+        add_variants(self.0, self.1);
+    }
+}
+
+impl<K, V: Serialize + DeserializeOwned> DescribedField for NamedField<'_, Map<K, V>> {
+    fn describe_field(&self) {
+        set_entry_type::<V>(&self.1.handle);
+    }
+}
+
+impl<T: Serialize + DeserializeOwned> DescribedField for NamedField<'_, Log<T>> {
+    fn describe_field(&self) {
+        set_entry_type::<T>(&self.1.handle);
+    }
+}
+
+fn set_entry_type<T: Serialize + DeserializeOwned>(collection: &CollectionHandle) {
+    collection.lock().recode = Some(|json| serde_json::to_string(&nan::from_slice::<T>(json.as_bytes()).ok()?).ok());
+}
+
+fn add_variants<T>(field: &str, values: &[T]) {
+    let mut variants = Composition::default();
+    values.iter().for_each(|value| variants.add_discriminant(value));
+    add_to_field(field, &variants);
+}
+
+fn add_to_field(field: &str, variants: &Composition) {
+    with_report(|report| {
+        report.composition.extend(variants);
+        report.scans.get_mut(field).into_iter().for_each(|scan| scan.composition.extend(variants));
+    });
+}

@@ -1,0 +1,123 @@
+//! Brings stored fields into the form of the struct that has loaded them. No handler has a part in it.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::StateError;
+use super::layout::{MOVES, StateLayout};
+use super::read_back::is_same_state;
+use super::readers::{READERS, ReaderRecord};
+use super::rules::StateLevel;
+use crate::json::dropped::{FOREIGN_VALUES, RecodedValue};
+use crate::json::is_same;
+use crate::service::{Executable, Fields};
+
+/// A struct that was loaded from `stored` and encodes as `seen`.
+#[derive(Clone, Copy)]
+pub(crate) struct LoadedStruct<'a> {
+    pub(crate) service: &'a dyn Executable,
+    pub(crate) layout: StateLayout,
+    pub(crate) stored: &'a Fields,
+    pub(crate) seen: &'a Fields,
+}
+
+/// The form of the handler that writes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WriterForm {
+    Turn,
+    /// Before level 14, a flow stores defaults only with a migration.
+    Flow,
+}
+
+/// The stored fields after renames, `migrate` and `removed`, with all defaults and records.
+#[derive(Default)]
+pub(crate) struct StateUpgrade {
+    pub(crate) fields: Fields,
+    /// The earlier values of the fields from which it drops something that the struct reads but does not write.
+    pub(crate) unwritten: Fields,
+    /// Whether `migrate` or an alias has changed any field.
+    pub(crate) has_conversions: bool,
+    /// The fields that took their values from `migrate` or an alias.
+    pub(super) converted: Vec<String>,
+    /// See [`super::layout::StateView::redirects`].
+    pub(super) redirects: BTreeMap<String, String>,
+    /// The stored fields that the struct does not read.
+    pub(super) unknown: Vec<String>,
+}
+
+impl LoadedStruct<'_> {
+    pub(crate) fn upgrade(self, form: WriterForm, level: StateLevel) -> Result<StateUpgrade, StateError> {
+        let Self { service, layout, stored, seen } = self;
+        let defaults = || layout.load_and_save(service, &Fields::new());
+        let view = layout.view(stored, &defaults)?;
+        let mut upgrade = StateUpgrade::default();
+        upgrade.converted.extend(view.migrated.iter().chain(view.renamed.iter().map(|(_, new)| new)).cloned());
+        let is_outdated =
+            !upgrade.converted.is_empty() || view.removed.iter().any(|it| !layout.removed.contains(&&**it));
+        for (name, value) in &view.fields {
+            if seen.contains_key(name) {
+                self.renew_field(name, value, &mut upgrade);
+            } else if self.reads(name) {
+                upgrade.unwritten.insert(name.clone(), value.clone());
+            } else if !(is_outdated && level == StateLevel::Standalone) {
+                upgrade.fields.insert(name.clone(), value.clone());
+                upgrade.unknown.push(name.clone());
+            }
+        }
+        if form == WriterForm::Turn || level >= StateLevel::Level14 || is_outdated || !upgrade.unwritten.is_empty() {
+            for (name, default) in seen {
+                upgrade.fields.entry(name.clone()).or_insert_with(|| default.clone());
+            }
+        }
+        for (name, stored_name) in &view.redirects {
+            for fields in [&mut upgrade.fields, &mut upgrade.unwritten] {
+                let moved = fields.remove(name);
+                fields.extend(moved.map(|value| (stored_name.clone(), value)));
+            }
+        }
+        if level >= StateLevel::Level13 || stored.contains_key(MOVES) {
+            upgrade.fields.extend(layout.moves_after_write(&view).map(|moves| (MOVES.to_owned(), moves.into())));
+        }
+        let needs_record = layout.migrate.is_some() || !view.removed.is_empty();
+        if needs_record && level >= StateLevel::Level14 || stored.contains_key(READERS) {
+            ReaderRecord::after_write(&layout, &view, layout.names(&defaults)?).store(&mut upgrade.fields);
+        }
+        Ok(StateUpgrade { redirects: view.redirects, has_conversions: is_outdated, ..upgrade })
+    }
+
+    fn renew_field(self, name: &str, value: &Bytes, upgrade: &mut StateUpgrade) {
+        let renewed = self.examine_field(name, value, |field| field.renew());
+        if renewed.as_ref().is_some_and(|renewed| renewed.drops_members) {
+            upgrade.unwritten.insert(name.to_owned(), value.clone());
+        }
+        upgrade.fields.insert(name.to_owned(), renewed.map_or_else(|| value.clone(), |renewed| renewed.json.into()));
+    }
+
+    /// Calls `examine` if the struct encodes the field `name` as other JSON than `value`.
+    pub(super) fn examine_field<T>(self, name: &str, value: &Bytes, examine: fn(RecodedValue<'_>) -> T) -> Option<T> {
+        let loaded = self.seen.get(name).filter(|loaded| !is_same(value, loaded))?;
+        let recode = |json: &str| self.layout.recode_field(self.service, self.seen, name, json);
+        Some(examine(RecodedValue { stored: text(value)?, loaded: text(loaded)?, recode: &recode }))
+    }
+
+    /// Returns whether the struct reads a stored field that it does not write.
+    pub(super) fn reads(self, name: &str) -> bool {
+        let is_declared = self.layout.field(name).is_some();
+        if is_declared || self.layout.is_complete {
+            return is_declared;
+        }
+        let load = |fields: &Fields| self.layout.load_and_save(self.service, fields);
+        let loads_alike = |fields: &Fields| load(fields).is_ok_and(|read| is_same_state(&read, self.seen));
+        let has_effect = |foreign: &&'static str| {
+            let mut fields = self.seen.clone();
+            fields.insert(name.to_owned(), Bytes::from(*foreign));
+            !loads_alike(&fields)
+        };
+        FOREIGN_VALUES.iter().any(has_effect) && loads_alike(self.seen)
+    }
+}
+
+pub(super) fn text(value: &Bytes) -> Option<&str> {
+    str::from_utf8(value).ok()
+}

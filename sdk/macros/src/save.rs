@@ -1,0 +1,68 @@
+//! Generates the part of `Entity::save` that reaches the fields directly.
+
+use proc_macro2::TokenStream;
+use quote::quote;
+use syn::{Expr, ExprLit, ExprPath, ItemStruct, Lit, Meta};
+
+use crate::layout::{option_name, serde_options, stored_name};
+
+/// The options after which a field's own `Serialize` and `Deserialize` do not decide on its value.
+const OVERRIDES: [&str; 5] = ["with", "serialize_with", "deserialize_with", "skip_serializing", "skip_deserializing"];
+
+/// Returns the body of `save`. `encode` is the expression that encodes the struct.
+pub(crate) fn body(item: &ItemStruct, encode: &TokenStream) -> TokenStream {
+    let support = quote!(::abide::__private::macro_support);
+    let mut omitted = Vec::new();
+    let mut described = Vec::new();
+    for field in &item.fields {
+        let options = serde_options(&field.attrs);
+        let is_overridden = options.iter().any(|option| OVERRIDES.contains(&option_name(option).as_str()));
+        let Some(name) = stored_name(item, field).filter(|_| !is_overridden && !is_packed(item)) else { continue };
+        let ident = &field.ident;
+        described.push(quote!((&#support::NamedField(#name, &self.#ident)).describe_field();));
+        if let Some(is_omitted) = options.iter().find_map(skip_condition) {
+            omitted.push(quote! {
+                #support::store_omitted(&mut __fields, #name, &self.#ident, |__value| #is_omitted(__value));
+            });
+        }
+    }
+    if described.is_empty() {
+        return encode.clone();
+    }
+    let store_omitted = (!omitted.is_empty()).then(|| {
+        quote! {
+            let mut __fields = __fields;
+            if #support::stores_omitted::<Self>(&__fields) {
+                #(#omitted)*
+            }
+        }
+    });
+    quote! {
+        #[allow(unused_imports)]
+        use #support::{DescribedField as _, OtherField as _};
+        let __fields = #encode?;
+        #store_omitted
+        #[allow(deprecated)]
+        if #support::describes_fields() {
+            #(#described)*
+        }
+        ::core::result::Result::Ok(__fields)
+    }
+}
+
+/// Returns whether the struct forbids references to its fields.
+fn is_packed(item: &ItemStruct) -> bool {
+    item.attrs.iter().any(|it| it.path().is_ident("repr") && quote!(#it).to_string().contains("packed"))
+}
+
+fn skip_condition(option: &Meta) -> Option<ExprPath> {
+    let mut value = &option.require_name_value().ok().filter(|pair| pair.path.is_ident("skip_serializing_if"))?.value;
+    // A literal from `macro_rules` arrives in a group.
+    while let Expr::Group(group) = value {
+        value = &group.expr;
+    }
+    match value {
+        Expr::Lit(ExprLit { lit: Lit::Str(path), .. }) => path.parse().ok(),
+        _ => None,
+    }
+}
