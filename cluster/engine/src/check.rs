@@ -5,15 +5,17 @@
 //! |---|---|
 //! | `export` | turns the tables of a partition into pages, on a node or from a snapshot |
 //! | `snapshot` | reads snapshots as tables |
-//! | `checker`, `state`, `work`, `indexes`, `unique`, `leftovers` | check the pages against the new code |
-//! | `code`, `rollback` | describe a build, and compare the new one with the running one |
+//! | `checker`, `state`, `work`, `losses`, `indexes`, `unique`, `leftovers` | check the pages against the new code |
+//! | `code`, `rollback`, `interfaces` | describe a build, and compare the new one with the running one |
 //! | `tally`, `report`, `render` | count the findings and present them |
 
 mod checker;
 mod code;
 mod export;
 mod indexes;
+mod interfaces;
 mod leftovers;
+mod losses;
 mod render;
 mod report;
 mod rollback;
@@ -23,10 +25,11 @@ mod tally;
 mod unique;
 mod work;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use abide_model::id::PartitionId;
+use abide_model::table::NodeState;
 use abide_sdk::Registry;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -40,6 +43,7 @@ pub use self::snapshot::SnapshotSource;
 use self::tally::Tally;
 use crate::engine::Engine;
 use crate::request::Freshness;
+use crate::sink::SinkColumns;
 
 /// Maximum number of partitions that are checked at once. Each holds one page in memory.
 const WORKERS_MAX: usize = 8;
@@ -77,10 +81,22 @@ pub struct NewBuild {
     pub registry: Registry,
     /// The names of the schedules that it declares, or `None` if they are not known.
     pub schedules: Option<BTreeSet<String>>,
+    /// The columns that a projection of each type would fill, or `None` if they are not known.
+    pub columns: Option<BTreeMap<String, SinkColumns>>,
+    /// Identifies the program's file.
+    pub fingerprint: Option<u64>,
+}
+
+impl NewBuild {
+    /// Describes a build of which only the bound types are known.
+    #[must_use]
+    pub fn of(registry: Registry) -> Self {
+        Self { registry, schedules: None, columns: None, fingerprint: None }
+    }
 }
 
 /// The facts about a cluster that a check needs besides its rows. `GET /export` returns them.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ExportIndex {
     partitions: u32,
     /// The services of deployments, which the check skips.
@@ -90,6 +106,20 @@ pub struct ExportIndex {
     /// The ids of the indexes that this code declares.
     #[serde(default)]
     declared_indexes: BTreeSet<u64>,
+    /// The number of nodes that have not been removed. Earlier releases omit it, and the fields below.
+    pub nodes: Option<usize>,
+    /// Identifies the program of the node that answered.
+    fingerprint: Option<u64>,
+    /// The columns of that node's projections, by type.
+    #[serde(default)]
+    columns: BTreeMap<String, SinkColumns>,
+}
+
+impl ExportIndex {
+    /// Returns whether both builds may run at once during a deploy.
+    fn has_rolling_deploys(&self) -> bool {
+        self.nodes != Some(1)
+    }
 }
 
 /// A cluster or its snapshots.
@@ -167,7 +197,7 @@ pub fn check_source(
 /// # Errors
 /// [`CheckError`] if a partition cannot be read.
 pub async fn check_registry(engine: &Engine, registry: Registry) -> Result<CheckReport, CheckError> {
-    check_build(engine, &NewBuild { registry, schedules: None }).await
+    check_build(engine, &NewBuild::of(registry)).await
 }
 
 /// Checks `build` against the data of the engine's cluster, and against the engine's code for a rollback.
@@ -194,11 +224,15 @@ pub async fn check_build(engine: &Engine, build: &NewBuild) -> Result<CheckRepor
 pub fn export_index(engine: &Engine) -> ExportIndex {
     let registry = engine.registry();
     let remote = registry.services().chain(registry.kept()).filter(|service| service.remote().is_some());
+    let wanted = engine.cluster().wanted();
     ExportIndex {
         partitions: engine.partitions(),
         deployed: remote.map(|service| service.descriptor().name.clone()).collect(),
         code: Some(BuildCode::of(registry)),
         declared_indexes: engine.indexes().declared().iter().map(|index| index.definition.id().0).collect(),
+        nodes: Some(wanted.nodes.values().filter(|node| node.state() != NodeState::Removed).count()),
+        fingerprint: engine.holds().fingerprint(),
+        columns: engine.projections().columns(),
     }
 }
 

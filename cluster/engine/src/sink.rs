@@ -21,6 +21,9 @@ use futures_util::future::BoxFuture;
 /// The latest token of each data folder.
 pub type FolderTokens = BTreeMap<String, i64>;
 
+/// The types of columns, by names such as `cart.total`.
+pub type SinkColumns = BTreeMap<String, String>;
+
 /// A service and the sink that receives its objects. A node has at most one per service.
 #[derive(Clone)]
 pub struct Projection {
@@ -33,6 +36,11 @@ pub struct Projection {
 pub trait Sink: Send + Sync + 'static {
     /// Names the destination for operators, without secrets.
     fn describe(&self) -> String;
+
+    /// Returns the columns that readers of the destination rely on. The check before a deploy compares them.
+    fn columns(&self) -> SinkColumns {
+        SinkColumns::new()
+    }
 
     /// Stores the folder's token, atomically. Fails with [`SinkError::Copied`] if the lineage lacks the stored one.
     fn admit<'a>(&'a self, lineage: &'a FolderLineage) -> BoxFuture<'a, Result<(), SinkError>>;

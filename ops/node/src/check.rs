@@ -15,6 +15,7 @@ use serde::Serialize;
 use self::flags::{CheckFlags, USAGE};
 use self::progress::ProgressBar;
 use self::remote::ClusterSource;
+pub use crate::node::crashes::fingerprint;
 
 const EXIT_SAFE: u8 = 0;
 const EXIT_FINDINGS: u8 = 1;

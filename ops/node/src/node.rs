@@ -4,7 +4,7 @@
 //! order, so accepted work is either finished or durable in the log.
 
 mod certificates;
-mod crashes;
+pub(crate) mod crashes;
 mod disk;
 mod drivers;
 mod last_words;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use abide_engine::config::{PostgresConfig, Secret};
-use abide_engine::sink::Projection;
+use abide_engine::sink::{Projection, SinkColumns};
 use abide_sdk::Registry;
 use abide_sdk::service::Executable;
 
@@ -83,6 +83,22 @@ struct SharedDatabase {
 impl PostgresProjections {
     pub fn add(&mut self, service: &str, target: Postgres) {
         self.0.push(DeclaredProjection { service: service.to_owned(), target, needs_code: true });
+    }
+
+    /// Returns the columns that a projection of each type would fill, because settings can project any type. It needs
+    /// no connection string.
+    #[must_use]
+    pub fn into_columns(self, registry: &Registry) -> BTreeMap<String, SinkColumns> {
+        let mut columns = BTreeMap::new();
+        for code in registry.bound().filter(|code| code.descriptor().kind.is_keyed()) {
+            let service = &code.descriptor().name;
+            let declared = self.0.iter().find(|declared| registry.stored_name(&declared.service) == service);
+            let name = declared.and_then(|declared| declared.target.name.as_deref());
+            // An invalid projection fills no column.
+            let filled = ProjectionLayout::filled_columns(name, &**code).unwrap_or_default();
+            columns.insert(service.clone(), filled);
+        }
+        columns
     }
 
     /// Adds the projections of the settings, and checks all of them without connecting.

@@ -26,7 +26,7 @@ impl PostgresType {
     const ALL: [Self; 6] = [Self::Boolean, Self::Bigint, Self::Numeric, Self::Double, Self::Text, Self::Jsonb];
 
     /// Returns the spelling of `format_type`.
-    fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Boolean => "boolean",
             Self::Bigint => "bigint",
@@ -94,6 +94,16 @@ pub(crate) struct FieldLookup {
 pub(crate) struct ProjectedField {
     pub(crate) lookup: FieldLookup,
     pub(crate) content: FieldContent,
+}
+
+impl ProjectedField {
+    /// Returns the field as the builds before its renames declared it.
+    pub(crate) fn under_aliases(&self) -> impl Iterator<Item = Self> {
+        self.lookup.aliases.iter().map(|alias| Self {
+            lookup: FieldLookup { name: alias.clone(), aliases: Vec::new(), default: None },
+            content: self.content,
+        })
+    }
 }
 
 /// Returns the fields in the order of their declaration, followed by flattened ones.

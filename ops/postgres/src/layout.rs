@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use abide_engine::sink::SinkColumns;
 use abide_sdk::service::Executable;
 
 use crate::error::ProjectionMistake;
-use crate::fields::{FieldLookup, fields_of};
+use crate::fields::{FieldLookup, ProjectedField, fields_of};
 use crate::quote::SqlName;
 use crate::view::{TypedView, ViewSources, avoid};
 
@@ -44,22 +45,48 @@ impl ProjectionLayout {
             fields: Vec::new(),
         };
         let Some(code) = code else { return Ok(layout) };
+        let fields = fields_of(code);
+        layout.add_views(chosen_name, code, &fields)?;
+        layout.fields = fields.into_iter().map(|field| field.lookup).collect();
+        Ok(layout)
+    }
 
-        let mut prefixes = BTreeSet::from([layout.name.clone()]);
+    fn add_views(
+        &mut self,
+        chosen_name: Option<&str>,
+        code: &dyn Executable,
+        fields: &[ProjectedField],
+    ) -> Result<(), ProjectionMistake> {
+        let mut prefixes = BTreeSet::from([self.name.clone()]);
         if chosen_name.is_none() {
             prefixes.extend(code.descriptor().names().map(snake_case));
         }
-        let fields = fields_of(code);
-        let sources = ViewSources::new(&layout.qualify(&layout.objects), layout.qualify(&layout.entries), &fields);
+        let sources = ViewSources::new(&self.qualify(&self.objects), self.qualify(&self.entries), fields);
         for prefix in prefixes {
-            layout.views.push(sources.object_view(SqlName::new(&prefix), &fields)?);
-            for field in &fields {
+            self.views.push(sources.object_view(SqlName::new(&prefix), fields)?);
+            for field in fields {
                 let suffix = avoid(&field.lookup.name, &[OBJECTS_SUFFIX, ENTRIES_SUFFIX]);
-                layout.views.extend(sources.entry_view(SqlName::new(&format!("{prefix}_{suffix}")), field));
+                self.views.extend(sources.entry_view(SqlName::new(&format!("{prefix}_{suffix}")), field));
             }
         }
-        layout.fields = fields.into_iter().map(|field| field.lookup).collect();
-        Ok(layout)
+        Ok(())
+    }
+
+    /// Returns the columns of `code`, and those of earlier builds that its aliases keep current.
+    pub(crate) fn filled_columns(
+        chosen_name: Option<&str>,
+        code: &dyn Executable,
+    ) -> Result<SinkColumns, ProjectionMistake> {
+        let mut layout = Self::new("", &code.descriptor().name, chosen_name, None)?;
+        let fields = fields_of(code);
+        let renamed: Vec<_> = fields.iter().flat_map(ProjectedField::under_aliases).collect();
+        layout.add_views(chosen_name, code, &renamed)?;
+        layout.add_views(chosen_name, code, &fields)?;
+        Ok(layout.columns())
+    }
+
+    pub(crate) fn columns(&self) -> SinkColumns {
+        self.views.iter().flat_map(TypedView::column_types).collect()
     }
 
     pub(crate) fn relations(&self) -> impl Iterator<Item = &SqlName> {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use abide_engine::sink::{BatchOutcome, FolderLineage, FolderTokens, Sink, SinkBatch, SinkError};
+use abide_engine::sink::{BatchOutcome, FolderLineage, FolderTokens, Sink, SinkBatch, SinkColumns, SinkError};
 use abide_model::id::PartitionId;
 use futures_util::future::BoxFuture;
 use tokio_postgres::types::Type;
@@ -113,6 +113,10 @@ impl PostgresSink {
 impl Sink for PostgresSink {
     fn describe(&self) -> String {
         format!("postgres://{} {}.{}", self.pool.endpoint.label, self.layout.schema.unquoted(), self.layout.name)
+    }
+
+    fn columns(&self) -> SinkColumns {
+        self.layout.columns()
     }
 
     fn admit<'a>(&'a self, lineage: &'a FolderLineage) -> BoxFuture<'a, Result<(), SinkError>> {

@@ -1,5 +1,6 @@
 //! The queries of the views. The tables hold only JSON, so new code never rewrites them.
 
+use abide_engine::sink::SinkColumns;
 use abide_sdk::__private::MOVES;
 
 use crate::error::ProjectionMistake;
@@ -51,6 +52,11 @@ pub(crate) struct ViewQuery {
 impl TypedView {
     pub(crate) fn under_other_name(&self, name: SqlName) -> Self {
         Self { name, is_foreign: true, ..self.clone() }
+    }
+
+    pub(crate) fn column_types(&self) -> SinkColumns {
+        let name = |column: &ViewColumn| format!("{}.{}", self.name.unquoted(), column.name.unquoted());
+        self.columns.iter().map(|column| (name(column), column.kind.name().to_owned())).collect()
     }
 
     /// Keeps the columns of other builds, so that reports survive a deploy and a rollback.

@@ -218,7 +218,9 @@ impl ServerBuilder {
         let flags: Vec<_> = flags.into_iter().collect();
         if check::is_requested(&flags) {
             let schedules = Some(self.schedules.into_iter().map(|schedule| schedule.name).collect());
-            let build = NewBuild { registry: self.registry.build(), schedules };
+            let registry = self.registry.build();
+            let columns = Some(self.projections.into_columns(&registry));
+            let build = NewBuild { registry, schedules, columns, fingerprint: check::fingerprint().ok() };
             return ExitCode::from(check::run(&build, &flags, &mut std::io::stdout()));
         }
         let config = match Config::parse(flags.iter().cloned(), std::env::vars_os()) {

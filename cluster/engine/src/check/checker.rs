@@ -2,25 +2,36 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use super::code::BuildCode;
+use super::code::{BuildCode, RunningBuild};
 use super::indexes::IndexCheck;
+use super::rollback::{Risk, RiskPeriod};
 use super::tally::Tally;
 use super::{CheckError, CheckReport, ExportIndex, ExportPage, FindingKind, NewBuild, Rollback};
-use super::{leftovers, rollback, state, work};
+use super::{interfaces, leftovers, rollback, state, work};
 
 pub(super) struct Checker<'a> {
     build: &'a NewBuild,
     index: &'a ExportIndex,
     indexes: IndexCheck<'a>,
+    new: BuildCode,
+    running: RunningBuild<'a>,
 }
 
 impl<'a> Checker<'a> {
     pub(super) fn new(build: &'a NewBuild, index: &'a ExportIndex) -> Result<Self, CheckError> {
-        match build.registry.conflict() {
-            Some(conflict) => Err(CheckError::Conflict(conflict.to_owned())),
-            None if index.partitions == 0 => Err(CheckError::Source("the cluster has no partitions".to_owned())),
-            None => Ok(Self { build, index, indexes: IndexCheck::new(&build.registry, index) }),
+        if let Some(conflict) = build.registry.conflict() {
+            return Err(CheckError::Conflict(conflict.to_owned()));
         }
+        if index.partitions == 0 {
+            return Err(CheckError::Source("the cluster has no partitions".to_owned()));
+        }
+        let new = BuildCode::of(&build.registry);
+        let code = index.code.as_ref();
+        let is_same_program = build.fingerprint.is_some() && build.fingerprint == index.fingerprint;
+        // One program may choose its bindings when it starts.
+        let running = RunningBuild { code, is_identical: is_same_program && code == Some(&new) };
+        let indexes = IndexCheck::new(&build.registry, &new, index);
+        Ok(Self { build, index, indexes, new, running })
     }
 
     pub(super) fn check(&self, page: ExportPage, tally: &mut Tally) {
@@ -42,7 +53,7 @@ impl<'a> Checker<'a> {
         tally.indexes.extend(page.indexes.into_iter().map(|index| (index.id(), index)));
         for item in page.work.into_iter().filter(|item| is_native(&item.target.service)) {
             self.indexes.check_work(&item, tally);
-            work::check(self.build, self.index.code.as_ref(), item, tally);
+            work::check(self.build, self.running, item, tally);
         }
     }
 
@@ -53,14 +64,28 @@ impl<'a> Checker<'a> {
             matches!(kind, FindingKind::Removed | FindingKind::Migrated | FindingKind::Needed | FindingKind::Unneeded)
         };
         let (mut notes, mut findings): (Vec<_>, Vec<_>) = tally.into_findings().partition(|found| is_note(found.kind));
-        let new = BuildCode::of(&self.build.registry);
-        let running = self.index.code.as_ref();
-        findings.extend(running.iter().flat_map(|running| work::renamed_signals(running, &new)));
+        let new = &self.new;
+        if let Some(running) = self.running.code {
+            findings.extend(work::renamed_signals(running, new));
+            findings.extend(interfaces::changed_indexes(running, new));
+            notes.extend(interfaces::published_indexes(running, new));
+        }
+        if let Some(columns) = &self.build.columns {
+            findings.extend(interfaces::changed_columns(&self.index.columns, columns));
+        }
+        let mut risks = Vec::new();
+        if !self.running.is_identical {
+            risks.extend(rollback::risks(self.running.code, new, &notes));
+            risks.extend(self.indexes.risks(&stored_indexes, new, &notes).into_iter().map(Risk::of_overlap));
+        }
+        if self.index.has_rolling_deploys() {
+            let of_overlap = risks.iter().filter(|risk| risk.period == RiskPeriod::Overlap);
+            findings.extend(of_overlap.map(|risk| risk.finding.clone()));
+        }
         findings.sort_by(|one, other| one.service.cmp(&other.service));
-        let mut risks = rollback::risks(running, &new, &notes);
-        risks.extend(self.indexes.risks(&stored_indexes, &notes));
+        let mut risks: Vec<_> = risks.into_iter().map(|risk| risk.finding).collect();
         risks.sort_by(|one, other| one.service.cmp(&other.service));
-        leftovers::add_notes(running, &new, &findings, &mut notes);
+        leftovers::add_notes(self.running.code, new, &findings, &mut notes);
         notes.extend(self.indexes.notes(&stored_indexes));
         notes.sort_by(|one, other| one.service.cmp(&other.service));
         CheckReport { findings, notes, rollback: Rollback::new(risks), read }

@@ -1,25 +1,44 @@
 //! Describes the types and handlers of a build. A node publishes this, and a newer build reads it.
 
+use std::collections::BTreeSet;
+
 use abide_model::command::{Access, Form};
+use abide_sdk::__private::default_fields;
 use abide_sdk::__private::outline::Shape;
 use abide_sdk::Registry;
-use abide_sdk::service::{Executable, Kind};
+use abide_sdk::service::{Executable, Fields, Kind};
 use serde::{Deserialize, Serialize};
+
+use super::checker::guarded;
+use super::interfaces::PublicIndex;
 
 /// The context method of a gate.
 const GATE: &str = "changed";
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// The build that a deploy replaces.
+#[derive(Clone, Copy)]
+pub(super) struct RunningBuild<'a> {
+    /// `None` for snapshots.
+    pub(super) code: Option<&'a BuildCode>,
+    /// Whether the new build is the same program with the same bindings.
+    pub(super) is_identical: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct BuildCode {
     pub(super) current: Vec<ServiceCode>,
     pub(super) kept: Vec<ServiceCode>,
+    /// Earlier releases omit it.
+    pub(super) public_indexes: Option<Vec<PublicIndex>>,
 }
 
 impl BuildCode {
     pub(super) fn of(registry: &Registry) -> Self {
+        let indexes = registry.bound().flat_map(|service| service.indexes());
         Self {
             current: registry.bound().map(|service| ServiceCode::of(&**service)).collect(),
             kept: registry.bound_kept().map(|service| ServiceCode::of(&**service)).collect(),
+            public_indexes: Some(indexes.filter(|index| index.is_public).map(PublicIndex::of).collect()),
         }
     }
 
@@ -33,13 +52,15 @@ impl BuildCode {
     }
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct ServiceCode {
     pub(super) name: String,
     pub(super) kind: String,
     /// Empty for code without versions.
     pub(super) version: String,
     pub(super) state: Shape,
+    /// `None` for a service, and from earlier releases.
+    pub(super) storage: Option<StorageCode>,
     pub(super) handlers: Vec<HandlerCode>,
 }
 
@@ -73,6 +94,7 @@ impl ServiceCode {
             kind: kind.to_owned(),
             version: descriptor.version.clone(),
             state,
+            storage: StorageCode::of(service),
             handlers: handlers.collect(),
         }
     }
@@ -86,7 +108,36 @@ impl ServiceCode {
     }
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// The treatment of stored fields that the shape of a struct does not show.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct StorageCode {
+    pub(super) has_migrate: bool,
+    pub(super) removed: BTreeSet<String>,
+    pub(super) aliases: BTreeSet<String>,
+    pub(super) written: BTreeSet<String>,
+    /// The fields with `skip_serializing`.
+    pub(super) unwritten: BTreeSet<String>,
+}
+
+impl StorageCode {
+    fn of(service: &dyn Executable) -> Option<Self> {
+        if !service.descriptor().kind.is_keyed() {
+            return None;
+        }
+        let layout = guarded(|| service.instantiate(&Fields::new()).map(|instance| instance.layout())).ok()?.ok()?;
+        let written: BTreeSet<_> = guarded(|| default_fields(service)).ok()?.ok()?.into_keys().collect();
+        let declared = layout.fields.iter().map(|field| field.name.to_owned());
+        Some(Self {
+            has_migrate: layout.migrate.is_some(),
+            removed: layout.removed.iter().copied().map(str::to_owned).collect(),
+            aliases: layout.fields.iter().flat_map(|field| field.aliases).copied().map(str::to_owned).collect(),
+            unwritten: declared.filter(|name| !written.contains(name)).collect(),
+            written,
+        })
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct HandlerCode {
     pub(super) name: String,
     pub(super) is_flow: bool,
@@ -97,9 +148,9 @@ pub(super) struct HandlerCode {
 }
 
 impl HandlerCode {
-    /// Returns whether the argument may have the member at `path`, such as `parts.0.tax`.
+    /// Returns whether the argument may have the part at `path`, such as `.parts[].tax`.
     pub(super) fn may_read(&self, path: &str) -> bool {
-        may_have_member(&self.argument, path.rsplit('.').next().unwrap_or(path))
+        path.rsplit_once('.').is_none_or(|(_, name)| may_have_member(&self.argument, name.trim_end_matches("[]")))
     }
 
     /// Returns the signals that the handler's own text names with a literal.
@@ -110,7 +161,7 @@ impl HandlerCode {
 
     /// Returns the gates that the handler's own text names with a literal.
     pub(super) fn gates(&self) -> impl Iterator<Item = &str> {
-        let gates = self.operations.iter().filter(|call| call.method == GATE && !call.name.is_empty());
+        let gates = self.operations.iter().filter(|call| call.is_gate() && !call.name.is_empty());
         gates.map(|call| call.name.as_str())
     }
 }
@@ -133,6 +184,12 @@ pub(super) struct FlowCall {
     method: String,
     /// The literal name of a step, gate, signal or promise, or else empty.
     name: String,
+}
+
+impl FlowCall {
+    pub(super) fn is_gate(&self) -> bool {
+        self.method == GATE
+    }
 }
 
 impl std::fmt::Display for FlowCall {

@@ -2,19 +2,19 @@
 //!
 //! An index reads stored fields, but a handler sees them after `migrate`, `removed` and aliases.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use abide_model::command::{Access, Form};
 use abide_model::index::{IndexDefinition, IndexId};
-use abide_sdk::__private::{MOVES, StateFit};
+use abide_sdk::__private::{MOVES, StateComparison, StateFit};
 use abide_sdk::Registry;
-use abide_sdk::service::{Executable, Fields};
+use abide_sdk::service::Fields;
 
 use super::FindingKind::{Indexed, Migrated, Misindexed, Removed, Rollback, Unchecked, Unneeded};
-use super::checker::guarded;
+use super::code::BuildCode;
 use super::export::{ExportedObject, ExportedWork, WorkKind};
 use super::tally::{Item, Place, Tally};
-use super::unique::UniqueCheck;
+use super::unique::{UniqueCandidate, UniqueCheck};
 use super::{ExportIndex, Finding, FindingKind};
 
 /// The stored versions that are not being dropped.
@@ -24,21 +24,27 @@ pub(super) struct IndexCheck<'a> {
     registry: &'a Registry,
     cluster: &'a ExportIndex,
     declared: Vec<IndexDefinition>,
+    /// The types with `migrate`, which can give two objects one value of a unique field.
+    migrating: BTreeSet<String>,
     unique: UniqueCheck,
 }
 
 impl<'a> IndexCheck<'a> {
-    pub(super) fn new(registry: &'a Registry, cluster: &'a ExportIndex) -> Self {
+    pub(super) fn new(registry: &'a Registry, new: &BuildCode, cluster: &'a ExportIndex) -> Self {
         let declared = registry.bound().flat_map(|code| code.indexes()).map(|index| index.definition).collect();
-        Self { registry, cluster, declared, unique: UniqueCheck::default() }
+        let migrating = new.current.iter().filter(|code| code.storage.as_ref().is_some_and(|it| it.has_migrate));
+        let migrating = migrating.map(|code| code.name.clone()).collect();
+        Self { registry, cluster, declared, migrating, unique: UniqueCheck::default() }
     }
 
     /// Reports the indexes that would list `object` under another value than its handlers see, or as a duplicate.
-    pub(super) fn check_object(&self, object: &ExportedObject, fit: &StateFit, tally: &mut Tally) {
+    pub(super) fn check_object(&self, object: &ExportedObject, comparison: &StateComparison, tally: &mut Tally) {
+        let StateComparison { fit, loaded, .. } = comparison;
         let service = object.service.as_str();
         for index in self.declared.iter().filter(|index| index.service == service) {
-            if index.is_unique && !self.is_running(index) {
-                self.unique.check_object(index, object, tally);
+            if index.is_unique && (self.migrating.contains(service) || !self.is_running(index)) {
+                let is_new = !self.is_running(index) || index.fields.iter().any(|field| is_converted(fit, &field.name));
+                self.unique.check_object(index, UniqueCandidate { key: &object.key, loaded, is_new }, tally);
             }
             let mut names = index.fields.iter().map(|field| &field.name);
             let mut add = |message: String, remedy: &str| {
@@ -99,16 +105,16 @@ impl<'a> IndexCheck<'a> {
     }
 
     /// Returns a risk for each index of the running build whose field the new build moves, deletes or converts.
-    pub(super) fn risks(&self, stored: &StoredDefinitions, notes: &[Finding]) -> Vec<Finding> {
+    pub(super) fn risks(&self, stored: &StoredDefinitions, new: &BuildCode, notes: &[Finding]) -> Vec<Finding> {
         let mut risks = Vec::new();
         // Snapshots do not describe the running code, so it may use any stored version.
         for index in stored.values().filter(|index| self.cluster.code.is_none() || self.is_running(index)) {
-            let Some(code) = self.registry.get(&index.service) else { continue };
-            let mut changed = retired_names(code.as_ref());
+            let Some(code) = new.service(&index.service) else { continue };
+            let mut changed: Vec<_> = code.storage.iter().flat_map(|it| it.aliases.union(&it.removed)).collect();
             let rewrites =
                 notes.iter().filter(|it| it.service == index.service && matches!(it.kind, Migrated | Removed));
-            changed.extend(rewrites.map(|note| note.subject.clone()));
-            if let Some(field) = index.fields.iter().find(|field| changed.contains(&field.name)) {
+            changed.extend(rewrites.map(|note| &note.subject));
+            if let Some(field) = index.fields.iter().find(|field| changed.contains(&&field.name)) {
                 let message = format!(
                     "the new build renames, removes or migrates `{}`, so the running build's queries can miss the \
                      objects that it writes",
@@ -141,15 +147,6 @@ fn is_moved(fields: &Fields, name: &str) -> bool {
     let Some(moves) = fields.get(MOVES).filter(|_| !fields.contains_key(name)) else { return false };
     let moves: BTreeMap<String, String> = serde_json::from_slice(moves).unwrap_or_default();
     moves.get(name).is_some_and(|new| fields.contains_key(new))
-}
-
-/// Returns the stored names that `code` deletes when it writes an object.
-fn retired_names(code: &dyn Executable) -> Vec<String> {
-    let Ok(Ok(layout)) = guarded(|| code.instantiate(&Fields::new()).map(|instance| instance.layout())) else {
-        return Vec::new();
-    };
-    let aliases = layout.fields.iter().flat_map(|field| field.aliases);
-    aliases.chain(layout.removed).map(|name| (*name).to_owned()).collect()
 }
 
 fn subject(index: &IndexDefinition) -> String {

@@ -6,8 +6,11 @@ use super::{CheckReport, Finding, Verdict};
 
 impl Display for CheckReport {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        section(f, "Findings", &self.findings)?;
-        section(f, "Risks of a rollback, and while both builds run", &self.rollback.risks)?;
+        let risks = &self.rollback.risks;
+        section(f, "Findings", self.findings.iter().filter(|finding| !risks.contains(finding)))?;
+        let (of_deploy, of_rollback): (Vec<_>, Vec<_>) = risks.iter().partition(|risk| self.findings.contains(risk));
+        section(f, "Findings while both builds run, as in every rolling deploy", of_deploy)?;
+        section(f, "Risks of a rollback", of_rollback)?;
         section(f, "Notes", &self.notes)?;
         let read = &self.read;
         writeln!(
@@ -32,7 +35,8 @@ impl Display for CheckReport {
     }
 }
 
-fn section(f: &mut Formatter<'_>, title: &str, findings: &[Finding]) -> fmt::Result {
+fn section<'a>(f: &mut Formatter<'_>, title: &str, findings: impl IntoIterator<Item = &'a Finding>) -> fmt::Result {
+    let findings: Vec<_> = findings.into_iter().collect();
     if findings.is_empty() {
         return Ok(());
     }

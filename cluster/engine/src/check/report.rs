@@ -6,7 +6,8 @@ use serde::Serialize;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct CheckReport {
-    /// The data and work that the new build would harm, ordered by type.
+    /// The data and work that the new build would harm, ordered by type. On a cluster, it also has the
+    /// [risks](Rollback::risks) of the time in which both builds run.
     pub findings: Vec<Finding>,
     /// Deliberate changes, accepted findings, and old code that is needed or can be deleted.
     pub notes: Vec<Finding>,
@@ -17,7 +18,8 @@ pub struct CheckReport {
 }
 
 impl CheckReport {
-    /// Returns whether the new build can read all stored data and continue all work.
+    /// Returns whether the new build can read all stored data and continue all work, and on a cluster run beside the
+    /// running build.
     #[must_use]
     pub fn is_safe(&self) -> bool {
         self.findings.is_empty()
@@ -25,6 +27,7 @@ impl CheckReport {
 
     /// Moves the findings and risks with this [id](Finding::id) to the notes.
     pub fn accept(&mut self, id: &str) {
+        self.rollback.risks.retain(|risk| risk.id != id || !self.findings.contains(risk));
         self.notes.extend(self.findings.extract_if(.., |finding| finding.id == id));
         self.notes.extend(self.rollback.risks.extract_if(.., |risk| risk.id == id));
         self.rollback = Rollback::new(std::mem::take(&mut self.rollback.risks));
@@ -65,7 +68,7 @@ pub enum FindingKind {
     Unreadable,
     /// Stored data is kept, but the new code does not see it.
     Hidden,
-    /// Stored data is dropped when the new code writes the value around it.
+    /// Stored data is dropped or changed when the new code writes the value around it.
     Lost,
     /// A message, flow, schedule or dead letter cannot run.
     Stuck,
@@ -85,10 +88,12 @@ pub enum FindingKind {
     Unknown,
     /// An index lists objects under other values than their handlers see.
     Misindexed,
-    /// A note: an index will be built or rebuilt.
+    /// A note: an index will be built, rebuilt or made public.
     Indexed,
     /// Several objects share a value of a field that becomes unique.
     Duplicated,
+    /// A public index or a Postgres column changes, so the queries of other programs may fail.
+    Changed,
 }
 
 impl FindingKind {
@@ -108,6 +113,7 @@ impl FindingKind {
             Self::Misindexed => "misindexed",
             Self::Indexed => "indexed",
             Self::Duplicated => "duplicated",
+            Self::Changed => "changed",
         }
     }
 }

@@ -5,50 +5,88 @@ mod shapes;
 
 use abide_sdk::__private::outline::Shape;
 
+use self::RiskPeriod::{AfterRollback, Overlap};
 use self::shapes::{Effect, Root, differences};
 use super::FindingKind::{Migrated, Needed, Removed, Rollback, Unknown};
-use super::code::{BuildCode, HandlerCode, ServiceCode};
+use super::code::{BuildCode, FlowCall, HandlerCode, ServiceCode};
 use super::tally::Place;
 use super::{Finding, FindingKind};
 
-const TWO_RELEASES: &str =
-    "use two releases: first one that reads the new form but never writes it, then one that does";
+const TWO_RELEASES: &str = "use two releases: first one that reads the new form but never writes it, then one that \
+    does; accept this risk for the first";
 const USE_LATER: &str = "start to use it only once you will not roll back; until then, a rollback is safe";
-const STOP_USE_FIRST: &str = "stop using it in one release, and remove it in the next";
+const STOP_USE_FIRST: &str = "stop using it in one release, then remove it in the next and accept this risk";
+const MIGRATE_AT_ONCE: &str = "move the value to a field of another name, and accept this risk if the cluster has \
+    level 14 and migrated objects may wait for the new build; otherwise stop all nodes for the deploy";
+const DELETED_FIELD: &str =
+    "the new build deletes this field, so the running build cannot serve an object that the new one has written";
+const RETIRE_FIRST: &str = "take the field out of the struct in one release, and delete its data in the next; or \
+    accept this risk if the cluster has level 14 and these objects may wait for the new build";
+const COMPARE_TYPES: &str = "compare the two types yourself, and accept this risk if they have the same JSON";
+const KEEP_NAME: &str = "if it was renamed, keep the stored name with serde's `rename`; otherwise accept this risk";
+const ADD_GATE: &str = "put the change behind a gate, `if cx.changed(\"name\")`, or raise `version` and keep the old \
+    handler; accept this risk if no such flow runs during the deploy";
 const FINISH_FLOWS: &str =
     "let the flows of the new build finish before a rollback; a flow that meets the other build waits";
 
+/// The time from which a risk applies.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RiskPeriod {
+    /// As soon as both builds run, so the risk fails the deploy of a cluster.
+    Overlap,
+    /// After a rollback. During a deploy, work at most waits for a node with the new build.
+    AfterRollback,
+}
+
+pub(super) struct Risk {
+    pub(super) finding: Finding,
+    pub(super) period: RiskPeriod,
+}
+
+impl Risk {
+    pub(super) fn of_overlap(finding: Finding) -> Self {
+        Self { finding, period: Overlap }
+    }
+
+    fn of_rollback(finding: Finding) -> Self {
+        Self { finding, period: AfterRollback }
+    }
+}
+
 /// Returns the risks. `notes` has the fields that the new build would rewrite in stored objects.
-pub(super) fn risks(running: Option<&BuildCode>, new: &BuildCode, notes: &[Finding]) -> Vec<Finding> {
-    let mut risks: Vec<_> = notes.iter().filter_map(|note| rewritten(running, new, note)).collect();
+pub(super) fn risks(running: Option<&BuildCode>, new: &BuildCode, notes: &[Finding]) -> Vec<Risk> {
+    let mut risks: Vec<_> =
+        notes.iter().filter_map(|note| rewritten(running, new, note)).map(Risk::of_overlap).collect();
     let Some(running) = running else {
         let message = "snapshots do not describe the running code";
-        risks.push(Finding::new(Unknown, Place { service: "", subject: "" }, message, "check against the admin URL"));
+        let place = Place { service: "", subject: "" };
+        risks.push(Risk::of_overlap(Finding::new(Unknown, place, message, "check against the admin URL")));
         return risks;
     };
     for service in &new.current {
         let mut comparison = Comparison { service: &service.name, risks: &mut risks };
         match running.service(&service.name) {
             Some(old) if old.kind == service.kind => {
+                comparison.storage(old, service);
                 comparison.values(Root::State, "", &old.state, &service.state);
                 comparison.handlers(old, service);
                 comparison.flows(running, old, new, service);
             }
             Some(old) => {
                 let message = format!("the type changes from {} to {}", old.kind, service.kind);
-                comparison.add(Rollback, "", &message, "give the new type another name");
+                comparison.add(Overlap, Rollback, "", &message, "give the new type another name");
             }
             None => {
                 let message =
                     "the running build lacks this type, so after a rollback its work waits and its state is hidden";
-                comparison.add(Rollback, "", message, USE_LATER);
+                comparison.add(AfterRollback, Rollback, "", message, USE_LATER);
             }
         }
     }
-    risks.extend(notes.iter().filter_map(|note| unlisted_gate(running, new, note)));
+    risks.extend(notes.iter().filter_map(|note| unlisted_gate(running, new, note)).map(Risk::of_rollback));
     for old in running.current.iter().filter(|old| new.service(&old.name).is_none()) {
         let message = "the new build lacks this type, but the running build accepts work for it until the deploy ends";
-        risks.push(Finding::new(Rollback, Place { service: &old.name, subject: "" }, message, STOP_USE_FIRST));
+        Comparison { service: &old.name, risks: &mut risks }.add(Overlap, Rollback, "", message, STOP_USE_FIRST);
     }
     risks
 }
@@ -74,15 +112,15 @@ fn rewritten(running: Option<&BuildCode>, new: &BuildCode, note: &Finding) -> Op
         {
             return None;
         }
-        (Removed, _) => {
-            (Rollback, "the new build deletes this field, so the running build would see its default", STOP_USE_FIRST)
-        }
+        (Removed, _) => (Rollback, DELETED_FIELD, RETIRE_FIRST),
         (Migrated, _) if old_state == new.service(&note.service).map(|service| &service.state) => (
             Unknown,
             "`migrate` rewrites this field; the running build needs the same `migrate` to understand it",
-            TWO_RELEASES,
+            MIGRATE_AT_ONCE,
         ),
-        (Migrated, _) => (Rollback, "`migrate` rewrites this field, and a rollback does not undo that", TWO_RELEASES),
+        (Migrated, _) => {
+            (Rollback, "`migrate` rewrites this field, and a rollback does not undo that", MIGRATE_AT_ONCE)
+        }
         _ => return None,
     };
     let risk = Finding::new(kind, Place { service: &note.service, subject: &note.subject }, message, remedy);
@@ -92,14 +130,37 @@ fn rewritten(running: Option<&BuildCode>, new: &BuildCode, note: &Finding) -> Op
 /// Collects the risks of one type.
 struct Comparison<'a> {
     service: &'a str,
-    risks: &'a mut Vec<Finding>,
+    risks: &'a mut Vec<Risk>,
 }
 
 impl Comparison<'_> {
-    fn add(&mut self, kind: FindingKind, subject: &str, message: &str, remedy: &str) {
-        let risk = Finding::new(kind, Place { service: self.service, subject }, message, remedy);
-        if self.risks.iter().all(|known| known.id != risk.id) {
-            self.risks.push(risk);
+    fn add(&mut self, period: RiskPeriod, kind: FindingKind, subject: &str, message: &str, remedy: &str) {
+        let finding = Finding::new(kind, Place { service: self.service, subject }, message, remedy);
+        match self.risks.iter_mut().find(|known| known.finding.id == finding.id) {
+            None => self.risks.push(Risk { finding, period }),
+            Some(known) if known.period == AfterRollback && period == Overlap => *known = Risk { finding, period },
+            Some(_) => {}
+        }
+    }
+
+    /// Adds the risks for objects that the running build writes after the check.
+    fn storage(&mut self, old: &ServiceCode, new: &ServiceCode) {
+        let (Some(old), Some(new)) = (&old.storage, &new.storage) else { return };
+        let has_examples = self.risks.iter().any(|risk| risk.finding.service == self.service);
+        if new.has_migrate && !old.has_migrate && !has_examples {
+            let message = "the new build adds `migrate`, and no stored object shows its effect on the running build";
+            self.add(Overlap, Unknown, "migrate", message, MIGRATE_AT_ONCE);
+        }
+        for field in new.removed.intersection(&old.written) {
+            self.add(Overlap, Rollback, field, DELETED_FIELD, RETIRE_FIRST);
+        }
+        for field in old.removed.intersection(&new.written) {
+            let message = "the running build deletes this field, which the new build writes";
+            self.add(Overlap, Rollback, field, message, "give the field another name");
+        }
+        for field in new.unwritten.intersection(&old.written).chain(old.unwritten.intersection(&new.written)) {
+            let message = "only one build stores this field, and the other drops its value";
+            self.add(Overlap, Rollback, field, message, "accept this risk if the field may return to its default");
         }
     }
 
@@ -108,14 +169,22 @@ impl Comparison<'_> {
             let (kind, consequence, remedy) = match found.effect {
                 Effect::Unreadable => (Rollback, "the running build cannot read what the new one writes", TWO_RELEASES),
                 Effect::Dropped => (Rollback, "the running build drops what the new one writes", TWO_RELEASES),
-                Effect::Unknown => (Unknown, "the builds cannot be compared here", "compare the two types yourself"),
+                Effect::Unknown => (Unknown, "the builds cannot be compared here", COMPARE_TYPES),
+                // The other direction reports it under the old name.
+                Effect::Superseded => continue,
             };
-            self.add(kind, &found.path, &format!("{consequence}: {}", found.reason), remedy);
+            self.add(Overlap, kind, &found.path, &format!("{consequence}: {}", found.reason), remedy);
         }
         // Stored data shows only the values that the running build has written so far.
-        for found in differences(root, path, old, new).into_iter().filter(|found| found.effect == Effect::Unreadable) {
-            let message = format!("the new build cannot read what the running one may still write: {}", found.reason);
-            self.add(Rollback, &found.path, &message, STOP_USE_FIRST);
+        for found in differences(root, path, old, new) {
+            let (kind, verb, remedy) = match found.effect {
+                Effect::Unreadable => (Rollback, "cannot read", STOP_USE_FIRST),
+                Effect::Dropped => (Rollback, "drops", STOP_USE_FIRST),
+                Effect::Superseded => (Rollback, "does not see", KEEP_NAME),
+                Effect::Unknown => (Unknown, "may not read", COMPARE_TYPES),
+            };
+            let message = format!("the new build {verb} what the running one may still write: {}", found.reason);
+            self.add(Overlap, kind, &found.path, &message, remedy);
         }
     }
 
@@ -126,14 +195,14 @@ impl Comparison<'_> {
                 Some(before) => self.values(Root::Argument, &format!("{name}()"), &before.argument, &handler.argument),
                 None => {
                     let message = "the running build lacks this handler, so after a rollback its messages wait";
-                    self.add(Rollback, name, message, USE_LATER);
+                    self.add(AfterRollback, Rollback, name, message, USE_LATER);
                 }
             }
         }
         for handler in old.handlers.iter().filter(|handler| new.handler(&handler.name).is_none()) {
             let message =
                 "the new build lacks this handler, but the running build accepts work for it until the deploy ends";
-            self.add(Rollback, &handler.name, message, STOP_USE_FIRST);
+            self.add(Overlap, Rollback, &handler.name, message, STOP_USE_FIRST);
         }
     }
 
@@ -147,6 +216,7 @@ impl Comparison<'_> {
             let message =
                 "the new build keeps no code for the flows that the running build starts until the deploy ends";
             self.add(
+                Overlap,
                 Rollback,
                 "keep",
                 message,
@@ -158,7 +228,8 @@ impl Comparison<'_> {
         }
         let Some(same_version) = running.version(&new.name, &new.version) else {
             let message = format!("the running build has no code for flows that start on version `{}`", new.version);
-            return self.add(Rollback, &super::leftovers::version_subject(&new.version), &message, FINISH_FLOWS);
+            let subject = super::leftovers::version_subject(&new.version);
+            return self.add(AfterRollback, Rollback, &subject, &message, FINISH_FLOWS);
         };
         for handler in &new.handlers {
             let Some(before) = same_version.handler(&handler.name).filter(|it| it.is_flow || handler.is_flow) else {
@@ -167,12 +238,16 @@ impl Comparison<'_> {
             match changed_operations(before, handler) {
                 Some(change) => {
                     let message = format!("the running build cannot replay the journals of the new one: {change}");
-                    self.add(Rollback, &handler.name, &message, FINISH_FLOWS);
+                    if is_gated(before, handler) {
+                        self.add(AfterRollback, Rollback, &handler.name, &message, FINISH_FLOWS);
+                    } else {
+                        self.add(Overlap, Rollback, &handler.name, &message, ADD_GATE);
+                    }
                 }
                 None => {
                     let message = "the flows have the same steps, but their logic, the functions that they call and the \
                         types of their results cannot be compared";
-                    self.add(Unknown, "flows", message, "test them with `deploy_at_every_commit`");
+                    self.add(AfterRollback, Unknown, "flows", message, "test them with `deploy_at_every_commit`");
                 }
             }
         }
@@ -181,14 +256,31 @@ impl Comparison<'_> {
 
 /// Describes the first difference between the operations of two flows.
 fn changed_operations(old: &HandlerCode, new: &HandlerCode) -> Option<String> {
-    if old.is_flow != new.is_flow || old.is_shared != new.is_shared {
+    if !has_same_form(old, new) {
         return Some("the handler changes between `async fn` and `fn`, or between `&self` and `&mut self`".to_owned());
     }
-    let same = old.operations.iter().zip(&new.operations).take_while(|(old, new)| old == new).count();
+    let same = common_operations(old, new);
     match (old.operations.get(same), new.operations.get(same)) {
         (None, None) => None,
         (Some(before), Some(after)) => Some(format!("the flow has {after} where it had {before}")),
         (None, Some(added)) => Some(format!("the flow adds {added}")),
         (Some(removed), None) => Some(format!("the flow drops {removed}")),
     }
+}
+
+/// Returns whether two flows first differ at a gate that only one of them has.
+fn is_gated(old: &HandlerCode, new: &HandlerCode) -> bool {
+    let same = common_operations(old, new);
+    let gates = |flow: &HandlerCode| flow.operations.iter().filter(|call| call.is_gate()).cloned().collect::<Vec<_>>();
+    let is_at_gate = [old, new].iter().any(|flow| flow.operations.get(same).is_some_and(FlowCall::is_gate));
+    has_same_form(old, new) && is_at_gate && gates(old) != gates(new)
+}
+
+fn has_same_form(old: &HandlerCode, new: &HandlerCode) -> bool {
+    old.is_flow == new.is_flow && old.is_shared == new.is_shared
+}
+
+/// Returns the number of operations before the first difference.
+fn common_operations(old: &HandlerCode, new: &HandlerCode) -> usize {
+    old.operations.iter().zip(&new.operations).take_while(|(old, new)| old == new).count()
 }

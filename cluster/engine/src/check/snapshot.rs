@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use abide_model::id::{Millis, PartitionId};
-use abide_model::table::{Deployments, Table as _};
+use abide_model::table::{Deployments, NodeState, Nodes, Table as _};
 use abide_model::view::{RawView, ReadError, View as _};
 use abide_snapshot::{FolderStore, Location, Manifest, ObjectStore, Repository, S3Credentials, StoreRetryPolicy};
 use bytes::Bytes;
@@ -48,12 +48,13 @@ impl SnapshotSource {
                 || CheckError::partition(partition, "it has no snapshot; run `abide cluster snapshots create`");
             manifests.push(latest(partition)?.ok_or_else(missing)?);
         }
-        let deployed = match latest(PartitionId::META)? {
-            Some(meta) => deployed_services(&SnapshotView::new(&repository, &meta, runtime))
-                .map_err(|error| CheckError::partition(PartitionId::META, error.0))?,
-            None => BTreeSet::new(),
-        };
-        let index = ExportIndex { partitions, deployed, code: None, declared_indexes: BTreeSet::new() };
+        let mut index = ExportIndex { partitions, ..ExportIndex::default() };
+        if let Some(meta) = latest(PartitionId::META)? {
+            let meta = SnapshotView::new(&repository, &meta, runtime);
+            let unreadable = |error: ReadError| CheckError::partition(PartitionId::META, error.0);
+            index.deployed = deployed_services(&meta).map_err(unreadable)?;
+            index.nodes = Some(count_nodes(&meta).map_err(unreadable)?);
+        }
         Ok(Self { repository, runtime: runtime.clone(), manifests, index })
     }
 
@@ -120,6 +121,16 @@ fn credentials() -> S3Credentials {
         }
         _ => S3Credentials::Chain,
     }
+}
+
+fn count_nodes(meta: &dyn RawView) -> Result<usize, ReadError> {
+    let mut nodes = 0;
+    let (from, to) = Nodes::whole();
+    meta.scan_bytes::<Nodes>(&from, &to, &mut |_, row| {
+        nodes += usize::from(row.state() != NodeState::Removed);
+        ControlFlow::Continue(())
+    })?;
+    Ok(nodes)
 }
 
 fn deployed_services(meta: &dyn RawView) -> Result<BTreeSet<String>, ReadError> {

@@ -1,23 +1,27 @@
 //! Checks the fields and the entries of stored objects.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use abide_model::collection::EntryChange;
-use abide_sdk::__private::{CollectionField, EntryFit, StateFit, collection_fields, entry_key_json, state_fit};
+use abide_sdk::__private::{
+    CollectionField, EntryFit, StateFit, collection_fields, compare_state, entry_key_json, needs_other_code,
+};
 use abide_sdk::service::{Executable, Fields, StateError};
 
 use super::FindingKind::{Hidden, Lost, Migrated, Removed, Unreadable};
 use super::checker::guarded;
 use super::export::{ExportedEntries, ExportedObject};
 use super::indexes::IndexCheck;
+use super::losses::add_loss;
 use super::tally::{Item, Place, Tally};
 
 const CONVERT_FIELD: &str =
     "keep a type that reads the stored value, convert it with `#[object(migrate = …)]`, or edit the state";
 const CONVERT_ENTRIES: &str = "keep types that read the stored entries, for example with `#[serde(alias = \"…\")]` or \
     `#[serde(default)]`; or convert them with `Map::migrate` or `Log::migrate`, and accept this finding";
-const KEEP_MEMBER: &str = "if the member was renamed, add `#[serde(alias = \"…\")]` with its old name; if its data is no \
-    longer needed, accept this finding";
+const USE_READER: &str = "deploy a build that has the migrated fields, or convert them back with `migrate`; on this \
+    build, calls of these objects fail with 503 and their stored work waits";
 
 /// Checks an object against `code`, which is `None` if the new build lacks its type.
 pub(super) fn check_object(
@@ -38,13 +42,19 @@ pub(super) fn check_object(
         return tally.add(Hidden, whole, item, "the new build has no object or workflow of this name", &remedy);
     };
     let unreadable = |error: &StateError| {
+        if needs_other_code(error) {
+            return tally.add(Unreadable, whole, item, &error.reason, USE_READER);
+        }
         let place = Place { service, subject: error.field.as_deref().unwrap_or_default() };
         tally.add(Unreadable, place, item, &error.to_string(), CONVERT_FIELD);
     };
-    match guarded(|| without_unreadable(&object.fields, |fields| state_fit(code, fields), unreadable)) {
-        Ok(Some(fit)) => {
-            add_differences(&fit, service, item, tally);
-            indexes.check_object(object, &fit, tally);
+    match guarded(|| without_unreadable(&object.fields, |fields| compare_state(code, fields), unreadable)) {
+        Ok(Some(comparison)) => {
+            add_differences(&comparison.fit, service, item, tally);
+            for loss in &comparison.losses {
+                add_loss(loss, whole, item, tally);
+            }
+            indexes.check_object(object, &comparison, tally);
         }
         Ok(None) => return,
         Err(panic) => return tally.add(Unreadable, whole, item, &panic, CONVERT_FIELD),
@@ -84,13 +94,6 @@ fn add_differences(fit: &StateFit, service: &str, item: Item<'_>, tally: &mut Ta
         );
         let message = "the new code does not read this field; its value is kept";
         tally.add(Hidden, Place { service, subject: field }, item, message, &remedy);
-    }
-    for member in &fit.unknown_members {
-        let (kind, message) = match member.is_kept {
-            true => (Hidden, "the new code does not read this member; its value is kept"),
-            false => (Lost, "the new code does not read this member, and drops it when it changes the value around it"),
-        };
-        tally.add(kind, Place { service, subject: &member.path }, item, message, KEEP_MEMBER);
     }
     for field in &fit.removed {
         let message = "the next change of each object deletes this field";
@@ -142,37 +145,26 @@ pub(super) fn check_entries(code: Option<&dyn Executable>, batch: &ExportedEntri
 
 fn check_fit(object: &ExportedObject, field: &CollectionField, entries: &[EntryChange], tally: &mut Tally) {
     for entry in entries {
-        let mut add = |kind, subject: &str, message: &str, remedy| {
-            let name = format!("{}[{}]", object.key, entry_key_json(&entry.key).unwrap_or_default());
-            tally.add(
-                kind,
-                Place { service: &object.service, subject },
-                Item { unit: "entry", name: &name },
-                message,
-                remedy,
-            );
-        };
-        let fit = guarded(|| field.check(&entry.key, entry.value.as_deref().unwrap_or_default()));
-        match fit.unwrap_or_else(EntryFit::UnreadableValue) {
-            EntryFit::Fits => {}
-            EntryFit::UnreadableKey(reason) => {
-                add(Unreadable, &field.name, &format!("the key does not decode: {reason}"), CONVERT_ENTRIES);
+        let compared = guarded(|| field.compare(&entry.key, entry.value.as_deref().unwrap_or_default()));
+        let compared = compared.unwrap_or_else(|panic| Err(EntryFit::UnreadableValue(panic)));
+        if compared.as_ref().is_ok_and(BTreeSet::is_empty) {
+            continue;
+        }
+        let name = format!("{}[{}]", object.key, entry_key_json(&entry.key).unwrap_or_default());
+        let item = Item { unit: "entry", name: &name };
+        let place = Place { service: &object.service, subject: &field.name };
+        let mut add = |kind, message: &str| tally.add(kind, place, item, message, CONVERT_ENTRIES);
+        match compared {
+            Ok(losses) => {
+                let value = Place { subject: &format!("{}[]", field.name), ..place };
+                for loss in &losses {
+                    add_loss(loss, value, item, tally);
+                }
             }
-            EntryFit::UnreadableValue(reason) => {
-                add(Unreadable, &field.name, &format!("the value does not decode: {reason}"), CONVERT_ENTRIES);
-            }
-            EntryFit::ChangedKey => {
-                add(
-                    Hidden,
-                    &field.name,
-                    "the new code encodes the key differently, so lookups miss it",
-                    CONVERT_ENTRIES,
-                );
-            }
-            EntryFit::DroppedMembers(paths) => {
-                let message = "the new code does not read this member, and drops it when it writes the entry";
-                paths.iter().for_each(|path| add(Lost, &format!("{}[].{path}", field.name), message, KEEP_MEMBER));
-            }
+            Err(EntryFit::UnreadableKey(reason)) => add(Unreadable, &format!("the key does not decode: {reason}")),
+            Err(EntryFit::UnreadableValue(reason)) => add(Unreadable, &format!("the value does not decode: {reason}")),
+            Err(EntryFit::ChangedKey) => add(Hidden, "the new code encodes the key differently, so lookups miss it"),
+            Err(EntryFit::Fits | EntryFit::DroppedMembers(_)) => unreachable!("a readable entry has losses instead"),
         }
     }
 }

@@ -13,15 +13,17 @@ use abide_model::command::{Access, Form, Target};
 use abide_model::id::{InvocationId, Millis, ObjectId};
 use abide_model::transaction::{self, PartRequest};
 use abide_model::view::ReadError;
-use abide_sdk::__private::outline::{first_undecoded, ignored_members};
+use abide_sdk::__private::outline::{decoding_losses, first_undecoded};
+use abide_sdk::__private::{Loss, LossKind};
 use abide_sdk::attempt::{Attempt, AttemptStart, Clock, Weight};
 use abide_sdk::service::{Executable, Kind};
 use bytes::Bytes;
 
-use super::FindingKind::{Lost, Needed, Stuck, Unchecked, Unneeded};
+use super::FindingKind::{Needed, Stuck, Unchecked, Unneeded};
 use super::checker::guarded;
-use super::code::BuildCode;
+use super::code::{BuildCode, RunningBuild};
 use super::export::{ExportedWork, JOURNAL_BYTES_MAX, WorkKind};
+use super::losses::add_loss;
 use super::tally::{Item, Place, Tally};
 use super::{Finding, FindingKind, NewBuild, leftovers};
 use crate::engine::replay;
@@ -30,8 +32,6 @@ const KEEP_STEPS: &str = "if a field or variant was renamed, add `#[serde(alias 
     a gate, `if cx.changed(\"name\")`, or raise `version` and keep the old handler, or wait until these flows have finished";
 const KEEP_TYPE: &str =
     "keep a type that reads the stored value, for example with `#[serde(alias = \"…\")]` or `#[serde(default)]`";
-const KEEP_MEMBER: &str = "if the member was renamed, add `#[serde(alias = \"…\")]` with its old name; if this work does \
-    not need it, accept this finding";
 
 /// The reason why work cannot run.
 struct Obstacle {
@@ -46,7 +46,7 @@ impl Obstacle {
     }
 }
 
-pub(super) fn check(build: &NewBuild, running: Option<&BuildCode>, work: ExportedWork, tally: &mut Tally) {
+pub(super) fn check(build: &NewBuild, running: RunningBuild<'_>, work: ExportedWork, tally: &mut Tally) {
     let kind = work.kind();
     let read = &mut tally.read;
     let (unit, count) = match kind {
@@ -102,7 +102,7 @@ fn part_of(work: &ExportedWork, target: Target, input: Bytes) -> ExportedWork {
 
 fn examine(
     build: &NewBuild,
-    running: Option<&BuildCode>,
+    running: RunningBuild<'_>,
     work: &ExportedWork,
     item: Item<'_>,
     tally: &mut Tally,
@@ -134,26 +134,26 @@ fn examine(
     if let Some(reason) = target.part.as_ref().and_then(|_| obstacle(&*code, handler)) {
         return Err(Obstacle::stuck(reason, "keep the handler as a turn of an object while transactions name it"));
     }
-    let mut ignored_in_argument = BTreeSet::new();
+    let mut argument_losses = BTreeSet::new();
     if kind != WorkKind::RefusedLetter {
         let decode = || guarded(|| code.check_argument(handler, &work.input).map_err(|failure| failure.message));
-        let (decoded, ignored) = ignored_members(decode);
+        let (decoded, losses) = decoding_losses(decode);
         decoded.and_then(|decoded| decoded).map_err(|reason| Obstacle::stuck(reason, KEEP_TYPE))?;
-        ignored_in_argument = ignored;
+        argument_losses = losses;
     }
-    // A request from outside may have members that no build reads.
-    let running = running.and_then(|running| running.service(&target.service)?.handler(&target.handler));
-    for path in ignored_in_argument.iter().filter(|path| running.is_none_or(|running| running.may_read(path))) {
-        let place = Place { service: &target.service, subject: &format!("{}().{path}", target.handler) };
-        tally.add(Lost, place, item, "the new code does not read this member of the argument", KEEP_MEMBER);
+    // Work is only read, so a member that is not written back still reaches its handler.
+    let is_harmful = |loss: &&Loss| !running.is_identical && loss.kind != LossKind::Unwritten;
+    // A request from outside may spell a value in another way, and may have members that no build reads.
+    let before = running.code.and_then(|code| code.service(&target.service)?.handler(&target.handler));
+    let was_read = |loss: &&Loss| loss.kind != LossKind::Changed && before.is_none_or(|it| it.may_read(&loss.path));
+    for loss in argument_losses.iter().filter(is_harmful).filter(was_read) {
+        add_loss(loss, Place { service: &target.service, subject: &format!("{}()", target.handler) }, item, tally);
     }
     match kind {
         WorkKind::Flow => {
-            let (rehearsed, ignored) = ignored_members(|| rehearse(&code, handler, work, item, tally));
-            let message = "the new code does not read this member of a recorded result, signal or promise";
-            for path in ignored.difference(&ignored_in_argument) {
-                let place = Place { service: &target.service, subject: &format!("{}.{path}", target.handler) };
-                tally.add(Lost, place, item, message, KEEP_MEMBER);
+            let (rehearsed, losses) = decoding_losses(|| rehearse(&code, handler, work, item, tally));
+            for loss in losses.difference(&argument_losses).filter(is_harmful) {
+                add_loss(loss, Place { service: &target.service, subject: &target.handler }, item, tally);
             }
             rehearsed
         }

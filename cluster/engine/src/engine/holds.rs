@@ -234,6 +234,11 @@ impl Holds {
         self.router.cluster().wanted().cluster.features >= abide_model::level::HOLDS.into()
     }
 
+    /// Identifies this node's program, unless its file could not be read.
+    pub(crate) fn fingerprint(&self) -> Option<u64> {
+        self.containment().crashes().facts().map(|facts| facts.build).filter(|build| *build != 0)
+    }
+
     fn containment(&self) -> &Containment {
         self.router.host().containment()
     }

@@ -13,6 +13,7 @@ mod copier;
 #[cfg(feature = "testing")]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,7 +35,7 @@ use crate::cluster::Route;
 use crate::cluster::wire::{PeerRequest, PeerResponse};
 use crate::request::EngineError;
 use crate::shutdown::Stop;
-use crate::sink::{FolderLineage, Projection, SinkError};
+use crate::sink::{FolderLineage, Projection, SinkColumns, SinkError};
 
 /// Time between two updates of the gauges, and the longest time between two checks of a leadership.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
@@ -116,6 +117,15 @@ impl Projections {
             // The view does not announce that it has forgotten a leader.
             let _ = timeout(REFRESH_INTERVAL, changes.changed()).await;
         }
+    }
+
+    /// Returns the columns of this node's projections, by the stored names of their types.
+    pub(crate) fn columns(&self) -> BTreeMap<String, SinkColumns> {
+        self.board
+            .all_local()
+            .iter()
+            .map(|projection| (projection.service.clone(), projection.sink.columns()))
+            .collect()
     }
 
     /// Returns the projections of all nodes that answer.

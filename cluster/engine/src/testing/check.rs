@@ -5,14 +5,15 @@ use super::{World, WorldBuilder};
 use crate::check::{CheckReport, NewBuild, check_build};
 
 impl World {
-    /// Checks the code of `builder` against this world's data and unfinished work, as `--check` does for a cluster. It
-    /// runs no step and changes nothing.
+    /// Checks the code of `builder` against this world's data and unfinished work, as `--check` does for a single
+    /// node. It runs no step and changes nothing.
     ///
     /// # Panics
     /// Panics if two bound types have the same name.
     pub async fn check(&self, builder: WorldBuilder) -> CheckReport {
         let Release { registry, schedules } = builder.into();
-        let build = NewBuild { registry, schedules: Some(schedules.into_iter().map(|it| it.name).collect()) };
+        let schedules = Some(schedules.into_iter().map(|it| it.name).collect());
+        let build = NewBuild { schedules, ..NewBuild::of(registry) };
         loop {
             self.settle().await;
             let incarnation = self.inner.shared.incarnation();

@@ -73,8 +73,9 @@ impl ClusterSource {
             };
             CheckError::Source(format!("{}: {error}{advice}", admin.base))
         };
-        let index = serde_json::from_slice(&admin.get("/export").map_err(explain)?)
+        let mut index: ExportIndex = serde_json::from_slice(&admin.get("/export").map_err(explain)?)
             .map_err(|error| CheckError::Source(format!("{} is not the admin API of Abide: {error}", admin.base)))?;
+        index.nodes = index.nodes.or_else(|| admin.count_nodes());
         Ok(Self { admin, index })
     }
 
@@ -144,6 +145,12 @@ impl AdminClient {
             http: Client::builder(TokioExecutor::new()).build(connector),
             runtime: runtime.clone(),
         })
+    }
+
+    /// Counts the nodes of a release whose `/export` does not. Without a count, the check assumes several nodes.
+    fn count_nodes(&self) -> Option<usize> {
+        let cluster: serde_json::Value = serde_json::from_slice(&self.get("/cluster").ok()?).ok()?;
+        Some(cluster["nodes"].as_array()?.iter().filter(|node| node["state"] != "removed").count())
     }
 
     /// Blocks until the whole body of a 200 has arrived.

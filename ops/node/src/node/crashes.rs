@@ -74,7 +74,10 @@ pub(super) fn hold_recorded(containment: &Containment, widen_at: u32) {
 
 /// Identifies the running program. Linkers put a hash of the program into its first block, and a changed function moves
 /// the code in the others.
-fn fingerprint() -> io::Result<u64> {
+///
+/// # Errors
+/// The program's file cannot be read.
+pub fn fingerprint() -> io::Result<u64> {
     let program = File::open("/proc/self/exe").or_else(|_| File::open(std::env::current_exe()?))?;
     let length = program.metadata()?.len();
     let mut hash = Sha256::new_with_prefix(length.to_le_bytes());

@@ -7,6 +7,8 @@ use abide_sdk::__private::outline::{Member, Shape};
 pub(super) enum Effect {
     Unreadable,
     Dropped,
+    /// The value is kept, but the reader has another member that may stand for it.
+    Superseded,
     Unknown,
 }
 
@@ -98,6 +100,7 @@ impl Differences {
 
     fn members(&mut self, path: &str, position: Position, written: &[Member], read: &[Member], is_strict: bool) {
         let inner = if position == Position::Movable { Position::Movable } else { Position::Fixed };
+        let added = read.iter().find(|member| !written.iter().any(|other| shares_name(member, other)));
         for member in written {
             let path = join(path, name(member));
             let known = match position {
@@ -114,7 +117,11 @@ impl Differences {
                 None if position == Position::Movable => {
                     self.add(&path, Effect::Dropped, "it does not know this member".to_owned());
                 }
-                None => {}
+                None => {
+                    if let Some(added) = added {
+                        self.add(&path, Effect::Superseded, format!("it lacks this name and adds `{}`", name(added)));
+                    }
+                }
             }
         }
         for member in read.iter().filter(|member| member.is_required && position != Position::Object) {

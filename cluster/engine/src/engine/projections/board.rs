@@ -174,6 +174,10 @@ impl ProjectionBoard {
         self.local.lock().get(service)?.upgrade()
     }
 
+    pub(super) fn all_local(&self) -> Vec<Arc<LocalProjection>> {
+        self.local.lock().values().filter_map(Weak::upgrade).collect()
+    }
+
     /// Returns a node that projects the service, and prefers this one.
     pub(in crate::engine) async fn node_with(&self, service: &str) -> Option<NodeId> {
         if self.local(service).is_some() {
@@ -207,7 +211,7 @@ impl ProjectionBoard {
     }
 
     fn own_reports(&self) -> Vec<ProjectionReport> {
-        self.local.lock().values().filter_map(Weak::upgrade).map(|projection| projection.report()).collect()
+        self.all_local().iter().map(|projection| projection.report()).collect()
     }
 
     async fn reports_of_others(&self) -> BTreeMap<NodeId, Vec<ProjectionReport>> {

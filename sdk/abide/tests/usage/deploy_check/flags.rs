@@ -63,7 +63,7 @@ fn start(runtime: &Runtime, folder: &Path, configure: impl FnOnce(&mut Config)) 
 
 /// Returns the exit code and the output of a build with `T`.
 fn check<T: Handlers>(flags: &[&str]) -> (u8, String) {
-    let build = NewBuild { registry: Registry::builder().bind::<T>().build(), schedules: None };
+    let build = NewBuild::of(Registry::builder().bind::<T>().build());
     let flags: Vec<_> = flags.iter().map(OsString::from).collect();
     let mut out = Vec::new();
     let code = abide_node::check::run(&build, &flags, &mut out);

@@ -1,0 +1,102 @@
+//! Compares the parts of two builds that other programs query: public indexes and the columns of projections.
+
+use std::collections::BTreeMap;
+
+use abide_sdk::__private::IndexDeclaration;
+use serde::{Deserialize, Serialize};
+
+use super::FindingKind::{Changed, Indexed};
+use super::code::BuildCode;
+use super::tally::Place;
+use super::{Finding, FindingKind};
+use crate::sink::SinkColumns;
+
+/// An index that the ingress serves.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct PublicIndex {
+    service: String,
+    name: String,
+    /// The stored names, separated by commas.
+    fields: String,
+    /// The `ValueKind` of each field.
+    kinds: Vec<i32>,
+    require: Option<String>,
+    has_authorize: bool,
+}
+
+impl PublicIndex {
+    pub(super) fn of(index: IndexDeclaration) -> Self {
+        Self {
+            fields: index.definition.field_names(),
+            kinds: index.definition.fields.iter().map(|field| field.kind).collect(),
+            service: index.definition.service,
+            name: index.definition.name,
+            require: index.require.map(str::to_owned),
+            has_authorize: index.authorize.is_some(),
+        }
+    }
+
+    fn find_in<'a>(&self, build: &'a BuildCode) -> Option<&'a Self> {
+        build.public_indexes.iter().flatten().find(|other| other.service == self.service && other.name == self.name)
+    }
+
+    fn describe_change(&self, build: &BuildCode) -> Option<String> {
+        Some(match self.find_in(build) {
+            None => "the new build does not serve this public index, so outside queries will fail".to_owned(),
+            Some(new) if new.fields != self.fields => {
+                format!("the fields of this public index change from `{}` to `{}`", self.fields, new.fields)
+            }
+            Some(new) if new.kinds != self.kinds => "a field of this public index changes its type".to_owned(),
+            Some(new) if new != self => "`require` or `authorize` admits other callers to this public index".to_owned(),
+            Some(_) => return None,
+        })
+    }
+
+    fn finding(&self, kind: FindingKind, message: &str, remedy: &str) -> Finding {
+        let subject = format!("public({})", self.name);
+        Finding::new(kind, Place { service: &self.service, subject: &subject }, message, remedy)
+    }
+}
+
+/// Returns a finding for each public index whose callers would notice the deploy.
+pub(super) fn changed_indexes(running: &BuildCode, new: &BuildCode) -> Vec<Finding> {
+    let remedy = "keep the index and add another one; or accept this finding once its callers are ready";
+    let served = running.public_indexes.iter().flatten();
+    served.filter_map(|old| Some(old.finding(Changed, &old.describe_change(new)?, remedy))).collect()
+}
+
+/// Returns a note for each index that the deploy opens to outside callers.
+pub(super) fn published_indexes(running: &BuildCode, new: &BuildCode) -> Vec<Finding> {
+    let is_added = |index: &&PublicIndex| running.public_indexes.is_some() && index.find_in(running).is_none();
+    let message = "the ingress will serve this index to outside callers";
+    let remedy = "restrict it with `require` or `authorize`, unless all of them may list its objects";
+    new.public_indexes.iter().flatten().filter(is_added).map(|index| index.finding(Indexed, message, remedy)).collect()
+}
+
+/// Returns a finding for each projected column that changes its type or loses its field.
+pub(super) fn changed_columns(
+    running: &BTreeMap<String, SinkColumns>,
+    new: &BTreeMap<String, SinkColumns>,
+) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (service, columns) in running {
+        for (name, before) in columns {
+            let place = Place { service, subject: &format!("column({name})") };
+            match new.get(service).and_then(|columns| columns.get(name)) {
+                Some(after) if after == before => {}
+                Some(after) => {
+                    let message = format!("the Postgres column changes from `{before}` to `{after}`");
+                    let remedy = "drop your views that depend on its view, because they would stop the projection; \
+                        then accept this finding";
+                    findings.push(Finding::new(Changed, place, &message, remedy));
+                }
+                None => {
+                    let message = "the new build does not fill this Postgres column, so its values become outdated";
+                    let remedy = "accept this finding once no query reads the column";
+                    findings.push(Finding::new(Changed, place, message, remedy));
+                }
+            }
+        }
+    }
+    findings
+}

@@ -1,0 +1,38 @@
+//! Turns the differences between a stored value and its new encoding into findings.
+
+use abide_sdk::__private::{Loss, LossKind};
+
+use super::FindingKind::{Hidden, Lost, Unchecked};
+use super::tally::{Item, Place, Tally};
+
+const KEEP_NAME: &str = "if it was renamed, add `#[serde(alias = \"…\")]` with its old name; if its data is no longer \
+    needed, accept this finding";
+
+/// Counts `item` for a loss within the value at `value`.
+pub(super) fn add_loss(loss: &Loss, value: Place<'_>, item: Item<'_>, tally: &mut Tally) {
+    let place = Place { subject: &format!("{}{}", value.subject, loss.path), ..value };
+    let mut add = |kind, message, remedy| tally.add(kind, place, item, message, remedy);
+    match loss.kind {
+        LossKind::Hidden => add(Hidden, "the new code does not read this member; its value is kept", KEEP_NAME),
+        LossKind::Unread => add(Lost, "the new code does not read this member, and does not keep it", KEEP_NAME),
+        LossKind::Unwritten => add(
+            Lost,
+            "the new code reads this value but does not write it, so the next write drops it",
+            "remove `skip_serializing`; if its data is no longer needed, accept this finding",
+        ),
+        LossKind::Replaced => {
+            add(Lost, "the new code reads a fallback such as `#[serde(other)]` instead of this value", KEEP_NAME)
+        }
+        LossKind::Changed => add(
+            Lost,
+            "the new code encodes this value differently after it has read it",
+            "keep the stored form; if both forms mean the same, accept this finding",
+        ),
+        LossKind::Unchecked => add(
+            Unchecked,
+            "the check cannot decide whether the new code reads all of this value",
+            "derive `Serialize` if the type lacks it; or compare the two types yourself, and accept this finding",
+        ),
+        LossKind::Renamed => {}
+    }
+}
