@@ -13,6 +13,9 @@ use crate::json::proof::TypeProof;
 use crate::json::{Encoding, Recode, Scan, Sets, ValueType, ignored_members, read_back, recode};
 use crate::outline::{record_losses, undecoded};
 
+/// Most levels of lists and objects that `serde_json` decodes.
+const DEPTH_MAX: usize = 127;
+
 /// The JSON of a value.
 #[derive(Default)]
 pub(crate) struct Encoded {
@@ -24,10 +27,11 @@ pub(crate) struct Encoded {
 }
 
 impl Encoded {
-    /// Encodes `value` and checks its numbers.
+    /// Encodes `value` and checks its numbers and its depth.
     pub(crate) fn new<T: Serialize>(value: &T) -> Result<Self, String> {
         let Encoding { json, scan } = encoding(value, None)?;
-        Ok(Self { bytes: json.into(), loss: scan.lost_number(), sets: scan.sets })
+        let loss = scan.lost_number().or_else(|| excess_depth(&json));
+        Ok(Self { bytes: json.into(), loss, sets: scan.sets })
     }
 
     /// Like [`Encoded::new`], and checks that the bytes load as `value`.
@@ -44,6 +48,22 @@ impl Encoded {
     pub(crate) fn lossless(self) -> Result<Bytes, String> {
         self.loss.map_or(Ok(self.bytes), Err)
     }
+}
+
+fn excess_depth(json: &str) -> Option<String> {
+    let mut depth = 0;
+    let mut is_in_text = false;
+    let mut bytes = json.bytes();
+    while depth <= DEPTH_MAX {
+        match bytes.next()? {
+            b'"' => is_in_text = !is_in_text,
+            b'\\' => _ = bytes.next(),
+            b'[' | b'{' if !is_in_text => depth += 1,
+            b']' | b'}' if !is_in_text => depth -= 1,
+            _ => {}
+        }
+    }
+    Some(format!("the value cannot be read back: it is nested deeper than {DEPTH_MAX} levels"))
 }
 
 fn to_json<T: Serialize>(value: &T) -> Result<String, String> {
@@ -64,7 +84,7 @@ fn encoding<T: Serialize>(value: &T, recode: Option<Recode>) -> Result<Encoding,
 /// Returns the JSON of `value`.
 ///
 /// # Errors
-/// The value does not serialize, or contains NaN or an infinity.
+/// The value does not serialize, contains NaN or an infinity, or is nested too deeply.
 pub fn encode<T: Serialize>(value: &T) -> Result<Bytes, String> {
     Encoded::new(value)?.lossless()
 }
@@ -102,6 +122,15 @@ pub(crate) fn millis(duration: Duration) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn nested_value_encodes_only_if_it_decodes() {
+        let mut value = serde_json::json!("[\"[");
+        for _ in 0..DEPTH_MAX + 2 {
+            value = serde_json::json!([value]);
+            assert_eq!(encode(&value).is_ok(), parse::<serde_json::Value>(value.to_string().as_bytes()).is_ok());
+        }
+    }
 
     #[test]
     fn unit_is_an_empty_body() {

@@ -237,7 +237,7 @@ impl Replay {
     }
 
     /// Returns whether the journal has commands that the code has not issued yet.
-    pub(super) fn is_replaying(&self) -> bool {
+    pub(crate) fn is_replaying(&self) -> bool {
         self.journal.is_replaying()
     }
 

@@ -59,17 +59,19 @@ where
     fn begin_send(self, at: Option<Millis>) -> Sent {
         let shared = self.caller.replay;
         let mut replay = shared.borrow_mut();
-        // A new build can repair a type that does not serialize. A refused value would be the same in every attempt.
-        let next = self.input.is_ok().then_some(Next::Fail(true));
-        let input = self.input.and_then(|input| replay.admit(input));
+        // A refused value would be the same in every attempt. In a replay, other code has encoded it before.
+        let next = (self.input.is_ok() || !replay.is_replaying()).then_some(Next::Fail(true));
+        let parameter = self.input.and_then(|input| replay.admit(input)).unwrap_or_else(|reason| {
+            let target = format!("{}/{}", self.target.service, self.target.handler);
+            let message = format!("the argument of a send does not encode: {reason} (to `{target}`)");
+            replay.fail(Failure::new(500, message), next);
+            Bytes::new()
+        });
         let completion = replay.allocate_completion();
         let command = OneWayCall {
             service_name: self.target.service,
             handler_name: self.target.handler,
-            parameter: input.unwrap_or_else(|reason| {
-                replay.fail(Failure::new(500, format!("the argument of a send does not encode: {reason}")), next);
-                Bytes::new()
-            }),
+            parameter,
             invoke_time: at.map(|at| at.0).unwrap_or_default(),
             headers: self.headers,
             key: self.target.key.unwrap_or_default(),

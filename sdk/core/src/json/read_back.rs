@@ -22,7 +22,7 @@ impl Encoding {
         Ok(encoding)
     }
 
-    /// Describes the first difference of `read` from this value. It quotes no data, because callers see the text.
+    /// Describes the first difference of `read` from this value.
     pub(crate) fn difference(&self, read: &Self) -> Option<String> {
         if !is_same(&self.json, &read.json) {
             let path = Difference::exact(&self.json, &read.json, &Sets::ALL).map(|it| it.path).unwrap_or_default();

@@ -6,9 +6,10 @@ use bytes::Bytes;
 use serde_json::Value;
 
 use super::StateError;
-use super::layout::StateLayout;
+use super::layout::{StateLayout, is_record};
 use super::loading::reload;
 use super::read_back::is_same_state;
+use super::readers::needs_other_code;
 use crate::collection::inline::has_same_keys;
 use crate::service::{Executable, Fields};
 
@@ -65,6 +66,10 @@ pub fn validate_edit(service: &dyn Executable, stored: &Fields, edit: &StateEdit
     let (read, report) = loop {
         match reload(service, &fields) {
             Ok(reloaded) => break reloaded,
+            // This code cannot judge the values of another build. A field of the wrong type stays repairable.
+            Err(error) if needs_other_code(&error) && error.found.is_none() && !changed.is_empty() => {
+                return Err(StateEditError::Unreadable(error));
+            }
             Err(StateError { field: Some(field), .. })
                 if !changed.contains_key(&field) && fields.contains_key(&field) =>
             {
@@ -75,7 +80,7 @@ pub fn validate_edit(service: &dyn Executable, stored: &Fields, edit: &StateEdit
         }
     };
     let object = &service.descriptor().name;
-    for (field, value) in &changed {
+    for (field, value) in changed.iter().filter(|(field, _)| !is_record(field)) {
         if report.non_finite(field) > 0 {
             return Err(StateEditError::NotFinite { object: object.clone(), field: field.clone() });
         }

@@ -21,6 +21,11 @@ pub(super) struct Collector {
 impl Collector {
     fn put<T: Serialize + ?Sized>(&mut self, name: String, value: &T) -> Result<(), FieldError> {
         let json = serde_json::to_string(value).map_err(|error| error.to_string());
+        if let Err(reason) = &json
+            && capture::with_report(|report| report.is_write) == Some(true)
+        {
+            return refuse(&name, reason);
+        }
         match json.and_then(|json| capture::record(&name, value, &json).map(|()| json)) {
             Ok(json) => {
                 self.fields.insert(name, Bytes::from(json));
@@ -31,7 +36,7 @@ impl Collector {
     }
 }
 
-/// Refuses the write. Keys come from callers, so an error that is retried would let them block an object.
+/// Refuses the write. Keys and values come from callers, so an error that is retried would let them block an object.
 fn refuse(field: &str, reason: &str) -> Result<(), FieldError> {
     let noted = capture::with_report(|report| report.unreadable = Some(format!("field `{field}`: {reason}")));
     noted.ok_or_else(|| FieldError { field: Some(field.to_owned()), found: None, reason: reason.to_owned() })

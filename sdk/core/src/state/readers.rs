@@ -87,12 +87,9 @@ impl ReaderRecord {
 
     /// Attributes a field that does not decode to the migration that may have changed its type.
     pub(super) fn explain(&self, error: StateError) -> StateError {
-        match error.field.as_ref().filter(|field| self.fields.contains(*field)) {
-            Some(name) => {
-                refusal(format!("a build with `migrate` has stored `{name}` in a type that this build lacks"))
-            }
-            None => error,
-        }
+        let Some(name) = error.field.as_ref().filter(|field| self.fields.contains(*field)) else { return error };
+        let reason = format!("`{name}` does not fit this build's type, and a build with `migrate` has stored it");
+        StateError { found: error.found, ..refusal(reason) }
     }
 
     /// Returns the record after a write by the struct of `layout`, whose fields are `own`.
