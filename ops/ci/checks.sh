@@ -28,6 +28,12 @@ start() {
     background_pids[$1]=$!
 }
 
+# Runs the command after the name $1 once that background check has ended. Unlike `join`, it works inside `start`.
+after() {
+    tail --follow --sleep-interval=0.1 --pid="${background_pids[$1]}" /dev/null
+    "${@:2}"
+}
+
 # Waits for the background check $1, and shows its output.
 join() {
     step "$1"

@@ -34,6 +34,7 @@ expect_end() {
 
 panic='at tests/main.rs:2:5: sums differ'
 expect_end 'start early true; require join early; check late seq 2' 1 2 'exit 0'
+expect_end "slow() { sleep 0.3; echo first; }; start a slow; start b after a cat '$work/a.log'; join b" first 'exit 0'
 expect_end 'check first true; false; echo unreachable' 'exit 1'
 expect_end 'start slow rust_tests b::two; check quick rust_tests a::one; join slow; require check noise seq 100' \
     "FAILED a::one $panic" '    left: 1' "FAILED b::two $panic" '    left: 1' 'FAILED checks: quick, slow' 'exit 1'
