@@ -36,6 +36,9 @@ use proc_macro::TokenStream;
 /// `Serialize`, `Deserialize` and `Default` are derived unless you derive them; put your derives below `#[object]`. An
 /// `impl Default` in the same module replaces the derive, and sets the state of new keys.
 ///
+/// A write is refused if a field would load as another value. A field is stored even if `skip_serializing_if` omits it.
+/// Fields with `skip` or `skip_serializing` are not state.
+///
 /// # Options
 /// All are optional. Durations are `500ms`, `10s`, `5m`, `2h`, `7d`; rates `100/s`, `5/m`, `10/30s`.
 ///
@@ -90,7 +93,9 @@ use proc_macro::TokenStream;
 ///   first change.
 /// * For other changes, set `migrate = path` to a `fn(&mut Fields)` that updates the stored fields before they are
 ///   read. `Fields` maps names to JSON. The function runs on every read, so it must be deterministic and leave current
-///   state unchanged.
+///   state unchanged. Give a converted value a new name, so that other builds notice the change.
+/// * After `migrate` or `removed` has deleted a field, a build that uses it does not run on the object. Its calls get
+///   503, and stored work waits.
 #[proc_macro_attribute]
 pub fn object(options: TokenStream, item: TokenStream) -> TokenStream {
     entity::expand(entity::Role::Object, options.into(), item.into())
