@@ -15,6 +15,8 @@ use crate::text::{Style, Tone};
 const BEGIN: &str = "\u{1b}[2J\u{1b}[?25l";
 /// Shows the cursor again.
 const END: &str = "\u{1b}[?25h\n";
+/// The deepest indentation of JSON, in levels. It keeps the output linear in the input.
+const INDENT_MAX: usize = 32;
 
 pub(crate) struct Console {
     json: bool,
@@ -162,7 +164,7 @@ pub(crate) fn lay_out(json: &str, many: bool) -> String {
         // Empty objects and arrays stay on one line.
         if many && (last == ',' || opened != closes) {
             out.push('\n');
-            out.push_str(&"  ".repeat(depth));
+            out.push_str(&"  ".repeat(depth.min(INDENT_MAX)));
         }
         if many && last == ':' {
             out.push(' ');

@@ -219,3 +219,19 @@ fn large_numbers_survive_edits_and_output() {
         assert!(fake.run(command).out.contains("123456789012345678901234567890"), "{command:?}");
     }
 }
+
+#[test]
+fn state_deeper_than_serde_limit_is_exported_and_edited() {
+    let deep = format!("{}{}", "[".repeat(1000), "]".repeat(1000));
+    let state = STATE.replace(r#""alice""#, &deep);
+    let fake = FakeServer::start(&[("GET /services", 200, &state), ("PATCH /services", 200, EDITED)]);
+    assert!(fake.run(&["state", "get", "A", "k"]).out.contains("[[[["));
+    let exported = fake.run(&["state", "get", "A", "k", "--json"]).out;
+    assert!(exported.replace([' ', '\n'], "").contains(&deep));
+
+    // The editor deletes the lines with the deepest indentation.
+    let ran = CommandOutput::of(fake.command(&["state", "edit", "A", "k"]).env("EDITOR", r"sed -i -E /^\s{64}\S/d"));
+    assert_eq!(ran.code, 0, "{ran:?}");
+    let repaired = format!("{}{}", "[".repeat(31), "]".repeat(31));
+    assert_eq!(fake.requests().pop().unwrap().body["set"]["owner"].to_string(), repaired);
+}
