@@ -11,6 +11,7 @@ mod observed;
 pub(crate) mod scripts;
 pub(crate) mod tally;
 pub(crate) mod ticket;
+pub(crate) mod till;
 pub(crate) mod visit;
 pub(crate) mod wallet;
 
@@ -22,6 +23,11 @@ pub(crate) fn registry(build: Build, scenario: Scenario) -> abide::Registry {
     let changed = match build {
         Build::Old => abide::Registry::builder().bind::<basket::old::Basket>().bind::<basket::old::Courier>(),
         Build::New => abide::Registry::builder().bind::<basket::new::Basket>().bind::<basket::new::Courier>(),
+    };
+    let changed = match build {
+        _ if scenario.deploy == 0 => changed,
+        Build::Old => changed.bind::<till::old::Till>().bind::<till::old::Kiosk>(),
+        Build::New => changed.bind::<till::new::Till>().bind::<till::new::Kiosk>(),
     };
     let changed = match build {
         _ if scenario.indexes.is_none() => changed,

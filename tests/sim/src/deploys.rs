@@ -1,5 +1,7 @@
 //! Switches nodes between two builds, and checks that data and flows survive it (invariants I28 to I30).
 
+mod migrations;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
@@ -20,18 +22,20 @@ use crate::rng::Rng;
 use crate::scenario::Scenario;
 use crate::violation::{Check, Invariant, check};
 use crate::workload::request;
+use migrations::{SaleAnswers, TillClients};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// The time after which the client abandons a send.
 const SEND_TIMEOUT: Duration = Duration::from_secs(2);
 const THINK_MS_MAX: u64 = 300;
 
-/// The acknowledged requests to the types that differ between the builds.
+/// The requests to the types that differ between the builds.
 #[derive(Default)]
 pub(crate) struct DeployRequests {
-    /// The purchases of each basket, with their numbers.
+    /// The acknowledged purchases of each basket, with their numbers.
     baskets: BTreeMap<String, BTreeMap<InvocationId, u64>>,
     deliveries: Vec<InvocationId>,
+    sales: SaleAnswers,
 }
 
 /// Makes the SDK break one of its rules on this thread.
@@ -70,7 +74,9 @@ impl Deploys<'_> {
     /// Switches builds and sends purchases until `until`. All nodes start on the old build and end on the new one.
     pub(crate) async fn run(&self, until: Instant) {
         if self.scenario.deploy > 0 {
-            tokio::join!(biased; self.switch_builds(until), self.send_purchases(until));
+            let tills = TillClients { cluster: self.cluster, monitor: self.monitor };
+            let sales = Box::pin(tills.run(self.scenario.seed, until));
+            tokio::join!(biased; self.switch_builds(until), self.send_purchases(until), sales);
         }
     }
 
@@ -134,7 +140,7 @@ impl Deploys<'_> {
 
     /// Checks the results of all acknowledged requests, and compares each basket with them. All work must have ended.
     pub(crate) async fn audit(&self) -> Check {
-        let DeployRequests { baskets, deliveries } = std::mem::take(&mut self.monitor.lock().deploy_requests);
+        let DeployRequests { baskets, deliveries, sales } = std::mem::take(&mut self.monitor.lock().deploy_requests);
         for id in deliveries {
             self.receipt(id)?;
             self.monitor.count("deliveries");
@@ -161,7 +167,7 @@ impl Deploys<'_> {
                 describe("has points that follow from an outdated read")
             })?;
         }
-        Ok(())
+        TillClients { cluster: self.cluster, monitor: self.monitor }.audit(sales).await
     }
 
     /// Returns the committed result of a request, which must be a success.

@@ -11,6 +11,7 @@ mod edit;
 mod end;
 mod erasure;
 pub(crate) mod index;
+mod initial;
 mod keep;
 mod kept;
 mod letter;

@@ -46,6 +46,7 @@ pub enum Invariant {
     I44EagerSteps,
     I45Paused,
     I46NoFalseHolds,
+    I47Migrations,
     L1Leaders,
     L4Converges,
     L5NotJoint,

@@ -16,6 +16,7 @@ const EVENTS: &str = "turns, sends, flows, sends by objects, sends by services, 
     restarts from entries, outdated restarts, early signals, streamed entries, retry marks, trims, \
     marks of restarts and redrives, cleared collections, dropped collections, expired collections, \
     stamped purchases, deliveries, flows across builds, eager steps, \
+    calls before migrations, refusals after migrations, refusals after removals, \
     turns of deployments, failed turns of deployments, \
     projected batches, fenced batches, late batches, lost sink responses, \
     transfers, sent transfers, transfers of flows, turns of wallets, reads of wallets, sums, failed transactions, \

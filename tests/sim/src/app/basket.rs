@@ -56,6 +56,6 @@ pub(crate) struct BasketContents {
     pub(crate) profile_stamps: u64,
 }
 
-fn nap(request: u64) -> Duration {
+pub(super) fn nap(request: u64) -> Duration {
     Duration::from_millis(request % NAP_MS_MAX)
 }

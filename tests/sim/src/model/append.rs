@@ -14,6 +14,7 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::end::EndCause;
+use super::initial::is_initial;
 use super::timer::Timer;
 use super::{InvocationModel, ModelStatus, PartitionModel, binary};
 use crate::app::scripts::SCRIPTED;
@@ -153,8 +154,9 @@ impl PartitionModel {
                 };
                 let truth = fields.get(&text(&get.key)).cloned();
                 // A shared flow reads the state at the start of its attempt, which may have changed since.
-                let is_shared = self.invocations[&id].target.exclusive_object().is_none();
-                check(is_shared || read == truth, Invariant::I2Linearizable, || {
+                let held = self.invocations[&id].target.exclusive_object();
+                let is_right = held.is_none_or(|it| is_initial(&it.service, &text(&get.key), read.as_ref(), fields));
+                check(is_right, Invariant::I2Linearizable, || {
                     format!("{id} on {object:?} read field {:?} as {read:?}, it is {truth:?}", get.key)
                 })?;
             }

@@ -137,6 +137,7 @@ impl PartitionModel {
             // After a rollback, such a flow has to wait for the new build. It must still succeed in the calm.
             Some("Courier") if invocation.is_some_and(has_gated_step) => return Ok(()),
             Some("Basket" | "Courier") => Invariant::I29Replays,
+            Some("Till" | "Kiosk") => Invariant::I47Migrations,
             _ => Invariant::I5JournalAppendOnly,
         };
         check(!REPLAY_ERRORS.contains(&code), invariant, || format!("a replay failed: {failed:?}"))
