@@ -116,7 +116,7 @@ pub struct ExportIndex {
 }
 
 impl ExportIndex {
-    /// Returns whether both builds may run at once during a deploy.
+    /// Returns whether both builds may run at once during a deploy. A node that is still joining counts no nodes.
     fn has_rolling_deploys(&self) -> bool {
         self.nodes != Some(1)
     }
@@ -205,8 +205,15 @@ pub async fn check_registry(engine: &Engine, registry: Registry) -> Result<Check
 /// # Errors
 /// [`CheckError`] if a partition cannot be read.
 pub async fn check_build(engine: &Engine, build: &NewBuild) -> Result<CheckReport, CheckError> {
-    let index = export_index(engine);
-    let checker = Checker::new(build, &index)?;
+    check_engine(engine, &export_index(engine), build).await
+}
+
+pub(crate) async fn check_engine(
+    engine: &Engine,
+    index: &ExportIndex,
+    build: &NewBuild,
+) -> Result<CheckReport, CheckError> {
+    let checker = Checker::new(build, index)?;
     let mut tally = Tally::default();
     for partition in (0..index.partitions).map(PartitionId) {
         let mut from = Some(Bytes::new());

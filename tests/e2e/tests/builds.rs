@@ -161,13 +161,15 @@ async fn check_through_any_node_or_s3_finds_the_same_until_the_state_is_migrated
     let command = |node: &e2e::cluster::Node| Cli::at(env!("CARGO_BIN_EXE_e2e-abide"), &node.admin, &node.ingress);
     command(cluster.node(0)).ok("snapshot create");
     let (code, saved) = check(&bucket);
-    let found = (code, &saved["findings"][0]["id"], &saved["read"]["objects"]);
+    let found = (code, &saved["findings"][1]["id"], &saved["read"]["objects"]);
     assert_eq!(found, (Some(1), &json!("hidden:Order.audited"), &json!(ORDERS)), "{saved}");
+    assert_eq!(saved["findings"][0]["id"], "unknown:", "snapshots cannot verify a rolling deploy");
     let is_migration = |note: &Value| note["id"] == "migrated:Order.cents";
     for place in 0..4 {
         let (_, live) = check(cluster.node(place).admin.base());
         assert_eq!((&live["findings"][0]["count"], &live["read"]), (&json!(ORDERS), &saved["read"]), "{live}");
         assert!(live["notes"].as_array().unwrap().iter().any(is_migration), "{live}");
+        assert!(live["findings"].as_array().unwrap().iter().any(|it| it["id"] == "rollback:Order.cents"), "{live}");
     }
 
     for place in 0..4 {
@@ -181,6 +183,7 @@ async fn check_through_any_node_or_s3_finds_the_same_until_the_state_is_migrated
     assert_eq!(cli.ok("state migrate Order -y"), json!({ "migrated": 0, "current": ORDERS, "skipped": 0 }));
     let (_, after) = check(cluster.node(3).admin.base());
     assert!(!after["notes"].as_array().unwrap().iter().any(is_migration), "{after}");
+    assert_eq!(after["rollback"]["verdict"], "safe", "{after}");
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use super::deploys::Release;
 use super::{World, WorldBuilder};
-use crate::check::{CheckReport, NewBuild, check_build};
+use crate::check::{CheckReport, NewBuild, check_engine, export_index};
 
 impl World {
     /// Checks the code of `builder` against this world's data and unfinished work, as `--check` does for a single
@@ -18,7 +18,10 @@ impl World {
             self.settle().await;
             let incarnation = self.inner.shared.incarnation();
             let engine = self.inner.shared.engine().expect("a settled world has a node");
-            match check_build(&engine, &build).await {
+            let mut index = export_index(&engine);
+            // A world does not record its node as a member.
+            index.nodes = Some(1);
+            match check_engine(&engine, &index, &build).await {
                 Ok(report) => return report,
                 // The node crashed meanwhile.
                 Err(_) if self.inner.shared.incarnation() != incarnation => {}

@@ -2,7 +2,8 @@
 //! the result.
 //!
 //! Every change has its own type, and all types share one cluster. Each has stored data, waiting flows and delayed
-//! messages. A cell works if every call succeeds and the type's sums equal the amounts that it has acknowledged.
+//! messages. A cell works if every call succeeds and the type's sums equal the amounts that it has acknowledged. In
+//! any other cell, the check before the deploy must fail.
 
 mod builds;
 mod values;
@@ -10,7 +11,7 @@ mod values;
 use std::fmt::Write as _;
 
 use abide::prelude::*;
-use abide::testing::{CheckReport, FindingKind, World, WorldBuilder};
+use abide::testing::{Finding, FindingKind, World, WorldBuilder};
 use abide::{Client, Registry, Server, ServerBuilder};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
@@ -159,17 +160,14 @@ impl Scenario {
         self.each(async |trial| trial.finish(&client, release).await).await;
     }
 
-    /// Returns the cells of one column. `report` is the check of the new release against the old one.
-    fn cells(self, report: &CheckReport, old_runs_again: bool) -> Vec<String> {
+    /// Returns the cells of one column. `findings` fail the check before its deploy.
+    fn cells(self, findings: &[Finding]) -> Vec<String> {
         let cell = |trial: Trial| {
-            let is_finding = report.findings.iter().any(|finding| trial.change.is_named_by(&finding.service));
-            let mut risks = report.rollback.risks.iter().filter(|risk| risk.kind == FindingKind::Rollback);
-            let is_risk = old_runs_again && risks.any(|risk| trial.change.is_named_by(&risk.service));
+            let fails_check = findings.iter().any(|finding| trial.change.is_named_by(&finding.service));
             match trial.fault {
-                None if is_finding || is_risk => "works, but named".to_owned(),
+                None if fails_check => "works, but check fails".to_owned(),
                 None => "works".to_owned(),
-                Some(_) if is_finding => "**named**".to_owned(),
-                Some(_) if is_risk => "**named** as a risk".to_owned(),
+                Some(_) if fails_check => "**check fails**".to_owned(),
                 Some(fault) => format!("FAULT: {fault}"),
             }
         };
@@ -183,14 +181,17 @@ fn single_node(last: Release) -> Vec<String> {
         let mut scenario = Scenario::new();
         scenario.work(node.client(), Release::Old).await;
         let report = node.check(world(Release::New)).await;
+        let mut findings = report.findings;
         node.deploy(world(Release::New)).await;
         scenario.work(node.client(), Release::New).await;
         if last == Release::Old {
+            // `--require-rollback` fails for these. Every type here has `unknown` flows, which would excuse any fault.
+            findings.extend(report.rollback.risks.into_iter().filter(|risk| risk.kind == FindingKind::Rollback));
             node.deploy(world(Release::Old)).await;
             scenario.work(node.client(), Release::Old).await;
         }
         scenario.finish(node.client(), last).await;
-        scenario.cells(&report, last == Release::Old)
+        scenario.cells(&findings)
     })
 }
 
@@ -210,12 +211,12 @@ fn rolling_deploy() -> Vec<String> {
             trio.lead(1).await;
         }
         scenario.finish(trio.client(1).await, Release::New).await;
-        scenario.cells(&report, true)
+        scenario.cells(&report.findings)
     })
 }
 
 #[test]
-fn every_change_in_every_kind_of_deploy_works_or_is_named_by_the_check() {
+fn every_change_in_every_kind_of_deploy_works_or_fails_the_check() {
     let columns = [single_node(Release::New), rolling_deploy(), single_node(Release::Old)];
     let mut table = HEADER.to_owned();
     for (row, change) in builds::changes().iter().enumerate() {

@@ -6,6 +6,7 @@ mod losses;
 mod rollback;
 mod state;
 mod transactions;
+mod values;
 mod work;
 
 use abide::testing::{CheckReport, Finding};

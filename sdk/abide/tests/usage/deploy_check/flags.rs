@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use abide::prelude::*;
-use abide::{Config, Handlers, Registry, Running, Server};
+use abide::{Config, Handlers, Registry, Running, Server, ServerBuilder};
 use abide_node::check::NewBuild;
 use abide_peer::certs::{CertOptions, create_ca, create_node};
 use axum::Router;
@@ -54,11 +54,32 @@ mod new {
     }
 }
 
-fn start(runtime: &Runtime, folder: &Path, configure: impl FnOnce(&mut Config)) -> Running {
+fn config(folder: &Path) -> Config {
     let mut config = Config { data: folder.join("data"), partitions: 2, ..Config::default() };
     [config.ingress.addr, config.admin.addr, config.peer.addr] = ["127.0.0.1:0".parse().unwrap(); 3];
+    config
+}
+
+fn start(runtime: &Runtime, folder: &Path, configure: impl FnOnce(&mut Config)) -> Running {
+    let mut config = config(folder);
     configure(&mut config);
     runtime.block_on(Server::builder().bind::<old::Meter>().config(config).start()).unwrap()
+}
+
+/// Returns the URL of a mock of the admin API.
+fn serve_mock(runtime: &Runtime, router: Router) -> String {
+    let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    runtime.spawn(async { axum::serve(listener, router).await });
+    url
+}
+
+/// Checks as `main` does, so the check knows that `node` runs the same program.
+fn passes(server: ServerBuilder, node: &Running, flags: &[&str]) -> bool {
+    let url = node.admin_url();
+    let code = server.serve_with(["--check", &url].iter().chain(flags).map(OsString::from));
+    assert_ne!(code, ExitCode::from(2));
+    code == ExitCode::SUCCESS
 }
 
 /// Returns the exit code and the output of a build with `T`.
@@ -163,12 +184,7 @@ fn closed_node_needs_its_authority_and_a_token() {
 #[test]
 fn unusable_source_or_flag_exits_with_2() {
     let runtime = Runtime::new().unwrap();
-    let serve = |router: Router| {
-        let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
-        let url = format!("http://{}", listener.local_addr().unwrap());
-        runtime.spawn(async { axum::serve(listener, router).await });
-        url
-    };
+    let serve = |router| serve_mock(&runtime, router);
     let earlier_release = serve(Router::new());
     assert_unchecked(check_json::<old::Meter>(&earlier_release, &[]), "first deploy the unchanged application");
     let index = async || r#"{"partitions":1,"deployed":[],"code":null}"#;
@@ -182,4 +198,69 @@ fn unusable_source_or_flag_exits_with_2() {
     assert_unchecked(check_json::<old::Meter>("x", &["--data", "y"]), "`--data` is not a flag");
     assert_eq!(check::<old::Meter>(&["--check"]).0, 2);
     assert!(check::<old::Meter>(&["--check", "--help"]).1.contains("--require-rollback"));
+}
+
+#[test]
+fn identical_program_passes_require_rollback_only_with_the_same_bindings() {
+    let runtime = Runtime::new().unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let node = start(&runtime, folder.path(), |_| {});
+    assert!(passes(Server::builder().bind::<old::Meter>(), &node, &["--require-rollback"]));
+    assert!(!passes(Server::builder().bind::<new::Meter>(), &node, &["--require-rollback"]));
+    runtime.block_on(node.stop());
+}
+
+#[test]
+fn release_without_a_node_count_is_a_cluster_unless_it_lists_one_node() {
+    /// A page with only `is_last`.
+    const LAST_PAGE: &[u8] = &[15 << 3, 1];
+    const INDEX: &str = r#"{"partitions":1,"deployed":[],"code":{"kept":[],"current":[
+        {"name":"Gone","kind":"service","version":"","state":"unit","handlers":[]}]}}"#;
+    let runtime = Runtime::new().unwrap();
+    for (cluster, expected) in [
+        (r#"{"nodes":[{"state":"active"},{"state":"removed"}]}"#, 0),
+        (r#"{"nodes":[{"state":"active"},{"state":"draining"}]}"#, 1),
+        ("", 1),
+    ] {
+        let export = Router::new().route("/export", get(async || INDEX)).route("/export/0", get(async || LAST_PAGE));
+        let url = serve_mock(&runtime, export.route("/cluster", get(async move || cluster)));
+        let (code, report) = check_json::<old::Meter>(&url, &[]);
+        assert_eq!(code, expected, "{cluster}: {report}");
+    }
+}
+
+#[cfg(feature = "postgres")]
+#[test]
+fn postgres_column_that_changes_its_type_or_view_fails_the_check() {
+    use abide::Postgres;
+
+    #[object(name = "Meter")]
+    struct Renamed {
+        #[serde(alias = "value")]
+        reading: i64,
+        #[serde(alias = "marks")]
+        ticks: abide::Log<i64>,
+    }
+
+    #[handlers]
+    impl Renamed {
+        fn set(&mut self, _cx: &mut Turn, _value: i64) {}
+    }
+
+    let runtime = Runtime::new().unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    // The check needs no database, so this one never answers.
+    let database = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let target = Postgres::new(format!("postgres://app@{}/app", database.local_addr().unwrap()));
+    let old = |target| Server::builder().bind::<old::Meter>().project::<old::Meter>(target);
+    let node = runtime.block_on(old(target).config(config(folder.path())).start()).unwrap();
+
+    let unset = || Postgres::from_env("METER_DATABASE_URL");
+    assert!(passes(old(unset()), &node, &[]));
+    assert!(!passes(old(unset().name("gauge")), &node, &[]));
+    assert!(passes(Server::builder().bind::<Renamed>().project::<Renamed>(unset()), &node, &[]));
+    let retyped = || Server::builder().bind::<new::Meter>().project::<new::Meter>(unset());
+    assert!(!passes(retyped(), &node, &[]));
+    assert!(passes(retyped(), &node, &["--accept", "changed:Meter.column(meter.value)"]));
+    runtime.block_on(node.stop());
 }

@@ -24,13 +24,13 @@ macro_rules! cart {
             #[object($($option)*)]
             pub(super) struct Cart {
                 $(#[$($attribute)*])?
-                $field: String,
+                $field: Option<String>,
             }
 
             #[handlers]
             impl Cart {
                 pub(super) fn set(&mut self, _cx: &mut Turn, text: String) {
-                    self.$field = text;
+                    self.$field = Some(text);
                 }
             }
         }
@@ -41,6 +41,11 @@ cart!(plain, (), owner);
 cart!(indexed, (), owner, index);
 cart!(counted, (), owner, index(counted));
 cart!(migrated, (migrate = to_lower_case), owner, index);
+cart!(unique, (), owner, index(unique));
+cart!(merged, (migrate = to_lower_case), owner, index(unique));
+cart!(public, (), owner, index(public));
+cart!(restricted, (), owner, index(public, require = "agent"));
+cart!(moved, (index(by_owner(buyer), public)), buyer);
 cart!(renamed, (), buyer, serde(alias = "owner"));
 cart!(removed, (removed = ["owner"]), buyer);
 
@@ -109,5 +114,49 @@ fn index_during_deploys_is_a_problem_only_once_no_node_declares_it() {
         let engine = trio.engine(0).await;
         engine.indexes().remove("Cart", "by_owner").await.unwrap();
         assert_eq!(engine.overview().now().await.problems, []);
+    });
+}
+
+#[test]
+fn values_that_a_migration_merges_are_duplicates_of_a_new_or_running_unique_field() {
+    for running in [World::builder().bind::<plain::Cart>(), World::builder().bind::<unique::Cart>()] {
+        running.run(async |world| {
+            for owner in ["Ada", "Bob", "ada"] {
+                world.client().object::<plain::Cart>(owner).set(owner.to_owned()).await.unwrap();
+            }
+            let report = world.check(World::builder().bind::<merged::Cart>()).await;
+            assert_eq!(find(&report, "duplicated:Cart.owner").examples, ["Ada", "ada"]);
+        });
+    }
+}
+
+#[abide::test(bind(indexed::Cart))]
+async fn public_index_is_a_note_when_added_and_a_finding_when_changed(world: World) {
+    let public = || World::builder().bind::<public::Cart>();
+    let report = world.check(public()).await;
+    assert!(report.is_safe() && ids(&report.notes) == ["indexed:Cart.public(by_owner)"], "{report}");
+    world.deploy(public()).await;
+    let report = world.check(public()).await;
+    assert!(report.is_safe() && report.notes.is_empty(), "{report}");
+    for (build, expected) in [
+        (World::builder().bind::<indexed::Cart>(), "does not serve"),
+        (World::builder().bind::<restricted::Cart>(), "other callers"),
+        (World::builder().bind::<moved::Cart>(), "from `owner` to `buyer`"),
+    ] {
+        let report = world.check(build).await;
+        assert_eq!(ids(&report.findings), ["changed:Cart.public(by_owner)"]);
+        assert!(report.findings[0].message.contains(expected), "{report}");
+    }
+}
+
+#[test]
+fn conversion_in_place_on_a_cluster_fails_for_the_field_and_its_index() {
+    Trio::run(Registry::builder().bind::<indexed::Cart>().build(), async |trio| {
+        let client = trio.client(0).await;
+        client.object::<indexed::Cart>("a").set("Ada".to_owned()).await.unwrap();
+        client.count(indexed::Cart::by_owner()).await.unwrap();
+        let report = trio.check(0, Registry::builder().bind::<migrated::Cart>().build()).await;
+        let expected = ["misindexed:Cart.index(by_owner)", "unknown:Cart.owner", "rollback:Cart.index(by_owner)"];
+        assert_eq!(ids(&report.findings), expected);
     });
 }

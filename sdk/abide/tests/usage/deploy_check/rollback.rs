@@ -5,9 +5,10 @@ use std::marker::PhantomData;
 
 use abide::prelude::*;
 use abide::testing::{Verdict, World};
-use abide::{Log, Map};
+use abide::{Log, Map, Registry};
 
 use super::ids;
+use crate::rolling::Trio;
 
 #[derive(Default, Serialize, Deserialize)]
 struct Plain {
@@ -18,6 +19,12 @@ struct Plain {
 struct Extended {
     name: String,
     note: Option<String>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Commented {
+    name: String,
+    comment: Option<String>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -79,7 +86,7 @@ macro_rules! changes {
             use super::*;
 
             #[object]
-            pub(super) struct Shop { $($field: $old),* }
+            pub(super) struct Shop { $($field: $old,)* cache: u8 }
 
             #[handlers]
             impl Shop {
@@ -93,17 +100,19 @@ macro_rules! changes {
             use super::*;
 
             #[object]
-            pub(super) struct Shop { $($field: $new,)* added: Vec<Three> }
+            pub(super) struct Shop { $($field: $new,)* added: Vec<Three>, #[serde(skip_serializing)] cache: u8 }
 
             #[handlers]
             impl Shop {
                 fn order(&mut self, _cx: &mut Turn, _order: Extended) {}
 
-                fn open(&mut self, _cx: &mut Turn) {}
+                fn open(&mut self, _cx: &mut Turn) -> u8 {
+                    self.cache
+                }
             }
         }
 
-        const FIELD_RISKS: &[&str] = &[$($($risk,)*)*];
+        const FIELD_RISKS: &[&str] = &[$($($risk,)*)* "rollback:Shop.cache"];
     };
 }
 
@@ -114,6 +123,9 @@ changes! {
     fixed: Plain => Extended: [];
     prepared: Vec<Plain> => Vec<Prepared>: [];
     listed: Vec<Plain> => Vec<Extended>: ["rollback:Shop.listed[].note"];
+    shortened: Vec<Extended> => Vec<Plain>: ["rollback:Shop.shortened[].note"];
+    kept: Extended => Plain: [];
+    superseded: Extended => Commented: ["rollback:Shop.superseded.note"];
     mapped: BTreeMap<String, Plain> => BTreeMap<String, Extended>: ["rollback:Shop.mapped[].note"];
     optional: Option<Plain> => Option<Extended>: ["rollback:Shop.optional.note"];
     entries: Map<u8, Plain> => Map<u16, Extended>: ["rollback:Shop.entries[key]", "rollback:Shop.entries[].note"];
@@ -151,4 +163,21 @@ async fn each_change_that_the_running_build_cannot_follow_is_named(world: World)
     assert_eq!((report.rollback.verdict, ids(&report.rollback.risks)), (Verdict::Unknown, vec!["unknown:Shop.tagged"]));
     report.accept("unknown:Shop.tagged");
     assert_eq!(report.rollback.verdict, Verdict::Safe);
+}
+
+#[test]
+fn risks_on_a_cluster_fail_the_deploy_unless_they_only_add_code() {
+    Trio::run(Registry::builder().bind::<old::Shop>().build(), async |trio| {
+        let mut report = trio.check(0, Registry::builder().bind::<new::Shop>().bind::<Till>().build()).await;
+        let expected = [FIELD_RISKS, &["rollback:Shop.order().note", "rollback:Shop.close"]].concat();
+        for id in &expected {
+            assert!(ids(&report.findings).contains(id), "{id}: {report}");
+            assert_eq!(report.to_string().lines().filter(|line| line.trim() == *id).count(), 1, "{report}");
+            report.accept(id);
+        }
+        assert!(report.is_safe(), "{report}");
+        assert_eq!(ids(&report.notes), expected);
+        assert_eq!(ids(&report.rollback.risks), ["rollback:Shop.open", "rollback:Till"]);
+        assert_eq!(ids(&trio.check(0, Registry::builder().build()).await.findings), ["rollback:Shop"]);
+    });
 }

@@ -51,7 +51,9 @@ macro_rules! cart {
 
             #[handlers]
             impl Cart {
-                fn fill(&mut self, _cx: &mut Turn, _total: i64) {}
+                fn fill(&mut self, _cx: &mut Turn, _total: i64) {
+                    self.lines.clear();
+                }
 
                 fn log(&mut self, _cx: &mut Turn, _range: (i64, i64)) {}
             }
@@ -161,4 +163,26 @@ fn follower_of_a_cluster_checks_all_partitions() {
         let report = abide_node::check_registry(&trio.engine(2).await, new).await.unwrap();
         assert_eq!((report.read.objects, find(&report, "unreadable:Cart.total").count), (4, 2));
     });
+}
+
+#[test]
+fn rename_removal_or_migration_on_a_cluster_fails_without_stored_objects() {
+    Trio::run(Registry::builder().bind::<Cart>().build(), async |trio| {
+        let report = trio.check(0, Registry::builder().bind::<explicit::Cart>().build()).await;
+        assert_eq!(ids(&report.findings), ["unknown:Cart.migrate", "rollback:Cart.coupon", "rollback:Cart.total"]);
+        let report = trio.check(0, Registry::builder().bind::<renamed::Cart>().build()).await;
+        assert!(ids(&report.findings).contains(&"rollback:Cart.coupon"), "{report}");
+        let report = trio.check(0, Registry::builder().bind::<aliased::Cart>().build()).await;
+        assert!(report.is_safe(), "{report}");
+    });
+}
+
+#[abide::test(bind(Cart))]
+async fn migrated_object_is_unreadable_for_the_older_build(world: World) {
+    fill(&world.client()).await;
+    world.deploy(World::builder().bind::<explicit::Cart>()).await;
+    world.client().call_raw("Cart", Some("a"), "fill", &1).call().await.unwrap();
+    let report = world.check(World::builder().bind::<Cart>()).await;
+    let refused = find(&report, "unreadable:Cart");
+    assert!(refused.examples == ["a"] && refused.remedy.contains("has the migrated fields"), "{report}");
 }

@@ -81,7 +81,8 @@ fn changed_handler_of_any_waiting_part_is_found() {
         assert_eq!(ids(&trio.check(0, plain::build()).await.findings), [""; 0]);
         for build in [retyped::build, as_flow::build, unique::build] {
             let report = trio.check(0, build()).await;
-            let found: Vec<_> = report.findings.iter().map(|it| (it.id.as_str(), it.unit, it.count)).collect();
+            let of_work = report.findings.iter().filter(|it| !report.rollback.risks.contains(it));
+            let found: Vec<_> = of_work.map(|it| (it.id.as_str(), it.unit, it.count)).collect();
             assert_eq!(found, [("stuck:User.greet", "message", 2), ("stuck:User.greet", "schedule", 1)]);
         }
         deploy_everywhere(&trio, unique::build).await;

@@ -1,11 +1,12 @@
 //! Messages, schedules, dead letters and flows.
 
-use abide::Schedule;
 use abide::prelude::*;
 use abide::testing::{Status, Verdict, World, WorldBuilder};
+use abide::{Registry, Schedule};
 
 use super::{find, ids};
 use crate::SECOND;
+use crate::rolling::Trio;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -180,4 +181,19 @@ async fn gate_is_needed_until_old_flows_end(world: World) {
 async fn kept_version_is_needed_until_old_flows_end(world: World) {
     let new = || World::builder().bind::<versioned::Trip>().keep::<versioned::TripV1>();
     assert_needed_until_flow_ends(&world, new, "version(1)").await;
+}
+
+#[test]
+fn changed_flow_on_a_cluster_needs_a_gate_or_a_kept_version() {
+    Trio::run(Registry::builder().bind::<first::Trip>().build(), async |trio| {
+        for (build, expected) in [
+            (Registry::builder().bind::<first::Trip>(), &[][..]),
+            (Registry::builder().bind::<gated::Trip>(), &[]),
+            (Registry::builder().bind::<versioned::Trip>().keep::<versioned::TripV1>(), &[]),
+            (Registry::builder().bind::<versioned::Trip>(), &["rollback:Trip.keep"]),
+            (Registry::builder().bind::<added_step::Trip>(), &["rollback:Trip.book"]),
+        ] {
+            assert_eq!(ids(&trio.check(0, build.build()).await.findings), expected);
+        }
+    });
 }
