@@ -1,0 +1,73 @@
+//! The values that handlers write.
+
+use std::fmt::Debug;
+
+use abide::prelude::*;
+use serde::de::DeserializeOwned;
+
+#[derive(Clone, Copy)]
+pub(super) enum Soundness {
+    /// Every write must succeed.
+    Sound,
+    /// Serde omits a field and reads another default. An object stores that field, but a nested value may be refused.
+    Omitted,
+    /// A write may be refused. At the top level, the refusal must contain this name.
+    Lossy(&'static str),
+}
+
+pub(super) struct Sample<T> {
+    pub(super) value: T,
+    pub(super) soundness: Soundness,
+}
+
+impl<T> Sample<T> {
+    pub(super) fn map<U>(self, convert: fn(T) -> U) -> Sample<U> {
+        Sample { value: convert(self.value), soundness: self.soundness }
+    }
+}
+
+pub(super) fn sound<T>(value: T) -> Sample<T> {
+    Sample { value, soundness: Soundness::Sound }
+}
+
+pub(super) fn omitted<T>(value: T) -> Sample<T> {
+    Sample { value, soundness: Soundness::Omitted }
+}
+
+pub(super) fn lossy_in<T>(field: &'static str, value: T) -> Sample<T> {
+    Sample { value, soundness: Soundness::Lossy(field) }
+}
+
+/// For types that are never an object.
+pub(super) fn lossy<T>(value: T) -> Sample<T> {
+    lossy_in("", value)
+}
+
+pub(super) trait Sampled: Clone + Debug + Serialize + DeserializeOwned + 'static {
+    fn samples() -> Vec<Sample<Self>>;
+
+    fn sample(index: usize) -> Self {
+        Self::samples().swap_remove(index).value
+    }
+
+    /// Returns the value as a flow receives it from a step.
+    async fn through_step(self, cx: &Flow) -> Result<Self, Terminal> {
+        produce(cx, self).await
+    }
+}
+
+pub(super) async fn produce<T: Sampled>(cx: &Flow, value: T) -> Result<T, Terminal> {
+    cx.run("produce", || std::future::ready(Ok(value.clone()))).await
+}
+
+macro_rules! samples {
+    ($type:ty: $($sample:expr),+ $(,)?) => {
+        impl super::sample::Sampled for $type {
+            fn samples() -> Vec<super::sample::Sample<Self>> {
+                vec![$($sample),+]
+            }
+        }
+    };
+}
+
+pub(super) use samples;
