@@ -171,12 +171,19 @@ impl Subscription {
     /// loses no result.
     ///
     /// # Errors
-    /// Fails if the node stops, or the partition has no leader for `leader_patience`.
+    /// Fails if the node stops, or the partition has no leader for `leader_patience`. While the leader lacks the
+    /// object's code, the first result fails and later ones wait.
     pub async fn next(&mut self) -> Result<Outcome, Refusal> {
         loop {
             let time =
                 if self.is_due { self.after } else { self.watch.object().signal.changed_after(self.after).await };
             let Evaluated { result, started, received } = self.watch.evaluation(time, self.received.is_none()).await;
+            if self.received.is_some() && result.as_ref().is_err_and(Refusal::is_code_elsewhere) {
+                self.is_due = true;
+                self.after = started;
+                self.watch.watches.wait_for_code().await?;
+                continue;
+            }
             let outcome = result?;
             if HeaderRead::of_report(&outcome).is_some_and(|read| self.compared.widen(read)) {
                 self.received = self.received.map(|_| received);

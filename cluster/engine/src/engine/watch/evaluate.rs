@@ -19,8 +19,18 @@ use crate::request::Freshness;
 pub(super) const LOCAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay before an overloaded node is asked again.
 pub(in crate::engine) const BUSY_PAUSE: Duration = Duration::from_millis(50);
+/// Delay before an open watch asks again after a leader lacked the code for its object.
+const CODE_PAUSE: Duration = Duration::from_secs(1);
 
 impl Watches {
+    pub(super) async fn wait_for_code(&self) -> Result<(), Refusal> {
+        let pause = async {
+            sleep(CODE_PAUSE).await;
+            Ok(())
+        };
+        self.router.on_runtime(pause).await
+    }
+
     pub(super) async fn evaluate(
         self,
         object: WatchedObject,
