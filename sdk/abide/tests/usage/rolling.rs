@@ -23,7 +23,12 @@ pub(crate) struct Trio(SimulatedCluster);
 impl Trio {
     /// Starts the nodes with `registry`, and runs `test` once node 0 leads all partitions.
     pub(crate) fn run<T>(registry: Registry, test: impl AsyncFnOnce(Self) -> T) -> T {
-        SimulatedCluster::run(ClusterPlan::new(registry, SEED), async |cluster| {
+        Self::run_seeded(registry, SEED, test)
+    }
+
+    /// Like [`Trio::run`], with another seed for the timing of disks, links and elections.
+    pub(crate) fn run_seeded<T>(registry: Registry, seed: u64, test: impl AsyncFnOnce(Self) -> T) -> T {
+        SimulatedCluster::run(ClusterPlan::new(registry, seed), async |cluster| {
             let start_and_test = async {
                 for _ in 0..NODES {
                     cluster.add(Duration::ZERO);
