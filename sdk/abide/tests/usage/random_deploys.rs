@@ -24,9 +24,23 @@ use model::PairSide;
 use pairs::ChangeClass;
 
 const SEEDS: u64 = 1;
-/// The number of random events between the check and the end of the deploy.
-const EVENTS: usize = 10;
+/// The events between the check and the end of the deploy. Each seed has them in another order, on other nodes.
+const EVENTS: [DeployEvent; 10] = {
+    use DeployEvent::{Failover, Rollback, Switch, Transfer};
+    [Switch, Switch, Switch, Switch, Switch, Transfer, Transfer, Transfer, Failover, Rollback]
+};
 const ELECTION_TIME: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Copy)]
+enum DeployEvent {
+    /// One node restarts with the other build, and leads.
+    Switch,
+    /// Only the leaderships move.
+    Transfer,
+    Failover,
+    /// All nodes return to the old build.
+    Rollback,
+}
 
 fn registry(side: PairSide) -> Registry {
     pairs::all().iter().fold(Registry::builder(), |registry, pair| (pair.bind)(registry, side)).build()
@@ -64,8 +78,11 @@ impl RandomDeploy {
         join_all(self.clients.iter_mut().map(|client| client.fill(&access))).await;
         self.work().await;
         let report = self.trio.check(self.rng.usize(..NODES), registry(PairSide::New)).await;
-        for _ in 0..EVENTS {
-            self.disturb().await;
+        let mut events = EVENTS;
+        // The first event begins the deploy.
+        self.rng.shuffle(&mut events[1..]);
+        for event in events {
+            self.disturb(event).await;
             self.work().await;
         }
         self.deploy_all(PairSide::New).await;
@@ -75,13 +92,13 @@ impl RandomDeploy {
         report
     }
 
-    async fn disturb(&mut self) {
+    async fn disturb(&mut self, event: DeployEvent) {
         let node = self.rng.usize(..NODES);
-        match self.rng.u8(..8) {
-            0 => self.deploy_all(PairSide::Old).await,
-            1 => self.fail_over().await,
-            2..=4 => {}
-            _ => self.deploy(node, self.sides[node].other()).await,
+        match event {
+            DeployEvent::Rollback => self.deploy_all(PairSide::Old).await,
+            DeployEvent::Failover => self.fail_over().await,
+            DeployEvent::Transfer => {}
+            DeployEvent::Switch => self.deploy(node, self.sides[node].other()).await,
         }
         self.leader = node;
         self.trio.lead(node).await;

@@ -1,4 +1,6 @@
 //! Uses objects with a migrated or removed field while the builds change (invariant I47).
+//!
+//! The invariant needs feature level 14. Every simulated cluster is founded at the newest level.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +9,6 @@ use abide_engine::request::InvokeRequest;
 use abide_model::command::{Outcome, OutcomeKind};
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::protocol::Header;
-use abide_model::{codec, level};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{RETRY_INTERVAL, SEND_TIMEOUT, THINK_MS_MAX};
@@ -41,10 +42,7 @@ pub(super) struct TillClients<'a> {
 
 impl TillClients<'_> {
     pub(super) async fn run(&self, seed: u64, until: Instant) {
-        // Below this level, objects do not record their readers, so a rolling deploy must not migrate them.
-        if codec::features() >= level::STATE_READERS.into() {
-            tokio::join!(biased; self.sell(seed, until), self.read(seed, until));
-        }
+        tokio::join!(biased; self.sell(seed, until), self.read(seed, until));
     }
 
     async fn sell(&self, seed: u64, until: Instant) {

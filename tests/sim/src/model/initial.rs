@@ -9,7 +9,7 @@ use crate::app::till::CENTS_PER_EURO;
 
 /// Returns whether `read` is the stored value of `field`, or its value after defaults, renames and migrations.
 ///
-/// A flow writes its fields in the order of their names, so `stored` still has `total` at `sum`, and `euros` at `cents`.
+/// A flow writes its fields in alphabetical order, so `stored` still has `total` at `sum`, and `euros` at `cents`.
 pub(super) fn is_initial(service: &str, field: &str, read: Option<&Bytes>, stored: &BTreeMap<String, Bytes>) -> bool {
     if read == stored.get(field) || field.starts_with("$abide.") {
         return true;

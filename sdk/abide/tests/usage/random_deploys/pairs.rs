@@ -29,7 +29,9 @@ pub(super) struct BuildPair {
 }
 
 macro_rules! bind {
-    ($registry:ident $name:literal $side:ident ($($option:tt)*) { $($(#[$serde:meta])? $field:ident: $type:ty),* }) => {{
+    (
+        $registry:ident $name:literal $side:ident ($($option:tt)*) { $($(#[$serde:meta])? $field:ident: $type:ty),* }
+    ) => {{
         #[object(name = $name, retry(initial = "1s", max_interval = "2s"), $($option)*)]
         struct Subject {
             $($(#[$serde])? $field: $type,)*
