@@ -419,7 +419,7 @@ impl<P: Port> Env<P> {
     }
 
     /// Returns the retry decision for an invocation whose code is missing. The first delays are short, because a
-    /// deployment may be about to register.
+    /// deployment may be about to register, or a node with the code may be about to lead.
     pub(crate) fn without_code(&self, attempt: u32) -> Next {
         let policy = RetryPolicy::forever().max_interval(self.settings.code_wait);
         policy.after(attempt.max(1), self.random.fraction())

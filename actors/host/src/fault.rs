@@ -25,8 +25,9 @@ impl AttemptFault {
     pub(crate) fn state(error: &StateError) -> Self {
         if needs_other_code(error) {
             let StateError { object, reason, .. } = error;
-            let text =
-                format!("this `{object}` waits for other code: {reason}; finish the deploy, or undo the rollback");
+            let text = format!(
+                "{NO_CODE}: this `{object}` waits for other code: {reason}; finish the deploy, or undo the rollback"
+            );
             return Self::missing(Failure::coded(503, NO_CODE, truncated(text)));
         }
         Self { kind: FailureKind::Mismatch, failure: coded(STATE_MISMATCH, format!("{STATE_MISMATCH}: {error}")) }

@@ -5,6 +5,10 @@ use prost::Message;
 
 use crate::id::InvocationId;
 
+/// The name of a journal entry that stores the default of a missing field, since [`crate::level::STATE_READERS`]. A replay
+/// skips it and reads the stored field, so it does not bind a restart.
+pub const DEFAULT_ENTRY: &str = "default value";
+
 /// Follows the [`crate::protocol::Input`] in entry 0 of a restarted or redriven flow, so its tags continue that
 /// message's. Deployments skip them.
 #[derive(Clone, PartialEq, Eq, Message)]

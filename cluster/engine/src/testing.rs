@@ -382,7 +382,9 @@ impl World {
     pub fn state<T: Entity>(&self, key: &str) -> T {
         let object = ObjectId { service: T::NAME.to_owned(), key: key.to_owned() };
         let machine = self.inner.machine.borrow();
-        let (fields, collections) = machine.driver().inspect().state(&object).expect("the model disk can be read");
+        let (mut fields, collections) = machine.driver().inspect().state(&object).expect("the model disk can be read");
+        // A test may look at the fields through the struct of any build.
+        fields.remove(abide_sdk::__private::READERS);
         let entries = collections.map(EntrySource::new);
         EntrySource::attach(entries.as_ref(), || T::load(&fields))
             .unwrap_or_else(|error| panic!("the state of {}/{key}: {error}", T::NAME))

@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 
 pub use self::decoding::{decoding_losses, first_undecoded, ignored_members};
 pub(crate) use self::decoding::{record_losses, undecoded};
+pub(crate) use self::origin::derived_name;
 pub(crate) use self::probe::sample_text;
 pub use self::shape::{Member, Shape};
 pub(crate) use self::trace::{derived_shape, saw_log, saw_map, shape_of};

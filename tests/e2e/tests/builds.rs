@@ -128,7 +128,16 @@ async fn state_is_read_by_the_struct_of_a_later_build() {
     assert_eq!(process.ingress.json("/Order/s/pay", 30).ok::<i64>().await, 70);
     // `audited` stays, because neither `migrate` nor `removed` names it.
     let moves = json!({ "total": "balance" });
-    let migrated = json!({ "$abide.moved": moves, "audited": true, "balance": 70, "cents": 700, "owner": "alice" });
+    let fields = ["balance", "cents", "currency", "owner"];
+    let migrated = json!({
+        "$abide.moved": moves,
+        "$abide.readers": { "fields": fields, "needs": ["cents"], "retired": ["price"] },
+        "audited": true,
+        "balance": 70,
+        "cents": 700,
+        "currency": null,
+        "owner": "alice",
+    });
     assert_eq!(stored().await, migrated);
     process.kill();
     let process = program.start();

@@ -320,7 +320,7 @@ fn migrated_field_is_not_overridden_by_its_input_or_by_a_default_of_old_build() 
         call(&world, "Offer", "raise", Value::Null).await;
         assert_eq!(world.state::<in_cents::Offer>("k").cents, 701);
         world.deploy(euros()).await;
-        call(&world, "Offer", "view", Value::Null).await;
+        crate::assert_fails(world.client().object::<in_euros::Offer>("k").view().await, "AB0572");
         assert_eq!(world.state::<in_cents::Offer>("k").cents, 701);
     });
 }

@@ -126,7 +126,7 @@ impl RandomDeploy {
         self.deploy(self.leader, self.sides[self.leader]).await;
     }
 
-    /// Saves the minute for which a message may wait after old code has refused it. `migrated_state` tests that wait.
+    /// Saves the time for which a message backs off after old code has refused it. `migrated_state` tests that wait.
     async fn resume_messages(&self) {
         let engine = self.trio.engine(self.leader).await;
         let messages = self.clients.iter().flat_map(|client| &client.messages);

@@ -59,8 +59,10 @@ where
     fn begin_send(self, at: Option<Millis>) -> Sent {
         let shared = self.caller.replay;
         let mut replay = shared.borrow_mut();
-        // A refused value would be the same in every attempt. In a replay, other code has encoded it before.
-        let next = (self.input.is_ok() || !replay.is_replaying()).then_some(Next::Fail(true));
+        // A refused value would be the same in every attempt. A new build can repair a malformed transaction, and a
+        // type that other code has encoded before.
+        let is_repairable = self.target.service == abide_model::transaction::SERVICE || replay.is_replaying();
+        let next = (self.input.is_ok() || !is_repairable).then_some(Next::Fail(true));
         let parameter = self.input.and_then(|input| replay.admit(input)).unwrap_or_else(|reason| {
             let target = format!("{}/{}", self.target.service, self.target.handler);
             let message = format!("the argument of a send does not encode: {reason} (to `{target}`)");

@@ -9,6 +9,7 @@ use serde_json::{Error, Result};
 use super::Sets;
 use super::composition::{Composition, digest};
 use super::difference::Structs;
+use crate::outline::derived_name;
 
 /// The occurrences of one kind of value.
 #[derive(Default)]
@@ -39,6 +40,8 @@ pub(crate) struct Scan {
     pub(crate) sets: Option<Sets>,
     /// The structs, if requested.
     structs: Option<Structs>,
+    /// The name that the current type passes to serde, unless `into` or `serialize_with` converts it.
+    expected_name: Option<&'static str>,
 }
 
 impl Scan {
@@ -46,14 +49,27 @@ impl Scan {
     pub(crate) fn of<T: Serialize + ?Sized>(value: &T, with_sets: bool) -> Self {
         let mut scan = Self { sets: with_sets.then(Sets::default), ..Self::default() };
         let has_failed = value.serialize(scan.enter::<T>()).is_err();
-        scan.composition.is_irregular |= has_failed || scan.null_somes.count > 0;
+        scan.composition.is_irregular |= has_failed || scan.expected_name.is_some() || scan.null_somes.count > 0;
         scan
     }
 
-    /// Notes a `serialize_with`, which serde calls through a type of this name. Only a scan with sets pays for that.
+    /// Looks for conversions, which may change some values. Only a scan with sets pays for that.
+    #[inline]
     fn enter<T: ?Sized>(&mut self) -> &mut Self {
-        self.composition.is_irregular |= self.sets.is_some() && type_name::<T>().contains("__SerializeWith");
+        if self.sets.is_some() {
+            self.expect_type(type_name::<T>());
+        }
         self
+    }
+
+    fn expect_type(&mut self, rust_type: &'static str) {
+        self.composition.is_irregular |= self.expected_name.is_some() || rust_type.contains("__SerializeWith");
+        self.expected_name = derived_name(rust_type);
+    }
+
+    #[inline]
+    fn receive_name(&mut self, name: &str) {
+        self.expected_name.take_if(|expected| *expected == name);
     }
 
     /// Returns the structs in `value`.
@@ -123,6 +139,7 @@ macro_rules! containers {
 
         #[inline]
         fn $of_type(self, name: &'static str, len: usize) -> Result<Container<'a>> {
+            self.receive_name(name);
             match $is_struct {
                 true => self.composition.add(digest(name)),
                 false => self.composition.add_variant(name, 0, len),
@@ -131,6 +148,7 @@ macro_rules! containers {
         }
 
         fn $of_variant(self, name: &'static str, index: u32, _: &'static str, len: usize) -> Result<Container<'a>> {
+            self.receive_name(name);
             self.composition.add_variant(name, index, len);
             Ok(self.container($is_struct))
         }
@@ -166,6 +184,7 @@ impl<'a> Serializer for &'a mut Scan {
     }
 
     fn serialize_unit_variant(self, name: &'static str, index: u32, _: &'static str) -> Result<bool> {
+        self.receive_name(name);
         self.composition.add_variant(name, index, 0);
         Ok(false)
     }
@@ -185,13 +204,14 @@ impl<'a> Serializer for &'a mut Scan {
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<bool> {
-        let is_null = value.serialize(&mut *self)?;
+        let is_null = value.serialize(self.enter::<T>())?;
         self.composition.add(const { digest("Some") });
         self.null_somes.count += usize::from(is_null);
         Ok(is_null)
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, name: &'static str, value: &T) -> Result<bool> {
+        self.receive_name(name);
         self.composition.add(digest(name));
         value.serialize(self.enter::<T>())
     }
@@ -203,6 +223,7 @@ impl<'a> Serializer for &'a mut Scan {
         variant: &'static str,
         value: &T,
     ) -> Result<bool> {
+        self.receive_name(name);
         self.composition.add_variant(name, index, 0);
         self.nested(value, || format!(".{variant}")).map(|()| false)
     }
@@ -323,7 +344,7 @@ impl ser::SerializeMap for Container<'_> {
         {
             members.written.push(name);
         }
-        key.serialize(&mut *self.scan)?;
+        key.serialize(self.scan.enter::<K>())?;
         self.scan.nested(value, || format!("[{}]", serde_json::to_string(key).unwrap_or_default()))
     }
 

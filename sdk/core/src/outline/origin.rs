@@ -53,6 +53,16 @@ impl AcceptedCode {
     }
 }
 
+/// Returns the name that a derived `Serialize` passes to serde, or `None` for a standard or trusted type.
+pub(crate) fn derived_name(rust_type: &'static str) -> Option<&'static str> {
+    let AcceptedCode::Derived(name) = AcceptedCode::Derived("").for_type(rust_type.trim_start_matches('&')) else {
+        return None;
+    };
+    let is_standard = ["core::", "alloc::", "std::", "(", "["].iter().any(|start| name.starts_with(start));
+    let (_, own_name) = name.split('<').next()?.rsplit_once("::")?;
+    (!is_standard).then_some(own_name)
+}
+
 fn parameter_of(generic: &str, name: &'static str) -> Option<&'static str> {
     name.strip_prefix(generic)?.strip_suffix('>')
 }

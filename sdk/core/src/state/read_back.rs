@@ -17,7 +17,7 @@ pub(super) fn prove<T: Entity + State>() -> TypeProof {
     // `migrate` runs at each load and may change any value, so it receives no samples.
     let reload: Reload = |fields| super::encode_fields(&super::decode_fields::<T>(fields)?);
     let mut proof = TypeProof::new(&derived_shape::<T>(), &|sample| round_trip(sample, reload));
-    proof.is_plain &= T::__LAYOUT.migrate.is_none();
+    proof.is_plain &= T::__LAYOUT.is_complete && T::__LAYOUT.migrate.is_none();
     proof
 }
 

@@ -6,7 +6,7 @@ use abide_model::collection::CollectionId;
 use abide_model::command::Target;
 use abide_model::error::CONFLICT;
 use abide_model::protocol::{Code, EagerStateResult, Failure, GetEagerState, Input, SetState, StateKeyCommand};
-use abide_model::restart::RestartOrigin;
+use abide_model::restart::{DEFAULT_ENTRY, RestartOrigin};
 use bytes::Bytes;
 use prost::Message as _;
 
@@ -81,7 +81,7 @@ struct FieldUse {
 impl FieldUse {
     fn of(index: usize, (code, payload): &JournalItem) -> Option<Self> {
         let (key, value) = match *code {
-            Code::SET_STATE => {
+            Code::SET_STATE if decoded::<SetState>(payload).name != DEFAULT_ENTRY => {
                 let set = decoded::<SetState>(payload);
                 (set.key, Some(set.value.unwrap_or_default().content))
             }

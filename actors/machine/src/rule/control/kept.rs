@@ -23,7 +23,7 @@ use abide_model::protocol::{
     Code, EagerStateResult, Failure, GetEagerState, GetEagerStateKeys, Input, Notification, NotificationResult,
     RawMessage, SetState, StateKeyCommand,
 };
-use abide_model::restart::RestartOrigin;
+use abide_model::restart::{DEFAULT_ENTRY, RestartOrigin};
 use abide_model::table::{Awaiting, InvocationRow, JournalRow, Journals};
 use abide_model::view::{ReadError, View};
 use bytes::Bytes;
@@ -178,8 +178,10 @@ impl KnownState {
     fn read(&mut self, index: u32, message: &RawMessage) {
         match message.code {
             Code::SET_STATE => {
-                let Ok(SetState { key, value, .. }) = message.decode() else { return };
-                self.set(index, name(&key), Some(value.unwrap_or_default().content));
+                let Ok(SetState { key, value, name: entry_name }) = message.decode() else { return };
+                if entry_name != DEFAULT_ENTRY {
+                    self.set(index, name(&key), Some(value.unwrap_or_default().content));
+                }
             }
             Code::CLEAR_STATE => {
                 let Ok(StateKeyCommand { key, .. }) = message.decode() else { return };

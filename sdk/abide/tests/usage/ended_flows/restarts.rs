@@ -137,6 +137,23 @@ async fn restart_after_changes_of_other_fields_continues(world: World) {
 }
 
 #[abide::test(bind(Till))]
+async fn restart_after_a_change_of_a_stored_default_continues(world: World) {
+    let till = world.client().object::<Till>("t");
+    let id = till.lock().send().await.unwrap().id;
+    fail_and_repair(&world, id).await;
+    till.sell(("r1".into(), 100)).await.unwrap();
+    let journal = world.invocation(id).unwrap().journal;
+    let locked = journal.iter().find(|entry| entry.name.as_deref() == Some("print")).unwrap().index - 1;
+    // The entry before the write of `is_locked` has its old value.
+    for from in (0..=locked).filter(|from| *from != locked - 1) {
+        let new = restart(&world, id, from).await.unwrap();
+        world.advance(2 * SECOND).await;
+        assert_eq!(failure_of(&world, new), None, "from {from}");
+    }
+    assert_eq!(books(&world), (100, 1, 0));
+}
+
+#[abide::test(bind(Till))]
 async fn restart_after_a_change_of_a_kept_field_is_refused(world: World) {
     let id = failed_closing(&world).await;
     world.client().object::<Till>("t").sell(("r2".into(), 1_000)).await.unwrap();

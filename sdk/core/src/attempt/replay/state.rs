@@ -12,6 +12,7 @@ use abide_model::protocol::{
     Code, EagerStateResult, Failure, GetEagerState, GetEagerStateKeys, RawMessage, SetState, StateKeyCommand,
     StateKeys, Value, Void,
 };
+use abide_model::restart::DEFAULT_ENTRY;
 use bytes::Bytes;
 
 use super::Replay;
@@ -85,7 +86,13 @@ impl StateTracker {
         let next = writer.write(service, &self.stored, fields.clone());
         let mut written = changed_fields(&self.stored, &next, None);
         written.extend(initial.iter().flat_map(|initial| changed_fields(initial, &next, None)));
-        let mut messages = Vec::new();
+        let is_default = |field: &String| {
+            let is_new = !self.stored.contains_key(field) && !self.recorded.contains(field);
+            let is_unchanged = initial.as_ref().is_some_and(|initial| initial.get(field) == next.get(field));
+            is_new && is_unchanged && !writer.is_converted(field)
+        };
+        let defaults = written.extract_if(.., is_default);
+        let mut messages: Vec<_> = defaults.map(|field| set_state(&field, &next, DEFAULT_ENTRY)).collect();
         for field in written {
             if self.recorded.insert(field.clone()) {
                 let key = Bytes::from(field.clone().into_bytes());
@@ -245,7 +252,16 @@ impl Replay {
         }
         // Further rounds pass the writes that change nothing in this struct, such as those of a removed field.
         loop {
-            let writes = writes::upcoming(&self.journal);
+            let mut writes = writes::upcoming(&self.journal);
+            if writes.iter().any(|write| write.is_default) {
+                for default in writes.iter().rev().filter(|write| write.is_default) {
+                    self.journal.remove(default.start..default.end);
+                }
+                continue;
+            }
+            if self.drop_final_upgrades(&writes, &changed) {
+                writes = writes::upcoming(&self.journal);
+            }
             let passed = match self.match_writes(&writes, fields, &changed) {
                 Some(0) => return true,
                 Some(count) => &writes[..count],
@@ -258,6 +274,28 @@ impl Replay {
             self.journal.drop_next(passed.last().map_or(0, |write| write.end));
             changed.clear();
         }
+    }
+
+    /// Drops the commands that change nothing, if the journal ends among `writes`. Returns whether it does.
+    ///
+    /// A restart can keep a part of the writes of one await. The code then issues its own changes again, but not the
+    /// migrated values between them, which are stored by now.
+    fn drop_final_upgrades(&mut self, writes: &[RecordedWrite], changed: &BTreeSet<String>) -> bool {
+        let end = writes.last().map_or(0, |write| write.end);
+        if let Some(field) = writes::final_read(&self.journal, end) {
+            self.state.recorded.insert(field);
+            self.journal.remove(end..end + 1);
+        }
+        if self.journal.code_at(end).is_some() {
+            return false;
+        }
+        for write in writes.iter().rev() {
+            if !changed.contains(&write.field) && self.state.stored.get(&write.field) == write.value.as_ref() {
+                self.state.recorded.insert(write.field.clone());
+                self.journal.remove(write.start..write.end);
+            }
+        }
+        true
     }
 
     /// Returns the number of `writes` that match. Fails the attempt if they give a changed field another value.

@@ -5,7 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use abide_model::protocol::{Code, RawMessage, SetState, StateKeyCommand};
+use abide_model::protocol::{Code, GetEagerState, RawMessage, SetState, StateKeyCommand};
+use abide_model::restart::DEFAULT_ENTRY;
 use bytes::Bytes;
 
 use crate::attempt::replay::cursor::JournalCursor;
@@ -16,8 +17,12 @@ use crate::service::Fields;
 pub(super) struct RecordedWrite {
     pub(super) field: String,
     pub(super) value: Option<Bytes>,
+    /// See [`DEFAULT_ENTRY`].
+    pub(super) is_default: bool,
     /// The index of its entry.
     pub(super) index: u32,
+    /// The number of remaining commands before it and the read of its initial value.
+    pub(super) start: usize,
     /// The number of remaining commands up to and including it.
     pub(super) end: usize,
 }
@@ -47,11 +52,21 @@ pub(super) fn upcoming(journal: &JournalCursor) -> Vec<RecordedWrite> {
         let Some(Ok(command)) = journal.peek(place) else { return writes };
         match written(&command.message) {
             Some((field, value)) if writes.iter().all(|write| write.field != field) => {
-                writes.push(RecordedWrite { field, value, index: command.index, end: place + 1 });
+                let is_default = command.message.decode().is_ok_and(|set: SetState| set.name == DEFAULT_ENTRY);
+                writes.push(RecordedWrite { field, value, is_default, index: command.index, start, end: place + 1 });
             }
             _ => return writes,
         }
     }
+}
+
+/// Returns the field of the command at `place`, if that is the last one and reads an initial value.
+pub(super) fn final_read(journal: &JournalCursor, place: usize) -> Option<String> {
+    if journal.code_at(place) != Some(Code::GET_EAGER_STATE) || journal.code_at(place + 1).is_some() {
+        return None;
+    }
+    let read: GetEagerState = journal.peek(place)?.ok()?.message.decode().ok()?;
+    Some(String::from_utf8_lossy(&read.key).into_owned())
 }
 
 /// The state of a replayed flow at one await.
