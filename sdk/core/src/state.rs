@@ -1,5 +1,6 @@
 //! State of objects: every field of the struct is stored under its serde name, as JSON.
 
+mod assumed;
 pub(crate) mod baseline;
 pub(crate) mod capture;
 mod decode;

@@ -22,7 +22,7 @@ pub(crate) fn body(item: &ItemStruct, encode: &TokenStream) -> TokenStream {
         described.push(quote!((&#support::NamedField(#name, &self.#ident)).describe_field();));
         if let Some(is_omitted) = options.iter().find_map(skip_condition) {
             omitted.push(quote! {
-                #support::store_omitted(&mut __fields, #name, &self.#ident, |__value| #is_omitted(__value));
+                #support::store_omitted::<Self, _>(&mut __fields, #name, &self.#ident, |__value| #is_omitted(__value));
             });
         }
     }

@@ -131,7 +131,7 @@ async fn state_is_read_by_the_struct_of_a_later_build() {
     let fields = ["balance", "cents", "currency", "owner"];
     let migrated = json!({
         "$abide.moved": moves,
-        "$abide.readers": { "fields": fields, "needs": ["cents"], "retired": ["price"] },
+        "$abide.readers": { "fields": fields, "retired": ["price"] },
         "audited": true,
         "balance": 70,
         "cents": 700,

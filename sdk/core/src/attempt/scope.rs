@@ -38,7 +38,7 @@ impl Drop for Scope {
 pub fn at_await<T: Entity>(entity: &T) {
     let Some(replay) = CURRENT.with_borrow(Clone::clone) else { return };
     let replaying = replay.borrow().is_replaying();
-    let state = if replaying { capture(true, || save(entity)) } else { capture_write(false, || save(entity)) };
+    let state = capture_write(replaying, || save(entity));
     let mut replay = replay.borrow_mut();
     replay.stage_state(state);
     replay.settle();

@@ -67,9 +67,9 @@ impl Baseline {
         source: &mut Option<EntrySource>,
         create: impl FnMut() -> CollectionId,
     ) -> Result<Result<SavedState, Failure>, StateError> {
-        let (fields, report) = capture_write(false, || instance.fields())?;
+        let (fields, mut report) = capture_write(false, || instance.fields())?;
         self.needs_reload |= report.proof.as_ref().is_some_and(|proof| proof.has_unwritten);
-        let saved = admit_turn(service, fields, &report, stored, source, create)?;
+        let saved = admit_turn(service, fields, &mut report, stored, source, create)?;
         Ok(saved.map(|saved| SavedState { fields: self.write(service, stored, saved.fields), ..saved }))
     }
 

@@ -14,12 +14,13 @@ use serde::Serialize;
 
 use super::StateError;
 use super::layout::Reload;
-use super::read_back::read_back;
+use super::loading::reload;
+use super::read_back::{RefusedField, read_back};
 use crate::Entity;
 use crate::collection::handle::{CollectionHandle, take_changes};
 use crate::collection::source::EntrySource;
 use crate::json::proof::TypeProof;
-use crate::json::{Composition, Scan, Sets};
+use crate::json::{Composition, Scan, Sets, is_same};
 use crate::service::{Executable, Fields, Instance};
 
 thread_local! {
@@ -41,8 +42,9 @@ pub(crate) struct StateReport {
     pub(crate) omitted: Vec<&'static str>,
     /// The hash sets, if requested.
     pub(crate) sets: Option<Sets>,
-    /// The reason why the fields would not load as the saved struct.
-    pub(super) unreadable: Option<String>,
+    pub(super) refused: Vec<RefusedField>,
+    /// The fields that would be refused if an earlier release had not stored them.
+    tolerated: Vec<RefusedField>,
     /// The maps and logs, in the order of their fields.
     pub(crate) collections: Vec<CollectionHandle>,
     /// The number of `collections` whose field is known.
@@ -72,6 +74,33 @@ impl StateReport {
         self.scans.get(field).map_or(0, |scan| scan.non_finite.count)
     }
 
+    /// Accepts the fields whose values the function of `bind_prepared` restores. The read-back does not call it.
+    #[inline]
+    pub(crate) fn accept_prepared(&mut self, service: &dyn Executable, fields: &Fields) {
+        if self.refused.iter().any(|field| field.has_other_json)
+            && let Ok((read, _)) = reload(service, fields)
+        {
+            let is_restored = |name: &String| fields.get(name).zip(read.get(name)).is_some_and(|(a, b)| is_same(a, b));
+            self.refused.retain(|field| !(field.has_other_json && field.name.as_ref().is_some_and(is_restored)));
+        }
+    }
+
+    /// Accepts the unchanged fields that were lossy in `earlier`, the report of a state that is stored already.
+    pub(crate) fn tolerate_stored(&mut self, earlier: &Self, is_unchanged: impl Fn(&str) -> bool) {
+        let is_stored = |field: &mut RefusedField| {
+            let mut known = earlier.refused.iter().chain(&earlier.tolerated);
+            known.any(|known| known.name == field.name) && field.name.as_deref().is_some_and(&is_unchanged)
+        };
+        self.tolerated.extend(self.refused.extract_if(.., is_stored));
+    }
+
+    /// Returns the error of a field that is missing in `fields` because it does not serialize.
+    pub(crate) fn unencoded(&self, fields: &Fields) -> Option<&str> {
+        let is_missing = |name: &String| !fields.contains_key(name);
+        let mut refused = self.refused.iter().filter(|field| !field.has_other_json);
+        refused.find(|field| field.name.as_ref().is_some_and(is_missing)).map(|field| field.reason.as_str())
+    }
+
     /// Returns the failure for state that must not be written. `allowed` returns how many NaNs a field has stored
     /// already: earlier releases accepted them, and those objects have to stay usable.
     pub(crate) fn refusal(&self, allowed: impl Fn(&str) -> usize) -> Option<Failure> {
@@ -79,7 +108,7 @@ impl StateReport {
             let reason = scan.lost_number().filter(|_| scan.non_finite.count > allowed(field))?;
             Some(format!("field `{field}`: {reason}"))
         });
-        let reason = number.or_else(|| self.unreadable.clone())?;
+        let reason = number.or_else(|| Some(self.refused.first()?.reason.clone()))?;
         Some(Failure::coded(500, STATE_MISMATCH, format!("the state was not stored: {reason}")))
     }
 }
@@ -180,11 +209,11 @@ pub(crate) fn save<T: Entity>(entity: &T) -> Result<Fields, StateError> {
 
 /// Performs the checks of [`save`]. It is not generic, so that all object types share its code.
 fn verify(fields: &Fields, save: &dyn Fn() -> Result<Fields, StateError>, reload: Reload) {
-    let is_due = |report: &mut StateReport| report.is_write && report.unreadable.is_none() && !report.is_proved();
+    let is_due = |report: &mut StateReport| report.is_write && report.refused.is_empty() && !report.is_proved();
     if with_report(is_due) == Some(true)
         && let Some(mut report) = REPORT.take()
     {
-        report.unreadable = read_back(fields, &report, save, reload);
+        report.refused = read_back(fields, &report, save, reload).unwrap_or_default();
         REPORT.set(Some(report));
     }
 }
@@ -219,8 +248,8 @@ pub fn state_after_turn(
     source: &mut Option<EntrySource>,
     create: impl FnMut() -> CollectionId,
 ) -> Result<Result<SavedState, Failure>, StateError> {
-    let (fields, report) = capture_write(false, || instance.fields())?;
-    admit_turn(service, fields, &report, before, source, create)
+    let (fields, mut report) = capture_write(false, || instance.fields())?;
+    admit_turn(service, fields, &mut report, before, source, create)
 }
 
 /// The part of [`state_after_turn`] that follows the encoding.
@@ -228,11 +257,12 @@ pub fn state_after_turn(
 pub(super) fn admit_turn(
     service: &dyn Executable,
     mut fields: Fields,
-    report: &StateReport,
+    report: &mut StateReport,
     before: &Fields,
     source: &mut Option<EntrySource>,
     create: impl FnMut() -> CollectionId,
 ) -> Result<Result<SavedState, Failure>, StateError> {
+    report.accept_prepared(service, &fields);
     if report.refusal(|_| 0).is_some() {
         let (_, stored) = capture(false, || service.instantiate(before)?.fields())?;
         let allowed = |field: &str| if before.contains_key(field) { stored.non_finite(field) } else { 0 };

@@ -11,6 +11,8 @@ use super::loading::reload;
 use super::read_back::is_same_state;
 use super::readers::needs_other_code;
 use crate::collection::inline::has_same_keys;
+use crate::json::dropped::FOREIGN_VALUES;
+use crate::json::is_same;
 use crate::service::{Executable, Fields};
 
 /// Most members of one field that are tested for being unknown. Each test decodes the state twice.
@@ -20,7 +22,9 @@ const PROBES_MAX: usize = 32;
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum StateEditError {
-    #[error("duplicate field `{other}`: `{field}` is another name of it, so set only one of them")]
+    #[error(
+        "duplicate field `{other}`: `{field}` is another name of it, so set only one of them, and remove the other"
+    )]
     DuplicateField { field: String, other: String },
     #[error("field `{field}` cannot refer to another collection; give its entries, or remove the field")]
     OtherCollection { field: String },
@@ -84,12 +88,28 @@ pub fn validate_edit(service: &dyn Executable, stored: &Fields, edit: &StateEdit
         if report.non_finite(field) > 0 {
             return Err(StateEditError::NotFinite { object: object.clone(), field: field.clone() });
         }
+        if layout.migrate.is_some() && is_overwritten(service, &fields, &read, field) {
+            let reason = "`migrate` would overwrite the value; run `abide state migrate` first".to_owned();
+            let error = StateError { object: object.clone(), field: Some(field.clone()), found: None, reason };
+            return Err(StateEditError::Unreadable(error));
+        }
         if let Some(pointer) = unknown_member(service, &fields, &read, field, value, stored.get(field)) {
             let path = format!("{field}{}", pointer.replace('/', "."));
             return Err(StateEditError::UnknownField { object: object.clone(), path });
         }
     }
     Ok(())
+}
+
+/// Returns whether `field` loads as another value than its own, and would do so with any value.
+fn is_overwritten(service: &dyn Executable, fields: &Fields, read: &Fields, field: &str) -> bool {
+    let has_no_effect = |foreign: &'static str| {
+        let mut fields = fields.clone();
+        fields.insert(field.to_owned(), foreign.into());
+        reload(service, &fields).is_ok_and(|(other, _)| is_same_state(&other, read))
+    };
+    let differs = fields.get(field).zip(read.get(field)).is_some_and(|(given, read)| !is_same(given, read));
+    differs && FOREIGN_VALUES.into_iter().all(has_no_effect)
 }
 
 /// Returns the JSON pointer of a part of `value` that the type ignores; an empty one for the whole field.

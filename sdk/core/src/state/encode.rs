@@ -5,6 +5,7 @@ use serde::Serialize;
 use serde::ser::{Impossible, SerializeMap, SerializeStruct, Serializer};
 
 use super::layout::is_record;
+use super::read_back::RefusedField;
 use super::{FieldError, capture};
 use crate::json::is_same;
 use crate::service::Fields;
@@ -38,7 +39,7 @@ impl Collector {
 
 /// Refuses the write. Keys and values come from callers, so an error that is retried would let them block an object.
 fn refuse(field: &str, reason: &str) -> Result<(), FieldError> {
-    let noted = capture::with_report(|report| report.unreadable = Some(format!("field `{field}`: {reason}")));
+    let noted = capture::with_report(|report| report.refused.push(RefusedField::new(field, reason)));
     noted.ok_or_else(|| FieldError { field: Some(field.to_owned()), found: None, reason: reason.to_owned() })
 }
 

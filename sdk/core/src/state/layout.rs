@@ -135,6 +135,7 @@ impl StateLayout {
             view.moves = moves;
             self.follow_moves(&mut view);
         }
+        view.readers.assumed.hide(self, &mut view.fields, defaults)?;
         if let Some(migrate) = self.migrate {
             let before = view.fields.clone();
             migrate(&mut view.fields);

@@ -17,6 +17,8 @@ pub(super) struct StoredValue<'a> {
     pub(super) shape: &'a Shape,
     /// Whether only structs lie between the object and this value.
     pub(super) is_fixed: bool,
+    /// Returns whether the type accepts any string in place of a part of `loaded`, which is then no tag.
+    pub(super) is_free_text: &'a dyn Fn(&str) -> bool,
 }
 
 /// Returns whether every value of `shape` is the same struct.
@@ -55,16 +57,17 @@ impl StoredValue<'_> {
         let stored = Members::parse(self.stored)?;
         let loaded = Members::parse(self.loaded)?;
         let changed = Members::parse(changed)?;
-        let is_changed_text =
-            |(name, value): &(String, &str)| value.starts_with('"') && changed.get(name) != Some(value);
+        // Each probe decodes the field, so the values of a map get none.
+        let may_be_tag = |value: &str| value.starts_with('"') && !(self.is_fixed && (self.is_free_text)(value));
+        let is_changed_tag = |(name, value): &(String, &str)| changed.get(name) != Some(value) && may_be_tag(value);
         // Serde writes a tag first, unless the enum is flattened.
-        if may_have_tag(self.shape) && loaded.ordered.first().is_some_and(is_changed_text) {
+        if may_have_tag(self.shape) && loaded.ordered.first().is_some_and(is_changed_tag) {
             return None;
         }
-        let is_same_variant = loaded.names().eq(changed.names()) && !loaded.ordered.iter().any(is_changed_text);
+        let is_same_variant = || loaded.names().eq(changed.names()) && !loaded.ordered.iter().any(is_changed_tag);
         let is_fixed = self.is_fixed && is_struct(self.shape);
         let mut unknown = Vec::new();
-        if is_fixed || self.is_fixed && *self.shape == Shape::Opaque && is_same_variant {
+        if is_fixed || self.is_fixed && *self.shape == Shape::Opaque && is_same_variant() {
             let is_unknown = |name: &str| loaded.get(name).is_none() && changed.get(name).is_none();
             unknown.extend(stored.ordered.iter().filter(|(name, _)| is_unknown(name)));
         }
@@ -72,7 +75,7 @@ impl StoredValue<'_> {
         for (name, value) in &changed.ordered {
             match (stored.get(name), loaded.get(name)) {
                 (Some(stored), Some(loaded)) => {
-                    let member = Self { stored, loaded, shape: self.shape.member(name), is_fixed };
+                    let member = Self { stored, loaded, shape: self.shape.member(name), is_fixed, ..self };
                     members.push(member_text(name, &member.merge(value)));
                 }
                 // An unknown member may be this one under a new name. A default beside it would be a duplicate.
@@ -144,7 +147,8 @@ mod tests {
                 "opaque" => Shape::Opaque,
                 _ => Shape::Option(Box::new(Shape::Opaque)),
             };
-            assert_eq!(StoredValue { stored, loaded, shape, is_fixed: true }.merge(changed), merged, "{case}");
+            let value = StoredValue { stored, loaded, shape, is_fixed: true, is_free_text: &|_| false };
+            assert_eq!(value.merge(changed), merged, "{case}");
         }
     }
 }

@@ -13,6 +13,21 @@ use crate::json::{Encoding, Scan, is_same};
 use crate::outline::derived_shape;
 use crate::service::Fields;
 
+/// A field that would not load as it is written.
+pub(super) struct RefusedField {
+    /// `None` if serde does not name it.
+    pub(super) name: Option<String>,
+    pub(super) reason: String,
+    /// Whether it loads, but with other JSON.
+    pub(super) has_other_json: bool,
+}
+
+impl RefusedField {
+    pub(super) fn new(name: &str, reason: &str) -> Self {
+        Self { name: Some(name.to_owned()), reason: format!("field `{name}`: {reason}"), has_other_json: false }
+    }
+}
+
 pub(super) fn prove<T: Entity + State>() -> TypeProof {
     // `migrate` runs at each load and may change any value, so it receives no samples.
     let reload: Reload = |fields| super::encode_fields(&super::decode_fields::<T>(fields)?);
@@ -31,17 +46,17 @@ fn round_trip(sample: &str, reload: Reload) -> Option<Encoding> {
     Some(Encoding { json: object_text(&members), scan })
 }
 
-/// Returns the reason why `fields` would not load as the struct that `save` encodes.
+/// Returns the `fields` that would not load as in the struct that `save` encodes.
 pub(super) fn read_back(
     fields: &Fields,
     report: &StateReport,
     save: &dyn Fn() -> Result<Fields, StateError>,
     reload: Reload,
-) -> Option<String> {
+) -> Option<Vec<RefusedField>> {
     let load = |with_sets| scope::outside(|| capture(with_sets, || reload(fields)));
     let (read, findings) = match load(false) {
         Ok(loaded) => loaded,
-        Err(error) => return Some(unreadable(error, report)),
+        Err(error) => return Some(vec![unreadable(error, report)]),
     };
     if findings.composition.digest == report.composition.digest && is_same_state(fields, &read) {
         return None;
@@ -50,15 +65,17 @@ pub(super) fn read_back(
     let (written, mut written_report) = capture(true, save).ok()?;
     let (read, mut read_report) = load(true).ok()?;
     let added = read.keys().filter(|field| !written.contains_key(*field));
-    written.keys().chain(added).find_map(|field| {
+    let refused = written.keys().chain(added).filter_map(|field| {
         // Neither an encoding with a random part nor another format than JSON can be compared.
         let is_comparable = fields.get(field).zip(written.get(field)).is_none_or(|(first, second)| {
             is_same(first, second) && serde_json::from_slice::<IgnoredAny>(first).is_ok()
         });
         let read = take_encoding(field, &read, &mut read_report);
-        let reason = take_encoding(field, &written, &mut written_report).difference(&read)?;
-        is_comparable.then(|| format!("field `{field}`: {reason}"))
-    })
+        let written = take_encoding(field, &written, &mut written_report);
+        let refused = RefusedField::new(field, &written.difference(&read)?);
+        is_comparable.then(|| RefusedField { has_other_json: !is_same(&written.json, &read.json), ..refused })
+    });
+    Some(refused.collect())
 }
 
 fn take_encoding(field: &str, fields: &Fields, report: &mut StateReport) -> Encoding {
@@ -66,12 +83,13 @@ fn take_encoding(field: &str, fields: &Fields, report: &mut StateReport) -> Enco
     Encoding { json: json.unwrap_or_default(), scan: report.scans.remove(field).unwrap_or_default() }
 }
 
-fn unreadable(StateError { field, reason, .. }: StateError, report: &StateReport) -> String {
-    match field {
-        Some(field) => format!("field `{field}`: it cannot be read back: {reason}"),
+fn unreadable(StateError { field, reason, .. }: StateError, report: &StateReport) -> RefusedField {
+    let reason = match field {
+        Some(field) => return RefusedField::new(&field, &format!("it cannot be read back: {reason}")),
         None if report.collections.is_empty() => format!("it cannot be read back: {reason}"),
         None => format!("it cannot be read back: {reason}; a `Map` or `Log` cannot be inside `#[serde(flatten)]`"),
-    }
+    };
+    RefusedField { name: None, reason, has_other_json: false }
 }
 
 /// Returns whether two encodings have the same fields with the same values, whatever the order of their lists.

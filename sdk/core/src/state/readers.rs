@@ -8,6 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use serde::{Deserialize, Serialize};
 
 use super::StateError;
+use super::assumed::AssumedDefaults;
 use super::layout::{Defaults, StateLayout, StateView};
 use crate::service::Fields;
 
@@ -22,13 +23,15 @@ pub(super) struct ReaderRecord {
     /// The fields that `migrate` or `removed` has deleted. A reader must not use them.
     #[serde(skip_serializing_if = "Names::is_empty")]
     retired: Names,
-    /// The fields that a migration has added. A reader must know them.
+    /// The fields that a migration has added, unless `retired` stops the old code. A reader must know them.
     #[serde(skip_serializing_if = "Names::is_empty")]
     needs: Names,
     /// The fields of the last writer with `migrate`. An object that this writer created never had the old fields, so a
     /// reader must not both lack one of these and miss one of its own.
     #[serde(skip_serializing_if = "Names::is_empty")]
     fields: Names,
+    #[serde(skip_serializing_if = "AssumedDefaults::is_empty")]
+    pub(super) assumed: AssumedDefaults,
 }
 
 /// Returns whether `error` means that the object needs the code of another build.
@@ -39,6 +42,10 @@ pub fn needs_other_code(error: &StateError) -> bool {
 
 fn refusal(reason: String) -> StateError {
     StateError { object: String::new(), field: Some(READERS.to_owned()), found: None, reason }
+}
+
+fn unknown_field(name: &str, cause: &str) -> StateError {
+    refusal(format!("this build lacks `{name}`, and {cause} (a newer build must list `{name}` in `removed`)"))
 }
 
 impl ReaderRecord {
@@ -76,12 +83,12 @@ impl ReaderRecord {
         }
         let is_unknown = |name: &&String| is_stored(name) && !own.contains(*name) && !is_input(layout, view, name);
         if let Some(name) = self.needs.iter().find(is_unknown) {
-            return Err(refusal(format!("another build has migrated the object to `{name}`, which this build lacks")));
+            return Err(unknown_field(name, "another build has migrated the object to it"));
         }
         let is_missing = |name: &&String| !self.fields.contains(*name) && (!is_stored(name) || view.is_added(name));
         let Some(missing) = own.iter().find(is_missing) else { return Ok(()) };
         self.fields.iter().find(is_unknown).map_or(Ok(()), |unknown| {
-            Err(refusal(format!("a build with `migrate` has stored `{unknown}`, but not this build's `{missing}`")))
+            Err(unknown_field(unknown, &format!("a build with `migrate` may have stored it in place of `{missing}`")))
         })
     }
 
@@ -105,16 +112,19 @@ impl ReaderRecord {
             // A new field with a default may mark a value that was converted in its place.
             let has_rewritten = view.migrated.iter().any(|name| !view.is_added(name));
             let is_new = |name: &&String| view.is_added(name) || has_rewritten && !view.fields.contains_key(*name);
-            needs.extend(own.iter().filter(is_new).map(stored_name));
+            let is_consumed = |name: &String| !own.contains(name) && !layout.removed.contains(&name.as_str());
+            if has_rewritten || !view.removed.iter().any(is_consumed) {
+                needs.extend(own.iter().filter(is_new).map(stored_name));
+            }
             let fields: Names = own.iter().map(stored_name).collect();
             needs.retain(|name| fields.contains(name));
-            return Self { retired, needs, fields };
+            return Self { retired, needs, fields, ..Self::default() };
         }
         if old.fields.iter().all(|name| own.contains(name) || !is_kept(&name)) {
             // This is a later build, which has deleted the function.
             return Self { retired, ..Self::default() };
         }
-        Self { retired, needs, fields: old.fields.clone() }
+        Self { retired, needs, fields: old.fields.clone(), ..Self::default() }
     }
 
     /// Adds `names` to the retired fields of the record in `fields`, if there is one.

@@ -1,5 +1,9 @@
 //! The calls of a generated `Entity::save`. They reach the fields by their types, which serde hides.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -36,7 +40,7 @@ pub fn stores_omitted<T: State>(fields: &Fields) -> bool {
 }
 
 /// Stores a field that `skip_serializing_if` has omitted, because a missing field would load as the struct's default.
-pub fn store_omitted<F: Serialize + DeserializeOwned>(
+pub fn store_omitted<T: Entity, F: Serialize + DeserializeOwned>(
     fields: &mut Fields,
     name: &'static str,
     value: &F,
@@ -46,10 +50,26 @@ pub fn store_omitted<F: Serialize + DeserializeOwned>(
     if !fields.contains_key(name)
         && let Ok(json) = serde_json::to_string(value)
         && serde_json::from_str(&json).is_ok_and(|read| is_omitted(&read))
+        && !T::__LAYOUT.migrate.is_some_and(|migrate| is_migrated_away(migrate, name, &json))
     {
         fields.insert(name.to_owned(), json.into());
         with_report(|report| report.omitted.push(name));
     }
+}
+
+/// Returns whether `migrate` takes the absent value of a field for old data. It may panic on it, so it runs once.
+fn is_migrated_away(migrate: fn(&mut Fields), name: &'static str, json: &str) -> bool {
+    thread_local! {
+        static KNOWN: RefCell<BTreeMap<(usize, &'static str), bool>> = const { RefCell::new(BTreeMap::new()) };
+    }
+    let key = (migrate as usize, name);
+    KNOWN.with_borrow(|known| known.get(&key).copied()).unwrap_or_else(|| {
+        let mut fields = Fields::from([(name.to_owned(), json.to_owned().into())]);
+        let has_panicked = catch_unwind(AssertUnwindSafe(|| migrate(&mut fields))).is_err();
+        let is_taken = has_panicked || fields.get(name).is_none_or(|value| value != json);
+        KNOWN.with_borrow_mut(|known| known.insert(key, is_taken));
+        is_taken
+    })
 }
 
 /// Returns whether the save must pass its fields to [`DescribedField`] or [`OtherField`].

@@ -65,10 +65,12 @@ impl LoadedStruct<'_> {
                 upgrade.unknown.push(name.clone());
             }
         }
+        let mut assumed = Fields::new();
         if form == WriterForm::Turn || level >= StateLevel::Level14 || is_outdated || !upgrade.unwritten.is_empty() {
-            for (name, default) in seen {
-                upgrade.fields.entry(name.clone()).or_insert_with(|| default.clone());
-            }
+            assumed = self.add_defaults(&mut upgrade, level)?;
+        }
+        if !upgrade.unwritten.is_empty() {
+            self.store_derived(&mut upgrade.fields);
         }
         for (name, stored_name) in &view.redirects {
             for fields in [&mut upgrade.fields, &mut upgrade.unwritten] {
@@ -79,11 +81,40 @@ impl LoadedStruct<'_> {
         if level >= StateLevel::Level13 || stored.contains_key(MOVES) {
             upgrade.fields.extend(layout.moves_after_write(&view).map(|moves| (MOVES.to_owned(), moves.into())));
         }
-        let needs_record = layout.migrate.is_some() || !view.removed.is_empty();
+        let needs_record = layout.migrate.is_some() || !view.removed.is_empty() || !assumed.is_empty();
         if needs_record && level >= StateLevel::Level14 || stored.contains_key(READERS) {
-            ReaderRecord::after_write(&layout, &view, layout.names(&defaults)?).store(&mut upgrade.fields);
+            let mut record = ReaderRecord::after_write(&layout, &view, layout.names(&defaults)?);
+            record.assumed = view.readers.assumed.after_write(&view.fields, &assumed, &upgrade.unknown);
+            record.store(&mut upgrade.fields);
         }
         Ok(StateUpgrade { redirects: view.redirects, has_conversions: is_outdated, ..upgrade })
+    }
+
+    /// Adds the missing fields, and returns those that need a record (see [`super::assumed`]).
+    fn add_defaults(self, upgrade: &mut StateUpgrade, level: StateLevel) -> Result<Fields, StateError> {
+        let mut missing = self.seen.clone();
+        missing.retain(|name, _| !upgrade.fields.contains_key(name));
+        let mut assumed = Fields::new();
+        if !missing.is_empty() && !upgrade.unknown.is_empty() {
+            // A random default is data: no build can compute it again.
+            let again = self.layout.load_and_save(self.service, self.stored)?;
+            assumed.extend(missing.extract_if(.., |name, default| again.get(name) == Some(default)));
+        }
+        if level < StateLevel::Level14 {
+            assumed.clear();
+        }
+        upgrade.fields.extend(missing.into_iter().chain(assumed.clone()));
+        Ok(assumed)
+    }
+
+    /// Stores the values that the struct has computed from dropped fields, for example with `#[serde(from)]`.
+    fn store_derived(self, fields: &mut Fields) {
+        let read = self.layout.load_and_save(self.service, fields).unwrap_or_default();
+        for (name, value) in self.seen {
+            if !read.get(name).is_some_and(|read| is_same(read, value)) {
+                fields.insert(name.clone(), value.clone());
+            }
+        }
     }
 
     fn renew_field(self, name: &str, value: &Bytes, upgrade: &mut StateUpgrade) {

@@ -10,10 +10,11 @@ use bytes::Bytes;
 use super::layout::StateLayout;
 use super::merge::StoredValue;
 use super::read_back::is_same_state;
-use super::readers::ReaderRecord;
+use super::readers::{READERS, ReaderRecord};
 use super::upgrade::{StateUpgrade, text};
 use crate::json::dropped::dropped_members;
 use crate::json::is_same;
+use crate::json::members::replace_parts;
 use crate::outline::Shape;
 use crate::service::{Executable, Fields};
 
@@ -57,6 +58,10 @@ impl StateWriter {
         if !self.unknown.is_empty() && self.layout.may_read_others() {
             self.drop_superseded(service, &mut next, &after);
         }
+        if next.len() == 1 {
+            // A struct that omits everything has no state to protect.
+            next.remove(READERS);
+        }
         self.seen = after;
         next
     }
@@ -84,7 +89,12 @@ impl StateWriter {
         }
         let shape = self.shapes.entry(name.to_owned()).or_insert_with(|| self.layout.shape_of_field(service, name));
         let changed = text(after.get(name)?)?;
-        let merged = StoredValue { stored, loaded, shape, is_fixed: true }.merge(changed);
+        let layout = self.layout;
+        let is_free_text = &|part: &str| {
+            let probe = replace_parts(loaded, &[part], r#""?""#);
+            layout.recode_field(service, after, name, &probe).is_some_and(|read| is_same(read, &probe))
+        };
+        let merged = StoredValue { stored, loaded, shape, is_fixed: true, is_free_text }.merge(changed);
         // The elements of a set have another order after a load, so the merge can pair the wrong ones.
         let read = self.layout.recode_field(service, after, name, &merged)?;
         is_same(read, changed).then(|| merged.into())

@@ -123,6 +123,14 @@ impl StateTracker {
         (initial == self.seen || loads_alike()).then_some(initial)
     }
 
+    /// Removes the refusals that this write does not cause.
+    fn excuse(&self, fields: &Fields, report: &mut StateReport) {
+        if let Some(code) = &self.code {
+            report.accept_prepared(code.service.as_ref(), fields);
+        }
+        report.tolerate_stored(&self.seen_report, |field| self.seen.get(field) == fields.get(field));
+    }
+
     /// Returns whether the stored fields may lack a default, a migration or a record.
     fn is_upgrade_due(&self) -> bool {
         let has_migration = self.code.as_ref().is_some_and(|code| code.layout.migrate.is_some());
@@ -220,10 +228,15 @@ impl Replay {
             Ok(state) => state,
             Err(error) => return self.fail(Failure::new(u32::from(STATE_MISMATCH.0), error.to_string()), None),
         };
+        self.state.excuse(&fields, &mut report);
         let replaying = self.is_replaying();
         if !replaying && let Some(failure) = report.refusal(|field| self.allowed_non_finite(field, &fields)) {
             // A retry would compute the same state, and hold the key meanwhile.
             return self.fail(failure, Some(Next::Fail(true)));
+        }
+        if let Some(reason) = report.unencoded(&fields) {
+            // Other code has stored this field, so a new build can repair it.
+            return self.fail(Failure::new(u32::from(STATE_MISMATCH.0), reason.to_owned()), None);
         }
         if !report.collections.is_empty() {
             self.write_entries(&report.collections, &mut fields);

@@ -35,14 +35,15 @@ impl Replay {
     }
 
     /// Like [`Replay::stage_state`], but a refusal does not end the flow.
-    pub(in crate::attempt) fn stage_save(&mut self, state: Result<(Fields, StateReport), StateError>) {
-        match state.as_ref().ok().and_then(|(fields, report)| self.take_refusal(fields, report)) {
+    pub(in crate::attempt) fn stage_save(&mut self, mut state: Result<(Fields, StateReport), StateError>) {
+        match state.as_mut().ok().and_then(|(fields, report)| self.take_refusal(fields, report)) {
             Some(failure) => self.state.save = SavePhase::Refused(failure),
             None => self.stage_state(state),
         }
     }
 
-    fn take_refusal(&mut self, fields: &Fields, report: &StateReport) -> Option<Failure> {
+    fn take_refusal(&mut self, fields: &Fields, report: &mut StateReport) -> Option<Failure> {
+        self.state.excuse(fields, report);
         let of_entries: Vec<_> = report.collections.iter().filter_map(|it| it.lock().take_refusal()).collect();
         of_entries.into_iter().next().or_else(|| {
             let failure = report.refusal(|field| self.allowed_non_finite(field, fields))?;

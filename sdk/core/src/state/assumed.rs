@@ -1,0 +1,67 @@
+//! Records the defaults that a build has stored beside fields that it does not know.
+//!
+//! An unknown field may be a later form of the missing one. The later build would take the default for old data, and
+//! convert it over its own value. Below level 14 there is no record, so such defaults are not stored.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::StateError;
+use super::layout::{Defaults, StateLayout};
+use crate::service::Fields;
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct AssumedDefaults(BTreeMap<String, AssumedDefault>);
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+struct AssumedDefault {
+    /// The default. Any other value of the field comes from a handler.
+    json: String,
+    /// The fields that the writer did not know.
+    beside: BTreeSet<String>,
+}
+
+impl AssumedDefault {
+    fn is_current(&self, name: &str, fields: &Fields) -> bool {
+        fields.get(name).is_some_and(|value| *value == self.json)
+            && self.beside.iter().any(|it| fields.contains_key(it))
+    }
+}
+
+impl AssumedDefaults {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Removes the defaults that the struct of `layout` might convert over a field that their writer did not know.
+    pub(super) fn hide(
+        &self,
+        layout: &StateLayout,
+        fields: &mut Fields,
+        defaults: Defaults<'_>,
+    ) -> Result<(), StateError> {
+        if self.is_empty() || !layout.may_read_others() {
+            return Ok(());
+        }
+        let own = layout.names(defaults)?;
+        for (name, default) in &self.0 {
+            let is_own = own.contains(name) || layout.field(name).is_some();
+            if !is_own && default.is_current(name, fields) && !default.beside.is_disjoint(&own) {
+                fields.remove(name);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the record after a write that has `added` defaults to `fields`.
+    pub(super) fn after_write(&self, fields: &Fields, added: &Fields, unknown: &[String]) -> Self {
+        let mut record = self.clone();
+        record.0.retain(|name, default| default.is_current(name, fields));
+        for (name, value) in added {
+            let json = String::from_utf8_lossy(value).into_owned();
+            record.0.insert(name.clone(), AssumedDefault { json, beside: unknown.iter().cloned().collect() });
+        }
+        record
+    }
+}
