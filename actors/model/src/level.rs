@@ -117,5 +117,6 @@ pub const RESTORED_LETTER_NUMBERS: u8 = LEVEL_13;
 
 /// The meta group stores pauses and quarantines. Nodes check this level before they create such an order.
 pub const HOLDS: u8 = LEVEL_14;
-/// Objects record which code can read them, flows store defaults, and a migration may set unique fields.
+/// Objects record which code can read them, flows store defaults, and a migration may set unique fields. An edit
+/// overtakes a turn that cannot read the state.
 pub const STATE_READERS: u8 = LEVEL_14;

@@ -9,6 +9,7 @@
 //! |---|---|
 //! | the edit is malformed, exceeds a limit, or its target has no state | refused at acceptance |
 //! | the object is idle, or is a workflow, which has no mailbox | applied at acceptance |
+//! | the turn that holds the key waits because it cannot read the state | applied at acceptance |
 //! | the mailbox is not empty | queues like a turn, and can be cancelled or killed like one |
 //! | the state differs from the expected one | fails with 409 |
 //! | the state would exceed its limit | fails with 413 |
@@ -20,19 +21,20 @@
 mod entries;
 
 use abide_model::collection::EntryEdit;
-use abide_model::command::{MigrationMark, Outcome, StateEdit, Target};
+use abide_model::command::{Form, MigrationMark, Outcome, StateEdit, Target};
+use abide_model::error::STATE_MISMATCH;
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::level;
 use abide_model::limits::SizeLimits;
 use abide_model::protocol::Failure;
-use abide_model::table::{InvocationRow, Objects};
+use abide_model::table::{Failures, InvocationRow, Invocations, ObjectRow, Objects, Status};
 use abide_model::view::{ReadError, View};
 use bytes::Bytes;
 use prost::Message;
 
 use super::complete::{self, EndCause, Record};
 use super::index::unique;
-use super::{collection, state, state_size};
+use super::{collection, mailbox, state, state_size};
 use crate::txn::Txn;
 
 /// The failure code of an edit that expected another state.
@@ -54,6 +56,19 @@ pub(crate) fn object(target: &Target) -> Option<ObjectId> {
 pub(crate) fn read(input: &Bytes, sizes: &SizeLimits) -> Result<StateEdit, String> {
     let edit = StateEdit::decode(input.clone()).map_err(|error| format!("the state edit does not decode: {error}"))?;
     state::excess(&edit.changes, sizes).map_or(Ok(edit), Err)
+}
+
+/// Returns whether the mailbox cannot advance without an edit. The waiting turn has committed nothing.
+pub(crate) fn is_repair<V: View>(txn: &Txn<'_, V>, object: &ObjectId, state: &ObjectRow) -> Result<bool, ReadError> {
+    let Some(place) = state.holder().filter(|_| txn.has_level(level::STATE_READERS)) else { return Ok(false) };
+    let Some(holder) = mailbox::at(txn, object, place)? else { return Ok(false) };
+    let is_waiting_turn = txn.get::<Invocations>(&holder)?.is_some_and(|row| {
+        let is_turn = row.target.is_some_and(|target| target.form() == Form::Turn);
+        is_turn && matches!(row.status, Some(Status::BackingOff(_) | Status::Paused(_)))
+    });
+    let last_failure = txn.get::<Failures>(&holder)?.and_then(|mut failures| failures.attempts.pop()?.failure);
+    let is_mismatch = |failure: Failure| failure.metadata.iter().any(|fact| fact.value == STATE_MISMATCH.to_string());
+    Ok(is_waiting_turn && last_failure.is_some_and(is_mismatch))
 }
 
 /// Applies and completes an edit that need not queue.

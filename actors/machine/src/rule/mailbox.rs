@@ -96,7 +96,7 @@ pub(crate) fn enqueue<V: View>(
     let idle = state.is_idle();
     let form = work.target.form();
     let class = work.target.class();
-    if idle && form == Form::Edit {
+    if form == Form::Edit && (idle || edit::is_repair(txn, &object, &state)?) {
         return edit::at_once(txn, id, &object, row, &work.input);
     }
     let mut lane = state.lane(class);

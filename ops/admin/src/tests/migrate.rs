@@ -30,6 +30,10 @@ struct Offer {
 
 #[handlers]
 impl Offer {
+    fn raise(&mut self, _cx: &mut Turn) {
+        self.cents += 1;
+    }
+
     async fn hold(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
         cx.signal::<()>("go").await
     }
@@ -37,7 +41,7 @@ impl Offer {
 
 /// Returns the record of a migrated offer.
 fn readers() -> Value {
-    json!({ "retired": ["legacy", "price"], "needs": ["cents"], "fields": ["cents", "seller"] })
+    json!({ "retired": ["legacy", "price"], "fields": ["cents", "seller"] })
 }
 
 async fn founded() -> TestApi {
@@ -133,4 +137,25 @@ async fn state_deeper_than_serde_limit_is_exported_shown_and_repaired() {
     assert_eq!(set(json!({ "seller": { "name": "ada" } })).await.0, 200);
     assert_eq!(api.get(path).await["fields"], json!({ "cents": 2, "seller": { "name": "ada" } }));
     assert_eq!(migrate_all(&api).await, (1, Vec::new()));
+}
+
+#[tokio::test]
+async fn repair_behind_a_failing_message_applies_and_lets_it_run() {
+    let api = founded().await;
+    store(&api, "a", json!({ "cents": "many" })).await;
+    let id = api.invoke("Offer", "raise", json!({ "key": "a" })).await;
+    let invocation = format!("/invocations/{id}");
+    while !api.get(&invocation).await.to_string().contains("AB0502") {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    // Otherwise the edit could arrive during an attempt.
+    assert!(api.send_raw(Method::PATCH, &format!("{invocation}/pause"), String::new()).await.0 < 300);
+
+    let path = "/services/Offer/state/a";
+    assert_eq!(api.send(Method::PATCH, path, r#"{"set":{"cents":5}}"#).await.0, 200);
+    assert_eq!(api.get(path).await["fields"]["cents"], 5);
+    assert!(api.send_raw(Method::PATCH, &format!("{invocation}/resume"), String::new()).await.0 < 300);
+    while api.get(path).await["fields"]["cents"] != 6 {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
 }
