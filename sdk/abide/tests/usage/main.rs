@@ -13,6 +13,7 @@ mod changed_state_events;
 mod client;
 mod collections;
 mod combined;
+mod converted_state;
 mod deploy_check;
 mod deploys;
 mod durable;
