@@ -38,8 +38,8 @@ mod old {
     #[object]
     pub(super) struct Rebate {
         visits: u64,
-        euros: u64,
-        bonus: u64,
+        pub(super) euros: u64,
+        pub(super) bonus: u64,
         code: String,
         holder: RebateHolder<ZipAddress>,
         #[serde(flatten)]
@@ -199,6 +199,18 @@ async fn value_computed_from_a_dropped_field_survives_a_crash(world: World) {
     assert_eq!(patch(&world, json!({ "visits": 1 })).await["euros"], 150);
     world.crash().await;
     assert_eq!(fields(&world).await["euros"], 150);
+}
+
+#[test]
+fn value_moved_out_of_a_kept_field_counts_once() {
+    let build = || World::builder().bind_prepared::<old::Rebate>(|it| it.euros += std::mem::take(&mut it.bonus));
+    World::builder().bind::<old::Rebate>().run(async |world| {
+        patch(&world, json!({ "euros": 100, "bonus": 50 })).await;
+        world.deploy(build()).await;
+        patch(&world, json!({ "euros": 151 })).await;
+        world.crash().await;
+        assert_eq!(fields(&world).await["euros"], 151);
+    });
 }
 
 #[test]

@@ -45,9 +45,11 @@ impl AssumedDefaults {
             return Ok(());
         }
         let own = layout.names(defaults)?;
+        let migrated = layout.try_migrate(fields.clone());
+        let is_own = |name: &String| own.contains(name) || layout.field(name).is_some();
+        let is_known = |name: &String| is_own(name) || migrated.as_ref().is_some_and(|it| !it.contains_key(name));
         for (name, default) in &self.0 {
-            let is_own = own.contains(name) || layout.field(name).is_some();
-            if !is_own && default.is_current(name, fields) && !default.beside.is_disjoint(&own) {
+            if !is_own(name) && default.is_current(name, fields) && default.beside.iter().any(is_known) {
                 fields.remove(name);
             }
         }

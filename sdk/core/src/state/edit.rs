@@ -23,7 +23,8 @@ const PROBES_MAX: usize = 32;
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum StateEditError {
     #[error(
-        "duplicate field `{other}`: `{field}` is another name of it, so set only one of them, and remove the other"
+        "duplicate field `{other}`: `{field}` is another name of it, and only one may be stored; set only one of them, \
+         or run `abide state migrate` first"
     )]
     DuplicateField { field: String, other: String },
     #[error("field `{field}` cannot refer to another collection; give its entries, or remove the field")]
@@ -103,13 +104,13 @@ pub fn validate_edit(service: &dyn Executable, stored: &Fields, edit: &StateEdit
 
 /// Returns whether `field` loads as another value than its own, and would do so with any value.
 fn is_overwritten(service: &dyn Executable, fields: &Fields, read: &Fields, field: &str) -> bool {
+    let Some(read) = read.get(field) else { return false };
     let has_no_effect = |foreign: &'static str| {
         let mut fields = fields.clone();
         fields.insert(field.to_owned(), foreign.into());
-        reload(service, &fields).is_ok_and(|(other, _)| is_same_state(&other, read))
+        reload(service, &fields).is_ok_and(|(other, _)| other.get(field).is_some_and(|other| is_same(other, read)))
     };
-    let differs = fields.get(field).zip(read.get(field)).is_some_and(|(given, read)| !is_same(given, read));
-    differs && FOREIGN_VALUES.into_iter().all(has_no_effect)
+    !is_same(&fields[field], read) && FOREIGN_VALUES.into_iter().all(has_no_effect)
 }
 
 /// Returns the JSON pointer of a part of `value` that the type ignores; an empty one for the whole field.

@@ -4,6 +4,7 @@
 //! build that knows only the old name follows that record, so both builds read and write one value.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::StateError;
 use super::readers::{READERS, ReaderRecord};
@@ -111,6 +112,13 @@ impl StateLayout {
     /// Returns whether a field outside of `fields` may still affect the loaded struct.
     pub(super) fn may_read_others(&self) -> bool {
         !self.is_complete || self.migrate.is_some()
+    }
+
+    /// Returns the result of `migrate` for fields that no object may have. It is `None` after a panic, or without the option.
+    pub(super) fn try_migrate(&self, mut fields: Fields) -> Option<Fields> {
+        let migrate = self.migrate?;
+        catch_unwind(AssertUnwindSafe(|| migrate(&mut fields))).ok()?;
+        Some(fields)
     }
 
     /// Returns another name under which `stored` holds the field `name`, if it has one.

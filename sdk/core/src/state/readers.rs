@@ -3,7 +3,6 @@
 //! Builds have no order, so the record names fields instead of versions (decision 0039).
 
 use std::collections::BTreeSet;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use serde::{Deserialize, Serialize};
 
@@ -112,10 +111,8 @@ impl ReaderRecord {
             // A new field with a default may mark a value that was converted in its place.
             let has_rewritten = view.migrated.iter().any(|name| !view.is_added(name));
             let is_new = |name: &&String| view.is_added(name) || has_rewritten && !view.fields.contains_key(*name);
-            let is_consumed = |name: &String| !own.contains(name) && !layout.removed.contains(&name.as_str());
-            if has_rewritten || !view.removed.iter().any(is_consumed) {
-                needs.extend(own.iter().filter(is_new).map(stored_name));
-            }
+            let is_needed = |name: &&String| has_rewritten || !replaces_retired(layout, view, &retired, name);
+            needs.extend(own.iter().filter(is_new).filter(is_needed).map(stored_name));
             let fields: Names = own.iter().map(stored_name).collect();
             needs.retain(|name| fields.contains(name));
             return Self { retired, needs, fields, ..Self::default() };
@@ -140,9 +137,15 @@ impl ReaderRecord {
 
 /// Returns whether `migrate` has converted the field `name` without removing it.
 fn is_input(layout: &StateLayout, view: &StateView, name: &str) -> bool {
-    let Some(migrate) = layout.migrate.filter(|_| !view.migrated.is_empty()) else { return false };
-    let mut fields = view.unmigrated.clone();
-    fields.remove(name);
-    let has_panicked = catch_unwind(AssertUnwindSafe(|| migrate(&mut fields))).is_err();
-    has_panicked || view.migrated.iter().any(|output| fields.get(output) != view.fields.get(output))
+    let mut others = view.unmigrated.clone();
+    others.remove(name);
+    let differs = |fields: Fields| view.migrated.iter().any(|output| fields.get(output) != view.fields.get(output));
+    !view.migrated.is_empty() && layout.try_migrate(others).is_none_or(differs)
+}
+
+/// Returns whether `migrate` adds the field `name` only in place of fields that it deletes.
+fn replaces_retired(layout: &StateLayout, view: &StateView, retired: &Names, name: &str) -> bool {
+    let mut kept = view.unmigrated.clone();
+    kept.retain(|name, _| !retired.contains(name));
+    layout.try_migrate(kept).is_some_and(|fields| !fields.contains_key(name))
 }

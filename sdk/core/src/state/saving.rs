@@ -2,12 +2,12 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::capture::{capture, with_report};
+use super::layout::StateLayout;
 use super::read_back::prove;
 use super::{State, StateError, encode_fields, nan};
 use crate::collection::handle::CollectionHandle;
@@ -50,7 +50,7 @@ pub fn store_omitted<T: Entity, F: Serialize + DeserializeOwned>(
     if !fields.contains_key(name)
         && let Ok(json) = serde_json::to_string(value)
         && serde_json::from_str(&json).is_ok_and(|read| is_omitted(&read))
-        && !T::__LAYOUT.migrate.is_some_and(|migrate| is_migrated_away(migrate, name, &json))
+        && !is_migrated_away(&T::__LAYOUT, name, &json)
     {
         fields.insert(name.to_owned(), json.into());
         with_report(|report| report.omitted.push(name));
@@ -58,15 +58,17 @@ pub fn store_omitted<T: Entity, F: Serialize + DeserializeOwned>(
 }
 
 /// Returns whether `migrate` takes the absent value of a field for old data. It may panic on it, so it runs once.
-fn is_migrated_away(migrate: fn(&mut Fields), name: &'static str, json: &str) -> bool {
+fn is_migrated_away(layout: &StateLayout, name: &'static str, json: &str) -> bool {
     thread_local! {
         static KNOWN: RefCell<BTreeMap<(usize, &'static str), bool>> = const { RefCell::new(BTreeMap::new()) };
     }
+    let Some(migrate) = layout.migrate else { return false };
     let key = (migrate as usize, name);
     KNOWN.with_borrow(|known| known.get(&key).copied()).unwrap_or_else(|| {
-        let mut fields = Fields::from([(name.to_owned(), json.to_owned().into())]);
-        let has_panicked = catch_unwind(AssertUnwindSafe(|| migrate(&mut fields))).is_err();
-        let is_taken = has_panicked || fields.get(name).is_none_or(|value| value != json);
+        let field = Fields::from([(name.to_owned(), json.to_owned().into())]);
+        let mut untouched = layout.try_migrate(Fields::new()).unwrap_or_default();
+        untouched.extend(field.clone());
+        let is_taken = layout.try_migrate(field) != Some(untouched);
         KNOWN.with_borrow_mut(|known| known.insert(key, is_taken));
         is_taken
     })

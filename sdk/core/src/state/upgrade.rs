@@ -139,7 +139,8 @@ impl LoadedStruct<'_> {
             return is_declared;
         }
         let load = |fields: &Fields| self.layout.load_and_save(self.service, fields);
-        let loads_alike = |fields: &Fields| load(fields).is_ok_and(|read| is_same_state(&read, self.seen));
+        let Ok(expected) = load(self.seen) else { return false };
+        let loads_alike = |fields: &Fields| load(fields).is_ok_and(|read| is_same_state(&read, &expected));
         let has_effect = |foreign: &&'static str| {
             let mut fields = self.seen.clone();
             fields.insert(name.to_owned(), Bytes::from(*foreign));

@@ -58,6 +58,7 @@ impl StateWriter {
         if !self.unknown.is_empty() && self.layout.may_read_others() {
             self.drop_superseded(service, &mut next, &after);
         }
+        self.replace_stale(service, &mut next, &after);
         if next.len() == 1 {
             // A struct that omits everything has no state to protect.
             next.remove(READERS);
@@ -100,14 +101,47 @@ impl StateWriter {
         is_same(read, changed).then(|| merged.into())
     }
 
+    /// Replaces the old forms of fields if `next` would load differently from `after`. A conversion may have moved a value
+    /// into a field that the handler then changed, and would move it again.
+    fn replace_stale(&self, service: &dyn Executable, next: &mut Fields, after: &Fields) {
+        let mut converted = Vec::new();
+        let mut extended = Vec::new();
+        for (name, value) in after {
+            let Some(stored) = next.get(self.stored_name(name)).filter(|stored| !is_same(stored, value)) else {
+                continue;
+            };
+            let has_unknown =
+                text(stored).zip(text(value)).is_some_and(|(old, new)| !dropped_members(old, new).is_empty());
+            let group = if has_unknown { &mut extended } else { &mut converted };
+            group.push((self.stored_name(name).to_owned(), value.clone()));
+        }
+        // Fields with members of another build come last, because they lose those.
+        for group in [converted, extended] {
+            if !group.is_empty() && self.loads_differently(service, next, after) {
+                next.extend(group);
+            }
+        }
+    }
+
+    /// Ignores missing fields, and those that no stored form would restore, such as an encoding with a random part.
+    fn loads_differently(&self, service: &dyn Executable, next: &Fields, after: &Fields) -> bool {
+        let Ok(read) = self.layout.load_and_save(service, next) else { return false };
+        let is_restored = |read: &Fields, name: &String| read.get(name).is_some_and(|read| is_same(read, &after[name]));
+        let stored = after.keys().filter(|name| next.contains_key(self.stored_name(name)));
+        let wrong: Vec<_> = stored.filter(|name| !is_restored(&read, name)).collect();
+        let is_better = |own: Fields| wrong.iter().any(|name| is_restored(&own, name));
+        !wrong.is_empty() && self.layout.load_and_save(service, after).is_ok_and(is_better)
+    }
+
     /// Removes the unknown fields that would override `after` at the next load, such as the inputs that a migration
     /// reads without removing them.
     fn drop_superseded(&mut self, service: &dyn Executable, next: &mut Fields, after: &Fields) {
         let layout = self.layout;
+        let Ok(expected) = layout.load_and_save(service, after) else { return };
         let is_ignored = |names: &[String]| {
             let mut fields = after.clone();
             fields.extend(names.iter().filter_map(|name| Some((name.clone(), next.get(name)?.clone()))));
-            layout.load_and_save(service, &fields).is_ok_and(|read| is_same_state(&read, after))
+            layout.load_and_save(service, &fields).is_ok_and(|read| is_same_state(&read, &expected))
         };
         // An encoding with a random part differs without any unknown field.
         if is_ignored(&self.unknown) || !is_ignored(&[]) {
