@@ -110,6 +110,9 @@ pub struct ExportIndex {
     pub nodes: Option<usize>,
     /// Identifies the program of the node that answered.
     fingerprint: Option<u64>,
+    /// Whether a running node has another program.
+    #[serde(default)]
+    has_other_builds: bool,
     /// The columns of that node's projections, by type.
     #[serde(default)]
     columns: BTreeMap<String, SinkColumns>,
@@ -239,6 +242,7 @@ pub fn export_index(engine: &Engine) -> ExportIndex {
         declared_indexes: engine.indexes().declared().iter().map(|index| index.definition.id().0).collect(),
         nodes: Some(wanted.nodes.values().filter(|node| node.state() != NodeState::Removed).count()),
         fingerprint: engine.holds().fingerprint(),
+        has_other_builds: engine.holds().has_other_builds(),
         columns: engine.projections().columns(),
     }
 }

@@ -21,13 +21,13 @@
 mod entries;
 
 use abide_model::collection::EntryEdit;
-use abide_model::command::{Form, MigrationMark, Outcome, StateEdit, Target};
+use abide_model::command::{Form, MigrationMark, Outcome, Priority, StateEdit, Target};
 use abide_model::error::STATE_MISMATCH;
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::level;
 use abide_model::limits::SizeLimits;
 use abide_model::protocol::Failure;
-use abide_model::table::{Failures, InvocationRow, Invocations, ObjectRow, Objects, Status};
+use abide_model::table::{Failures, InvocationRow, Invocations, MailboxPosition, ObjectRow, Objects, Status};
 use abide_model::view::{ReadError, View};
 use bytes::Bytes;
 use prost::Message;
@@ -39,6 +39,8 @@ use crate::txn::Txn;
 
 /// The failure code of an edit that expected another state.
 const CONFLICT: u32 = 409;
+/// Most messages of normal priority that a repair overtakes. One command reads them all.
+const OVERTAKEN_MAX: u64 = 10_000;
 
 /// The result of applying an edit.
 pub(crate) struct EditResult {
@@ -67,8 +69,25 @@ pub(crate) fn is_repair<V: View>(txn: &Txn<'_, V>, object: &ObjectId, state: &Ob
         is_turn && matches!(row.status, Some(Status::BackingOff(_) | Status::Paused(_)))
     });
     let last_failure = txn.get::<Failures>(&holder)?.and_then(|mut failures| failures.attempts.pop()?.failure);
-    let is_mismatch = |failure: Failure| failure.metadata.iter().any(|fact| fact.value == STATE_MISMATCH.to_string());
-    Ok(is_waiting_turn && last_failure.is_some_and(is_mismatch))
+    // An unreadable entry is a panic, so only its text has the code.
+    let is_mismatch = |failure: Failure| failure.message.contains(&STATE_MISMATCH.to_string());
+    Ok(is_waiting_turn && last_failure.is_some_and(is_mismatch) && !has_queued_edit(txn, object, state)?)
+}
+
+/// An earlier edit would overwrite a repair that has overtaken it. A mailbox that is too long to search may have one.
+fn has_queued_edit<V: View>(txn: &Txn<'_, V>, object: &ObjectId, state: &ObjectRow) -> Result<bool, ReadError> {
+    let class = Priority::Normal;
+    let lane = state.lane(class);
+    if lane.tail - lane.head > OVERTAKEN_MAX {
+        return Ok(true);
+    }
+    for seq in lane.head..lane.tail {
+        let Some(id) = mailbox::at(txn, object, MailboxPosition { class, seq })? else { continue };
+        if txn.get::<Invocations>(&id)?.and_then(|row| row.target).is_some_and(|target| target.form() == Form::Edit) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Applies and completes an edit that need not queue.

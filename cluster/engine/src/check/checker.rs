@@ -73,7 +73,7 @@ impl<'a> Checker<'a> {
         if let Some(columns) = &self.build.columns {
             findings.extend(interfaces::changed_columns(&self.index.columns, columns));
         }
-        let mut risks = Vec::new();
+        let mut risks = Vec::from_iter(self.index.has_other_builds.then(Risk::of_other_builds));
         if !self.running.is_identical {
             risks.extend(rollback::risks(self.running.code, new, &notes));
             risks.extend(self.indexes.risks(&stored_indexes, new, &notes).into_iter().map(Risk::of_overlap));

@@ -48,6 +48,12 @@ impl Risk {
         Self { finding, period: Overlap }
     }
 
+    pub(super) fn of_other_builds() -> Self {
+        let message = "the nodes run different programs, and this check compares only the one that answered";
+        let remedy = "check against a node of each program, and then accept this risk";
+        Self::of_overlap(Finding::new(Unknown, Place { service: "", subject: "" }, message, remedy))
+    }
+
     fn of_rollback(finding: Finding) -> Self {
         Self { finding, period: AfterRollback }
     }
@@ -67,7 +73,7 @@ pub(super) fn risks(running: Option<&BuildCode>, new: &BuildCode, notes: &[Findi
         let mut comparison = Comparison { service: &service.name, risks: &mut risks };
         match running.service(&service.name) {
             Some(old) if old.kind == service.kind => {
-                comparison.storage(old, service);
+                comparison.storage(old, service, notes);
                 comparison.values(Root::State, "", &old.state, &service.state);
                 comparison.handlers(old, service);
                 comparison.flows(running, old, new, service);
@@ -144,9 +150,9 @@ impl Comparison<'_> {
     }
 
     /// Adds the risks for objects that the running build writes after the check.
-    fn storage(&mut self, old: &ServiceCode, new: &ServiceCode) {
+    fn storage(&mut self, old: &ServiceCode, new: &ServiceCode, notes: &[Finding]) {
         let (Some(old), Some(new)) = (&old.storage, &new.storage) else { return };
-        let has_examples = self.risks.iter().any(|risk| risk.finding.service == self.service);
+        let has_examples = notes.iter().any(|note| note.kind == Migrated && note.service == self.service);
         if new.has_migrate && !old.has_migrate && !has_examples {
             let message = "the new build adds `migrate`, and no stored object shows its effect on the running build";
             self.add(Overlap, Unknown, "migrate", message, MIGRATE_AT_ONCE);
@@ -268,12 +274,16 @@ fn changed_operations(old: &HandlerCode, new: &HandlerCode) -> Option<String> {
     }
 }
 
-/// Returns whether two flows first differ at a gate that only one of them has.
+/// Returns whether two flows first differ at a gate that only one of them has, and that one has all operations of the
+/// other.
 fn is_gated(old: &HandlerCode, new: &HandlerCode) -> bool {
     let same = common_operations(old, new);
     let gates = |flow: &HandlerCode| flow.operations.iter().filter(|call| call.is_gate()).cloned().collect::<Vec<_>>();
     let is_at_gate = [old, new].iter().any(|flow| flow.operations.get(same).is_some_and(FlowCall::is_gate));
-    has_same_form(old, new) && is_at_gate && gates(old) != gates(new)
+    let includes = |gated: &HandlerCode, plain: &HandlerCode| {
+        gates(gated).len() > gates(plain).len() && plain.operations.iter().all(|call| gated.operations.contains(call))
+    };
+    has_same_form(old, new) && is_at_gate && (includes(new, old) || includes(old, new))
 }
 
 fn has_same_form(old: &HandlerCode, new: &HandlerCode) -> bool {

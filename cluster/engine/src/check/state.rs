@@ -76,6 +76,10 @@ fn without_unreadable<T>(
             Ok(result) => return Some(result),
             Err(error) => {
                 unreadable(&error);
+                if needs_other_code(&error) && error.found.is_none() {
+                    // Advice on single fields would undo the migration.
+                    return None;
+                }
                 fields.to_mut().remove(&error.field?)?;
             }
         }

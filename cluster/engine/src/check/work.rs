@@ -145,7 +145,11 @@ fn examine(
     let is_harmful = |loss: &&Loss| !running.is_identical && loss.kind != LossKind::Unwritten;
     // A request from outside may spell a value in another way, and may have members that no build reads.
     let before = running.code.and_then(|code| code.service(&target.service)?.handler(&target.handler));
-    let was_read = |loss: &&Loss| loss.kind != LossKind::Changed && before.is_none_or(|it| it.may_read(&loss.path));
+    let new_shape = || Some(code.outline()?.handler(&target.handler)?.argument?.shape());
+    let was_read = |loss: &&Loss| match loss.kind {
+        LossKind::Changed => before.is_some_and(|it| new_shape().is_some_and(|shape| shape != it.argument)),
+        _ => before.is_none_or(|it| it.may_read(&loss.path)),
+    };
     for loss in argument_losses.iter().filter(is_harmful).filter(was_read) {
         add_loss(loss, Place { service: &target.service, subject: &format!("{}()", target.handler) }, item, tally);
     }

@@ -239,6 +239,11 @@ impl Holds {
         self.containment().crashes().facts().map(|facts| facts.build).filter(|build| *build != 0)
     }
 
+    /// Returns whether a running node has another program than this one.
+    pub(crate) fn has_other_builds(&self) -> bool {
+        self.fingerprint().is_some_and(|own| self.peers().iter().any(|(_, status)| status.build != own))
+    }
+
     fn containment(&self) -> &Containment {
         self.router.host().containment()
     }

@@ -205,11 +205,14 @@ async fn value_computed_from_a_dropped_field_survives_a_crash(world: World) {
 fn value_moved_out_of_a_kept_field_counts_once() {
     let build = || World::builder().bind_prepared::<old::Rebate>(|it| it.euros += std::mem::take(&mut it.bonus));
     World::builder().bind::<old::Rebate>().run(async |world| {
-        patch(&world, json!({ "euros": 100, "bonus": 50 })).await;
-        world.deploy(build()).await;
+        world.deploy(prepared::build()).await;
+        patch(&world, json!({ "holder": { "name": "Ann", "postcode": "N1" } })).await;
+        patch_during_rollback(&world, json!({ "euros": 100, "bonus": 50 }), build()).await;
         patch(&world, json!({ "euros": 151 })).await;
         world.crash().await;
         assert_eq!(fields(&world).await["euros"], 151);
+        world.deploy(prepared::build()).await;
+        assert_eq!(fields(&world).await["holder"]["postcode"], "N1");
     });
 }
 

@@ -9,7 +9,7 @@ use super::StateError;
 use super::layout::{StateLayout, is_record};
 use super::loading::reload;
 use super::read_back::is_same_state;
-use super::readers::needs_other_code;
+use super::readers::{READERS, needs_other_code};
 use crate::collection::inline::has_same_keys;
 use crate::json::dropped::FOREIGN_VALUES;
 use crate::json::is_same;
@@ -68,13 +68,16 @@ pub fn validate_edit(service: &dyn Executable, stored: &Fields, edit: &StateEdit
             return Err(StateEditError::ChangedRest { field: field.clone() });
         }
     }
+    // This code cannot judge the values of another build. A field of the wrong type stays repairable.
+    if !changed.is_empty()
+        && fields.get(READERS).is_some_and(|record| stored.get(READERS) == Some(record))
+        && let Some(error) = reload(service, stored).err().filter(|it| needs_other_code(it) && it.found.is_none())
+    {
+        return Err(StateEditError::Unreadable(error));
+    }
     let (read, report) = loop {
         match reload(service, &fields) {
             Ok(reloaded) => break reloaded,
-            // This code cannot judge the values of another build. A field of the wrong type stays repairable.
-            Err(error) if needs_other_code(&error) && error.found.is_none() && !changed.is_empty() => {
-                return Err(StateEditError::Unreadable(error));
-            }
             Err(StateError { field: Some(field), .. })
                 if !changed.contains_key(&field) && fields.contains_key(&field) =>
             {

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use abide_model::error::STATE_MISMATCH;
 use serde::{Deserialize, Serialize};
 
 use super::StateError;
@@ -85,7 +86,13 @@ impl ReaderRecord {
             return Err(unknown_field(name, "another build has migrated the object to it"));
         }
         let is_missing = |name: &&String| !self.fields.contains(*name) && (!is_stored(name) || view.is_added(name));
-        let Some(missing) = own.iter().find(is_missing) else { return Ok(()) };
+        // A flattened map may hold a field of any name.
+        let may_read = |name: &&String| {
+            !layout.is_complete && layout.migrate.is_none() && !layout.removed.contains(&name.as_str())
+        };
+        let Some(missing) = own.iter().find(is_missing).or_else(|| self.retired.iter().find(may_read)) else {
+            return Ok(());
+        };
         self.fields.iter().find(is_unknown).map_or(Ok(()), |unknown| {
             Err(unknown_field(unknown, &format!("a build with `migrate` may have stored it in place of `{missing}`")))
         })
@@ -94,7 +101,8 @@ impl ReaderRecord {
     /// Attributes a field that does not decode to the migration that may have changed its type.
     pub(super) fn explain(&self, error: StateError) -> StateError {
         let Some(name) = error.field.as_ref().filter(|field| self.fields.contains(*field)) else { return error };
-        let reason = format!("`{name}` does not fit this build's type, and a build with `migrate` has stored it");
+        let reason =
+            format!("`{name}` does not fit its type ({STATE_MISMATCH}), and a build with `migrate` has stored it");
         StateError { found: error.found, ..refusal(reason) }
     }
 

@@ -49,7 +49,8 @@ impl StateWriter {
         }
         for (name, value) in &after {
             if self.seen.get(name) != Some(value) {
-                let merged = next.get(self.stored_name(name)).and_then(|old| self.merged(service, name, old, &after));
+                let before = next.get(self.stored_name(name)).zip(self.seen.get(name).cloned());
+                let merged = before.and_then(|(old, loaded)| self.merged(service, name, old, &loaded, &after));
                 next.insert(self.stored_name(name).to_owned(), merged.unwrap_or_else(|| value.clone()));
             }
         }
@@ -82,8 +83,15 @@ impl StateWriter {
     }
 
     /// Returns the new value of a field with the members of `stored` that the struct does not know, if there are any.
-    fn merged(&mut self, service: &dyn Executable, name: &str, stored: &Bytes, after: &Fields) -> Option<Bytes> {
-        let loaded = text(self.seen.get(name).filter(|loaded| *loaded != stored)?)?;
+    fn merged(
+        &mut self,
+        service: &dyn Executable,
+        name: &str,
+        stored: &Bytes,
+        loaded: &Bytes,
+        after: &Fields,
+    ) -> Option<Bytes> {
+        let loaded = text(Some(loaded).filter(|loaded| *loaded != stored)?)?;
         let stored = text(stored)?;
         if dropped_members(stored, loaded).is_empty() {
             return None;
@@ -103,29 +111,32 @@ impl StateWriter {
 
     /// Replaces the old forms of fields if `next` would load differently from `after`. A conversion may have moved a value
     /// into a field that the handler then changed, and would move it again.
-    fn replace_stale(&self, service: &dyn Executable, next: &mut Fields, after: &Fields) {
-        let mut converted = Vec::new();
-        let mut extended = Vec::new();
-        for (name, value) in after {
-            let Some(stored) = next.get(self.stored_name(name)).filter(|stored| !is_same(stored, value)) else {
-                continue;
-            };
-            let has_unknown =
-                text(stored).zip(text(value)).is_some_and(|(old, new)| !dropped_members(old, new).is_empty());
-            let group = if has_unknown { &mut extended } else { &mut converted };
-            group.push((self.stored_name(name).to_owned(), value.clone()));
+    fn replace_stale(&mut self, service: &dyn Executable, next: &mut Fields, after: &Fields) {
+        let old_form = |(name, value): (&String, &Bytes)| {
+            let stored = next.get(self.stored_name(name)).filter(|stored| !is_same(stored, value))?;
+            Some((name.clone(), stored.clone()))
+        };
+        let old_forms: Fields = after.iter().filter_map(old_form).collect();
+        if old_forms.is_empty() || !self.loads_differently(service, next, after) {
+            return;
         }
-        // Fields with members of another build come last, because they lose those.
-        for group in [converted, extended] {
-            if !group.is_empty() && self.loads_differently(service, next, after) {
-                next.extend(group);
+        next.extend(old_forms.keys().map(|name| (self.stored_name(name).to_owned(), after[name].clone())));
+        // An old form may have members of another build, so each field keeps as much of it as does no harm.
+        for (name, stored) in old_forms {
+            let loaded = text(&stored).and_then(|json| self.layout.recode_field(service, after, &name, json));
+            let merged = loaded.and_then(|loaded| self.merged(service, &name, &stored, &loaded.into(), after));
+            for form in [Some(stored), merged, after.get(&name).cloned()].into_iter().flatten() {
+                next.insert(self.stored_name(&name).to_owned(), form);
+                if !self.loads_differently(service, next, after) {
+                    break;
+                }
             }
         }
     }
 
     /// Ignores missing fields, and those that no stored form would restore, such as an encoding with a random part.
     fn loads_differently(&self, service: &dyn Executable, next: &Fields, after: &Fields) -> bool {
-        let Ok(read) = self.layout.load_and_save(service, next) else { return false };
+        let read = self.layout.load_and_save(service, next).unwrap_or_default();
         let is_restored = |read: &Fields, name: &String| read.get(name).is_some_and(|read| is_same(read, &after[name]));
         let stored = after.keys().filter(|name| next.contains_key(self.stored_name(name)));
         let wrong: Vec<_> = stored.filter(|name| !is_restored(&read, name)).collect();

@@ -210,10 +210,11 @@ fn identical_program_passes_require_rollback_only_with_the_same_bindings() {
     runtime.block_on(node.stop());
 }
 
+/// A page with only `is_last`.
+const LAST_PAGE: &[u8] = &[15 << 3, 1];
+
 #[test]
 fn release_without_a_node_count_is_a_cluster_unless_it_lists_one_node() {
-    /// A page with only `is_last`.
-    const LAST_PAGE: &[u8] = &[15 << 3, 1];
     const INDEX: &str = r#"{"partitions":1,"deployed":[],"code":{"kept":[],"current":[
         {"name":"Gone","kind":"service","version":"","state":"unit","handlers":[]}]}}"#;
     let runtime = Runtime::new().unwrap();
@@ -226,6 +227,19 @@ fn release_without_a_node_count_is_a_cluster_unless_it_lists_one_node() {
         let url = serve_mock(&runtime, export.route("/cluster", get(async move || cluster)));
         let (code, report) = check_json::<old::Meter>(&url, &[]);
         assert_eq!(code, expected, "{cluster}: {report}");
+    }
+}
+
+#[test]
+fn cluster_with_different_programs_fails_the_check() {
+    let runtime = Runtime::new().unwrap();
+    for has_other_builds in [false, true] {
+        let code = r#""partitions":1,"nodes":3,"deployed":[],"code":{"kept":[],"current":[]}"#;
+        let index = format!(r#"{{{code},"has_other_builds":{has_other_builds}}}"#);
+        let export = Router::new().route("/export", get(async move || index));
+        let url = serve_mock(&runtime, export.route("/export/0", get(async || LAST_PAGE)));
+        let (code, report) = check_json::<old::Meter>(&url, &[]);
+        assert_eq!(code != 0, has_other_builds, "{report}");
     }
 }
 
