@@ -129,9 +129,10 @@ async fn state_is_read_by_the_struct_of_a_later_build() {
     // `audited` stays, because neither `migrate` nor `removed` names it.
     let moves = json!({ "total": "balance" });
     let fields = ["balance", "cents", "currency", "owner"];
+    let assumed = json!({ "currency": { "json": "null", "beside": ["audited"] } });
     let migrated = json!({
         "$abide.moved": moves,
-        "$abide.readers": { "fields": fields, "retired": ["price"] },
+        "$abide.readers": { "assumed": assumed, "fields": fields, "retired": ["price"] },
         "audited": true,
         "balance": 70,
         "cents": 700,
