@@ -173,7 +173,10 @@ async fn removed_field_after_a_write_is_gone(world: World) {
     register_ada(&world).await;
     world.deploy(World::builder().bind::<removed::Customer>()).await;
     assert_eq!(world.client().object::<removed::Customer>("ada").add(1).await.unwrap(), 6);
-    assert_eq!(name_after_rollback(&world).await, "");
+    assert_eq!(serde_json::json!(world.state::<first::Customer>("ada"))["name"], "");
+    world.deploy(World::builder().bind::<first::Customer>()).await;
+    let refusal = world.client().object::<first::Customer>("ada").name().await.unwrap_err();
+    assert!(refusal.to_string().contains("AB0572"), "{refusal}");
 }
 
 #[abide::test(bind(Session))]

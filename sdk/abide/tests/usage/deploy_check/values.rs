@@ -112,9 +112,12 @@ fn variant_that_becomes_the_fallback_is_lost() {
 }
 
 #[test]
-fn unwritten_or_changed_value_is_lost_except_in_an_argument() {
+fn unwritten_state_and_any_changed_value_are_lost() {
     assert_findings(&json!({ "pin": 7 }), &["lost:facts.pin", "lost:history[].pin"]);
-    assert_findings(&json!({ "weight": 16_777_217 }), &["lost:facts.weight", "lost:history[].weight"]);
+    assert_findings(
+        &json!({ "weight": 16_777_217 }),
+        &["lost:facts.weight", "lost:history[].weight", "lost:record().weight"],
+    );
 }
 
 #[test]
