@@ -352,13 +352,23 @@ fn size(change: &FieldChange) -> usize {
 
 /// Returns the changes from `before` to `after`, sorted by field name.
 pub(crate) fn changes(before: &Fields, after: &Fields) -> Vec<FieldChange> {
-    let set = after.iter().filter(|(field, value)| before.get(*field) != Some(value));
-    let removed = before.keys().filter(|field| !after.contains_key(*field));
-    let mut changes: Vec<_> = set
-        .map(|(field, value)| FieldChange { field: field.clone(), value: Some(value.clone()) })
-        .chain(removed.map(|field| FieldChange { field: field.clone(), value: None }))
-        .collect();
-    changes.sort_unstable_by(|a, b| a.field.cmp(&b.field));
+    let removal = |(field, _): (&String, _)| FieldChange { field: field.clone(), value: None };
+    let mut changes = Vec::new();
+    let mut before = before.iter().peekable();
+    for (field, value) in after {
+        let stored = loop {
+            match before.next_if(|(stored, _)| *stored <= field) {
+                Some(earlier) if earlier.0 != field => changes.push(removal(earlier)),
+                same => break same.map(|(_, value)| value),
+            }
+        };
+        if stored != Some(value) {
+            changes.push(FieldChange { field: field.clone(), value: Some(value.clone()) });
+        }
+    }
+    for later in before {
+        changes.push(removal(later));
+    }
     changes
 }
 
@@ -372,11 +382,11 @@ mod tests {
 
     #[test]
     fn changes_list_only_differing_fields() {
-        let before = fields(&[("a", "1"), ("b", "2"), ("c", "3")]);
+        let before = fields(&[("a", "1"), ("b", "2"), ("c", "3"), ("e", "5")]);
         let after = fields(&[("a", "1"), ("b", "9"), ("d", "4")]);
         let named: Vec<_> = changes(&before, &after).into_iter().map(|change| (change.field, change.value)).collect();
         let text = |text: &'static str| Some(Bytes::from_static(text.as_bytes()));
-        assert_eq!(named, [("b".into(), text("9")), ("c".into(), None), ("d".into(), text("4"))]);
+        assert_eq!(named, [("b".into(), text("9")), ("c".into(), None), ("d".into(), text("4")), ("e".into(), None)]);
         assert!(changes(&before, &before).is_empty());
     }
 }
