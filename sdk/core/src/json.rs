@@ -2,6 +2,7 @@
 
 mod compare;
 mod composition;
+mod conversions;
 mod difference;
 pub(crate) mod dropped;
 mod ignored;
@@ -15,5 +16,5 @@ pub(crate) use compare::{Sets, equivalent, is_same};
 pub(crate) use composition::Composition;
 pub(crate) use difference::{Difference, Recode, ValueType, ValueTypes, is_blank, recode};
 pub(crate) use ignored::ignored_members;
-pub(crate) use read_back::{Encoding, read_back};
+pub(crate) use read_back::{Encoding, is_normalised, read_back};
 pub(crate) use scan::Scan;

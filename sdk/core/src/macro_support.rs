@@ -163,7 +163,7 @@ pub fn with_argument<A: Serialize + DeserializeOwned, C, T, E>(
     mut request: Request<C, T, E>,
     argument: &A,
 ) -> Request<C, T, E> {
-    request.input = wire::Encoded::verified(argument);
+    request.input = wire::Encoded::argument(argument);
     request
 }
 

@@ -121,7 +121,7 @@ impl Registry {
     /// Returns the current code of a service. A renamed service is found under each of its names.
     #[must_use]
     pub fn get(&self, service: &str) -> Option<Arc<dyn Executable>> {
-        let catalog = self.catalog();
+        let catalog = self.0.current.read().unwrap_or_else(PoisonError::into_inner);
         catalog.services.get(catalog.stored_name(service)).cloned()
     }
 

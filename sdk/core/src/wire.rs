@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use crate::attempt::scope;
 use crate::json::losses::recode_losses;
 use crate::json::proof::TypeProof;
-use crate::json::{Encoding, Recode, Scan, Sets, ValueType, ignored_members, read_back, recode};
+use crate::json::{Encoding, Recode, Scan, Sets, ValueType, ignored_members, is_normalised, read_back, recode};
 use crate::outline::{record_losses, undecoded};
 
 /// Most levels of lists and objects that `serde_json` decodes.
@@ -36,10 +36,24 @@ impl Encoded {
 
     /// Like [`Encoded::new`], and checks that the bytes load as `value`.
     pub(crate) fn verified<T: Serialize + DeserializeOwned>(value: &T) -> Result<Self, String> {
+        Self::checked(value, read_back)
+    }
+
+    /// Like [`Encoded::verified`], but the type's own code may normalise the value, as it does for HTTP callers.
+    pub(crate) fn argument<T: Serialize + DeserializeOwned>(value: &T) -> Result<Self, String> {
+        Self::checked(value, |value, json| {
+            read_back(value, json).filter(|_| !(TypeProof::of::<T>().is_opaque && is_normalised(value, json)))
+        })
+    }
+
+    fn checked<T: Serialize + DeserializeOwned>(
+        value: &T,
+        find_loss: fn(&T, &str) -> Option<String>,
+    ) -> Result<Self, String> {
         let Encoding { json, scan } = encoding(value, Some(recode::<T>))?;
         let mut loss = scan.lost_number();
         if loss.is_none() && !TypeProof::of::<T>().covers(&scan.composition) {
-            loss = read_back(value, &json);
+            loss = find_loss(value, &json);
         }
         Ok(Self { bytes: json.into(), loss, sets: scan.sets })
     }

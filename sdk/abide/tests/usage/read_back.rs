@@ -1,5 +1,6 @@
 //! Acknowledged state loads as it was written. `serde_attributes` has the property test.
 
+mod conversions;
 mod deploys;
 mod refusals;
 

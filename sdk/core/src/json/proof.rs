@@ -1,7 +1,7 @@
 //! Decides once per type whether its values must be read back before they are stored.
 //!
 //! A type is *plain* if it is not recursive, serde derives or implements all of its `Deserialize`, and samples of all
-//! its variants survive a round trip. Any doubt makes a type opaque, which costs only time.
+//! its variants survive a round trip. Any doubt leads to a read-back, which costs only time.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -29,8 +29,10 @@ pub(crate) struct TypeProof {
     pub(crate) is_plain: bool,
     /// The variants that survive a round trip. One with `skip_deserializing` is missing.
     variants: Vec<VariantId>,
-    /// Whether the type has a member with `skip_serializing`.
+    /// Whether the type may have a member that it does not write, such as one with `skip_serializing`.
     pub(crate) has_unwritten: bool,
+    /// Whether a part of its `Deserialize` is not known to be derived.
+    pub(crate) is_opaque: bool,
 }
 
 impl TypeProof {
@@ -110,6 +112,7 @@ impl TypeProof {
             Shape::Enum(variants) => variants.iter().flat_map(|variant| self.variant_samples(variant)).collect(),
             Shape::Any | Shape::Recursive(_) | Shape::Opaque => {
                 self.is_plain = false;
+                self.is_opaque |= !matches!(shape, Shape::Recursive(_));
                 Vec::new()
             }
         }

@@ -47,3 +47,13 @@ pub(crate) fn read_back<T: Serialize + DeserializeOwned>(value: &T, json: &str) 
     // An encoding with a random part, such as an encrypted one, cannot be compared.
     written.difference(&read).filter(|_| is_same(json, &written.json))
 }
+
+/// Returns whether `T` decodes the complete encoding of `value` into a normal form, such as a trimmed text.
+pub(crate) fn is_normalised<T: Serialize + DeserializeOwned>(value: &T, json: &str) -> bool {
+    let Ok(normal) = serde_json::from_str::<T>(json) else { return false };
+    let Ok(read) = Encoding::of(&normal, true) else { return false };
+    let written = Scan::of(value, true);
+    let is_complete = written.lost_some(&read.scan).is_none()
+        && written.composition.skipped.iter().all(|member| read.scan.composition.skipped.contains(member));
+    is_complete && !is_same(json, &read.json) && read_back(&normal, &read.json).is_none()
+}

@@ -8,8 +8,8 @@ use serde_json::{Error, Result};
 
 use super::Sets;
 use super::composition::{Composition, digest};
+use super::conversions::{ConversionSearch, search_conversions};
 use super::difference::Structs;
-use crate::outline::derived_name;
 
 /// The occurrences of one kind of value.
 #[derive(Default)]
@@ -40,16 +40,24 @@ pub(crate) struct Scan {
     pub(crate) sets: Option<Sets>,
     /// The structs, if requested.
     structs: Option<Structs>,
-    /// The name that the current type passes to serde, unless `into` or `serialize_with` converts it.
-    expected_name: Option<&'static str>,
+    conversions: ConversionSearch,
 }
 
 impl Scan {
     /// Scans a value that has been encoded.
     pub(crate) fn of<T: Serialize + ?Sized>(value: &T, with_sets: bool) -> Self {
         let mut scan = Self { sets: with_sets.then(Sets::default), ..Self::default() };
-        let has_failed = value.serialize(scan.enter::<T>()).is_err();
-        scan.composition.is_irregular |= has_failed || scan.expected_name.is_some() || scan.null_somes.count > 0;
+        let mut serialize = |conversions| {
+            scan.conversions = conversions;
+            let has_failed = value.serialize(scan.enter::<T>()).is_err();
+            scan.composition.is_converted = scan.conversions.is_found();
+            scan.composition.is_irregular |= has_failed || scan.composition.is_converted || scan.null_somes.count > 0;
+        };
+        if with_sets {
+            search_conversions(&mut serialize);
+        } else {
+            serialize(ConversionSearch::default());
+        }
         scan
     }
 
@@ -57,19 +65,9 @@ impl Scan {
     #[inline]
     fn enter<T: ?Sized>(&mut self) -> &mut Self {
         if self.sets.is_some() {
-            self.expect_type(type_name::<T>());
+            self.conversions.expect_type(type_name::<T>());
         }
         self
-    }
-
-    fn expect_type(&mut self, rust_type: &'static str) {
-        self.composition.is_irregular |= self.expected_name.is_some() || rust_type.contains("__SerializeWith");
-        self.expected_name = derived_name(rust_type);
-    }
-
-    #[inline]
-    fn receive_name(&mut self, name: &str) {
-        self.expected_name.take_if(|expected| *expected == name);
     }
 
     /// Returns the structs in `value`.
@@ -81,7 +79,7 @@ impl Scan {
     #[inline]
     fn container(&mut self, is_struct: bool) -> Container<'_> {
         let members = (is_struct && self.structs.is_some()).then(Box::default);
-        Container { scan: self, index: 0, members }
+        Container { scan: self, index: 0, members, is_named: false }
     }
 
     /// Describes the first number that JSON cannot hold.
@@ -139,18 +137,18 @@ macro_rules! containers {
 
         #[inline]
         fn $of_type(self, name: &'static str, len: usize) -> Result<Container<'a>> {
-            self.receive_name(name);
+            let is_named = self.conversions.receive_name(name);
             match $is_struct {
                 true => self.composition.add(digest(name)),
                 false => self.composition.add_variant(name, 0, len),
             }
-            Ok(self.container($is_struct))
+            Ok(Container { is_named, ..self.container($is_struct) })
         }
 
         fn $of_variant(self, name: &'static str, index: u32, _: &'static str, len: usize) -> Result<Container<'a>> {
-            self.receive_name(name);
+            let is_named = self.conversions.receive_name(name);
             self.composition.add_variant(name, index, len);
-            Ok(self.container($is_struct))
+            Ok(Container { is_named, ..self.container($is_struct) })
         }
     };
 }
@@ -184,7 +182,7 @@ impl<'a> Serializer for &'a mut Scan {
     }
 
     fn serialize_unit_variant(self, name: &'static str, index: u32, _: &'static str) -> Result<bool> {
-        self.receive_name(name);
+        self.conversions.receive_name(name);
         self.composition.add_variant(name, index, 0);
         Ok(false)
     }
@@ -211,7 +209,9 @@ impl<'a> Serializer for &'a mut Scan {
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, name: &'static str, value: &T) -> Result<bool> {
-        self.receive_name(name);
+        if self.conversions.receive_name(name) {
+            self.conversions.receive_member(value);
+        }
         self.composition.add(digest(name));
         value.serialize(self.enter::<T>())
     }
@@ -223,7 +223,9 @@ impl<'a> Serializer for &'a mut Scan {
         variant: &'static str,
         value: &T,
     ) -> Result<bool> {
-        self.receive_name(name);
+        if self.conversions.receive_name(name) {
+            self.conversions.receive_member(value);
+        }
         self.composition.add_variant(name, index, 0);
         self.nested(value, || format!(".{variant}")).map(|()| false)
     }
@@ -253,6 +255,8 @@ pub(crate) struct Container<'a> {
     index: usize,
     /// Present for a struct, if the scan collects them.
     members: Option<Box<StructMembers>>,
+    /// See [`ConversionSearch::receive_name`].
+    is_named: bool,
 }
 
 #[derive(Default)]
@@ -283,6 +287,9 @@ impl Container<'_> {
     }
 
     fn element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
+        if self.is_named {
+            self.scan.conversions.receive_member(value);
+        }
         self.index += 1;
         self.scan.nested(value, || format!("[{}]", self.index - 1))
     }
@@ -290,6 +297,9 @@ impl Container<'_> {
     fn field<T: Serialize + ?Sized>(&mut self, name: &str, value: &T) -> Result<()> {
         if let Some(members) = &mut self.members {
             members.written.push(name.to_owned());
+        }
+        if self.is_named {
+            self.scan.conversions.receive_member(value);
         }
         self.scan.nested(value, || format!(".{name}"))
     }

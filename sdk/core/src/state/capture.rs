@@ -114,11 +114,14 @@ impl StateReport {
 }
 
 /// Restores the outer report, also when user code panics.
-struct ReportGuard(Option<StateReport>);
+struct ReportGuard(Option<Box<StateReport>>);
 
 impl Drop for ReportGuard {
     fn drop(&mut self) {
-        REPORT.set(self.0.take());
+        REPORT.with_borrow_mut(|report| match self.0.take() {
+            Some(outer) => *report = Some(*outer),
+            None => *report = None,
+        });
     }
 }
 
@@ -127,7 +130,7 @@ pub(crate) fn capture(
     with_sets: bool,
     save: impl FnOnce() -> Result<Fields, StateError>,
 ) -> Result<(Fields, StateReport), StateError> {
-    run(StateReport { sets: with_sets.then(Sets::default), ..StateReport::default() }, save)
+    run(|| StateReport { sets: with_sets.then(Sets::default), ..StateReport::default() }, save)
 }
 
 /// Like [`capture`], and checks that the fields load as the saved struct.
@@ -135,14 +138,19 @@ pub(crate) fn capture_write(
     with_sets: bool,
     save: impl FnOnce() -> Result<Fields, StateError>,
 ) -> Result<(Fields, StateReport), StateError> {
-    run(StateReport { is_write: true, sets: with_sets.then(Sets::default), ..StateReport::default() }, save)
+    run(|| StateReport { is_write: true, sets: with_sets.then(Sets::default), ..StateReport::default() }, save)
 }
 
+/// A report is large, so `new_report` builds it in its place.
 fn run(
-    report: StateReport,
+    new_report: impl FnOnce() -> StateReport,
     save: impl FnOnce() -> Result<Fields, StateError>,
 ) -> Result<(Fields, StateReport), StateError> {
-    let _outer = ReportGuard(REPORT.replace(Some(report)));
+    let _outer = REPORT.with_borrow_mut(|report| {
+        let outer = report.as_mut().map(|outer| Box::new(std::mem::take(outer)));
+        *report = Some(new_report());
+        ReportGuard(outer)
+    });
     Ok((save()?, REPORT.take().unwrap_or_default()))
 }
 
@@ -177,10 +185,10 @@ pub(super) fn record<T: Serialize + ?Sized>(field: &str, value: &T, json: &str) 
         }
         report => Ok(report.as_ref().is_some_and(|report| report.sets.is_some())),
     })?;
-    add_scan(field, Scan::of(value, with_sets))
+    add_scan(field, &mut Scan::of(value, with_sets))
 }
 
-fn add_scan(field: &str, mut scan: Scan) -> Result<(), String> {
+fn add_scan(field: &str, scan: &mut Scan) -> Result<(), String> {
     REPORT.with_borrow_mut(|report| {
         let Some(report) = report else { return scan.lost_number().map_or(Ok(()), Err) };
         report.composition.extend(&scan.composition);
@@ -192,7 +200,7 @@ fn add_scan(field: &str, mut scan: Scan) -> Result<(), String> {
             if let Some(earlier) = report.scans.get(field) {
                 scan.composition.extend(&earlier.composition);
             }
-            report.scans.insert(field.to_owned(), scan);
+            report.scans.insert(field.to_owned(), std::mem::take(scan));
         }
         Ok(())
     })
@@ -213,7 +221,7 @@ fn verify(fields: &Fields, save: &dyn Fn() -> Result<Fields, StateError>, reload
     if with_report(is_due) == Some(true)
         && let Some(mut report) = REPORT.take()
     {
-        report.refused = read_back(fields, &report, save, reload).unwrap_or_default();
+        report.refused = read_back(fields, &mut report, save, reload).unwrap_or_default();
         REPORT.set(Some(report));
     }
 }

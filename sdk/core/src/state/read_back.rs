@@ -9,7 +9,7 @@ use crate::Entity;
 use crate::attempt::scope;
 use crate::json::members::{Members, member_text, object_text};
 use crate::json::proof::TypeProof;
-use crate::json::{Encoding, Scan, is_same};
+use crate::json::{Encoding, Scan, equivalent, is_same};
 use crate::outline::derived_shape;
 use crate::service::Fields;
 
@@ -33,6 +33,8 @@ pub(super) fn prove<T: Entity + State>() -> TypeProof {
     let reload: Reload = |fields| super::encode_fields(&super::decode_fields::<T>(fields)?);
     let mut proof = TypeProof::new(&derived_shape::<T>(), &|sample| round_trip(sample, reload));
     proof.is_plain &= T::__LAYOUT.is_complete && T::__LAYOUT.migrate.is_none();
+    // The scans begin at the fields, so they miss a conversion of the whole struct.
+    proof.has_unwritten |= !T::__LAYOUT.is_complete;
     proof
 }
 
@@ -46,24 +48,27 @@ fn round_trip(sample: &str, reload: Reload) -> Option<Encoding> {
     Some(Encoding { json: object_text(&members), scan })
 }
 
-/// Returns the `fields` that would not load as in the struct that `save` encodes.
+/// Returns the `fields` that would not load as in the struct that `save` encodes. Marks the `report` as converted
+/// if the comparison cannot decide.
 pub(super) fn read_back(
     fields: &Fields,
-    report: &StateReport,
+    report: &mut StateReport,
     save: &dyn Fn() -> Result<Fields, StateError>,
     reload: Reload,
 ) -> Option<Vec<RefusedField>> {
-    let load = |with_sets| scope::outside(|| capture(with_sets, || reload(fields)));
-    let (read, findings) = match load(false) {
+    let (read, mut read_report) = match scope::outside(|| capture(true, || reload(fields))) {
         Ok(loaded) => loaded,
         Err(error) => return Some(vec![unreadable(error, report)]),
     };
-    if findings.composition.digest == report.composition.digest && is_same_state(fields, &read) {
+    // Another order may be that of an unknown kind of set, so it is no reason to refuse.
+    let sets = read_report.sets.take().unwrap_or_default();
+    let keeps_order = fields.values().zip(read.values()).all(|(written, read)| equivalent(written, read, &sets));
+    report.composition.is_converted |= read_report.composition.is_converted || !keeps_order;
+    if read_report.composition.digest == report.composition.digest && is_same_state(fields, &read) {
         return None;
     }
     // Only a report with sets has the findings of each field.
     let (written, mut written_report) = capture(true, save).ok()?;
-    let (read, mut read_report) = load(true).ok()?;
     let added = read.keys().filter(|field| !written.contains_key(*field));
     let refused = written.keys().chain(added).filter_map(|field| {
         // Neither an encoding with a random part nor another format than JSON can be compared.
