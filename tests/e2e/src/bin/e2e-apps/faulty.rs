@@ -37,7 +37,8 @@ impl From<String> for KeyField {
 impl serde::Serialize for KeyField {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         pass(Place::Serialize, &self.0);
-        serializer.serialize_str(&self.0)
+        // A conversion would end the instance after each turn, but the trap of `Drop` is for evictions.
+        serializer.serialize_newtype_struct("KeyField", &self.0)
     }
 }
 
@@ -166,6 +167,15 @@ struct RelayTarget {
     key: String,
 }
 
+/// A client of `InArgument`. Its own client reads the argument back, so the trap would stop the sender instead.
+#[object(name = "InArgument")]
+struct ArgumentStub {}
+
+#[handlers]
+impl ArgumentStub {
+    fn write(&mut self, _cx: &mut Turn, _key: String) {}
+}
+
 #[service]
 struct Relay;
 
@@ -181,7 +191,7 @@ impl Relay {
             "InFlow" => cx.object::<InFlow>(&key).flow(argument).send(),
             "InStep" => cx.object::<InStep>(&key).flow(argument).send(),
             "InMigrate" => cx.object::<InMigrate>(&key).write(argument).send(),
-            "InArgument" => cx.object::<InArgument>(&key).write(argument).send(),
+            "InArgument" => cx.object::<ArgumentStub>(&key).write(key).send(),
             "InState" => cx.object::<InState>(&key).write(argument).send(),
             "InSerialize" => cx.object::<InSerialize>(&key).write(argument).send(),
             "InDefault" => cx.object::<InDefault>(&key).write(argument).send(),
