@@ -275,13 +275,14 @@ fn changed_operations(old: &HandlerCode, new: &HandlerCode) -> Option<String> {
 }
 
 /// Returns whether two flows first differ at a gate that only one of them has, and that one has all operations of the
-/// other.
+/// other in their order.
 fn is_gated(old: &HandlerCode, new: &HandlerCode) -> bool {
     let same = common_operations(old, new);
     let gates = |flow: &HandlerCode| flow.operations.iter().filter(|call| call.is_gate()).cloned().collect::<Vec<_>>();
     let is_at_gate = [old, new].iter().any(|flow| flow.operations.get(same).is_some_and(FlowCall::is_gate));
     let includes = |gated: &HandlerCode, plain: &HandlerCode| {
-        gates(gated).len() > gates(plain).len() && plain.operations.iter().all(|call| gated.operations.contains(call))
+        let mut remaining = gated.operations.iter();
+        gates(gated).len() > gates(plain).len() && plain.operations.iter().all(|call| remaining.any(|it| it == call))
     };
     has_same_form(old, new) && is_at_gate && (includes(new, old) || includes(old, new))
 }

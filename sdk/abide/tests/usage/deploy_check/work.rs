@@ -117,6 +117,19 @@ trip!(gated, (), |cx| {
     cx.run("flight", || async { Ok(-1_i64) }).await?;
     cx.signal::<i64>("seat").await?;
 });
+trip!(gated_and_shortened, (), |cx| {
+    if cx.changed("hotels") {
+        cx.run("hotel", || async { Ok(()) }).await?;
+    }
+    cx.signal::<i64>("seat").await?;
+});
+trip!(gated_and_reordered, (), |cx| {
+    if cx.changed("hotels") {
+        cx.run("hotel", || async { Ok(()) }).await?;
+    }
+    cx.signal::<i64>("seat").await?;
+    cx.run("flight", || async { Ok(-1_i64) }).await?;
+});
 trip!(versioned, (version = 2), |cx| {}
     #[handlers(version = 1)]
     impl Trip {
@@ -192,6 +205,8 @@ fn changed_flow_on_a_cluster_needs_a_gate_or_a_kept_version() {
             (Registry::builder().bind::<versioned::Trip>().keep::<versioned::TripV1>(), &[]),
             (Registry::builder().bind::<versioned::Trip>(), &["rollback:Trip.keep"]),
             (Registry::builder().bind::<added_step::Trip>(), &["rollback:Trip.book"]),
+            (Registry::builder().bind::<gated_and_shortened::Trip>(), &["rollback:Trip.book"]),
+            (Registry::builder().bind::<gated_and_reordered::Trip>(), &["rollback:Trip.book"]),
         ] {
             assert_eq!(ids(&trio.check(0, build.build()).await.findings), expected);
         }
