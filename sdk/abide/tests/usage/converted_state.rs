@@ -1,5 +1,9 @@
 //! Values that a load converts or computes, and the writes of other builds beside them.
 
+mod edits;
+
+use std::collections::BTreeMap;
+
 use abide::Server;
 use abide::prelude::*;
 use abide::service::Fields;
@@ -8,6 +12,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::changed_names::nodes::{admin, request, start};
+use crate::migrated_state::OTHER_CODE;
 use crate::{SECOND, assert_fails};
 
 /// Sets the fields in `changes`, and returns all fields.
@@ -118,6 +123,24 @@ mod prepared {
     }
 }
 
+mod in_any_unit {
+    use super::*;
+
+    #[object]
+    pub(super) struct Rebate {
+        visits: u64,
+        #[serde(flatten)]
+        amounts: BTreeMap<String, u64>,
+    }
+
+    #[handlers]
+    impl Rebate {
+        pub(super) fn patch(&mut self, _cx: &mut Turn, changes: Value) -> Value {
+            apply(self, changes)
+        }
+    }
+}
+
 fn to_cents(fields: &mut Fields) {
     if let Some(json) = fields.remove("euros") {
         let euros: u64 = serde_json::from_slice(&json).unwrap();
@@ -166,7 +189,7 @@ mod without_amount {
     #[object(migrate = to_cents)]
     pub(super) struct Rebate {
         #[serde(skip_serializing_if = "Option::is_none")]
-        visits: Option<u64>,
+        visits: Option<u8>,
     }
 
     #[handlers]
@@ -271,6 +294,17 @@ async fn later_build_without_the_migrated_field_loads_the_object(world: World) {
     patch(&world, json!({ "visits": 1 })).await;
     world.deploy(World::builder().bind::<without_amount::Rebate>()).await;
     assert_eq!(fields(&world).await, json!({ "visits": 1 }));
+}
+
+#[abide::test(bind(in_any_unit::Rebate))]
+async fn flattened_map_on_migrated_state_waits_for_the_new_code(world: World) {
+    patch(&world, json!({ "euros": 10 })).await;
+    world.deploy(World::builder().bind::<in_cents::Rebate>()).await;
+    patch(&world, json!({ "visits": 1 })).await;
+    world.deploy(World::builder().bind::<in_any_unit::Rebate>()).await;
+    assert_fails(world.client().object::<old::Rebate>("v").patch(json!({ "euros": 1 })).await, OTHER_CODE);
+    world.deploy(World::builder().bind::<in_cents::Rebate>()).await;
+    assert_eq!(fields(&world).await, json!({ "visits": 1, "cents": 1_000 }));
 }
 
 #[abide::test(bind(in_both_units::Rebate))]

@@ -1,7 +1,7 @@
 //! Old code beside migrated objects, and migrations that set unique fields.
 
 use abide::prelude::*;
-use abide::{Client, Registry, Server};
+use abide::{Client, Map, Registry, Server};
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
@@ -9,23 +9,31 @@ use crate::changed_names::nodes::{admin, start};
 use crate::rolling::Trio;
 use crate::{SECOND, assert_fails};
 
-mod old {
+pub(crate) mod old {
     use super::*;
 
     #[object]
-    pub(super) struct Listing {
+    pub(crate) struct Listing {
         euros: u64,
         label: Option<String>,
+        stock: Map<String, i8>,
     }
 
     #[handlers]
     impl Listing {
         pub(super) fn create(&mut self, _cx: &mut Turn, label: String) {
-            *self = Self { euros: 10, label: Some(label) };
+            self.euros = 10;
+            self.label = Some(label);
         }
 
         pub(super) fn raise(&mut self, _cx: &mut Turn) {
             self.euros += 1;
+        }
+
+        pub(crate) fn sell(&mut self, _cx: &mut Turn, size: String) -> i8 {
+            let left = self.stock.get(&size).unwrap_or_default() - 1;
+            self.stock.insert(size, left);
+            left
         }
 
         pub(super) fn price(&self, _cx: &Read) -> u64 {
@@ -34,7 +42,7 @@ mod old {
     }
 }
 
-mod new {
+pub(crate) mod new {
     use abide::service::Fields;
 
     use super::*;
@@ -51,20 +59,28 @@ mod new {
     }
 
     #[object(migrate = convert)]
-    pub(super) struct Listing {
+    pub(crate) struct Listing {
         cents: u64,
         #[index(unique)]
         slug: Option<String>,
+        stock: Map<String, u8>,
     }
 
     #[handlers]
     impl Listing {
         pub(super) fn create(&mut self, _cx: &mut Turn, slug: String) {
-            *self = Self { cents: 1_000, slug: Some(slug) };
+            self.cents = 1_000;
+            self.slug = Some(slug);
         }
 
         pub(super) fn raise(&mut self, _cx: &mut Turn) {
             self.cents += 100;
+        }
+
+        pub(crate) fn sell(&mut self, _cx: &mut Turn, size: String) -> u8 {
+            let left = self.stock.get(&size).unwrap_or_default() - 1;
+            self.stock.insert(size, left);
+            left
         }
 
         pub(super) async fn raise_twice(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
