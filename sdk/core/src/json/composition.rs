@@ -20,8 +20,6 @@ pub(crate) struct Composition {
     pub(crate) digest: u64,
     /// Whether JSON may not show all of the value, even if its type is plain.
     pub(crate) is_irregular: bool,
-    /// Whether the value may load differently in a way that serde does not show (see [`super::conversions`]).
-    pub(crate) is_converted: bool,
     pub(super) variants: Vec<VariantId>,
     /// The members that `skip_serializing_if` left out. They are collected together with the sets.
     pub(crate) skipped: Vec<&'static str>,
@@ -32,7 +30,6 @@ impl Composition {
     pub(crate) fn extend(&mut self, other: &Self) {
         self.add(other.digest);
         self.is_irregular |= other.is_irregular;
-        self.is_converted |= other.is_converted;
         other.variants.iter().for_each(|variant| self.list(*variant));
         self.skipped.extend(&other.skipped);
     }

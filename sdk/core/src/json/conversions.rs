@@ -4,7 +4,6 @@
 //! `Serialize` differs from it in two ways: it names its type, and it passes references to the value's own members.
 //! A false alarm costs only time.
 
-use std::any::type_name;
 use std::hint::black_box;
 use std::ptr;
 
@@ -35,15 +34,8 @@ impl ConversionSearch {
     }
 
     pub(super) fn expect_type(&mut self, rust_type: &'static str) {
-        self.is_found = self.is_found();
-        // Most values are numbers and texts, and a `Value` is its own JSON.
-        let path = rust_type.trim_start_matches('&');
-        let is_simple =
-            path.len() <= "usize".len() || path == type_name::<String>() || path.starts_with("serde_json::");
-        if !self.is_found && !is_simple {
-            self.is_found = path.contains("__SerializeWith");
-            self.expected_name = derived_name(path);
-        }
+        self.is_found = self.is_found() || rust_type.contains("__SerializeWith");
+        self.expected_name = derived_name(rust_type);
     }
 
     /// Returns whether a user's type has named itself.
@@ -55,8 +47,8 @@ impl ConversionSearch {
     /// Examines a member of a type that has named itself.
     #[inline]
     pub(super) fn receive_member<T: ?Sized>(&mut self, member: &T) {
-        // The tag of an enum is a `str`, and no derived code passes a slice.
-        self.is_found |= size_of::<&T>() > size_of::<usize>() && type_name::<T>() != "str";
+        // A slice or a `str` may be a part of a member.
+        self.is_found |= size_of::<&T>() > size_of::<usize>();
         self.note_temporary(address(member));
     }
 

@@ -12,7 +12,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::composition::VariantId;
-use super::dropped::dropped_members;
 use super::members::{member_text, object_text};
 use super::{Composition, Encoding, is_same};
 use crate::attempt::scope;
@@ -29,8 +28,8 @@ pub(crate) struct TypeProof {
     pub(crate) is_plain: bool,
     /// The variants that survive a round trip. One with `skip_deserializing` is missing.
     variants: Vec<VariantId>,
-    /// Whether the type may have a member that it does not write, such as one with `skip_serializing`.
-    pub(crate) has_unwritten: bool,
+    /// Whether `migrate` runs before the type is decoded.
+    pub(crate) has_migration: bool,
     /// Whether a part of its `Deserialize` is not known to be derived.
     pub(crate) is_opaque: bool,
 }
@@ -68,9 +67,6 @@ impl TypeProof {
                 continue;
             };
             proof.is_plain &= is_same(&sample, &json) && !scan.composition.is_irregular;
-            let is_skipped = |name: &str| scan.composition.skipped.contains(&name);
-            let dropped = dropped_members(&sample, &json);
-            proof.has_unwritten |= dropped.iter().any(|member| !is_skipped(&member.place.name));
             all.extend(&scan.composition);
         }
         Self { variants: all.variants, ..proof }

@@ -1,9 +1,13 @@
 //! Decodes a value that is about to be stored, and compares the result with it.
 
+use std::mem::discriminant;
+
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Difference, Scan, Sets, is_same};
+use super::dropped::dropped_members;
+use super::losses::LossKind;
+use super::{Difference, Scan, Sets, ignored_members, is_same};
 
 /// Everything that serde shows of one value.
 pub(crate) struct Encoding {
@@ -53,7 +57,10 @@ pub(crate) fn is_normalised<T: Serialize + DeserializeOwned>(value: &T, json: &s
     let Ok(normal) = serde_json::from_str::<T>(json) else { return false };
     let Ok(read) = Encoding::of(&normal, true) else { return false };
     let written = Scan::of(value, true);
+    let is_skipped = |member: &str| read.scan.composition.skipped.contains(&member);
     let is_complete = written.lost_some(&read.scan).is_none()
-        && written.composition.skipped.iter().all(|member| read.scan.composition.skipped.contains(member));
-    is_complete && !is_same(json, &read.json) && read_back(&normal, &read.json).is_none()
+        && written.composition.skipped.iter().all(|member| is_skipped(member))
+        && dropped_members(json, &read.json).iter().all(|member| is_skipped(&member.place.name))
+        && ignored_members::<T>(json.as_bytes()).iter().all(|loss| loss.kind != LossKind::Unread);
+    is_complete && discriminant(value) == discriminant(&normal) && !is_same(json, &read.json)
 }

@@ -50,8 +50,7 @@ impl Scan {
         let mut serialize = |conversions| {
             scan.conversions = conversions;
             let has_failed = value.serialize(scan.enter::<T>()).is_err();
-            scan.composition.is_converted = scan.conversions.is_found();
-            scan.composition.is_irregular |= has_failed || scan.composition.is_converted || scan.null_somes.count > 0;
+            scan.composition.is_irregular |= has_failed || scan.conversions.is_found() || scan.null_somes.count > 0;
         };
         if with_sets {
             search_conversions(&mut serialize);

@@ -68,13 +68,12 @@ impl Baseline {
         create: impl FnMut() -> CollectionId,
     ) -> Result<Result<SavedState, Failure>, StateError> {
         let (fields, mut report) = capture_write(false, || instance.fields())?;
-        self.needs_reload |= report.proof.as_ref().is_some_and(|proof| proof.has_unwritten);
-        self.needs_reload |= report.composition.is_converted;
+        self.needs_reload |= report.may_hide_data();
         let saved = admit_turn(service, fields, &mut report, stored, source, create)?;
         Ok(saved.map(|saved| SavedState { fields: self.write(service, stored, saved.fields), ..saved }))
     }
 
-    /// Returns whether the struct may hold more than is stored, because of `skip_serializing` or a conversion. The next
+    /// Returns whether the struct may hold more than is stored, for example with `skip_serializing`. The next
     /// handler must not see that, because it would not after a restart.
     #[inline]
     #[must_use]

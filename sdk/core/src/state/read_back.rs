@@ -9,7 +9,7 @@ use crate::Entity;
 use crate::attempt::scope;
 use crate::json::members::{Members, member_text, object_text};
 use crate::json::proof::TypeProof;
-use crate::json::{Encoding, Scan, equivalent, is_same};
+use crate::json::{Encoding, Scan, is_same};
 use crate::outline::derived_shape;
 use crate::service::Fields;
 
@@ -32,9 +32,8 @@ pub(super) fn prove<T: Entity + State>() -> TypeProof {
     // `migrate` runs at each load and may change any value, so it receives no samples.
     let reload: Reload = |fields| super::encode_fields(&super::decode_fields::<T>(fields)?);
     let mut proof = TypeProof::new(&derived_shape::<T>(), &|sample| round_trip(sample, reload));
-    proof.is_plain &= T::__LAYOUT.is_complete && T::__LAYOUT.migrate.is_none();
-    // The scans begin at the fields, so they miss a conversion of the whole struct.
-    proof.has_unwritten |= !T::__LAYOUT.is_complete;
+    proof.is_plain &= T::__LAYOUT.is_complete;
+    proof.has_migration = T::__LAYOUT.migrate.is_some();
     proof
 }
 
@@ -48,27 +47,24 @@ fn round_trip(sample: &str, reload: Reload) -> Option<Encoding> {
     Some(Encoding { json: object_text(&members), scan })
 }
 
-/// Returns the `fields` that would not load as in the struct that `save` encodes. Marks the `report` as converted
-/// if the comparison cannot decide.
+/// Returns the `fields` that would not load as in the struct that `save` encodes.
 pub(super) fn read_back(
     fields: &Fields,
-    report: &mut StateReport,
+    report: &StateReport,
     save: &dyn Fn() -> Result<Fields, StateError>,
     reload: Reload,
 ) -> Option<Vec<RefusedField>> {
-    let (read, mut read_report) = match scope::outside(|| capture(true, || reload(fields))) {
+    let load = |with_sets| scope::outside(|| capture(with_sets, || reload(fields)));
+    let (read, findings) = match load(false) {
         Ok(loaded) => loaded,
         Err(error) => return Some(vec![unreadable(error, report)]),
     };
-    // Another order may be that of an unknown kind of set, so it is no reason to refuse.
-    let sets = read_report.sets.take().unwrap_or_default();
-    let keeps_order = fields.values().zip(read.values()).all(|(written, read)| equivalent(written, read, &sets));
-    report.composition.is_converted |= read_report.composition.is_converted || !keeps_order;
-    if read_report.composition.digest == report.composition.digest && is_same_state(fields, &read) {
+    if findings.composition.digest == report.composition.digest && is_same_state(fields, &read) {
         return None;
     }
     // Only a report with sets has the findings of each field.
     let (written, mut written_report) = capture(true, save).ok()?;
+    let (read, mut read_report) = load(true).ok()?;
     let added = read.keys().filter(|field| !written.contains_key(*field));
     let refused = written.keys().chain(added).filter_map(|field| {
         // Neither an encoding with a random part nor another format than JSON can be compared.

@@ -8,7 +8,6 @@ use abide::prelude::*;
 use abide::testing::World;
 use serde::ser::SerializeStruct as _;
 use serde::{Deserializer, Serializer};
-use serde_json::{Value, json};
 
 use crate::assert_fails;
 
@@ -76,21 +75,28 @@ fn trimmed<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Erro
 }
 
 #[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum EntryKind {
+    Free { lane: u8 },
+    Paid { lane: u8, cents: u32 },
+}
+
+#[derive(Serialize, Deserialize)]
 struct Entrant {
     #[serde(deserialize_with = "trimmed")]
     name: String,
     club: Option<Option<String>>,
+    entry: Option<EntryKind>,
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(tag = "kind")]
 enum HeatStage {
     #[default]
     Planned,
     Timed {
-        lap: Duration,
-        lanes: HashSet<u8>,
-        notes: Value,
+        #[serde(default, skip_serializing)]
+        laps: u8,
     },
 }
 
@@ -101,9 +107,6 @@ struct Heat {
     #[serde(deserialize_with = "sorted")]
     ranks: Vec<u8>,
     stage: HeatStage,
-    starts: Map<u32, ()>,
-    #[serde(skip)]
-    turns_since_load: u32,
 }
 
 #[handlers]
@@ -112,19 +115,13 @@ impl Heat {
         match cx.key() {
             "untagged" => self.jumps = [(1, Distance::Feet(20))].into(),
             "serialize_with" => self.weight = Some(RoundedWeight(7.26)),
+            "skip_serializing" => self.stage = HeatStage::Timed { laps: 2 },
             _ => self.ranks = vec![2, 1],
         }
     }
 
     fn show(&self, _cx: &Read) -> String {
-        format!("{:?} {:?} {:?}", self.jumps, self.weight, self.ranks)
-    }
-
-    fn time(&mut self, _cx: &mut Turn) -> u32 {
-        self.stage = HeatStage::Timed { lap: Duration::ZERO, lanes: (0..20).collect(), notes: json!({ "wind": [1] }) };
-        self.starts.insert(self.turns_since_load, ());
-        self.turns_since_load += 1;
-        self.turns_since_load
+        format!("{:?} {:?} {:?} {:?}", self.stage, self.jumps, self.weight, self.ranks)
     }
 
     fn greet(&self, _cx: &Read, entrant: Entrant) -> String {
@@ -134,7 +131,7 @@ impl Heat {
 
 #[abide::test(bind(Heat))]
 async fn converted_fields_have_the_same_values_after_a_crash(world: World) {
-    for key in ["untagged", "serialize_with", "order"] {
+    for key in ["untagged", "serialize_with", "skip_serializing", "order"] {
         let heat = world.client().object::<Heat>(key);
         heat.change().await.unwrap();
         let before = heat.show().await.unwrap();
@@ -143,16 +140,36 @@ async fn converted_fields_have_the_same_values_after_a_crash(world: World) {
     }
 }
 
-#[abide::test(bind(Heat))]
-async fn object_without_converted_values_stays_in_memory(world: World) {
+#[object]
+struct LapCounter {
+    laps: HashSet<Duration>,
+    starts: Map<u32, ()>,
+    #[serde(skip)]
+    turns_since_load: u32,
+}
+
+#[handlers]
+impl LapCounter {
+    fn time(&mut self, _cx: &mut Turn) -> u32 {
+        self.laps = (0..20).map(Duration::from_secs).collect();
+        self.starts.insert(self.turns_since_load, ());
+        self.turns_since_load += 1;
+        self.turns_since_load
+    }
+}
+
+#[abide::test(bind(LapCounter))]
+async fn plain_object_after_a_turn_stays_in_memory(world: World) {
     for turns in 1..=3 {
-        assert_eq!(world.client().object::<Heat>("a").time().await.unwrap(), turns);
+        assert_eq!(world.client().object::<LapCounter>("a").time().await.unwrap(), turns);
     }
 }
 
 #[abide::test(bind(Heat))]
 async fn normalised_argument_arrives_unless_json_loses_a_part(world: World) {
-    let greet = |club| world.client().object::<Heat>("a").greet(Entrant { name: " Ada ".to_owned(), club });
-    assert_eq!(greet(None).await.unwrap(), "Ada");
-    assert_fails(greet(Some(None)).await, "read back");
+    let greet =
+        |club, entry| world.client().object::<Heat>("a").greet(Entrant { name: " Ada ".to_owned(), club, entry });
+    assert_eq!(greet(None, None).await.unwrap(), "Ada");
+    assert_fails(greet(Some(None), None).await, "read back");
+    assert_fails(greet(None, Some(EntryKind::Paid { lane: 1, cents: 500 })).await, "read back");
 }

@@ -37,12 +37,15 @@ impl From<String> for KeyField {
 impl serde::Serialize for KeyField {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         pass(Place::Serialize, &self.0);
-        // A conversion would end the instance after each turn, but the trap of `Drop` is for evictions.
-        serializer.serialize_newtype_struct("KeyField", &self.0)
+        serializer.serialize_str(&self.0)
     }
 }
 
-impl Drop for KeyField {
+/// Its code is derived, so its object stays in memory until an eviction.
+#[derive(Default, serde::Serialize, serde::Deserialize)]
+struct DroppedKey(String);
+
+impl Drop for DroppedKey {
     fn drop(&mut self) {
         pass(Place::Drop, &self.0);
     }
@@ -73,17 +76,17 @@ fn authorize<T>(_state: &T, request: &AccessRequest) -> bool {
 
 /// Declares equal types. Nodes count faults by handler, so places that shared a type would influence each other.
 macro_rules! faulty_objects {
-    ($($name:ident),*) => {
+    ($field:ident: $($name:ident),*) => {
         $(
             #[object(own_default, migrate = migrate)]
             struct $name {
-                key: KeyField,
+                key: $field,
             }
 
             impl Default for $name {
                 fn default() -> Self {
                     pass(Place::Default, stringify!($name));
-                    Self { key: KeyField::default() }
+                    Self { key: $field::default() }
                 }
             }
 
@@ -117,7 +120,8 @@ macro_rules! faulty_objects {
     };
 }
 
-faulty_objects!(InTurn, InRead, InFlow, InStep, InMigrate, InArgument, InState, InSerialize, InDefault, InDrop);
+faulty_objects!(KeyField: InTurn, InRead, InFlow, InStep, InMigrate, InArgument, InState, InSerialize, InDefault);
+faulty_objects!(DroppedKey: InDrop);
 
 #[object(authorize = authorize)]
 struct InAuthorize {}
