@@ -4,7 +4,7 @@ groups:
   - name: abide
     rules:
       - record: job_handler:abide_invocations_completed:rate5m
-        expr: sum by (job, service, handler) (rate(abide_invocations_completed_total[5m]))
+        expr: sum by (job, service, handler) (rate(abide_invocations_completed_total{outcome!="cancelled"}[5m]))
       - record: job_handler:abide_invocations_failed:rate5m
         expr: sum by (job, service, handler) (rate(abide_invocations_completed_total{outcome="failure"}[5m]))
       - record: job_handler:abide_ingress_request_seconds:p99_5m

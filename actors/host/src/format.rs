@@ -52,6 +52,19 @@ impl LogFormat {
         self.0.load(Ordering::Relaxed) >= level::HEADER_READS
     }
 
+    /// Returns whether every node keeps the order of a turn's sends and cancellations.
+    pub(crate) fn has_ordered_cancels(&self) -> bool {
+        self.0.load(Ordering::Relaxed) >= level::ORDERED_CANCELS
+    }
+
+    /// Checks that every node supports named timers.
+    pub(crate) fn check_named_timers(&self) -> Result<(), Failure> {
+        if self.0.load(Ordering::Relaxed) >= level::NAMED_TIMERS {
+            return Ok(());
+        }
+        Err(Failure::coded(503, BUILD_TOO_OLD, "some nodes run a build without named timers: upgrade them first"))
+    }
+
     pub(crate) fn state_rules(&self) -> StateLevel {
         StateLevel::of(self.0.load(Ordering::Relaxed).into())
     }

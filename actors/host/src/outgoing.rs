@@ -1,6 +1,7 @@
 //! Resolves the sends and calls of handlers into invocations, using this node's registry.
 
 mod size;
+pub(crate) mod timer;
 
 use abide_model::collection::{CollectionChange, WriteEntries};
 use abide_model::command::{FlowMessage, Invoke};
@@ -171,6 +172,7 @@ fn resolve<P: Port>(
     // The protocol encodes a missing key as an empty one.
     let key = request.key.filter(|key| !key.is_empty() || descriptor.kind != Kind::Service);
     let mut request = HandlerRequest { key, ..request };
+    let timer_name = timer::take_name(&mut request.headers);
     if let Some(scope) = enter_scope(callee, &mut request)? {
         scope.qualify_request(request.key.as_mut(), request.idempotency_key.as_mut());
     }
@@ -184,6 +186,9 @@ fn resolve<P: Port>(
         failure.message = format!("{}/{} cannot be called: {}", callee.service, callee.handler, failure.message);
         failure
     })?;
+    if let Some(name) = timer_name {
+        timer::set_name(&env.settings.format, &mut invoke, name)?;
+    }
     if env.settings.format.has_code_marks()
         && (callee.is_typed
             || argument::NewArgument::of(&service.executable, number, &invoke)

@@ -15,7 +15,7 @@ use abide_model::protocol::{Failure, Header};
 use abide_model::trace::{Span, SpanId, SpanKind, SpanOutcome, TraceContext};
 use abide_sdk::__private::{Baseline, EntrySource, SavedState};
 use abide_sdk::service::{Fields, Instance};
-use abide_sdk::turn::{Read, Turn, TurnStart};
+use abide_sdk::turn::{Read, Turn, TurnCancel, TurnStart};
 use bytes::Bytes;
 use prost::Message as _;
 
@@ -155,7 +155,7 @@ fn run_turn<P: Port>(
         baseline.take(executable, instance.as_ref(), before, env.settings.format.state_rules()).map_err(broken)?;
         let mut cx = Turn::new(start(env, request));
         let result = instance.turn(handler, &mut cx, request.input.clone());
-        let cancels = cx.cancelled();
+        let cancels = cx.take_cancels();
         let removal = cx.take_removal();
         let failed = |failure| TurnError::Failed(bounded(failure, env.settings.format.sizes().result));
         let value = result.map_err(failed)?;
@@ -202,14 +202,30 @@ fn run_turn<P: Port>(
             .check_transactions()
             .map_err(|failure| TurnError::Broken(AttemptFault::missing(failure)))?;
     }
+    if sends.iter().any(|send| outgoing::timer::is_named(&send.headers)) {
+        env.settings
+            .format
+            .check_named_timers()
+            .map_err(|failure| TurnError::Broken(AttemptFault::missing(failure)))?;
+    }
     let sends = sends.into_iter().map(|send| outgoing::send(env, request.id, send));
     let mut sends = sends.collect::<Result<Vec<_>, _>>().map_err(TurnError::Failed)?;
     prepare_sends(env, service, handler, request, &mut sends);
-    let cancels = cancels.iter().map(|id| Bytes::copy_from_slice(&id.to_bytes())).collect();
+    if !cancels.is_empty() && env.settings.format.has_ordered_cancels() {
+        record_order(&mut sends, &cancels);
+    }
+    let cancels = cancels.iter().map(|cancel| Bytes::copy_from_slice(&cancel.target.to_bytes())).collect();
     let done =
         TurnOutput { value, fields, changes, collections, messages: Messages { sends, cancels, removal, unique } };
     check_whole(env, request, &done).map_err(TurnError::Failed)?;
     Ok(done)
+}
+
+fn record_order(sends: &mut [Invoke], cancels: &[TurnCancel]) {
+    for (index, send) in sends.iter_mut().enumerate() {
+        let earlier = cancels.partition_point(|cancel| cancel.earlier_sends <= index);
+        send.earlier_cancels = u32::try_from(earlier).unwrap_or(u32::MAX);
+    }
 }
 
 /// Checks the number of a turn's sends and cancellations.

@@ -16,6 +16,7 @@ pub(crate) mod letter;
 pub(crate) mod limit;
 pub(crate) mod listing;
 pub(crate) mod mailbox;
+pub(crate) mod named_timer;
 pub(crate) mod notify;
 pub(crate) mod packing;
 pub(crate) mod part;

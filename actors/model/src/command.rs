@@ -13,6 +13,7 @@ use crate::authorization::ResultOwner;
 pub use crate::cluster::NodeInfo;
 use crate::collection::CollectionChange;
 use crate::erasure::{ErasureMessage, ErasureOrder, Removal};
+use crate::error::CANCELLED;
 use crate::feed::FeedOrder;
 use crate::id::{ActivationId, AwakeableId, InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
 use crate::index::claim::ClaimMessage;
@@ -321,6 +322,14 @@ pub struct Invoke {
     /// The requests of the [later parts](PartLink::later), without their headers and links.
     #[prost(message, repeated, tag = "17")]
     pub parts: Vec<Invoke>,
+    /// For one of [`Turn::sends`], the number of [`Turn::cancels`] that precede it. Never set before
+    /// [`crate::level::ORDERED_CANCELS`].
+    #[prost(uint32, tag = "18")]
+    pub earlier_cancels: u32,
+    /// Whether this is a [named timer](crate::timer). `idempotency_key` then holds its name, and the id is fresh. Never
+    /// set before [`crate::level::NAMED_TIMERS`].
+    #[prost(bool, tag = "19")]
+    pub is_timer: bool,
     /// Random number that all copies of one client request share, where other requests can have the same id; 0
     /// otherwise. The rules ignore it.
     #[prost(fixed64, tag = "20")]
@@ -460,6 +469,15 @@ impl Outcome {
     #[must_use]
     pub fn is_failure(&self) -> bool {
         matches!(self.kind, Some(OutcomeKind::Failure(_)))
+    }
+
+    /// Returns whether this is the failure of a cancellation. The machine and the SDKs spell its message differently.
+    #[inline]
+    #[must_use]
+    pub fn is_cancellation(&self) -> bool {
+        let Some(OutcomeKind::Failure(failure)) = &self.kind else { return false };
+        failure.code == u32::from(CANCELLED.0)
+            && ["cancelled", "canceled"].iter().any(|word| failure.message.eq_ignore_ascii_case(word))
     }
 }
 

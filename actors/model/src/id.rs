@@ -310,6 +310,14 @@ impl InvocationId {
         Self { partition_key: PartitionKey::of(key), unique: sha_128(&format!("wf,{workflow},{key}")) }
     }
 
+    /// Returns the alias of an object's [named timer](crate::timer). No invocation has this id.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn timer_alias(service: &str, key: &str, name: &str) -> Self {
+        let text = format!("timer,{service},{},{key},{name}", key.len());
+        Self { partition_key: PartitionKey::of(key), unique: sha_128(&text) }
+    }
+
     /// Returns the binary form: both numbers big endian, so that ids of one partition are neighbours.
     #[must_use]
     #[inline]

@@ -120,3 +120,13 @@ pub const HOLDS: u8 = LEVEL_14;
 /// Objects record which code can read them, flows store defaults, and a migration may set unique fields. An edit
 /// overtakes a turn that cannot read the state.
 pub const STATE_READERS: u8 = LEVEL_14;
+/// A turn's sends and cancellations keep their order. Nodes check this level before they record the order.
+pub const ORDERED_CANCELS: u8 = LEVEL_14;
+/// Objects can have named timers. Nodes check this level before they set one.
+pub const NAMED_TIMERS: u8 = LEVEL_14;
+/// A turn that commits with its request retains a journal like any other invocation.
+pub const DIRECT_TURN_JOURNALS: u8 = LEVEL_14;
+/// A schedule does not count a cancelled run as failed.
+pub const CANCELLED_RUNS: u8 = LEVEL_14;
+/// Each step of a new native flow has its own random numbers.
+pub const STEP_RANDOM: u8 = LEVEL_14;

@@ -44,6 +44,7 @@ pub mod setting;
 pub mod table;
 pub mod testing;
 pub mod text;
+pub mod timer;
 pub mod trace;
 pub mod transaction;
 pub mod view;

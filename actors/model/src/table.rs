@@ -52,6 +52,7 @@
 //! | 33 | [`HeldInvocations`] | number u64, position u64 | an invocation that waits for that erasure |
 //! | 34 | [`ErasedRequests`] | invocation | the time until which the id stays taken |
 //! | 35 | [`UnauditedErasures`] | erasure | the facts for its audit entry |
+//! | 36 | [`NamedTimers`] | alias | the invocation that was last set under the name |
 //! | 38 | [`IndexDefinitions`] | index u64 | its definition and progress |
 //! | 39 | [`IndexRows`] | index u64, scope, values, key | the indexed values of an object |
 //! | 3A | [`IndexCounts`] | index u64, scope, first value | the number of those rows |
@@ -88,6 +89,7 @@ use crate::index::claim::UniqueValue;
 use crate::index::{IndexDefinitionRow, IndexId, IndexRow};
 use crate::permit::{Claimant, LimitId, LimitRow, PermitKey, PermitRow};
 use crate::raw::{ReadError, RowKey};
+use crate::timer::NamedTimerRow;
 use crate::transaction::{LaterPartsRow, PreparedRow};
 pub use fields::*;
 pub use listing::*;
@@ -573,6 +575,12 @@ table! {
     UnauditedErasures, 0x35, "unaudited erasures", ErasureId => UnauditedRow,
     |key, out| { out.rest(&key.0.to_be_bytes()); }, |parts| { ErasureId::from_bytes(parts.rest()) },
     |_key, _value| RowOwner::FirstChild
+}
+table! {
+    /// Since [`crate::level::NAMED_TIMERS`].
+    NamedTimers, 0x36, "named timers", InvocationId => NamedTimerRow,
+    |key, out| { out.invocation(*key); }, |parts| { parts.invocation() },
+    |key, _value| RowOwner::invocation(*key)
 }
 
 table! {

@@ -207,6 +207,10 @@ impl Activity {
 impl Recent {
     /// Counts an invocation that ended in the log.
     pub(crate) fn ended(&self, id: InvocationId, target: &Target, outcome: &Outcome, origin: &Origin) {
+        // A timer that moves often would otherwise hide the failures of its handler.
+        if origin.withdrawn && outcome.is_cancellation() {
+            return;
+        }
         let is_turn = target.form() == Form::Turn;
         let has_client = !origin.one_way && origin.invoked_by.is_empty() && origin.schedule.is_empty();
         let is_measured = !(origin.withdrawn || (is_turn && has_client));
@@ -237,7 +241,7 @@ impl Recent {
         let mut state = lock(&self.state);
         let slot = state.timeline.slot(clock::steady());
         slot.ended += 1;
-        slot.failed += u64::from(outcome.is_failure());
+        slot.failed += u64::from(outcome.is_failure() && !outcome.is_cancellation());
     }
 
     /// Records the time that a client waited for a turn.
@@ -254,7 +258,9 @@ impl Recent {
         if let Some(latency) = latency {
             slot.latencies.record(latency);
         }
-        if let Some(OutcomeKind::Failure(failure)) = &outcome.kind {
+        if let Some(OutcomeKind::Failure(failure)) = &outcome.kind
+            && !outcome.is_cancellation()
+        {
             slot.failed += 1;
             failure.message[..failure.message.floor_char_boundary(FAILURE_BYTES_MAX)]
                 .clone_into(&mut state.last_failure);

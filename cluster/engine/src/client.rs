@@ -164,8 +164,18 @@ impl Transport for LocalTransport {
 
     fn complete(&self, awakeable: AwakeableId, result: SignalResult) -> BoxFuture<'_, Result<(), TransportError>> {
         Box::pin(async move {
-            self.authorize(awakeable.invocation, AccessOperation::Signal).await?;
-            ordered(awakeable.invocation, self.engine.complete_awakeable(awakeable, result).await)
+            let id = awakeable.invocation;
+            let completed = async {
+                if let Some((target, requester)) = self.checked_target(id).await? {
+                    self.engine.authorizer().check(&target, &requester, AccessOperation::Signal).await?;
+                }
+                self.engine.complete_awakeable(awakeable, result).await
+            };
+            match completed.await {
+                // A webhook may be repeated after its flow has ended. The ingress accepts that too.
+                Ok(Answer::NotFound) | Err(EngineError::NotFound(_)) => Ok(()),
+                answer => ordered(id, answer),
+            }
         })
     }
 

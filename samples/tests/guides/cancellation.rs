@@ -99,12 +99,13 @@ impl Cart {
     // ANCHOR: delayed
     /// Reminds the customer an hour after the last item.
     fn add(&mut self, cx: &mut Turn) {
-        let reminder = |items: u32| cx.object::<Cart>(cx.key()).remind().idempotency_key(items.to_string());
-        if let Some(previous) = reminder(self.items).invocation_id() {
-            cx.cancel(previous);
-        }
         self.items += 1;
-        reminder(self.items).send_after(HOUR);
+        cx.object::<Cart>(cx.key()).remind().set_timer("reminder", HOUR);
+    }
+
+    fn check_out(&mut self, cx: &mut Turn) {
+        self.items = 0;
+        cx.cancel_timer::<Cart>(cx.key(), "reminder");
     }
     // ANCHOR_END: delayed
 
@@ -180,4 +181,16 @@ async fn cancelled_delayed_message_never_runs(world: World) {
     cart.add().await.unwrap();
     world.advance(2 * HOUR).await;
     assert_eq!(world.state::<Cart>("ada").reminders, 1);
+}
+
+#[abide::test(bind(Cart))]
+async fn only_abandoned_carts_get_a_reminder(world: World) {
+    let cart = world.client().object::<Cart>("ada");
+    for pause in [2 * HOUR, 2 * HOUR, HOUR / 2] {
+        cart.add().await.unwrap();
+        world.advance(pause).await;
+        cart.check_out().await.unwrap();
+    }
+    world.advance(2 * HOUR).await;
+    assert_eq!(world.state::<Cart>("ada").reminders, 2);
 }

@@ -94,6 +94,7 @@ mod remote_turn;
 mod retry;
 mod retry_after;
 mod state;
+mod timer;
 mod wire;
 
 pub use abide_macros::{IndexValue, handlers, object, service, workflow};

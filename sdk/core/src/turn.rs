@@ -48,6 +48,15 @@ pub struct OutgoingSend {
     pub headers: Vec<Header>,
 }
 
+/// A cancellation and its place among the turn's sends.
+#[doc(hidden)]
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug)]
+pub struct TurnCancel {
+    pub target: InvocationId,
+    pub earlier_sends: usize,
+}
+
 /// Context of a handler `fn (&mut self, cx: &mut Turn, …)`, and of a service's `fn (&self, cx: &mut Turn, …)`.
 ///
 /// A turn's state, messages and reply commit together. An error drops its changes and messages. A
@@ -57,7 +66,7 @@ pub struct Turn {
     start: TurnStart,
     random: RefCell<Random>,
     sends: RefCell<Vec<OutgoingSend>>,
-    cancels: RefCell<Vec<InvocationId>>,
+    cancels: RefCell<Vec<TurnCancel>>,
     refused: RefCell<Option<String>>,
     removal: RefCell<Option<Box<Removal>>>,
 }
@@ -86,7 +95,14 @@ impl Turn {
     /// Returns the invocations that the handler cancelled, in order.
     #[must_use]
     pub fn cancelled(&self) -> Vec<InvocationId> {
-        self.cancels.borrow().clone()
+        self.cancels.borrow().iter().map(|cancel| cancel.target).collect()
+    }
+
+    /// Takes the handler's cancellations, in order.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn take_cancels(&mut self) -> Vec<TurnCancel> {
+        std::mem::take(self.cancels.get_mut())
     }
 
     /// Returns the key of this object; empty for services.
@@ -187,39 +203,13 @@ impl Turn {
     /// Cancels an invocation when the turn commits. A pending invocation never starts, a running one is asked to stop,
     /// and a finished one is unaffected.
     ///
-    /// To cancel a message later, send it with an idempotency key, which determines its id:
-    ///
-    /// ```
-    /// # extern crate abide_sdk as abide;
-    /// use abide::prelude::*;
-    ///
-    /// #[object]
-    /// struct Cart {
-    ///     items: u32,
-    /// }
-    ///
-    /// #[handlers]
-    /// impl Cart {
-    ///     /// Reminds an hour after the last change, and not after earlier ones.
-    ///     fn add(&mut self, cx: &mut Turn) {
-    ///         let remind = |items: u32| {
-    ///             cx.object::<Cart>(cx.key()).remind().idempotency_key(format!("after {items}"))
-    ///         };
-    ///         if let Some(before) = remind(self.items).invocation_id() {
-    ///             cx.cancel(before);
-    ///         }
-    ///         self.items += 1;
-    ///         remind(self.items).send_after(Duration::from_secs(3_600));
-    ///     }
-    ///
-    ///     fn remind(&mut self, _cx: &mut Turn) {}
-    /// }
-    /// # fn main() {}
-    /// ```
+    /// Sends and cancellations take effect in the handler's order. To cancel a delayed message, prefer
+    /// [`Turn::cancel_timer`].
     ///
     /// During a cluster upgrade, this method has an effect only once all nodes run this version.
     pub fn cancel(&self, invocation: InvocationId) {
-        self.cancels.borrow_mut().push(invocation);
+        let earlier_sends = self.sends.borrow().len();
+        self.cancels.borrow_mut().push(TurnCancel { target: invocation, earlier_sends });
     }
 
     /// Deletes this object's state, collections and key when the turn commits. Later requests find a new object.

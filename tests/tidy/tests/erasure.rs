@@ -25,6 +25,7 @@ const DECISIONS: &[(&str, Decision)] = &[
     ("States", Follows(&["Objects"])),
     ("Mailboxes", Follows(&["Invocations"])),
     ("Timers", Follows(&["Invocations", "Schedules"])),
+    ("NamedTimers", Follows(&["Invocations"])),
     ("Outbox", Stays("has not delivered yet")),
     ("Sequences", NoData),
     ("Ready", Follows(&["Invocations"])),

@@ -127,6 +127,9 @@ impl<'a, P: Port> TurnDraft<'a, P> {
             result: callee.id().map(|id| NotificationResult::InvocationId(id.to_string())),
         };
         self.sent_ids.push(RawMessage::new(Code::CALL_INVOCATION_ID, &notification));
+        if self.turn.env.settings.format.has_ordered_cancels() {
+            callee.earlier_cancels = u32::try_from(self.messages.cancels.len()).unwrap_or(u32::MAX);
+        }
         self.messages.sends.push(*callee);
         self.check_count()
     }

@@ -9,6 +9,7 @@
 //! | duplicate of a completed invocation | answered with the stored result |
 //! | duplicate of an active invocation | waits for the same result, unless it has too many waiters |
 //! | duplicate of an erased invocation | see [`erasure::remains`] |
+//! | a [`named_timer`] | replaces the earlier one of its name |
 //! | delayed | scheduled until a timer starts it |
 //! | its key is being erased | held until the erasure ends |
 //! | a state edit that need not queue | applied by [`super::edit`] |
@@ -31,7 +32,7 @@ use abide_model::view::{ReadError, View};
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::{edit, erasure, letter, mailbox, notify, part, start, trace};
+use super::{edit, erasure, letter, mailbox, named_timer, notify, part, start, trace};
 use crate::txn::Txn;
 
 /// The failure of a second call of a workflow's `run`.
@@ -94,6 +95,9 @@ fn accept_with<V: View>(
         return refuse(txn, request, &invoke, failure);
     }
     txn.emit(Effect::Accepted { request, invocation: id, known: false, execute_at: is_delayed.then_some(due) });
+    if invoke.is_timer {
+        named_timer::set(txn, id, &target, invoke.idempotency_key.as_deref())?;
+    }
     part::store_later(txn, id, &invoke.parts);
     let is_free_flow = target.form() == Form::Flow && target.part.is_none() && target.exclusive_object().is_none();
     if is_free_flow && !is_delayed && first == First::Due && !erasure::is_active(txn, &target) {
@@ -285,7 +289,7 @@ pub(crate) fn record<V: View>(
     record_with(txn, id, invoke, target, &input)
 }
 
-fn input_entry<V: View>(txn: &Txn<'_, V>, invoke: &Invoke, target: &Target) -> JournalRow {
+pub(super) fn input_entry<V: View>(txn: &Txn<'_, V>, invoke: &Invoke, target: &Target) -> JournalRow {
     let input = Input {
         headers: invoke.headers.clone(),
         name: String::new(),
@@ -297,6 +301,10 @@ fn input_entry<V: View>(txn: &Txn<'_, V>, invoke: &Invoke, target: &Target) -> J
         },
     };
     let mut entry = JournalRow::new(RawMessage::new(Code::INPUT, &input), txn.now());
+    // Only native flows have a token.
+    if !input.awakeable_token.is_empty() && txn.has_level(level::STEP_RANDOM) {
+        entry.set_step_random();
+    }
     if !invoke.restarted_from.is_empty() && target.form() == Form::Flow && txn.has_level(level::RESTART_ORIGINS) {
         let origin = RestartOrigin { repeats: invoke.restarted_from.clone(), copied: 1, begun_by: Bytes::new() };
         entry.payload = [&entry.payload[..], &origin.encode_to_vec()].concat().into();

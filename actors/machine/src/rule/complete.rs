@@ -7,14 +7,14 @@ use abide_model::level;
 use abide_model::protocol::credentials::{self, is_credential, is_secret};
 use abide_model::protocol::{Code, Input, RawMessage};
 use abide_model::table::{
-    CompletionRow, Completions, Expiry, ExpiryKey, Failures, InvocationRow, Invocations, Journals, Ready, Status,
-    TimerKey, Timers,
+    CompletionRow, Completions, Expiry, ExpiryKey, Failures, InvocationRow, Invocations, JournalRow, Journals, Ready,
+    Status, TimerKey, Timers,
 };
 use abide_model::view::{ReadError, View};
 
 use super::packing::{self, RetainedJournal};
 use super::sleeps::OpenSleeps;
-use super::{collection, edit, expiry, letter, mailbox, notify, part, permit, prepared, trace};
+use super::{accept, collection, edit, expiry, letter, mailbox, named_timer, notify, part, permit, prepared, trace};
 use crate::txn::Txn;
 
 /// The cause of a completion, which determines the effects sent to the host.
@@ -71,6 +71,9 @@ pub(crate) fn end<V: View>(
     }
     part::name_in_failure(row, &mut outcome, cause);
     forget_timers(txn, id, row)?;
+    if row.is_timer {
+        named_timer::forget(txn, id, row)?;
+    }
     permit::release_all(txn, id, row);
     if row.moves_collections
         && let Some(object) = row.target.as_ref().and_then(Target::writable_object)
@@ -111,19 +114,26 @@ pub(crate) fn end<V: View>(
     Ok(())
 }
 
-/// Removes the secret headers from the journal's Input entry, and masks the tokens in its URLs.
 fn drop_credentials<V: View>(txn: &mut Txn<'_, V>, id: InvocationId) -> Result<(), ReadError> {
     let Some(mut entry) = txn.get::<Journals>(&(id, 0))? else { return Ok(()) };
+    if remove_credentials(txn, &mut entry)? {
+        txn.put::<Journals>(&(id, 0), &entry);
+    }
+    Ok(())
+}
+
+/// Removes the secret headers from an Input entry, and masks the tokens in its URLs. Returns whether it had any.
+fn remove_credentials<V: View>(txn: &Txn<'_, V>, entry: &mut JournalRow) -> Result<bool, ReadError> {
     let mut input: Input = entry.message().decode()?;
     let before = input.headers.len();
     let covers_proxies = txn.has_level(level::PROXY_TOKEN_REMOVAL);
     input.headers.retain(|header| if covers_proxies { !is_secret(&header.key) } else { !is_credential(&header.key) });
     let has_masked_query = covers_proxies && credentials::mask(&mut input.headers);
-    if input.headers.len() < before || has_masked_query {
+    let had_credentials = input.headers.len() < before || has_masked_query;
+    if had_credentials {
         entry.payload = RawMessage::new(Code::INPUT, &input).payload;
-        txn.put::<Journals>(&(id, 0), &entry);
     }
-    Ok(())
+    Ok(had_credentials)
 }
 
 /// Returns the object whose cached state this completion invalidates, because no turn's record reports the change.
@@ -152,7 +162,16 @@ pub(crate) fn complete_at_once<V: View>(
         trace::end_at_once(txn, &invoke, (&outcome).into());
     }
     letter::leave_at_once(txn, id, &row, &invoke, &outcome)?;
-    retain(txn, id, &target, &row, &outcome, RetainedJournal::default());
+    let journal = if row.journal_retention_ms > 0 && txn.has_level(level::DIRECT_TURN_JOURNALS) {
+        let mut input = accept::input_entry(txn, &invoke, &target);
+        if !outcome.is_failure() {
+            remove_credentials(txn, &mut input)?;
+        }
+        packing::retain_input(txn, id, input)
+    } else {
+        RetainedJournal::default()
+    };
+    retain(txn, id, &target, &row, &outcome, journal);
     if let Some(sink) = &invoke.sink {
         notify::respond(txn, id, sink, Some(outcome.clone()))?;
     }

@@ -2,7 +2,7 @@
 
 use abide_model::id::InvocationId;
 use abide_model::quota::JOURNAL_ENTRY_OVERHEAD_BYTES;
-use abide_model::table::{InvocationRow, Journals};
+use abide_model::table::{InvocationRow, JournalRow, Journals};
 use abide_model::view::{ReadError, View};
 use abide_model::{journal, level};
 use bytes::Bytes;
@@ -43,6 +43,15 @@ pub(super) fn pack<V: View>(
     }
     expiry::drop_journal(txn, id, len);
     Ok(RetainedJournal { len, packed: journal::pack(entries) })
+}
+
+/// Retains a journal that has no rows yet and consists of `input`.
+pub(super) fn retain_input<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, input: JournalRow) -> RetainedJournal {
+    if journal::is_packable(1, input.payload.len() as u64) {
+        return RetainedJournal { len: 1, packed: journal::pack(vec![input]) };
+    }
+    txn.insert::<Journals>(&(id, 0), &input);
+    RetainedJournal { len: 1, packed: Bytes::new() }
 }
 
 #[cfg(test)]

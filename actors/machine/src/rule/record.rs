@@ -32,13 +32,24 @@ pub(crate) fn commit<V: View>(
         let version = state.version().next(ActivationId(turn.activation));
         state::set_version_of(txn, object, state, version, ttl_ms);
     }
+    let mut cancels = turn.cancels.iter();
+    let mut sent_cancels = 0;
     for send in &turn.sends {
+        while sent_cancels < send.earlier_cancels
+            && let Some(target) = cancels.next()
+        {
+            cancel(txn, target.clone())?;
+            sent_cancels += 1;
+        }
         let invoked_by = Bytes::copy_from_slice(&id.to_bytes());
-        route::send(txn, OutboxBody::Invoke(Box::new(Invoke { invoked_by, ..send.clone() })))?;
+        route::send(txn, OutboxBody::Invoke(Box::new(Invoke { invoked_by, earlier_cancels: 0, ..send.clone() })))?;
     }
+    cancels.try_for_each(|target| cancel(txn, target.clone()))
+}
+
+fn cancel<V: View>(txn: &mut Txn<'_, V>, target: Bytes) -> Result<(), ReadError> {
     // Builds at level 1 ignore `cancels`.
-    for target in turn.cancels.iter().filter(|_| txn.has_level(level::PROMPT_CANCELLATION)).cloned().collect::<Vec<_>>()
-    {
+    if txn.has_level(level::PROMPT_CANCELLATION) {
         let signal = Some(SignalId::Index(SIGNAL_CANCEL));
         let result = Some(SignalResult::Void(Void {}));
         route::send(txn, OutboxBody::Signal(Signal { target, signal, result, awakeable_token: Some(Bytes::new()) }))?;

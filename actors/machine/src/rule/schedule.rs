@@ -31,6 +31,9 @@
 //! | cancel other | they are cancelled, and it runs |
 //!
 //! The schedule is the sink of its runs, so it receives their outcomes.
+//!
+//! A schedule that [catches up serially](ScheduleDefinition::catches_up_serially) stays firing while a missed run waits
+//! for an active one. The end of that run, or an edit, repeats the request to the leader.
 
 use abide_model::command::{
     CatchUp, Control, Invoke, OutboxBody, Outcome, OutcomeKind, Overlap, ScheduleAction, ScheduleDefinition,
@@ -124,9 +127,12 @@ fn put<V: View>(
         return refusal::invalid(format!("schedule `{}` is never due: give it a time to come", definition.name));
     }
     row.modified_at = txn.now().0;
+    let was_catching_up = may_await_run(&row);
     row.definition = Some(definition);
     if !stays_due {
         set_due(txn, id, &mut row, due);
+    } else if was_catching_up {
+        txn.emit(Effect::ScheduleDue { schedule: id, row: Box::new(row.clone()) });
     }
     txn.put::<Schedules>(&id, &row);
     Answer::Done
@@ -294,15 +300,25 @@ pub(crate) fn run_ended<V: View>(
 ) -> Result<(), ReadError> {
     let Some(mut row) = txn.get::<Schedules>(&id)?.filter(|row| row.incarnation == incarnation) else { return Ok(()) };
     row.active.retain(|active| active != run);
-    if let Some(OutcomeKind::Failure(failure)) = &outcome.kind {
-        row.failed = row.failed.saturating_add(1);
-        let name = InvocationId::from_bytes(run).map_or_else(String::new, |run| format!("{run}: "));
-        note_fault(txn, &mut row, &format!("{name}{} (code {})", failure.message, failure.code));
-    } else {
-        row.failing_since = 0;
+    match &outcome.kind {
+        _ if outcome.is_cancellation() && txn.has_level(level::CANCELLED_RUNS) => {}
+        Some(OutcomeKind::Failure(failure)) => {
+            row.failed = row.failed.saturating_add(1);
+            let name = InvocationId::from_bytes(run).map_or_else(String::new, |run| format!("{run}: "));
+            note_fault(txn, &mut row, &format!("{name}{} (code {})", failure.message, failure.code));
+        }
+        Some(OutcomeKind::Success(_)) | None => row.failing_since = 0,
     }
     txn.put::<Schedules>(&id, &row);
+    if may_await_run(&row) {
+        txn.emit(Effect::ScheduleDue { schedule: id, row: Box::new(row) });
+    }
     Ok(())
+}
+
+/// Returns whether the leader may have postponed the firing until a run ends.
+fn may_await_run(row: &ScheduleRow) -> bool {
+    row.firing && row.definition.as_ref().is_some_and(ScheduleDefinition::catches_up_serially)
 }
 
 fn note_fault<V: View>(txn: &Txn<'_, V>, row: &mut ScheduleRow, fault: &str) {

@@ -29,7 +29,7 @@ use abide_model::view::{ReadError, View};
 use subtle::ConstantTimeEq as _;
 
 use super::complete::{self, EndCause, Record};
-use super::{accept, control, notify, prepared, refusal, start};
+use super::{accept, control, named_timer, notify, prepared, refusal, start};
 use crate::txn::Txn;
 
 /// Journal length at which external signals are refused, so that they cannot starve the flow.
@@ -43,7 +43,13 @@ pub(crate) fn deliver<V: View>(txn: &mut Txn<'_, V>, signal: &Signal) -> Result<
 /// Delivers a handler's signal even if the journal is full, because the sender would never receive a refusal.
 pub(crate) fn deliver_committed<V: View>(txn: &mut Txn<'_, V>, signal: &Signal) -> Result<(), ReadError> {
     let may_refuse = !txn.has_quotas();
-    deliver_with(txn, signal, may_refuse).map(drop)
+    if deliver_with(txn, signal, may_refuse)? == Answer::NotFound
+        && signal.signal == Some(SignalId::Index(SIGNAL_CANCEL))
+        && let Some(alias) = InvocationId::from_bytes(&signal.target)
+    {
+        named_timer::cancel(txn, alias)?;
+    }
+    Ok(())
 }
 
 /// Returns whether the journal has room for a signal. The last tenth is reserved for the flow and its cancellation.

@@ -167,6 +167,9 @@ pub struct InvocationRow {
     /// Whether it changed an object that has collections, so that some may be left without a field.
     #[prost(bool, tag = "34")]
     pub moves_collections: bool,
+    /// As [`Invoke::is_timer`].
+    #[prost(bool, tag = "35")]
+    pub is_timer: bool,
     /// The [`Outcome::owner`] of a flow's result. Since [`crate::level::AUTHORIZATION`].
     #[prost(message, optional, boxed, tag = "70")]
     pub owner: Option<Box<crate::authorization::ResultOwner>>,
@@ -183,6 +186,7 @@ impl InvocationRow {
             journal_retention_ms: invoke.journal_retention_ms,
             state_ttl_ms: invoke.state_ttl_ms,
             one_way: invoke.one_way,
+            is_timer: invoke.is_timer,
             schedule: invoke.schedule.clone(),
             idempotency_key: invoke.idempotency_key.clone(),
             invoked_by: invoke.invoked_by.clone(),
@@ -543,7 +547,8 @@ pub struct JournalRow {
     /// Log time of the append.
     #[prost(uint64, tag = "3")]
     pub appended_at: u64,
-    /// For a step's result, the time its code ran, in ms, if the host reported it.
+    /// For a step's result, the time its code ran, in ms, if the host reported it. An input has no duration, and stores
+    /// [`JournalRow::has_step_random`] here.
     #[prost(uint32, tag = "4")]
     pub took_ms: u32,
 }
@@ -552,6 +557,17 @@ impl JournalRow {
     #[must_use]
     pub fn new(message: RawMessage, at: Millis) -> Self {
         Self { code: u32::from(message.code.0), payload: message.payload, appended_at: at.0, took_ms: 0 }
+    }
+
+    /// Returns whether this input belongs to a flow that was accepted under [`crate::level::STEP_RANDOM`].
+    #[must_use]
+    pub fn has_step_random(&self) -> bool {
+        self.took_ms != 0
+    }
+
+    /// Call it only on an input, before the flow's first attempt.
+    pub fn set_step_random(&mut self) {
+        self.took_ms = 1;
     }
 
     #[must_use]

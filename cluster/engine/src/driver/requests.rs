@@ -7,7 +7,7 @@ mod query;
 mod waiters;
 
 use abide_host::{Completion, DirectCall, HostEvent, HostRequest, Job, Refusal, Responder};
-use abide_model::command::{Command, Form, Invoke, Outcome, OutcomeKind, Target};
+use abide_model::command::{Command, Form, Invoke, Outcome, Target};
 use abide_model::effect::{Answer, Origin};
 use abide_model::id::{ActivationId, InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
 use abide_model::protocol::sharing::HeaderRead;
@@ -346,8 +346,7 @@ impl Requests {
     }
 
     fn count_completion(&mut self, target: &Target, outcome: &Outcome, record: impl FnOnce(&Recent)) {
-        let success = matches!(outcome.kind, Some(OutcomeKind::Success(_)));
-        self.completions.count(&target.service, &target.handler, success, record);
+        self.completions.count(&target.service, &target.handler, outcome, record);
     }
 
     /// Records how a finished flow spent its time, if its journal is still in memory.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use abide_host::port::ReadCounter;
+use abide_model::command::Outcome;
 use abide_model::id::PartitionId;
 use abide_model::table::StatusKind;
 use abide_partition::{Dropped, Stats};
@@ -251,25 +252,44 @@ impl DriverMetrics {
     }
 }
 
-/// Returns the counters for success and failure.
-fn outcome_counters(service: &str, handler: &str) -> [Counter; 2] {
-    ["success", "failure"].map(|outcome| {
-        counter!("abide_invocations_completed_total",
-            "service" => service.to_owned(), "handler" => handler.to_owned(), "outcome" => outcome)
-    })
+struct OutcomeCounters {
+    success: Counter,
+    failure: Counter,
+    cancelled: Counter,
+}
+
+impl OutcomeCounters {
+    fn new(service: &str, handler: &str) -> Self {
+        let [success, failure, cancelled] = ["success", "failure", "cancelled"].map(|outcome| {
+            counter!("abide_invocations_completed_total",
+                "service" => service.to_owned(), "handler" => handler.to_owned(), "outcome" => outcome)
+        });
+        Self { success, failure, cancelled }
+    }
+
+    fn count(&self, outcome: &Outcome) {
+        let counter = if !outcome.is_failure() {
+            &self.success
+        } else if outcome.is_cancellation() {
+            &self.cancelled
+        } else {
+            &self.failure
+        };
+        counter.increment(1);
+    }
 }
 
 /// Returns a counter for a handler thread. It adds to the same series and statistics as [`Completions`].
 pub(crate) fn read_counter(activity: &Activity, service: &str, handler: &str) -> ReadCounter {
-    let counters = outcome_counters(service, handler);
+    let counters = OutcomeCounters::new(service, handler);
     let recent = activity.of(service, handler);
     Box::new(move |outcome| {
-        counters[usize::from(outcome.is_failure())].increment(1);
+        counters.count(outcome);
         recent.count_read(outcome);
     })
 }
 
-type HandlerCounters = ([Counter; 2], Arc<Recent>);
+type HandlerCounters = (OutcomeCounters, Arc<Recent>);
 
 /// Counts completed invocations by handler.
 pub struct Completions {
@@ -278,7 +298,7 @@ pub struct Completions {
     /// The registry's revision when the counters were created.
     revision: u64,
     services: BTreeMap<String, BTreeMap<String, HandlerCounters>>,
-    unknown: [Counter; 2],
+    unknown: OutcomeCounters,
 }
 
 impl Completions {
@@ -290,7 +310,7 @@ impl Completions {
             activity: activity.clone(),
             revision: registry.revision(),
             services: BTreeMap::new(),
-            unknown: outcome_counters(UNKNOWN, UNKNOWN),
+            unknown: OutcomeCounters::new(UNKNOWN, UNKNOWN),
         };
         completions.renew();
         completions
@@ -308,7 +328,7 @@ impl Completions {
         let services = self.registry.services().map(|service| {
             let service = service.descriptor();
             let handlers = service.handlers.iter().map(|handler| {
-                let counters = outcome_counters(&service.name, &handler.name);
+                let counters = OutcomeCounters::new(&service.name, &handler.name);
                 (handler.name.clone(), (counters, activity.of(&service.name, &handler.name)))
             });
             (service.name.clone(), handlers.collect())
@@ -317,7 +337,7 @@ impl Completions {
     }
 
     /// Counts a completion, and passes the handler's statistics to `record`.
-    pub fn count(&mut self, service: &str, handler: &str, success: bool, record: impl FnOnce(&Recent)) {
+    pub fn count(&mut self, service: &str, handler: &str, outcome: &Outcome, record: impl FnOnce(&Recent)) {
         if self.registry.revision() != self.revision {
             self.renew();
         }
@@ -328,6 +348,6 @@ impl Completions {
             record(&recent);
         }
         let counters = known.map_or(&self.unknown, |(counters, _)| counters);
-        counters[usize::from(!success)].increment(1);
+        counters.count(outcome);
     }
 }

@@ -122,7 +122,7 @@ pub const INVENTORY: &[MetricDoc] = &[
     doc("abide_follower_lag_entries", Gauge, PARTITION, "entries", "Entries that the slowest follower lacks, where this node leads."),
     doc("abide_replica_divergence_total", Counter, PARTITION, "findings", "Times a replica of this node differed from others in its group. A replica that a majority contradicts is rebuilt. Alarm: any increase."),
     doc("abide_raft_messages_dropped_total", Counter, &["reason"], "messages", "Messages from other replicas that were dropped as invalid or for lack of memory (full)."),
-    doc("abide_invocations_completed_total", Counter, &["service", "handler", "outcome"], "invocations", "Invocations that ended; the outcome is success or failure."),
+    doc("abide_invocations_completed_total", Counter, &["service", "handler", "outcome"], "invocations", "Invocations that ended; the outcome is success, failure or cancelled."),
 
     doc("abide_flow_seconds", Gauge, &["service", "handler", "part"], "seconds", "Cumulative time of flows from acceptance to completion, by activity. Each node samples at most 50 flows per second, so compare the parts, not the sums."),
     doc("abide_invocations", Gauge, &["partition", "status"], "invocations", "Unfinished invocations and retained `failed` ones, where this node leads. A count lags by one second per 256 keys with waiting invocations. Alarm: any `paused` invocation, because it needs an operator."),

@@ -82,7 +82,12 @@ fn handles_and_inventory_agree() {
     driver.set_timers_due(PartitionId(1), 4);
     driver.set_invocations(PartitionId(1), &BTreeMap::from([(StatusKind::Paused, 2)]));
     FlowTimes::default().count("S", "h", &[Spent { on: SpentOn::Code, ms: 3 }]);
-    Completions::new(&Registry::builder().build(), &Activity::default()).count("No", "such", true, |_| ());
+    Completions::new(&Registry::builder().build(), &Activity::default()).count(
+        "No",
+        "such",
+        &abide_model::command::Outcome::default(),
+        |_| (),
+    );
     let listener = ListenerMetrics::new("ingress");
     drop(listener.enter());
     listener.connections.set(1.0);

@@ -92,7 +92,16 @@ impl Runner {
         let definition = row.definition.clone().unwrap_or_default();
         let due = Millis(row.due);
         let fire = match definition.spec.parse::<Spec>() {
-            Ok(spec) => self.build_runs(&definition, due, now, plan(&spec, due, now, definition.catch_up())),
+            Ok(spec) => {
+                let mut plan = plan(&spec, due, now, definition.catch_up());
+                if definition.catches_up_serially()
+                    && let Some(second) = plan.runs.get(1)
+                {
+                    plan.next = Some(*second);
+                    plan.runs.truncate(1);
+                }
+                self.build_runs(&definition, due, now, plan)
+            }
             Err(error) => {
                 let fault = format!("the schedule's rule is invalid: {error}; set a new time");
                 ScheduleFire { due: due.0, skipped: 1, fault, ..ScheduleFire::default() }
@@ -100,6 +109,8 @@ impl Runner {
         };
         if !fire.fault.is_empty() {
             tracing::warn!(schedule = definition.name, fault = fire.fault, "a schedule is due and cannot be run");
+        } else if fire.skipped > 0 {
+            tracing::warn!(schedule = definition.name, runs = fire.skipped, "a schedule skips runs that it has missed");
         }
         fire
     }
@@ -109,6 +120,10 @@ impl Runner {
         let runs: Result<Vec<Invoke>, EngineError> =
             plan.runs.iter().map(|at| self.run(definition, *at, now).map(|(_, invoke)| invoke)).collect();
         match runs {
+            Ok(runs) if runs.is_empty() => {
+                let fault = format!("the run at {} was missed: set `catch_up` to start such runs late", Time(due));
+                ScheduleFire { due: due.0, runs, next, skipped: plan.skipped, fault }
+            }
             Ok(runs) => ScheduleFire { due: due.0, runs, next, skipped: plan.skipped, fault: String::new() },
             Err(error) => {
                 let skipped = plan.skipped.saturating_add(plan.runs.len() as u64);
@@ -116,6 +131,14 @@ impl Runner {
             }
         }
     }
+}
+
+/// Returns whether the due run must wait for the active ones, because the overlap policy would skip a missed run.
+pub(crate) fn awaits_active_run(row: &ScheduleRow, now: Millis) -> bool {
+    let is_missed = Millis(row.due).plus(limits::SCHEDULE_LATE_MS) < now;
+    let was_postponed = row.due <= row.last_run_at;
+    let is_serial = row.definition.as_ref().is_some_and(ScheduleDefinition::catches_up_serially);
+    is_serial && !row.active.is_empty() && (is_missed || was_postponed)
 }
 
 pub(crate) fn order(id: ScheduleId, action: ScheduleAction) -> Command {

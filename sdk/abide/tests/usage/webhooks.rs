@@ -41,6 +41,18 @@ async fn suspended_flow_refuses_a_value_of_another_type(world: World) {
     assert_eq!(client.invocation(sent.id).attach::<u32>().await.unwrap(), 7);
 }
 
+#[abide::test(bind(Payment))]
+async fn repeated_webhook_succeeds_after_its_flow_is_gone(world: World) {
+    world.client().object::<Payment>("a").collect().send().await.unwrap();
+    world.advance(SECOND).await;
+    for client in [world.client(), world.client(), world.client_as("bank", &["invoke"])] {
+        for hook in world.state::<Payment>("a").hooks {
+            client.awakeable(hook.parse().unwrap()).resolve(&7).await.unwrap();
+        }
+        world.advance(48 * 3_600 * SECOND).await;
+    }
+}
+
 fn resolve(ingress: SocketAddr, id: &str, body: &str) -> String {
     let mut stream = TcpStream::connect(ingress).unwrap();
     let headers = format!("host: {ingress}\r\nconnection: close\r\ncontent-length: {}", body.len());

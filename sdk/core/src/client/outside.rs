@@ -268,7 +268,7 @@ pub struct AwakeableClient {
 }
 
 impl AwakeableClient {
-    /// Completes the awakeable with a value.
+    /// Completes the awakeable with a value. Succeeds without an effect if the awakeable is unknown or no longer waits.
     ///
     /// # Errors
     /// Fails if the completion could not be recorded.

@@ -182,6 +182,7 @@ fn expected(part: &PartitionModel, id: InvocationId, inv: &InvocationModel) -> I
         full_at_bytes: 0,
         permits: inv.claims.clone(),
         moves_collections: inv.has_written_entries,
+        is_timer: false,
         owner: None,
     }
 }

@@ -179,6 +179,9 @@ impl PartitionModel {
             return;
         };
         sched.active.retain(|active| active != run);
+        if outcome.is_cancellation() {
+            return;
+        }
         if let Some(OutcomeKind::Failure(failure)) = outcome.kind {
             sched.failed += 1;
             let run = InvocationId::from_bytes(run).map_or_else(String::new, |run| run.to_string());

@@ -3,7 +3,7 @@
 use abide_model::command::{AttemptFailed, Form, Invoke, Next, OutboxBody, Outcome, Target, Turn};
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::limits::FAILURES_KEPT;
-use abide_model::protocol::{Code, PlainCommand};
+use abide_model::protocol::{Code, Input, PlainCommand, Value};
 use abide_model::table::FailedAttempt;
 use prost::Message as _;
 
@@ -83,7 +83,17 @@ impl PartitionModel {
         self.ends.entry(id).or_default().push(outcome.clone());
         self.letter_at_once(id, invoke, &outcome);
         let now = self.log_time;
-        self.keep(id, &target, &outcome, (now, 0), 0, "", &ModelOptions::of(invoke), Vec::new());
+        let input = Input {
+            headers: invoke.headers.clone(),
+            value: Some(Value { content: invoke.input.clone() }),
+            ..Input::default()
+        };
+        let journal = if invoke.journal_retention_ms > 0 {
+            vec![(Code::INPUT, input.encode_to_vec().into())]
+        } else {
+            Vec::new()
+        };
+        self.keep(id, &target, &outcome, (now, 0), 0, "", &ModelOptions::of(invoke), journal);
         if let Some(sink) = &invoke.sink {
             self.respond(id, sink, Some(outcome));
         }

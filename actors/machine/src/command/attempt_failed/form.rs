@@ -120,6 +120,9 @@ fn add_token<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, token: &Bytes) -> 
     let input = entry.message().decode::<Input>()?;
     if input.awakeable_token.is_empty() && !token.is_empty() {
         entry.payload = RawMessage::new(Code::INPUT, &Input { awakeable_token: token.clone(), ..input }).payload;
+        if txn.has_level(abide_model::level::STEP_RANDOM) {
+            entry.set_step_random();
+        }
         txn.put::<Journals>(&(id, 0), &entry);
     }
     Ok(journal_entry_bytes(&entry.payload))

@@ -324,3 +324,14 @@ fn signal_does_not_disturb_a_turn() {
     let effects = world.apply(Body::Turn(Turn { base: None, ..record(id(1), None, version(0, 0), vec![]) }));
     assert_eq!(effects, [completed(id(1), ok("ok"))]);
 }
+
+#[test]
+fn named_timer_that_ends_frees_its_name() {
+    let mut world = World::new();
+    let timer = |n| Invoke { is_timer: true, idempotency_key: Some("t".into()), ..invoke(n, turn_on("q")) };
+    let names = |world: &World| world.rows.all::<abide_model::table::NamedTimers>().len();
+    world.apply(Body::Turn(Turn { sends: vec![timer(30), timer(31)], ..direct(1, version(0, 0), vec![]) }));
+    assert_eq!((world.status(id(30)), names(&world)), ("unknown", 1));
+    world.apply(Body::Turn(from_mailbox(31, version(0, 0), vec![])));
+    assert_eq!(names(&world), 0);
+}

@@ -1,8 +1,9 @@
+use abide_model::codec::{LEVEL_13, LEVEL_14};
 use abide_model::command::{Body, Invoke};
 use abide_model::id::InvocationId;
 use abide_model::journal;
 use abide_model::limits::{EXPIRED_ROWS_PER_COMMAND_SOFT_MAX, EXPIRIES_PER_COMMAND_MAX, JOURNAL_ENTRIES_MAX};
-use abide_model::protocol::RawMessage;
+use abide_model::protocol::{Header, RawMessage};
 use abide_model::table::{
     CompletionRow, Completions, Empty, Expiries, Expiry, ExpiryKey, JournalRow, Journals, Table, Timers,
 };
@@ -81,15 +82,21 @@ fn unstarted_invocation_leaves_no_record() {
     assert!(world.rows.0.is_empty());
 }
 
-/// A turn that brings its request has no journal.
 #[test]
-fn record_without_a_journal_expires_too() {
-    let mut world = World::new();
-    let accept = Invoke { retention_ms: 500, journal_retention_ms: 1000, ..invoke(1, turn_on("k")) };
-    world.apply(Body::Turn(record(id(1), Some(accept), version(0, 0), vec![])));
-    assert_eq!((world.completion(id(1)).expires_at, world.completion(id(1)).journal_len), (2000, 0));
-    world.at(2000).apply(fire());
-    assert!(world.rows.0.is_empty());
+fn direct_turn_from_level_14_keeps_its_input_until_the_expiry() {
+    for (level, input_bytes, journal_len) in [(LEVEL_13, 1, 0), (LEVEL_14, 1, 1), (LEVEL_14, 20_000, 1)] {
+        let mut world = World::new();
+        world.machine.set_version(level);
+        let input = vec![0; input_bytes].into();
+        let headers = vec![Header { key: "authorization".into(), value: "secret".into() }];
+        let accept =
+            Invoke { input, headers, retention_ms: 500, journal_retention_ms: 1000, ..invoke(1, turn_on("k")) };
+        world.apply(Body::Turn(record(id(1), Some(accept), version(0, 0), vec![])));
+        assert_eq!((world.completion(id(1)).expires_at, world.completion(id(1)).journal_len), (2000, journal_len));
+        assert!(!format!("{:?}", world.stored_journal(id(1))).contains("secret"));
+        world.at(2000).apply(fire());
+        assert!(world.rows.0.is_empty());
+    }
 }
 
 /// Builds the rows of a completed invocation with a journal of maximum length.

@@ -16,6 +16,12 @@ struct Press {
 
 #[handlers]
 impl Press {
+    #[handler(journal_retention = "1h")]
+    fn stamp(&mut self, cx: &mut Turn, text: String) -> String {
+        self.printed += u32::try_from(text.len()).unwrap();
+        cx.id().to_string()
+    }
+
     #[handler(retention = "1h", journal_retention = "1m")]
     async fn print(&mut self, cx: &mut Flow, length: usize) -> Result<usize, Terminal> {
         let text = cx.run("write", || async move { Ok("é\0".repeat(length)) }).await?;
@@ -103,5 +109,18 @@ async fn failed_cancelled_or_killed_flow_keeps_its_journal_after_its_code_is_gon
     for (id, journal) in journals {
         assert!(failure_of(&world, id).is_some());
         assert_eq!(world.invocation(id).unwrap().journal, journal);
+    }
+}
+
+#[abide::test(bind(Press))]
+async fn called_turn_restarts_with_its_input(world: World) {
+    for length in [1, 20_000] {
+        let id = world.client().object::<Press>("p").stamp("x".repeat(length)).await.unwrap().parse().unwrap();
+        world.crash().await;
+        super::restart(&world, id, 0).await.unwrap();
+        world.settle().await;
+        assert_eq!(world.state::<Press>("p").printed as usize, 2 * length);
+        world.erase::<Press>("p").await.unwrap();
+        assert_eq!(world.invocation(id), None);
     }
 }
