@@ -4,7 +4,7 @@ use proc_macro2::{Ident, TokenStream};
 use quote::{format_ident, quote};
 use syn::ext::IdentExt as _;
 use syn::meta::ParseNestedMeta;
-use syn::parse::Parse as _;
+use syn::parse::ParseStream;
 use syn::{Error, Fields, ItemStruct, Meta, Result, Token, Type};
 
 use crate::{layout, options};
@@ -52,6 +52,14 @@ struct ResolvedField<'a> {
     stored_name: String,
 }
 
+fn field_name(input: ParseStream<'_>) -> Result<Ident> {
+    let name = input.parse()?;
+    if input.peek(Token![.]) {
+        return Err(input.error("an index cannot reach a nested field: keep the value in a field of this struct"));
+    }
+    Ok(name)
+}
+
 impl IndexArgs {
     fn new(name: Ident, fields: Vec<Ident>) -> Self {
         Self { name, fields, is_counted: false, is_unique: false, is_public: false, require: None, authorize: None }
@@ -69,7 +77,7 @@ impl IndexArgs {
                 let name = name.ok_or_else(|| meta.error(SYNTAX))?;
                 let fields;
                 syn::parenthesized!(fields in meta.input);
-                let fields = fields.parse_terminated(Ident::parse, Token![,])?;
+                let fields = fields.parse_terminated(field_name, Token![,])?;
                 index = Some(Self::new(name.clone(), fields.into_iter().collect()));
                 Ok(())
             })?;

@@ -22,6 +22,7 @@ fn index_with_bad_arguments_is_refused_with_advice() {
         ("index(i(a), public, authorize = f, authorize = g)", "set twice"),
         ("index(i(a)), index(i(b))", "another index named `i`"),
         ("index(by_e(a))", "another index named `by_e`"),
+        ("index(i(a.cents))", "nested field"),
         (nine.as_str(), "up to 8 indexes"),
         ("index(i(a), authorize = f)", "add `public`"),
         ("index(i(a), require = \"agent\")", "add `public`"),
