@@ -182,6 +182,19 @@ pub trait Execution {
         None
     }
 
+    /// Like [`Execution::poll`], and also detects futures that a suspension would lose. Returns `None` if the code
+    /// does not run in this process.
+    #[doc(hidden)]
+    fn poll_before_suspension(&mut self, _cx: &mut Context<'_>) -> Option<Progress> {
+        None
+    }
+
+    /// Takes the next description of code that would break in a replay.
+    #[doc(hidden)]
+    fn take_mistake(&mut self) -> Option<String> {
+        None
+    }
+
     /// Returns the number of journal entries that reached the code, if that can be fewer than the attempt received.
     fn seen(&self) -> Option<u32> {
         None
@@ -392,12 +405,21 @@ impl Execution for Attempt {
                     replay.send_withdrawals();
                     let messages = replay.flush();
                     let waiting = replay.waiting();
+                    replay.come_to_rest(waiting.is_some());
                     drop(replay);
                     self.future = Some(future);
                     return Progress::Pending { messages, waiting };
                 }
             }
         }
+    }
+
+    fn poll_before_suspension(&mut self, cx: &mut Context<'_>) -> Option<Progress> {
+        Some(self.poll_for_foreign_futures(cx.waker()))
+    }
+
+    fn take_mistake(&mut self) -> Option<String> {
+        self.replay.borrow_mut().take_mistake()
     }
 
     fn runs_step(&self) -> bool {

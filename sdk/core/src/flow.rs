@@ -136,10 +136,13 @@ impl Flow {
         self.replay.borrow().facts.headers.clone()
     }
 
-    /// Returns the current time and journals it.
+    /// Returns the current time and journals it. Inside a step it only reads the clock, so a retry gets a later time.
     #[must_use]
     pub fn now(&self) -> Millis {
         let mut replay = self.replay.borrow_mut();
+        if replay.is_in_step() {
+            return replay.now();
+        }
         let recorded = replay.instant_step("now", |replay| replay.now().0.to_string().into());
         match serde_json::from_slice(&recorded) {
             Ok(now) => Millis(now),
@@ -151,16 +154,18 @@ impl Flow {
     }
 
     /// Returns a random number that is the same in every attempt. It derives from the invocation
-    /// id, so generate secrets inside [`Flow::run`] instead.
+    /// id, so generate secrets with the operating system's generator inside [`Flow::run`] instead.
+    ///
+    /// Each step has its own numbers, and its retries repeat them. They depend on the step's name and position.
     #[must_use]
     pub fn random(&self) -> u64 {
-        self.replay.borrow_mut().facts.random.u64()
+        self.replay.borrow_mut().random().u64()
     }
 
     /// Like [`Flow::random`], large enough for a unique id.
     #[must_use]
     pub fn random_u128(&self) -> u128 {
-        self.replay.borrow_mut().facts.random.u128()
+        self.replay.borrow_mut().random().u128()
     }
 
     /// Returns whether this flow takes the new path of the change `name`. Use it to add, remove or replace operations
@@ -195,6 +200,9 @@ impl Flow {
     /// Errors are retried by the handler's policy or the step's own ([`Step::retry`]). A
     /// [`Terminal`] is not retried and becomes the step's result. A value over 32 MiB
     /// ([`abide_model::limits::RESULT_BYTES_MAX`]) becomes a [`Terminal`] with code 413.
+    ///
+    /// A replay skips `action`, so it must not start operations such as calls, sends or sleeps. The node logs a warning
+    /// if it does. It may use [`Flow::now`], [`Flow::random`] and the facts of the invocation, such as [`Flow::key`].
     ///
     /// `?` accepts `std` errors, boxed errors, `anyhow::Error` and strings. When one of several joined steps fails, the
     /// running ones finish and are journaled before the retry, and no new one starts. Each step counts its own

@@ -44,6 +44,9 @@ pub trait Observer {
     /// A flow returned an error, which dropped its latest changes of `fields`.
     fn dropped(&self, invocation: InvocationId, fields: &[String]);
 
+    /// The code of a flow would break in a replay. `text` names the cause and the remedy.
+    fn mistake(&self, _invocation: InvocationId, _text: &str) {}
+
     /// A flow waits at `point`. Returning `true` holds it there until it receives a cancellation.
     fn cancels_at(&self, point: AwaitPoint) -> bool;
 

@@ -10,6 +10,18 @@ impl Random {
         Self(ChaCha8Rng::from_seed(expand(seed)))
     }
 
+    /// Returns the generator of a step. Retries depend on its numbers, so this must never change.
+    ///
+    /// Completion ids start at 1, and the flow itself uses stream 0. The name counts too, because a deploy can give the
+    /// id of an unfinished step to a new one.
+    pub(crate) fn of_step(seed: u64, name: &str, completion: u32) -> Self {
+        const FNV_PRIME: u64 = 0x0100_0000_01b3;
+        let seed = name.bytes().fold(seed, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME));
+        let mut random = Self::new(seed);
+        random.0.set_stream(completion.into());
+        random
+    }
+
     pub(crate) fn u64(&mut self) -> u64 {
         self.0.next_u64()
     }

@@ -11,6 +11,7 @@ mod handlers;
 mod http;
 mod levels;
 mod machine;
+mod random;
 mod stored;
 mod versions;
 mod workflow;

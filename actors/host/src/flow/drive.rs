@@ -27,7 +27,7 @@ use super::idle::IdleTimer;
 use super::parts::parts;
 use super::{AttemptSlot, JournalEvent, submit_with_retries};
 use crate::authorize::FlowOwner;
-use crate::containment::{Containment, marker};
+use crate::containment::marker;
 use crate::env::Env;
 use crate::event::StartAttempt;
 use crate::fault::AttemptFault;
@@ -149,7 +149,7 @@ impl<P: Port> AttemptTask<P> {
             let polled = poll_fn(|cx| {
                 // Other handlers run on this thread between two polls.
                 let _ = take_caller_read();
-                let polled = poll(slot, &self.env.settings.containment, &mut idle_timer, &mut halt, cx);
+                let polled = poll(slot, &self.env, &mut idle_timer, &mut halt, cx);
                 if let Some(owner) = self.owner.as_mut().filter(|_| take_caller_read()) {
                     owner.note_caller_read();
                 }
@@ -469,13 +469,14 @@ enum Appended {
 }
 
 /// Delivers pending events to the attempt and polls user code.
-fn poll(
+fn poll<P: Port>(
     slot: &AttemptSlot,
-    containment: &Containment,
+    env: &Env<P>,
     idle_timer: &mut IdleTimer,
     halt: &mut Halt,
     cx: &mut Context<'_>,
 ) -> Poll<PollOutcome> {
+    let containment = &env.settings.containment;
     if !slot.waker.borrow().as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
         *slot.waker.borrow_mut() = Some(cx.waker().clone());
     }
@@ -494,7 +495,7 @@ fn poll(
         idle_timer.restart();
     }
     let _entered = marker::enter(slot.site(), CodePhase::Flow);
-    let progress = catch(|| {
+    let mut progress = catch(|| {
         for events in events {
             match events {
                 JournalEvent::Notified { index, entry } => attempt.notify(index, entry),
@@ -504,6 +505,14 @@ fn poll(
         }
         attempt.poll(cx)
     });
+    let is_waiting = matches!(&progress, Ok(Progress::Pending { messages, waiting: Some(_) }) if messages.is_empty());
+    let is_idle = is_waiting && !halt.has_begun() && idle_timer.poll(containment, cx).is_ready();
+    if is_idle && let Some(latest) = catch(|| attempt.poll_before_suspension(cx)).transpose() {
+        progress = latest;
+    }
+    while let Some(mistake) = attempt.take_mistake() {
+        log_mistake(env, slot, &mistake);
+    }
     let is_quiet = matches!(&progress, Ok(Progress::Pending { messages, .. }) if messages.is_empty());
     halt.is_busy = !is_quiet || attempt.runs_step();
     if let Some(lease) = slot.lease.as_ref().filter(|_| !halt.is_busy) {
@@ -514,7 +523,11 @@ fn poll(
         _ if is_quiet && halt.has_begun() => Poll::Pending,
         Err(panic) => Poll::Ready(PollOutcome::Panicked { messages: attempt.salvage(), panic }),
         Ok(Progress::Pending { messages, waiting: Some(awaiting) }) if messages.is_empty() => {
-            idle_timer.poll(containment, cx).map(|()| PollOutcome::Idle(awaiting))
+            if is_idle {
+                Poll::Ready(PollOutcome::Idle(awaiting))
+            } else {
+                Poll::Pending
+            }
         }
         Ok(Progress::Pending { messages, .. }) => {
             idle_timer.restart();
@@ -524,6 +537,16 @@ fn poll(
         Ok(Progress::Failed { messages, failure, next }) => {
             Poll::Ready(PollOutcome::Failed { messages, failure, next })
         }
+    }
+}
+
+/// Mistakes have their own budget, so they never hide the handler's failures.
+#[cold]
+fn log_mistake<P: Port>(env: &Env<P>, slot: &AttemptSlot, mistake: &str) {
+    let target = format_args!("{}/{}", slot.target.service, slot.target.handler);
+    if let Some(omitted) = env.settings.containment.warnings().admit(format!("mistake in {target}"), env.now()) {
+        let omitted = (omitted > 0).then_some(omitted);
+        tracing::warn!(%target, omitted, "mistake in a flow: {mistake}");
     }
 }
 

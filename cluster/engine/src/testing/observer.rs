@@ -49,6 +49,10 @@ impl Observer for FlowObserver {
         self.shared.trace(|trace| trace.dropped(invocation, fields));
     }
 
+    fn mistake(&self, invocation: InvocationId, text: &str) {
+        self.shared.trace(|trace| trace.mistake(invocation, text));
+    }
+
     fn cancels_at(&self, point: AwaitPoint) -> bool {
         if !self.points.borrow_mut().insert(point) {
             return false;

@@ -2,8 +2,10 @@
 //!
 //! Commands are recorded when they become durable and effects when they run.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Write as _;
+use std::io::Write as _;
+use std::sync::{Mutex, PoisonError};
 
 use abide_model::codec;
 use abide_model::command::{Append, Body, Entry, Next, Outcome, OutcomeKind};
@@ -145,9 +147,27 @@ impl Trace {
         self.line(&format!("dropped     {target} {invocation} changes of `{fields}`; `cx.save().await?` keeps them"));
     }
 
+    pub(super) fn mistake(&mut self, invocation: InvocationId, text: &str) {
+        let target = self.target(&invocation.to_bytes());
+        self.line(&format!("mistake     {target} {invocation} {text}"));
+        print_mistake(&target, text);
+    }
+
     fn target(&self, id: &[u8]) -> String {
         let target = InvocationId::from_bytes(id).and_then(|id| self.targets.get(&id));
         target.cloned().unwrap_or_else(|| "-".to_owned())
+    }
+}
+
+/// Prints each mistake once per process, because a test may run hundreds of worlds.
+fn print_mistake(target: &str, text: &str) {
+    /// Most distinct mistakes that a process prints.
+    const PRINTED_MAX: usize = 100;
+    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let mut printed = PRINTED.lock().unwrap_or_else(PoisonError::into_inner);
+    if printed.len() < PRINTED_MAX && printed.insert(text.to_owned()) {
+        // The test harness hides the `eprintln!` of a test that passes.
+        let _ = writeln!(std::io::stderr(), "warning: mistake in {target}: {text}");
     }
 }
 

@@ -7,8 +7,10 @@ mod cursor;
 mod eager;
 mod entries;
 mod failures;
+mod foreign;
 mod gates;
 mod history;
+mod mistakes;
 mod observation;
 mod operations;
 mod outgoing;
@@ -22,6 +24,7 @@ mod results;
 mod reveals;
 mod shared;
 mod state;
+mod step_code;
 mod steps;
 mod unpolled;
 mod withdrawals;
@@ -52,6 +55,7 @@ use entries::FlowEntries;
 use failures::StepFailures;
 use gates::Gates;
 pub use gates::RehearsalReport;
+use mistakes::FlowMistakes;
 use observation::Observation;
 pub(crate) use operations::{OpId, OpResult};
 use operations::{OpKind, Operations};
@@ -62,6 +66,7 @@ use results::{PendingResults, ResultEvent};
 pub(crate) use shared::entries_gone;
 pub use state::MIGRATION_ENTRY;
 use state::StateTracker;
+pub(crate) use step_code::StepExecution;
 use steps::StepStarts;
 
 /// Checks that a body decodes as the type that an awakeable expects.
@@ -77,7 +82,9 @@ pub(crate) struct FlowFacts {
     pub(crate) headers: Vec<Header>,
     /// The token embedded in this invocation's awakeable ids.
     pub(crate) awakeable_token: Option<AwakeableToken>,
-    pub(crate) random: Random,
+    random: Random,
+    /// Whether each step has its own generator. The steps of older flows share `random`.
+    has_step_random: bool,
     /// Whether promises are available.
     pub(crate) workflow: bool,
     /// Answers queries. An attempt outside of a host has none.
@@ -104,6 +111,8 @@ pub(crate) struct Replay {
     state: StateTracker,
     entries: FlowEntries,
     steps: StepStarts,
+    current_step: Option<StepExecution>,
+    mistakes: FlowMistakes,
     failures: StepFailures,
     permits: StepPermits,
     #[cfg(feature = "sqlx")]
@@ -138,6 +147,7 @@ impl Replay {
             headers: input.headers,
             awakeable_token: (&*input.awakeable_token).try_into().ok(),
             random: Random::new(repetition.origin.random_source(id).seed()),
+            has_step_random: start.journal[0].has_step_random(),
             workflow: kind == Kind::Workflow,
             queries: None,
             shared: start.shared,
@@ -152,6 +162,8 @@ impl Replay {
             state: StateTracker::new(start.fields),
             entries: FlowEntries::default(),
             steps: StepStarts::default(),
+            current_step: None,
+            mistakes: FlowMistakes::default(),
             failures: StepFailures::new(start.failures),
             permits: StepPermits::default(),
             #[cfg(feature = "sqlx")]
@@ -270,6 +282,9 @@ impl Replay {
 
     /// Issues a command: it is compared or emitted at the next [`Replay::settle`].
     pub(crate) fn stage(&mut self, message: RawMessage) {
+        if self.is_in_step() {
+            self.report_command_in_step(message.code);
+        }
         self.outgoing.stage(message);
     }
 
@@ -369,6 +384,9 @@ impl Replay {
     }
 
     fn begin(&mut self, on: NotificationId, kind: OpKind) -> OpId {
+        if self.is_in_step() {
+            self.report_wait_in_step(&on, kind);
+        }
         if kind != OpKind::Step {
             self.outgoing.close_window();
         }
@@ -408,6 +426,7 @@ impl Replay {
     /// Takes an operation's result and its position in the order of reveals, or registers `waker`.
     pub(crate) fn poll_op(&mut self, id: OpId, waker: &Waker) -> Option<(u64, OpResult)> {
         let (order, result) = self.ops.poll(id, waker)?;
+        self.mistakes.is_at_rest = false;
         self.permits.live.completed(id, result.is_ok());
         Some((order, result))
     }
@@ -417,6 +436,7 @@ impl Replay {
         if self.ops.notification_of(id).is_some() {
             self.outgoing.close_window();
         }
+        self.check_abandoned(id);
         self.ops.abandon(id);
         self.permits.live.completed(id, false);
     }

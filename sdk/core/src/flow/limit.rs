@@ -107,7 +107,9 @@ impl Flow {
     /// }
     /// ```
     pub fn release(&self, limit: Limit) {
-        self.replay.borrow_mut().release_acquired(&limit.into_spec().id());
+        let mut replay = self.replay.borrow_mut();
+        replay.report_in_step("releases a permit");
+        replay.release_acquired(&limit.into_spec().id());
     }
 }
 

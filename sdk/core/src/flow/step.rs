@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 use super::limit::{Limit, StepLimits};
 use super::operation::{Watch, content};
 use crate::attempt::probe::observe;
-use crate::attempt::replay::{OpId, OpResult, Replay, StartCondition};
+use crate::attempt::replay::{OpId, OpResult, Replay, StartCondition, StepExecution};
 use crate::attempt::{bounded, other_type};
 use crate::error::{Retryable, StepError, Terminal};
 use crate::retry::RetryPolicy;
@@ -27,7 +27,9 @@ use crate::wire::{self, Encoded};
 #[must_use = "a step does nothing until it is awaited"]
 pub struct Step<F, Fut, T> {
     replay: Rc<RefCell<Replay>>,
-    name: String,
+    name: Rc<str>,
+    /// Present once the action has started. The replay holds it while the action is polled.
+    execution: Option<StepExecution>,
     retry: Option<RetryPolicy>,
     start: StartCondition,
     state: StepState<F, Fut>,
@@ -75,6 +77,19 @@ impl Drop for StepInFlight {
     }
 }
 
+/// Leaves the code of a step when dropped, also if the flow catches a panic of that code.
+struct EnteredStep<'a> {
+    replay: &'a RefCell<Replay>,
+    outer: &'a mut Option<StepExecution>,
+}
+
+impl Drop for EnteredStep<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        self.replay.borrow_mut().swap_step(self.outer);
+    }
+}
+
 /// The action's future is boxed, so nothing in a step depends on its address.
 impl<F, Fut, T> Unpin for Step<F, Fut, T> {}
 
@@ -87,7 +102,8 @@ where
     pub(super) fn new(replay: Rc<RefCell<Replay>>, name: &str, action: F) -> Self {
         Self {
             replay,
-            name: name.to_owned(),
+            name: name.into(),
+            execution: None,
             retry: None,
             start: StartCondition::Eager,
             state: StepState::New(action),
@@ -121,6 +137,16 @@ where
     pub fn limit(mut self, limit: Limit) -> Self {
         self.limits.get_or_insert_with(|| StepLimits::new(&self.replay)).add(limit);
         self
+    }
+
+    /// Runs a part of the action.
+    fn execute<R>(&mut self, code: impl FnOnce() -> R) -> R {
+        let mut replay = self.replay.borrow_mut();
+        let invocation = replay.facts.id;
+        replay.swap_step(&mut self.execution);
+        drop(replay);
+        let _entered = EnteredStep { replay: &self.replay, outer: &mut self.execution };
+        observe(invocation, &self.name, code)
     }
 
     /// Journals the result of the action, unless the step will be retried.
@@ -199,7 +225,6 @@ where
     type Output = Result<T, Terminal>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let invocation = self.replay.borrow().facts.id;
         loop {
             match std::mem::replace(&mut self.state, StepState::Done) {
                 StepState::New(action) => {
@@ -227,19 +252,16 @@ where
                         self.state = StepState::Ended { begun };
                         return Poll::Pending;
                     }
-                    self.state = StepState::Running {
-                        begun,
-                        since,
-                        action: Box::pin(observe(invocation, &self.name, action)),
-                        _running: running,
-                    };
+                    self.execution = Some(StepExecution::new(Rc::clone(&self.name), begun.completion));
+                    let action = Box::pin(self.execute(action));
+                    self.state = StepState::Running { begun, since, action, _running: running };
                 }
                 StepState::Running { mut begun, since, mut action, _running } => {
                     // Cancelled: dropping the action stops it.
                     if let Poll::Ready(result) = begun.watch.poll(cx) {
                         return self.finish(result);
                     }
-                    let Poll::Ready(result) = observe(invocation, &self.name, || action.as_mut().poll(cx)) else {
+                    let Poll::Ready(result) = self.execute(|| action.as_mut().poll(cx)) else {
                         self.replay.borrow_mut().set_polled_running();
                         if let Some(limits) = &mut self.limits {
                             limits.started();

@@ -217,6 +217,10 @@ impl Operations {
         self.ops.values().any(Op::is_blocking)
     }
 
+    pub(super) fn is_blocked_on(&self, id: OpId) -> bool {
+        self.ops.get(&id).is_some_and(Op::is_blocking)
+    }
+
     /// Iterates over the operations that a cancellation would interrupt.
     pub(super) fn interruptible(&self) -> impl DoubleEndedIterator<Item = OpId> {
         self.ops.iter().filter(|(_, op)| op.is_blocking() && op.kind != OpKind::Timeout).map(|(id, _)| *id)
@@ -245,6 +249,11 @@ impl Operations {
         for waker in self.ops.values().filter(|op| op.kind == OpKind::Step).filter_map(|op| op.waker.as_ref()) {
             waker.wake_by_ref();
         }
+    }
+
+    /// Like [`Operations::wake_steps`], for operations of every kind.
+    pub(super) fn wake_all(&self) {
+        self.ops.values().filter_map(|op| op.waker.as_ref()).for_each(Waker::wake_by_ref);
     }
 
     /// Returns the notifications that the code waits for, if any.
