@@ -58,9 +58,13 @@ pub(crate) fn is_normalised<T: Serialize + DeserializeOwned>(value: &T, json: &s
     let Ok(read) = Encoding::of(&normal, true) else { return false };
     let written = Scan::of(value, true);
     let is_skipped = |member: &str| read.scan.composition.skipped.contains(&member);
-    let is_complete = written.lost_some(&read.scan).is_none()
+    // With the same types, only the keys of a map can have changed.
+    let keeps_members = written.composition.digest == read.scan.composition.digest
+        || dropped_members(json, &read.json).iter().all(|member| is_skipped(&member.place.name));
+    let is_complete = keeps_members
+        && read.scan.floats <= written.floats
+        && written.lost_some(&read.scan).is_none()
         && written.composition.skipped.iter().all(|member| is_skipped(member))
-        && dropped_members(json, &read.json).iter().all(|member| is_skipped(&member.place.name))
         && ignored_members::<T>(json.as_bytes()).iter().all(|loss| loss.kind != LossKind::Unread);
     is_complete && discriminant(value) == discriminant(&normal) && !is_same(json, &read.json)
 }

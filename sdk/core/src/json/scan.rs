@@ -32,6 +32,7 @@ impl Occurrences {
 #[derive(Default)]
 pub(crate) struct Scan {
     pub(crate) composition: Composition,
+    pub(super) floats: usize,
     /// NaN and infinities, which `serde_json` writes as `null`.
     pub(crate) non_finite: Occurrences,
     /// `Some(None)` and other `Some` values that are written as `null`.
@@ -196,6 +197,7 @@ impl<'a> Serializer for &'a mut Scan {
     }
 
     fn serialize_f64(self, value: f64) -> Result<bool> {
+        self.floats += 1;
         self.non_finite.count += usize::from(!value.is_finite());
         Ok(false)
     }

@@ -72,7 +72,7 @@ impl StateReport {
     /// Returns whether the struct may hold data that its `Serialize` does not show, so that no read-back can compare it.
     #[inline]
     pub(super) fn may_hide_data(&self) -> bool {
-        self.proof.as_ref().is_some_and(|proof| !proof.covers(&self.composition))
+        self.proof.as_ref().map_or(self.composition.is_irregular, |proof| !proof.covers(&self.composition))
     }
 
     /// Returns the number of NaNs and infinities in `field`.
@@ -227,7 +227,7 @@ fn verify(fields: &Fields, save: &dyn Fn() -> Result<Fields, StateError>, reload
     if with_report(is_due) == Some(true)
         && let Some(mut report) = REPORT.take()
     {
-        report.refused = read_back(fields, &report, save, reload).unwrap_or_default();
+        report.refused = read_back(fields, &mut report, save, reload).unwrap_or_default();
         REPORT.set(Some(report));
     }
 }

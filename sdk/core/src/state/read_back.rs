@@ -50,7 +50,7 @@ fn round_trip(sample: &str, reload: Reload) -> Option<Encoding> {
 /// Returns the `fields` that would not load as in the struct that `save` encodes.
 pub(super) fn read_back(
     fields: &Fields,
-    report: &StateReport,
+    report: &mut StateReport,
     save: &dyn Fn() -> Result<Fields, StateError>,
     reload: Reload,
 ) -> Option<Vec<RefusedField>> {
@@ -59,6 +59,8 @@ pub(super) fn read_back(
         Ok(loaded) => loaded,
         Err(error) => return Some(vec![unreadable(error, report)]),
     };
+    // Another order may be that of a set, so it is no reason to refuse.
+    report.composition.is_irregular |= report.proof.is_none() || *fields != read;
     if findings.composition.digest == report.composition.digest && is_same_state(fields, &read) {
         return None;
     }

@@ -79,6 +79,8 @@ fn trimmed<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Erro
 enum EntryKind {
     Free { lane: u8 },
     Paid { lane: u8, cents: u32 },
+    Best(f64),
+    Licence(u64),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -170,6 +172,7 @@ async fn normalised_argument_arrives_unless_json_loses_a_part(world: World) {
     let greet =
         |club, entry| world.client().object::<Heat>("a").greet(Entrant { name: " Ada ".to_owned(), club, entry });
     assert_eq!(greet(None, None).await.unwrap(), "Ada");
+    assert_fails(greet(None, Some(EntryKind::Licence(u64::MAX))).await, "read back");
     assert_fails(greet(Some(None), None).await, "read back");
     assert_fails(greet(None, Some(EntryKind::Paid { lane: 1, cents: 500 })).await, "read back");
 }
