@@ -48,7 +48,7 @@ impl<T, E> Request<TurnCaller<'_>, T, E> {
 }
 
 impl<T: DeserializeOwned + 'static, E: HandlerError> Request<FlowCaller, T, E> {
-    /// Like `set_timer` in a turn. A request that would fail a turn fails the flow's attempt.
+    /// Like `set_timer` in a turn. A request that would fail a turn fails the flow.
     pub fn set_timer(self, name: impl Into<String>, delay: Duration) {
         self.header(NAME_HEADER, name).send_after(delay);
     }

@@ -289,7 +289,7 @@ pub(crate) fn record<V: View>(
     record_with(txn, id, invoke, target, &input)
 }
 
-pub(super) fn input_entry<V: View>(txn: &Txn<'_, V>, invoke: &Invoke, target: &Target) -> JournalRow {
+fn input_entry<V: View>(txn: &Txn<'_, V>, invoke: &Invoke, target: &Target) -> JournalRow {
     let input = Input {
         headers: invoke.headers.clone(),
         name: String::new(),

@@ -5,7 +5,7 @@ use abide_model::effect::{Effect, Origin};
 use abide_model::id::{InvocationId, Millis, ObjectId};
 use abide_model::level;
 use abide_model::protocol::credentials::{self, is_credential, is_secret};
-use abide_model::protocol::{Code, Input, RawMessage};
+use abide_model::protocol::{Code, Input, RawMessage, Value};
 use abide_model::table::{
     CompletionRow, Completions, Expiry, ExpiryKey, Failures, InvocationRow, Invocations, JournalRow, Journals, Ready,
     Status, TimerKey, Timers,
@@ -14,7 +14,7 @@ use abide_model::view::{ReadError, View};
 
 use super::packing::{self, RetainedJournal};
 use super::sleeps::OpenSleeps;
-use super::{accept, collection, edit, expiry, letter, mailbox, named_timer, notify, part, permit, prepared, trace};
+use super::{collection, edit, expiry, letter, mailbox, named_timer, notify, part, permit, prepared, trace};
 use crate::txn::Txn;
 
 /// The cause of a completion, which determines the effects sent to the host.
@@ -116,24 +116,21 @@ pub(crate) fn end<V: View>(
 
 fn drop_credentials<V: View>(txn: &mut Txn<'_, V>, id: InvocationId) -> Result<(), ReadError> {
     let Some(mut entry) = txn.get::<Journals>(&(id, 0))? else { return Ok(()) };
-    if remove_credentials(txn, &mut entry)? {
+    let mut input: Input = entry.message().decode()?;
+    if remove_credentials(txn, &mut input) {
+        entry.payload = RawMessage::new(Code::INPUT, &input).payload;
         txn.put::<Journals>(&(id, 0), &entry);
     }
     Ok(())
 }
 
-/// Removes the secret headers from an Input entry, and masks the tokens in its URLs. Returns whether it had any.
-fn remove_credentials<V: View>(txn: &Txn<'_, V>, entry: &mut JournalRow) -> Result<bool, ReadError> {
-    let mut input: Input = entry.message().decode()?;
+/// Removes the secret headers, and masks the tokens in URLs. Returns whether `input` had any.
+fn remove_credentials<V: View>(txn: &Txn<'_, V>, input: &mut Input) -> bool {
     let before = input.headers.len();
     let covers_proxies = txn.has_level(level::PROXY_TOKEN_REMOVAL);
     input.headers.retain(|header| if covers_proxies { !is_secret(&header.key) } else { !is_credential(&header.key) });
     let has_masked_query = covers_proxies && credentials::mask(&mut input.headers);
-    let had_credentials = input.headers.len() < before || has_masked_query;
-    if had_credentials {
-        entry.payload = RawMessage::new(Code::INPUT, &input).payload;
-    }
-    Ok(had_credentials)
+    input.headers.len() < before || has_masked_query
 }
 
 /// Returns the object whose cached state this completion invalidates, because no turn's record reports the change.
@@ -163,11 +160,13 @@ pub(crate) fn complete_at_once<V: View>(
     }
     letter::leave_at_once(txn, id, &row, &invoke, &outcome)?;
     let journal = if row.journal_retention_ms > 0 && txn.has_level(level::DIRECT_TURN_JOURNALS) {
-        let mut input = accept::input_entry(txn, &invoke, &target);
+        let value = Some(Value { content: invoke.input.clone() });
+        let mut input = Input { headers: invoke.headers.clone(), value, ..Input::default() };
         if !outcome.is_failure() {
-            remove_credentials(txn, &mut input)?;
+            remove_credentials(txn, &mut input);
         }
-        packing::retain_input(txn, id, input)
+        let entry = JournalRow::new(RawMessage::new(Code::INPUT, &input), txn.now());
+        packing::retain_input(txn, id, entry)
     } else {
         RetainedJournal::default()
     };

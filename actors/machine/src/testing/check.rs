@@ -11,7 +11,8 @@ use abide_model::quota::journal_entry_bytes;
 use abide_model::table::{
     ActiveErasures, Completions, Counts, CrowdedMailboxes, Direction, ErasedRequests, Expiries, Expiry, Failures,
     Group, HeldInvocations, Invocations, Journals, Lanes, LetterBounds, Letters, Listing, Listings, MailboxPosition,
-    Mailboxes, Objects, Outbox, Promises, Ready, Receipts, Schedules, Sequences, States, Status, TimerKind, Timers,
+    Mailboxes, NamedTimers, Objects, Outbox, Promises, Ready, Receipts, Schedules, Sequences, States, Status,
+    TimerKind, Timers,
 };
 
 use super::MemoryView;
@@ -28,6 +29,7 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
     indexes::structure(rows);
     prepared::structure(rows);
     sizes(rows);
+    named_timers(rows);
     let invocations: BTreeMap<_, _> = rows.all::<Invocations>().into_iter().collect();
 
     // The index matches the rows exactly.
@@ -283,4 +285,11 @@ fn sizes(rows: &MemoryView) {
     }
     let crowded = objects.into_iter().filter(|(_, row)| row.crowded).map(|(object, _)| object);
     assert!(crowded.eq(rows.all::<CrowdedMailboxes>().into_iter().map(|(object, _)| object)));
+}
+
+fn named_timers(rows: &MemoryView) {
+    for (alias, timer) in rows.all::<NamedTimers>() {
+        let id = InvocationId::from_bytes(&timer.invocation).unwrap();
+        assert!(rows.row::<Invocations>(&id).is_some_and(|row| row.is_timer), "the name {alias} outlives its timer");
+    }
 }

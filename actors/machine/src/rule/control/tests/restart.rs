@@ -1,6 +1,6 @@
 //! The cases of [`crate::rule::control::restart`].
 
-use abide_model::codec::LEVEL_12;
+use abide_model::codec::{LEVEL_12, LEVEL_13};
 use abide_model::command::{Access, Body, Control, FlowMessage, Form, Invoke, Next, Target, Verb};
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::InvocationId;
@@ -175,8 +175,9 @@ fn journal_that_is_gone_cannot_be_restarted() {
     let mut world = placed(Form::Flow, "completed").unwrap();
     world.apply(order(id(1), Verb::PurgeJournal));
     assert_eq!(refused(&mut world, restart(1)).0, 410);
-    // A turn that completed in its first record never had a journal.
+    // Before level 14, a turn that completes in its first record has no journal.
     let mut world = World::new();
+    world.machine.set_version(LEVEL_13);
     let turn = record(id(1), Some(keyed(1, turn_on("k"))), version(0, 0), vec![]);
     world.apply(Body::Turn(turn));
     assert_eq!(refused(&mut world, restart(1)).0, 410);
