@@ -6,6 +6,7 @@ extern crate abide_sdk as abide;
 mod chaos;
 mod eager;
 mod flow;
+mod foreign;
 mod handlers;
 #[cfg(feature = "http")]
 mod http;

@@ -25,6 +25,7 @@ impl Attempt {
         replay.polled_by(task);
         if matches!(&progress, Progress::Pending { messages, waiting: Some(_) } if messages.is_empty()) {
             // A combinator such as `FuturesUnordered` holds a clone for its operations, and drops it when one wakes.
+            // An operation holds one if a combinator wraps the waker, or if `Waker::will_wake` misses a match.
             replay.ops.wake_all();
             if Arc::strong_count(&counted) > 1 {
                 replay.report(FlowMistake::ForeignSuspension);

@@ -251,9 +251,9 @@ impl Operations {
         }
     }
 
-    /// Like [`Operations::wake_steps`], for operations of every kind.
-    pub(super) fn wake_all(&self) {
-        self.ops.values().filter_map(|op| op.waker.as_ref()).for_each(Waker::wake_by_ref);
+    /// Wakes and drops the wakers of all operations. The next poll registers them again.
+    pub(super) fn wake_all(&mut self) {
+        self.ops.values_mut().filter_map(|op| op.waker.take()).for_each(Waker::wake);
     }
 
     /// Returns the notifications that the code waits for, if any.
