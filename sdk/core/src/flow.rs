@@ -156,7 +156,8 @@ impl Flow {
     /// Returns a random number that is the same in every attempt. It derives from the invocation
     /// id, so generate secrets with the operating system's generator inside [`Flow::run`] instead.
     ///
-    /// Each step has its own numbers, and its retries repeat them. They depend on the step's name and position.
+    /// Each step has its own numbers, and its retries repeat them. They depend on the step's name and on the number of
+    /// earlier steps with that name.
     #[must_use]
     pub fn random(&self) -> u64 {
         self.replay.borrow_mut().random().u64()

@@ -12,13 +12,12 @@ impl Random {
 
     /// Returns the generator of a step. Retries depend on its numbers, so this must never change.
     ///
-    /// Completion ids start at 1, and the flow itself uses stream 0. The name counts too, because a deploy can give the
-    /// id of an unfinished step to a new one.
-    pub(crate) fn of_step(seed: u64, name: &str, completion: u32) -> Self {
+    /// `occurrence` counts the steps of this name from 1, and the flow itself uses stream 0.
+    pub(crate) fn of_step(seed: u64, name: &str, occurrence: u32) -> Self {
         const FNV_PRIME: u64 = 0x0100_0000_01b3;
         let seed = name.bytes().fold(seed, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME));
         let mut random = Self::new(seed);
-        random.0.set_stream(completion.into());
+        random.0.set_stream(occurrence.into());
         random
     }
 

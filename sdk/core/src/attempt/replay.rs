@@ -67,6 +67,7 @@ pub(crate) use shared::entries_gone;
 pub use state::MIGRATION_ENTRY;
 use state::StateTracker;
 pub(crate) use step_code::StepExecution;
+use step_code::StepOccurrences;
 use steps::StepStarts;
 
 /// Checks that a body decodes as the type that an awakeable expects.
@@ -111,6 +112,7 @@ pub(crate) struct Replay {
     state: StateTracker,
     entries: FlowEntries,
     steps: StepStarts,
+    occurrences: StepOccurrences,
     current_step: Option<StepExecution>,
     mistakes: FlowMistakes,
     failures: StepFailures,
@@ -162,6 +164,7 @@ impl Replay {
             state: StateTracker::new(start.fields),
             entries: FlowEntries::default(),
             steps: StepStarts::default(),
+            occurrences: StepOccurrences::default(),
             current_step: None,
             mistakes: FlowMistakes::default(),
             failures: StepFailures::new(start.failures),

@@ -28,7 +28,7 @@ use crate::wire::{self, Encoded};
 pub struct Step<F, Fut, T> {
     replay: Rc<RefCell<Replay>>,
     name: Rc<str>,
-    /// Present once the action has started. The replay holds it while the action is polled.
+    /// Present once the step has begun. The replay holds it while the action is polled.
     execution: Option<StepExecution>,
     retry: Option<RetryPolicy>,
     start: StartCondition,
@@ -229,6 +229,8 @@ where
             match std::mem::replace(&mut self.state, StepState::Done) {
                 StepState::New(action) => {
                     let (completion, op) = self.replay.borrow_mut().begin_step(&self.name);
+                    let execution = self.replay.borrow_mut().count_step(Rc::clone(&self.name));
+                    self.execution = Some(execution);
                     let begun = Begun { completion, op, watch: Watch::new(&self.replay, op) };
                     self.state = StepState::Waiting { begun, action };
                 }
@@ -252,7 +254,6 @@ where
                         self.state = StepState::Ended { begun };
                         return Poll::Pending;
                     }
-                    self.execution = Some(StepExecution::new(Rc::clone(&self.name), begun.completion));
                     let action = Box::pin(self.execute(action));
                     self.state = StepState::Running { begun, since, action, _running: running };
                 }

@@ -1,26 +1,50 @@
 //! The step whose code is executing. A replay skips that code, so it must not consume the flow's random numbers.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::Replay;
 use super::mistakes::FlowMistake;
 use crate::random::Random;
 
+/// Number of distinct step names that an attempt counts without an allocation.
+const INLINE_NAMES_MAX: usize = 4;
+
+/// Counts the steps of each name. Unlike a completion id, the count survives a deploy that adds other operations.
+#[derive(Default)]
+pub(super) struct StepOccurrences {
+    inline: [Option<(Rc<str>, u32)>; INLINE_NAMES_MAX],
+    others: BTreeMap<Rc<str>, u32>,
+}
+
+impl StepOccurrences {
+    fn count_mut(&mut self, name: &Rc<str>) -> &mut u32 {
+        for slot in &mut self.inline {
+            let (known, count) = slot.get_or_insert_with(|| (Rc::clone(name), 0));
+            if known == name {
+                return count;
+            }
+        }
+        self.others.entry(Rc::clone(name)).or_default()
+    }
+}
+
 /// One execution of a step.
 pub(crate) struct StepExecution {
     pub(super) name: Rc<str>,
-    completion: u32,
+    occurrence: u32,
     /// Created by the first draw.
     random: Option<Box<Random>>,
 }
 
-impl StepExecution {
-    pub(crate) fn new(name: Rc<str>, completion: u32) -> Self {
-        Self { name, completion, random: None }
-    }
-}
-
 impl Replay {
+    /// Call it for every step that begins, also if a replay skips its code.
+    pub(crate) fn count_step(&mut self, name: Rc<str>) -> StepExecution {
+        let count = self.occurrences.count_mut(&name);
+        *count += 1;
+        StepExecution { name, occurrence: *count, random: None }
+    }
+
     /// Exchanges the current step with `other`. Call it before and after each poll of a step's code.
     #[inline]
     pub(crate) fn swap_step(&mut self, other: &mut Option<StepExecution>) {
@@ -42,6 +66,6 @@ impl Replay {
         }
         let Some(step) = &mut self.current_step else { return &mut self.facts.random };
         let seed = self.repetition.origin.random_source(self.facts.id).seed();
-        step.random.get_or_insert_with(|| Box::new(Random::of_step(seed, &step.name, step.completion)))
+        step.random.get_or_insert_with(|| Box::new(Random::of_step(seed, &step.name, step.occurrence)))
     }
 }
