@@ -173,10 +173,10 @@ pub(super) fn attempt<S: StateStore>(
         None => (Fields::new(), None),
     };
     let work = Work::read(id, row, journal.first())?;
-    // The idempotency key of a workflow's run is internal to the engine.
-    let is_run = target.run_object().is_some();
+    // The idempotency key of a workflow's run is internal to the engine, and that of a timer is a name that repeats.
+    let has_internal_key = target.run_object().is_some() || row.is_timer;
     Ok(Some(StartAttempt {
-        idempotency_key: row.idempotency_key.clone().filter(|_| !is_run),
+        idempotency_key: row.idempotency_key.clone().filter(|_| !has_internal_key),
         weight: Weight::default(),
         partition,
         work,
