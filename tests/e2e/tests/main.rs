@@ -18,6 +18,7 @@ mod cluster_join;
 mod cluster_large;
 mod cluster_limits;
 mod cluster_move;
+mod cluster_promises;
 mod cluster_reads;
 mod cluster_ready;
 mod cluster_refound;

@@ -21,6 +21,7 @@ const OBSERVER: u64 = 1_000;
 
 pub(crate) struct CommitHistory {
     pub(crate) model: Model,
+    pub(crate) feeds_model: bool,
     pub(crate) partition_count: u32,
     /// A hash of all entries in the order of their commits.
     pub(crate) trace_hash: u64,
@@ -31,7 +32,14 @@ pub(crate) struct CommitHistory {
 impl CommitHistory {
     pub(crate) fn new(partition_count: u32) -> Self {
         let model = Model::new(partition_count);
-        Self { model, partition_count, trace_hash: 0, logs: BTreeMap::new(), hashes: BTreeMap::new() }
+        Self {
+            model,
+            feeds_model: true,
+            partition_count,
+            trace_hash: 0,
+            logs: BTreeMap::new(),
+            hashes: BTreeMap::new(),
+        }
     }
 
     pub(crate) fn entries(&self, id: PartitionId) -> &[LogEntry] {
@@ -58,7 +66,7 @@ impl CommitHistory {
         self.trace_hash = fold(self.trace_hash, &entry.data);
         let Some(entry) = commands(entry).filter(|_| id != PartitionId::META) else { return Ok(()) };
         tracing::debug!(partition = %id, index, ?entry, "committed");
-        self.model.apply(id.0, entry)
+        if self.feeds_model { self.model.apply(id.0, entry) } else { Ok(()) }
     }
 
     pub(crate) fn check_hash(&mut self, id: PartitionId, index: u64, hash: u64) -> Check {

@@ -18,6 +18,7 @@
 //! | `monitor` | hooks that observe the nodes and inject faults into disks and frames |
 //! | `history`, `consensus`, `steps`, `holders` | checks of committed entries, of raft messages, of running steps and of limits |
 //! | `model` | the reference interpreter of committed entries |
+//! | `mixed` | runs the workload and the checker of the crate `promises`, without the model |
 //! | `audit` | the final checks |
 //! | `backup` | uploads the run's cuts to a faulty object store and restores them |
 
@@ -34,6 +35,7 @@ mod eager;
 mod history;
 mod holders;
 mod membership;
+mod mixed;
 mod model;
 mod monitor;
 mod operator;
@@ -53,5 +55,6 @@ mod workload;
 
 pub use canary::Canary;
 pub use counts::EventCounts;
+pub use mixed::run_mixed;
 pub use run::{SeedReport, aim, has_transactions, run, run_with_drivers};
 pub use violation::{Invariant, Violation};

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use clap::Parser;
+use promises::FeatureMix;
 use sim::{Canary, EventCounts, SeedReport};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::Writer;
@@ -37,6 +38,13 @@ struct SimArguments {
     /// Skip the seeds without transactions
     #[arg(long, conflicts_with_all = ["canary", "keep"])]
     transactions: bool,
+    /// Mix features at random and check only the clients' history: `all`, `passing`, `sends,owners` or `all,no-polls`
+    #[arg(long, value_name = "FEATURES", num_args = 0..=1, default_missing_value = "all")]
+    #[arg(conflicts_with_all = ["canary", "keep", "drivers", "transactions"])]
+    mix: Option<FeatureMix>,
+    /// Nodes of a mixed run, instead of a random number
+    #[arg(long, requires = "mix", value_parser = clap::value_parser!(u8).range(1..=5))]
+    nodes: Option<u8>,
     /// Print the nodes' logs; with RUST_LOG=debug also every committed entry
     #[arg(long)]
     verbose: bool,
@@ -92,9 +100,13 @@ fn run_seed(arguments: &SimArguments, seed: u64) -> SeedReport {
     let (report, flag) = match (arguments.canary, arguments.keep) {
         (Some(canary), _) => (sim::aim(seed, canary, true), format!(" --canary {}", canary.name())),
         (None, Some(canary)) => (sim::aim(seed, canary, false), format!(" --keep {}", canary.name())),
-        (None, None) => match arguments.drivers {
-            Some(drivers) => (sim::run_with_drivers(seed, drivers), format!(" --drivers {drivers}")),
-            None => (sim::run(seed), String::new()),
+        (None, None) => match (arguments.mix, arguments.drivers) {
+            (Some(mix), _) => {
+                let nodes = arguments.nodes.map(|count| format!(" --nodes {count}")).unwrap_or_default();
+                (sim::run_mixed(seed, mix, arguments.nodes), format!(" --mix={mix}{nodes}"))
+            }
+            (None, Some(drivers)) => (sim::run_with_drivers(seed, drivers), format!(" --drivers {drivers}")),
+            (None, None) => (sim::run(seed), String::new()),
         },
     };
     if arguments.seeds == 1 {

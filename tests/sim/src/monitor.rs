@@ -60,8 +60,10 @@ pub(crate) struct Observations {
 
 impl Monitor {
     pub(crate) fn new(scenario: Scenario) -> Self {
+        let mut history = CommitHistory::new(scenario.partition_count);
+        history.feeds_model = !scenario.is_mixed;
         Self(Mutex::new(Observations {
-            history: CommitHistory::new(scenario.partition_count),
+            history,
             consensus: ConsensusChecker::default(),
             counts: EventCounts::default(),
             captures: Vec::new(),
@@ -157,6 +159,10 @@ impl ClusterHooks for Monitor {
     fn after_pass(&self, place: usize, log: &MemLog, replicas: &[(PartitionId, &Partition<HookedState>)]) {
         self.check(|seen| {
             seen.observe_replicas(place, log, replicas)?;
+            if seen.scenario.is_mixed {
+                seen.effects.clear();
+                return Ok(());
+            }
             seen.history.model.check_deliveries()?;
             seen.history.model.check_waits()?;
             seen.history.model.check_logins()?;

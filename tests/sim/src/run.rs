@@ -23,7 +23,7 @@ use crate::queries::QueryClients;
 use crate::rng::Rng;
 use crate::scenario::Scenario;
 use crate::storm::Storm;
-use crate::violation::{Check, Invariant, Violation, check, stopped};
+use crate::violation::{Check, Invariant, Violation, check, panicked};
 use crate::watchers::Watchers;
 use crate::workload::Workload;
 use crate::{app, audit, backup, books, holders, membership, steps};
@@ -87,10 +87,7 @@ pub(crate) fn play(scenario: Scenario) -> SeedReport {
         audit::audit(scenario, history, wallets)?;
         backup::run(scenario, captures, history, counts)
     }));
-    let result = result.unwrap_or_else(|panic| {
-        let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
-        Err(stopped(format!("panicked: {}", text.unwrap_or_default())))
-    });
+    let result = result.unwrap_or_else(|panic| Err(panicked(&*panic)));
     let violation = monitor.verdict().and(result).err();
     let seen = monitor.lock();
     let mut counts = seen.counts.clone();
@@ -212,7 +209,7 @@ async fn supervise(
     }
 }
 
-async fn wait_until(is_done: impl Fn() -> bool) {
+pub(crate) async fn wait_until(is_done: impl Fn() -> bool) {
     while !is_done() {
         sleep(POLL_INTERVAL).await;
     }

@@ -20,6 +20,8 @@ const ALWAYS: u64 = 10_000;
 pub(crate) struct Scenario {
     pub(crate) seed: u64,
     pub(crate) canary: Option<Canary>,
+    /// Whether the run has the workload of `mixed`, which the model does not interpret.
+    pub(crate) is_mixed: bool,
     pub(crate) storm_ms: u64,
     /// The time within which the cluster must recover after the storm.
     pub(crate) calm_ms: u64,
@@ -274,6 +276,13 @@ impl Scenario {
             deploy: class(ALWAYS),
             ..Self::quiet(seed)
         }
+    }
+
+    /// Like [`Scenario::draw`], with correct clocks and without the faults that need the model or a second build.
+    pub(crate) fn draw_mixed(seed: u64) -> Self {
+        let drawn = Self::draw(seed);
+        let skew_ms = if drawn.clocks_agree() { drawn.skew_ms } else { 0 };
+        Self { is_mixed: true, skew_ms, indexes: None, backs_up: false, late_record: 0, deploy: 0, ..drawn }
     }
 
     /// Returns a scenario that exposes `canary` quickly. The canary is not active yet.

@@ -1,5 +1,6 @@
 //! The invariants, which `ops/manual/src/develop/simulator.md` describes, and their violations.
 
+use std::any::Any;
 use std::fmt;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,6 +58,8 @@ pub enum Invariant {
     L10Indexes,
     L11Settled,
     L12Projections,
+    /// The requests and responses of the mixed workload break a promise.
+    ClientPromises,
     /// A node panicked, or exited without an injected disk fault.
     Stopped,
 }
@@ -85,6 +88,11 @@ pub(crate) fn check(holds: bool, invariant: Invariant, text: impl FnOnce() -> St
 
 pub(crate) fn stopped(error: impl fmt::Display) -> Violation {
     Invariant::Stopped.violation(error)
+}
+
+pub(crate) fn panicked(panic: &(dyn Any + Send)) -> Violation {
+    let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
+    stopped(format!("panicked: {}", text.unwrap_or_default()))
 }
 
 pub(crate) type Check<T = ()> = Result<T, Violation>;

@@ -59,6 +59,7 @@ impl Observations {
             let interval = COMPARE_INTERVAL * self.scenario.node_count as u32;
             // The model has only the latest state, and a failed store cannot be read.
             let compares = id != PartitionId::META
+                && !self.scenario.is_mixed
                 && progress.compared_at.is_none_or(|at| now - at >= interval)
                 && progress.applied >= self.history.last_index(id)
                 && !self.disks.has_failed(place);

@@ -1,0 +1,164 @@
+//! The object of the workload. Writes leave marks, and responses list them, so clients see the order of all writes.
+
+use abide::prelude::*;
+
+use crate::history::{BinderAction, BinderMark, BinderUser, BinderView, EndlessWait, PREFIXED_KEYS};
+
+/// Longer than any round.
+const FOREVER: Duration = Duration::from_secs(24 * 60 * 60);
+const TIMEOUT: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const POLLS_MAX: usize = 5;
+/// The number of new marks that end a long poll.
+const POLLED_MARKS: usize = 3;
+
+pub(crate) fn prefix(round: u64) -> String {
+    format!("{round}.team.")
+}
+
+pub(crate) fn key_name(round: u64, key: usize) -> String {
+    // The other keys miss the prefix only by its last character.
+    if PREFIXED_KEYS.contains(&key) { format!("{}{key}", prefix(round)) } else { format!("{round}.team{key}") }
+}
+
+pub(crate) fn export_key(number: usize) -> String {
+    format!("export-{number}")
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct BinderInput {
+    pub(crate) round: u64,
+    pub(crate) id: usize,
+    pub(crate) action: BinderAction,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct FiredTimer {
+    id: usize,
+    /// The idempotency key.
+    key: usize,
+}
+
+#[object(authorize = Self::allows)]
+pub struct Binder {
+    marks: Vec<BinderMark>,
+    label: Option<u8>,
+    #[index(unique)]
+    name: Option<String>,
+    owner: Option<BinderUser>,
+    /// The idempotency key of the pending timer.
+    timer: Option<usize>,
+}
+
+impl Binder {
+    fn allows(&self, request: &AccessRequest) -> bool {
+        BinderUser::ALL.iter().any(|user| request.caller() == Some(user.name()) && user.has_access(self.owner))
+    }
+
+    fn view(&self) -> BinderView {
+        BinderView { marks: self.marks.clone(), label: self.label, name: self.name.clone() }
+    }
+
+    fn replace_timer(&mut self, cx: &Turn, BinderInput { id, action, .. }: BinderInput) {
+        let timer =
+            |key: usize| cx.object::<Self>(cx.key()).fire(FiredTimer { id, key }).idempotency_key(key.to_string());
+        let previous = self.timer.take();
+        if let Some(invocation) = previous.and_then(|key| timer(key).invocation_id()) {
+            cx.cancel(invocation);
+        }
+        if let Some(delay) = action.timer_delay() {
+            let key = previous.filter(|_| matches!(action, BinderAction::MoveTimer(_))).unwrap_or(id);
+            timer(key).send_after(delay);
+            self.timer = Some(key);
+        }
+    }
+}
+
+#[handlers]
+impl Binder {
+    fn read(&self, _cx: &Read, _input: BinderInput) -> BinderView {
+        self.view()
+    }
+
+    fn write(&mut self, cx: &mut Turn, input: BinderInput) -> Result<BinderView, Terminal> {
+        if input.action.leaves_mark() {
+            self.marks.push(BinderMark::Ran(input.id));
+        }
+        match input.action {
+            BinderAction::Label(label) => self.label = Some(label),
+            BinderAction::Fail => return Err(Terminal::new(422, "failed on request")),
+            BinderAction::HandOver(owner) => self.owner = owner,
+            BinderAction::Claim(name) => self.name = Some(format!("{}.{name}", input.round)),
+            BinderAction::Relay { to } => {
+                let append = BinderInput { action: BinderAction::Append, ..input };
+                cx.object::<Self>(key_name(input.round, to)).write(append).send();
+            }
+            BinderAction::Export(number) => {
+                let fetch = BinderInput { action: BinderAction::Fetch(number), ..input };
+                cx.object::<Self>(cx.key()).write(fetch).idempotency_key(export_key(number)).send();
+            }
+            BinderAction::SetTimer(_) | BinderAction::MoveTimer(_) | BinderAction::CancelTimer => {
+                self.replace_timer(cx, input);
+            }
+            _ => {}
+        }
+        Ok(self.view())
+    }
+
+    fn fire(&mut self, _cx: &mut Turn, timer: FiredTimer) {
+        self.marks.push(BinderMark::Fired(timer.id));
+        self.timer.take_if(|key| *key == timer.key);
+    }
+
+    fn remove(&mut self, cx: &mut Turn, input: BinderInput) {
+        match input.action {
+            BinderAction::EraseKey(_) => cx.erase(),
+            BinderAction::ErasePrefix(_) => cx.erase_prefix::<Self>(prefix(input.round)),
+            _ => cx.delete(),
+        }
+    }
+
+    /// Returns once the earlier messages of this key, and thus its erasures, have reached all keys of the prefix.
+    async fn flush(&self, cx: &mut Flow, input: BinderInput) -> Result<(), Terminal> {
+        for key in PREFIXED_KEYS {
+            cx.object::<Self>(key_name(input.round, key)).write(input).await?;
+        }
+        Ok(())
+    }
+
+    async fn hold(&mut self, cx: &mut Flow, input: BinderInput) -> Result<BinderView, Terminal> {
+        let id = cx.run("id", || async { Ok(input.id) }).await?;
+        if let BinderAction::Hold(span) = input.action {
+            cx.sleep(span).await?;
+        }
+        self.marks.push(BinderMark::Ran(id));
+        Ok(self.view())
+    }
+
+    async fn poll(&self, cx: &mut Flow, input: BinderInput) -> Result<BinderView, Terminal> {
+        let mut view = self.view();
+        for _ in 0..POLLS_MAX {
+            cx.sleep(POLL_INTERVAL).await?;
+            view = cx.object::<Self>(cx.key()).read(input).await?;
+            if view.marks.len() >= self.marks.len() + POLLED_MARKS {
+                break;
+            }
+        }
+        Ok(view)
+    }
+
+    #[handler(retry(initial = "10ms", max_attempts = 3))]
+    async fn time_out(&self, cx: &mut Flow, input: BinderInput) {
+        let step = || cx.run("fail", || async { Err::<(), _>(std::io::Error::other("failed on request").into()) });
+        let has_fired = match input.action {
+            BinderAction::TimeOut(EndlessWait::BackingOffStep) => {
+                cx.timeout(TIMEOUT, step().retry(RetryPolicy::attempts(100).initial(FOREVER))).await.is_err()
+            }
+            BinderAction::TimeOut(EndlessWait::ExhaustedStep) => cx.timeout(TIMEOUT, step()).await.is_err(),
+            _ => cx.timeout(TIMEOUT, cx.sleep(FOREVER)).await.is_err(),
+        };
+        if has_fired {
+            cx.object::<Self>(cx.key()).write(input).send();
+        }
+    }
+}

@@ -1,0 +1,25 @@
+//! A workload that mixes features at random on few keys, and a checker that knows only its requests and responses.
+//! The simulator and the end-to-end tests share both. See `ops/manual/src/develop/promises.md`.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `app` | the object that the nodes run |
+//! | `mix`, `draw` | the features of a round, and their random requests |
+//! | `round` | the clients, their retries and the final read |
+//! | `wire` | the interface to a cluster |
+//! | `history` | the recorded requests and responses |
+//! | `check` | the promises; it uses only `history` |
+
+mod app;
+mod check;
+mod draw;
+pub mod history;
+mod mix;
+mod round;
+mod wire;
+
+pub use app::Binder;
+pub use check::{Breach, ClientPromise, check};
+pub use mix::{FeatureMix, MixedFeature, UnknownFeature};
+pub use round::{RoundPlan, RoundReport};
+pub use wire::{BinderSelection, SERVICE, TestedCluster, WireRequests};

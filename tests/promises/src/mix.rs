@@ -1,0 +1,138 @@
+//! The features that a round may use, in addition to plain calls and reads.
+
+use std::fmt;
+use std::str::FromStr;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MixedFeature {
+    Sends,
+    /// Sends with a delay.
+    Delays,
+    /// Writes that often change nothing.
+    Labels,
+    /// Turns and parts that fail after a write.
+    Failures,
+    /// Idempotency keys, and retries after unknown outcomes.
+    Retries,
+    /// Repeats of acknowledged requests, much later.
+    Repeats,
+    /// Two users send with one idempotency key.
+    SharedKeys,
+    Batches,
+    /// Messages between keys.
+    Messages,
+    Owners,
+    Polls,
+    /// Stored results that name no caller.
+    Exports,
+    Deletions,
+    /// A handler erases its key.
+    KeyErasures,
+    /// A handler erases the prefix.
+    PrefixErasures,
+    /// An operator erases a key or the prefix.
+    OperatorErasures,
+    Transactions,
+    SentTransactions,
+    UniqueValues,
+    Flows,
+    /// Flows that hold their key for several seconds.
+    LongFlows,
+    Timers,
+    /// A turn cancels a timer, and sets it again with the same idempotency key.
+    MovedTimers,
+    Timeouts,
+    /// Timeouts around failing steps.
+    StepTimeouts,
+}
+
+const NAMES: &[(MixedFeature, &str)] = &[
+    (MixedFeature::Sends, "sends"),
+    (MixedFeature::Delays, "delays"),
+    (MixedFeature::Labels, "labels"),
+    (MixedFeature::Failures, "failures"),
+    (MixedFeature::Retries, "retries"),
+    (MixedFeature::Repeats, "repeats"),
+    (MixedFeature::SharedKeys, "shared-keys"),
+    (MixedFeature::Batches, "batches"),
+    (MixedFeature::Messages, "messages"),
+    (MixedFeature::Owners, "owners"),
+    (MixedFeature::Polls, "polls"),
+    (MixedFeature::Exports, "exports"),
+    (MixedFeature::Deletions, "deletions"),
+    (MixedFeature::KeyErasures, "key-erasures"),
+    (MixedFeature::PrefixErasures, "prefix-erasures"),
+    (MixedFeature::OperatorErasures, "operator-erasures"),
+    (MixedFeature::Transactions, "transactions"),
+    (MixedFeature::SentTransactions, "sent-transactions"),
+    (MixedFeature::UniqueValues, "unique-values"),
+    (MixedFeature::Flows, "flows"),
+    (MixedFeature::LongFlows, "long-flows"),
+    (MixedFeature::Timers, "timers"),
+    (MixedFeature::MovedTimers, "moved-timers"),
+    (MixedFeature::Timeouts, "timeouts"),
+    (MixedFeature::StepTimeouts, "step-timeouts"),
+];
+
+/// A set of features. Its text lists names and `all` with commas, and `no-NAME` removes a feature.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FeatureMix(u64);
+
+#[derive(Debug, thiserror::Error)]
+#[error("there is no feature `{0}`; use `all`, `passing` or some of {all}", all = FeatureMix::ALL)]
+pub struct UnknownFeature(String);
+
+impl FeatureMix {
+    pub const ALL: Self = Self((1 << NAMES.len()) - 1);
+    /// The mix of CI. Each omitted feature breaks a promise, alone or with another one.
+    pub const PASSING: Self = Self::ALL
+        .without(MixedFeature::Owners)
+        .without(MixedFeature::KeyErasures)
+        .without(MixedFeature::PrefixErasures)
+        .without(MixedFeature::OperatorErasures)
+        .without(MixedFeature::SentTransactions)
+        .without(MixedFeature::UniqueValues)
+        .without(MixedFeature::LongFlows)
+        .without(MixedFeature::StepTimeouts);
+
+    pub(crate) fn has(self, feature: MixedFeature) -> bool {
+        self != self.without(feature)
+    }
+
+    const fn without(self, feature: MixedFeature) -> Self {
+        Self(self.0 & !(1 << feature as u32))
+    }
+
+    /// Keeps each feature with a chance of 3 in 4, because one feature can hide the faults of another.
+    pub(crate) fn thin_out(self, rng: &mut fastrand::Rng) -> Self {
+        let first = rng.u64(..);
+        let second = rng.u64(..);
+        Self(self.0 & (first | second))
+    }
+}
+
+impl FromStr for FeatureMix {
+    type Err = UnknownFeature;
+
+    fn from_str(text: &str) -> Result<Self, UnknownFeature> {
+        let find = |name: &str| {
+            let found = NAMES.iter().find(|(_, known)| *known == name);
+            found.map(|(feature, _)| *feature).ok_or_else(|| UnknownFeature(name.to_owned()))
+        };
+        text.split_terminator(',').try_fold(Self(0), |mix, word| {
+            Ok(match word.strip_prefix("no-") {
+                Some(name) => mix.without(find(name)?),
+                None if word == "all" => Self::ALL,
+                None if word == "passing" => Self(mix.0 | Self::PASSING.0),
+                None => Self(mix.0 | (1 << find(word)? as u32)),
+            })
+        })
+    }
+}
+
+impl fmt::Display for FeatureMix {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names: Vec<_> = NAMES.iter().filter(|(feature, _)| self.has(*feature)).map(|(_, name)| *name).collect();
+        f.write_str(&names.join(","))
+    }
+}

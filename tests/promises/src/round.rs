@@ -1,0 +1,205 @@
+//! A round: concurrent clients use new keys, and an auditor then reads them until all accepted work has run.
+
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+
+use fastrand::Rng;
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::app::{self, BinderInput};
+use crate::check::{Breach, check};
+use crate::draw::{ClientMove, DELAY_MS_MAX, MoveSource};
+use crate::history::{
+    BinderAction, BinderUser, ClientOperation, ClientReply, Eraser, KEYS, KeyedAction, RequestMode, RoundTrip,
+};
+use crate::mix::FeatureMix;
+use crate::wire::{self, BinderSelection, TestedCluster, WireRequests};
+
+const CLIENTS: usize = 6;
+/// Clients stop at this number of operations, because the cost of the check grows with its square.
+const OPERATIONS_MAX: usize = 400;
+/// The most requests that a client makes without a pause.
+const BURST_MAX: usize = 8;
+const TRIES_MAX: usize = 20;
+/// Ends the audit of keys that never stop changing.
+const AUDITS_MAX: usize = 500;
+const RETRY_INTERVAL: Duration = Duration::from_millis(300);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+/// Accepted work counts as lost once the keys have not changed for this long.
+const STALL_MAX: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, Debug)]
+pub struct RoundPlan {
+    /// Also names the keys, so each round on a cluster needs its own.
+    pub seed: u64,
+    pub mix: FeatureMix,
+    /// The time in which clients begin operations.
+    pub duration: Duration,
+    /// The largest difference between the clocks of the nodes.
+    pub clock_skew: Duration,
+}
+
+#[derive(Debug)]
+pub struct RoundReport {
+    pub history: Vec<ClientOperation>,
+    pub breaches: Vec<Breach>,
+}
+
+impl RoundPlan {
+    /// Runs the clients, waits for `calm`, which is the end of the faults, and checks the history.
+    pub async fn run(self, cluster: &impl TestedCluster, calm: impl Future<Output = ()>) -> RoundReport {
+        let mut rng = Rng::with_seed(self.seed);
+        let mix = self.mix.thin_out(&mut rng);
+        let round = RunningRound {
+            plan: self,
+            cluster,
+            start: Instant::now(),
+            latest: Cell::default(),
+            nodes: RefCell::new(rng.fork()),
+            history: RefCell::default(),
+        };
+        let users = [BinderUser::Ada, BinderUser::Bob].into_iter().cycle().take(CLIENTS);
+        join_all(users.map(|user| round.run_client(MoveSource { rng: rng.fork(), mix, user, previous: None }))).await;
+        calm.await;
+        let breaches = round.audit().await;
+        RoundReport { history: round.history.into_inner(), breaches }
+    }
+}
+
+struct RunningRound<'a, C> {
+    plan: RoundPlan,
+    cluster: &'a C,
+    start: Instant,
+    latest: Cell<Duration>,
+    nodes: RefCell<Rng>,
+    history: RefCell<Vec<ClientOperation>>,
+}
+
+impl<C: TestedCluster> RunningRound<'_, C> {
+    /// Returns a later time at each call, because virtual time stands still between most events.
+    fn now(&self) -> Duration {
+        self.latest.set(self.start.elapsed().max(self.latest.get() + Duration::from_nanos(1)));
+        self.latest.get()
+    }
+
+    fn pick_node(&self) -> usize {
+        self.nodes.borrow_mut().u16(..).into()
+    }
+
+    async fn run_client(&self, mut source: MoveSource) {
+        let mut erasures = Vec::new();
+        while self.start.elapsed() < self.plan.duration && self.history.borrow().len() < OPERATIONS_MAX {
+            for _ in 0..source.rng.usize(1..=BURST_MAX) {
+                let next = source.draw(&self.history.borrow());
+                match next {
+                    ClientMove::Repeat(id) => self.request(&[id]).await,
+                    ClientMove::Begin(operations) => {
+                        if operations[0].parts[0].action == BinderAction::ErasePrefix(Eraser::Handler) {
+                            erasures.push(self.history.borrow().len());
+                        }
+                        self.perform(operations).await;
+                    }
+                }
+            }
+            for id in erasures.drain(..) {
+                self.await_spread(id).await;
+            }
+            sleep(self.plan.duration * source.rng.u32(1..=150) / 1_000).await;
+        }
+    }
+
+    async fn perform(&self, operations: Vec<ClientOperation>) {
+        let first = self.history.borrow().len();
+        let mut open: Vec<_> = (first..first + operations.len()).collect();
+        self.history.borrow_mut().extend(operations);
+        for _ in 0..TRIES_MAX {
+            self.request(&open).await;
+            open.retain(|id| self.needs_retry(*id));
+            if open.is_empty() {
+                return;
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    fn needs_retry(&self, id: usize) -> bool {
+        let operation = &self.history.borrow()[id];
+        match operation.trips.last().map(|trip| &trip.reply) {
+            Some(ClientReply::Busy) => true,
+            Some(ClientReply::Unknown) => operation.idempotency_key.is_some(),
+            _ => false,
+        }
+    }
+
+    /// Sends the operations in one request, and records the replies.
+    async fn request(&self, ids: &[usize]) {
+        let round = self.plan.seed;
+        let ClientOperation { user, mode, .. } = self.history.borrow()[ids[0]];
+        let KeyedAction { key, action } = self.history.borrow()[ids[0]].parts[0];
+        let start = self.now();
+        let replies = match action {
+            BinderAction::EraseKey(Eraser::Operator) => {
+                vec![self.erase(BinderSelection::Key(app::key_name(round, key))).await]
+            }
+            BinderAction::ErasePrefix(Eraser::Operator) => {
+                vec![self.erase(BinderSelection::Prefix(app::prefix(round))).await]
+            }
+            _ => {
+                let items = ids.iter().map(|id| wire::encode(round, *id, &self.history.borrow()[*id])).collect();
+                self.submit(user, WireRequests { mode, items }).await
+            }
+        };
+        let end = self.now();
+        assert_eq!(replies.len(), ids.len(), "each item has a reply");
+        for (id, reply) in ids.iter().zip(replies) {
+            self.history.borrow_mut()[*id].trips.push(RoundTrip { start, end, reply });
+        }
+    }
+
+    async fn submit(&self, user: BinderUser, requests: WireRequests) -> Vec<ClientReply> {
+        let unknown = vec![ClientReply::Unknown; requests.count()];
+        timeout(REQUEST_TIMEOUT, self.cluster.submit(self.pick_node(), user, requests)).await.unwrap_or(unknown)
+    }
+
+    async fn erase(&self, keys: BinderSelection) -> ClientReply {
+        timeout(REQUEST_TIMEOUT, self.cluster.erase(self.pick_node(), keys)).await.unwrap_or(ClientReply::Unknown)
+    }
+
+    /// Records a time by which the erasure `id` has reached all keys, because its handler does not wait for that.
+    async fn await_spread(&self, id: usize) {
+        let round = self.plan.seed;
+        let key = app::key_name(round, self.history.borrow()[id].parts[0].key);
+        let flush = wire::plain_request(key, "flush", BinderInput { round, id, action: BinderAction::Read });
+        let requests = WireRequests { mode: RequestMode::Call, items: vec![flush] };
+        for _ in 0..TRIES_MAX {
+            if self.submit(BinderUser::Auditor, requests.clone()).await[0].is_success() {
+                self.history.borrow_mut()[id].spread_at = Some(self.now());
+                return;
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    async fn audit(&self) -> Vec<Breach> {
+        let reads: Vec<_> = (0..KEYS).map(|key| KeyedAction { key, action: BinderAction::Read }).collect();
+        let mut previous = None;
+        let mut changed_at = Instant::now();
+        loop {
+            // The first pause gives cancelled and erased timers the time to fire.
+            sleep(Duration::from_millis(DELAY_MS_MAX).max(changed_at.elapsed() / 2)).await;
+            self.perform(vec![ClientOperation::new(BinderUser::Auditor, RequestMode::Call, reads.clone())]).await;
+            let history = self.history.borrow();
+            let reply = history.last().and_then(ClientOperation::acknowledgement).map(|trip| trip.reply.clone());
+            if reply.is_some() && reply != previous {
+                previous = reply;
+                changed_at = Instant::now();
+            }
+            let breaches = check(&history, self.plan.clock_skew);
+            let is_final = !breaches.iter().any(|breach| breach.promise.may_be_kept_later());
+            if is_final || changed_at.elapsed() > STALL_MAX || history.len() > OPERATIONS_MAX + AUDITS_MAX {
+                return breaches;
+            }
+        }
+    }
+}

@@ -1,0 +1,247 @@
+//! The mixed workload, and small histories that show that its checker detects each broken promise.
+
+use std::time::Duration;
+
+use promises::ClientPromise::{Due, Erased, Fires, Once, Ordered, Private, Readable, Runs, TrueRefusal, Unique};
+use promises::history::BinderAction::{
+    Append, CancelTimer, Claim, Delete, EraseKey, ErasePrefix, Fail, HandOver, Label, Poll, Read, Relay, SetTimer,
+    TimeOut,
+};
+use promises::history::BinderMark::{Fired, Ran};
+use promises::history::{
+    BinderAction, BinderMark, BinderUser, BinderView, ClientOperation, ClientReply, EndlessWait, Eraser, KEYS,
+    KeyedAction, RequestMode, RoundTrip,
+};
+use promises::{ClientPromise, FeatureMix};
+
+const SECOND: Duration = Duration::from_secs(1);
+const MINUTE: Duration = Duration::from_secs(60);
+/// Each avoids the combinations that `develop/promises.md` lists as failing.
+const PASSING_MIXES: [&str; 3] = [
+    "passing",
+    "passing,key-erasures,operator-erasures,unique-values,no-transactions,no-messages",
+    "passing,long-flows,owners,no-retries,no-repeats,no-polls,no-exports,no-deletions",
+];
+
+#[test]
+fn passing_mixes_under_faults_keep_all_promises() {
+    let mut total = sim::EventCounts::default();
+    for (seed, mix) in (0..).zip(PASSING_MIXES) {
+        // A single node costs a fraction of the time.
+        let node_count = if seed == 0 { 3 } else { 1 };
+        let report = sim::run_mixed(seed, mix.parse().unwrap(), Some(node_count));
+        assert!(report.violation.is_none(), "{report:?}");
+        total.merge(&report.counts);
+    }
+    for event in ["results", "sends", "refusals", "crashes"] {
+        assert!(total.get(event) > 0, "no seed reached {event}: {total}");
+    }
+}
+
+#[test]
+fn equal_mixed_seeds_give_equal_runs() {
+    let run = || sim::run_mixed(1, FeatureMix::ALL, Some(1)).trace_hash;
+    assert_eq!(run(), run());
+}
+
+#[test]
+fn mix_from_text_has_the_named_features() {
+    let parse = |text: &str| text.parse::<FeatureMix>();
+    assert_eq!(parse("polls,owners,sends,no-owners").unwrap().to_string(), "sends,polls");
+    assert_eq!(parse(&FeatureMix::ALL.to_string()).unwrap(), parse("all").unwrap());
+    assert!(parse("no-pols").unwrap_err().to_string().contains("polls"));
+}
+
+/// Ada's requests, one after the other. Part `n` of an operation has the key `n`.
+#[derive(Clone, Default)]
+struct ScriptedHistory {
+    operations: Vec<ClientOperation>,
+    now: Duration,
+}
+
+impl ScriptedHistory {
+    fn add(mut self, mode: RequestMode, actions: &[BinderAction], reply: ClientReply) -> Self {
+        let parts = actions.iter().enumerate().map(|(key, &action)| KeyedAction { key, action }).collect();
+        let id = self.operations.len();
+        self.operations.push(ClientOperation::new(BinderUser::Ada, mode, parts));
+        self.repeat(id, reply)
+    }
+
+    fn repeat(mut self, id: usize, reply: ClientReply) -> Self {
+        self.now += 2 * SECOND;
+        self.operations[id].trips.push(RoundTrip { start: self.now, end: self.now + SECOND, reply });
+        self
+    }
+
+    fn call(self, action: BinderAction, reply: ClientReply) -> Self {
+        self.add(RequestMode::Call, &[action], reply)
+    }
+
+    fn send(self, actions: &[BinderAction]) -> Self {
+        self.add(RequestMode::Send, actions, ClientReply::Accepted)
+    }
+
+    fn remove(self, action: BinderAction) -> Self {
+        self.call(action, ClientReply::Done(Vec::new()))
+    }
+
+    /// Returns the broken promises if the first keys end with `views`, and the others empty.
+    fn audit(&self, views: &[BinderView]) -> Vec<ClientPromise> {
+        let mut views = views.to_vec();
+        views.resize(KEYS, BinderView::default());
+        let mut history = self.clone().add(RequestMode::Call, &[Read; KEYS], ClientReply::Done(views)).operations;
+        history[self.operations.len()].user = BinderUser::Auditor;
+        promises::check(&history, Duration::ZERO).iter().map(|breach| breach.promise).collect()
+    }
+}
+
+fn script() -> ScriptedHistory {
+    ScriptedHistory::default()
+}
+
+fn view(marks: &[BinderMark]) -> BinderView {
+    BinderView { marks: marks.to_vec(), ..BinderView::default() }
+}
+
+fn done(marks: &[BinderMark]) -> ClientReply {
+    ClientReply::Done(vec![view(marks)])
+}
+
+fn labelled(label: u8) -> Vec<BinderView> {
+    vec![BinderView { label: Some(label), ..BinderView::default() }]
+}
+
+fn refused(code: u32) -> ClientReply {
+    ClientReply::Refused { code, message: String::new() }
+}
+
+#[test]
+fn lost_write_without_a_removal_is_a_breach() {
+    let written = script().call(Append, done(&[Ran(0)]));
+    assert_eq!(written.audit(&[view(&[Ran(0)])]), []);
+    assert_eq!(written.audit(&[]), [Readable]);
+    assert_eq!(written.remove(Delete).audit(&[]), []);
+}
+
+#[test]
+fn lost_write_that_changed_nothing_is_a_breach() {
+    let set = |history: ScriptedHistory, label| history.call(Label(label), ClientReply::Done(labelled(label)));
+    let erased = set(script(), 1).remove(ErasePrefix(Eraser::Handler));
+    assert_eq!(erased.audit(&labelled(1)), [Erased]);
+    let imported = set(erased, 1);
+    assert_eq!(imported.audit(&labelled(1)), []);
+    assert_eq!(imported.audit(&[]), [Readable]);
+    assert_eq!(set(script().send(&[Label(0)]), 1).audit(&labelled(0)), [Readable]);
+}
+
+#[test]
+fn unknown_write_may_run_at_most_once() {
+    let unknown = script().call(Append, ClientReply::Unknown);
+    assert_eq!(unknown.audit(&[]), []);
+    assert_eq!(unknown.audit(&[view(&[Ran(0)])]), []);
+    assert_eq!(unknown.audit(&[view(&[Ran(0), Ran(0)])]), [Once]);
+    assert_eq!(unknown.audit(&[view(&[Ran(7)])]), [Once]);
+}
+
+#[test]
+fn swapped_sends_or_items_of_a_batch_are_a_breach() {
+    let sends = script().send(&[Append]).send(&[Append]);
+    let mut batch = sends.clone();
+    batch.operations[1] = batch.operations[0].clone();
+    for history in [sends, batch] {
+        assert_eq!(history.audit(&[view(&[Ran(0), Ran(1)])]), []);
+        assert_eq!(history.audit(&[view(&[Ran(1), Ran(0)])]), [Ordered]);
+    }
+}
+
+#[test]
+fn responses_with_different_orders_are_a_breach() {
+    let writes = (0..3).fold(script(), |history, _| history.call(Append, ClientReply::Unknown));
+    let read = writes.call(Read, done(&[Ran(0), Ran(1), Ran(2)]));
+    assert_eq!(read.audit(&[view(&[Ran(0), Ran(2), Ran(1)])]), [Ordered]);
+}
+
+#[test]
+fn dropped_send_without_a_cause_is_a_breach() {
+    for actions in [&[Append][..], &[Label(0)], &[Append, Append]] {
+        let sent = script().send(actions);
+        assert_eq!(sent.audit(&[]), [Runs]);
+        assert_eq!(sent.remove(EraseKey(Eraser::Operator)).audit(&[]), []);
+    }
+    assert_eq!(script().send(&[Append, Fail]).audit(&[]), []);
+    assert_eq!(script().send(&[Append, Append]).audit(&[view(&[Ran(0)])]), [Runs]);
+    assert_eq!(script().send(&[Relay { to: 1 }]).audit(&[view(&[Ran(0)])]), [Runs]);
+}
+
+#[test]
+fn sends_with_one_idempotency_key_must_run_once() {
+    let mut sends = script().send(&[Append]).send(&[Append]);
+    for operation in &mut sends.operations {
+        operation.idempotency_key = Some(0);
+    }
+    assert_eq!(sends.audit(&[]), [Runs]);
+    assert_eq!(sends.audit(&[view(&[Ran(0)])]), []);
+    assert_eq!(sends.audit(&[view(&[Ran(0), Ran(1)])]), [Once]);
+}
+
+#[test]
+fn erased_data_in_a_response_is_a_breach() {
+    let erasure = EraseKey(Eraser::Handler);
+    let erased = script().call(Append, done(&[Ran(0)])).remove(erasure);
+    assert_eq!(erased.audit(&[view(&[Ran(0)])]), [Erased]);
+    assert_eq!(erased.clone().repeat(0, ClientReply::Withheld).audit(&[]), []);
+    assert_eq!(erased.repeat(0, done(&[Ran(0)])).audit(&[]), [Erased]);
+    assert_eq!(script().send(&[Append]).remove(erasure).audit(&[view(&[Ran(0)])]), [Erased]);
+}
+
+#[test]
+fn next_owners_data_in_a_response_is_a_breach() {
+    let both = [Ran(0), Ran(1)];
+    let mut history = script().call(HandOver(Some(BinderUser::Bob)), done(&[Ran(0)])).call(Append, done(&both));
+    history.operations[1].user = BinderUser::Bob;
+    assert_eq!(history.clone().call(Poll, refused(403)).audit(&[view(&both)]), []);
+    assert_eq!(history.call(Poll, done(&both)).audit(&[view(&both)]), [Private]);
+}
+
+#[test]
+fn silent_timer_without_a_cancellation_is_a_breach() {
+    let set = script().call(SetTimer(SECOND), done(&[Ran(0)]));
+    assert_eq!(set.audit(&[view(&[Ran(0), Fired(0)])]), []);
+    assert_eq!(set.audit(&[view(&[Ran(0)])]), [Fires]);
+    assert_eq!(set.send(&[CancelTimer]).audit(&[view(&[Ran(0), Ran(1)])]), []);
+    assert_eq!(script().send(&[TimeOut(EndlessWait::Sleep)]).audit(&[]), [Fires]);
+}
+
+#[test]
+fn early_or_cancelled_timer_that_fires_is_a_breach() {
+    let set = script().call(SetTimer(MINUTE), done(&[Ran(0)]));
+    assert_eq!(set.audit(&[view(&[Ran(0), Fired(0)])]), [Due]);
+    let mut cancelled = set.call(CancelTimer, done(&[Ran(0), Ran(1)]));
+    cancelled.now += MINUTE;
+    assert_eq!(cancelled.audit(&[view(&[Ran(0), Ran(1), Fired(0)])]), [Due]);
+    let delayed = script().add(RequestMode::SendAfter(MINUTE), &[Append], ClientReply::Accepted);
+    assert_eq!(delayed.audit(&[view(&[Ran(0)])]), [Due]);
+}
+
+#[test]
+fn false_or_groundless_refusal_is_a_breach() {
+    assert_eq!(script().call(Append, ClientReply::Busy).audit(&[view(&[Ran(0)])]), [TrueRefusal]);
+    for reply in [refused(403), refused(409), refused(500), ClientReply::Withheld] {
+        assert_eq!(script().call(Append, reply).audit(&[]), [TrueRefusal]);
+    }
+    let given = script().call(HandOver(Some(BinderUser::Bob)), done(&[Ran(0)]));
+    assert_eq!(given.clone().repeat(0, ClientReply::Withheld).audit(&[view(&[Ran(0)])]), []);
+    assert_eq!(given.repeat(0, refused(403)).audit(&[view(&[Ran(0)])]), [TrueRefusal]);
+}
+
+#[test]
+fn unique_value_on_two_keys_is_a_breach() {
+    let holder = BinderView { name: Some("ace".into()), ..view(&[Ran(0)]) };
+    assert_eq!(script().send(&[Claim(0), Claim(0)]).audit(&[holder.clone(), holder]), [Unique]);
+}
+
+#[test]
+fn unanswered_audit_is_a_breach() {
+    let history = script().add(RequestMode::Call, &[Read; KEYS], ClientReply::Unknown).operations;
+    assert_eq!(promises::check(&history, Duration::ZERO)[0].promise, Runs);
+}
