@@ -59,8 +59,11 @@ pub(crate) fn is_normalised<T: Serialize + DeserializeOwned>(value: &T, json: &s
     let written = Scan::of(value, true);
     let is_skipped = |member: &str| read.scan.composition.skipped.contains(&member);
     // With the same types, only the keys of a map can have changed.
-    let keeps_members = written.composition.digest == read.scan.composition.digest
-        || dropped_members(json, &read.json).iter().all(|member| is_skipped(&member.place.name));
+    let has_same_types = written.composition.digest == read.scan.composition.digest
+        && written.floats == read.scan.floats
+        && written.struct_members == read.scan.struct_members;
+    let keeps_members =
+        has_same_types || dropped_members(json, &read.json).iter().all(|member| is_skipped(&member.place.name));
     let is_complete = keeps_members
         && read.scan.floats <= written.floats
         && written.lost_some(&read.scan).is_none()

@@ -33,6 +33,7 @@ impl Occurrences {
 pub(crate) struct Scan {
     pub(crate) composition: Composition,
     pub(super) floats: usize,
+    pub(super) struct_members: usize,
     /// NaN and infinities, which `serde_json` writes as `null`.
     pub(crate) non_finite: Occurrences,
     /// `Some(None)` and other `Some` values that are written as `null`.
@@ -302,6 +303,7 @@ impl Container<'_> {
         if self.is_named {
             self.scan.conversions.receive_member(value);
         }
+        self.scan.struct_members += 1;
         self.scan.nested(value, || format!(".{name}"))
     }
 }

@@ -78,7 +78,7 @@ fn trimmed<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Erro
 #[serde(untagged)]
 enum EntryKind {
     Free { lane: u8 },
-    Paid { lane: u8, cents: u32 },
+    Paid { lane: u8, fee: f64 },
     Best(f64),
     Licence(u64),
 }
@@ -174,5 +174,5 @@ async fn normalised_argument_arrives_unless_json_loses_a_part(world: World) {
     assert_eq!(greet(None, None).await.unwrap(), "Ada");
     assert_fails(greet(None, Some(EntryKind::Licence(u64::MAX))).await, "read back");
     assert_fails(greet(Some(None), None).await, "read back");
-    assert_fails(greet(None, Some(EntryKind::Paid { lane: 1, cents: 500 })).await, "read back");
+    assert_fails(greet(None, Some(EntryKind::Paid { lane: 1, fee: 5.5 })).await, "read back");
 }
