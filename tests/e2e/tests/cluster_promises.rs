@@ -20,6 +20,11 @@ const ROUND: Duration = Duration::from_secs(3);
 const FIRST_KILL_DELAY: Duration = Duration::from_secs(1);
 const KILL_GAP_MS_MAX: u64 = 10_000;
 const DOWNTIME_MS_MAX: u64 = 1_500;
+/// The nodes read the wall clock, which may be adjusted, and the clients read the monotonic one.
+const CLOCK_SKEW: Duration = Duration::from_millis(250);
+/// A history without results breaks no promise, so a slow machine runs more rounds.
+const RESULTS_MIN: usize = 20;
+const SLOW_ROUNDS_MAX: u64 = 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 struct NodeClients {
@@ -108,7 +113,7 @@ fn kill_nodes(cluster: &mut Cluster, mut random: Random, stop: &Receiver<()>) ->
 async fn mixed_features_with_kills_keep_all_promises() {
     let duration = told("E2E_SECONDS").map(Duration::from_secs);
     let mix = told("E2E_MIX").unwrap_or(if duration.is_some() { FeatureMix::ALL } else { FeatureMix::PASSING });
-    let mut random = Random::from_environment();
+    let mut random = if duration.is_some() { Random::from_environment() } else { Random::from_seed(1) };
     let first_seed = random.below(u32::MAX.into());
     let mut cluster = Plan::new(app("binders")).env("ABIDE_PARTITIONS", "3").start(NODES).await;
     let clients = NodeClients::connect(&mut cluster).await;
@@ -121,15 +126,19 @@ async fn mixed_features_with_kills_keep_all_promises() {
 
     let start = Instant::now();
     let mut operations = 0;
+    let mut results = 0;
     let mut breaches = 0;
     for seed in first_seed.. {
-        let round = RoundPlan { seed, mix, duration: ROUND, clock_skew: Duration::ZERO }.run(&clients, async {}).await;
+        let round = RoundPlan { seed, mix, duration: ROUND, clock_skew: CLOCK_SKEW }.run(&clients, async {}).await;
         operations += round.history.len();
+        let trips = round.history.iter().flat_map(|operation| &operation.trips);
+        results += trips.filter(|trip| trip.start < ROUND && matches!(trip.reply, ClientReply::Done(_))).count();
         breaches += round.breaches.len();
         for breach in &round.breaches {
             report(&format!("cluster_promises: round {seed}: {breach}"));
         }
-        if start.elapsed() >= duration.unwrap_or_default() || killer.is_finished() {
+        let needs_results = results < RESULTS_MIN && seed - first_seed < SLOW_ROUNDS_MAX;
+        if start.elapsed() >= duration.unwrap_or_default() && !needs_results || killer.is_finished() {
             break;
         }
     }
@@ -138,4 +147,5 @@ async fn mixed_features_with_kills_keep_all_promises() {
     report(&format!("cluster_promises: {operations} operations"));
     cluster.check_alive();
     assert_eq!(breaches, 0, "the features `{mix}` broke promises");
+    assert!(results >= RESULTS_MIN, "only {results} requests had a result");
 }
