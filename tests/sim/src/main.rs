@@ -39,8 +39,13 @@ struct SimArguments {
     #[arg(long, conflicts_with_all = ["canary", "keep"])]
     transactions: bool,
     /// Mix features at random and check only the clients' history: `all`, `passing`, `sends,owners` or `all,no-polls`
-    #[arg(long, value_name = "FEATURES", num_args = 0..=1, default_missing_value = "all")]
-    #[arg(conflicts_with_all = ["canary", "keep", "drivers", "transactions"])]
+    #[arg(
+        long,
+        value_name = "FEATURES",
+        num_args = 0..=1,
+        default_missing_value = "all",
+        conflicts_with_all = ["canary", "keep", "drivers", "transactions"]
+    )]
     mix: Option<FeatureMix>,
     /// Nodes of a mixed run, instead of a random number
     #[arg(long, requires = "mix", value_parser = clap::value_parser!(u8).range(1..=5))]
