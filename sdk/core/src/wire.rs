@@ -39,11 +39,9 @@ impl Encoded {
         Self::checked(value, read_back)
     }
 
-    /// Like [`Encoded::verified`], but the type's own code may normalise the value, as it does for HTTP callers.
+    /// Like [`Encoded::verified`], but the type's own code may trim texts or change their case, as it does for HTTP callers.
     pub(crate) fn argument<T: Serialize + DeserializeOwned>(value: &T) -> Result<Self, String> {
-        Self::checked(value, |value, json| {
-            read_back(value, json).filter(|_| !(TypeProof::of::<T>().is_opaque && is_normalised(value, json)))
-        })
+        Self::checked(value, |value, json| read_back(value, json).filter(|_| !is_normalised(value, json)))
     }
 
     fn checked<T: Serialize + DeserializeOwned>(

@@ -30,8 +30,6 @@ pub(crate) struct TypeProof {
     variants: Vec<VariantId>,
     /// Whether `migrate` runs before the type is decoded.
     pub(crate) has_migration: bool,
-    /// Whether a part of its `Deserialize` is not known to be derived.
-    pub(crate) is_opaque: bool,
 }
 
 impl TypeProof {
@@ -108,7 +106,6 @@ impl TypeProof {
             Shape::Enum(variants) => variants.iter().flat_map(|variant| self.variant_samples(variant)).collect(),
             Shape::Any | Shape::Recursive(_) | Shape::Opaque => {
                 self.is_plain = false;
-                self.is_opaque |= !matches!(shape, Shape::Recursive(_));
                 Vec::new()
             }
         }

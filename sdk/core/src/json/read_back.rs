@@ -1,13 +1,9 @@
 //! Decodes a value that is about to be stored, and compares the result with it.
 
-use std::mem::discriminant;
-
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::dropped::dropped_members;
-use super::losses::LossKind;
-use super::{Difference, Scan, Sets, ignored_members, is_same};
+use super::{Difference, Scan, Sets, is_same};
 
 /// Everything that serde shows of one value.
 pub(crate) struct Encoding {
@@ -52,22 +48,17 @@ pub(crate) fn read_back<T: Serialize + DeserializeOwned>(value: &T, json: &str) 
     written.difference(&read).filter(|_| is_same(json, &written.json))
 }
 
-/// Returns whether `T` decodes the complete encoding of `value` into a normal form, such as a trimmed text.
+/// Returns whether `json`, the encoding of `value`, loads as that value except for the case and white space of texts.
 pub(crate) fn is_normalised<T: Serialize + DeserializeOwned>(value: &T, json: &str) -> bool {
-    let Ok(normal) = serde_json::from_str::<T>(json) else { return false };
-    let Ok(read) = Encoding::of(&normal, true) else { return false };
-    let written = Scan::of(value, true);
-    let is_skipped = |member: &str| read.scan.composition.skipped.contains(&member);
-    // With the same types, only the keys of a map can have changed.
-    let has_same_types = written.composition.digest == read.scan.composition.digest
-        && written.floats == read.scan.floats
-        && written.struct_members == read.scan.struct_members;
-    let keeps_members =
-        has_same_types || dropped_members(json, &read.json).iter().all(|member| is_skipped(&member.place.name));
-    let is_complete = keeps_members
-        && read.scan.floats <= written.floats
-        && written.lost_some(&read.scan).is_none()
-        && written.composition.skipped.iter().all(|member| is_skipped(member))
-        && ignored_members::<T>(json.as_bytes()).iter().all(|loss| loss.kind != LossKind::Unread);
-    is_complete && discriminant(value) == discriminant(&normal) && !is_same(json, &read.json)
+    let Ok(written) = Encoding::with_variant(value) else { return false };
+    serde_json::from_str::<T>(json).and_then(|read| Encoding::with_variant(&read)).is_ok_and(|read| {
+        written.scan.composition.digest == read.scan.composition.digest && is_same(folded(json), folded(&read.json))
+    })
+}
+
+/// Returns `json` in lower case and without white space.
+fn folded(json: &str) -> String {
+    let unescaped = |part: &str| part.replace(r"\n", "").replace(r"\r", "").replace(r"\t", "");
+    let parts: Vec<_> = json.split(r"\\").map(unescaped).collect();
+    parts.join(r"\\").to_lowercase().split_whitespace().collect()
 }

@@ -32,8 +32,6 @@ impl Occurrences {
 #[derive(Default)]
 pub(crate) struct Scan {
     pub(crate) composition: Composition,
-    pub(super) floats: usize,
-    pub(super) struct_members: usize,
     /// NaN and infinities, which `serde_json` writes as `null`.
     pub(crate) non_finite: Occurrences,
     /// `Some(None)` and other `Some` values that are written as `null`.
@@ -198,7 +196,6 @@ impl<'a> Serializer for &'a mut Scan {
     }
 
     fn serialize_f64(self, value: f64) -> Result<bool> {
-        self.floats += 1;
         self.non_finite.count += usize::from(!value.is_finite());
         Ok(false)
     }
@@ -303,7 +300,6 @@ impl Container<'_> {
         if self.is_named {
             self.scan.conversions.receive_member(value);
         }
-        self.scan.struct_members += 1;
         self.scan.nested(value, || format!(".{name}"))
     }
 }

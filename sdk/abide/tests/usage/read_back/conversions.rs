@@ -170,7 +170,7 @@ async fn plain_object_after_a_turn_stays_in_memory(world: World) {
 #[abide::test(bind(Heat))]
 async fn normalised_argument_arrives_unless_json_loses_a_part(world: World) {
     let greet =
-        |club, entry| world.client().object::<Heat>("a").greet(Entrant { name: " Ada ".to_owned(), club, entry });
+        |club, entry| world.client().object::<Heat>("a").greet(Entrant { name: " Ada\n".to_owned(), club, entry });
     assert_eq!(greet(None, None).await.unwrap(), "Ada");
     assert_fails(greet(None, Some(EntryKind::Licence(u64::MAX))).await, "read back");
     assert_fails(greet(Some(None), None).await, "read back");
