@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use super::{Difference, Scan, Sets, is_same};
 
@@ -51,14 +52,20 @@ pub(crate) fn read_back<T: Serialize + DeserializeOwned>(value: &T, json: &str) 
 /// Returns whether `json`, the encoding of `value`, loads as that value except for the case and white space of texts.
 pub(crate) fn is_normalised<T: Serialize + DeserializeOwned>(value: &T, json: &str) -> bool {
     let Ok(written) = Encoding::with_variant(value) else { return false };
-    serde_json::from_str::<T>(json).and_then(|read| Encoding::with_variant(&read)).is_ok_and(|read| {
-        written.scan.composition.digest == read.scan.composition.digest && is_same(folded(json), folded(&read.json))
-    })
+    let Ok(read) = serde_json::from_str::<T>(json).and_then(|read| Encoding::with_variant(&read)) else { return false };
+    let [Ok(sent), Ok(received)] = [json, &read.json].map(serde_json::from_str::<Value>) else { return false };
+    written.scan.composition.digest == read.scan.composition.digest && folded(&sent) == folded(&received)
 }
 
-/// Returns `json` in lower case and without white space.
-fn folded(json: &str) -> String {
-    let unescaped = |part: &str| part.replace(r"\n", "").replace(r"\r", "").replace(r"\t", "");
-    let parts: Vec<_> = json.split(r"\\").map(unescaped).collect();
-    parts.join(r"\\").to_lowercase().split_whitespace().collect()
+/// Returns a text that does not depend on case, white space or the order of sets and maps.
+fn folded(value: &Value) -> String {
+    let fold = |text: &str| format!("{:?}", String::from_iter(text.to_uppercase().split_whitespace()));
+    let mut parts: Vec<_> = match value {
+        Value::Array(elements) => elements.iter().map(folded).collect(),
+        Value::Object(members) => members.iter().map(|(name, member)| fold(name) + &folded(member)).collect(),
+        Value::String(text) => return fold(text),
+        other => return other.to_string(),
+    };
+    parts.sort_unstable();
+    format!("[{}]", parts.join(","))
 }
