@@ -31,9 +31,6 @@
 //! | cancel other | they are cancelled, and it runs |
 //!
 //! The schedule is the sink of its runs, so it receives their outcomes.
-//!
-//! A schedule that [catches up serially](ScheduleDefinition::catches_up_serially) stays firing while a missed run waits
-//! for an active one. The end of that run, or an edit, repeats the request to the leader.
 
 use abide_model::command::{
     CatchUp, Control, Invoke, OutboxBody, Outcome, OutcomeKind, Overlap, ScheduleAction, ScheduleDefinition,
@@ -127,12 +124,9 @@ fn put<V: View>(
         return refusal::invalid(format!("schedule `{}` is never due: give it a time to come", definition.name));
     }
     row.modified_at = txn.now().0;
-    let was_catching_up = may_await_run(&row);
     row.definition = Some(definition);
     if !stays_due {
         set_due(txn, id, &mut row, due);
-    } else if was_catching_up {
-        txn.emit(Effect::ScheduleDue { schedule: id, row: Box::new(row.clone()) });
     }
     txn.put::<Schedules>(&id, &row);
     Answer::Done
@@ -310,15 +304,7 @@ pub(crate) fn run_ended<V: View>(
         Some(OutcomeKind::Success(_)) | None => row.failing_since = 0,
     }
     txn.put::<Schedules>(&id, &row);
-    if may_await_run(&row) {
-        txn.emit(Effect::ScheduleDue { schedule: id, row: Box::new(row) });
-    }
     Ok(())
-}
-
-/// Returns whether the leader may have postponed the firing until a run ends.
-fn may_await_run(row: &ScheduleRow) -> bool {
-    row.firing && row.definition.as_ref().is_some_and(ScheduleDefinition::catches_up_serially)
 }
 
 fn note_fault<V: View>(txn: &Txn<'_, V>, row: &mut ScheduleRow, fault: &str) {

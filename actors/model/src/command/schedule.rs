@@ -108,14 +108,6 @@ pub struct ScheduleDefinition {
     pub input_was_readable: bool,
 }
 
-impl ScheduleDefinition {
-    /// Returns whether missed runs start one after the other, because all must run and none may overlap.
-    #[must_use]
-    pub fn catches_up_serially(&self) -> bool {
-        self.catch_up() == CatchUp::All && self.overlap() == Overlap::Skip
-    }
-}
-
 /// The policy for runs that could not start on time. A run is missed when its time is more than
 /// [`crate::limits::SCHEDULE_LATE_MS`] in the past.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
@@ -135,7 +127,7 @@ pub enum CatchUp {
 pub enum Overlap {
     /// Allows concurrent runs.
     Allow = 0,
-    /// Skips the new run. With [`CatchUp::All`], a missed run waits for the earlier one instead.
+    /// Skips the new run.
     Skip = 1,
     /// Cancels the earlier run.
     CancelOther = 2,

@@ -92,16 +92,7 @@ impl Runner {
         let definition = row.definition.clone().unwrap_or_default();
         let due = Millis(row.due);
         let fire = match definition.spec.parse::<Spec>() {
-            Ok(spec) => {
-                let mut plan = plan(&spec, due, now, definition.catch_up());
-                if definition.catches_up_serially()
-                    && let Some(second) = plan.runs.get(1)
-                {
-                    plan.next = Some(*second);
-                    plan.runs.truncate(1);
-                }
-                self.build_runs(&definition, due, now, plan)
-            }
+            Ok(spec) => self.build_runs(&definition, due, now, plan(&spec, due, now, definition.catch_up())),
             Err(error) => {
                 let fault = format!("the schedule's rule is invalid: {error}; set a new time");
                 ScheduleFire { due: due.0, skipped: 1, fault, ..ScheduleFire::default() }
@@ -131,14 +122,6 @@ impl Runner {
             }
         }
     }
-}
-
-/// Returns whether the due run must wait for the active ones, because the overlap policy would skip a missed run.
-pub(crate) fn awaits_active_run(row: &ScheduleRow, now: Millis) -> bool {
-    let is_missed = Millis(row.due).plus(limits::SCHEDULE_LATE_MS) < now;
-    let was_postponed = row.due <= row.last_run_at;
-    let is_serial = row.definition.as_ref().is_some_and(ScheduleDefinition::catches_up_serially);
-    is_serial && !row.active.is_empty() && (is_missed || was_postponed)
 }
 
 pub(crate) fn order(id: ScheduleId, action: ScheduleAction) -> Command {

@@ -13,7 +13,7 @@ use crate::clock;
 use crate::cluster::Cluster;
 use crate::driver::fatal::{Fatal, check_read};
 use crate::driver::replicas::Replicas;
-use crate::schedule::{Runner, awaits_active_run, order};
+use crate::schedule::{Runner, order};
 
 /// Schedules that one pass fires, so that a restart with many due schedules does not delay other requests.
 const FIRED_PER_PASS_MAX: usize = 16;
@@ -91,10 +91,6 @@ impl DueSchedules {
             if let Some(row) = row.filter(|row| row.firing) {
                 if row.due > now.0 {
                     self.early.wait(id, Millis(row.due));
-                    continue;
-                }
-                // The end of the run makes the schedule due again.
-                if awaits_active_run(&row, now) {
                     continue;
                 }
                 let fire = self.runner.fire(&row, now);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use abide::prelude::*;
 use abide::testing::{OperatorOrder, World, WorldBuilder};
-use abide::{CatchUp, Limit, Overlap, Registry, Schedule};
+use abide::{Limit, Overlap, Registry, Schedule};
 
 use super::{Ending, HOUR, MINUTE, ODD_TEXT, RESUME, order};
 use crate::SECOND;
@@ -141,41 +141,6 @@ fn schedule_through_restarts_of_each_leader_runs_each_counted_time_once() {
         let runs = engine.schedules().describe(NAME).await.unwrap().row.runs;
         assert_eq!([times.len() as u64, BTreeSet::from_iter(&times).len() as u64], [runs; 2]);
     });
-}
-
-#[test]
-fn missed_runs_that_may_not_overlap_start_one_after_the_other() {
-    let schedule = hourly("build").input(&Ending::Success).catch_up(CatchUp::All);
-    World::builder().bind::<Report>().schedule(schedule).run(async |world| {
-        world.advance(HOUR + SECOND).await;
-        world.down_for(3 * HOUR).await;
-        world.advance(MINUTE / 2).await;
-        for runs in 2..=4 {
-            assert_eq!(counts(&world), Counts { runs, skipped: 0, failed: 0 });
-            assert_eq!(world.unfinished().len(), 1);
-            world.crash().await;
-            world.advance(MINUTE).await;
-        }
-
-        // A run that is on time is still skipped.
-        world.advance(57 * MINUTE).await;
-        order(&world, active_run(&world), OperatorOrder::Pause).await;
-        world.advance(HOUR).await;
-        assert_eq!(counts(&world), Counts { runs: 5, skipped: 1, failed: 0 });
-    });
-}
-
-#[test]
-fn serial_catch_up_includes_the_times_that_are_not_yet_missed() {
-    let schedule = Schedule::every(NAME, "2s").call("Report", "note").key("a");
-    World::builder().bind::<Report>().schedule(schedule.catch_up(CatchUp::All).overlap(Overlap::Skip)).run(
-        async |world| {
-            world.down_for(30 * SECOND).await;
-            world.advance(SECOND).await;
-            assert_eq!(counts(&world), Counts { runs: 15, skipped: 0, failed: 0 });
-            assert!(world.state::<Report>("a").times.is_sorted());
-        },
-    );
 }
 
 #[test]
