@@ -17,6 +17,7 @@ use crate::service::{
     ServiceDescriptor,
 };
 use crate::state::StateError;
+use crate::state::equality::UnequalFields;
 use crate::state::layout::StateLayout;
 use crate::{Flow, Read, Turn};
 
@@ -64,6 +65,10 @@ pub trait Entity: Sized + 'static {
     fn __authorize(&self, _request: &AccessRequest<'_>) -> bool {
         false
     }
+
+    /// Compares each stored field with that of `_read`.
+    #[doc(hidden)]
+    fn __compare(&self, _read: &Self, _unequal: &mut UnequalFields) {}
 
     /// Creates an instance from stored state.
     ///

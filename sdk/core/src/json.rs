@@ -13,7 +13,7 @@ mod read_back;
 mod scan;
 
 pub(crate) use compare::{Sets, equivalent, is_same};
-pub(crate) use composition::Composition;
+pub(crate) use composition::{Composition, digest};
 pub(crate) use difference::{Difference, Recode, ValueType, ValueTypes, is_blank, recode};
 pub(crate) use ignored::ignored_members;
 pub(crate) use read_back::{Encoding, is_normalised, read_back};

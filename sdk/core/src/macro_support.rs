@@ -28,6 +28,7 @@ pub use crate::payload::{Payload, PayloadOf, WithSchema, WithoutSchema};
 pub use crate::retry::{Exhausted, RetryPolicy};
 pub use crate::service::{Fields, HandlerDescriptor, HandlerResult, Kind, Options, Rate};
 pub use crate::state::StateError;
+pub use crate::state::equality::{EquatablePair, FieldPair, OpaquePair, PrintablePair, UnequalFields};
 pub use crate::state::layout::{FieldNames, StateLayout};
 pub use crate::state::loading::load;
 pub use crate::state::saving::{

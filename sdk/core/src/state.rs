@@ -6,6 +6,7 @@ pub(crate) mod capture;
 mod decode;
 pub(crate) mod edit;
 mod encode;
+pub(crate) mod equality;
 pub(crate) mod fit;
 pub(crate) mod layout;
 pub(crate) mod loading;

@@ -76,6 +76,7 @@ pub(crate) fn expand(role: Role, options: TokenStream, item: TokenStream) -> Res
     };
     let keyed = (role != Role::Service).then(|| quote!(impl #support::Keyed for #ident {}));
     let state_schema = (role != Role::Service).then(|| crate::state_schema::method(&item));
+    let comparison = (role != Role::Service).then(|| crate::save::comparison(&item));
     let layout = (role != Role::Service)
         .then(|| crate::layout::constant(&item, &options.removed, options.migrate.as_ref()))
         .transpose()?;
@@ -118,6 +119,7 @@ pub(crate) fn expand(role: Role, options: TokenStream, item: TokenStream) -> Res
 
             #run_options
             #state_schema
+            #comparison
             #authorize
             #declarations
 

@@ -1,4 +1,4 @@
-//! Generates the part of `Entity::save` that reaches the fields directly.
+//! Generates the parts of a save that reach the fields directly.
 
 use proc_macro2::TokenStream;
 use quote::quote;
@@ -8,6 +8,9 @@ use crate::layout::{option_name, serde_options, stored_name};
 
 /// The options after which a field's own `Serialize` and `Deserialize` do not decide on its value.
 const OVERRIDES: [&str; 5] = ["with", "serialize_with", "deserialize_with", "skip_serializing", "skip_deserializing"];
+
+/// The options of a field that does not load from stored state.
+const SKIPS: [&str; 3] = ["skip", "skip_serializing", "skip_deserializing"];
 
 /// Returns the body of `save`. `encode` is the expression that encodes the struct.
 pub(crate) fn body(item: &ItemStruct, encode: &TokenStream) -> TokenStream {
@@ -47,6 +50,31 @@ pub(crate) fn body(item: &ItemStruct, encode: &TokenStream) -> TokenStream {
             #(#described)*
         }
         ::core::result::Result::Ok(__fields)
+    }
+}
+
+/// Returns the method `Entity::__compare`.
+pub(crate) fn comparison(item: &ItemStruct) -> TokenStream {
+    let support = quote!(::abide::__private::macro_support);
+    let comparisons = item.fields.iter().filter_map(|field| {
+        let is_skipped = serde_options(&field.attrs).iter().any(|option| SKIPS.contains(&option_name(option).as_str()));
+        let ident = field.ident.as_ref().filter(|_| !is_skipped && !is_packed(item))?;
+        let name = stored_name(item, field).unwrap_or_else(|| ident.to_string());
+        let conditions = field.attrs.iter().filter(|attribute| attribute.path().is_ident("cfg"));
+        Some(quote! {
+            #(#conditions)*
+            {
+                let __pair = &#support::FieldPair([&self.#ident, &__read.#ident]);
+                __unequal.compare(#name, __pair.are_equal(), __pair.as_debug());
+            }
+        })
+    });
+    quote! {
+        #[allow(deprecated, unused_imports)]
+        fn __compare(&self, __read: &Self, __unequal: &mut #support::UnequalFields) {
+            use #support::{EquatablePair as _, OpaquePair as _, PrintablePair as _};
+            #(#comparisons)*
+        }
     }
 }
 

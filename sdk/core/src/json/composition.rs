@@ -62,7 +62,7 @@ impl Composition {
 
 /// Returns the FNV-1a hash of a name. The compiler folds it into a constant.
 #[inline]
-pub(super) const fn digest(name: &str) -> u64 {
+pub(crate) const fn digest(name: &str) -> u64 {
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
     let mut rest = name.as_bytes();
     while let [byte, later @ ..] = rest {

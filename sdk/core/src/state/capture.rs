@@ -13,9 +13,9 @@ use abide_model::protocol::Failure;
 use serde::Serialize;
 
 use super::StateError;
-use super::layout::Reload;
+use super::equality::UnequalFields;
 use super::loading::reload;
-use super::read_back::{RefusedField, read_back};
+use super::read_back::{ComparingReload, RefusedField, read_back};
 use crate::Entity;
 use crate::collection::handle::{CollectionHandle, take_changes};
 use crate::collection::source::EntrySource;
@@ -216,18 +216,29 @@ fn add_scan(field: &str, scan: &mut Scan) -> Result<(), String> {
 pub(crate) fn save<T: Entity>(entity: &T) -> Result<Fields, StateError> {
     let fields = entity.save()?;
     if T::KIND.is_keyed() {
-        verify(&fields, &|| entity.save(), |fields| T::load(fields)?.save());
+        verify(T::NAME, &fields, &|| entity.save(), &|fields, unequal| {
+            let read = T::load(fields)?;
+            entity.__compare(&read, unequal);
+            read.save()
+        });
     }
     Ok(fields)
 }
 
 /// Performs the checks of [`save`]. It is not generic, so that all object types share its code.
-fn verify(fields: &Fields, save: &dyn Fn() -> Result<Fields, StateError>, reload: Reload) {
+fn verify(
+    service: &'static str,
+    fields: &Fields,
+    save: &dyn Fn() -> Result<Fields, StateError>,
+    reload: ComparingReload<'_>,
+) {
     let is_due = |report: &mut StateReport| report.is_write && report.refused.is_empty() && !report.is_proved();
     if with_report(is_due) == Some(true)
         && let Some(mut report) = REPORT.take()
     {
-        report.refused = read_back(fields, &mut report, save, reload).unwrap_or_default();
+        let mut unequal = UnequalFields::default();
+        report.refused = read_back(fields, &mut report, save, reload, &mut unequal).unwrap_or_default();
+        unequal.report(service, &mut report.refused);
         REPORT.set(Some(report));
     }
 }

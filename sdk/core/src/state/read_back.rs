@@ -3,6 +3,7 @@
 use serde::de::IgnoredAny;
 
 use super::capture::{StateReport, capture};
+use super::equality::UnequalFields;
 use super::layout::Reload;
 use super::{State, StateError};
 use crate::Entity;
@@ -12,6 +13,9 @@ use crate::json::proof::TypeProof;
 use crate::json::{Encoding, Scan, is_same};
 use crate::outline::derived_shape;
 use crate::service::Fields;
+
+/// Loads a struct, compares it with the written one, and encodes it.
+pub(super) type ComparingReload<'a> = &'a dyn Fn(&Fields, &mut UnequalFields) -> Result<Fields, StateError>;
 
 /// A field that would not load as it is written.
 pub(super) struct RefusedField {
@@ -52,10 +56,11 @@ pub(super) fn read_back(
     fields: &Fields,
     report: &mut StateReport,
     save: &dyn Fn() -> Result<Fields, StateError>,
-    reload: Reload,
+    reload: ComparingReload<'_>,
+    unequal: &mut UnequalFields,
 ) -> Option<Vec<RefusedField>> {
-    let load = |with_sets| scope::outside(|| capture(with_sets, || reload(fields)));
-    let (read, findings) = match load(false) {
+    let load = |with_sets, unequal: &mut _| scope::outside(|| capture(with_sets, || reload(fields, unequal)));
+    let (read, findings) = match load(false, unequal) {
         Ok(loaded) => loaded,
         Err(error) => return Some(vec![unreadable(error, report)]),
     };
@@ -66,7 +71,7 @@ pub(super) fn read_back(
     }
     // Only a report with sets has the findings of each field.
     let (written, mut written_report) = capture(true, save).ok()?;
-    let (read, mut read_report) = load(true).ok()?;
+    let (read, mut read_report) = load(true, &mut UnequalFields::default()).ok()?;
     let added = read.keys().filter(|field| !written.contains_key(*field));
     let refused = written.keys().chain(added).filter_map(|field| {
         // Neither an encoding with a random part nor another format than JSON can be compared.

@@ -133,13 +133,21 @@ impl Heat {
 
 #[abide::test(bind(Heat))]
 async fn converted_fields_have_the_same_values_after_a_crash(world: World) {
-    for key in ["untagged", "serialize_with", "skip_serializing", "order"] {
+    for key in ["serialize_with", "skip_serializing", "order"] {
         let heat = world.client().object::<Heat>(key);
         heat.change().await.unwrap();
         let before = heat.show().await.unwrap();
         world.crash().await;
         assert_eq!(heat.show().await.unwrap(), before, "{key}");
     }
+}
+
+#[abide::test(bind(Heat))]
+async fn nested_variant_that_loads_as_another_is_refused(world: World) {
+    let heat = world.client().object::<Heat>("untagged");
+    let before = heat.show().await.unwrap();
+    assert_fails(heat.change().await, "field `jumps`: a part is read back as another variant");
+    assert_eq!(heat.show().await.unwrap(), before);
 }
 
 #[object]
