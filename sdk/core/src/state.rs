@@ -3,7 +3,7 @@
 mod assumed;
 pub(crate) mod baseline;
 pub(crate) mod capture;
-mod decode;
+pub(crate) mod decode;
 pub(crate) mod edit;
 mod encode;
 pub(crate) mod equality;
@@ -186,6 +186,26 @@ mod tests {
         assert_eq!(decode_fields::<Flat>(&encoded).unwrap(), flat);
         assert_eq!(encode_fields(&Empty).unwrap(), Fields::new());
         assert_eq!(decode_fields::<Empty>(&Fields::new()).unwrap(), Empty);
+    }
+
+    #[test]
+    fn reference_in_a_declared_field_loads_only_as_a_collection() {
+        #[derive(Deserialize)]
+        struct Board<T> {
+            #[serde(rename = "notes")]
+            _notes: T,
+        }
+        #[derive(Deserialize)]
+        struct Loose {
+            #[serde(flatten)]
+            _rest: BTreeMap<String, serde_json::Value>,
+        }
+        let reference = abide_model::collection::CollectionId::default().reference();
+        let stored = Fields::from([("notes".to_owned(), reference)]);
+        assert!(decode_fields::<Board<crate::Map<String, u8>>>(&stored).is_ok());
+        assert!(decode_fields::<Board<BTreeMap<String, serde_json::Value>>>(&stored).is_err());
+        assert!(decode_fields::<Account>(&stored).is_ok());
+        assert!(decode_fields::<Loose>(&stored).is_ok());
     }
 
     #[test]

@@ -105,6 +105,7 @@ impl CollectionHandle {
             state.inline = Some(InlineEntries::new(field.to_owned(), &state.pending));
         }
         if id.is_some() {
+            crate::state::decode::OPENED_COLLECTION.set(id);
             state.source = EntrySource::loading();
             state.has_unchecked_keys = true;
         } else {

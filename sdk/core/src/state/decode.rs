@@ -1,7 +1,10 @@
 //! A serde deserializer whose outermost struct is a map of fields, each of them JSON.
 
+use std::any::type_name;
+use std::cell::Cell;
 use std::collections::btree_map;
 
+use abide_model::collection::CollectionId;
 use bytes::Bytes;
 use serde::de::{DeserializeSeed, Deserializer, IntoDeserializer, MapAccess, Visitor};
 use serde::forward_to_deserialize_any;
@@ -9,6 +12,11 @@ use serde::forward_to_deserialize_any;
 use super::FieldError;
 use super::nan::NullAsNan;
 use crate::service::Fields;
+
+thread_local! {
+    /// The last reference that a `Map` or `Log` has decoded.
+    pub(crate) static OPENED_COLLECTION: Cell<Option<CollectionId>> = const { Cell::new(None) };
+}
 
 pub(super) struct FieldsDeserializer<'de> {
     pub(super) fields: &'de Fields,
@@ -52,12 +60,27 @@ impl<'de> MapAccess<'de> for Entries<'de> {
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, FieldError> {
         let (name, value) = self.current.take().ok_or_else(|| FieldError::plain("a value without a key"))?;
         let mut json = serde_json::Deserializer::from_slice(value);
-        seed.deserialize(NullAsNan(&mut json)).and_then(|read| json.end().map(|()| read)).map_err(|error| FieldError {
-            field: Some(name.to_owned()),
-            found: Some(shortened(value)),
-            reason: error.to_string(),
-        })
+        OPENED_COLLECTION.set(None);
+        match seed.deserialize(NullAsNan(&mut json)).and_then(|read| json.end().map(|()| read)) {
+            Ok(read) => check_reference(name, value, type_name::<V::Value>()).map(|()| read),
+            Err(error) => Err(unfit(name, value, error.to_string())),
+        }
     }
+}
+
+/// Fails if a type such as `serde_json::Value` took a reference for content. Its first change would delete the entries.
+fn check_reference(name: &str, value: &Bytes, rust_type: &str) -> Result<(), FieldError> {
+    let is_unopened = value.starts_with(b"{") && OPENED_COLLECTION.get().is_none();
+    // Serde's own types skip or buffer the fields that a struct does not declare.
+    let is_declared = || !rust_type.starts_with("serde::") && !rust_type.starts_with("serde_core::");
+    if is_unopened && CollectionId::referred_by(value).is_some() && is_declared() {
+        return Err(unfit(name, value, "it refers to a collection, so its type must be `Map` or `Log`".to_owned()));
+    }
+    Ok(())
+}
+
+fn unfit(name: &str, value: &Bytes, reason: String) -> FieldError {
+    FieldError { field: Some(name.to_owned()), found: Some(shortened(value)), reason }
 }
 
 fn shortened(value: &Bytes) -> String {
