@@ -4,7 +4,7 @@
 //! invocation is checked again when it starts, because earlier ones may have changed the object's owner.
 
 use abide_model::authorization::{AccessOperation, ResultOwner};
-use abide_model::command::{Invoke, Outcome, OutcomeKind, Target};
+use abide_model::command::{Access, Invoke, Outcome, OutcomeKind, Target};
 use abide_model::effect::Work;
 use abide_model::error::{HANDLER_PANIC, STATE_MISMATCH};
 use abide_model::hold::CodePhase;
@@ -170,21 +170,29 @@ fn owner<P: Port>(env: &Env<P>, headers: &[Header]) -> Option<ResultOwner> {
     ResultOwner::of(headers).filter(|_| env.settings.format.has_authorization())
 }
 
+/// Returns the owner of a result that goes to every allowed caller, for as long as the state of its key lasts.
+fn trusted_owner(fields: &Fields) -> ResultOwner {
+    ResultOwner { is_trusted: true, needs_life: true, has_seen_state: !fields.is_empty(), ..ResultOwner::default() }
+}
+
 /// Adds the caller to the result of the turn that has just run on this thread, if others may request that result.
 pub(crate) fn with_owner<P: Port>(
     env: &Env<P>,
     service: &BoundService,
     handler: usize,
     request: &TurnRequest<'_>,
+    fields: &Fields,
     mut outcome: Outcome,
 ) -> Outcome {
     let has_read_caller = take_caller_read();
-    if request.may_be_stored
-        && (has_read_caller || service.authorizes(Some(handler)))
-        && let Some(owner) = owner(env, request.headers)
-    {
+    if !request.may_be_stored || !(has_read_caller || service.authorizes(Some(handler))) {
+        return outcome;
+    }
+    if let Some(owner) = owner(env, request.headers) {
         let is_private = has_read_caller && !owner.name.is_empty();
         outcome.owner = Some(Box::new(ResultOwner { is_private, has_no_effects: outcome.is_failure(), ..owner }));
+    } else if service.authorizes(Some(handler)) && service.is_keyed() && env.settings.format.has_key_lives() {
+        outcome.owner = Some(Box::new(trusted_owner(fields)));
     }
     outcome
 }
@@ -196,12 +204,25 @@ pub(crate) struct FlowOwner {
 }
 
 impl FlowOwner {
-    /// Returns `None` for a trusted caller.
-    pub(crate) fn new<P: Port>(env: &Env<P>, start: &StartAttempt) -> Option<Self> {
-        let owner = owner(env, &start.work.headers)?;
+    /// Returns `None` for a trusted caller, unless a function guards the result. `has_authorize` describes the code
+    /// that the attempt runs, and saves other trusted flows a lookup.
+    pub(crate) fn new<P: Port>(env: &Env<P>, start: &StartAttempt, has_authorize: bool) -> Option<Self> {
+        let owner = owner(env, &start.work.headers);
+        if owner.is_none() && !has_authorize {
+            return None;
+        }
         let target = &start.work.target;
         let service = env.service(&target.service).filter(|service| service.has_authorize);
         let is_needed = service.is_some_and(|service| service.authorizes(service.handler_index(&target.handler)));
+        let has_lives = is_needed && target.key.is_some() && env.settings.format.has_key_lives();
+        let Some(mut owner) = owner else {
+            return has_lives.then(|| Self { owner: trusted_owner(&start.fields), is_needed });
+        };
+        // Other callers can write while a shared flow runs.
+        if has_lives && target.access() == Access::Shared {
+            owner.needs_life = true;
+            owner.has_seen_state = !start.fields.is_empty();
+        }
         // The step of an earlier attempt may have run without a trace in the journal.
         let has_no_effects = start.attempt <= 1 && !start.has_begun();
         Some(Self { owner: ResultOwner { has_no_effects, ..owner }, is_needed })

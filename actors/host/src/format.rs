@@ -46,6 +46,11 @@ impl LogFormat {
         self.0.load(Ordering::Relaxed) >= level::AUTHORIZATION
     }
 
+    /// Returns whether every node ties results to a life of their key.
+    pub(crate) fn has_key_lives(&self) -> bool {
+        self.0.load(Ordering::Relaxed) >= level::KEY_LIVES
+    }
+
     /// Returns whether every node reports the headers that a watched handler reads.
     #[must_use]
     pub fn reports_header_reads(&self) -> bool {
@@ -55,6 +60,11 @@ impl LogFormat {
     /// Returns whether every node keeps the order of a turn's sends and cancellations.
     pub(crate) fn has_ordered_cancels(&self) -> bool {
         self.0.load(Ordering::Relaxed) >= level::ORDERED_CANCELS
+    }
+
+    /// Returns whether every node stores the retries of steps.
+    pub(crate) fn has_step_retries(&self) -> bool {
+        self.0.load(Ordering::Relaxed) >= level::STEP_RETRIES
     }
 
     /// Checks that every node supports named timers.

@@ -208,6 +208,7 @@ pub(crate) fn fail_call<P: Port>(
         incarnation: 0,
         uncounted: false,
         registered: None,
+        retries: None,
     });
     let job = Job::Propose { body, waiter: Some(Waiter { id, responder }) };
     env.submit_or_refuse(HostRequest { partition, leadership, job }).then_some(next)
@@ -278,6 +279,7 @@ fn end_attempt<P: Port>(env: &Rc<Env<P>>, start: &StartAttempt, ended: Result<Se
             next: Some(failed.next),
             uncounted: failed.is_uncounted,
             registered: env.service(&work.target.service).and_then(|service| env.changed_form(&service, &work.target)),
+            retries: None,
             failure: Some(failed.failure),
             incarnation: work.incarnation,
         }),
@@ -345,5 +347,5 @@ fn run<P: Port>(
         Err(TurnError::Failed(failure)) => (Outcome::failure(failure), Messages::default()),
         Err(TurnError::Broken(fault)) => return Err(fault),
     };
-    Ok(ServiceTurnEnd { outcome: authorize::with_owner(env, service, handler, request, outcome), messages })
+    Ok(ServiceTurnEnd { outcome: authorize::with_owner(env, service, handler, request, fields, outcome), messages })
 }

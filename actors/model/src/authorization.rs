@@ -3,11 +3,15 @@
 use prost::Message;
 
 use crate::command::{Outcome, OutcomeKind};
-use crate::error::NOT_AUTHORIZED;
+use crate::error::{NOT_AUTHORIZED, RESULT_WITHHELD};
 use crate::protocol::{Failure, Header, caller};
 
 /// The metadata key that marks a service or handler with the option `authorize`.
 pub const AUTHORIZE_METADATA: &str = "abide.authorize";
+
+/// The message of [`Failure::withheld`]. Rust clients recognize the failure by it, so it must never change.
+pub const WITHHELD_MESSAGE: &str = "the invocation ran and does not run again, but its result is withheld: it belongs \
+                                    to another caller or to deleted state, or this caller has lost access";
 
 const UNAUTHENTICATED: u32 = 401;
 const FORBIDDEN: u32 = 403;
@@ -27,7 +31,7 @@ pub enum AccessOperation {
     Cancel = 3,
 }
 
-/// The outside caller for which a result was computed.
+/// The caller and the state for which a result was computed.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ResultOwner {
     /// Empty on a node that verifies no tokens.
@@ -42,6 +46,19 @@ pub struct ResultOwner {
     /// Whether the invocation ended without changing state, sending a message or running a step.
     #[prost(bool, tag = "4")]
     pub has_no_effects: bool,
+    /// Whether the sender was trusted, so that only `lives` restricts the result. This field and the later ones are
+    /// never set before [`crate::level::KEY_LIVES`].
+    #[prost(bool, tag = "5")]
+    pub is_trusted: bool,
+    /// Whether the machine has yet to add the life of the key to `lives`.
+    #[prost(bool, tag = "6")]
+    pub needs_life: bool,
+    /// Whether the key had state when the handler started.
+    #[prost(bool, tag = "7")]
+    pub has_seen_state: bool,
+    /// At most one [`crate::table::ObjectRow::life`] per part. Outside callers receive the result while all last.
+    #[prost(fixed64, repeated, tag = "8")]
+    pub lives: Vec<u64>,
 }
 
 impl ResultOwner {
@@ -58,9 +75,16 @@ impl ResultOwner {
     /// Returns whether a request with these headers comes from this caller.
     #[must_use]
     pub fn is_sender_of(&self, headers: &[Header]) -> bool {
-        caller::is_outside(headers)
+        !self.is_trusted
+            && caller::is_outside(headers)
             && caller::name(headers).unwrap_or_default() == self.name
             && caller::issuer(headers).unwrap_or_default() == self.issuer
+    }
+
+    /// Returns whether this is an outside caller other than the sender of `headers`.
+    #[must_use]
+    pub fn is_foreign_to(&self, headers: &[Header]) -> bool {
+        !self.is_trusted && !self.is_sender_of(headers)
     }
 }
 
@@ -69,6 +93,12 @@ impl Failure {
     #[must_use]
     pub fn not_authorized(message: impl Into<String>) -> Self {
         Self::coded(FORBIDDEN, NOT_AUTHORIZED, message)
+    }
+
+    /// Creates the failure that replaces a result which the caller may not receive.
+    #[must_use]
+    pub fn withheld() -> Self {
+        Self::coded(410, RESULT_WITHHELD, WITHHELD_MESSAGE)
     }
 
     /// Returns whether this is a [`Failure::not_authorized`].
@@ -83,7 +113,7 @@ impl Outcome {
     #[must_use]
     pub fn refused_another_caller(&self, headers: &[Header]) -> bool {
         matches!(self.kind, Some(OutcomeKind::Failure(Failure { code: UNAUTHENTICATED | FORBIDDEN, .. })))
-            && self.owner.as_ref().is_some_and(|owner| owner.has_no_effects && !owner.is_sender_of(headers))
+            && self.owner.as_ref().is_some_and(|owner| owner.has_no_effects && owner.is_foreign_to(headers))
     }
 }
 

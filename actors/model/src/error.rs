@@ -19,6 +19,7 @@ pub const CODES: &[(ErrorCode, &str)] = &[
     (UNAUTHENTICATED, "no valid token"),
     (NOT_PERMITTED, "not permitted for this identity"),
     (NOT_AUTHORIZED, "not authorized by the application"),
+    (RESULT_WITHHELD, "result withheld"),
     (FORBIDDEN, "not for this web page or host name"),
     (NOT_FOUND, "service, handler, invocation or node not found"),
     (TOO_SLOW, "request too slow"),
@@ -69,8 +70,10 @@ pub const INVALID_REQUEST: ErrorCode = ErrorCode(400);
 pub const UNAUTHENTICATED: ErrorCode = ErrorCode(401);
 /// The caller lacks the role or claim, or the target is outside its services and keys. The HTTP status is 403.
 pub const NOT_PERMITTED: ErrorCode = ErrorCode(433);
-/// The `authorize` function refused the caller, or the result belongs to another caller. The HTTP status is 403.
+/// The `authorize` function refused the caller, or an attach names a foreign result. The HTTP status is 403.
 pub const NOT_AUTHORIZED: ErrorCode = ErrorCode(434);
+/// The invocation has run or is running, but this caller may not receive its result. The HTTP status is 410.
+pub const RESULT_WITHHELD: ErrorCode = ErrorCode(435);
 /// A browser sent the request for a page of an origin that may not use the node, or under a name that is not the
 /// node's.
 pub const FORBIDDEN: ErrorCode = ErrorCode(403);

@@ -128,5 +128,25 @@ pub const NAMED_TIMERS: u8 = LEVEL_14;
 pub const DIRECT_TURN_JOURNALS: u8 = LEVEL_14;
 /// A schedule does not count a cancelled run as failed.
 pub const CANCELLED_RUNS: u8 = LEVEL_14;
+/// A call back to the key of an earlier caller fails only if that caller has not ended.
+pub const LATE_CALLS_BACK: u8 = LEVEL_14;
 /// Each step of a new native flow has its own random numbers.
 pub const STEP_RANDOM: u8 = LEVEL_14;
+/// Each failed step has its own due time, and the flow's other operations wake it meanwhile.
+pub const STEP_RETRIES: u8 = LEVEL_14;
+/// Transactions and turns with unique values try again after an [`Obstacle`](crate::transaction::Obstacle).
+pub const POSTPONED_TURNS: u8 = LEVEL_14;
+/// The session key can be replaced, and no node writes it into a snapshot.
+pub const SESSION_KEY_ROTATION: u8 = LEVEL_14;
+/// A schedule can queue its missed runs. Leaders check this level before they queue one.
+pub const QUEUED_RUNS: u8 = LEVEL_14;
+/// The cancellation or kill of a native flow spares the invocations that it only joined.
+pub const JOINED_CALLS: u8 = LEVEL_14;
+/// Results can belong to a life of their key. Nodes check this level before they request that.
+pub const KEY_LIVES: u8 = LEVEL_14;
+/// Erasures cover the results of transactions and, if a handler starts them, the messages in flight.
+pub const COMPLETE_ERASURES: u8 = LEVEL_14;
+/// An object that was never written loses its row when its mailbox is empty.
+pub const NO_EMPTY_OBJECTS: u8 = LEVEL_14;
+/// An edit cannot remove a collection of a running workflow.
+pub const GUARDED_RUN_COLLECTIONS: u8 = LEVEL_14;

@@ -77,8 +77,8 @@ use prost::Message as _;
 use tokio::runtime::Handle;
 
 pub use self::access::Access;
-use self::authorize::ResolvedHandler;
 pub use self::authorize::{Authorizer, Requester};
+use self::authorize::{ResolvedHandler, SendVerdict};
 pub use self::batch::{ItemAnswer, ItemError, ItemRequest};
 pub use self::compaction::{CompactionReport, Compactor};
 pub use self::deployments::{DeploymentChange, DeploymentError, Deployments, NewDeployment, Registered};
@@ -185,7 +185,7 @@ impl Engine {
         let watches = Watches::new(router.clone(), reader.clone());
         let schedules = Schedules::new(router.clone(), reader.clone(), registry.clone(), retention);
         let access = Access::new(router.clone(), reader.clone());
-        let authorizer = Authorizer::new(router.clone(), registry.clone());
+        let authorizer = Authorizer::new(router.clone(), reader.clone(), registry.clone());
         let deployments = Deployments::new(router.clone(), reader.clone(), registry.clone());
         let snapshots = Snapshots::new(router.clone());
         let compactor = Compactor::new(router.clone(), reader.clone());
@@ -421,9 +421,17 @@ impl Engine {
 
     async fn submit_send(&self, prepared: Prepared, thread: DecodingThread) -> Result<Accepted, EngineError> {
         let Prepared { id: invocation, partition, mut invoke, handler: (code, index), .. } = prepared;
+        let refused = |refusal| match refusal {
+            Refusal::OutcomeUnknown | Refusal::Interrupted => EngineError::Unknown { invocation },
+            refusal => refusal.into(),
+        };
+        let mut repeatable = None;
         if Authorizer::is_marked(&invoke) {
             // Boxed, so that the future of every other send stays small.
-            Box::pin(self.0.authorizer.check_before_storing(&invoke)).await?;
+            match Box::pin(self.0.authorizer.check_send(&invoke)).await.map_err(refused)? {
+                SendVerdict::Allowed(send) => repeatable = send,
+                SendVerdict::AcceptedEarlier(accepted) => return Ok(accepted),
+            }
         }
         let host = self.0.router.host();
         // No caller can repeat a send. If this build reads its argument, a leader that cannot must wait for other code.
@@ -437,10 +445,11 @@ impl Engine {
                 argument::wait_for_code(&mut invoke);
             }
         }
-        self.0.router.route_send(partition, invoke).await.map_err(|refusal| match refusal {
-            Refusal::OutcomeUnknown | Refusal::Interrupted => EngineError::Unknown { invocation },
-            refusal => refusal.into(),
-        })
+        let accepted = self.0.router.route_send(partition, invoke).await.map_err(refused)?;
+        if let Some(send) = repeatable.filter(|_| accepted.known) {
+            Box::pin(self.0.authorizer.check_joined(&send)).await.map_err(|refusal| refused(refusal.after_write()))?;
+        }
+        Ok(accepted)
     }
 
     /// Subscribes to the results of a read handler. The request counts once towards rate limits.

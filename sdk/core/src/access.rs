@@ -17,6 +17,19 @@ pub(crate) fn note_caller_read() {
     CALLER_READ.set(true);
 }
 
+/// Like [`note_caller_read`], for a handler that reads ordinary headers.
+///
+/// A rotated token has another name, and its retry must still get the result. Users keep their names, so the results
+/// of JWTs and of `acting_as` stay private.
+pub(crate) fn note_headers_read(headers: &[Header]) {
+    let is_token = caller::name(headers).is_some()
+        && caller::issuer(headers).is_none()
+        && headers.iter().any(|header| header.key == caller::INGRESS_PATH_HEADER);
+    if !is_token {
+        note_caller_read();
+    }
+}
+
 /// Returns whether a handler on this thread has read its caller since the last call.
 #[must_use]
 pub fn take_caller_read() -> bool {

@@ -4,6 +4,7 @@ use std::any::Any;
 use std::fmt;
 use std::time::Duration;
 
+use abide_model::authorization::WITHHELD_MESSAGE;
 use abide_model::error::{self, ErrorCode};
 use abide_model::id::InvocationId;
 use abide_model::index::claim;
@@ -93,7 +94,7 @@ impl StepError {
     /// hours.
     ///
     /// The failure counts as an attempt, and the retry policy's delay applies if it is longer. The wait survives
-    /// restarts. A cancellation or an expired [`Flow::timeout`](crate::Flow::timeout) ends it early.
+    /// restarts. A cancellation or a [`Flow::timeout`](crate::Flow::timeout) around the step ends it early.
     #[must_use]
     pub fn retry_in(delay: Duration, message: impl fmt::Display) -> Self {
         Self::with_wait(Some(RetryAfter::Delay(delay)), message)
@@ -280,7 +281,7 @@ pub enum CallError<E> {
     /// The handler returned this error.
     Domain(E),
     /// The invocation failed without an error of type `E`, for example because it was cancelled or
-    /// killed.
+    /// killed. A [withheld](CallError::is_withheld) result also has this form.
     Terminal {
         /// HTTP-like code.
         code: u16,
@@ -346,6 +347,12 @@ impl<E: HandlerError> CallError<E> {
             Self::Domain(error) => Some(error),
             _ => None,
         }
+    }
+
+    /// Returns whether the invocation ran, but this caller may not receive its result. Its effects stand, so a request
+    /// with another idempotency key would repeat them.
+    pub fn is_withheld(&self) -> bool {
+        matches!(self, Self::Terminal { code: 410, message } if message == WITHHELD_MESSAGE)
     }
 
     /// Returns the stored name of a unique field, if the turn failed because another object has its value.

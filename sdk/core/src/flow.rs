@@ -28,7 +28,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::access::{RequestOrigin, note_caller_read};
+use crate::access::{RequestOrigin, note_caller_read, note_headers_read};
 use crate::attempt::replay::{OpId, Replay};
 use crate::client::{Callable, Request};
 use crate::error::{AnyError, StepError, Terminal};
@@ -132,8 +132,9 @@ impl Flow {
     /// Like [`crate::Turn::headers`].
     #[must_use]
     pub fn headers(&self) -> Vec<Header> {
-        note_caller_read();
-        self.replay.borrow().facts.headers.clone()
+        let headers = self.replay.borrow().facts.headers.clone();
+        note_headers_read(&headers);
+        headers
     }
 
     /// Returns the current time and journals it. Inside a step it only reads the clock, so a retry gets a later time.

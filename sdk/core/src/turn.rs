@@ -9,7 +9,7 @@ use abide_model::protocol::sharing::HeaderRead;
 use abide_model::protocol::{Header, caller};
 use bytes::Bytes;
 
-use crate::access::{RequestOrigin, note_caller_read};
+use crate::access::{RequestOrigin, note_caller_read, note_headers_read};
 use crate::client::{Callable, TurnCaller};
 use crate::random::Random;
 use crate::{Keyed, Object, Service, Workflow};
@@ -147,7 +147,7 @@ impl Turn {
     /// client. [`Turn::origin`] distinguishes these cases.
     ///
     /// Once a handler has read a verified caller, no other caller receives its stored result. The same holds for
-    /// [`Turn::claims`], [`Turn::has_claim`], [`Turn::origin`] and [`Turn::headers`].
+    /// [`Turn::claims`], [`Turn::has_claim`] and [`Turn::origin`].
     #[must_use]
     pub fn caller(&self) -> Option<&str> {
         note_caller_read();
@@ -176,9 +176,12 @@ impl Turn {
 
     /// Request headers, in lower case. They include `authorization` and `cookie` unless the service or the node removes
     /// them ([`crate::service::Options::credentials`]).
+    ///
+    /// Other callers can still receive the stored result of a named token, so that a retry survives its rotation. Use
+    /// [`Turn::caller`] if the result depends on the caller.
     #[must_use]
     pub fn headers(&self) -> &[Header] {
-        note_caller_read();
+        note_headers_read(&self.start.headers);
         &self.start.headers
     }
 
@@ -336,7 +339,7 @@ impl Read {
     }
 
     /// Returns the first request header with this name, in any letter case. Watches that agree on it still share an
-    /// evaluation. A stored result goes only to the same caller, as after [`Turn::headers`].
+    /// evaluation. A header that describes the caller counts as [`Turn::caller`].
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
         self.note_read(HeaderRead::Named(name.to_ascii_lowercase()));
@@ -352,7 +355,10 @@ impl Read {
     }
 
     fn note_read(&self, read: HeaderRead) {
-        note_caller_read();
+        match &read {
+            HeaderRead::Named(name) if caller::IDENTITY_HEADERS.contains(&name.as_str()) => note_caller_read(),
+            _ => note_headers_read(&self.start.headers),
+        }
         if !read.is_compared(&self.start.headers) {
             self.uncompared_read.get_or_init(|| read);
         }

@@ -41,6 +41,8 @@ export class InvocationError extends AbideError {
    * @type {string | undefined}
    */
   takenField;
+  /** Whether the invocation ran and may have succeeded, but this caller may not receive its result. */
+  isWithheld = this.code === "AB0435";
 }
 
 /** The request was refused and did not run. */

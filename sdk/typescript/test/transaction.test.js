@@ -57,6 +57,14 @@ test("errors_have_the_part_and_the_taken_field", async (t) => {
   }
 });
 
+test("withheld_result_after_a_lost_response_is_a_known_outcome", async (t) => {
+  const { ingress, client, parts } = await connectWithParts(t);
+  const results = client.transaction(parts);
+  (await ingress.next()).drop();
+  (await ingress.next()).respond(410, '{"code":410,"source":"invocation","abide_code":"AB0435"}');
+  await assert.rejects(results, { name: "InvocationError", isWithheld: true });
+});
+
 test("part_ignores_later_changes_of_its_argument", async (t) => {
   const { account } = await connect(t);
   const argument = { amount: 1 };

@@ -185,7 +185,7 @@ impl Ready {
             Err(TurnError::Failed(failure)) => TurnEnd::without_effects(Outcome::failure(failure)),
             Err(TurnError::Broken(fault)) => return Err(fault),
         };
-        end.outcome = authorize::with_owner(env, service, handler, request, end.outcome);
+        end.outcome = authorize::with_owner(env, service, handler, request, &self.fields, end.outcome);
         Ok(end)
     }
 
@@ -221,7 +221,7 @@ impl Ready {
             Err(TurnError::Broken(fault)) => return Err(fault),
         };
         self.instance = Some(instance);
-        Ok(authorize::with_owner(env, service, handler, request, outcome))
+        Ok(authorize::with_owner(env, service, handler, request, &self.fields, outcome))
     }
 
     fn take_instance(&mut self, service: &BoundService) -> Result<LoadedInstance, AttemptFault> {
@@ -538,6 +538,7 @@ impl<P: Port> Activation<P> {
                     attempt: due.map_or(0, |due| due.attempt),
                     uncounted: is_uncounted,
                     registered: self.env.changed_form(&self.service, &item.work.target),
+                    retries: None,
                     failure: Some(failure),
                     next: Some(next),
                     incarnation,

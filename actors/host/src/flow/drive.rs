@@ -19,9 +19,10 @@ use abide_model::quota::{JOURNAL_ENTRY_OVERHEAD_BYTES, Quotas, journal_entry_byt
 use abide_model::table::Awaiting;
 use abide_sdk::__private::MIGRATION_ENTRY;
 use abide_sdk::__private::take_caller_read;
-use abide_sdk::attempt::{Progress, STEP_FAILURES_METADATA, Weight};
+use abide_sdk::attempt::{Progress, RetryReport, STEP_FAILURES_METADATA, Weight};
 use bytes::Bytes;
 
+use super::alarm::RetryAlarm;
 use super::halt::{Halt, HaltStep};
 use super::idle::IdleTimer;
 use super::parts::parts;
@@ -70,6 +71,10 @@ pub(super) struct AttemptTask<P> {
     trace: Option<Box<Propagation>>,
     /// Absent for a trusted caller.
     owner: Option<FlowOwner>,
+    /// The length of the journal at the start.
+    replayed: u32,
+    alarm: Option<Box<RetryAlarm>>,
+    retries: Option<RetryReport>,
 }
 
 /// The result of polling the attempt.
@@ -102,10 +107,11 @@ impl<P: Port> AttemptTask<P> {
             None => code.as_ref().map(|current| current.version().to_owned()).unwrap_or_default(),
         };
         let registered = code.as_ref().and_then(|code| env.changed_form(code, target)).filter(|_| !start.has_begun());
+        let has_authorize = code.as_ref().is_some_and(|code| code.has_authorize);
         let is_remote = code.is_some_and(|code| code.executable.remote().is_some());
         Self {
             trace: Propagation::new(env.settings.tracer.as_ref(), start.work.id, &start.work.headers),
-            owner: FlowOwner::new(&env, start),
+            owner: FlowOwner::new(&env, start, has_authorize),
             env,
             id: start.work.id,
             partition: start.partition,
@@ -118,6 +124,9 @@ impl<P: Port> AttemptTask<P> {
             version,
             is_pinned: start.version.is_some(),
             is_remote,
+            replayed: start.journal_len(),
+            alarm: start.retries.as_deref().map(RetryAlarm::new).map(Box::new),
+            retries: None,
             registered,
             journal_bytes: u64::from(start.journal_len()) * JOURNAL_ENTRY_OVERHEAD_BYTES
                 + start.journal.iter().map(|entry| entry.payload.len() as u64).sum::<u64>(),
@@ -147,6 +156,9 @@ impl<P: Port> AttemptTask<P> {
         loop {
             let alive = || slot.is_alive();
             let polled = poll_fn(|cx| {
+                if let Some(alarm) = &mut self.alarm {
+                    alarm.arm(self.env.now(), cx);
+                }
                 // Other handlers run on this thread between two polls.
                 let _ = take_caller_read();
                 let polled = poll(slot, &self.env, &mut idle_timer, &mut halt, cx);
@@ -182,6 +194,8 @@ impl<P: Port> AttemptTask<P> {
                     idle_timer.restart();
                 }
                 PollOutcome::Failed { messages, failure, next } => {
+                    // A halt withholds events from the code.
+                    self.take_retries(slot, if halt.has_begun() { self.replayed } else { slot.seen() });
                     let next = match self.append(slot, messages).await {
                         Appended::Yes => next,
                         Appended::GivenUp => return,
@@ -201,6 +215,7 @@ impl<P: Port> AttemptTask<P> {
                     return self.fail(fault_of(failure), next, alive).await;
                 }
                 PollOutcome::Panicked { messages, panic } => {
+                    self.take_retries(slot, self.replayed);
                     let (fault, next) = match self.append(slot, messages).await {
                         Appended::Yes => (AttemptFault::panic(&panic), None),
                         Appended::GivenUp => return,
@@ -209,6 +224,14 @@ impl<P: Port> AttemptTask<P> {
                     return self.fail(fault, next, alive).await;
                 }
             }
+        }
+    }
+
+    /// Keeps the retries of steps for the attempt's failure. The code has seen at least `seen` entries.
+    fn take_retries(&mut self, slot: &AttemptSlot, seen: u32) {
+        self.retries = slot.attempt.borrow_mut().as_mut().and_then(|attempt| attempt.take_retries());
+        if let Some(wake) = self.retries.as_mut().and_then(|report| report.retries.wake.as_mut()) {
+            wake.seen = seen;
         }
     }
 
@@ -354,7 +377,10 @@ impl<P: Port> AttemptTask<P> {
 
     /// Proposes that the attempt failed. `next` is the decision of a step's own policy.
     async fn fail(&self, fault: AttemptFault, next: Option<Next>, wanted: impl Fn() -> bool) {
-        self.env.metrics.attempt_failed(fault.kind);
+        let is_repeated = self.retries.as_ref().is_some_and(|report| report.is_repeated);
+        if !is_repeated {
+            self.env.metrics.attempt_failed(fault.kind);
+        }
         let uncounted = fault.is_uncounted();
         let next = match next {
             None if uncounted => self.env.without_code(self.attempt),
@@ -374,7 +400,7 @@ impl<P: Port> AttemptTask<P> {
                 .metadata
                 .retain(|fact| ![PLACE_METADATA, STACK_METADATA, STEP_FAILURES_METADATA].contains(&fact.key.as_str()));
         }
-        if self.registered.is_none() {
+        if self.registered.is_none() && !is_repeated {
             self.log_failure(&failure, next);
         }
         let body = Body::AttemptFailed(AttemptFailed {
@@ -385,8 +411,9 @@ impl<P: Port> AttemptTask<P> {
             failure: Some(failure),
             next: Some(next),
             incarnation: self.incarnation,
-            uncounted,
+            uncounted: uncounted || is_repeated,
             registered: self.registered.clone(),
+            retries: self.retries.as_ref().map(|report| report.retries.clone()),
         });
         submit_with_retries(&self.env, self.propose(body), wanted).await;
     }

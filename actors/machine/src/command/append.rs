@@ -93,6 +93,9 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, append: Append) -> Result<(),
     }
     if txn.has_level(level::AUTHORIZATION) {
         crate::rule::caller::update_owner(&mut attempt.row, append.owner);
+        if let Some(owner) = &mut attempt.row.owner {
+            crate::rule::life::bind(txn, id, attempt.row.target.as_ref(), owner)?;
+        }
     }
     let mut messages = append.messages.into_iter();
     // Number of coming messages that are known to fit the limit of the state.

@@ -39,6 +39,10 @@ pub(crate) fn update_owner(row: &mut InvocationRow, reported: Option<Box<ResultO
     match (&mut row.owner, reported) {
         (Some(known), reported) => {
             known.is_private |= reported.as_ref().is_some_and(|owner| owner.is_private);
+            if let Some(reported) = reported.as_ref().filter(|_| known.lives.is_empty()) {
+                known.needs_life |= reported.needs_life;
+                known.has_seen_state |= reported.has_seen_state;
+            }
             known.has_no_effects &= reported.is_some_and(|owner| owner.has_no_effects);
         }
         (unknown, reported) => *unknown = reported,

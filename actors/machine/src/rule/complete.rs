@@ -14,7 +14,7 @@ use abide_model::view::{ReadError, View};
 
 use super::packing::{self, RetainedJournal};
 use super::sleeps::OpenSleeps;
-use super::{collection, edit, expiry, letter, mailbox, named_timer, notify, part, permit, prepared, trace};
+use super::{collection, edit, erasure, expiry, letter, mailbox, named_timer, notify, part, permit, prepared, trace};
 use crate::txn::Txn;
 
 /// The cause of a completion, which determines the effects sent to the host.
@@ -69,6 +69,9 @@ pub(crate) fn end<V: View>(
     if outcome.owner.is_none() {
         outcome.owner.clone_from(&row.owner);
     }
+    if let Some(owner) = &mut outcome.owner {
+        super::life::bind_result(txn, id, row, owner)?;
+    }
     part::name_in_failure(row, &mut outcome, cause);
     forget_timers(txn, id, row)?;
     if row.is_timer {
@@ -85,7 +88,7 @@ pub(crate) fn end<V: View>(
     letter::leave(txn, id, row, &outcome, cause)?;
     part::forget(txn, id, row)?;
     prepared::forget(txn, id, row)?;
-    let is_retained = record == Record::Retained;
+    let is_retained = record == Record::Retained && !erasure::results::is_erased(txn, id, row.target.as_ref())?;
     let keeps_journal = is_retained && row.journal_retention_ms > 0;
     if !keeps_journal {
         expiry::drop_journal(txn, id, row.journal_len);
@@ -106,7 +109,7 @@ pub(crate) fn end<V: View>(
     for sink in &row.sinks {
         notify::respond(txn, id, sink, Some(outcome.clone()))?;
     }
-    let origin = Box::new(Origin { withdrawn: !is_retained, ..Origin::of(row, txn.now()) });
+    let origin = Box::new(Origin { withdrawn: record == Record::Withdrawn, ..Origin::of(row, txn.now()) });
     txn.emit(Effect::Completed { invocation: id, target, outcome, expires_at: None, origin });
     if cause != EndCause::Turn {
         txn.emit(Effect::Abort { invocation: id, object: voided(row, cause) });
@@ -148,8 +151,11 @@ pub(crate) fn complete_at_once<V: View>(
     id: InvocationId,
     invoke: Invoke,
     target: Target,
-    outcome: Outcome,
+    mut outcome: Outcome,
 ) -> Result<(), ReadError> {
+    if let Some(owner) = &mut outcome.owner {
+        super::life::bind(txn, id, Some(&target), owner)?;
+    }
     let mut row = InvocationRow::accepted(&invoke, txn.now());
     if row.retention_ms > 0 || row.journal_retention_ms > 0 {
         super::caller::of(txn, &invoke).clone_into(&mut row.caller);
@@ -207,6 +213,7 @@ fn retain<V: View>(
         ..row.completion(Some(target.clone()), outcome.clone(), txn.now())
     };
     txn.insert::<Completions>(&id, &record);
+    erasure::results::on_retained(txn, id, target);
     expiry::set(txn, ExpiryKey { due: expires_at, what: Expiry::Completion(id) });
     if journal_goes_first {
         expiry::set(txn, ExpiryKey { due: journal_expires_at, what: Expiry::Journal(id) });

@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | a success | requests the next one, invokes its successor, or commits | commits without further checks |
 //! | a failure | aborts | aborts |
+//! | an obstacle | drops its record, see [`postpone`] | drops its record, see [`postpone`] |
 //! | cancel, kill, erasure | aborts | forwards the order, and may still commit |
 //! | an operator's commit or abort | counts as the response | counts as the response |
 //! | pause, resume | 409 | 409 |
@@ -22,13 +23,13 @@ use abide_model::id::{InvocationId, ObjectId};
 use abide_model::index::claim::Reservation;
 use abide_model::protocol::{Code, Failure};
 use abide_model::table::{Awaiting, InvocationRow, Objects, Prepared, Status};
-use abide_model::transaction::PreparedRow;
+use abide_model::transaction::{Obstacle, PreparedRow};
 use abide_model::view::{ReadError, View};
 use bytes::Bytes;
 
 use super::complete::{self, EndCause, Record};
 use super::index::unique;
-use super::{claim, part, record, refusal, removal, route, start};
+use super::{claim, part, postpone, record, refusal, removal, route, start};
 use crate::txn::Txn;
 
 /// Stores the checked record of a successful turn that holds its key, and sends its first request.
@@ -63,8 +64,13 @@ pub(crate) fn on_response<V: View>(
     // An operator's order may have replaced this response.
     let turn = PreparedTurn::load(txn, id, row)?.filter(|turn| turn.stored.granted == completion);
     let Some(turn) = turn else { return Ok(()) };
-    if let Some(reservation) = turn.stored.awaited_reservation().filter(|_| response.is_failure()) {
-        response = Outcome::failure(reservation.refusal());
+    if let Some(reservation) = turn.stored.awaited_reservation()
+        && let Some(OutcomeKind::Failure(failure)) = &mut response.kind
+    {
+        *failure = match Obstacle::take(failure) {
+            Some(obstacle) => obstacle.mark(reservation.refusal()),
+            None => reservation.refusal(),
+        };
     }
     turn.decide(txn, response)
 }
@@ -146,7 +152,8 @@ impl<'a> PreparedTurn<'a> {
     fn proceed<V: View>(self, txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
         let sink = Sink::new(self.id, self.row.incarnation, self.stored.granted, Code::PREPARED_DONE);
         if let Some(reservation) = self.stored.awaited_reservation() {
-            return claim::reserve(txn, reservation.value, &object_of(self.id, self.row)?, sink);
+            let transaction = part::of(self.row).map_or(self.id, |part| part.transaction_id(self.id));
+            return claim::reserve(txn, reservation.value, &object_of(self.id, self.row)?, transaction, sink);
         }
         if part::invoke_successor(txn, self.id, self.row, sink)? { Ok(()) } else { self.commit(txn, &Bytes::new()) }
     }
@@ -167,9 +174,12 @@ impl<'a> PreparedTurn<'a> {
 
     /// The result includes those of the later parts, so it is as private as any of them.
     fn add_owner(&mut self, of_successor: Option<Box<ResultOwner>>) {
-        if let Some(later) = of_successor {
+        if let Some(mut later) = of_successor {
             let is_private = later.is_private;
-            self.stored.record.outcome.get_or_insert_default().owner.get_or_insert(later).is_private |= is_private;
+            let lives = std::mem::take(&mut later.lives);
+            let owner = self.stored.record.outcome.get_or_insert_default().owner.get_or_insert(later);
+            owner.is_private |= is_private;
+            owner.lives.extend(lives);
         }
     }
 
@@ -188,16 +198,19 @@ impl<'a> PreparedTurn<'a> {
         complete::complete(txn, id, row, outcome, EndCause::Flow, Record::Retained)
     }
 
-    fn abort<V: View>(self, txn: &mut Txn<'_, V>, failure: Failure) -> Result<(), ReadError> {
+    fn abort<V: View>(self, txn: &mut Txn<'_, V>, mut failure: Failure) -> Result<(), ReadError> {
+        let obstacle = Obstacle::take(&mut failure);
         // A dead letter would keep the argument of the erased part.
         let is_erased = failure.metadata.starts_with(&erased().metadata);
-        let cause = if self.stored.is_cancelled || is_erased { EndCause::Order } else { EndCause::Flow };
         let mut owner = self.stored.record.outcome.and_then(|outcome| outcome.owner);
         if let Some(owner) = &mut owner {
             owner.has_no_effects = true;
         }
         let outcome = Outcome { owner, ..Outcome::failure(failure) };
-        complete::complete(txn, self.id, self.row, outcome, cause, Record::Retained)
+        if self.stored.is_cancelled || is_erased {
+            return complete::complete(txn, self.id, self.row, outcome, EndCause::Order, Record::Retained);
+        }
+        postpone::or_complete(txn, self.id, self.row, outcome, obstacle)
     }
 }
 

@@ -135,6 +135,7 @@ pub(crate) fn clear<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId) -> Result<
         row.filter(|row| row.fields.is_some() || row.state_bytes > 0 || txn.has_level(level::INLINE_STATE))
     {
         row.state_bytes = 0;
+        row.life = 0;
         row.collections.iter_mut().for_each(|collection| collection.field = None);
         row.fields = FieldsPlace::here(&Fields::new());
         txn.put::<Objects>(object, &row);
@@ -182,6 +183,15 @@ pub(crate) fn set_version_of<V: View>(
         move_entry(txn, object, &mut row);
     }
     txn.put::<Objects>(object, &row);
+}
+
+/// Takes back the renewal of a TTL, so that a migration keeps no data for longer.
+pub(crate) fn keep_expiry<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, expires_at: u64) -> Result<(), ReadError> {
+    if let Some(mut row) = txn.get::<Objects>(object)?.filter(|row| (1..row.expires_at).contains(&expires_at)) {
+        row.expires_at = expires_at;
+        txn.put::<Objects>(object, &row);
+    }
+    Ok(())
 }
 
 /// Removes the row of an idle object without fields.

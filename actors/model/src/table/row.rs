@@ -170,6 +170,9 @@ pub struct InvocationRow {
     /// As [`Invoke::is_timer`].
     #[prost(bool, tag = "35")]
     pub is_timer: bool,
+    /// Since [`crate::level::STEP_RETRIES`].
+    #[prost(message, optional, boxed, tag = "45")]
+    pub retries: Option<Box<crate::retries::StepRetries>>,
     /// The [`Outcome::owner`] of a flow's result. Since [`crate::level::AUTHORIZATION`].
     #[prost(message, optional, boxed, tag = "70")]
     pub owner: Option<Box<crate::authorization::ResultOwner>>,
@@ -218,6 +221,12 @@ impl InvocationRow {
             trace: self.trace.as_ref().map(|trace| TraceRow::boxed(trace.context)),
             ..CompletionRow::default()
         }
+    }
+
+    /// Returns the events that start this flow although it backs off or is paused.
+    #[must_use]
+    pub fn retry_wake(&self) -> Option<&crate::retries::RetryWake> {
+        self.retries.as_ref()?.wake.as_ref()
     }
 
     /// Returns whether it has a row in [`super::Prepared`]. No other turn is ever suspended.
@@ -521,9 +530,21 @@ pub struct ScheduleRow {
     /// [`crate::level::FIRST_FAILURE_TIMES`].
     #[prost(uint64, tag = "15")]
     pub failing_since: u64,
+    /// The times of the missed runs that wait for earlier runs, oldest first; at most
+    /// [`crate::limits::SCHEDULE_CATCH_UP_MAX`]. Since [`crate::level::QUEUED_RUNS`].
+    #[prost(uint64, repeated, tag = "16")]
+    pub queued: Vec<u64>,
 }
 
 impl ScheduleRow {
+    /// Returns the time of the queued run that may start now.
+    #[must_use]
+    pub fn next_queued(&self) -> Option<Millis> {
+        let time = Millis(*self.queued.first()?);
+        let allows_overlap = self.definition.as_ref()?.overlap() != crate::command::Overlap::Skip;
+        (self.active.is_empty() || allows_overlap).then_some(time)
+    }
+
     /// Returns a number that changes with every edit, pause and resumption, but not with runs.
     ///
     /// Replicas compare it with [`crate::command::ScheduleEdit::expected`], so the formula is part of the log format.
@@ -647,6 +668,9 @@ pub struct ObjectRow {
     /// Whether a prepared part has changes for the object. Reads wait, because its transaction may have committed.
     #[prost(bool, tag = "16")]
     pub holds_reads: bool,
+    /// Identifies the state until its removal, or is 0 while no result names it. Since [`crate::level::KEY_LIVES`].
+    #[prost(fixed64, tag = "21")]
+    pub life: u64,
 }
 
 impl ObjectRow {

@@ -3,6 +3,8 @@
 //! The host checks turns, reads and watches itself. For sends, flows, results and signals, this component first sends
 //! it a probe: a read that runs only the `authorize` function. It also withholds stored results from other callers.
 
+mod repeats;
+
 use std::iter::once;
 use std::sync::Arc;
 
@@ -10,17 +12,22 @@ use abide_api::Identity;
 use abide_host::authorize::HAS_STATE;
 use abide_host::{Completion, Refusal};
 use abide_model::authorization::{AccessOperation, ResultOwner};
-use abide_model::command::{Access, Form, Invoke, OutcomeKind, Target};
+use abide_model::command::{Access, Form, Invoke, Outcome, OutcomeKind, Target};
+use abide_model::erasure::erased;
 use abide_model::error::BUILD_TOO_OLD;
 use abide_model::id::{InvocationId, PartitionId, PartitionKey};
 use abide_model::limits::CLAIMS_BYTES_MAX;
 use abide_model::protocol::{Failure, Header, caller};
+use abide_model::table::Objects;
 use abide_model::transaction::PartAddress;
 use abide_sdk::Registry;
 use abide_sdk::service::{Executable, Kind};
 use bytes::Bytes;
 use futures_util::future::join_all;
 
+pub(super) use self::repeats::SendVerdict;
+use self::repeats::{GuardedRequest, id_held};
+use super::read::PartitionReader;
 use super::route::{RequestRouter, TurnSubmission};
 use super::{found, fresh_id};
 use crate::cluster::{Cluster, CodeName};
@@ -45,8 +52,8 @@ impl Requester {
         Self { headers }
     }
 
-    fn of(invoke: &Invoke) -> Self {
-        Self { headers: invoke.headers.iter().filter(|header| caller::is_reserved(&header.key)).cloned().collect() }
+    fn of(headers: &[Header]) -> Self {
+        Self { headers: headers.iter().filter(|header| caller::is_reserved(&header.key)).cloned().collect() }
     }
 }
 
@@ -65,12 +72,13 @@ enum Permission {
 #[derive(Clone)]
 pub struct Authorizer {
     router: RequestRouter,
+    reader: PartitionReader,
     registry: Registry,
 }
 
 impl Authorizer {
-    pub(super) fn new(router: RequestRouter, registry: Registry) -> Self {
-        Self { router, registry }
+    pub(super) fn new(router: RequestRouter, reader: PartitionReader, registry: Registry) -> Self {
+        Self { router, reader, registry }
     }
 
     /// Checks an operation on an invocation of `target`.
@@ -98,7 +106,9 @@ impl Authorizer {
         let completion = found(id, self.router.route_attach(self.router.partition(id), id).await)?;
         // The caller may have lost access during the wait.
         let permission = self.probe(target, requester, AccessOperation::Attach).await?;
-        check_owner(&completion, requester, permission)?;
+        if !self.may_receive(&completion.outcome, target, requester, permission).await? {
+            return Err(foreign_result().into());
+        }
         Ok(completion)
     }
 
@@ -113,8 +123,10 @@ impl Authorizer {
         // The probe comes second, so that it sees the state that this result left.
         let permission = self.probe(target, requester, AccessOperation::Attach).await?;
         let completion = found(id, output)?;
-        if let Some(completion) = &completion {
-            check_owner(completion, requester, permission)?;
+        if let Some(completion) = &completion
+            && !self.may_receive(&completion.outcome, target, requester, permission).await?
+        {
+            return Err(foreign_result().into());
         }
         Ok(completion)
     }
@@ -144,12 +156,6 @@ impl Authorizer {
         form == Form::Turn && invoke.parts.is_empty()
     }
 
-    /// Checks a marked invocation that enters the log before it runs.
-    pub(super) async fn check_before_storing(&self, invoke: &Invoke) -> Result<(), Refusal> {
-        let target = invoke.target.as_ref().ok_or(Refusal::NotFound)?;
-        self.probe(target, &Requester::of(invoke), AccessOperation::Invoke).await.map(drop)
-    }
-
     /// Returns whether a call needs [`Authorizer::call`], because the host cannot check all of it.
     pub(super) fn intercepts(form: Form, invoke: &Invoke) -> bool {
         (Self::is_marked(invoke) && !Self::is_screened(form, invoke))
@@ -168,37 +174,83 @@ impl Authorizer {
         if !Self::is_marked(&invoke) {
             return self.call_plain(partition, form, invoke, handler, submission);
         }
-        let requester = Requester::of(&invoke);
-        let may_share_result = invoke.idempotency_key.is_some();
-        let target = invoke.target.clone();
+        let request = Arc::new(GuardedRequest::of(&invoke)?);
         let pending = if Self::is_screened(form, &invoke) {
             self.router.invoke_with(partition, form, invoke, submission)?
         } else {
             let authorizer = self.clone();
+            let request = Arc::clone(&request);
             Pending::from_future(async move {
-                authorizer.check_before_storing(&invoke).await?;
+                authorizer.probe(&request.target, &request.requester, AccessOperation::Invoke).await?;
                 authorizer.router.invoke(partition, form, invoke)?.await.unwrap_or(Err(Refusal::OutcomeUnknown))
             })
         };
-        if !may_share_result {
-            return Ok(pending);
-        }
         let authorizer = self.clone();
         Ok(Pending::from_future(async move {
-            let completion = pending.await.unwrap_or(Err(Refusal::OutcomeUnknown))?;
-            // A forwarded duplicate joins an active invocation without passing a handler thread.
-            let is_own = completion.outcome.owner.as_ref().is_some_and(|owner| owner.is_sender_of(&requester.headers));
-            let was_checked = is_own && completion.expires_at.is_none();
-            let permission = match target.filter(|_| !was_checked) {
-                Some(target) => {
-                    let probe = Box::pin(authorizer.probe(&target, &requester, AccessOperation::Invoke));
-                    probe.await.map_err(Refusal::after_write)?
+            let result = match pending.await.unwrap_or(Err(Refusal::OutcomeUnknown)) {
+                Ok(completion) if needs_second_check(&request, &completion.outcome) => {
+                    Box::pin(authorizer.check_result(&request, completion)).await.map_err(Refusal::after_write)
                 }
-                None => Permission::Unchecked,
+                result => result,
             };
-            check_owner(&completion, &requester, permission)?;
-            Ok(completion)
+            match result {
+                Err(refusal) if request.shares_id && is_denial(&refusal) => {
+                    Box::pin(authorizer.answer_refused(&request, refusal)).await
+                }
+                result => result,
+            }
         }))
+    }
+
+    /// Checks the result of a call against the current state.
+    async fn check_result(&self, request: &GuardedRequest, completion: Completion) -> Result<Completion, Refusal> {
+        let GuardedRequest { id, target, requester, .. } = request;
+        let outcome = &completion.outcome;
+        let is_own = is_own_result(request, outcome);
+        let mut verdict = self.probe(target, requester, AccessOperation::Invoke).await;
+        // A function may refuse new calls, for example of a closed ticket, and still allow their results.
+        if is_own && verdict.as_ref().is_err_and(is_denial) {
+            verdict = self.probe(target, requester, AccessOperation::Attach).await;
+        }
+        let permission = match verdict {
+            Ok(permission) => permission,
+            Err(refusal) if !is_denial(&refusal) => return Err(Refusal::OutcomeUnknown),
+            Err(_) if is_own => return Ok(withheld(*id)),
+            Err(refusal) => return Err(refusal),
+        };
+        if outcome.refused_another_caller(&requester.headers) {
+            return Err(id_held());
+        }
+        let may_receive = self.may_receive(outcome, target, requester, permission).await?;
+        Ok(if may_receive { completion } else { withheld(*id) })
+    }
+
+    /// Returns whether the function's permission covers a result. Call it after the probe, so that a life that still
+    /// lasts is the one that the function saw.
+    async fn may_receive(
+        &self,
+        outcome: &Outcome,
+        target: &Target,
+        requester: &Requester,
+        permission: Permission,
+    ) -> Result<bool, Refusal> {
+        let Some(owner) = &outcome.owner else { return Ok(true) };
+        if owner.is_foreign_to(&requester.headers) && (owner.is_private || permission == Permission::OwnResults) {
+            return Ok(false);
+        }
+        let is_harmless = owner.is_sender_of(&requester.headers) && holds_no_data(outcome);
+        if owner.lives.is_empty() || permission == Permission::Unchecked || is_harmless {
+            return Ok(true);
+        }
+        let mut current = Vec::new();
+        for part in parts_of(target) {
+            // A request by name may use another name than the stored one.
+            let Some(object) = self.probe_target(&part).unwrap_or(part).object() else { continue };
+            let partition = self.router.partition_of(PartitionKey::of(&object.key));
+            let row = Box::pin(self.reader.leader_row::<Objects>(partition, &object)).await?;
+            current.extend(row.map(|row| row.life));
+        }
+        Ok(owner.lives.iter().all(|life| current.contains(life)))
     }
 
     /// Submits an outside call with an idempotency key, for a handler that has no function on this node.
@@ -220,7 +272,7 @@ impl Authorizer {
             let is_sender = |owner: &ResultOwner| {
                 sender.as_ref().is_some_and(|sender| sender.name == owner.name && sender.issuer == owner.issuer)
             };
-            let other = completion.outcome.owner.as_deref().filter(|owner| !is_sender(owner));
+            let other = completion.outcome.owner.as_deref().filter(|owner| owner.is_trusted || !is_sender(owner));
             // During a deploy, only the leader may have the function that guards an earlier result.
             if other.is_some() || completion.expires_at.is_some() {
                 let descriptor = service.descriptor();
@@ -228,7 +280,9 @@ impl Authorizer {
                 checked.map_err(Refusal::after_write)?;
             }
             if other.is_some_and(|owner| owner.is_private) {
-                return Err(foreign_result());
+                // No headers name the owner, so this tests only for a refusal without effects.
+                let has_run = !completion.outcome.refused_another_caller(&[]);
+                return if has_run { Ok(withheld(completion.invocation)) } else { Err(id_held()) };
             }
             Ok(completion)
         }))
@@ -258,7 +312,7 @@ impl Authorizer {
         if target.part.is_none() {
             return self.probe_handler(target, requester, operation).await;
         }
-        let parts: Vec<_> = once(target.clone()).chain(target.later_parts().iter().map(PartAddress::target)).collect();
+        let parts = parts_of(target);
         let probes: Vec<_> = parts.iter().map(|part| self.probe_handler(part, requester, operation)).collect();
         let verdicts = join_all(probes).await;
         let mut permission = Permission::Unchecked;
@@ -347,17 +401,43 @@ fn check_not_elsewhere(cluster: &Cluster, service: &str, handler: &str) -> Resul
     if cluster.is_only_elsewhere(name) { Err(Refusal::code_elsewhere("authorize")) } else { Ok(()) }
 }
 
-fn foreign_result() -> Refusal {
-    Refusal::Invalid(Failure::not_authorized("the result belongs to another caller, and the request did not run again"))
+fn parts_of(target: &Target) -> Vec<Target> {
+    once(target.clone()).chain(target.later_parts().iter().map(PartAddress::target)).collect()
 }
 
-/// Refuses the result of another caller if it depends on that caller, or if the function cannot speak for it.
-fn check_owner(completion: &Completion, requester: &Requester, permission: Permission) -> Result<(), Refusal> {
-    let other = completion.outcome.owner.as_ref().filter(|owner| !owner.is_sender_of(&requester.headers));
-    if other.is_some_and(|owner| owner.is_private || permission == Permission::OwnResults) {
-        return Err(foreign_result());
+fn foreign_result() -> Refusal {
+    Refusal::Invalid(Failure::not_authorized("the result belongs to another caller or to deleted state"))
+}
+
+/// Unlike a refusal, a completion shows every client that the invocation ran.
+fn withheld(invocation: InvocationId) -> Completion {
+    Completion { invocation, outcome: Outcome::failure(Failure::withheld()), expires_at: None }
+}
+
+fn is_denial(refusal: &Refusal) -> bool {
+    matches!(refusal, Refusal::Invalid(failure) if failure.is_not_authorized())
+}
+
+fn is_own_result(request: &GuardedRequest, outcome: &Outcome) -> bool {
+    !request.shares_id || outcome.owner.as_ref().is_some_and(|owner| owner.is_sender_of(&request.requester.headers))
+}
+
+/// Returns whether a result may hold data that the check at the handler's start did not cover.
+///
+/// Only a shared flow sees the later writes of other callers. A forwarded duplicate joins an active invocation without
+/// any check.
+fn needs_second_check(request: &GuardedRequest, outcome: &Outcome) -> bool {
+    let target = &request.target;
+    let is_shared_flow = target.form() == Form::Flow && target.access() == Access::Shared && target.key.is_some();
+    !is_own_result(request, outcome) || (is_shared_flow && !holds_no_data(outcome))
+}
+
+fn holds_no_data(outcome: &Outcome) -> bool {
+    match &outcome.kind {
+        Some(OutcomeKind::Success(value)) => matches!(&value[..], b"" | b"null"),
+        Some(OutcomeKind::Failure(failure)) => failure.is_not_authorized() || *failure == erased(),
+        None => true,
     }
-    Ok(())
 }
 
 #[cfg(test)]

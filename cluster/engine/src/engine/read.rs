@@ -146,28 +146,68 @@ impl PartitionReader {
     pub(super) async fn leader_table<T: Table + 'static>(
         &self,
         partition: PartitionId,
-    ) -> Result<Vec<T::Value>, Refusal> {
+    ) -> Result<Vec<T::Value>, Refusal>
+    where
+        T::Key: Send,
+    {
+        Ok(self.leader_rows::<T>(partition).await?.into_iter().map(|(_, value)| value).collect())
+    }
+
+    /// As [`Self::leader_table`], with the keys.
+    pub(super) async fn leader_rows<T: Table + 'static>(&self, partition: PartitionId) -> Result<KeyedRows<T>, Refusal>
+    where
+        T::Key: Send,
+    {
         let read = self.router.route_read(partition, |route| {
             let reader = self.clone();
             Box::pin(async move {
                 match route {
                     Route::There(_) => reader.remote_table::<T>(partition).await,
-                    _ => reader.read_local(partition, all_values::<T>).await,
+                    _ => reader.read_local(partition, all_rows::<T>).await,
                 }
             })
         });
         read.await
     }
 
-    /// Reads all values of a small table from the partition's leader on another node. It blocks no thread.
-    pub(super) async fn remote_table<T: Table>(&self, partition: PartitionId) -> Result<Vec<T::Value>, Refusal> {
+    /// Like [`Self::leader_table`], for one row.
+    pub(super) async fn leader_row<T: Table>(
+        &self,
+        partition: PartitionId,
+        key: &T::Key,
+    ) -> Result<Option<T::Value>, Refusal> {
+        let key = Bytes::copy_from_slice(&T::encode_key(key));
+        let reader = self.clone();
+        // A client in the process may have another executor, which lacks the timers.
+        let value = self.router.on_runtime(async move { reader.leader_value(partition, key).await }).await?;
+        value.map(|value| T::decode_value(&value)).transpose().map_err(|_| Refusal::NotLeader)
+    }
+
+    async fn leader_value(&self, partition: PartitionId, key: Bytes) -> Result<Option<Bytes>, Refusal> {
+        let read = self.router.route_read(partition, |route| {
+            let reader = self.clone();
+            let key = key.clone();
+            Box::pin(async move {
+                if !matches!(route, Route::There(_)) {
+                    return reader.read_local(partition, move |view| view.get_raw(&key)).await;
+                }
+                let found = reader.remote_rows(partition, &key, &[], 1).await.map_err(|_| Refusal::NotLeader)?;
+                Ok(found.rows.into_iter().next().map(|row| row.value))
+            })
+        });
+        read.await
+    }
+
+    /// Reads all rows of a small table from the partition's leader on another node. It blocks no thread.
+    pub(super) async fn remote_table<T: Table>(&self, partition: PartitionId) -> Result<KeyedRows<T>, Refusal> {
         let (first, end) = T::whole();
         let mut from = first.to_vec();
         let mut values = Vec::new();
         loop {
             let found = self.remote_rows(partition, &from, &end, REMOTE_ROWS).await.map_err(|_| Refusal::NotLeader)?;
             for row in &found.rows {
-                values.push(T::decode_value(&row.value).map_err(|_| Refusal::NotLeader)?);
+                let key = T::decode_key(&row.key).map_err(|_| Refusal::NotLeader)?;
+                values.push((key, T::decode_value(&row.value).map_err(|_| Refusal::NotLeader)?));
             }
             match found.rows.last() {
                 Some(last) if found.more => from = [&last.key, &[0][..]].concat(),
@@ -210,11 +250,13 @@ impl PartitionReader {
     }
 }
 
-fn all_values<T: Table>(view: &dyn RawView) -> Result<Vec<T::Value>, ReadError> {
+type KeyedRows<T> = Vec<(<T as Table>::Key, <T as Table>::Value)>;
+
+fn all_rows<T: Table>(view: &dyn RawView) -> Result<KeyedRows<T>, ReadError> {
     let (from, to) = T::whole();
     let mut values = Vec::new();
-    view.scan_bytes::<T>(&from, &to, &mut |_, value| {
-        values.push(value);
+    view.scan_bytes::<T>(&from, &to, &mut |key, value| {
+        values.push((key, value));
         ControlFlow::Continue(())
     })?;
     Ok(values)

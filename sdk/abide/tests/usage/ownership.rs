@@ -2,6 +2,7 @@
 
 mod changes;
 mod forwarding;
+mod lives;
 mod results;
 
 use std::fmt::Debug;
@@ -65,6 +66,25 @@ impl Ticket {
         cx.signal::<u64>("go").await
     }
 
+    /// Reads the notes after a minute, and returns after another one. A free key allows it, because of its name.
+    async fn open_poll(&self, cx: &mut Flow) -> Result<u64, Terminal> {
+        cx.sleep(MINUTE).await?;
+        let count = cx.object::<Self>(cx.key()).count().await?;
+        cx.sleep(MINUTE).await?;
+        Ok(count)
+    }
+
+    async fn hand_over(&mut self, cx: &mut Flow, owner: String) -> Result<u64, Terminal> {
+        self.owner = Some(owner);
+        cx.sleep(SECOND).await?;
+        Ok(self.notes.len())
+    }
+
+    fn discard(&mut self, cx: &mut Turn) -> u64 {
+        cx.delete();
+        self.notes.len()
+    }
+
     fn invite(&mut self, _cx: &mut Turn, guest: String) {
         self.guests.insert(guest, true);
     }
@@ -120,6 +140,11 @@ impl Mirror {
 #[track_caller]
 fn assert_refused<T: Debug, E: Debug>(result: Result<T, CallError<E>>) {
     assert!(matches!(result, Err(CallError::Rejected { code: 403, .. })), "{result:?}");
+}
+
+#[track_caller]
+fn assert_withheld<T: Debug, E: Debug + abide::HandlerError>(result: Result<T, CallError<E>>) {
+    assert!(result.as_ref().is_err_and(CallError::is_withheld), "{result:?}");
 }
 
 fn ticket(world: &World, name: &str) -> TicketClient<abide::client::OutsideCaller> {

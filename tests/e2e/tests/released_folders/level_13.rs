@@ -160,7 +160,7 @@ async fn desk_of_80b251e5_upgraded_keeps_its_owners_erasures_and_unique_values()
     let ticket = format!("/Ticket/{}", encoded(&key));
     let messages: Vec<Value> = ada.sign(ingress.get(&format!("{ticket}/messages?offset=-1"))).ok().await;
     assert_eq!(messages.len(), 2, "{messages:?}");
-    for (name, status) in [("Sam", 200), ("Tom", 403)] {
+    for (name, status) in [("Sam", 200), ("Tom", 410)] {
         let agent = DeskUser::sign_in(&process, name, "agent").await;
         let answer = agent.sign(ingress.post(&format!("{ticket}/approve"))).key("approve").expect().await;
         assert_eq!(answer.status, status, "{name}: {answer:?}");

@@ -86,6 +86,10 @@ struct Mirror;
 
 #[handlers]
 impl Mirror {
+    fn draw(&self, cx: &mut Turn) -> String {
+        format!("{} {}", cx.headers().len(), cx.random())
+    }
+
     fn show(&self, cx: &mut Turn) -> String {
         format!("{:?} {}", cx.origin(), cx.claims().collect::<Vec<_>>().join("+"))
     }
@@ -282,4 +286,20 @@ async fn handler_receives_only_verified_claims() {
     let token = desk.token("cy", &["agent", "billing"]).await;
     assert!(desk.response(Some(&token), &request).await.ends_with(r#""Verified agent+billing""#));
     assert!(Desk::open(false).await.response(None, &request).await.ends_with(r#""Anonymous ""#));
+}
+
+#[tokio::test]
+async fn retry_with_a_rotated_token_gets_its_result_or_learns_that_it_ran() {
+    let desk = Desk::open(true).await;
+    let old = desk.token("shop-1", &[]).await;
+    let new = desk.token("shop-2", &[]).await;
+    let draw = RouteRequest { line: "POST /Mirror/draw", header: "idempotency-key: k", body: "", is_protected: false };
+    let first = desk.response(Some(&old), &draw).await;
+    let retry = desk.response(Some(&new), &draw).await;
+    assert_eq!((status(&retry), retry.lines().last()), ("200", first.lines().last()));
+
+    let show = RouteRequest { line: "POST /Mirror/show", ..draw };
+    desk.response(Some(&old), &show).await;
+    let retry = desk.response(Some(&new), &show).await;
+    assert!(status(&retry) == "410" && retry.contains(r#""abide_code":"AB0435""#), "{retry}");
 }

@@ -122,7 +122,7 @@ fn followers_refuse_a_stranger_through_a_change_of_leader() {
         assert_eq!(watch.next().await.unwrap().unwrap(), 1);
         client.object::<Ticket>("1").assign("bob".into()).await.unwrap();
         assert_refused(watch.next().await.unwrap());
-        assert_refused(ada.note("x".into()).idempotency_key("k").await);
+        assert_withheld(ada.note("x".into()).idempotency_key("k").await);
     });
 }
 

@@ -60,6 +60,7 @@ fn node_without_replica_refuses_a_stranger_and_serves_the_owner() {
             assert_eq!(watch.next().await.unwrap().unwrap(), 1);
             client.object::<Ticket>("1").assign("bob".into()).await.unwrap();
             assert_refused(watch.next().await.unwrap());
+            assert_withheld(ada.note("x".into()).idempotency_key("k").await);
             assert_eq!(bob.count().await.unwrap(), 1);
             assert!(!has_replica(&cluster).await);
         };

@@ -106,14 +106,14 @@ async fn repeated_key_is_answered_only_for_its_caller_and_runs_once(world: World
 #[abide::test(bind(Diary), crash_at_every_commit)]
 async fn result_of_handler_that_read_its_caller_is_private(world: World) {
     assert_eq!(diary(&world, "ada").write().idempotency_key("k").await.unwrap(), 1);
-    assert_fails(diary(&world, "bob").write().idempotency_key("k").await, FOREIGN);
+    assert_withheld(diary(&world, "bob").write().idempotency_key("k").await);
     assert_eq!(diary(&world, "ada").write().idempotency_key("k").await.unwrap(), 1);
 
     let sent = diary(&world, "ada").greet().idempotency_key("k").send().await.unwrap();
     let stranger = world.client_as("bob", &[]).invocation(sent.id);
     assert_fails(stranger.attach::<String>().await, FOREIGN);
     assert_fails(stranger.output::<String>().await, FOREIGN);
-    assert_fails(diary(&world, "bob").greet().idempotency_key("k").await, FOREIGN);
+    assert_withheld(diary(&world, "bob").greet().idempotency_key("k").await);
     assert_eq!(diary(&world, "ada").greet().idempotency_key("k").await.unwrap(), "ada");
     assert_eq!(world.client().invocation(sent.id).attach::<String>().await.unwrap(), "ada");
 }
@@ -135,7 +135,7 @@ async fn refusal_by_a_handler_frees_the_key_unless_it_had_effects(world: World) 
     assert_eq!(ada.write_slowly().idempotency_key("k").await.unwrap(), 2);
 
     assert_fails(bob.write_then_refuse().idempotency_key("k").await, "not yours");
-    assert_fails(ada.write_then_refuse().idempotency_key("k").await, FOREIGN);
+    assert_withheld(ada.write_then_refuse().idempotency_key("k").await);
     assert_eq!(world.state::<Diary>("ada").entries, 3);
     world.advance(MINUTE * 60 * 25).await;
     assert_eq!(ada.write().idempotency_key("k").await.unwrap(), 4);
@@ -153,8 +153,8 @@ async fn results_of_a_service_stay_with_their_caller(world: World) {
     for _ in 0..2 {
         assert_eq!(cy.now("secret".into()).idempotency_key("k").await.unwrap(), "secret");
         assert_eq!(cy.later("secret".into()).idempotency_key("k").await.unwrap(), "secret");
-        assert_fails(di.now("x".into()).idempotency_key("k").await, FOREIGN);
-        assert_fails(di.later("x".into()).idempotency_key("k").await, FOREIGN);
+        assert_withheld(di.now("x".into()).idempotency_key("k").await);
+        assert_withheld(di.later("x".into()).idempotency_key("k").await);
     }
 }
 
@@ -166,7 +166,7 @@ async fn expired_state_gives_the_next_owner_no_private_result(world: World) {
     ticket(&world, "ada").open().idempotency_key("k").await.unwrap();
     world.advance(MINUTE * 60 * 2).await;
     assert_refused(ticket(&world, "ada").count().await);
-    assert_fails(ticket(&world, "bob").open().idempotency_key("k").await, FOREIGN);
+    assert_withheld(ticket(&world, "bob").open().idempotency_key("k").await);
     ticket(&world, "bob").open().await.unwrap();
 }
 
@@ -175,7 +175,7 @@ async fn next_owner_of_a_key_gets_no_result_of_the_earlier_one(world: World) {
     ticket(&world, "ada").open().await.unwrap();
     let id = ticket(&world, "ada").note("x".into()).idempotency_key("k").send().await.unwrap().id;
     assign(&world, "bob").await;
-    assert_fails(ticket(&world, "bob").note("y".into()).idempotency_key("k").await, FOREIGN);
+    assert_withheld(ticket(&world, "bob").note("y".into()).idempotency_key("k").await);
     assert_fails(world.client_as("bob", &[]).invocation(id).output::<u64>().await, FOREIGN);
 }
 

@@ -69,10 +69,10 @@ async fn stranger_with_the_same_key_or_id_gets_no_result_and_cannot_cancel(world
     let id = pay_and_open(&ada).idempotency_key("t").send_after(HOLD).await.unwrap().id;
     assert_eq!(eve.invocation(id).cancel().await.unwrap_err().code(), 403);
     ada.invocation(id).attach::<()>().await.unwrap();
-    for owner in ["ada", "eve"] {
+    for (owner, code) in [("ada", 403), ("eve", 410)] {
         assign(&world, owner).await;
         assert_eq!(eve.invocation(id).attach::<()>().await.unwrap_err().code(), 403);
-        assert_eq!(pay_and_open(&eve).idempotency_key("t").await.unwrap_err().code(), 403);
+        assert_eq!(pay_and_open(&eve).idempotency_key("t").await.unwrap_err().code(), code);
     }
 }
 

@@ -1,0 +1,109 @@
+//! Requests and results that meet a change of the key's owner.
+
+use super::*;
+
+async fn open_for_ada(world: &World) -> TicketClient<abide::client::OutsideCaller> {
+    let ada = ticket(world, "ada");
+    ada.open().await.unwrap();
+    ada.note("of ada".into()).await.unwrap();
+    ada
+}
+
+#[abide::test(bind(Ticket))]
+async fn long_poll_of_a_former_owner_is_withheld(world: World) {
+    let ada = open_for_ada(&world).await;
+    assert_eq!(ada.open_poll().await.unwrap(), 1);
+    let (polled, ()) = tokio::join!(ada.open_poll(), async {
+        ada.open_slowly().await.unwrap();
+        ada.hand_over("bob".into()).await.unwrap();
+        ticket(&world, "bob").note("of bob".into()).await.unwrap();
+    });
+    assert_withheld(polled);
+}
+
+#[abide::test(bind(Ticket))]
+async fn long_poll_of_a_free_key_gets_nothing_of_an_owner_in_between(world: World) {
+    let poll = || ticket(&world, "eve").open_poll().idempotency_key("k");
+    let id = poll().send().await.unwrap().id;
+    world.advance(SECOND).await;
+    let ada = open_for_ada(&world).await;
+    world.advance(MINUTE).await;
+    ada.discard().await.unwrap();
+    assert_withheld(poll().await);
+    assert_refused(world.client_as("eve", &[]).invocation(id).attach::<u64>().await);
+}
+
+#[abide::test(bind(Ticket))]
+async fn call_that_ends_its_own_access_gets_its_result_and_its_retry_is_not_refused(world: World) {
+    let ada = open_for_ada(&world).await;
+    let hand_over = || ada.hand_over("bob".into()).idempotency_key("k");
+    assert_eq!(hand_over().await.unwrap(), 1);
+    assert_withheld(hand_over().await);
+    hand_over().send().await.unwrap();
+    assert_refused(ada.hand_over("bob".into()).idempotency_key("new").await);
+
+    let discard = |name| ticket(&world, name).discard().idempotency_key("k");
+    assert_eq!(discard("bob").await.unwrap(), 1);
+    assert_withheld(discard("bob").await);
+    assert_refused(discard("eve").await);
+    world.erase::<Ticket>("1").await.unwrap();
+    assert_eq!(discard("bob").await.unwrap_err().code(), 410);
+}
+
+#[abide::test(bind(Ticket))]
+async fn trusted_results_end_with_the_state(world: World) {
+    let ada = open_for_ada(&world).await;
+    let trusted = world.client().object::<Ticket>("1");
+    trusted.note("x".into()).idempotency_key("k").await.unwrap();
+    trusted.hold().idempotency_key("k").await.unwrap();
+    let read = trusted.count().idempotency_key("k").send().await.unwrap().id;
+    assert_eq!(world.client_as("ada", &[]).invocation(read).attach::<u64>().await.unwrap(), 2);
+    ada.note("later".into()).await.unwrap();
+    assert_eq!(ada.note("x".into()).idempotency_key("k").await.unwrap(), 2);
+    assert_eq!(ada.hold().idempotency_key("k").await.unwrap(), 2);
+
+    trusted.discard().idempotency_key("k").await.unwrap();
+    let bob = ticket(&world, "bob");
+    bob.open().await.unwrap();
+    assert_withheld(bob.note("x".into()).idempotency_key("k").await);
+    assert_withheld(bob.hold().idempotency_key("k").await);
+    assert_withheld(bob.discard().idempotency_key("k").await);
+    assert_refused(world.client_as("bob", &[]).invocation(read).output::<u64>().await);
+    assert_eq!(trusted.hold().idempotency_key("k").await.unwrap(), 2);
+}
+
+#[abide::test(bind(Ticket))]
+async fn trusted_transaction_result_ends_with_any_of_its_keys(world: World) {
+    let note_both = |client: &Client| {
+        let note = |key| client.object::<Ticket>(key).note("x".into());
+        client.transaction((note("1"), note("2")))
+    };
+    let ada = world.client_as("ada", &[]);
+    for key in ["1", "2"] {
+        ada.object::<Ticket>(key).open().await.unwrap();
+    }
+    for key in ["1", "2"] {
+        let counts = note_both(&world.client()).idempotency_key(key).await.unwrap();
+        assert_eq!(note_both(&ada).idempotency_key(key).await.unwrap(), counts);
+        ada.object::<Ticket>(key).discard().await.unwrap();
+        ada.object::<Ticket>(key).open().await.unwrap();
+        assert!(note_both(&ada).idempotency_key(key).await.unwrap_err().as_call_error().is_withheld());
+    }
+}
+
+#[abide::test(bind(Ticket))]
+async fn waiting_send_of_a_former_owner_swallows_no_request(world: World) {
+    let note = |name, text: &str| ticket(&world, name).note(text.into()).idempotency_key("k");
+    open_for_ada(&world).await.invite("bob".into()).await.unwrap();
+    note("ada", "same").send_after(MINUTE).await.unwrap();
+    note("bob", "same").send().await.unwrap();
+    assert_eq!(note("bob", "other").send().await.unwrap_err().code(), 409);
+
+    assign(&world, "bob").await;
+    assert_eq!(note("bob", "same").send().await.unwrap_err().code(), 409);
+    let (retried, joined) = tokio::join!(note("ada", "same"), note("bob", "other"));
+    assert_refused(retried);
+    assert!(matches!(joined, Err(CallError::Rejected { code: 409, .. })), "{joined:?}");
+    assert_refused(note("ada", "same").send().await);
+    assert_eq!(note("bob", "other").await.unwrap(), 2);
+}
