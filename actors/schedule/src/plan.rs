@@ -12,6 +12,8 @@ const _: () = assert!(SCHEDULE_LATE_MS / SCHEDULE_PERIOD_MS_MIN + 1 < SCHEDULE_C
 const COUNTED_MAX: usize = 10_000;
 /// Maximum times to enumerate in one step of the search for the latest ones.
 const WINDOW_MAX: usize = 4 * SCHEDULE_CATCH_UP_MAX;
+/// The largest change of a zone's offset that moves a due time, in ms.
+const ZONE_SHIFT_MS_MAX: u64 = 3_600_000;
 
 /// The runs to start and to skip for a due schedule.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,6 +34,10 @@ pub struct Plan {
 #[must_use]
 pub fn plan(spec: &Spec, due: Millis, now: Millis, catch_up: CatchUp) -> Plan {
     let now = now.max(due);
+    let due = match moved_by_zone(spec, due) {
+        Some(moved) if moved > now => return Plan { runs: vec![due], skipped: 0, next: spec.next_after(moved) },
+        moved => moved.unwrap_or(due),
+    };
     let times = Times { spec, due };
     // The earliest time that is still on time.
     let late = Millis(now.0.saturating_sub(SCHEDULE_LATE_MS));
@@ -50,6 +56,13 @@ pub fn plan(spec: &Spec, due: Millis, now: Millis, catch_up: CatchUp) -> Plan {
     let skipped = times.count(last_missed).saturating_sub(runs.len() as u64);
     runs.extend(on_time);
     Plan { runs, skipped, next: spec.next_after(now) }
+}
+
+/// Returns the later time that `due` stands for, if other zone rules computed it. Only one of them may run.
+fn moved_by_zone(spec: &Spec, due: Millis) -> Option<Millis> {
+    let Spec::Cron(cron) = spec else { return None };
+    let first = cron.next_after(Millis(due.0.checked_sub(ZONE_SHIFT_MS_MAX + 1)?))?;
+    (first > due && first <= due.plus(ZONE_SHIFT_MS_MAX)).then_some(first)
 }
 
 /// The times of a schedule from `due` on. They include `due` even if the rule has changed.

@@ -142,7 +142,12 @@ impl Authenticator {
 
     /// Waits up to a second until the queued entries are stored. They stay queued after a failure.
     pub async fn flush_audit(&self) {
-        let _ = tokio::time::timeout(FLUSH_TIMEOUT, self.store_audit()).await;
+        self.try_flush_audit().await;
+    }
+
+    /// Like [`Authenticator::flush_audit`], and returns whether the entries are stored.
+    pub async fn try_flush_audit(&self) -> bool {
+        matches!(tokio::time::timeout(FLUSH_TIMEOUT, self.store_audit()).await, Ok(Ok(())))
     }
 
     /// Stores the queued entries. Cancelling the future loses none.

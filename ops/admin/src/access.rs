@@ -51,11 +51,17 @@ pub(super) async fn check(State(access): State<Authenticator>, request: Request,
         return AdminError::new(StatusCode::PAYLOAD_TOO_LARGE, abide_model::error::TOO_LARGE, message).into_response();
     };
     record.begin(&rule, &body);
+    let method = head.method.clone();
+    let uri = head.uri.clone();
     let response = next.run(Request::from_parts(head, body.into())).await;
     record.finish(response.status());
     match identity {
-        Some(_) if rule.is_change() => {
-            access.flush_audit().await;
+        Some(identity) if rule.is_change() => {
+            if !access.try_flush_audit().await {
+                let path = abide_access::mask(uri.path());
+                let status = response.status().as_u16();
+                tracing::warn!(%method, path, status, by = identity.name, "the audit log lacks this order so far");
+            }
             response
         }
         Some(identity) if !identity.role.includes(Role::Read) && rule.needs_redaction() => {

@@ -28,6 +28,8 @@ const COUNT_STEP: usize = 10_000;
 /// The maximum number of orders in flight. They share the driver's fsyncs and leave room in its queue for other
 /// requests.
 const CONCURRENT: usize = 64;
+/// The name under which a restart by filter stores its idempotency key.
+const RESTART_ALL: &str = "restart-all";
 
 pub(super) fn routes() -> Router<Engine> {
     Router::new().route("/internal/invocations_batch_operations/{order}", post(run))
@@ -78,12 +80,15 @@ async fn run(
             }
             let (mut ids, next) = find(&engine, &filter, limit, after).await?;
             let subject = format!("{} {text}", batch.after.unwrap_or_default());
-            if kind == InvocationOrder::Restart && key.is_used(&engine, "restart-all", &subject).await? {
+            if kind == InvocationOrder::Restart && key.is_used(&engine, RESTART_ALL, &subject).await? {
                 ids.clear();
             }
             let matched = Some(ids.len());
             let more = Some(next.is_some());
             let (succeeded, failed) = apply_all(&engine, ids, &order, &key).await;
+            if kind == InvocationOrder::Restart && failed.is_empty() {
+                key.finish(&engine, RESTART_ALL, &subject).await;
+            }
             let next = next.map(|next| next.to_string());
             Ok(answer::json(&BatchDone {
                 matched,

@@ -1,6 +1,7 @@
 //! The `/deployments` routes.
 
 mod removed;
+mod replaced;
 
 use std::collections::BTreeMap;
 
@@ -90,6 +91,7 @@ async fn register(
     };
     let is_forced = new.force;
     let before: Vec<_> = admin.engine.registry().services().collect();
+    let rows = admin.engine.deployed().list();
     let Registered { id, row, known } = admin.engine.deployed().register(new).await?;
     if is_v2 && known && !is_forced {
         return Err(AdminError::conflict(format!(
@@ -103,6 +105,13 @@ async fn register(
     }
     if is_forced || !known {
         document.info.extend(removed::notices(&before, &document));
+        for notice in replaced::overrides(&rows, &row).into_iter().chain(replaced::protocol(&rows, &id, &row)) {
+            // A pipeline may discard the response.
+            if !body.dry_run {
+                tracing::warn!(deployment = id, "{}", notice.message);
+            }
+            document.info.push(notice);
+        }
     }
     // Restate's command reads 200 as "already registered", also in a dry run.
     let status = if known && !is_v2 { StatusCode::OK } else { StatusCode::CREATED };
@@ -131,9 +140,11 @@ async fn change(
         dry_run: body.dry_run,
     };
     let before: Vec<_> = admin.engine.registry().services().filter(|code| code.descriptor().version == id).collect();
+    let rows = admin.engine.deployed().list();
     let Registered { id, row, .. } = admin.engine.deployed().change(&id, change).await?;
     let mut document = admin.document(&id, &row, client);
     document.info = removed::notices(&before, &document);
+    document.info.extend(replaced::protocol(&rows, &id, &row));
     Ok(answer::json(&document))
 }
 

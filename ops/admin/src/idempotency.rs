@@ -16,10 +16,32 @@ impl IdempotencyKey {
         self.0.as_deref().map(|key| OrderKey::new(order, subject, key))
     }
 
-    /// Reserves the key for a batch whose selection changes as it runs. Returns whether an earlier request has it.
+    /// Reserves the key for a batch whose selection changes as it runs. Returns whether an earlier request has
+    /// finished the batch, and fails with 409 if one has only begun it.
     pub(super) async fn is_used(&self, engine: &Engine, order: &str, subject: &str) -> Result<bool, AdminError> {
         let Some(key) = self.of(order, subject) else { return Ok(false) };
-        Ok(!engine.reserve(key).await?)
+        if engine.reserve(key).await? {
+            return Ok(false);
+        }
+        match self.of_end(order, subject) {
+            Some(end) if engine.is_reserved(end).await? => Ok(true),
+            _ => Err(AdminError::conflict(
+                "an earlier request with this idempotency key is still running, was interrupted or failed in part; \
+                 check which invocations it started, and request the others with a new key",
+            )),
+        }
+    }
+
+    /// Records that all orders of the batch have succeeded.
+    pub(super) async fn finish(&self, engine: &Engine, order: &str, subject: &str) {
+        if let Some(end) = self.of_end(order, subject) {
+            // The client needs its results regardless. Without the record, a repeated request gets 409.
+            let _ = engine.reserve(end).await;
+        }
+    }
+
+    fn of_end(&self, order: &str, subject: &str) -> Option<OrderKey> {
+        self.of(&format!("{order}-end"), subject)
     }
 }
 

@@ -18,6 +18,8 @@ use super::request::Parameters;
 
 /// The maximum number of redrives in flight.
 const CONCURRENT: usize = 64;
+/// The name under which the redrive of a service stores its idempotency key.
+const REDRIVE_ALL: &str = "redrive-all";
 
 pub(super) fn routes() -> Router<Engine> {
     Router::new()
@@ -79,7 +81,7 @@ async fn redrive_all(
     let limit = Parameters(query).limit()?;
     let service = engine.registry().stored_name(&service).to_owned();
     let page = engine.inspection().letters(Some(&service), limit, None).await?;
-    if key.is_used(&engine, "redrive-all", &service).await? {
+    if key.is_used(&engine, REDRIVE_ALL, &service).await? {
         return Ok(answer::json(&Redriven::default()));
     }
     let engine = &engine;
@@ -97,6 +99,9 @@ async fn redrive_all(
                 failed.push(RefusedLetter { place, error: error.message, abide_code: error.code.to_string() });
             }
         }
+    }
+    if failed.is_empty() {
+        key.finish(engine, REDRIVE_ALL, &service).await;
     }
     let more = page.next.is_some();
     Ok(answer::json(&Redriven { matched, succeeded, failed, more }))

@@ -1,7 +1,7 @@
 //! The names that the programs of the nodes define. During a deploy, the nodes run different programs.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use abide_model::id::PartitionKey;
 use abide_sdk::Registry;
@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::Cluster;
 use super::wire::NodeStatus;
+use crate::request::permission::Requirement;
 
 /// A name that a program defines.
 #[derive(Clone, Copy, Debug)]
@@ -49,6 +50,7 @@ impl CodeName<'_> {
 #[derive(Default)]
 pub(crate) struct OwnNames {
     hashes: Mutex<BTreeSet<u64>>,
+    access_rules: OnceLock<u64>,
 }
 
 impl OwnNames {
@@ -62,6 +64,7 @@ impl OwnNames {
 
     /// Adds all names of the bound services and their handlers.
     pub(crate) fn add_bound(&self, registry: &Registry) {
+        self.access_rules.get_or_init(|| hash_access_rules(registry));
         for code in registry.bound().chain(registry.bound_kept()) {
             let descriptor = code.descriptor();
             for service in descriptor.names() {
@@ -86,10 +89,30 @@ impl OwnNames {
         self.lock().contains(&name.hash())
     }
 
+    pub(crate) fn access_rules(&self) -> Option<u64> {
+        self.access_rules.get().copied()
+    }
+
     /// Returns the hashes in ascending order.
     pub(crate) fn hashes(&self) -> Vec<u64> {
         self.lock().iter().copied().collect()
     }
+}
+
+/// Hashes the `require` and `authorize` options of the bound handlers. Their order has no effect.
+fn hash_access_rules(registry: &Registry) -> u64 {
+    let mut hash = 0;
+    for code in registry.bound() {
+        let service = code.descriptor();
+        for (index, handler) in service.handlers.iter().enumerate() {
+            let requirement = Requirement::of(service, index);
+            let authorizes = service.authorizes(Some(index));
+            if requirement.is_some() || authorizes {
+                hash ^= PartitionKey::of(&format!("{}/{} {requirement:?} {authorizes}", service.name, handler.name)).0;
+            }
+        }
+    }
+    hash
 }
 
 /// The programs of the other running nodes, at one moment.

@@ -160,6 +160,12 @@ pub struct NodeStatus {
     /// The fingerprint of its program; 0 for builds up to level 13.
     #[prost(fixed64, tag = "52")]
     pub build: u64,
+    /// Whether its ingress ignores `require` and has received a request through a proxy.
+    #[prost(bool, tag = "60")]
+    pub has_open_proxy: bool,
+    /// The fingerprint of its handlers' `require` and `authorize` options; `None` for builds up to level 13.
+    #[prost(fixed64, optional, tag = "61")]
+    pub access_rules: Option<u64>,
 }
 
 /// The part of a node's status that describes one replica.

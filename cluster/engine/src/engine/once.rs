@@ -34,6 +34,11 @@ impl Engine {
         Ok(!matches!(self.0.router.order_at(own.partition_key, body).await?, Answer::Created(first) if first != own))
     }
 
+    /// Returns whether [`Engine::reserve`] has reserved a key.
+    pub async fn is_reserved(&self, key: OrderKey) -> Result<bool, EngineError> {
+        Ok(self.created_with(Some(key), self.0.router.partition(key.0)).await?.is_some())
+    }
+
     /// Returns the invocation that an earlier order with this key created in `partition`.
     pub(super) async fn created_with(
         &self,

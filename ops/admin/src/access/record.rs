@@ -80,6 +80,9 @@ impl<'a> RequestRecord<'a> {
             let is_admin = rule.role == Some(Role::Admin);
             self.class = Some(if is_admin { AuditClass::Administration } else { AuditClass::Operation });
             self.detail = rule.route.and_then(|route| subject(route.path, body));
+            // This line remains if the node dies between the change and its audit entry.
+            let by = self.identity.as_ref().map(|identity| identity.name.as_str());
+            tracing::info!(method = %self.method, path = self.path, by, "an order begins");
         } else if may_read && rule.shows_payloads() {
             self.class = Some(AuditClass::Access);
         }

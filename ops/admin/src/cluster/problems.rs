@@ -60,11 +60,13 @@ pub(super) fn find(view: &ClusterView) -> Vec<Problem> {
         found.extend(of_node(view, *node));
         found.extend(wrong_clock(view, *node));
         found.extend(certificates(view, *node));
+        found.extend(open_proxy(view, *node));
         found.extend(logs_ahead(view, *node));
         found.extend(view.full(*node).map(|(to, bound)| full(*node, to, bound)));
     }
     found.extend(few_nodes(view));
     found.extend(builds(view));
+    found.extend(access_rules(view));
     found.extend(super::backups::problems(view));
     found.extend(of_partitions(view));
     found.sort_by_key(|problem| problem.severity);
@@ -201,6 +203,27 @@ fn certificates(view: &ClusterView, node: NodeId) -> impl Iterator<Item = Proble
         };
         let cause = format!("the {name} certificate of {node} {verb} at {}", Millis(*at));
         Some(Problem::new(severity, vec![node.to_string()], cause).with_action("replace its files"))
+    })
+}
+
+/// Reports a node that ignores `require` for the clients of a proxy.
+fn open_proxy(view: &ClusterView, node: NodeId) -> Option<Problem> {
+    let status = &view.reports.get(&node).filter(|_| view.is_alive(node))?.status;
+    (status.has_open_proxy && status.tokens_required_version == 0).then(|| {
+        let cause = format!("a proxy forwards requests to {node}, which ignores `require` on loopback");
+        Problem::new(Severity::Warning, vec![node.to_string()], cause).with_action("set `auth.required`")
+    })
+}
+
+/// Reports live nodes whose programs protect their handlers differently. That is normal during a deploy.
+fn access_rules(view: &ClusterView) -> Option<Problem> {
+    let rules = |node: NodeId| view.reports.get(&node).filter(|_| view.is_alive(node))?.status.access_rules;
+    let own = rules(view.own_node)?;
+    let others = view.wanted.nodes.keys().filter(|node| rules(**node).is_some_and(|rules| rules != own));
+    let others: Vec<_> = others.map(ToString::to_string).collect();
+    (!others.is_empty()).then(|| {
+        let cause = format!("`require` or `authorize` differs between {} and {}", view.own_node, others.join(", "));
+        Problem::new(Severity::Note, others, cause).with_action("finish the deploy before you rely on a new rule")
     })
 }
 

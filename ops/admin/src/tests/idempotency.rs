@@ -1,3 +1,5 @@
+use abide_engine::engine::OrderKey;
+
 use super::*;
 
 pub(super) const SCHEDULE: &str = r#"{"every":"1d","service":"Counter","handler":"add","key":"s","input":1}"#;
@@ -68,4 +70,23 @@ async fn invoke_with_wait_returns_the_outcome_in_time() {
     assert_eq!(invoke("1m", r#"{"key":"k","input":4}"#).await.1["outcome"]["value"], "4");
     let (status, later) = invoke("10ms", r#"{"key":"k","input":4,"delay":"1h"}"#).await;
     assert_eq!((status, &later["outcome"]), (200, &Value::Null));
+}
+
+#[tokio::test]
+async fn repeat_of_an_interrupted_batch_is_a_conflict() {
+    let api = TestApi::default();
+    let restart = "/internal/invocations_batch_operations/restart-as-new";
+    for (order, subject, path, body) in [
+        ("redrive-all", "Counter", "/deadletters/Counter/redrive", ""),
+        ("restart-all", " handler=kept", restart, r#"{"filter":"handler=kept"}"#),
+    ] {
+        assert!(api.engine.reserve(OrderKey::new(order, subject, "k")).await.unwrap());
+        for (key, status) in [("k", 409), ("k", 409), ("new", 200), ("new", 200)] {
+            assert_eq!(
+                api.send(Method::POST, &format!("{path}?idempotency_key={key}"), body).await.0,
+                status,
+                "{path}"
+            );
+        }
+    }
 }

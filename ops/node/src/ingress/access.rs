@@ -20,6 +20,8 @@ use super::error::IngressError;
 use super::path::ResultTarget;
 use super::{query_token, target};
 
+const PROXY_HEADERS: [&str; 4] = ["forwarded", "x-forwarded-for", "x-forwarded-host", "x-real-ip"];
+
 /// Marks a request to the embedded service that may come from another machine, whatever `ingress.addr` is.
 #[derive(Clone, Copy)]
 pub(super) struct RemoteClient;
@@ -40,6 +42,12 @@ impl IngressCaller {
             Self::Verified(identity) => Some(identity),
             Self::Local | Self::Anonymous => None,
         }
+    }
+
+    /// Returns whether the caller counts as local only because a proxy runs on this machine. Development servers are
+    /// such proxies, so the node reports them instead of refusing.
+    pub(super) fn is_local_proxy(&self, head: &Parts) -> bool {
+        matches!(self, Self::Local) && PROXY_HEADERS.iter().any(|name| head.headers.contains_key(*name))
     }
 
     pub(super) fn requester(&self) -> Requester {

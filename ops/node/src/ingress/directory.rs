@@ -109,6 +109,8 @@ pub(super) struct PublicHandler {
     pub(super) request_priority: bool,
     /// Limits the warning about an ignored priority to one per handler.
     pub(super) priority_warning: Once,
+    /// Limits the warning about an ignored `?argument=` to one per handler.
+    pub(super) argument_warning: Once,
     /// The input type that a deployment declares. `None` means JSON.
     pub(super) takes: Option<Media>,
     /// The output type that a deployment declares. `None` means JSON.
@@ -229,6 +231,7 @@ impl ServiceEntry {
                 output_type: OutputType::of(&handler.output),
                 request_priority: options.request_priority.unwrap_or_default(),
                 priority_warning: Once::new(),
+                argument_warning: Once::new(),
                 credentials: options.credentials.unwrap_or(&PASSED_BY_DEFAULT),
                 run: handler.access == Access::Workflow,
                 metrics: HandlerMetrics::new(&descriptor.name, &handler.name),

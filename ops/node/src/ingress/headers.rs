@@ -134,6 +134,7 @@ mod tests {
             output_type,
             request_priority: true,
             priority_warning: std::sync::Once::new(),
+            argument_warning: std::sync::Once::new(),
             credentials,
             run: false,
             recent: None,

@@ -70,6 +70,9 @@ impl IngressState {
             let reason = "the index requires a role or claim, but this node verifies no tokens; set `auth.required`";
             return Err(NotPermitted(reason.to_owned()).into());
         }
+        if caller.is_local_proxy(head) && self.has_requirement(&path) {
+            self.engine.cluster().note_open_proxy();
+        }
         let query = parse_query(head, path)?;
         self.check_quotas(caller, &query.service, false)?;
         Ok(query)

@@ -52,6 +52,8 @@ impl IngressState {
             ResponseMode::Single => {
                 if handler.reads && head.method != Method::POST {
                     watch::apply_argument(head, &mut invoke)?;
+                } else if handler.is_deployed && head.method == Method::GET {
+                    watch::warn_of_ignored_argument(head, handler, &invoke);
                 }
                 observed.span.begin(&self.engine, &head.method, &mut invoke, send);
                 if send { Box::pin(self.send(invoke)).await } else { self.call(invoke, handler).await }

@@ -61,6 +61,9 @@ impl IngressState {
             Ok(IngressRoute::Health | IngressRoute::Ready) => IngressCaller::Anonymous,
             _ => self.authenticate(head).await?,
         };
+        if directory.has_requirements && caller.is_local_proxy(head) {
+            self.engine.cluster().note_open_proxy();
+        }
         self.count_request(&caller)?;
         if let Err(PathError::UnknownService(service)) = &route {
             caller.check_service(service)?;

@@ -92,6 +92,19 @@ pub(super) fn apply_argument(head: &Parts, invoke: &mut InvokeRequest) -> Result
     Ok(())
 }
 
+/// A deployment may read the parameter from its path header, so the request is not refused.
+pub(super) fn warn_of_ignored_argument(head: &Parts, handler: &PublicHandler, invoke: &InvokeRequest) {
+    if invoke.input.is_empty() && delay::parameter(head.uri.query().unwrap_or_default(), ARGUMENT).is_some() {
+        handler.argument_warning.call_once(|| {
+            tracing::warn!(
+                service = invoke.service,
+                handler = invoke.handler,
+                "`?argument=` is not the input of a deployment's handler; send the input as the body of a POST"
+            );
+        });
+    }
+}
+
 fn check_parameters(head: &Parts) -> Result<(), IngressError> {
     let pairs = head.uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
     let mut names = pairs.map(|pair| pair.split_once('=').map_or(pair, |(name, _)| name));

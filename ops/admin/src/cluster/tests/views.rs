@@ -288,3 +288,17 @@ async fn certificates_near_their_expiry_are_problems() {
     assert!(text[0].starts_with("bad: the admin certificate of n2 expired at "), "{text:?}");
     assert!(text[1].starts_with("warning: the ingress certificate of n2 expires at "), "{text:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn access_rules_that_do_not_hold_everywhere_are_problems() {
+    let fake = three();
+    fake.report(1, |status| status.access_rules = Some(1));
+    fake.report(2, |status| status.access_rules = Some(1));
+    assert!(texts(&fake.get("/cluster").await).is_empty());
+    fake.report(2, |status| status.access_rules = Some(0));
+    fake.report(3, |status| status.has_open_proxy = true);
+    let text = texts(&fake.get("/cluster").await);
+    assert_eq!(text.len(), 2, "{text:?}");
+    assert!(text[0].starts_with("warning: a proxy forwards requests to n3"), "{text:?}");
+    assert!(text[1].starts_with("note: `require` or `authorize` differs between n1 and n2"), "{text:?}");
+}

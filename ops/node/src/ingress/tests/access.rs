@@ -287,3 +287,13 @@ async fn token_over_its_quota_is_refused_by_name_while_others_pass() {
         ingress.until_status(&token, "POST /Greeter/prioritized", 200).await;
     }
 }
+
+#[tokio::test]
+async fn requirement_behind_a_local_proxy_passes_and_is_reported() {
+    let ingress = TestIngress::restricted(settings(), false).await;
+    for (header, is_reported) in [("x-other", false), ("x-forwarded-for", true)] {
+        let line = format!("POST /Invoice/{header}/run");
+        assert_eq!(request(ingress.addr, &line, &[(header, "192.0.2.1")], "").await.status, 200);
+        assert_eq!(ingress.node.engine.cluster().has_open_proxy(), is_reported);
+    }
+}
