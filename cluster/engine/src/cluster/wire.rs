@@ -86,6 +86,7 @@ pub struct GroupChange {
 
 /// A node's periodic status report.
 #[derive(Clone, PartialEq, Eq, Message)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent fields of a wire format")]
 pub struct NodeStatus {
     /// Distinguishes this process from earlier ones of the node.
     #[prost(uint64, tag = "1")]
