@@ -16,6 +16,8 @@ pub struct Fault {
     /// The name of the service or schedule.
     pub name: String,
     pub count: u64,
+    /// Dead letters that the limit has dropped so far.
+    pub dropped: u64,
     pub since: Option<Time>,
     /// The message of one failure.
     pub message: String,
@@ -41,7 +43,13 @@ pub fn letter_faults(view: &dyn RawView, last: Option<&[u8]>) -> Result<FaultPag
             view.scan_bytes::<Letters>(&from, &to, &mut |(name, _), letter| {
                 has_budget = inputs.take(letter.input.len());
                 let message = letter.failure.unwrap_or_default().message;
-                found.push(Fault { name, count: bounds.count, since: Some(time(letter.failed_at)), message });
+                found.push(Fault {
+                    name,
+                    count: bounds.count,
+                    dropped: bounds.dropped,
+                    since: Some(time(letter.failed_at)),
+                    message,
+                });
                 ControlFlow::Break(())
             })?;
         }
@@ -62,6 +70,7 @@ pub fn schedule_faults(view: &dyn RawView, last: Option<&[u8]>) -> Result<FaultP
             found.push(Fault {
                 name: row.definition.unwrap_or_default().name,
                 count: row.failed,
+                dropped: 0,
                 since: (row.failing_since > 0).then(|| time(row.failing_since)),
                 message: row.last_fault,
             });

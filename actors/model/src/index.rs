@@ -204,6 +204,9 @@ pub struct IndexDefinitionRow {
     /// The row key of the next object whose claim is recorded or released, until that walk ends.
     #[prost(bytes = "bytes", optional, tag = "7")]
     pub claim_cursor: Option<Bytes>,
+    /// Whether some stored value of any partition may still lack its claim. Since [`crate::level::POSTPONED_TURNS`].
+    #[prost(bool, tag = "8")]
+    pub lacks_claims: bool,
     /// Log time of the latest order to add the index. Each node sends one when it starts.
     #[prost(uint64, tag = "14")]
     pub declared_at: u64,
@@ -232,12 +235,20 @@ pub struct IndexOrder {
     pub origin: i32,
     #[prost(bool, tag = "3")]
     pub drops: bool,
+    /// Whether the order only clears [`IndexDefinitionRow::lacks_claims`].
+    #[prost(bool, tag = "4")]
+    pub confirms_claims: bool,
 }
 
 impl IndexOrder {
     #[must_use]
     pub fn adding(definition: IndexDefinition, origin: IndexOrigin) -> Self {
-        Self { definition, origin: origin.into(), drops: false }
+        Self { definition, origin: origin.into(), ..Self::default() }
+    }
+
+    #[must_use]
+    pub fn confirming(definition: IndexDefinition) -> Self {
+        Self { definition, confirms_claims: true, ..Self::default() }
     }
 
     #[must_use]

@@ -38,6 +38,9 @@
 //! | 22 | [`AuditEntries`] | class u8, seq u64 | an entry of the audit log |
 //! | 23 | [`AuditBounds`] | class u8 | bounds of its entries |
 //! | 24 | [`Holds`] | – | pauses and quarantines |
+//! | 25 | [`ErasureSpreads`] | erasure | the partitions that may not have begun it |
+//! | 26 | [`TrackedServices`] | service | whether all its results are in the next table |
+//! | 27 | [`ResultKeys`] | service, key, invocation | – (an erasure of the key removes this result) |
 //! | 28 | [`Receipts`] | hash of an idempotency key | the invocation that an order created |
 //! | 29 | [`Entries`] | service, key, collection, encoded key | an entry of a map or log |
 //! | 2A | [`Limits`] | limit | the counts of a cluster-wide limit |
@@ -58,7 +61,7 @@
 //! | 3A | [`IndexCounts`] | index u64, scope, first value | the number of those rows |
 //! | 3B | [`LaterParts`] | invocation | the requests of the parts after it |
 //! | 3C | [`Prepared`] | invocation | a turn that waits for its commit |
-//! | 3D | [`Claims`] | index u64, hash of a value, key | – (the object has this unique value) |
+//! | 3D | [`Claims`] | index u64, hash of a value, key | whether the object has only reserved this unique value |
 //! | 3E | [`Duplicates`] | index u64, hash of a value | – (several objects have it) |
 
 mod encoding;
@@ -81,11 +84,14 @@ pub use crate::cluster::{
 use crate::codec;
 use crate::collection::{self, CollectionId, EntryRow};
 use crate::command::{OutboxMessage, Priority, Receipt};
-use crate::erasure::{ActiveErasureRow, ErasedRequestRow, ErasureId, ErasureRow, HeldRow, UnauditedRow};
+use crate::erasure::{
+    ActiveErasureRow, ErasedRequestRow, ErasureId, ErasureRow, ErasureSpreadRow, HeldRow, TrackedServiceRow,
+    UnauditedRow,
+};
 use crate::feed::{FeedChangeRow, FeedRow, FeedSubjectRow};
 use crate::hold::HoldsRow;
 use crate::id::{InvocationId, Millis, NodeId, ObjectId, PartitionId, ScheduleId};
-use crate::index::claim::UniqueValue;
+use crate::index::claim::{ClaimRow, UniqueValue};
 use crate::index::{IndexDefinitionRow, IndexId, IndexRow};
 use crate::permit::{Claimant, LimitId, LimitRow, PermitKey, PermitRow};
 use crate::raw::{ReadError, RowKey};
@@ -472,6 +478,26 @@ table! {
 }
 
 table! {
+    /// This table and the two after it exist since [`crate::level::COMPLETE_ERASURES`].
+    ErasureSpreads, 0x25, "erasure spreads", ErasureId => ErasureSpreadRow,
+    |key, out| { Erasures::write_key(key, out); }, |parts| { Erasures::read_key(parts) },
+    |_key, _value| RowOwner::AllChildren
+}
+table! {
+    /// The services that have had an erasure of a prefix.
+    TrackedServices, 0x26, "tracked services", String => TrackedServiceRow,
+    |key, out| { out.text(key); }, |parts| { parts.text() },
+    |_key, _value| RowOwner::AllChildren
+}
+table! {
+    /// The results of tracked services by their key, and those of transactions by the keys of their later parts.
+    ResultKeys, 0x27, "result keys", (ObjectId, InvocationId) => Empty,
+    |key, out| { Objects::write_key(&key.0, out); out.invocation(key.1); },
+    |parts| { Some((Objects::read_key(parts)?, parts.invocation()?)) },
+    |key, _value| RowOwner::invocation(key.1)
+}
+
+table! {
     /// The idempotency keys of the orders of the last day. Since [`crate::level::RECEIPTS`].
     Receipts, 0x28, "receipts", InvocationId => Receipt,
     |key, out| { out.invocation(*key); }, |parts| { parts.invocation() },
@@ -615,7 +641,7 @@ table! {
 }
 table! {
     /// The keys of the objects that claim each value, in the partition of the value.
-    Claims, 0x3D, "claims", (UniqueValue, String) => Empty,
+    Claims, 0x3D, "claims", (UniqueValue, String) => ClaimRow,
     |key, out| { key.0.write_key(out); out.text(&key.1); },
     |parts| { Some((UniqueValue::read_key(parts)?, parts.text()?)) },
     |key, _value| RowOwner::Hash(key.0.partition_key())

@@ -4,12 +4,14 @@
 //! represents the transaction: it has the id, the result and the requests of the later parts. A *position* is a part's
 //! place in the caller's list, from 0.
 
+mod obstacle;
 mod request;
 pub mod results;
 
 use bytes::Bytes;
 use prost::Message;
 
+pub use self::obstacle::Obstacle;
 pub use self::request::{PartRequest, encode, parse};
 use crate::command::{Access, Invoke, Target, Turn};
 use crate::id::{InvocationId, PartitionKey};
@@ -60,6 +62,10 @@ pub struct PartLink {
     /// Set if a flow has requested an invalid transaction. The machine refuses it, so the flow receives an error.
     #[prost(message, optional, tag = "4")]
     pub refusal: Option<Failure>,
+    /// Time that later parts wait for their keys, in ms. It is 0 in a first part until it grows, and in all parts
+    /// before [`crate::level::POSTPONED_TURNS`].
+    #[prost(uint64, tag = "5")]
+    pub patience_ms: u64,
 }
 
 impl PartLink {

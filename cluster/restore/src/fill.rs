@@ -120,7 +120,8 @@ pub async fn fill<S: StateStore>(
         if let Some(risks) = &mut risks {
             let log_time = Millis(partition.applied.log_time);
             risks.prepared.extend(transactions::prepared_turns(store, partition.id.partition)?);
-            risks.unique_fields.extend(transactions::reset_claims(store, partition.id.partition, log_time)?);
+            let level = partition.manifest.meta.features.max(partition.applied.entry_version);
+            risks.unique_fields.extend(transactions::reset_claims(store, partition.id.partition, log_time, level)?);
             schedules::forget_lost_runs(store, partition.id.partition, repository.cluster().partitions)?;
         }
     }

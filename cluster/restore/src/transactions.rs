@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use abide_model::id::{InvocationId, Millis, PartitionId};
 use abide_model::index::IndexPhase;
+use abide_model::level::POSTPONED_TURNS;
 use abide_model::table::{
     Claims, Duplicates, Empty, Expiries, Expiry, ExpiryKey, IndexDefinitions, Invocations, Prepared, Table,
 };
@@ -52,6 +53,7 @@ pub(crate) fn reset_claims<S: StateStore>(
     store: &Arc<S>,
     partition: PartitionId,
     log_time: Millis,
+    level: u32,
 ) -> Result<Vec<String>, RestoreError> {
     clear::<S, Claims>(store, partition)?;
     clear::<S, Duplicates>(store, partition)?;
@@ -66,6 +68,7 @@ pub(crate) fn reset_claims<S: StateStore>(
             writes.push(put::<Expiries>(&ExpiryKey { due: log_time, what: Expiry::Index(id) }, &Empty {}));
         }
         row.claim_cursor = Some(Bytes::new());
+        row.lacks_claims = level >= u32::from(POSTPONED_TURNS);
         writes.push(put::<IndexDefinitions>(&id, &row));
         Ok(writes)
     })?;

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use abide_model::access::AccessRow;
 use abide_model::codec;
 use abide_model::collection::{
     CollectionChange, CollectionHead, CollectionId, CollectionRow, EntryAnswer, ReadEntries,
@@ -17,13 +18,13 @@ use abide_model::command::{
 };
 use abide_model::erasure::{Erasure, ErasureId, ErasureOrder, KeySelection};
 use abide_model::id::{InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
-use abide_model::index::claim::UniqueValue;
+use abide_model::index::claim::{ClaimRow, UniqueValue};
 use abide_model::index::{IndexDefinition, IndexField, IndexOrder, IndexOrigin, ValueKind};
 use abide_model::protocol::{Code, RawMessage};
 use abide_model::table::{
-    ActiveErasures, Applied, AppliedRow, Claims, Completions, Direction, Duplicates, Empty, InvocationRow, Invocations,
-    JournalRow, Journals, LogRestore, ObjectRow, Objects, Outbox, Prepared, RestoredLogRow, RestoredLogs, SequenceRow,
-    Sequences, SettingRow, Settings, Table,
+    AccessPolicy, ActiveErasures, Applied, AppliedRow, Claims, Completions, Direction, Duplicates, Empty,
+    InvocationRow, Invocations, JournalRow, Journals, LogRestore, ObjectRow, Objects, Outbox, Prepared, RestoredLogRow,
+    RestoredLogs, SequenceRow, Sequences, SettingRow, Settings, Table,
 };
 use abide_model::transaction::PreparedRow;
 use abide_model::view::View;
@@ -35,6 +36,7 @@ use abide_storage::{
     LogStore, LogWrite, MemLog, MemState, Overlay, StateStore,
 };
 use bytes::Bytes;
+use futures_util::TryStreamExt as _;
 
 const P0: PartitionId = PartitionId(0);
 const P1: PartitionId = PartitionId(1);
@@ -166,6 +168,17 @@ async fn restored_folder_belongs_to_founding_node() {
     drop(found);
     // A restore never overwrites a node's folder.
     assert_eq!(restore(&repository, &order(&data)).await.unwrap_err().code(), "RS001");
+}
+
+#[tokio::test]
+async fn snapshot_of_meta_has_the_policy_without_the_session_key() {
+    let repository = repository().await;
+    let public = AccessRow { required: true, version: 3, ..AccessRow::default() };
+    let policy = row::<AccessPolicy>(&(), &AccessRow { session_key: vec![7; 32], ..public.clone() });
+    let id = save(&repository, PartitionId::META, 30, codec::features(), vec![policy]).await;
+    let manifest = repository.manifest(id).await.unwrap();
+    let parts: Vec<_> = repository.read(&manifest).try_collect().await.unwrap();
+    assert!(parts.into_iter().flatten().any(|saved| saved == row::<AccessPolicy>(&(), &public)));
 }
 
 #[tokio::test]
@@ -687,7 +700,7 @@ async fn only_mismatched_snapshots_list_prepared_turns_and_record_claims_again()
         let repository = repository().await;
         let folder = tempfile::tempdir().unwrap();
         let rows = vec![
-            row::<Claims>(&(unreleased, "gone".to_owned()), &Empty {}),
+            row::<Claims>(&(unreleased, "gone".to_owned()), &ClaimRow::default()),
             row::<Duplicates>(&unreleased, &Empty {}),
             row::<Prepared>(&turn, &PreparedRow::default()),
             sequences(Direction::Sent, P0, lost),

@@ -78,7 +78,11 @@ pub(crate) fn risk_warnings(risks: &TransactionRisks) -> Vec<String> {
         lines.push(format!("  … and {} more", risks.prepared.len() - TURNS_SHOWN_MAX));
     }
     lines.extend(risks.unique_fields.iter().map(|field| {
-        format!("The unique field {} accepts duplicates until the new cluster has read its objects.", clean(field))
+        format!(
+            "The unique field {} is recorded again. New values wait for that, but are not fully checked if the \
+             snapshots are from an earlier release.",
+            clean(field)
+        )
     }));
     lines
 }

@@ -18,8 +18,10 @@ mod letter;
 mod order;
 mod part;
 mod permit;
+mod postpone;
 mod promise;
 mod restart;
+mod retries;
 mod schedule;
 mod ticket;
 mod timer;
@@ -152,6 +154,7 @@ pub(crate) struct InvocationModel {
     times: (u64, u64),
     failures: u32,
     last_failure: Option<Failure>,
+    retries: abide_model::retries::StepRetries,
     /// The last failed attempts and the total count.
     history: FailuresRow,
     seq: Option<u64>,
@@ -263,7 +266,7 @@ impl PartitionModel {
             Some(Body::Letter(order)) => self.letter_order(&order),
             Some(Body::Schedule(order)) => return self.schedule_order(*order),
             Some(Body::Erasure(order)) => self.order_erasure(order.start),
-            Some(Body::Index(order)) => self.unique.add_index(&order.definition),
+            Some(Body::Index(order)) => self.unique.order(&order),
             Some(Body::Meta(_) | Body::Feed(_)) | None => {}
         }
         Ok(())
@@ -288,7 +291,7 @@ impl PartitionModel {
 
     fn take(&mut self, message: OutboxMessage) {
         match message.body {
-            Some(OutboxBody::Invoke(invoke)) => self.accept(&invoke),
+            Some(OutboxBody::Invoke(invoke)) => self.accept_unless_cyclic(*invoke),
             Some(OutboxBody::Response(response)) => self.response(response),
             Some(OutboxBody::Signal(signal)) => self.signal(&signal),
             Some(OutboxBody::Control(control)) => self.control(&control),
@@ -350,8 +353,7 @@ impl PartitionModel {
             self.set(id, ModelStatus::Scheduled(invoke.execute_at));
             self.timers.insert(Timer::start(invoke.execute_at, id));
         } else {
-            self.admit(id);
-            self.limit_wait(id);
+            self.admit_with_deadline(id);
         }
     }
 
@@ -379,6 +381,7 @@ impl PartitionModel {
             times: (self.log_time, 0),
             failures: 0,
             last_failure: None,
+            retries: abide_model::retries::StepRetries::default(),
             history: FailuresRow::default(),
             seq: None,
             incarnation: self.lives,
@@ -424,6 +427,7 @@ impl PartitionModel {
                 inv.times.1 = self.log_time;
             }
             inv.attempt += 1;
+            inv.retries.wake = None;
         }
     }
 
@@ -447,6 +451,10 @@ impl PartitionModel {
             && ids.contains(id_of_note)
         {
             self.start(id);
+        } else if let (Some(wake), Some(id_of_note)) = (&inv.retries.wake, &note.id)
+            && wake.awaiting.includes(id_of_note)
+        {
+            self.wake_before_retry(id);
         }
     }
 

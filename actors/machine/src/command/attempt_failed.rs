@@ -7,11 +7,12 @@
 //! | direct turn of a key that is being erased | held; the failure does not count, and the activation is invalid |
 //! | an outdated attempt, or a turn that does not hold its key | ignored |
 //! | a higher priority overtook a turn that ran early | the activation is invalid; the turn is offered again |
-//! | a part of a transaction | it fails, because earlier parts hold their keys |
+//! | a part of a transaction | it fails, because earlier parts hold their keys; see [`postpone`] if no code ran |
 //! | the handler has another form, and the journal has no command | starts again in that form ([`form`]) |
 //! | a restart does not match its kept entries | it fails ([`kept`]) |
 //! | the policy retries | backs off until a timer starts the next attempt |
 //! | the policy pauses | paused until an operator acts |
+//! | either of these, and the flow awaits other operations | their results also start it ([`retries`]) |
 //! | the policy gives up | the failure becomes the outcome |
 
 mod form;
@@ -21,18 +22,16 @@ use abide_model::effect::{Answer, Effect};
 use abide_model::error::INVALID_REQUEST;
 use abide_model::id::InvocationId;
 use abide_model::level;
-use abide_model::limits::FAILURES_KEPT;
 use abide_model::protocol::Failure;
-use abide_model::table::{
-    Empty, FailedAttempt, Failures, FailuresRow, InvocationRow, Invocations, Objects, Status, TimerKey,
-};
+use abide_model::table::{Empty, InvocationRow, Invocations, Objects, Status, TimerKey};
 use abide_model::trace::SpanOutcome;
+use abide_model::transaction::Obstacle;
 use abide_model::view::{ReadError, View};
 
 use crate::rule::accept::{self, First};
 use crate::rule::complete::{EndCause, Record};
 use crate::rule::control::kept;
-use crate::rule::{complete, erasure, mailbox, part, start, trace};
+use crate::rule::{complete, erasure, mailbox, part, permit, postpone, retries, start, trace};
 use crate::txn::Txn;
 
 pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, failed: AttemptFailed) -> Result<(), ReadError> {
@@ -64,8 +63,8 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, failed: Attempt
         return offer_overtaken(txn, id, &row, &failed);
     }
     if part::of(&row).is_some() {
-        let outcome = Outcome::failure(failed.failure.unwrap_or_default());
-        return complete::complete(txn, id, &row, outcome, EndCause::Flow, Record::Retained);
+        let obstacle = failed.uncounted.then_some(Obstacle::MissingCode);
+        return postpone::or_fail(txn, id, &row, failed.failure.unwrap_or_default(), obstacle);
     }
     if let Some(registered) = &failed.registered
         && txn.changes_forms()
@@ -87,9 +86,15 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, failed: Attempt
         row.failures += 1;
     }
     row.last_failure = Some(failed.failure.clone().unwrap_or_default());
-    remember(txn, id, &mut row, &failed)?;
-    let code = failed.failure.as_ref().map_or(0, |failure| failure.code);
-    trace::end_attempt(txn, id, &mut row, SpanOutcome::Failure(code));
+    record(txn, id, &mut row, &failed)?;
+    if let Some(wake) = row.retry_wake().filter(|_| !matches!(failed.next, Some(Next::Fail(_))))
+        && retries::has_arrived(txn, id, &row, &wake.awaiting, wake.seen)?
+    {
+        let awaited = wake.awaiting.completions.clone();
+        permit::release_steps(txn, id, &mut row, |claim| !awaited.contains(&claim.request.completion));
+        start::start(txn, id, &mut row);
+        return Ok(());
+    }
     match failed.next {
         Some(Next::RetryAfter(ms)) => {
             let due = txn.now().plus(ms.max(1));
@@ -105,30 +110,28 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, failed: Attempt
     Ok(())
 }
 
-/// Adds the attempt to the bounded history of failures. The caller writes the row.
-fn remember<V: View>(
+/// Records the end of the attempt, and the retries of its steps. The caller writes the row.
+fn record<V: View>(
     txn: &mut Txn<'_, V>,
     id: InvocationId,
     row: &mut InvocationRow,
     failed: &AttemptFailed,
 ) -> Result<(), ReadError> {
-    let mut history =
-        if row.has_failures { txn.get::<Failures>(&id)?.unwrap_or_default() } else { FailuresRow::default() };
-    history.total += 1;
-    history.attempts.push(FailedAttempt {
-        attempt: row.attempt,
-        at: txn.now().0,
-        failure: failed.failure.clone(),
-        journal_len: row.journal_len,
-        next: failed.next,
-    });
-    let surplus = history.attempts.len().saturating_sub(FAILURES_KEPT);
-    if surplus > 0 && txn.has_level(level::FIRST_FAILURE_TIMES) {
-        history.first_at = history.since();
+    if let Some(retries) = &failed.retries
+        && txn.has_level(level::STEP_RETRIES)
+        && accept::can_listen(row)
+    {
+        row.retries = Some(retries.clone());
+        if failed.uncounted {
+            // The flow only returns to its wait. Its progress in this attempt may have reset the count.
+            row.failures = retries.steps.iter().map(|step| step.failures).fold(row.failures, u32::max);
+            trace::end_attempt(txn, id, row, SpanOutcome::Suspended);
+            return Ok(());
+        }
     }
-    history.attempts.drain(..surplus);
-    row.has_failures = true;
-    txn.put::<Failures>(&id, &history);
+    start::remember_failure(txn, id, row, failed.failure.clone(), failed.next)?;
+    let code = failed.failure.as_ref().map_or(0, |failure| failure.code);
+    trace::end_attempt(txn, id, row, SpanOutcome::Failure(code));
     Ok(())
 }
 

@@ -10,7 +10,7 @@ use abide_model::table::{Completions, Invocations, Status, Table, TimerKey, Time
 use abide_model::view::{ReadError, View};
 
 use crate::rule::sleeps::slept;
-use crate::rule::{accept, expiry, notify, part, schedule, start, takeover, trace};
+use crate::rule::{accept, expiry, notify, part, postpone, retries, schedule, start, takeover, trace};
 use crate::txn::Txn;
 
 pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
@@ -67,8 +67,8 @@ fn fire<V: View>(txn: &mut Txn<'_, V>, timer: TimerKey) -> Result<(), ReadError>
             accept::admit(txn, id, &mut row, work)
         }
         TimerKind::Retry if row.status == Some(Status::BackingOff(timer.due.0)) => {
-            start::start(txn, id, &mut row);
-            Ok(())
+            retries::mark_due(&mut row);
+            postpone::retry(txn, id, &mut row)
         }
         TimerKind::KeyWait => part::end_wait(txn, id, &row),
         TimerKind::Wake => {

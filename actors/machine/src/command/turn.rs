@@ -23,13 +23,16 @@ use abide_model::id::{ActivationId, InvocationId, Millis, ObjectId};
 use abide_model::limits;
 use abide_model::protocol::Failure;
 use abide_model::table::{Invocations, ObjectRow, Objects, Status};
+use abide_model::transaction::Obstacle;
 use abide_model::view::{ReadError, View};
 use bytes::Bytes;
 
 use crate::rule::accept::{self, First};
 use crate::rule::complete::{EndCause, Record};
 use crate::rule::index::unique;
-use crate::rule::{caller, collection, complete, erasure, mailbox, part, prepared, record, removal, state, state_size};
+use crate::rule::{
+    caller, collection, complete, erasure, mailbox, part, postpone, prepared, record, removal, state, state_size,
+};
 use crate::txn::Txn;
 
 pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, mut turn: Turn) -> Result<(), ReadError> {
@@ -157,12 +160,15 @@ fn from_mailbox<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, turn: Turn) -> 
     }
     let failure = excess(&turn, txn.sizes())
         .or(state_excess(txn, object.as_ref().zip(state.as_ref()), &turn)?)
-        .or_else(|| part::excess(&row, turn.outcome.as_ref()))
-        .or_else(|| unique::add_missing(txn, &turn));
+        .or_else(|| part::excess(&row, turn.outcome.as_ref()));
     if let Some(failure) = failure {
         // A retry would exceed the limit again, so the invocation fails.
         reject(txn, object, &turn);
         return complete::complete(txn, id, &row, Outcome::failure(failure), EndCause::Flow, Record::Retained);
+    }
+    if let Some(failure) = unique::add_missing(txn, &turn) {
+        reject(txn, object, &turn);
+        return postpone::or_fail(txn, id, &row, failure, Some(Obstacle::MissingCode));
     }
     let reservations = match &object {
         Some(object) if !turn.unique.is_empty() => unique::reservations(txn, object, &turn)?,
@@ -171,6 +177,9 @@ fn from_mailbox<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, turn: Turn) -> 
     let has_successor = part::of(&row).is_some_and(|part| !part.later.is_empty());
     if (has_successor || !reservations.is_empty()) && !turn.outcome.as_ref().is_some_and(Outcome::is_failure) {
         reject(txn, object, &turn);
+        if let Some(failure) = unique::refuse_unchecked(txn, &reservations) {
+            return postpone::or_complete(txn, id, &row, Outcome::failure(failure), Some(Obstacle::IndexBuild));
+        }
         return prepared::begin(txn, id, row, turn, reservations);
     }
     record::commit(txn, id, object.as_ref().zip(state), &turn, row.state_ttl_ms, &row.caller)?;

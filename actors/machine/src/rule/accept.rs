@@ -139,8 +139,7 @@ fn accept_with<V: View>(
     }
     // An insert lets the overlay drop the row if the invocation ends before the next checkpoint.
     txn.insert::<Invocations>(&id, &row);
-    admit(txn, id, &mut row, work)?;
-    part::limit_wait(txn, id, &row)
+    if work.target.part.is_some() { part::admit(txn, id, &mut row, work) } else { admit(txn, id, &mut row, work) }
 }
 
 /// Queues or starts an accepted invocation, or holds it for an erasure.

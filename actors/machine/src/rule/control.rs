@@ -1,4 +1,4 @@
-//! Orders of an operator, or of a parent that is killed.
+//! Orders of an operator, or of a parent that is cancelled or killed.
 //!
 //! *pending* means queued after other invocations in the mailbox. *first* means a turn at the front that the log has
 //! not started. A flow at the front is running.
@@ -10,7 +10,7 @@
 //! | running | signal appended; a turn ends | ends | paused, the attempt is stopped | nothing to do | 409 | 409 | 409 |
 //! | backing off | signal appended, started; a turn ends | ends | paused | started | 409 | 409 | 409 |
 //! | suspended | signal appended; started if it awaits the signal | ends | paused | started | 409 | 409 | 409 |
-//! | paused | signal appended, started; a turn ends | ends | nothing to do | started | 409 | 409 | 409 |
+//! | paused | signal appended, started; a turn ends | ends | its operations no longer start it | started | 409 | 409 | 409 |
 //! | completed | already completed | already completed | already completed | already completed | a new invocation | already completed | removed |
 //! | unknown | not found | not found | not found | not found | not found | not found | not found |
 //!
@@ -40,25 +40,20 @@ pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, control: &Control) -> Res
         ReadError("an order in the log is of a kind this build does not know: start the newer build".into())
     })?;
     let Some(id) = InvocationId::from_bytes(&control.target) else { return Ok(Answer::NotFound) };
+    if let Some(creator) = &control.creator
+        && txn.get::<Invocations>(&id)?.is_none_or(|row| row.invoked_by != *creator)
+    {
+        return Ok(Answer::NotFound);
+    }
     match verb {
-        Verb::Cancel => signal::deliver(
-            txn,
-            &Signal {
-                target: control.target.clone(),
-                signal: Some(SignalId::Index(SIGNAL_CANCEL)),
-                result: Some(SignalResult::Void(Void {})),
-                ..Signal::default()
-            },
-        ),
+        Verb::Cancel => cancel(txn, control),
         Verb::Kill => unfinished(txn, id, kill::kill),
         Verb::Commit | Verb::Abort => unfinished(txn, id, |txn, id, row| prepared::resolve(txn, id, &row, verb)),
         Verb::Pause | Verb::Resume if txn.get::<Invocations>(&id)?.is_some_and(|row| row.is_prepared()) => {
             Ok(prepared::refuse_order(id))
         }
         Verb::Pause => unfinished(txn, id, |txn, id, row| Ok(pause::pause(txn, id, row))),
-        Verb::Resume => {
-            unfinished(txn, id, |txn, id, row| Ok(resume::resume(txn, id, row, control.version.as_deref())))
-        }
+        Verb::Resume => unfinished(txn, id, |txn, id, row| resume::resume(txn, id, row, control.version.as_deref())),
         Verb::Reschedule => {
             unfinished(txn, id, |txn, id, row| reschedule::reschedule(txn, id, row, control.execute_at))
         }
@@ -73,6 +68,19 @@ pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, control: &Control) -> Res
             _ => completed(txn, id, "restarted", |txn, id, row| restart::restart(txn, id, &row, control)),
         },
     }
+}
+
+fn cancel<V: View>(txn: &mut Txn<'_, V>, control: &Control) -> Result<Answer, ReadError> {
+    let signal = Signal {
+        target: control.target.clone(),
+        signal: Some(SignalId::Index(SIGNAL_CANCEL)),
+        result: Some(SignalResult::Void(Void {})),
+        ..Signal::default()
+    };
+    if control.creator.is_some() {
+        return signal::deliver_committed(txn, &signal).map(|()| Answer::Appended);
+    }
+    signal::deliver(txn, &signal)
 }
 
 fn unfinished<V: View>(

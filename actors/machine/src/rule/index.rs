@@ -21,6 +21,7 @@ use std::ops::ControlFlow;
 
 use abide_model::effect::Answer;
 use abide_model::index::{IndexDefinitionRow, IndexId, IndexOrder, IndexOrigin, IndexPhase};
+use abide_model::level;
 use abide_model::limits::{INDEX_VERSIONS_MAX, INDEX_VERSIONS_PER_SERVICE_MAX};
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{IndexDefinitions, Objects, Table as _};
@@ -110,10 +111,11 @@ pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: IndexOrder) -> Ans
     let now = txn.now().0;
     let index = match txn.indexes.position(id) {
         Ok(position) => &mut txn.indexes.indexes[position],
-        Err(_) if order.drops => return Answer::Done,
+        Err(_) if order.drops || order.confirms_claims => return Answer::Done,
         Err(position) => return add(txn, position, order),
     };
     match index.row.phase() {
+        _ if order.confirms_claims => index.row.lacks_claims &= index.row.claim_cursor.is_some(),
         IndexPhase::Dropping if order.drops => return Answer::Done,
         IndexPhase::Dropping => {
             let name = order.definition.name;
@@ -158,6 +160,7 @@ fn add<V: View>(txn: &mut Txn<'_, V>, position: usize, order: IndexOrder) -> Ans
     }
     let mut row = IndexDefinitionRow {
         claim_cursor: order.definition.is_unique.then(Bytes::new),
+        lacks_claims: order.definition.is_unique && txn.has_level(level::POSTPONED_TURNS),
         definition: order.definition,
         origin: order.origin,
         created_at: txn.now().0,

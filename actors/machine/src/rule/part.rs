@@ -1,22 +1,25 @@
 //! The parts of a transaction, from their acceptance to their end. [`super::prepared`] decides their outcome.
 //!
 //! Every part is an exclusive turn, even a read. All transactions take their keys in one order, so they never wait for
-//! each other in a cycle. An exclusive flow can close a cycle, so a part waits only [`PART_WAIT_MS`] for its key.
+//! each other in a cycle. An exclusive flow can close a cycle, so a part waits only a limited time for its key.
+//! [`postpone`] then decides whether the transaction tries again.
 
 use abide_model::command::{Form, Invoke, OutboxBody, Outcome, OutcomeKind, Sink, Target};
+use abide_model::effect::Work;
 use abide_model::error::{INVALID_REQUEST, KEY_BUSY, TOO_LARGE, UNSUPPORTED};
 use abide_model::id::{InvocationId, Millis};
+use abide_model::level;
 use abide_model::limits::{PART_BYTES_MAX, PART_WAIT_MS, PARTS_MAX};
 use abide_model::protocol::Failure;
-use abide_model::table::{InvocationRow, LaterParts, Objects, TimerKey, TimerKind, Timers};
+use abide_model::table::{InvocationRow, Invocations, LaterParts, Objects, TimerKey, TimerKind, Timers};
 use abide_model::trace::{TraceContext, set_traceparent};
-use abide_model::transaction::{LaterPartsRow, PartLink, results};
+use abide_model::transaction::{LaterPartsRow, Obstacle, PartLink, results};
 use abide_model::view::{ReadError, View};
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::complete::{self, EndCause, Record};
-use super::{mailbox, route, start};
+use super::complete::EndCause;
+use super::{accept, mailbox, postpone, route, start};
 use crate::txn::Txn;
 
 #[inline]
@@ -83,6 +86,7 @@ pub(crate) fn invoke_successor<V: View>(
         transaction: if own.is_first() { sink.caller.clone() } else { own.transaction.clone() },
         later: own.later[1..].to_vec(),
         refusal: None,
+        patience_ms: if txn.has_level(level::POSTPONED_TURNS) { patience_ms(own) } else { 0 },
     }));
     next.sink = Some(sink);
     next.headers = start::work(txn, id, row)?.headers;
@@ -94,8 +98,18 @@ pub(crate) fn invoke_successor<V: View>(
     Ok(true)
 }
 
+pub(crate) fn patience_ms(link: &PartLink) -> u64 {
+    link.patience_ms.max(PART_WAIT_MS)
+}
+
 fn deadline(id: InvocationId, row: &InvocationRow) -> TimerKey {
-    TimerKey { due: Millis(row.created_at).plus(PART_WAIT_MS), kind: TimerKind::KeyWait, invocation: id, completion: 0 }
+    let due = Millis(row.created_at.max(row.started_at)).plus(of(row).map_or(0, patience_ms));
+    TimerKey { due, kind: TimerKind::KeyWait, invocation: id, completion: 0 }
+}
+
+/// Returns the link of a later part whose transaction can be postponed.
+fn postponable(row: &InvocationRow) -> Option<&PartLink> {
+    of(row).filter(|part| !part.is_first() && part.patience_ms > 0)
 }
 
 /// Returns the invocation that holds the key that `row` needs.
@@ -110,28 +124,53 @@ fn blocks_keys(row: &InvocationRow) -> bool {
     of(row).is_some_and(|part| !part.is_first() || !row.chain.is_empty())
 }
 
-/// Sets the deadline of a part that has to wait. A part that blocks no key waits like any turn.
-pub(crate) fn limit_wait<V: View>(
+/// Queues a part, and sets its deadline if it has to wait. A part that blocks no key waits like any turn.
+pub(crate) fn admit<V: View>(
     txn: &mut Txn<'_, V>,
     id: InvocationId,
-    row: &InvocationRow,
+    row: &mut InvocationRow,
+    work: Work,
 ) -> Result<(), ReadError> {
+    if let Some(holder) = lasting_holder(txn, row)? {
+        return give_up(txn, id, row, Some(holder), Obstacle::HeldKey);
+    }
+    accept::admit(txn, id, row, work)?;
     if blocks_keys(row) && holder(txn, row)? != Some(id) {
         start::set_timer(txn, deadline(id, row));
     }
     Ok(())
 }
 
+/// Returns the holder of the part's key if it has already outlasted the part's patience. Each transaction that waited
+/// for such a holder would block its earlier keys for that time again.
+fn lasting_holder<V: View>(txn: &Txn<'_, V>, row: &InvocationRow) -> Result<Option<InvocationId>, ReadError> {
+    let Some(part) = postponable(row) else { return Ok(None) };
+    let Some(holder) = holder(txn, row)? else { return Ok(None) };
+    let Some(held) = txn.get::<Invocations>(&holder)? else { return Ok(None) };
+    let since = Millis(held.created_at.max(held.execute_at).max(held.started_at));
+    Ok((since.plus(part.patience_ms) <= txn.now()).then_some(holder))
+}
+
 /// Fails a part that still lacks its key at its deadline. A prepared part has its key, so this never ends one.
 pub(crate) fn end_wait<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &InvocationRow) -> Result<(), ReadError> {
-    let cause = match holder(txn, row)? {
-        Some(holder) if holder == id => return Ok(()),
-        Some(holder) if row.mailbox_seq.is_some() => format!("invocation {holder} holds it"),
-        _ => "it is being erased".to_owned(),
-    };
+    match holder(txn, row)? {
+        Some(holder) if holder == id => Ok(()),
+        holder => give_up(txn, id, row, holder.filter(|_| row.mailbox_seq.is_some()), Obstacle::BusyKey),
+    }
+}
+
+fn give_up<V: View>(
+    txn: &mut Txn<'_, V>,
+    id: InvocationId,
+    row: &InvocationRow,
+    holder: Option<InvocationId>,
+    obstacle: Obstacle,
+) -> Result<(), ReadError> {
+    let cause =
+        holder.map_or_else(|| "it is being erased".to_owned(), |holder| format!("invocation {holder} holds it"));
     let text = format!("the key was not free within {PART_WAIT_MS} ms, because {cause}; nothing was changed");
     let outcome = Outcome::failure(Failure::coded(409, KEY_BUSY, text));
-    complete::complete(txn, id, row, outcome, EndCause::Flow, Record::Retained)
+    postpone::or_complete(txn, id, row, outcome, postponable(row).map(|_| obstacle))
 }
 
 /// Returns the failure of a part whose outcome cannot travel to its predecessor.
@@ -174,6 +213,14 @@ pub(crate) fn forget<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &Invo
     if !part.later.is_empty() {
         txn.delete::<LaterParts>(&id);
     }
+    forget_deadline(txn, id, row)
+}
+
+pub(crate) fn forget_deadline<V: View>(
+    txn: &mut Txn<'_, V>,
+    id: InvocationId,
+    row: &InvocationRow,
+) -> Result<(), ReadError> {
     // Most parts have no deadline, and a blind removal would leave a tombstone among the timers.
     if blocks_keys(row) && txn.get::<Timers>(&deadline(id, row))?.is_some() {
         txn.delete::<Timers>(&deadline(id, row));

@@ -1,13 +1,19 @@
 //! Marks an invocation as ready and collects the data that a host needs to run an attempt.
 
+use abide_model::command::Next;
 use abide_model::effect::{Effect, Work};
 use abide_model::id::InvocationId;
 use abide_model::level;
-use abide_model::table::{Empty, InvocationRow, Invocations, Journals, Ready, ReadyRow, Status, TimerKey, Timers};
+use abide_model::limits::FAILURES_KEPT;
+use abide_model::protocol::Failure;
+use abide_model::table::{
+    Empty, FailedAttempt, Failures, FailuresRow, InvocationRow, Invocations, Journals, Ready, ReadyRow, Status,
+    TimerKey, Timers,
+};
 use abide_model::trace::SpanOutcome;
 use abide_model::view::{ReadError, View};
 
-use super::{permit, trace};
+use super::{permit, retries, trace};
 use crate::txn::Txn;
 
 /// Makes the next attempt of `id` due. Attempts are numbered so that late messages from an older one can be dropped.
@@ -25,6 +31,7 @@ pub(crate) fn make_due<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mu
     } else {
         txn.insert::<Ready>(&id, &ready);
     }
+    retries::take_wake(row);
     begin(txn, id, row);
     row.modified_at = txn.now().0;
     txn.emit(Effect::Start { invocation: id });
@@ -47,11 +54,12 @@ pub(crate) fn count_attempt<V: View>(txn: &Txn<'_, V>, row: &mut InvocationRow) 
 /// Moves `id` to a status in which no attempt is due or running.
 pub(crate) fn rest<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut InvocationRow, status: Status) {
     trace::end_attempt(txn, id, row, SpanOutcome::Interrupted);
-    // A step that a suspended flow awaits keeps its claims, because their grant resumes the flow.
-    let is_awaited =
-        |completion: u32| matches!(&status, Status::Suspended(awaiting) if awaiting.completions.contains(&completion));
+    // A step that the flow awaits keeps its claims, because their grant resumes the flow.
+    let wakes_for = row.retry_wake().map(|wake| wake.awaiting.clone());
+    let awaiting = if let Status::Suspended(awaiting) = &status { Some(awaiting) } else { wakes_for.as_ref() };
+    let is_awaited = |completion: u32| awaiting.is_some_and(|awaiting| awaiting.completions.contains(&completion));
     permit::release_steps(txn, id, row, |claim| !is_awaited(claim.request.completion));
-    if matches!(status, Status::Paused(_)) {
+    if matches!(status, Status::Paused(_)) && wakes_for.is_none() {
         permit::leave_queues(txn, id, row);
     }
     row.status = Some(status);
@@ -59,6 +67,34 @@ pub(crate) fn rest<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut In
     txn.delete::<Ready>(&id);
     txn.put::<Invocations>(&id, row);
     txn.emit(Effect::AttemptStopped { invocation: id });
+}
+
+/// Adds the attempt to the bounded history of failures. The caller writes the row.
+pub(crate) fn remember_failure<V: View>(
+    txn: &mut Txn<'_, V>,
+    id: InvocationId,
+    row: &mut InvocationRow,
+    failure: Option<Failure>,
+    next: Option<Next>,
+) -> Result<(), ReadError> {
+    let mut history =
+        if row.has_failures { txn.get::<Failures>(&id)?.unwrap_or_default() } else { FailuresRow::default() };
+    history.total += 1;
+    history.attempts.push(FailedAttempt {
+        attempt: row.attempt,
+        at: txn.now().0,
+        failure,
+        journal_len: row.journal_len,
+        next,
+    });
+    let surplus = history.attempts.len().saturating_sub(FAILURES_KEPT);
+    if surplus > 0 && txn.has_level(level::FIRST_FAILURE_TIMES) {
+        history.first_at = history.since();
+    }
+    history.attempts.drain(..surplus);
+    row.has_failures = true;
+    txn.put::<Failures>(&id, &history);
+    Ok(())
 }
 
 /// Inserts a new timer and notifies the leader.

@@ -11,8 +11,8 @@ use abide_model::quota::journal_entry_bytes;
 use abide_model::table::{
     ActiveErasures, Completions, Counts, CrowdedMailboxes, Direction, ErasedRequests, Expiries, Expiry, Failures,
     Group, HeldInvocations, Invocations, Journals, Lanes, LetterBounds, Letters, Listing, Listings, MailboxPosition,
-    Mailboxes, NamedTimers, Objects, Outbox, Promises, Ready, Receipts, Schedules, Sequences, States, Status,
-    TimerKind, Timers,
+    Mailboxes, NamedTimers, Objects, Outbox, Promises, Ready, Receipts, ResultKeys, Schedules, Sequences, States,
+    Status, TimerKind, Timers,
 };
 
 use super::MemoryView;
@@ -30,6 +30,9 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
     prepared::structure(rows);
     sizes(rows);
     named_timers(rows);
+    for ((_, id), _) in rows.all::<ResultKeys>() {
+        assert!(rows.row::<Completions>(&id).is_some(), "a key lists a result that is gone");
+    }
     let invocations: BTreeMap<_, _> = rows.all::<Invocations>().into_iter().collect();
 
     // The index matches the rows exactly.
@@ -125,7 +128,9 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
         assert_eq!(queues, placed.contains(id), "{id} and its place in a mailbox do not match");
         let exclusive = row.target.as_ref().unwrap().exclusive_object().is_some();
         let scheduled = matches!(row.status, Some(Status::Scheduled(_)));
-        assert_eq!(queues, exclusive && !scheduled, "{id} is where its kind does not belong");
+        let postponed = row.target.as_ref().unwrap().part.as_ref().is_some_and(|part| part.is_first())
+            && matches!(row.status, Some(Status::BackingOff(_) | Status::Paused(_)));
+        assert_eq!(queues, exclusive && !scheduled && !postponed, "{id} is where its kind does not belong");
         assert!(row.status.is_some());
         let is_edit = row.target.as_ref().unwrap().form() == Form::Edit;
         assert!(
@@ -218,6 +223,9 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
     };
     assert_eq!(starts, of(|status| if let Status::Scheduled(due) = status { Some(*due) } else { None }));
     assert_eq!(retries, of(|status| if let Status::BackingOff(due) = status { Some(*due) } else { None }));
+    for row in invocations.values().filter(|row| row.retry_wake().is_some()) {
+        assert!(matches!(row.status, Some(Status::BackingOff(_) | Status::Paused(_))));
+    }
     assert_eq!(expiries, completions.iter().map(|(id, row)| (*id, row.expires_at)).collect());
     let early = completions.iter().filter(|(_, row)| row.journal_expires_at > 0);
     assert_eq!(journals, early.map(|(id, row)| (*id, row.journal_expires_at)).collect());

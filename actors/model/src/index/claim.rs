@@ -121,6 +121,17 @@ pub struct ClaimMessage {
     pub holder: String,
     #[prost(message, optional, tag = "4")]
     pub sink: Option<Sink>,
+    /// As [`ClaimRow::reserved_by`].
+    #[prost(bytes = "bytes", tag = "5")]
+    pub reserved_by: Bytes,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ClaimRow {
+    /// Binary id of the turn or transaction that has reserved the value; empty once the object stores it. Since
+    /// [`crate::level::POSTPONED_TURNS`].
+    #[prost(bytes = "bytes", tag = "1")]
+    pub reserved_by: Bytes,
 }
 
 /// Returns whether a write of `value` to a unique field needs a reservation, unless the object has that value already.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use abide_model::id::{Millis, NodeId, PartitionId};
 use abide_model::table::key::KeyWriter;
-use abide_model::table::{LetterBounds, StatusKind, Table as _, TimerKind, Timers};
+use abide_model::table::{LetterBounds, LetterBoundsRow, StatusKind, Table as _, TimerKind, Timers};
 use abide_model::view::View;
 use abide_partition::Stats;
 use abide_storage::StateStore;
@@ -85,7 +85,8 @@ impl Gauges {
             self.metrics.set_replica(id, &stats);
             self.metrics.set_follower_lag(id, follower_lag(id, &stats, &reports));
             self.metrics.set_timers_due(id, count_due_timers(view, stats.timers_from, clock::now()));
-            self.metrics.set_letters(id, count_dead_letters(view));
+            let letters = count_dead_letters(view);
+            self.metrics.set_letters(id, letters.count, letters.dropped);
             let erasures = abide_inspect::unfinished_erasures(view).unwrap_or_default();
             self.metrics.set_erasures(id, erasures.len() as u64);
             let (counts, pending) = self.invocations.entry(id).or_default();
@@ -167,14 +168,15 @@ fn count_due_timers(view: &impl View, from: Millis, now: Millis) -> u64 {
     count
 }
 
-fn count_dead_letters(view: &impl View) -> u64 {
+fn count_dead_letters(view: &impl View) -> LetterBoundsRow {
     let (from, to) = LetterBounds::whole();
-    let mut count = 0;
+    let mut total = LetterBoundsRow::default();
     let _ = view.scan_bytes::<LetterBounds>(&from, &to, &mut |_, bounds| {
-        count += bounds.count;
+        total.count += bounds.count;
+        total.dropped += bounds.dropped;
         ControlFlow::Continue(())
     });
-    count
+    total
 }
 
 #[cfg(test)]

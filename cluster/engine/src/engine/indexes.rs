@@ -14,6 +14,7 @@
 
 mod access;
 mod catalog;
+mod confirm;
 mod declare;
 mod live;
 mod names;

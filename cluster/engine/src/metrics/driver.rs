@@ -46,6 +46,7 @@ struct PartitionMetrics {
     timers_due: Gauge,
     outbox: Gauge,
     letters: Gauge,
+    dropped_letters: Gauge,
     erasures: Gauge,
     mailboxes_crowded: Gauge,
     mailboxes_full: Gauge,
@@ -72,6 +73,7 @@ impl DriverMetrics {
                 mailboxes_crowded: gauge!("abide_mailboxes_crowded", "partition" => partition.clone()),
                 mailboxes_full: gauge!("abide_mailboxes_full", "partition" => partition.clone()),
                 letters: gauge!("abide_dead_letters", "partition" => partition.clone()),
+                dropped_letters: gauge!("abide_dead_letters_dropped", "partition" => partition.clone()),
                 erasures: gauge!("abide_erasures_unfinished", "partition" => partition.clone()),
                 invocations: StatusKind::ALL.map(
                     |status| gauge!("abide_invocations", "partition" => partition.clone(), "status" => status.word()),
@@ -180,7 +182,7 @@ impl DriverMetrics {
         self.set_follower_lag(partition, 0);
         self.set_pending_age(partition, 0);
         self.set_timers_due(partition, 0);
-        self.set_letters(partition, 0);
+        self.set_letters(partition, 0, 0);
         self.set_erasures(partition, 0);
         self.set_invocations(partition, &BTreeMap::new());
     }
@@ -213,8 +215,9 @@ impl DriverMetrics {
         self.set(partition, |metrics| &metrics.mailboxes_full, full);
     }
 
-    pub fn set_letters(&self, partition: PartitionId, letters: u64) {
+    pub fn set_letters(&self, partition: PartitionId, letters: u64, dropped: u64) {
         self.set(partition, |metrics| &metrics.letters, letters);
+        self.set(partition, |metrics| &metrics.dropped_letters, dropped);
     }
 
     pub fn set_erasures(&self, partition: PartitionId, erasures: u64) {

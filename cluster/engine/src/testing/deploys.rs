@@ -50,7 +50,7 @@ impl Declaration {
     async fn submit(&self, engine: &Engine) -> Result<(), EngineError> {
         match self {
             Self::Schedule(schedule) => engine.schedules().declare(Schedule::clone(schedule)).await.map(drop),
-            Self::UniqueIndex(definition) => engine.indexes().add_missing(definition).await.map(drop),
+            Self::UniqueIndex(definition) => engine.indexes().confirm(definition).await,
         }
     }
 }

@@ -13,7 +13,7 @@ async fn transaction_with_a_busy_key_shows_its_parts_and_its_wait() {
     };
     // With equal keys, the parts run in the order of their services.
     invoke("Meter", "hold", json!({ "key": "k" })).await;
-    let parts = json!([
+    let mut parts = json!([
         { "service": "Meter", "key": "k", "handler": "fill", "input": "note" },
         { "service": "Account", "key": "k", "handler": "deposit", "input": 1 },
     ]);
@@ -21,7 +21,12 @@ async fn transaction_with_a_busy_key_shows_its_parts_and_its_wait() {
     let waits = "SELECT later.transaction_id, later.transaction_position, later.target \
                  FROM sys_invocation own JOIN sys_invocation later ON own.prepared_waiting_for_id = later.id";
     until_rows(admin, waits, json!([[id, 0, "Meter/k/fill"]])).await;
+    until_rows(admin, "SELECT id FROM sys_invocation WHERE status = 'backing-off'", json!([[id]])).await;
+
+    // The account is empty, so this transaction fails for good.
+    parts[1]["handler"] = json!("withdraw");
+    let id = invoke("abide.transaction", "run", json!({ "input": parts })).await;
     let letters =
-        "SELECT invocation_id FROM dead_letters WHERE transaction_parts LIKE '%Account/k/deposit%Meter/k/fill%'";
+        "SELECT invocation_id FROM dead_letters WHERE transaction_parts LIKE '%Account/k/withdraw%Meter/k/fill%'";
     until_rows(admin, letters, json!([[id]])).await;
 }

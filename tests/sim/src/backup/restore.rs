@@ -298,6 +298,7 @@ fn drop_claims(rows: &mut Rows) {
         if let Some(mut row) = IndexDefinitions::decode_value(value).ok().filter(|row| row.definition.is_unique) {
             walks.push(Expiry::Index(row.definition.id()));
             row.claim_cursor = None;
+            row.lacks_claims = false;
             *value = IndexDefinitions::encode_value(&row);
         }
     }

@@ -35,7 +35,7 @@ impl PartitionModel {
         }
         self.ends.entry(id).or_default().push(outcome.clone());
         self.letter_of(id, &inv, outcome, by);
-        if keep {
+        if keep && !self.erasures.has_remains(id) {
             let journal = if inv.terms.journal > 0 { inv.journal.clone() } else { Vec::new() };
             let version = inv.version.clone().unwrap_or_default();
             self.keep(id, &inv.target, outcome, inv.times, inv.attempt, &version, &inv.terms, journal);
@@ -59,7 +59,7 @@ impl PartitionModel {
     }
 
     /// Frees the key that `inv` held or waited for.
-    fn leave(&mut self, id: InvocationId, inv: &InvocationModel) {
+    pub(super) fn leave(&mut self, id: InvocationId, inv: &InvocationModel) {
         let Some(object) = inv.target.exclusive_object() else { return };
         let Some(obj) = self.objects.get_mut(&object) else { return };
         let was_first = obj.queue.front() == Some(&id);
@@ -82,7 +82,7 @@ impl PartitionModel {
                 obj.queue.pop_front();
             }
         }
-        if emptied || self.objects.get(&object).is_some_and(|obj| obj.is_deleted) {
+        if emptied || self.objects.get(&object).is_some_and(|obj| obj.is_deleted || obj.version == (0, 0)) {
             self.forget_object(&object);
         }
     }

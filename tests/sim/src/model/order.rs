@@ -38,7 +38,6 @@ impl PartitionModel {
             }),
         };
         let cancel = signal.signal == Some(SignalId::Index(SIGNAL_CANCEL));
-        let status = inv.status.clone();
         let flow = inv.target.form() == Form::Flow;
         if cancel && self.forward(id, Verb::Cancel) {
             return;
@@ -48,16 +47,19 @@ impl PartitionModel {
             return self.complete(id, &outcome, EndCause::Order, !waiting);
         }
         self.note(id, Code::SIGNAL, &note);
-        if let (true, ModelStatus::BackingOff(due)) = (cancel, &status) {
-            self.timers.remove(&Timer::retry(*due, id));
-        }
-        if cancel && matches!(status, ModelStatus::Paused | ModelStatus::BackingOff(_)) {
-            self.start(id);
+        let status = self.invocations.get(&id).map(|inv| &inv.status);
+        if cancel && matches!(status, Some(ModelStatus::Paused | ModelStatus::BackingOff(_))) {
+            self.wake_before_retry(id);
         }
     }
 
     pub(super) fn control(&mut self, control: &Control) {
         let Some(id) = InvocationId::from_bytes(&control.target) else { return };
+        if let Some(creator) = &control.creator
+            && self.invocations.get(&id).is_none_or(|inv| inv.terms.by != *creator)
+        {
+            return;
+        }
         match control.verb() {
             Verb::Cancel => self.signal(&Signal {
                 target: control.target.clone(),
@@ -69,7 +71,9 @@ impl PartitionModel {
             Verb::Pause | Verb::Resume if self.prepared.contains_key(&id) => {}
             Verb::Pause => {
                 let Some(inv) = self.invocations.get_mut(&id) else { return };
+                let could_wake = inv.retries.wake.take().is_some();
                 match inv.status {
+                    ModelStatus::Paused if could_wake => {}
                     ModelStatus::Scheduled(_) | ModelStatus::Queued | ModelStatus::Paused => return,
                     ModelStatus::BackingOff(due) => {
                         self.timers.remove(&Timer::retry(due, id));
@@ -112,8 +116,10 @@ impl PartitionModel {
         let started = !matches!(inv.status, ModelStatus::Scheduled(_) | ModelStatus::Queued);
         let notes = inv.journal.iter().filter(|(code, _)| *code == Code::CALL_INVOCATION_ID);
         let children: Vec<_> = notes.filter_map(|(_, bytes)| callee(bytes)).collect();
+        let is_deployed = inv.version.as_ref().is_some_and(|version| version.starts_with("dp_"));
         for child in children {
-            self.send(OutboxBody::Control(Control::new(child, Verb::Kill)));
+            let creator = (!is_deployed).then(|| id.to_bytes().to_vec());
+            self.send(OutboxBody::Control(Control { creator, ..Control::new(child, Verb::Kill) }));
         }
         self.complete(id, &Outcome::failure(Failure::new(409, "killed")), EndCause::Order, started);
     }
@@ -131,7 +137,8 @@ impl PartitionModel {
             inv.version = Some(requested.to_owned()).filter(|version| !version.is_empty());
         }
         inv.failures = 0;
-        self.start(id);
+        inv.retries.steps.clear();
+        self.retry(id);
     }
 
     pub(super) fn fire(&mut self) {
@@ -151,7 +158,10 @@ impl PartitionModel {
             let status = self.invocations.get(&id).map(|inv| inv.status.clone());
             match (kind, status) {
                 (START, Some(ModelStatus::Scheduled(due))) if due == at => self.admit(id),
-                (RETRY, Some(ModelStatus::BackingOff(due))) if due == at => self.start(id),
+                (RETRY, Some(ModelStatus::BackingOff(due))) if due == at => {
+                    self.mark_steps_due(id);
+                    self.retry(id);
+                }
                 (WAKE, Some(_)) => {
                     let id_of_note = Some(NotificationId::Completion(completion));
                     let result = Some(NotificationResult::Void(Void {}));

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use abide_model::command::{Control, Invoke, OutboxBody, Outcome, OutcomeKind, Sink, Target, Turn, Verb};
-use abide_model::error::{CONFLICT, KEY_BUSY};
+use abide_model::error::{CONFLICT, INDEX_NOT_READY, KEY_BUSY};
 use abide_model::id::{InvocationId, ObjectId};
-use abide_model::index::claim::{ClaimAction, Reservation};
+use abide_model::index::claim::{ClaimAction, ClaimMessage, Reservation};
 use abide_model::protocol::{Code, Failure, Input};
 use abide_model::table::{LaterParts, Prepared};
-use abide_model::transaction::PartLink;
+use abide_model::transaction::{Obstacle, PartLink};
 use abide_model::view::View;
 use bytes::Bytes;
 use prost::Message as _;
@@ -20,7 +20,7 @@ use super::timer::Timer;
 use super::{Model, ModelStatus, PartitionModel, binary};
 use crate::violation::{Check, Invariant, check};
 
-const KEY_WAIT_MS: u64 = 5_000;
+pub(super) const KEY_WAIT_MS: u64 = 5_000;
 /// The status of an erased invocation.
 const GONE: u32 = 410;
 
@@ -42,6 +42,11 @@ impl PartitionModel {
         if !has_requests || turn.outcome.as_ref().is_some_and(Outcome::is_failure) {
             return false;
         }
+        if let Some(Reservation { field, .. }) = reservations.iter().find(|it| !self.unique.can_check(it.value)) {
+            let text = format!("the unique index of `{field}` is still being built");
+            self.postpone_or_fail(id, Failure::coded(503, INDEX_NOT_READY, text), Some(Obstacle::IndexBuild));
+            return true;
+        }
         self.counts.count("prepared turns");
         self.set(id, ModelStatus::Suspended(Vec::new()));
         let prepared = PreparedModel { object, record: turn.clone(), reservations, granted: 0, is_cancelled: false };
@@ -55,7 +60,13 @@ impl PartitionModel {
         let inv = &self.invocations[&id];
         let sink = Some(Sink::new(id, inv.incarnation, prepared.granted as u32, Code::PREPARED_DONE));
         if let Some(reservation) = prepared.reservations.get(prepared.granted) {
-            return self.send_for_value(ClaimAction::Reserve, reservation.value, &prepared.object.clone(), sink);
+            return self.send(OutboxBody::Claim(Box::new(ClaimMessage {
+                action: ClaimAction::Reserve.into(),
+                value: reservation.value,
+                holder: prepared.object.key.clone(),
+                sink,
+                reserved_by: binary(inv.target.part.as_ref().map_or(id, |link| link.transaction_id(id))),
+            })));
         }
         let (Some(link), [next, rest @ ..]) = (&inv.target.part, &inv.later[..]) else {
             return self.commit_prepared(id, &[]);
@@ -65,6 +76,7 @@ impl PartitionModel {
             transaction: if link.is_first() { binary(id) } else { link.transaction.clone() },
             later: link.later[1..].to_vec(),
             refusal: None,
+            patience_ms: link.patience_ms.max(KEY_WAIT_MS),
         };
         let invoke = Invoke {
             target: next.target.clone().map(|target| Target { part: Some(Box::new(link)), ..target }),
@@ -79,8 +91,11 @@ impl PartitionModel {
 
     pub(super) fn answer_prepared(&mut self, id: InvocationId, completion: u32, mut outcome: Outcome) {
         let Some(prepared) = self.prepared.get(&id).filter(|it| it.granted == completion as usize) else { return };
-        if let Some(reservation) = prepared.reservations.get(prepared.granted).filter(|_| outcome.is_failure()) {
-            outcome = Outcome::failure(reservation.refusal());
+        if let Some(reservation) = prepared.reservations.get(prepared.granted)
+            && let Some(OutcomeKind::Failure(failure)) = &mut outcome.kind
+        {
+            let mark = std::mem::replace(failure, reservation.refusal()).metadata;
+            failure.metadata.extend(mark);
         }
         self.decide(id, outcome);
     }
@@ -97,9 +112,14 @@ impl PartitionModel {
         let Some(prepared) = self.prepared.get_mut(&id) else { return };
         match &outcome.kind {
             Some(OutcomeKind::Failure(failure)) => {
-                let by = if prepared.is_cancelled || failure.code == GONE { EndCause::Order } else { EndCause::Itself };
+                let mut failure = failure.clone();
+                let obstacle = Obstacle::take(&mut failure);
                 self.counts.count("aborted turns");
-                self.complete(id, &outcome, by, true);
+                if prepared.is_cancelled || failure.code == GONE {
+                    self.complete(id, &Outcome::failure(failure), EndCause::Order, true);
+                } else {
+                    self.postpone_or_fail(id, failure, obstacle);
+                }
             }
             _ if prepared.granted < prepared.reservations.len() => {
                 prepared.granted += 1;
@@ -148,23 +168,38 @@ impl PartitionModel {
         self.objects.get(&self.invocations.get(&id)?.target.object()?)?.queue.front().copied()
     }
 
-    pub(super) fn limit_wait(&mut self, id: InvocationId) {
-        let Some(inv) = self.invocations.get(&id) else { return };
-        let blocks_keys = inv.target.part.as_ref().is_some_and(|link| !link.is_first() || !inv.chain.is_empty());
-        if blocks_keys && self.key_holder(id) != Some(id) {
-            self.timers.insert(Timer::key_wait(self.log_time + KEY_WAIT_MS, id));
+    pub(super) fn admit_with_deadline(&mut self, id: InvocationId) {
+        let inv = &self.invocations[&id];
+        let link = inv.target.part.clone().filter(|link| !link.is_first() || !inv.chain.is_empty());
+        let Some(link) = link else { return self.admit(id) };
+        let patience = link.patience_ms.max(KEY_WAIT_MS);
+        if let Some(holder) = self.key_holder(id).filter(|_| !link.is_first()) {
+            let held = &self.invocations[&holder];
+            if held.times.0.max(held.times.1).max(held.terms.execute_at) + patience <= self.log_time {
+                return self.give_up(id, Some(holder), Obstacle::HeldKey);
+            }
+        }
+        self.admit(id);
+        if self.key_holder(id) != Some(id) {
+            self.timers.insert(Timer::key_wait(self.log_time + patience, id));
         }
     }
 
     pub(super) fn end_wait(&mut self, id: InvocationId) {
-        let cause = match self.invocations[&id].seq.and(self.key_holder(id)) {
-            Some(holder) if holder == id => return,
+        let holder = self.invocations[&id].seq.and(self.key_holder(id));
+        if holder != Some(id) {
+            self.give_up(id, holder, Obstacle::BusyKey);
+        }
+    }
+
+    fn give_up(&mut self, id: InvocationId, holder: Option<InvocationId>, obstacle: Obstacle) {
+        let cause = match holder {
             Some(holder) => format!("invocation {holder} holds it"),
             None => "it is being erased".to_owned(),
         };
         self.counts.count("busy keys");
         let text = format!("the key was not free within {KEY_WAIT_MS} ms, because {cause}; nothing was changed");
-        self.complete(id, &Outcome::failure(Failure::coded(409, KEY_BUSY, text)), EndCause::Itself, true);
+        self.postpone_or_fail(id, Failure::coded(409, KEY_BUSY, text), Some(obstacle));
     }
 
     pub(super) fn holds_reads(&self, object: &ObjectId) -> bool {
@@ -219,6 +254,7 @@ pub(super) fn with_position(target: &Target, outcome: &Outcome, by: EndCause) ->
 }
 
 pub(super) fn compare<V: View>(view: &V, part: &PartitionModel) -> Check {
+    part.check_letter_causes()?;
     let rows = all::<Prepared, V>(view)?;
     let found = rows.iter().map(|(id, row)| (id, &row.record.changes, row.granted as usize, row.is_cancelled));
     let expected = part.prepared.iter().map(|(id, it)| (id, &it.record.changes, it.granted, it.is_cancelled));

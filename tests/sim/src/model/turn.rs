@@ -5,6 +5,7 @@ use abide_model::id::{InvocationId, ObjectId};
 use abide_model::limits::FAILURES_KEPT;
 use abide_model::protocol::{Code, Input, PlainCommand, Value};
 use abide_model::table::FailedAttempt;
+use abide_model::transaction::Obstacle;
 use prost::Message as _;
 
 use super::end::EndCause;
@@ -181,7 +182,8 @@ impl PartitionModel {
         }
         if inv.target.part.is_some() {
             self.counts.count("broken parts");
-            return self.complete(id, &Outcome::failure(failed.failure.unwrap_or_default()), EndCause::Itself, true);
+            let obstacle = failed.uncounted.then_some(Obstacle::MissingCode);
+            return self.postpone_or_fail(id, failed.failure.unwrap_or_default(), obstacle);
         }
         let mismatch = failed.failure.as_ref().filter(|failure| failure.code == REPLAY_ERRORS[0]);
         if let Some(mismatch) = mismatch.filter(|_| inv.has_only_kept_commands()) {
@@ -204,14 +206,22 @@ impl PartitionModel {
             Some(Next::Pause(_)) | None => self.set(id, ModelStatus::Paused),
         }
         self.release_stopped(id);
+        self.wake_if_overtaken(id);
     }
 
     /// Counts a failed attempt, and keeps the last ones.
-    fn remember(&mut self, id: InvocationId, failed: &AttemptFailed) {
+    pub(super) fn remember(&mut self, id: InvocationId, failed: &AttemptFailed) {
         let at = self.log_time;
         let Some(inv) = self.invocations.get_mut(&id) else { return };
         inv.failures += u32::from(!failed.uncounted);
         inv.last_failure = Some(failed.failure.clone().unwrap_or_default());
+        if let Some(retries) = &failed.retries {
+            inv.retries.clone_from(retries);
+            if failed.uncounted {
+                inv.failures = retries.steps.iter().fold(inv.failures, |most, step| most.max(step.failures));
+                return;
+            }
+        }
         let journal_len = u32::try_from(inv.journal.len()).unwrap_or(u32::MAX);
         let attempt = inv.attempt;
         let failure = failed.failure.clone();

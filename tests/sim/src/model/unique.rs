@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use abide_model::command::{OutboxBody, Outcome, Response, Sink, Turn};
+use abide_model::command::{OutboxBody, Outcome, Response, Turn};
 use abide_model::id::ObjectId;
 use abide_model::index::claim::{ClaimAction, ClaimMessage, Reservation, UniqueValue};
-use abide_model::index::{IndexDefinition, IndexId};
+use abide_model::index::{IndexDefinition, IndexId, IndexOrder};
 use abide_model::protocol::Failure;
 use abide_model::table::{Claims, Duplicates};
+use abide_model::transaction::Obstacle;
 use abide_model::view::View;
 use bytes::Bytes;
 
@@ -20,8 +21,10 @@ type MemberFields = BTreeMap<String, Bytes>;
 #[derive(Debug, Default)]
 pub(super) struct UniqueModel {
     indexes: BTreeMap<IndexId, IndexDefinition>,
-    /// The keys that claim each value of this partition.
-    claims: BTreeMap<UniqueValue, BTreeSet<String>>,
+    /// The indexes whose stored values all have their claims.
+    confirmed: BTreeSet<IndexId>,
+    /// The keys that claim each value of this partition, with the transactions that have only reserved it.
+    claims: BTreeMap<UniqueValue, BTreeMap<String, Bytes>>,
     /// The members as of the previous command.
     members: BTreeMap<ObjectId, MemberFields>,
 
@@ -32,7 +35,19 @@ pub(super) struct UniqueModel {
 }
 
 impl UniqueModel {
-    pub(super) fn add_index(&mut self, definition: &IndexDefinition) {
+    pub(super) fn order(&mut self, order: &IndexOrder) {
+        if order.confirms_claims {
+            self.confirmed.insert(order.definition.id());
+        } else {
+            self.add_index(&order.definition);
+        }
+    }
+
+    pub(super) fn can_check(&self, value: UniqueValue) -> bool {
+        self.confirmed.contains(&IndexId(value.index))
+    }
+
+    fn add_index(&mut self, definition: &IndexDefinition) {
         if definition.is_unique && self.indexes.insert(definition.id(), definition.clone()).is_none() {
             self.added.insert(definition.id());
         }
@@ -73,21 +88,12 @@ impl PartitionModel {
         reservations
     }
 
-    pub(super) fn send_for_value(
-        &mut self,
-        action: ClaimAction,
-        value: UniqueValue,
-        object: &ObjectId,
-        sink: Option<Sink>,
-    ) {
-        let message = ClaimMessage { action: action.into(), value, holder: object.key.clone(), sink };
-        self.send(OutboxBody::Claim(Box::new(message)));
-    }
-
     fn move_claim(&mut self, object: &ObjectId, old: Option<UniqueValue>, new: Option<UniqueValue>) {
         for (action, value) in [(ClaimAction::Release, old), (ClaimAction::Record, new)] {
             if let Some(value) = value.filter(|_| old != new) {
-                self.send_for_value(action, value, object, None);
+                let holder = object.key.clone();
+                let message = ClaimMessage { action: action.into(), value, holder, ..ClaimMessage::default() };
+                self.send(OutboxBody::Claim(Box::new(message)));
             }
         }
     }
@@ -96,14 +102,15 @@ impl PartitionModel {
         let holders = self.unique.claims.entry(message.value).or_default();
         holders.remove(&message.holder);
         let is_free = holders.is_empty();
+        let is_reserved = holders.len() == 1 && holders.values().all(|by| !by.is_empty() && *by != message.reserved_by);
+        let refusal = if is_reserved { Obstacle::Reservation.mark(Failure::default()) } else { Failure::default() };
         if message.action() == ClaimAction::Record || (message.action() == ClaimAction::Reserve && is_free) {
-            holders.insert(message.holder);
+            holders.insert(message.holder, message.reserved_by);
             self.counts.add("duplicate values", u64::from(!is_free));
         }
         if message.sink.is_some() {
             self.counts.count(if is_free { "granted values" } else { "refused values" });
-            let outcome =
-                Some(if is_free { Outcome::success(Bytes::new()) } else { Outcome::failure(Failure::default()) });
+            let outcome = Some(if is_free { Outcome::success(Bytes::new()) } else { Outcome::failure(refusal) });
             self.send(OutboxBody::Response(Response { sink: message.sink, outcome, callee: Bytes::new() }));
         }
     }
@@ -144,8 +151,9 @@ impl Model {
 
 pub(super) fn compare<V: View>(view: &V, part: &PartitionModel) -> Check {
     let claims = &part.unique.claims;
-    let found = all::<Claims, V>(view)?.into_iter().map(|(claim, _)| claim);
-    let expected = claims.iter().flat_map(|(value, holders)| holders.iter().map(|key| (*value, key.clone())));
+    let found = all::<Claims, V>(view)?.into_iter().map(|(claim, row)| (claim, row.reserved_by));
+    let expected =
+        claims.iter().flat_map(|(value, holders)| holders.iter().map(|(key, by)| ((*value, key.clone()), by.clone())));
     same(Invariant::I40Unique, part, "claims", &found.collect(), &expected.collect())?;
 
     let found = all::<Duplicates, V>(view)?.into_iter().map(|(value, _)| value);

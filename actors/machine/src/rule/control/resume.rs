@@ -3,10 +3,10 @@
 use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, Millis};
 use abide_model::table::{InvocationRow, Status, TimerKey, Timers};
-use abide_model::view::View;
+use abide_model::view::{ReadError, View};
 
 use super::word;
-use crate::rule::{refusal, start};
+use crate::rule::{postpone, refusal};
 use crate::txn::Txn;
 
 /// Returns the new pinned version. `None` keeps the pin, and an empty string removes it.
@@ -22,29 +22,30 @@ pub(super) fn resume<V: View>(
     id: InvocationId,
     mut row: InvocationRow,
     requested: Option<&str>,
-) -> Answer {
+) -> Result<Answer, ReadError> {
     let wanted = version(row.version.clone(), requested);
     match row.status {
         Some(Status::Paused(_) | Status::Suspended(_)) => {}
         Some(Status::BackingOff(due)) => {
             txn.delete::<Timers>(&TimerKey::retry(Millis(due), id));
         }
-        Some(Status::Running(_)) if wanted == row.version => return Answer::Done,
+        Some(Status::Running(_)) if wanted == row.version => return Ok(Answer::Done),
         Some(Status::Running(_)) => {
-            return refusal::conflict(format!(
+            return Ok(refusal::conflict(format!(
                 "invocation {id} is running on another version of the code: pause it first"
-            ));
+            )));
         }
         Some(Status::Scheduled(_) | Status::Queued(_)) | None => {
-            return refusal::not_started(format!(
+            return Ok(refusal::not_started(format!(
                 "invocation {id} is {} and has not started: it starts by itself when its time and its turn come",
                 word(&row)
-            ));
+            )));
         }
     }
     row.version = wanted;
     // The retry policy starts again. An exhausted one would pause the invocation at its first failure.
     row.failures = 0;
-    start::start(txn, id, &mut row);
-    Answer::Done
+    row.retries = None;
+    postpone::retry(txn, id, &mut row)?;
+    Ok(Answer::Done)
 }

@@ -9,7 +9,8 @@
 //! | building, ready | the old one is released, and the new one recorded | records each value |
 //! | dropping | the old one is released | releases each value |
 //!
-//! The walk precedes the portions that add or remove the index's rows.
+//! The walk precedes the portions that add or remove the index's rows. A new value waits until a node confirms that
+//! the claims of all partitions' walks have arrived.
 
 use abide_model::command::{FieldChange, Turn};
 use abide_model::effect::Answer;
@@ -68,6 +69,14 @@ pub(crate) fn reservations<V: View>(
     let is_declared =
         |stored: &&IndexDefinition| turn.unique.iter().any(|declared| declared.unique_field() == stored.unique_field());
     new_values(txn, stored(txn, object).filter(is_declared), object, &turn.changes)
+}
+
+/// Returns the failure of a turn with a field that no version of its index can check yet.
+pub(crate) fn refuse_unchecked<V: View>(txn: &Txn<'_, V>, reservations: &[Reservation]) -> Option<Failure> {
+    let is_complete = |id| txn.indexes.indexes.iter().any(|index| index.id == IndexId(id) && !index.row.lacks_claims);
+    let is_checked = |field: &str| reservations.iter().any(|it| it.field == field && is_complete(it.value.index));
+    let Reservation { field, .. } = reservations.iter().find(|reservation| !is_checked(&reservation.field))?;
+    Some(Failure::coded(503, INDEX_NOT_READY, format!("the unique index of `{field}` is still being built")))
 }
 
 /// Returns the unique indexes of the object's service.

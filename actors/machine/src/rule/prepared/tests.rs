@@ -42,6 +42,15 @@ impl PartitionPair {
         Self([World::of(0, 2), World::of(1, 2)])
     }
 
+    fn with_unique_index() -> Self {
+        let mut pair = Self::new();
+        for world in &mut pair.0 {
+            world.apply(Body::Index(Box::new(IndexOrder { definition: unique_x(), ..IndexOrder::default() })));
+            world.apply(Body::Index(Box::new(IndexOrder::confirming(unique_x()))));
+        }
+        pair
+    }
+
     /// Prepares the first part of a sent transaction. The caller has named the parts against their key order.
     fn prepared() -> Self {
         let [a, b] = keys();
@@ -163,7 +172,7 @@ fn failed_or_oversized_part_leaves_one_letter_with_all_parts() {
 }
 
 #[test]
-fn part_behind_a_flow_fails_at_its_deadline_and_names_the_holder() {
+fn sent_part_behind_a_flow_frees_its_keys_and_leaves_one_hole_in_the_mailbox() {
     let [a, b] = keys();
     let mut pair = PartitionPair::prepared();
     pair.of(b).apply(invoked(request(2, flow_on(b))));
@@ -172,7 +181,16 @@ fn part_behind_a_flow_fails_at_its_deadline_and_names_the_holder() {
     assert_eq!(pair.count::<Invocations>(), 3);
     pair.pass(1);
     pair.deliver();
-    assert!(pair.result(a, 1).unwrap_err().message.contains(&id_on(b, 2).to_string()));
+    for _ in 0..3 {
+        let row = pair.of(a).rows.row::<Invocations>(&id_on(a, 1)).unwrap();
+        assert!(row.last_failure.unwrap().message.contains(&id_on(b, 2).to_string()));
+        assert_eq!((row.mailbox_seq, pair.count::<Prepared>(), pair.count::<Letters>()), (None, 0, 0));
+        pair.order(Verb::Pause);
+        pair.order(Verb::Resume);
+        pair.run(a, 1, "1", |_| {});
+        pair.deliver();
+    }
+    assert_eq!(pair.of(b).rows.row::<Objects>(&object(b)).unwrap().queued(), 2);
 }
 
 #[test]
@@ -207,7 +225,7 @@ fn equal_values_have_one_holder_however_they_are_spelled() {
     let cases =
         [("1", "1.0", 1), (r#""ä""#, r#""\u00e4""#, 1), (&long("a"), &long("a"), 1), (&long("a"), &long("b"), 2)];
     for (first, second, holders) in cases {
-        let mut pair = PartitionPair::new();
+        let mut pair = PartitionPair::with_unique_index();
         pair.write(a, 1, first, &[unique_x()]);
         pair.write(b, 1, second, &[unique_x()]);
         pair.deliver();
@@ -227,7 +245,7 @@ fn reservation_that_no_state_keeps_is_released() {
             Body::Index(Box::new(IndexOrder::dropping(unique_x()))),
         ];
         for event in events {
-            let mut pair = PartitionPair::new();
+            let mut pair = PartitionPair::with_unique_index();
             pair.write(key, 1, "1", &[unique_x()]);
             // The value's own partition grants it at once.
             if pair.count::<Prepared>() == 1 {
@@ -258,4 +276,19 @@ fn value_from_old_code_is_a_duplicate_until_one_holder_changes() {
     pair.erase(b);
     pair.deliver();
     assert_eq!(pair.count::<Claims>(), 0);
+}
+
+#[test]
+fn erasure_of_a_later_part_with_its_response_in_flight_leaves_no_result() {
+    let [a, b] = keys();
+    let mut pair = PartitionPair::prepared();
+    pair.deliver();
+    pair.run(b, 1, "2", |_| {});
+    let id = ErasureId::new(Millis(1000), 1).to_bytes();
+    let start = Some(Erasure { id, keys: KeySelection::key("S", b), started_by: Bytes::new() });
+    pair.of(a).apply(Body::Erasure(Box::new(ErasureOrder { start, ..ErasureOrder::default() })));
+    pair.pass(1);
+    pair.deliver();
+    assert_eq!(pair.stored(), [true, false]);
+    assert_eq!(pair.of(a).status(id_on(a, 1)), "unknown");
 }

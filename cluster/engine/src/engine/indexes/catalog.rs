@@ -163,7 +163,7 @@ impl Indexes {
         Ok(rows)
     }
 
-    async fn rows_of(&self, partition: PartitionId) -> Result<Vec<IndexDefinitionRow>, Refusal> {
+    pub(super) async fn rows_of(&self, partition: PartitionId) -> Result<Vec<IndexDefinitionRow>, Refusal> {
         self.0.reader.leader_table::<IndexDefinitions>(partition).await
     }
 

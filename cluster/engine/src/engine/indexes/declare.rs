@@ -15,7 +15,7 @@ use crate::shutdown::Stop;
 /// The pause before the first try. It doubles after each failure.
 const RETRY_MIN: Duration = Duration::from_millis(100);
 /// The time between two checks after a success, and the longest pause after a failure.
-const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 impl Indexes {
     /// Adds the declared indexes to all partitions, and adds them again whenever they are missing.
@@ -27,6 +27,7 @@ impl Indexes {
             biased;
             () = stop.requested() => {}
             () = self.keep_declared() => {}
+            () = self.keep_confirmed() => {}
         }
     }
 
@@ -66,7 +67,7 @@ impl Indexes {
     }
 
     /// Adds a declared index if some partition lacks it, and returns whether it did.
-    pub(crate) async fn add_missing(&self, definition: &IndexDefinition) -> Result<bool, EngineError> {
+    pub(super) async fn add_missing(&self, definition: &IndexDefinition) -> Result<bool, EngineError> {
         let stored = self.list().await?;
         if self.is_complete(definition, &stored) {
             return Ok(false);

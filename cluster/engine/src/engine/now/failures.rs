@@ -94,11 +94,20 @@ pub(super) fn rates(reports: &[(NodeId, HandlerActivity)], now: Time) -> Vec<Pro
 pub(super) fn letters(mut faults: Vec<Fault>) -> Vec<ProblemRow> {
     faults.sort_by_key(|fault| fault.since);
     let mut services = BTreeMap::new();
-    for Fault { name, count, since, message } in faults {
+    let mut dropped = BTreeMap::<_, u64>::new();
+    for fault in faults.iter().filter(|fault| fault.dropped > 0) {
+        *dropped.entry(fault.name.clone()).or_default() += fault.dropped;
+    }
+    for Fault { name, count, since, message, .. } in faults {
+        let loss = dropped.get(&name).map(|count| format!("; older letters dropped at the limit so far: {count}"));
         let row = services.entry(name.clone()).or_insert_with(|| ProblemRow {
             kind: ProblemKind::DeadLetters,
             severity: Severity::Warning,
-            cause: format!("one-way messages failed, the first with “{}”", shortened(&message)),
+            cause: format!(
+                "one-way messages failed, the first with “{}”{}",
+                shortened(&message),
+                loss.unwrap_or_default()
+            ),
             since,
             action: Some(format!("abide deadletters list --service {}", quote(&name))),
             service: Some(name.clone()),
@@ -111,7 +120,7 @@ pub(super) fn letters(mut faults: Vec<Fault>) -> Vec<ProblemRow> {
 }
 
 pub(super) fn schedules(faults: Vec<Fault>) -> Vec<ProblemRow> {
-    let rows = faults.into_iter().map(|Fault { name, count, since, message }| ProblemRow {
+    let rows = faults.into_iter().map(|Fault { name, count, since, message, .. }| ProblemRow {
         kind: ProblemKind::Schedule,
         severity: Severity::Warning,
         cause: format!("the schedule's last run failed: {}", shortened(&message)),
@@ -134,6 +143,13 @@ fn shortened(message: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn dropped_letters_of_all_partitions_are_summed() {
+        let fault = |dropped| Fault { name: "Mail".into(), count: 1, dropped, since: None, message: "no".into() };
+        assert!(letters(vec![fault(0), fault(300), fault(7)])[0].cause.ends_with("so far: 307"));
+        assert!(letters(vec![fault(0)])[0].cause.ends_with("“no”"));
+    }
 
     /// Each node lists `(age in slots, ended, failed)`.
     fn cause(nodes: &[&[(usize, u32, u32)]]) -> Option<(Severity, String)> {

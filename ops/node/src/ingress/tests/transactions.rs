@@ -283,6 +283,7 @@ async fn used_up_bytes_refuse_only_parts_that_write() {
 #[tokio::test]
 async fn taken_value_is_reported_with_its_field() {
     let wallets = Wallets::open().await;
+    tokio::spawn(wallets.ingress.node.engine.indexes().clone().declare(wallets.ingress.stop.clone()));
     assert_eq!(wallets.post("/Wallet/a/set_label", &[], "gold").await.status, 200);
     let alone = wallets.post("/Wallet/b/set_label", &[], "gold").await;
     let claim = json!({ "service": "Wallet", "key": "b", "handler": "set_label", "input": "gold" });

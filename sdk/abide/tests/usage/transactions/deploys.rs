@@ -170,7 +170,7 @@ fn prepared_part_commits_although_its_handler_is_now_a_flow_or_gone() {
 }
 
 #[test]
-fn waiting_part_whose_handler_is_now_a_flow_or_gone_fails_the_transaction() {
+fn sent_part_whose_handler_is_now_a_flow_or_gone_waits_for_the_rollback() {
     for (shelf, purse) in [(first(), last()), (last(), first())] {
         for code in [bank().bind::<SlowShelf>(), bank()] {
             old_code(0, "").run(async |world| {
@@ -179,9 +179,12 @@ fn waiting_part_whose_handler_is_now_a_flow_or_gone_fails_the_transaction() {
                     (client.object::<old::Shelf>(&shelf).fill(old::delivery()), client.object::<Purse>(&purse).add(5));
                 let id = client.transaction(parts).send_after(SECOND).await.unwrap().id;
                 world.deploy(code).await;
-                crate::assert_fails(client.invocation(id).attach::<()>().await, "part 0 (Shelf/");
+                world.advance(MINUTE).await;
+                assert_eq!(client.object::<Purse>(&purse).add(0).await, Ok(0));
                 assert_eq!(world.state::<old::Shelf>(&shelf).count, 0);
-                super::assert_moved(&world, 0).await;
+                world.deploy(old_code(0, "")).await;
+                assert_eq!(client.invocation(id).attach::<((), i64)>().await, Ok(((), 5)));
+                assert_eq!(world.state::<old::Shelf>(&shelf).count, 1);
             });
         }
     }

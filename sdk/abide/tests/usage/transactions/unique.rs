@@ -2,7 +2,7 @@
 
 use abide::prelude::*;
 use abide::testing::{OperatorOrder, OrderDeployment, World, WorldBuilder};
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 
 use super::{
     DAY, HOLD, LEVEL_WITHOUT_TRANSACTIONS, MINUTE, Mirror, Purse, assert_moved, assert_part_fails, bank, first, last,
@@ -200,6 +200,49 @@ fn value_of_a_prepared_part_stays_taken_only_after_a_commit() {
             assert_eq!(claim(&client, "rival", "x").await, ending != Ending::Success, "{ending:?}");
         });
     }
+}
+
+#[test]
+fn send_that_meets_a_reservation_follows_its_outcome_and_keeps_its_order() {
+    for ending in Ending::ALL {
+        club().run(async |world| {
+            let client = world.client();
+            let set = |key: &str, email: &str| client.object::<Member>(key).set(email.to_owned());
+            let parts = (set(&first(), "x"), client.object::<Purse>(last()).end(ending));
+            let id = prepare(&world, client.transaction(parts)).await;
+            let rival = set("rival", "x").send().await.unwrap().id;
+            set("rival", "y").send().await.unwrap();
+            world.advance(SECOND).await;
+            ending.interrupt(&world, id).await;
+            world.advance(MINUTE).await;
+            assert_eq!(client.invocation(rival).attach::<()>().await.is_ok(), ending != Ending::Success, "{ending:?}");
+            assert_eq!(world.state::<Member>("rival").email.as_deref(), Some("y"));
+        });
+    }
+}
+
+#[abide::test(world = club())]
+async fn sent_transaction_with_one_value_in_two_parts_fails(world: World) {
+    let client = world.client();
+    let set = |key| client.object::<Member>(key).set("x".to_owned());
+    let id = client.transaction((set(first()), set(last()))).send().await.unwrap().id;
+    assert_fails(client.invocation(id).attach::<()>().await, "unique");
+}
+
+#[abide::test(bind(LaxMember), partitions = 2)]
+async fn values_during_the_build_wait_for_the_claims_of_all_partitions(world: World) {
+    let client = world.client();
+    // Each partition needs two portions.
+    let keys: Vec<_> = (0..640).map(|number| format!("m{number:03}")).collect();
+    join_all(keys.iter().map(|key| claim(&client, key, key))).await;
+    world.faults().lose_messages(0.5);
+    let rivals = async {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        let try_value = async |value: &String| claim(&client, &format!("rival of {value}"), value).await;
+        assert_eq!(join_all(keys.iter().rev().take(16).map(&try_value)).await, [false; 16]);
+        assert!(claim(&client, "newcomer", "free").await);
+    };
+    join(world.deploy(club()), rivals).await;
 }
 
 #[abide::test(world = club())]

@@ -1,13 +1,14 @@
 //! Reads, turns and time beside a prepared part.
 
 use abide::prelude::*;
-use abide::testing::World;
+use abide::testing::{Status, World};
 use futures_util::future::{join, join_all};
 
 use super::{
     DAY, HOLD, MINUTE, Purse, assert_moved, assert_part_fails, balances, bank, first, keys, last, prepare, transfer,
 };
 use crate::SECOND;
+use crate::combined::Ending;
 
 const LOG_LATENCY: Duration = Duration::from_millis(5);
 
@@ -52,6 +53,67 @@ async fn later_part_behind_an_exclusive_flow_fails_after_five_seconds(world: Wor
     assert_eq!(client.object::<Purse>(first()).add(0).await, Ok(0));
     world.advance(MINUTE).await;
     assert_moved(&world, 0).await;
+}
+
+#[abide::test(world = bank())]
+async fn sends_behind_a_long_flow_free_their_first_key_and_commit_afterwards(world: World) {
+    let client = world.client();
+    let holder = client.object::<Purse>(last()).hold(2 * MINUTE).send().await.unwrap().id;
+    let id = transfer(&client, 1).send().await.unwrap().id;
+    for _ in 1..6 {
+        transfer(&client, 1).send().await.unwrap();
+    }
+    assert_eq!(client.object::<Purse>(first()).add(0).await, Ok(0));
+    assert_eq!(world.elapsed().as_secs(), 5);
+    world.crash().await;
+    world.advance(MINUTE).await;
+    let waiting = world.invocation(id).unwrap();
+    assert_eq!(waiting.status, Status::BackingOff);
+    assert!(waiting.summary.last_failure.unwrap().message.contains(&holder.to_string()));
+    world.advance(2 * MINUTE).await;
+    assert_moved(&world, 6).await;
+}
+
+#[abide::test(world = bank())]
+async fn calls_behind_an_old_flow_wait_side_by_side(world: World) {
+    let client = world.client();
+    let holder = client.object::<Purse>(last()).hold(MINUTE + 7 * SECOND).send().await.unwrap().id;
+    world.advance(MINUTE).await;
+    for result in join_all((0..6).map(|_| transfer(&client, 1).into_future())).await {
+        assert_part_fails(result, 1, 409, &holder.to_string());
+    }
+    assert_eq!(world.elapsed().as_secs(), 65);
+    assert_eq!(transfer(&client, 1).await, Ok((-1, 1)));
+}
+
+#[abide::test(world = bank())]
+async fn send_to_a_key_that_is_never_idle_commits(world: World) {
+    let client = world.client();
+    let hold = || client.object::<Purse>(last()).hold(MINUTE).send();
+    hold().await.unwrap();
+    transfer(&client, 1).send_after(SECOND).await.unwrap();
+    for _ in 0..12 {
+        hold().await.unwrap();
+        world.advance(MINUTE).await;
+    }
+    assert_eq!(world.state::<Purse>(&last()).balance, 1);
+}
+
+#[test]
+fn postponed_send_ends_with_an_order_or_the_erasure_of_its_first_key() {
+    for ending in [Some(Ending::Cancel), Some(Ending::Kill), None] {
+        bank().run(async |world| {
+            world.client().object::<Purse>(last()).hold(MINUTE).send().await.unwrap();
+            let id = transfer(&world.client(), 1).send().await.unwrap().id;
+            world.advance(MINUTE / 2).await;
+            match ending {
+                Some(ending) => ending.interrupt(&world, id).await,
+                None => world.erase::<Purse>(&first()).await.unwrap(),
+            }
+            world.advance(2 * MINUTE).await;
+            assert_moved(&world, 0).await;
+        });
+    }
 }
 
 #[abide::test(world = bank())]

@@ -1,0 +1,143 @@
+//! Postpones a turn or a transaction that meets an [`Obstacle`], so that "not now" does not become its outcome.
+//!
+//! | obstacle | sent or scheduled | called |
+//! |---|---|---|
+//! | a busy key, missing code, a rival's reservation | tries again | fails |
+//! | a held key | tries again | tries again for [`PART_WAIT_MS`], and then fails |
+//! | the build of a unique index | tries again | tries again |
+//!
+//! A later part ends, and passes the obstacle to its predecessor. The first part backs off outside of its mailbox, so
+//! a postponed transaction holds no key. Any other turn keeps its key, so the requests of its object keep their order.
+
+use abide_model::command::{Next, Outcome, OutcomeKind, Target};
+use abide_model::effect::Effect;
+use abide_model::id::{InvocationId, Millis};
+use abide_model::level;
+use abide_model::limits::PART_WAIT_MS;
+use abide_model::protocol::Failure;
+use abide_model::table::{Failures, InvocationRow, Status, TimerKey};
+use abide_model::trace::SpanOutcome;
+use abide_model::transaction::Obstacle;
+use abide_model::view::{ReadError, View};
+
+use super::complete::{self, EndCause, Record};
+use super::{mailbox, part, prepared, start, trace};
+use crate::txn::Txn;
+
+/// The first pause, in ms. It doubles with each try.
+const PAUSE_MIN_MS: u64 = 50;
+/// The longest pause of a sent transaction, in ms.
+const PAUSE_MAX_MS: u64 = 30_000;
+/// The longest pause while a caller or the rest of a mailbox waits, in ms.
+const AWAITED_PAUSE_MAX_MS: u64 = 1_000;
+
+/// Ends a turn that holds its key with `failure`, unless it can try again after `obstacle`.
+pub(crate) fn or_fail<V: View>(
+    txn: &mut Txn<'_, V>,
+    id: InvocationId,
+    row: &InvocationRow,
+    failure: Failure,
+    obstacle: Option<Obstacle>,
+) -> Result<(), ReadError> {
+    let obstacle = obstacle.filter(|_| txn.has_level(level::POSTPONED_TURNS));
+    or_complete(txn, id, row, Outcome::failure(failure), obstacle)
+}
+
+/// As [`or_fail`], for an obstacle that only a cluster at [`level::POSTPONED_TURNS`] can report.
+pub(crate) fn or_complete<V: View>(
+    txn: &mut Txn<'_, V>,
+    id: InvocationId,
+    row: &InvocationRow,
+    mut outcome: Outcome,
+    obstacle: Option<Obstacle>,
+) -> Result<(), ReadError> {
+    if let (Some(obstacle), Some(OutcomeKind::Failure(failure))) = (obstacle, &mut outcome.kind) {
+        if part::of(row).is_some_and(|part| !part.is_first()) {
+            *failure = obstacle.mark(std::mem::take(failure));
+        } else if let Some(due) = next_try(txn, id, row, obstacle)? {
+            let mut row = row.clone();
+            if is_sent(&row) && matches!(obstacle, Obstacle::BusyKey | Obstacle::HeldKey) {
+                grow_patience(&mut row, failure, txn.now());
+            }
+            return back_off(txn, id, row, failure, due);
+        }
+    }
+    complete::complete(txn, id, row, outcome, EndCause::Flow, Record::Retained)
+}
+
+fn is_sent(row: &InvocationRow) -> bool {
+    row.one_way || !row.schedule.is_empty()
+}
+
+/// Returns `None` if the caller receives the failure instead.
+fn next_try<V: View>(
+    txn: &Txn<'_, V>,
+    id: InvocationId,
+    row: &InvocationRow,
+    obstacle: Obstacle,
+) -> Result<Option<Millis>, ReadError> {
+    let now = txn.now();
+    let history = txn.get::<Failures>(&id)?;
+    let tries = history.as_ref().map_or(0, |history| history.total);
+    let pause_max = if is_sent(row) && part::of(row).is_some() { PAUSE_MAX_MS } else { AWAITED_PAUSE_MAX_MS };
+    let pause = PAUSE_MIN_MS.saturating_mul(2_u64.saturating_pow(tries)).min(pause_max);
+    // Rivals would otherwise meet again at every try.
+    let jitter = u64::try_from(id.unique % u128::from(pause / 2)).unwrap_or_default();
+    let due = now.plus(pause - jitter);
+    if is_sent(row) || obstacle == Obstacle::IndexBuild {
+        return Ok(Some(due));
+    }
+    let deadline = history.map_or(now, |history| Millis(history.since())).plus(PART_WAIT_MS);
+    Ok((obstacle == Obstacle::HeldKey && now < deadline).then(|| due.min(deadline)))
+}
+
+/// Doubles the patience of a transaction that others have overtaken, so that a key which is never idle cannot starve
+/// it. The failure names the key's holder, so one long flow causes no growth.
+fn grow_patience(row: &mut InvocationRow, failure: &Failure, now: Millis) {
+    let age = now.0.saturating_sub(row.created_at.max(row.execute_at));
+    if row.last_failure.as_ref().is_some_and(|last| last != failure)
+        && let Some(link) = row.target.as_mut().and_then(|target| target.part.as_mut())
+    {
+        link.patience_ms = part::patience_ms(link).saturating_mul(2).min(age);
+    }
+}
+
+fn back_off<V: View>(
+    txn: &mut Txn<'_, V>,
+    id: InvocationId,
+    mut row: InvocationRow,
+    failure: &Failure,
+    due: Millis,
+) -> Result<(), ReadError> {
+    prepared::forget(txn, id, &row)?;
+    part::forget_deadline(txn, id, &row)?;
+    let next = Next::RetryAfter(due.0 - txn.now().0);
+    start::remember_failure(txn, id, &mut row, Some(failure.clone()), Some(next))?;
+    row.last_failure = Some(failure.clone());
+    trace::end_attempt(txn, id, &mut row, SpanOutcome::Failure(failure.code));
+    let freed = part::of(&row).and(mailbox::place(&row));
+    if freed.is_some() {
+        row.mailbox_seq = None;
+    }
+    start::rest(txn, id, &mut row, Status::BackingOff(due.0));
+    start::set_timer(txn, TimerKey::retry(due, id));
+    let object = row.target.as_ref().and_then(Target::exclusive_object);
+    txn.emit(Effect::Abort { invocation: id, object: object.clone() });
+    match object.zip(freed) {
+        Some((object, place)) => mailbox::leave(txn, &object, place, false),
+        None => Ok(()),
+    }
+}
+
+/// Continues an invocation that is backing off or paused. A transaction queues for its first key again.
+pub(crate) fn retry<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut InvocationRow) -> Result<(), ReadError> {
+    if part::of(row).is_none() || row.mailbox_seq.is_some() {
+        start::start(txn, id, row);
+        return Ok(());
+    }
+    // Its own deadline and the patience of its rivals count from this try.
+    row.started_at = txn.now().0;
+    row.modified_at = txn.now().0;
+    let work = start::work(txn, id, row)?;
+    part::admit(txn, id, row, work)
+}

@@ -1,0 +1,86 @@
+//! Turns and transactions that try again.
+
+use abide_model::command::{AttemptFailed, Form, Next, Outcome};
+use abide_model::error::{INDEX_NOT_READY, KEY_BUSY};
+use abide_model::id::InvocationId;
+use abide_model::protocol::Failure;
+use abide_model::table::LetterRow;
+use abide_model::transaction::Obstacle;
+
+use super::end::EndCause;
+use super::part::KEY_WAIT_MS;
+use super::timer::Timer;
+use super::{ModelStatus, PartitionModel};
+use crate::violation::{Check, Invariant, check};
+
+impl PartitionModel {
+    pub(super) fn postpone_or_fail(&mut self, id: InvocationId, mut failure: Failure, obstacle: Option<Obstacle>) {
+        if let Some(obstacle) = obstacle {
+            if self.invocations[&id].target.part.as_ref().is_some_and(|link| !link.is_first()) {
+                failure = obstacle.mark(failure);
+            } else if let Some(pause) = self.pause_after(id, obstacle) {
+                return self.postpone(id, failure, obstacle, pause);
+            }
+        }
+        self.complete(id, &Outcome::failure(failure), EndCause::Itself, true);
+    }
+
+    fn is_sent(&self, id: InvocationId) -> bool {
+        let terms = &self.invocations[&id].terms;
+        terms.one_way || !terms.schedule.is_empty()
+    }
+
+    fn pause_after(&self, id: InvocationId, obstacle: Obstacle) -> Option<u64> {
+        let inv = &self.invocations[&id];
+        let longest = if self.is_sent(id) && inv.target.part.is_some() { 30_000 } else { 1_000 };
+        let pause = (50_u64 << inv.history.total.min(10)).min(longest);
+        let pause = pause - (id.unique % u128::from(pause / 2)) as u64;
+        if self.is_sent(id) || obstacle == Obstacle::IndexBuild {
+            return Some(pause);
+        }
+        let waited = if inv.history.total == 0 { 0 } else { self.log_time - inv.history.since() };
+        (obstacle == Obstacle::HeldKey && waited < KEY_WAIT_MS).then(|| pause.min(KEY_WAIT_MS - waited))
+    }
+
+    fn postpone(&mut self, id: InvocationId, failure: Failure, obstacle: Obstacle, pause: u64) {
+        self.counts.count("postponed turns");
+        let may_grow = self.is_sent(id) && matches!(obstacle, Obstacle::BusyKey | Obstacle::HeldKey);
+        let Some(inv) = self.invocations.get_mut(&id) else { return };
+        if let Some(link) = &mut inv.target.part {
+            inv.seq = None;
+            if may_grow && inv.last_failure.as_ref().is_some_and(|last| *last != failure) {
+                let age = self.log_time.saturating_sub(inv.times.0.max(inv.terms.execute_at));
+                link.patience_ms = age.min(2 * link.patience_ms.max(KEY_WAIT_MS));
+            }
+            let inv = inv.clone();
+            self.leave(id, &inv);
+        }
+        self.forget_prepared(id);
+        let next = Some(Next::RetryAfter(pause));
+        self.remember(id, &AttemptFailed { failure: Some(failure), next, uncounted: true, ..AttemptFailed::default() });
+        self.set(id, ModelStatus::BackingOff(self.log_time + pause));
+        self.timers.retain(|timer| timer.owner != id);
+        self.timers.insert(Timer::retry(self.log_time + pause, id));
+    }
+
+    pub(super) fn retry(&mut self, id: InvocationId) {
+        match self.invocations.get_mut(&id).filter(|inv| inv.target.part.is_some()) {
+            Some(inv) => {
+                inv.times.1 = self.log_time;
+                self.admit_with_deadline(id);
+            }
+            None => self.start(id),
+        }
+    }
+
+    /// Checks that no accepted send has failed for a passing cause. This holds for any policy of retries.
+    pub(super) fn check_letter_causes(&self) -> Check {
+        let passing = [KEY_BUSY, INDEX_NOT_READY].map(|code| code.to_string());
+        // A flow may pass on the failure of a transaction that it has called.
+        let is_turn = |letter: &&LetterRow| letter.target.as_ref().is_some_and(|target| target.form() == Form::Turn);
+        self.letters.values().filter(is_turn).filter_map(|letter| letter.failure.as_ref()).try_for_each(|failure| {
+            let is_final = !failure.metadata.iter().any(|fact| passing.contains(&fact.value));
+            check(is_final, Invariant::I1NoLostWork, || format!("a send has failed for good with {failure:?}"))
+        })
+    }
+}
