@@ -60,7 +60,7 @@ pub(super) async fn check(State(access): State<Authenticator>, request: Request,
             if !access.try_flush_audit().await {
                 let path = abide_access::mask(uri.path());
                 let status = response.status().as_u16();
-                tracing::warn!(%method, path, status, by = identity.name, "the audit log lacks this order so far");
+                tracing::warn!(%method, path, status, by = identity.name, "the audit entry is not stored yet");
             }
             response
         }

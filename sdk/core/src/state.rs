@@ -127,6 +127,7 @@ mod tests {
     use serde::{Deserialize, Serialize};
 
     use super::*;
+    use crate::collection::source::EntrySource;
 
     #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
     struct Address {
@@ -200,12 +201,17 @@ mod tests {
             #[serde(flatten)]
             _rest: BTreeMap<String, serde_json::Value>,
         }
-        let reference = abide_model::collection::CollectionId::default().reference();
-        let stored = Fields::from([("notes".to_owned(), reference)]);
-        assert!(decode_fields::<Board<crate::Map<String, u8>>>(&stored).is_ok());
-        assert!(decode_fields::<Board<BTreeMap<String, serde_json::Value>>>(&stored).is_err());
-        assert!(decode_fields::<Account>(&stored).is_ok());
-        assert!(decode_fields::<Loose>(&stored).is_ok());
+        let created = abide_model::collection::CollectionChange::default();
+        let stored = Fields::from([("notes".to_owned(), created.id.reference())]);
+        assert!(decode_fields::<Board<serde_json::Value>>(&stored).is_ok(), "without the collection, it is data");
+        let source = EntrySource::default();
+        source.apply(&[created]);
+        EntrySource::attach(Some(&source), || {
+            assert!(decode_fields::<Board<crate::Map<String, u8>>>(&stored).is_ok());
+            assert!(decode_fields::<Board<BTreeMap<String, serde_json::Value>>>(&stored).is_err());
+            assert!(decode_fields::<Account>(&stored).is_ok());
+            assert!(decode_fields::<Loose>(&stored).is_ok());
+        });
     }
 
     #[test]

@@ -58,7 +58,8 @@ pub(crate) fn comparison(item: &ItemStruct) -> TokenStream {
     let support = quote!(::abide::__private::macro_support);
     let comparisons = item.fields.iter().filter_map(|field| {
         let is_skipped = serde_options(&field.attrs).iter().any(|option| SKIPS.contains(&option_name(option).as_str()));
-        let ident = field.ident.as_ref().filter(|_| !is_skipped && !is_packed(item))?;
+        let may_be_skipped = field.attrs.iter().any(|attribute| attribute.path().is_ident("cfg_attr"));
+        let ident = field.ident.as_ref().filter(|_| !is_skipped && !may_be_skipped && !is_packed(item))?;
         let name = stored_name(item, field).unwrap_or_else(|| ident.to_string());
         let conditions = field.attrs.iter().filter(|attribute| attribute.path().is_ident("cfg"));
         Some(quote! {

@@ -66,6 +66,11 @@ impl EntrySource {
         LOADING.with_borrow(Clone::clone)
     }
 
+    /// Returns whether this thread is loading an object that has the collection `id`.
+    pub(crate) fn is_loading_owner_of(id: CollectionId) -> bool {
+        Self::loading().is_some_and(|source| source.head(id).is_some())
+    }
+
     /// Returns whether this thread is loading a workflow whose run has ended.
     pub(crate) fn is_loading_final() -> bool {
         let is_final = |source: &Self| source.lock().stored.as_ref().is_some_and(StoredCollections::is_final);

@@ -59,7 +59,7 @@ pub(crate) fn is_normalised<T: Serialize + DeserializeOwned>(value: &T, json: &s
 
 /// Returns a text that does not depend on case, white space or the order of sets and maps.
 fn folded(value: &Value) -> String {
-    let fold = |text: &str| format!("{:?}", String::from_iter(text.to_uppercase().split_whitespace()));
+    let fold = |text: &str| format!("{:?}", String::from_iter(text.to_lowercase().to_uppercase().split_whitespace()));
     let mut parts: Vec<_> = match value {
         Value::Array(elements) => elements.iter().map(folded).collect(),
         Value::Object(members) => members.iter().map(|(name, member)| fold(name) + &folded(member)).collect(),

@@ -218,7 +218,7 @@ pub(crate) fn save<T: Entity>(entity: &T) -> Result<Fields, StateError> {
     if T::KIND.is_keyed() {
         verify(T::NAME, &fields, &|| entity.save(), &|fields, unequal| {
             let read = T::load(fields)?;
-            entity.__compare(&read, unequal);
+            unequal.collect(&|unequal| entity.__compare(&read, unequal));
             read.save()
         });
     }

@@ -11,6 +11,7 @@ use serde::forward_to_deserialize_any;
 
 use super::FieldError;
 use super::nan::NullAsNan;
+use crate::collection::source::EntrySource;
 use crate::service::Fields;
 
 thread_local! {
@@ -73,7 +74,7 @@ fn check_reference(name: &str, value: &Bytes, rust_type: &str) -> Result<(), Fie
     let is_unopened = value.starts_with(b"{") && OPENED_COLLECTION.get().is_none();
     // Serde's own types skip or buffer the fields that a struct does not declare.
     let is_declared = || !rust_type.starts_with("serde::") && !rust_type.starts_with("serde_core::");
-    if is_unopened && CollectionId::referred_by(value).is_some() && is_declared() {
+    if is_unopened && CollectionId::referred_by(value).is_some_and(EntrySource::is_loading_owner_of) && is_declared() {
         return Err(unfit(name, value, "it refers to a collection, so its type must be `Map` or `Log`".to_owned()));
     }
     Ok(())

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Debug, Write};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Mutex, PoisonError};
 
 use super::read_back::RefusedField;
@@ -59,6 +60,13 @@ pub struct UnequalFields {
 }
 
 impl UnequalFields {
+    /// Runs `compare`. User code may panic on the read-back, which lacks its `skip` members, and the write must stand.
+    pub(super) fn collect(&mut self, compare: &dyn Fn(&mut Self)) {
+        if cfg!(panic = "unwind") {
+            _ = catch_unwind(AssertUnwindSafe(|| compare(self)));
+        }
+    }
+
     /// Records `field` if its values differ.
     pub fn compare(&mut self, field: &'static str, are_equal: Option<bool>, values: Option<[&dyn Debug; 2]>) {
         if are_equal == Some(true) {
@@ -75,7 +83,7 @@ impl UnequalFields {
     /// Adds the confused fields to `refused`. If the write stands, warns of each conversion once per process.
     pub(super) fn report(self, service: &'static str, refused: &mut Vec<RefusedField>) {
         static WARNED: Mutex<BTreeSet<[&str; 2]>> = Mutex::new(BTreeSet::new());
-        let reason = "a part is read back as another variant with the same JSON; give its enum a tag";
+        let reason = "a part is read back as another variant with the same JSON";
         refused.extend(self.confused.iter().map(|field| RefusedField::new(field, reason)));
         for field in self.converted {
             if refused.is_empty() && WARNED.lock().unwrap_or_else(PoisonError::into_inner).insert([service, field]) {

@@ -70,8 +70,8 @@ fn sorted<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Erro
     Ok(ranks)
 }
 
-fn trimmed<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-    Ok(String::deserialize(deserializer)?.trim().to_owned())
+fn normalised<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    Ok(String::deserialize(deserializer)?.trim().to_lowercase())
 }
 
 #[derive(Serialize, Deserialize)]
@@ -85,7 +85,7 @@ enum EntryKind {
 
 #[derive(Serialize, Deserialize)]
 struct Entrant {
-    #[serde(deserialize_with = "trimmed")]
+    #[serde(deserialize_with = "normalised")]
     name: String,
     club: Option<Option<String>>,
     entry: Option<EntryKind>,
@@ -178,8 +178,8 @@ async fn plain_object_after_a_turn_stays_in_memory(world: World) {
 #[abide::test(bind(Heat))]
 async fn normalised_argument_arrives_unless_json_loses_a_part(world: World) {
     let greet =
-        |club, entry| world.client().object::<Heat>("a").greet(Entrant { name: " Ada\n".to_owned(), club, entry });
-    assert_eq!(greet(None, None).await.unwrap(), "Ada");
+        |club, entry| world.client().object::<Heat>("a").greet(Entrant { name: " İda\n".to_owned(), club, entry });
+    assert_eq!(greet(None, None).await.unwrap(), "İda".to_lowercase());
     assert_fails(greet(None, Some(EntryKind::Licence(u64::MAX))).await, "read back");
     assert_fails(greet(Some(None), None).await, "read back");
     assert_fails(greet(None, Some(EntryKind::Paid { lane: 1, fee: 5.5 })).await, "read back");
