@@ -39,6 +39,19 @@ fn unchanged_state_expires() {
 }
 
 #[test]
+fn migration_keeps_the_end() {
+    use abide_model::command::{MigrationMark, StateEdit};
+    use prost::Message as _;
+
+    let mut world = World::new();
+    world.apply(turn(1, version(0, 0), 500));
+    let edit = StateEdit { changes: vec![set("a", "2")], ..StateEdit::default() };
+    let input = [edit.encode_to_vec(), MigrationMark { is_migration: true }.encode_to_vec()].concat().into();
+    world.at(1400).apply(invoked(Invoke { input, state_ttl_ms: 500, ..invoke(2, edit_on("k")) }));
+    assert_eq!((world.field("a"), expires_at(&world)), (Some("2".into()), 1500));
+}
+
+#[test]
 fn change_moves_the_end_but_not_the_entry() {
     let mut world = World::new();
     world.apply(turn(1, version(0, 0), 500));
