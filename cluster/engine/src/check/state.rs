@@ -3,9 +3,10 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use abide_model::collection::EntryChange;
+use abide_model::collection::{CollectionChange, EntryChange};
 use abide_sdk::__private::{
-    CollectionField, EntryFit, StateFit, collection_fields, compare_state, entry_key_json, needs_other_code,
+    CollectionField, EntryFit, EntrySource, StateFit, collection_fields, compare_state, entry_key_json,
+    needs_other_code,
 };
 use abide_sdk::service::{Executable, Fields, StateError};
 
@@ -48,7 +49,9 @@ pub(super) fn check_object(
         let place = Place { service, subject: error.field.as_deref().unwrap_or_default() };
         tally.add(Unreadable, place, item, &error.to_string(), CONVERT_FIELD);
     };
-    match guarded(|| without_unreadable(&object.fields, |fields| compare_state(code, fields), unreadable)) {
+    let heads = collection_heads(object);
+    let compare = |fields: &Fields| EntrySource::attach(Some(&heads), || compare_state(code, fields));
+    match guarded(|| without_unreadable(&object.fields, compare, unreadable)) {
         Ok(Some(comparison)) => {
             add_differences(&comparison.fit, service, item, tally);
             for loss in &comparison.losses {
@@ -62,6 +65,15 @@ pub(super) fn check_object(
     if !object.collections.is_empty() {
         check_collections(code, object, tally);
     }
+}
+
+/// Returns the object's collections without their entries, so that a load can tell a reference from data.
+fn collection_heads(object: &ExportedObject) -> EntrySource {
+    let source = EntrySource::default();
+    for row in &object.collections {
+        source.apply(&[CollectionChange { id: row.id, head: row.head, ..CollectionChange::default() }]);
+    }
+    source
 }
 
 /// Returns the result of `read` on the fields that decode, so that one unreadable field does not hide other findings.

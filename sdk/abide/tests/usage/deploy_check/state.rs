@@ -80,7 +80,7 @@ cart!(aliased, (), {
 });
 cart!(unsigned, (), { coupon: String, total: u64, lines: Vec<Line>, saved: Map<String, Line>, events: Log<i64> });
 cart!(entries, (), { coupon: String, total: i64, lines: Vec<Line>, saved: Map<u32, Line>, events: Log<u64> });
-cart!(kinds, (), { coupon: String, total: i64, lines: Vec<Line>, saved: Map<String, Line>, events: Map<u64, i64> });
+cart!(kinds, (), { coupon: String, total: i64, lines: Vec<Line>, saved: serde_json::Value, events: Map<u64, i64> });
 cart!(explicit, (removed = ["coupon"], migrate = double_total), {
     cents: i64, lines: Vec<Line>, saved: Map<String, Line>, events: Log<i64>,
 });
@@ -135,6 +135,7 @@ async fn only_values_that_do_not_decode_are_counted(world: World) {
 
     let report = world.check(World::builder().bind::<kinds::Cart>()).await;
     assert!(find(&report, "unreadable:Cart.events").message.contains("between `Map` and `Log`"), "{report}");
+    assert!(find(&report, "unreadable:Cart.saved").message.contains("refers to a collection"), "{report}");
 }
 
 #[abide::test(bind(Cart))]
