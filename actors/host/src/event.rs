@@ -103,6 +103,8 @@ pub struct StartAttempt {
     pub failures: u32,
     /// The failure of the last of those attempts. It carries the failure counts of steps.
     pub last_failure: Option<abide_model::protocol::Failure>,
+    /// The steps that have failed in earlier attempts.
+    pub retries: Option<Box<abide_model::retries::StepRetries>>,
     /// All entries, from the Input at index 0; with `stored`, only the Input. Empty for turns.
     pub journal: Vec<JournalRow>,
     /// The whole journal, if it is too large to load at once.

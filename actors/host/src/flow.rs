@@ -4,6 +4,7 @@
 //! An attempt ends when its flow finishes, fails or is aborted. An attempt that stays idle is suspended, and the
 //! machine starts a new one when an awaited result arrives.
 
+mod alarm;
 mod drive;
 mod halt;
 mod idle;
@@ -280,6 +281,7 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
         attempt,
         failures,
         last_failure,
+        retries,
         journal,
         stored,
         fields,
@@ -309,7 +311,12 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
         Ok(Ok(attempt)) => {
             let attempt = attempt.with_state_rules(env.settings.format.state_rules()).with_latest_state(latest);
             let attempt = attempt.with_queries(Rc::clone(&env.queries)).with_incarnation(work.incarnation);
-            Ok(Guarded::new(Box::new(attempt.retrying(last_failure.as_ref()))))
+            let mut attempt = attempt.retrying(last_failure.as_ref());
+            // The partition may know the feature level before this node does.
+            if retries.is_some() || env.settings.format.has_step_retries() {
+                attempt.schedule_retries(service.options(handler).retry.unwrap_or(env.settings.retry), retries);
+            }
+            Ok(Guarded::new(Box::new(attempt)))
         }
         Ok(Err(AttemptError::State(error))) if needs_other_code(&error) => Err(AttemptFault::state(&error)),
         Ok(Err(error)) => {

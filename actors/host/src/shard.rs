@@ -394,6 +394,7 @@ impl<P: Port> Shard<P> {
             next: Some(self.env.without_code(attempt)),
             uncounted: fault.is_uncounted(),
             registered: None,
+            retries: None,
             failure: Some(fault.failure),
             incarnation: work.incarnation,
         });

@@ -76,7 +76,7 @@ fn failed(append: Append, failure: Failure) -> AttemptFailed {
     let Append { id, term, attempt, incarnation, .. } = append;
     let failure = Some(failure);
     let next = Some(Next::Fail(true));
-    AttemptFailed { id, accept: None, term, attempt, failure, next, incarnation, uncounted: false, registered: None }
+    AttemptFailed { id, term, attempt, failure, next, incarnation, ..AttemptFailed::default() }
 }
 
 fn with_failures(deliver: Deliver, failure: &Failure) -> Deliver {

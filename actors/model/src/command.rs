@@ -583,6 +583,10 @@ pub struct AttemptFailed {
     /// failing.
     #[prost(message, optional, boxed, tag = "11")]
     pub registered: Option<Box<HandlerForm>>,
+    /// Set by native flows. With `uncounted`, no step has failed in this attempt. Since
+    /// [`crate::level::STEP_RETRIES`].
+    #[prost(message, optional, boxed, tag = "20")]
+    pub retries: Option<Box<crate::retries::StepRetries>>,
 }
 
 /// The form in which a handler is registered.

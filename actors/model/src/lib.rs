@@ -40,6 +40,7 @@ pub mod permit;
 pub mod protocol;
 pub mod quota;
 pub mod restart;
+pub mod retries;
 pub mod setting;
 pub mod table;
 pub mod testing;

@@ -8,6 +8,7 @@ pub mod credentials;
 mod entry;
 pub mod scope;
 pub mod sharing;
+pub mod step_mark;
 
 use bytes::Bytes;
 use prost::Message;
@@ -514,6 +515,9 @@ pub struct SendSignal {
     pub result: Option<SignalResult>,
     #[prost(string, tag = "12")]
     pub entry_name: String,
+    /// An extension for native flows: the sender passes its own cancellation on to a callee.
+    #[prost(bool, tag = "1000")]
+    pub is_propagated: bool,
 }
 
 /// A signal by number or by name.

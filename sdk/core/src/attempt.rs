@@ -25,7 +25,7 @@ pub use latest::{LatestState, ObjectVersion, StateSender};
 #[doc(hidden)]
 pub use probe::StepProbe;
 #[doc(hidden)]
-pub use replay::RehearsalReport;
+pub use replay::{RehearsalReport, RetryReport};
 pub use scope::at_await;
 #[doc(hidden)]
 pub use stored::StoredJournal;
@@ -43,12 +43,14 @@ use abide_model::error::{JOURNAL_MISMATCH, STATE_MISMATCH, TOO_LARGE};
 use abide_model::id::{InvocationId, Millis};
 use abide_model::limits::RESULT_BYTES_MAX;
 use abide_model::protocol::{Failure, RawMessage};
+use abide_model::retries::StepRetries;
 use abide_model::table::{Awaiting, JournalRow};
 use bytes::Bytes;
 
 use crate::Flow;
 use crate::collection::source::EntrySource;
 use crate::index::source::QuerySlot;
+use crate::retry::RetryPolicy;
 use crate::service::{Executable, Fields, FlowFuture, HandlerResult, Instance};
 use crate::state::StateError;
 use crate::state::capture::capture_write;
@@ -189,6 +191,12 @@ pub trait Execution {
         None
     }
 
+    /// Takes the retries of steps, after the attempt has failed or was salvaged.
+    #[doc(hidden)]
+    fn take_retries(&mut self) -> Option<RetryReport> {
+        None
+    }
+
     /// Takes the next description of code that would break in a replay.
     #[doc(hidden)]
     fn take_mistake(&mut self) -> Option<String> {
@@ -264,6 +272,13 @@ impl Attempt {
             self.replay.borrow_mut().restore_failures(previous);
         }
         self
+    }
+
+    /// Gives each failed step its own due time. `policy` is the handler's, and `earlier` overrules
+    /// [`Attempt::retrying`].
+    #[doc(hidden)]
+    pub fn schedule_retries(&mut self, policy: RetryPolicy, earlier: Option<Box<StepRetries>>) {
+        self.replay.borrow_mut().schedule_retries(policy, earlier);
     }
 
     /// Sets the rules by which the flow stores its state.
@@ -427,7 +442,13 @@ impl Execution for Attempt {
     }
 
     fn salvage(&mut self) -> Vec<RawMessage> {
-        self.replay.borrow_mut().flush()
+        let mut replay = self.replay.borrow_mut();
+        replay.salvage_retries();
+        replay.flush()
+    }
+
+    fn take_retries(&mut self) -> Option<RetryReport> {
+        self.replay.borrow_mut().take_retry_report()
     }
 
     fn notify(&mut self, index: u32, entry: JournalRow) {

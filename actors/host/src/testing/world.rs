@@ -347,6 +347,7 @@ impl World {
             version: self.pinned.get(&id).cloned(),
             failures: row.work.failures,
             last_failure: None,
+            retries: None,
             journal: row.journal.clone(),
             fields: fields.unwrap_or_default(),
             idempotency_key: None,

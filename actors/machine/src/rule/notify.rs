@@ -1,6 +1,6 @@
 //! Notifications: answers and signals that become journal entries of the invocation that waits for them.
 
-use abide_model::command::{Attach, OutboxBody, Outcome, OutcomeKind, Response, Sink};
+use abide_model::command::{Attach, Outcome, OutcomeKind, Response, Sink};
 use abide_model::effect::Effect;
 use abide_model::error::{NOT_FOUND, OVERLOADED};
 use abide_model::id::{InvocationId, ScheduleId};
@@ -11,7 +11,7 @@ use abide_model::table::{Completions, InvocationRow, Invocations, JournalRow, Jo
 use abide_model::view::{ReadError, View};
 use bytes::Bytes;
 
-use super::{prepared, route, schedule, start, trace};
+use super::{erasure, prepared, retries, schedule, start, trace};
 use crate::txn::Txn;
 
 /// Appends `message` to the journal; the caller writes the row.
@@ -57,7 +57,7 @@ pub(crate) fn append_and_notify<V: View>(
     txn.emit(Effect::Notify { invocation: id, attempt: row.attempt, index, entry });
 }
 
-/// Delivers `notification` to an invocation. A running attempt receives it, and a suspended invocation that awaits it
+/// Delivers `notification` to an invocation. A running attempt receives it, and a stopped invocation that awaits it
 /// starts.
 pub(crate) fn notify<V: View>(
     txn: &mut Txn<'_, V>,
@@ -76,9 +76,11 @@ pub(crate) fn notify<V: View>(
                 return;
             }
         }
-        // Paused and backing-off invocations find it in their journal when they are tried again.
         Some(Status::Paused(_) | Status::BackingOff(_)) => {
             append(txn, id, row, RawMessage::new(code, notification));
+            if row.retry_wake().zip(notification.id.as_ref()).is_some_and(|(wake, on)| wake.awaiting.includes(on)) {
+                return retries::wake(txn, id, row);
+            }
         }
         // A restarted invocation may have a copied sleep in its journal while it is queued.
         Some(Status::Queued(_)) if code == Code::SLEEP_DONE => {
@@ -96,8 +98,8 @@ pub(crate) fn respond<V: View>(
     sink: &Sink,
     outcome: Option<Outcome>,
 ) -> Result<(), ReadError> {
-    let callee = Bytes::copy_from_slice(&callee.to_bytes());
-    route::send(txn, OutboxBody::Response(Response { sink: Some(sink.clone()), outcome, callee }))
+    let response = Response { sink: Some(sink.clone()), outcome, callee: Bytes::copy_from_slice(&callee.to_bytes()) };
+    erasure::spread::respond(txn, callee, response)
 }
 
 /// Delivers a response to its caller, which belongs to this partition.
@@ -165,7 +167,7 @@ pub(crate) fn peek<V: View>(txn: &mut Txn<'_, V>, attach: Attach) -> Result<(), 
 }
 
 fn stored<V: View>(txn: &Txn<'_, V>, target: InvocationId) -> Result<Outcome, ReadError> {
-    Ok(match txn.get::<Completions>(&target)? {
+    Ok(match txn.get::<Completions>(&target)?.filter(|row| !erasure::hides_result(txn, row)) {
         Some(row) => row.outcome.unwrap_or_default(),
         None => Outcome::failure(Failure::new(u32::from(NOT_FOUND.0), "not found")),
     })

@@ -2,9 +2,9 @@
 //!
 //! | event | a step's claims | the flow's claims |
 //! |---|---|---|
-//! | the attempt suspends | stay if it awaits the step | stay |
-//! | the attempt fails | end | stay |
-//! | the invocation is paused | end | stay if granted; the others leave their queues until an attempt repeats them |
+//! | the attempt suspends, or ends for the [`retries`] of steps | stay if it awaits the step | stay |
+//! | the attempt fails otherwise | end | stay |
+//! | the invocation is paused otherwise | end | stay if granted; the others leave their queues until an attempt repeats them |
 //! | the code stops polling the step | end once one of them is granted | – |
 //! | the code drops the future, or returns the permit | end | end |
 //! | a new leader starts another attempt | end if one of them is granted | stay |
@@ -28,7 +28,7 @@ use abide_model::view::{ReadError, View};
 use bytes::Bytes;
 
 use super::limit::PermitUse;
-use super::{limit, notify, route, start};
+use super::{limit, notify, retries, route};
 use crate::txn::Txn;
 
 /// Sends a message at the end of the command, after its other messages.
@@ -237,7 +237,10 @@ fn granted<V: View>(txn: &mut Txn<'_, V>, grant: PermitMessage) -> Result<(), Re
         return Ok(());
     }
     // A flow that was paused under the older rules is still in its queues.
-    if matches!(row.status, Some(Status::Paused(_))) && txn.has_level(level::PERMIT_RECOVERY) {
+    if matches!(row.status, Some(Status::Paused(_)))
+        && row.retry_wake().is_none()
+        && txn.has_level(level::PERMIT_RECOVERY)
+    {
         leave_queues(txn, id, &mut row);
         txn.put::<Invocations>(&id, &row);
         return Ok(());
@@ -249,8 +252,8 @@ fn granted<V: View>(txn: &mut Txn<'_, V>, grant: PermitMessage) -> Result<(), Re
             send_claim(txn, PermitAction::Release, id, &row.permits.remove(place));
         }
         notify_acquired(txn, id, &mut row, request.completion, None);
-    } else if matches!(row.status, Some(Status::Suspended(_))) {
-        start::start(txn, id, &mut row);
+    } else if matches!(row.status, Some(Status::Suspended(_))) || row.retry_wake().is_some() {
+        retries::wake(txn, id, &mut row);
     } else {
         notify_step(txn, id, row.attempt, &request);
     }

@@ -3,9 +3,9 @@
 //! | target | a signal | cancel (signal 1) |
 //! |---|---|---|
 //! | running | appended | appended; a turn ends, because it has no journal |
-//! | backing off | appended | appended, and the next attempt begins; a turn ends |
+//! | backing off | appended; started if it awaits the signal ([`retries`]) | appended, and the next attempt begins; a turn ends |
 //! | suspended | appended; resumed if it awaits the signal | appended; resumed if it awaits the signal |
-//! | paused | appended | appended and resumed; a turn ends |
+//! | paused | likewise, unless an operator has paused it | appended and resumed; a turn ends |
 //! | queued, scheduled | appended; before level 13, refused with 425 | ends with 409 and leaves no record |
 //! | completed, unknown | dropped | dropped |
 //! | journal nearly full | refused, unless a handler has committed it | refused once the journal is full; a kill still works |
@@ -29,7 +29,7 @@ use abide_model::view::{ReadError, View};
 use subtle::ConstantTimeEq as _;
 
 use super::complete::{self, EndCause, Record};
-use super::{accept, control, named_timer, notify, prepared, refusal, start};
+use super::{accept, control, named_timer, notify, prepared, refusal, retries, start};
 use crate::txn::Txn;
 
 /// Journal length at which external signals are refused, so that they cannot starve the flow.
@@ -173,6 +173,7 @@ fn cancel<V: View>(
         return Ok(Answer::Done);
     }
     // A flow handles its cancellation in code, so it needs an attempt now.
+    retries::take_wake(&mut row);
     let needs_attempt = match row.status {
         Some(Status::Paused(_)) => true,
         Some(Status::BackingOff(due)) if txn.has_level(level::PROMPT_CANCELLATION) => {

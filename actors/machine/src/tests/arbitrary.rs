@@ -126,6 +126,7 @@ fn body() -> impl Strategy<Value = Body> {
                     incarnation,
                     uncounted,
                     registered: None,
+                    retries: None,
                 })
             });
     let done = (prop::collection::vec(messages(), 0..6), weighted(0.2));
@@ -269,7 +270,7 @@ fn schedule_orders() -> impl Strategy<Value = ScheduleOrder> {
     );
     let due = prop_oneof![6 => Just(u64::from(KNOWN)), 1 => 900..1800u64];
     let fire = (due, prop::collection::vec(invokes(), 0..4), times(), 0..3u64, "x?")
-        .prop_map(|(due, runs, next, skipped, fault)| ScheduleFire { due, runs, next, skipped, fault });
+        .prop_map(|(due, runs, next, skipped, fault)| ScheduleFire { due, runs, next, skipped, fault, queued: vec![] });
     let puts = (put, option::weighted(0.05, ids())).prop_map(|(definition, id)| {
         let id = id.unwrap_or_else(|| Bytes::copy_from_slice(&ScheduleId::of(&definition.name).to_bytes()));
         ScheduleOrder { id, action: Some(ScheduleAction::Put(definition)), edit: None, receipt: None }
@@ -411,6 +412,7 @@ fn controls() -> impl Strategy<Value = Control> {
             execute_at,
             receipt: None,
             release: None,
+            creator: None,
         },
     )
 }

@@ -186,6 +186,7 @@ pub(super) fn attempt<S: StateStore>(
         version: row.version.clone(),
         failures: row.failures,
         last_failure: row.last_failure.clone().filter(|_| row.failures > 0),
+        retries: row.retries.clone(),
         journal: if is_flow { journal } else { Vec::new() },
         stored,
         fields,

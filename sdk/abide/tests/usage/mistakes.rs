@@ -73,6 +73,29 @@ impl Novice {
         cx.run("work", work).await
     }
 
+    /// Replays after a step that has used `cx`. A sibling takes completion ids between those of the step.
+    async fn replayed(&self, cx: &mut Flow, ending: String) -> Result<(), Terminal> {
+        let work = || async {
+            cx.service::<Self>().ping().await?;
+            cx.sleep(2 * SECOND).await?;
+            cx.service::<Self>().count().send();
+            match ending.as_str() {
+                "fails" => return Err(StepError::retryable("down")),
+                "awakeable" => drop(cx.awakeable::<()>()),
+                _ => {}
+            }
+            Ok(())
+        };
+        let sibling = cx.sleep(SECOND).then(|_| cx.sleep(MINUTE));
+        let (worked, slept) = cx.join(cx.run("work", work), sibling).await;
+        worked.and(slept)?;
+        cx.sleep(MINUTE).await
+    }
+
+    async fn count(&self, cx: &mut Flow) {
+        self.keys.lock().unwrap().insert((0, cx.random_u128()));
+    }
+
     async fn nap(&self, _cx: &mut Flow) {
         tokio::time::sleep(SECOND).await;
     }
@@ -140,6 +163,26 @@ fn operation_in_a_step_runs_and_is_reported_without_a_replay() {
             world.client().service::<Novice>().in_step(action.to_owned()).await.unwrap();
             assert_one_mistake(&world, &format!("step `work` {action}"));
         });
+    }
+}
+
+#[test]
+fn calls_and_sends_of_a_finished_step_survive_replays_and_run_once() {
+    let keys = ChargeKeys::default();
+    let shared = Arc::clone(&keys);
+    World::builder().bind_with(move || Novice { keys: Arc::clone(&shared) }).run(async |world| {
+        world.client().service::<Novice>().replayed(String::new()).await.unwrap();
+    });
+    assert_eq!(keys.lock().unwrap().len(), 1);
+}
+
+#[abide::test(bind(Novice))]
+async fn flow_that_a_step_has_blocked_names_the_mistake_in_its_failure(world: World) {
+    for (ending, action) in [("fails", "sends a message"), ("awakeable", "creates an awakeable")] {
+        let id = world.client().service::<Novice>().replayed(ending.to_owned()).send().await.unwrap().id;
+        world.advance(2 * MINUTE).await;
+        let failure = world.invocation(id).unwrap().last_failure.clone().unwrap();
+        assert!(failure.message.contains(&format!("step `work` {action}")), "{failure:?}");
     }
 }
 

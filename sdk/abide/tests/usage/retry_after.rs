@@ -109,12 +109,12 @@ fn wait_survives_a_crash() {
 }
 
 #[test]
-fn joined_steps_wait_for_the_longest_request() {
+fn joined_steps_each_wait_for_their_own_request() {
     let executions = run(async |world| {
         world.client().service::<Caller>().joined().await.unwrap();
         assert_eq!(world.elapsed().as_secs(), 3602);
     });
-    assert_eq!(executions, "abab");
+    assert_eq!(executions, "abba");
 }
 
 #[test]

@@ -3,10 +3,13 @@
 use std::sync::{Arc, Mutex};
 
 use abide::prelude::*;
-use abide::testing::World;
+use abide::testing::{OperatorOrder, OrderDeployment, World};
+use abide::{Exhausted, Limit};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
 use crate::{SECOND, assert_fails};
+
+const HOUR: Duration = Duration::from_secs(60 * 60);
 
 /// A step: its name, its duration in seconds, the number of executions that fail, and its own limit of attempts.
 type Plan = (char, u32, usize, Option<u32>);
@@ -18,6 +21,17 @@ struct Worker {
 }
 
 impl Worker {
+    fn note(&self, name: char) -> std::future::Ready<Result<(), StepError>> {
+        self.started.lock().unwrap().push(name);
+        std::future::ready(Ok(()))
+    }
+
+    /// Fails once an hour, and pauses the flow after `attempts`.
+    async fn fail_hourly(&self, cx: &Flow, attempts: u32) -> Result<(), Terminal> {
+        let policy = RetryPolicy::attempts(attempts).initial(HOUR).max_interval(HOUR).exhausted(Exhausted::Pause);
+        cx.run("h", || async { self.note('h').await.and(Err(StepError::retryable("down"))) }).retry(policy).await
+    }
+
     async fn perform(&self, cx: &Flow, chain: Vec<Plan>) -> Result<(), Terminal> {
         for (name, seconds, failures, attempts) in chain {
             let step = cx.run(&name.to_string(), move || async move {
@@ -40,6 +54,30 @@ impl Worker {
     async fn join(&self, cx: &mut Flow, chains: Vec<Vec<Plan>>) -> Result<(), Terminal> {
         let all = cx.join_all(chains.into_iter().map(|chain| self.perform(cx, chain)));
         cx.timeout(600 * SECOND, all).await?.into_iter().collect()
+    }
+
+    async fn timed(&self, cx: &mut Flow, attempts: u32) -> Result<(), Terminal> {
+        cx.timeout(2 * SECOND, self.fail_hourly(cx, attempts)).await?
+    }
+
+    #[handler(retry(max_attempts = 1, exhausted = "pause"))]
+    async fn timed_panic(&self, cx: &mut Flow) -> Result<(), Terminal> {
+        cx.timeout(2 * SECOND, cx.run("p", || async { panic!("on request") })).await?
+    }
+
+    /// Races a failing step against a branch that needs each kind of wake.
+    async fn beside(&self, cx: &mut Flow, attempts: u32) {
+        let branch = async {
+            cx.sleep(SECOND).await?;
+            self.perform(cx, vec![('a', 0, 2, None)]).await?;
+            for _ in 0..2 {
+                cx.run("l", || self.note('l')).limit(Limit::rate("slow", 1, 10 * SECOND)).await?;
+            }
+            cx.service::<Self>().join(vec![vec![('c', 1, 0, None)]]).await?;
+            cx.signal::<()>("go").await?;
+            cx.run("z", || self.note('z')).await
+        };
+        cx.race(self.fail_hourly(cx, attempts), branch).await;
     }
 
     async fn unordered(&self, cx: &mut Flow, steps: Vec<Plan>) -> Result<(), Terminal> {
@@ -98,4 +136,70 @@ fn failed_step_in_futures_unordered_lets_running_steps_finish() {
     });
     assert_eq!(result.or_terminal(), Ok(()));
     assert_eq!(*started.lock().unwrap(), "abca");
+}
+
+/// Returns the steps that start during `test`.
+fn started_during(test: impl AsyncFnOnce(World)) -> String {
+    let started = Arc::<Mutex<String>>::default();
+    let shared = Arc::clone(&started);
+    World::builder().bind_with(move || Worker { started: Arc::clone(&shared) }).run(test);
+    started.lock().unwrap().clone()
+}
+
+#[test]
+fn timeout_around_a_paused_or_waiting_step_fires_on_time() {
+    for attempts in [1, 5] {
+        let started = started_during(async |world| {
+            assert_eq!(world.client().service::<Worker>().timed(attempts).await.unwrap_err().code(), 408);
+            assert_eq!(world.elapsed().as_secs(), 2);
+        });
+        assert_eq!(started, "h");
+    }
+}
+
+#[test]
+fn timeout_around_a_panicking_step_fires_on_time() {
+    started_during(async |world| {
+        assert_eq!(world.client().service::<Worker>().timed_panic().await.unwrap_err().code(), 408);
+        assert_eq!(world.elapsed().as_secs(), 2);
+    });
+}
+
+#[test]
+fn branch_beside_a_paused_or_waiting_step_continues_without_running_it() {
+    for attempts in [1, 5] {
+        let started = started_during(async |world| {
+            let id = world.client().service::<Worker>().beside(attempts).send().await.unwrap().id;
+            world.advance(30 * SECOND).await;
+            assert_eq!(world.invocation(id).unwrap().last_failure.clone().unwrap().message, "step `h`: down");
+            world.crash().await;
+            world.client().invocation(id).signal("go", &()).await.unwrap();
+            world.advance(SECOND).await;
+            assert!(world.unfinished().is_empty());
+        });
+        assert_eq!(started, "haaallcz");
+    }
+}
+
+#[test]
+fn pause_by_an_operator_holds_a_timeout_until_the_resume() {
+    let started = started_during(async |world| {
+        let id = world.client().service::<Worker>().timed(1).send().await.unwrap().id;
+        world.advance(SECOND).await;
+        world.control(id, OperatorOrder::Pause).await.unwrap();
+        world.advance(5 * SECOND).await;
+        assert_eq!(world.unfinished().len(), 1);
+        world.control(id, OperatorOrder::Resume { deployment: OrderDeployment::Keep }).await.unwrap();
+        assert_eq!(world.client().invocation(id).attach::<()>().await.unwrap_err().code(), 408);
+    });
+    assert_eq!(started, "h");
+}
+
+#[test]
+fn retry_that_becomes_due_starts_beside_a_running_one() {
+    let started = started_during(async |world| {
+        world.client().service::<Worker>().unordered(vec![('a', 9, 1, None), ('b', 10, 1, None)]).await.unwrap();
+        assert_eq!(world.elapsed().as_secs(), 20);
+    });
+    assert_eq!(started, "abab");
 }

@@ -5,6 +5,7 @@ mod parts;
 
 use abide_model::collection::{CollectionChange, CollectionHead, CollectionId, EntryChange, WriteEntries};
 use abide_model::permit::PermitRequest;
+use abide_model::protocol::step_mark::StepMark;
 use abide_model::protocol::{
     AwakeableResult, Call, Code, CompleteAwakeable, CompletePromise, DecodedEntry, Failure, GetEagerState, OneWayCall,
     Output, OutputResult, PromiseResult, RawMessage, SendSignal, SetState, SignalId, SignalResult, Sleep,
@@ -24,7 +25,7 @@ pub(super) fn typed_difference(
     issued: &RawMessage,
     types: &ValueTypes,
 ) -> Option<Failure> {
-    if recorded == issued {
+    if recorded == issued || recorded.code == issued.code && issued.payload == StepMark::unmarked(recorded) {
         return None;
     }
     if issued.code == Code::SET_STATE {
@@ -96,9 +97,13 @@ fn values(both: [&RawMessage; 2]) -> Option<[Bytes; 2]> {
             strip_raw_prefix(&mut call.handler_name);
             Some(&mut call.parameter)
         }),
-        Code::SEND_SIGNAL => split::<SendSignal>(both, |signal| match &mut signal.result {
-            Some(SignalResult::Value(value)) => Some(&mut value.content),
-            _ => None,
+        Code::SEND_SIGNAL => split::<SendSignal>(both, |signal| {
+            // Earlier builds did not record it.
+            signal.is_propagated = false;
+            match &mut signal.result {
+                Some(SignalResult::Value(value)) => Some(&mut value.content),
+                _ => None,
+            }
         }),
         Code::COMPLETE_AWAKEABLE => split::<CompleteAwakeable>(both, |complete| match &mut complete.result {
             Some(AwakeableResult::Value(value)) => Some(&mut value.content),
@@ -301,6 +306,13 @@ decoded!(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn propagated_cancellation_matches_the_entry_of_an_earlier_build() {
+        let cancel =
+            |is_propagated| RawMessage::new(Code::SEND_SIGNAL, &SendSignal { is_propagated, ..SendSignal::default() });
+        assert_eq!(typed_difference(1, &cancel(false), &cancel(true), &ValueTypes::default()), None);
+    }
 
     fn sleep(wake_up_time: u64, result_completion_id: u32) -> RawMessage {
         RawMessage::new(Code::SLEEP, &Sleep { wake_up_time, result_completion_id, name: String::new() })

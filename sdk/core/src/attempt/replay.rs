@@ -10,6 +10,7 @@ mod failures;
 mod foreign;
 mod gates;
 mod history;
+mod inner;
 mod mistakes;
 mod observation;
 mod operations;
@@ -21,6 +22,7 @@ mod reads;
 mod removed;
 mod restart;
 mod results;
+mod retries;
 mod reveals;
 mod shared;
 mod state;
@@ -48,6 +50,7 @@ use super::{AttemptError, AttemptStart, Clock};
 use crate::index::source::QuerySlot;
 use crate::json::ValueType;
 use crate::random::Random;
+use crate::retry::RetryPolicy;
 use crate::service::{HandlerResult, Kind};
 use cursor::{JournalCursor, RecordedCommand};
 pub(crate) use eager::StartCondition;
@@ -55,6 +58,7 @@ use entries::FlowEntries;
 use failures::StepFailures;
 use gates::Gates;
 pub use gates::RehearsalReport;
+use inner::InnerCommands;
 use mistakes::FlowMistakes;
 use observation::Observation;
 pub(crate) use operations::{OpId, OpResult};
@@ -63,6 +67,8 @@ use outgoing::Outgoing;
 use permits::StepPermits;
 use restart::Repetition;
 use results::{PendingResults, ResultEvent};
+pub use retries::RetryReport;
+use retries::RetrySchedule;
 pub(crate) use shared::entries_gone;
 pub use state::MIGRATION_ENTRY;
 use state::StateTracker;
@@ -115,7 +121,11 @@ pub(crate) struct Replay {
     occurrences: StepOccurrences,
     current_step: Option<StepExecution>,
     mistakes: FlowMistakes,
+    inner: Option<Box<InnerCommands>>,
     failures: StepFailures,
+    /// The handler's policy. It is absent if the partition cannot store the retries of steps.
+    retry_policy: Option<RetryPolicy>,
+    retries: Option<Box<RetrySchedule>>,
     permits: StepPermits,
     #[cfg(feature = "sqlx")]
     postgres: postgres::PostgresSteps,
@@ -167,7 +177,10 @@ impl Replay {
             occurrences: StepOccurrences::default(),
             current_step: None,
             mistakes: FlowMistakes::default(),
+            inner: None,
             failures: StepFailures::new(start.failures),
+            retry_policy: None,
+            retries: None,
             permits: StepPermits::default(),
             #[cfg(feature = "sqlx")]
             postgres: postgres::PostgresSteps::new(&start.journal),
@@ -180,6 +193,7 @@ impl Replay {
             if message.code.is_notification() {
                 replay.results.push(ResultEvent::decode(index, &message).map_err(malformed)?);
             } else {
+                replay.read_mark(index, &message);
                 replay.queue_command(RecordedCommand { index, message }).map_err(malformed)?;
             }
         }
@@ -216,6 +230,7 @@ impl Replay {
         for index in from..entries {
             let message = self.journal.store().read(index)?;
             if !message.code.is_notification() {
+                self.read_mark(index, &message);
                 let message = self.journal.store().unload(index, message);
                 self.queue_command(RecordedCommand { index, message })?;
                 continue;
@@ -269,7 +284,7 @@ impl Replay {
             let completion = self.ops.allocate_completion();
             // The id of a journaled request for a permit stays taken even if the code has dropped the request. Later
             // commands would otherwise get other ids than in the journal.
-            if !self.skip_acquire(completion) {
+            if !self.skip_acquire(completion) && !self.skip_inner_completion(completion) {
                 return completion;
             }
         }
@@ -284,9 +299,9 @@ impl Replay {
     }
 
     /// Issues a command: it is compared or emitted at the next [`Replay::settle`].
-    pub(crate) fn stage(&mut self, message: RawMessage) {
+    pub(crate) fn stage(&mut self, mut message: RawMessage) {
         if self.is_in_step() {
-            self.report_command_in_step(message.code);
+            self.report_command_in_step(&mut message);
         }
         self.outgoing.stage(message);
     }
@@ -357,6 +372,7 @@ impl Replay {
 
     /// Ends the attempt after the current poll. The first failure wins.
     pub(crate) fn fail(&mut self, failure: Failure, next: Option<Next>) {
+        let failure = self.explain(failure);
         self.failure.get_or_insert(AttemptFailure { failure, next });
     }
 
@@ -379,7 +395,7 @@ impl Replay {
             return None;
         }
         self.drop_passed_acquires();
-        self.journal.mismatch(mismatch::waits_instead)
+        self.journal.mismatch(mismatch::waits_instead).map(|failure| self.explain(failure))
     }
 
     pub(super) fn polled_by(&mut self, waker: &Waker) {
@@ -438,6 +454,9 @@ impl Replay {
     pub(crate) fn abandon(&mut self, id: OpId) {
         if self.ops.notification_of(id).is_some() {
             self.outgoing.close_window();
+            if std::thread::panicking() {
+                self.note_unwound(id);
+            }
         }
         self.check_abandoned(id);
         self.ops.abandon(id);
@@ -455,11 +474,14 @@ impl Replay {
 }
 
 pub(crate) fn cancel_message(target_invocation_id: String) -> RawMessage {
-    let signal = SendSignal {
+    RawMessage::new(Code::SEND_SIGNAL, &cancel_signal(target_invocation_id))
+}
+
+fn cancel_signal(target_invocation_id: String) -> SendSignal {
+    SendSignal {
         target_invocation_id,
         signal_id: Some(SignalId::Index(SIGNAL_CANCEL)),
         result: Some(SignalResult::Void(Void {})),
-        entry_name: String::new(),
-    };
-    RawMessage::new(Code::SEND_SIGNAL, &signal)
+        ..SendSignal::default()
+    }
 }

@@ -167,7 +167,7 @@ where
         self.replay.borrow_mut().complete_step(begun.op, begun.completion, &self.name, since, result);
     }
 
-    /// Fails the attempt, or returns the step's failure if its own policy is exhausted.
+    /// Schedules a retry, or returns the step's failure if its own policy is exhausted.
     fn retryable(&self, completion: u32, Retryable { error, after }: &Retryable) -> Option<Failure> {
         let error = with_causes(error.as_ref());
         let mut replay = self.replay.borrow_mut();
@@ -178,7 +178,7 @@ where
         if matches!(next, Some(Next::Fail(_))) {
             return Some(failure);
         }
-        replay.fail_step(completion, failure, next, *after);
+        replay.retry_step(completion, failures, failure, next, *after);
         None
     }
 
@@ -229,7 +229,7 @@ where
             match std::mem::replace(&mut self.state, StepState::Done) {
                 StepState::New(action) => {
                     let (completion, op) = self.replay.borrow_mut().begin_step(&self.name);
-                    let execution = self.replay.borrow_mut().count_step(Rc::clone(&self.name));
+                    let execution = self.replay.borrow_mut().count_step(Rc::clone(&self.name), completion);
                     self.execution = Some(execution);
                     let begun = Begun { completion, op, watch: Watch::new(&self.replay, op) };
                     self.state = StepState::Waiting { begun, action };

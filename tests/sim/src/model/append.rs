@@ -1,7 +1,7 @@
 //! The commands of flows.
 
 use abide_model::collection::WriteEntries;
-use abide_model::command::{Append, Holder, Invoke, OutboxBody, Outcome, Signal, Sink};
+use abide_model::command::{Append, Control, Holder, Invoke, OutboxBody, Outcome, Signal, Sink, Verb};
 use abide_model::id::{AwakeableId, InvocationId, ObjectId};
 use abide_model::limits::CALL_CHAIN_MAX;
 use abide_model::protocol::{
@@ -72,6 +72,7 @@ impl PartitionModel {
                         None => NotificationResult::Void(Void {}),
                     };
                     self.write(id, Code::RUN_DONE, &note(run.result_completion_id, result));
+                    self.forget_retry(id, run.result_completion_id);
                     continue;
                 }
                 Code::STEP_OUTPUT => {
@@ -174,6 +175,11 @@ impl PartitionModel {
             (Code::SEND_SIGNAL, _) => {
                 let signal: SendSignal = decode(raw)?;
                 let Ok(target) = signal.target_invocation_id.parse::<InvocationId>() else { return Ok(()) };
+                if signal.is_propagated {
+                    let creator = Some(id.to_bytes().to_vec());
+                    self.send(OutboxBody::Control(Control { creator, ..Control::new(target, Verb::Cancel) }));
+                    return Ok(());
+                }
                 let target = Bytes::copy_from_slice(&target.to_bytes());
                 let result = signal.result;
                 let signal = signal.signal_id;
@@ -231,7 +237,8 @@ impl PartitionModel {
             return Ok(());
         };
         let chain = waiting(id, inv);
-        if let Some(failure) = cycle(&chain, &callee) {
+        let is_call_back = called_holder(&chain, &callee).is_some_and(|place| chain[place].invocation != invoked_by);
+        if let Some(failure) = cycle(&chain, &callee).filter(|_| !is_call_back || chain.len() > CALL_CHAIN_MAX) {
             self.counts.count("deadlocks");
             self.write(id, Code::CALL_DONE, &note(completion, NotificationResult::Failure(failure)));
             return Ok(());
@@ -239,6 +246,20 @@ impl PartitionModel {
         let sink = Some(Sink::new(id, incarnation, completion, Code::CALL_DONE));
         self.send(OutboxBody::Invoke(Box::new(Invoke { sink, invoked_by, chain, one_way: false, ..callee })));
         Ok(())
+    }
+
+    pub(super) fn accept_unless_cyclic(&mut self, mut invoke: Invoke) {
+        if let Some(place) = called_holder(&invoke.chain, &invoke) {
+            let holder = InvocationId::from_bytes(&invoke.chain[place].invocation);
+            if holder.is_some_and(|holder| self.invocations.contains_key(&holder))
+                && let (Some(id), Some(sink)) = (invoke.id(), &invoke.sink)
+            {
+                self.counts.count("deadlocks");
+                return self.respond(id, sink, cycle(&invoke.chain, &invoke).map(Outcome::failure));
+            }
+            invoke.chain.drain(..=place);
+        }
+        self.accept(&invoke);
     }
 
     fn published(&mut self, changed: Option<&ObjectId>, ttl: u64) {
@@ -344,6 +365,12 @@ fn waiting(id: InvocationId, inv: &InvocationModel) -> Vec<Holder> {
         chain.push(Holder { service: object.service, key: object.key, invocation: binary(id) });
     }
     chain
+}
+
+/// Returns the position in `chain` of the key that `callee` needs, unless `callee` is a transaction.
+fn called_holder(chain: &[Holder], callee: &Invoke) -> Option<usize> {
+    let wanted = callee.target.as_ref().filter(|target| target.part.is_none())?.exclusive_object()?;
+    chain.iter().position(|holder| holder.service == wanted.service && holder.key == wanted.key)
 }
 
 /// Returns the failure for a call that would deadlock.

@@ -161,6 +161,7 @@ fn expected(part: &PartitionModel, id: InvocationId, inv: &InvocationModel) -> I
         retention_ms: inv.terms.retention,
         failures: inv.failures,
         last_failure: inv.last_failure.clone(),
+        retries: (inv.retries.wake.is_some() || !inv.retries.steps.is_empty()).then(|| Box::new(inv.retries.clone())),
         mailbox_seq: inv.seq,
         open_sleeps: number(sleeps),
         incarnation: inv.incarnation,
@@ -360,9 +361,11 @@ fn schedules<V: View>(view: &V, part: &PartitionModel) -> Check {
     let expected = part.schedules.iter().map(|(id, sched)| (*id, sched.row())).collect();
     same(Invariant::I21Schedules, part, "schedules", &all::<Schedules, V>(view)?, &expected)?;
     for sched in part.schedules.values() {
-        check(sched.runs + sched.skipped == sched.accounted, Invariant::I21Schedules, || {
-            format!("schedule {} has {} times to account for: {sched:?}", sched.definition.name, sched.accounted)
-        })?;
+        check(
+            sched.runs + sched.skipped + sched.queued.len() as u64 == sched.accounted,
+            Invariant::I21Schedules,
+            || format!("schedule {} has {} times to account for: {sched:?}", sched.definition.name, sched.accounted),
+        )?;
     }
     Ok(())
 }

@@ -97,8 +97,11 @@ impl PartitionModel {
         });
     }
 
-    /// Ends the claims of steps after an attempt has stopped. A suspended flow keeps those of the steps that it awaits.
+    /// Ends the claims of steps after an attempt has stopped. A flow that can wake keeps those of the awaited steps.
     pub(super) fn release_stopped(&mut self, id: InvocationId) {
+        if let Some(wake) = self.invocations.get(&id).and_then(|inv| inv.retries.wake.clone()) {
+            return self.release(id, |it| it.for_step && !wake.awaiting.completions.contains(&it.request.completion));
+        }
         let awaited = match self.invocations.get(&id).map(|inv| &inv.status) {
             Some(ModelStatus::Suspended(ids)) => ids.clone(),
             _ => Vec::new(),
@@ -252,6 +255,8 @@ impl PartitionModel {
         } else if matches!(inv.status, ModelStatus::Suspended(_)) {
             self.counts.count("permits for suspended steps");
             self.start(id);
+        } else if inv.retries.wake.is_some() {
+            self.wake_before_retry(id);
         }
     }
 }

@@ -73,6 +73,7 @@ impl PartitionModel {
             times: (self.log_time, 0),
             failures: 0,
             last_failure: None,
+            retries: abide_model::retries::StepRetries::default(),
             history: abide_model::table::FailuresRow::default(),
             seq: None,
             incarnation: self.lives,

@@ -12,7 +12,7 @@ use abide_model::view::{ReadError, View};
 
 use super::{AppendStep, AppendingAttempt, StepResult, Violation};
 use crate::rule::sleeps::slept;
-use crate::rule::{notify, start};
+use crate::rule::{notify, retries, start};
 use crate::txn::Txn;
 
 /// Number of recent entries to search before the cached progress is used.
@@ -31,6 +31,7 @@ pub(super) fn run_completion<V: View>(
         let text = format!("completion {} belongs to no step that is open", proposal.result_completion_id);
         return Ok(Err(Violation::new(text)));
     }
+    retries::end_step(&mut attempt.row, proposal.result_completion_id);
     let result = match proposal.result {
         Some(RunResult::Value(content)) => NotificationResult::Value(Value { content }),
         Some(RunResult::Failure(failure)) => NotificationResult::Failure(failure),

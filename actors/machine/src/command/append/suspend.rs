@@ -1,15 +1,15 @@
 //! Suspends an attempt until one of the notifications it awaits arrives.
 
 use abide_model::command::Outcome;
-use abide_model::protocol::{Notification, RawMessage, Suspension};
-use abide_model::table::{Awaiting, Journals, Status};
+use abide_model::protocol::{RawMessage, Suspension};
+use abide_model::table::{Awaiting, Status};
 use abide_model::trace::SpanOutcome;
 use abide_model::view::{ReadError, View};
 
 use super::{AppendStep, AppendingAttempt, StepResult, Violation, finish};
 use crate::rule::complete::EndCause;
 use crate::rule::control::kept;
-use crate::rule::{permit, start, trace};
+use crate::rule::{permit, retries, start, trace};
 use crate::txn::Txn;
 
 pub(super) fn suspension<V: View>(
@@ -53,21 +53,8 @@ fn is_satisfied<V: View>(
     attempt: &AppendingAttempt,
     awaiting: &Awaiting,
 ) -> Result<bool, ReadError> {
-    if !attempt.row.permits.is_empty()
-        && awaiting.completions.iter().any(|id| permit::is_step_permitted(&attempt.row, *id))
-    {
+    if retries::has_arrived(txn, attempt.id, &attempt.row, awaiting, attempt.seen)? {
         return Ok(true);
-    }
-    for index in attempt.seen.max(1)..attempt.row.journal_len {
-        let Some(entry) = txn.get::<Journals>(&(attempt.id, index))? else { continue };
-        let message = entry.message();
-        if !message.code.is_notification() {
-            continue;
-        }
-        let notification: Notification = message.decode()?;
-        if notification.id.as_ref().is_some_and(|id| awaiting.includes(id)) {
-            return Ok(true);
-        }
     }
     if awaiting.completions.is_empty() {
         return Ok(false);

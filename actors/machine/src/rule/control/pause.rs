@@ -9,10 +9,14 @@ use abide_model::table::{Empty, InvocationRow, Invocations, Status, TimerKey, Ti
 use abide_model::view::View;
 
 use super::word;
-use crate::rule::{permit, refusal, start};
+use crate::rule::{permit, refusal, retries, start};
 use crate::txn::Txn;
 
 pub(super) fn pause<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, mut row: InvocationRow) -> Answer {
+    let could_wake = retries::take_wake(&mut row).is_some();
+    if could_wake {
+        permit::release_steps(txn, id, &mut row, |_| true);
+    }
     match row.status {
         Some(Status::Running(_)) => {
             start::rest(txn, id, &mut row, Status::Paused(Empty {}));
@@ -24,6 +28,7 @@ pub(super) fn pause<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, mut row: In
             txn.delete::<Timers>(&TimerKey::retry(Millis(due), id));
         }
         Some(Status::Suspended(_)) => permit::release_steps(txn, id, &mut row, |_| true),
+        Some(Status::Paused(_)) if could_wake => {}
         Some(Status::Paused(_)) => return Answer::Done,
         Some(Status::Scheduled(_) | Status::Queued(_)) | None => {
             return refusal::conflict(format!(

@@ -74,6 +74,8 @@ pub(crate) struct WireAttempt {
     /// The oldest version of the object that a shared flow accepts from that replica.
     #[prost(uint64, tag = "19")]
     pub(crate) replica_version_min: u64,
+    #[prost(message, optional, boxed, tag = "25")]
+    pub(crate) retries: Option<Box<abide_model::retries::StepRetries>>,
 }
 
 /// Events for one attempt that the receiver runs, in log order.
@@ -124,6 +126,7 @@ impl WireAttempt {
             headers,
             work_failures,
             last_failure: start.last_failure,
+            retries: start.retries,
             collections: Vec::new(),
             entries_in_replica: false,
             replica_version_min: 0,
@@ -167,6 +170,7 @@ impl WireAttempt {
             latest: None,
             stored: None,
             last_failure: self.last_failure,
+            retries: self.retries,
             partition,
             work,
             object,
@@ -222,6 +226,7 @@ mod tests {
             version: Some("1".into()),
             failures: 8,
             last_failure: Some(Failure::new(500, "down")),
+            retries: Some(Box::default()),
             journal: vec![entry],
             fields: [("total".to_owned(), Bytes::from_static(b"100"))].into(),
             idempotency_key: None,

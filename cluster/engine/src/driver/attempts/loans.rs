@@ -373,6 +373,7 @@ impl Attempts {
                 incarnation,
                 uncounted: true,
                 registered: None,
+                retries: None,
             });
             replicas.propose(partition, Command::new(body))?;
         }

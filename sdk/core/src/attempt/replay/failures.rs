@@ -4,7 +4,8 @@
 //! meanwhile. Cancellations and timeouts still reach the code, and a failure is void once the code no longer waits for
 //! its step.
 //!
-//! The counts per step travel to the next attempt in the metadata of the attempt's failure.
+//! From feature level 14, that holds only for a failure that ends the flow, and [`super::retries`] schedules the
+//! others. Before, all steps share one delay, and their counts travel in the metadata of the attempt's failure.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,7 @@ use crate::attempt::STEP_FAILURES_METADATA;
 use crate::retry_after::RetryAfter;
 
 /// Most steps whose counts are passed on. Later steps are counted once earlier ones have ended.
-const COUNTED_STEPS_MAX: usize = 1_000;
+pub(super) const COUNTED_STEPS_MAX: usize = 1_000;
 
 #[derive(Default)]
 pub(super) struct StepFailures {
@@ -46,6 +47,14 @@ impl StepFailures {
         Self { fallback, ..Self::default() }
     }
 
+    pub(super) fn restore(&mut self, counts: BTreeMap<u32, u32>) {
+        *self = Self { counts, ..Self::default() };
+    }
+
+    pub(super) fn set_reported(&mut self, count: u32) {
+        self.reported = Some(count);
+    }
+
     pub(super) fn expire_probe(&mut self) {
         self.probed_at = None;
     }
@@ -60,7 +69,7 @@ impl Replay {
     pub(in crate::attempt) fn restore_failures(&mut self, previous: &Failure) {
         let found = previous.metadata.iter().find(|fact| fact.key == STEP_FAILURES_METADATA);
         if let Some(counts) = found.and_then(|fact| serde_json::from_str(&fact.value).ok()) {
-            self.failures = StepFailures { counts, ..StepFailures::default() };
+            self.failures.restore(counts);
         }
     }
 
@@ -72,7 +81,7 @@ impl Replay {
     }
 
     /// Fails the attempt once the running steps have ended.
-    pub(crate) fn fail_step(
+    pub(super) fn fail_step(
         &mut self,
         completion: u32,
         failure: Failure,
@@ -88,13 +97,16 @@ impl Replay {
 
     /// Records when a timeout expires. A replay computes a later `time`, so the journal's value wins.
     pub(super) fn record_timeout(&mut self, completion: u32, time: Millis) {
+        if self.retry_policy.is_some() {
+            return;
+        }
         let recorded = self.journal.find_completion(completion).and_then(|place| self.journal.peek(place)?.ok());
         let sleep = recorded.and_then(|command| command.message.decode::<Sleep>().ok());
         self.failures.timeouts.insert(completion, sleep.map_or(time, |sleep| Millis(sleep.wake_up_time)));
     }
 
-    /// Returns the milliseconds until every failed step may run again. A timer does not wake a flow that is backing
-    /// off, so the wait ends just after the earliest timeout.
+    /// Returns the milliseconds until every failed step may run again. Before level 14, a timer does not wake a flow
+    /// that is backing off, so the wait ends just after the earliest timeout.
     fn requested_wait(&self) -> Option<u64> {
         let if_open = |(completion, time): (&u32, &Millis)| self.is_open(*completion).then_some(*time);
         let requested = self.failures.requested.iter().filter_map(if_open).max()?;
@@ -114,7 +126,10 @@ impl Replay {
     /// The answer holds until a result is revealed or a step stops. A probe at every poll would wake the task forever.
     pub(in crate::attempt) fn probe_running_steps(&mut self) -> bool {
         let now = Some(self.steps.running());
-        if self.steps.running() == 0 || self.failures.probed_at == now || !self.has_failed_step() {
+        if self.steps.running() == 0
+            || self.failures.probed_at == now
+            || !(self.has_failed_step() || self.has_waiting_retry())
+        {
             return false;
         }
         self.failures.probed_at = now;
@@ -127,7 +142,7 @@ impl Replay {
         self.failures.pending.keys().any(|completion| self.is_open(*completion))
     }
 
-    fn is_open(&self, completion: u32) -> bool {
+    pub(super) fn is_open(&self, completion: u32) -> bool {
         self.ops.pending_on(&NotificationId::Completion(completion)).is_some()
     }
 
@@ -137,6 +152,9 @@ impl Replay {
     pub(in crate::attempt) fn step_failure(&mut self) -> Option<AttemptFailure> {
         if self.failures.polled_running && self.steps.running() > 0 {
             return None;
+        }
+        if self.has_waiting_retry() && !self.has_failed_step() {
+            return self.back_off();
         }
         let StepFailures { counts, pending, .. } = &self.failures;
         let open = pending.iter().filter(|(completion, _)| self.is_open(**completion));

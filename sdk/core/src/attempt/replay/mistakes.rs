@@ -4,8 +4,9 @@
 
 use std::rc::Rc;
 
-use abide_model::protocol::{Code, NotificationId};
+use abide_model::protocol::{Code, NotificationId, RawMessage};
 
+use super::inner::is_skippable;
 use super::{OpId, OpKind, Replay};
 use crate::attempt::scope;
 
@@ -71,8 +72,9 @@ impl Replay {
     }
 
     #[cold]
-    pub(super) fn report_command_in_step(&mut self, code: Code) {
-        self.report_in_step(match code {
+    pub(super) fn report_command_in_step(&mut self, command: &mut RawMessage) {
+        let Some(step) = &self.current_step else { return };
+        let action = match command.code {
             Code::CALL => "calls a handler",
             Code::ONE_WAY_CALL => "sends a message",
             Code::SLEEP => "starts a sleep or a timeout",
@@ -83,7 +85,14 @@ impl Replay {
             Code::ATTACH_INVOCATION | Code::GET_INVOCATION_OUTPUT => "reads the result of an invocation",
             Code::ACQUIRE => "acquires a permit",
             _ => "starts an operation",
-        });
+        };
+        let mistake = FlowMistake::OperationInStep { step: Rc::clone(&step.name), action };
+        self.mark_command(command, step.completion, mistake.to_string());
+        if is_skippable(command.code) {
+            self.report(mistake);
+        } else {
+            self.report_in_step(action);
+        }
     }
 
     /// Reports the operations that begin without a command.
@@ -97,10 +106,12 @@ impl Replay {
         }
     }
 
-    /// Does nothing outside of a step.
+    /// Reports an action that a replay cannot skip. Does nothing outside of a step.
     pub(crate) fn report_in_step(&mut self, action: &'static str) {
         if let Some(step) = &self.current_step {
-            self.report(FlowMistake::OperationInStep { step: Rc::clone(&step.name), action });
+            let mistake = FlowMistake::OperationInStep { step: Rc::clone(&step.name), action };
+            self.note_lasting_mistake(step.completion, mistake.to_string());
+            self.report(mistake);
         }
     }
 

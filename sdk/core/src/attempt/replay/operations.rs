@@ -221,6 +221,12 @@ impl Operations {
         self.ops.get(&id).is_some_and(Op::is_blocking)
     }
 
+    /// Returns the completion id of `id`, if it is a timeout that the code waits for.
+    pub(super) fn awaited_timeout(&self, id: OpId) -> Option<u32> {
+        let op = self.ops.get(&id).filter(|op| op.kind == OpKind::Timeout && op.is_blocking())?;
+        if let NotificationId::Completion(completion) = op.on { Some(completion) } else { None }
+    }
+
     /// Iterates over the operations that a cancellation would interrupt.
     pub(super) fn interruptible(&self) -> impl DoubleEndedIterator<Item = OpId> {
         self.ops.iter().filter(|(_, op)| op.is_blocking() && op.kind != OpKind::Timeout).map(|(id, _)| *id)

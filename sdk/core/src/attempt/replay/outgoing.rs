@@ -106,6 +106,10 @@ impl Outgoing {
         self.committed
     }
 
+    pub(super) fn has_unflushed_permits(&self) -> bool {
+        !self.permits.is_empty()
+    }
+
     pub(super) fn has_flush_in_flight(&self) -> bool {
         self.flushed != self.committed
     }

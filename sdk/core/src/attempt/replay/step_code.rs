@@ -32,6 +32,7 @@ impl StepOccurrences {
 /// One execution of a step.
 pub(crate) struct StepExecution {
     pub(super) name: Rc<str>,
+    pub(super) completion: u32,
     occurrence: u32,
     /// Created by the first draw.
     random: Option<Box<Random>>,
@@ -39,10 +40,10 @@ pub(crate) struct StepExecution {
 
 impl Replay {
     /// Call it for every step that begins, also if a replay skips its code.
-    pub(crate) fn count_step(&mut self, name: Rc<str>) -> StepExecution {
+    pub(crate) fn count_step(&mut self, name: Rc<str>, completion: u32) -> StepExecution {
         let count = self.occurrences.count_mut(&name);
         *count += 1;
-        StepExecution { name, occurrence: *count, random: None }
+        StepExecution { name, completion, occurrence: *count, random: None }
     }
 
     /// Exchanges the current step with `other`. Call it before and after each poll of a step's code.

@@ -67,6 +67,7 @@ impl Replay {
         }
         if self.journal.code_at(place) == Some(Code::RUN) {
             self.journal.remove(place..place + 1);
+            self.skip_inner_commands(completion);
         }
     }
 
@@ -74,7 +75,7 @@ impl Replay {
     /// journaled, and the code is otherwise blocked. The last condition stops a step that is about
     /// to lose a race.
     pub(crate) fn may_run(&mut self, op: OpId, condition: StartCondition) -> bool {
-        if self.failure.is_some() || self.has_known_result(op) {
+        if self.failure.is_some() || self.has_known_result(op) || self.defer_step(op) {
             return false;
         }
         let is_eager = condition == StartCondition::Eager;
@@ -116,7 +117,10 @@ impl Replay {
 
     /// Returns whether the code has seen the whole journal, and no failed step is about to end the attempt.
     fn is_caught_up(&self) -> bool {
-        !self.is_replaying() && !self.has_failed_step() && self.results.next(&self.ops).is_none()
+        !self.is_replaying()
+            && !self.has_failed_step()
+            && !self.has_due_retry()
+            && self.results.next(&self.ops).is_none()
     }
 
     /// Lets steps start in the next poll, if any can.
@@ -124,6 +128,7 @@ impl Replay {
         if self.outgoing.is_durable() {
             self.outgoing.reopen_window();
         }
+        self.release_due_steps();
         let can_start = self.steps.blocked && (self.is_quiet() || self.steps.has_eager && self.may_start_early());
         self.steps.starting = can_start && !self.observation.is_rehearsal();
         if self.steps.starting {
@@ -144,7 +149,9 @@ impl Replay {
         result: Result<Bytes, Failure>,
     ) {
         let took_ms = u32::try_from(self.now().0.saturating_sub(since.0)).unwrap_or(u32::MAX);
-        self.stage(run_message(completion, name));
+        let mut run = run_message(completion, name);
+        self.mark_run(&mut run, completion);
+        self.stage(run);
         self.stage(proposal(completion, took_ms, result.clone()));
         if result.is_err() {
             self.outgoing.close_window();

@@ -58,6 +58,7 @@ fn start(unique: u128, version: Option<&str>, form: Form) -> StartAttempt {
         latest: None,
         stored: None,
         last_failure: None,
+        retries: None,
         partition: PartitionId(0),
         object: target.object(),
         work: Work {

@@ -1,0 +1,181 @@
+//! The due times of failed steps.
+//!
+//! A step's action runs once per attempt, so a retry needs a new one. The attempt ends when only failed steps and
+//! operations of the partition are left, and reports both. The earliest due time or result starts the next attempt,
+//! in which the other failed steps keep waiting.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use abide_model::command::Next;
+use abide_model::limits::FAILURE_MESSAGE_BYTES_MAX;
+use abide_model::protocol::{Failure, NotificationId};
+use abide_model::retries::{RetryWake, StepRetries, StepRetry};
+use abide_model::table::Awaiting;
+
+use super::failures::COUNTED_STEPS_MAX;
+use super::{AttemptFailure, OpId, Replay};
+use crate::retry::RetryPolicy;
+use crate::retry_after::RetryAfter;
+
+/// Replaces a failure's text that the row had no room for.
+const OMITTED_MESSAGE: &str = "a step has failed in an earlier attempt";
+
+/// The retries that a failed attempt passes on.
+pub struct RetryReport {
+    /// The host sets [`RetryWake::seen`].
+    pub retries: Box<StepRetries>,
+    /// Whether the attempt ends only for the failures of earlier ones.
+    pub is_repeated: bool,
+}
+
+/// The failed steps of a flow. An attempt allocates it with the first one.
+#[derive(Default)]
+pub(super) struct RetrySchedule {
+    /// By completion id.
+    steps: BTreeMap<u32, StepRetry>,
+    /// The due times and completion ids of the steps that have failed in this attempt.
+    failed: BTreeSet<(u64, u32)>,
+    /// Likewise, for the steps that have failed earlier and were polled before their time.
+    deferred: BTreeSet<(u64, u32)>,
+    /// The completion ids of the timeouts that a panic has dropped.
+    unwound: Vec<u32>,
+    report: Option<RetryReport>,
+}
+
+impl Replay {
+    pub(in crate::attempt) fn schedule_retries(&mut self, policy: RetryPolicy, earlier: Option<Box<StepRetries>>) {
+        self.retry_policy = Some(policy);
+        let Some(earlier) = earlier else { return };
+        self.failures.restore(earlier.steps.iter().map(|step| (step.completion, step.failures)).collect());
+        let steps = earlier.steps.into_iter().map(|step| (step.completion, step));
+        self.retries.get_or_insert_default().steps = steps.collect();
+    }
+
+    /// Sets the due time of a step that has failed for the `failures`th time. `next` is the decision of its own policy.
+    pub(crate) fn retry_step(
+        &mut self,
+        completion: u32,
+        failures: u32,
+        failure: Failure,
+        next: Option<Next>,
+        after: Option<RetryAfter>,
+    ) {
+        let Some(policy) = self.retry_policy else { return self.fail_step(completion, failure, next, after) };
+        let now = self.now();
+        let due = match next.unwrap_or_else(|| policy.after(failures, self.jitter(failures))) {
+            Next::RetryAfter(ms) => {
+                let requested = after.map_or(now, |after| after.due(now));
+                now.plus(ms).max(requested).0.min(StepRetry::NEVER - 1)
+            }
+            Next::Pause(_) => StepRetry::NEVER,
+            last @ Next::Fail(_) => return self.fail_step(completion, failure, Some(last), None),
+        };
+        let schedule = self.retries.get_or_insert_default();
+        schedule.failed.insert((due, completion));
+        schedule.steps.insert(completion, StepRetry { completion, failures, due, message: failure.message });
+    }
+
+    /// Returns whether step `op` has to wait for its due time, and records that.
+    #[inline]
+    pub(super) fn defer_step(&mut self, op: OpId) -> bool {
+        let Some(schedule) = &mut self.retries else { return false };
+        let Some(NotificationId::Completion(completion)) = self.ops.notification_of(op) else { return false };
+        let Some(step) = schedule.steps.get(completion) else { return false };
+        let is_early = self.facts.clock.now().0 < step.due;
+        if is_early {
+            schedule.deferred.insert((step.due, *completion));
+        } else {
+            schedule.deferred.remove(&(step.due, *completion));
+        }
+        is_early
+    }
+
+    /// Requests the start of deferred steps whose time has come. A combinator may not poll them otherwise.
+    #[inline]
+    pub(super) fn release_due_steps(&mut self) {
+        let Some(schedule) = &mut self.retries else { return };
+        while schedule.deferred.first().is_some_and(|(due, _)| *due <= self.facts.clock.now().0) {
+            schedule.deferred.pop_first();
+            self.steps.request_start();
+        }
+    }
+
+    /// Returns whether a retry is due and needs the next attempt. New steps would delay it.
+    #[inline]
+    pub(super) fn has_due_retry(&self) -> bool {
+        let Some(schedule) = &self.retries else { return false };
+        schedule.failed.range(..=(self.now().0, u32::MAX)).any(|(_, completion)| self.is_open(*completion))
+    }
+
+    #[inline]
+    pub(super) fn has_waiting_retry(&self) -> bool {
+        let Some(schedule) = &self.retries else { return false };
+        schedule.failed.iter().chain(&schedule.deferred).any(|(_, completion)| self.is_open(*completion))
+    }
+
+    /// Ends an attempt in which no step runs, once its messages are durable. Their commit may let the code continue.
+    #[cold]
+    pub(super) fn back_off(&mut self) -> Option<AttemptFailure> {
+        self.send_withdrawals();
+        if !self.outgoing.is_durable() || self.outgoing.has_unflushed_permits() {
+            return None;
+        }
+        let schedule = self.retries.as_ref()?;
+        let open = |(_, completion): &(u64, u32)| schedule.steps.get(completion).filter(|_| self.is_open(*completion));
+        let steps = stored(schedule.steps.values().filter(|step| self.is_open(step.completion)));
+        let waiting: BTreeSet<u32> = schedule.failed.union(&schedule.deferred).map(|(_, step)| *step).collect();
+        let earliest = schedule.failed.union(&schedule.deferred).find_map(open)?;
+        // A step that is not stored fails for the first time in every attempt, so it must not set the pace.
+        let stored_waiting = steps.iter().filter(|step| waiting.contains(&step.completion));
+        let due = stored_waiting.map(|step| step.due).min().unwrap_or(earliest.due);
+        let next = match due {
+            StepRetry::NEVER => Next::Pause(true),
+            due => Next::RetryAfter(due.saturating_sub(self.now().0)),
+        };
+
+        let newly_failed = schedule.failed.iter().find_map(open);
+        let is_repeated = newly_failed.is_none();
+        let shown = newly_failed.unwrap_or(earliest);
+        let failure = Failure::new(500, if shown.message.is_empty() { OMITTED_MESSAGE } else { &shown.message });
+        self.failures.set_reported(shown.failures);
+
+        let awaiting = self.ops.awaiting().and_then(|all| self.permits.polls.without_unpolled(all));
+        let mut awaiting = awaiting.unwrap_or_default();
+        awaiting.completions.retain(|completion| !waiting.contains(completion));
+        let retries = Box::new(StepRetries { steps, wake: Some(RetryWake { awaiting, seen: 0, due }) });
+        self.retries.as_mut()?.report = Some(RetryReport { retries, is_repeated });
+        Some(AttemptFailure { failure, next: Some(next) })
+    }
+
+    /// Remembers a timeout that a panic drops. It may cover the step that has panicked.
+    #[cold]
+    pub(super) fn note_unwound(&mut self, op: OpId) {
+        if let Some(completion) = self.ops.awaited_timeout(op).filter(|_| self.retry_policy.is_some()) {
+            self.retries.get_or_insert_default().unwound.push(completion);
+        }
+    }
+
+    /// Prepares the report of an attempt that has panicked.
+    pub(in crate::attempt) fn salvage_retries(&mut self) {
+        let Some(schedule) = &mut self.retries else { return };
+        let awaiting = Awaiting { completions: std::mem::take(&mut schedule.unwound), ..Awaiting::default() };
+        let wake = (!awaiting.completions.is_empty()).then_some(RetryWake { awaiting, seen: 0, due: 0 });
+        let retries = Box::new(StepRetries { steps: stored(schedule.steps.values()), wake });
+        schedule.report = Some(RetryReport { retries, is_repeated: false });
+    }
+
+    pub(in crate::attempt) fn take_retry_report(&mut self) -> Option<RetryReport> {
+        self.retries.as_mut()?.report.take()
+    }
+}
+
+/// Copies the steps that fit an invocation's row. Their texts share the room of one failure.
+fn stored<'a>(steps: impl Iterator<Item = &'a StepRetry>) -> Vec<StepRetry> {
+    let mut room = FAILURE_MESSAGE_BYTES_MAX;
+    let shorten = |step: &StepRetry| {
+        let end = step.message.floor_char_boundary(room);
+        room -= end;
+        StepRetry { message: step.message[..end].to_owned(), ..*step }
+    };
+    steps.take(COUNTED_STEPS_MAX).map(shorten).collect()
+}
