@@ -31,6 +31,9 @@
 //! | cancel other | they are cancelled, and it runs |
 //!
 //! The schedule is the sink of its runs, so it receives their outcomes.
+//!
+//! A firing can queue missed times instead of starting them. Whenever the first one may start, the machine requests its
+//! run, and the leader responds with *dequeue*. Queued runs count as active, so new times do not extend the queue.
 
 use abide_model::command::{
     CatchUp, Control, Invoke, OutboxBody, Outcome, OutcomeKind, Overlap, ScheduleAction, ScheduleDefinition,
@@ -68,6 +71,7 @@ pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: ScheduleOrder) -> 
         ScheduleAction::Resume(next) => change(txn, id, |txn, row| Ok(resume(txn, id, row, next.due))),
         ScheduleAction::Trigger(invoke) => change(txn, id, |txn, row| trigger(txn, id, row, invoke)),
         ScheduleAction::Fire(what) => change(txn, id, |txn, row| fire(txn, id, row, what)),
+        ScheduleAction::Dequeue(what) => change(txn, id, |txn, row| dequeue(txn, id, row, what)),
         ScheduleAction::Delete(_) => delete(txn, id),
     }
 }
@@ -81,9 +85,22 @@ fn change<V: View>(
     let Some(mut row) = txn.get::<Schedules>(&id)? else { return Ok(Answer::NotFound) };
     let answer = rule(txn, &mut row)?;
     if !matches!(answer, Answer::Refused(_)) {
-        txn.put::<Schedules>(&id, &row);
+        store(txn, id, row);
     }
     Ok(answer)
+}
+
+/// Writes the row without the queued times that it may not keep, and requests the next queued run.
+fn store<V: View>(txn: &mut Txn<'_, V>, id: ScheduleId, mut row: ScheduleRow) {
+    let runs_all = row.definition.as_ref().is_some_and(|definition| definition.catch_up() == CatchUp::All);
+    let capacity = if runs_all && !row.paused { limits::SCHEDULE_CATCH_UP_MAX } else { 0 };
+    let surplus = row.queued.len().saturating_sub(capacity);
+    row.queued.drain(..surplus);
+    row.skipped = row.skipped.saturating_add(surplus as u64);
+    txn.put::<Schedules>(&id, &row);
+    if row.next_queued().is_some() {
+        txn.emit(Effect::ScheduleDue { schedule: id, row: Box::new(row) });
+    }
 }
 
 pub(crate) fn delete<V: View>(txn: &mut Txn<'_, V>, id: ScheduleId) -> Result<Answer, ReadError> {
@@ -128,7 +145,7 @@ fn put<V: View>(
     if !stays_due {
         set_due(txn, id, &mut row, due);
     }
-    txn.put::<Schedules>(&id, &row);
+    store(txn, id, row);
     Answer::Done
 }
 
@@ -229,6 +246,36 @@ fn fire<V: View>(
         let text = format!("schedule {id} is not due since {}: what was to run then is void", Millis(fire.due));
         return Ok(refusal::conflict(text));
     }
+    let next = fire.next;
+    row.queued.extend(&fire.queued);
+    start_runs(txn, id, row, fire)?;
+    set_due(txn, id, row, next);
+    Ok(Answer::Done)
+}
+
+fn dequeue<V: View>(
+    txn: &mut Txn<'_, V>,
+    id: ScheduleId,
+    row: &mut ScheduleRow,
+    fire: ScheduleFire,
+) -> Result<Answer, ReadError> {
+    if row.next_queued() != Some(Millis(fire.due)) {
+        return Ok(refusal::conflict(format!("the run at {} is not the next of schedule {id}", Millis(fire.due))));
+    }
+    // The later times must not count as an overlap.
+    let later = std::mem::take(&mut row.queued).split_off(1);
+    start_runs(txn, id, row, fire)?;
+    row.queued = later;
+    Ok(Answer::Done)
+}
+
+/// Starts the runs that the overlap policy allows, and counts the others as skipped.
+fn start_runs<V: View>(
+    txn: &mut Txn<'_, V>,
+    id: ScheduleId,
+    row: &mut ScheduleRow,
+    fire: ScheduleFire,
+) -> Result<(), ReadError> {
     row.skipped = row.skipped.saturating_add(fire.skipped);
     if !fire.fault.is_empty() {
         note_fault(txn, row, &fire.fault);
@@ -246,7 +293,7 @@ fn fire<V: View>(
         }
         match overlap {
             Overlap::Allow => {}
-            Overlap::Skip if row.active.is_empty() => {}
+            Overlap::Skip if row.active.is_empty() && row.queued.is_empty() => {}
             Overlap::Skip => {
                 row.skipped = row.skipped.saturating_add(1);
                 continue;
@@ -261,8 +308,7 @@ fn fire<V: View>(
         }
         run(txn, id, row, invoke)?;
     }
-    set_due(txn, id, row, fire.next);
-    Ok(Answer::Done)
+    Ok(())
 }
 
 /// Starts and tracks a run.
@@ -303,7 +349,7 @@ pub(crate) fn run_ended<V: View>(
         }
         Some(OutcomeKind::Success(_)) | None => row.failing_since = 0,
     }
-    txn.put::<Schedules>(&id, &row);
+    store(txn, id, row);
     Ok(())
 }
 

@@ -189,7 +189,7 @@ fn report_schedules<V: View>(txn: &mut Txn<'_, V>, from: &[u8], portion: Portion
             return false;
         }
         rows += 1;
-        if row.firing {
+        if row.firing || row.next_queued().is_some() {
             due.push(Effect::ScheduleDue { schedule, row: Box::new(row) });
         }
         true

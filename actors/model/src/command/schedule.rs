@@ -12,7 +12,7 @@ pub struct ScheduleOrder {
     /// Binary [`crate::id::ScheduleId`].
     #[prost(bytes = "bytes", tag = "1")]
     pub id: Bytes,
-    #[prost(oneof = "ScheduleAction", tags = "2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "ScheduleAction", tags = "2, 3, 4, 5, 6, 7, 9")]
     pub action: Option<ScheduleAction>,
     /// Makes a put conditional. Ignored before [`crate::level::CONDITIONAL_SCHEDULE_EDITS`].
     #[prost(message, optional, tag = "8")]
@@ -54,6 +54,9 @@ pub enum ScheduleAction {
     /// Starts the runs that are due.
     #[prost(message, tag = "7")]
     Fire(ScheduleFire),
+    /// Starts the queued run whose time is [`ScheduleFire::due`]. Since [`crate::level::QUEUED_RUNS`].
+    #[prost(message, tag = "9")]
+    Dequeue(ScheduleFire),
 }
 
 /// A schedule's next due time.
@@ -127,7 +130,7 @@ pub enum CatchUp {
 pub enum Overlap {
     /// Allows concurrent runs.
     Allow = 0,
-    /// Skips the new run.
+    /// Skips the new run. With [`CatchUp::All`], missed runs start one after the other.
     Skip = 1,
     /// Cancels the earlier run.
     CancelOther = 2,
@@ -151,4 +154,7 @@ pub struct ScheduleFire {
     /// The error that prevented the runs, for display; empty on success.
     #[prost(string, tag = "5")]
     pub fault: String,
+    /// Times to add to [`crate::table::ScheduleRow::queued`]. Since [`crate::level::QUEUED_RUNS`].
+    #[prost(uint64, repeated, tag = "6")]
+    pub queued: Vec<u64>,
 }

@@ -189,6 +189,7 @@ fn golden_failures_letters_and_schedules() {
         last_fault: "f".into(),
         incarnation: 8,
         failing_since: 0,
+        queued: vec![],
     };
     assert_eq!(
         Schedules::encode_value(&schedule).as_ref(),

@@ -167,6 +167,10 @@ impl<S: StateStore> Replicas<S> {
         PartitionId::of(key, self.settings.partitions)
     }
 
+    pub(super) fn features(&self) -> u32 {
+        self.features
+    }
+
     /// Returns the partitions that this driver runs if the node has them, without meta.
     pub(super) fn assigned(&self) -> impl Iterator<Item = PartitionId> + use<S> {
         let driver = self.driver;
@@ -411,9 +415,5 @@ impl<S: StateStore> Replicas<S> {
 
     pub(super) fn make_review_due(&mut self) {
         self.review.make_due();
-    }
-
-    pub(super) fn features(&self) -> u32 {
-        self.features
     }
 }

@@ -6,9 +6,10 @@ use abide_host::argument;
 use abide_host::trace::Tracer;
 use abide_host::transaction::TransactionPlan;
 use abide_model::command::{
-    Access, Body, Command, Invoke, ScheduleAction, ScheduleDefinition, ScheduleFire, ScheduleOrder,
+    Access, Body, CatchUp, Command, Invoke, Overlap, ScheduleAction, ScheduleDefinition, ScheduleFire, ScheduleOrder,
 };
 use abide_model::id::{InvocationId, Millis, ScheduleId};
+use abide_model::level;
 use abide_model::limits;
 use abide_model::protocol::Header;
 use abide_model::table::ScheduleRow;
@@ -88,11 +89,19 @@ impl Runner {
 
     /// Builds the command that fires a due schedule. Runs that cannot start are skipped with a reason. A schedule whose
     /// rule cannot be parsed is never due again.
-    pub(crate) fn fire(&self, row: &ScheduleRow, now: Millis) -> ScheduleFire {
+    pub(crate) fn fire(&self, row: &ScheduleRow, now: Millis, features: u32) -> ScheduleFire {
         let definition = row.definition.clone().unwrap_or_default();
         let due = Millis(row.due);
         let fire = match definition.spec.parse::<Spec>() {
-            Ok(spec) => self.build_runs(&definition, due, now, plan(&spec, due, now, definition.catch_up())),
+            Ok(spec) => {
+                let plan = plan(&spec, due, now, definition.catch_up());
+                if features >= level::QUEUED_RUNS.into() && needs_queue(&definition, &plan, now) {
+                    let queued = plan.runs.iter().map(|time| time.0).collect();
+                    ScheduleFire { queued, ..without_runs(due, &plan) }
+                } else {
+                    self.build_runs(&definition, due, now, &plan)
+                }
+            }
             Err(error) => {
                 let fault = format!("the schedule's rule is invalid: {error}; set a new time");
                 ScheduleFire { due: due.0, skipped: 1, fault, ..ScheduleFire::default() }
@@ -106,22 +115,40 @@ impl Runner {
         fire
     }
 
-    fn build_runs(&self, definition: &ScheduleDefinition, due: Millis, now: Millis, plan: Plan) -> ScheduleFire {
-        let next = plan.next.map_or(0, |next| next.0);
+    /// Builds the command that starts the next queued run, if one may start.
+    pub(crate) fn dequeue(&self, row: &ScheduleRow, now: Millis) -> Option<ScheduleFire> {
+        let due = row.next_queued()?;
+        let plan = Plan { runs: vec![due], ..Plan::default() };
+        Some(self.build_runs(row.definition.as_ref()?, due, now, &plan))
+    }
+
+    fn build_runs(&self, definition: &ScheduleDefinition, due: Millis, now: Millis, plan: &Plan) -> ScheduleFire {
+        let fire = without_runs(due, plan);
         let runs: Result<Vec<Invoke>, EngineError> =
             plan.runs.iter().map(|at| self.run(definition, *at, now).map(|(_, invoke)| invoke)).collect();
         match runs {
             Ok(runs) if runs.is_empty() => {
                 let fault = format!("the run at {} was missed: set `catch_up` to start such runs late", Time(due));
-                ScheduleFire { due: due.0, runs, next, skipped: plan.skipped, fault }
+                ScheduleFire { fault, ..fire }
             }
-            Ok(runs) => ScheduleFire { due: due.0, runs, next, skipped: plan.skipped, fault: String::new() },
+            Ok(runs) => ScheduleFire { runs, ..fire },
             Err(error) => {
                 let skipped = plan.skipped.saturating_add(plan.runs.len() as u64);
-                ScheduleFire { due: due.0, runs: Vec::new(), next, skipped, fault: error.to_string() }
+                ScheduleFire { skipped, fault: error.to_string(), ..fire }
             }
         }
     }
+}
+
+/// Returns whether the plan has late runs that must all start, but may not overlap.
+fn needs_queue(definition: &ScheduleDefinition, plan: &Plan, now: Millis) -> bool {
+    let is_late = plan.runs.len() > 1 || plan.runs.iter().any(|time| time.plus(limits::SCHEDULE_LATE_MS) < now);
+    is_late && definition.catch_up() == CatchUp::All && definition.overlap() == Overlap::Skip
+}
+
+fn without_runs(due: Millis, plan: &Plan) -> ScheduleFire {
+    let next = plan.next.map_or(0, |next| next.0);
+    ScheduleFire { due: due.0, next, skipped: plan.skipped, ..ScheduleFire::default() }
 }
 
 pub(crate) fn order(id: ScheduleId, action: ScheduleAction) -> Command {

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use abide_model::command::{
-    Control, Invoke, OutboxBody, Outcome, OutcomeKind, Overlap, ScheduleAction, ScheduleDefinition, ScheduleEdit,
-    ScheduleFire, ScheduleOrder, Sink, Verb,
+    CatchUp, Control, Invoke, OutboxBody, Outcome, OutcomeKind, Overlap, ScheduleAction, ScheduleDefinition,
+    ScheduleEdit, ScheduleFire, ScheduleOrder, Sink, Verb,
 };
 use abide_model::id::{InvocationId, ScheduleId};
-use abide_model::limits::SCHEDULE_ACTIVE_MAX;
+use abide_model::limits::{SCHEDULE_ACTIVE_MAX, SCHEDULE_CATCH_UP_MAX};
 use abide_model::protocol::Code;
 use abide_model::table::ScheduleRow;
 use bytes::Bytes;
@@ -29,6 +29,7 @@ pub(crate) struct ScheduleModel {
     pub(super) last_run_at: u64,
     pub(super) last_run: Bytes,
     pub(super) active: Vec<Bytes>,
+    pub(super) queued: Vec<u64>,
     pub(super) failed: u64,
     pub(super) last_fault: String,
     failing_since: Option<u64>,
@@ -51,6 +52,7 @@ impl PartitionModel {
         match order.action {
             Some(ScheduleAction::Pause(_)) if !sched.paused => {
                 sched.paused = true;
+                sched.trim_queue();
                 sched.modified_at = now;
                 self.wait_for(id, 0);
             }
@@ -68,18 +70,30 @@ impl PartitionModel {
                 self.wait_for(id, 0);
                 self.schedules.remove(&id);
             }
-            Some(ScheduleAction::Fire(fire)) if sched.firing && sched.due == fire.due => {
+            Some(ScheduleAction::Fire(mut fire)) if sched.firing && sched.due == fire.due => {
                 sched.account(&fire, now)?;
-                sched.skipped += fire.skipped;
-                if !fire.fault.is_empty() {
-                    sched.last_fault.clone_from(&fire.fault);
-                    sched.failing_since.get_or_insert(now);
+                sched.note_skipped(&fire, now);
+                sched.queued.extend(&fire.queued);
+                sched.trim_queue();
+                if !sched.queued.is_empty() && sched.definition.overlap() == Overlap::Skip {
+                    sched.skipped += fire.runs.len() as u64;
+                    fire.runs.clear();
                 }
                 let mut stopped = Vec::new();
                 for invoke in fire.runs {
                     self.due_run(id, invoke, &mut stopped);
                 }
                 self.wait_for(id, fire.next);
+            }
+            Some(ScheduleAction::Dequeue(fire)) if sched.may_dequeue(fire.due) => {
+                sched.queued.remove(0);
+                sched.note_skipped(&fire, now);
+                for invoke in fire.runs {
+                    check(time_of(&invoke) == fire.due, Invariant::I21Schedules, || {
+                        format!("schedule {id}: the run for {} has another time", fire.due)
+                    })?;
+                    self.due_run(id, invoke, &mut Vec::new());
+                }
             }
             _ => {}
         }
@@ -110,6 +124,7 @@ impl PartitionModel {
         let due = if sched.paused { 0 } else { definition.first_due };
         sched.modified_at = now;
         sched.definition = definition;
+        sched.trim_queue();
         if !keeps_due {
             sched.ran.clear();
             self.wait_for(id, due);
@@ -207,6 +222,7 @@ impl ScheduleModel {
             last_run_at: self.last_run_at,
             last_run: self.last_run.clone(),
             active: self.active.clone(),
+            queued: self.queued.clone(),
             failed: self.failed,
             last_fault: self.last_fault.clone(),
             incarnation: self.life,
@@ -214,17 +230,38 @@ impl ScheduleModel {
         }
     }
 
-    /// Checks that each due time runs or is skipped, once and not early.
+    /// Returns whether the run for `time` is the first in the queue, and no active run holds it back.
+    fn may_dequeue(&self, time: u64) -> bool {
+        self.queued.first() == Some(&time) && (self.active.is_empty() || self.definition.overlap() != Overlap::Skip)
+    }
+
+    fn trim_queue(&mut self) {
+        let is_wanted = !self.paused && self.definition.catch_up() == CatchUp::All;
+        let capacity = if is_wanted { SCHEDULE_CATCH_UP_MAX } else { 0 };
+        while self.queued.len() > capacity {
+            self.queued.remove(0);
+            self.skipped += 1;
+        }
+    }
+
+    fn note_skipped(&mut self, fire: &ScheduleFire, now: u64) {
+        self.skipped += fire.skipped;
+        if !fire.fault.is_empty() {
+            self.last_fault.clone_from(&fire.fault);
+            self.failing_since.get_or_insert(now);
+        }
+    }
+
+    /// Checks that each due time runs, is queued or is skipped, once and not early.
     fn account(&mut self, fire: &ScheduleFire, now: u64) -> Check {
         let name = &self.definition.name;
         let wrong = |text: String| check(false, Invariant::I21Schedules, || format!("schedule {name}: {text}"));
         let times = due_times(&self.definition.spec, fire);
-        if times.len() as u64 != fire.runs.len() as u64 + fire.skipped {
+        if times.len() as u64 != (fire.runs.len() + fire.queued.len()) as u64 + fire.skipped {
             let text = format!("of the times {times:?}, {} are run and {} skipped", fire.runs.len(), fire.skipped);
             return wrong(text);
         }
-        for run in &fire.runs {
-            let at = time_of(run);
+        for at in fire.runs.iter().map(time_of).chain(fire.queued.iter().copied()) {
             if at > now || !times.contains(&at) || !self.ran.insert(at) {
                 return wrong(format!("a run for {at} at {now}, of the times {times:?}: {:?}", self.ran));
             }

@@ -342,7 +342,7 @@ fn deleted_schedule_ignores_its_runs() {
 fn fire_fault_is_stored() {
     let mut world = firing(Overlap::Allow);
     let fault = "ä".repeat(SCHEDULE_FAULT_BYTES_MAX);
-    let fire = ScheduleFire { due: 2000, skipped: 4, fault, next: 3000, runs: vec![Invoke::default()] };
+    let fire = ScheduleFire { due: 2000, skipped: 4, fault, next: 3000, runs: vec![Invoke::default()], queued: vec![] };
     world.apply(to(ScheduleAction::Fire(fire)));
     let now = row(&world);
     assert_eq!((now.skipped, now.runs, now.last_fault.as_str()), (5, 0, "the invocation id is malformed"));
@@ -535,4 +535,47 @@ fn edit_in_an_older_entry_is_a_plain_put() {
     newer.apply(edited("h", Some(1), Some(true)));
     older.apply(put(ScheduleDefinition { first_due: 3000, ..definition() }));
     assert_eq!(newer.rows, older.rows);
+}
+
+fn serial() -> ScheduleDefinition {
+    ScheduleDefinition { overlap: Overlap::Skip as i32, catch_up: CatchUp::All as i32, ..definition() }
+}
+
+/// A world where the schedule has queued the times from 1 to `count`, and is due at 3,000.
+fn catching_up(count: u64) -> World {
+    let mut world = waiting(serial());
+    world.at(2000).apply(fire());
+    let queued = (1..=count).collect();
+    world.apply(to(ScheduleAction::Fire(ScheduleFire { due: 2000, next: 3000, queued, ..ScheduleFire::default() })));
+    world
+}
+
+fn dequeued(due: u64) -> Body {
+    let runs = vec![invoke(due.into(), plain_flow())];
+    to(ScheduleAction::Dequeue(ScheduleFire { due, runs, ..ScheduleFire::default() }))
+}
+
+#[test]
+fn queued_run_starts_once_and_before_new_times() {
+    let mut world = catching_up(2);
+    world.apply(dequeued(1));
+    world.changes_nothing(5, dequeued(2));
+    finish(&mut world, 1);
+    world.changes_nothing(5, dequeued(1));
+    world.at(3000).apply(fire());
+    world.apply(fired(3000, &[3], 4000));
+    world.apply(dequeued(2));
+    let row = row(&world);
+    assert_eq!((row.runs, row.skipped, row.due, row.active), (2, 1, 4000, vec![bytes(id(2))]));
+}
+
+#[test]
+fn queued_runs_that_are_dropped_count_as_skipped() {
+    let full = row(&catching_up(limits::SCHEDULE_CATCH_UP_MAX as u64 + 2));
+    assert_eq!((full.skipped, full.queued[0]), (2, 3));
+    for (order, skipped) in [(to(ScheduleAction::Pause(true)), 3), (put(definition()), 3), (put(serial()), 0)] {
+        let mut world = catching_up(3);
+        world.apply(order);
+        assert_eq!((row(&world).skipped, row(&world).queued.len() as u64), (skipped, 3 - skipped));
+    }
 }

@@ -68,7 +68,7 @@ impl DueSchedules {
         self.due.push_back(schedule);
     }
 
-    /// Proposes the runs of due schedules. Reads each row again and skips schedules that are no longer firing.
+    /// Proposes due and queued runs. Reads each row again, because the schedule may have changed.
     pub(super) fn fire(&mut self, replicas: &mut Replicas<impl StateStore>) -> Result<(), Fatal> {
         let now = clock::wall();
         let due = self.early.take_due(now);
@@ -87,13 +87,17 @@ impl DueSchedules {
             if !replicas.leads(partition) {
                 continue;
             }
-            let row = check_read(partition, replicas.view(partition).get::<Schedules>(&id))?;
-            if let Some(row) = row.filter(|row| row.firing) {
+            let Some(row) = check_read(partition, replicas.view(partition).get::<Schedules>(&id))? else { continue };
+            if let Some(run) = self.runner.dequeue(&row, now) {
+                runs += 1;
+                replicas.propose(partition, order(id, ScheduleAction::Dequeue(run)))?;
+            }
+            if row.firing {
                 if row.due > now.0 {
                     self.early.wait(id, Millis(row.due));
                     continue;
                 }
-                let fire = self.runner.fire(&row, now);
+                let fire = self.runner.fire(&row, now, replicas.features());
                 runs += fire.runs.len();
                 replicas.propose(partition, order(id, ScheduleAction::Fire(fire)))?;
             }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use abide::prelude::*;
 use abide::testing::{OperatorOrder, World, WorldBuilder};
-use abide::{Limit, Overlap, Registry, Schedule};
+use abide::{CatchUp, Limit, Overlap, Registry, Schedule};
 
 use super::{Ending, HOUR, MINUTE, ODD_TEXT, RESUME, order};
 use crate::SECOND;
@@ -140,6 +140,50 @@ fn schedule_through_restarts_of_each_leader_runs_each_counted_time_once() {
         let times = trio.client(0).await.object::<Report>("a").times().await.unwrap();
         let runs = engine.schedules().describe(NAME).await.unwrap().row.runs;
         assert_eq!([times.len() as u64, BTreeSet::from_iter(&times).len() as u64], [runs; 2]);
+    });
+}
+
+#[test]
+fn missed_runs_that_may_not_overlap_start_one_after_the_other() {
+    let schedule = hourly("build").input(&Ending::Success).catch_up(CatchUp::All);
+    World::builder().bind::<Report>().schedule(schedule).run(async |world| {
+        world.advance(HOUR + SECOND).await;
+        world.down_for(3 * HOUR).await;
+        world.advance(MINUTE / 2).await;
+        for runs in 2..=4 {
+            assert_eq!(counts(&world), Counts { runs, skipped: 0, failed: 0 });
+            assert_eq!(world.unfinished().len(), 1);
+            world.crash().await;
+            world.advance(MINUTE).await;
+        }
+        assert!(world.unfinished().is_empty());
+    });
+}
+
+#[test]
+fn serial_catch_up_includes_the_times_that_are_not_yet_missed() {
+    let schedule = Schedule::every(NAME, "2s").call("Report", "note").key("a").overlap(Overlap::Skip);
+    World::builder().bind::<Report>().schedule(schedule.catch_up(CatchUp::All)).run(async |world| {
+        world.down_for(30 * SECOND).await;
+        world.advance(SECOND).await;
+        assert_eq!(counts(&world), Counts { runs: 15, skipped: 0, failed: 0 });
+        assert!(world.state::<Report>("a").times.is_sorted());
+    });
+}
+
+#[test]
+fn serial_catch_up_with_slow_runs_ends_despite_a_second_downtime() {
+    let schedule = Schedule::every(NAME, "50s").call("Report", "build").key("a").input(&Ending::Success);
+    let schedule = schedule.catch_up(CatchUp::All).overlap(Overlap::Skip);
+    World::builder().bind::<Report>().schedule(schedule).run(async |world| {
+        for _ in 0..2 {
+            world.down_for(110 * SECOND).await;
+            world.advance(SECOND).await;
+        }
+        // Three of the four missed runs remain, and they overlap four new times.
+        world.advance(190 * SECOND).await;
+        assert_eq!(counts(&world), Counts { runs: 4, skipped: 4, failed: 0 });
+        assert!(world.unfinished().is_empty());
     });
 }
 
