@@ -237,7 +237,7 @@ fn fill(message: &RawMessage, collections: &[CollectionRow], out: &mut JournalEn
             out.invocation_id_completion_id = Some(call.invocation_id_notification_idx);
             out.invoke_at = Some(call.invoke_time).filter(|at| *at > 0).map(|at| Time(Millis(at)));
         }
-        DecodedEntry::SendSignal(SendSignal { target_invocation_id, signal_id, result, entry_name }) => {
+        DecodedEntry::SendSignal(SendSignal { target_invocation_id, signal_id, result, entry_name, .. }) => {
             out.name = some(entry_name);
             out.invocation_id = some(target_invocation_id);
             out.signal = signal_id.map(|id| match id {

@@ -34,6 +34,10 @@ pub struct Control {
     /// [`crate::level::PERMIT_RECOVERY`].
     #[prost(message, optional, boxed, tag = "21")]
     pub release: Option<Box<PermitMessage>>,
+    /// Binary id of the flow that passes its cancellation or kill on. The order applies only if that flow created the
+    /// target. Since [`crate::level::JOINED_CALLS`].
+    #[prost(bytes = "vec", optional, tag = "22")]
+    pub creator: Option<Vec<u8>>,
 }
 
 impl Control {

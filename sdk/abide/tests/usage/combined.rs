@@ -1,5 +1,6 @@
 //! Features in combination with the ends of invocations, operators' orders, expiry, deploys and failovers.
 
+mod joins;
 mod limits;
 mod schedules;
 mod signals;

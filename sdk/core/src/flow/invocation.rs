@@ -65,7 +65,7 @@ impl InvocationHandle {
             target_invocation_id: self.id.to_string(),
             signal_id: Some(SignalId::Name(name.into())),
             result: Some(SignalResult::Value(Value { content })),
-            entry_name: String::new(),
+            ..SendSignal::default()
         };
         self.replay.borrow_mut().stage(RawMessage::new(Code::SEND_SIGNAL, &signal));
         Ok(())

@@ -1,6 +1,6 @@
 //! Messages from a flow to existing invocations: signals, awakeables, attach and peek.
 
-use abide_model::command::{Attach, OutboxBody, Signal, Sink};
+use abide_model::command::{Attach, Control, OutboxBody, Signal, Sink, Verb};
 use abide_model::id::{AwakeableId, InvocationId};
 use abide_model::level;
 use abide_model::protocol::{
@@ -26,6 +26,11 @@ pub(super) fn send_signal<V: View>(
         return Ok(Err(Violation::new("a SendSignal names no invocation")));
     };
     attempt.append(txn, raw);
+    if signal.is_propagated && txn.has_level(level::JOINED_CALLS) {
+        let creator = Some(attempt.id.to_bytes().to_vec());
+        route::send(txn, OutboxBody::Control(Control { creator, ..Control::new(target, Verb::Cancel) }))?;
+        return Ok(Ok(AppendStep::Continue));
+    }
     let target = Bytes::copy_from_slice(&target.to_bytes());
     let awakeable_token = txn.has_level(level::AWAKEABLE_TOKENS).then(Bytes::new);
     let signal = Signal { target, signal: signal.signal_id, result: signal.result, awakeable_token };

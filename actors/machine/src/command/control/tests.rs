@@ -1,5 +1,6 @@
 //! The cases of [`crate::rule::control`] and of [`crate::rule::mailbox`].
 
+use abide_model::codec::{LEVEL_13, LEVEL_14};
 use abide_model::command::{Body, Command, Control, Form, Invoke, Next, OutboxBody, Signal, Sink, Verb};
 use abide_model::effect::{Answer, Effect};
 use abide_model::protocol::{Code, NotificationResult};
@@ -80,9 +81,28 @@ fn kill_ends_callees() {
         assert_eq!(world.status(id(n)), "unknown");
     }
     let outbox = world.rows.all::<Outbox>();
-    let kill = OutboxBody::Control(Control::new(far(30), Verb::Kill));
+    let creator = Some(parent.to_bytes().to_vec());
+    let kill = OutboxBody::Control(Control { creator, ..Control::new(far(30), Verb::Kill) });
     assert_eq!(outbox.last().unwrap().1.body, Some(kill));
     assert!(world.timers().is_empty());
+}
+
+#[test]
+fn kill_ends_a_joined_callee_only_for_deployments_and_older_levels() {
+    for (level, version, status) in
+        [(LEVEL_14, "v", "running"), (LEVEL_14, "dp_1", "unknown"), (LEVEL_13, "v", "unknown")]
+    {
+        let mut world = World::new();
+        world.machine.set_version(level);
+        let joiner = world.start_flow(1, plain_flow());
+        let shared = world.start_flow(2, plain_flow());
+        let mut body = appended(joiner, 1, 1, 1, vec![call(invoke(2, plain_flow()), 1)]);
+        let Body::Append(append) = &mut body else { panic!("an append") };
+        append.version = version.into();
+        world.apply(body);
+        world.apply(order(joiner, Verb::Kill));
+        assert_eq!(world.status(shared), status, "{level} {version}");
+    }
 }
 
 #[test]

@@ -4,13 +4,14 @@
 use abide_model::command::{Control, OutboxBody, Outcome, Verb};
 use abide_model::effect::Answer;
 use abide_model::id::InvocationId;
+use abide_model::level;
 use abide_model::protocol::{Code, Failure, Notification, NotificationResult};
 use abide_model::table::{InvocationRow, Journals};
 use abide_model::view::{ReadError, View};
 
 use super::has_started;
 use crate::rule::complete::{self, EndCause, Record};
-use crate::rule::{prepared, route};
+use crate::rule::{accept, prepared, route};
 use crate::txn::Txn;
 
 /// The failure code of a killed invocation.
@@ -21,8 +22,11 @@ pub(super) fn kill<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: Invocat
         return Ok(Answer::Appended);
     }
     txn.killed_entries += row.journal_len as usize;
+    // Restate also kills the invocations that a handler only joined, and deployments expect its behaviour.
+    let spares_joined = txn.has_level(level::JOINED_CALLS) && !accept::runs_on_deployment(&row);
     for child in children(txn, id, &row)? {
-        route::send(txn, OutboxBody::Control(Control::new(child, Verb::Kill)))?;
+        let creator = spares_joined.then(|| id.to_bytes().to_vec());
+        route::send(txn, OutboxBody::Control(Control { creator, ..Control::new(child, Verb::Kill) }))?;
     }
     let outcome = Outcome::failure(Failure::new(KILLED, "killed"));
     let record = if has_started(&row) { Record::Retained } else { Record::Withdrawn };
@@ -30,7 +34,7 @@ pub(super) fn kill<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: Invocat
     Ok(Answer::Done)
 }
 
-/// Returns the invocations that this one created, as its journal names them.
+/// Returns the invocations that this one created or joined, as its journal names them.
 fn children<V: View>(txn: &Txn<'_, V>, id: InvocationId, row: &InvocationRow) -> Result<Vec<InvocationId>, ReadError> {
     let mut children = Vec::new();
     for index in 1..row.journal_len {

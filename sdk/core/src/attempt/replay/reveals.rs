@@ -1,9 +1,9 @@
 //! Determines the order in which the code sees results.
 
-use abide_model::protocol::{Code, NotificationId, RawMessage};
+use abide_model::protocol::{Code, NotificationId, RawMessage, SendSignal};
 use abide_model::table::{Awaiting, JournalRow};
 
-use super::{OpId, Replay, ResultEvent, cancel_message};
+use super::{OpId, Replay, ResultEvent, cancel_signal};
 use crate::attempt::compare::mismatch;
 use crate::observer::AwaitPoint;
 
@@ -95,7 +95,8 @@ impl Replay {
         self.observation.set_cancelled();
         self.outgoing.close_window();
         for target_invocation_id in self.ops.callees() {
-            let message = cancel_message(target_invocation_id);
+            let signal = SendSignal { is_propagated: true, ..cancel_signal(target_invocation_id) };
+            let message = RawMessage::new(Code::SEND_SIGNAL, &signal);
             // Earlier builds did not cancel a callee whose id arrived after the cancellation.
             if self.journal.difference(0, &message).is_none() {
                 self.stage(message);

@@ -15,7 +15,7 @@ fn send_signal(target: InvocationId, index: u32) -> FlowMessage {
         target_invocation_id: target.to_string(),
         signal_id: Some(SignalId::Index(index)),
         result: Some(SignalResult::Void(Void {})),
-        entry_name: String::new(),
+        ..SendSignal::default()
     };
     message(Code::SEND_SIGNAL, &signal)
 }
