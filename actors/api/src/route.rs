@@ -92,6 +92,8 @@ pub const ROUTES: &[Route] = &[
     get("/tokens/{name}", Admin, "Get a token").answers(of::<TokenDetails>),
     delete("/tokens/{name}", Admin, "Revoke a token").answers(of::<TokenDetails>),
     delete("/auth", Admin, "Stop requiring tokens, once no node has `auth.required`").statuses(&[(204, "Turned off")]),
+    post("/auth/rotate-key", Admin, "Replace the session key, which ends all UI sessions and query tokens")
+        .statuses(&[(204, "Replaced")]),
     get("/audit", View, "List changes, reads of payloads and refusals, newest first")
         .query(&[("name", "List only the requests of this identity"), LIMIT, AFTER])
         .answers(of::<Audit>),

@@ -3,9 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use prost::Message;
 
 use crate::id::NodeId;
+use crate::table::{AccessPolicy, Table as _};
+use crate::view::ReadError;
 
 /// Maximum number of tokens that operators may create. Every node holds all tokens in memory.
 pub const TOKENS_MAX: usize = 1_000;
@@ -28,6 +31,18 @@ pub fn node_token_name(node: NodeId) -> String {
     format!("admin-{node}")
 }
 
+/// Returns the value of a row of the meta group without the session key, whose holder can act as any user.
+///
+/// # Errors
+/// Fails if the access policy does not decode.
+pub fn without_session_key(key: &[u8], value: Bytes) -> Result<Bytes, ReadError> {
+    if key != [AccessPolicy::TAG] {
+        return Ok(value);
+    }
+    let policy = AccessRow { session_key: Vec::new(), ..AccessPolicy::decode_value(&value)? };
+    Ok(AccessPolicy::encode_value(&policy))
+}
+
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct AccessRow {
     /// Whether every node requires tokens.
@@ -36,7 +51,7 @@ pub struct AccessRow {
     /// Grows with each change of this row or of the set of tokens.
     #[prost(uint64, tag = "2")]
     pub version: u64,
-    /// The key that encrypts the cookies of the web UI.
+    /// The key that encrypts query tokens and the cookies of the web UI. Snapshots omit it.
     #[prost(bytes = "vec", tag = "3")]
     pub session_key: Vec<u8>,
     /// The hash of each node's `admin-token` file. It outlives a revocation, so a restart does not revive the token.
@@ -48,6 +63,9 @@ pub struct AccessRow {
     /// The sign-outs from the web UI, by [`EndSession::user`]. Since [`crate::level::SIGN_OUTS`].
     #[prost(btree_map = "fixed64, message", tag = "6")]
     pub sign_outs: BTreeMap<u64, UserSignOuts>,
+    /// Counts the session keys since [`crate::level::SESSION_KEY_ROTATION`]. Snapshots may contain a key of generation 0.
+    #[prost(uint64, tag = "7")]
+    pub key_generation: u64,
 }
 
 impl AccessRow {
@@ -173,7 +191,7 @@ pub struct AuditBoundsRow {
 /// An order of access control. Each is safe to repeat after an unknown outcome.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct AccessOrder {
-    #[prost(oneof = "AccessAction", tags = "1, 2, 3, 4, 5, 6, 7, 10")]
+    #[prost(oneof = "AccessAction", tags = "1, 2, 3, 4, 5, 6, 7, 10, 11")]
     pub action: Option<AccessAction>,
 }
 
@@ -199,6 +217,18 @@ pub enum AccessAction {
     /// Since [`crate::level::AUDIT_REDACTION`].
     #[prost(message, tag = "10")]
     Redact(AuditRedactions),
+    /// Since [`crate::level::SESSION_KEY_ROTATION`].
+    #[prost(message, tag = "11")]
+    RotateKey(SessionKeyRotation),
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct SessionKeyRotation {
+    /// The [`AccessRow::key_generation`] to replace, so that a late repeat cannot bring an old key back.
+    #[prost(uint64, tag = "1")]
+    pub replaces: u64,
+    #[prost(bytes = "vec", tag = "2")]
+    pub key: Vec<u8>,
 }
 
 /// Up to [`AUDIT_BATCH_MAX`] changes of audit entries.

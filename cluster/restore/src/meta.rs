@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use abide_model::access::without_session_key;
 use abide_model::id::{Millis, PartitionId};
 use abide_model::table::{
     AccessPolicy, AccessTokens, AppliedRow, AuditBounds, AuditEntries, Cluster, Deployments, Holds, Nodes, Placements,
@@ -87,6 +88,10 @@ pub(crate) async fn carry_over<S: StateStore>(
             Err(RestoreError::Snapshot(error)) if error.is_about_snapshot() => candidates.pass(id, &error),
             Err(error) => return Err(error),
         }
+    }
+    // Earlier builds saved the key. The new cluster draws its own, so neither accepts the sessions of the other.
+    for (key, value) in &mut rows {
+        *value = without_session_key(key, value.clone()).map_err(error::rows(PartitionId::META))?;
     }
     let settings = rows.iter().filter(|(key, _)| is_in::<Settings>(key)).count();
     let deployments = deployments(&rows, order).map_err(error::rows(PartitionId::META))?;

@@ -13,6 +13,7 @@ mod masking;
 mod query_token;
 mod secret;
 mod session;
+mod session_key;
 mod token_file;
 mod tokens;
 mod upkeep;

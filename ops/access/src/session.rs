@@ -75,7 +75,7 @@ impl Authenticator {
         if claims_omitted {
             identity.claims.clear();
         }
-        Some(JwtSession { id, expires_at, settings: verifier.settings_hash(), identity, claims_omitted })
+        Some(JwtSession { id, expires_at, settings: self.session_settings()?, identity, claims_omitted })
     }
 
     /// Like [`Authenticator::authenticate`], for a session from a cookie that this cluster sealed.
@@ -95,10 +95,12 @@ impl Authenticator {
         if session.expires_at <= clock::system().0 {
             return Err(Denial::unauthenticated("the session has expired"));
         }
-        if self.jwt().is_none_or(|verifier| verifier.settings_hash() != session.settings) {
-            return Err(Denial::unauthenticated("the session began under other settings of `auth.jwt`"));
-        }
         let is_current = self.0.lease.is_valid() || self.await_lease(true, needs_quorum).await;
+        if self.session_settings() != Some(session.settings) {
+            return Err(Denial::unauthenticated(
+                "the session began under other settings of `auth.jwt`, or another key",
+            ));
+        }
         if self.has_signed_out(session.id) {
             return Err(Denial::unauthenticated("the session has signed out"));
         }
@@ -132,6 +134,11 @@ impl Authenticator {
             sleep(LEASE).await;
         }
         Ok(())
+    }
+
+    /// Returns [`JwtSession::settings`]. It changes with the key, because an open page holds its session without a cookie.
+    fn session_settings(&self) -> Option<u64> {
+        Some(self.jwt()?.settings_hash().wrapping_add(self.key_generation()))
     }
 
     fn stores_sign_outs(&self) -> bool {

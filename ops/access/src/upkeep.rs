@@ -89,6 +89,7 @@ impl Authenticator {
             self.0.audit.close_windows(clock::wall().0);
             let mut results = vec![
                 self.register().await,
+                self.ensure_private_key().await,
                 self.revoke_former_nodes().await,
                 self.store_audit().await,
                 self.store_uses().await,

@@ -7,7 +7,7 @@ use abide_api::{Identity, TokenDetails, Tokens, Whoami};
 use axum::extract::{Path, RawQuery, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{delete, get};
+use axum::routing::{delete, get, post};
 use axum::{Extension, Router};
 use bytes::Bytes;
 
@@ -22,6 +22,7 @@ pub(super) fn router(access: Authenticator) -> Router {
         .route("/tokens", get(list).post(create))
         .route("/tokens/{name}", get(describe).delete(revoke))
         .route("/auth", delete(disable))
+        .route("/auth/rotate-key", post(rotate_key))
         .route("/audit", get(audit))
         .with_state(access)
 }
@@ -62,6 +63,11 @@ async fn disable(State(access): State<Authenticator>) -> Result<StatusCode, Admi
         return Err(AdminError::conflict(format!("first restart {} without `auth.required`", nodes.join(", "))));
     }
     access.disable().await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+async fn rotate_key(State(access): State<Authenticator>) -> Result<StatusCode, AdminError> {
+    access.rotate_session_key().await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

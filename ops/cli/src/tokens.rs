@@ -22,6 +22,8 @@ pub(crate) enum TokensCommand {
         /// The name of the token.
         name: String,
     },
+    /// Replace the session key, which ends all UI sessions and query tokens.
+    RotateKey,
     /// Stop requiring tokens. First restart all nodes without `auth.required`.
     StopRequiring,
 }
@@ -75,6 +77,11 @@ pub(crate) fn run(context: &CliContext, command: TokensCommand) -> Result<(), Cl
             output.confirm(&format!("Revoke the token {name}{own}?"))?;
             let revoked = admin.request::<TokenDetails>(&Method::DELETE, &path)?;
             output.result(&revoked, |_| format!("{name} is revoked\n"))
+        }
+        TokensCommand::RotateKey => {
+            output.confirm("End all UI sessions and query tokens?")?;
+            admin.send(&Method::POST, &Path::of(["auth", "rotate-key"]))?.success()?;
+            output.result(&json!({ "rotated": true }), |_| "The session key is replaced.\n".to_owned())
         }
         TokensCommand::StopRequiring => {
             output.confirm("Give every client full access without a token?")?;

@@ -6,7 +6,6 @@ use std::path::Path;
 use std::time::Instant;
 
 use e2e::cluster::{Plan, Status};
-use e2e::events::Events;
 use e2e::{Cli, Cluster, Http, Process, Program, Sent, files, report, wait};
 use futures_util::future::join_all;
 use hyper::Method;
@@ -55,6 +54,7 @@ async fn admin_token_file_gives_first_access_and_ends_a_lockout() {
     assert_eq!(status(&process.admin, "/services", &ci).await, 200);
     assert!(abide.ok("tokens list")["tokens"][1]["last_used_at"].is_string());
     assert!(abide.run("tokens stop-requiring -y").stderr.contains("restart n1"));
+    abide.ok("tokens rotate-key -y");
     abide.ok("tokens revoke admin-n1 -y");
     assert!(!process.said().contains(&ci) && !process.said().contains(&first));
     process.kill();
@@ -116,11 +116,14 @@ async fn restored_cluster_keeps_its_tokens_and_stays_closed() {
         assert_eq!(status(&process.admin, "/services", token).await, expected);
     }
     assert!(cli(&process, &ci).ok("audit --name admin-n1").to_string().contains("/tokens"));
-    for (cookie, expected) in [(&open_session, 200), (&saved_sign_out, 401), (&lost_sign_out, 200)] {
+    // The restored cluster has its own session key.
+    let new_session = sign_in(&process.admin, &ci).await;
+    for (cookie, expected) in [(&new_session, 200), (&open_session, 401), (&saved_sign_out, 401), (&lost_sign_out, 401)]
+    {
         assert_eq!(process.admin.get("/ui/cluster").header("cookie", cookie).expect().await.status, expected);
     }
     let watch = format!("/Counter/c/get?access_token={}", query_token.as_str().unwrap());
-    assert_eq!(Events::open(process.ingress.get(&watch)).await.next::<i64>().await, Some(0));
+    assert_eq!(process.ingress.get(&watch).header("accept", "text/event-stream").expect().await.status, 401);
     process.stop();
 }
 

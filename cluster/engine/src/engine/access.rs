@@ -38,6 +38,12 @@ impl Access {
         self.router.cluster().wanted().cluster.features >= u32::from(level::ACCESS_TOKENS)
     }
 
+    /// Returns whether the cluster's feature level allows a new session key.
+    #[must_use]
+    pub fn can_rotate_key(&self) -> bool {
+        self.router.cluster().wanted().cluster.features >= u32::from(level::SESSION_KEY_ROTATION)
+    }
+
     /// Reads the local meta replica once it has applied all acknowledged writes. `read` blocks the driver, so it must
     /// be short.
     pub async fn read_meta<T: Send + 'static>(
@@ -65,6 +71,10 @@ impl Access {
         if !self.has_tables() {
             let failure = Failure::coded(409, BUILD_TOO_OLD, "tokens can be used once all nodes are upgraded");
             return Err(Refusal::Invalid(failure).into());
+        }
+        if matches!(action, AccessAction::RotateKey(_)) && !self.can_rotate_key() {
+            let text = "the session key can be rotated once all nodes are upgraded";
+            return Err(Refusal::Invalid(Failure::coded(409, BUILD_TOO_OLD, text)).into());
         }
         let order = Body::Meta(MetaOrder::new(MetaAction::Access(AccessOrder { action: Some(action) })));
         for repeats in 0..=REPEATS_MAX {

@@ -1,7 +1,8 @@
 //! Making a snapshot.
 
-use std::{error::Error, sync::Mutex, time::Duration};
+use std::{error::Error, io, sync::Mutex, time::Duration};
 
+use abide_model::access::without_session_key;
 use abide_model::id::PartitionId;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
@@ -44,7 +45,7 @@ pub enum PointerMove {
 }
 
 impl Repository {
-    /// Creates a snapshot from rows in key order.
+    /// Creates a snapshot from rows in key order. It omits the session key of the meta group.
     ///
     /// A separate thread reads and compresses the rows, so the iterator may block. At most six parts are in memory. A
     /// failed or cancelled call leaves the previous snapshot in place, and its uploads are reused or collected.
@@ -114,6 +115,12 @@ impl Repository {
         };
         manifest.check_new()?;
         let known = self.known_parts(&manifest, replaced).await?;
+        let is_meta = manifest.meta.partition == PartitionId::META;
+        let rows = rows.map(move |row| -> io::Result<_> {
+            let (key, value) = row.map_err(io::Error::other)?;
+            let value = if is_meta { without_session_key(&key, value).map_err(io::Error::other)? } else { value };
+            Ok((key, value))
+        });
         let upload = self.upload(&manifest, rows, sizes, &known).await?;
         manifest.parts = upload.parts;
         let (stored, checksum) = manifest.encode_checked()?;

@@ -195,3 +195,21 @@ async fn session_without_room_for_its_claims_runs_no_handler() {
         assert_eq!(response.status(), expected);
     }
 }
+
+#[tokio::test]
+async fn key_rotation_ends_cookies_open_pages_and_query_tokens() {
+    let api = cluster().await;
+    let [first, second] = [(); 2].map(|()| AdminPort::new(&api, &config()));
+    let access = &second.access;
+    let jwt = sign(&json!({}));
+    let cookie = second.sign_in(&jwt).await;
+    let query = access.issue_query_token(Some(&jwt)).await.unwrap().token;
+    let identity = access.authenticate_query(&query).await.unwrap().unwrap();
+    let page = access.jwt_session(access.new_session_id(&identity), &jwt, &identity, SignInMethod::Form).unwrap();
+
+    first.access.rotate_session_key().await.unwrap();
+    assert_eq!(second.status("/ui/audit", &cookie).await, 401);
+    assert_eq!(access.authenticate_query(&query).await.unwrap_err().status, 401);
+    assert_eq!(access.resume(&page).await.unwrap_err().status, 401);
+    assert_eq!(second.status("/ui/audit", &first.sign_in(&jwt).await).await, 200);
+}

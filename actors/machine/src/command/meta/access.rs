@@ -6,10 +6,11 @@
 //! | a new token with a name in use, or beyond [`TOKENS_MAX`] | 409 |
 //! | a sign-out of a new user beyond [`SIGNED_OUT_USERS_MAX`] | 409 |
 //! | any order below level 11, or a sign-out or a redaction below level 13 | 409 |
+//! | a rotation of the session key below level 14 | 409 |
 
 use abide_model::access::{
     AccessAction, AccessOrder, AccessRow, CreateToken, EndSession, InstallToken, REVOKED_MAX, SIGN_OUT_RETENTION_MS,
-    SIGNED_OUT_USERS_MAX, TOKENS_MAX, TokenUses, USER_SIGN_OUTS_MAX, node_token_name,
+    SIGNED_OUT_USERS_MAX, SessionKeyRotation, TOKENS_MAX, TokenUses, USER_SIGN_OUTS_MAX, node_token_name,
 };
 use abide_model::effect::Answer;
 use abide_model::id::{Millis, NodeId};
@@ -50,6 +51,10 @@ pub(super) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: AccessOrder) -> Re
             Ok(changed) => changed,
             Err(refusal) => return Ok(refusal),
         },
+        AccessAction::RotateKey(_) if !txn.has_level(level::SESSION_KEY_ROTATION) => {
+            return Ok(refusal::build_too_old("the session key can be rotated once all nodes are upgraded"));
+        }
+        AccessAction::RotateKey(rotation) => rotate_key(&mut policy, rotation),
     };
     if changed {
         policy.version += 1;
@@ -73,8 +78,20 @@ fn install<V: View>(txn: &mut Txn<'_, V>, policy: &mut AccessRow, order: Install
     policy.installed.insert(node, row.hash);
     if policy.session_key.is_empty() {
         policy.session_key = session_key;
+        if txn.has_level(level::SESSION_KEY_ROTATION) {
+            policy.key_generation += 1;
+        }
     }
     Ok(true)
+}
+
+fn rotate_key(policy: &mut AccessRow, rotation: SessionKeyRotation) -> bool {
+    if policy.key_generation != rotation.replaces {
+        return false;
+    }
+    policy.session_key = rotation.key;
+    policy.key_generation += 1;
+    true
 }
 
 fn create<V: View>(
@@ -201,6 +218,21 @@ pub(super) mod tests {
         submit(&mut world, install(1, 3));
         assert_eq!(tokens(&world), ["admin-n1=3"]);
         assert_eq!(world.rows.row::<AccessPolicy>(&()).unwrap().session_key, [1]);
+    }
+
+    #[test]
+    fn key_rotation_below_its_level_or_repeated_late_changes_nothing() {
+        let rotate = |replaces, key| order(AccessAction::RotateKey(SessionKeyRotation { replaces, key: vec![key] }));
+        let mut world = cluster(1);
+        world.machine.set_version(abide_model::codec::LEVEL_13);
+        submit(&mut world, install(1, 1));
+        assert_eq!(code(unchanged(&mut world, rotate(0, 2))), 481);
+
+        world.machine.set_version(level::SESSION_KEY_ROTATION);
+        submit(&mut world, rotate(0, 2));
+        submit(&mut world, rotate(1, 3));
+        assert_eq!(unchanged(&mut world, rotate(0, 2)), Answer::Done);
+        assert_eq!(world.rows.row::<AccessPolicy>(&()).unwrap().session_key, [3]);
     }
 
     fn session(number: u64) -> EndSession {
