@@ -27,7 +27,7 @@ pub(super) struct InnerCommands {
     recorded: BTreeMap<u32, MarkedEntries>,
     /// The completion ids of dropped commands. They stay taken, so later commands get the ids that they had.
     dropped: BTreeSet<u32>,
-    /// The mistakes of running steps that a replay cannot skip. Some have no command, so they mark the step's own entry.
+    /// The mistakes of running steps that a replay cannot skip. Some have no command, so they mark the Run entry.
     lasting: BTreeMap<u32, String>,
 }
 
