@@ -7,7 +7,7 @@ use abide_model::level;
 use abide_model::table::{Direction, Outbox, SequenceRow, Sequences};
 use abide_model::view::{ReadError, View};
 
-use super::{accept, claim, control, erasure, notify, permit, signal};
+use super::{claim, control, cycle, erasure, notify, permit, signal};
 use crate::txn::Txn;
 
 /// Journal entries of killed invocations after which a command postpones further kills.
@@ -45,7 +45,7 @@ fn store<V: View>(txn: &mut Txn<'_, V>, to: PartitionId, message: OutboxMessage)
 /// Applies a message from this or another partition.
 pub(crate) fn take<V: View>(txn: &mut Txn<'_, V>, message: OutboxMessage) -> Result<(), ReadError> {
     match message.body {
-        Some(OutboxBody::Invoke(invoke)) => accept::accept_committed(txn, *invoke),
+        Some(OutboxBody::Invoke(invoke)) => cycle::accept_unless_cyclic(txn, invoke),
         Some(OutboxBody::Response(response)) => notify::respond_here(txn, response),
         Some(OutboxBody::Signal(it)) => signal::deliver_committed(txn, &it),
         // A call tree has no bound, so the partition sends the rest of a kill to itself.
@@ -60,7 +60,7 @@ pub(crate) fn take<V: View>(txn: &mut Txn<'_, V>, message: OutboxMessage) -> Res
         Some(OutboxBody::Attach(it)) => notify::attach(txn, it),
         Some(OutboxBody::Peek(it)) => notify::peek(txn, it),
         Some(OutboxBody::Permit(it)) => permit::take(txn, it),
-        Some(OutboxBody::Erase(it)) => erasure::begin(txn, it.erasure),
+        Some(OutboxBody::Erase(it)) => erasure::take(txn, *it),
         Some(OutboxBody::Claim(it)) => claim::take(txn, *it),
         // A newer replica would apply the message, so skipping it would make the replicas diverge.
         None => Err(ReadError("a message between partitions is of a kind this build does not know".into())),

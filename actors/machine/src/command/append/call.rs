@@ -3,6 +3,8 @@
 
 use abide_model::command::{Holder, Invoke, OutboxBody, Sink, Target};
 use abide_model::error::DEADLOCK;
+use abide_model::id::InvocationId;
+use abide_model::level;
 use abide_model::limits;
 use abide_model::protocol::{
     Call, Code, Failure, Notification, NotificationId, NotificationResult, OneWayCall, RawMessage,
@@ -11,7 +13,7 @@ use abide_model::view::View;
 use bytes::Bytes;
 
 use super::{AppendStep, AppendingAttempt, StepResult, Violation};
-use crate::rule::{accept, notify, route};
+use crate::rule::{accept, cycle, notify, route};
 use crate::txn::Txn;
 
 pub(super) fn call<V: View>(
@@ -47,13 +49,13 @@ pub(super) fn call<V: View>(
     if txn.queues_cyclic_calls()
         && accept::runs_on_deployment(&attempt.row)
         && !is_transaction
-        && let Some(holder) = callee.target.as_ref().and_then(|target| holder_of_key(&chain, target))
+        && let Some(holder) = callee.target.as_ref().and_then(|target| cycle::holder_of_key(&chain, target))
     {
         // The service protocol lets this call wait, because its caller may time out. The callee starts only after the
         // holder has ended, so neither the holder nor its callers wait for it then.
         chain.drain(..=holder);
     }
-    if let (Some(completion), Some(failure)) = (result_completion, deadlock(&chain, &callee)) {
+    if let (Some(completion), Some(failure)) = (result_completion, deadlock(txn, attempt.id, &chain, &callee)) {
         let id = Some(NotificationId::Completion(completion));
         let notification = Notification { id, result: Some(NotificationResult::Failure(failure)) };
         notify::append_and_notify(txn, attempt.id, &mut attempt.row, Code::CALL_DONE, &notification);
@@ -83,27 +85,21 @@ fn chain(attempt: &AppendingAttempt) -> Vec<Holder> {
 
 /// Returns a failure if the call would deadlock, because a waiting caller holds the callee's key, or if the chain is
 /// too long.
-fn deadlock(chain: &[Holder], callee: &Invoke) -> Option<Failure> {
+fn deadlock<V: View>(txn: &Txn<'_, V>, caller: InvocationId, chain: &[Holder], callee: &Invoke) -> Option<Failure> {
     if chain.len() > limits::CALL_CHAIN_MAX {
         let text = format!("{} calls wait for one another, more than {}", chain.len(), limits::CALL_CHAIN_MAX);
         return Some(Failure::coded(508, DEADLOCK, text));
     }
     let target = callee.target.as_ref()?;
-    cycle(chain, target).or_else(|| target.later_parts().iter().find_map(|part| cycle(chain, &part.target())))
-}
-
-fn cycle(chain: &[Holder], callee: &Target) -> Option<Failure> {
-    let first = holder_of_key(chain, callee)?;
-    let mut cycle: Vec<_> = chain[first..].iter().map(|holder| format!("{}/{}", holder.service, holder.key)).collect();
-    cycle.push(cycle[0].clone());
-    let text = format!("the call would wait for itself: {}", cycle.join(" → "));
-    Some(Failure::coded(508, DEADLOCK, text).in_part_of(callee))
-}
-
-/// Returns the position in `chain` of the invocation that holds the key that `callee` needs.
-fn holder_of_key(chain: &[Holder], callee: &Target) -> Option<usize> {
-    let wanted = callee.exclusive_object()?;
-    chain.iter().position(|holder| holder.service == wanted.service && holder.key == wanted.key)
+    let failure_for = |target: &Target| Some(cycle::failure(&chain[cycle::holder_of_key(chain, target)?..], target));
+    if target.part.is_none() && txn.has_level(level::LATE_CALLS_BACK) {
+        let holder = &chain[cycle::holder_of_key(chain, target)?];
+        if holder.invocation != caller.to_bytes()[..] {
+            // That caller may have ended, so the partition of its key decides.
+            return None;
+        }
+    }
+    failure_for(target).or_else(|| target.later_parts().iter().find_map(|part| failure_for(&part.target())))
 }
 
 #[cfg(test)]

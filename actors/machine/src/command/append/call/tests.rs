@@ -1,3 +1,4 @@
+use abide_model::codec::{LEVEL_13, LEVEL_14};
 use abide_model::command::{FlowMessage, Invoke, OutboxBody, OutboxMessage, Sink};
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, PartitionId};
@@ -125,6 +126,31 @@ fn cycle_over_several_objects_is_named() {
     // Sends and shared handlers cannot deadlock.
     world.append(id(3), vec![one_way(invoke(5, turn_on("a")), 3), call(invoke(6, reader()), 4)]);
     assert_eq!((world.status(id(5)), world.status(id(6))), ("pending", "running"));
+}
+
+#[test]
+fn call_back_to_an_ended_caller_runs_from_level_14() {
+    for (level, status) in [(LEVEL_13, "unknown"), (LEVEL_14, "pending")] {
+        let mut world = World::new();
+        world.machine.set_version(level);
+        let first = world.start_flow(1, flow_on("a"));
+        world.append(first, vec![call(invoke(2, flow_on("b")), 1), output("timed out"), end()]);
+        world.start_flow(9, flow_on("a"));
+        world.append(id(2), vec![call(invoke(3, flow_on("a")), 1)]);
+        assert_eq!(world.status(id(3)), status);
+    }
+}
+
+#[test]
+fn call_back_to_an_ended_caller_keeps_only_the_later_holders() {
+    let mut world = World::new();
+    let first = world.start_flow(1, flow_on("a"));
+    world.append(first, vec![call(invoke(2, flow_on("b")), 1), output("timed out"), end()]);
+    world.append(id(2), vec![call(invoke(3, flow_on("a")), 1)]);
+    world.append(id(3), vec![call(invoke(4, flow_on("b")), 1)]);
+    assert_eq!(refusal_of(&world, id(3)).message, "the call would wait for itself: S/b → S/a → S/b");
+    world.append(id(3), vec![call(invoke(5, flow_on("a")), 3)]);
+    assert_eq!(refusal_of(&world, id(3)).message, "the call would wait for itself: S/a → S/a");
 }
 
 #[test]

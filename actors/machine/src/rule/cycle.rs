@@ -1,0 +1,49 @@
+//! Calls to a key that their own call chain holds.
+//!
+//! A chain is a copy, so it still names a caller that has abandoned its call and ended. Only the partition of the key
+//! knows that, so it decides about a call back to an earlier caller.
+
+use abide_model::command::{Holder, Invoke, Target};
+use abide_model::error::DEADLOCK;
+use abide_model::id::InvocationId;
+use abide_model::protocol::Failure;
+use abide_model::table::Invocations;
+use abide_model::view::{ReadError, View};
+
+use super::accept;
+use crate::txn::Txn;
+
+/// Accepts a handler's invocation, unless one of its callers still holds the key.
+///
+/// This rule has no level of its own, because the sender's partition may reach the level first.
+pub(crate) fn accept_unless_cyclic<V: View>(txn: &mut Txn<'_, V>, mut invoke: Box<Invoke>) -> Result<(), ReadError> {
+    if let Some(target) = &invoke.target
+        && let Some(place) = holder_of_key(&invoke.chain, target)
+    {
+        if is_unfinished(txn, &invoke.chain[place])? {
+            return accept::refuse(txn, 0, &invoke, failure(&invoke.chain[place..], target));
+        }
+        // The callers of the ended holder have its result, so they do not wait for this call either.
+        invoke.chain.drain(..=place);
+    }
+    accept::accept_committed(txn, *invoke)
+}
+
+fn is_unfinished<V: View>(txn: &Txn<'_, V>, holder: &Holder) -> Result<bool, ReadError> {
+    let Some(id) = InvocationId::from_bytes(&holder.invocation) else { return Ok(false) };
+    Ok(txn.get::<Invocations>(&id)?.is_some())
+}
+
+/// Returns the position in `chain` of the invocation that took the key that `callee` needs.
+pub(crate) fn holder_of_key(chain: &[Holder], callee: &Target) -> Option<usize> {
+    let has_key = |holder: &Holder| holder.service == callee.service && Some(&holder.key) == callee.key.as_ref();
+    chain.iter().position(has_key).filter(|_| callee.exclusive_object().is_some())
+}
+
+/// Returns the failure of a call to `callee`, whose key the first of `holders` has.
+pub(crate) fn failure(holders: &[Holder], callee: &Target) -> Failure {
+    let cycle = holders.iter().chain(holders.first());
+    let keys: Vec<_> = cycle.map(|holder| format!("{}/{}", holder.service, holder.key)).collect();
+    let text = format!("the call would wait for itself: {}", keys.join(" → "));
+    Failure::coded(508, DEADLOCK, text).in_part_of(callee)
+}
