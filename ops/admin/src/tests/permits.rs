@@ -100,6 +100,13 @@ impl Port {
         Ok(())
     }
 
+    async fn joined(&self, cx: &mut Flow) -> Result<(), Terminal> {
+        cx.acquire(DOCKS).await?;
+        cx.acquire(DOCKS).await?;
+        let (signal, child) = cx.join(cx.signal::<()>("go"), cx.service::<Port>().child()).await;
+        signal.and(child.or_terminal())
+    }
+
     async fn closed(&self, cx: &mut Flow) -> Result<(), Terminal> {
         cx.acquire(Limit::concurrency("closed", 0)).await
     }
@@ -169,6 +176,15 @@ async fn deadlock_through_a_limit_is_reported_once_no_holder_can_continue() {
     let cause =
         "Port/parent waits for Port/child; Port/child waits for limit `docks` (2 at a time), held by Port/parent";
     assert!(rows.iter().any(|row| row["cause"] == cause), "{rows:?}");
+}
+
+#[tokio::test]
+async fn deadlock_in_a_join_with_a_signal_is_reported_after_the_signal() {
+    let api = port().await;
+    let flow = api.invoke("Port", "joined", json!({})).await;
+    waiting(&api, flow, "Port/child").await;
+    go(&api, flow).await;
+    assert_eq!(problems(&api, "deadlock", 1).await[0]["name"], "Port/joined");
 }
 
 #[tokio::test]
