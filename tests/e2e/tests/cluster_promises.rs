@@ -112,9 +112,9 @@ fn kill_nodes(cluster: &mut Cluster, mut random: Random, stop: &Receiver<()>) ->
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mixed_features_with_kills_keep_all_promises() {
     let duration = told("E2E_SECONDS").map(Duration::from_secs);
-    let mix = told("E2E_MIX").unwrap_or(if duration.is_some() { FeatureMix::ALL } else { FeatureMix::PASSING });
+    let mix = told("E2E_MIX").unwrap_or(FeatureMix::ALL);
     let mut random = if duration.is_some() { Random::from_environment() } else { Random::from_seed(1) };
-    let first_seed = random.below(u32::MAX.into());
+    let first_seed = random.below(u32::MAX.into()) * RoundPlan::WHOLE_MIX_PERIOD;
     let mut cluster = Plan::new(app("binders")).env("ABIDE_PARTITIONS", "3").start(NODES).await;
     let clients = NodeClients::connect(&mut cluster).await;
     let (running, stop) = mpsc::channel();

@@ -35,8 +35,8 @@ pub struct BinderInput {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct FiredTimer {
     id: usize,
-    /// The idempotency key.
-    key: usize,
+    /// The idempotency key. A named timer has none.
+    key: Option<usize>,
 }
 
 #[object(authorize = Self::allows)]
@@ -60,8 +60,9 @@ impl Binder {
     }
 
     fn replace_timer(&mut self, cx: &Turn, BinderInput { id, action, .. }: BinderInput) {
-        let timer =
-            |key: usize| cx.object::<Self>(cx.key()).fire(FiredTimer { id, key }).idempotency_key(key.to_string());
+        let timer = |key: usize| {
+            cx.object::<Self>(cx.key()).fire(FiredTimer { id, key: Some(key) }).idempotency_key(key.to_string())
+        };
         let previous = self.timer.take();
         if let Some(invocation) = previous.and_then(|key| timer(key).invocation_id()) {
             cx.cancel(invocation);
@@ -100,6 +101,11 @@ impl Binder {
             BinderAction::SetTimer(_) | BinderAction::MoveTimer(_) | BinderAction::CancelTimer => {
                 self.replace_timer(cx, input);
             }
+            BinderAction::SetNamedTimer { name, delay } => {
+                let timer = FiredTimer { id: input.id, key: None };
+                cx.object::<Self>(cx.key()).fire(timer).set_timer(name.to_string(), delay);
+            }
+            BinderAction::CancelNamedTimer { name } => cx.cancel_timer::<Self>(cx.key(), &name.to_string()),
             _ => {}
         }
         Ok(self.view())
@@ -107,7 +113,7 @@ impl Binder {
 
     fn fire(&mut self, _cx: &mut Turn, timer: FiredTimer) {
         self.marks.push(BinderMark::Fired(timer.id));
-        self.timer.take_if(|key| *key == timer.key);
+        self.timer.take_if(|key| Some(*key) == timer.key);
     }
 
     fn remove(&mut self, cx: &mut Turn, input: BinderInput) {
@@ -116,14 +122,6 @@ impl Binder {
             BinderAction::ErasePrefix(_) => cx.erase_prefix::<Self>(prefix(input.round)),
             _ => cx.delete(),
         }
-    }
-
-    /// Returns once the earlier messages of this key, and thus its erasures, have reached all keys of the prefix.
-    async fn flush(&self, cx: &mut Flow, input: BinderInput) -> Result<(), Terminal> {
-        for key in PREFIXED_KEYS {
-            cx.object::<Self>(key_name(input.round, key)).write(input).await?;
-        }
-        Ok(())
     }
 
     async fn hold(&mut self, cx: &mut Flow, input: BinderInput) -> Result<BinderView, Terminal> {

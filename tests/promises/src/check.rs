@@ -4,6 +4,7 @@ mod evidence;
 mod labels;
 mod privacy;
 mod refusals;
+mod timers;
 mod work;
 mod writes;
 
@@ -81,13 +82,14 @@ impl BreachList<'_> {
 #[must_use]
 pub fn check(history: &[ClientOperation], clock_skew: Duration) -> Vec<Breach> {
     let mut found = BreachList { history, summaries: BTreeSet::new(), breaches: Vec::new() };
-    let evidence = ClientEvidence::collect(history);
+    let evidence = ClientEvidence::collect(history, clock_skew);
     writes::check_origins(&evidence, &mut found);
     // The other checks look up the operation of each mark.
     if found.breaches.is_empty() {
         writes::check(&evidence, &mut found);
         labels::check(&evidence, &mut found);
-        work::check(&evidence, clock_skew, &mut found);
+        work::check(&evidence, &mut found);
+        timers::check(&evidence, &mut found);
         privacy::check(&evidence, &mut found);
         refusals::check(&evidence, &mut found);
     }

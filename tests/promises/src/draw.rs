@@ -5,13 +5,15 @@ use std::time::Duration;
 use fastrand::Rng;
 
 use crate::history::{
-    BinderAction, BinderUser, ClientOperation, EndlessWait, Eraser, KEYS, KeyedAction, PREFIXED_KEYS, RequestMode,
+    BinderAction, BinderMark, BinderUser, ClientOperation, ClientReply, EndlessWait, Eraser, KEYS, KeyedAction,
+    PREFIXED_KEYS, RequestMode,
 };
 use crate::mix::{FeatureMix, MixedFeature};
 
 /// The longest delay of a send or a timer, in ms.
 pub(crate) const DELAY_MS_MAX: u64 = 1_500;
 const LONG_HOLD: Duration = Duration::from_secs(6);
+const TIMER_NAMES: u8 = 2;
 const BATCH_ITEMS_MAX: usize = 5;
 /// The number of consecutive operations that compete for one unique value.
 const OPERATIONS_PER_NAME: usize = 16;
@@ -24,22 +26,28 @@ pub(crate) enum ClientMove {
 
 pub(crate) struct MoveSource {
     pub(crate) rng: Rng,
-    pub(crate) mix: FeatureMix,
-    pub(crate) user: BinderUser,
+    mix: FeatureMix,
+    /// The features of the moves so far.
+    pub(crate) used: FeatureMix,
+    user: BinderUser,
     /// The first part of the last new operation.
-    pub(crate) previous: Option<KeyedAction>,
+    previous: Option<KeyedAction>,
 }
 
 impl MoveSource {
+    pub(crate) fn new(rng: Rng, mix: FeatureMix, user: BinderUser) -> Self {
+        Self { rng, mix, used: FeatureMix::default(), user, previous: None }
+    }
+
     pub(crate) fn draw(&mut self, history: &[ClientOperation]) -> ClientMove {
         let id = history.len();
-        if self.uses(MixedFeature::Repeats, 10)
-            && let Some(earlier) = self.pick_repeatable(history)
+        if let Some(earlier) = self.pick_repeatable(history)
+            && self.uses(MixedFeature::Repeats, 10)
         {
             return ClientMove::Repeat(earlier);
         }
-        if self.uses(MixedFeature::SharedKeys, 10)
-            && let Some(operation) = self.share_key(history)
+        if let Some(operation) = self.share_key(history)
+            && self.uses(MixedFeature::SharedKeys, 10)
         {
             return ClientMove::Begin(vec![operation]);
         }
@@ -78,8 +86,13 @@ impl MoveSource {
         }
     }
 
+    /// Counts the feature as used, so this is the last condition of a move.
     fn uses(&mut self, feature: MixedFeature, percent: u8) -> bool {
-        self.rng.u8(..100) < percent && self.mix.has(feature)
+        let is_used = self.rng.u8(..100) < percent && self.mix.has(feature);
+        if is_used {
+            self.used = self.used.with(feature);
+        }
+        is_used
     }
 
     fn delay(&mut self) -> Duration {
@@ -100,12 +113,13 @@ impl MoveSource {
         let is_repeatable = |id: &usize| {
             let operation = &history[*id];
             let is_order = operation.parts[0].action.is_by_operator();
-            // A send that `authorize` refused at its start frees its idempotency key, so a repeat would be new work.
-            let may_be_free = operation.mode != RequestMode::Call && self.mix.has(MixedFeature::Owners);
-            operation.idempotency_key == Some(*id) && operation.acknowledgement().is_some() && !is_order && !may_be_free
+            operation.idempotency_key == Some(*id) && operation.acknowledgement().is_some() && !is_order
         };
         let candidates: Vec<_> = (0..history.len()).filter(is_repeatable).collect();
-        self.rng.choice(candidates)
+        let id = self.rng.choice(candidates)?;
+        // A send that `authorize` refused at its start frees its idempotency key, so a repeat would be new work.
+        let may_be_refused = history[id].mode != RequestMode::Call && self.mix.has(MixedFeature::Owners);
+        (!may_be_refused || is_seen(history, id)).then_some(id)
     }
 
     /// Copies the other user's latest delayed append.
@@ -150,8 +164,8 @@ impl MoveSource {
             on_key(RequestMode::Call, BinderAction::Read)
         } else if self.uses(MixedFeature::Polls, 5) {
             on_key(RequestMode::Call, BinderAction::Poll)
-        } else if self.uses(MixedFeature::Exports, 8)
-            && let Some(number) = find_last_export(history, key)
+        } else if let Some(number) = find_last_export(history, key)
+            && self.uses(MixedFeature::Exports, 8)
         {
             on_key(RequestMode::Call, BinderAction::Fetch(number))
         } else if self.uses(MixedFeature::Flows, 8) {
@@ -206,6 +220,10 @@ impl MoveSource {
             BinderAction::MoveTimer(self.delay())
         } else if self.uses(MixedFeature::Timers, 4) {
             BinderAction::CancelTimer
+        } else if self.uses(MixedFeature::NamedTimers, 22) {
+            BinderAction::SetNamedTimer { name: self.rng.u8(..TIMER_NAMES), delay: self.delay() }
+        } else if self.uses(MixedFeature::NamedTimers, 8) {
+            BinderAction::CancelNamedTimer { name: self.rng.u8(..TIMER_NAMES) }
         } else if self.uses(MixedFeature::Exports, 10) {
             BinderAction::Export(id)
         } else if self.uses(MixedFeature::Failures, 5) {
@@ -215,6 +233,15 @@ impl MoveSource {
         };
         KeyedAction { key, action }
     }
+}
+
+/// Returns whether a later operation has returned the mark of `id`.
+fn is_seen(history: &[ClientOperation], id: usize) -> bool {
+    let mut trips = history[id..].iter().flat_map(|operation| &operation.trips);
+    trips.any(|trip| match &trip.reply {
+        ClientReply::Done(views) => views.iter().any(|view| view.marks.contains(&BinderMark::Ran(id))),
+        _ => false,
+    })
 }
 
 fn find_last_export(history: &[ClientOperation], key: usize) -> Option<usize> {

@@ -57,6 +57,14 @@ pub enum BinderAction {
     /// Like `SetTimer`, with the idempotency key of the cancelled timer.
     MoveTimer(Duration),
     CancelTimer,
+    /// Sets or moves the key's timer of this name.
+    SetNamedTimer {
+        name: u8,
+        delay: Duration,
+    },
+    CancelNamedTimer {
+        name: u8,
+    },
     /// Makes the object store a view as the result of a message, under this number.
     Export(usize),
     /// Requests the result of that export.
@@ -102,10 +110,25 @@ impl BinderAction {
 
     pub(crate) fn timer_delay(self) -> Option<Duration> {
         match self {
-            Self::SetTimer(delay) | Self::MoveTimer(delay) => Some(delay),
+            Self::SetTimer(delay) | Self::MoveTimer(delay) | Self::SetNamedTimer { delay, .. } => Some(delay),
             _ => None,
         }
     }
+
+    pub(crate) fn timer_slot(self) -> Option<TimerSlot> {
+        match self {
+            Self::SetTimer(_) | Self::MoveTimer(_) | Self::CancelTimer => Some(TimerSlot::Unnamed),
+            Self::SetNamedTimer { name, .. } | Self::CancelNamedTimer { name } => Some(TimerSlot::Named(name)),
+            _ => None,
+        }
+    }
+}
+
+/// A key has one timer in each slot, so each action on a slot cancels its previous timer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum TimerSlot {
+    Unnamed,
+    Named(u8),
 }
 
 /// The trace of an operation in a key's state.
@@ -157,8 +180,10 @@ pub enum ClientReply {
         code: u32,
         message: String,
     },
-    /// The operation is over and may have run, but its result is not available.
+    /// The operation has run or is running, but this caller does not get its result.
     Withheld,
+    /// An erasure has ended the operation or removed its result.
+    Gone,
     Unknown,
 }
 
@@ -185,14 +210,12 @@ pub struct ClientOperation {
     pub idempotency_key: Option<usize>,
     /// The first request and its retries.
     pub trips: Vec<RoundTrip>,
-    /// The time by which a handler's erasure of the prefix had reached all keys.
-    pub spread_at: Option<Duration>,
 }
 
 impl ClientOperation {
     #[must_use]
     pub fn new(user: BinderUser, mode: RequestMode, parts: Vec<KeyedAction>) -> Self {
-        Self { user, parts, mode, idempotency_key: None, trips: Vec::new(), spread_at: None }
+        Self { user, parts, mode, idempotency_key: None, trips: Vec::new() }
     }
 
     pub(crate) fn start(&self) -> Duration {
@@ -211,6 +234,10 @@ impl ClientOperation {
     pub(crate) fn may_have_run(&self) -> bool {
         let is_refused = |trip: &RoundTrip| matches!(trip.reply, ClientReply::Busy | ClientReply::Refused { .. });
         !self.must_fail() && !self.trips.iter().all(is_refused)
+    }
+
+    pub(crate) fn delay(&self) -> Duration {
+        if let RequestMode::SendAfter(delay) = self.mode { delay } else { Duration::ZERO }
     }
 
     pub(crate) fn must_fail(&self) -> bool {

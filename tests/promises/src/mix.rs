@@ -41,6 +41,7 @@ pub enum MixedFeature {
     Timers,
     /// A turn cancels a timer, and sets it again with the same idempotency key.
     MovedTimers,
+    NamedTimers,
     Timeouts,
     /// Timeouts around failing steps.
     StepTimeouts,
@@ -70,36 +71,39 @@ const NAMES: &[(MixedFeature, &str)] = &[
     (MixedFeature::LongFlows, "long-flows"),
     (MixedFeature::Timers, "timers"),
     (MixedFeature::MovedTimers, "moved-timers"),
+    (MixedFeature::NamedTimers, "named-timers"),
     (MixedFeature::Timeouts, "timeouts"),
     (MixedFeature::StepTimeouts, "step-timeouts"),
 ];
 
 /// A set of features. Its text lists names and `all` with commas, and `no-NAME` removes a feature.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FeatureMix(u64);
 
 #[derive(Debug, thiserror::Error)]
-#[error("there is no feature `{0}`; use `all`, `passing` or some of {all}", all = FeatureMix::ALL)]
+#[error("there is no feature `{0}`; use `all` or some of {all}", all = FeatureMix::ALL)]
 pub struct UnknownFeature(String);
 
 impl FeatureMix {
     pub const ALL: Self = Self((1 << NAMES.len()) - 1);
-    /// The mix of CI. Each omitted feature breaks a promise, alone or with another one.
-    pub const PASSING: Self = Self::ALL
-        .without(MixedFeature::Owners)
-        .without(MixedFeature::KeyErasures)
-        .without(MixedFeature::PrefixErasures)
-        .without(MixedFeature::OperatorErasures)
-        .without(MixedFeature::SentTransactions)
-        .without(MixedFeature::UniqueValues)
-        .without(MixedFeature::LongFlows)
-        .without(MixedFeature::StepTimeouts);
+
+    pub fn names(self) -> impl Iterator<Item = &'static str> {
+        NAMES.iter().filter(move |(feature, _)| self.has(*feature)).map(|(_, name)| *name)
+    }
 
     pub(crate) fn has(self, feature: MixedFeature) -> bool {
         self != self.without(feature)
     }
 
-    const fn without(self, feature: MixedFeature) -> Self {
+    pub(crate) fn with(self, feature: MixedFeature) -> Self {
+        Self(self.0 | (1 << feature as u32))
+    }
+
+    pub(crate) fn union(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+
+    fn without(self, feature: MixedFeature) -> Self {
         Self(self.0 & !(1 << feature as u32))
     }
 
@@ -123,8 +127,7 @@ impl FromStr for FeatureMix {
             Ok(match word.strip_prefix("no-") {
                 Some(name) => mix.without(find(name)?),
                 None if word == "all" => Self::ALL,
-                None if word == "passing" => Self(mix.0 | Self::PASSING.0),
-                None => Self(mix.0 | (1 << find(word)? as u32)),
+                None => mix.with(find(word)?),
             })
         })
     }
@@ -132,7 +135,7 @@ impl FromStr for FeatureMix {
 
 impl fmt::Display for FeatureMix {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names: Vec<_> = NAMES.iter().filter(|(feature, _)| self.has(*feature)).map(|(_, name)| *name).collect();
+        let names: Vec<_> = self.names().collect();
         f.write_str(&names.join(","))
     }
 }

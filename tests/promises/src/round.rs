@@ -7,7 +7,7 @@ use fastrand::Rng;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::app::{self, BinderInput};
+use crate::app;
 use crate::check::{Breach, check};
 use crate::draw::{ClientMove, DELAY_MS_MAX, MoveSource};
 use crate::history::{
@@ -43,14 +43,19 @@ pub struct RoundPlan {
 #[derive(Debug)]
 pub struct RoundReport {
     pub history: Vec<ClientOperation>,
+    /// The features that the clients drew.
+    pub used: FeatureMix,
     pub breaches: Vec<Breach>,
 }
 
 impl RoundPlan {
+    /// Seeds that are multiples of this number keep the whole mix. The others thin it out.
+    pub const WHOLE_MIX_PERIOD: u64 = 4;
+
     /// Runs the clients, waits for `calm`, which is the end of the faults, and checks the history.
     pub async fn run(self, cluster: &impl TestedCluster, calm: impl Future<Output = ()>) -> RoundReport {
         let mut rng = Rng::with_seed(self.seed);
-        let mix = self.mix.thin_out(&mut rng);
+        let mix = if self.seed.is_multiple_of(Self::WHOLE_MIX_PERIOD) { self.mix } else { self.mix.thin_out(&mut rng) };
         let round = RunningRound {
             plan: self,
             cluster,
@@ -60,10 +65,11 @@ impl RoundPlan {
             history: RefCell::default(),
         };
         let users = [BinderUser::Ada, BinderUser::Bob].into_iter().cycle().take(CLIENTS);
-        join_all(users.map(|user| round.run_client(MoveSource { rng: rng.fork(), mix, user, previous: None }))).await;
+        let clients = users.map(|user| round.run_client(MoveSource::new(rng.fork(), mix, user)));
+        let used = join_all(clients).await.into_iter().fold(FeatureMix::default(), FeatureMix::union);
         calm.await;
         let breaches = round.audit().await;
-        RoundReport { history: round.history.into_inner(), breaches }
+        RoundReport { history: round.history.into_inner(), used, breaches }
     }
 }
 
@@ -87,26 +93,19 @@ impl<C: TestedCluster> RunningRound<'_, C> {
         self.nodes.borrow_mut().u16(..).into()
     }
 
-    async fn run_client(&self, mut source: MoveSource) {
-        let mut erasures = Vec::new();
+    /// Returns the features that the client used.
+    async fn run_client(&self, mut source: MoveSource) -> FeatureMix {
         while self.start.elapsed() < self.plan.duration && self.history.borrow().len() < OPERATIONS_MAX {
             for _ in 0..source.rng.usize(1..=BURST_MAX) {
                 let next = source.draw(&self.history.borrow());
                 match next {
                     ClientMove::Repeat(id) => self.request(&[id]).await,
-                    ClientMove::Begin(operations) => {
-                        if operations[0].parts[0].action == BinderAction::ErasePrefix(Eraser::Handler) {
-                            erasures.push(self.history.borrow().len());
-                        }
-                        self.perform(operations).await;
-                    }
+                    ClientMove::Begin(operations) => self.perform(operations).await,
                 }
-            }
-            for id in erasures.drain(..) {
-                self.await_spread(id).await;
             }
             sleep(self.plan.duration * source.rng.u32(1..=150) / 1_000).await;
         }
+        source.used
     }
 
     async fn perform(&self, operations: Vec<ClientOperation>) {
@@ -164,21 +163,6 @@ impl<C: TestedCluster> RunningRound<'_, C> {
 
     async fn erase(&self, keys: BinderSelection) -> ClientReply {
         timeout(REQUEST_TIMEOUT, self.cluster.erase(self.pick_node(), keys)).await.unwrap_or(ClientReply::Unknown)
-    }
-
-    /// Records a time by which the erasure `id` has reached all keys, because its handler does not wait for that.
-    async fn await_spread(&self, id: usize) {
-        let round = self.plan.seed;
-        let key = app::key_name(round, self.history.borrow()[id].parts[0].key);
-        let flush = wire::plain_request(key, "flush", BinderInput { round, id, action: BinderAction::Read });
-        let requests = WireRequests { mode: RequestMode::Call, items: vec![flush] };
-        for _ in 0..TRIES_MAX {
-            if self.submit(BinderUser::Auditor, requests.clone()).await[0].is_success() {
-                self.history.borrow_mut()[id].spread_at = Some(self.now());
-                return;
-            }
-            sleep(RETRY_INTERVAL).await;
-        }
     }
 
     async fn audit(&self) -> Vec<Breach> {

@@ -1,6 +1,7 @@
 //! Converts operations into requests of the SDK's transports, and their responses into replies.
 
 use abide::client::{OutgoingRequest, Start, Transport, TransportError};
+use abide::{CallError, Terminal};
 use serde_json::{Value, json};
 
 use crate::app::{self, BinderInput};
@@ -75,7 +76,7 @@ pub(crate) fn encode(round: u64, id: usize, operation: &ClientOperation) -> Outg
     request
 }
 
-pub(crate) fn plain_request(key: String, handler: &str, input: BinderInput) -> OutgoingRequest {
+fn plain_request(key: String, handler: &str, input: BinderInput) -> OutgoingRequest {
     OutgoingRequest {
         service: SERVICE.into(),
         key: Some(key),
@@ -108,11 +109,13 @@ fn decode(body: &[u8]) -> ClientReply {
 }
 
 fn classify(error: TransportError) -> ClientReply {
-    let refused =
-        |code, message| if code == 410 { ClientReply::Withheld } else { ClientReply::Refused { code, message } };
+    let refused = |code, message| if code == 410 { ClientReply::Gone } else { ClientReply::Refused { code, message } };
     match error {
         TransportError::Overloaded { .. } | TransportError::Rejected { code: 429 | 503, .. } => ClientReply::Busy,
         TransportError::OutcomeUnknown { .. } => ClientReply::Unknown,
+        TransportError::Failure(failure) if CallError::<Terminal>::from_failure(&failure).is_withheld() => {
+            ClientReply::Withheld
+        }
         // The handlers write only in their last commit, so a failed invocation has no effect.
         TransportError::Failure(failure) => refused(failure.code, failure.message),
         TransportError::Rejected { code, message } => refused(code.into(), message),

@@ -38,7 +38,7 @@ struct SimArguments {
     /// Skip the seeds without transactions
     #[arg(long, conflicts_with_all = ["canary", "keep"])]
     transactions: bool,
-    /// Mix features at random and check only the clients' history: `all`, `passing`, `sends,owners` or `all,no-polls`
+    /// Mix features at random and check only the clients' history: `all`, `sends,owners` or `all,no-polls`
     #[arg(
         long,
         value_name = "FEATURES",

@@ -101,13 +101,17 @@ impl MixedRun<'_> {
             for trip in &operation.trips {
                 self.monitor.count(match trip.reply {
                     ClientReply::Done(_) => "results",
-                    ClientReply::Accepted => "sends",
+                    ClientReply::Accepted => "accepted sends",
                     ClientReply::Busy => "deferred requests",
                     ClientReply::Refused { .. } => "refusals",
                     ClientReply::Withheld => "withheld results",
+                    ClientReply::Gone => "erased results",
                     ClientReply::Unknown => "unknown outcomes",
                 });
             }
+        }
+        for feature in report.used.names() {
+            self.monitor.count(feature);
         }
         let breaches: Vec<_> = report.breaches.iter().map(ToString::to_string).collect();
         check(breaches.is_empty(), Invariant::ClientPromises, || breaches.join("\n"))

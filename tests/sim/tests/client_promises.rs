@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use promises::ClientPromise::{Due, Erased, Fires, Once, Ordered, Private, Readable, Runs, TrueRefusal, Unique};
 use promises::history::BinderAction::{
-    Append, CancelTimer, Claim, Delete, EraseKey, ErasePrefix, Fail, HandOver, Label, Poll, Read, Relay, SetTimer,
-    TimeOut,
+    Append, CancelNamedTimer, CancelTimer, Claim, Delete, EraseKey, ErasePrefix, Export, Fail, Fetch, HandOver, Label,
+    Poll, Read, Relay, SetNamedTimer, SetTimer, TimeOut,
 };
 use promises::history::BinderMark::{Fired, Ran};
 use promises::history::{
@@ -16,26 +16,25 @@ use promises::{ClientPromise, FeatureMix};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
-/// Each avoids the combinations that `develop/promises.md` lists as failing.
-const PASSING_MIXES: [&str; 3] = [
-    "passing",
-    "passing,key-erasures,operator-erasures,unique-values,no-transactions,no-messages",
-    "passing,long-flows,owners,no-retries,no-repeats,no-polls,no-exports,no-deletions",
-];
+const SEEDS_MIN: u64 = 4;
+/// Further seeds run only until all features and events have occurred, because each change of the product shifts them.
+const SEEDS_MAX: u64 = 40;
+const EVENTS: [&str; 6] = ["results", "accepted sends", "refusals", "withheld results", "erased results", "crashes"];
 
 #[test]
-fn passing_mixes_under_faults_keep_all_promises() {
-    let mut total = sim::EventCounts::default();
-    for (seed, mix) in (0..).zip(PASSING_MIXES) {
-        // A single node costs a fraction of the time.
+fn all_features_under_faults_keep_all_promises() {
+    let mut missing: Vec<_> = FeatureMix::ALL.names().chain(EVENTS).collect();
+    for seed in 0..SEEDS_MAX {
+        if seed >= SEEDS_MIN && missing.is_empty() {
+            break;
+        }
+        // A single node costs a third of the time.
         let node_count = if seed == 0 { 3 } else { 1 };
-        let report = sim::run_mixed(seed, mix.parse().unwrap(), Some(node_count));
+        let report = sim::run_mixed(seed, FeatureMix::ALL, Some(node_count));
         assert!(report.violation.is_none(), "{report:?}");
-        total.merge(&report.counts);
+        missing.retain(|event| report.counts.get(event) == 0);
     }
-    for event in ["results", "sends", "refusals", "crashes"] {
-        assert!(total.get(event) > 0, "no seed reached {event}: {total}");
-    }
+    assert!(missing.is_empty(), "no seed reached {missing:?}");
 }
 
 #[test]
@@ -79,6 +78,25 @@ impl ScriptedHistory {
 
     fn send(self, actions: &[BinderAction]) -> Self {
         self.add(RequestMode::Send, actions, ClientReply::Accepted)
+    }
+
+    /// Adds calls that succeed. All earlier operations must have left their marks.
+    fn write(self, actions: &[BinderAction]) -> Self {
+        actions.iter().fold(self, |history, action| {
+            let marks: Vec<_> = (0..=history.operations.len()).map(Ran).collect();
+            history.call(*action, done(&marks))
+        })
+    }
+
+    fn wait(mut self, span: Duration) -> Self {
+        self.now += span;
+        self
+    }
+
+    /// Gives the last operation to Bob.
+    fn by_bob(mut self) -> Self {
+        self.operations.last_mut().unwrap().user = BinderUser::Bob;
+        self
     }
 
     fn remove(self, action: BinderAction) -> Self {
@@ -189,7 +207,7 @@ fn erased_data_in_a_response_is_a_breach() {
     let erasure = EraseKey(Eraser::Handler);
     let erased = script().call(Append, done(&[Ran(0)])).remove(erasure);
     assert_eq!(erased.audit(&[view(&[Ran(0)])]), [Erased]);
-    assert_eq!(erased.clone().repeat(0, ClientReply::Withheld).audit(&[]), []);
+    assert_eq!(erased.clone().repeat(0, ClientReply::Gone).audit(&[]), []);
     assert_eq!(erased.repeat(0, done(&[Ran(0)])).audit(&[]), [Erased]);
     assert_eq!(script().send(&[Append]).remove(erasure).audit(&[view(&[Ran(0)])]), [Erased]);
 }
@@ -197,8 +215,7 @@ fn erased_data_in_a_response_is_a_breach() {
 #[test]
 fn next_owners_data_in_a_response_is_a_breach() {
     let both = [Ran(0), Ran(1)];
-    let mut history = script().call(HandOver(Some(BinderUser::Bob)), done(&[Ran(0)])).call(Append, done(&both));
-    history.operations[1].user = BinderUser::Bob;
+    let history = script().call(HandOver(Some(BinderUser::Bob)), done(&[Ran(0)])).call(Append, done(&both)).by_bob();
     assert_eq!(history.clone().call(Poll, refused(403)).audit(&[view(&both)]), []);
     assert_eq!(history.call(Poll, done(&both)).audit(&[view(&both)]), [Private]);
 }
@@ -216,21 +233,83 @@ fn silent_timer_without_a_cancellation_is_a_breach() {
 fn early_or_cancelled_timer_that_fires_is_a_breach() {
     let set = script().call(SetTimer(MINUTE), done(&[Ran(0)]));
     assert_eq!(set.audit(&[view(&[Ran(0), Fired(0)])]), [Due]);
-    let mut cancelled = set.call(CancelTimer, done(&[Ran(0), Ran(1)]));
-    cancelled.now += MINUTE;
+    let cancelled = set.call(CancelTimer, done(&[Ran(0), Ran(1)])).wait(MINUTE);
     assert_eq!(cancelled.audit(&[view(&[Ran(0), Ran(1), Fired(0)])]), [Due]);
     let delayed = script().add(RequestMode::SendAfter(MINUTE), &[Append], ClientReply::Accepted);
     assert_eq!(delayed.audit(&[view(&[Ran(0)])]), [Due]);
 }
 
 #[test]
+fn silent_timer_that_was_overdue_at_its_end_is_a_breach() {
+    let all = [view(&[0, 1, 2, 3, 4, 5, 6].map(Ran))];
+    let busy = |delay| script().write(&[SetTimer(delay)]).write(&[Append; 5]);
+    assert_eq!(busy(SECOND).write(&[CancelTimer]).audit(&all), [Fires, Fires]);
+    assert_eq!(busy(SECOND).remove(Delete).audit(&[]), [Fires]);
+    assert_eq!(busy(MINUTE).write(&[CancelTimer]).audit(&all), []);
+    let outage = script().write(&[SetTimer(SECOND)]).wait(MINUTE).write(&[CancelTimer]);
+    assert_eq!(outage.audit(&[view(&[Ran(0), Ran(1)])]), []);
+}
+
+#[test]
+fn named_timer_ends_only_by_its_own_name() {
+    let set = |name| SetNamedTimer { name, delay: SECOND };
+    let audit = |next, fired: &[BinderMark]| {
+        script().write(&[set(0), next]).audit(&[view(&[&[Ran(0), Ran(1)], fired].concat())])
+    };
+    assert_eq!(audit(set(0), &[Fired(1)]), []);
+    assert_eq!(audit(set(0), &[]), [Fires]);
+    assert_eq!(audit(set(0), &[Fired(0), Fired(1)]), [Due]);
+    assert_eq!(audit(set(1), &[Fired(0), Fired(1)]), []);
+    assert_eq!(audit(CancelNamedTimer { name: 0 }, &[]), []);
+    assert_eq!(audit(CancelNamedTimer { name: 0 }, &[Fired(0)]), [Due]);
+    assert_eq!(audit(CancelNamedTimer { name: 1 }, &[]), [Fires]);
+}
+
+#[test]
+fn lost_work_that_was_due_after_a_deletion_is_a_breach() {
+    let delayed = |action| script().add(RequestMode::SendAfter(MINUTE), &[action], ClientReply::Accepted);
+    let timer = script().write(&[SetTimer(MINUTE)]);
+    for (pending, promise) in [(delayed(Append), Runs), (delayed(Label(0)), Runs), (timer, Fires)] {
+        assert_eq!(pending.clone().remove(Delete).wait(MINUTE).audit(&[]), [promise]);
+        assert_eq!(pending.clone().wait(MINUTE).remove(Delete).audit(&[]), []);
+        assert_eq!(pending.remove(EraseKey(Eraser::Handler)).wait(MINUTE).audit(&[]), []);
+    }
+}
+
+#[test]
+fn refused_shared_key_without_owners_or_erasures_is_a_breach() {
+    let exported = || script().write(&[Export(0)]);
+    for reply in [refused(403), ClientReply::Withheld, ClientReply::Gone] {
+        assert_eq!(exported().call(Fetch(0), reply.clone()).by_bob().audit(&[view(&[Ran(0)])]), [TrueRefusal]);
+        let mut sends = script().send(&[Append]).add(RequestMode::Send, &[Append], reply).by_bob();
+        for operation in &mut sends.operations {
+            operation.idempotency_key = Some(0);
+        }
+        assert!(sends.audit(&[view(&[Ran(0)])]).contains(&TrueRefusal));
+    }
+    let fetch_after = |removal| exported().remove(removal).call(Fetch(0), ClientReply::Gone).audit(&[]);
+    assert_eq!(fetch_after(Delete), [TrueRefusal]);
+    assert_eq!(fetch_after(EraseKey(Eraser::Handler)), []);
+}
+
+#[test]
+fn refusal_before_or_after_another_owner_is_a_breach() {
+    let give = HandOver(Some(BinderUser::Bob));
+    let before = script().call(Append, refused(403)).call(give, done(&[Ran(1)]));
+    assert_eq!(before.audit(&[view(&[Ran(1)])]), [TrueRefusal]);
+    let after = script().write(&[give, HandOver(None)]).by_bob().call(Append, refused(403));
+    assert_eq!(after.audit(&[view(&[Ran(0), Ran(1)])]), [TrueRefusal]);
+}
+
+#[test]
 fn false_or_groundless_refusal_is_a_breach() {
     assert_eq!(script().call(Append, ClientReply::Busy).audit(&[view(&[Ran(0)])]), [TrueRefusal]);
-    for reply in [refused(403), refused(409), refused(500), ClientReply::Withheld] {
-        assert_eq!(script().call(Append, reply).audit(&[]), [TrueRefusal]);
+    for reply in [refused(403), refused(409), refused(500), ClientReply::Withheld, ClientReply::Gone] {
+        assert_eq!(script().call(Read, reply).audit(&[]), [TrueRefusal]);
     }
     let given = script().call(HandOver(Some(BinderUser::Bob)), done(&[Ran(0)]));
     assert_eq!(given.clone().repeat(0, ClientReply::Withheld).audit(&[view(&[Ran(0)])]), []);
+    assert_eq!(given.clone().call(Append, ClientReply::Withheld).audit(&[view(&[Ran(0)])]), [Runs]);
     assert_eq!(given.repeat(0, refused(403)).audit(&[view(&[Ran(0)])]), [TrueRefusal]);
 }
 

@@ -8,6 +8,9 @@ use crate::history::{
     RequestMode, RoundTrip,
 };
 
+/// The error of a due time on equal clocks, from rounding and drift.
+const CLOCK_ERROR: Duration = Duration::from_millis(20);
+
 /// A view in the response to the operation `id`.
 pub(super) struct SeenView<'a> {
     pub(super) id: usize,
@@ -30,6 +33,8 @@ pub(super) struct KeyRemoval {
 
 pub(super) struct ClientEvidence<'a> {
     pub(super) history: &'a [ClientOperation],
+    /// The largest error of a due time.
+    pub(super) tolerance: Duration,
     pub(super) views: Vec<SeenView<'a>>,
     pub(super) removals: [Vec<KeyRemoval>; KEYS],
     /// The end of the first response with each mark.
@@ -37,9 +42,14 @@ pub(super) struct ClientEvidence<'a> {
 }
 
 impl<'a> ClientEvidence<'a> {
-    pub(super) fn collect(history: &'a [ClientOperation]) -> Self {
-        let mut evidence =
-            Self { history, views: Vec::new(), removals: Default::default(), first_seen: Default::default() };
+    pub(super) fn collect(history: &'a [ClientOperation], clock_skew: Duration) -> Self {
+        let mut evidence = Self {
+            history,
+            tolerance: clock_skew + CLOCK_ERROR,
+            views: Vec::new(),
+            removals: Default::default(),
+            first_seen: Default::default(),
+        };
         for (id, operation) in history.iter().enumerate() {
             evidence.add_views(id, operation);
             if operation.parts[0].action.removes() && operation.may_have_run() {
@@ -66,20 +76,23 @@ impl<'a> ClientEvidence<'a> {
 
     fn add_removal(&mut self, id: usize, operation: &ClientOperation) {
         let KeyedAction { key: target, action } = operation.parts[0];
-        let last = operation.trips.iter().find(|trip| trip.reply.is_success() || trip.reply == ClientReply::Withheld);
+        let last = operation
+            .trips
+            .iter()
+            .find(|trip| trip.reply.is_success() || matches!(trip.reply, ClientReply::Withheld | ClientReply::Gone));
         // An operator's request has no idempotency key, so a lost one may still start another erasure.
         let may_recur =
             action.is_by_operator() && operation.trips.iter().any(|trip| trip.reply == ClientReply::Unknown);
         let end = last.filter(|_| !may_recur).map_or(Duration::MAX, |trip| trip.end);
         let keys = if matches!(action, BinderAction::ErasePrefix(_)) { PREFIXED_KEYS } else { target..target + 1 };
         for key in keys {
+            // Only the result of the handler proves that its erasure has reached the other keys.
             let travels = key != target && action == BinderAction::ErasePrefix(Eraser::Handler);
-            let arrival = if travels { operation.spread_at.unwrap_or(Duration::MAX) } else { Duration::ZERO };
             self.removals[key].push(KeyRemoval {
                 id,
                 start: operation.start(),
-                end: end.max(arrival),
-                confirmed_at: operation.acknowledged_at().max(arrival),
+                end: if travels { operation.acknowledged_at() } else { end },
+                confirmed_at: operation.acknowledged_at(),
                 erases: action != BinderAction::Delete,
             });
         }
@@ -108,8 +121,24 @@ impl<'a> ClientEvidence<'a> {
         self.ran_at(id) < Duration::MAX
     }
 
-    pub(super) fn may_be_removed(&self, key: usize, from: Duration, until: Duration) -> bool {
-        self.removals[key].iter().any(|removal| removal.end > from && removal.start < until)
+    /// Returns the time before which the mark must not be written.
+    pub(super) fn earliest(&self, mark: BinderMark) -> Duration {
+        let operation = &self.history[mark.operation()];
+        let timer_delay = match mark {
+            BinderMark::Ran(_) => Duration::ZERO,
+            BinderMark::Fired(_) => operation.parts[0].action.timer_delay().unwrap_or_default(),
+        };
+        operation.start()
+            + operation.delay().saturating_sub(self.tolerance)
+            + timer_delay.saturating_sub(self.tolerance)
+    }
+
+    /// Returns whether a removal explains that `key` lacks the mark at `until`. A deletion spares pending work.
+    pub(super) fn may_be_removed(&self, key: usize, mark: BinderMark, until: Duration) -> bool {
+        self.removals[key].iter().any(|removal| {
+            let exposed_at = if removal.erases { self.history[mark.operation()].start() } else { self.earliest(mark) };
+            removal.end > exposed_at && removal.start < until
+        })
     }
 
     /// Returns the operation `id` and those with the same idempotency key.
@@ -140,16 +169,17 @@ impl<'a> ClientEvidence<'a> {
     /// Returns whether the operation was accepted, and no other request gives a cause to drop it.
     pub(super) fn must_run(&self, id: usize) -> bool {
         let operation = &self.history[id];
-        let start = self.copies(id).map(|copy| self.history[copy].start()).fold(Duration::MAX, Duration::min);
+        let may_be_removed =
+            |key| self.copies(id).any(|copy| self.may_be_removed(key, BinderMark::Ran(copy), Duration::MAX));
         operation.acknowledgement().is_some()
             && !operation.must_fail()
             && !self.has_rival(id, ClientOperation::may_have_run)
             && !self.may_lose_access(id, operation.start())
-            && !operation.parts.iter().any(|part| self.may_be_removed(part.key, start, Duration::MAX))
+            && !operation.parts.iter().any(|part| may_be_removed(part.key))
     }
 
     /// Returns whether a key of the operation may have passed to another user after `since`.
-    pub(super) fn may_lose_access(&self, id: usize, since: Duration) -> bool {
+    fn may_lose_access(&self, id: usize, since: Duration) -> bool {
         let operation = &self.history[id];
         self.operations().any(|(other_id, other)| {
             let KeyedAction { key, action: BinderAction::HandOver(owner) } = other.parts[0] else { return false };

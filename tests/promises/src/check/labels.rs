@@ -2,7 +2,7 @@
 
 use super::evidence::{ClientEvidence, SeenView};
 use super::{BreachList, ClientPromise};
-use crate::history::{BinderAction, KEYS};
+use crate::history::{BinderAction, BinderMark, KEYS};
 
 pub(super) fn check(evidence: &ClientEvidence, found: &mut BreachList) {
     for key in 0..KEYS {
@@ -24,7 +24,7 @@ pub(super) fn check(evidence: &ClientEvidence, found: &mut BreachList) {
             }
             let is_missed = |id: &usize| match label {
                 Some(_) => sources.iter().all(|source| evidence.is_queued_before(*source, *id)),
-                None => !evidence.may_be_removed(key, evidence.history[*id].start(), seen.trip.end),
+                None => !evidence.may_be_removed(key, BinderMark::Ran(*id), seen.trip.end),
             };
             for id in writers.iter().copied().filter(is_missed) {
                 if evidence.ran_at(id) < seen.fresh_at {

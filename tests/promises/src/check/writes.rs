@@ -56,7 +56,7 @@ fn check_readable(evidence: &ClientEvidence, key: usize, found: &mut BreachList)
             let id = mark.operation();
             if *written_at < seen.fresh_at
                 && !marks.contains(mark)
-                && !evidence.may_be_removed(key, evidence.history[id].start(), seen.trip.end)
+                && !evidence.may_be_removed(key, *mark, seen.trip.end)
             {
                 found.add(ClientPromise::Readable, "a later response lacks a write", &[id, seen.id]);
             }
