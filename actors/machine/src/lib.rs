@@ -53,7 +53,7 @@ pub use decoded::DecodedFlow;
 use decoded::DecodedFlows;
 use floors::{Floors, OutboxFloors};
 use progress::FlowProgress;
-use rule::erasure::ErasureIndex;
+pub use rule::erasure::ErasureIndex;
 use rule::feed::FeedCatalog;
 use rule::index::IndexCatalog;
 use txn::Txn;
@@ -156,6 +156,20 @@ impl Machine {
     #[must_use]
     pub fn decoded_flow(&self, id: InvocationId, stored: &[u8]) -> Option<&DecodedFlow> {
         self.decoded.get(id, stored)
+    }
+
+    /// Returns the unfinished erasures. Before the first command, it needs [`Machine::load_erasures`].
+    #[must_use]
+    pub fn erasures(&self) -> &ErasureIndex {
+        &self.erasures
+    }
+
+    /// Reads the unfinished erasures, because a replica may serve reads before it applies a command.
+    ///
+    /// # Errors
+    /// As [`Machine::apply`].
+    pub fn load_erasures<V: View>(&mut self, view: &V) -> Result<(), ReadError> {
+        self.erasures.ensure_loaded(view)
     }
 
     /// Moves log time to `proposed_at` unless it is there already. Called once per entry, before its commands.

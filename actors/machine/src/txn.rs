@@ -190,8 +190,8 @@ impl<'v, V: View> Txn<'v, V> {
         &self.transition.effects
     }
 
-    pub(crate) fn retain_effects(&mut self, keeps: impl FnMut(&Effect) -> bool) {
-        self.transition.effects.retain(keeps);
+    pub(crate) fn retain_effects(&mut self, keeps: impl FnMut(&mut Effect) -> bool) {
+        self.transition.effects.retain_mut(keeps);
     }
 
     pub(crate) fn get<T: Table>(&self, key: &T::Key) -> Result<Option<T::Value>, ReadError> {

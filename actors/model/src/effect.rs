@@ -49,6 +49,8 @@ pub enum Effect {
     },
     /// An object's state was changed by something other than an activation's turn.
     StateChanged { object: ObjectId },
+    /// An erasure changed an object or its mailbox, so answers from its earlier activations must not be sent.
+    StateVoided { object: ObjectId },
     /// An invocation was accepted, or was known already.
     Accepted {
         /// The command's request number.
@@ -117,6 +119,8 @@ pub struct Origin {
     pub retained: bool,
     /// Whether it was cancelled or killed before it started.
     pub withdrawn: bool,
+    /// Whether its callers must wait until all partitions have begun its erasures.
+    pub awaits_markers: bool,
     pub invoked_by: Bytes,
     pub schedule: String,
     /// `None` if the input would cost a read.
@@ -136,6 +140,7 @@ impl Origin {
             one_way: row.one_way,
             retained: row.retention_ms > 0 || row.journal_retention_ms > 0,
             withdrawn: false,
+            awaits_markers: false,
             invoked_by: row.invoked_by.clone(),
             schedule: row.schedule.clone(),
             input: None,

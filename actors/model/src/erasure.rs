@@ -1,7 +1,7 @@
 //! The deletion of objects and the erasure of keys. Since [`crate::level::ERASURE`].
 //!
 //! One partition starts an erasure and sends it to all others. Each of them removes its own rows in portions. Only the
-//! [`ActiveErasureRow`] and the messages name the keys, so no trace of them remains in the tables afterwards.
+//! messages and the rows of unfinished erasures name the keys, so no trace of them remains in the tables afterwards.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::base62;
-use crate::command::Target;
+use crate::command::{Response, Target};
 use crate::error::{ERASED, INVALID_REQUEST, TOO_LARGE, UNSUPPORTED};
 use crate::id::{Millis, ParseIdError, PartitionKey};
 use crate::limits::{NAME_BYTES_MAX, SizeLimits};
@@ -189,6 +189,55 @@ pub struct ErasureMessage {
     pub to: u64,
     #[prost(message, required, tag = "2")]
     pub erasure: Erasure,
+    /// Set for a handler's erasure. Since [`crate::level::COMPLETE_ERASURES`].
+    #[prost(message, optional, tag = "3")]
+    pub marker: Option<ErasureMarker>,
+}
+
+/// Divides the messages of a partition into those before and after the erasures of one invocation.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ErasureMarker {
+    /// The invocation's further erasures. Each partition begins them all in one command.
+    #[prost(message, repeated, tag = "1")]
+    pub further: Vec<Erasure>,
+    /// The partition of the invocation.
+    #[prost(uint32, tag = "2")]
+    pub origin: u32,
+    #[prost(uint32, tag = "3")]
+    pub sender: u32,
+    /// The number of partitions at the start. A restore into more partitions voids the marker.
+    #[prost(uint32, tag = "4")]
+    pub partitions: u32,
+    /// Whether the sender still lacks the receiver's marker.
+    #[prost(bool, tag = "5")]
+    pub is_reminder: bool,
+}
+
+/// The erasures of one invocation, while other partitions may not have begun them.
+#[derive(Clone, PartialEq, Message)]
+pub struct ErasureSpreadRow {
+    #[prost(message, required, tag = "1")]
+    pub first: Erasure,
+    /// This partition's own marker.
+    #[prost(message, required, tag = "2")]
+    pub marker: ErasureMarker,
+    /// The partitions whose marker has not arrived.
+    #[prost(uint32, repeated, tag = "3")]
+    pub awaited: Vec<u32>,
+    /// The keys of the erasures in [`crate::table::ActiveErasures`].
+    #[prost(uint64, repeated, tag = "4")]
+    pub numbers: Vec<u64>,
+    /// The invocation's responses to other invocations. They leave with the last marker.
+    #[prost(message, repeated, tag = "5")]
+    pub responses: Vec<Response>,
+}
+
+/// A service whose results have rows in [`crate::table::ResultKeys`].
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct TrackedServiceRow {
+    /// Whether the results from before this row have theirs too.
+    #[prost(bool, tag = "1")]
+    pub is_complete: bool,
 }
 
 /// A node's order about erasures. It is safe to repeat after an unknown outcome.
@@ -209,12 +258,18 @@ pub enum ErasurePhase {
     Schedules = 0,
     Invocations = 1,
     Results = 2,
+    /// Replaces `Results` for a prefix, until all results of the service are in [`crate::table::ResultKeys`].
+    Tracking = 12,
+    /// Only if that table has one of the keys.
+    TrackedResults = 13,
     Letters = 3,
     Promises = 4,
     Objects = 5,
     Entries = 6,
     /// Only for a service with a feed.
     Feed = 11,
+    /// Only while an [`ErasureSpreadRow`] exists.
+    Markers = 14,
     /// All data is gone, and the invocations that arrived meanwhile start.
     Release = 7,
 }
@@ -229,6 +284,14 @@ pub struct ActiveErasureRow {
     /// The encoded key at which the phase continues; empty at its start.
     #[prost(bytes = "bytes", tag = "3")]
     pub cursor: Bytes,
+    /// The binary key of its [`ErasureSpreadRow`], or empty.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub spread: Bytes,
+    /// In [`ErasurePhase::Markers`], the due time and the step of its entry in the expiry index.
+    #[prost(uint64, tag = "5")]
+    pub reminder_due: u64,
+    #[prost(uint64, tag = "6")]
+    pub reminder_step: u64,
 }
 
 /// The numbers of erased items.

@@ -73,7 +73,7 @@ pub(crate) use replicas::{
 };
 use replicas::{Presence, Replicas, Review};
 use requests::Requests;
-pub(crate) use requests::{Query, SendCopy};
+pub(crate) use requests::{IndexView, Query, SendCopy};
 use room::QueueRoom;
 #[cfg(feature = "testing")]
 pub use rule::Rule;
@@ -580,6 +580,10 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
                 host.push_for(object, |object| HostEvent::Rejected { object, activation });
             }
             Effect::StateChanged { object } => host.push_for(object, |object| HostEvent::StateChanged { object }),
+            Effect::StateVoided { object } => {
+                requests.void_object(id, object.clone(), replicas);
+                host.push_for(object, |object| HostEvent::StateChanged { object });
+            }
             Effect::Accepted { request, invocation, known, execute_at } => {
                 requests.on_accepted(request, invocation, known, execute_at);
             }

@@ -17,7 +17,7 @@ mod trim;
 
 use std::collections::VecDeque;
 
-use abide_machine::{DecodedFlow, Machine};
+use abide_machine::{DecodedFlow, ErasureIndex, Machine};
 use abide_model::id::{InvocationId, Millis};
 use abide_model::limits::WRITE_BYTES_SOFT_MAX;
 use abide_model::table::{Applied, AppliedRow};
@@ -101,8 +101,10 @@ impl<S: StateStore> Partition<S> {
             .map_err(|error| PartitionError::Consensus { partition, reason: error.to_string() })?;
         let finished = FinishedFlows::new(settings.finished_bytes);
         let retention = LogRetention::new(applied.index);
+        let mut machine = Machine::new(partition, settings.partitions, &applied);
+        machine.load_erasures(&overlay).map_err(|source| PartitionError::State { partition, source })?;
         let mut opened = Self {
-            machine: Machine::new(partition, settings.partitions, &applied),
+            machine,
             settings,
             raft,
             overlay,
@@ -195,6 +197,11 @@ impl<S: StateStore> Partition<S> {
     #[must_use]
     pub fn decoded_flow(&self, id: InvocationId, stored: &[u8]) -> Option<&DecodedFlow> {
         self.machine.decoded_flow(id, stored)
+    }
+
+    #[must_use]
+    pub fn erasures(&self) -> &ErasureIndex {
+        self.machine.erasures()
     }
 
     /// Returns the tables merged with recently finished flows, for inspection.

@@ -4,6 +4,7 @@ use abide::prelude::*;
 use schemars::JsonSchema;
 
 use super::access;
+use super::answer::Answer;
 use super::text::{LINE_CHARS_MAX, MESSAGE_CHARS_MAX, checked};
 use super::ticket::{Opening, Ticket};
 
@@ -59,9 +60,9 @@ impl Customer {
             subject: checked("subject", &new.subject, LINE_CHARS_MAX)?,
             text: checked("message", &new.text, MESSAGE_CHARS_MAX)?,
         };
-        // A counter would start over after an erasure, and a late message for an old ticket could reach a new one.
+        // A counter would start over after an erasure, and a late request for an old ticket could reach a new one.
         let key = format!("{}/{:016x}", cx.key(), cx.random());
-        // The flow holds the customer until the ticket is indexed, so the next `open` or `erase` finds it.
+        // The flow holds the customer until the ticket is indexed, so the next `open` counts it.
         cx.object::<Ticket>(&key).create(opening).await?;
         Ok(key)
     }
@@ -77,24 +78,11 @@ impl Customer {
     }
 
     /// Erases the customer with all tickets and answers, including their results, journals and pending messages.
-    async fn erase(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
-        // An erasure covers only the messages that its own partition sent before, so each ticket erases its answers.
-        // The flow waits for the tickets, because the erasure of their prefix would drop these calls.
-        let mut after = None;
-        loop {
-            let page = cx.find(Ticket::by_customer().eq(cx.key()).after(after)).await?;
-            for hit in &page.hits {
-                cx.object::<Ticket>(&hit.key).erase().await?;
-            }
-            after = page.next;
-            if after.is_none() {
-                break;
-            }
-        }
-        // The prefix also covers refused requests for tickets that never existed.
-        cx.erase_prefix::<Ticket>(format!("{}/", cx.key()));
+    fn erase(&mut self, cx: &mut Turn) {
+        let prefix = format!("{}/", cx.key());
+        cx.erase_prefix::<Ticket>(&prefix);
+        cx.erase_prefix::<Answer>(&prefix);
         cx.erase();
-        Ok(())
     }
 
     /// Returns nothing before the registration and after an erasure.

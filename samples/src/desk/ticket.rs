@@ -116,13 +116,7 @@ impl Ticket {
 
     /// Adds the assistant's message. The assistant can only request a refund, because an agent must approve it.
     #[handler(private)]
-    fn add_answer(&mut self, cx: &mut Turn, answer: FinishedAnswer) {
-        if self.status.is_none() {
-            // The ticket was erased while this message was in flight, and the message must leave no trace either.
-            cx.erase_key::<Answer>(answer.key);
-            cx.erase();
-            return;
-        }
+    fn add_answer(&mut self, _cx: &mut Turn, answer: FinishedAnswer) {
         if self.answer.as_ref() == Some(&answer.key) {
             self.answer = None;
         }
@@ -168,13 +162,6 @@ impl Ticket {
         self.check_exists()?;
         self.status = Some(TicketStatus::Closed);
         Ok(())
-    }
-
-    /// Erases the ticket and its answers. The erasure follows the ticket's messages, so it covers questions in flight.
-    #[handler(private)]
-    fn erase(&mut self, cx: &mut Turn) {
-        cx.erase_prefix::<Answer>(format!("{}/", cx.key()));
-        cx.erase();
     }
 
     /// Returns nothing before the ticket is created and after an erasure.

@@ -11,7 +11,7 @@ use abide_model::effect::Effect;
 use abide_model::table::{Direction, SequenceRow, Sequences};
 use abide_model::view::{ReadError, View};
 
-use crate::rule::route;
+use crate::rule::{erasure, route};
 use crate::txn::Txn;
 
 pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, delivery: Deliver) -> Result<(), ReadError> {
@@ -23,7 +23,9 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, delivery: Deliver) -> Result<
     for (offset, message) in (0..).zip(delivery.messages) {
         let Some(seq) = delivery.first.checked_add(offset).filter(|seq| *seq <= last.saturating_add(1)) else { break };
         if seq > last {
-            route::take(txn, message)?;
+            if txn.erasures.is_empty() || !erasure::spread::erase_in_flight(txn, from, &message)? {
+                route::take(txn, message)?;
+            }
             last = seq;
         }
     }

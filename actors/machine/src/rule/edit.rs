@@ -14,6 +14,7 @@
 //! | the state differs from the expected one | fails with 409 |
 //! | the state would exceed its limit | fails with 413 |
 //! | the edit gives a unique field a new value, and is no migration | fails with 422 |
+//! | the edit would remove a collection of a running workflow | fails with 409 |
 //! | the edit names entries that cannot be changed | fails with 404 or 409 |
 //! | otherwise | writes a new version of the state, and succeeds with an empty result |
 //! | no field remains, and the object becomes idle | the object's row is removed too |
@@ -117,6 +118,7 @@ pub(crate) fn carry_out<V: View>(
         .map_err(|error| ReadError(format!("an edit of {object} was accepted, but {error}")))?;
     let stored = txn.get::<Objects>(object)?.unwrap_or_default();
     let version = stored.version();
+    let expires_at = stored.expires_at;
     if let Some(expected) = edit.expected.filter(|expected| *expected != version) {
         let text = format!(
             "the state of {object} has version {} by writer {}, not the expected version {} by writer {}; read it again",
@@ -140,6 +142,12 @@ pub(crate) fn carry_out<V: View>(
             format!("field `{field}` of {object} refers to a collection that no longer exists; read the state again");
         return Ok(EditResult { outcome: Outcome::failure(Failure::new(CONFLICT, text)), emptied: false });
     }
+    if txn.has_level(level::GUARDED_RUN_COLLECTIONS) && removes_collection_of_run(txn, object, &stored, &edit)? {
+        let text = format!(
+            "the edit would remove a map or log of {object}, whose run still writes to it; wait for the run, or kill it"
+        );
+        return Ok(EditResult { outcome: Outcome::failure(Failure::new(CONFLICT, text)), emptied: false });
+    }
     // Nodes accept edits of entries only at level 13, so no older build applies one.
     if let Some(edit) = EntryEdit::decode(input.clone()).ok().filter(|edit| !edit.entries.is_empty())
         && let Err(failure) = entries::write(txn, object, stored, edit)?
@@ -153,8 +161,27 @@ pub(crate) fn carry_out<V: View>(
         collection::remove_unbound(txn, object)?;
     }
     state::publish(txn, object, row.state_ttl_ms)?;
+    if is_migration {
+        state::keep_expiry(txn, object, expires_at)?;
+    }
     let emptied = edit.replace && state::names(txn, object)?.is_empty();
     Ok(EditResult { outcome: Outcome::success(Bytes::new()), emptied })
+}
+
+/// The run would add its later entries to a collection without a field, so they would be lost.
+fn removes_collection_of_run<V: View>(
+    txn: &Txn<'_, V>,
+    object: &ObjectId,
+    stored: &ObjectRow,
+    edit: &StateEdit,
+) -> Result<bool, ReadError> {
+    let mut collections = stored.collections.clone();
+    if edit.replace {
+        collections.iter_mut().for_each(|collection| collection.field = None);
+    }
+    collection::bind(txn, &mut collections, &edit.changes);
+    let removes_any = collections.iter().any(|collection| collection.field.is_none());
+    Ok(removes_any && txn.get::<Invocations>(&InvocationId::workflow(&object.service, &object.key))?.is_some())
 }
 
 /// Removes the row of an object that an edit left without fields, unless the object is still in use.

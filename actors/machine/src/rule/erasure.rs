@@ -11,12 +11,15 @@
 //! | an earlier invocation reports a turn or appends | it is erased at once, so it sends nothing more |
 //! | an earlier part awaits its successor | the transaction is cancelled, and the erasure waits for its outcome |
 //! | a request repeats the id of an earlier invocation | that one is erased at once, and [`remains`] decides |
+//! | an earlier message arrives from another partition | see [`spread`] |
 //! | any other invocation becomes due | it is pending, outside of the mailbox |
 //! | a restart or a redrive | refused with 409, because it would copy old data |
 
 mod index;
 pub(crate) mod portion;
 pub(crate) mod remains;
+pub(crate) mod results;
+pub(crate) mod spread;
 
 use std::collections::BTreeSet;
 
@@ -28,10 +31,11 @@ use abide_model::erasure::{
 };
 use abide_model::error::MAILBOX_FULL;
 use abide_model::id::{InvocationId, ObjectId, PartitionId};
+use abide_model::level;
 use abide_model::protocol::Failure;
 use abide_model::table::{
-    ActiveErasures, Completions, Empty, Erasures, HeldInvocations, InvocationRow, Invocations, Objects, Status,
-    UnauditedErasures,
+    ActiveErasures, CompletionRow, Completions, Empty, Erasures, HeldInvocations, InvocationRow, Invocations, Objects,
+    Status, UnauditedErasures,
 };
 use abide_model::view::{ReadError, View};
 use bytes::Bytes;
@@ -39,7 +43,7 @@ use bytes::Bytes;
 use super::complete::{self, EndCause, Record};
 use super::{prepared, refusal, removal, route};
 use crate::txn::Txn;
-pub(crate) use index::ErasureIndex;
+pub use index::ErasureIndex;
 use index::Fence;
 
 pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: ErasureOrder) -> Result<Answer, ReadError> {
@@ -51,7 +55,8 @@ pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: ErasureOrder) -> R
             return Ok(Answer::Refused(failure));
         }
         if txn.get::<Erasures>(&id)?.is_none() {
-            start(txn, id, &erasure, String::new())?;
+            record_for_audit(txn, id, &erasure.keys, String::new());
+            broadcast(txn, &erasure)?;
         }
     }
     for id in order.audited.iter().filter_map(|id| ErasureId::from_bytes(id)) {
@@ -62,37 +67,58 @@ pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: ErasureOrder) -> R
 
 pub(crate) fn start_for_handler<V: View>(
     txn: &mut Txn<'_, V>,
-    keys: KeySelection,
+    selections: impl Iterator<Item = KeySelection>,
     invocation: InvocationId,
     target: &Target,
 ) -> Result<(), ReadError> {
-    let unique = (u128::from(txn.partition().0) << 64) | u128::from(txn.next_incarnation());
-    let id = ErasureId::new(txn.now(), unique);
-    let erasure = Erasure { id: id.to_bytes(), keys, started_by: Bytes::copy_from_slice(&invocation.to_bytes()) };
-    start(txn, id, &erasure, format!("{}/{}", target.service, target.handler))
+    let mut erasures = Vec::new();
+    for keys in selections {
+        let unique = (u128::from(txn.partition().0) << 64) | u128::from(txn.next_incarnation());
+        let id = ErasureId::new(txn.now(), unique);
+        record_for_audit(txn, id, &keys, format!("{}/{}", target.service, target.handler));
+        let erasure = Erasure { id: id.to_bytes(), keys, started_by: Bytes::copy_from_slice(&invocation.to_bytes()) };
+        if txn.has_level(level::COMPLETE_ERASURES) {
+            erasures.push(erasure);
+        } else {
+            broadcast(txn, &erasure)?;
+        }
+    }
+    spread::start(txn, invocation, &erasures)
+}
+
+fn record_for_audit<V: View>(txn: &mut Txn<'_, V>, id: ErasureId, keys: &KeySelection, handler: String) {
+    let facts = UnauditedRow { service: keys.service.clone(), is_prefix: keys.is_prefix, handler };
+    txn.put::<UnauditedErasures>(&id, &facts);
 }
 
 /// Sends an erasure to all partitions. Even a single key concerns them all, because a schedule lives in the partition
 /// of its name, and any node may remember calls.
-fn start<V: View>(txn: &mut Txn<'_, V>, id: ErasureId, erasure: &Erasure, handler: String) -> Result<(), ReadError> {
-    let keys = &erasure.keys;
-    let facts = UnauditedRow { service: keys.service.clone(), is_prefix: keys.is_prefix, handler };
-    txn.put::<UnauditedErasures>(&id, &facts);
+fn broadcast<V: View>(txn: &mut Txn<'_, V>, erasure: &Erasure) -> Result<(), ReadError> {
     for partition in 0..txn.partitions() {
         let to = PartitionId(partition).first_key(txn.partitions()).0;
-        route::send(txn, OutboxBody::Erase(Box::new(ErasureMessage { to, erasure: erasure.clone() })))?;
+        route::send(txn, OutboxBody::Erase(Box::new(ErasureMessage { to, erasure: erasure.clone(), marker: None })))?;
     }
     Ok(())
 }
 
-/// Begins this partition's share of an erasure.
-pub(crate) fn begin<V: View>(txn: &mut Txn<'_, V>, erasure: Erasure) -> Result<(), ReadError> {
-    let Some(id) = ErasureId::from_bytes(&erasure.id) else { return Ok(()) };
+pub(crate) fn take<V: View>(txn: &mut Txn<'_, V>, message: ErasureMessage) -> Result<(), ReadError> {
+    match &message.marker {
+        Some(marker) => spread::on_marker(txn, &message.erasure, marker),
+        None => begin(txn, message.erasure, Bytes::new()).map(drop),
+    }
+}
+
+/// Begins this partition's share of an erasure. Returns its number, unless it has begun before.
+fn begin<V: View>(txn: &mut Txn<'_, V>, erasure: Erasure, spread: Bytes) -> Result<Option<u64>, ReadError> {
+    let Some(id) = ErasureId::from_bytes(&erasure.id) else { return Ok(None) };
     if txn.get::<Erasures>(&id)?.is_some() {
-        return Ok(());
+        return Ok(None);
+    }
+    if txn.has_level(level::COMPLETE_ERASURES) {
+        results::on_begin(txn, &erasure.keys)?;
     }
     let number = txn.next_incarnation();
-    let active = ActiveErasureRow { erasure, ..ActiveErasureRow::default() };
+    let active = ActiveErasureRow { erasure, spread, ..ActiveErasureRow::default() };
     let keys = &active.erasure.keys;
     let mut record = ErasureRow { service: keys.service.clone(), ..ErasureRow::default() };
     if !keys.is_prefix {
@@ -100,12 +126,24 @@ pub(crate) fn begin<V: View>(txn: &mut Txn<'_, V>, erasure: Erasure) -> Result<(
         let object = ObjectId { service: keys.service.clone(), key: keys.key.clone() };
         record.removed.objects = txn.get::<Objects>(&object)?.is_some().into();
         removal::delete(txn, &object)?;
+        if record.removed.objects > 0 {
+            txn.emit(Effect::StateVoided { object });
+        }
     }
     txn.insert::<Erasures>(&id, &record);
     txn.insert::<ActiveErasures>(&number, &active);
     txn.erasures.set(number, &active);
     portion::schedule(txn, number, 0);
-    Ok(())
+    Ok(Some(number))
+}
+
+fn may_have_keys(partition: PartitionId, partitions: u32, keys: &KeySelection) -> bool {
+    keys.partition_key().is_none_or(|key| PartitionId::of(key, partitions) == partition)
+}
+
+/// Returns whether a result only awaits its removal.
+pub(crate) fn hides_result<V: View>(txn: &Txn<'_, V>, row: &CompletionRow) -> bool {
+    txn.has_level(level::COMPLETE_ERASURES) && row.target.as_ref().is_some_and(|target| txn.erasures.hides(target))
 }
 
 /// Returns whether an erasure of the target's key is unfinished in this partition.
@@ -123,7 +161,8 @@ fn covering<V: View>(txn: &Txn<'_, V>, row: &InvocationRow) -> Option<Fence> {
     txn.erasures.latest(row.target.as_ref()?, |fence| row.incarnation < fence.number)
 }
 
-/// Drops the command's starts of invocations that an erasure covers, so that no flow runs its first step.
+/// Drops the command's starts of invocations that an erasure covers, so that no flow runs its first step. Also
+/// marks the completions whose callers wait for markers.
 ///
 /// This runs at the end of the command, because a handler passes its key on before its own erasure begins.
 #[inline]
@@ -132,14 +171,25 @@ pub(crate) fn withhold_attempts<V: View>(txn: &mut Txn<'_, V>) -> Result<(), Rea
         return Ok(());
     }
     let mut withheld = BTreeSet::new();
+    let mut spreading = BTreeSet::new();
     for effect in txn.effects() {
+        if let Effect::Completed { invocation, .. } = effect
+            && txn.erasures.awaits_markers(*invocation)
+        {
+            spreading.insert(*invocation);
+        }
         let Effect::Start { invocation } = effect else { continue };
         let row = txn.get::<Invocations>(invocation)?.filter(|row| matches!(row.status, Some(Status::Running(_))));
         if row.is_none_or(|row| covering(txn, &row).is_some()) {
             withheld.insert(*invocation);
         }
     }
-    txn.retain_effects(|effect| !matches!(effect, Effect::Start { invocation } if withheld.contains(invocation)));
+    txn.retain_effects(|effect| {
+        if let Effect::Completed { invocation, origin, .. } = effect {
+            origin.awaits_markers = spreading.contains(invocation);
+        }
+        !matches!(effect, Effect::Start { invocation } if withheld.contains(invocation))
+    });
     Ok(())
 }
 
@@ -163,13 +213,16 @@ pub(crate) fn erase_namesake<V: View>(
     id: InvocationId,
     target: &Target,
 ) -> Result<(), ReadError> {
-    let Some(fence) = txn.erasures.latest(target, |fence| fence.is_removing) else { return Ok(()) };
+    let Some(fence) = txn.erasures.removing(target) else { return Ok(()) };
+    if !txn.has_level(level::COMPLETE_ERASURES) && txn.erasures.latest(target, |fence| fence.is_removing).is_none() {
+        return Ok(());
+    }
     if let Some(row) = txn.get::<Invocations>(&id)? {
         erase_if_covered(txn, id, &row)?;
     } else if let Some(row) = txn.get::<Completions>(&id)?
         && row.target.as_ref().and_then(Target::object) == target.object()
     {
-        // Held invocations leave no result, so this one precedes the erasure.
+        // Held invocations leave no result, so this one precedes the erasure, or its transaction overlaps it.
         let active = txn.get::<ActiveErasures>(&fence.number)?.unwrap_or_default();
         remains::erase_result(txn, id, &row, &active.erasure)?;
         count(txn, fence.id, ErasedCounts { results: 1, ..ErasedCounts::default() })?;

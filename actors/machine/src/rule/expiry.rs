@@ -123,6 +123,7 @@ pub(crate) fn forget_completion<V: View>(
         }
     }
     txn.delete::<Completions>(&id);
+    erasure::results::on_removed(txn, id, row.target.as_ref())?;
     Ok(rows + 1)
 }
 

@@ -15,12 +15,12 @@
 use abide_model::command::{Form, Outcome, Priority, Target};
 use abide_model::effect::{Effect, Work};
 use abide_model::id::{InvocationId, ObjectId};
-use abide_model::quota;
 use abide_model::table::{
     CrowdedMailboxes, Empty, InvocationRow, Invocations, Lanes, MailboxPosition, MailboxRow, Mailboxes, ObjectRow,
     Objects, Status,
 };
 use abide_model::view::{ReadError, View};
+use abide_model::{level, quota};
 use bytes::Bytes;
 
 use super::complete::{self, EndCause, Record};
@@ -171,6 +171,14 @@ pub(crate) fn leave<V: View>(
                 continue;
             }
         }
+        return Ok(());
+    }
+    if state.is_stateless() && state.collections.is_empty() && txn.has_level(level::NO_EMPTY_OBJECTS) {
+        if state.crowded {
+            txn.delete::<CrowdedMailboxes>(object);
+        }
+        // No list shows such a row, and no TTL would remove it.
+        txn.delete::<Objects>(object);
         return Ok(());
     }
     save(txn, object, &mut state);

@@ -27,10 +27,8 @@ pub(crate) fn carry_out<V: View>(
         delete(txn, &object)?;
     }
     let own = target.object().filter(|_| removal.erases_own_key);
-    for keys in own.map(|own| KeySelection::key(own.service, own.key)).into_iter().chain(removal.erasures) {
-        erasure::start_for_handler(txn, keys, id, target)?;
-    }
-    Ok(())
+    let selections = own.map(|own| KeySelection::key(own.service, own.key)).into_iter().chain(removal.erasures);
+    erasure::start_for_handler(txn, selections, id, target)
 }
 
 /// Removes the state and the collections of an object, and its row unless the mailbox needs it.

@@ -44,13 +44,18 @@ pub fn row<'a>(
 /// Returns the hash of the object that has `row`, or `None` for a malformed key.
 #[must_use]
 pub fn object_hash(row: &[u8], definition: &IndexDefinition) -> Option<PartitionKey> {
+    object_key(row, definition).map(|key| PartitionKey::of(&key))
+}
+
+/// Returns the key, with its scope, of the object that has `row`.
+pub(super) fn object_key(row: &[u8], definition: &IndexDefinition) -> Option<String> {
     let values = skip_parts(row, HEAD_BYTES, 1);
     let scope = str::from_utf8(row.get(HEAD_BYTES..values)?.strip_suffix(&[0, 0])?).ok()?;
     let plain_key = str::from_utf8(&row[skip_parts(row, values, definition.fields.len())..]).ok()?;
     if scope.is_empty() {
-        return Some(PartitionKey::of(plain_key));
+        return Some(plain_key.to_owned());
     }
-    Some(PartitionKey::of(&Scope::new(scope).ok()?.qualify(plain_key)))
+    Some(Scope::new(scope).ok()?.qualify(plain_key))
 }
 
 /// Returns the key of the count that includes `row`.

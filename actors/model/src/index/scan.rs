@@ -11,6 +11,7 @@ use super::key::{self, AFTER_ALL};
 use super::value::FieldValue;
 use super::{IndexDefinition, IndexDefinitionRow, IndexField, IndexId, IndexPhase, IndexRow, RenamedVariant};
 use crate::collection::EntryView;
+use crate::erasure::KeySelection;
 use crate::raw::ReadError;
 use crate::table::{IndexCounts, IndexDefinitions, IndexRows, Table};
 
@@ -81,11 +82,11 @@ pub struct FoundRow {
 }
 
 impl IndexScan {
-    /// Runs the scan on a snapshot of the three tables of indexes.
+    /// Runs the scan on a snapshot of the three tables of indexes, and skips the rows of `erased` keys.
     ///
     /// # Errors
     /// [`ReadError`] when the store fails or a row does not decode.
-    pub fn run(&self, view: &dyn EntryView) -> Result<ScanResult, ReadError> {
+    pub fn run(&self, view: &dyn EntryView, erased: &[KeySelection]) -> Result<ScanResult, ReadError> {
         let id = self.definition.id();
         let stored = view.get(&IndexDefinitions::encode_key(&id))?;
         let stored = stored.as_ref().map(IndexDefinitions::decode_value).transpose()?;
@@ -94,12 +95,12 @@ impl IndexScan {
         if let Some(requested) = stored.filter(|row| row.phase() == IndexPhase::Ready) {
             result.set_source(ScanSource::Requested);
             self.check_renames(view, &requested, &mut result)?;
-            self.read(view, id, &self.definition, &mut result)?;
+            self.read(view, id, &self.definition, erased, &mut result)?;
         } else if let Some(substitute) = self.find_substitute(view)? {
             result.set_source(ScanSource::Substitute);
             result.needs_polling = true;
             self.check_renames(view, &substitute, &mut result)?;
-            self.read(view, substitute.definition.id(), &substitute.definition, &mut result)?;
+            self.read(view, substitute.definition.id(), &substitute.definition, erased, &mut result)?;
         }
         Ok(result)
     }
@@ -159,6 +160,7 @@ impl IndexScan {
         view: &dyn EntryView,
         id: IndexId,
         version: &IndexDefinition,
+        erased: &[KeySelection],
         result: &mut ScanResult,
     ) -> Result<(), ReadError> {
         let mut prefix = self.prefix(id, &version.fields);
@@ -176,7 +178,11 @@ impl IndexScan {
         let to = [&*prefix, &self.to].concat();
         let mut rows_left = self.limit;
         let mut decoded = Ok(());
+        let is_erased = |object: String| erased.iter().any(|keys| keys.contains(&version.service, &object));
         view.scan(&from, &to, self.is_descending, &mut |key, value| {
+            if !erased.is_empty() && !uses_counts && key::object_key(key, version).is_some_and(is_erased) {
+                return ControlFlow::Continue(());
+            }
             if rows_left == 0 {
                 result.has_more = true;
                 return ControlFlow::Break(());

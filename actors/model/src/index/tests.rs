@@ -167,7 +167,7 @@ impl EntryView for UniformIndex {
 fn count_beyond_its_limit_of_rows_is_a_lower_bound() {
     let scan = plan(status(), |query| query.is_count = true).unwrap();
     for excess in [0, 1] {
-        let result = scan.run(&UniformIndex(INDEX_COUNTED_ROWS_MAX + excess)).unwrap();
+        let result = scan.run(&UniformIndex(INDEX_COUNTED_ROWS_MAX + excess), &[]).unwrap();
         let expected = IndexAnswer::Count { count: INDEX_COUNTED_ROWS_MAX.into(), is_lower_bound: excess > 0 };
         assert_eq!(scan.merge([result].iter()), expected);
     }

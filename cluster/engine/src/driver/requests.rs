@@ -1,6 +1,7 @@
 //! Serves queries and the requests of handler threads, and answers callers once their results are committed.
 
 mod copies;
+mod erasing;
 mod held;
 mod in_flight;
 mod query;
@@ -9,9 +10,10 @@ mod waiters;
 use abide_host::{Completion, DirectCall, HostEvent, HostRequest, Job, Refusal, Responder};
 use abide_model::command::{Command, Form, Invoke, Outcome, Target};
 use abide_model::effect::{Answer, Origin};
+use abide_model::erasure::erased;
 use abide_model::id::{ActivationId, InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
 use abide_model::protocol::sharing::HeaderRead;
-use abide_model::table::{Completions, Invocations, Table as _};
+use abide_model::table::{Completions, ErasedRequests, Invocations, Table as _};
 use abide_model::view::{RawView as _, View as _};
 use abide_storage::StateStore;
 
@@ -25,9 +27,10 @@ use crate::clock;
 use crate::metrics::{self, FlowTimes};
 use crate::request::Freshness;
 use copies::CallCopy;
+use erasing::{ErasureQueues, ErasureWaiter};
 use held::{HeldQueues, HeldRequest, HeldWork, QUERIES_PER_PASS_MAX};
 use in_flight::KeyTickets;
-pub(crate) use query::{Query, SendCopy};
+pub(crate) use query::{IndexView, Query, SendCopy};
 use waiters::{CallVariant, Waiters};
 
 /// Bits of an activation id that count within a term.
@@ -36,6 +39,7 @@ const ACTIVATION_COUNTER_BITS: u32 = 40;
 pub(super) struct Requests {
     waiters: Waiters,
     held: HeldQueues,
+    erasing: ErasureQueues,
     in_flight: KeyTickets,
     /// The number of activations so far.
     activations: u64,
@@ -48,6 +52,7 @@ impl Requests {
         Self {
             waiters: Waiters::default(),
             held: HeldQueues::default(),
+            erasing: ErasureQueues::default(),
             in_flight: KeyTickets::default(),
             activations: 0,
             completions,
@@ -82,7 +87,11 @@ impl Requests {
                 }
             }
             Job::Answer { activation, is_speculative, outcome, call } => {
-                let ticket = replicas.partition(partition).ticket();
+                let replica = replicas.partition(partition);
+                if erasing::holds(replica, &call) {
+                    return self.repeat_after_erasure(call, &outcome, replicas);
+                }
+                let ticket = replica.ticket();
                 let round = replicas.next_round(partition);
                 let work = HeldWork::Answer { activation, is_speculative, outcome, call };
                 self.held.hold(partition, HeldRequest { ticket, round, work });
@@ -125,6 +134,12 @@ impl Requests {
                 Ok(())
             }
             Query::Call { invoke, responder, .. } => self.propose_call(partition, invoke, responder, replicas),
+            Query::Again { .. }
+                if check_read(partition, erasing::must_wait(replicas.partition(partition), &query))? =>
+            {
+                self.erasing.push(partition, ErasureWaiter::Query(Box::new(query)));
+                Ok(())
+            }
             Query::Again { invoke, since, responder, .. } => {
                 self.call_copy(CallCopy { partition, invoke, since, start_over: None, responder }, replicas, host)
             }
@@ -167,6 +182,9 @@ impl Requests {
         replicas: &mut Replicas<impl StateStore>,
         host: &mut HostQueue,
     ) -> Result<(), Fatal> {
+        if !self.erasing.is_empty() {
+            self.release_erasure_waiters(replicas, host)?;
+        }
         for id in self.held.partitions() {
             let mut cost = 0;
             while let Some(held) = self.held.take_if(id, |held| replicas.has_reached(id, held.ticket, held.round)) {
@@ -195,6 +213,11 @@ impl Requests {
         replicas: &mut Replicas<impl StateStore>,
         host: &mut HostQueue,
     ) -> Result<(), Fatal> {
+        let partition = query.partition();
+        if check_read(partition, erasing::must_wait(replicas.partition(partition), &query))? {
+            self.erasing.push(partition, ErasureWaiter::Query(Box::new(query)));
+            return Ok(());
+        }
         match query {
             Query::Attach { partition, id, responder } => self.attach(partition, id, responder, replicas),
             Query::Output { partition, id, responder } => {
@@ -212,7 +235,9 @@ impl Requests {
                 Ok(())
             }
             Query::Indexes { partition, responder, .. } => {
-                let _ = responder.send(Ok(check_read(partition, replicas.view(partition).indexes())?));
+                let rows = check_read(partition, replicas.view(partition).indexes())?;
+                let erased = replicas.partition(partition).erasures().hidden_prefixes();
+                let _ = responder.send(Ok(IndexView { rows, erased }));
                 Ok(())
             }
             Query::Read { partition, invoke, freshness, responder } => {
@@ -232,9 +257,32 @@ impl Requests {
         if let Some(completion) = stored_result(partition, id, replicas)? {
             let _ = responder.send(Ok(completion));
         } else if is_active(partition, id, replicas)? {
-            self.waiters.attach(id, responder);
+            self.attach_to_active(partition, id, responder, replicas)?;
         } else if let Err(responder) = self.waiters.join(id, None, responder) {
             let _ = responder.send(Err(Refusal::NotFound));
+        }
+        Ok(())
+    }
+
+    fn attach_to_active(
+        &mut self,
+        partition: PartitionId,
+        id: InvocationId,
+        responder: Responder,
+        replicas: &Replicas<impl StateStore>,
+    ) -> Result<(), Fatal> {
+        let replica = replicas.partition(partition);
+        // A transaction continues after the erasure of a later part, but its result may hold the erased data.
+        if replica.erasures().may_have_remains()
+            && check_read(partition, replica.view().get::<ErasedRequests>(&id))?.is_some()
+        {
+            let _ = responder.send(Ok(Completion {
+                invocation: id,
+                outcome: Outcome::failure(erased()),
+                expires_at: None,
+            }));
+        } else {
+            self.waiters.attach(id, responder);
         }
         Ok(())
     }
@@ -342,6 +390,10 @@ impl Requests {
             });
             self.sample_flow(completion.invocation, target, replicas);
         }
+        if origin.awaits_markers {
+            let partition = replicas.partition_of(completion.invocation.partition_key);
+            return self.erasing.push(partition, ErasureWaiter::Completion(Box::new(completion.clone())));
+        }
         self.waiters.completed(completion);
     }
 
@@ -370,12 +422,14 @@ impl Requests {
     /// Drops the held queries whose callers have gone.
     pub(super) fn drop_abandoned(&mut self) {
         self.held.drop_abandoned();
+        self.erasing.tick();
     }
 
     /// Fails the requests of a partition that this node no longer leads.
     pub(super) fn abandon(&mut self, id: PartitionId, replicas: &Replicas<impl StateStore>, host: &mut HostQueue) {
         self.waiters.abandon(id, replicas.partition_count(), &Refusal::Interrupted);
         self.in_flight.abandon(id);
+        self.erasing.abandon(id);
         for held in self.held.abandon(id) {
             match held.work {
                 HeldWork::Answer { call, .. } => call.refuse(Refusal::NotLeader),

@@ -146,6 +146,8 @@ impl Erasures {
                 self.wait(id).await?;
             }
             if is_complete {
+                // Markers name the keys too.
+                self.deliver_messages().await?;
                 return self.clear_holds().await;
             }
         }

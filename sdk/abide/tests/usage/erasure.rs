@@ -14,6 +14,7 @@ const AGENT: Limit = Limit::concurrency("agent", 1);
 
 #[object(retry(max_attempts = 1, exhausted = "fail"))]
 struct Ticket {
+    #[index]
     count: u32,
     notes: Map<u32, String>,
     events: Log<u32>,
@@ -26,6 +27,14 @@ impl Ticket {
         self.notes.insert(self.count, "note".to_owned());
         self.events.push(self.count);
         self.count
+    }
+
+    fn set(&mut self, _cx: &mut Turn, count: u32) {
+        self.count = count;
+    }
+
+    fn relay(&mut self, cx: &mut Turn, key: String) {
+        cx.object::<Self>(key).add().send();
     }
 
     fn notes(&self, _cx: &Read) -> Vec<u32> {
@@ -102,6 +111,11 @@ struct Desk;
 impl Desk {
     fn forget(&self, cx: &mut Turn, prefix: String) {
         cx.erase_prefix::<Ticket>(prefix);
+    }
+
+    async fn renew(&self, cx: &mut Flow, key: String) -> Result<(), Terminal> {
+        cx.object::<Ticket>(&key).forget().await?;
+        Ok(cx.object::<Ticket>(format!("friend of {key}")).relay(key).await?)
     }
 
     fn forget_itself(&self, cx: &mut Turn) {
@@ -197,6 +211,69 @@ async fn erased_prefix_loses_its_history_and_its_pending_messages(world: World) 
     assert_eq!(known, [false, false, true]);
 }
 
+#[abide::test(world = World::builder().bind::<Ticket>().bind::<Desk>().partitions(1))]
+async fn answers_that_skip_the_log_follow_a_running_erasure(world: World) {
+    let client = world.client();
+    let ticket = |key: &str| client.object::<Ticket>(key);
+    let stored = ticket("ada.1").add().idempotency_key("first").send().await.unwrap().id;
+    // Its removal keeps the result in the tables for one more portion.
+    ticket("ada.1").add().send_after(HOUR).await.unwrap();
+    ticket("bob").set(1).await.unwrap();
+    world.advance(SECOND).await;
+    world.faults().slow_log(Duration::from_millis(20));
+    client.service::<Desk>().forget("ada.".to_owned()).await.unwrap();
+    let (read, watched, streamed, attached, found) = tokio::join!(
+        ticket("ada.1").notes().call(),
+        async { ticket("ada.1").notes().watch().next().await.unwrap() },
+        async { ticket("ada.1").events(0).await },
+        async { client.invocation(stored).attach::<u32>().await },
+        async { client.find(Ticket::by_count().eq(1_u32)).await },
+    );
+    assert_eq!([read.unwrap(), watched.unwrap(), streamed.unwrap().entries], [[0_u32; 0]; 3]);
+    assert_eq!(attached.unwrap_err().code(), 404);
+    assert_eq!(found.unwrap().hits.into_iter().map(|hit| hit.key).collect::<Vec<_>>(), ["bob"]);
+}
+
+#[abide::test(bind(Ticket, Desk))]
+async fn repeated_transaction_returns_no_erased_part(world: World) {
+    let client = world.client();
+    world.faults().lose_messages(0.3);
+    for number in 0..12 {
+        let key = format!("ada{number}.");
+        let ada = client.object::<Ticket>(&key);
+        let shop = client.object::<Ticket>(format!("shop{number}"));
+        let order = || client.transaction((ada.add(), shop.add())).idempotency_key("order");
+        order().await.unwrap();
+        match number % 3 {
+            0 => ada.forget().await.unwrap(),
+            1 => world.erase::<Ticket>(&key).await.unwrap(),
+            _ => client.service::<Desk>().forget(key).await.unwrap(),
+        }
+        assert_eq!(order().await.unwrap_err().code(), 410);
+        assert_eq!(shop.notes().await.unwrap(), [1]);
+    }
+}
+
+#[abide::test(bind(Ticket, Desk))]
+async fn handlers_erasure_drops_earlier_messages_and_keeps_later_ones(world: World) {
+    let client = world.client();
+    world.faults().lose_messages(0.5);
+    let keys: Vec<_> = (0..10).map(|number| format!("ada{number}")).collect();
+    for (number, key) in keys.iter().enumerate() {
+        let friend = client.object::<Ticket>(format!("friend of {key}"));
+        friend.relay(key.clone()).await.unwrap();
+        if number % 2 == 0 {
+            client.object::<Ticket>(key).forget().await.unwrap();
+            friend.relay(key.clone()).await.unwrap();
+        } else {
+            client.service::<Desk>().renew(key.clone()).await.unwrap();
+        }
+    }
+    world.faults().lose_messages(0.0);
+    world.advance(60 * SECOND).await;
+    assert_eq!(keys.iter().map(|key| world.state::<Ticket>(key).count).collect::<Vec<_>>(), [1; 10]);
+}
+
 #[abide::test(bind(Ticket))]
 async fn erasure_answers_waiting_callers_and_returns_permits(world: World) {
     let ada = world.client().object::<Ticket>("ada");
@@ -262,6 +339,26 @@ fn erasure_continues_through_a_failover_and_reaches_every_replica() {
         }
         for key in &keys {
             assert_eq!(client.object::<Ticket>(key).add().await.unwrap(), 1);
+        }
+    });
+}
+
+/// The client of a world adds idempotency keys, so only a cluster has writes that skip the log.
+#[test]
+fn write_of_the_erased_value_during_an_erasure_stays() {
+    Trio::run(Registry::builder().bind::<Ticket>().bind::<Desk>().build(), async |trio| {
+        let client = trio.client(0).await;
+        let tickets: Vec<_> = (0..6).map(|number| client.object::<Ticket>(format!("ada.{number}"))).collect();
+        for ticket in &tickets {
+            ticket.set(7).idempotency_key("import").await.unwrap();
+            ticket.add().send_after(HOUR).await.unwrap();
+        }
+        client.service::<Desk>().forget("ada.".to_owned()).await.unwrap();
+        for written in join_all(tickets.iter().map(|ticket| ticket.set(7).call())).await {
+            written.unwrap();
+        }
+        for ticket in &tickets {
+            assert_eq!(ticket.add().await.unwrap(), 8);
         }
     });
 }

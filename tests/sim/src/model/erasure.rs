@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use abide_model::command::{OutboxBody, Outcome, Target, Verb};
 use abide_model::erasure::{Erasure, ErasureMessage, erased};
-use abide_model::id::{InvocationId, Millis, ObjectId, PartitionId};
+use abide_model::id::{InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
 use abide_model::table::{Expiry, ExpiryKey};
 use bytes::Bytes;
 
@@ -37,6 +37,8 @@ struct ErasureModel {
 enum ErasureStage {
     Invocations,
     Results,
+    /// The results of transactions in which the object is a later part.
+    Transactions,
     Letters,
     Object,
     Release,
@@ -55,6 +57,10 @@ pub(super) struct DueErasure {
 impl ErasuresModel {
     pub(super) fn is_idle(&self) -> bool {
         self.active.is_empty()
+    }
+
+    pub(super) fn has_remains(&self, id: InvocationId) -> bool {
+        self.remains.contains_key(&id)
     }
 
     /// Returns the number of the latest unfinished erasure of the target's object.
@@ -76,13 +82,17 @@ impl ErasureModel {
     }
 }
 
+fn has_later_part(target: &Target, object: &ObjectId) -> bool {
+    target.later_parts().iter().any(|part| part.service == object.service && part.key == object.key)
+}
+
 impl PartitionModel {
     pub(super) fn order_erasure(&mut self, erasure: Option<Erasure>) {
         let Some(erasure) = erasure.filter(|erasure| !self.erasures.begun.contains(&erasure.id)) else { return };
         self.counts.count("erasures");
         for partition in (0..self.count).map(PartitionId) {
             let to = partition.first_key(self.count).0;
-            self.send(OutboxBody::Erase(Box::new(ErasureMessage { to, erasure: erasure.clone() })));
+            self.send(OutboxBody::Erase(Box::new(ErasureMessage { to, erasure: erasure.clone(), marker: None })));
         }
     }
 
@@ -91,6 +101,9 @@ impl PartitionModel {
             return;
         }
         let object = ObjectId { service: keys.service, key: keys.key };
+        let prepared = self.prepared.keys().copied();
+        let readers: Vec<_> = prepared.filter(|id| has_later_part(&self.invocations[id].target, &object)).collect();
+        readers.into_iter().for_each(|id| self.leave_remains(id));
         self.delete_object(&object);
         self.lives += 1;
         let number = self.lives;
@@ -138,13 +151,17 @@ impl PartitionModel {
         if !self.is_covered(id) || self.forward(id, Verb::Cancel) {
             return;
         }
+        self.leave_remains(id);
+        self.counts.count("erased invocations");
+        self.complete(id, &Outcome::failure(erased()), EndCause::Order, false);
+    }
+
+    fn leave_remains(&mut self, id: InvocationId) {
         let terms = &self.invocations[&id].terms;
         let kept_ms = terms.retention.max(terms.journal);
         if kept_ms > 0 {
             self.erasures.remains.insert(id, self.log_time.max(terms.execute_at) + kept_ms);
         }
-        self.counts.count("erased invocations");
-        self.complete(id, &Outcome::failure(erased()), EndCause::Order, false);
     }
 
     fn erase_result(&mut self, id: InvocationId) {
@@ -153,7 +170,7 @@ impl PartitionModel {
 
     /// Returns whether a request repeats an erased invocation. An unfinished erasure removes the original first.
     pub(super) fn repeats_erased(&mut self, id: InvocationId, target: &Target) -> bool {
-        if self.erasures.latest(target).is_some() {
+        if self.erasures.active.values().any(|it| it.concerns(target) || has_later_part(target, &it.object)) {
             self.erase_if_covered(id);
             self.erase_result(id);
         }
@@ -185,6 +202,10 @@ impl PartitionModel {
     pub(super) fn erase_portion(&mut self, found: DueErasure) {
         let number = found.number;
         let stage = self.erasures.active[&number].stage;
+        let object = &self.erasures.active[&number].object;
+        let transactions: Vec<_> =
+            self.kept.iter().filter(|(_, kept)| has_later_part(&kept.target, object)).map(|(id, _)| *id).collect();
+        let is_home = PartitionId::of(PartitionKey::of(&object.key), self.count).0 == self.number;
         let next = if stage == ErasureStage::Invocations && !found.invocations.is_empty() {
             found.invocations.iter().for_each(|id| self.erase_if_covered(*id));
             if found.invocations.iter().any(|id| self.prepared.contains_key(id)) {
@@ -193,6 +214,12 @@ impl PartitionModel {
             ErasureStage::Results
         } else if stage <= ErasureStage::Results && !found.results.is_empty() {
             found.results.into_iter().for_each(|id| self.erase_result(id));
+            if transactions.is_empty() { ErasureStage::Letters } else { ErasureStage::Transactions }
+        } else if stage <= ErasureStage::Transactions && !transactions.is_empty() {
+            transactions.into_iter().for_each(|id| self.erase_result(id));
+            if !is_home {
+                return self.release_held(number);
+            }
             ErasureStage::Letters
         } else if stage <= ErasureStage::Letters && !found.letters.is_empty() {
             self.letters.retain(|key, _| !found.letters.contains(key));

@@ -1,7 +1,9 @@
+use abide_model::collection::{CollectionChange, CollectionId, WriteEntries};
 use abide_model::command::{Body, FieldChange, Form, Invoke, Next, OutcomeKind, StateEdit, Verb};
 use abide_model::effect::Effect;
 use abide_model::id::ObjectId;
 use abide_model::limits;
+use abide_model::protocol::Code;
 use abide_model::table::{Invocations, ObjectRow, Objects};
 use bytes::Bytes;
 
@@ -264,4 +266,22 @@ fn workflow_is_edited_at_once() {
     assert_eq!(world.status(run_id("w")), "running");
     assert_eq!(world.states(), [((object.clone(), "b".to_owned()), Bytes::from_static(b"2"))]);
     assert_eq!(world.rows.row::<Objects>(&object).unwrap().version(), version(2, 0));
+}
+
+#[test]
+fn edit_that_removes_a_log_of_a_running_workflow_is_refused() {
+    let log = CollectionId { created_at: 1, nonce: 1 };
+    let changes = vec![CollectionChange { id: log, ..CollectionChange::default() }];
+    let field = set_state("log", str::from_utf8(&log.reference()).unwrap());
+    let mut world = World::new();
+    world.apply(invoked(run_call("w")));
+    world.append(run_id("w"), vec![message(Code::STEP_OUTPUT, &WriteEntries { changes }), field]);
+    let succeeds = |world: &mut World, what: StateEdit| {
+        world.apply(invoked(edit(1, edit_of("w"), &what))).contains(&completed(id(1), ok("")))
+    };
+    assert!(!succeeds(&mut world, replace(Vec::new())));
+    assert!(!succeeds(&mut world, set_to(vec![remove("log")])));
+    assert!(succeeds(&mut world, set_to(vec![set("other", "1")])));
+    world.append(run_id("w"), vec![output("null"), end()]);
+    assert!(succeeds(&mut world, replace(Vec::new())));
 }

@@ -1,12 +1,13 @@
 //! The unfinished erasures of a partition, in memory. Commands consult it instead of the tables, so they pay no read
 //! while nothing is being erased.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
-use abide_model::command::Target;
+use abide_model::command::{Response, Target};
 use abide_model::erasure::{ActiveErasureRow, ErasureId, ErasurePhase, KeySelection};
-use abide_model::table::{ActiveErasures, ErasedRequests, Table};
+use abide_model::id::InvocationId;
+use abide_model::table::{ActiveErasures, ErasedRequests, ErasureSpreads, Table, TrackedServices};
 use abide_model::view::{ReadError, View};
 
 /// The point of the log at which an erasure took effect.
@@ -17,20 +18,74 @@ pub(super) struct Fence {
     pub(super) number: u64,
     /// Whether old data may remain.
     pub(super) is_removing: bool,
+    /// Its key in [`ErasureSpreads`]. The row may be gone.
+    pub(super) spread: Option<ErasureId>,
     is_prefix: bool,
 }
 
+/// The unfinished erasures of a partition.
+///
 /// It derives from the tables alone, so a restarted replica decides like the others.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ErasureIndex {
+pub struct ErasureIndex {
     is_loaded: bool,
     /// By service, and by key or prefix.
     fences: BTreeMap<String, BTreeMap<String, Vec<Fence>>>,
-    /// `false` only if [`ErasedRequests`] is empty.
     pub(super) may_have_remains: bool,
+    /// The keys of [`TrackedServices`].
+    pub(super) tracked: BTreeSet<String>,
+    /// The invocation of each row in [`ErasureSpreads`].
+    pub(super) spreading: BTreeSet<(InvocationId, ErasureId)>,
+    /// The responses of the invocations whose erasures begin at the end of this command.
+    pub(super) starting: BTreeMap<InvocationId, Vec<Response>>,
+    pub(super) revision: u64,
 }
 
 impl ErasureIndex {
+    /// Returns whether new invocations of `target` wait for an erasure.
+    #[must_use]
+    pub fn holds(&self, target: &Target) -> bool {
+        self.latest(target, |_| true).is_some()
+    }
+
+    /// Returns whether the tables may still hold erased data of `target`, or of a later part of its transaction.
+    #[must_use]
+    pub fn hides(&self, target: &Target) -> bool {
+        self.removing(target).is_some()
+    }
+
+    /// Returns the prefixes whose objects may still be in the tables. A single key loses its state at once.
+    #[must_use]
+    pub fn hidden_prefixes(&self) -> Vec<KeySelection> {
+        let mut prefixes = Vec::new();
+        for (service, of_service) in &self.fences {
+            for (key, fences) in of_service {
+                if fences.iter().any(|fence| fence.is_prefix && fence.is_removing) {
+                    prefixes.push(KeySelection::prefix(service, key));
+                }
+            }
+        }
+        prefixes
+    }
+
+    /// Returns whether another partition may not have begun the erasures of an invocation.
+    #[must_use]
+    pub fn awaits_markers(&self, id: InvocationId) -> bool {
+        self.spreading.range((id, ErasureId(0))..=(id, ErasureId(u128::MAX))).next().is_some()
+    }
+
+    /// Returns a number that changes whenever a wait for an erasure may have ended.
+    #[must_use]
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// Returns `false` only if [`ErasedRequests`] is empty.
+    #[must_use]
+    pub fn may_have_remains(&self) -> bool {
+        self.may_have_remains
+    }
+
     /// Reads the tables before the machine's first command.
     #[inline]
     pub(crate) fn ensure_loaded<V: View>(&mut self, view: &V) -> Result<(), ReadError> {
@@ -49,12 +104,23 @@ impl ErasureIndex {
             self.may_have_remains = true;
             ControlFlow::Break(())
         })?;
+        let (from, to) = TrackedServices::whole();
+        view.scan_bytes::<TrackedServices>(&from, &to, &mut |service, _| {
+            self.tracked.insert(service);
+            ControlFlow::Continue(())
+        })?;
+        let (from, to) = ErasureSpreads::whole();
+        view.scan_bytes::<ErasureSpreads>(&from, &to, &mut |id, row| {
+            self.spreading.extend(InvocationId::from_bytes(&row.first.started_by).map(|starter| (starter, id)));
+            ControlFlow::Continue(())
+        })?;
         self.is_loaded = true;
         Ok(())
     }
 
     #[inline]
-    pub(super) fn is_empty(&self) -> bool {
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
         self.fences.is_empty()
     }
 
@@ -64,10 +130,18 @@ impl ErasureIndex {
         let keys = &row.erasure.keys;
         let fences = self.fences.entry(keys.service.clone()).or_default().entry(keys.key.clone()).or_default();
         fences.retain(|fence| fence.number != number);
-        fences.push(Fence { id, number, is_removing: row.phase() != ErasurePhase::Release, is_prefix: keys.is_prefix });
+        fences.push(Fence {
+            id,
+            number,
+            is_removing: row.phase() != ErasurePhase::Release,
+            spread: ErasureId::from_bytes(&row.spread),
+            is_prefix: keys.is_prefix,
+        });
+        self.revision += 1;
     }
 
     pub(super) fn remove(&mut self, number: u64, keys: &KeySelection) {
+        self.revision += 1;
         let Some(of_service) = self.fences.get_mut(&keys.service) else { return };
         let Some(fences) = of_service.get_mut(&keys.key) else { return };
         fences.retain(|fence| fence.number != number);
@@ -82,11 +156,27 @@ impl ErasureIndex {
     /// Returns the latest erasure of the target's key that `accepts`.
     #[inline]
     pub(super) fn latest(&self, target: &Target, accepts: impl Fn(&Fence) -> bool) -> Option<Fence> {
-        let of_service = self.fences.get(&target.service)?;
-        let key = target.key.as_deref()?;
-        let prefixes = key.char_indices().filter_map(|(end, _)| of_service.get(&key[..end])).flatten();
-        let whole = of_service.get(key).into_iter().flatten();
-        let fences = prefixes.filter(|fence| fence.is_prefix).chain(whole).copied();
-        fences.filter(accepts).max_by_key(|fence| fence.number)
+        if self.is_empty() {
+            return None;
+        }
+        self.of_key(&target.service, target.key.as_deref()?).filter(accepts).max_by_key(|fence| fence.number)
+    }
+
+    /// Returns an erasure that removes the results of `target`.
+    #[inline]
+    pub(super) fn removing(&self, target: &Target) -> Option<Fence> {
+        if self.is_empty() {
+            return None;
+        }
+        let mut of_parts = target.later_parts().iter().flat_map(|part| self.of_key(&part.service, &part.key));
+        self.latest(target, |fence| fence.is_removing).or_else(|| of_parts.find(|fence| fence.is_removing))
+    }
+
+    pub(super) fn of_key(&self, service: &str, key: &str) -> impl Iterator<Item = Fence> {
+        self.fences.get(service).into_iter().flat_map(move |of_service| {
+            let prefixes = key.char_indices().filter_map(move |(end, _)| of_service.get(&key[..end])).flatten();
+            let whole = of_service.get(key).into_iter().flatten();
+            prefixes.filter(|fence| fence.is_prefix).chain(whole).copied()
+        })
     }
 }

@@ -7,19 +7,20 @@ use abide_model::command::ScheduleDefinition;
 use abide_model::effect::Effect;
 use abide_model::erasure::{
     ActiveErasureRow, ErasedCounts, Erasure, ErasureId, ErasurePhase, KeySelection, RECORD_RETENTION_MS,
+    TrackedServiceRow,
 };
-use abide_model::id::{InvocationId, PartitionId};
+use abide_model::id::{InvocationId, Millis};
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{
-    ActiveErasures, Completions, Entries, Erasures, Expiry, ExpiryKey, FeedSubjects, HeldInvocations, Invocations,
-    Letters, Objects, Promises, Schedules, Table,
+    ActiveErasures, Completions, Entries, Erasures, Expiries, Expiry, ExpiryKey, FeedSubjects, HeldInvocations,
+    Invocations, Letters, Objects, Promises, ResultKeys, Schedules, Table, TrackedServices,
 };
 use abide_model::transaction;
 use abide_model::view::{ReadError, RowKey, View};
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::remains;
+use super::{remains, results, spread};
 use crate::rule::{self, accept, expiry, letter, removal, start};
 use crate::txn::Txn;
 
@@ -33,12 +34,25 @@ const ROW_BYTES: usize = 1_024;
 const FIELD_BYTES: u64 = 64;
 /// The pause before an erasure checks a prepared part again, in ms.
 const PREPARED_PAUSE_MS: u64 = 100;
+/// The pause before an erasure requests missing markers again, in ms.
+const REMINDER_PAUSE_MS: u64 = 2_000;
 
-/// Makes the next portion of an erasure due.
-pub(super) fn schedule<V: View>(txn: &mut Txn<'_, V>, number: u64, pause_ms: u64) {
+/// Makes the next portion of an erasure due, and returns its step.
+pub(super) fn schedule<V: View>(txn: &mut Txn<'_, V>, number: u64, pause_ms: u64) -> u64 {
     // The caller removes the entry of this portion, which may have the same time.
     let step = txn.next_incarnation();
     expiry::set(txn, ExpiryKey { due: txn.now().plus(pause_ms), what: Expiry::Erasure { number, step } });
+    step
+}
+
+/// Continues an erasure at once if it only waited for markers.
+pub(super) fn wake<V: View>(txn: &mut Txn<'_, V>, number: u64) -> Result<(), ReadError> {
+    if let Some(active) = txn.get::<ActiveErasures>(&number)?.filter(|row| row.phase() == ErasurePhase::Markers) {
+        let what = Expiry::Erasure { number, step: active.reminder_step };
+        txn.delete::<Expiries>(&ExpiryKey { due: Millis(active.reminder_due), what });
+        schedule(txn, number, 0);
+    }
+    Ok(())
 }
 
 /// Runs one portion, and returns its work in rows.
@@ -55,9 +69,16 @@ pub(crate) fn proceed<V: View>(txn: &mut Txn<'_, V>, number: u64) -> Result<usiz
         pause_ms: 0,
         removed: ErasedCounts::default(),
     };
+    if active.phase() == ErasurePhase::Markers {
+        spread::remind(txn, id)?;
+    }
     while active.phase() != ErasurePhase::Release {
         let next = portion.remove(txn, active.phase())?;
         if !portion.cursor.is_empty() {
+            break;
+        }
+        if next == ErasurePhase::Release && spread::is_open(txn, &active.spread)? {
+            active.set_phase(ErasurePhase::Markers);
             break;
         }
         active.set_phase(next);
@@ -72,6 +93,10 @@ pub(crate) fn proceed<V: View>(txn: &mut Txn<'_, V>, number: u64) -> Result<usiz
     super::count(txn, id, portion.removed)?;
     if active.phase() == ErasurePhase::Release && portion.release(txn)? {
         finish(txn, id, number, &active)?;
+    } else if active.phase() == ErasurePhase::Markers {
+        active.reminder_due = txn.now().plus(REMINDER_PAUSE_MS).0;
+        active.reminder_step = schedule(txn, number, REMINDER_PAUSE_MS);
+        txn.put::<ActiveErasures>(&number, &active);
     } else {
         active.cursor = portion.cursor;
         txn.put::<ActiveErasures>(&number, &active);
@@ -115,6 +140,8 @@ impl Portion {
     fn remove<V: View>(&mut self, txn: &mut Txn<'_, V>, phase: ErasurePhase) -> Result<ErasurePhase, ReadError> {
         let keys = &self.erasure.keys.clone();
         let number = self.number;
+        let has_keys = super::may_have_keys(txn.partition(), txn.partitions(), keys);
+        let after_results = if has_keys { ErasurePhase::Letters } else { ErasurePhase::Release };
         Ok(match phase {
             ErasurePhase::Schedules => {
                 let found = self.scan::<Schedules, V>(txn, Schedules::whole(), |row| {
@@ -124,9 +151,7 @@ impl Portion {
                     rule::schedule::delete(txn, id)?;
                     self.removed.schedules += 1;
                 }
-                let home = keys.partition_key().map(|key| PartitionId::of(key, txn.partitions()));
-                let has_keys = home.is_none_or(|home| home == txn.partition());
-                if has_keys { ErasurePhase::Invocations } else { ErasurePhase::Release }
+                if has_keys { ErasurePhase::Invocations } else { tracked_or(txn, keys, after_results)? }
             }
             ErasurePhase::Invocations => {
                 let found = self.scan::<Invocations, V>(txn, id_bounds::<Invocations>(keys), |row| {
@@ -142,7 +167,11 @@ impl Portion {
                         self.cursor = Bytes::copy_from_slice(&Invocations::encode_key(&id));
                     }
                 }
-                ErasurePhase::Results
+                match txn.get::<TrackedServices>(&keys.service)?.filter(|_| keys.is_prefix) {
+                    None => ErasurePhase::Results,
+                    Some(service) if service.is_complete => ErasurePhase::TrackedResults,
+                    Some(_) => ErasurePhase::Tracking,
+                }
             }
             ErasurePhase::Results => {
                 let found = self.scan::<Completions, V>(txn, id_bounds::<Completions>(keys), |row| {
@@ -154,7 +183,15 @@ impl Portion {
                         self.removed.results += 1;
                     }
                 }
-                ErasurePhase::Letters
+                tracked_or(txn, keys, after_results)?
+            }
+            ErasurePhase::Tracking => {
+                self.track(txn, &keys.service)?;
+                ErasurePhase::TrackedResults
+            }
+            ErasurePhase::TrackedResults => {
+                self.erase_tracked(txn)?;
+                after_results
             }
             ErasurePhase::Letters => {
                 let mut service = KeyWriter::new(Letters::TAG);
@@ -183,6 +220,7 @@ impl Portion {
                 })?;
                 for object in found {
                     removal::delete(txn, &object)?;
+                    txn.emit(Effect::StateVoided { object });
                     // The start has counted a single key.
                     self.removed.objects += u64::from(keys.is_prefix);
                 }
@@ -201,8 +239,48 @@ impl Portion {
                 rule::feed::erase(txn, &keys.service, &subjects)?;
                 ErasurePhase::Release
             }
-            ErasurePhase::Release => ErasurePhase::Release,
+            ErasurePhase::Markers | ErasurePhase::Release => ErasurePhase::Release,
         })
+    }
+
+    /// Lists the earlier results of the service, and those of transactions with it.
+    fn track<V: View>(&mut self, txn: &mut Txn<'_, V>, service: &String) -> Result<(), ReadError> {
+        let found = self.scan::<Completions, V>(txn, Completions::whole(), |row| {
+            let target = row.target.as_ref()?;
+            let has_part = target.later_parts().iter().any(|part| part.service == *service);
+            (has_part || target.service == *service).then_some(0)
+        })?;
+        for id in found {
+            if let Some(target) = txn.get::<Completions>(&id)?.and_then(|row| row.target) {
+                results::list(txn, id, &target);
+            }
+        }
+        if self.cursor.is_empty() {
+            txn.put::<TrackedServices>(service, &TrackedServiceRow { is_complete: true });
+        }
+        Ok(())
+    }
+
+    fn erase_tracked<V: View>(&mut self, txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
+        let (first, to) = object_bounds::<ResultKeys>(&self.erasure.keys);
+        let cursor = std::mem::take(&mut self.cursor);
+        let from = if cursor.is_empty() { &first[..] } else { &cursor[..] };
+        // Unlike a scan, this sees the rows that another erasure has listed in this command.
+        for key in txn.first_keys::<ResultKeys>(from, &to, WORK_SOFT_MAX / ITEM_WORK + 1)? {
+            if self.work >= WORK_SOFT_MAX {
+                self.cursor = Bytes::copy_from_slice(&ResultKeys::encode_key(&key));
+                break;
+            }
+            self.work += ITEM_WORK;
+            self.has_found = true;
+            let (_, id) = key;
+            if let Some(row) = txn.get::<Completions>(&id)? {
+                self.work += row.journal_len as usize + row.encoded_len() / ROW_BYTES;
+                remains::erase_result(txn, id, &row, &self.erasure)?;
+                self.removed.results += 1;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the keys of the selected rows from the cursor on, and moves the cursor. `select` returns the number of
@@ -262,11 +340,22 @@ impl Portion {
             } else {
                 let work = start::work(txn, id, &row)?;
                 self.work += work.input.len() / ROW_BYTES;
+                // A later turn that changes nothing must not be answered from the state before this one.
+                if let Some(object) = work.target.exclusive_object() {
+                    txn.emit(Effect::StateVoided { object });
+                }
                 accept::queue_or_start(txn, id, &mut row, work)?;
             }
         }
         Ok(true)
     }
+}
+
+/// Skips [`ErasurePhase::TrackedResults`] if it has no work, because older builds do not know that phase.
+fn tracked_or<V: View>(txn: &Txn<'_, V>, keys: &KeySelection, next: ErasurePhase) -> Result<ErasurePhase, ReadError> {
+    let (from, to) = object_bounds::<ResultKeys>(keys);
+    let is_empty = txn.first_keys::<ResultKeys>(&from, &to, 1)?.is_empty();
+    Ok(if is_empty { next } else { ErasurePhase::TrackedResults })
 }
 
 /// Returns whether a run of the schedule would create one of `keys` again.

@@ -25,6 +25,7 @@ pub(super) fn erase_result<V: View>(
 ) -> Result<(), ReadError> {
     expiry::drop_journal_and_expiries(txn, id, row);
     txn.delete::<Completions>(&id);
+    super::results::on_removed(txn, id, row.target.as_ref())?;
     let has_started_it = InvocationId::from_bytes(&erasure.started_by) == Some(id);
     let blank_result = match row.outcome.as_ref().and_then(|outcome| outcome.kind.as_ref()) {
         Some(OutcomeKind::Success(value)) if has_started_it && matches!(&value[..], b"" | b"null") => {
@@ -56,7 +57,7 @@ fn leave<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &ErasedRequestRow
     Ok(())
 }
 
-fn find<V: View>(txn: &Txn<'_, V>, id: InvocationId) -> Result<Option<ErasedRequestRow>, ReadError> {
+pub(super) fn find<V: View>(txn: &Txn<'_, V>, id: InvocationId) -> Result<Option<ErasedRequestRow>, ReadError> {
     if txn.erasures.may_have_remains { txn.get::<ErasedRequests>(&id) } else { Ok(None) }
 }
 

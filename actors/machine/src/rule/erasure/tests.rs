@@ -13,7 +13,7 @@ use abide_model::id::{Millis, PartitionKey, ScheduleId};
 use abide_model::permit::{LimitSpec, PermitRequest};
 use abide_model::protocol::{Code, NotificationResult};
 use abide_model::quota::Quotas;
-use abide_model::table::{AppliedRow, Entries, ErasedRequests, Letters, Limits, Outbox, Schedules};
+use abide_model::table::{AppliedRow, Entries, ErasedRequests, Letters, Limits, Outbox, ResultKeys, Schedules};
 use abide_model::testing::CountingView;
 use abide_model::view::RawView;
 
@@ -446,4 +446,79 @@ fn flow_behind_a_handler_that_erases_their_key_never_starts() {
     effects.extend(finish(&mut world));
     assert!(!effects.contains(&start_effect(ADA, 2)));
     assert_eq!(world.status(id_of(ADA, 2)), "unknown");
+}
+
+#[test]
+fn second_erasure_of_a_prefix_reads_only_its_own_results() {
+    let mut rows = CountingView::default();
+    let mut machine = World::new().machine;
+    let mut apply = |body: Body| {
+        restart(&mut machine);
+        let transition = machine.apply(&rows, Command::new(body)).unwrap();
+        rows.write(transition.writes);
+        rows.take_visited()
+    };
+    let empty = World::new();
+    for unique in 0..1_000 {
+        apply(Body::Turn(turn(&empty, "bob", unique, Vec::new())));
+    }
+    apply(Body::Turn(turn(&empty, ADA, 1, Vec::new())));
+    apply(erase(1, KeySelection::prefix("S", "eve")));
+    for _ in 0..5 {
+        apply(fire());
+    }
+    apply(Body::Turn(turn(&empty, ADA, 2, Vec::new())));
+    apply(erase(2, KeySelection::prefix("S", "ada")));
+    let visited = apply(fire()) + apply(fire());
+    assert!(visited < 100, "{visited} rows");
+    assert_eq!(rows.get::<Erasures>(&erasure_id(2)).unwrap().unwrap().removed.results, 2);
+}
+
+#[test]
+fn tracked_result_that_expires_leaves_no_key() {
+    let mut world = World::new();
+    world.apply(erase(1, KeySelection::prefix("S", "eve")));
+    write(&mut world, ADA, 1);
+    assert_eq!(world.rows.all::<ResultKeys>().len(), 1);
+    world.at(6_000).apply(fire());
+    assert!(world.rows.all::<ResultKeys>().is_empty());
+}
+
+#[test]
+fn queued_turn_that_writes_nothing_leaves_no_object() {
+    for (version, rows) in [(level::ERASURE, 1), (level::NO_EMPTY_OBJECTS, 0)] {
+        let mut world = World::new();
+        world.machine.set_version(version);
+        world.apply(invoked(request(1, turn_on(ADA))));
+        world.apply(Body::Turn(Turn { accept: None, ..turn(&world, ADA, 1, Vec::new()) }));
+        assert_eq!(world.rows.all::<Objects>().len(), rows);
+    }
+}
+
+#[test]
+fn erasure_ends_after_a_restore_that_lost_its_markers() {
+    let mut origin = World::of(0, 2);
+    let removal = Removal { erasures: vec![KeySelection::prefix("S", "ada")], ..Removal::default() };
+    let flow = origin.start_flow(1, plain_flow());
+    origin.append(flow, ending(&removal));
+    origin.apply(fire());
+    restart(&mut origin.machine);
+    origin.apply(fire());
+    assert!(origin.machine.erasures().awaits_markers(flow));
+
+    let mut divided = origin.clone();
+    divided.machine.partitions = 4;
+    finish(divided.at(10_000));
+
+    let deliver_last = |from: &World, to: &mut World| {
+        let (_, message) = from.rows.all::<Outbox>().pop().unwrap();
+        to.apply(Body::Deliver(Deliver { from: from.machine.partition.0, first: 1, messages: vec![message], cut: 0 }));
+    };
+    origin.at(10_000).apply(fire());
+    assert_eq!(origin.rows.all::<Outbox>().len(), 2, "a reminder follows the marker");
+    let mut other = World::of(1, 2);
+    deliver_last(&origin, &mut other);
+    deliver_last(&other, &mut origin);
+    finish(&mut origin);
+    finish(&mut other);
 }

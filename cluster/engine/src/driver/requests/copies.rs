@@ -91,7 +91,7 @@ impl Requests {
         let is_logged_first = is_retry || is_known;
         match (recent, start_over) {
             // A second proposal could be applied after the end of the first, and would then run again.
-            _ if is_active && may_attach => self.waiters.attach(id, responder),
+            _ if is_active && may_attach => return self.attach_to_active(partition, id, responder, replicas),
             // The first copy may have ended the previous leader. In the log, this one would block its key.
             (RecentRequest::NotDone, _) if !is_known && let Some(refusal) = held(&invoke, host) => {
                 let _ = responder.send(Err(refusal));

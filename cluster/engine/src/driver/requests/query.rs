@@ -5,6 +5,7 @@ use std::sync::Weak;
 use abide_host::{Completion, Refusal, Responder};
 use abide_model::command::{Body, Invoke};
 use abide_model::effect::Answer;
+use abide_model::erasure::KeySelection;
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::view::{RawView, ReadError};
 use abide_storage::{IndexSnapshot, TableSnapshot};
@@ -15,6 +16,13 @@ use crate::request::{Accepted, Freshness};
 /// Reads a partition's tables and answers the caller, or passes on the refusal. It runs on the driver thread, so it
 /// must read a bounded number of rows.
 pub(crate) type Inspection = Box<dyn FnOnce(Result<&dyn RawView, Refusal>) -> Result<(), ReadError> + Send>;
+
+/// The indexes of a partition.
+pub(crate) struct IndexView {
+    pub(crate) rows: IndexSnapshot,
+    /// The keys whose rows only await their removal.
+    pub(crate) erased: Vec<KeySelection>,
+}
 
 /// Which copy of a send the leader received. `since` is an index that was applied before the first copy left.
 #[derive(Debug)]
@@ -65,7 +73,7 @@ pub(crate) enum Query {
         responder: oneshot::Sender<Result<TableSnapshot, Refusal>>,
     },
     /// Takes a snapshot of the indexes once the local replica is fresh enough.
-    Indexes { partition: PartitionId, freshness: Freshness, responder: oneshot::Sender<Result<IndexSnapshot, Refusal>> },
+    Indexes { partition: PartitionId, freshness: Freshness, responder: oneshot::Sender<Result<IndexView, Refusal>> },
     /// A signal or an operator's order.
     Control { partition: PartitionId, body: Body, responder: oneshot::Sender<Result<Answer, Refusal>> },
 }

@@ -8,7 +8,6 @@ use abide_model::error;
 use abide_model::id::PartitionId;
 use abide_model::index::{IndexScan, RenamedVariant, ScanResult, ScanSource};
 use abide_model::protocol::Failure;
-use abide_storage::IndexSnapshot;
 use futures_util::future::try_join_all;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
@@ -16,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{Indexes, count_rejection, refused};
 use crate::cluster::wire::{PartitionScan, PeerRequest, PeerResponse};
 use crate::cluster::{ObjectSignal, Route};
-use crate::driver::Query;
+use crate::driver::{IndexView, Query};
 use crate::request::{EngineError, Freshness};
 use crate::tasks;
 
@@ -39,7 +38,7 @@ pub(super) struct PartitionRead {
 }
 
 enum OpenedPartition {
-    Local(IndexSnapshot),
+    Local(IndexView),
     Remote(ScanResult),
 }
 
@@ -111,7 +110,7 @@ impl Indexes {
     }
 
     /// Fails with [`Refusal::NotLeader`] if the local replica cannot answer, or may be older than an earlier result.
-    async fn open_replica(&self, read: &PartitionRead) -> Result<IndexSnapshot, Refusal> {
+    async fn open_replica(&self, read: &PartitionRead) -> Result<IndexView, Refusal> {
         if !self.0.reader.reads_locally(read.partition) {
             return Err(Refusal::NotLeader);
         }
@@ -151,7 +150,7 @@ impl Indexes {
         Ok(results.pop().expect("each partition has a result"))
     }
 
-    async fn snapshot(&self, partition: PartitionId, freshness: Freshness) -> Result<IndexSnapshot, Refusal> {
+    async fn snapshot(&self, partition: PartitionId, freshness: Freshness) -> Result<IndexView, Refusal> {
         let (responder, snapshot) = oneshot::channel();
         self.0.router.driver().query(Query::Indexes { partition, freshness, responder })?;
         let received = match self.0.router.peers() {
@@ -176,7 +175,7 @@ impl Indexes {
             let run = |opened| match opened {
                 OpenedPartition::Local(snapshot) => {
                     scan_count.increment(1);
-                    scan.run(&snapshot)
+                    scan.run(&snapshot.rows, &snapshot.erased)
                 }
                 OpenedPartition::Remote(result) => Ok(result),
             };

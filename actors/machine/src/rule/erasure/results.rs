@@ -1,0 +1,78 @@
+//! Lists results by key where their ids cannot lead an erasure to them.
+//!
+//! A transaction's result is stored with its first part, so it is listed under the keys of the later ones. The ids of a
+//! prefix are scattered, so a service's first erasure of a prefix starts to list its results. Other services pay nothing.
+
+use abide_model::command::Target;
+use abide_model::erasure::{KeySelection, TrackedServiceRow};
+use abide_model::id::{InvocationId, ObjectId};
+use abide_model::level;
+use abide_model::table::{Empty, Invocations, Prepared, ResultKeys, Table as _, TrackedServices};
+use abide_model::view::{ReadError, View};
+
+use super::remains;
+use crate::txn::Txn;
+
+pub(super) fn on_begin<V: View>(txn: &mut Txn<'_, V>, keys: &KeySelection) -> Result<(), ReadError> {
+    if keys.is_prefix && txn.erasures.tracked.insert(keys.service.clone()) {
+        txn.insert::<TrackedServices>(&keys.service, &TrackedServiceRow { is_complete: false });
+    }
+    // The response to a prepared part may be in flight with erased data, so the part must not retain its result.
+    let (from, to) = Prepared::whole();
+    for id in txn.keys::<Prepared>(&from, &to)? {
+        let Some(row) = txn.get::<Invocations>(&id)? else { continue };
+        if row.target.iter().flat_map(Target::later_parts).any(|part| keys.contains(&part.service, &part.key)) {
+            remains::leave_for_unfinished(txn, id, &row)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether an erasure has covered the result of a transaction before its end.
+#[inline]
+pub(crate) fn is_erased<V: View>(
+    txn: &Txn<'_, V>,
+    id: InvocationId,
+    target: Option<&Target>,
+) -> Result<bool, ReadError> {
+    Ok(target.is_some_and(|target| !target.later_parts().is_empty()) && remains::find(txn, id)?.is_some())
+}
+
+#[inline]
+pub(crate) fn on_retained<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, target: &Target) {
+    if !txn.erasures.tracked.is_empty() || (target.part.is_some() && txn.has_level(level::COMPLETE_ERASURES)) {
+        list(txn, id, target);
+    }
+}
+
+pub(super) fn list<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, target: &Target) {
+    for object in listed_objects(txn, target) {
+        txn.put::<ResultKeys>(&(object, id), &Empty {});
+    }
+}
+
+#[inline]
+pub(crate) fn on_removed<V: View>(
+    txn: &mut Txn<'_, V>,
+    id: InvocationId,
+    target: Option<&Target>,
+) -> Result<(), ReadError> {
+    let Some(target) = target.filter(|target| target.part.is_some() || !txn.erasures.tracked.is_empty()) else {
+        return Ok(());
+    };
+    for object in listed_objects(txn, target) {
+        let key = (object, id);
+        // A blind removal would be a write that older builds do not make.
+        if txn.get::<ResultKeys>(&key)?.is_some() {
+            txn.delete::<ResultKeys>(&key);
+        }
+    }
+    Ok(())
+}
+
+fn listed_objects<V: View>(txn: &Txn<'_, V>, target: &Target) -> Vec<ObjectId> {
+    let own = if txn.erasures.tracked.contains(&target.service) { target.object() } else { None };
+    let later =
+        target.later_parts().iter().map(|part| ObjectId { service: part.service.clone(), key: part.key.clone() });
+    later.chain(own).collect()
+}
