@@ -178,11 +178,11 @@ fn holes_are_skipped() {
     assert_eq!((world.object().head, world.object().tail), (0, 6));
     assert_eq!(enqueued(&world.apply(order(id(1), Verb::Kill))), [id(4)]);
     assert_eq!(world.object().head, 3);
-    world.apply(Body::Turn(from_mailbox(4, version(0, 0), vec![])));
+    world.apply(Body::Turn(from_mailbox(4, version(0, 0), vec![set("n", "4")])));
     assert!(world.object().is_idle());
     assert_eq!(world.object().head, 6);
     assert_eq!(enqueued(&world.apply(invoked(invoke(7, turn_on("k"))))), [id(7)]);
-    world.apply(Body::Turn(from_mailbox(7, version(0, 0), vec![set("n", "7")])));
+    world.apply(Body::Turn(from_mailbox(7, world.object().version(), vec![set("n", "7")])));
     assert_eq!(world.field("n"), Some("7".into()));
 }
 

@@ -13,7 +13,9 @@ use abide_model::id::{Millis, PartitionKey, ScheduleId};
 use abide_model::permit::{LimitSpec, PermitRequest};
 use abide_model::protocol::{Code, NotificationResult};
 use abide_model::quota::Quotas;
-use abide_model::table::{AppliedRow, Entries, ErasedRequests, Letters, Limits, Outbox, ResultKeys, Schedules};
+use abide_model::table::{
+    AppliedRow, Entries, ErasedRequests, Letters, Limits, Outbox, ResultKeys, Schedules, Table as _,
+};
 use abide_model::testing::CountingView;
 use abide_model::view::RawView;
 
@@ -156,7 +158,9 @@ fn erasure_leaves_the_key_in_no_table_and_keeps_other_keys() {
         let mut world = World::new();
         fill(&mut world, ADA);
         fill(&mut world, "adam");
-        let kept = tables_with(&world.rows, "adam");
+        let mut kept = tables_with(&world.rows, "adam");
+        kept.extend(keys.is_prefix.then_some(ResultKeys::TAG));
+        kept.sort_unstable();
         assert!(tables_with(&world.rows, ADA).len() >= 12, "{:?}", tables_with(&world.rows, ADA));
         world.apply(erase(1, keys.clone()));
         let effects = finish(&mut world);

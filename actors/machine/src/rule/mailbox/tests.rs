@@ -59,9 +59,13 @@ fn classes_go_in_order_and_each_is_fifo() {
         (7, turn_on("k")),
     ]);
     assert_eq!(world.object().queued(), 7);
+    let mut older = world.clone();
     assert_eq!(order_of(&mut world), [1, 4, 6, 3, 7, 2, 5]);
-    // Empty lanes leave no data in the row.
-    assert_eq!(world.object(), ObjectRow { head: 3, tail: 3, ..ObjectRow::default() });
+    assert!(world.rows.all::<Objects>().is_empty());
+    // Empty lanes leave no data in a row that stays.
+    older.machine.set_version(abide_model::codec::LEVEL_13);
+    order_of(&mut older);
+    assert_eq!(older.object(), ObjectRow { head: 3, tail: 3, ..ObjectRow::default() });
 }
 
 #[test]
