@@ -9,6 +9,8 @@
 //! A later part ends, and passes the obstacle to its predecessor. The first part backs off outside of its mailbox, so
 //! a postponed transaction holds no key. Any other turn keeps its key, so the requests of its object keep their order.
 
+use std::ops::RangeInclusive;
+
 use abide_model::command::{Next, Outcome, OutcomeKind, Target};
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, Millis};
@@ -24,12 +26,10 @@ use super::complete::{self, EndCause, Record};
 use super::{mailbox, part, prepared, start, trace};
 use crate::txn::Txn;
 
-/// The first pause, in ms. It doubles with each try.
-const PAUSE_MIN_MS: u64 = 50;
-/// The longest pause of a sent transaction, in ms.
-const PAUSE_MAX_MS: u64 = 30_000;
-/// The longest pause while a caller or the rest of a mailbox waits, in ms.
-const AWAITED_PAUSE_MAX_MS: u64 = 1_000;
+/// The pauses of a sent transaction, in ms. They double with each try, and are long because thousands can wait.
+const SENT_PAUSES_MS: RangeInclusive<u64> = 4_000..=30_000;
+/// The pauses while a caller or the rest of a mailbox waits, in ms.
+const AWAITED_PAUSES_MS: RangeInclusive<u64> = 50..=1_000;
 
 /// Ends a turn that holds its key with `failure`, unless it can try again after `obstacle`.
 pub(crate) fn or_fail<V: View>(
@@ -79,8 +79,8 @@ fn next_try<V: View>(
     let now = txn.now();
     let history = txn.get::<Failures>(&id)?;
     let tries = history.as_ref().map_or(0, |history| history.total);
-    let pause_max = if is_sent(row) && part::of(row).is_some() { PAUSE_MAX_MS } else { AWAITED_PAUSE_MAX_MS };
-    let pause = PAUSE_MIN_MS.saturating_mul(2_u64.saturating_pow(tries)).min(pause_max);
+    let pauses = if is_sent(row) && part::of(row).is_some() { SENT_PAUSES_MS } else { AWAITED_PAUSES_MS };
+    let pause = pauses.start().saturating_mul(2_u64.saturating_pow(tries)).min(*pauses.end());
     // Rivals would otherwise meet again at every try.
     let jitter = u64::try_from(id.unique % u128::from(pause / 2)).unwrap_or_default();
     let due = now.plus(pause - jitter);

@@ -32,8 +32,9 @@ impl PartitionModel {
 
     fn pause_after(&self, id: InvocationId, obstacle: Obstacle) -> Option<u64> {
         let inv = &self.invocations[&id];
-        let longest = if self.is_sent(id) && inv.target.part.is_some() { 30_000 } else { 1_000 };
-        let pause = (50_u64 << inv.history.total.min(10)).min(longest);
+        let (first, longest) =
+            if self.is_sent(id) && inv.target.part.is_some() { (4_000_u64, 30_000) } else { (50, 1_000) };
+        let pause = (first << inv.history.total.min(10)).min(longest);
         let pause = pause - (id.unique % u128::from(pause / 2)) as u64;
         if self.is_sent(id) || obstacle == Obstacle::IndexBuild {
             return Some(pause);
