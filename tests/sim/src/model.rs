@@ -482,11 +482,15 @@ impl PartitionModel {
     fn attach(&mut self, attach: Attach, waits: bool) {
         let (Some(target), Some(sink)) = (InvocationId::from_bytes(&attach.target), attach.sink) else { return };
         match self.invocations.get_mut(&target) {
+            Some(_) if waits && self.erasures.has_remains(target) => {
+                self.respond(target, &sink, Some(Outcome::failure(abide_model::erasure::erased())));
+            }
             Some(inv) if waits => inv.sinks.push(sink),
             Some(_) => self.respond(target, &sink, None),
             None => {
                 let not_found = || Outcome::failure(Failure::new(404, "not found"));
-                let outcome = self.kept.get(&target).map_or_else(not_found, |kept| kept.outcome.clone());
+                let kept = self.kept.get(&target).filter(|kept| !self.erasures.hides(&kept.target));
+                let outcome = kept.map_or_else(not_found, |kept| kept.outcome.clone());
                 self.respond(target, &sink, Some(outcome));
             }
         }

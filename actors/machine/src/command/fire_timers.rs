@@ -10,7 +10,7 @@ use abide_model::table::{Completions, Invocations, Status, Table, TimerKey, Time
 use abide_model::view::{ReadError, View};
 
 use crate::rule::sleeps::slept;
-use crate::rule::{accept, expiry, notify, part, postpone, retries, schedule, start, takeover, trace};
+use crate::rule::{accept, erasure, expiry, notify, part, postpone, retries, schedule, start, takeover, trace};
 use crate::txn::Txn;
 
 pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
@@ -53,8 +53,9 @@ fn fire<V: View>(txn: &mut Txn<'_, V>, timer: TimerKey) -> Result<(), ReadError>
         return schedule::due(txn, ScheduleId::from_invocation(id), timer.due);
     }
     if timer.kind == TimerKind::Expire {
-        if txn.get::<Completions>(&id)?.is_some_and(|row| row.expires_at == timer.due.0) {
+        if let Some(row) = txn.get::<Completions>(&id)?.filter(|row| row.expires_at == timer.due.0) {
             txn.delete::<Completions>(&id);
+            erasure::results::on_removed(txn, id, row.target.as_ref())?;
         }
         return Ok(());
     }

@@ -2,6 +2,7 @@
 
 use abide_model::command::{Attach, Outcome, OutcomeKind, Response, Sink};
 use abide_model::effect::Effect;
+use abide_model::erasure::erased;
 use abide_model::error::{NOT_FOUND, OVERLOADED};
 use abide_model::id::{InvocationId, ScheduleId};
 use abide_model::limits;
@@ -133,6 +134,9 @@ pub(crate) fn respond_here<V: View>(txn: &mut Txn<'_, V>, response: Response) ->
 pub(crate) fn attach<V: View>(txn: &mut Txn<'_, V>, attach: Attach) -> Result<(), ReadError> {
     let (Some(target), Some(sink)) = (InvocationId::from_bytes(&attach.target), attach.sink) else { return Ok(()) };
     if let Some(mut row) = txn.get::<Invocations>(&target)? {
+        if erasure::results::is_erased(txn, target, row.target.as_ref())? {
+            return respond(txn, target, &sink, Some(Outcome::failure(erased())));
+        }
         return wait(txn, target, &mut row, sink);
     }
     let outcome = stored(txn, target)?;

@@ -59,6 +59,10 @@ impl ErasuresModel {
         self.active.is_empty()
     }
 
+    pub(super) fn hides(&self, target: &Target) -> bool {
+        self.active.values().any(|it| it.concerns(target) || has_later_part(target, &it.object))
+    }
+
     pub(super) fn has_remains(&self, id: InvocationId) -> bool {
         self.remains.contains_key(&id)
     }
@@ -170,7 +174,7 @@ impl PartitionModel {
 
     /// Returns whether a request repeats an erased invocation. An unfinished erasure removes the original first.
     pub(super) fn repeats_erased(&mut self, id: InvocationId, target: &Target) -> bool {
-        if self.erasures.active.values().any(|it| it.concerns(target) || has_later_part(target, &it.object)) {
+        if self.erasures.hides(target) {
             self.erase_if_covered(id);
             self.erase_result(id);
         }

@@ -101,6 +101,10 @@ pub(crate) fn proceed<V: View>(txn: &mut Txn<'_, V>, number: u64) -> Result<usiz
         active.cursor = portion.cursor;
         txn.put::<ActiveErasures>(&number, &active);
         schedule(txn, number, portion.pause_ms);
+        if portion.pause_ms > 0 {
+            // The response to the prepared part may be waiting for a lost marker.
+            spread::remind(txn, id)?;
+        }
     }
     Ok(portion.work)
 }

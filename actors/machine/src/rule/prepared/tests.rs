@@ -1,6 +1,6 @@
-use abide_model::command::{Body, Deliver, Invoke, Next, OutboxAck, StateEdit};
+use abide_model::command::{Attach, Body, Deliver, Holder, Invoke, Next, OutboxAck, Priority, OutboxMessage, StateEdit};
 use abide_model::effect::Effect;
-use abide_model::erasure::{Erasure, ErasureId, ErasureOrder, KeySelection};
+use abide_model::erasure::{Erasure, ErasureId, ErasureOrder, KeySelection, Removal};
 use abide_model::id::{Millis, PartitionId, PartitionKey};
 use abide_model::index::{IndexDefinition, IndexField, IndexOrder, ValueKind};
 use abide_model::limits::{PART_BYTES_MAX, PART_WAIT_MS};
@@ -51,9 +51,12 @@ impl PartitionPair {
         pair
     }
 
-    /// Prepares the first part of a sent transaction. The caller has named the parts against their key order.
     fn prepared() -> Self {
-        let [a, b] = keys();
+        Self::prepared_on(keys())
+    }
+
+    /// Prepares the first part of a sent transaction. The caller has named the parts against their key order.
+    fn prepared_on([a, b]: [&str; 2]) -> Self {
         let second = Invoke { id: bytes(id_on(b, 1)), target: Some(turn_on(b)), ..Invoke::default() };
         let address =
             PartAddress { id: second.id.clone(), position: 0, service: "S".into(), key: b.into(), handler: "h".into() };
@@ -61,6 +64,16 @@ impl PartitionPair {
         let first = Invoke { parts: vec![second], one_way: true, ..request(1, Target { part, ..turn_on(a) }) };
         let mut pair = Self::new();
         pair.run(a, 1, "1", |turn| turn.accept = Some(Box::new(first)));
+        pair
+    }
+
+    /// Lets the second part give up behind a flow. Its response is still in flight.
+    fn obstructed() -> Self {
+        let [_, b] = keys();
+        let mut pair = Self::prepared();
+        pair.of(b).apply(invoked(request(2, flow_on(b))));
+        pair.deliver();
+        pair.pass(PART_WAIT_MS);
         pair
     }
 
@@ -209,6 +222,53 @@ fn erasure_of_a_prepared_object_waits_for_the_decision_and_keeps_no_state() {
 }
 
 #[test]
+fn cancellation_that_crosses_an_obstacle_is_the_outcome() {
+    let mut pair = PartitionPair::obstructed();
+    pair.order(Verb::Cancel);
+    pair.deliver();
+    assert_eq!(pair.result(keys()[0], 1).unwrap_err().message, "canceled");
+}
+
+#[test]
+fn wait_behind_changing_holders_is_bounded_and_stays_short_in_a_cycle() {
+    let [a, b] = keys();
+    for (is_cycle, longest_ms) in [(true, PART_WAIT_MS), (false, 160_000)] {
+        let mut pair = PartitionPair::obstructed();
+        pair.deliver();
+        for flow in 3..12 {
+            pair.of(b).apply(order(id_on(b, flow - 1), Verb::Kill));
+            pair.of(b).apply(invoked(request(flow, flow_on(b))));
+            pair.order(Verb::Resume);
+            pair.run(a, 1, "1", |_| {});
+            pair.deliver();
+            let holder = Holder { service: "S".into(), key: b.into(), invocation: bytes(id_on(b, flow)) };
+            let chain = if is_cycle { vec![holder] } else { Vec::new() };
+            pair.of(a).apply(invoked(Invoke { chain, ..request(flow, turn_on(a)) }));
+            assert_eq!(pair.count::<Prepared>(), 1);
+            pair.pass(longest_ms);
+            pair.deliver();
+            assert_eq!(pair.count::<Prepared>(), 0, "behind flow {flow}");
+            pair.run(a, flow, "0", |_| {});
+        }
+    }
+}
+
+#[test]
+fn part_of_a_higher_priority_overtakes_an_old_backlog() {
+    let [_, b] = keys();
+    let mut pair = PartitionPair::prepared();
+    for turn in 2..4 {
+        pair.of(b).apply(invoked(request(turn, Target { priority: Priority::Low.into(), ..turn_on(b) })));
+    }
+    pair.pass(PART_WAIT_MS);
+    pair.deliver();
+    pair.run(b, 2, "0", |_| {});
+    pair.run(b, 1, "2", |_| {});
+    pair.deliver();
+    assert_eq!(pair.stored(), [true, true]);
+}
+
+#[test]
 fn operator_replaces_a_lost_response() {
     let mut pair = PartitionPair::prepared();
     pair.order(Verb::Commit);
@@ -291,4 +351,39 @@ fn erasure_of_a_later_part_with_its_response_in_flight_leaves_no_result() {
     pair.deliver();
     assert_eq!(pair.stored(), [true, false]);
     assert_eq!(pair.of(a).status(id_on(a, 1)), "unknown");
+}
+
+#[test]
+fn flow_that_attaches_after_the_erasure_of_a_later_part_gets_no_result() {
+    let [a, b] = keys();
+    let mut pair = PartitionPair::prepared();
+    pair.deliver();
+    pair.run(b, 1, "2", |_| {});
+    let id = ErasureId::new(Millis(1000), 1).to_bytes();
+    let start = Some(Erasure { id, keys: KeySelection::key("S", b), started_by: Bytes::new() });
+    pair.of(a).apply(Body::Erasure(Box::new(ErasureOrder { start, ..ErasureOrder::default() })));
+    let attach = Attach { target: bytes(id_on(a, 1)), sink: Some(Sink::new(id_on(b, 2), 1, 1, Code::CALL_DONE)) };
+    let (_, decision) = pair.of(b).rows.all::<Outbox>().remove(0);
+    let messages = vec![OutboxMessage::new(OutboxBody::Attach(attach)), decision];
+    pair.of(a).apply(Body::Deliver(Deliver { from: 1, first: 1, messages, cut: 0 }));
+    let (_, last) = pair.of(a).rows.all::<Outbox>().pop().unwrap();
+    let Some(OutboxBody::Response(response)) = last.body else { panic!("{last:?}") };
+    assert_eq!(response.outcome, Some(Outcome::failure(erased())));
+}
+
+#[test]
+fn transaction_that_erases_its_first_key_ends_after_a_restore_that_lost_the_marker() {
+    let [a, _] = keys();
+    let b = (0..100).map(|number| format!("z{number}")).find(|key| partition_of(key) == 0).unwrap();
+    let mut pair = PartitionPair::prepared_on([a, &b]);
+    let removal = Removal { erasures: vec![KeySelection::key("S", a)], ..Removal::default() };
+    pair.run(&b, 1, "2", |turn| turn.removal = Some(Box::new(removal)));
+    // A message without effect takes the marker's number.
+    let messages = vec![OutboxMessage::new(OutboxBody::Attach(Attach::default()))];
+    pair.0[1].apply(Body::Deliver(Deliver { from: 0, first: 1, messages, cut: 0 }));
+    for _ in 0..10 {
+        pair.pass(PART_WAIT_MS);
+        pair.deliver();
+    }
+    assert_eq!((pair.count::<Prepared>(), pair.count::<ActiveErasures>()), (0, 0));
 }
