@@ -19,7 +19,7 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::complete::EndCause;
-use super::{accept, mailbox, postpone, route, start};
+use super::{accept, erasure, mailbox, postpone, route, start};
 use crate::txn::Txn;
 
 #[inline]
@@ -147,6 +147,11 @@ fn lasting_holder<V: View>(txn: &Txn<'_, V>, row: &InvocationRow) -> Result<Opti
     let Some(part) = postponable(row) else { return Ok(None) };
     let Some(holder) = holder(txn, row)? else { return Ok(None) };
     let Some(held) = txn.get::<Invocations>(&holder)? else { return Ok(None) };
+    // The age of a turn includes its time in a backlog, which a higher priority overtakes.
+    let rank = |row: &InvocationRow| row.target.as_ref().map(|target| target.class().rank());
+    if !accept::can_listen(&held) && rank(row) < rank(&held) {
+        return Ok(None);
+    }
     let since = Millis(held.created_at.max(held.execute_at).max(held.started_at));
     Ok((since.plus(part.patience_ms) <= txn.now()).then_some(holder))
 }
@@ -212,6 +217,9 @@ pub(crate) fn forget<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &Invo
     let Some(part) = of(row) else { return Ok(()) };
     if !part.later.is_empty() {
         txn.delete::<LaterParts>(&id);
+    }
+    if row.has_failures {
+        erasure::results::on_removed(txn, id, row.target.as_ref())?;
     }
     forget_deadline(txn, id, row)
 }

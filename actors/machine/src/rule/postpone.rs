@@ -11,25 +11,29 @@
 
 use std::ops::RangeInclusive;
 
-use abide_model::command::{Next, Outcome, OutcomeKind, Target};
+use abide_model::command::{Next, Outcome, OutcomeKind, Priority, Target};
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, Millis};
 use abide_model::level;
 use abide_model::limits::PART_WAIT_MS;
 use abide_model::protocol::Failure;
-use abide_model::table::{Failures, InvocationRow, Status, TimerKey};
+use abide_model::table::{Failures, InvocationRow, Invocations, MailboxPosition, Objects, Status, TimerKey};
 use abide_model::trace::SpanOutcome;
-use abide_model::transaction::Obstacle;
+use abide_model::transaction::{Obstacle, PartAddress};
 use abide_model::view::{ReadError, View};
 
 use super::complete::{self, EndCause, Record};
-use super::{mailbox, part, prepared, start, trace};
+use super::{cycle, erasure, mailbox, part, prepared, start, trace};
 use crate::txn::Txn;
 
 /// The pauses of a sent transaction, in ms. They double with each try, and are long because thousands can wait.
 const SENT_PAUSES_MS: RangeInclusive<u64> = 4_000..=30_000;
 /// The pauses while a caller or the rest of a mailbox waits, in ms.
 const AWAITED_PAUSES_MS: RangeInclusive<u64> = 50..=1_000;
+/// The longest time that a later part waits for its key, in ms. The earlier keys are blocked meanwhile.
+const PATIENCE_MS_MAX: u64 = 32 * PART_WAIT_MS;
+/// The places of each lane that are searched for a cycle.
+const SEARCHED_PLACES_MAX: usize = 256;
 
 /// Ends a turn that holds its key with `failure`, unless it can try again after `obstacle`.
 pub(crate) fn or_fail<V: View>(
@@ -57,7 +61,7 @@ pub(crate) fn or_complete<V: View>(
         } else if let Some(due) = next_try(txn, id, row, obstacle)? {
             let mut row = row.clone();
             if is_sent(&row) && matches!(obstacle, Obstacle::BusyKey | Obstacle::HeldKey) {
-                grow_patience(&mut row, failure, txn.now());
+                adjust_patience(txn, &mut row, failure, obstacle)?;
             }
             return back_off(txn, id, row, failure, due);
         }
@@ -93,13 +97,43 @@ fn next_try<V: View>(
 
 /// Doubles the patience of a transaction that others have overtaken, so that a key which is never idle cannot starve
 /// it. The failure names the key's holder, so one long flow causes no growth.
-fn grow_patience(row: &mut InvocationRow, failure: &Failure, now: Millis) {
-    let age = now.0.saturating_sub(row.created_at.max(row.execute_at));
-    if row.last_failure.as_ref().is_some_and(|last| last != failure)
-        && let Some(link) = row.target.as_mut().and_then(|target| target.part.as_mut())
-    {
-        link.patience_ms = part::patience_ms(link).saturating_mul(2).min(age);
+///
+/// A cycle resets the patience, because a longer wait would only prolong the deadlock.
+fn adjust_patience<V: View>(
+    txn: &Txn<'_, V>,
+    row: &mut InvocationRow,
+    failure: &Failure,
+    obstacle: Obstacle,
+) -> Result<(), ReadError> {
+    let Some(target) = &mut row.target else { return Ok(()) };
+    let is_cycle = obstacle == Obstacle::BusyKey && blocks_later_holder(txn, target)?;
+    let Some(link) = &mut target.part else { return Ok(()) };
+    if is_cycle {
+        link.patience_ms = 0;
+    } else if row.last_failure.as_ref().is_some_and(|last| last != failure) {
+        let age = txn.now().0.saturating_sub(row.created_at.max(row.execute_at));
+        link.patience_ms = part::patience_ms(link).saturating_mul(2).min(age).min(PATIENCE_MS_MAX);
     }
+    Ok(())
+}
+
+/// Returns whether a flow holds the key of a later part, and has a call in the mailbox of the `first` part.
+fn blocks_later_holder<V: View>(txn: &Txn<'_, V>, first: &Target) -> Result<bool, ReadError> {
+    let Some(object) = first.exclusive_object() else { return Ok(false) };
+    let state = txn.get::<Objects>(&object)?.unwrap_or_default();
+    let later: Vec<_> = first.later_parts().iter().map(PartAddress::target).collect();
+    for class in Priority::ORDER {
+        let lane = state.lane(class);
+        for seq in (lane.head..lane.tail).take(SEARCHED_PLACES_MAX) {
+            if let Some(id) = mailbox::at(txn, &object, MailboxPosition { class, seq })?
+                && let Some(call) = txn.get::<Invocations>(&id)?
+                && later.iter().any(|part| cycle::holder_of_key(&call.chain, part).is_some())
+            {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
 }
 
 fn back_off<V: View>(
@@ -111,6 +145,10 @@ fn back_off<V: View>(
 ) -> Result<(), ReadError> {
     prepared::forget(txn, id, &row)?;
     part::forget_deadline(txn, id, &row)?;
+    if let Some(target) = row.target.as_ref().filter(|target| target.part.is_some() && !row.has_failures) {
+        // The later parts have ended, so an erasure of their keys needs another way to find the transaction.
+        erasure::results::list(txn, id, target);
+    }
     let next = Next::RetryAfter(due.0 - txn.now().0);
     start::remember_failure(txn, id, &mut row, Some(failure.clone()), Some(next))?;
     row.last_failure = Some(failure.clone());

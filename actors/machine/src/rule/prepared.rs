@@ -29,7 +29,7 @@ use bytes::Bytes;
 
 use super::complete::{self, EndCause, Record};
 use super::index::unique;
-use super::{claim, part, postpone, record, refusal, removal, route, start};
+use super::{claim, part, postpone, record, refusal, removal, route, signal, start};
 use crate::txn::Txn;
 
 /// Stores the checked record of a successful turn that holds its key, and sends its first request.
@@ -175,10 +175,12 @@ impl<'a> PreparedTurn<'a> {
     /// The result includes those of the later parts, so it is as private as any of them.
     fn add_owner(&mut self, of_successor: Option<Box<ResultOwner>>) {
         if let Some(mut later) = of_successor {
-            let is_private = later.is_private;
+            let ResultOwner { is_private, allows_tokens, .. } = *later;
             let lives = std::mem::take(&mut later.lives);
             let owner = self.stored.record.outcome.get_or_insert_default().owner.get_or_insert(later);
-            owner.is_private |= is_private;
+            if is_private {
+                owner.make_private(allows_tokens);
+            }
             owner.lives.extend(lives);
         }
     }
@@ -206,7 +208,10 @@ impl<'a> PreparedTurn<'a> {
         if let Some(owner) = &mut owner {
             owner.has_no_effects = true;
         }
-        let outcome = Outcome { owner, ..Outcome::failure(failure) };
+        // If the order has crossed an obstacle, only the order ends the transaction.
+        let is_crossed = self.stored.is_cancelled && obstacle.is_some();
+        let outcome = if is_crossed { signal::cancelled() } else { Outcome::failure(failure) };
+        let outcome = Outcome { owner, ..outcome };
         if self.stored.is_cancelled || is_erased {
             return complete::complete(txn, self.id, self.row, outcome, EndCause::Order, Record::Retained);
         }

@@ -31,7 +31,8 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
     sizes(rows);
     named_timers(rows);
     for ((_, id), _) in rows.all::<ResultKeys>() {
-        assert!(rows.row::<Completions>(&id).is_some(), "a key lists a result that is gone");
+        let is_postponed = rows.row::<Invocations>(&id).is_some_and(|row| row.has_failures);
+        assert!(is_postponed || rows.row::<Completions>(&id).is_some(), "a key lists a result that is gone");
     }
     let invocations: BTreeMap<_, _> = rows.all::<Invocations>().into_iter().collect();
 

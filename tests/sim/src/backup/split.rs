@@ -128,7 +128,7 @@ impl DividedPartition {
         })?;
         self.each::<table::Completions>(|id, _| owns(id.partition_key))?;
         self.each::<table::ErasedRequests>(|id, _| owns(id.partition_key))?;
-        self.each::<table::ResultKeys>(|(_, id), _| self.has::<table::Completions>(id))?;
+        self.each::<table::ResultKeys>(|(_, id), _| owns(id.partition_key))?;
         self.each::<table::NamedTimers>(|alias, _| owns(alias.partition_key))?;
         self.each::<table::Journals>(|(id, _), _| owns(id.partition_key))?;
         self.each::<table::Timers>(|timer, _| owns(timer.invocation.partition_key))?;

@@ -152,7 +152,13 @@ impl PartitionModel {
 
     /// Ends an invocation that an erasure covers, unless it awaits its successor.
     pub(super) fn erase_if_covered(&mut self, id: InvocationId) {
-        if !self.is_covered(id) || self.forward(id, Verb::Cancel) {
+        if self.is_covered(id) {
+            self.erase_invocation(id);
+        }
+    }
+
+    fn erase_invocation(&mut self, id: InvocationId) {
+        if self.forward(id, Verb::Cancel) {
             return;
         }
         self.leave_remains(id);
@@ -207,8 +213,10 @@ impl PartitionModel {
         let number = found.number;
         let stage = self.erasures.active[&number].stage;
         let object = &self.erasures.active[&number].object;
-        let transactions: Vec<_> =
-            self.kept.iter().filter(|(_, kept)| has_later_part(&kept.target, object)).map(|(id, _)| *id).collect();
+        let postponed = self.invocations.iter().filter(|(_, it)| it.history.total > 0).map(|(id, it)| (id, &it.target));
+        let listed = self.kept.iter().map(|(id, kept)| (id, &kept.target)).chain(postponed);
+        let transactions: BTreeSet<_> =
+            listed.filter(|(_, target)| has_later_part(target, object)).map(|(id, _)| *id).collect();
         let is_home = PartitionId::of(PartitionKey::of(&object.key), self.count).0 == self.number;
         let next = if stage == ErasureStage::Invocations && !found.invocations.is_empty() {
             found.invocations.iter().for_each(|id| self.erase_if_covered(*id));
@@ -220,7 +228,12 @@ impl PartitionModel {
             found.results.into_iter().for_each(|id| self.erase_result(id));
             if transactions.is_empty() { ErasureStage::Letters } else { ErasureStage::Transactions }
         } else if stage <= ErasureStage::Transactions && !transactions.is_empty() {
-            transactions.into_iter().for_each(|id| self.erase_result(id));
+            for id in transactions {
+                self.erase_result(id);
+                if self.invocations.get(&id).is_some_and(|inv| inv.incarnation < number) {
+                    self.erase_invocation(id);
+                }
+            }
             if !is_home {
                 return self.release_held(number);
             }

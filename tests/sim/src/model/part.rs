@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use abide_model::command::{Control, Invoke, OutboxBody, Outcome, OutcomeKind, Sink, Target, Turn, Verb};
+use abide_model::command::{Control, Form, Invoke, OutboxBody, Outcome, OutcomeKind, Sink, Target, Turn, Verb};
 use abide_model::error::{CONFLICT, INDEX_NOT_READY, KEY_BUSY};
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::index::claim::{ClaimAction, ClaimMessage, Reservation};
@@ -115,6 +115,9 @@ impl PartitionModel {
                 let mut failure = failure.clone();
                 let obstacle = Obstacle::take(&mut failure);
                 self.counts.count("aborted turns");
+                if prepared.is_cancelled && obstacle.is_some() {
+                    failure = Failure::new(409, "canceled");
+                }
                 if prepared.is_cancelled || failure.code == GONE {
                     self.complete(id, &Outcome::failure(failure), EndCause::Order, true);
                 } else {
@@ -175,7 +178,8 @@ impl PartitionModel {
         let patience = link.patience_ms.max(KEY_WAIT_MS);
         if let Some(holder) = self.key_holder(id).filter(|_| !link.is_first()) {
             let held = &self.invocations[&holder];
-            if held.times.0.max(held.times.1).max(held.terms.execute_at) + patience <= self.log_time {
+            let overtakes = held.target.form() != Form::Flow && inv.target.class().rank() < held.target.class().rank();
+            if !overtakes && held.times.0.max(held.times.1).max(held.terms.execute_at) + patience <= self.log_time {
                 return self.give_up(id, Some(holder), Obstacle::HeldKey);
             }
         }

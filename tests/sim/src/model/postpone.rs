@@ -13,6 +13,8 @@ use super::timer::Timer;
 use super::{ModelStatus, PartitionModel};
 use crate::violation::{Check, Invariant, check};
 
+const PATIENCE_MS_MAX: u64 = 160_000;
+
 impl PartitionModel {
     pub(super) fn postpone_or_fail(&mut self, id: InvocationId, mut failure: Failure, obstacle: Option<Obstacle>) {
         if let Some(obstacle) = obstacle {
@@ -43,15 +45,25 @@ impl PartitionModel {
         (obstacle == Obstacle::HeldKey && waited < KEY_WAIT_MS).then(|| pause.min(KEY_WAIT_MS - waited))
     }
 
+    fn blocks_later_holder(&self, id: InvocationId) -> bool {
+        let first = &self.invocations[&id].target;
+        let Some(object) = first.object().and_then(|object| self.objects.get(&object)) else { return false };
+        let mut holders = object.queue.iter().flat_map(|call| &self.invocations[call].chain);
+        holders.any(|holder| first.later_parts().iter().any(|it| it.service == holder.service && it.key == holder.key))
+    }
+
     fn postpone(&mut self, id: InvocationId, failure: Failure, obstacle: Obstacle, pause: u64) {
         self.counts.count("postponed turns");
         let may_grow = self.is_sent(id) && matches!(obstacle, Obstacle::BusyKey | Obstacle::HeldKey);
+        let is_cycle = may_grow && obstacle == Obstacle::BusyKey && self.blocks_later_holder(id);
         let Some(inv) = self.invocations.get_mut(&id) else { return };
         if let Some(link) = &mut inv.target.part {
             inv.seq = None;
-            if may_grow && inv.last_failure.as_ref().is_some_and(|last| *last != failure) {
+            if is_cycle {
+                link.patience_ms = 0;
+            } else if may_grow && inv.last_failure.as_ref().is_some_and(|last| *last != failure) {
                 let age = self.log_time.saturating_sub(inv.times.0.max(inv.terms.execute_at));
-                link.patience_ms = age.min(2 * link.patience_ms.max(KEY_WAIT_MS));
+                link.patience_ms = age.min(2 * link.patience_ms.max(KEY_WAIT_MS)).min(PATIENCE_MS_MAX);
             }
             let inv = inv.clone();
             self.leave(id, &inv);

@@ -282,6 +282,9 @@ impl Portion {
                 self.work += row.journal_len as usize + row.encoded_len() / ROW_BYTES;
                 remains::erase_result(txn, id, &row, &self.erasure)?;
                 self.removed.results += 1;
+            } else if let Some(row) = txn.get::<Invocations>(&id)?.filter(|row| row.incarnation < self.number) {
+                // The next try of a postponed transaction would write its old argument to the key.
+                self.removed.invocations += u64::from(super::erase_invocation(txn, id, &row)?);
             }
         }
         Ok(())

@@ -2,6 +2,8 @@
 //!
 //! A transaction's result is stored with its first part, so it is listed under the keys of the later ones. The ids of a
 //! prefix are scattered, so a service's first erasure of a prefix starts to list its results. Other services pay nothing.
+//!
+//! A postponed transaction is listed like its result, from its first back-off on.
 
 use abide_model::command::Target;
 use abide_model::erasure::{KeySelection, TrackedServiceRow};
@@ -45,7 +47,7 @@ pub(crate) fn on_retained<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, targe
     }
 }
 
-pub(super) fn list<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, target: &Target) {
+pub(crate) fn list<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, target: &Target) {
     for object in listed_objects(txn, target) {
         txn.put::<ResultKeys>(&(object, id), &Empty {});
     }

@@ -1,4 +1,6 @@
-use abide_model::command::{Attach, Body, Deliver, Holder, Invoke, Next, OutboxAck, Priority, OutboxMessage, StateEdit};
+use abide_model::command::{
+    Attach, Body, Deliver, Holder, Invoke, Next, OutboxAck, OutboxMessage, Priority, StateEdit,
+};
 use abide_model::effect::Effect;
 use abide_model::erasure::{Erasure, ErasureId, ErasureOrder, KeySelection, Removal};
 use abide_model::id::{Millis, PartitionId, PartitionKey};
@@ -266,6 +268,16 @@ fn part_of_a_higher_priority_overtakes_an_old_backlog() {
     pair.run(b, 1, "2", |_| {});
     pair.deliver();
     assert_eq!(pair.stored(), [true, true]);
+}
+
+#[test]
+fn erasure_of_a_later_key_ends_a_postponed_transaction() {
+    let mut pair = PartitionPair::obstructed();
+    pair.deliver();
+    pair.erase(keys()[1]);
+    pair.deliver();
+    (0..10).for_each(|_| pair.pass(100));
+    assert_eq!((pair.count::<Invocations>(), pair.count::<Letters>(), pair.count::<ActiveErasures>()), (0, 0, 0));
 }
 
 #[test]
