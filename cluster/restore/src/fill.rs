@@ -51,6 +51,8 @@ pub struct Report {
     pub settings: usize,
     /// The deployments in the snapshot of the meta group.
     pub deployments: Vec<SavedDeployment>,
+    /// The names of the restored tokens.
+    pub tokens: Vec<String>,
     /// The time of the meta group's snapshot. Without one, the cluster has no settings, deployments or tokens.
     pub meta_created_at: Option<Millis>,
     /// Snapshots of the meta group that were passed over.
@@ -163,6 +165,7 @@ pub async fn fill<S: StateStore>(
         transactions: risks,
         settings: carried.settings,
         deployments: carried.deployments,
+        tokens: carried.tokens,
         meta_created_at: carried.created_at,
         passed: carried.passed,
     };

@@ -1,5 +1,6 @@
 //! Restores the tables of the meta group that outlive a cluster.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use abide_model::access::without_session_key;
@@ -61,6 +62,7 @@ pub(crate) struct RestoredMeta {
     pub(crate) created_at: Option<Millis>,
     pub(crate) settings: usize,
     pub(crate) deployments: Vec<SavedDeployment>,
+    pub(crate) tokens: Vec<String>,
     /// Beginning of the meta group's log, if it does not begin empty.
     pub(crate) log: Option<LogWrite>,
     pub(crate) passed: Vec<PassedOver>,
@@ -76,19 +78,14 @@ pub(crate) async fn carry_over<S: StateStore>(
 ) -> Result<RestoredMeta, RestoreError> {
     let mut candidates = Candidates::of(repository, PartitionId::META, order.as_of).await?;
     let start = if keeps_id { start_after_snapshots(repository).await? } else { START };
-    let mut rows = Vec::new();
-    let mut created_at = None;
-    while let Some((id, manifest)) = candidates.next().await? {
-        match read(repository, &manifest).await {
-            Ok(found) => {
-                rows = found;
-                created_at = Some(manifest.meta.created_at);
-                break;
-            }
-            Err(RestoreError::Snapshot(error)) if error.is_about_snapshot() => candidates.pass(id, &error),
-            Err(error) => return Err(error),
-        }
+    let SavedMeta { mut rows, created_at } = first_sound(repository, &mut candidates).await?;
+    // Going back in time must not revive a token whose revocation the store knows.
+    if order.as_of.is_some() && rows.iter().any(|(key, _)| is_in::<AccessTokens>(key)) {
+        let mut all = Candidates::of(repository, PartitionId::META, None).await?;
+        let newest = first_sound(repository, &mut all).await?;
+        rows = without_revoked_tokens(rows, &newest.rows).map_err(error::rows(PartitionId::META))?;
     }
+    let tokens = token_names(&rows).map_err(error::rows(PartitionId::META))?;
     // Earlier builds saved the key. The new cluster draws its own, so neither accepts the sessions of the other.
     for (key, value) in &mut rows {
         *value = without_session_key(key, value.clone()).map_err(error::rows(PartitionId::META))?;
@@ -98,7 +95,7 @@ pub(crate) async fn carry_over<S: StateStore>(
     if order.without_deployments {
         rows.retain(|(key, _)| !is_in::<Deployments>(key));
     }
-    let mut carried = RestoredMeta { created_at, settings, deployments, log: None, passed: candidates.passed };
+    let mut carried = RestoredMeta { created_at, settings, deployments, tokens, log: None, passed: candidates.passed };
     if !rows.is_empty() || start != START {
         let store = Arc::clone(store);
         let store = blocking(move || load_rows(&*store, PartitionId::META.0, 0, rows).map(|()| store)).await?;
@@ -106,6 +103,46 @@ pub(crate) async fn carry_over<S: StateStore>(
         carried.log = Some(applied::log(PartitionId::META, start));
     }
     Ok(carried)
+}
+
+/// The restorable rows of one snapshot, or none.
+#[derive(Default)]
+struct SavedMeta {
+    rows: Vec<(Bytes, Bytes)>,
+    created_at: Option<Millis>,
+}
+
+async fn first_sound(repository: &Repository, candidates: &mut Candidates<'_>) -> Result<SavedMeta, RestoreError> {
+    while let Some((id, manifest)) = candidates.next().await? {
+        match read(repository, &manifest).await {
+            Ok(rows) => return Ok(SavedMeta { rows, created_at: Some(manifest.meta.created_at) }),
+            Err(RestoreError::Snapshot(error)) if error.is_about_snapshot() => candidates.pass(id, &error),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(SavedMeta::default())
+}
+
+/// Removes the tokens that `newest` lacks. It compares hashes, because a new token can take a revoked one's name.
+fn without_revoked_tokens(
+    rows: Vec<(Bytes, Bytes)>,
+    newest: &[(Bytes, Bytes)],
+) -> Result<Vec<(Bytes, Bytes)>, ReadError> {
+    let mut valid = BTreeSet::new();
+    for (_, value) in newest.iter().filter(|(key, _)| is_in::<AccessTokens>(key)) {
+        valid.insert(AccessTokens::decode_value(value)?.hash);
+    }
+    let mut kept = Vec::new();
+    for (key, value) in rows {
+        if !is_in::<AccessTokens>(&key) || valid.contains(&AccessTokens::decode_value(&value)?.hash) {
+            kept.push((key, value));
+        }
+    }
+    Ok(kept)
+}
+
+fn token_names(rows: &[(Bytes, Bytes)]) -> Result<Vec<String>, ReadError> {
+    rows.iter().filter(|(key, _)| is_in::<AccessTokens>(key)).map(|(key, _)| AccessTokens::decode_key(key)).collect()
 }
 
 /// Returns a position after all stored snapshots. The term grows too, or an offline copy of the old cluster would

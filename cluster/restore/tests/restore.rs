@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use abide_model::access::AccessRow;
+use abide_model::access::{AccessRow, TokenRow};
 use abide_model::codec;
 use abide_model::collection::{
     CollectionChange, CollectionHead, CollectionId, CollectionRow, EntryAnswer, ReadEntries,
@@ -22,7 +22,7 @@ use abide_model::index::claim::{ClaimRow, UniqueValue};
 use abide_model::index::{IndexDefinition, IndexField, IndexOrder, IndexOrigin, ValueKind};
 use abide_model::protocol::{Code, RawMessage};
 use abide_model::table::{
-    AccessPolicy, ActiveErasures, Applied, AppliedRow, Claims, Completions, Direction, Duplicates, Empty,
+    AccessPolicy, AccessTokens, ActiveErasures, Applied, AppliedRow, Claims, Completions, Direction, Duplicates, Empty,
     InvocationRow, Invocations, JournalRow, Journals, LogRestore, ObjectRow, Objects, Outbox, Prepared, RestoredLogRow,
     RestoredLogs, SequenceRow, Sequences, SettingRow, Settings, Table,
 };
@@ -179,6 +179,24 @@ async fn snapshot_of_meta_has_the_policy_without_the_session_key() {
     let manifest = repository.manifest(id).await.unwrap();
     let parts: Vec<_> = repository.read(&manifest).try_collect().await.unwrap();
     assert!(parts.into_iter().flatten().any(|saved| saved == row::<AccessPolicy>(&(), &public)));
+}
+
+#[tokio::test]
+async fn restore_as_of_omits_tokens_that_were_revoked_or_created_later() {
+    let repository = repository().await;
+    let folder = tempfile::tempdir().unwrap();
+    for id in [P0, P1] {
+        save(&repository, id, 30, codec::features(), vec![]).await;
+    }
+    let token =
+        |name: &str, hash| row::<AccessTokens>(&name.to_owned(), &TokenRow { hash: vec![hash], ..TokenRow::default() });
+    let earlier = vec![token("kept", 1), token("revoked", 2), token("replaced", 3)];
+    save(&repository, PartitionId::META, 30, codec::features(), earlier).await;
+    save(&repository, PartitionId::META, 40, codec::features(), vec![token("kept", 1), token("replaced", 4)]).await;
+    let order = RestoreOrder { as_of: Some(Millis(35_000)), ..order(folder.path()) };
+    assert_eq!(restore(&repository, &order).await.unwrap().tokens, ["kept"]);
+    let found = Found::open(folder.path());
+    assert_eq!(found.view(PartitionId::META).get::<AccessTokens>(&"revoked".to_owned()).unwrap(), None);
 }
 
 #[tokio::test]

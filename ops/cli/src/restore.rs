@@ -148,6 +148,7 @@ fn render(report: &Report, now: Millis) -> Value {
         "transactions": report.transactions.as_ref().map(risks_document),
         "settings": report.settings,
         "deployments": report.deployments.iter().map(deployment).collect::<Vec<_>>(),
+        "tokens": report.tokens,
         "meta_created_at": report.meta_created_at.map(|at| date(Time(at))),
         "meta_passed_over": passed(&report.passed),
         "newer_outside_cut": newer_outside_cut(report),
@@ -170,6 +171,11 @@ fn describe_deployment(deployment: &SavedDeployment) -> String {
     let SavedDeployment { id, uri, is_restored, .. } = deployment;
     let outcome = if *is_restored { "is restored, and the new cluster will call it" } else { "is left out" };
     clean(&format!("The deployment {id} at {uri} ({}) {outcome}.", services(deployment).join(", ")))
+}
+
+fn describe_tokens(names: &[String]) -> String {
+    let names = clean(&names.join(", "));
+    format!("These tokens are restored: {names}. Repeat any revocation that followed the newest snapshot of meta.")
 }
 
 const COLUMNS: &[TableColumn] = &[
@@ -262,6 +268,9 @@ fn describe(report: &Report, args: &Args, now: Millis, style: &Style) -> String 
         let text = "meta has no usable snapshot: the settings, deployments, tokens and audit log are lost.";
         line(style.paint(Tone::Bad, text));
     }
+    if !report.tokens.is_empty() {
+        line(style.paint(Tone::Warning, &describe_tokens(&report.tokens)));
+    }
     for deployment in &report.deployments {
         line(describe_deployment(deployment));
     }
@@ -319,6 +328,7 @@ mod tests {
                 manifest: r#"{"services":[{"name":"Cart"},{"name":"Mail"}]}"#.into(),
                 is_restored: true,
             }],
+            tokens: vec!["ci".into(), "web".into()],
             meta_created_at: Some(Millis(1_700_000_000_000)),
             passed: Vec::new(),
         }
@@ -348,6 +358,7 @@ mod tests {
             "SNAPSHOT TAKEN",
             "2 messages from p0 to p1 are lost",
             "2 cluster settings were restored.",
+            "These tokens are restored: ci, web. Repeat any revocation",
             "p2 starts empty",
             "may be half applied",
             " Account/a\\n/withdraw",
