@@ -48,7 +48,12 @@ impl Authenticator {
         poll(|| engine.access().has_tables()).await;
         if engine.access().has_tables() {
             // `run` retries after a failure.
-            let _ = timeout(START_TIMEOUT, self.register()).await;
+            let registration = async {
+                self.register().await?;
+                // A restored cluster that knows this node's token has no key yet.
+                self.ensure_private_key().await
+            };
+            let _ = timeout(START_TIMEOUT, registration).await;
         } else if !engine.cluster().wanted().nodes.is_empty() {
             tracing::warn!(
                 "until all nodes are upgraded, `auth.required` protects only the nodes that have the setting"

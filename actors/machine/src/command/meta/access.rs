@@ -90,6 +90,8 @@ fn rotate_key(policy: &mut AccessRow, rotation: SessionKeyRotation) -> bool {
         return false;
     }
     policy.session_key = rotation.key;
+    // All sessions end with the old key.
+    policy.sign_outs.clear();
     policy.key_generation += 1;
     true
 }
@@ -130,7 +132,8 @@ fn end_session(policy: &mut AccessRow, session: &EndSession, now: Millis) -> Res
     policy.sign_outs.retain(|_, user| now.0 < user.latest_at.saturating_add(SIGN_OUT_RETENTION_MS));
     if policy.sign_outs.len() >= SIGNED_OUT_USERS_MAX && !policy.sign_outs.contains_key(&session.user) {
         return Err(refusal::conflict(format!(
-            "a cluster stores the sign-outs of at most {SIGNED_OUT_USERS_MAX} users"
+            "a cluster stores the sign-outs of at most {SIGNED_OUT_USERS_MAX} users; \
+             `abide tokens rotate-key` ends all sessions"
         )));
     }
     let user = policy.sign_outs.entry(session.user).or_default();
@@ -251,6 +254,14 @@ pub(super) mod tests {
         let mut world = cluster(1);
         world.machine.set_version(abide_model::codec::LEVEL_12);
         assert_eq!(code(unchanged(&mut world, sign_out())), 481);
+    }
+
+    #[test]
+    fn key_rotation_makes_room_for_sign_outs() {
+        let mut policy = AccessRow::default();
+        assert_eq!(end_session(&mut policy, &session(1), Millis(0)), Ok(true));
+        assert!(rotate_key(&mut policy, SessionKeyRotation { replaces: 0, key: vec![1] }));
+        assert!(policy.sign_outs.is_empty());
     }
 
     #[test]
