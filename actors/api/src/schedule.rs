@@ -142,6 +142,9 @@ pub struct Schedule {
     pub skipped: u64,
     /// The number of active runs.
     pub active: usize,
+    /// The number of missed runs that wait for their start, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub queued: Option<u64>,
     /// The creation time.
     pub created_at: Time,
     /// When it was last changed.

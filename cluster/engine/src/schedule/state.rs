@@ -34,6 +34,8 @@ pub struct ScheduleState {
     pub last_run: Bytes,
     /// The binary invocation ids of unfinished runs, oldest first.
     pub active: Vec<Bytes>,
+    /// The number of missed runs that wait for their start.
+    pub queued: u64,
     /// The number of failed runs.
     pub failed: u64,
     /// The last failure of a run, or the reason why none could start.
@@ -120,6 +122,7 @@ impl From<ScheduleRow> for ScheduleState {
             last_run: row.last_run,
             active: row.active,
             failed: row.failed,
+            queued: row.queued.len() as u64,
             last_fault: row.last_fault,
             life: row.incarnation,
         }

@@ -40,6 +40,7 @@ pub(super) fn summary(details: &ScheduleDetails, now: Millis) -> Schedule {
         failed: row.failed,
         skipped: row.skipped,
         active: row.active.len(),
+        queued: (row.queued > 0).then_some(row.queued),
         created_at: Time(Millis(row.created_at)),
         modified_at: Time(Millis(row.modified_at)),
         ..Schedule::default()

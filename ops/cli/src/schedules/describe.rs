@@ -34,6 +34,7 @@ pub(super) fn render(details: &ScheduleDetails, style: &Style) -> String {
     line("last fault", bad(&schedule.last_fault));
     line("invalid rule", bad(&schedule.spec_fault));
     line("active runs", Some(clean(&details.active_runs.join(", "))));
+    line("queued runs", schedule.queued.map(|queued| queued.to_string()));
     let runs = count(schedule.runs, "run");
     line("so far", Some(format!("{runs}, {} failed, {} skipped", schedule.failed, schedule.skipped)));
     line("created", Some(style.time(schedule.created_at)));
@@ -78,6 +79,7 @@ mod tests {
             last_run: Some("inv_1run".into()),
             runs: 7,
             failed: 1,
+            queued: Some(2),
             last_fault: Some("no\npaper".into()),
             created_at: at("2026-04-01T12:00:00Z"),
             modified_at: at("2026-04-02T12:00:00Z"),
@@ -116,6 +118,7 @@ mod tests {
                then              2026-05-03T01:00:00Z\n  \
                last run          11h ago as inv_1run\n  \
                last fault        no\\npaper\n  \
+               queued runs       2\n  \
                so far            7 runs, 1 failed, 0 skipped\n  \
                created           30d ago\n  \
                changed           29d ago\n"

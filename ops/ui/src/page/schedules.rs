@@ -85,7 +85,7 @@ fn rule(visit: &Visit, schedule: &Schedule) -> Markup {
             }
             td {
                 (text::count(schedule.runs, "run"))
-                @for (count, word) in [(schedule.failed, "failed"), (schedule.skipped, "skipped")] { @if count > 0 { ", " (text::number(count)) " " (word) } }
+                @for (count, word) in [(schedule.failed, "failed"), (schedule.skipped, "skipped"), (schedule.queued.unwrap_or(0), "queued")] { @if count > 0 { ", " (text::number(count)) " " (word) } }
                 @if let (Some(at), Some(id)) = (schedule.last_run_at, &schedule.last_run) { small { a href=(Address::invocation(id)) { "Last run " (text::ago(at)) } } }
                 @if let Some(fault) = &schedule.last_fault { small class="invalid" { (value::message(fault)) } }
             }

@@ -152,6 +152,7 @@ fn missed_runs_that_may_not_overlap_start_one_after_the_other() {
         world.advance(MINUTE / 2).await;
         for runs in 2..=4 {
             assert_eq!(counts(&world), Counts { runs, skipped: 0, failed: 0 });
+            assert_eq!(world.schedule(NAME).unwrap().row.queued, 4 - runs);
             assert_eq!(world.unfinished().len(), 1);
             world.crash().await;
             world.advance(MINUTE).await;
