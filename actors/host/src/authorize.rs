@@ -10,7 +10,7 @@ use abide_model::error::{HANDLER_PANIC, STATE_MISMATCH};
 use abide_model::hold::CodePhase;
 use abide_model::id::InvocationId;
 use abide_model::protocol::{Failure, Header, caller};
-use abide_sdk::__private::{EntrySource, take_caller_read};
+use abide_sdk::__private::{EntrySource, has_read_only_token_headers, take_caller_read};
 use abide_sdk::AccessRequest;
 use abide_sdk::service::Fields;
 use bytes::Bytes;
@@ -170,6 +170,14 @@ fn owner<P: Port>(env: &Env<P>, headers: &[Header]) -> Option<ResultOwner> {
     ResultOwner::of(headers).filter(|_| env.settings.format.has_authorization())
 }
 
+/// Records that the handler on this thread has just read its caller.
+fn make_private<P: Port>(env: &Env<P>, owner: &mut ResultOwner) {
+    if !owner.name.is_empty() {
+        // Older replicas would store the result without the exception.
+        owner.make_private(has_read_only_token_headers() && env.settings.format.has_key_lives());
+    }
+}
+
 /// Returns the owner of a result that goes to every allowed caller, for as long as the state of its key lasts.
 fn trusted_owner(fields: &Fields) -> ResultOwner {
     ResultOwner { is_trusted: true, needs_life: true, has_seen_state: !fields.is_empty(), ..ResultOwner::default() }
@@ -188,9 +196,11 @@ pub(crate) fn with_owner<P: Port>(
     if !request.may_be_stored || !(has_read_caller || service.authorizes(Some(handler))) {
         return outcome;
     }
-    if let Some(owner) = owner(env, request.headers) {
-        let is_private = has_read_caller && !owner.name.is_empty();
-        outcome.owner = Some(Box::new(ResultOwner { is_private, has_no_effects: outcome.is_failure(), ..owner }));
+    if let Some(mut owner) = owner(env, request.headers) {
+        if has_read_caller {
+            make_private(env, &mut owner);
+        }
+        outcome.owner = Some(Box::new(ResultOwner { has_no_effects: outcome.is_failure(), ..owner }));
     } else if service.authorizes(Some(handler)) && service.is_keyed() && env.settings.format.has_key_lives() {
         outcome.owner = Some(Box::new(trusted_owner(fields)));
     }
@@ -228,9 +238,9 @@ impl FlowOwner {
         Some(Self { owner: ResultOwner { has_no_effects, ..owner }, is_needed })
     }
 
-    pub(crate) fn note_caller_read(&mut self) {
+    pub(crate) fn note_caller_read<P: Port>(&mut self, env: &Env<P>) {
         self.is_needed = true;
-        self.owner.is_private = !self.owner.name.is_empty();
+        make_private(env, &mut self.owner);
     }
 
     pub(crate) fn note_effect(&mut self) {

@@ -59,6 +59,9 @@ pub struct ResultOwner {
     /// At most one [`crate::table::ObjectRow::life`] per part. Outside callers receive the result while all last.
     #[prost(fixed64, repeated, tag = "8")]
     pub lives: Vec<u64>,
+    /// Whether named tokens are exempt from `is_private`, because the handler read only the headers of such a token.
+    #[prost(bool, tag = "9")]
+    pub allows_tokens: bool,
 }
 
 impl ResultOwner {
@@ -79,6 +82,18 @@ impl ResultOwner {
             && caller::is_outside(headers)
             && caller::name(headers).unwrap_or_default() == self.name
             && caller::issuer(headers).unwrap_or_default() == self.issuer
+    }
+
+    /// Makes the result private. Named tokens stay exempt only while every call allows them.
+    pub fn make_private(&mut self, allows_tokens: bool) {
+        self.allows_tokens = allows_tokens && (self.allows_tokens || !self.is_private);
+        self.is_private = true;
+    }
+
+    /// Returns whether the handler's reads keep its result from another caller.
+    #[must_use]
+    pub fn excludes_other(&self, is_token: bool) -> bool {
+        self.is_private && !(self.allows_tokens && is_token)
     }
 
     /// Returns whether this is an outside caller other than the sender of `headers`.

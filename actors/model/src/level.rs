@@ -144,6 +144,8 @@ pub const QUEUED_RUNS: u8 = LEVEL_14;
 pub const JOINED_CALLS: u8 = LEVEL_14;
 /// Results can belong to a life of their key. Nodes check this level before they request that.
 pub const KEY_LIVES: u8 = LEVEL_14;
+/// A trusted send replaces the refused request that it has joined.
+pub const STANDBY_SENDS: u8 = LEVEL_14;
 /// Erasures cover the results of transactions and, if a handler starts them, the messages in flight.
 pub const COMPLETE_ERASURES: u8 = LEVEL_14;
 /// An object that was never written loses its row when its mailbox is empty.

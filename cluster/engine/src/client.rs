@@ -51,7 +51,7 @@ impl LocalTransport {
     async fn checked_target(&self, id: InvocationId) -> Result<Option<(Target, Requester)>, EngineError> {
         let Some(caller) = &self.caller else { return Ok(None) };
         let target = self.engine.inspection().target(id).await?.ok_or(EngineError::NotFound(id))?;
-        Ok(Some((target, Requester::new(Some(caller)))))
+        Ok(Some((target, Requester::vouched(caller))))
     }
 
     async fn authorize(&self, id: InvocationId, operation: AccessOperation) -> Result<(), TransportError> {

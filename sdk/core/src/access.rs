@@ -10,24 +10,29 @@ use crate::service::{Options, ServiceDescriptor};
 thread_local! {
     /// Whether a handler on this thread has read its caller since the last [`take_caller_read`].
     static CALLER_READ: Cell<bool> = const { Cell::new(false) };
+    static ONLY_HEADERS_READ: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Records that the running handler's result may depend on its caller.
 pub(crate) fn note_caller_read() {
     CALLER_READ.set(true);
+    ONLY_HEADERS_READ.set(false);
 }
 
 /// Like [`note_caller_read`], for a handler that reads ordinary headers.
 ///
 /// A rotated token has another name, and its retry must still get the result. Users keep their names, so the results
-/// of JWTs and of `acting_as` stay private.
+/// of JWTs and of `acting_as` need no such exception.
 pub(crate) fn note_headers_read(headers: &[Header]) {
-    let is_token = caller::name(headers).is_some()
-        && caller::issuer(headers).is_none()
-        && headers.iter().any(|header| header.key == caller::INGRESS_PATH_HEADER);
-    if !is_token {
-        note_caller_read();
+    if !CALLER_READ.replace(true) {
+        ONLY_HEADERS_READ.set(caller::is_token(headers));
     }
+}
+
+/// Returns whether the reads that [`take_caller_read`] has just reported were all of a named token's headers.
+#[must_use]
+pub fn has_read_only_token_headers() -> bool {
+    ONLY_HEADERS_READ.get()
 }
 
 /// Returns whether a handler on this thread has read its caller since the last call.

@@ -131,7 +131,7 @@ pub use turn::{OutgoingSend, Read, Turn, TurnStart};
 pub mod __private {
     pub use abide_macros::test;
 
-    pub use crate::access::take_caller_read;
+    pub use crate::access::{has_read_only_token_headers, take_caller_read};
     pub use crate::attempt::replay::MIGRATION_ENTRY;
     pub use crate::collection::fit::{CollectionField, EntryFit, collection_fields};
     pub use crate::collection::inline::{inline_entries, needs_level_13};

@@ -177,8 +177,8 @@ impl Turn {
     /// Request headers, in lower case. They include `authorization` and `cookie` unless the service or the node removes
     /// them ([`crate::service::Options::credentials`]).
     ///
-    /// Other callers can still receive the stored result of a named token, so that a retry survives its rotation. Use
-    /// [`Turn::caller`] if the result depends on the caller.
+    /// Reading them counts as [`Turn::caller`], except that named tokens still receive each other's stored results. A
+    /// retry therefore survives a rotation. Use [`Turn::caller`] if the result depends on the token.
     #[must_use]
     pub fn headers(&self) -> &[Header] {
         note_headers_read(&self.start.headers);

@@ -163,7 +163,7 @@ impl<P: Port> AttemptTask<P> {
                 let _ = take_caller_read();
                 let polled = poll(slot, &self.env, &mut idle_timer, &mut halt, cx);
                 if let Some(owner) = self.owner.as_mut().filter(|_| take_caller_read()) {
-                    owner.note_caller_read();
+                    owner.note_caller_read(&self.env);
                 }
                 polled
             })

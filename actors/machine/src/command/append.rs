@@ -93,6 +93,9 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, append: Append) -> Result<(),
     }
     if txn.has_level(level::AUTHORIZATION) {
         crate::rule::caller::update_owner(&mut attempt.row, append.owner);
+        if attempt.row.standby.is_some() && !crate::rule::refused::may_be_refused(&attempt.row) {
+            attempt.row.standby = None;
+        }
         if let Some(owner) = &mut attempt.row.owner {
             crate::rule::life::bind(txn, id, attempt.row.target.as_ref(), owner)?;
         }

@@ -265,6 +265,8 @@ pub(crate) fn answer_if_known<V: View>(
         }
         if let Some(sink) = &invoke.sink {
             notify::wait(txn, id, &mut row, sink.clone())?;
+        } else {
+            super::refused::keep_standby(txn, id, row, invoke);
         }
         return Ok(true);
     }

@@ -38,7 +38,9 @@ pub(crate) fn attribute_stored<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId,
 pub(crate) fn update_owner(row: &mut InvocationRow, reported: Option<Box<ResultOwner>>) {
     match (&mut row.owner, reported) {
         (Some(known), reported) => {
-            known.is_private |= reported.as_ref().is_some_and(|owner| owner.is_private);
+            if let Some(private) = reported.as_ref().filter(|owner| owner.is_private) {
+                known.make_private(private.allows_tokens);
+            }
             if let Some(reported) = reported.as_ref().filter(|_| known.lives.is_empty()) {
                 known.needs_life |= reported.needs_life;
                 known.has_seen_state |= reported.has_seen_state;

@@ -71,6 +71,9 @@ pub(crate) fn end<V: View>(
     }
     if let Some(owner) = &mut outcome.owner {
         super::life::bind_result(txn, id, row, owner)?;
+        if let Some(standby) = &row.standby {
+            super::refused::resend(txn, standby, &outcome)?;
+        }
     }
     part::name_in_failure(row, &mut outcome, cause);
     forget_timers(txn, id, row)?;

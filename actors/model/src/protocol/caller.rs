@@ -51,6 +51,14 @@ pub fn is_outside(headers: &[Header]) -> bool {
     headers.iter().any(|header| header.key == INGRESS_PATH_HEADER || header.key == HEADER)
 }
 
+/// Returns whether a named token sent the request to the ingress. Unlike a user, it gets a new name when it is rotated.
+#[must_use]
+pub fn is_token(headers: &[Header]) -> bool {
+    name(headers).is_some()
+        && issuer(headers).is_none()
+        && headers.iter().any(|header| header.key == INGRESS_PATH_HEADER)
+}
+
 /// Returns whether the header `key` describes the sender of a request, so that only the platform may set it.
 #[must_use]
 pub fn is_reserved(key: &str) -> bool {

@@ -176,6 +176,9 @@ pub struct InvocationRow {
     /// The [`Outcome::owner`] of a flow's result. Since [`crate::level::AUTHORIZATION`].
     #[prost(message, optional, boxed, tag = "70")]
     pub owner: Option<Box<crate::authorization::ResultOwner>>,
+    /// A trusted send with the same id, which runs if this request is refused. Since [`crate::level::STANDBY_SENDS`].
+    #[prost(message, optional, boxed, tag = "71")]
+    pub standby: Option<Box<Invoke>>,
 }
 
 impl InvocationRow {

@@ -52,6 +52,13 @@ impl Requester {
         Self { headers }
     }
 
+    /// Describes the user for which an in-process client acts.
+    pub(crate) fn vouched(identity: &Identity) -> Self {
+        let mut headers = Vec::new();
+        permission::add_caller(&mut headers, identity);
+        Self { headers }
+    }
+
     fn of(headers: &[Header]) -> Self {
         Self { headers: headers.iter().filter(|header| caller::is_reserved(&header.key)).cloned().collect() }
     }
@@ -235,7 +242,8 @@ impl Authorizer {
         permission: Permission,
     ) -> Result<bool, Refusal> {
         let Some(owner) = &outcome.owner else { return Ok(true) };
-        if owner.is_foreign_to(&requester.headers) && (owner.is_private || permission == Permission::OwnResults) {
+        let is_private = owner.excludes_other(caller::is_token(&requester.headers));
+        if owner.is_foreign_to(&requester.headers) && (is_private || permission == Permission::OwnResults) {
             return Ok(false);
         }
         let is_harmless = owner.is_sender_of(&requester.headers) && holds_no_data(outcome);
@@ -265,6 +273,7 @@ impl Authorizer {
         submission: &mut TurnSubmission,
     ) -> Result<Pending, Refusal> {
         let sender = ResultOwner::of(&invoke.headers);
+        let is_token = caller::is_token(&invoke.headers);
         let pending = self.router.invoke_with(partition, form, invoke, submission)?;
         let cluster = self.router.cluster().clone();
         Ok(Pending::from_future(async move {
@@ -279,7 +288,7 @@ impl Authorizer {
                 let checked = check_not_elsewhere(&cluster, &descriptor.name, &descriptor.handlers[handler].name);
                 checked.map_err(Refusal::after_write)?;
             }
-            if other.is_some_and(|owner| owner.is_private) {
+            if other.is_some_and(|owner| owner.excludes_other(is_token)) {
                 // No headers name the owner, so this tests only for a refusal without effects.
                 let has_run = !completion.outcome.refused_another_caller(&[]);
                 return if has_run { Ok(withheld(completion.invocation)) } else { Err(id_held()) };

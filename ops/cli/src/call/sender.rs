@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use abide_model::batch::ItemResult;
-use abide_model::error::{RESULT_OMITTED, RETRY_TOO_LATE};
+use abide_model::error::{RESULT_OMITTED, RESULT_WITHHELD, RETRY_TOO_LATE};
 use abide_model::id::Millis;
 use abide_model::limits::BATCH_ITEMS_MAX;
 use ureq::http::Method;
@@ -193,6 +193,12 @@ impl<'a> LineSender<'a> {
                 }
                 line.record.state = LineState::Succeeded;
                 self.report.counts.succeeded += 1;
+            }
+            // `--retry-failed` must not run this line again.
+            Some(error) if error.has_code(RESULT_WITHHELD) => {
+                line.record.state = LineState::Succeeded;
+                self.report.counts.skipped += 1;
+                self.report.note(line.number, "it ran, but its result is withheld and may be a failure");
             }
             Some(error) if error.is_from_invocation() => {
                 line.record.state = LineState::Failed;

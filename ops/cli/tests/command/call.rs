@@ -132,6 +132,15 @@ fn description_names_the_flows_that_inherit_eager_steps() {
 }
 
 #[test]
+fn line_with_a_withheld_result_never_runs_again() {
+    let node = TillNode::start();
+    let withheld = r#"[{"error":{"code":410,"message":"","source":"invocation","abide_code":"AB0435"}}]"#;
+    let proxy = FakeServer::scripted(&[("GET", 404, ""), ("POST", 200, withheld)]);
+    assert_reports(&node.import(&format!("Till/a/add --ingress {}", proxy.addr), "1\n"), 0, &["line 1: it ran"]);
+    assert_eq!(node.import("Till/a/add --retry-failed", "1\n").json()["skipped"], 1);
+}
+
+#[test]
 fn repeated_import_runs_only_corrected_and_new_lines() {
     let node = TillNode::start();
     let add = |lines| node.import("Till/a/add", lines);

@@ -185,6 +185,7 @@ fn expected(part: &PartitionModel, id: InvocationId, inv: &InvocationModel) -> I
         moves_collections: inv.has_written_entries,
         is_timer: false,
         owner: None,
+        standby: None,
     }
 }
 

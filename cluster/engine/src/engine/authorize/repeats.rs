@@ -5,7 +5,7 @@
 //! | the caller's own | a withheld result, or "previously accepted" | "previously accepted" |
 //! | the caller's own, refused at its start | 403 | 403 |
 //! | another caller's, which has begun | 403 | "previously accepted" |
-//! | another caller's, which may still be refused | 403 | 409, unless it has the same input and is still allowed |
+//! | another caller's, which may still be refused | 403 | 409, unless that is an allowed send with the same input |
 //! | erased | 410 | 410 |
 
 use abide_host::{Completion, Refusal};
@@ -24,6 +24,7 @@ use crate::request::Accepted;
 /// The request that holds an id.
 struct EarlierRequest {
     is_own: bool,
+    is_send: bool,
     execute_at: Option<Millis>,
     stage: RequestStage,
 }
@@ -104,8 +105,8 @@ impl Authorizer {
                 Err(id_held())
             }
             RequestStage::Waiting(first) if caller::is_outside(&first.headers) => {
-                // A retry with a rotated token has the same input.
-                if first.value.unwrap_or_default().content != input {
+                // A retry with a rotated token has the same input. Only a send keeps it in a dead letter if refused.
+                if !earlier.is_send || first.value.unwrap_or_default().content != input {
                     return Err(id_held());
                 }
                 let first = Requester::of(&first.headers);
@@ -159,7 +160,7 @@ impl Authorizer {
             let is_own = ResultOwner::of(&input.headers).is_some_and(|sender| sender.is_sender_of(headers));
             let has_begun = row.owner.is_some_and(|owner| !owner.has_no_effects);
             let stage = if has_begun { RequestStage::Begun } else { RequestStage::Waiting(input) };
-            return Ok(Some(EarlierRequest { is_own, execute_at: time(row.execute_at), stage }));
+            return Ok(Some(EarlierRequest { is_own, is_send: row.one_way, execute_at: time(row.execute_at), stage }));
         }
         let Some(row) = self.reader.leader_row::<Completions>(partition, id).await? else { return Ok(None) };
         let outcome = row.outcome.unwrap_or_default();
@@ -167,12 +168,13 @@ impl Authorizer {
             Some(owner) => owner.is_sender_of(headers),
             None => caller::name(headers) == Some(row.caller.as_str()),
         };
-        Ok(Some(EarlierRequest { is_own, execute_at: time(row.execute_at), stage: RequestStage::Ended(outcome) }))
+        let stage = RequestStage::Ended(outcome);
+        Ok(Some(EarlierRequest { is_own, is_send: row.one_way, execute_at: time(row.execute_at), stage }))
     }
 }
 
 pub(super) fn id_held() -> Refusal {
     let text = "a request of another caller held this idempotency key or workflow key, and has not run; nothing was \
-                accepted, so retry later or use another key";
+                accepted, so retry later";
     Refusal::Invalid(Failure::coded(409, CONFLICT, text))
 }

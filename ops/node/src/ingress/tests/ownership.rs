@@ -298,6 +298,11 @@ async fn retry_with_a_rotated_token_gets_its_result_or_learns_that_it_ran() {
     let retry = desk.response(Some(&new), &draw).await;
     assert_eq!((status(&retry), retry.lines().last()), ("200", first.lines().last()));
 
+    let user = desk.client.acting_as("eve", &[]).unwrap();
+    assert!(user.service::<Mirror>().draw().idempotency_key("k").await.unwrap_err().is_withheld());
+    let id = InvocationId::idempotent("Mirror", None, "draw", "k");
+    assert_eq!(user.invocation(id).output::<String>().await.unwrap_err().code(), 403);
+
     let show = RouteRequest { line: "POST /Mirror/show", ..draw };
     desk.response(Some(&old), &show).await;
     let retry = desk.response(Some(&new), &show).await;

@@ -107,3 +107,32 @@ async fn waiting_send_of_a_former_owner_swallows_no_request(world: World) {
     assert_refused(note("ada", "same").send().await);
     assert_eq!(note("bob", "other").await.unwrap(), 2);
 }
+
+#[abide::test(bind(Ticket), crash_at_every_commit)]
+async fn trusted_send_that_joins_a_waiting_request_runs_only_if_that_is_refused(world: World) {
+    let ada = open_for_ada(&world).await;
+    let trusted = world.client().object::<Ticket>("1");
+    for (owner, notes) in [("ada", 2), ("bob", 3)] {
+        ada.note("outside".into()).idempotency_key(owner).send_after(MINUTE).await.unwrap();
+        ada.hand_over("ada".into()).idempotency_key(owner).send_after(MINUTE).await.unwrap();
+        trusted.note("trusted".into()).idempotency_key(owner).send().await.unwrap();
+        trusted.hand_over("ada".into()).idempotency_key(owner).send().await.unwrap();
+        assign(&world, owner).await;
+        world.advance(MINUTE * 2).await;
+        assert_eq!(ada.count().await.unwrap(), notes);
+    }
+}
+
+#[abide::test(bind(Ticket))]
+async fn send_does_not_join_a_waiting_call_of_another_caller(world: World) {
+    let note = |name| ticket(&world, name).note("same".into()).idempotency_key("k");
+    let ada = open_for_ada(&world).await;
+    ada.invite("bob".into()).await.unwrap();
+    ada.hold().send().await.unwrap();
+    let (called, sent) = tokio::join!(note("ada"), async {
+        world.advance(SECOND).await;
+        note("bob").send().await
+    });
+    assert_eq!(called.unwrap(), 2);
+    assert_eq!(sent.unwrap_err().code(), 409);
+}
