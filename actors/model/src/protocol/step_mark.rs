@@ -5,18 +5,18 @@ use prost::Message;
 use super::RawMessage;
 
 /// The encoding of [`StepMark::is_present`], which ends a marked payload.
-const SUFFIX: [u8; 3] = [0xD0, 0x3E, 0x01];
+const SUFFIX: [u8; 3] = [0x90, 0x7D, 0x01];
 
-/// Fields that follow those of any command. The command's own type ignores them.
+/// Fields that follow those of any command. Their tags lie above the commands' own extensions, which start at 1000.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct StepMark {
     /// The step's completion id.
-    #[prost(uint32, tag = "1000")]
+    #[prost(uint32, tag = "2000")]
     pub step: u32,
     /// Describes the step's use of the flow's context.
-    #[prost(string, tag = "1001")]
+    #[prost(string, tag = "2001")]
     pub mistake: String,
-    #[prost(bool, tag = "1002")]
+    #[prost(bool, tag = "2002")]
     is_present: bool,
 }
 

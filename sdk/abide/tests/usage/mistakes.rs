@@ -92,6 +92,19 @@ impl Novice {
         cx.sleep(MINUTE).await
     }
 
+    async fn signalled(&self, cx: &mut Flow) -> Result<u8, Terminal> {
+        cx.run("work", || async { Ok(cx.send_signal(cx.id(), "go", &7)?) }).await?;
+        cx.sleep(MINUTE).await?;
+        cx.timeout(MINUTE, cx.signal("go")).await?
+    }
+
+    async fn unpolled(&self, cx: &mut Flow) -> Result<(), Terminal> {
+        let mut step = Box::pin(cx.run("work", || tokio::time::sleep(2 * SECOND).map(Ok)).limit(VAN));
+        cx.race(&mut step, cx.sleep(SECOND)).await;
+        cx.sleep(MINUTE).await?;
+        step.await
+    }
+
     async fn count(&self, cx: &mut Flow) {
         self.keys.lock().unwrap().insert((0, cx.random_u128()));
     }
@@ -184,6 +197,17 @@ async fn flow_that_a_step_has_blocked_names_the_mistake_in_its_failure(world: Wo
         let failure = world.invocation(id).unwrap().last_failure.clone().unwrap();
         assert!(failure.message.contains(&format!("step `work` {action}")), "{failure:?}");
     }
+}
+
+#[abide::test(bind(Novice))]
+async fn signal_from_a_step_arrives(world: World) {
+    assert_eq!(world.client().service::<Novice>().signalled().await.unwrap(), 7);
+}
+
+#[abide::test(bind(Novice))]
+async fn suspension_with_a_running_step_is_reported(world: World) {
+    world.client().service::<Novice>().unpolled().await.unwrap();
+    assert_one_mistake(&world, "no longer polls");
 }
 
 #[abide::test(bind(Novice))]

@@ -80,6 +80,30 @@ impl Worker {
         cx.race(self.fail_hourly(cx, attempts), branch).await;
     }
 
+    /// Races a failing step against steps that follow each other without a wait.
+    async fn busy(&self, cx: &mut Flow, attempts: u32) {
+        cx.race(self.fail_hourly(cx, attempts), self.perform(cx, vec![('a', 40, 0, None); 4])).await;
+    }
+
+    /// Races a failing step against a loop that sleeps while its other steps run.
+    async fn looping(&self, cx: &mut Flow) {
+        let branch = async {
+            cx.sleep(SECOND).await.unwrap();
+            let start = |(name, seconds)| self.perform(cx, vec![(name, seconds, 0, None)]);
+            let mut steps: FuturesUnordered<_> = [('a', 2), ('b', 4), ('c', 6)].into_iter().map(start).collect();
+            while steps.next().await.is_some() {
+                cx.sleep(SECOND).await.unwrap();
+            }
+        };
+        cx.race(self.fail_hourly(cx, 5), branch).await;
+    }
+
+    /// Has more failing steps than a flow stores. The first one has a short delay.
+    async fn crowded(&self, cx: &mut Flow) {
+        let hourly = cx.join_all((0..1_000).map(|_| self.fail_hourly(cx, 5)));
+        cx.race(self.perform(cx, vec![('a', 0, 2, None)]), hourly).await;
+    }
+
     async fn unordered(&self, cx: &mut Flow, steps: Vec<Plan>) -> Result<(), Terminal> {
         let all: FuturesUnordered<_> = steps.into_iter().map(|step| self.perform(cx, vec![step])).collect();
         cx.timeout(600 * SECOND, all.collect::<Vec<_>>()).await?.into_iter().collect()
@@ -179,6 +203,35 @@ fn branch_beside_a_paused_or_waiting_step_continues_without_running_it() {
         });
         assert_eq!(started, "haaallcz");
     }
+}
+
+#[test]
+fn failure_beside_a_chain_of_steps_is_stored_before_the_chain_ends() {
+    for attempts in [1, 5] {
+        let started = started_during(async |world| {
+            let id = world.client().service::<Worker>().busy(attempts).send().await.unwrap().id;
+            world.advance(90 * SECOND).await;
+            assert!(world.invocation(id).unwrap().last_failure.is_some());
+            world.advance(75 * SECOND).await;
+            assert!(world.unfinished().is_empty());
+        });
+        assert_eq!(started, "haaaa");
+    }
+}
+
+#[test]
+fn unpolled_steps_beside_a_waiting_step_run_once() {
+    let started = started_during(async |world| world.client().service::<Worker>().looping().await.unwrap());
+    assert_eq!(started, "habc");
+}
+
+#[test]
+fn step_beyond_the_stored_ones_keeps_its_delay() {
+    let started = started_during(async |world| {
+        world.client().service::<Worker>().crowded().send().await.unwrap();
+        world.advance(5 * SECOND).await;
+    });
+    assert_eq!(started.matches('h').count(), 1_000);
 }
 
 #[test]

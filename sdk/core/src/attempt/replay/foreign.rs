@@ -30,6 +30,9 @@ impl Attempt {
             if Arc::strong_count(&counted) > 1 {
                 replay.report(FlowMistake::ForeignSuspension);
             }
+            if replay.runs_step() {
+                replay.report(FlowMistake::UnpolledStep);
+            }
         }
         progress
     }

@@ -42,6 +42,11 @@ pub(super) enum FlowMistake {
          `cx.timeout`, `cx.sleep` or `cx.run`"
     )]
     ForeignSuspension,
+    #[error(
+        "the flow is suspended with a running step that it no longer polls, so the step runs again: await the step, \
+         or collect its stream, before other operations"
+    )]
+    UnpolledStep,
 }
 
 #[derive(Default)]

@@ -232,6 +232,11 @@ impl Operations {
         self.ops.iter().filter(|(_, op)| op.is_blocking() && op.kind != OpKind::Timeout).map(|(id, _)| *id)
     }
 
+    /// Returns whether the code awaits more than steps and their timeouts.
+    pub(super) fn awaits_more_than_steps(&self) -> bool {
+        self.ops.values().any(|op| op.is_blocking() && !matches!(op.kind, OpKind::Step | OpKind::Timeout))
+    }
+
     fn callee_ids(&self) -> impl Iterator<Item = &Op> {
         self.children.values().filter_map(|id| self.ops.get(id))
     }

@@ -20,6 +20,9 @@ use crate::retry_after::RetryAfter;
 /// Replaces a failure's text that the row had no room for.
 const OMITTED_MESSAGE: &str = "a step has failed in an earlier attempt";
 
+/// Time after a failure during which other steps still start, in ms. Only the end of the attempt stores the failure.
+const UNSTORED_MS_MAX: u64 = 60_000;
+
 /// The retries that a failed attempt passes on.
 pub struct RetryReport {
     /// The host sets [`RetryWake::seen`].
@@ -37,6 +40,8 @@ pub(super) struct RetrySchedule {
     failed: BTreeSet<(u64, u32)>,
     /// Likewise, for the steps that have failed earlier and were polled before their time.
     deferred: BTreeSet<(u64, u32)>,
+    /// The times from which each of `failed` needs the next attempt, with its completion id.
+    deadlines: BTreeSet<(u64, u32)>,
     /// The completion ids of the timeouts that a panic has dropped.
     unwound: Vec<u32>,
     report: Option<RetryReport>,
@@ -72,6 +77,7 @@ impl Replay {
         };
         let schedule = self.retries.get_or_insert_default();
         schedule.failed.insert((due, completion));
+        schedule.deadlines.insert((due.min(now.plus(UNSTORED_MS_MAX).0), completion));
         schedule.steps.insert(completion, StepRetry { completion, failures, due, message: failure.message });
     }
 
@@ -100,11 +106,11 @@ impl Replay {
         }
     }
 
-    /// Returns whether a retry is due and needs the next attempt. New steps would delay it.
+    /// Returns whether a retry is due, or a failure has to be stored. New steps would delay that.
     #[inline]
-    pub(super) fn has_due_retry(&self) -> bool {
+    pub(super) fn needs_next_attempt(&self) -> bool {
         let Some(schedule) = &self.retries else { return false };
-        schedule.failed.range(..=(self.now().0, u32::MAX)).any(|(_, completion)| self.is_open(*completion))
+        schedule.deadlines.range(..=(self.now().0, u32::MAX)).any(|(_, completion)| self.is_open(*completion))
     }
 
     #[inline]
@@ -122,19 +128,31 @@ impl Replay {
         }
         let schedule = self.retries.as_ref()?;
         let open = |(_, completion): &(u64, u32)| schedule.steps.get(completion).filter(|_| self.is_open(*completion));
+        let newly_failed = schedule.failed.iter().find_map(open);
+        let is_repeated = newly_failed.is_none();
+        if is_repeated && self.may_return_to_running_steps() {
+            return None;
+        }
+
         let steps = stored(schedule.steps.values().filter(|step| self.is_open(step.completion)));
         let waiting: BTreeSet<u32> = schedule.failed.union(&schedule.deferred).map(|(_, step)| *step).collect();
         let earliest = schedule.failed.union(&schedule.deferred).find_map(open)?;
-        // A step that is not stored fails for the first time in every attempt, so it must not set the pace.
-        let stored_waiting = steps.iter().filter(|step| waiting.contains(&step.completion));
-        let due = stored_waiting.map(|step| step.due).min().unwrap_or(earliest.due);
+        let due = if steps.len() == COUNTED_STEPS_MAX {
+            // Further steps run in every attempt, so all share the longest delay. They also lose their counts, so only
+            // the stored steps can pause the flow.
+            let has_retry = steps.iter().any(|step| step.due != StepRetry::NEVER);
+            let due_times = schedule.failed.union(&schedule.deferred).filter_map(open).map(|step| step.due);
+            due_times.filter(|due| has_retry && *due != StepRetry::NEVER).max().unwrap_or(StepRetry::NEVER)
+        } else if self.steps.is_start_requested() && self.needs_next_attempt() {
+            earliest.due.min(self.now().0)
+        } else {
+            earliest.due
+        };
         let next = match due {
             StepRetry::NEVER => Next::Pause(true),
             due => Next::RetryAfter(due.saturating_sub(self.now().0)),
         };
 
-        let newly_failed = schedule.failed.iter().find_map(open);
-        let is_repeated = newly_failed.is_none();
         let shown = newly_failed.unwrap_or(earliest);
         let failure = Failure::new(500, if shown.message.is_empty() { OMITTED_MESSAGE } else { &shown.message });
         self.failures.set_reported(shown.failures);
@@ -145,6 +163,12 @@ impl Replay {
         let retries = Box::new(StepRetries { steps, wake: Some(RetryWake { awaiting, seen: 0, due }) });
         self.retries.as_mut()?.report = Some(RetryReport { retries, is_repeated });
         Some(AttemptFailure { failure, next: Some(next) })
+    }
+
+    /// Returns whether the code has left running steps for another operation, as in a loop over a `buffered` stream.
+    /// Ending the attempt would repeat them. A flow that could be suspended must end it, or no timer would be set.
+    fn may_return_to_running_steps(&self) -> bool {
+        self.runs_step() && self.ops.awaits_more_than_steps() && !self.permits.polls.is_stalled_with_permit()
     }
 
     /// Remembers a timeout that a panic drops. It may cover the step that has panicked.

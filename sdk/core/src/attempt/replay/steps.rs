@@ -40,6 +40,10 @@ impl StepStarts {
         self.blocked = true;
     }
 
+    pub(super) fn is_start_requested(&self) -> bool {
+        self.blocked
+    }
+
     pub(super) fn running(&self) -> usize {
         self.running
     }
@@ -119,7 +123,7 @@ impl Replay {
     fn is_caught_up(&self) -> bool {
         !self.is_replaying()
             && !self.has_failed_step()
-            && !self.has_due_retry()
+            && !self.needs_next_attempt()
             && self.results.next(&self.ops).is_none()
     }
 
