@@ -95,7 +95,7 @@ impl ScriptedHistory {
 
     /// Gives the last operation to Bob.
     fn by_bob(mut self) -> Self {
-        self.operations.last_mut().unwrap().user = BinderUser::Bob;
+        self.operations.last_mut().expect("the history has this operation").user = BinderUser::Bob;
         self
     }
 
