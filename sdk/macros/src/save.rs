@@ -2,7 +2,7 @@
 
 use proc_macro2::TokenStream;
 use quote::quote;
-use syn::{Expr, ExprLit, ExprPath, ItemStruct, Lit, Meta};
+use syn::{Attribute, Expr, ExprLit, ExprPath, ItemStruct, Lit, Meta};
 
 use crate::layout::{option_name, serde_options, stored_name};
 
@@ -58,7 +58,7 @@ pub(crate) fn comparison(item: &ItemStruct) -> TokenStream {
     let support = quote!(::abide::__private::macro_support);
     let comparisons = item.fields.iter().filter_map(|field| {
         let is_skipped = serde_options(&field.attrs).iter().any(|option| SKIPS.contains(&option_name(option).as_str()));
-        let may_be_skipped = field.attrs.iter().any(|attribute| attribute.path().is_ident("cfg_attr"));
+        let may_be_skipped = field.attrs.iter().any(may_skip);
         let ident = field.ident.as_ref().filter(|_| !is_skipped && !may_be_skipped && !is_packed(item))?;
         let name = stored_name(item, field).unwrap_or_else(|| ident.to_string());
         let conditions = field.attrs.iter().filter(|attribute| attribute.path().is_ident("cfg"));
@@ -77,6 +77,13 @@ pub(crate) fn comparison(item: &ItemStruct) -> TokenStream {
             #(#comparisons)*
         }
     }
+}
+
+/// Returns whether `attribute` is a `cfg_attr` that can skip or remove its field.
+fn may_skip(attribute: &Attribute) -> bool {
+    let text = quote!(#attribute).to_string();
+    let mut words = text.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
+    attribute.path().is_ident("cfg_attr") && words.any(|word| word == "cfg" || SKIPS.contains(&word))
 }
 
 /// Returns whether the struct forbids references to its fields.
