@@ -88,6 +88,7 @@ mod index;
 mod json;
 mod payload;
 mod random;
+mod redact;
 mod registry;
 mod released;
 mod remote_turn;

@@ -35,7 +35,7 @@ pub use crate::state::saving::{
     DescribedField, NamedField, OtherField, describes_fields, save, store_omitted, stores_omitted,
 };
 pub use crate::turn::{Read, Turn};
-use crate::wire;
+use crate::{redact, wire};
 
 /// Result of [`Handlers::flow`].
 pub type LocalFuture<'a> = Pin<Box<dyn Future<Output = HandlerResult> + 'a>>;
@@ -175,7 +175,7 @@ pub fn with_argument<A: Serialize + DeserializeOwned, C, T, E>(
 pub fn argument<T: DeserializeOwned + 'static>(handler: &str, input: &Bytes) -> Result<T, Failure> {
     wire::parse(input).map_err(|reason| {
         let found = if input.is_empty() { " (the body is empty)" } else { "" };
-        Failure::new(400, format!("argument of `{handler}`: {reason}{found}"))
+        Failure::new(400, format!("argument of `{handler}`: {}{found}", redact::without_value(&reason)))
     })
 }
 
@@ -211,7 +211,9 @@ pub fn answer_result<T: Serialize + 'static, E>(
 
 /// Encodes a handler's own error.
 pub fn failure_of<E: HandlerError>(error: E) -> Failure {
-    crate::error::encode_error(&error)
+    let mut failure = crate::error::encode_error(&error);
+    redact::returned_error(&mut failure.message);
+    failure
 }
 
 /// Reports a handler index that does not match the called method.

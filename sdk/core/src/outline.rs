@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub use self::decoding::{decoding_losses, first_undecoded, ignored_members};
-pub(crate) use self::decoding::{record_losses, undecoded};
+pub(crate) use self::decoding::{is_checking, record_losses, undecoded};
 pub(crate) use self::origin::derived_name;
 pub(crate) use self::probe::sample_text;
 pub use self::shape::{Member, Shape};

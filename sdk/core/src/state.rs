@@ -23,6 +23,7 @@ pub(crate) mod writer;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::redact::without_value;
 use crate::service::Fields;
 
 /// The bounds on an object's struct: it converts to and from stored fields, and has a default value.
@@ -34,9 +35,9 @@ pub trait State: Serialize + DeserializeOwned + Default {}
 
 impl<T: Serialize + DeserializeOwned + Default> State for T {}
 
-/// An error from encoding or decoding an object's state.
+/// An error from encoding or decoding an object's state. Its text omits the stored value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("state of `{object}`{}: {reason}{}", in_field(.field), found_text(.found))]
+#[error("state of `{object}`{}: {}", in_field(.field), without_value(.reason))]
 pub struct StateError {
     /// Name of the object type.
     pub object: String,
@@ -52,11 +53,15 @@ fn in_field(field: &Option<String>) -> String {
     field.as_ref().map(|field| format!(", field `{field}`")).unwrap_or_default()
 }
 
-fn found_text(found: &Option<String>) -> String {
-    found.as_ref().map(|found| format!("; found `{found}`")).unwrap_or_default()
-}
-
 impl StateError {
+    /// Returns the text with the stored value, for users who may read the state.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_value(&self) -> String {
+        let found = self.found.as_ref().map(|found| format!("; found `{found}`")).unwrap_or_default();
+        format!("state of `{}`{}: {}{found}", self.object, in_field(&self.field), self.reason)
+    }
+
     /// Sets the name of the object type.
     #[must_use]
     pub fn of(self, name: &str) -> Self {
@@ -218,7 +223,7 @@ mod tests {
     fn errors_name_the_field_and_value() {
         let error = decode_fields::<Account>(&fields(&[("balance", "\"much\"")])).unwrap_err();
         assert_eq!(error.field.as_deref(), Some("balance"));
-        let text = error.to_string();
+        let text = error.with_value();
         assert!(text.contains("`Account`, field `balance`") && text.contains("found `\"much\"`"), "{text}");
         let error = encode_fields(&Wrapper(1)).unwrap_err();
         assert!(error.to_string().contains("named fields"), "{error}");

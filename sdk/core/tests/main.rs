@@ -4,6 +4,7 @@
 extern crate abide_sdk as abide;
 
 mod chaos;
+mod diagnostics;
 mod eager;
 mod flow;
 mod foreign;

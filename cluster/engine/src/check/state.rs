@@ -47,7 +47,7 @@ pub(super) fn check_object(
             return tally.add(Unreadable, whole, item, &error.reason, USE_READER);
         }
         let place = Place { service, subject: error.field.as_deref().unwrap_or_default() };
-        tally.add(Unreadable, place, item, &error.to_string(), CONVERT_FIELD);
+        tally.add(Unreadable, place, item, &error.with_value(), CONVERT_FIELD);
     };
     let heads = collection_heads(object);
     let compare = |fields: &Fields| EntrySource::attach(Some(&heads), || compare_state(code, fields));

@@ -213,6 +213,7 @@ pub(super) fn decode_replaced<T: DeserializeOwned>(json: &[u8]) -> Option<T> {
 
 pub(super) fn misfit<T>(error: &dyn std::fmt::Display) -> ! {
     let name = std::any::type_name::<T>();
+    let error = crate::redact::without_value(&error.to_string());
     panic!("{STATE_MISMATCH}: a stored entry is not a `{name}`: {error}; convert it with the collection's `migrate`")
 }
 

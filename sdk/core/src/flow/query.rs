@@ -96,6 +96,7 @@ async fn run_query<T: DeserializeOwned>(slot: Option<Rc<QuerySlot>>, draft: Quer
     let answer = answer.await.and_then(|answer| qualify_keys(&query, answer)).map_err(step_error)?;
     // Another build may have stored a variant that this one lacks, so a deploy can resolve the failure.
     serde_json::from_slice(&answer)
+        .map_err(|error| crate::redact::without_value(&error.to_string()))
         .map_err(|error| StepError::retryable(format!("a stored value does not fit this build's type: {error}")))
 }
 

@@ -28,6 +28,11 @@ pub fn ignored_members<T>(work: impl FnOnce() -> T) -> (T, BTreeSet<String>) {
     (result, unread.map(|loss| loss.path.trim_start_matches('.').to_owned()).collect())
 }
 
+/// Returns whether this thread is inside [`decoding_losses`].
+pub(crate) fn is_checking() -> bool {
+    FINDS_LOSSES.get()
+}
+
 /// Calls `find` only inside [`decoding_losses`].
 #[inline]
 pub(crate) fn record_losses(json: &[u8], find: fn(&[u8]) -> BTreeSet<Loss>) {

@@ -31,7 +31,7 @@ pub enum StateEditError {
     OtherCollection { field: String },
     #[error("field `{field}` must keep the keys and the lengths of lists in its `rest`")]
     ChangedRest { field: String },
-    #[error("{0}")]
+    #[error("{}", .0.with_value())]
     Unreadable(StateError),
     #[error("state of `{object}`, field `{field}`: expected a finite number")]
     NotFinite { object: String, field: String },

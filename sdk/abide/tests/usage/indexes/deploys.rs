@@ -93,7 +93,8 @@ async fn renamed_type_with_new_variants_answers_before_and_after_a_rollback(worl
     assert_fails(client.find(Task::by_stage()).await, r#"object "new": unknown variant `Review`"#);
     let id = client.service::<Report>().list(10).send().await.unwrap().id;
     world.advance(MINUTE).await;
-    assert!(world.invocation(id).unwrap().summary.last_failure.unwrap().message.contains("`Review`"));
+    let message = world.invocation(id).unwrap().summary.last_failure.unwrap().message;
+    assert!(message.contains("unknown variant, expected") && !message.contains("Review"), "{message}");
     world.erase::<Task>("new").await.unwrap();
     assert_eq!(client.invocation(id).attach::<Vec<String>>().await.unwrap(), ["t0000", "t0001", "done"]);
 }

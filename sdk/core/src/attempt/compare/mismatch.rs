@@ -73,6 +73,7 @@ fn both_values(difference: &Difference) -> String {
 }
 
 pub(crate) fn other_type(what: &str, reason: &str) -> Failure {
+    let reason = crate::redact::without_value(reason);
     failure(format!(
         "journal mismatch: the recorded result of {what} does not fit its type: {reason}. A new field needs \
          `#[serde(default)]`, and a renamed one `#[serde(alias)]`. {REMEDY}"

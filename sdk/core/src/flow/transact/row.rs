@@ -141,7 +141,7 @@ fn outcome<T: DeserializeOwned + 'static>(row: &PgRow) -> Result<Result<T, Termi
     }
     let json = row.try_get::<Option<&[u8]>, _>("value")?.ok_or_else(ended_by_action)?;
     let unreadable = |reason| format!("the step has committed a value of another type: {reason}");
-    Ok(Ok(wire::decode(json).map_err(unreadable)?))
+    Ok(Ok(wire::decode(json).map_err(|reason| unreadable(crate::redact::without_value(&reason)))?))
 }
 
 fn after_action(error: sqlx::Error) -> StepError {

@@ -1,0 +1,27 @@
+//! Removes values from decoding errors, because the role `view` can read and search the messages of failures.
+
+use crate::outline::is_checking;
+
+/// The starts of serde's messages that quote a value.
+const QUOTING_ERRORS: [&str; 3] = ["invalid type: ", "invalid value: ", "unknown variant "];
+/// Parts of the decoding errors that a flow receives.
+const RECEIVED_ERRORS: [&str; 2] = ["the value does not fit its type: ", " is not a `"];
+
+/// Keeps the kind of the value, the expected type and the position. A check before a deploy also keeps the value.
+pub(crate) fn without_value(error: &str) -> String {
+    let redacted = || {
+        let start = QUOTING_ERRORS.iter().filter_map(|text| error.find(text)).min()?;
+        // The value may contain this separator too.
+        let end = error.rfind(", expected ").filter(|end| *end > start).unwrap_or(error.len());
+        let quote = start + error[start..end].find(['`', '"'])?;
+        Some(format!("{}{}", error[..quote].trim_end(), &error[end..]))
+    };
+    redacted().filter(|_| !is_checking()).unwrap_or_else(|| error.to_owned())
+}
+
+/// Redacts a decoding error that a flow returns. The flow receives the whole text, because its journal may depend on it.
+pub(crate) fn returned_error(message: &mut String) {
+    if RECEIVED_ERRORS.iter().any(|text| message.contains(text)) {
+        *message = without_value(message);
+    }
+}
