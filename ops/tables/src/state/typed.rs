@@ -9,6 +9,7 @@ use abide_api::Role;
 use abide_model::id::ObjectId;
 use abide_model::table::{Fields, ObjectRow, Objects, Table as _};
 use abide_model::view::RawView;
+use abide_sdk::__private::macro_support::StateLayout;
 use abide_sdk::service::Executable;
 use abide_sql::{Cell, ColumnType, Scan, SqlColumn, Table};
 use serde_json::Value;
@@ -26,18 +27,21 @@ pub(crate) struct ObjectType {
     fields: Vec<(String, ColumnType)>,
     /// The values that a handler sees for fields that are not stored.
     defaults: Fields,
+    layout: StateLayout,
 }
 
 impl ObjectType {
     pub(super) fn of(code: &dyn Executable) -> Self {
         let defaults = catch_unwind(AssertUnwindSafe(|| abide_sdk::__private::default_fields(code)));
         let defaults = defaults.ok().and_then(Result::ok).unwrap_or_default();
+        let layout = catch_unwind(AssertUnwindSafe(|| code.instantiate(&Fields::new()).map(|object| object.layout())));
+        let layout = layout.ok().and_then(Result::ok).unwrap_or(StateLayout::UNKNOWN);
         let mut fields: BTreeMap<_, _> =
             defaults.iter().map(|(name, json)| (name.clone(), type_of_value(json))).collect();
         let schema = code.state_schema();
         let described = schema.schema().and_then(|schema| schema["properties"].as_object()).into_iter().flatten();
         fields.extend(described.map(|(name, schema)| (name.clone(), type_of_schema(schema))));
-        Self { service: code.descriptor().name.clone(), fields: fields.into_iter().collect(), defaults }
+        Self { service: code.descriptor().name.clone(), fields: fields.into_iter().collect(), defaults, layout }
     }
 
     pub(crate) fn table(self: &Arc<Self>, source: &Arc<TableSource>) -> Table {
@@ -79,8 +83,11 @@ impl ObjectType {
     fn push(&self, scan: &mut Scan, view: &dyn RawView, object: &ObjectId, row: &ObjectRow) -> ScanResult {
         let mut stored = Fields::new();
         let mut has_state = false;
+        // Only user code could compute a converted value, so its cell is null.
+        let mut has_defaults = true;
         fields(scan, view, object, row, |scan, name, value| {
             has_state = true;
+            has_defaults &= !self.layout.may_override_defaults(&name, &self.defaults);
             if name == KEY_COLUMN || scan.uses(&[&name]) {
                 stored.insert(name, value);
             }
@@ -92,7 +99,8 @@ impl ObjectType {
         scan.push(&|index| match index.checked_sub(1).map(|field| &self.fields[field]) {
             None => (&object.key).into(),
             Some((name, kind)) => {
-                stored.get(name).or(self.defaults.get(name)).and_then(|json| cell(json, *kind)).into()
+                let default = self.defaults.get(name).filter(|_| has_defaults);
+                stored.get(name).or(default).and_then(|json| cell(json, *kind)).into()
             }
         })
     }
