@@ -283,6 +283,10 @@ pub trait KeptHandlers: Handlers {
     label = "write its handlers in an `impl` block with `#[handlers]`"
 )]
 pub trait Handlers: Entity {
+    /// The arguments of each handler's `retry` as they were written.
+    #[doc(hidden)]
+    const __RETRY_TEXTS: &'static [&'static str] = &[];
+
     /// Returns a descriptor for each handler.
     fn handlers() -> Vec<HandlerDescriptor>;
 
@@ -380,6 +384,10 @@ impl<T: Handlers> Executable for Executor<T> {
 
     fn indexes(&self) -> Vec<IndexDeclaration> {
         T::__indexes().unwrap_or_default()
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        crate::retry::reset_options(&self.descriptor, T::__RETRY_TEXTS)
     }
 
     fn unfit_index(&self) -> Option<UnfitIndex> {

@@ -193,6 +193,12 @@ pub trait Executable: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Describes the options that are probably mistakes. A node logs them at its start.
+    #[doc(hidden)]
+    fn warnings(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Returns the reason why the indexes cannot be declared. It becomes a [`Registry::conflict`].
     #[doc(hidden)]
     fn unfit_index(&self) -> Option<UnfitIndex> {

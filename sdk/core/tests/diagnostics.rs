@@ -63,3 +63,9 @@ fn defaults_are_uncertain_only_if_a_conversion_may_apply() {
     layout.migrate = Some(Fields::clear);
     assert!(layout.may_override_defaults("total", &defaults));
 }
+
+#[test]
+fn handler_retry_warns_only_of_omitted_options_that_its_type_changes() {
+    let expected = "`retry` of `Basket/total` resets the type's `exhausted` to its default; set it on the handler too";
+    assert_eq!(basket().warnings(), [expected]);
+}

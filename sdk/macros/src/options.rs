@@ -84,6 +84,8 @@ pub(crate) struct RunOptions {
     pub(crate) flow_option: Option<syn::Ident>,
     /// The names after the stored one.
     pub(crate) later_names: Vec<String>,
+    /// The arguments of `retry` as they were written.
+    pub(crate) retry_text: Option<String>,
 }
 
 impl RunOptions {
@@ -99,6 +101,9 @@ impl RunOptions {
         };
         if matches!(field, "concurrency" | "eager_steps") {
             self.flow_option = Some(syn::Ident::new(field, meta.path.span()));
+        }
+        if field == "retry" {
+            self.retry_text = meta.input.cursor().token_tree().map(|(arguments, _)| arguments.to_string());
         }
         self.set(meta, field, parse(meta)?)?;
         Ok(true)
