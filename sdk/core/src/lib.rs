@@ -96,6 +96,7 @@ mod retry;
 mod retry_after;
 mod state;
 mod timer;
+mod warned;
 mod wire;
 
 pub use abide_macros::{IndexValue, handlers, object, service, workflow};

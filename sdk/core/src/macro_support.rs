@@ -194,7 +194,7 @@ pub fn no_argument(handler: &str, input: &Bytes) -> Result<(), Failure> {
 /// # Errors
 /// A 500 when the value does not encode.
 pub fn answer<T: Serialize + 'static>(handler: &str, value: T) -> HandlerResult {
-    wire::encode_result(&value).map_err(|reason| Failure::new(500, format!("result of `{handler}`: {reason}")))
+    wire::encode_result(handler, &value).map_err(|reason| Failure::new(500, format!("result of `{handler}`: {reason}")))
 }
 
 /// Encodes the result of a fallible handler. `failure` is [`failure_of`].

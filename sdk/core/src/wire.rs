@@ -1,6 +1,7 @@
 //! Encodes arguments and results as JSON. `()` is an empty body.
 
-use std::any::TypeId;
+use std::any::{TypeId, type_name};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +13,7 @@ use crate::json::losses::recode_losses;
 use crate::json::proof::TypeProof;
 use crate::json::{Encoding, Recode, Scan, Sets, ValueType, ignored_members, is_normalised, read_back, recode};
 use crate::outline::{record_losses, undecoded};
+use crate::warned::WarnedSubjects;
 
 /// Most levels of lists and objects that `serde_json` decodes.
 const DEPTH_MAX: usize = 127;
@@ -103,8 +105,24 @@ pub fn encode<T: Serialize>(value: &T) -> Result<Bytes, String> {
 
 /// Encodes the result of a handler; `()` is an empty body. NaN and infinities become `null`, which HTTP callers can
 /// read.
-pub(crate) fn encode_result<T: Serialize + 'static>(value: &T) -> Result<Bytes, String> {
-    if TypeId::of::<T>() == TypeId::of::<()>() { Ok(Bytes::new()) } else { to_json(value).map(Bytes::from) }
+pub(crate) fn encode_result<T: Serialize + 'static>(handler: &str, value: &T) -> Result<Bytes, String> {
+    if TypeId::of::<T>() == TypeId::of::<()>() {
+        return Ok(Bytes::new());
+    }
+    let json = to_json(value)?;
+    if json.contains("null") {
+        warn_of_lost_number(handler, type_name::<T>(), &|| Scan::of(value, false));
+    }
+    Ok(json.into())
+}
+
+fn warn_of_lost_number(handler: &str, result: &str, scan: &dyn Fn() -> Scan) {
+    static WARNED: WarnedSubjects = WarnedSubjects::new();
+    // A `Serialize` that consumes an iterator may panic in this second pass.
+    let is_lost = catch_unwind(AssertUnwindSafe(scan)).is_ok_and(|scan| scan.non_finite.count > 0);
+    if is_lost && WARNED.insert([handler, result]) {
+        tracing::warn!(handler, result, "a result contains NaN or an infinity, which its caller receives as `null`");
+    }
 }
 
 /// Returns the value in a body. An empty body is `null`; `()` is read from any body.
@@ -146,8 +164,8 @@ mod tests {
 
     #[test]
     fn unit_is_an_empty_body() {
-        assert_eq!(encode_result(&()), Ok(Bytes::new()));
-        assert_eq!(encode_result(&None::<u8>), Ok(Bytes::from_static(b"null")));
+        assert_eq!(encode_result("get", &()), Ok(Bytes::new()));
+        assert_eq!(encode_result("get", &None::<u8>), Ok(Bytes::from_static(b"null")));
         assert_eq!(decode::<()>(b""), Ok(()));
         assert_eq!(decode::<Option<u8>>(b""), Ok(None));
         assert!(decode::<u8>(b"").is_err());

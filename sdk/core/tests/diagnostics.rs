@@ -1,12 +1,13 @@
 //! The contents of errors and warnings.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, Once};
 
 use abide::__private::macro_support::{self, Bytes};
 use abide::__private::outline::decoding_losses;
 use abide::Registry;
 use abide::prelude::*;
 use abide::service::{Executable, Fields};
+use tracing::{Event, Level, Metadata, Subscriber, span};
 
 #[derive(Default, Serialize, Deserialize)]
 struct BasketLine {
@@ -68,4 +69,40 @@ fn defaults_are_uncertain_only_if_a_conversion_may_apply() {
 fn handler_retry_warns_only_of_omitted_options_that_its_type_changes() {
     let expected = "`retry` of `Basket/total` resets the type's `exhausted` to its default; set it on the handler too";
     assert_eq!(basket().warnings(), [expected]);
+}
+
+static WARNINGS: Mutex<Vec<String>> = Mutex::new(Vec::new());
+
+struct WarningLog;
+
+impl Subscriber for WarningLog {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        metadata.is_event() && *metadata.level() == Level::WARN
+    }
+    fn event(&self, event: &Event<'_>) {
+        WARNINGS.lock().unwrap().push(format!("{event:?}"));
+    }
+    fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {
+        span::Id::from_u64(1)
+    }
+    fn record(&self, _: &span::Id, _: &span::Record<'_>) {}
+    fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
+    fn enter(&self, _: &span::Id) {}
+    fn exit(&self, _: &span::Id) {}
+}
+
+/// Runs `work`, and counts all warnings so far that name `subject`.
+fn warnings_after(subject: &str, work: impl FnOnce()) -> usize {
+    static INSTALL: Once = Once::new();
+    INSTALL.call_once(|| tracing::subscriber::set_global_default(WarningLog).unwrap());
+    work();
+    WARNINGS.lock().unwrap().iter().filter(|warning| warning.contains(subject)).count()
+}
+
+#[test]
+fn result_with_nan_becomes_null_and_warns_once() {
+    for (value, expected) in [(None, 0), (Some(f64::NAN), 1), (Some(f64::INFINITY), 1)] {
+        let answer = || assert_eq!(macro_support::answer("average", [value]).unwrap(), "[null]");
+        assert_eq!(warnings_after("average", answer), expected);
+    }
 }
