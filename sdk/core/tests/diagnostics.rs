@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, Once};
 
 use abide::__private::macro_support::{self, Bytes};
 use abide::__private::outline::decoding_losses;
+use abide::__private::{Baseline, StateLevel};
 use abide::Registry;
 use abide::prelude::*;
 use abide::service::{Executable, Fields};
@@ -104,5 +105,18 @@ fn result_with_nan_becomes_null_and_warns_once() {
     for (value, expected) in [(None, 0), (Some(f64::NAN), 1), (Some(f64::INFINITY), 1)] {
         let answer = || assert_eq!(macro_support::answer("average", [value]).unwrap(), "[null]");
         assert_eq!(warnings_after("average", answer), expected);
+    }
+}
+
+#[test]
+fn write_that_drops_an_unknown_member_warns_once() {
+    let service = basket();
+    let before = stored("lines", r#"[{"count":1,"note":"gift"},{"count":2,"note":null}]"#);
+    for (lines, expected) in [(r#"[{"count":1},{"count":3}]"#, 0), (r#"[{"count":3},{"count":2}]"#, 1), ("[]", 1)] {
+        let instance = service.instantiate(&before).unwrap();
+        let mut baseline = Baseline::default();
+        baseline.take(&*service, &*instance, &before, StateLevel::Level14).unwrap();
+        let write = || drop(baseline.write(&*service, &before, stored("lines", lines)));
+        assert_eq!(warnings_after("Basket", write), expected, "{lines}");
     }
 }

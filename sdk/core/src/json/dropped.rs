@@ -35,6 +35,11 @@ pub(crate) fn dropped_members<'a>(stored: &'a str, loaded: &str) -> Vec<DroppedM
     found
 }
 
+/// Counts the members of `stored` that `loaded` lacks, except for those with the value `null`.
+pub(crate) fn count_dropped_values(stored: &str, loaded: &str) -> usize {
+    dropped_members(stored, loaded).iter().filter(|member| member.value != "null").count()
+}
+
 fn find_dropped<'a>(stored: &'a str, loaded: &str, depth: usize, found: &mut Vec<DroppedMember<'a>>) {
     if is_same(stored, loaded) {
         return;

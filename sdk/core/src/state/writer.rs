@@ -12,11 +12,12 @@ use super::merge::StoredValue;
 use super::read_back::is_same_state;
 use super::readers::{READERS, ReaderRecord};
 use super::upgrade::{StateUpgrade, text};
-use crate::json::dropped::dropped_members;
+use crate::json::dropped::{count_dropped_values, dropped_members};
 use crate::json::is_same;
 use crate::json::members::replace_parts;
 use crate::outline::Shape;
 use crate::service::{Executable, Fields};
+use crate::warned::WarnedSubjects;
 
 /// The difference between the stored fields and the encoding of a loaded struct.
 pub(crate) struct StateWriter {
@@ -105,8 +106,13 @@ impl StateWriter {
         };
         let merged = StoredValue { stored, loaded, shape, is_fixed: true, is_free_text }.merge(changed);
         // The elements of a set have another order after a load, so the merge can pair the wrong ones.
-        let read = self.layout.recode_field(service, after, name, &merged)?;
-        is_same(read, changed).then(|| merged.into())
+        let read = self.layout.recode_field(service, after, name, &merged);
+        let merged = read.is_some_and(|read| is_same(read, changed)).then_some(merged);
+        let kept = merged.as_ref().map_or(0, |merged| count_dropped_values(merged, changed));
+        if kept < count_dropped_values(stored, loaded) {
+            warn_of_dropped_members(&service.descriptor().name, name);
+        }
+        merged.map(Bytes::from)
     }
 
     /// Replaces the old forms of fields if `next` would load differently from `after`. A conversion may have moved a value
@@ -161,5 +167,16 @@ impl StateWriter {
         let superseded: Vec<_> = self.unknown.extract_if(.., |name| !is_ignored(std::slice::from_ref(name))).collect();
         next.retain(|name, _| !superseded.contains(name));
         ReaderRecord::retire(next, superseded);
+    }
+}
+
+fn warn_of_dropped_members(service: &str, field: &str) {
+    static WARNED: WarnedSubjects = WarnedSubjects::new();
+    if WARNED.insert([service, field]) {
+        tracing::warn!(
+            service,
+            field,
+            "a write drops nested members that this build does not know, because their value was changed or removed"
+        );
     }
 }
