@@ -5,7 +5,8 @@ use crate::outline::is_checking;
 /// The starts of serde's messages that quote a value.
 const QUOTING_ERRORS: [&str; 3] = ["invalid type: ", "invalid value: ", "unknown variant "];
 /// Parts of the decoding errors that a flow receives.
-const RECEIVED_ERRORS: [&str; 2] = ["the value does not fit its type: ", " is not a `"];
+const RECEIVED_ERRORS: [&str; 3] =
+    ["the value does not fit its type: ", "the result is not a `", "the result of part "];
 
 /// Keeps the kind of the value, the expected type and the position. A check before a deploy also keeps the value.
 pub(crate) fn without_value(error: &str) -> String {
