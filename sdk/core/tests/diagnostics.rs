@@ -57,13 +57,12 @@ fn decoding_error_quotes_its_value_only_in_a_check() {
 fn defaults_are_uncertain_only_if_a_conversion_may_apply() {
     let defaults = abide::__private::default_fields(&*basket()).unwrap();
     let mut layout = basket().instantiate(&defaults).unwrap().layout();
-    for (name, expected) in [("total", false), ("unknown", false), ("sum", true), (abide::__private::MOVES, true)] {
+    for (name, expected) in [("total", false), ("unknown", false), ("sum", true), (abide::__private::MOVES, false)] {
         assert_eq!(layout.may_override_defaults(name, &defaults), expected, "{name}");
     }
-    layout.is_complete = false;
-    assert!(layout.may_override_defaults("unknown", &defaults));
     layout.migrate = Some(Fields::clear);
-    assert!(layout.may_override_defaults("total", &defaults));
+    assert!(layout.may_override_defaults("unknown", &defaults));
+    assert!(!layout.may_override_defaults("total", &defaults));
 }
 
 #[test]

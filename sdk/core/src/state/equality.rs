@@ -1,12 +1,11 @@
 //! Compares a field with its read-back through `PartialEq` and `Debug`. They show differences that serde hides.
 
-use std::collections::BTreeSet;
 use std::fmt::{self, Debug, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Mutex, PoisonError};
 
 use super::read_back::RefusedField;
 use crate::json::digest;
+use crate::warned::WarnedSubjects;
 
 /// A field as it is written and as it loads. Method resolution selects [`OpaquePair`] last.
 pub struct FieldPair<'a, F>(pub [&'a F; 2]);
@@ -82,11 +81,11 @@ impl UnequalFields {
 
     /// Adds the confused fields to `refused`. If the write stands, warns of each conversion once per process.
     pub(super) fn report(self, service: &'static str, refused: &mut Vec<RefusedField>) {
-        static WARNED: Mutex<BTreeSet<[&str; 2]>> = Mutex::new(BTreeSet::new());
+        static WARNED: WarnedSubjects = WarnedSubjects::new();
         let reason = "a part is read back as another variant with the same JSON";
         refused.extend(self.confused.iter().map(|field| RefusedField::new(field, reason)));
         for field in self.converted {
-            if refused.is_empty() && WARNED.lock().unwrap_or_else(PoisonError::into_inner).insert([service, field]) {
+            if refused.is_empty() && WARNED.insert([service, field]) {
                 tracing::warn!(
                     service,
                     field,

@@ -117,8 +117,8 @@ impl StateLayout {
     /// Returns whether an object that stores the field `name` may load a missing field with another value than its default.
     #[must_use]
     pub fn may_override_defaults(&self, name: &str, defaults: &Fields) -> bool {
-        let is_converted = || self.field(name).map_or(!self.is_complete, |field| field.name != name);
-        self.migrate.is_some() || is_record(name) || !defaults.contains_key(name) && is_converted()
+        let is_converted = || self.field(name).map_or(self.migrate.is_some(), |field| field.name != name);
+        !is_record(name) && !defaults.contains_key(name) && is_converted()
     }
 
     /// Returns the result of `migrate` for fields that no object may have. It is `None` after a panic, or without the option.
