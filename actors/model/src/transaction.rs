@@ -138,6 +138,10 @@ pub struct PreparedRow {
     /// Whether a cancellation or a kill was forwarded. A failure then leaves no dead letter.
     #[prost(bool, tag = "4")]
     pub is_cancelled: bool,
+    /// Whether an erasure of a later part's key has begun, so that the transaction must not try again. Since
+    /// [`crate::level::COMPLETE_ERASURES`].
+    #[prost(bool, tag = "5")]
+    pub is_erased: bool,
 }
 
 impl PreparedRow {

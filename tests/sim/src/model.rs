@@ -328,6 +328,9 @@ impl PartitionModel {
         if invoke.target.as_ref().is_some_and(|target| self.repeats_erased(id, target)) {
             return true;
         }
+        if let Some(transaction) = self.invocations.get_mut(&id).filter(|inv| inv.target.part.is_some()) {
+            transaction.terms.one_way |= invoke.one_way;
+        }
         let there = self.invocations.contains_key(&id) || self.kept.contains_key(&id);
         let run = invoke.target.as_ref().is_some_and(is_run);
         let Some(sink) = invoke.sink.as_ref().filter(|_| there) else { return there };

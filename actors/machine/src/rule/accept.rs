@@ -266,6 +266,7 @@ pub(crate) fn answer_if_known<V: View>(
         if let Some(sink) = &invoke.sink {
             notify::wait(txn, id, &mut row, sink.clone())?;
         } else {
+            super::postpone::join(txn, id, &mut row, invoke);
             super::refused::keep_standby(txn, id, row, invoke);
         }
         return Ok(true);

@@ -10,6 +10,7 @@
 //! | an earlier invocation would start | it gets no attempt |
 //! | an earlier invocation reports a turn or appends | it is erased at once, so it sends nothing more |
 //! | an earlier part awaits its successor | the transaction is cancelled, and the erasure waits for its outcome |
+//! | an earlier transaction with a later part on the key would try again | it is erased |
 //! | a request repeats the id of an earlier invocation | that one is erased at once, and [`remains`] decides |
 //! | an earlier message arrives from another partition | see [`spread`] |
 //! | any other invocation becomes due | it is pending, outside of the mailbox |
@@ -161,6 +162,14 @@ fn covering<V: View>(txn: &Txn<'_, V>, row: &InvocationRow) -> Option<Fence> {
     txn.erasures.latest(row.target.as_ref()?, |fence| row.incarnation < fence.number)
 }
 
+/// Returns the erasure of a later part's key that will remove a postponed transaction.
+#[inline]
+fn covering_later_part<V: View>(txn: &Txn<'_, V>, row: &InvocationRow) -> Option<Fence> {
+    let target = row.target.as_ref().filter(|_| row.has_failures && txn.has_level(level::POSTPONED_TURNS))?;
+    let mut fences = target.later_parts().iter().flat_map(|part| txn.erasures.of_key(&part.service, &part.key));
+    fences.find(|fence| row.incarnation < fence.number)
+}
+
 /// Drops the command's starts of invocations that an erasure covers, so that no flow runs its first step. Also
 /// marks the completions whose callers wait for markers.
 ///
@@ -199,7 +208,7 @@ pub(crate) fn erase_if_covered<V: View>(
     id: InvocationId,
     row: &InvocationRow,
 ) -> Result<bool, ReadError> {
-    let Some(fence) = covering(txn, row) else { return Ok(false) };
+    let Some(fence) = covering(txn, row).or_else(|| covering_later_part(txn, row)) else { return Ok(false) };
     if !erase_invocation(txn, id, row)? {
         return Ok(false);
     }

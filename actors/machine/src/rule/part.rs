@@ -158,6 +158,10 @@ fn lasting_holder<V: View>(txn: &Txn<'_, V>, row: &InvocationRow) -> Result<Opti
 
 /// Fails a part that still lacks its key at its deadline. A prepared part has its key, so this never ends one.
 pub(crate) fn end_wait<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &InvocationRow) -> Result<(), ReadError> {
+    // A send has joined the call that set this deadline.
+    if row.one_way && of(row).is_some_and(PartLink::is_first) && txn.has_level(level::POSTPONED_TURNS) {
+        return Ok(());
+    }
     match holder(txn, row)? {
         Some(holder) if holder == id => Ok(()),
         holder => give_up(txn, id, row, holder.filter(|_| row.mailbox_seq.is_some()), Obstacle::BusyKey),

@@ -11,7 +11,7 @@
 
 use std::ops::RangeInclusive;
 
-use abide_model::command::{Next, Outcome, OutcomeKind, Priority, Target};
+use abide_model::command::{Invoke, Next, Outcome, OutcomeKind, Priority, Target};
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, Millis};
 use abide_model::level;
@@ -61,12 +61,31 @@ pub(crate) fn or_complete<V: View>(
         } else if let Some(due) = next_try(txn, id, row, obstacle)? {
             let mut row = row.clone();
             if is_sent(&row) && matches!(obstacle, Obstacle::BusyKey | Obstacle::HeldKey) {
+                explain_deadlock(&row, failure);
                 adjust_patience(txn, &mut row, failure, obstacle)?;
             }
             return back_off(txn, id, row, failure, due);
         }
     }
     complete::complete(txn, id, row, outcome, EndCause::Flow, Record::Retained)
+}
+
+/// Turns a called transaction into a sent one if `duplicate` is a send, because its sender would not see a failure.
+pub(crate) fn join<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut InvocationRow, duplicate: &Invoke) {
+    if duplicate.one_way && !row.one_way && part::of(row).is_some() && txn.has_level(level::POSTPONED_TURNS) {
+        row.one_way = true;
+        txn.put::<Invocations>(&id, row);
+    }
+}
+
+/// Extends a failure that names the key's holder, if that holder awaits the transaction.
+///
+/// The transaction still tries again, because the holder's wait may have a timeout.
+fn explain_deadlock(row: &InvocationRow, failure: &mut Failure) {
+    let mut waiters = row.sinks.iter().filter_map(|sink| InvocationId::from_bytes(&sink.caller));
+    if waiters.any(|waiter| failure.message.contains(&waiter.to_string())) {
+        failure.message.push_str("; the holder waits for this transaction, so cancel one of them");
+    }
 }
 
 fn is_sent(row: &InvocationRow) -> bool {

@@ -202,6 +202,10 @@ impl<'a> PreparedTurn<'a> {
 
     fn abort<V: View>(self, txn: &mut Txn<'_, V>, mut failure: Failure) -> Result<(), ReadError> {
         let obstacle = Obstacle::take(&mut failure);
+        if self.stored.is_erased && obstacle.is_some() {
+            // The next try would write its old argument to the erased key.
+            failure = erased();
+        }
         // A dead letter would keep the argument of the erased part.
         let is_erased = failure.metadata.starts_with(&erased().metadata);
         let mut owner = self.stored.record.outcome.and_then(|outcome| outcome.owner);
@@ -209,7 +213,7 @@ impl<'a> PreparedTurn<'a> {
             owner.has_no_effects = true;
         }
         // If the order has crossed an obstacle, only the order ends the transaction.
-        let is_crossed = self.stored.is_cancelled && obstacle.is_some();
+        let is_crossed = self.stored.is_cancelled && obstacle.is_some() && !is_erased;
         let outcome = if is_crossed { signal::cancelled() } else { Outcome::failure(failure) };
         let outcome = Outcome { owner, ..outcome };
         if self.stored.is_cancelled || is_erased {

@@ -107,7 +107,10 @@ impl PartitionModel {
         let object = ObjectId { service: keys.service, key: keys.key };
         let prepared = self.prepared.keys().copied();
         let readers: Vec<_> = prepared.filter(|id| has_later_part(&self.invocations[id].target, &object)).collect();
-        readers.into_iter().for_each(|id| self.leave_remains(id));
+        for id in readers {
+            self.leave_remains(id);
+            self.prepared.entry(id).and_modify(|prepared| prepared.is_erased = true);
+        }
         self.delete_object(&object);
         self.lives += 1;
         let number = self.lives;
@@ -150,9 +153,14 @@ impl PartitionModel {
         self.invocations.get(&id).is_some_and(|inv| self.erasures.latest(&inv.target) > Some(inv.incarnation))
     }
 
+    fn retries_erased_part(&self, id: InvocationId) -> bool {
+        let Some(inv) = self.invocations.get(&id).filter(|inv| inv.history.total > 0) else { return false };
+        self.erasures.active.range(inv.incarnation + 1..).any(|(_, it)| has_later_part(&inv.target, &it.object))
+    }
+
     /// Ends an invocation that an erasure covers, unless it awaits its successor.
     pub(super) fn erase_if_covered(&mut self, id: InvocationId) {
-        if self.is_covered(id) {
+        if self.is_covered(id) || self.retries_erased_part(id) {
             self.erase_invocation(id);
         }
     }

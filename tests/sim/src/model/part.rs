@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use abide_model::command::{Control, Form, Invoke, OutboxBody, Outcome, OutcomeKind, Sink, Target, Turn, Verb};
+use abide_model::erasure::erased;
 use abide_model::error::{CONFLICT, INDEX_NOT_READY, KEY_BUSY};
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::index::claim::{ClaimAction, ClaimMessage, Reservation};
@@ -31,6 +32,7 @@ pub(super) struct PreparedModel {
     reservations: Vec<Reservation>,
     granted: usize,
     is_cancelled: bool,
+    pub(super) is_erased: bool,
 }
 
 impl PartitionModel {
@@ -49,7 +51,14 @@ impl PartitionModel {
         }
         self.counts.count("prepared turns");
         self.set(id, ModelStatus::Suspended(Vec::new()));
-        let prepared = PreparedModel { object, record: turn.clone(), reservations, granted: 0, is_cancelled: false };
+        let prepared = PreparedModel {
+            object,
+            record: turn.clone(),
+            reservations,
+            granted: 0,
+            is_cancelled: false,
+            is_erased: false,
+        };
         self.prepared.insert(id, prepared);
         self.request_next(id);
         true
@@ -115,7 +124,9 @@ impl PartitionModel {
                 let mut failure = failure.clone();
                 let obstacle = Obstacle::take(&mut failure);
                 self.counts.count("aborted turns");
-                if prepared.is_cancelled && obstacle.is_some() {
+                if prepared.is_erased && obstacle.is_some() {
+                    failure = erased();
+                } else if prepared.is_cancelled && obstacle.is_some() {
                     failure = Failure::new(409, "canceled");
                 }
                 if prepared.is_cancelled || failure.code == GONE {
@@ -191,7 +202,8 @@ impl PartitionModel {
 
     pub(super) fn end_wait(&mut self, id: InvocationId) {
         let holder = self.invocations[&id].seq.and(self.key_holder(id));
-        if holder != Some(id) {
+        // Only a first part can be sent.
+        if holder != Some(id) && !self.invocations[&id].terms.one_way {
             self.give_up(id, holder, Obstacle::BusyKey);
         }
     }

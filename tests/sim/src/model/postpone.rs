@@ -52,11 +52,15 @@ impl PartitionModel {
         holders.any(|holder| first.later_parts().iter().any(|it| it.service == holder.service && it.key == holder.key))
     }
 
-    fn postpone(&mut self, id: InvocationId, failure: Failure, obstacle: Obstacle, pause: u64) {
+    fn postpone(&mut self, id: InvocationId, mut failure: Failure, obstacle: Obstacle, pause: u64) {
         self.counts.count("postponed turns");
         let may_grow = self.is_sent(id) && matches!(obstacle, Obstacle::BusyKey | Obstacle::HeldKey);
         let is_cycle = may_grow && obstacle == Obstacle::BusyKey && self.blocks_later_holder(id);
         let Some(inv) = self.invocations.get_mut(&id) else { return };
+        let mut waiters = inv.sinks.iter().filter_map(|sink| InvocationId::from_bytes(&sink.caller));
+        if may_grow && waiters.any(|waiter| failure.message.contains(&waiter.to_string())) {
+            failure.message.push_str("; the holder waits for this transaction, so cancel one of them");
+        }
         if let Some(link) = &mut inv.target.part {
             inv.seq = None;
             if is_cycle {

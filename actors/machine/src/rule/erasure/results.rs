@@ -10,6 +10,7 @@ use abide_model::erasure::{KeySelection, TrackedServiceRow};
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::level;
 use abide_model::table::{Empty, Invocations, Prepared, ResultKeys, Table as _, TrackedServices};
+use abide_model::transaction::PreparedRow;
 use abide_model::view::{ReadError, View};
 
 use super::remains;
@@ -25,6 +26,8 @@ pub(super) fn on_begin<V: View>(txn: &mut Txn<'_, V>, keys: &KeySelection) -> Re
         let Some(row) = txn.get::<Invocations>(&id)? else { continue };
         if row.target.iter().flat_map(Target::later_parts).any(|part| keys.contains(&part.service, &part.key)) {
             remains::leave_for_unfinished(txn, id, &row)?;
+            let stored = txn.get::<Prepared>(&id)?.unwrap_or_default();
+            txn.put::<Prepared>(&id, &PreparedRow { is_erased: true, ..stored });
         }
     }
     Ok(())

@@ -6,6 +6,7 @@ use abide_model::erasure::{Erasure, ErasureId, ErasureOrder, KeySelection, Remov
 use abide_model::id::{Millis, PartitionId, PartitionKey};
 use abide_model::index::{IndexDefinition, IndexField, IndexOrder, ValueKind};
 use abide_model::limits::{PART_BYTES_MAX, PART_WAIT_MS};
+use abide_model::protocol::caller;
 use abide_model::table::{ActiveErasures, Claims, Duplicates, Invocations, Letters, Outbox, Table};
 use abide_model::transaction::{PartAddress, PartLink};
 
@@ -34,6 +35,15 @@ fn request(unique: u128, target: Target) -> Invoke {
     Invoke { id: bytes(id_on(target.key.as_ref().unwrap(), unique)), ..keyed(unique, target) }
 }
 
+/// The caller has named the parts against their key order.
+fn sent_transaction([a, b]: [&str; 2]) -> Invoke {
+    let second = Invoke { id: bytes(id_on(b, 1)), target: Some(turn_on(b)), ..Invoke::default() };
+    let address =
+        PartAddress { id: second.id.clone(), position: 0, service: "S".into(), key: b.into(), handler: "h".into() };
+    let part = Some(Box::new(PartLink { position: 1, later: vec![address], ..PartLink::default() }));
+    Invoke { parts: vec![second], one_way: true, ..request(1, Target { part, ..turn_on(a) }) }
+}
+
 fn unique_x() -> IndexDefinition {
     let fields = vec![IndexField::new("x", ValueKind::Any)];
     IndexDefinition { service: "S".into(), name: "by_x".into(), fields, is_unique: true, ..IndexDefinition::default() }
@@ -57,22 +67,25 @@ impl PartitionPair {
         Self::prepared_on(keys())
     }
 
-    /// Prepares the first part of a sent transaction. The caller has named the parts against their key order.
-    fn prepared_on([a, b]: [&str; 2]) -> Self {
-        let second = Invoke { id: bytes(id_on(b, 1)), target: Some(turn_on(b)), ..Invoke::default() };
-        let address =
-            PartAddress { id: second.id.clone(), position: 0, service: "S".into(), key: b.into(), handler: "h".into() };
-        let part = Some(Box::new(PartLink { position: 1, later: vec![address], ..PartLink::default() }));
-        let first = Invoke { parts: vec![second], one_way: true, ..request(1, Target { part, ..turn_on(a) }) };
+    fn prepared_on(keys: [&str; 2]) -> Self {
+        Self::prepared_by(sent_transaction(keys))
+    }
+
+    fn prepared_by(first: Invoke) -> Self {
+        let key = first.target.clone().unwrap().key.unwrap();
         let mut pair = Self::new();
-        pair.run(a, 1, "1", |turn| turn.accept = Some(Box::new(first)));
+        pair.run(&key, 1, "1", |turn| turn.accept = Some(Box::new(first)));
         pair
     }
 
-    /// Lets the second part give up behind a flow. Its response is still in flight.
     fn obstructed() -> Self {
+        Self::obstructed_after(sent_transaction(keys()))
+    }
+
+    /// Lets the second part give up behind a flow. Its response is still in flight.
+    fn obstructed_after(first: Invoke) -> Self {
         let [_, b] = keys();
-        let mut pair = Self::prepared();
+        let mut pair = Self::prepared_by(first);
         pair.of(b).apply(invoked(request(2, flow_on(b))));
         pair.deliver();
         pair.pass(PART_WAIT_MS);
@@ -119,9 +132,13 @@ impl PartitionPair {
     }
 
     fn erase(&mut self, key: &str) {
+        self.erase_from(partition_of(key), key);
+    }
+
+    fn erase_from(&mut self, partition: usize, key: &str) {
         let id = ErasureId::new(Millis(1000), 1).to_bytes();
         let start = Some(Erasure { id, keys: KeySelection::key("S", key), started_by: Bytes::new() });
-        self.of(key).apply(Body::Erasure(Box::new(ErasureOrder { start, ..ErasureOrder::default() })));
+        self.0[partition].apply(Body::Erasure(Box::new(ErasureOrder { start, ..ErasureOrder::default() })));
     }
 
     fn stored(&mut self) -> [bool; 2] {
@@ -281,6 +298,95 @@ fn erasure_of_a_later_key_ends_a_postponed_transaction() {
 }
 
 #[test]
+fn retry_before_the_first_portion_cannot_rewrite_an_erased_later_key() {
+    let [a, b] = keys();
+    let mut pair = PartitionPair::obstructed();
+    pair.deliver();
+    pair.erase(b);
+    (0..10).for_each(|_| pair.pass(1));
+    pair.deliver();
+    pair.order(Verb::Resume);
+    pair.run(a, 1, "1", |_| {});
+    pair.deliver();
+    pair.run(b, 1, "2", |_| {});
+    pair.deliver();
+    assert_eq!((pair.stored(), pair.count::<Invocations>()), ([false, false], 0));
+}
+
+#[test]
+fn obstacle_that_crosses_the_erasure_of_a_later_key_ends_the_transaction() {
+    let retained = sent_transaction(keys());
+    for first in [Invoke { retention_ms: 0, idempotency_key: None, ..retained.clone() }, retained] {
+        let mut pair = PartitionPair::obstructed_after(first);
+        pair.erase_from(0, keys()[1]);
+        pair.pass(1);
+        assert_eq!(pair.count::<ActiveErasures>(), 0);
+        pair.deliver();
+        assert_eq!((pair.0[0].status(id_on(keys()[0], 1)), pair.count::<Letters>()), ("unknown", 0));
+    }
+}
+
+#[test]
+fn standby_send_runs_after_a_later_part_refuses_the_first_caller() {
+    let [a, b] = keys();
+    let mut stranger = sent_transaction(keys());
+    caller::add(&mut stranger.headers, "eve", None);
+    let owner = ResultOwner::of(&stranger.headers).map(Box::new);
+    let mut pair = PartitionPair::prepared_by(stranger);
+    pair.of(a).apply(invoked(sent_transaction(keys())));
+    pair.deliver();
+    pair.run(b, 1, "2", |turn| {
+        turn.changes.clear();
+        turn.outcome = Some(Outcome { owner, ..Outcome::failure(Failure::not_authorized("no")) });
+    });
+    pair.deliver();
+    for key in keys() {
+        pair.run(key, 1, "1", |_| {});
+        pair.deliver();
+    }
+    assert_eq!(pair.stored(), [true, true]);
+}
+
+#[test]
+fn send_that_joins_a_called_transaction_outlasts_a_busy_key() {
+    let [a, b] = keys();
+    let mut pair = PartitionPair::obstructed_after(Invoke { one_way: false, ..sent_transaction(keys()) });
+    pair.of(a).apply(invoked(sent_transaction(keys())));
+    pair.deliver();
+    pair.of(b).apply(order(id_on(b, 2), Verb::Kill));
+    pair.pass(PART_WAIT_MS);
+    for key in keys() {
+        pair.run(key, 1, "1", |_| {});
+        pair.deliver();
+    }
+    assert_eq!(pair.stored(), [true, true]);
+}
+
+#[test]
+fn send_that_joins_the_call_of_an_exclusive_flow_outlasts_a_busy_first_key() {
+    let [a, _] = keys();
+    let chain = vec![Holder { service: "S".into(), key: "z".into(), invocation: bytes(id_on("z", 3)) }];
+    let mut pair = PartitionPair::new();
+    pair.of(a).apply(invoked(request(2, flow_on(a))));
+    pair.of(a).apply(invoked(Invoke { one_way: false, chain, ..sent_transaction(keys()) }));
+    pair.of(a).apply(invoked(sent_transaction(keys())));
+    pair.pass(PART_WAIT_MS);
+    assert_eq!(pair.count::<Invocations>(), 2);
+}
+
+#[test]
+fn holder_that_attaches_to_the_transaction_is_reported_as_the_cause() {
+    let [a, b] = keys();
+    let mut pair = PartitionPair::obstructed();
+    let attach = Attach { target: bytes(id_on(a, 1)), sink: Some(Sink::new(id_on(b, 2), 1, 1, Code::CALL_DONE)) };
+    let (_, obstacle) = pair.of(b).rows.all::<Outbox>().remove(0);
+    let messages = vec![OutboxMessage::new(OutboxBody::Attach(attach)), obstacle];
+    pair.of(a).apply(Body::Deliver(Deliver { from: 1, first: 1, messages, cut: 0 }));
+    let failure = pair.of(a).rows.row::<Invocations>(&id_on(a, 1)).unwrap().last_failure.unwrap();
+    assert!(failure.message.contains("the holder waits for this transaction"), "{failure:?}");
+}
+
+#[test]
 fn operator_replaces_a_lost_response() {
     let mut pair = PartitionPair::prepared();
     pair.order(Verb::Commit);
@@ -356,9 +462,7 @@ fn erasure_of_a_later_part_with_its_response_in_flight_leaves_no_result() {
     let mut pair = PartitionPair::prepared();
     pair.deliver();
     pair.run(b, 1, "2", |_| {});
-    let id = ErasureId::new(Millis(1000), 1).to_bytes();
-    let start = Some(Erasure { id, keys: KeySelection::key("S", b), started_by: Bytes::new() });
-    pair.of(a).apply(Body::Erasure(Box::new(ErasureOrder { start, ..ErasureOrder::default() })));
+    pair.erase_from(0, b);
     pair.pass(1);
     pair.deliver();
     assert_eq!(pair.stored(), [true, false]);
@@ -371,9 +475,7 @@ fn flow_that_attaches_after_the_erasure_of_a_later_part_gets_no_result() {
     let mut pair = PartitionPair::prepared();
     pair.deliver();
     pair.run(b, 1, "2", |_| {});
-    let id = ErasureId::new(Millis(1000), 1).to_bytes();
-    let start = Some(Erasure { id, keys: KeySelection::key("S", b), started_by: Bytes::new() });
-    pair.of(a).apply(Body::Erasure(Box::new(ErasureOrder { start, ..ErasureOrder::default() })));
+    pair.erase_from(0, b);
     let attach = Attach { target: bytes(id_on(a, 1)), sink: Some(Sink::new(id_on(b, 2), 1, 1, Code::CALL_DONE)) };
     let (_, decision) = pair.of(b).rows.all::<Outbox>().remove(0);
     let messages = vec![OutboxMessage::new(OutboxBody::Attach(attach)), decision];
