@@ -137,7 +137,7 @@ fn line_with_a_withheld_result_never_runs_again() {
     let withheld = r#"[{"error":{"code":410,"message":"","source":"invocation","abide_code":"AB0435"}}]"#;
     let proxy = FakeServer::scripted(&[("GET", 404, ""), ("POST", 200, withheld)]);
     assert_reports(&node.import(&format!("Till/a/add --ingress {}", proxy.addr), "1\n"), 0, &["line 1: it ran"]);
-    assert_eq!(node.import("Till/a/add --retry-failed", "1\n").json()["skipped"], 1);
+    assert_eq!(node.import("Till/a/add --retry-failed --yes", "1\n").json()["skipped"], 1);
 }
 
 #[test]

@@ -175,7 +175,7 @@ async fn bad_part_is_named_and_changes_nothing() {
     for [good, bad] in KEY_ORDERS {
         for (second, status, text) in [
             (add(bad, -1), 402, "too few coins"),
-            (add(bad, "one"), 400, "one"),
+            (add(bad, "one"), 400, "string, expected i32"),
             (add(good, 1), 400, "same object"),
             (json!({ "service": "Purse", "key": good, "handler": "coins" }), 400, "same object"),
             (add("", 1), 400, "empty key"),
