@@ -153,7 +153,7 @@ pub(crate) struct InvocationModel {
     /// Log times of acceptance and of the first attempt.
     times: (u64, u64),
     failures: u32,
-    last_failure: Option<Failure>,
+    pub(crate) last_failure: Option<Failure>,
     retries: abide_model::retries::StepRetries,
     /// The last failed attempts and the total count.
     history: FailuresRow,

@@ -160,11 +160,23 @@ impl SimulatedOperator<'_> {
         model.parts.iter().flat_map(|part| part.schedules.values()).map(|it| it.definition.name.clone()).collect()
     }
 
+    /// Returns the transactions that report a part whose handler has become a flow. They would wait for a rollback.
+    fn outdated_transactions(&self) -> Vec<InvocationId> {
+        let model = &self.monitor.lock().history.model;
+        let outdated = model.parts.iter().flat_map(|part| &part.invocations).filter(|(_, invocation)| {
+            invocation.last_failure.as_ref().is_some_and(|failure| failure.message.contains("a flow cannot be a part"))
+        });
+        outdated.map(|(id, _)| *id).collect()
+    }
+
     /// Resumes paused invocations and deletes the schedules that are not overdue, so that all work can end.
     pub(crate) async fn wind_down(&self) {
         let paused = self.monitor.lock().history.model.select(|_, status| status == Some(&ModelStatus::Paused));
         for id in paused {
             self.control(id, Order::Resume { deployment: Deployment::Keep }).await;
+        }
+        for id in self.outdated_transactions() {
+            self.control(id, Order::Cancel).await;
         }
         // A sender with a wrong clock may have delayed a message by hours.
         let horizon = now().0 + DELAY_MS_MAX;
