@@ -1,4 +1,4 @@
-//! Measures whole turns of one node through the in-process client, with and without the option `authorize`.
+//! Measures whole calls of one node through the in-process client: turns with and without `authorize`, and flows.
 //!
 //! Subtract the instructions of a run with `N` operations from one with `2 * N` to exclude startup:
 //!
@@ -17,20 +17,22 @@ use tokio::task::JoinSet;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Turns in flight, each on its own object. They share log entries, as under load.
+/// Calls in flight, each on its own object. They share log entries, as under load.
 const TOGETHER: u64 = 64;
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum TurnKind {
+enum MeasuredCall {
     Plain,
     Authorized,
+    /// A flow of three steps that changes its object.
+    Flow,
 }
 
 #[derive(Debug, Parser)]
 struct Args {
-    /// Run only this kind of turn.
-    only: Option<TurnKind>,
-    /// Turns per kind.
+    /// Run only this kind of call.
+    only: Option<MeasuredCall>,
+    /// Calls per kind.
     #[arg(long, default_value_t = 20_000)]
     operations: u64,
     /// Passed by cargo.
@@ -63,15 +65,33 @@ macro_rules! counter {
 counter!(Plain);
 counter!(Owned, authorize = is_owner);
 
+#[object]
+struct SteppedCounter {
+    value: i64,
+}
+
+#[handlers]
+impl SteppedCounter {
+    async fn add(&mut self, cx: &mut Flow, amount: i64) -> Result<i64, Terminal> {
+        let mut sum = 0;
+        for step in ["first", "second", "third"] {
+            sum += cx.run(step, || async move { Ok(amount) }).await?;
+        }
+        self.value += sum;
+        Ok(self.value)
+    }
+}
+
 fn is_owner(counter: &Owned, request: &AccessRequest) -> bool {
     counter.owner.is_none() || counter.owner.as_deref() == request.caller()
 }
 
-async fn add(client: Client, kind: TurnKind, key: String, times: u64) -> anyhow::Result<()> {
+async fn add(client: Client, kind: MeasuredCall, key: String, times: u64) -> anyhow::Result<()> {
     for _ in 0..times {
         match kind {
-            TurnKind::Plain => client.object::<Plain>(&key).add(1).await?,
-            TurnKind::Authorized => client.object::<Owned>(&key).add(1).await?,
+            MeasuredCall::Plain => client.object::<Plain>(&key).add(1).await?,
+            MeasuredCall::Authorized => client.object::<Owned>(&key).add(1).await?,
+            MeasuredCall::Flow => client.object::<SteppedCounter>(&key).add(1).await?,
         };
     }
     Ok(())
@@ -87,11 +107,12 @@ async fn main() -> anyhow::Result<()> {
     config.ingress.addr = any_port;
     config.admin.addr = any_port;
     config.peer.addr = any_port;
-    let node = Server::builder().bind::<Plain>().bind::<Owned>().config(config).start().await?;
+    let node =
+        Server::builder().bind::<Plain>().bind::<Owned>().bind::<SteppedCounter>().config(config).start().await?;
     let client = node.client().acting_as("ada", &[])?;
 
     let times = args.operations.div_ceil(TOGETHER);
-    for kind in args.only.map_or_else(|| vec![TurnKind::Plain, TurnKind::Authorized], |only| vec![only]) {
+    for kind in args.only.map_or_else(|| MeasuredCall::value_variants().to_vec(), |only| vec![only]) {
         let started = Instant::now();
         let callers: JoinSet<_> =
             (0..TOGETHER).map(|key| add(client.clone(), kind, format!("k{key}"), times)).collect();
