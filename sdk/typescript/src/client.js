@@ -10,6 +10,7 @@ import { encodePath, encodeQuery } from "./url.js";
 /** @import * as types from "./types.js" */
 
 const TRANSACTION = "abide.transaction/run";
+const ATTACH = /** @type {const} */ ({ method: "GET", mayWait: true });
 
 /**
  * A client of one cluster, for one user.
@@ -22,7 +23,7 @@ export class Client {
   /** @param {types.ClientOptions} [options] */
   constructor(options = {}) {
     const transport = new Transport(options);
-    this.#parts = { transport, live: new LiveConnection(transport, options.onConnection) };
+    this.#parts = { transport, live: new LiveConnection(transport, options.onConnection), indexFields: new Map() };
   }
 
   /**
@@ -61,10 +62,12 @@ export class Client {
    * @template {types.IndexName<Paths, Service>} Name
    * @param {Service} service
    * @param {Name} name
+   * @param {types.IndexFields<Paths, `/restate/index/${Service}/${Name}`>} [fields] The fields that this code expects,
+   * as in `status,placed_at`. The default is those of the client's first answer. Other fields cause a 409.
    * @returns {types.Index<types.IndexValues<Paths, `/restate/index/${Service}/${Name}`>>}
    */
-  index(service, name) {
-    return /** @type {never} */ (new Index(this, this.#parts, [service, name]));
+  index(service, name, fields) {
+    return /** @type {never} */ (new Index(this, this.#parts, [service, name], fields));
   }
 
   /**
@@ -121,7 +124,7 @@ export class Client {
   async attach(invocation, options) {
     const id = typeof invocation === "string" ? invocation : invocation.invocationId;
     const path = `/restate/attach${encodePath([id])}`;
-    return /** @type {Result} */ (await this.#parts.transport.request({ ...options, method: "GET", path }));
+    return /** @type {Result} */ (await this.#parts.transport.request({ ...options, ...ATTACH, path }));
   }
 
   /** Aborts all calls, and ends all watches and streams. Invocations that a node has accepted keep running. */
@@ -215,7 +218,7 @@ class Target {
   /** @param {types.RequestOptions} [options] */
   async attach(options) {
     const path = `/restate/workflow${this.#path("attach")}`;
-    return this.#parts.transport.request({ ...options, method: "GET", path });
+    return this.#parts.transport.request({ ...options, ...ATTACH, path });
   }
 
   /**
@@ -270,7 +273,7 @@ function post(path, argument, { signal, headers, idempotencyKey }) {
   if (idempotencyKey !== undefined && /^$|^ | $|[\p{Cc}\p{Cs}]/u.test(idempotencyKey)) {
     throw invalid("an idempotency key cannot be empty, contain control characters, or begin or end with a space");
   }
-  return { method: "POST", path, body: stringify(argument), signal, headers, idempotencyKey };
+  return { method: "POST", path, body: stringify(argument), signal, headers, idempotencyKey, mayWait: true };
 }
 
 /** @param {readonly types.Part<unknown>[]} parts */

@@ -103,7 +103,19 @@ export function invalid(message) {
  * @returns {error is OutcomeUnknownError | RefusedError}
  */
 export function isTransient(error) {
-  if (error instanceof RefusedError) return [408, 429, 503].includes(error.status);
+  if (error instanceof RefusedError) {
+    // Some proxies lose the route of a node while it restarts. Their responses have no error code.
+    return [408, 429, 503].includes(error.status) || (error.status === 404 && !error.code);
+  }
   // A successful response that is not JSON would arrive again.
   return error instanceof OutcomeUnknownError && error.status !== 200;
+}
+
+/**
+ * Returns whether an error of the live connection ends its subscriptions. A proxy may answer anything during an outage,
+ * so only its refusals of the user or the list are final.
+ * @param {AbideError} error
+ */
+export function endsSubscriptions(error) {
+  return error.code ? !isTransient(error) : [401, 403, 413].includes(error.status);
 }

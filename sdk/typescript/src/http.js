@@ -3,6 +3,7 @@
 import { AbideError, InvocationError, OutcomeUnknownError, RefusedError } from "./errors.js";
 import { errorOf, isTransient, parseIfValid } from "./errors.js";
 import { parse } from "./json.js";
+import { ConnectionSlots, TURN_MS } from "./slots.js";
 
 /** @import { ClientOptions, ErrorBody, IngressRequest } from "./types.js" */
 
@@ -17,6 +18,12 @@ const PROBE_INTERVAL_MS = 10_000;
 const LONG_WAIT_MS = 25_000;
 /** The time in which a working node answers a probe or opens the live connection. */
 export const RESPONSE_TIMEOUT_MS = 10_000;
+/** A turn includes the time to upload its body at this speed. */
+const UPLOAD_CHARS_PER_MS = 10;
+/** The reason of an attempt whose turn is over. */
+const YIELDED = new Error("another request needs the connection");
+/** Makes a node take the numbers of a query as stored values, and name the fields in its answer. */
+export const TYPED_QUERIES = { "x-abide-typed": "1" };
 
 /**
  * Returns the delay before a retry, in ms. Its jitter spreads the clients of a failed node.
@@ -67,7 +74,8 @@ export function connectionLost(cause) {
 
 /** @param {unknown} cause */
 function throwConnectionLost(cause) {
-  return Promise.reject(connectionLost(cause));
+  // The `fetch` of Next.js throws an error with a digest to stop a prerender, and must receive it back.
+  return Promise.reject(cause instanceof Error && "digest" in cause ? cause : connectionLost(cause));
 }
 
 /** @param {Response} response */
@@ -84,6 +92,7 @@ export class Transport {
   /** @type {string[]} */
   #urls;
   #current = 0;
+  #slots;
   #attempts;
   #fetch;
   #tokenSource;
@@ -97,15 +106,18 @@ export class Transport {
   /** @param {ClientOptions} options */
   constructor(options) {
     const page = globalThis.location?.href;
-    const urls = [options.url ?? globalThis.location?.origin ?? []].flat();
-    this.#urls = urls.map((url) => new URL(url, page).href.replace(/\/+$/, ""));
+    const urls = [options.url ?? "/"].flat();
+    // A server that renders a page also creates its client, so only a request needs the page's address.
+    const needsPage = !page && urls.some((url) => !String(url).includes(":"));
+    this.#urls = needsPage ? [] : urls.map((url) => new URL(url, page).href.replace(/\/+$/, ""));
     if (urls.length === 0 || !this.#urls.every((url) => /^https?:[^?#]+$/.test(url))) {
       throw new TypeError("`url` must name at least one node, such as http://localhost:8080");
     }
+    this.#slots = new ConnectionSlots(this.#urls);
     this.#attempts = options.attempts ?? ATTEMPTS_DEFAULT;
     if (!(this.#attempts >= 1)) throw new TypeError("`attempts` must be at least 1");
-    // Browsers refuse to run `fetch` as a method of another object.
-    this.#fetch = (options.fetch ?? fetch).bind(globalThis);
+    // Browsers refuse to run `fetch` as a method of another object. Frameworks may replace the global one later.
+    this.#fetch = (options.fetch ?? ((url, init) => fetch(url, init))).bind(globalThis);
     this.#tokenSource = options.token;
   }
 
@@ -132,6 +144,7 @@ export class Transport {
    * @param {AbortSignal | undefined} signal
    */
   begin(signal) {
+    if (this.#urls.length === 0) throw new TypeError("outside of a page, a request needs an absolute `url`");
     const operation = new AbortController();
     const forward = () => operation.abort(signal?.reason);
     this.#operations.add(operation);
@@ -153,16 +166,27 @@ export class Transport {
   async request(request) {
     const operation = this.begin(request.signal);
     let mayHaveRun = false;
+    let hasYielded = false;
     try {
       for (let attempt = 1; ; attempt++) {
+        const connection = this.begin(operation.signal);
+        await this.#slots.acquire(connection.signal, hasYielded);
         const node = this.node;
         const startedAt = performance.now();
         try {
-          const result = await this.#attempt(node, request, operation.signal);
+          const result = await this.#attempt(node, request, connection);
           request.onResult?.(result, mayHaveRun);
           return result;
         } catch (error) {
           operation.signal.throwIfAborted();
+          if (connection.signal.reason === YIELDED) {
+            hasYielded = true;
+            mayHaveRun ||= request.method === "POST";
+            // A full turn is no failure.
+            attempt--;
+            await sleep(TURN_MS, operation.signal);
+            continue;
+          }
           if (error instanceof AbideError) error.idempotencyKey = request.idempotencyKey;
           if (mayHaveRun && request.onConflict && error instanceof InvocationError && error.status === 409) {
             return await request.onConflict().catch((failure) => {
@@ -188,13 +212,16 @@ export class Transport {
   /**
    * @param {string} node
    * @param {IngressRequest} request
-   * @param {AbortSignal} signal
+   * @param {AbortController} attempt
    */
-  async #attempt(node, request, signal) {
-    const attempt = this.begin(signal);
+  async #attempt(node, request, attempt) {
+    const turns = setInterval(
+      () => request.mayWait && this.#slots.shouldYield(attempt.signal) && attempt.abort(YIELDED),
+      TURN_MS + (request.body?.length ?? 0) / UPLOAD_CHARS_PER_MS,
+    );
     this.#probe(node, attempt.signal).catch((reason) => attempt.abort(connectionLost(reason)));
     try {
-      const response = await this.open(node, request, attempt.signal);
+      const response = await this.open(node, request, attempt.signal).finally(() => clearInterval(turns));
       const text = await response.text().catch(throwConnectionLost);
       try {
         return text ? parse(text) : undefined;
@@ -221,7 +248,9 @@ export class Transport {
         await response.text();
       } catch (error) {
         // A node that shuts down refuses new connections, but still answers the requests in flight.
-        if (probe.signal.aborted) throw error;
+        if (!probe.signal.aborted) continue;
+        if (!signal.aborted) this.#slots.noteUnansweredProbe();
+        throw error;
       } finally {
         clearTimeout(timer);
         probe.abort();
@@ -247,6 +276,8 @@ export class Transport {
       if (request.idempotencyKey !== undefined) headers.set("idempotency-key", asBytes(request.idempotencyKey));
       /** @type {RequestInit} */
       const init = { method: request.method, body: request.body ?? null, headers, signal, redirect: "manual" };
+      // Next.js would otherwise render the page once, with the result at build time.
+      init.cache = "no-store";
       const response = await this.#fetch(node + request.path, init).catch(throwConnectionLost);
       if (response.ok) return response;
 

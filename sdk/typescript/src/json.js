@@ -28,17 +28,37 @@ export function parse(text) {
  * Encodes a value, and a `bigint` as an integer. Returns `undefined` for `undefined`.
  * @param {unknown} value
  * @returns {string | undefined}
- * @throws {TypeError} for NaN, infinities, maps and sets, which the built-in encoder replaces with `null` or `{}`.
+ * @throws {TypeError} for a value whose content the built-in encoder would lose.
  */
 export function stringify(value) {
   let mark = "";
-  const text = JSON.stringify(value, (_, part) => {
-    if (part instanceof Map || part instanceof Set || (typeof part === "number" && !Number.isFinite(part))) {
-      throw new TypeError(`JSON cannot represent ${part}`);
+  const text = JSON.stringify(value, function (key, part) {
+    // `part` is the result of `toJSON`, which is null for an invalid date.
+    const original = this[key];
+    const isMethod = typeof part === "function" && key !== "" && !Array.isArray(this);
+    if ((isLost(part) && !isMethod) || (part === null && tagOf(original) === "Date")) {
+      throw new TypeError(`JSON cannot represent ${String(original)}`);
     }
     if (typeof part !== "bigint") return part;
     mark ||= randomId();
     return mark + part;
   });
   return mark ? text.replace(new RegExp(`"${mark}(-?\\d+)"`, "g"), "$1") : text;
+}
+
+/**
+ * Returns whether JSON would have `null`, nothing or a meaningless object in the place of `value`.
+ * @param {unknown} value
+ */
+function isLost(value) {
+  if (typeof value === "number") return !Number.isFinite(value);
+  if (typeof value !== "object" || value === null) return typeof value === "function" || typeof value === "symbol";
+  if (/^(Object|Array|String|Number|Boolean)$/.test(tagOf(value))) return false;
+  // Built-in classes keep their content outside of their properties.
+  return Symbol.iterator in value || value instanceof Blob || Object.keys(value).length === 0;
+}
+
+/** @param {unknown} value */
+function tagOf(value) {
+  return Object.prototype.toString.call(value).slice("[object ".length, -1);
 }

@@ -1,8 +1,8 @@
 // Carries all watches and streams of a client on one response. A change of the set reopens it.
 
-import { AbideError, errorOf, invalid, isTransient } from "./errors.js";
+import { AbideError, endsSubscriptions, errorOf, invalid, isTransient } from "./errors.js";
 import { readEvents } from "./events.js";
-import { RESPONSE_TIMEOUT_MS, backoff, connectionLost } from "./http.js";
+import { RESPONSE_TIMEOUT_MS, TYPED_QUERIES, backoff, connectionLost } from "./http.js";
 import { parse, stringify } from "./json.js";
 
 /** @import { Transport } from "./http.js" */
@@ -149,7 +149,7 @@ export class LiveConnection {
     this.#connection = undefined;
     // The node ends a response that serves nothing. A timer is already set for all other subscriptions.
     if (connection.subscriptions.size === 0) return;
-    if (error instanceof AbideError && !isTransient(error)) {
+    if (error instanceof AbideError && endsSubscriptions(error)) {
       for (const subscription of connection.subscriptions.values()) this.#end(subscription, error);
     } else {
       this.#retry(connection, error);
@@ -163,7 +163,7 @@ export class LiveConnection {
   #retry({ node, openedAt }, error) {
     const now = performance.now();
     this.#failures = now - (openedAt ?? now) > STABLE_MS ? 1 : this.#failures + 1;
-    if (isTransient(error) && error.status !== 429) this.#transport.avoid(node);
+    if (error instanceof AbideError && error.status !== 429) this.#transport.avoid(node);
     this.#disconnect();
     this.#notBefore = now + backoff(this.#failures, error);
     this.#report("reconnecting", error);
@@ -185,7 +185,7 @@ export class LiveConnection {
       const body = stringify({ subscriptions: [...subscriptions].map(([id, { request }]) => ({ id, ...request })) });
       const response = await this.#transport.open(
         node,
-        { method: "POST", path: "/restate/live", body },
+        { method: "POST", path: "/restate/live", body, headers: TYPED_QUERIES },
         controller.signal,
       );
       try {

@@ -1,7 +1,8 @@
 // Queries of indexes.
 
-import { invalid } from "./errors.js";
+import { RefusedError, invalid } from "./errors.js";
 import * as feeds from "./feeds.js";
+import { TYPED_QUERIES } from "./http.js";
 import { stringify } from "./json.js";
 import { encodePath, encodeQuery } from "./url.js";
 
@@ -9,21 +10,24 @@ import { encodePath, encodeQuery } from "./url.js";
 /** @typedef {Record<string, unknown>} AnyQuery */
 
 const BOUNDS = ["gt", "gte", "lt", "lte"];
-const NO_PAGING = { order: undefined, limit: undefined, after: undefined };
+const NO_PAGING = { order: undefined, limit: undefined, after: undefined, until: undefined };
 
 /** Implements `Index` of `types.ts`, which documents the methods. */
 export class Index {
   #parts;
+  #fields;
 
   /**
    * @param {unknown} client
    * @param {ClientParts} parts
    * @param {string[]} address
+   * @param {string | undefined} fields
    */
-  constructor(client, parts, address) {
+  constructor(client, parts, address, fields) {
     this.client = client;
     this.address = address;
     this.#parts = parts;
+    this.#fields = fields;
   }
 
   /**
@@ -31,7 +35,7 @@ export class Index {
    * @param {RequestOptions} [options]
    */
   async find(query, options) {
-    return this.#parts.transport.request({ ...options, method: "GET", path: this.#pagePath(query) });
+    return this.#get(this.#pagePath(query), options);
   }
 
   /**
@@ -39,7 +43,7 @@ export class Index {
    * @param {RequestOptions} [options]
    */
   async count(query, options) {
-    return this.#parts.transport.request({ ...options, method: "GET", path: this.#countPath(query) });
+    return this.#get(this.#countPath(query), options);
   }
 
   /**
@@ -47,7 +51,7 @@ export class Index {
    * @param {WatchOptions} [options]
    */
   watch(query, options) {
-    return feeds.answers(this.#parts, () => ({ watch: this.#pagePath(query) }), options?.signal);
+    return this.#follow(() => this.#pagePath(query), options);
   }
 
   /**
@@ -55,17 +59,54 @@ export class Index {
    * @param {WatchOptions} [options]
    */
   watchCount(query, options) {
-    return feeds.answers(this.#parts, () => ({ watch: this.#countPath(query) }), options?.signal);
+    return this.#follow(() => this.#countPath(query), options);
+  }
+
+  /**
+   * @param {string} path
+   * @param {RequestOptions} [options]
+   */
+  async #get(path, options) {
+    const headers = { ...options?.headers, ...TYPED_QUERIES };
+    return this.#checkFields(await this.#parts.transport.request({ ...options, method: "GET", path, headers }));
+  }
+
+  /**
+   * @param {() => string} path
+   * @param {WatchOptions} [options]
+   */
+  async *#follow(path, options) {
+    const answers = feeds.answers(this.#parts, () => ({ watch: path() }), options?.signal);
+    for await (const answer of answers) yield this.#checkFields(answer);
+  }
+
+  /**
+   * Refuses the answer of a changed index, because values and conditions refer to fields by their position.
+   * @param {unknown} document
+   */
+  #checkFields(document) {
+    const { fields, ...answer } = /** @type {{ fields?: string }} */ (document);
+    // Older nodes name no fields.
+    if (fields === undefined) return answer;
+    const name = this.address.join("/");
+    const expected = this.#fields ?? this.#parts.indexFields.get(name) ?? fields;
+    if (fields !== expected) {
+      const message = `the fields of the index ${name} have changed from ${expected} to ${fields}`;
+      throw new RefusedError(message, { status: 409, code: "AB0419" });
+    }
+    this.#parts.indexFields.set(name, fields);
+    return answer;
   }
 
   /** @param {AnyQuery} [query] */
   #pagePath(query = {}) {
-    return `/restate/index${encodePath(this.address)}${encodeParameters(query)}`;
+    return `/restate/index${encodePath(this.address)}${encodeParameters({ fields: this.#fields, ...query })}`;
   }
 
   /** @param {AnyQuery} [query] */
   #countPath(query) {
-    return `/restate/index${encodePath(this.address)}/count${encodeParameters({ ...query, ...NO_PAGING })}`;
+    const parameters = encodeParameters({ fields: this.#fields, ...query, ...NO_PAGING });
+    return `/restate/index${encodePath(this.address)}/count${parameters}`;
   }
 }
 

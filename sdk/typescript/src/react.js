@@ -1,12 +1,42 @@
 "use client";
 
-import { useEffect, useMemo, useState } from "react";
+import { useEffect, useInsertionEffect, useMemo, useRef, useState } from "react";
 
+import { Client } from "./client.js";
+import { RefusedError } from "./errors.js";
 import { stringify } from "./json.js";
 
 /** @import * as types from "./types.js" */
 
 const LOADING = { value: undefined, error: undefined, isLoading: true };
+
+/**
+ * Returns a client that the component owns. It is closed when the component unmounts.
+ *
+ * A change of `user`, or of an option that is no function, replaces the client. It calls the functions of the latest
+ * render.
+ * @template [Paths=types.Untyped]
+ * @param {types.ClientOptions} [options]
+ * @param {string | number | null} [user] Identifies the user of a `token` function, whose result the client keeps.
+ * @returns {Client<Paths>}
+ */
+export function useClient(options = {}, user) {
+  const latest = useRef(options);
+  const identity = stringify([options.url, typeof options.token === "function" || options.token, user]);
+  const client = useMemo(() => {
+    const token = () => (typeof latest.current.token === "function" ? latest.current.token() : undefined);
+    return new Client({
+      ...options,
+      token: typeof options.token === "function" ? token : options.token,
+      onConnection: (state, cause) => latest.current.onConnection?.(state, cause),
+      fetch: (url, init) => (latest.current.fetch ?? fetch)(url, init),
+    });
+  }, [identity, options.attempts]);
+  // StrictMode and a hidden Activity clean up the other kinds of effects, and then use the same client again.
+  useInsertionEffect(() => () => client.close(), [client]);
+  useInsertionEffect(() => void (latest.current = options));
+  return /** @type {never} */ (client);
+}
 
 /**
  * Watches a read handler while the component is mounted.
@@ -77,6 +107,8 @@ function useUpdates(source, request, open) {
     };
     const follow = async () => {
       for await (const update of watch(controller.signal)) show(update);
+      // Otherwise only the cleanup ends the loop, and nothing is shown after it.
+      throw new RefusedError("the client is closed", { status: 0 });
     };
     follow().catch((error) => show({ value: undefined, error }));
     return () => controller.abort();

@@ -163,7 +163,7 @@ export interface Index<Values> {
   /** Returns a page of the matching objects, in the order of the index. */
   find(query?: Query<Values>, options?: RequestOptions): Promise<Page<Values>>;
 
-  /** Counts all matching objects. It ignores `order`, `limit` and `after`. */
+  /** Counts all matching objects. It ignores `order`, `limit` and the cursors. */
   count(query?: Query<Values>, options?: RequestOptions): Promise<Count>;
 
   /** Yields the page, and again after each change. A final refusal, such as 403, is thrown. */
@@ -183,6 +183,8 @@ interface QueryOptions {
   limit?: number | undefined;
   /** The `next` of the previous page. `null` selects the first page. */
   after?: string | null | undefined;
+  /** A `next` at which the page ends, so that it keeps meeting the page after that cursor. `null` sets no end. */
+  until?: string | null | undefined;
   /** The scope of the keys. By default the query finds only keys without one. */
   scope?: string | undefined;
 }
@@ -294,17 +296,26 @@ export type IndexValues<Paths, Path> = string extends keyof Paths
     ? Values
     : never;
 
+export type IndexFields<Paths, Path> = Known<
+  Paths,
+  Paths[Path & keyof Paths] extends { get: { parameters: { query?: { fields?: infer Fields } } } } ? Fields : string
+>;
+
 // The following types are internal.
 
 export interface ClientParts {
   transport: Transport;
   live: LiveConnection;
+  /** The fields of each index that has answered. */
+  indexFields: Map<string, string>;
 }
 
 export interface IngressRequest extends CallOptions {
   method: "GET" | "POST";
   path: string;
   body?: string | undefined;
+  /** Whether the request may wait for an invocation, which continues without the connection. */
+  mayWait?: boolean;
   /** Supplies the result if a retry fails with 409 after an attempt that may have run. */
   onConflict?: () => Promise<unknown>;
   /** Receives each successful response. It can change `body` and throw a transient error to cause a retry. */

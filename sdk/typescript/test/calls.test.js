@@ -233,7 +233,7 @@ test("abort_and_close_end_a_call_in_every_phase", async (t) => {
  */
 function mockClock(t) {
   let now = 0;
-  t.mock.timers.enable({ apis: ["setTimeout"] });
+  t.mock.timers.enable({ apis: ["setTimeout", "setInterval"] });
   t.mock.method(performance, "now", () => now);
   return async (/** @type {number} */ seconds) => {
     for (let passed = 0; passed < seconds; passed++) {
@@ -291,7 +291,69 @@ test("retry_waits_for_retry_after", async (t) => {
 });
 
 test("invalid_options_are_refused", () => {
-  for (const options of [{}, { url: [] }, { url: "localhost:8080" }, { url: "http://a.test", attempts: 0 }]) {
+  for (const options of [{ url: [] }, { url: "localhost:8080" }, { url: "http://a.test", attempts: 0 }]) {
     assert.throws(() => new Client(options), TypeError);
   }
 });
+
+test("relative_url_outside_of_a_page_fails_only_requests", async () => {
+  for (const options of [{}, { url: "/abide" }]) {
+    const account = new Client(options).object("Account", "ada");
+    await assert.rejects(account.read("get"), /absolute `url`/);
+    await assert.rejects(account.watch("get").next(), /absolute `url`/);
+  }
+});
+
+test("read_during_a_prerender_is_uncached_and_returns_the_signal_of_next", async (t) => {
+  const { account } = await connect(t, { attempts: 1 });
+  const dynamic = Object.assign(new Error("dynamic"), { digest: "DYNAMIC_SERVER_USAGE" });
+  const replaced = t.mock.method(globalThis, "fetch", () => Promise.reject(dynamic));
+  await assert.rejects(account.read("get"), dynamic);
+  assert.equal(replaced.mock.calls[0].arguments[1]?.cache, "no-store");
+});
+
+test("not_found_is_retried_only_from_a_proxy", async (t) => {
+  const { ingress, account } = await connect(t);
+  const rejected = assert.rejects(account.call("get"), { code: "AB0404" });
+  (await ingress.next()).respond(404, "no route");
+  (await ingress.next()).refuse(404);
+  await rejected;
+});
+
+for (const scheme of ["http", "https"]) {
+  test(`long_calls_on_six_connections_over_${scheme}_starve_nothing`, async (t) => {
+    const advance = mockClock(t);
+    Object.assign(globalThis, { location: new URL(`${scheme}://page.test`) });
+    t.after(() => Reflect.deleteProperty(globalThis, "location"));
+    // A watch has the sixth connection.
+    let free = 5;
+    let isApproved = false;
+    const keys = new Set();
+    const client = new Client({
+      attempts: 3,
+      async fetch(url, init) {
+        const aborted = hang(init);
+        aborted.catch(() => {});
+        const pause = () => Promise.race([aborted, new Promise((resolve) => setTimeout(resolve, 1000))]);
+        while (free === 0) await pause();
+        free--;
+        try {
+          if (init.method === "POST") keys.add(new Headers(init.headers).get("idempotency-key"));
+          isApproved ||= url.endsWith("/approve");
+          while (url.endsWith("/wait") && !isApproved) await pause();
+          return new Response("1");
+        } finally {
+          free++;
+        }
+      },
+    });
+    const results = Array.from({ length: 9 }, () => client.service("Order").call("wait"));
+    await advance(200);
+    assert.equal(keys.size, 9);
+    results.push(client.service("Order").call("approve"));
+    await advance(4);
+    assert.ok(isApproved);
+    await advance(10);
+    assert.deepEqual(await Promise.all(results), Array(10).fill(1));
+  });
+}

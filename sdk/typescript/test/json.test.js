@@ -19,9 +19,22 @@ test("large_text_with_escapes_is_parsed", () => {
 });
 
 test("values_that_json_would_replace_are_refused", () => {
-  for (const value of [NaN, { deep: [Infinity] }, new Map([[1, 2]]), new Set([1])]) {
+  for (const value of [NaN, { deep: [Infinity] }, new Map([[1, 2]]), new Set([1]), () => 1, [() => 1]]) {
     assert.throws(() => stringify(value), TypeError);
   }
+  const binary = [new Blob(["a"]), new ArrayBuffer(1), new Uint8Array(1), new FormData()];
+  for (const value of [...binary, new Date(NaN), Promise.resolve(), /a/, new Error("a"), Symbol("a"), [1].values()]) {
+    assert.throws(() => stringify({ value }), TypeError, String(value));
+  }
+});
+
+test("values_with_a_json_form_are_kept", () => {
+  class Point {
+    x = 1;
+    move = () => {};
+  }
+  const values = [new Date(0), new URL("http://a.test"), new Point(), Object.create(null), { a: undefined }, undefined];
+  assert.equal(stringify(values), JSON.stringify(values));
 });
 
 test("events_survive_every_split", async () => {

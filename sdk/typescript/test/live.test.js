@@ -226,3 +226,10 @@ test("subscription_beyond_a_limit_fails_alone", async (t) => {
   assert.ok((await Promise.all(accepted)).every(({ done }) => done));
   await live.closed;
 });
+
+test("watch_outlasts_any_outage_of_a_proxy_but_not_its_refusal", async (t) => {
+  const { ingress, account } = await connect(t);
+  const rejected = assert.rejects(account.watch("get").next(), { status: 403 });
+  for (const status of [404, 405, 302, 403]) (await ingress.next()).respond(status, "<html>");
+  await rejected;
+});

@@ -2,12 +2,9 @@
 // node test/package.js PATH_OF_TOUR
 
 import assert from "node:assert/strict";
-import { execFile, spawn } from "node:child_process";
-import { once } from "node:events";
 import { mkdtemp, readFile, readdir, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
-import { createInterface } from "node:readline";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { gzipSync } from "node:zlib";
@@ -15,9 +12,10 @@ import { gzipSync } from "node:zlib";
 import { build } from "esbuild";
 import openapiTS, { astToString } from "openapi-typescript";
 
+import { TIMEOUT_MS, run, startSample } from "./programs.js";
+
 const PACKAGE = fileURLToPath(new URL("..", import.meta.url));
 const COMPRESSED_BYTES_MAX = 10_000;
-const TIMEOUT_MS = 300_000;
 const EXPECTED_OUTPUT = `soup
 0
 soup
@@ -34,45 +32,6 @@ zoë 🦀 1
 0
 `;
 const EXPECTED_BANK_OUTPUT = "alice 70\n1\n2\n1\nbob null\n40\n1 409\n40,80\n45\n409\n45\n";
-
-/**
- * Runs a program and returns its output.
- * @param {string} cwd
- * @param {string} program
- * @param {string[]} args
- * @returns {Promise<string>}
- */
-function run(cwd, program, ...args) {
-  return new Promise((resolve, reject) => {
-    execFile(program, args, { cwd, timeout: TIMEOUT_MS }, (error, stdout) =>
-      error ? reject(new Error(`${error.message}\n${stdout}`)) : resolve(stdout),
-    );
-  });
-}
-
-/**
- * Starts a sample on free ports of loopback, and returns its URLs.
- * @param {string} program
- * @param {string} folder
- */
-async function startSample(program, folder) {
-  const addresses = ["INGRESS", "ADMIN", "PEER"].map((listener) => [`ABIDE_${listener}__ADDR`, "127.0.0.1:0"]);
-  const env = { ...process.env, ...Object.fromEntries(addresses) };
-  const child = spawn(program, ["--data", folder], { env, stdio: ["ignore", "pipe", "inherit"] });
-  const exited = once(child, "exit");
-  const stop = async () => {
-    child.kill("SIGKILL");
-    await exited;
-  };
-  /** @type {Record<string, string>} */
-  const urls = {};
-  for await (const line of createInterface(child.stdout)) {
-    const [listener, url] = line.split(/ +/);
-    urls[listener] = url;
-    if (urls.ingress && urls.admin) return { ingress: urls.ingress, admin: urls.admin, stop };
-  }
-  throw new Error("the sample ended without serving");
-}
 
 test("packed_package_in_an_empty_project", { timeout: TIMEOUT_MS }, async (t) => {
   const project = await mkdtemp(join(tmpdir(), "abide-client-"));

@@ -66,3 +66,32 @@ test("live_queries_beside_a_watch_share_one_request_and_resume", async (t) => {
   await assert.rejects(pages.next(), { name: "RefusedError", status: 403 });
   assert.deepEqual((await count).value, { count: 0, exact: true });
 });
+
+test("changed_index_ends_open_pages_and_refuses_later_queries", async (t) => {
+  const { ingress, client } = await connect(t);
+  const pages = client.index("Ticket", "mine").watch();
+  const page = pages.next();
+  const live = (await ingress.next()).accept();
+  live.emit("value", { id: "0", resume: "a", value: { fields: "owner,rank", ...PAGE } });
+  assert.deepEqual((await page).value, PAGE);
+  live.emit("value", { id: "0", resume: "b", value: { fields: "rank,owner", ...PAGE } });
+  await assert.rejects(pages.next(), { name: "RefusedError", status: 409 });
+  await live.closed;
+
+  const count = client.index("Ticket", "mine").count();
+  const request = await ingress.next();
+  request.respond(200, '{"fields":"rank,owner","count":0,"exact":true}');
+  await assert.rejects(count, { status: 409 });
+  for (const { headers } of [live, request]) assert.equal(headers["x-abide-typed"], "1");
+});
+
+test("named_fields_are_sent_and_a_count_omits_the_end_cursor", async (t) => {
+  const { ingress, client } = await connect(t);
+  const index = client.index("Ticket", "mine", "owner,rank");
+  void index.watch({ until: "c" }).next();
+  void index.watchCount({ until: "c" }).next();
+  assert.deepEqual(
+    (await ingress.next()).subscriptions.map(({ watch }) => watch),
+    [`${PATH}?fields=owner%2Crank&until=c`, `${PATH}/count?fields=owner%2Crank`],
+  );
+});

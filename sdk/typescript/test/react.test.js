@@ -7,7 +7,7 @@ import { StrictMode, createElement } from "react";
 import { flushSync } from "react-dom";
 import { createRoot } from "react-dom/client";
 
-import { useCount, useFind, useWatch } from "../src/react.js";
+import { useClient, useCount, useFind, useWatch } from "../src/react.js";
 import { connect, failure, refusal } from "./ingress.js";
 
 /** @import { TestContext } from "node:test" */
@@ -113,4 +113,37 @@ test("query_hooks_after_a_change_of_the_query_drop_their_values", async (t) => {
     (await ingress.next()).subscriptions.map(({ watch }) => watch),
     ["/restate/index/Ticket/mine?eq=%22bob%22", "/restate/index/Ticket/mine/count?eq=%22bob%22"],
   );
+});
+
+test("hook_on_a_closed_client_shows_an_error", async (t) => {
+  const { ingress, client } = await connect(t);
+  const page = mount(t);
+  page.render(client, "ada");
+  (await ingress.next()).accept().emit("value", { id: "0", resume: "a", value: 5 });
+  await page.shows("ada: 5");
+  client.close();
+  await page.shows("ada: 0");
+  page.render(client, "bob");
+  await page.shows("bob: 0");
+});
+
+test("owned_client_survives_strict_mode_and_closes_with_its_user", async (t) => {
+  const { ingress, client: unused } = await connect(t);
+  /** @type {Map<string, Client>} */
+  const clients = new Map();
+  const page = mount(t, ({ owner }) => {
+    const client = useClient({ url: [ingress.url], token: () => owner }, owner);
+    clients.set(owner, client);
+    return Balance({ client, owner });
+  });
+  for (const owner of ["ada", "bob"]) {
+    assert.equal(page.render(unused, owner), `${owner}: loading`);
+    const live = (await ingress.next()).accept();
+    assert.equal(live.headers.authorization, `Bearer ${owner}`);
+    live.emit("value", { id: "0", resume: "a", value: 5 });
+    await page.shows(`${owner}: 5`);
+    assert.equal(page.render(unused, owner), `${owner}: 5`);
+  }
+  page.root.unmount();
+  for (const client of clients.values()) await assert.rejects(client.attach("inv_1"), { name: "AbortError" });
 });

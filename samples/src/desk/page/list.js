@@ -14,14 +14,15 @@ const rows = new Map();
  */
 export async function followTickets(client, customer) {
   const pages = customer
-    ? client.index("Ticket", "by_customer").watch({ eq: [customer], order: "desc" })
-    : client.index("Ticket", "by_opened_at").watch({ order: "desc" });
+    ? client.index("Ticket", "by_customer", "customer,opened_at").watch({ eq: [customer], order: "desc" })
+    : client.index("Ticket", "by_opened_at", "opened_at").watch({ order: "desc" });
   for await (const { hits } of pages) showTickets(client, hits.map((hit) => hit.key));
 }
 
 /** @param {DeskClient} client @param {string | undefined} customer */
 export async function followOpenCount(client, customer) {
-  const counts = client.index("Ticket", "by_status").watchCount(customer ? { eq: ["open", customer] } : { eq: ["open"] });
+  const byStatus = client.index("Ticket", "by_status", "status,customer");
+  const counts = byStatus.watchCount(customer ? { eq: ["open", customer] } : { eq: ["open"] });
   for await (const { count } of counts) find("#open-count").textContent = `${count} open`;
 }
 

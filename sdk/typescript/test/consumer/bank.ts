@@ -9,7 +9,7 @@ await client.object("Account", "alice").call("deposit", 70);
 await client.object("Account", "bob").call("deposit", 30);
 
 // ANCHOR: find
-const byBalance = client.index("Account", "by_balance");
+const byBalance = client.index("Account", "by_balance", "balance");
 const page = await byBalance.find({ gte: 10, order: "desc", limit: 1 });
 for (const { key, values } of page.hits) console.log(key, values[0]); // alice 70
 

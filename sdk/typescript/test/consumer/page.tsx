@@ -32,3 +32,12 @@ function Dish({ table }: { table: number }) {
   return <p>{isLoading ? "Loading" : (error?.message ?? value)}</p>;
 }
 // ANCHOR_END: react
+
+// ANCHOR: owner
+import { useClient } from "@abide/client/react";
+
+function OpenOrders({ userId }: { userId: string }) {
+  const client = useClient<Kitchen>({ url: "/abide", token: () => session.freshAccessToken() }, userId);
+  return <p>{useWatch(client.object("Kitchen", "soho"), "open").value}</p>;
+}
+// ANCHOR_END: owner

@@ -74,6 +74,8 @@ typeOf((await new Client().index("Any", "any").find({ eq: [1], gt: "a" })).hits[
 typeOf(useFind(byStatus, { eq: ["open"], gt: 1 }).value?.hits[0].values[0]).is<"open" | "closed" | undefined>(true);
 typeOf(useCount(byStatus, { eq: ["open", null] }).value?.count).is<number | undefined>(true);
 
+// @ts-expect-error: the index has other fields
+client.index("Account", "by_balance", "owner,balance");
 // @ts-expect-error: unknown index
 client.index("Account", "by_owner");
 // @ts-expect-error: the index belongs to another object
