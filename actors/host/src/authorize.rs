@@ -140,7 +140,7 @@ fn decide(
 fn refusal(headers: &[Header]) -> Failure {
     Failure::not_authorized(match caller::name(headers) {
         Some(name) => format!("the application does not authorize `{name}` for this request"),
-        None => "the application does not authorize anonymous callers, and this node verifies no tokens; set \
+        None => "the application does not authorize anonymous callers; send a token to a node with \
                  `auth.required`"
             .to_owned(),
     })
@@ -211,6 +211,8 @@ pub(crate) fn with_owner<P: Port>(
 pub(crate) struct FlowOwner {
     owner: ResultOwner,
     is_needed: bool,
+    /// Whether the loaded life needs a number before the code may see its state.
+    pub(crate) awaits_life: bool,
 }
 
 impl FlowOwner {
@@ -226,7 +228,7 @@ impl FlowOwner {
         let is_needed = service.is_some_and(|service| service.authorizes(service.handler_index(&target.handler)));
         let has_lives = is_needed && target.key.is_some() && env.settings.format.has_key_lives();
         let Some(mut owner) = owner else {
-            return has_lives.then(|| Self { owner: trusted_owner(&start.fields), is_needed });
+            return has_lives.then(|| Self::trusted(start));
         };
         // Other callers can write while a shared flow runs.
         if has_lives && target.access() == Access::Shared {
@@ -235,7 +237,18 @@ impl FlowOwner {
         }
         // The step of an earlier attempt may have run without a trace in the journal.
         let has_no_effects = start.attempt <= 1 && !start.has_begun();
-        Some(Self { owner: ResultOwner { has_no_effects, ..owner }, is_needed })
+        Some(Self { owner: ResultOwner { has_no_effects, ..owner }, is_needed, awaits_life: false })
+    }
+
+    fn trusted(start: &StartAttempt) -> Self {
+        let mut owner = trusted_owner(&start.fields);
+        let may_outlive_state =
+            owner.has_seen_state && start.work.target.access() == Access::Shared && !start.has_begun();
+        if may_outlive_state && start.life != 0 {
+            owner.lives.push(start.life);
+            owner.needs_life = false;
+        }
+        Self { awaits_life: may_outlive_state && owner.needs_life, owner, is_needed: true }
     }
 
     pub(crate) fn note_caller_read<P: Port>(&mut self, env: &Env<P>) {

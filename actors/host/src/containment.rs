@@ -25,8 +25,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use abide_model::effect::RuleWarning;
 use abide_model::hold::{CodePhase, CodeSite, HoldAction, HoldScope, SlowCall};
-use abide_model::id::NodeId;
+use abide_model::id::{Millis, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -127,6 +128,14 @@ impl Containment {
     #[inline]
     pub(crate) fn is_slow<'a>(&self, site: impl FnOnce() -> CodeSite<'a>) -> bool {
         self.0.slow.covers(site)
+    }
+
+    /// Logs a warning of the rules, within the budget of its kind.
+    #[cold]
+    pub fn warn(&self, warning: &RuleWarning, now: Millis) {
+        if let Some(omitted) = self.0.warnings.admit(warning.topic().to_owned(), now) {
+            tracing::warn!(omitted = (omitted > 0).then_some(omitted), "{warning}");
+        }
     }
 
     pub(crate) fn warnings(&self) -> &warnings::WarningBudget {

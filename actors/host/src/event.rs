@@ -115,6 +115,8 @@ pub struct StartAttempt {
     pub collections: Option<StoredCollections>,
     /// The later versions of the object, for a shared flow on its leader.
     pub latest: Option<LatestState>,
+    /// For a shared flow, the life that it belongs to, or else that of `fields`. 0 if neither has a number.
+    pub life: u64,
     /// The idempotency key of the request that made the invocation.
     pub idempotency_key: Option<String>,
     /// Counts the attempt's memory until it is sent to its deployment, or until native code ends.

@@ -151,6 +151,9 @@ impl<P: Port> Flows<P> {
         let _entered = marker::enter(start.site(), CodePhase::Flow);
         self.env.metrics.flow_attempts.increment(1);
         let task = AttemptTask::new(Rc::clone(&self.env), &start);
+        if task.awaits_life() {
+            return task.request_life();
+        }
         let seen = Cell::new(start.journal_len());
         let target = start.work.target.clone();
         let scope = LogScope::new(id, &start.work.headers);
@@ -315,6 +318,7 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
             // The partition may know the feature level before this node does.
             if retries.is_some() || env.settings.format.has_step_retries() {
                 attempt.schedule_retries(service.options(handler).retry.unwrap_or(env.settings.retry), retries);
+                attempt.limit_saves(env.settings.format.state_bytes_max());
             }
             Ok(Guarded::new(Box::new(attempt)))
         }

@@ -18,16 +18,32 @@ pub enum Effect {
     /// An exclusive invocation entered a mailbox. Turns may run in this order, while flows wait for [`Effect::Start`].
     /// So does a turn for which [`Effect::AttemptStopped`] follows. The effect repeats for a new leader, for a turn
     /// that failed before it held the key, and for a turn that receives the key other than through a turn's record.
-    Enqueued { object: ObjectId, work: Work },
+    Enqueued {
+        object: ObjectId,
+        work: Work,
+    },
     /// A turn from before this leadership holds its key. The host ignores this if it has loaded the object meanwhile,
     /// because the turn's record may then be in flight.
-    StillQueued { object: ObjectId, work: Work },
+    StillQueued {
+        object: ObjectId,
+        work: Work,
+    },
     /// An attempt is due for a flow, a non-exclusive turn or a turn that failed before.
-    Start { invocation: InvocationId },
+    Start {
+        invocation: InvocationId,
+    },
     /// Delivers a notification to a running attempt. Entries arrive in journal order.
-    Notify { invocation: InvocationId, attempt: u32, index: u32, entry: JournalRow },
+    Notify {
+        invocation: InvocationId,
+        attempt: u32,
+        index: u32,
+        entry: JournalRow,
+    },
     /// The entries that an attempt appended are durable.
-    Appended { invocation: InvocationId, attempt: u32 },
+    Appended {
+        invocation: InvocationId,
+        attempt: u32,
+    },
     /// A running attempt must stop: it is ended, superseded or paused.
     ///
     /// With an object, the activation's speculative state is invalid, and answers that depend on it must not be sent.
@@ -39,7 +55,9 @@ pub enum Effect {
         object: Option<ObjectId>,
     },
     /// An attempt stopped because its invocation is suspended, backing off or paused.
-    AttemptStopped { invocation: InvocationId },
+    AttemptStopped {
+        invocation: InvocationId,
+    },
     /// A turn ran on outdated state, was out of order, repeated a request or exceeded a limit, so its activation is
     /// invalid. The invocation is in the mailbox unless it ended.
     TurnRejected {
@@ -48,9 +66,13 @@ pub enum Effect {
         activation: ActivationId,
     },
     /// An object's state was changed by something other than an activation's turn.
-    StateChanged { object: ObjectId },
+    StateChanged {
+        object: ObjectId,
+    },
     /// An erasure changed an object or its mailbox, so answers from its earlier activations must not be sent.
-    StateVoided { object: ObjectId },
+    StateVoided {
+        object: ObjectId,
+    },
     /// An invocation was accepted, or was known already.
     Accepted {
         /// The command's request number.
@@ -79,10 +101,18 @@ pub enum Effect {
         answer: Answer,
     },
     /// A message for another partition is in the outbox.
-    Ship { to: PartitionId, seq: u64, message: OutboxMessage },
+    Ship {
+        to: PartitionId,
+        seq: u64,
+        message: OutboxMessage,
+    },
     /// The outbox holds the messages `first..=last` for another partition. A new leader reads them as the target
     /// acknowledges earlier ones.
-    ShipStored { to: PartitionId, first: u64, last: u64 },
+    ShipStored {
+        to: PartitionId,
+        first: u64,
+        last: u64,
+    },
     /// Acknowledges another partition's messages, so that it can remove them.
     Acknowledge {
         to: PartitionId,
@@ -91,19 +121,56 @@ pub enum Effect {
     },
     /// A schedule is due. The leader computes its runs and proposes [`crate::command::ScheduleAction::Fire`]. Repeated
     /// for a new leader.
-    ScheduleDue { schedule: ScheduleId, row: Box<ScheduleRow> },
+    ScheduleDue {
+        schedule: ScheduleId,
+        row: Box<ScheduleRow>,
+    },
     TimerFired {
         due: Millis,
         /// Log time at which it fired.
         at: Millis,
     },
     /// A timer was set, possibly before the leader's next wake-up.
-    TimerSet { due: Millis },
+    TimerSet {
+        due: Millis,
+    },
+    Warn(Box<RuleWarning>),
     /// A span of a sampled invocation ended. A new leader does not repeat it.
     SpanEnded(Box<Span>),
     /// The tables hold no more data of these keys. Unlike other effects, it concerns every replica, which must drop the
     /// copies in its memory.
-    Erased { keys: Box<KeySelection> },
+    Erased {
+        keys: Box<KeySelection>,
+    },
+}
+
+/// An outcome that the rules allow, but that a program may not intend.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RuleWarning {
+    #[error(
+        "a request to {service}/{handler} repeats the idempotency key of {first} with another argument, which is \
+         ignored: give each request its own key"
+    )]
+    ReusedKey { service: String, handler: String, first: InvocationId },
+    #[error("{flow} has given up a failed step, for example after a timeout; its last error was {error:?}")]
+    AbandonedStep { flow: InvocationId, error: String },
+    #[error(
+        "a request raises limit {name:?} from {from} to {to} while flows wait for it: if an old build or a kept \
+         version sent it, pause its handler"
+    )]
+    RaisedLimit { name: String, from: u32, to: u32 },
+}
+
+impl RuleWarning {
+    /// Returns the name under which the log limits warnings of this kind.
+    #[must_use]
+    pub fn topic(&self) -> &'static str {
+        match self {
+            Self::ReusedKey { .. } => "reused key",
+            Self::AbandonedStep { .. } => "abandoned step",
+            Self::RaisedLimit { .. } => "raised limit",
+        }
+    }
 }
 
 /// The request of an invocation that ended, for the leader's statistics. Times are log times.

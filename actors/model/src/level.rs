@@ -26,7 +26,7 @@ pub const FAILED_RUNS_KEPT: u8 = LEVEL_8;
 
 /// Quotas limit sizes in bytes, and committed messages are never dropped.
 pub const QUOTAS: u8 = LEVEL_9;
-/// The size limits are [`crate::limits::SizeLimits::NEWEST`].
+/// Values, keys and commands have larger [`crate::limits::SizeLimits`].
 pub const LARGER_SIZES: u8 = LEVEL_9;
 /// Keys can have a scope.
 pub const SCOPES: u8 = LEVEL_9;
@@ -122,6 +122,8 @@ pub const HOLDS: u8 = LEVEL_14;
 pub const STATE_READERS: u8 = LEVEL_14;
 /// A turn's sends and cancellations keep their order. Nodes check this level before they record the order.
 pub const ORDERED_CANCELS: u8 = LEVEL_14;
+/// Indexes of operators read more formats of times. Nodes check this level before they order such an index.
+pub const LENIENT_TIMES: u8 = LEVEL_14;
 /// Objects can have named timers. Nodes check this level before they set one.
 pub const NAMED_TIMERS: u8 = LEVEL_14;
 /// A turn that commits with its request retains a journal like any other invocation.
@@ -138,6 +140,14 @@ pub const STEP_RETRIES: u8 = LEVEL_14;
 pub const POSTPONED_TURNS: u8 = LEVEL_14;
 /// The session key can be replaced, and no node writes it into a snapshot.
 pub const SESSION_KEY_ROTATION: u8 = LEVEL_14;
+/// A sign-out beyond the limit ends the oldest sessions instead of failing.
+pub const SIGN_OUT_EVICTION: u8 = LEVEL_14;
+/// An audit entry can precede its change, and receive its status later. Nodes check this level before they begin one.
+pub const EARLY_AUDIT: u8 = LEVEL_14;
+/// Names of state fields and promises can be longer, manifests larger, and deployments more numerous.
+pub const LARGER_DEPLOYMENTS: u8 = LEVEL_14;
+/// A deployment's flow that can change state pauses at the limit of its state or journal.
+pub const PAUSES_AT_LIMITS: u8 = LEVEL_14;
 /// A schedule can queue its missed runs. Leaders check this level before they queue one.
 pub const QUEUED_RUNS: u8 = LEVEL_14;
 /// The cancellation or kill of a native flow spares the invocations that it only joined.
@@ -146,6 +156,8 @@ pub const JOINED_CALLS: u8 = LEVEL_14;
 pub const KEY_LIVES: u8 = LEVEL_14;
 /// A trusted send replaces the refused request that it has joined.
 pub const STANDBY_SENDS: u8 = LEVEL_14;
+/// An invocation with an idempotency key stores a checksum of its argument.
+pub const INPUT_CHECKSUMS: u8 = LEVEL_14;
 /// Erasures cover the results of transactions and, if a handler starts them, the messages in flight.
 pub const COMPLETE_ERASURES: u8 = LEVEL_14;
 /// An object that was never written loses its row when its mailbox is empty.

@@ -13,7 +13,9 @@ const COUNTED_MAX: usize = 10_000;
 /// Maximum times to enumerate in one step of the search for the latest ones.
 const WINDOW_MAX: usize = 4 * SCHEDULE_CATCH_UP_MAX;
 /// The largest change of a zone's offset that moves a due time, in ms.
-const ZONE_SHIFT_MS_MAX: u64 = 3_600_000;
+const ZONE_SHIFT_MS_MAX: u64 = 26 * USUAL_SHIFT_MS;
+/// The usual change of an offset, in ms.
+const USUAL_SHIFT_MS: u64 = 3_600_000;
 
 /// The runs to start and to skip for a due schedule.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -61,8 +63,11 @@ pub fn plan(spec: &Spec, due: Millis, now: Millis, catch_up: CatchUp) -> Plan {
 /// Returns the later time that `due` stands for, if other zone rules computed it. Only one of them may run.
 fn moved_by_zone(spec: &Spec, due: Millis) -> Option<Millis> {
     let Spec::Cron(cron) = spec else { return None };
-    let first = cron.next_after(Millis(due.0.checked_sub(ZONE_SHIFT_MS_MAX + 1)?))?;
-    (first > due && first <= due.plus(ZONE_SHIFT_MS_MAX)).then_some(first)
+    let first_within = |ms: u64| cron.next_after(Millis(due.0.checked_sub(ms + 1)?));
+    let later = first_within(USUAL_SHIFT_MS).filter(|first| *first > due)?;
+    let shift = later.0 - due.0;
+    // The earlier rules are unknown, so `due` stands for the nearest time.
+    (shift <= ZONE_SHIFT_MS_MAX && first_within(shift) == Some(later)).then_some(later)
 }
 
 /// The times of a schedule from `due` on. They include `due` even if the rule has changed.

@@ -594,6 +594,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
             }
             Effect::ScheduleDue { schedule, .. } => due.add_schedule(schedule),
             Effect::TimerFired { due: due_at, at } => due.count_fired_timer(due_at, at),
+            Effect::Warn(warning) => host.handle().containment().warn(&warning, crate::clock::now()),
             Effect::SpanEnded(span) => {
                 if let Some(tracer) = host.handle().tracer() {
                     tracer.end(*span);

@@ -102,8 +102,8 @@ use self::serve::Serving;
 pub use self::snapshots::Snapshots;
 pub use self::usage::QuotaUsage;
 pub use self::validate::Validator;
-pub use self::watch::Subscription;
 use self::watch::Watches;
+pub use self::watch::{EvaluationWindow, Subscription};
 use crate::clock;
 use crate::cluster::{Cluster, PeerRequester, Route};
 use crate::driver::DriverHandle;
@@ -128,7 +128,7 @@ struct EngineInner {
     schedules: Schedules,
     access: Access,
     authorizer: Authorizer,
-    deployments: Deployments,
+    deployments: Arc<Deployments>,
     snapshots: Snapshots,
     compactor: Compactor,
     limits: ClusterLimits,
@@ -180,20 +180,22 @@ impl Engine {
         let router = RequestRouter::new(registry.clone(), driver, host, partitions, cluster, peers);
         let reader = PartitionReader::new(router.clone());
         let holds = Holds::new(router.clone(), reader.clone(), registry.clone());
-        let inspection = Inspection::new(router.clone(), reader.clone(), holds.clone());
+        let deployments = Arc::new(Deployments::new(router.clone(), reader.clone(), registry.clone()));
+        let inspection = Inspection::new(router.clone(), reader.clone(), holds.clone(), Arc::clone(&deployments));
         let search = Search::new(router.clone(), reader.clone(), inspection.clone());
         let watches = Watches::new(router.clone(), reader.clone());
         let schedules = Schedules::new(router.clone(), reader.clone(), registry.clone(), retention);
         let access = Access::new(router.clone(), reader.clone());
         let authorizer = Authorizer::new(router.clone(), reader.clone(), registry.clone());
-        let deployments = Deployments::new(router.clone(), reader.clone(), registry.clone());
         let snapshots = Snapshots::new(router.clone());
         let compactor = Compactor::new(router.clone(), reader.clone());
         let limits = ClusterLimits::new(router.clone(), reader.clone(), inspection.clone());
         let indexes = Indexes::new(router.clone(), reader.clone(), watches.clone(), registry.clone());
         let board = ProjectionBoard::new(router.clone());
         let feeds = Feeds::new(router.clone(), reader.clone(), registry.clone(), board.clone());
-        let projections = Projections::new(router.clone(), feeds.clone(), board);
+        let validator = Validator::new(router.clone(), reader.clone(), inspection.clone(), registry.clone());
+        let projections =
+            Projections::new(router.clone(), reader.clone(), feeds.clone(), validator.clone(), holds.clone(), board);
         let overview = Overview::new(
             router.clone(),
             inspection.clone(),
@@ -203,7 +205,6 @@ impl Engine {
             projections.clone(),
             registry.clone(),
         );
-        let validator = Validator::new(router.clone(), reader.clone(), inspection.clone(), registry.clone());
         let usage = QuotaUsage::new(router.clone(), reader.clone());
         let erasures = Erasures::new(router.clone(), reader.clone(), holds.clone(), registry.clone());
         let inner = Arc::new(EngineInner {
@@ -388,7 +389,10 @@ impl Engine {
         freshness: Option<Freshness>,
         submission: &mut TurnSubmission,
     ) -> Result<(InvocationId, Pending), EngineError> {
-        let Prepared { id, partition, invoke, form, handler } = prepared;
+        let Prepared { id, partition, invoke, form, handler, held } = prepared;
+        if let Some(refusal) = held {
+            return Ok((id, self.0.authorizer.call_held(id, invoke, *refusal)));
+        }
         let receiver = match freshness {
             _ if Authorizer::intercepts(form, &invoke) => {
                 self.0.authorizer.call(partition, form, invoke, handler, submission)?
@@ -432,6 +436,8 @@ impl Engine {
                 SendVerdict::Allowed(send) => repeatable = send,
                 SendVerdict::AcceptedEarlier(accepted) => return Ok(accepted),
             }
+            // The machine must know that `check_joined` can refuse the send, and a transaction has no mark yet.
+            invoke.needs_authorize |= repeatable.is_some();
         }
         let host = self.0.router.host();
         // No caller can repeat a send. If this build reads its argument, a leader that cannot must wait for other code.
@@ -457,7 +463,10 @@ impl Engine {
     /// # Errors
     /// Fails like [`Engine::call`], and with [`EngineError::Invalid`] for any other kind of handler.
     pub fn watch(&self, request: InvokeRequest) -> Result<Subscription, EngineError> {
-        let Prepared { partition, invoke, handler: (code, _), .. } = self.prepare(request, Delivery::Call)?;
+        let Prepared { partition, invoke, handler: (code, _), held, .. } = self.prepare(request, Delivery::Call)?;
+        if let Some(refusal) = held {
+            return Err((*refusal).into());
+        }
         if code.remote().is_some() {
             return Err(EngineError::invalid("only a read handler of a native object can be watched"));
         }
@@ -673,11 +682,25 @@ impl Engine {
         let (id, mut invoke) = admitted.map_err(|error| EngineError::invalid(error.to_string()))?;
         self.0.router.host().format().check(&invoke).map_err(|error| Refusal::Invalid(error.into()))?;
         authorize::check_claims(&invoke.headers)?;
-        if executable.descriptor().authorizes(Some(index)) {
+        if executable.descriptor().authorizes(Some(index)) || self.0.authorizer.is_guarded_elsewhere(&invoke) {
             self.0.authorizer.mark(&mut invoke)?;
         }
-        if !one_way {
-            self.0.router.host().containment().holds().admit(|| CodeSite::of_invoke(&invoke))?;
+        if !one_way
+            && let Err(refusal) = self.0.router.host().containment().holds().admit(|| CodeSite::of_invoke(&invoke))
+        {
+            // A stored result needs no code, unless `authorize` guards it.
+            if invoke.idempotency_key.is_none() || invoke.needs_authorize {
+                return Err(refusal.into());
+            }
+            let partition = self.0.router.partition(id);
+            return Ok(Prepared {
+                id,
+                partition,
+                invoke,
+                form,
+                handler: (executable, index),
+                held: Some(Box::new(refusal)),
+            });
         }
         // Reads write nothing, so they continue on a full disk.
         let writes = one_way || !route::is_read(&invoke);
@@ -692,7 +715,14 @@ impl Engine {
             // distinguishes retries of this call from other calls.
             invoke.idempotency_key = Some(format!("{:032x}", random::u128()));
         }
-        Ok(Prepared { id, partition: self.0.router.partition(id), invoke, form, handler: (executable, index) })
+        Ok(Prepared {
+            id,
+            partition: self.0.router.partition(id),
+            invoke,
+            form,
+            handler: (executable, index),
+            held: None,
+        })
     }
 }
 
@@ -724,6 +754,8 @@ struct Prepared {
     invoke: Invoke,
     form: Form,
     handler: ResolvedHandler,
+    /// The refusal of a hold. The call may only receive a stored result.
+    held: Option<Box<Refusal>>,
 }
 
 fn freshness_of(request: &InvokeRequest) -> Result<Option<Freshness>, EngineError> {

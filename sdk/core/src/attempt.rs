@@ -281,6 +281,13 @@ impl Attempt {
         self.replay.borrow_mut().schedule_retries(policy, earlier);
     }
 
+    /// Makes `cx.save()` refuse a state that grows past `bytes_max`. Builds before level 14 cannot replay that.
+    #[doc(hidden)]
+    #[inline]
+    pub fn limit_saves(&mut self, bytes_max: u64) {
+        self.replay.borrow_mut().limit_saves(bytes_max);
+    }
+
     /// Sets the rules by which the flow stores its state.
     #[doc(hidden)]
     #[must_use]

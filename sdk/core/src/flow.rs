@@ -43,7 +43,7 @@ pub use request::{CallFuture, FlowCaller, Sent};
 pub use step::Step;
 pub use streaming::LogWriter;
 #[cfg(feature = "sqlx")]
-pub use transact::PostgresStep;
+pub use transact::{IsolationLevel, PostgresStep};
 pub use transaction::TransactionFuture;
 
 /// Context of a handler `async fn (&mut self, cx: &mut Flow, …)` or `async fn (&self, cx: &mut Flow, …)`.
@@ -275,6 +275,7 @@ impl Flow {
     ///
     /// [`Terminal`] with code 500 if a field or an entry would not load as it was written. Nothing is saved then, and the
     /// flow can correct the value. Any other `.await` ends the flow with that error.
+    /// The same holds, with code 413, if the state would grow past the cluster setting `state_bytes_max`.
     pub fn save(&self) -> impl Future<Output = Result<(), Terminal>> + use<> {
         let replay = Rc::clone(&self.replay);
         replay.borrow_mut().begin_save();

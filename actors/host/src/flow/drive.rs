@@ -62,6 +62,9 @@ pub(super) struct AttemptTask<P> {
     is_pinned: bool,
     /// Whether the code runs in a deployment, where an invalid message leads to a retry.
     is_remote: bool,
+    /// Whether a message above a size limit pauses the flow. Code for Restate does not expect these limits, so a failure
+    /// would leave its object half changed.
+    pauses_at_limit: bool,
     /// The handler's form, if it has changed and the journal has no command yet.
     registered: Option<Box<HandlerForm>>,
     /// A lower bound of the size of its journal: notifications and unloaded payloads are missing.
@@ -124,6 +127,7 @@ impl<P: Port> AttemptTask<P> {
             version,
             is_pinned: start.version.is_some(),
             is_remote,
+            pauses_at_limit: is_remote && target.writable_object().is_some(),
             replayed: start.journal_len(),
             alarm: start.retries.as_deref().map(RetryAlarm::new).map(Box::new),
             retries: None,
@@ -137,6 +141,17 @@ impl<P: Port> AttemptTask<P> {
     /// Reports an attempt that could not begin.
     pub(super) async fn fail_at_start(self, fault: AttemptFault) {
         self.fail(fault, None, || true).await;
+    }
+
+    pub(super) fn awaits_life(&self) -> bool {
+        self.owner.as_ref().is_some_and(|owner| owner.awaits_life)
+    }
+
+    /// Makes the partition number the life of the key, and start another attempt.
+    #[cold]
+    pub(super) fn request_life(&self) {
+        let append = Append { version: String::new(), ..self.append_of(Vec::new(), self.replayed) };
+        super::submit_in_background(&self.env, self.propose(Body::Append(append)));
     }
 
     /// Ends a flow that `authorize` refused at its start. Its journal has `seen` entries.
@@ -285,7 +300,7 @@ impl<P: Port> AttemptTask<P> {
         }
         let parts = match parts(resolved, self.env.settings.format.sizes()) {
             Ok(parts) => parts,
-            Err(failure) => return Appended::Failed(failure, Some(Next::Fail(true))),
+            Err(failure) => return Appended::Failed(failure, Some(self.without_retry())),
         };
         slot.uncommitted.borrow_mut().push_back(parts.len());
         for part in parts {
@@ -298,8 +313,13 @@ impl<P: Port> AttemptTask<P> {
             // A retry would be too large again. A malformed call can be fixed in a deployment, and a missing callee can
             // be registered.
             let is_terminal = failure.code == 413 || failure.code == 400 && !self.is_remote;
-            Appended::Failed(failure, is_terminal.then_some(Next::Fail(true)))
+            Appended::Failed(failure, is_terminal.then(|| self.without_retry()))
         })
+    }
+
+    /// Returns the decision after a message that every retry would send again.
+    fn without_retry(&self) -> Next {
+        if self.pauses_at_limit { Next::Pause(true) } else { Next::Fail(true) }
     }
 
     /// Pins the invocation to the code that began it, even if that code journaled nothing. Returns `false` if the

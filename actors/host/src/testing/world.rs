@@ -338,6 +338,7 @@ impl World {
         self.events.push(HostEvent::Start(Box::new(StartAttempt {
             collections: None,
             latest: None,
+            life: 0,
             stored: None,
             partition: PartitionId::of(id.partition_key, PARTITIONS),
             work: row.work.clone(),

@@ -13,7 +13,7 @@ mod state;
 mod suspend;
 
 use abide_model::command::{Append, FlowMessage, Outcome, Target};
-use abide_model::effect::Effect;
+use abide_model::effect::{Effect, RuleWarning};
 use abide_model::erasure::Removal;
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::level;
@@ -51,7 +51,7 @@ enum AppendStep {
     Over,
 }
 
-/// A protocol violation, which pauses the invocation.
+/// A protocol violation or a reached limit, which pauses the invocation.
 struct Violation(Failure);
 
 impl Violation {
@@ -92,12 +92,19 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, append: Append) -> Result<(),
         attempt.row.version = Some(append.version);
     }
     if txn.has_level(level::AUTHORIZATION) {
+        let needs_life = append.owner.as_ref().is_some_and(|owner| owner.needs_life);
         crate::rule::caller::update_owner(&mut attempt.row, append.owner);
         if attempt.row.standby.is_some() && !crate::rule::refused::may_be_refused(&attempt.row) {
             attempt.row.standby = None;
         }
         if let Some(owner) = &mut attempt.row.owner {
             crate::rule::life::bind(txn, id, attempt.row.target.as_ref(), owner)?;
+            // The attempt has run no code, because it may have loaded an earlier life.
+            if needs_life && owner.is_trusted && !exclusive && append.messages.is_empty() {
+                trace::end_attempt(txn, id, &mut attempt.row, SpanOutcome::Suspended);
+                start::start(txn, id, &mut attempt.row);
+                return Ok(());
+            }
         }
     }
     let mut messages = append.messages.into_iter();
@@ -108,6 +115,9 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, append: Append) -> Result<(),
             checked = quota::state_change_len(messages.as_slice());
             let writes = &messages.as_slice()[..checked];
             let mut failure = quota::state_excess(txn, &attempt, writes)?;
+            if let Some(failure) = failure.take_if(|_| quota::pauses(txn, &attempt)) {
+                return pause(txn, &mut attempt, failure);
+            }
             if let Some(object) = attempt.object.as_ref().filter(|_| failure.is_none() && !append.unique.is_empty()) {
                 failure =
                     unique::refuse_unprepared(txn, append.unique.iter(), object, &quota::as_edit(writes).changes)?;
@@ -124,19 +134,21 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, append: Append) -> Result<(),
                 state::publish(txn, &attempt)?;
                 return Ok(());
             }
-            Err(Violation(failure)) => {
-                state::publish(txn, &attempt)?;
-                trace::end_attempt(txn, id, &mut attempt.row, SpanOutcome::Failure(failure.code));
-                attempt.row.last_failure = Some(failure);
-                start::rest(txn, id, &mut attempt.row, Status::Paused(Empty {}));
-                txn.emit(Effect::Abort { invocation: id, object: None });
-                return Ok(());
-            }
+            Err(Violation(failure)) => return pause(txn, &mut attempt, failure),
         }
     }
     state::publish(txn, &attempt)?;
     txn.continue_flow(id, attempt.row, attempt.last_step);
     txn.emit(Effect::Appended { invocation: id, attempt: append.attempt });
+    Ok(())
+}
+
+fn pause<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, failure: Failure) -> Result<(), ReadError> {
+    state::publish(txn, attempt)?;
+    trace::end_attempt(txn, attempt.id, &mut attempt.row, SpanOutcome::Failure(failure.code));
+    attempt.row.last_failure = Some(failure);
+    start::rest(txn, attempt.id, &mut attempt.row, Status::Paused(Empty {}));
+    txn.emit(Effect::Abort { invocation: attempt.id, object: None });
     Ok(())
 }
 
@@ -152,6 +164,9 @@ fn step<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, message: 
         _ => {}
     }
     if quota::is_full(txn, &attempt.row) {
+        if raw.code != Code::OUTPUT && quota::pauses(txn, attempt) {
+            return Ok(Err(Violation(quota::journal_pause(txn))));
+        }
         let failure = quota::journal_failure(txn, &attempt.row);
         if !txn.has_level(level::FULL_JOURNAL_FAILS) {
             return Ok(Err(Violation(failure)));
@@ -243,6 +258,11 @@ fn end<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, removed: R
         None => Outcome::failure(Failure::new(500, "the handler ended without an output")),
     };
     let outcome = quota::with_reason(txn, &attempt.row, outcome);
+    // The history of failures ends with the flow, and the error of a timeout names no cause.
+    if let Some(step) = attempt.row.retries.as_ref().and_then(|retries| retries.steps.first()) {
+        let warning = RuleWarning::AbandonedStep { flow: attempt.id, error: step.message.clone() };
+        txn.emit(Effect::Warn(Box::new(warning)));
+    }
     if !removed.is_empty() && !outcome.is_failure() {
         let target = attempt.row.target.clone().unwrap_or_default();
         if let Some(failure) = removed.fault(&target) {

@@ -5,6 +5,7 @@
 //! | malformed | refused, nothing changes |
 //! | a second call of a workflow's `run` | refused with 409, because a workflow runs once |
 //! | duplicate of an invocation that only refused another caller | replaces it |
+//! | a send that repeats a call which ends at an obstacle | replaces it |
 //! | a call that repeats a transaction in another order | refused with 422 |
 //! | duplicate of a completed invocation | answered with the stored result |
 //! | duplicate of an active invocation | waits for the same result, unless it has too many waiters |
@@ -18,7 +19,7 @@
 //! | otherwise | its first attempt starts |
 
 use abide_model::command::{Access, Form, Invoke, Outcome, Target};
-use abide_model::effect::{Answer, Effect, Work};
+use abide_model::effect::{Answer, Effect, RuleWarning, Work};
 use abide_model::error::{INVALID_REQUEST, MAILBOX_FULL};
 use abide_model::id::{InvocationId, Millis};
 use abide_model::level;
@@ -243,6 +244,7 @@ pub(crate) fn answer_if_known<V: View>(
             return refuse(txn, request, invoke, failure).map(|()| true);
         }
         trace::duplicate(txn, invoke, row.trace.as_deref());
+        warn_of_other_input(txn, id, invoke, row.input_checksum);
         known(txn, row.execute_at);
         let outcome = row.outcome.unwrap_or_default();
         if let Some(sink) = &invoke.sink {
@@ -258,6 +260,7 @@ pub(crate) fn answer_if_known<V: View>(
             return refuse(txn, request, invoke, failure).map(|()| true);
         }
         trace::duplicate(txn, invoke, row.trace.as_deref());
+        warn_of_other_input(txn, id, invoke, row.input_checksum);
         match row.status {
             // Rows from before `level::EXECUTION_TIMES` have the time only in their status.
             Some(Status::Scheduled(due)) if row.execute_at == 0 => known(txn, due),
@@ -266,12 +269,26 @@ pub(crate) fn answer_if_known<V: View>(
         if let Some(sink) = &invoke.sink {
             notify::wait(txn, id, &mut row, sink.clone())?;
         } else {
-            super::postpone::join(txn, id, &mut row, invoke);
-            super::refused::keep_standby(txn, id, row, invoke);
+            super::refused::keep_standby(txn, id, row, invoke)?;
         }
         return Ok(true);
     }
     Ok(false)
+}
+
+#[inline]
+pub(crate) fn input_checksum<V: View>(txn: &Txn<'_, V>, invoke: &Invoke) -> u32 {
+    let is_compared = invoke.idempotency_key.is_some() && txn.has_level(level::INPUT_CHECKSUMS);
+    if is_compared { InvocationRow::checksum_of(&invoke.input) } else { 0 }
+}
+
+/// A refusal would break the clients whose retries differ, for example in a timestamp.
+fn warn_of_other_input<V: View>(txn: &mut Txn<'_, V>, first: InvocationId, invoke: &Invoke, stored: u32) {
+    let repeated = input_checksum(txn, invoke);
+    if stored != 0 && repeated != 0 && stored != repeated {
+        let Target { service, handler, .. } = invoke.target.clone().unwrap_or_default();
+        txn.emit(Effect::Warn(Box::new(RuleWarning::ReusedKey { service, handler, first })));
+    }
 }
 
 /// Returns whether `invoke` calls a workflow's `run` that another request started.
@@ -336,6 +353,7 @@ fn record_with<V: View>(
         chain: invoke.chain.clone(),
         restarted_from: invoke.restarted_from.clone(),
         trace: trace::begin(txn, invoke),
+        input_checksum: input_checksum(txn, invoke),
         ..InvocationRow::accepted(invoke, now)
     }
 }

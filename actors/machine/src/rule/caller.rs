@@ -42,7 +42,8 @@ pub(crate) fn update_owner(row: &mut InvocationRow, reported: Option<Box<ResultO
                 known.make_private(private.allows_tokens);
             }
             if let Some(reported) = reported.as_ref().filter(|_| known.lives.is_empty()) {
-                known.needs_life |= reported.needs_life;
+                known.lives.clone_from(&reported.lives);
+                known.needs_life = known.lives.is_empty() && (known.needs_life || reported.needs_life);
                 known.has_seen_state |= reported.has_seen_state;
             }
             known.has_no_effects &= reported.is_some_and(|owner| owner.has_no_effects);

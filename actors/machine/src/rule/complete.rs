@@ -162,6 +162,7 @@ pub(crate) fn complete_at_once<V: View>(
     let mut row = InvocationRow::accepted(&invoke, txn.now());
     if row.retention_ms > 0 || row.journal_retention_ms > 0 {
         super::caller::of(txn, &invoke).clone_into(&mut row.caller);
+        row.input_checksum = super::accept::input_checksum(txn, &invoke);
     }
     row.trace = trace::begin(txn, &invoke);
     if row.trace.is_some() {

@@ -3,6 +3,9 @@
 //! `authorize` sees only the current state, so it cannot speak for a result of an earlier life. A life gets its number
 //! when the first result needs it, so other objects pay nothing. Hosts request it only from
 //! [`abide_model::level::KEY_LIVES`] on.
+//!
+//! A life can end between the load of a shared flow and its first append. A trusted one therefore reports the number
+//! that it has loaded. If there is none yet, it requests one with an empty append, and starts again.
 
 use abide_model::authorization::ResultOwner;
 use abide_model::command::Target;

@@ -10,6 +10,7 @@
 //! A window that opens for such a waiter continues the old one. It inherits the used permits, and its first positions
 //! are those of the old queue, so a backlog keeps its order through a deploy.
 
+use abide_model::effect::{Effect, RuleWarning};
 use abide_model::level;
 use abide_model::permit::{
     Claimant, InheritedPermits, LimitId, LimitRow, LimitSpec, PermitAction, PermitKey, PermitRow,
@@ -101,10 +102,15 @@ fn open_windows<V: View>(txn: &Txn<'_, V>, spec: &LimitSpec) -> Result<Vec<Windo
 }
 
 /// Returns the window for `spec`, with the numbers that `spec` gives it.
-fn choose_window<V: View>(txn: &Txn<'_, V>, spec: &LimitSpec, mut open: Vec<Window>) -> Window {
+fn choose_window<V: View>(txn: &mut Txn<'_, V>, spec: &LimitSpec, mut open: Vec<Window>) -> Window {
     let has_windows = txn.has_level(level::LIMIT_CHANGES);
     if let Some(place) = open.iter().position(|window| window.row.per_ms == spec.per_ms || !has_windows) {
         let Window { limit, row } = open.swap_remove(place);
+        // Builds have no order, so an old one looks like a rollback.
+        if spec.max > row.max && row.waiting > 0 {
+            let warning = RuleWarning::RaisedLimit { name: spec.name.clone(), from: row.max, to: spec.max };
+            txn.emit(Effect::Warn(Box::new(warning)));
+        }
         return Window { limit, row: LimitRow { max: spec.max, per_ms: spec.per_ms, ..row } };
     }
     let free = spec.windows().find(|limit| open.iter().all(|window| window.limit != *limit));

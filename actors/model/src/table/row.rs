@@ -176,9 +176,13 @@ pub struct InvocationRow {
     /// The [`Outcome::owner`] of a flow's result. Since [`crate::level::AUTHORIZATION`].
     #[prost(message, optional, boxed, tag = "70")]
     pub owner: Option<Box<crate::authorization::ResultOwner>>,
-    /// A trusted send with the same id, which runs if this request is refused. Since [`crate::level::STANDBY_SENDS`].
+    /// A send with the same id, which runs if this request is refused or ends at an obstacle. Since
+    /// [`crate::level::STANDBY_SENDS`].
     #[prost(message, optional, boxed, tag = "71")]
     pub standby: Option<Box<Invoke>>,
+    /// See [`InvocationRow::checksum_of`]. 0 without an idempotency key, and before [`crate::level::INPUT_CHECKSUMS`].
+    #[prost(uint32, tag = "72")]
+    pub input_checksum: u32,
 }
 
 impl InvocationRow {
@@ -221,9 +225,17 @@ impl InvocationRow {
             one_way: self.one_way,
             started_at: self.started_at,
             execute_at: self.execute_at,
+            input_checksum: self.input_checksum,
             trace: self.trace.as_ref().map(|trace| TraceRow::boxed(trace.context)),
             ..CompletionRow::default()
         }
+    }
+
+    /// Returns a number other than 0 for an argument. It has only 16 bits, because it outlives the argument.
+    #[must_use]
+    pub fn checksum_of(input: &[u8]) -> u32 {
+        let [low, high, ..] = xxhash_rust::xxh3::xxh3_64(input).to_le_bytes();
+        u16::from_le_bytes([low, high]).max(1).into()
     }
 
     /// Returns the events that start this flow although it backs off or is paused.
@@ -365,6 +377,13 @@ pub struct CompletionRow {
     /// [`crate::level::PACKED_JOURNALS`].
     #[prost(bytes = "bytes", tag = "20")]
     pub packed_journal: Bytes,
+    /// Whether a call ended at a [`crate::transaction::Obstacle`], so that a send with its id still runs. Since
+    /// [`crate::level::POSTPONED_TURNS`].
+    #[prost(bool, tag = "71")]
+    pub was_obstructed: bool,
+    /// As [`InvocationRow::input_checksum`].
+    #[prost(uint32, tag = "72")]
+    pub input_checksum: u32,
 }
 
 impl CompletionRow {

@@ -64,7 +64,7 @@ fn due_time_outside_the_rule_runs() {
 fn daily_time_from_other_zone_rules_runs_once() {
     let spec = Spec::cron("0 9 * * *", "UTC").unwrap();
     let hour = |hour: u64| Millis(DAY + hour * 3_600 * SECOND);
-    for (due, now, run) in [(8, 8, 8), (8, 12, 9), (9, 9, 9), (10, 10, 10)] {
+    for (due, now, run) in [(8, 8, 8), (8, 12, 9), (9, 9, 9), (10, 10, 10), (6, 6, 6), (0, 12, 9), (20, 20, 20)] {
         let expected = Plan { runs: vec![hour(run)], skipped: 0, next: Some(hour(33)) };
         assert_eq!(plan(&spec, hour(due), hour(now), CatchUp::All), expected, "{due} {now}");
     }

@@ -167,9 +167,15 @@ pub(super) fn attempt<S: StateStore>(
         Some(input) => (vec![input], None),
         None => journal::load(view, id, len)?,
     };
+    let mut life = 0;
     let (fields, collections) = match &object {
         Some(object) if target.workflow && !is_flow => workflow_state(view, object)?,
-        Some(object) => state(view, object, is_flow && target.access() != Access::Shared)?,
+        Some(object) if is_flow && target.access() == Access::Shared => {
+            let stored = view.get::<Objects>(object)?.unwrap_or_default();
+            life = row.owner.as_ref().and_then(|owner| owner.lives.first().copied()).unwrap_or(stored.life);
+            (fields(view, object, &stored)?, collections(view, object, stored, false)?)
+        }
+        Some(object) => state(view, object, is_flow)?,
         None => (Fields::new(), None),
     };
     let work = Work::read(id, row, journal.first())?;
@@ -192,6 +198,7 @@ pub(super) fn attempt<S: StateStore>(
         fields,
         collections,
         latest: None,
+        life,
     }))
 }
 

@@ -94,6 +94,12 @@ impl Runner {
         let due = Millis(row.due);
         let fire = match definition.spec.parse::<Spec>() {
             Ok(spec) => {
+                if matches!(spec, Spec::Cron(_)) && spec.next_after(Millis(due.0.saturating_sub(1))) != Some(due) {
+                    tracing::warn!(
+                        schedule = definition.name,
+                        "other zone rules have set this run's time, so it replaces the nearest one"
+                    );
+                }
                 let plan = plan(&spec, due, now, definition.catch_up());
                 if features >= level::QUEUED_RUNS.into() && needs_queue(&definition, &plan, now) {
                     let queued = plan.runs.iter().map(|time| time.0).collect();

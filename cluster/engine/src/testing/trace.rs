@@ -134,6 +134,7 @@ impl Trace {
                 format!("completed   {target} {invocation} {}", outcome(Some(ended)))
             }
             Effect::TimerFired { due, at } => format!("timer       {} ms late", at.0.saturating_sub(due.0)),
+            Effect::Warn(warning) => format!("warning     {warning}"),
             Effect::ScheduleDue { schedule, .. } => format!("due         schedule {schedule}"),
             _ => return,
         };

@@ -26,6 +26,7 @@ mod limits;
 mod migrated_state;
 mod mistakes;
 mod names;
+mod obstacles;
 mod ordered_keys;
 mod ownership;
 mod permits;

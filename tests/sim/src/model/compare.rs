@@ -97,8 +97,9 @@ fn invocations<V: View>(view: &V, part: &PartitionModel) -> Check {
     same(Invariant::I1NoLostWork, part, "invocations", &ids, &part.invocations.keys().copied().collect())?;
     for (id, row) in rows {
         let Some(inv) = part.invocations.get(&id) else { continue };
-        // The model does not track this field.
-        let expected = InvocationRow { modified_at: row.modified_at, ..expected(part, id, inv) };
+        // The model does not track these fields.
+        let InvocationRow { modified_at, input_checksum, .. } = row;
+        let expected = InvocationRow { modified_at, input_checksum, ..expected(part, id, inv) };
         check(row == expected, Invariant::I4EffectOnce, || {
             format!("p{}: {id} is {row:?}, expected {expected:?}", part.number)
         })?;
@@ -185,7 +186,8 @@ fn expected(part: &PartitionModel, id: InvocationId, inv: &InvocationModel) -> I
         moves_collections: inv.has_written_entries,
         is_timer: false,
         owner: None,
-        standby: None,
+        standby: inv.standby.clone(),
+        input_checksum: 0,
     }
 }
 
@@ -194,6 +196,8 @@ fn completions<V: View>(view: &V, part: &PartitionModel) -> Check {
     let mut found = all::<Completions, V>(view)?;
     let mut packed = Vec::new();
     for (id, row) in &mut found {
+        // It decides only about a warning.
+        row.input_checksum = 0;
         // `journals` compares the entries, because the model lacks their times.
         if !std::mem::take(&mut row.packed_journal).is_empty() {
             packed.push(*id);
@@ -236,6 +240,8 @@ fn completion(kept: &ResultModel) -> CompletionRow {
         journal_retention_ms: kept.terms.journal,
         one_way: kept.terms.one_way,
         remembered: false,
+        was_obstructed: kept.was_obstructed,
+        input_checksum: 0,
         packed_journal: Bytes::new(),
     }
 }

@@ -76,6 +76,8 @@ pub(crate) struct WireAttempt {
     pub(crate) replica_version_min: u64,
     #[prost(message, optional, boxed, tag = "25")]
     pub(crate) retries: Option<Box<abide_model::retries::StepRetries>>,
+    #[prost(fixed64, tag = "26")]
+    pub(crate) life: u64,
 }
 
 /// Events for one attempt that the receiver runs, in log order.
@@ -127,6 +129,7 @@ impl WireAttempt {
             work_failures,
             last_failure: start.last_failure,
             retries: start.retries,
+            life: start.life,
             collections: Vec::new(),
             entries_in_replica: false,
             replica_version_min: 0,
@@ -171,6 +174,7 @@ impl WireAttempt {
             stored: None,
             last_failure: self.last_failure,
             retries: self.retries,
+            life: self.life,
             partition,
             work,
             object,
@@ -227,6 +231,7 @@ mod tests {
             failures: 8,
             last_failure: Some(Failure::new(500, "down")),
             retries: Some(Box::default()),
+            life: 9,
             journal: vec![entry],
             fields: [("total".to_owned(), Bytes::from_static(b"100"))].into(),
             idempotency_key: None,

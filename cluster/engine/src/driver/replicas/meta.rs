@@ -35,6 +35,7 @@ impl<S: StateStore> Replicas<S> {
         host.handle().containment().holds().set_stored(&wanted.holds.holds);
         self.cluster.set_wanted(wanted);
         self.follow_meta()?;
+        host.handle().format().set_state_bytes_max(self.quotas().state_bytes);
         // The handler threads come last, because every driver must know a level before its commands arrive.
         host.handle().format().set_features(self.features);
         Ok(())

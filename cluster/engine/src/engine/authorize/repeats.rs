@@ -19,7 +19,7 @@ use abide_model::table::{Completions, ErasedRequests, Invocations, Journals};
 use bytes::Bytes;
 
 use super::{Authorizer, Permission, Requester, is_denial, withheld};
-use crate::request::Accepted;
+use crate::request::{Accepted, Pending};
 
 /// The request that holds an id.
 struct EarlierRequest {
@@ -34,6 +34,8 @@ enum RequestStage {
     Waiting(Input),
     Begun,
     Ended(Outcome),
+    /// A call that ended at an obstacle, without running.
+    Obstructed,
 }
 
 impl RequestStage {
@@ -101,6 +103,7 @@ impl Authorizer {
             return earlier.stage.denial().map_or(Ok(()), |failure| Err(Refusal::Invalid(failure.clone())));
         }
         match earlier.stage {
+            RequestStage::Obstructed => Err(id_held()),
             RequestStage::Ended(outcome) if outcome.refused_another_caller(&request.requester.headers) => {
                 Err(id_held())
             }
@@ -115,6 +118,23 @@ impl Authorizer {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Answers a call of held code with the result of an earlier copy, or else with the `refusal` of the hold.
+    #[cold]
+    pub(in crate::engine) fn call_held(&self, id: InvocationId, invoke: Invoke, refusal: Refusal) -> Pending {
+        let Invoke { target, headers, .. } = invoke;
+        let authorizer = self.clone();
+        Pending::from_future(async move {
+            let stored = authorizer.router.route_output(authorizer.router.partition(id), id).await;
+            let may_receive = |stored: &Completion| {
+                let is_own = stored.outcome.owner.as_ref().is_none_or(|owner| {
+                    owner.is_sender_of(&headers) || (owner.is_trusted && !caller::is_outside(&headers))
+                });
+                is_own && target.as_ref().is_some_and(|target| authorizer.check_code(target).is_ok())
+            };
+            stored.ok().flatten().filter(may_receive).ok_or(refusal)
+        })
     }
 
     /// Answers a call that the function has refused. An earlier copy of it may have run.
@@ -168,7 +188,7 @@ impl Authorizer {
             Some(owner) => owner.is_sender_of(headers),
             None => caller::name(headers) == Some(row.caller.as_str()),
         };
-        let stage = RequestStage::Ended(outcome);
+        let stage = if row.was_obstructed { RequestStage::Obstructed } else { RequestStage::Ended(outcome) };
         Ok(Some(EarlierRequest { is_own, is_send: row.one_way, execute_at: time(row.execute_at), stage }))
     }
 }

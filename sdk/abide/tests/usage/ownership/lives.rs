@@ -136,3 +136,26 @@ async fn send_does_not_join_a_waiting_call_of_another_caller(world: World) {
     assert_eq!(called.unwrap(), 2);
     assert_eq!(sent.unwrap_err().code(), 409);
 }
+
+#[abide::test(bind(Ticket))]
+async fn trusted_shared_flow_without_a_journal_keeps_the_life_of_its_start(world: World) {
+    let ada = open_for_ada(&world).await;
+    let trusted = world.client();
+    let mut ids = Vec::new();
+    // Only the first flow finds a life without a number.
+    for key in ["first", "second"] {
+        ids.push(trusted.object::<Ticket>("1").wait().idempotency_key(key).send().await.unwrap().id);
+        world.settle().await;
+    }
+    let result = async |caller, id| {
+        trusted.invocation(id).signal("go", &7).await.unwrap();
+        world.client_as(caller, &[]).invocation(id).attach::<u64>().await
+    };
+    ada.discard().await.unwrap();
+    ticket(&world, "bob").open().await.unwrap();
+    for id in ids {
+        assert_refused(result("bob", id).await);
+    }
+    let later = trusted.object::<Ticket>("1").wait().idempotency_key("later").send().await.unwrap().id;
+    assert_eq!(result("bob", later).await.unwrap(), 7);
+}

@@ -103,6 +103,15 @@ impl Replay {
         (may_open || self.gates.recorded.contains(STORED_BOUNDS_GATE)) && self.pass_gate(STORED_BOUNDS_GATE)
     }
 
+    pub(super) fn has_recorded_gate(&self, name: &str) -> bool {
+        self.gates.recorded.contains(name)
+    }
+
+    /// Journals a decision that a replay cannot derive.
+    pub(super) fn record_gate(&mut self, name: &str) {
+        self.outgoing.defer(gate_message(name));
+    }
+
     /// Returns whether the flow takes the new path at gate `name`.
     pub(crate) fn pass_gate(&mut self, name: &str) -> bool {
         self.gates.pass(name, &self.journal, &mut self.outgoing)

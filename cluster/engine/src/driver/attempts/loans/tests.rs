@@ -56,6 +56,7 @@ fn start(unique: u128, version: Option<&str>, form: Form) -> StartAttempt {
     StartAttempt {
         collections: None,
         latest: None,
+        life: 0,
         stored: None,
         last_failure: None,
         retries: None,

@@ -1,11 +1,17 @@
 //! Passes the refusal of a state to `cx.save()`, so that the flow can handle it.
 
+use abide_model::error::TOO_LARGE;
 use abide_model::protocol::Failure;
 
+use super::{StateCode, StateTracker};
 use crate::attempt::replay::Replay;
 use crate::service::{Fields, StateError};
 use crate::state::capture::StateReport;
+use crate::state::upgrade::{LoadedStruct, WriterForm};
 use crate::wire::Encoded;
+
+/// Most bytes that the field of a collection counts. A larger one holds entries, which the save may move to rows.
+const COLLECTION_FIELD_BYTES_MAX: usize = 256;
 
 /// The progress of the latest `cx.save()`.
 #[derive(Default)]
@@ -17,7 +23,37 @@ pub(super) enum SavePhase {
     Refused(Failure),
 }
 
+impl StateTracker {
+    /// Returns whether `fields` would grow the state past its limit. The partition checks the exact size again.
+    fn is_too_large(&self, fields: &Fields, report: &StateReport) -> bool {
+        let (Some(limit), Some(StateCode { service, layout })) = (self.bytes_max, &self.code) else { return false };
+        let before: u64 = self.stored.iter().map(|(name, value)| (name.len() + value.len()) as u64).sum();
+        let collections: Vec<_> = report.collections.iter().filter_map(|it| it.lock().field.clone()).collect();
+        let size = |name: &String, len: usize| {
+            (name.len() + if collections.contains(name) { len.min(COLLECTION_FIELD_BYTES_MAX) } else { len }) as u64
+        };
+        let exceeds = |base: &Fields| {
+            let mut next = base.clone();
+            next.retain(|name, _| fields.contains_key(name) || !self.seen.contains_key(name));
+            let changed = fields.iter().filter(|(name, value)| self.seen.get(*name) != Some(*value));
+            next.extend(changed.map(|(name, value)| (name.clone(), value.clone())));
+            next.iter().map(|(name, value)| size(name, value.len())).sum::<u64>() > limit.max(before)
+        };
+        // The first write also migrates and removes fields, which can make room.
+        let object =
+            LoadedStruct { service: service.as_ref(), layout: *layout, stored: &self.stored, seen: &self.seen };
+        exceeds(&self.stored)
+            && (self.writer.is_some()
+                || object.upgrade(WriterForm::Flow, self.rules).is_ok_and(|it| exceeds(&it.fields)))
+    }
+}
+
 impl Replay {
+    #[inline]
+    pub(in crate::attempt) fn limit_saves(&mut self, bytes_max: u64) {
+        self.state.bytes_max = Some(bytes_max);
+    }
+
     pub(crate) fn begin_save(&mut self) {
         self.state.save = SavePhase::Begun;
     }
@@ -36,10 +72,27 @@ impl Replay {
 
     /// Like [`Replay::stage_state`], but a refusal does not end the flow.
     pub(in crate::attempt) fn stage_save(&mut self, mut state: Result<(Fields, StateReport), StateError>) {
-        match state.as_mut().ok().and_then(|(fields, report)| self.take_refusal(fields, report)) {
+        let refusal = state.as_mut().ok().and_then(|(fields, report)| {
+            self.take_refusal(fields, report).or_else(|| self.refuse_growth(fields, report))
+        });
+        match refusal {
             Some(failure) => self.state.save = SavePhase::Refused(failure),
             None => self.stage_state(state),
         }
+    }
+
+    /// The limit may change before a replay, so the journal records each refusal.
+    fn refuse_growth(&mut self, fields: &Fields, report: &StateReport) -> Option<Failure> {
+        self.state.saves += 1;
+        let gate = format!("$abide.refused save {}", self.state.saves);
+        if !self.has_recorded_gate(&gate) {
+            if self.is_replaying() || !self.state.is_too_large(fields, report) {
+                return None;
+            }
+            self.record_gate(&gate);
+        }
+        let text = "the state would grow past its limit: spread it over more keys, or raise the cluster setting `state_bytes_max`";
+        Some(Failure::coded(413, TOO_LARGE, text))
     }
 
     fn take_refusal(&mut self, fields: &Fields, report: &mut StateReport) -> Option<Failure> {

@@ -1,0 +1,116 @@
+//! Requests that meet a full state, a hold, a timeout, a closed limit or a used idempotency key.
+
+use abide::prelude::*;
+use abide::testing::World;
+use abide::{Limit, Registry};
+use abide_model::command::{Body, MetaAction, MetaOrder, SetSetting};
+use abide_model::hold::HoldScope;
+use abide_model::id::PartitionId;
+
+use crate::rolling::Trio;
+use crate::{SECOND, assert_fails};
+
+#[object]
+struct Attic {
+    text: String,
+    refusals: u32,
+}
+
+#[handlers]
+impl Attic {
+    fn add(&mut self, _cx: &mut Turn, bytes: usize) -> usize {
+        self.text.push_str(&"x".repeat(bytes));
+        self.text.len()
+    }
+
+    /// Returns the stored bytes and the number of refusals.
+    async fn stow(&mut self, cx: &mut Flow, boxes: Vec<usize>) -> Result<(usize, u32), Terminal> {
+        for bytes in boxes {
+            self.text.push_str(&"x".repeat(bytes));
+            if cx.save().await.is_err_and(|error| error.code == 413) {
+                self.text.truncate(self.text.len() - bytes);
+                self.refusals += 1;
+            }
+        }
+        cx.signal::<u32>("go").await?;
+        Ok((self.text.len(), self.refusals))
+    }
+
+    async fn knock(&self, cx: &mut Flow) -> Result<(), Terminal> {
+        let step = cx.run("knock", || async { Err(std::io::Error::other("locked").into()) });
+        cx.timeout(SECOND, step).await?
+    }
+
+    async fn climb(&self, cx: &mut Flow, permits: u32) -> Result<(), Terminal> {
+        cx.acquire(Limit::concurrency("ladder", permits)).await
+    }
+}
+
+fn registry() -> Registry {
+    Registry::builder().bind::<Attic>().build()
+}
+
+async fn limit_state(trio: &Trio, bytes: u64) {
+    let order = MetaAction::SetSetting(SetSetting { name: "state_bytes_max".into(), value: Some(bytes.to_string()) });
+    trio.engine(0).await.order_in(PartitionId::META, Body::Meta(MetaOrder::new(order))).await.unwrap();
+    trio.advance(SECOND).await;
+}
+
+fn warnings(world: &World) -> Vec<String> {
+    world.trace().lines().filter(|line| line.contains(" warning ")).map(str::to_owned).collect()
+}
+
+#[test]
+fn save_past_the_state_limit_is_refused_alike_in_every_replay() {
+    Trio::run(registry(), async |trio| {
+        let client = trio.client(0).await;
+        for (leader, later_limit) in [(1, 1_024), (2, 100_000)] {
+            limit_state(&trio, 2_000).await;
+            let stow = client.object::<Attic>(leader.to_string()).stow(vec![1_500, 600, 100]);
+            let flow = client.invocation(stow.idempotency_key("k").send().await.unwrap().id);
+            trio.advance(SECOND).await;
+            limit_state(&trio, later_limit).await;
+            trio.lead(leader).await;
+            flow.signal("go", &0).await.unwrap();
+            assert_eq!(flow.attach::<(usize, u32)>().await.unwrap(), (1_600, 1));
+        }
+    });
+}
+
+#[test]
+fn held_handler_answers_only_the_retry_of_a_completed_call() {
+    Trio::run(registry(), async |trio| {
+        let attic = trio.client(1).await.object::<Attic>("a");
+        attic.add(3).idempotency_key("done").await.unwrap();
+        trio.engine(1).await.holds().pause(HoldScope::default(), "repairs".into()).await.unwrap();
+        assert_eq!(attic.add(3).idempotency_key("done").await.unwrap(), 3);
+        assert_fails(attic.add(3).idempotency_key("new").await, "repairs");
+        let outside = trio.client(0).await.acting_as("ada", &[]).unwrap().object::<Attic>("a");
+        assert_eq!(outside.add(3).idempotency_key("done").await.unwrap(), 3);
+    });
+}
+
+#[abide::test(bind(Attic))]
+async fn idempotency_key_with_another_argument_warns_and_keeps_the_first_result(world: World) {
+    let attic = world.client().object::<Attic>("a");
+    for (bytes, expected) in [(1, 0), (1, 0), (2, 2)] {
+        assert_eq!(attic.add(bytes).idempotency_key("done").await.unwrap(), 1);
+        attic.add(bytes).idempotency_key("waiting").send_after(SECOND * 60).await.unwrap();
+        assert_eq!(warnings(&world).len(), expected);
+    }
+}
+
+#[abide::test(bind(Attic))]
+async fn timeout_of_a_failing_step_reports_its_last_error(world: World) {
+    assert_fails(world.client().object::<Attic>("a").knock().await, "timed out");
+    assert!(warnings(&world).concat().contains("locked"));
+}
+
+#[abide::test(bind(Attic))]
+async fn request_that_reopens_a_limit_warns(world: World) {
+    let attic = world.client().object::<Attic>("a");
+    attic.climb(0).send().await.unwrap();
+    world.settle().await;
+    attic.climb(2).await.unwrap();
+    assert!(warnings(&world).concat().contains("from 0 to 2"));
+}
