@@ -3,6 +3,7 @@
 use abide_model::command::{Access, Form, Invoke, Priority, Target};
 use abide_model::id::{InvocationId, Millis, PartitionKey};
 use abide_model::limits::SizeLimits;
+use abide_model::protocol::scope::Scope;
 use abide_model::protocol::{Failure, Header};
 use abide_model::trace::set_traceparent;
 use abide_sdk::service::{Executable, Kind, Options};
@@ -68,7 +69,7 @@ pub fn admit(
     let descriptor = service.descriptor();
     let name = &descriptor.name;
     let handler = &descriptor.handlers[number];
-    let key = key(name, descriptor.kind, request.key)?;
+    let key = key(service, name, descriptor.kind, request.key)?;
     check_lengths(key.as_deref(), request.idempotency_key.as_deref(), request.input.len())?;
     let runs_once = handler.access == Access::Workflow;
     let id = match (&request.idempotency_key, &key) {
@@ -124,17 +125,27 @@ pub fn admit(
 }
 
 /// Checks that the key fits the kind of service.
-fn key(service: &str, kind: Kind, given: Option<String>) -> Result<Option<String>, Inadmissible> {
+fn key(
+    code: &dyn Executable,
+    service: &str,
+    kind: Kind,
+    given: Option<String>,
+) -> Result<Option<String>, Inadmissible> {
     let reason = match (kind, &given) {
         (Kind::Service, Some(_)) => format!("`{service}` is a service: it takes no key"),
         (Kind::Object | Kind::Workflow, None) => format!("`{service}` has keys: name one"),
-        // Earlier builds accepted empty keys. Operators can still inspect and edit those objects.
-        (Kind::Object | Kind::Workflow, Some(key)) if key.is_empty() => {
+        // An empty key is usually a missing id, but programs for Restate use it for a single instance.
+        (Kind::Object | Kind::Workflow, Some(key)) if is_empty(key) && code.remote().is_none() => {
             format!("`{service}` was called with an empty key: a key has at least one character")
         }
         (Kind::Service, None) | (Kind::Object | Kind::Workflow, Some(_)) => return Ok(given),
     };
     Err(Inadmissible::Invalid(reason))
+}
+
+/// Returns whether the key is empty apart from its scope.
+fn is_empty(key: &str) -> bool {
+    key.is_empty() || key.ends_with('⟧') && Scope::split(key).is_some_and(|(_, plain)| plain.is_empty())
 }
 
 /// Checks the lengths against the limits of the newest feature level.

@@ -5,6 +5,7 @@
 
 mod search;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use abide_api::input::{duration, time_or_utc};
@@ -42,6 +43,8 @@ pub struct Filter {
     older: Option<Duration>,
     /// Maximum time since acceptance.
     newer: Option<Duration>,
+    /// The current deployment of each deployed service, if the filter has the condition `deployment`.
+    deployments: BTreeMap<String, String>,
 }
 
 /// A syntax error in a filter.
@@ -99,7 +102,7 @@ impl Filter {
 
     fn add(&mut self, word: &str, value: String) -> Result<(), String> {
         let name = word.split('=').next().unwrap_or(word);
-        if value.is_empty() {
+        if value.is_empty() && word != "key=\"\"" {
             return Err(format!("the value is missing; write `{name}=…`"));
         }
         match name {
@@ -177,6 +180,15 @@ impl Filter {
         self
     }
 
+    /// Makes the condition `deployment` match an unpinned invocation, such as a turn, by the deployment of its service.
+    #[must_use]
+    pub fn with_deployments(mut self, by_service: impl FnOnce() -> BTreeMap<String, String>) -> Self {
+        if self.value("deployment").is_some() {
+            self.deployments = by_service();
+        }
+        self
+    }
+
     /// Returns whether all completed matches have failed.
     pub(crate) fn excludes_successes(&self) -> bool {
         self.finish == Some(Finish::Failure) || self.value("result") == Some("failure")
@@ -216,11 +228,15 @@ impl Filter {
 
     /// Returns the conditions on columns, or `None` if summaries lack one of the columns.
     pub(crate) fn conditions(&self) -> Option<Vec<Condition>> {
-        self.facts.iter().map(|(column, wanted)| Condition::new(column.name, wanted)).collect()
+        self.facts.iter().map(|(column, wanted)| Condition::new(column.name, wanted, &self.deployments)).collect()
     }
 
     pub(crate) fn has_facts(&self, invocation: &Invocation) -> bool {
-        self.facts.iter().all(|(column, wanted)| column.of(invocation).is_some_and(|fact| fact.is(wanted)))
+        let current = self.deployments.get(&invocation.target_service_name).filter(|_| invocation.version.is_none());
+        self.facts.iter().all(|(column, wanted)| match current {
+            Some(current) if column.name == "deployment" => current == wanted,
+            _ => column.of(invocation).is_some_and(|fact| fact.is(wanted)),
+        })
     }
 
     fn has_status(&self, status: Status, finish: Option<Finish>) -> bool {

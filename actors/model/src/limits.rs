@@ -10,8 +10,10 @@ pub const BODY_BYTES_MAX: usize = 32 << 20;
 pub const KEY_BYTES_MAX: usize = 4 << 10;
 /// Longest idempotency key, in bytes of UTF-8.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 4 << 10;
-/// Longest service, handler or state field name, in bytes.
+/// Longest service or handler name, in bytes.
 pub const NAME_BYTES_MAX: usize = 256;
+/// Longest name of a state field or a promise, in bytes. Deployments use data as names, such as URLs.
+pub const STATE_NAME_BYTES_MAX: usize = 4 << 10;
 /// Largest value of one state field, in bytes.
 pub const STATE_VALUE_BYTES_MAX: usize = 32 << 20;
 /// Largest value of one entry of a collection, in bytes of JSON.
@@ -159,9 +161,11 @@ pub const ADDRESS_BYTES_MAX: usize = 256;
 /// Longest zone, build text, cluster id or id of a data directory, in bytes.
 pub const NODE_TEXT_BYTES_MAX: usize = 128;
 /// Maximum deployments that are registered at a time.
-pub const DEPLOYMENTS_MAX: usize = 256;
-/// Maximum bytes of a deployment's manifest. Every node keeps all manifests in memory.
-pub const MANIFEST_BYTES_MAX: usize = 256 << 10;
+pub const DEPLOYMENTS_MAX: usize = 4_096;
+/// Maximum bytes of a deployment's manifest.
+pub const MANIFEST_BYTES_MAX: usize = 8 << 20;
+/// Maximum bytes of all manifests together, because every node keeps them in memory.
+pub const ALL_MANIFESTS_BYTES_MAX: usize = 128 << 20;
 /// Maximum bytes of a failure message that are kept.
 pub const FAILURE_MESSAGE_BYTES_MAX: usize = 16 << 10;
 /// Largest value of a step in a Postgres transaction, in bytes. The journal may wrap it, so it is below
@@ -176,7 +180,7 @@ const _: () = assert!(BODY_BYTES_MAX + 2 * HEADER_BYTES_MAX + (1 << 20) < COMMAN
 const _: () = assert!(2 * REPEATED_ARGUMENT_BYTES_MAX <= BODY_BYTES_MAX);
 const _: () = assert!(STATE_VALUE_BYTES_MAX < TURN_BYTES_MAX);
 const _: () = assert!(JOURNAL_ENTRIES_FOR_FLOW < JOURNAL_ENTRIES_MAX);
-const _: () = assert!(KEY_BYTES_MAX + 2 * NAME_BYTES_MAX < 60_000);
+const _: () = assert!(KEY_BYTES_MAX + NAME_BYTES_MAX + STATE_NAME_BYTES_MAX < 60_000);
 const _: () = assert!(PARTITIONS_MAX == crate::id::PartitionId::META.0);
 // An oversized response would be replaced with a failure, which would abort the earlier parts of a committed
 // transaction.

@@ -274,6 +274,12 @@ impl Execution for RemoteAttempt {
                     let code = frame.message.code;
                     self.receive(frame).map(|()| code)
                 }
+                // Only an oversized entry ends the invocation here, which would leave the object half changed.
+                Poll::Ready(Some(ExchangeEvent::Failed(RemoteFailure { failure, next: Some(Next::Fail(_)) })))
+                    if self.rights.change =>
+                {
+                    Err(RemoteFailure { failure, next: Some(Next::Pause(true)) })
+                }
                 Poll::Ready(Some(ExchangeEvent::Failed(failed))) => Err(failed),
                 Poll::Ready(None) => Err(Failure::new(500, "the node stopped the attempt's request").into()),
             };

@@ -29,9 +29,7 @@ pub(crate) async fn connect(host: &str, port: u16, reach: Reach) -> Result<TcpSt
     Ok(stream)
 }
 
-/// Makes the connection fail if the other machine disappears. Its attempts would otherwise wait for the abort timeout.
-///
-/// HTTP/2 pings would also fail a healthy deployment whose handler blocks the event loop.
+/// Makes the connection fail if the other machine disappears. Pings take longer, and HTTP/1.1 has none.
 fn enable_keepalive(stream: &TcpStream) -> io::Result<()> {
     let socket = SockRef::from(stream);
     let probes = TcpKeepalive::new().with_time(PROBE_INTERVAL).with_interval(PROBE_INTERVAL).with_retries(PROBES_MAX);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use abide_model::limits;
 use bytes::Bytes;
 use http::{StatusCode, header};
-use http_body_util::{BodyExt as _, Limited};
+use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use tokio::time::{sleep, timeout};
 
 use crate::endpoint::{ConnectError, Endpoint, with_causes};
@@ -98,8 +98,15 @@ async fn fetch(endpoint: &Endpoint) -> Result<Discovered, FetchError> {
     if !ACCEPT.split(", ").any(|known| known.trim() == found) {
         return Err(answer(format!("the manifest has the unsupported content type `{found}`")).into());
     }
-    let body =
-        Limited::new(body, limits::MANIFEST_BYTES_MAX).collect().await.map_err(|error| broken(error.to_string()))?;
+    let body = Limited::new(body, limits::MANIFEST_BYTES_MAX).collect().await.map_err(|error| {
+        if error.is::<LengthLimitError>() {
+            let max = limits::MANIFEST_BYTES_MAX;
+            answer(format!("the manifest has more than {max} bytes: split its services over several deployments"))
+                .into()
+        } else {
+            broken(error.to_string())
+        }
+    })?;
     let json = body.to_bytes();
     let manifest = Manifest::parse(&json)?;
     manifest.check_terms()?;

@@ -1,10 +1,9 @@
 //! The address of a deployment and the connections to it.
 //!
-//! Attempts share HTTP/2 connections through the [`Pool`]. With HTTP/1.1, each has its own
-//! connection.
+//! Attempts share HTTP/2 connections through the [`Pool`]. An HTTP/1.1 connection serves one attempt at a time.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use abide_model::protocol::Header;
@@ -12,25 +11,24 @@ use http::uri::{Authority, Scheme};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, Uri, header};
 use hyper::body::Incoming;
 use hyper::client::conn::{http1, http2};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use crate::connect::connect;
+use crate::http1::{Http1Lease, Http1Pool};
+use crate::http2::{Http2Link, PING_TIMEOUT_MIN};
 use crate::identity::SigningIdentity;
 use crate::outbox::OutboxStream;
 use crate::pool::{Negotiated, Pool, StreamPermit};
 use crate::quick_acks::QuickAcks;
 use crate::reach::Reach;
+use crate::silent::{SilentHandler, SilentRequests};
 
 /// Time limit for the name lookup and all handshakes.
 const CONNECT_TIME: Duration = Duration::from_secs(5);
-/// Unread bytes that a server may send on one stream.
-const STREAM_WINDOW: u32 = 2 << 20;
-/// Unread bytes that a server may send on one connection: Node.js refuses new streams while 10 MB are unread.
-const CONNECTION_WINDOW: u32 = 64 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{uri}` is not the address of a deployment, such as `http://localhost:9080`: {reason}")]
@@ -65,8 +63,13 @@ pub struct Endpoint {
     http1: bool,
     headers: HeaderMap,
     caller: CallerSettings,
-    tls: Option<TlsConnector>,
+    /// Created for the first connection, because most registered deployments are no longer used.
+    tls: OnceLock<TlsConnector>,
     pool: Pool,
+    http1_pool: Http1Pool,
+    /// The longest inactivity timeout of the deployment's handlers.
+    pub(crate) inactivity_max: OnceLock<Duration>,
+    pub(crate) silent: SilentRequests,
     /// Whether the last connection used HTTP/2. Otherwise attempts do not wait for a shared handshake.
     expects_http2: AtomicBool,
 }
@@ -74,26 +77,31 @@ pub struct Endpoint {
 /// A connection that is ready for one request.
 pub(crate) struct RequestChannel {
     sender: HttpSender,
-    pub(crate) stream: Option<StreamPermit>,
+    _stream: Option<StreamPermit>,
     /// Whether the connection was open already, so the server may have closed it unnoticed.
     pub(crate) is_reused: bool,
 }
 
+enum OpenedLink {
+    Http1(Http1Lease),
+    Http2(Http2Link),
+}
+
 enum HttpSender {
-    Http1(http1::SendRequest<OutboxStream>),
+    Http1(Http1Lease),
     Http2(http2::SendRequest<OutboxStream>),
 }
 
 impl RequestChannel {
     pub(crate) async fn send(&mut self, request: Request<OutboxStream>) -> Result<Response<Incoming>, hyper::Error> {
         match &mut self.sender {
-            HttpSender::Http1(sender) => sender.send_request(request).await,
+            HttpSender::Http1(lease) => lease.sender().send_request(request).await,
             HttpSender::Http2(sender) => sender.send_request(request).await,
         }
     }
 }
 
-trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
+pub(crate) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
@@ -125,7 +133,6 @@ impl Endpoint {
             value.set_sensitive(true);
             map.append(name, value);
         }
-        let tls = if is_tls { Some(tls(http1).map_err(|reason| invalid(&reason))?) } else { None };
         let path = parsed.path().trim_end_matches('/').to_owned();
         Ok(Self {
             scheme,
@@ -136,10 +143,24 @@ impl Endpoint {
             http1,
             headers: map,
             caller,
-            tls,
+            tls: OnceLock::new(),
             pool: Pool::default(),
+            http1_pool: Http1Pool::default(),
+            inactivity_max: OnceLock::new(),
+            silent: SilentRequests::default(),
             expects_http2: AtomicBool::new(!http1),
         })
+    }
+
+    /// Returns the handlers with requests that have been silent for longer than their inactivity timeout.
+    #[must_use]
+    pub fn silent_handlers(&self) -> Vec<SilentHandler> {
+        self.silent.handlers()
+    }
+
+    /// Returns the time for which the deployment may leave a ping unanswered.
+    pub(crate) fn ping_timeout(&self) -> Duration {
+        self.inactivity_max.get().copied().unwrap_or_default().max(PING_TIMEOUT_MIN)
     }
 
     /// Builds a signed request to `path`, which is relative to the deployment's address.
@@ -162,72 +183,74 @@ impl Endpoint {
     pub(crate) async fn channel(&self, fresh: bool) -> Result<RequestChannel, ConnectError> {
         let failed = |reason: String| ConnectError { authority: self.authority.to_string(), reason };
         let mut unshared = None;
-        if self.expects_http2.load(Ordering::Relaxed) {
+        while self.expects_http2.load(Ordering::Relaxed) {
             let permit = self.pool.reserve(fresh);
             let is_reused = !fresh && permit.connection().initialized();
             let open = async {
                 match self.open().await {
-                    Ok(HttpSender::Http2(sender)) => Negotiated::Http2(sender),
-                    Ok(sender @ HttpSender::Http1(_)) => {
-                        unshared = Some(sender);
+                    Ok(OpenedLink::Http2(link)) => Negotiated::Http2(link),
+                    Ok(OpenedLink::Http1(lease)) => {
+                        unshared = Some(lease);
                         Negotiated::Http1
                     }
                     Err(reason) => Negotiated::Failed(reason),
                 }
             };
-            let negotiated = permit.connection().get_or_init(|| open).await;
-            match negotiated {
-                Negotiated::Http2(sender) => {
-                    return Ok(RequestChannel {
-                        sender: HttpSender::Http2(sender.clone()),
-                        stream: Some(permit),
-                        is_reused,
-                    });
-                }
+            let link = match permit.connection().get_or_init(|| open).await {
+                Negotiated::Http2(link) => link,
                 Negotiated::Failed(reason) => return Err(failed(reason.clone())),
-                Negotiated::Http1 => {}
+                Negotiated::Http1 => break,
+            };
+            if permit.is_allowed(link).await {
+                let sender = HttpSender::Http2(link.sender.clone());
+                return Ok(RequestChannel { sender, _stream: Some(permit), is_reused });
             }
         }
-        let sender = match unshared {
-            Some(sender) => sender,
-            None => self.open().await.map_err(failed)?,
+        let idle = if fresh || unshared.is_some() { None } else { self.http1_pool.take() };
+        let is_reused = idle.is_some();
+        let sender = match unshared.or(idle) {
+            Some(lease) => HttpSender::Http1(lease),
+            None => match self.open().await.map_err(failed)? {
+                OpenedLink::Http1(lease) => HttpSender::Http1(lease),
+                OpenedLink::Http2(link) => HttpSender::Http2(link.sender),
+            },
         };
-        Ok(RequestChannel { sender, stream: None, is_reused: false })
+        Ok(RequestChannel { sender, _stream: None, is_reused })
     }
 
-    async fn open(&self) -> Result<HttpSender, String> {
+    async fn open(&self) -> Result<OpenedLink, String> {
         // Boxed, so that attempts on an open connection do not carry the state of a handshake.
         let opened = timeout(CONNECT_TIME, Box::pin(self.handshake())).await;
-        let sender = opened.map_err(|_| format!("timed out after {CONNECT_TIME:?}"))??;
-        self.expects_http2.store(matches!(sender, HttpSender::Http2(_)), Ordering::Relaxed);
-        Ok(sender)
+        let link = opened.map_err(|_| format!("timed out after {CONNECT_TIME:?}"))??;
+        self.expects_http2.store(matches!(link, OpenedLink::Http2(_)), Ordering::Relaxed);
+        Ok(link)
     }
 
-    async fn handshake(&self) -> Result<HttpSender, String> {
+    async fn handshake(&self) -> Result<OpenedLink, String> {
         let tcp = QuickAcks(connect(&self.host, self.port, self.caller.reach).await?);
-        let (io, http1): (Box<dyn Io>, bool) = match &self.tls {
-            None => (Box::new(tcp), self.http1),
-            Some(tls) => {
-                let name = ServerName::try_from(self.host.clone()).map_err(|error| error.to_string())?;
-                let stream = tls.connect(name, tcp).await.map_err(|error| error.to_string())?;
-                let http1 = stream.get_ref().1.alpn_protocol() != Some(b"h2");
-                (Box::new(stream), http1)
-            }
+        let (io, http1): (Box<dyn Io>, bool) = if self.scheme == Scheme::HTTPS {
+            let name = ServerName::try_from(self.host.clone()).map_err(|error| error.to_string())?;
+            let stream = self.connector()?.connect(name, tcp).await.map_err(|error| error.to_string())?;
+            let http1 = stream.get_ref().1.alpn_protocol() != Some(b"h2");
+            (Box::new(stream), http1)
+        } else {
+            (Box::new(tcp), self.http1)
         };
         if http1 {
             let (sender, connection) = http1::handshake(TokioIo::new(io)).await.map_err(|error| with_causes(&error))?;
             // Connection errors surface through the request.
             tokio::spawn(connection);
-            return Ok(HttpSender::Http1(sender));
+            return Ok(OpenedLink::Http1(self.http1_pool.lease(sender)));
         }
-        let (sender, connection) = http2::Builder::new(TokioExecutor::new())
-            .initial_stream_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(CONNECTION_WINDOW)
-            .handshake(TokioIo::new(io))
-            .await
-            .map_err(|error| with_causes(&error))?;
-        tokio::spawn(connection);
-        Ok(HttpSender::Http2(sender))
+        Http2Link::open(io, self.ping_timeout()).await.map(OpenedLink::Http2).map_err(|error| with_causes(&error))
+    }
+
+    fn connector(&self) -> Result<&TlsConnector, String> {
+        if let Some(connector) = self.tls.get() {
+            return Ok(connector);
+        }
+        let connector = tls(self.http1)?;
+        Ok(self.tls.get_or_init(|| connector))
     }
 }
 

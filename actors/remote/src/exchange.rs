@@ -4,33 +4,49 @@
 //! ends the request, which asks the deployment to suspend. A deployment that does not suspend is disconnected. After a
 //! suspension, the next attempt starts when an awaited result arrives.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use abide_model::command::Next;
 use abide_model::error::TOO_LARGE;
+use abide_model::id::InvocationId;
 use abide_model::protocol::{Code, Failure};
 use abide_sdk::__private::RemoteFailure;
 use futures_util::FutureExt as _;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
-use tokio::time::{sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::endpoint::{Endpoint, with_causes};
+use crate::endpoint::{Endpoint, RequestChannel, with_causes};
 use crate::frame::{Decoder, OversizedMessage, ProtocolFrame};
 use crate::inbox::{ExchangeEvent, InboxSender};
-use crate::manifest::AttemptSettings;
+use crate::manifest::{AttemptSettings, Defaults};
+use crate::message::has_limit_key;
 use crate::outbox::RequestQueue;
-use crate::pool::StreamPermit;
+use crate::silent::SilentRequest;
 
 /// Time limit for the end of a response after its last message.
 const DRAIN_TIME: Duration = Duration::from_secs(5);
+/// Maximum time that a handler gets to suspend before its silence is reported.
+const SUSPEND_TIME_MAX: Duration = Duration::from_secs(5);
+const RUNNING_HINT: &str = "the handler may still be running";
+/// The TypeScript SDK 1.17 registers on Node.js 20. It then sends the headers of each response, but no message.
+const NO_MESSAGE_HINT: &str = "the handler may still be running, or the TypeScript SDK needs Node.js 22";
+
+/// The data that all requests to one handler share.
+pub(crate) struct HandlerRoute {
+    pub(crate) service: String,
+    pub(crate) handler: String,
+    /// `/invoke/SERVICE/HANDLER`.
+    pub(crate) path: String,
+    pub(crate) limit_key_warning: Once,
+}
 
 pub(crate) struct Exchange {
     pub(crate) endpoint: Arc<Endpoint>,
-    /// `/invoke/SERVICE/HANDLER`.
-    pub(crate) path: Arc<str>,
+    pub(crate) route: Arc<HandlerRoute>,
+    pub(crate) id: InvocationId,
     pub(crate) key: Option<String>,
     pub(crate) headers: HeaderMap,
     pub(crate) outbox: RequestQueue,
@@ -41,7 +57,9 @@ pub(crate) struct Exchange {
 pub(crate) struct MessageStream {
     body: Incoming,
     decoder: Decoder,
-    _stream: Option<StreamPermit>,
+    /// Explains a silence at this point of the response.
+    hint: &'static str,
+    _channel: RequestChannel,
 }
 
 impl MessageStream {
@@ -90,7 +108,7 @@ impl Exchange {
 
     /// Sends the request, and checks the head of the response.
     pub(crate) async fn open(&self) -> Result<MessageStream, RemoteFailure> {
-        let (response, stream) = self.send().await?;
+        let (response, channel) = self.send().await?;
         let status = response.status();
         if status != StatusCode::OK {
             return Err(refused(status, response.headers()));
@@ -103,15 +121,21 @@ impl Exchange {
             return Err(failed(format!("the deployment answered with content type `{found}`, not `{expected}`")));
         }
         self.outbox.answered();
-        Ok(MessageStream { body: response.into_body(), decoder: Decoder::default(), _stream: stream })
+        Ok(MessageStream {
+            body: response.into_body(),
+            decoder: Decoder::default(),
+            hint: NO_MESSAGE_HINT,
+            _channel: channel,
+        })
     }
 
     /// Sends the request and waits for the response headers.
-    async fn send(&self) -> Result<(Response<Incoming>, Option<StreamPermit>), RemoteFailure> {
+    async fn send(&self) -> Result<(Response<Incoming>, RequestChannel), RemoteFailure> {
         let mut fresh = false;
         loop {
             let mut channel = self.endpoint.channel(fresh).await.map_err(|error| failed(error.to_string()))?;
-            let request = self.endpoint.request(&channel, &self.path, self.key.as_deref()).method(http::Method::POST);
+            let request =
+                self.endpoint.request(&channel, &self.route.path, self.key.as_deref()).method(http::Method::POST);
             let mut request = request
                 .body(self.outbox.body())
                 .map_err(|error| failed(format!("cannot build the request: {error}")))?;
@@ -120,17 +144,16 @@ impl Exchange {
             let sent = tokio::select! {
                 biased;
                 sent = channel.send(request) => sent,
-                () = self.silence() => {
-                    // The TypeScript SDK 1.17 registers on Node.js 20, and then never responds.
+                () = self.silence(NO_MESSAGE_HINT) => {
                     return Err(failed(format!(
-                        "the deployment sent no response headers within the abort timeout of {:?}: the handler may \
-                         still be running, or the TypeScript SDK needs Node.js 22",
+                        "the deployment sent no response headers within the abort timeout of {:?}: {NO_MESSAGE_HINT}",
                         self.settings.abort
                     )));
                 }
             };
             match sent {
-                Ok(response) => return Ok((response, channel.stream)),
+                Ok(response) => return Ok((response, channel)),
+                Err(error) if error.is_timeout() => return Err(self.frozen(&error)),
                 // The server may have closed the pooled connection unnoticed.
                 Err(_) if channel.is_reused && self.outbox.rewind() => fresh = true,
                 Err(error) => return Err(failed(format!("the connection failed: {}", with_causes(&error)))),
@@ -140,23 +163,27 @@ impl Exchange {
 
     /// Waits for the deployment's next message.
     pub(crate) async fn next(&self, response: &mut MessageStream) -> Result<ProtocolFrame, RemoteFailure> {
-        let MessageStream { body, decoder, .. } = response;
+        let MessageStream { body, decoder, hint, .. } = response;
         loop {
             if let Some(frame) = decoder.next().map_err(too_large)? {
+                *hint = RUNNING_HINT;
+                self.warn_of_limit_key(&frame);
                 return Ok(frame);
             }
+            let since = Instant::now();
             // The order spares a timer for data that has arrived.
             let frame = tokio::select! {
                 biased;
                 frame = body.frame() => frame,
-                () = self.silence() => {
+                () = self.silence(hint) => {
                     let abort = self.settings.abort;
-                    return Err(failed(format!("the handler did not suspend within {abort:?}: it may still be running")));
+                    return Err(failed(format!("the handler did not suspend within {abort:?}: {hint}")));
                 }
             };
             match frame {
                 None if decoder.is_partial() => return Err(failed("the response ended within a message")),
                 None => return Err(failed("the response ended before the handler did")),
+                Some(Err(error)) if since.elapsed() >= self.endpoint.ping_timeout() => return Err(self.frozen(&error)),
                 Some(Err(error)) => return Err(failed(format!("the response broke off: {}", with_causes(&error)))),
                 Some(Ok(frame)) => decoder.push(&frame.into_data().unwrap_or_default()),
             }
@@ -166,16 +193,44 @@ impl Exchange {
     /// Ends the request after the inactivity timeout, and completes after the abort timeout that follows.
     ///
     /// Sending to the deployment counts as activity. Callers drop the future when they receive anything.
-    async fn silence(&self) {
+    async fn silence(&self, hint: &'static str) {
         let AttemptSettings { inactivity, abort, .. } = self.settings;
-        if !self.outbox.is_closed() {
+        let mut since = Instant::now();
+        let patience = if inactivity.is_zero() {
+            // This value only asks for immediate suspensions, so it is no measure for the length of a step.
+            Defaults::default().inactivity
+        } else if self.outbox.is_closed() {
+            inactivity
+        } else {
             sleep(inactivity).await;
             while let Some(sent_at) = self.outbox.sent_at().filter(|at| at.elapsed() < inactivity) {
+                since = sent_at;
                 sleep_until(sent_at + inactivity).await;
             }
             self.outbox.close();
+            inactivity.min(SUSPEND_TIME_MAX)
+        };
+        sleep(patience.min(abort)).await;
+        let _listed =
+            self.endpoint.silent.add(SilentRequest { route: Arc::clone(&self.route), id: self.id, since, hint });
+        sleep(abort.saturating_sub(patience)).await;
+    }
+
+    /// Explains a connection that failed after a long silence. hyper does not name an unanswered ping in a body's error.
+    fn frozen(&self, error: &hyper::Error) -> RemoteFailure {
+        failed(format!(
+            "the connection ended after more than {:?} of silence ({}): the process may be frozen, or a handler blocks it \
+             and needs a longer inactivity timeout",
+            self.endpoint.ping_timeout(),
+            with_causes(error)
+        ))
+    }
+
+    fn warn_of_limit_key(&self, frame: &ProtocolFrame) {
+        let HandlerRoute { service, handler, limit_key_warning, .. } = &*self.route;
+        if has_limit_key(&frame.message) {
+            limit_key_warning.call_once(|| tracing::warn!(service, handler, "the limit key of a call has no effect"));
         }
-        sleep(abort).await;
     }
 }
 

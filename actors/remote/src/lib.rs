@@ -20,7 +20,8 @@
 //! | `turn` | the request and the response of a turn |
 //! | `exchange` | the request and the response of an attempt |
 //! | `outbox`, `inbox` | the request body; received messages that wait for the host |
-//! | `endpoint`, `pool`, `connect` | connections, and their sharing between attempts |
+//! | `endpoint`, `pool`, `http1`, `http2`, `connect` | connections, and their sharing between attempts |
+//! | `silent` | the requests that operators see as silent |
 //! | `identity`, `trace` | request signatures; trace context headers |
 //! | [`reach`] | the allowed addresses |
 //! | `frame`, `message` | the wire format |
@@ -32,6 +33,8 @@ mod endpoint;
 mod exchange;
 mod frame;
 mod held;
+mod http1;
+mod http2;
 mod identity;
 mod inbox;
 mod manifest;
@@ -41,6 +44,7 @@ mod pool;
 mod quick_acks;
 pub mod reach;
 mod service;
+mod silent;
 #[cfg(test)]
 mod tests;
 mod trace;
@@ -50,3 +54,4 @@ pub use endpoint::{CallerSettings, ConnectError, Endpoint, InvalidUri};
 pub use identity::{InvalidKey, SigningIdentity};
 pub use manifest::{Defaults, Manifest, ManifestError, PROTOCOL_MAX, PROTOCOL_MIN, ProtocolMode};
 pub use service::services;
+pub use silent::SilentHandler;

@@ -1,5 +1,6 @@
 //! Validates a deployment's manifest (service protocol §1.2) and converts it into service descriptors.
 
+mod ignored;
 mod turns;
 
 use std::collections::BTreeMap;
@@ -164,6 +165,9 @@ struct ManifestOptions {
     retry_policy_exponentiation_factor: Option<f64>,
     #[serde(default)]
     retry_policy_on_max_attempts: Option<OnMaxAttempts>,
+    /// Options of a later SDK.
+    #[serde(flatten)]
+    unknown: BTreeMap<String, Value>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]

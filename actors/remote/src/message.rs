@@ -241,7 +241,7 @@ pub(crate) fn with_target_id(command: RawMessage) -> RawMessage {
                 let Ok(scope) = Scope::new(&target.scope) else { return command };
                 scope.qualify_request(target.key.as_mut(), Some(&mut target.idempotency_key));
             }
-            let key = target.key.as_deref().filter(|key| !key.is_empty());
+            let key = target.key.as_deref();
             InvocationId::idempotent(&target.service, key, &target.handler, &target.idempotency_key)
         }
         _ => return command,
@@ -249,6 +249,26 @@ pub(crate) fn with_target_id(command: RawMessage) -> RawMessage {
     let mut payload = InvocationTarget { invocation_id: id.to_string(), ..InvocationTarget::default() }.encode_to_vec();
     payload.extend_from_slice(&command.payload);
     RawMessage { payload: payload.into(), ..command }
+}
+
+#[derive(Message)]
+struct CallLimitKey {
+    #[prost(string, tag = "8")]
+    limit_key: String,
+}
+
+#[derive(Message)]
+struct SendLimitKey {
+    #[prost(string, tag = "9")]
+    limit_key: String,
+}
+
+pub(crate) fn has_limit_key(command: &RawMessage) -> bool {
+    match command.code {
+        Code::CALL => command.decode::<CallLimitKey>().is_ok_and(|call| !call.limit_key.is_empty()),
+        Code::ONE_WAY_CALL => command.decode::<SendLimitKey>().is_ok_and(|send| !send.limit_key.is_empty()),
+        _ => false,
+    }
 }
 
 #[cfg(test)]

@@ -9,22 +9,21 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
-use hyper::client::conn::http2::SendRequest;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
-use crate::outbox::OutboxStream;
+use crate::http2::Http2Link;
 
-/// Maximum attempts on one connection. Servers allow 100 (hypercorn 0.18) or more, and a further stream waits silently.
+/// Maximum attempts on one connection, unless the peer allows fewer streams.
 const STREAMS_MAX: usize = 64;
 /// Maximum requests over a connection's lifetime. hypercorn 0.18 closes it after 1,000 without answering the open ones.
 const REQUESTS_MAX: usize = 900;
 /// An idle connection is dropped after this time, because hypercorn 0.18 silently closes it after 5 s.
-const IDLE_TIME: Duration = Duration::from_secs(4);
+pub(crate) const IDLE_TIME: Duration = Duration::from_secs(4);
 
 /// The outcome of opening a connection.
 pub(crate) enum Negotiated {
-    Http2(SendRequest<OutboxStream>),
+    Http2(Http2Link),
     /// The connection serves only the attempt that opened it.
     Http1,
     Failed(String),
@@ -43,6 +42,13 @@ impl DeploymentConnection {
         self.streams.load(Ordering::Relaxed)
     }
 
+    fn stream_limit(&self) -> Option<usize> {
+        match self.negotiated.get()? {
+            Negotiated::Http2(link) => link.stream_limit(),
+            Negotiated::Http1 | Negotiated::Failed(_) => None,
+        }
+    }
+
     fn is_opening(&self) -> bool {
         !self.negotiated.initialized()
     }
@@ -50,7 +56,7 @@ impl DeploymentConnection {
     fn is_usable(&self) -> bool {
         let is_alive = match self.negotiated.get() {
             None => true,
-            Some(Negotiated::Http2(sender)) => !sender.is_closed(),
+            Some(Negotiated::Http2(link)) => !link.sender.is_closed(),
             Some(Negotiated::Http1 | Negotiated::Failed(_)) => false,
         };
         let idle = || self.idle_since.lock().unwrap_or_else(PoisonError::into_inner).elapsed() > IDLE_TIME;
@@ -59,19 +65,28 @@ impl DeploymentConnection {
 }
 
 /// Reserves one stream of a connection until it is dropped.
-pub(crate) struct StreamPermit(Arc<DeploymentConnection>);
+pub(crate) struct StreamPermit {
+    connection: Arc<DeploymentConnection>,
+    /// The number of streams that the connection had at the reservation.
+    earlier: usize,
+}
 
 impl StreamPermit {
     /// The first holder opens the connection, and the others wait. If it is cancelled, the next one takes over.
     pub(crate) fn connection(&self) -> &OnceCell<Negotiated> {
-        &self.0.negotiated
+        &self.connection.negotiated
+    }
+
+    /// Returns whether the peer allows this stream. Above its limit, a request would wait silently for another one's end.
+    pub(crate) async fn is_allowed(&self, link: &Http2Link) -> bool {
+        self.earlier == 0 || link.await_stream_limit().await.is_none_or(|limit| self.earlier < limit)
     }
 }
 
 impl Drop for StreamPermit {
     fn drop(&mut self) {
-        *self.0.idle_since.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
-        self.0.streams.fetch_sub(1, Ordering::Relaxed);
+        *self.connection.idle_since.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        self.connection.streams.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -85,7 +100,10 @@ impl Pool {
         pool.retain(|connection| connection.is_usable());
         let thread = thread::current().id();
         let own = pool.iter().filter(|it| it.thread == thread);
-        let free = own.filter(|it| it.streams() < STREAMS_MAX && (!fresh || it.is_opening()));
+        // A new connection probably gets the limit of the previous one.
+        let expected = own.clone().rev().find_map(|it| it.stream_limit()).unwrap_or(STREAMS_MAX);
+        let capacity = |it: &DeploymentConnection| it.stream_limit().unwrap_or(expected).min(STREAMS_MAX);
+        let free = own.filter(|it| it.streams() < capacity(it) && (!fresh || it.is_opening()));
         let found = free.min_by_key(|it| (it.is_opening(), it.streams())).cloned();
         let connection = found.unwrap_or_else(|| {
             let connection = Arc::new(DeploymentConnection {
@@ -98,9 +116,9 @@ impl Pool {
             pool.push(Arc::clone(&connection));
             connection
         });
-        connection.streams.fetch_add(1, Ordering::Relaxed);
+        let earlier = connection.streams.fetch_add(1, Ordering::Relaxed);
         connection.requests.fetch_add(1, Ordering::Relaxed);
-        StreamPermit(connection)
+        StreamPermit { connection, earlier }
     }
 }
 
@@ -112,7 +130,7 @@ mod tests {
     fn connection_of_another_thread_is_not_shared() {
         let pool = Pool::default();
         let elsewhere = thread::scope(|scope| scope.spawn(|| pool.reserve(false)).join().unwrap());
-        assert!(!Arc::ptr_eq(&pool.reserve(false).0, &elsewhere.0));
+        assert!(!Arc::ptr_eq(&pool.reserve(false).connection, &elsewhere.connection));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Services of a deployment as executables.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use abide_model::command::Access;
@@ -19,7 +19,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::attempt::{FUTURES, HandlerRights, RemoteAttempt};
 use crate::endpoint::Endpoint;
-use crate::exchange::Exchange;
+use crate::exchange::{Exchange, HandlerRoute};
 use crate::inbox::InboxSender;
 use crate::manifest::{AttemptSettings, Defaults, EagerState, Manifest, PROTOCOL_MAX, ProtocolMode};
 use crate::message::{START, StartMessage, StateEntry, for_protocol};
@@ -45,10 +45,12 @@ pub fn services(
 ) -> Vec<Arc<dyn Executable>> {
     let protocol = manifest.protocol().unwrap_or(PROTOCOL_MAX);
     let protocol = protocol.min(defaults.protocol_max.max(manifest.min_protocol_version));
+    let settings = manifest.services.iter().flat_map(|service| service.attempt_settings(defaults));
+    endpoint.inactivity_max.get_or_init(|| settings.map(|it| it.inactivity).max().unwrap_or_default());
     let executable = |service: &crate::manifest::ManifestService| -> Arc<dyn Executable> {
         let descriptor = service.descriptor(id, credentials, defaults);
         Arc::new(RemoteService {
-            paths: descriptor.handlers.iter().map(|handler| path(&descriptor.name, &handler.name)).collect(),
+            routes: descriptor.handlers.iter().map(|handler| route(&descriptor.name, &handler.name)).collect(),
             descriptor,
             attempt_settings: service.attempt_settings(defaults),
             protocol,
@@ -66,7 +68,7 @@ struct RemoteService {
     /// By handler.
     attempt_settings: Vec<AttemptSettings>,
     /// By handler.
-    paths: Vec<Arc<str>>,
+    routes: Vec<Arc<HandlerRoute>>,
     protocol: u32,
     hold_time: Duration,
     content_type: HeaderValue,
@@ -227,7 +229,15 @@ impl RemoteService {
         trace::forward(&input.headers, span, &mut headers);
         write(start, end, &input.awakeable_token, scope, self.protocol, &settings.state, &outbox);
         let endpoint = Arc::clone(&self.endpoint);
-        Exchange { endpoint, path: Arc::clone(&self.paths[handler]), key: start.key.take(), headers, outbox, settings }
+        Exchange {
+            endpoint,
+            route: Arc::clone(&self.routes[handler]),
+            id: start.id,
+            key: start.key.take(),
+            headers,
+            outbox,
+            settings,
+        }
     }
 }
 
@@ -243,8 +253,14 @@ fn take_scope(start: &mut AttemptStart, input: &Input) -> Option<String> {
     from_key.or_else(|| Some(input.headers.iter().find(|header| header.key == scope::HEADER)?.value.clone()))
 }
 
-fn path(service: &str, handler: &str) -> Arc<str> {
-    format!("/invoke/{}/{}", utf8_percent_encode(service, SEGMENT), utf8_percent_encode(handler, SEGMENT)).into()
+fn route(service: &str, handler: &str) -> Arc<HandlerRoute> {
+    let path = format!("/invoke/{}/{}", utf8_percent_encode(service, SEGMENT), utf8_percent_encode(handler, SEGMENT));
+    Arc::new(HandlerRoute {
+        service: service.to_owned(),
+        handler: handler.to_owned(),
+        path,
+        limit_key_warning: Once::new(),
+    })
 }
 
 fn header_value(text: String) -> HeaderValue {

@@ -1,4 +1,4 @@
-//! Attempts against an HTTP/2 server on loopback.
+//! Attempts against an HTTP server on loopback.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -14,17 +14,17 @@ use abide_model::table::{Fields, JournalRow};
 use abide_sdk::attempt::{AttemptStart, Clock, Execution, Progress, Weight};
 use abide_sdk::service::Executable;
 use bytes::Bytes;
-use futures_util::stream;
+use futures_util::{FutureExt as _, stream};
 use http::{Request, Response};
 use http_body::Frame;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Incoming;
-use hyper::server::conn::http2;
+use hyper::server::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::json;
 use tokio::net::TcpListener;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time;
 
 use crate::reach::Reach;
@@ -44,6 +44,14 @@ struct OpenRequest {
 }
 
 impl OpenRequest {
+    /// Sends the headers of a response, and nothing more.
+    fn hang(self) {
+        let response = Response::builder().header("content-type", &self.request.headers()["content-type"]);
+        let frames = stream::pending::<Result<Frame<Bytes>, Infallible>>();
+        let _ = self.response.send(response.body(StreamBody::new(frames).boxed_unsync()).unwrap());
+        tokio::spawn(self.request.into_body().collect());
+    }
+
     /// Responds with `messages` and End.
     fn respond(self, messages: impl Iterator<Item = RawMessage> + Send + 'static) {
         let end = RawMessage { code: Code::END, payload: Bytes::new() };
@@ -54,7 +62,15 @@ impl OpenRequest {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MockProtocol {
+    Http1,
+    Http2 { streams: u32 },
+}
+
 struct MockDeployment {
+    /// Stops the server without closing its connections.
+    frozen: watch::Sender<bool>,
     service: Arc<dyn Executable>,
     requests: mpsc::UnboundedReceiver<OpenRequest>,
     connections: Arc<AtomicUsize>,
@@ -62,6 +78,11 @@ struct MockDeployment {
 
 impl MockDeployment {
     async fn start(defaults: Defaults) -> Self {
+        Self::start_with(defaults, MockProtocol::Http2 { streams: 200 }).await
+    }
+
+    async fn start_with(defaults: Defaults, protocol: MockProtocol) -> Self {
+        let (frozen, is_frozen) = watch::channel(false);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let uri = format!("http://{}", listener.local_addr().unwrap());
         let (sender, requests) = mpsc::unbounded_channel();
@@ -75,8 +96,19 @@ impl MockDeployment {
         tokio::spawn(async move {
             while let Ok((tcp, _)) = listener.accept().await {
                 accepted.fetch_add(1, Ordering::Relaxed);
-                let server = http2::Builder::new(TokioExecutor::new());
-                tokio::spawn(server.serve_connection(TokioIo::new(tcp), handler.clone()));
+                tcp.set_nodelay(true).unwrap();
+                let io = TokioIo::new(tcp);
+                let mut connection = match protocol {
+                    MockProtocol::Http1 => http1::Builder::new().serve_connection(io, handler.clone()).boxed(),
+                    MockProtocol::Http2 { streams } => http2::Builder::new(TokioExecutor::new())
+                        .max_concurrent_streams(streams)
+                        .serve_connection(io, handler.clone())
+                        .boxed(),
+                };
+                let is_frozen = is_frozen.clone();
+                tokio::spawn(poll_fn(
+                    move |cx| if *is_frozen.borrow() { Poll::Pending } else { connection.poll_unpin(cx) },
+                ));
             }
         });
         let manifest = json!({
@@ -85,9 +117,9 @@ impl MockDeployment {
         });
         let manifest = Manifest::parse(manifest.to_string().as_bytes()).unwrap();
         let caller = CallerSettings { reach: Reach { loopback: true, private: false }, identity: None };
-        let endpoint = Arc::new(Endpoint::new(&uri, false, &[], caller).unwrap());
+        let endpoint = Arc::new(Endpoint::new(&uri, protocol == MockProtocol::Http1, &[], caller).unwrap());
         let service = services("dp_1", &manifest, None, defaults, &endpoint).remove(0);
-        Self { service, requests, connections }
+        Self { frozen, service, requests, connections }
     }
 
     fn attempt(&self, headers: &[(&str, &str)]) -> Box<dyn Execution> {
@@ -146,13 +178,14 @@ async fn response_headers_after_30_seconds_are_accepted() {
 #[tokio::test]
 async fn missing_response_headers_end_the_request_then_abort() {
     let inactivity = Duration::from_millis(20);
-    let mut deployment = MockDeployment::start(Defaults { inactivity, ..Defaults::default() }).await;
+    let abort = Duration::from_secs(30);
+    let mut deployment = MockDeployment::start(Defaults { inactivity, abort, ..Defaults::default() }).await;
     let attempt = deployment.attempt(&[]);
     let mut open = deployment.request().await;
     open.request.body_mut().collect().await.unwrap();
     time::pause();
     let failure = finish(attempt).await.unwrap_err();
-    assert!(failure.contains("no response headers") && failure.contains("600s"), "{failure}");
+    assert!(failure.contains("no response headers") && failure.contains("30s"), "{failure}");
 }
 
 #[tokio::test]
@@ -202,4 +235,65 @@ async fn trace_context_is_forwarded_when_valid() {
         let found = names.into_iter().flat_map(|name| open.request.headers().get_all(name));
         assert_eq!(found.map(|value| value.to_str().unwrap()).collect::<Vec<_>>(), expected);
     }
+}
+
+#[tokio::test]
+async fn burst_above_the_stream_limit_opens_more_connections() {
+    let mut deployment = MockDeployment::start_with(Defaults::default(), MockProtocol::Http2 { streams: 2 }).await;
+    let attempts: Vec<_> = (0..30).map(|_| deployment.attempt(&[])).collect();
+    for _ in &attempts {
+        deployment.request().await.hang();
+    }
+    assert_eq!(deployment.connections.load(Ordering::Relaxed), 15);
+}
+
+#[tokio::test]
+async fn http1_connection_is_reused_unless_its_response_is_open() {
+    let mut deployment = MockDeployment::start_with(Defaults::default(), MockProtocol::Http1).await;
+    drop(hanging_attempt(&mut deployment).await);
+    for _ in 0..30 {
+        let attempt = deployment.attempt(&[]);
+        deployment.request().await.respond(std::iter::empty());
+        assert_eq!(finish(attempt).await, Ok(1));
+    }
+    // An attempt can start before the previous request has ended.
+    assert!(deployment.connections.load(Ordering::Relaxed) < 10);
+}
+
+/// Returns an attempt that has received the headers of its response.
+async fn hanging_attempt(deployment: &mut MockDeployment) -> Box<dyn Execution> {
+    let attempt = deployment.attempt(&[]);
+    deployment.request().await.hang();
+    while !attempt.has_begun() {
+        tokio::task::yield_now().await;
+    }
+    attempt
+}
+
+#[tokio::test]
+async fn frozen_process_fails_its_attempts_after_the_ping_timeout() {
+    for (seconds, text) in [(20, "60s of silence"), (300, "300s of silence")] {
+        let inactivity = Duration::from_secs(seconds);
+        let mut deployment = MockDeployment::start(Defaults { inactivity, ..Defaults::default() }).await;
+        let begun = hanging_attempt(&mut deployment).await;
+        deployment.frozen.send_replace(true);
+        time::pause();
+        let unanswered = deployment.attempt(&[]);
+        for attempt in [begun, unanswered] {
+            let failure = finish(attempt).await.unwrap_err();
+            assert!(failure.contains(text), "{failure}");
+        }
+        time::resume();
+    }
+}
+
+#[tokio::test]
+async fn headers_without_a_message_name_the_version_of_node() {
+    let defaults =
+        Defaults { inactivity: Duration::from_secs(10), abort: Duration::from_secs(20), ..Defaults::default() };
+    let mut deployment = MockDeployment::start(defaults).await;
+    let attempt = hanging_attempt(&mut deployment).await;
+    time::pause();
+    let failure = finish(attempt).await.unwrap_err();
+    assert!(failure.contains("did not suspend") && failure.contains("Node.js 22"), "{failure}");
 }

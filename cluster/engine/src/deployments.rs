@@ -1,12 +1,12 @@
 //! Builds the services of deployments from the meta tables, and rebuilds them when the tables change.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use abide_model::level;
 use abide_model::table::DeploymentRow;
 use abide_placement::Wanted;
-use abide_remote::{CallerSettings, Defaults, Endpoint, Manifest};
+use abide_remote::{CallerSettings, Defaults, Endpoint, Manifest, SilentHandler};
 use abide_sdk::Registry;
 use abide_sdk::service::Executable;
 
@@ -21,6 +21,8 @@ struct PublisherInner {
     defaults: Defaults,
     /// Published deployments by id.
     known: Mutex<BTreeMap<String, PublishedDeployment>>,
+    /// Includes the endpoints of replaced deployments, for as long as attempts use them.
+    endpoints: Mutex<Vec<Weak<Endpoint>>>,
 }
 
 struct PublishedDeployment {
@@ -42,12 +44,23 @@ struct Edition {
 impl DeploymentPublisher {
     #[must_use]
     pub fn new(registry: Registry, caller: CallerSettings, defaults: Defaults) -> Self {
-        Self(Arc::new(PublisherInner { registry, caller, defaults, known: Mutex::default() }))
+        Self(Arc::new(PublisherInner {
+            registry,
+            caller,
+            defaults,
+            known: Mutex::default(),
+            endpoints: Mutex::default(),
+        }))
     }
 
     /// Returns the client for requests to deployments.
     pub(crate) fn caller(&self) -> CallerSettings {
         self.0.caller.clone()
+    }
+
+    pub(crate) fn silent_handlers(&self) -> Vec<SilentHandler> {
+        let endpoints = self.0.endpoints.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        SilentHandler::merge_all(endpoints.iter().filter_map(Weak::upgrade).flat_map(|it| it.silent_handlers()))
     }
 
     /// Updates the registry from `wanted`. If two deployments offer a service, the later registration is current. Flows
@@ -60,6 +73,7 @@ impl DeploymentPublisher {
         if known.iter().map(|(id, known)| (id, known.edition)).eq(now) {
             return;
         }
+        self.0.endpoints.lock().unwrap_or_else(PoisonError::into_inner).retain(|it| it.strong_count() > 0);
         known.retain(|id, known| wanted.deployments.get(id).is_some_and(|row| edition(row) == known.edition));
         for (id, row) in &wanted.deployments {
             known.entry(id.clone()).or_insert_with(|| PublishedDeployment {
@@ -85,6 +99,7 @@ impl DeploymentPublisher {
             }
             let endpoint = Endpoint::new(&row.uri, row.http1, &row.headers, self.caller());
             let endpoint = Arc::new(endpoint.map_err(|error| error.to_string())?);
+            self.0.endpoints.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::downgrade(&endpoint));
             let credentials = row.credentials_choice();
             let defaults = self.0.defaults;
             Ok::<_, String>(abide_remote::services(id, &manifest, credentials, defaults, &endpoint))

@@ -1,13 +1,13 @@
 //! The `/deployments` routes.
 
+mod ignored;
 mod removed;
 mod replaced;
 
 use std::collections::BTreeMap;
 
 use abide_api::{
-    DeployedService, Deployment, DeploymentBody, DeploymentChange, DeploymentNotice, Deployments, NATIVE_DEPLOYMENT,
-    Time,
+    DeployedService, Deployment, DeploymentChange, DeploymentNotice, Deployments, NATIVE_DEPLOYMENT, Time,
 };
 use abide_engine::engine::{DeploymentChange as Change, Engine, NewDeployment, Registered};
 use abide_model::id::Millis;
@@ -77,7 +77,7 @@ async fn register(
     OriginalUri(uri): OriginalUri,
     body: Bytes,
 ) -> Result<Response, AdminError> {
-    let body: DeploymentBody = request::json(&body)?;
+    let ignored::RegistrationBody { body, unknown } = request::json(&body)?;
     let is_v2 = uri.path().starts_with("/v2/");
     let new = NewDeployment {
         uri: body.uri,
@@ -103,6 +103,7 @@ async fn register(
     if document.credentials {
         document.info.push(DeploymentNotice { message: CREDENTIALS_NOTICE.to_owned() });
     }
+    document.info.extend(ignored::notices(&row, &unknown));
     if is_forced || !known {
         document.info.extend(removed::notices(&before, &document));
         for notice in replaced::overrides(&rows, &row).into_iter().chain(replaced::protocol(&rows, &id, &row)) {
@@ -145,6 +146,7 @@ async fn change(
     let mut document = admin.document(&id, &row, client);
     document.info = removed::notices(&before, &document);
     document.info.extend(replaced::protocol(&rows, &id, &row));
+    document.info.extend(ignored::notices(&row, &BTreeMap::new()));
     Ok(answer::json(&document))
 }
 

@@ -185,8 +185,11 @@ fn check(edit: &StateEdit) -> Result<(), AdminError> {
     let too_large = |text: String| AdminError::new(StatusCode::PAYLOAD_TOO_LARGE, error::TOO_LARGE, text);
     for change in &edit.changes {
         let field = &change.field;
-        if field.is_empty() || field.len() > limits::NAME_BYTES_MAX {
-            return Err(AdminError::invalid(format!("a field name must have 1 to {} bytes", limits::NAME_BYTES_MAX)));
+        if field.is_empty() || field.len() > limits::STATE_NAME_BYTES_MAX {
+            return Err(AdminError::invalid(format!(
+                "a field name must have 1 to {} bytes",
+                limits::STATE_NAME_BYTES_MAX
+            )));
         }
         if change.value.as_ref().is_some_and(|value| value.len() > limits::STATE_VALUE_BYTES_MAX) {
             return Err(too_large(format!("`{field}` is larger than {} bytes", limits::STATE_VALUE_BYTES_MAX)));

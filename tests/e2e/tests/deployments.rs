@@ -147,6 +147,10 @@ async fn rust_python_and_typescript_call_each_other() {
     let process = program.start();
     let Process { ingress, admin, .. } = &process;
     let deployment = register(admin, &basket).await;
+    assert!(!deployment["info"].to_string().contains("Warning"), "{deployment}");
+    for count in [1, 2] {
+        assert_eq!(ingress.json("/Basket//add", "tea").ok::<u32>().await, count, "the empty key has state");
+    }
     assert_eq!(deployment["services"][0]["current"], deployment["id"], "{deployment}");
     assert_eq!(register(admin, &basket).await["id"], deployment["id"], "it is registered once");
     register(admin, &reminder).await;

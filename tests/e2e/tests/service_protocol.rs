@@ -198,8 +198,8 @@ async fn protocol_violation_is_retried() {
         |attempt| attempt.say(SUSPENSION, &[]),
         // The result of a step that never began.
         |attempt| attempt.say(0x0005, &[(1, Number(3)), (14, Text("1"))]),
-        // An invocation needs a name.
-        |attempt| attempt.say(0x040D, &[(1, Text("Cart")), (2, Text("add")), (10, Number(1)), (11, Number(2))]),
+        // An empty idempotency key.
+        |attempt| attempt.say(0x040D, &[(1, Text("Cart")), (2, Text("add")), (6, Text("")), (11, Number(2))]),
     ];
     for (round, breaks) in (0..).zip(broken) {
         let mut attempt = played.attempt().await;

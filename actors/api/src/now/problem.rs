@@ -93,6 +93,8 @@ pub enum ProblemKind {
     Prepared,
     /// Several objects share a value of a unique field. Counts values.
     Duplicates,
+    /// A deployment sends nothing for attempts or turns. Counts invocations.
+    Silent,
     /// A kind of a later build.
     #[default]
     #[serde(other)]
@@ -114,6 +116,7 @@ impl ProblemKind {
             Self::Failing | Self::Held => "ops/manual/src/operate/troubleshooting.md#an-invocation-is-stuck",
             Self::Schedule | Self::StaleSchedule => "ops/manual/src/guides/schedules.md",
             Self::DeadLetters => "ops/manual/src/guides/errors.md#redrive-a-dead-letter",
+            Self::Silent => "ops/manual/src/reference/restate.md#requests-to-deployments",
             Self::Mailbox => "ops/manual/src/reference/limits.md#mailboxes",
             Self::ClosedLimit => "ops/manual/src/guides/limits.md",
             Self::Index => "ops/manual/src/operate/indexes.md#problems",
@@ -133,7 +136,7 @@ impl ProblemKind {
     pub const fn unit(self) -> Option<&'static str> {
         match self {
             Self::Paused | Self::Version | Self::Failing | Self::Mailbox | Self::WorkWithoutCode => Some("invocation"),
-            Self::Deadlock | Self::Prepared => Some("invocation"),
+            Self::Deadlock | Self::Prepared | Self::Silent => Some("invocation"),
             Self::Duplicates => Some("value"),
             Self::ClosedLimit => Some("request"),
             Self::Erasure => Some("erasure"),

@@ -1,5 +1,5 @@
-//! Size checks of a flow's messages. The machine would pause the flow and keep its key locked, so the host fails it
-//! first.
+//! Size checks of a flow's messages. The host checks first, because the machine would pause any flow without naming
+//! the limit.
 
 use abide_model::error::TOO_LARGE;
 use abide_model::limits::{NAME_BYTES_MAX, RESULT_BYTES_MAX, SizeLimits};
@@ -16,8 +16,8 @@ pub(super) fn check(message: &RawMessage, sizes: &SizeLimits) -> Result<(), Fail
     if message.payload.len() <= NAME_BYTES_MAX {
         return Ok(());
     }
-    let field_name = |name: &[u8]| at_most("the name of a state field", name.len(), NAME_BYTES_MAX);
-    let promise_name = |name: &str| at_most("the name of a promise", name.len(), NAME_BYTES_MAX);
+    let field_name = |name: &[u8]| at_most("the name of a state field", name.len(), sizes.state_name);
+    let promise_name = |name: &str| at_most("the name of a promise", name.len(), sizes.state_name);
     match message.code {
         Code::SET_STATE => {
             let Ok(SetState { key, value, .. }) = message.decode() else { return Ok(()) };

@@ -1,5 +1,6 @@
 //! The compact form of an invocation that filters and sort orders read.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use abide_api::{Finish, InvokedBy, Status};
@@ -210,7 +211,7 @@ pub(crate) struct Condition(Box<dyn Fn(&Summary) -> bool + Send + Sync>);
 
 impl Condition {
     /// Returns `None` if summaries lack the column. A filter on it has to read the rows.
-    pub(crate) fn new(column: &str, wanted: &str) -> Option<Self> {
+    pub(crate) fn new(column: &str, wanted: &str, deployments: &BTreeMap<String, String>) -> Option<Self> {
         let text = |get: fn(&Summary) -> &str| {
             let wanted = wanted.to_owned();
             Self(Box::new(move |it| get(it) == wanted))
@@ -223,10 +224,21 @@ impl Condition {
             "target" => text(Summary::target),
             "service" => text(Summary::service),
             "handler" => text(Summary::handler),
+            "key" if wanted.is_empty() => Self(Box::new(|it| it.texts.get(Part::Key) == "//")),
             "key" => text(Summary::key),
             "schedule" => text(|it| it.texts.get(Part::Schedule)),
             "version" => text(|it| it.texts.get(Part::Version)),
-            "deployment" => text(|it| invocation::deployment(Some(it.texts.get(Part::Version)))),
+            "deployment" => {
+                let wanted = wanted.to_owned();
+                let deployments = deployments.clone();
+                Self(Box::new(move |it| {
+                    let version = match it.texts.get(Part::Version) {
+                        "" => deployments.get(it.service()).map(String::as_str),
+                        pinned => Some(pinned),
+                    };
+                    invocation::deployment(version) == wanted
+                }))
+            }
             "idempotency-key" => text(|it| it.texts.get(Part::IdempotencyKey)),
             "caller-name" => text(|it| it.texts.get(Part::CallerName)),
             "invoked-by" => text(|it| it.source.word()),

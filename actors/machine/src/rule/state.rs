@@ -30,7 +30,7 @@ use crate::txn::Txn;
 
 /// Returns whether a field's name or value exceeds its limit.
 pub(crate) fn is_too_wide(field: &str, value: Option<&Bytes>, sizes: &limits::SizeLimits) -> bool {
-    field.len() > limits::NAME_BYTES_MAX || value.is_some_and(|value| value.len() > sizes.state_value)
+    field.len() > sizes.state_name || value.is_some_and(|value| value.len() > sizes.state_value)
 }
 
 /// Describes the change that exceeds a limit, if any.

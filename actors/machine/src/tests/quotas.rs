@@ -1,8 +1,9 @@
 //! Mailboxes, dead letters, state and journals at their limits.
 
-use abide_model::codec::{LEVEL_8, LEVEL_9};
+use abide_model::codec::{LEVEL_8, LEVEL_9, LEVEL_13, LEVEL_14};
 use abide_model::command::{
-    Body, Deliver, FlowMessage, Invoke, LetterOrder, OutboxBody, OutboxMessage, OutcomeKind, StateEdit, Turn,
+    Append, Body, Deliver, FlowMessage, Invoke, LetterOrder, OutboxBody, OutboxMessage, OutcomeKind, StateEdit, Turn,
+    Verb,
 };
 use abide_model::effect::Effect;
 use abide_model::limits::LETTERS_MAX;
@@ -194,6 +195,42 @@ fn journal_at_byte_limit_cancels_flow_with_reason() {
     assert_too_large(&world.clone().append(flow, failing(409)), "journal_bytes_max");
     assert_eq!(failed_with(&world.clone().append(flow, failing(402))).unwrap().code, 402);
     assert_too_large(&world.append(flow, (3..20).map(run).collect()), "journal_bytes_max");
+}
+
+#[test]
+fn deployed_flow_at_a_limit_pauses_and_continues_once_it_is_raised() {
+    for (step_bytes, state_bytes, setting) in [(1, 3_000, "state_bytes_max"), (200_000, 1, "journal_bytes_max")] {
+        let write = || set_state("b", &text(state_bytes));
+        let reach_limit = |level| {
+            let mut world = world();
+            world.machine.set_version(level);
+            let id = bytes(world.start_flow(1, flow_on("k")));
+            let messages =
+                [vec![set_state("a", "1"), run(1), ran(1, &text(step_bytes)), write()], failing(409)].concat();
+            let append = Append { id, term: 1, attempt: 1, messages, version: "dp_1".into(), ..Append::default() };
+            let effects = world.apply(Body::Append(append));
+            (world, effects)
+        };
+        assert_too_large(&reach_limit(LEVEL_13).1, setting);
+        let (mut world, _) = reach_limit(LEVEL_14);
+        assert_eq!(world.status(id(1)), "paused");
+        assert!(world.row(id(1)).last_failure.unwrap().message.contains(setting));
+        world.machine.set_quotas(Quotas::IMPLIED);
+        world.apply(order(id(1), Verb::Resume));
+        world.append(id(1), vec![write()]);
+        assert_eq!(world.codes(id(1))[1..], [Code::SET_STATE, Code::RUN, Code::RUN_DONE, Code::SET_STATE]);
+    }
+}
+
+#[test]
+fn state_name_of_300_bytes_needs_level_14() {
+    for (level, status) in [(LEVEL_13, "paused"), (LEVEL_14, "running")] {
+        let mut world = world();
+        world.machine.set_version(level);
+        let flow = world.start_flow(1, flow_on("k"));
+        world.append(flow, vec![set_state(&text(300), "1")]);
+        assert_eq!(world.status(flow), status);
+    }
 }
 
 #[test]

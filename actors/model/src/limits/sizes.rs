@@ -1,8 +1,8 @@
 //! Limits that depend on the feature level.
 
 use super::{
-    BODY_BYTES_MAX, COMMAND_BYTES_MAX, HEADERS_MAX, IDEMPOTENCY_KEY_BYTES_MAX, KEY_BYTES_MAX, RESULT_BYTES_MAX,
-    STATE_VALUE_BYTES_MAX, TURN_BYTES_MAX,
+    BODY_BYTES_MAX, COMMAND_BYTES_MAX, DEPLOYMENTS_MAX, HEADERS_MAX, IDEMPOTENCY_KEY_BYTES_MAX, KEY_BYTES_MAX,
+    MANIFEST_BYTES_MAX, RESULT_BYTES_MAX, STATE_NAME_BYTES_MAX, STATE_VALUE_BYTES_MAX, TURN_BYTES_MAX,
 };
 use crate::level;
 
@@ -26,6 +26,12 @@ pub struct SizeLimits {
     pub command: usize,
     /// Number of headers.
     pub headers: usize,
+    /// Bytes of a state field's name, or of a promise's.
+    pub state_name: usize,
+    /// Bytes of a deployment's manifest.
+    pub manifest: usize,
+    /// Number of deployments.
+    pub deployments: usize,
 }
 
 impl SizeLimits {
@@ -39,7 +45,11 @@ impl SizeLimits {
         turn: 16 << 20,
         command: 24 << 20,
         headers: 64,
+        ..Self::BEFORE_LEVEL_14
     };
+
+    /// The limits of levels 9 to 13.
+    const BEFORE_LEVEL_14: Self = Self { state_name: 256, manifest: 256 << 10, deployments: 256, ..Self::NEWEST };
 
     /// The limits of the newest format.
     pub const NEWEST: Self = Self {
@@ -51,13 +61,22 @@ impl SizeLimits {
         turn: TURN_BYTES_MAX,
         command: COMMAND_BYTES_MAX,
         headers: HEADERS_MAX,
+        state_name: STATE_NAME_BYTES_MAX,
+        manifest: MANIFEST_BYTES_MAX,
+        deployments: DEPLOYMENTS_MAX,
     };
 
     /// Returns the limits for log entries of `version`.
     #[inline]
     #[must_use]
     pub const fn of(version: u8) -> &'static Self {
-        if version >= level::LARGER_SIZES { &Self::NEWEST } else { &Self::BEFORE_LEVEL_9 }
+        if version >= level::LARGER_DEPLOYMENTS {
+            &Self::NEWEST
+        } else if version >= level::LARGER_SIZES {
+            &Self::BEFORE_LEVEL_14
+        } else {
+            &Self::BEFORE_LEVEL_9
+        }
     }
 }
 

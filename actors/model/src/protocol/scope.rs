@@ -49,8 +49,7 @@ impl<'a> Scope<'a> {
 
     /// Moves a request into this scope by qualifying its key, or its idempotency key if the service has no keys.
     pub fn qualify_request(self, key: Option<&mut String>, idempotency_key: Option<&mut String>) {
-        // The service protocol has an empty key for services without keys.
-        if let Some(text) = key.filter(|key| !key.is_empty()).or(idempotency_key) {
+        if let Some(text) = key.or(idempotency_key) {
             *text = self.qualify(text);
         }
     }

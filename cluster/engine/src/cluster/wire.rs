@@ -509,6 +509,8 @@ pub(crate) enum PeerResponse {
 pub(crate) struct Activities {
     #[prost(message, repeated, tag = "1")]
     pub(crate) handlers: Vec<HandlerActivity>,
+    #[prost(message, repeated, tag = "2")]
+    pub(crate) silent: Vec<abide_remote::SilentHandler>,
 }
 
 /// The response to a successful [`Join`].

@@ -7,6 +7,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use abide_host::Refusal;
+use abide_inspect::Filter;
 use abide_model::command::{Access, Body, Deploy, MetaAction, MetaOrder, Undeploy};
 use abide_model::effect::Answer;
 use abide_model::error::{CONFLICT, UNSUPPORTED};
@@ -15,7 +16,7 @@ use abide_model::level;
 use abide_model::protocol::{Failure, Header};
 use abide_model::table::{DeploymentRow, ServiceOverrides};
 use abide_remote::discovery::{Discovered, DiscoveryError, discover};
-use abide_remote::{Endpoint, InvalidUri, Manifest, ManifestError};
+use abide_remote::{Endpoint, InvalidUri, Manifest, ManifestError, SilentHandler};
 use abide_sdk::Registry;
 use abide_sdk::service::{Kind, ServiceDescriptor};
 use tokio::time::{Instant, timeout};
@@ -122,6 +123,19 @@ impl Deployments {
         wanted.deployments.iter().map(|(id, row)| (id.clone(), row.clone())).collect()
     }
 
+    /// Adds the current deployments of all services to a filter that needs them.
+    pub(super) fn resolve(&self, filter: Filter) -> Filter {
+        filter.with_deployments(|| {
+            let deployed = self.registry.services().filter(|code| code.remote().is_some());
+            deployed.map(|code| (code.descriptor().name.clone(), code.descriptor().version.clone())).collect()
+        })
+    }
+
+    /// Returns the handlers to which this node has silent requests.
+    pub(super) fn silent_handlers(&self) -> Vec<SilentHandler> {
+        self.publisher.get().map(DeploymentPublisher::silent_handlers).unwrap_or_default()
+    }
+
     /// Returns the public key with which deployments verify requests.
     #[must_use]
     pub fn identity(&self) -> Option<String> {
@@ -225,6 +239,12 @@ impl Deployments {
         if self.is_bound(&overrides.service) {
             let text = format!("`{}` is a native service: set its options in its code", overrides.service);
             return Err(refused(UNSUPPORTED.0, text).into());
+        }
+        if overrides.workflow_completion_retention.is_some() && service.descriptor().kind != Kind::Workflow {
+            tracing::warn!(
+                service = overrides.service,
+                "`workflow_completion_retention` has an effect only on workflows"
+            );
         }
         if let Some(turns) = &overrides.turns {
             self.check_features(level::DEPLOYED_TURNS)?;

@@ -30,9 +30,9 @@ use tokio::time::{Instant, timeout};
 
 pub use self::keys::KeyCount;
 pub(super) use self::prepared::RequestProgress;
-use super::Holds;
 use super::read::PartitionReader;
 use super::route::RequestRouter;
+use super::{Deployments, Holds};
 use crate::clock;
 use crate::request::EngineError;
 
@@ -58,11 +58,17 @@ pub struct Inspection {
     router: RequestRouter,
     reader: PartitionReader,
     holds: Holds,
+    pub(super) deployments: Arc<Deployments>,
 }
 
 impl Inspection {
-    pub(super) fn new(router: RequestRouter, reader: PartitionReader, holds: Holds) -> Self {
-        Self { router, reader, holds }
+    pub(super) fn new(
+        router: RequestRouter,
+        reader: PartitionReader,
+        holds: Holds,
+        deployments: Arc<Deployments>,
+    ) -> Self {
+        Self { router, reader, holds, deployments }
     }
 
     pub async fn describe(&self, id: InvocationId) -> Result<Option<InvocationDetails>, EngineError> {
@@ -219,7 +225,7 @@ impl Inspection {
         limit: usize,
         after: Option<Cursor>,
     ) -> Result<Page<Invocation, Cursor>, EngineError> {
-        let plan = ScanPlan::new(filter, clock::now());
+        let plan = ScanPlan::new(self.deployments.resolve(filter), clock::now());
         let mut page = self.pages(plan, limit, after, inspect::step).await?;
         self.add_awaited_events(&mut page.items).await;
         Ok(page)
@@ -232,7 +238,8 @@ impl Inspection {
         limit: usize,
         after: Option<Cursor>,
     ) -> Result<Page<InvocationId, Cursor>, EngineError> {
-        self.pages(ScanPlan::new(filter, clock::now()).by_id(), limit, after, inspect::ids).await
+        self.pages(ScanPlan::new(self.deployments.resolve(filter), clock::now()).by_id(), limit, after, inspect::ids)
+            .await
     }
 
     /// Scans the partitions until a page is full.

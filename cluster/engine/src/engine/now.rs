@@ -9,7 +9,9 @@ mod held;
 mod indexes;
 mod prepared;
 mod projections;
+mod silence;
 mod stranded;
+mod unmigrated;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -30,7 +32,7 @@ use super::route::RequestRouter;
 use super::{ClusterLimits, Holds, Indexes, Inspection, Projections, Schedules};
 use crate::activity::HandlerActivity;
 use crate::clock;
-use crate::cluster::wire::{PeerRequest, PeerResponse};
+use crate::cluster::wire::{Activities, PeerRequest, PeerResponse};
 
 /// Maximum number of problems of each kind.
 const ROWS_MAX: usize = 50;
@@ -66,6 +68,7 @@ pub struct Overview {
     projections: Projections,
     registry: Registry,
     started: Instant,
+    unmigrated: unmigrated::UnmigratedCursors,
 }
 
 impl Overview {
@@ -91,6 +94,7 @@ impl Overview {
             projections,
             registry,
             started: Instant::now(),
+            unmigrated: unmigrated::UnmigratedCursors::default(),
         }
     }
 
@@ -104,10 +108,15 @@ impl Overview {
     /// Returns the part of [`Self::now`] that reads the partitions, and is thus worth a cache.
     pub async fn stored_work(&self) -> Now {
         let projections = Box::pin(self.projection_problems());
-        let ((survey, silent), activity, indexes, projections) =
+        let ((survey, silent), reports, indexes, projections) =
             join4(self.survey_all(), self.activity(), Box::pin(self.index_problems()), projections).await;
         let Survey { tally, mut mailboxes, letters, schedules, erasures } = survey;
         let mut now = Now { at: Time(clock::now()), ..Now::default() };
+        let silences = silence::rows(reports.iter().flat_map(|(_, report)| report.silent.clone()), now.at);
+        let activity: Vec<_> = reports
+            .into_iter()
+            .flat_map(|(node, report)| report.handlers.into_iter().map(move |it| (node, it)))
+            .collect();
 
         let causes = truncated(&mut now, tally.causes(), ROWS_MAX);
         let causes = join_all(causes.into_iter().map(|(cause, affected)| self.trouble(cause, affected))).await;
@@ -132,7 +141,7 @@ impl Overview {
         now.problems.extend(now.mailboxes.iter().map(mailbox_row));
         let failed = [failures::rates(&activity, now.at), failures::letters(letters), failures::schedules(schedules)];
         let unfinished = erasures::rows(erasures, now.at);
-        let others = [unfinished, indexes, projections];
+        let others = [silences, unfinished, indexes, projections];
         for mut rows in failed.into_iter().chain(others).chain(self.stranded(&tally).await) {
             rows.sort_by_key(|row| (row.severity, Reverse(row.count)));
             let rows = truncated(&mut now, rows, ROWS_MAX);
@@ -220,20 +229,26 @@ impl Overview {
     }
 
     /// Collects recent handler statistics from this node and the peers that respond.
-    async fn activity(&self) -> Vec<(NodeId, HandlerActivity)> {
+    async fn activity(&self) -> Vec<(NodeId, Activities)> {
         let own = self.router.cluster().node();
         let now = Instant::now();
         let alive =
             self.router.cluster().statuses().into_iter().filter(|(node, report)| *node != own && report.is_alive(now));
         let requests = alive.map(|(node, _)| async move {
             match self.router.request(node, PeerRequest::Activity(true), ACTIVITY_TIMEOUT).await {
-                Ok(PeerResponse::Activity(report)) => (node, report.handlers),
+                Ok(PeerResponse::Activity(report)) => (node, report),
                 // Older builds do not support this request.
-                Ok(_) | Err(_) => (node, Vec::new()),
+                Ok(_) | Err(_) => (node, Activities::default()),
             }
         });
-        let reports = join_all(requests).await.into_iter().chain([(own, self.router.driver().activity().report())]);
-        reports.flat_map(|(node, handlers)| handlers.into_iter().map(move |handler| (node, handler))).collect()
+        join_all(requests).await.into_iter().chain([(own, self.own_activity())]).collect()
+    }
+
+    pub(super) fn own_activity(&self) -> Activities {
+        Activities {
+            handlers: self.router.driver().activity().report(),
+            silent: self.inspection.deployments.silent_handlers(),
+        }
     }
 
     /// Counts a partition's invocations. Returns `None` if it does not respond or its feature level has no counts.

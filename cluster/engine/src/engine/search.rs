@@ -53,8 +53,9 @@ struct ListRequest {
 }
 
 impl ListRequest {
-    fn query(&self) -> Result<Arc<SortedQuery>, String> {
+    fn query(&self, search: &Search) -> Result<Arc<SortedQuery>, String> {
         let filter = Filter::parse(&self.filter).map_err(|error| error.to_string())?;
+        let filter = search.inspection.deployments.resolve(filter);
         let sort = self.sort.parse()?;
         let cursor =
             self.cursor.as_deref().map(str::parse::<SortCursor>).transpose().map_err(|error| error.to_string())?;
@@ -95,7 +96,7 @@ impl Search {
         let sort = sort.to_string();
         let cursor = cursor.map(str::to_owned);
         let list = ListRequest { filter, now: clock::now(), sort, cursor, limit };
-        let query = list.query().map_err(EngineError::invalid)?;
+        let query = list.query(self).map_err(EngineError::invalid)?;
         let partitions = (0..self.router.partitions()).map(PartitionId);
         let partitions: Vec<_> =
             partitions.filter(|it| query.plan().within(*it, self.router.partitions()).is_some()).collect();

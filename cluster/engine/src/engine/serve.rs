@@ -13,8 +13,7 @@ use tokio::sync::oneshot;
 use super::route::is_read;
 use super::{Engine, loans};
 use crate::cluster::wire::{
-    Activities, Forwarded, PeerRequest, PeerResponse, Proposal, Row, Rows, RowsFound, WireAnswer, WireCompletion,
-    WireRefusal,
+    Forwarded, PeerRequest, PeerResponse, Proposal, Row, Rows, RowsFound, WireAnswer, WireCompletion, WireRefusal,
 };
 use crate::driver::{Query, SendCopy};
 use crate::request::ResultReceiver;
@@ -150,9 +149,7 @@ impl Engine {
                 Some(id) => self.0.inspection.serve_slot_wait(id).await,
                 None => Err(Refusal::NotFound),
             },
-            PeerRequest::Activity(_) => {
-                Ok(PeerResponse::Activity(Activities { handlers: self.driver().activity().report() }))
-            }
+            PeerRequest::Activity(_) => Ok(PeerResponse::Activity(self.0.overview.own_activity())),
             // Boxed, so that the future of every other request stays small.
             PeerRequest::Share(request) => Box::pin(self.0.search.serve_share(&request)).await.map(PeerResponse::Share),
             PeerRequest::Changes(poll) => Box::pin(self.0.watches.serve_changes(poll)).await.map(PeerResponse::Changes),

@@ -67,7 +67,7 @@ async fn queued_edit_is_202_and_lost_edit_is_504() {
 #[tokio::test]
 async fn malformed_edits_are_refused() {
     let api = TestApi::with_desk();
-    let long = "f".repeat(257);
+    let long = "f".repeat(limits::STATE_NAME_BYTES_MAX + 1);
     let large = format!("{{\"set\":{{\"a\":\"{}\"}}}}", "x".repeat(limits::STATE_VALUE_BYTES_MAX));
     for (method, path, body, status) in [
         (Method::POST, "/services/Desk/state", "{", 400),

@@ -92,6 +92,15 @@ pub(super) fn warn_of_ignored_priority(head: &Parts, found: &PublicHandler, serv
     }
 }
 
+/// Warns once per process. Restate takes a limit key only in a scope, so other requests need no check.
+pub(super) fn warn_of_limit_key(head: &Parts) {
+    static WARNING: std::sync::Once = std::sync::Once::new();
+    let mut parameters = head.uri.query().unwrap_or_default().split('&');
+    if head.headers.contains_key("x-restate-limit-key") || parameters.any(|it| it.starts_with("limit-key=")) {
+        WARNING.call_once(|| tracing::warn!("the limit key of a request has no effect"));
+    }
+}
+
 fn is_for(name: &HeaderName, handler: &PublicHandler) -> bool {
     if [header::CONNECTION, header::HOST, IDEMPOTENCY_KEY, IDEMPOTENCY_EXPIRES].contains(name) {
         return false;
@@ -129,6 +138,7 @@ mod tests {
             is_shared: false,
             is_stream: false,
             requirement: None,
+            is_anonymous: false,
             is_deployed,
             takes,
             output_type,

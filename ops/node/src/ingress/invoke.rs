@@ -84,7 +84,10 @@ impl IngressState {
         caller.check_requirement(handler.requirement.as_ref())?;
         check_method(routed, handler, &path)?;
         request::check_key(path.key.as_deref())?;
-        let idempotency_key = request::idempotency_key(&head.headers)?;
+        // A key would store a visitor's read. Clients add one to every call, so it is ignored instead of refused.
+        let idempotency_key = request::idempotency_key(&head.headers)?.filter(|_| !caller.is_visitor());
+        // A visitor's cookies may include a session of the web UI.
+        let credentials = self.credentials && !caller.is_visitor();
         let stores = path.send || idempotency_key.is_some() || !handler.is_shared;
         self.check_quotas(caller, &path.service, stores)?;
         headers::warn_of_ignored_priority(head, handler, &path.service, &path.handler);
@@ -96,7 +99,7 @@ impl IngressState {
             key: path.key.map(|key| key.into_owned()),
             idempotency_key,
             execute_at: self.start_time(head.uri.query().unwrap_or_default(), send)?,
-            headers: headers::for_handlers(head, &[handler], self.credentials, caller.identity()),
+            headers: headers::for_handlers(head, &[handler], credentials, caller.identity()),
             // The body is read last, so that an invalid head is refused first.
             input: self.input(handler, head, body).await?,
         };
@@ -104,6 +107,7 @@ impl IngressState {
         if let Some(scope) = path.scope {
             scope.qualify_request(invoke.key.as_mut(), invoke.idempotency_key.as_mut());
             invoke.headers.push(scope.header());
+            headers::warn_of_limit_key(head);
         }
         Ok(AdmittedRequest { handler, invoke, mode })
     }

@@ -120,9 +120,8 @@ pub(super) fn parse(path: &str, kind: impl Fn(&str) -> Option<Kind>) -> Result<I
     let mut buffer = [""; SEGMENTS_MAX];
     let mut count = 0;
     for segment in path.split('/') {
-        // An empty segment would be an empty name or key.
         if count == SEGMENTS_MAX || segment.is_empty() {
-            return Err(PathError::Shape(SHAPES));
+            return parse_with_empty_key(path, kind);
         }
         buffer[count] = segment;
         count += 1;
@@ -131,6 +130,28 @@ pub(super) fn parse(path: &str, kind: impl Fn(&str) -> Option<Kind>) -> Result<I
         ["restate", rest @ ..] => reserved(rest, kind),
         segments => invoke(segments, None, None, kind),
     }
+}
+
+/// Accepts one empty segment in the place of the key. Admission refuses that key for native code.
+#[cold]
+fn parse_with_empty_key(path: &str, kind: impl Fn(&str) -> Option<Kind>) -> Result<IngressRoute<'_>, PathError> {
+    let segments: Vec<_> = path.split('/').take(SEGMENTS_MAX).collect();
+    let route = match &segments[..] {
+        ["restate", rest @ ..] => reserved(rest, kind),
+        segments => invoke(segments, None, None, kind),
+    };
+    let key = match &route {
+        Ok(
+            IngressRoute::Invoke(InvokePath { key, .. })
+            | IngressRoute::Result { of: ResultTarget::Idempotent { key, .. }, .. },
+        ) => key.as_deref(),
+        Ok(IngressRoute::Result { of: ResultTarget::Workflow { key, .. }, .. }) => Some(&**key),
+        // The service may be a deployment that this node has not published yet.
+        Err(PathError::UnknownService(service)) if !service.is_empty() => return route,
+        _ => None,
+    };
+    let empty = segments.iter().filter(|segment| segment.is_empty()).count();
+    if key == Some("") && empty == 1 { route } else { Err(PathError::Shape(SHAPES)) }
 }
 
 /// `send` is set if the path's prefix decides it. Otherwise an optional last segment does.
@@ -345,7 +366,8 @@ mod tests {
             ("/Greeter/k/hi", PathError::Shape(UNKEYED)),
             ("/Greeter/hi/send/send", PathError::Shape(UNKEYED)),
             ("/Counter/add", PathError::Shape(KEYED)),
-            ("/Counter//add", PathError::Shape(SHAPES)),
+            ("/Counter///send", PathError::Shape(SHAPES)),
+            ("/Counter/a//send", PathError::Shape(SHAPES)),
             ("/Counter/k/add/other", PathError::Shape(KEYED)),
             ("/Counter/k/add/send/more", PathError::Shape(SHAPES)),
             ("/1/2/3/4/5/6/7/8/9/10", PathError::Shape(SHAPES)),

@@ -34,10 +34,10 @@ async fn failure_metadata_is_left_out_in_protocol_5() {
         let _answer = call(&process, "/Cart/a/add");
         let mut caller = played.attempt().await;
         caller.journal().await;
-        call_add(&mut caller, "b");
+        caller.say(CALL, &[(1, Text("Cart")), (2, Text("show")), (5, Text("b")), (10, Number(1)), (11, Number(2))]);
         caller.hear().await.unwrap();
         // The platform fails the callee, with its error code as metadata.
-        played.attempt().await.say(SET_STATE, &[(1, Text(&"n".repeat(300)))]);
+        played.attempt().await.say_bytes(sizes::HUGE_FRAME);
         let live = caller.hear().await.unwrap();
         caller.fail(500, "replay", &[]);
         let replayed = played.attempt().await.journal().await.1.pop().unwrap();

@@ -44,3 +44,17 @@ async fn handlers_list_inherited_retentions_except_to_restates_command() {
         );
     }
 }
+
+#[tokio::test]
+async fn settings_without_an_effect_get_a_warning_each() {
+    let metadata = json!({ "abide.requires": "admin", "abide.turn": "true", "team": "a" });
+    let handlers = json!([{ "name": "add", "metadata": metadata, "enableLazyState": true, "unset": null }]);
+    let (process, played) = play(6, object(json!({ "handlers": handlers, "laterOption": 1 }))).await;
+    let body =
+        json!({ "uri": played.uri, "force": true, "auth": {}, "arn": null, "metadata": { "abide.require": "a" } });
+    let info = process.admin.json("/deployments", body).expect().await.field("info").to_string();
+    let expected =
+        ["`abide.requires` of `Cart/add`", "`laterOption` of `Cart`", "lazy state", "`auth`", "whole deployment"];
+    assert!(expected.iter().all(|text| info.contains(text)), "{info}");
+    assert_eq!(info.matches("Warning").count(), expected.len(), "{info}");
+}

@@ -1,10 +1,12 @@
 //! The largest values, keys and header lists.
 
-use e2e::played::{CALL, OUTPUT, RUN_RESULT};
+use e2e::played::{CALL, OUTPUT, RUN_RESULT, SEND};
 
 use super::*;
 
 const LIMIT: usize = 32 << 20;
+/// The head of an Output of 64 MiB.
+pub(super) const HUGE_FRAME: &[u8] = &[4, 1, 0, 0, 4, 0, 0, 0];
 
 fn set_state(attempt: &mut Attempt, value: &[u8]) {
     attempt.say(SET_STATE, &[(1, Text("a")), (3, Raw(&message(&[(1, Raw(value))])))]);
@@ -49,19 +51,56 @@ async fn values_of_32_mib_are_accepted() {
 }
 
 #[tokio::test]
-async fn oversized_value_fails_the_invocation_and_frees_the_key() {
+async fn oversized_value_pauses_a_flow_that_can_change_state_and_fails_others() {
     let (process, mut played) = play(6, object(json!({}))).await;
     let value = vec![b'1'; LIMIT + 1];
-    // The frame's head announces 64 MiB.
-    let huge_frame = |attempt: &mut Attempt, _: &[u8]| attempt.say_bytes(vec![4, 1, 0, 0, 4, 0, 0, 0]);
-    for send in [set_state, run_step, call_show, output, huge_frame] {
+    let huge_frame = |attempt: &mut Attempt, _: &[u8]| attempt.say_bytes(HUGE_FRAME);
+    for send in [set_state, run_step, huge_frame] {
         let answer = call(&process, "/Cart/k/add");
         let mut attempt = played.attempt().await;
-        assert!(attempt.journal().await.0.all(4).is_empty(), "no state was stored");
+        let start = attempt.journal().await.0;
+        assert!(start.all(4).is_empty(), "no state was stored");
+        send(&mut attempt, &value);
+        let paused = becomes(&process, &start.text(2), "paused").await;
+        assert!(paused["last_failure"].to_string().contains(&LIMIT.to_string()), "{paused}");
+        let resume = format!("/invocations/{}/resume", start.text(2));
+        assert_eq!(process.admin.request("PATCH".parse().unwrap(), &resume).expect().await.status, 200);
+        played.attempt().await.finish("1");
+        assert_eq!(answer.await.unwrap().status, 200);
+    }
+    for send in [call_show, output, huge_frame] {
+        let answer = call(&process, "/Cart/k/show");
+        let mut attempt = played.attempt().await;
         send(&mut attempt, &value);
         let answer = answer.await.unwrap();
         assert_eq!((answer.status, answer.header("x-restate-error-source")), (413, "invocation"));
         assert!(answer.text().contains(&LIMIT.to_string()), "{}", answer.text());
+    }
+}
+
+#[tokio::test]
+async fn empty_key_long_state_name_and_large_manifest_are_accepted() {
+    let (process, mut played) = play(7, object(json!({ "documentation": "d".repeat(300_000) }))).await;
+    let name = "n".repeat(4_096);
+    process.ingress.post("/Cart//add/send").key("i").expect().await.invocation();
+    let mut attempt = played.attempt().await;
+    attempt.say(SET_STATE, &[(1, Text(&name)), (3, Raw(&message(&[(1, Text("1"))])))]);
+    attempt.say(SEND, &[(1, Text("Cart")), (2, Text("add")), (10, Number(1))]);
+    attempt.finish("7");
+    assert_eq!(process.ingress.get("/restate/invocation/Cart//add/i/attach").expect().await.text(), "7");
+    let mut sent = played.attempt().await;
+    assert_eq!(sent.journal().await.0.all(4)[0].text(1), name);
+
+    let _answer = call(&process, "/restate/scope/eu/call/Cart//add");
+    let mut scoped = played.attempt().await;
+    assert!(scoped.journal().await.0.all(4).is_empty(), "the scope has its own object");
+    for sort in ["", "&sort=newest"] {
+        let found: Value = process.admin.get(&format!("/invocations?filter=key=%22%22{sort}")).ok().await;
+        assert_eq!(found["invocations"].as_array().unwrap().len(), 2, "{found}");
+    }
+    for native in ["/Counter//add", "/restate/scope/eu/call/Counter//add"] {
+        let refused = process.ingress.json(native, 1).expect().await;
+        assert!(refused.status == 400 && refused.text().contains("empty key"), "{}", refused.text());
     }
 }
 

@@ -169,6 +169,39 @@ async fn failing_deployment_is_retried_from_the_log_until_the_policy_pauses() {
 }
 
 #[tokio::test]
+async fn silent_turn_and_flow_are_reported_and_found_by_their_deployment() {
+    let handlers = json!([{ "name": "add", "metadata": { "abide.turn": "true" } }, { "name": "pay" }]);
+    let (process, mut played) = play(6, object(json!({ "handlers": handlers, "inactivityTimeout": 10 }))).await;
+    let mut attempts = Vec::new();
+    // The delay makes the turn enter the log.
+    for path in ["/Cart/a/add/send?delay=1ms", "/Cart/b/pay/send"] {
+        process.ingress.post(path).expect().await.invocation();
+        attempts.push(played.attempt().await);
+    }
+    let until_silent = async |names: &[&str]| {
+        wait::until("the silent handlers are listed", || async {
+            let now: Value = process.admin.get("/now").ok().await;
+            let silent = now["problems"].as_array().unwrap().iter().filter(|row| row["kind"] == "silent");
+            let mut found: Vec<_> = silent.map(|row| row["name"].as_str().unwrap()).collect();
+            found.sort_unstable();
+            if found == names { Ok(()) } else { Err(now.to_string()) }
+        })
+        .await;
+    };
+    until_silent(&["Cart/add", "Cart/pay"]).await;
+    let service: Value = process.admin.get("/services/Cart").ok().await;
+    for (id, count) in [(service["deployment_id"].as_str().unwrap(), 2), (abide_api::NATIVE_DEPLOYMENT, 0)] {
+        for sort in ["", "&sort=newest"] {
+            let path = format!("/invocations?filter=service=Cart%20deployment={id}{sort}");
+            let found: Value = process.admin.get(&path).ok().await;
+            assert_eq!(found["invocations"].as_array().unwrap().len(), count, "{path}: {found}");
+        }
+    }
+    attempts.remove(0).finish("1");
+    until_silent(&["Cart/pay"]).await;
+}
+
+#[tokio::test]
 async fn hanging_turn_enters_the_log_where_an_operator_sees_and_kills_it() {
     let (process, mut played) = play(6, cart()).await;
     let first = call(&process, "/Cart/k/add");

@@ -8,7 +8,7 @@
 
 use abide_model::command::{Sink, Target};
 use abide_model::id::ObjectId;
-use abide_model::limits;
+use abide_model::limits::SizeLimits;
 use abide_model::protocol::{
     Code, CompletePromise, Failure, Notification, NotificationId, NotificationResult, PromiseCommand, PromiseResult,
     RawMessage, Void,
@@ -24,7 +24,7 @@ use crate::txn::Txn;
 const ALREADY_COMPLETED: u32 = 409;
 
 pub(super) fn get<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
-    let (key, completion) = match read(attempt, &raw) {
+    let (key, completion) = match read(attempt, &raw, txn.sizes()) {
         Ok(read) => read,
         Err(violation) => return Ok(Err(violation)),
     };
@@ -44,7 +44,7 @@ pub(super) fn get<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt,
 }
 
 pub(super) fn peek<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
-    let (key, completion) = match read(attempt, &raw) {
+    let (key, completion) = match read(attempt, &raw, txn.sizes()) {
         Ok(read) => read,
         Err(violation) => return Ok(Err(violation)),
     };
@@ -59,7 +59,7 @@ pub(super) fn complete<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAtt
     let Ok(command) = raw.decode::<CompletePromise>() else {
         return Ok(Err(Violation::new("a CompletePromise does not decode")));
     };
-    let key = match key(attempt, &raw, command.key) {
+    let key = match key(attempt, &raw, command.key, txn.sizes()) {
         Ok(key) => key,
         Err(violation) => return Ok(Err(violation)),
     };
@@ -79,18 +79,27 @@ pub(super) fn complete<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAtt
     Ok(Ok(AppendStep::Continue))
 }
 
-fn read(attempt: &AppendingAttempt, raw: &RawMessage) -> Result<((ObjectId, String), u32), Violation> {
+fn read(
+    attempt: &AppendingAttempt,
+    raw: &RawMessage,
+    sizes: &SizeLimits,
+) -> Result<((ObjectId, String), u32), Violation> {
     let command: PromiseCommand =
         raw.decode().map_err(|_| Violation::new(format!("a {} does not decode", raw.code)))?;
-    Ok((key(attempt, raw, command.key)?, command.result_completion_id))
+    Ok((key(attempt, raw, command.key, sizes)?, command.result_completion_id))
 }
 
-fn key(attempt: &AppendingAttempt, raw: &RawMessage, name: String) -> Result<(ObjectId, String), Violation> {
+fn key(
+    attempt: &AppendingAttempt,
+    raw: &RawMessage,
+    name: String,
+    sizes: &SizeLimits,
+) -> Result<(ObjectId, String), Violation> {
     let target = attempt.row.target.as_ref();
     let workflow = target.and_then(Target::workflow_object).ok_or_else(|| {
         Violation::new(format!("{} is no handler of a workflow: {} refused", describe(target), raw.code))
     })?;
-    if name.len() > limits::NAME_BYTES_MAX {
+    if name.len() > sizes.state_name {
         return Err(Violation::new("the name of a promise is longer than allowed"));
     }
     Ok((workflow, name))

@@ -2,6 +2,7 @@
 
 use abide_model::command::{FieldChange, FlowMessage, Outcome, OutcomeKind, StateEdit};
 use abide_model::error::{CANCELLED, TOO_LARGE};
+use abide_model::level;
 use abide_model::limits::{JOURNAL_ENTRIES_MAX, JOURNAL_ENTRIES_TO_END};
 use abide_model::protocol::{Code, Failure, SetState, StateKeyCommand};
 use abide_model::quota::{JOURNAL_BYTES, JOURNAL_ENTRY_OVERHEAD_BYTES};
@@ -9,8 +10,27 @@ use abide_model::table::{InvocationRow, Objects};
 use abide_model::view::{ReadError, View};
 
 use super::AppendingAttempt;
-use crate::rule::state_size;
+use crate::rule::{accept, state_size};
 use crate::txn::Txn;
+
+/// Returns whether the flow pauses at a limit. Code for Restate does not expect these limits, so its end would leave the
+/// object half changed. A flow that is already cancelled, or whose limit is fixed, must still end.
+pub(super) fn pauses<V: View>(txn: &Txn<'_, V>, attempt: &AppendingAttempt) -> bool {
+    let can_continue = !attempt.row.full && attempt.row.journal_bytes != 0;
+    txn.has_level(level::PAUSES_AT_LIMITS)
+        && attempt.exclusive
+        && accept::runs_on_deployment(&attempt.row)
+        && can_continue
+}
+
+/// Returns the failure of a flow that pauses because its journal is full.
+pub(super) fn journal_pause<V: View>(txn: &Txn<'_, V>) -> Failure {
+    let text = format!(
+        "the journal has reached the limit of {} bytes: raise the cluster setting `{}` and resume the flow, or kill it",
+        txn.quotas.journal_bytes, JOURNAL_BYTES.name
+    );
+    Failure::coded(413, TOO_LARGE, text)
+}
 
 /// Returns whether the flow has to be cancelled, or was, because its journal is full.
 pub(super) fn is_full<V: View>(txn: &Txn<'_, V>, row: &InvocationRow) -> bool {

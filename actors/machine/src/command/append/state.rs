@@ -2,7 +2,7 @@
 
 use abide_model::collection::WriteEntries;
 use abide_model::command::{FieldChange, Outcome};
-use abide_model::limits;
+use abide_model::limits::SizeLimits;
 use abide_model::protocol::{
     Code, Notification, NotificationId, NotificationResult, PlainCommand, RawMessage, SetState, StateKeyCommand,
     StateKeys, Value, Void,
@@ -26,7 +26,7 @@ pub(super) fn write<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttemp
             let Ok(set) = raw.decode::<SetState>() else {
                 return Ok(Err(Violation::new("a SetState does not decode")));
             };
-            let Some(field) = field(&set.key) else { return Ok(Err(bad_field())) };
+            let Some(field) = field(&set.key, txn.sizes()) else { return Ok(Err(bad_field())) };
             let value = set.value.unwrap_or_default().content;
             if state::is_too_wide(&field, Some(&value), txn.sizes()) {
                 let text = format!("state field `{field}` has {} bytes, more than allowed", value.len());
@@ -35,7 +35,8 @@ pub(super) fn write<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttemp
             attempt.row.moves_collections |= state::write(txn, &object, &[FieldChange { field, value: Some(value) }])?;
         }
         Code::CLEAR_STATE => {
-            let Some(field) = raw.decode::<StateKeyCommand>().ok().and_then(|clear| field(&clear.key)) else {
+            let Some(field) = raw.decode::<StateKeyCommand>().ok().and_then(|clear| field(&clear.key, txn.sizes()))
+            else {
                 return Ok(Err(bad_field()));
             };
             attempt.row.moves_collections |= state::write(txn, &object, &[FieldChange { field, value: None }])?;
@@ -85,7 +86,7 @@ pub(super) fn read<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt
     };
     let (code, completion, result) = if raw.code == Code::GET_LAZY_STATE {
         let Ok(get) = raw.decode::<StateKeyCommand>() else { return Ok(Err(bad_field())) };
-        let Some(field) = field(&get.key) else { return Ok(Err(bad_field())) };
+        let Some(field) = field(&get.key, txn.sizes()) else { return Ok(Err(bad_field())) };
         let result = match state::field(txn, &object, field)? {
             Some(content) => NotificationResult::Value(Value { content }),
             None => NotificationResult::Void(Void {}),
@@ -114,9 +115,9 @@ pub(super) fn bump<V: View>(txn: &mut Txn<'_, V>, attempt: &AppendingAttempt) ->
     caller::attribute_stored(txn, object, &attempt.row.caller)
 }
 
-fn field(key: &Bytes) -> Option<String> {
+fn field(key: &Bytes, sizes: &SizeLimits) -> Option<String> {
     let text = std::str::from_utf8(key).ok()?;
-    (text.len() <= limits::NAME_BYTES_MAX).then(|| text.to_owned())
+    (text.len() <= sizes.state_name).then(|| text.to_owned())
 }
 
 fn bad_field() -> Violation {

@@ -7,7 +7,7 @@
 //! | a known id, and `after` | replaced, but keeps its place among the registrations |
 //! | a known id that has changed since `after` | 409 |
 //! | another deployment has this address | 409: a concurrent registration won |
-//! | more than [`limits::DEPLOYMENTS_MAX`] | 409 |
+//! | more than [`limits::DEPLOYMENTS_MAX`], or [`limits::ALL_MANIFESTS_BYTES_MAX`] | 409 |
 //! | a missing id, address or manifest, or a manifest above [`limits::MANIFEST_BYTES_MAX`] | 400 |
 //! | removing an unknown deployment | 404 |
 
@@ -26,9 +26,9 @@ pub(super) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: Deploy) -> Result<
     else {
         return Ok(refusal::invalid("a deployment has an id, an address and a description"));
     };
-    if row.manifest.len() > limits::MANIFEST_BYTES_MAX {
-        let text =
-            format!("its description has {} bytes, and {} is the most", row.manifest.len(), limits::MANIFEST_BYTES_MAX);
+    let sizes = txn.sizes();
+    if row.manifest.len() > sizes.manifest {
+        let text = format!("its description has {} bytes, and {} is the most", row.manifest.len(), sizes.manifest);
         return Ok(refusal::invalid(text));
     }
     let (from, to) = Deployments::whole();
@@ -37,9 +37,17 @@ pub(super) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: Deploy) -> Result<
         return Ok(refusal::conflict(format!("{} is registered as {other} already", row.uri)));
     }
     let before = known.iter().find(|(id, _)| *id == order.id);
-    if before.is_none() && known.len() >= limits::DEPLOYMENTS_MAX {
+    if before.is_none() && known.len() >= sizes.deployments {
         let text = format!("there are {} deployments, and no more can be: remove those that nobody uses", known.len());
         return Ok(refusal::conflict(text));
+    }
+    // The limits of earlier levels keep the sum below this one, so it needs no level.
+    let others: usize = known.iter().filter(|(id, _)| *id != order.id).map(|(_, known)| known.manifest.len()).sum();
+    if others + row.manifest.len() > limits::ALL_MANIFESTS_BYTES_MAX {
+        let max = limits::ALL_MANIFESTS_BYTES_MAX;
+        return Ok(refusal::conflict(format!(
+            "all manifests together would exceed {max} bytes: remove unused deployments"
+        )));
     }
     let created_at = before.map_or(txn.now().0, |(_, before)| before.created_at);
     let row = match order.after.filter(|_| txn.has_level(level::DEPLOYMENTS)) {
@@ -106,6 +114,22 @@ mod tests {
         assert_eq!(rows, [("dp_a", "http://c", 3, 1000), ("dp_b", "http://b", 2, 1000)]);
         assert_eq!(submit(&mut world, undeploy("dp_a")), Answer::Done);
         assert_eq!(world.rows.all::<Deployments>().len(), 1);
+    }
+
+    #[test]
+    fn large_manifest_and_257th_deployment_need_level_14() {
+        let mut world = cluster(2);
+        world.machine.set_version(codec::LEVEL_13);
+        for number in 0..256 {
+            assert_eq!(submit(&mut world, deploy(&format!("dp_{number}"), &format!("http://{number}"))), Answer::Done);
+        }
+        let row =
+            DeploymentRow { uri: "http://0".into(), manifest: vec![b' '; 300_000].into(), ..DeploymentRow::default() };
+        let large = MetaAction::Deploy(Deploy { id: "dp_0".into(), row: Some(row), after: None });
+        let orders = [large, deploy("dp_a", "http://a")];
+        assert_eq!(orders.clone().map(|order| code(unchanged(&mut world, order))), [400, 419]);
+        world.machine.set_version(codec::LEVEL_14);
+        assert_eq!(orders.map(|order| submit(&mut world, order)), [Answer::Done, Answer::Done]);
     }
 
     #[test]

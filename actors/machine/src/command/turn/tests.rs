@@ -266,7 +266,7 @@ fn malformed_direct_turns_are_refused_and_void() {
     let turn = Turn { id: Bytes::new(), ..good.clone() };
     assert_eq!(refusal(&world.changes_nothing(5, Body::Turn(turn))), Some(400));
     let other = Turn { accept: Some(Box::new(invoke(2, turn_on("k")))), ..good.clone() };
-    let long = "x".repeat(limits::NAME_BYTES_MAX + 1);
+    let long = "x".repeat(limits::STATE_NAME_BYTES_MAX + 1);
     let input = Bytes::from(vec![0; limits::BODY_BYTES_MAX + 1]);
     let value = Some(Bytes::from(vec![0; limits::STATE_VALUE_BYTES_MAX + 1]));
     for (code, turn) in [
@@ -288,7 +288,7 @@ fn turn_of_the_mailbox_that_breaks_a_limit_fails() {
     for n in 1..=2 {
         world.apply(invoked(keyed(n, turn_on("k"))));
     }
-    let changes = vec![set(&"x".repeat(limits::NAME_BYTES_MAX + 1), "")];
+    let changes = vec![set(&"x".repeat(limits::STATE_NAME_BYTES_MAX + 1), "")];
     let effects = world.apply(Body::Turn(from_mailbox(1, version(0, 0), changes)));
     assert_eq!(effects[0], rejected());
     let outcome = world.completion(id(1)).outcome.unwrap();

@@ -223,7 +223,7 @@ fn new_leader_does_not_start_edits() {
 
 #[test]
 fn malformed_edits_are_refused() {
-    let long = "f".repeat(limits::NAME_BYTES_MAX + 1);
+    let long = "f".repeat(limits::STATE_NAME_BYTES_MAX + 1);
     let big = Some(Bytes::from(vec![0; limits::STATE_VALUE_BYTES_MAX + 1]));
     let fine = set_to(vec![set("a", "x")]);
     let reader = abide_model::command::Target { form: Form::Edit as i32, ..reader() };

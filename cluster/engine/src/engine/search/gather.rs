@@ -171,9 +171,9 @@ impl Search {
         let share = async {
             let encoded = match serde_json::from_slice(request).ok()? {
                 ShareRequest::Partition { list, partition } => {
-                    serde_json::to_vec(&self.select_here(&list.query().ok()?, partition).await?)
+                    serde_json::to_vec(&self.select_here(&list.query(self).ok()?, partition).await?)
                 }
-                ShareRequest::Calls { list } => serde_json::to_vec(&self.select_calls(&list.query().ok()?).await?),
+                ShareRequest::Calls { list } => serde_json::to_vec(&self.select_calls(&list.query(self).ok()?).await?),
                 ShareRequest::Call { id, retained } => {
                     serde_json::to_vec(&self.recent_call(id.parse().ok()?, retained))
                 }

@@ -42,6 +42,7 @@ fn row(visit: &Visit, problem: &ProblemRow) -> Markup {
         ProblemKind::Cluster => "Cluster",
         ProblemKind::Hold => problem.hold.as_deref().map_or("Held", widget::holds::label),
         ProblemKind::SlowCall => "Slow call",
+        ProblemKind::Silent => "Silent",
         ProblemKind::Deadlock => "Deadlock",
         ProblemKind::Paused => "Paused",
         ProblemKind::ClosedLimit => "Limit of 0",
@@ -113,7 +114,7 @@ fn explanation(problem: &ProblemRow) -> Markup {
 fn has_advice(kind: ProblemKind) -> bool {
     use ProblemKind::{Cluster, Duplicates, Index, Projection, StaleSchedule, StateWithoutCode, WorkWithoutCode};
     matches!(kind, Cluster | Duplicates | Index | Projection | StateWithoutCode | WorkWithoutCode | StaleSchedule)
-        || matches!(kind, ProblemKind::Hold | ProblemKind::SlowCall)
+        || matches!(kind, ProblemKind::Hold | ProblemKind::SlowCall | ProblemKind::Silent)
 }
 
 fn destination(problem: &ProblemRow) -> Address {

@@ -168,7 +168,7 @@ fn listeners_are_bounded_and_those_that_ended_do_not_count() {
 
 #[test]
 fn invalid_promise_command_pauses() {
-    let long = "p".repeat(limits::NAME_BYTES_MAX + 1);
+    let long = "p".repeat(limits::STATE_NAME_BYTES_MAX + 1);
     let big = "v".repeat(limits::STATE_VALUE_BYTES_MAX + 1);
     let nothing = message(Code::COMPLETE_PROMISE, &CompletePromise { key: "p".into(), ..CompletePromise::default() });
     let broken = |code: Code| FlowMessage { code: u32::from(code.0), payload: "\u{7f}".into(), callee: None };

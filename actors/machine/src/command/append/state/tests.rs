@@ -138,7 +138,7 @@ fn state_access_depends_on_handler_kind() {
 
 #[test]
 fn fields_have_limits() {
-    let long = "f".repeat(limits::NAME_BYTES_MAX + 1);
+    let long = "f".repeat(limits::STATE_NAME_BYTES_MAX + 1);
     let big = "v".repeat(limits::STATE_VALUE_BYTES_MAX + 1);
     let key = Bytes::from_static(b"\xff");
     let not_text = message(Code::SET_STATE, &SetState { key, ..SetState::default() });
