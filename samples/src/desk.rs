@@ -47,8 +47,8 @@ pub fn serve() -> ExitCode {
     let is_check = std::env::args_os().any(|flag| flag.to_string_lossy().starts_with("--check"));
     let settings = if is_check { Vec::new() } else { sign_in::flags() };
     // `desk/finance.sql` joins the two types.
-    let server = crate::reports::project::<Customer>(server());
-    crate::reports::project::<Ticket>(server)
+    let server = crate::reports::project::<Customer>(server(), &[]);
+    crate::reports::project::<Ticket>(server, &["opened_at"])
         .hint(|node| {
             let url = node.ingress_url();
             format!("\nOpen {url} in two tabs, and sign in as a customer and as an agent.\nThe sign-in is a demo: it asks for no password.")

@@ -32,6 +32,9 @@ pub struct Erasure {
     /// The number of partitions that have not finished.
     pub partitions_left: u32,
     pub removed: ErasedCounts,
+    /// Present if a projection may still hold the erased rows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// The numbers of items that an erasure has removed so far.

@@ -7,6 +7,7 @@
 pub mod memory;
 
 use std::collections::BTreeMap;
+use std::future::ready;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -23,6 +24,9 @@ pub type FolderTokens = BTreeMap<String, i64>;
 
 /// The types of columns, by names such as `cart.total`.
 pub type SinkColumns = BTreeMap<String, String>;
+
+/// User code that computes the fields to copy from the stored ones. It returns `None` if it cannot read them.
+pub type FieldConversion = Arc<dyn Fn(&Fields) -> Option<Fields> + Send + Sync>;
 
 /// A service and the sink that receives its objects. A node has at most one per service.
 #[derive(Clone)]
@@ -42,12 +46,34 @@ pub trait Sink: Send + Sync + 'static {
         SinkColumns::new()
     }
 
+    /// The engine runs it on each object, and starts a new pass whenever the program changes.
+    fn conversion(&self) -> Option<FieldConversion> {
+        None
+    }
+
+    /// Brings the views of the rows up to date with this build. The engine calls it every few seconds, beside the writes.
+    fn update_views<'a>(
+        &'a self,
+        _origin: &'a str,
+        _lineage: &'a FolderLineage,
+    ) -> BoxFuture<'a, Result<(), SinkError>> {
+        Box::pin(ready(Ok(())))
+    }
+
+    /// Returns a page of the rows that batches have set aside, starting with the least recently tried.
+    fn refused(&self, _partition: PartitionId) -> BoxFuture<'_, Result<Vec<RefusedRow>, SinkError>> {
+        Box::pin(ready(Ok(Vec::new())))
+    }
+
+    /// Closes unused connections. The engine calls it while the projection is idle.
+    fn disconnect(&self) {}
+
     /// Stores the folder's token, atomically. Fails with [`SinkError::Copied`] if the lineage lacks the stored one.
     fn admit<'a>(&'a self, lineage: &'a FolderLineage) -> BoxFuture<'a, Result<(), SinkError>>;
 
     /// Returns the position of a partition. Prepares a new destination first, and makes `origin` its owner.
     ///
-    /// The engine calls it before the first write, after every error or conflict, and every few seconds while idle.
+    /// The engine calls it before the first write, after every error or conflict, and every few seconds until it is idle.
     fn position<'a>(
         &'a self,
         origin: &'a str,
@@ -65,6 +91,8 @@ pub trait Sink: Send + Sync + 'static {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchOutcome {
     Committed,
+    /// It has committed without some rows, which [`Sink::refused`] lists.
+    Partial,
     /// The owner or the position differs, so nothing was written.
     Conflict,
 }
@@ -97,6 +125,10 @@ pub struct SinkBatch {
     pub pass: i64,
     /// Promises that the pass has not written any of these objects and entries before.
     pub is_new_to_pass: bool,
+    /// Refused rows that this batch writes or removes. They leave the list, unless they are refused again.
+    pub retried: Vec<RowAddress>,
+    /// Objects to set aside because their conversion has failed.
+    pub unconverted: Vec<String>,
     /// Objects to remove together with all of their entries.
     pub removed: Vec<String>,
     /// The same for erased objects, whose keys are unknown.
@@ -139,4 +171,20 @@ pub struct TruncatedCollection {
     pub collection: CollectionId,
     /// Remove the entries whose encoded key is below these bytes.
     pub below: Bytes,
+}
+
+/// Identifies the row of an object or of an entry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RowAddress {
+    pub key: String,
+    /// `None` for the object itself.
+    pub collection: Option<CollectionId>,
+    pub encoded_key: Bytes,
+}
+
+/// A row that is outdated or missing in the sink. It holds no state, because a retry reads the latest.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RefusedRow {
+    pub address: RowAddress,
+    pub cause: String,
 }

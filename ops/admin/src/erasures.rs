@@ -87,7 +87,9 @@ async fn erasure(engine: &Engine, id: ErasureId) -> Result<Erasure, AdminError> 
     let progress = engine.erasures().progress(id).await?;
     let ErasureProgress { service, started_at, finished_at, partitions_left, removed, .. } =
         progress.ok_or_else(|| AdminError::not_found(format!("there is no erasure `{id}`")))?;
+    let warning = if finished_at.is_some() { engine.projections().erasure_warning(&service).await? } else { None };
     Ok(Erasure {
+        warning,
         id: id.to_string(),
         service,
         started_at: Time(started_at),

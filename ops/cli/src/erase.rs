@@ -52,6 +52,9 @@ pub(crate) fn run(context: &CliContext, args: EraseArgs) -> Result<(), CliError>
         }
     }
     context.output.result(&erasure, |_| format!("Erased {} ({}).\n", erasure.removed.words(), clean(&erasure.id)))?;
+    if let Some(warning) = &erasure.warning {
+        context.output.note(&format!("Warning: {}.", clean(warning)));
+    }
     context.output.note("Run `abide cluster compact` to remove the bytes from the data folders.");
     Ok(())
 }

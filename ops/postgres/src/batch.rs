@@ -1,32 +1,39 @@
 //! Writes a batch inside a transaction. Each list of the batch is one statement, with an array per column.
 
-use abide_engine::sink::{BatchOutcome, KeyDigest, ProjectedEntry, SinkBatch, key_digest};
+use abide_engine::sink::{
+    BatchOutcome, KeyDigest, ProjectedEntry, ProjectedObject, RefusedRow, RowAddress, SinkBatch, key_digest,
+};
 use abide_model::collection::CollectionId;
 use abide_model::id::PartitionKey;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Error, Row};
 
 use crate::json::JsonbEncoder;
-use crate::layout::ProjectionLayout;
+use crate::layout::{ENTRIES_SUFFIX, OBJECTS_SUFFIX, ProjectionLayout};
+use crate::refusals::{self, RowBisection};
 
 /// Bytes of a key that the column `id` holds. A B-tree cannot hold the longest keys.
 const ID_PREFIX_BYTES: usize = 64;
+/// Objects of one deletion among which refused ones are searched.
+const ISOLATED_REMOVALS_MAX: usize = 10_000;
 
 pub(crate) type TypedParameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
-/// The way to write rows that the tables should not have yet.
+/// The ways to write a batch, from the fastest to the most tolerant.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum NewRowWrite {
-    /// Saves Postgres an index search and a log record per row, but fails if a row exists.
+pub(crate) enum BatchMode {
+    /// Saves Postgres an index search and a log record per new row, but fails if a row exists.
     Insert,
     Upsert,
+    /// Also sets refused rows aside.
+    Isolate,
 }
 
-impl NewRowWrite {
+impl BatchMode {
     fn conflict_clause(self, key: &str, column: &str) -> String {
         match self {
             Self::Insert => String::new(),
-            Self::Upsert => {
+            Self::Upsert | Self::Isolate => {
                 format!("ON CONFLICT ({key}) DO UPDATE SET {column} = excluded.{column}, pass = excluded.pass")
             }
         }
@@ -37,6 +44,8 @@ pub(crate) struct BatchWriter<'a> {
     client: &'a Client,
     layout: &'a ProjectionLayout,
     batch: &'a SinkBatch,
+    mode: BatchMode,
+    refused: Vec<RefusedRow>,
     pub(crate) encoder: JsonbEncoder,
 }
 
@@ -61,23 +70,92 @@ impl<'a> EntryKeyColumns<'a> {
 }
 
 impl<'a> BatchWriter<'a> {
-    pub(crate) fn new(client: &'a Client, layout: &'a ProjectionLayout, batch: &'a SinkBatch) -> Self {
-        Self { client, layout, batch, encoder: JsonbEncoder::default() }
+    pub(crate) fn new(client: &'a Client, layout: &'a ProjectionLayout, batch: &'a SinkBatch, mode: BatchMode) -> Self {
+        let unconverted = |key: &String| refusals::of_object(key, "the code cannot convert its state".to_owned());
+        let refused = batch.unconverted.iter().map(unconverted).collect();
+        Self { client, layout, batch, mode, refused, encoder: JsonbEncoder::default() }
     }
 
-    pub(crate) async fn write(&mut self, new_rows: NewRowWrite) -> Result<BatchOutcome, Error> {
+    pub(crate) async fn write(&mut self) -> Result<BatchOutcome, Error> {
+        let batch = self.batch;
         let Some(position) = self.advance_position().await? else { return Ok(BatchOutcome::Conflict) };
         let first_pass: Option<i64> = position.try_get("first_pass")?;
-        let is_new = self.batch.is_new_to_pass && first_pass == Some(self.batch.pass);
-        let write = if is_new { new_rows } else { NewRowWrite::Upsert };
-        self.remove_objects().await?;
-        self.erase_objects().await?;
+        let is_new = batch.is_new_to_pass && first_pass == Some(batch.pass);
+        match self.mode {
+            BatchMode::Insert if !is_new => self.mode = BatchMode::Upsert,
+            BatchMode::Isolate => self.client.batch_execute("SET CONSTRAINTS ALL IMMEDIATE").await?,
+            _ => {}
+        }
+        self.remove_objects(self.layout).await?;
         self.truncate_collections().await?;
-        self.upsert_objects(write).await?;
-        self.remove_entries().await?;
-        self.upsert_entries(write).await?;
+        if self.mode == BatchMode::Isolate {
+            self.write_accepted_rows().await?;
+        } else {
+            self.upsert_objects(&batch.objects).await?;
+            self.write_entries(&batch.entries).await?;
+        }
         self.sweep().await?;
-        Ok(BatchOutcome::Committed)
+        self.prune_former_tables().await?;
+        refusals::record(self.client, self.layout, batch, &self.refused).await?;
+        Ok(if self.refused.is_empty() { BatchOutcome::Committed } else { BatchOutcome::Partial })
+    }
+
+    async fn write_accepted_rows(&mut self) -> Result<(), Error> {
+        let SinkBatch { objects, entries, .. } = self.batch;
+        let mut search = RowBisection::new(self.client, objects.len());
+        while let Some(rows) = search.begin().await? {
+            if let Some(cause) = search.end(&rows, self.upsert_objects(&objects[rows.clone()]).await).await? {
+                self.refused.push(refusals::of_object(&objects[rows.start].key, cause));
+            }
+        }
+        let mut search = RowBisection::new(self.client, entries.len());
+        while let Some(rows) = search.begin().await? {
+            if let Some(cause) = search.end(&rows, self.write_entries(&entries[rows.clone()]).await).await? {
+                let ProjectedEntry { key, collection, encoded_key, .. } = entries[rows.start].clone();
+                let address = RowAddress { key, collection: Some(collection), encoded_key };
+                self.refused.push(RefusedRow { address, cause });
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes objects from the tables that the type had under another `Postgres::name`, which no copier maintains.
+    async fn prune_former_tables(&mut self) -> Result<(), Error> {
+        let SinkBatch { origin, partition, removed, erased, sweep, .. } = self.batch;
+        if removed.is_empty() && erased.is_empty() && sweep.is_none() {
+            return Ok(());
+        }
+        let ProjectionLayout { service, name, schema, objects, .. } = self.layout;
+        let list = format!(
+            "SELECT projection FROM {schema}.projections WHERE projection <> $1 AND owner = $2 AND 2 = (\
+             SELECT count(*) FROM {schema}.relations JOIN pg_tables ON schemaname = $4 AND tablename = name \
+             WHERE service = $3 \
+             AND tablename IN ((projection || '_{OBJECTS_SUFFIX}')::name, (projection || '_{ENTRIES_SUFFIX}')::name))"
+        );
+        let parameters: &[TypedParameter<'_>] =
+            &[(name, Type::TEXT), (origin, Type::TEXT), (service, Type::TEXT), (&schema.unquoted(), Type::TEXT)];
+        for row in self.client.query_typed(&list, parameters).await? {
+            let former = ProjectionLayout::without_views(schema.clone(), service, row.try_get("projection")?);
+            // A build that returns to these tables needs a whole pass, because their position does not cover this.
+            let forget = format!(
+                "WITH marked AS (UPDATE {schema}.projections SET was_empty = false WHERE projection = $1 AND was_empty), \
+                 cleared AS (DELETE FROM {schema}.projection_refusals WHERE projection = $1 AND partition = $2) \
+                 DELETE FROM {schema}.positions WHERE projection = $1 AND partition = $2"
+            );
+            self.client
+                .execute_typed(&forget, &[(&former.name, Type::TEXT), (&i64::from(*partition), Type::INT8)])
+                .await?;
+            self.remove_objects(&former).await?;
+            if let Some(range) = sweep {
+                let current = self.layout.qualify(objects);
+                let condition =
+                    format!("hash BETWEEN $1 AND $2 AND NOT EXISTS (SELECT FROM {current} c WHERE c.id = t.id)");
+                let bounds: &[TypedParameter<'_>] =
+                    &[(&signed(*range.start()), Type::INT8), (&signed(*range.end()), Type::INT8)];
+                self.delete_from_both_tables(&former, &condition, bounds).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the partition's row if the owner and the previous position match. Its lock then holds back all other
@@ -106,20 +184,17 @@ impl<'a> BatchWriter<'a> {
         self.client.query_typed_opt(&format!("{statement} RETURNING first_pass"), parameters).await
     }
 
-    async fn remove_objects(&self) -> Result<(), Error> {
-        if self.batch.removed.is_empty() {
-            return Ok(());
+    async fn remove_objects(&mut self, tables: &ProjectionLayout) -> Result<(), Error> {
+        let SinkBatch { removed, erased, .. } = self.batch;
+        if !removed.is_empty() {
+            let ids: Vec<_> = removed.iter().map(|key| row_id(key)).collect();
+            self.delete_from_both_tables(tables, "id = ANY ($1)", &[(&ids, Type::BYTEA_ARRAY)]).await?;
         }
-        let ids: Vec<_> = self.batch.removed.iter().map(|key| row_id(key)).collect();
-        self.delete_from_both_tables("id = ANY ($1)", &[(&ids, Type::BYTEA_ARRAY)]).await
-    }
-
-    async fn erase_objects(&self) -> Result<(), Error> {
-        if self.batch.erased.is_empty() {
-            return Ok(());
+        if !erased.is_empty() {
+            let digests: Vec<_> = erased.iter().map(KeyDigest::as_slice).collect();
+            self.delete_from_both_tables(tables, "digest = ANY ($1)", &[(&digests, Type::BYTEA_ARRAY)]).await?;
         }
-        let digests: Vec<_> = self.batch.erased.iter().map(KeyDigest::as_slice).collect();
-        self.delete_from_both_tables("digest = ANY ($1)", &[(&digests, Type::BYTEA_ARRAY)]).await
+        Ok(())
     }
 
     async fn truncate_collections(&self) -> Result<(), Error> {
@@ -130,8 +205,7 @@ impl<'a> BatchWriter<'a> {
         self.delete_entries("<", &bounds).await
     }
 
-    async fn upsert_objects(&mut self, write: NewRowWrite) -> Result<(), Error> {
-        let SinkBatch { objects, pass, .. } = self.batch;
+    async fn upsert_objects(&mut self, objects: &[ProjectedObject]) -> Result<(), Error> {
         if objects.is_empty() {
             return Ok(());
         }
@@ -144,34 +218,35 @@ impl<'a> BatchWriter<'a> {
             "INSERT INTO {} (hash, digest, key, state, pass, id) \
              SELECT unnest($1), unnest($2), unnest($3), unnest($4)::jsonb, $5, unnest($6) {}",
             self.layout.qualify(&self.layout.objects),
-            write.conflict_clause("id", "state")
+            self.mode.conflict_clause("id", "state")
         );
         let parameters: &[TypedParameter<'_>] = &[
             (&hashes, Type::INT8_ARRAY),
             (&digests, Type::BYTEA_ARRAY),
             (&keys, Type::TEXT_ARRAY),
             (&states, Type::TEXT_ARRAY),
-            (pass, Type::INT8),
+            (&self.batch.pass, Type::INT8),
             (&ids, Type::BYTEA_ARRAY),
         ];
         self.client.execute_typed(&upsert, parameters).await.map(drop)
     }
 
-    async fn remove_entries(&self) -> Result<(), Error> {
+    async fn write_entries(&mut self, entries: &[ProjectedEntry]) -> Result<(), Error> {
         let mut removed = EntryKeyColumns::default();
-        for entry in self.batch.entries.iter().filter(|entry| entry.value.is_none()) {
+        for entry in entries.iter().filter(|entry| entry.value.is_none()) {
             removed.push(&entry.key, entry.collection, &entry.encoded_key);
         }
-        self.delete_entries("=", &removed).await
+        self.delete_entries("=", &removed).await?;
+        self.upsert_entries(entries).await
     }
 
-    async fn upsert_entries(&mut self, write: NewRowWrite) -> Result<(), Error> {
+    async fn upsert_entries(&mut self, entries: &[ProjectedEntry]) -> Result<(), Error> {
         let mut keys = EntryKeyColumns::default();
         let mut hashes = Vec::new();
         let mut digests = Vec::new();
         let mut json_keys = Vec::new();
         let mut values = Vec::new();
-        for ProjectedEntry { key, collection, encoded_key, json_key, value } in &self.batch.entries {
+        for ProjectedEntry { key, collection, encoded_key, json_key, value } in entries {
             let Some(value) = value else { continue };
             keys.push(key, *collection, encoded_key);
             hashes.push(signed(PartitionKey::of(key).0));
@@ -187,7 +262,7 @@ impl<'a> BatchWriter<'a> {
              SELECT unnest($1), unnest($2), unnest($3), unnest($4), unnest($5)::jsonb, unnest($6)::jsonb, $7, \
              unnest($8) {}",
             self.layout.qualify(&self.layout.entries),
-            write.conflict_clause("id, collection, encoded_key", "value")
+            self.mode.conflict_clause("id, collection, encoded_key", "value")
         );
         let mut parameters = keys.parameters().to_vec();
         parameters.push((&hashes, Type::INT8_ARRAY));
@@ -199,7 +274,7 @@ impl<'a> BatchWriter<'a> {
     }
 
     /// Reads both tables whole, unless no other pass has written rows. An index would slow every insert.
-    async fn sweep(&self) -> Result<(), Error> {
+    async fn sweep(&mut self) -> Result<(), Error> {
         let Some(range) = &self.batch.sweep else { return Ok(()) };
         let parameters: &[TypedParameter<'_>] = &[
             (&self.batch.pass, Type::INT8),
@@ -213,15 +288,48 @@ impl<'a> BatchWriter<'a> {
              AND NOT EXISTS (SELECT FROM {}.positions WHERE projection = $4 AND partition = $5 AND first_pass = $1)",
             self.layout.schema
         );
-        self.delete_from_both_tables(&condition, parameters).await
+        self.delete_from_both_tables(self.layout, &condition, parameters).await
     }
 
-    async fn delete_from_both_tables(&self, condition: &str, parameters: &[TypedParameter<'_>]) -> Result<(), Error> {
-        for table in [&self.layout.objects, &self.layout.entries] {
-            let delete = format!("DELETE FROM {} WHERE {condition}", self.layout.qualify(table));
-            self.client.execute_typed(&delete, parameters).await?;
+    /// `condition` knows the table as `t`.
+    async fn delete_from_both_tables(
+        &mut self,
+        tables: &ProjectionLayout,
+        condition: &str,
+        parameters: &[TypedParameter<'_>],
+    ) -> Result<(), Error> {
+        let delete = format!("DELETE FROM {} t WHERE {condition}", tables.qualify(&tables.entries));
+        self.client.execute_typed(&delete, parameters).await?;
+        let objects = tables.qualify(&tables.objects);
+        let mut kept = Vec::new();
+        if self.mode == BatchMode::Isolate {
+            let list = format!("SELECT key FROM {objects} t WHERE {condition} LIMIT {ISOLATED_REMOVALS_MAX}");
+            let rows = self.client.query_typed(&list, parameters).await?;
+            let keys = rows.iter().map(|row| row.try_get("key")).collect::<Result<Vec<&str>, _>>()?;
+            let delete = format!("DELETE FROM {objects} t WHERE id = ANY (${}) AND {condition}", parameters.len() + 1);
+            let mut search = RowBisection::new(self.client, keys.len());
+            while let Some(rows) = search.begin().await? {
+                let ids: Vec<_> = keys[rows.clone()].iter().copied().map(row_id).collect();
+                let outcome = self.execute_with_ids(&delete, parameters, &ids).await;
+                if let Some(cause) = search.end(&rows, outcome).await? {
+                    self.refused.push(refusals::of_object(keys[rows.start], cause));
+                    kept.extend(ids);
+                }
+            }
         }
-        Ok(())
+        let delete = format!("DELETE FROM {objects} t WHERE id <> ALL (${}) AND {condition}", parameters.len() + 1);
+        self.execute_with_ids(&delete, parameters, &kept).await
+    }
+
+    async fn execute_with_ids(
+        &self,
+        statement: &str,
+        parameters: &[TypedParameter<'_>],
+        ids: &[Vec<u8>],
+    ) -> Result<(), Error> {
+        let mut parameters = parameters.to_vec();
+        parameters.push((&ids, Type::BYTEA_ARRAY));
+        self.client.execute_typed(statement, &parameters).await.map(drop)
     }
 
     /// Deletes the entries whose encoded key satisfies `operator` with one of `keys` in the same collection.

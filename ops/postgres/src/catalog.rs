@@ -4,6 +4,7 @@ use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
 
+use crate::attachments::{self, ViewAttachments};
 use crate::batch::TypedParameter;
 use crate::error::PostgresError;
 use crate::fields::{FieldLookup, PostgresType};
@@ -14,6 +15,11 @@ use crate::view::{ExistingColumn, TypedView, object_view_end};
 /// The advisory lock that serializes changes of the schema. Its bytes spell `abide`.
 const SCHEMA_LOCK: i64 = 0x61_62_69_64_65;
 
+/// Later queries of a view queue behind a change that waits for its lock.
+const VIEW_LOCK_TIMEOUT: &str = "SET LOCAL lock_timeout = '500ms'";
+/// `SQL_ASCII` stores any bytes.
+const ENCODINGS: [&str; 2] = ["UTF8", "SQL_ASCII"];
+
 /// A table for all projections in a schema.
 pub(crate) struct SharedTable {
     pub(crate) name: &'static str,
@@ -21,7 +27,7 @@ pub(crate) struct SharedTable {
 }
 
 /// `relations` lists the tables and views that projections created, including itself. No other one is ever changed.
-pub(crate) const SHARED_TABLES: [SharedTable; 5] = [
+pub(crate) const SHARED_TABLES: [SharedTable; 7] = [
     SharedTable {
         name: "relations",
         columns: "name text PRIMARY KEY, service text NOT NULL, definition text NOT NULL",
@@ -45,6 +51,19 @@ pub(crate) const SHARED_TABLES: [SharedTable; 5] = [
         columns: "projection text, name text, aliases text[] NOT NULL, default_json text, \
                   PRIMARY KEY (projection, name)",
     },
+    // The start of each node that has updated the views. A restored database lacks the later ones.
+    SharedTable {
+        name: "projection_starts",
+        columns: "projection text, folder text, token bigint NOT NULL, PRIMARY KEY (projection, folder)",
+    },
+    // `text` cannot hold every key. `id` is a hash of the row's address, which may be too long for an index.
+    SharedTable {
+        name: "projection_refusals",
+        columns: "projection text, id bytea, partition bigint NOT NULL, key text NOT NULL, exact_key bytea NOT NULL, \
+                  collection text NOT NULL, encoded_key bytea NOT NULL, cause text NOT NULL, \
+                  tried_at timestamptz NOT NULL, PRIMARY KEY (projection, id), \
+                  UNIQUE (projection, partition, tried_at, id)",
+    },
 ];
 /// The service of the shared tables in `relations`.
 const NO_SERVICE: &str = "";
@@ -62,24 +81,32 @@ pub(crate) struct SchemaEditor<'a> {
 }
 
 impl<'a> SchemaEditor<'a> {
+    pub(crate) async fn lock(client: &'a Client, layout: &'a ProjectionLayout) -> Result<Self, PostgresError> {
+        client.batch_execute(&format!("SELECT pg_advisory_xact_lock({SCHEMA_LOCK})")).await?;
+        Ok(Self { client, layout })
+    }
+
     /// Takes the lock, and creates the schema and the shared tables if they are missing.
     pub(crate) async fn open(client: &'a Client, layout: &'a ProjectionLayout) -> Result<Self, PostgresError> {
-        client.batch_execute(&format!("SELECT pg_advisory_xact_lock({SCHEMA_LOCK})")).await?;
+        let encoding: String = client.query_typed_one("SHOW server_encoding", &[]).await?.try_get(0)?;
+        if !ENCODINGS.contains(&encoding.as_str()) {
+            return Err(PostgresError::Encoding(encoding));
+        }
+        let editor = Self::lock(client, layout).await?;
         // `IF NOT EXISTS` would need the right to create schemas even if this one exists.
         let find = "SELECT 1 FROM pg_namespace WHERE nspname = $1";
         if client.query_typed(find, &[(&layout.schema.unquoted(), Type::TEXT)]).await?.is_empty() {
             client.batch_execute(&format!("CREATE SCHEMA {}", layout.schema)).await?;
         }
-        let editor = Self { client, layout };
         for table in &SHARED_TABLES {
             editor.ensure_table(&SqlName::new(table.name), NO_SERVICE, table.columns).await?;
         }
         Ok(editor)
     }
 
-    /// Creates the missing tables and updates the views, unless another cluster owns the projection.
+    /// Creates the missing tables, unless another cluster owns the projection.
     pub(crate) async fn prepare(&self, origin: &str) -> Result<(), PostgresError> {
-        let ProjectionLayout { service, name, schema, objects, entries, views, .. } = self.layout;
+        let ProjectionLayout { service, name, schema, objects, entries, .. } = self.layout;
         let find = format!("SELECT owner FROM {schema}.projections WHERE projection = $1");
         let row = self.client.query_typed_opt(&find, &[(name, Type::TEXT)]).await?;
         let owner: Option<String> = row.map(|row| row.try_get("owner")).transpose()?;
@@ -95,16 +122,11 @@ impl<'a> SchemaEditor<'a> {
             let mark = format!("UPDATE {schema}.projections SET was_empty = true WHERE projection = $1");
             self.client.execute_typed(&mark, &[(name, Type::TEXT)]).await?;
         }
-        let fields = self.merge_fields().await?;
-        let other_views = self.views_of_other_names().await?;
-        for view in views.iter().chain(&other_views) {
-            self.ensure_view(view, &fields).await?;
-        }
         Ok(())
     }
 
     /// Records the fields of this build, and returns those of all builds.
-    async fn merge_fields(&self) -> Result<Vec<FieldLookup>, PostgresError> {
+    pub(crate) async fn merge_fields(&self) -> Result<Vec<FieldLookup>, PostgresError> {
         let ProjectionLayout { name: projection, schema, fields, .. } = self.layout;
         let upsert = format!(
             "INSERT INTO {schema}.projection_fields VALUES ($1, $2, $3, $4) \
@@ -125,22 +147,26 @@ impl<'a> SchemaEditor<'a> {
     }
 
     /// Returns the view of the objects under each name that only other builds give the type.
-    async fn views_of_other_names(&self) -> Result<Vec<TypedView>, PostgresError> {
-        let ProjectionLayout { schema, objects, views, .. } = self.layout;
+    pub(crate) async fn views_of_other_names(&self) -> Result<Vec<TypedView>, PostgresError> {
+        let views = &self.layout.views;
         let Some(own) = views.first() else { return Ok(Vec::new()) };
+        let others = self.object_views().await?.into_iter().filter(|name| views.iter().all(|view| view.name != *name));
+        Ok(others.map(|name| own.under_other_name(name)).collect())
+    }
+
+    /// Returns the existing views of the objects, starting with the one that has the projection's name.
+    async fn object_views(&self) -> Result<Vec<SqlName>, PostgresError> {
+        let ProjectionLayout { name, schema, objects, .. } = self.layout;
         let list = format!(
             "SELECT name FROM {schema}.relations JOIN pg_views ON schemaname = $1 AND viewname = name \
-             WHERE right(relations.definition, length($2)) = $2 ORDER BY name"
+             WHERE right(relations.definition, length($2)) = $2 ORDER BY name <> $3, name"
         );
         let end = object_view_end(&self.layout.qualify(objects));
-        let mut others = Vec::new();
-        for row in self.client.query_typed(&list, &[(&schema.unquoted(), Type::TEXT), (&end, Type::TEXT)]).await? {
-            let name = SqlName::new(row.try_get("name")?);
-            if views.iter().all(|view| view.name != name) {
-                others.push(own.under_other_name(name));
-            }
-        }
-        Ok(others)
+        let rows = self
+            .client
+            .query_typed(&list, &[(&schema.unquoted(), Type::TEXT), (&end, Type::TEXT), (name, Type::TEXT)])
+            .await?;
+        rows.iter().map(|row| Ok(SqlName::new(row.try_get("name")?))).collect()
     }
 
     /// Makes `origin` the owner, and removes the positions.
@@ -154,8 +180,10 @@ impl<'a> SchemaEditor<'a> {
              ON CONFLICT (projection) DO UPDATE SET owner = $2, was_empty = false"
         );
         self.client.execute_typed(&claim, &[(name, Type::TEXT), (&origin, Type::TEXT)]).await?;
-        let forget = format!("DELETE FROM {schema}.positions WHERE projection = $1");
-        self.client.execute_typed(&forget, &[(name, Type::TEXT)]).await?;
+        for table in ["positions", "projection_refusals", "projection_starts"] {
+            let forget = format!("DELETE FROM {schema}.{table} WHERE projection = $1");
+            self.client.execute_typed(&forget, &[(name, Type::TEXT)]).await?;
+        }
         Ok(())
     }
 
@@ -169,7 +197,8 @@ impl<'a> SchemaEditor<'a> {
         Ok(is_missing)
     }
 
-    async fn ensure_view(&self, view: &TypedView, fields: &[FieldLookup]) -> Result<(), PostgresError> {
+    /// Needs a transaction of its own, because it locks the view until the commit.
+    pub(crate) async fn ensure_view(&self, view: &TypedView, fields: &[FieldLookup]) -> Result<(), PostgresError> {
         let name = self.layout.qualify(&view.name);
         let recorded = self.definition(&view.name, &self.layout.service).await?;
         let query = view.query(&self.columns(&name).await?, fields);
@@ -177,13 +206,32 @@ impl<'a> SchemaEditor<'a> {
         if recorded.as_ref() == Some(&query.text) {
             return Ok(());
         }
-        let mut statements = vec![format!("CREATE OR REPLACE VIEW {name} AS {}", query.text)];
-        if !query.only_appends {
-            statements.extend(self.grants(&name).await?);
-            let dropped = self.client.batch_execute(&format!("DROP VIEW {name}")).await;
-            dropped.map_err(|cause| PostgresError::ViewInUse { view: name, cause })?;
+        let client = self.client;
+        let create = |options: String| format!("CREATE OR REPLACE VIEW {name} {options} AS {}", query.text);
+        client.batch_execute(VIEW_LOCK_TIMEOUT).await?;
+        if recorded.is_none() {
+            // A view for a new collection or name must not bypass the protection of the existing one.
+            let model = self.object_views().await?.first().map(|view| self.layout.qualify(view));
+            client
+                .batch_execute(&create(attachments::options(client, model.as_deref().unwrap_or(&name)).await?))
+                .await?;
+            if model.is_some() {
+                attachments::revoke_defaults(client, &name, model.as_deref()).await?;
+            }
+        } else {
+            // This only takes the lock, because no such view can have the option. `LOCK` would include the tables.
+            client.batch_execute(&format!("ALTER VIEW {name} RESET (check_option)")).await?;
+            let statement = create(attachments::options(client, &name).await?);
+            if query.only_appends {
+                client.batch_execute(&statement).await?;
+            } else {
+                let attached = ViewAttachments::read(client, &name, &query.columns).await?;
+                let dropped = client.batch_execute(&format!("DROP VIEW {name}")).await;
+                dropped.map_err(|cause| PostgresError::ViewInUse { view: name.clone(), cause })?;
+                client.batch_execute(&statement).await?;
+                attached.restore(client, &name).await?;
+            }
         }
-        self.client.batch_execute(&statements.join("; ")).await?;
         self.record(&view.name, &self.layout.service, &query.text).await
     }
 
@@ -227,14 +275,5 @@ impl<'a> SchemaEditor<'a> {
             columns.push(ExistingColumn { name, kind: PostgresType::named(row.try_get("format_type")?) });
         }
         Ok(columns)
-    }
-
-    /// Returns the statements that restore the rights to read `view`.
-    async fn grants(&self, view: &str) -> Result<Vec<String>, PostgresError> {
-        let list = "SELECT format('GRANT SELECT ON %s TO %s', $1, \
-                    COALESCE(NULLIF(grantee, 0)::regrole::text, 'PUBLIC')) \
-                    FROM pg_class, aclexplode(relacl) WHERE oid = to_regclass($1) AND privilege_type = 'SELECT'";
-        let rows = self.client.query_typed(list, &[(&view, Type::TEXT)]).await?;
-        rows.iter().map(|row| Ok(row.try_get("format")?)).collect()
     }
 }

@@ -11,6 +11,7 @@ use abide_sdk::service::Executable;
 use crate::catalog::SHARED_TABLES;
 use crate::connection::{PostgresEndpoint, PostgresPool};
 use crate::error::{InvalidProjection, ProjectionMistake};
+use crate::fields::{ChosenTypes, PostgresType, conversion_of};
 use crate::layout::ProjectionLayout;
 use crate::quote::SqlName;
 use crate::sink::PostgresSink;
@@ -20,6 +21,7 @@ use crate::sink::PostgresSink;
 pub struct Postgres {
     source: ConnectionSource,
     name: Option<String>,
+    types: ChosenTypes,
 }
 
 #[derive(Clone, Debug)]
@@ -34,20 +36,40 @@ impl Postgres {
     /// refuses to start if the string is malformed, but not if the database is unreachable.
     #[must_use]
     pub fn new(connection: impl Into<String>) -> Self {
-        Self { source: ConnectionSource::Text(Secret::from(connection.into())), name: None }
+        Self { source: ConnectionSource::Text(Secret::from(connection.into())), name: None, types: ChosenTypes::new() }
     }
 
     /// Like [`Postgres::new`], but reads the string from an environment variable when the node starts.
     #[must_use]
     pub fn from_env(variable: impl Into<String>) -> Self {
-        Self { source: ConnectionSource::Variable(Secret::from(variable.into())), name: None }
+        Self {
+            source: ConnectionSource::Variable(Secret::from(variable.into())),
+            name: None,
+            types: ChosenTypes::new(),
+        }
     }
 
     /// Sets the name of the view, which also begins the names of the tables. The default is the type's name in snake
-    /// case. Another name starts a new copy and leaves the old tables behind.
+    /// case. Another name starts a new copy. The old tables then only lose the rows of removed objects.
     #[must_use]
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
+        self
+    }
+
+    /// Gives a column the type `timestamptz`. Its field holds an RFC 3339 text, or milliseconds since 1970.
+    ///
+    /// `column` is the stored name of a field, or `field.entry_key` or `field.value` for a collection.
+    #[must_use]
+    pub fn timestamptz(mut self, column: impl Into<String>) -> Self {
+        self.types.insert(column.into(), PostgresType::Timestamp);
+        self
+    }
+
+    /// Like [`Postgres::timestamptz`], for the type `date`.
+    #[must_use]
+    pub fn date(mut self, column: impl Into<String>) -> Self {
+        self.types.insert(column.into(), PostgresType::Date);
         self
     }
 
@@ -94,8 +116,9 @@ impl PostgresProjections {
             let service = &code.descriptor().name;
             let declared = self.0.iter().find(|declared| registry.stored_name(&declared.service) == service);
             let name = declared.and_then(|declared| declared.target.name.as_deref());
+            let types = declared.map(|declared| declared.target.types.clone()).unwrap_or_default();
             // An invalid projection fills no column.
-            let filled = ProjectionLayout::filled_columns(name, &**code).unwrap_or_default();
+            let filled = ProjectionLayout::filled_columns(name, &**code, &types).unwrap_or_default();
             columns.insert(service.clone(), filled);
         }
         columns
@@ -119,7 +142,7 @@ impl PostgresProjections {
                 return Err(invalid(ProjectionMistake::Repeated));
             }
             let code = registry.get(&declared.service);
-            let sink = declared.sink(&config.schema, code.as_deref(), &mut databases).map_err(invalid)?;
+            let sink = declared.sink(&config.schema, code, &mut databases).map_err(invalid)?;
             projections.push(Projection { service: declared.service, sink: Arc::new(sink) });
         }
         Ok(projections)
@@ -131,10 +154,10 @@ impl DeclaredProjection {
     fn sink(
         &self,
         schema: &str,
-        code: Option<&dyn Executable>,
+        code: Option<Arc<dyn Executable>>,
         databases: &mut BTreeMap<String, SharedDatabase>,
     ) -> Result<PostgresSink, ProjectionMistake> {
-        match code {
+        match &code {
             None if self.needs_code => return Err(ProjectionMistake::Unbound),
             Some(code) if !code.descriptor().kind.is_keyed() => return Err(ProjectionMistake::Stateless),
             _ => {}
@@ -146,10 +169,16 @@ impl DeclaredProjection {
             pool: Arc::new(PostgresPool::new(endpoint)),
             relations: SHARED_TABLES.iter().map(|table| SqlName::new(table.name)).collect(),
         });
-        let layout = ProjectionLayout::new(schema, &self.service, self.target.name.as_deref(), code)?;
+        let layout = ProjectionLayout::new(
+            schema,
+            &self.service,
+            self.target.name.as_deref(),
+            code.as_deref(),
+            &self.target.types,
+        )?;
         if let Some(taken) = layout.relations().find(|name| !database.relations.insert((*name).clone())) {
             return Err(ProjectionMistake::RelationCollision(taken.unquoted().to_owned()));
         }
-        Ok(PostgresSink::new(Arc::clone(&database.pool), layout))
+        Ok(PostgresSink::new(Arc::clone(&database.pool), layout, code.and_then(conversion_of)))
     }
 }

@@ -1,4 +1,4 @@
-//! Converts stored values to text that Postgres accepts. One refused value would stop its partition's projection.
+//! Converts stored values to text that Postgres accepts.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;

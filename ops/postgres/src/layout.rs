@@ -6,13 +6,13 @@ use abide_engine::sink::SinkColumns;
 use abide_sdk::service::Executable;
 
 use crate::error::ProjectionMistake;
-use crate::fields::{FieldLookup, ProjectedField, fields_of};
+use crate::fields::{ChosenTypes, FieldLookup, ProjectedField, fields_of};
 use crate::quote::SqlName;
 use crate::view::{TypedView, ViewSources, avoid};
 
 /// The ends of the tables' names.
-const OBJECTS_SUFFIX: &str = "state";
-const ENTRIES_SUFFIX: &str = "state_entries";
+pub(crate) const OBJECTS_SUFFIX: &str = "state";
+pub(crate) const ENTRIES_SUFFIX: &str = "state_entries";
 
 pub(crate) struct ProjectionLayout {
     /// The stored name, which survives a rename of the type.
@@ -33,22 +33,31 @@ impl ProjectionLayout {
         service: &str,
         chosen_name: Option<&str>,
         code: Option<&dyn Executable>,
+        types: &ChosenTypes,
     ) -> Result<Self, ProjectionMistake> {
         let name = chosen_name.map_or_else(|| snake_case(service), str::to_owned);
-        let mut layout = Self {
+        let mut layout = Self::without_views(SqlName::new(schema), service, name);
+        let Some(code) = code else { return Ok(layout) };
+        let fields = fields_of(code, types)?;
+        for field in fields.iter().filter(|field| field.is_textual_time) {
+            let advice = "a time compares as text in Postgres; add `Postgres::timestamptz` or `Postgres::date`";
+            tracing::warn!(service, field = field.lookup.name, "{advice}");
+        }
+        layout.add_views(chosen_name, code, &fields)?;
+        layout.fields = fields.into_iter().map(|field| field.lookup).collect();
+        Ok(layout)
+    }
+
+    pub(crate) fn without_views(schema: SqlName, service: &str, name: String) -> Self {
+        Self {
             service: service.to_owned(),
-            schema: SqlName::new(schema),
+            schema,
             objects: SqlName::new(&format!("{name}_{OBJECTS_SUFFIX}")),
             entries: SqlName::new(&format!("{name}_{ENTRIES_SUFFIX}")),
             name,
             views: Vec::new(),
             fields: Vec::new(),
-        };
-        let Some(code) = code else { return Ok(layout) };
-        let fields = fields_of(code);
-        layout.add_views(chosen_name, code, &fields)?;
-        layout.fields = fields.into_iter().map(|field| field.lookup).collect();
-        Ok(layout)
+        }
     }
 
     fn add_views(
@@ -76,9 +85,10 @@ impl ProjectionLayout {
     pub(crate) fn filled_columns(
         chosen_name: Option<&str>,
         code: &dyn Executable,
+        types: &ChosenTypes,
     ) -> Result<SinkColumns, ProjectionMistake> {
-        let mut layout = Self::new("", &code.descriptor().name, chosen_name, None)?;
-        let fields = fields_of(code);
+        let mut layout = Self::new("", &code.descriptor().name, chosen_name, None, types)?;
+        let fields = fields_of(code, types)?;
         let renamed: Vec<_> = fields.iter().flat_map(ProjectedField::under_aliases).collect();
         layout.add_views(chosen_name, code, &renamed)?;
         layout.add_views(chosen_name, code, &fields)?;

@@ -6,14 +6,17 @@
 //! |---|---|
 //! | `declaration` | the projections of a node, checked at its start |
 //! | `connection` | connection strings, TLS and the pool |
-//! | `fields`, `layout`, `view` | the tables and views that a type needs |
+//! | `fields`, `times`, `layout`, `view` | the tables and views that a type needs |
 //! | `catalog` | their creation, and the owner of each projection |
+//! | `attachments` | the options, rights and comments that users give a view |
+//! | `refusals` | the rows that Postgres refuses |
 //! | `folders` | the data folders that may write |
 //! | `sink`, `batch`, `json`, `digest_index` | positions and rows |
 //!
 //! No statement has a name and no setting outlasts its transaction, so a pooler may change the session between
 //! transactions.
 
+mod attachments;
 mod batch;
 mod catalog;
 mod connection;
@@ -25,7 +28,9 @@ mod folders;
 mod json;
 mod layout;
 mod quote;
+mod refusals;
 mod sink;
+mod times;
 mod view;
 
 pub use declaration::{Postgres, PostgresProjections};

@@ -3,28 +3,34 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use abide_engine::sink::{BatchOutcome, FolderLineage, FolderTokens, Sink, SinkBatch, SinkColumns, SinkError};
+use abide_engine::sink::{
+    BatchOutcome, FieldConversion, FolderLineage, FolderTokens, RefusedRow, Sink, SinkBatch, SinkColumns, SinkError,
+};
 use abide_model::id::PartitionId;
 use futures_util::future::BoxFuture;
+use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
 
-use crate::batch::{BatchWriter, NewRowWrite};
+use crate::batch::{BatchMode, BatchWriter, TypedParameter};
 use crate::catalog::SchemaEditor;
 use crate::connection::PostgresPool;
 use crate::error::PostgresError;
+use crate::fields::FieldLookup;
 use crate::layout::ProjectionLayout;
-use crate::{digest_index, folders};
+use crate::view::TypedView;
+use crate::{digest_index, folders, refusals};
 
 pub(crate) struct PostgresSink {
     pool: Arc<PostgresPool>,
     layout: ProjectionLayout,
+    conversion: Option<FieldConversion>,
     /// Every error clears it, because the database may return with an earlier schema.
     is_prepared: AtomicBool,
 }
 
 impl PostgresSink {
-    pub(crate) fn new(pool: Arc<PostgresPool>, layout: ProjectionLayout) -> Self {
-        Self { pool, layout, is_prepared: AtomicBool::new(false) }
+    pub(crate) fn new(pool: Arc<PostgresPool>, layout: ProjectionLayout, conversion: Option<FieldConversion>) -> Self {
+        Self { pool, layout, conversion, is_prepared: AtomicBool::new(false) }
     }
 
     async fn prepare(&self, origin: &str) -> Result<(), PostgresError> {
@@ -49,7 +55,7 @@ impl PostgresSink {
             self.prepare(origin).await?;
         }
         let ProjectionLayout { name, schema, .. } = &self.layout;
-        let relations: Vec<_> = self.layout.relations().map(|relation| self.layout.qualify(relation)).collect();
+        let relations = vec![self.layout.qualify(&self.layout.objects), self.layout.qualify(&self.layout.entries)];
         let find = format!(
             "SELECT owner, (SELECT position FROM {schema}.positions WHERE projection = $1 AND partition = $2) \
              FROM {schema}.projections \
@@ -77,22 +83,87 @@ impl PostgresSink {
                 digest_index::ensure(&self.pool, &self.layout.qualify(table)).await?;
             }
         }
-        match self.commit_batch(batch, NewRowWrite::Insert).await {
-            // An operator may have added rows, or restored a table without the positions.
-            Err(error) if error.is_duplicate() => self.commit_batch(batch, NewRowWrite::Upsert).await,
-            outcome => outcome,
+        let mut outcome = self.commit_batch(batch, BatchMode::Insert).await;
+        // This also covers a duplicate: an operator may have added rows, or restored a table without the positions.
+        if outcome.as_ref().is_err_and(|error| error.db_error().is_some_and(refusals::concerns_row)) {
+            outcome = self.commit_batch(batch, BatchMode::Isolate).await;
         }
+        outcome.map_err(|error| match error.db_error() {
+            // An error with a context may come from a trigger.
+            Some(cause) if refusals::concerns_row(cause) || cause.where_().is_some() => {
+                PostgresError::Redacted(refusals::redact(cause))
+            }
+            _ => error,
+        })
     }
 
-    async fn commit_batch(&self, batch: &SinkBatch, new_rows: NewRowWrite) -> Result<BatchOutcome, PostgresError> {
+    async fn commit_batch(&self, batch: &SinkBatch, mode: BatchMode) -> Result<BatchOutcome, PostgresError> {
         let transaction = self.pool.begin().await?;
-        let mut writer = BatchWriter::new(transaction.client(), &self.layout, batch);
-        let outcome = writer.write(new_rows).await?;
+        let mut writer = BatchWriter::new(transaction.client(), &self.layout, batch, mode);
+        let outcome = writer.write().await?;
         let replaced = writer.encoder.replaced;
         transaction.commit().await?;
         metrics::counter!("abide_projection_replaced_values_total", "service" => self.layout.service.clone())
             .increment(replaced);
         Ok(outcome)
+    }
+
+    /// Updates the views once per start of the node, so that two builds do not keep replacing each other's.
+    async fn ensure_views(&self, origin: &str, lineage: &FolderLineage) -> Result<(), PostgresError> {
+        let ProjectionLayout { name, schema, views, .. } = &self.layout;
+        let names: Vec<_> = views.iter().map(|view| self.layout.qualify(&view.name)).collect();
+        let start: &[TypedParameter<'_>] = &[
+            (name, Type::TEXT),
+            (&lineage.folder, Type::TEXT),
+            (&lineage.token, Type::INT8),
+            (&names, Type::TEXT_ARRAY),
+        ];
+        let find = format!(
+            "SELECT 1 FROM {schema}.projection_starts WHERE (projection, folder, token) = ($1, $2, $3) \
+             AND NOT EXISTS (SELECT FROM unnest($4) name WHERE to_regclass(name) IS NULL)"
+        );
+        let transaction = self.pool.begin().await?;
+        if transaction.client().query_typed_opt(&find, start).await?.is_some() {
+            return transaction.commit().await;
+        }
+        let editor = SchemaEditor::open(transaction.client(), &self.layout).await?;
+        folders::admit(transaction.client(), &self.layout, lineage).await?;
+        editor.prepare(origin).await?;
+        let fields = editor.merge_fields().await?;
+        let other_views = editor.views_of_other_names().await?;
+        transaction.commit().await?;
+
+        let mut outcome = Ok(());
+        for view in views.iter().chain(&other_views) {
+            outcome = outcome.and(self.ensure_view(view, &fields).await);
+        }
+        outcome?;
+        let record = format!(
+            "INSERT INTO {schema}.projection_starts VALUES ($1, $2, $3) \
+             ON CONFLICT (projection, folder) DO UPDATE SET token = $3"
+        );
+        let transaction = self.pool.begin().await?;
+        transaction.client().execute_typed(&record, start).await?;
+        transaction.commit().await
+    }
+
+    async fn ensure_view(&self, view: &TypedView, fields: &[FieldLookup]) -> Result<(), PostgresError> {
+        let transaction = self.pool.begin().await?;
+        let outcome = SchemaEditor::lock(transaction.client(), &self.layout).await?.ensure_view(view, fields).await;
+        outcome.map_err(|error| match error.db_error() {
+            Some(cause) if *cause.code() == SqlState::LOCK_NOT_AVAILABLE => {
+                PostgresError::ViewBusy(self.layout.qualify(&view.name))
+            }
+            _ => error,
+        })?;
+        transaction.commit().await
+    }
+
+    async fn read_refusals(&self, partition: PartitionId) -> Result<Vec<RefusedRow>, PostgresError> {
+        let transaction = self.pool.begin().await?;
+        let rows = refusals::page(transaction.client(), &self.layout, partition).await?;
+        transaction.commit().await?;
+        Ok(rows)
     }
 
     async fn take_over(&self, origin: &str, tokens: &FolderTokens) -> Result<(), PostgresError> {
@@ -117,6 +188,28 @@ impl Sink for PostgresSink {
 
     fn columns(&self) -> SinkColumns {
         self.layout.columns()
+    }
+
+    fn conversion(&self) -> Option<FieldConversion> {
+        self.conversion.clone()
+    }
+
+    fn update_views<'a>(&'a self, origin: &'a str, lineage: &'a FolderLineage) -> BoxFuture<'a, Result<(), SinkError>> {
+        Box::pin(async move {
+            match self.ensure_views(origin, lineage).await {
+                // The tables are intact, so the copiers need not wait for the schema's lock.
+                Err(error @ (PostgresError::ViewBusy(_) | PostgresError::ViewInUse { .. })) => Err(error.into()),
+                outcome => self.run(std::future::ready(outcome)).await,
+            }
+        })
+    }
+
+    fn refused(&self, partition: PartitionId) -> BoxFuture<'_, Result<Vec<RefusedRow>, SinkError>> {
+        self.run(self.read_refusals(partition))
+    }
+
+    fn disconnect(&self) {
+        self.pool.close_unused();
     }
 
     fn admit<'a>(&'a self, lineage: &'a FolderLineage) -> BoxFuture<'a, Result<(), SinkError>> {

@@ -14,15 +14,25 @@ struct ViewColumn {
     name: SqlName,
     kind: PostgresType,
     expression: String,
+    /// The form of an earlier release. An existing column of its type keeps it.
+    guessed: Option<Box<Self>>,
 }
 
 impl ViewColumn {
     fn key() -> Self {
-        Self { name: SqlName::new(KEY_COLUMN), kind: PostgresType::Text, expression: "o.key".to_owned() }
+        Self { name: SqlName::new(KEY_COLUMN), kind: PostgresType::Text, expression: "o.key".to_owned(), guessed: None }
     }
 
     fn from_json(name: &str, kind: PostgresType, json: &str) -> Self {
-        Self { name: SqlName::new(name), kind, expression: kind.convert(json) }
+        Self { name: SqlName::new(name), kind, expression: kind.convert(json), guessed: None }
+    }
+
+    fn or_guessed(self, kind: Option<PostgresType>, json: &str) -> Self {
+        Self { guessed: kind.map(|kind| Box::new(Self::from_json(self.name.unquoted(), kind, json))), ..self }
+    }
+
+    fn in_place_of(&self, old: &ExistingColumn) -> Self {
+        self.guessed.as_deref().filter(|guessed| Some(guessed.kind) == old.kind).unwrap_or(self).clone()
     }
 }
 
@@ -45,6 +55,7 @@ pub(crate) struct TypedView {
 
 pub(crate) struct ViewQuery {
     pub(crate) text: String,
+    pub(crate) columns: Vec<String>,
     /// Whether the existing columns keep their places and types, as `CREATE OR REPLACE VIEW` demands.
     pub(crate) only_appends: bool,
 }
@@ -64,7 +75,7 @@ impl TypedView {
         let mut columns = Vec::new();
         let mut only_appends = true;
         for old in existing {
-            let own = self.columns.iter().find(|column| column.name == old.name).cloned();
+            let own = self.columns.iter().find(|column| column.name == old.name).map(|column| column.in_place_of(old));
             let own = own.filter(|column| !self.is_foreign || Some(column.kind) == old.kind);
             let column = own.or_else(|| self.column_of_other_build(old, fields));
             only_appends &= column.as_ref().is_some_and(|column| Some(column.kind) == old.kind);
@@ -75,7 +86,8 @@ impl TypedView {
             columns.extend(added.cloned());
         }
         let list: Vec<_> = columns.iter().map(|column| format!("{} AS {}", column.expression, column.name)).collect();
-        ViewQuery { text: format!("SELECT {} FROM {}", list.join(", "), self.from), only_appends }
+        let columns = columns.iter().map(|column| column.name.unquoted().to_owned()).collect();
+        ViewQuery { columns, text: format!("SELECT {} FROM {}", list.join(", "), self.from), only_appends }
     }
 
     fn column_of_other_build(&self, old: &ExistingColumn, fields: &[FieldLookup]) -> Option<ViewColumn> {
@@ -109,7 +121,8 @@ impl ViewSources {
             if columns.iter().any(|earlier| earlier.name == column.name) {
                 return Err(ProjectionMistake::ColumnCollision(column.name.unquoted().to_owned()));
             }
-            columns.push(column);
+            let guessed = if let Some(FieldContent::Plain(kind)) = field.guessed { Some(kind) } else { None };
+            columns.push(column.or_guessed(guessed, &json));
         }
         Ok(TypedView { name, columns, from: self.objects.clone(), has_field_columns: true, is_foreign: false })
     }
@@ -133,7 +146,11 @@ impl ViewSources {
              JOIN {entries} e ON e.id = o.id AND e.collection = {json} ->> '$collection' \
              UNION ALL SELECT o.key, i.* FROM {objects}, LATERAL ({inline}) i) o"
         );
-        let columns = vec![ViewColumn::key(), key, ViewColumn::from_json("value", value, "o.value")];
+        let is_map = matches!(field.content, FieldContent::Map { .. });
+        let key = key.or_guessed(field.guessed.filter(|_| is_map).map(|_| PostgresType::Text), "o.entry_key");
+        let value = ViewColumn::from_json("value", value, "o.value");
+        let columns =
+            vec![ViewColumn::key(), key, value.or_guessed(field.guessed.map(|_| PostgresType::Jsonb), "o.value")];
         Some(TypedView { name, columns, from, has_field_columns: false, is_foreign: false })
     }
 }
@@ -171,6 +188,9 @@ fn moved_name(name: &str) -> String {
 fn inline_map(json: &str, key: PostgresType) -> String {
     let key = match key {
         PostgresType::Text | PostgresType::Jsonb => "to_jsonb(m.key)",
+        PostgresType::Timestamp | PostgresType::Date => {
+            "CASE WHEN m.key ~ '^(0|-?[1-9][0-9]*)$' THEN m.key::jsonb ELSE to_jsonb(m.key) END"
+        }
         // A plain map writes numbers and booleans as strings.
         _ => "CASE WHEN m.key ~ '^(true|false|0|-?[1-9][0-9]*)$' THEN m.key::jsonb END",
     };

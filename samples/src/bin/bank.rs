@@ -8,7 +8,7 @@ use samples::bank::Account;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    samples::reports::project::<Account>(abide::Server::builder())
+    samples::reports::project::<Account>(abide::Server::builder(), &[])
         .bind::<Account>()
         .hint(|bank| {
             let url = bank.ingress_url();

@@ -1,6 +1,7 @@
 -- Refunds by customer, in cents.
 SELECT c.profile ->> 'name' AS customer,
        count(*) AS tickets,
+       count(*) FILTER (WHERE t.opened_at >= now() - interval '30 days') AS recent_tickets,
        coalesce(sum((t.refund -> 'cents')::numeric) FILTER (WHERE t.refund ->> 'status' = 'requested'), 0) AS requested,
        c.refunded_cents AS refunded
 FROM abide.customer c

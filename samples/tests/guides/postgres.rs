@@ -10,6 +10,12 @@ fn server() -> ServerBuilder {
 }
 // ANCHOR_END: project
 
+// ANCHOR: times
+fn with_times() -> Postgres {
+    Postgres::new("host=localhost").timestamptz("opened_at").date("due").timestamptz("visits.value")
+}
+// ANCHOR_END: times
+
 #[object]
 struct LongWinded {
     a_field_whose_name_has_more_than_the_63_bytes_that_postgres_keeps_1: u8,
@@ -64,6 +70,7 @@ async fn unbound_repeated_or_colliding_projection_is_refused() {
     let database = || Postgres::new("host=localhost");
     assert_refused(Server::builder().project::<Account>(database()), "not bound").await;
     assert_refused(bank(database()).project::<Account>(database()), "twice").await;
+    assert_refused(bank(with_times()), "no column `due`").await;
     assert_refused(bank(database().name("positions")), "need the name `positions`").await;
     assert_refused(bank(database().name("é".repeat(30))), "63 bytes").await;
     assert_refused(Server::builder().bind::<LongWinded>().project::<LongWinded>(database()), "two fields").await;

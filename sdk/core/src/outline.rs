@@ -57,7 +57,9 @@ impl ValueType {
         trace::shape(self.0)
     }
 
-    pub(crate) fn member_shape(self, name: &'static str) -> Shape {
+    /// Returns the JSON that one member accepts, even in a struct with `flatten`.
+    #[must_use]
+    pub fn member_shape(self, name: &'static str) -> Shape {
         trace::member_shape(self.0, name)
     }
 }

@@ -5,5 +5,6 @@ mod commands;
 mod connections;
 mod kills;
 mod recovery;
+mod schemas;
 mod transact;
 mod views;

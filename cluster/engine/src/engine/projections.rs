@@ -4,20 +4,24 @@
 //! |---|---|
 //! | `copier` | the task of one partition: reads, writes and retries |
 //! | `batch` | turns a slice of a feed into a batch with its position |
+//! | `retry` | reads the rows that the sink has refused again |
+//! | `upkeep` | the tasks of a whole projection: its views, and its idle periods |
 //! | `board` | the progress of this node's tasks, and the reports of all nodes |
 
 mod batch;
 mod board;
 mod copier;
+mod retry;
 #[cfg(test)]
 #[cfg(feature = "testing")]
 mod tests;
+mod upkeep;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use abide_api::ProjectionList;
+use abide_api::{ProjectionList, ProjectionStatus};
 use abide_host::Refusal;
 use abide_model::error;
 use abide_model::id::PartitionId;
@@ -30,7 +34,9 @@ use self::board::LocalProjection;
 pub(super) use self::board::ProjectionBoard;
 use self::copier::{PartitionCopier, RETRY_MAX};
 use super::feeds::Feeds;
+use super::read::PartitionReader;
 use super::route::RequestRouter;
+use super::{Holds, Validator};
 use crate::cluster::Route;
 use crate::cluster::wire::{PeerRequest, PeerResponse};
 use crate::request::EngineError;
@@ -39,6 +45,8 @@ use crate::sink::{FolderLineage, Projection, SinkColumns, SinkError};
 
 /// Time between two updates of the gauges, and the longest time between two checks of a leadership.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// The lag above which an erasure warns of a projection.
+const ERASURE_LAG_MS_MAX: u64 = 5_000;
 /// Time that a sink may take for a reset.
 const RESET_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -46,13 +54,23 @@ const RESET_TIMEOUT: Duration = Duration::from_secs(20);
 #[derive(Clone)]
 pub struct Projections {
     router: RequestRouter,
+    reader: PartitionReader,
     feeds: Feeds,
+    validator: Validator,
+    holds: Holds,
     board: ProjectionBoard,
 }
 
 impl Projections {
-    pub(super) fn new(router: RequestRouter, feeds: Feeds, board: ProjectionBoard) -> Self {
-        Self { router, feeds, board }
+    pub(super) fn new(
+        router: RequestRouter,
+        reader: PartitionReader,
+        feeds: Feeds,
+        validator: Validator,
+        holds: Holds,
+        board: ProjectionBoard,
+    ) -> Self {
+        Self { router, reader, feeds, validator, holds, board }
     }
 
     /// Registers the projections of this node. The future creates their feeds, and copies them until `stop`.
@@ -94,7 +112,7 @@ impl Projections {
                 sleep(RETRY_MAX).await;
             }
         };
-        tokio::join!(biased; join_all(tasks), measure, admit);
+        tokio::join!(biased; join_all(tasks), measure, admit, self.update_views(&projection), self.watch_activity(&projection));
     }
 
     /// Copies a partition whenever this node leads it. The sink's position fences a leader that notices too late.
@@ -133,6 +151,25 @@ impl Projections {
         self.board.list().await
     }
 
+    /// Returns the reason why rows of erased objects may outlast their erasure, if there is one.
+    pub async fn erasure_warning(&self, service: &str) -> Result<Option<String>, EngineError> {
+        if let Some(projection) = self.list().await.projections.into_iter().find(|it| it.service == service) {
+            let is_behind = projection.status != ProjectionStatus::Current || projection.lag_ms > ERASURE_LAG_MS_MAX;
+            return Ok(is_behind.then(|| {
+                format!(
+                    "{} may hold the erased rows until it catches up; see `abide projections list`",
+                    projection.sink
+                )
+            }));
+        }
+        Ok(self.feeds.list().await?.feeds.iter().any(|feed| feed.service == service).then(|| {
+            format!(
+                "`{service}` has a feed, but no node projects it. The tables of a removed projection keep the erased \
+                 rows: drop them and the feed, or declare the projection again"
+            )
+        }))
+    }
+
     /// Makes this cluster the owner of a projection's sink, and starts a new pass.
     ///
     /// # Errors
@@ -156,6 +193,7 @@ impl Projections {
         within(RESET_TIMEOUT, projection.sink.reset(&origin, &tokens)).await.map_err(|cause| {
             Refusal::Invalid(Failure::coded(503, error::FEED_UNAVAILABLE, format!("the reset failed: {cause}")))
         })?;
+        projection.note_activity();
         projection.resets.notify_waiters();
         Ok(())
     }

@@ -1,16 +1,48 @@
 //! Rewrites stored fields into today's form without running a handler.
 
+use abide_model::collection::CollectionId;
 use abide_model::command::FieldChange;
 
 use super::StateError;
 use super::capture::capture;
 use super::fit::{StateComparison, compare_state};
+use super::layout::StateLayout;
 use super::loading::guarded;
 use super::rules::{StateLevel, StateRules};
 use super::upgrade::{LoadedStruct, WriterForm};
 use crate::json::is_same;
 use crate::json::losses::LossKind;
 use crate::service::{Executable, Fields};
+
+impl StateLayout {
+    /// Returns whether user code computes the fields from the stored ones, as `migrate` and `#[serde(from)]` do.
+    #[must_use]
+    pub fn converts(&self) -> bool {
+        self.migrate.is_some() || self.is_opaque()
+    }
+
+    fn is_opaque(&self) -> bool {
+        self.fields.is_empty() && !self.is_complete
+    }
+
+    /// Returns `stored` with the values that this code computes. Fields of other builds stay. Runs user code.
+    ///
+    /// # Errors
+    /// [`StateError`] when the code cannot read the state.
+    pub fn converted(&self, service: &dyn Executable, stored: &Fields) -> Result<Fields, StateError> {
+        let mut fields = stored.clone();
+        if self.is_opaque() {
+            let mut loaded = self.load_and_save(service, stored)?;
+            loaded.retain(|name, _| stored.get(name).is_none_or(|value| CollectionId::referred_by(value).is_none()));
+            fields.extend(loaded);
+        } else {
+            let view = self.view(stored, &|| self.load_and_save(service, &Fields::new()))?;
+            fields.retain(|name, _| !view.removed.contains(name) || self.field(name).is_none());
+            fields.extend(view.fields);
+        }
+        Ok(fields)
+    }
+}
 
 impl StateRules {
     /// See [`StateLevel::migration`].

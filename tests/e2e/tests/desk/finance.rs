@@ -21,7 +21,7 @@ async fn finance_report_lists_a_refund_until_its_customer_is_erased() {
     let register = node.json(&path("register"), json!({ "name": "Ada", "email": "ada@example.com" }));
     assert_eq!(ada.sign(register).expect().await.status, 200);
     ada.sign(node.json(&path("open"), json!({ "subject": "Lamp", "text": "a refund of $40" }))).ok::<String>().await;
-    postgres.wait_for(REPORT, &["Ada|1|4000|0"]).await;
+    postgres.wait_for(REPORT, &["Ada|1|1|4000|0"]).await;
     let first_message = "SELECT value ->> 'text' FROM abide.ticket_messages WHERE entry_index = 0";
     postgres.wait_for(first_message, &["a refund of $40"]).await;
 

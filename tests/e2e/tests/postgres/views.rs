@@ -74,6 +74,7 @@ async fn views_after_a_deploy_and_a_rollback_keep_their_columns_and_readers() {
         book(&node, key, 5).await;
     }
     postgres.wait_for(CENTS, &["a|5", "b|5"]).await;
+    wait_for_status(&node, "current", "").await;
     let reader = r#"CREATE ROLE "The Reader"; GRANT USAGE ON SCHEMA abide TO "The Reader";
                     GRANT SELECT ON abide.gift_card TO "The Reader""#;
     postgres.rows(&format!("{reader}; CREATE VIEW report AS {CENTS}")).await;
@@ -84,6 +85,7 @@ async fn views_after_a_deploy_and_a_rollback_keep_their_columns_and_readers() {
     let node = program.start();
     wait_for_status(&node, "failing", "view report depends on").await;
     postgres.rows("DROP VIEW report").await;
+    wait_for_status(&node, "current", "").await;
     call(&node, "b/hand_over", "Bob").await;
     postgres.wait_for("SELECT * FROM abide.voucher ORDER BY key", &["a|0|5|Ada|t", "b|1|5|Bob|t"]).await;
     let both_names = r#"SET ROLE "The Reader"; SELECT holder, owner, rate FROM abide.gift_card ORDER BY key"#;
@@ -98,6 +100,7 @@ async fn views_after_a_deploy_and_a_rollback_keep_their_columns_and_readers() {
     program.set_exe(app("cards"));
     let node = program.start();
     book(&node, "a", 1).await;
+    wait_for_status(&node, "current", "").await;
     let rolled_back = "SELECT cents, holder, added FROM abide.gift_card ORDER BY key";
     postgres.wait_for(rolled_back, &["6|Ada|0", "5|Bob|1"]).await;
     for view in ["gift_card", "voucher"] {

@@ -22,11 +22,24 @@ pub(super) struct PassPosition {
     pub(super) walk_key: Vec<u8>,
     /// Whether the pass has caught up once, and has removed the rows of other passes.
     pub(super) has_swept: bool,
+    /// The fingerprint of the program that has converted the objects.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) converter: Option<u64>,
+    /// Gives each retry of refused rows another position, which fences a late one.
+    #[serde(default)]
+    pub(super) retries: u64,
 }
 
 impl PassPosition {
-    pub(super) fn new_pass() -> Self {
-        Self { pass: random::u64().cast_signed(), number: 0, walk_key: Vec::new(), has_swept: false }
+    pub(super) fn new_pass(converter: Option<u64>) -> Self {
+        Self {
+            pass: random::u64().cast_signed(),
+            number: 0,
+            walk_key: Vec::new(),
+            has_swept: false,
+            converter,
+            retries: 0,
+        }
     }
 
     pub(super) fn in_feed(&self) -> FeedPosition {

@@ -1,6 +1,7 @@
 //! The progress of projections. It lives in the memory of each leader, so it is known while the sink is down.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -25,6 +26,8 @@ use crate::sink::{FolderLineage, FolderTokens, Sink, SinkError};
 const BATCHES_MAX: usize = 4;
 /// Characters of an error that are kept.
 const ERROR_CHARS_MAX: usize = 1_000;
+/// Time without activity after which a projection stops checking its sink.
+const IDLE_AFTER: Duration = Duration::from_secs(60);
 /// Time that another node may take for its reports.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -32,10 +35,16 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct LocalProjection {
     pub(super) service: String,
     pub(super) sink: Arc<dyn Sink>,
-    lineage: FolderLineage,
+    pub(super) lineage: FolderLineage,
     pub(super) slots: Semaphore,
     /// Wakes the copiers after a reset on this node.
     pub(super) resets: Notify,
+    /// Signals that a copier has reached the sink, at its start or after an error.
+    pub(super) contacts: Notify,
+    views: Mutex<ViewHealth>,
+    woken_at: Mutex<Instant>,
+    /// The time of this node's last write, reset or error.
+    active_at_ms: AtomicU64,
     partitions: Mutex<BTreeMap<PartitionId, CopierProgress>>,
     last_error: Mutex<Option<TimedError>>,
     lag: Gauge,
@@ -49,6 +58,15 @@ struct CopierProgress {
     /// The sink has all changes from before this time. At first, it is the start of the leadership.
     caught_up_at: Instant,
     copied: u64,
+    /// Describes a row that is set aside. It names a key, so it is neither logged nor kept afterwards.
+    refusal: Option<TimedError>,
+}
+
+#[derive(Clone, Copy)]
+enum ViewHealth {
+    Unchecked,
+    Current,
+    FailingSince(Instant),
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -69,6 +87,7 @@ struct ProjectionReport {
     lag_ms: u64,
     copied: u64,
     last_error: Option<TimedError>,
+    active_at_ms: u64,
 }
 
 impl LocalProjection {
@@ -80,6 +99,10 @@ impl LocalProjection {
             lineage,
             slots: Semaphore::new(BATCHES_MAX),
             resets: Notify::new(),
+            contacts: Notify::new(),
+            views: Mutex::new(ViewHealth::Unchecked),
+            woken_at: Mutex::new(Instant::now()),
+            active_at_ms: AtomicU64::new(0),
             partitions: Mutex::default(),
             last_error: Mutex::default(),
             lag: gauge!("abide_projection_lag_seconds", "service" => service.clone()),
@@ -95,7 +118,12 @@ impl LocalProjection {
     }
 
     fn progress(&self, partition: PartitionId) -> MappedMutexGuard<'_, CopierProgress> {
-        let begun = || CopierProgress { status: ProjectionStatus::Copying, caught_up_at: Instant::now(), copied: 0 };
+        let begun = || CopierProgress {
+            status: ProjectionStatus::Copying,
+            caught_up_at: Instant::now(),
+            copied: 0,
+            refusal: None,
+        };
         MutexGuard::map(self.partitions.lock(), |partitions| partitions.entry(partition).or_insert_with(begun))
     }
 
@@ -104,7 +132,10 @@ impl LocalProjection {
     }
 
     pub(super) fn note_caught_up(&self, partition: PartitionId, at: Instant) {
-        self.progress(partition).caught_up_at = at;
+        let mut progress = self.progress(partition);
+        if progress.refusal.is_none() {
+            progress.caught_up_at = at;
+        }
     }
 
     pub(super) fn note_copied(&self, partition: PartitionId, changes: u64) {
@@ -113,14 +144,68 @@ impl LocalProjection {
     }
 
     pub(super) fn note_error(&self, partition: PartitionId, status: ProjectionStatus, text: String) {
-        let text: String = text.chars().take(ERROR_CHARS_MAX).collect();
         // An outage fails every try of every partition, and needs only one line.
         if self.partitions.lock().values().all(|progress| progress.status != status) {
             tracing::warn!(service = self.service, error = text, "cannot update a projection");
         }
-        *self.last_error.lock() = Some(TimedError { at_ms: clock::now().0, text });
+        *self.last_error.lock() = Some(self.count_error(&text));
         self.set_status(partition, status);
+    }
+
+    pub(super) fn note_refusal(&self, partition: PartitionId, text: Option<String>) {
+        let mut progress = self.progress(partition);
+        if text.is_some() && progress.refusal.is_none() {
+            tracing::warn!(service = self.service, "a projection has set rows aside; see `abide projections list`");
+        }
+        progress.refusal = text.map(|text| self.count_error(&text));
+    }
+
+    pub(super) fn note_views(&self, error: Option<String>) {
+        let Some(text) = error else {
+            *self.views.lock() = ViewHealth::Current;
+            return;
+        };
+        *self.last_error.lock() = Some(self.count_error(&text));
+        if self.view_failure().is_none() {
+            tracing::warn!(service = self.service, error = text, "cannot update the views of a projection");
+            *self.views.lock() = ViewHealth::FailingSince(Instant::now());
+        }
+        self.wake();
+    }
+
+    fn count_error(&self, text: &str) -> TimedError {
         self.errors.increment(1);
+        TimedError { at_ms: clock::now().0, text: text.chars().take(ERROR_CHARS_MAX).collect() }
+    }
+
+    pub(super) fn view_failure(&self) -> Option<Instant> {
+        if let ViewHealth::FailingSince(since) = *self.views.lock() { Some(since) } else { None }
+    }
+
+    pub(super) fn needs_view_check(&self) -> bool {
+        !self.is_idle() && !self.partitions.lock().is_empty()
+    }
+
+    /// Wakes the projection on all nodes.
+    pub(super) fn note_activity(&self) {
+        self.active_at_ms.store(clock::now().0, Ordering::Relaxed);
+        self.wake();
+    }
+
+    pub(super) fn wake(&self) {
+        *self.woken_at.lock() = Instant::now();
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.woken_at.lock().elapsed() >= IDLE_AFTER
+    }
+
+    fn status(&self, progress: &CopierProgress) -> ProjectionStatus {
+        progress.status.max(match *self.views.lock() {
+            ViewHealth::Unchecked if progress.refusal.is_none() => ProjectionStatus::Copying,
+            ViewHealth::Current if progress.refusal.is_none() => ProjectionStatus::Current,
+            _ => ProjectionStatus::Failing,
+        })
     }
 
     pub(super) fn leave(&self, partition: PartitionId) {
@@ -135,21 +220,24 @@ impl LocalProjection {
     /// The regular pause between two batches does not count, so an idle projection has no lag.
     fn longest_lag(&self) -> Duration {
         let longest = self.partitions.lock().values().map(|progress| progress.caught_up_at.elapsed()).max();
-        longest.unwrap_or_default().saturating_sub(BATCH_INTERVAL)
+        let of_views = self.view_failure().map(|since| since.elapsed()).unwrap_or_default();
+        longest.map_or(Duration::ZERO, |of_rows| of_rows.max(of_views)).saturating_sub(BATCH_INTERVAL)
     }
 
     fn report(&self) -> ProjectionReport {
         let lag_ms = Millis::of(self.longest_lag());
         let partitions = self.partitions.lock();
+        let refusals = partitions.values().filter_map(|progress| progress.refusal.clone());
         ProjectionReport {
             service: self.service.clone(),
             sink: self.sink.describe(),
             folder: self.lineage.folder.clone(),
             token: self.lineage.token,
-            partitions: partitions.iter().map(|(partition, progress)| (partition.0, progress.status)).collect(),
+            partitions: partitions.iter().map(|(partition, progress)| (partition.0, self.status(progress))).collect(),
             lag_ms,
             copied: partitions.values().map(|progress| progress.copied).sum(),
-            last_error: self.last_error.lock().clone(),
+            last_error: refusals.chain(self.last_error.lock().clone()).max(),
+            active_at_ms: self.active_at_ms.load(Ordering::Relaxed),
         }
     }
 }
@@ -200,6 +288,12 @@ impl ProjectionBoard {
     pub(super) async fn tokens(&self, service: &str) -> FolderTokens {
         let reports = self.all_reports().await.into_iter().filter(|report| report.service == service);
         reports.map(|report| (report.folder, report.token)).collect()
+    }
+
+    /// Returns the time of each other node's last activity, by its folder.
+    pub(super) async fn activity_of_others(&self, service: &str) -> BTreeMap<String, u64> {
+        let reports = self.reports_of_others().await.into_values().flatten().filter(|report| report.service == service);
+        reports.map(|report| (report.folder, report.active_at_ms)).collect()
     }
 
     async fn all_reports(&self) -> Vec<ProjectionReport> {

@@ -3,28 +3,32 @@
 //! Each batch is read after its previous position, and commits only if the sink still has that position. A deposed
 //! leader or a late write therefore cannot replace a row with an older state.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use abide_api::ProjectionStatus;
 use abide_host::Refusal;
-use abide_model::feed::{FeedScan, FeedScanEnd, FeedSlice};
-use abide_model::id::PartitionId;
+use abide_model::feed::{FeedItem, FeedScan, FeedScanEnd, FeedSlice};
+use abide_model::hold::CodeSite;
+use abide_model::id::{ObjectId, PartitionId};
 use abide_model::limits::FEED_PAGE_CHANGES_MAX;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::batch::{self, PassPosition};
 use super::board::LocalProjection;
-use super::{Projections, within};
+use super::{Projections, retry, within};
 use crate::engine::feeds::BacklogSnapshot;
 use crate::request::EngineError;
-use crate::sink::{BatchOutcome, SinkBatch, SinkError};
+use crate::sink::{BatchOutcome, ProjectedObject, SinkBatch, SinkError};
 
 /// Time for which changes collect once the copier has caught up. It is also the first pause after an error.
 pub(super) const BATCH_INTERVAL: Duration = Duration::from_millis(100);
 /// The longest pause after an error.
 pub(super) const RETRY_MAX: Duration = Duration::from_secs(5);
-/// Time after which an idle copier reads the position again, because the sink may have been reset or lost commits.
-const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Time after which a waiting copier reads the position again, because the sink may have been reset or lost commits.
+pub(super) const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The longest pause between two retries of refused rows.
+const ROW_RETRY_MAX: Duration = Duration::from_secs(30);
 /// Time that a call of the sink may take. One batch can remove millions of rows.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -63,8 +67,9 @@ impl KnownPosition {
         Self { text, confirmed_at: Instant::now(), snapshot: None }
     }
 
-    fn is_recent(&self) -> bool {
-        self.confirmed_at.elapsed() < RECHECK_INTERVAL
+    /// An idle projection makes no calls, so that a serverless database can sleep. Each write still checks the position.
+    fn needs_check(&self, projection: &LocalProjection) -> bool {
+        self.confirmed_at.elapsed() >= RECHECK_INTERVAL && !projection.is_idle()
     }
 }
 
@@ -76,11 +81,14 @@ pub(super) struct PartitionCopier<'a> {
     known: Option<KnownPosition>,
     /// A position that was ahead of the feed. It stays invalid when later changes overtake it.
     refused: Option<String>,
+    /// `None` if the sink has set no rows aside.
+    retry_at: Option<Instant>,
+    retry_pause: Duration,
 }
 
 impl<'a> PartitionCopier<'a> {
     pub(super) fn new(node: &'a Projections, projection: &'a LocalProjection, partition: PartitionId) -> Self {
-        Self { node, projection, partition, known: None, refused: None }
+        Self { node, projection, partition, known: None, refused: None, retry_at: None, retry_pause: BATCH_INTERVAL }
     }
 
     pub(super) async fn run(mut self) {
@@ -117,7 +125,8 @@ impl<'a> PartitionCopier<'a> {
     async fn await_change(&self, applied: u64) {
         loop {
             sleep(BATCH_INTERVAL).await;
-            if self.applied() != applied || !self.known.as_ref().is_some_and(KnownPosition::is_recent) {
+            let needs_check = self.known.as_ref().is_none_or(|known| known.needs_check(self.projection));
+            if self.applied() != applied || needs_check || self.is_retry_due() {
                 return;
             }
             self.projection.note_caught_up(self.partition, Instant::now());
@@ -143,39 +152,47 @@ impl<'a> PartitionCopier<'a> {
         let _slot = projection.slots.acquire().await;
         let origin = node.feeds.origin()?;
         let mut known = match self.known.take() {
-            Some(known) if known.is_recent() => known,
-            Some(_) => self.fetch_position(&origin).await?,
-            None => {
-                // Reading a position can update the views, which a copy must not do.
-                projection.admit().await?;
+            Some(known) if !known.needs_check(projection) => known,
+            Some(_) => {
+                // A restored database may list other rows.
+                self.retry_at.get_or_insert_with(Instant::now);
                 self.fetch_position(&origin).await?
+            }
+            None => {
+                projection.note_activity();
+                // Reading a position can create tables, which a copy must not do.
+                projection.admit().await?;
+                let known = self.fetch_position(&origin).await?;
+                projection.contacts.notify_one();
+                self.retry_at = Some(Instant::now());
+                known
             }
         };
         let read_at = Instant::now();
-        let (position, slice) = self.read(&mut known).await?;
+        let (mut position, slice) = self.read(&mut known).await?;
         let end = slice.end();
         let has_swept = position.has_swept || end == FeedScanEnd::CaughtUp;
         let sweeps = has_swept && !position.has_swept;
         if sweeps || slice.next != position.in_feed() {
             let walk_key = slice.next.walk_key.to_vec();
-            let next = PassPosition { pass: position.pass, number: slice.next.number, walk_key, has_swept };
-            let mut batch = SinkBatch {
-                origin,
-                partition: partition.0,
-                previous: known.text,
-                next: serde_json::to_string(&next).expect("numbers and booleans are JSON"),
-                pass: position.pass,
+            position = PassPosition { number: slice.next.number, walk_key, has_swept, ..position };
+            let batch = SinkBatch {
                 is_new_to_pass: slice.next.is_walking(),
                 sweep: sweeps.then(|| batch::hash_range(partition, node.router.partitions())),
-                ..SinkBatch::default()
+                ..self.empty_batch(&origin, &position)
             };
             let changes = slice.items.len();
-            batch::fill(&mut batch, slice.items)?;
-            if within(CALL_TIMEOUT, projection.sink.write(&batch)).await? == BatchOutcome::Conflict {
+            if self.write(&mut known, batch, slice.items).await? == BatchOutcome::Conflict {
                 return Ok(NextBatch::AfterInterval);
             }
             projection.note_copied(partition, changes as u64);
-            known = KnownPosition { snapshot: known.snapshot, ..KnownPosition::confirmed(Some(batch.next)) };
+        }
+        // The snapshot of a backlog would be older than the retried rows.
+        if end == FeedScanEnd::CaughtUp && self.is_retry_due() {
+            position.retries += 1;
+            if self.retry_rows(&mut known, self.empty_batch(&origin, &position)).await? == BatchOutcome::Conflict {
+                return Ok(NextBatch::AfterInterval);
+            }
         }
         self.known = Some(known);
         projection.set_status(partition, if has_swept { ProjectionStatus::Current } else { ProjectionStatus::Copying });
@@ -184,6 +201,76 @@ impl<'a> PartitionCopier<'a> {
         }
         projection.note_caught_up(partition, read_at);
         Ok(NextBatch::AfterChange)
+    }
+
+    fn empty_batch(&self, origin: &str, next: &PassPosition) -> SinkBatch {
+        SinkBatch {
+            origin: origin.to_owned(),
+            partition: self.partition.0,
+            next: serde_json::to_string(next).expect("numbers and booleans are JSON"),
+            pass: next.pass,
+            ..SinkBatch::default()
+        }
+    }
+
+    /// Writes `items` after `known`, and advances it. It is invalid after a conflict.
+    async fn write(
+        &mut self,
+        known: &mut KnownPosition,
+        mut batch: SinkBatch,
+        items: Vec<FeedItem>,
+    ) -> Result<BatchOutcome, CopyError> {
+        batch.previous = known.text.take();
+        batch::fill(&mut batch, items)?;
+        self.convert(&mut batch).await;
+        let outcome = within(CALL_TIMEOUT, self.projection.sink.write(&batch)).await?;
+        self.projection.note_activity();
+        // The report must not keep an erased key.
+        let is_report_outdated = match self.retry_at {
+            Some(_) => !batch.erased.is_empty(),
+            None => outcome == BatchOutcome::Partial,
+        };
+        if is_report_outdated {
+            self.retry_at = Some(Instant::now());
+        }
+        known.text = Some(batch.next);
+        known.confirmed_at = Instant::now();
+        Ok(outcome)
+    }
+
+    async fn convert(&self, batch: &mut SinkBatch) {
+        let Some(conversion) = self.projection.sink.conversion() else { return };
+        for ProjectedObject { key, fields } in std::mem::take(&mut batch.objects) {
+            let object = ObjectId { service: self.projection.service.clone(), key };
+            let conversion = Arc::clone(&conversion);
+            match self.node.validator.run_user_code(CodeSite::of_object(&object), move || conversion(&fields)).await {
+                Ok(Some(Some(fields))) => batch.objects.push(ProjectedObject { key: object.key, fields }),
+                _ => batch.unconverted.push(object.key),
+            }
+        }
+    }
+
+    fn is_retry_due(&self) -> bool {
+        self.retry_at.is_some_and(|due| due <= Instant::now())
+    }
+
+    /// Reports the rows that the sink has set aside, and writes their latest state.
+    async fn retry_rows(&mut self, known: &mut KnownPosition, mut batch: SinkBatch) -> Result<BatchOutcome, CopyError> {
+        let Self { node, projection, partition, .. } = *self;
+        let rows = within(CALL_TIMEOUT, projection.sink.refused(partition)).await?;
+        projection.note_refusal(partition, rows.first().map(retry::describe));
+        if rows.is_empty() {
+            self.retry_at = None;
+            return Ok(BatchOutcome::Committed);
+        }
+        let service = projection.service.clone();
+        let items = node.reader.read_local(partition, move |view| retry::look_up(view, &service, rows)).await?;
+        batch.retried = items.iter().map(retry::address).collect();
+        let outcome = self.write(known, batch, items).await?;
+        let is_refused = outcome == BatchOutcome::Partial;
+        self.retry_pause = if is_refused { (self.retry_pause * 2).min(ROW_RETRY_MAX) } else { BATCH_INTERVAL };
+        self.retry_at = Some(Instant::now() + self.retry_pause);
+        Ok(outcome)
     }
 
     async fn fetch_position(&self, origin: &str) -> Result<KnownPosition, SinkError> {
@@ -196,8 +283,9 @@ impl<'a> PartitionCopier<'a> {
     /// Returns the next changes, and the position that they follow. Creates the feed or starts a pass if necessary.
     async fn read(&mut self, known: &mut KnownPosition) -> Result<(PassPosition, FeedSlice), CopyError> {
         let stored = known.text.as_deref();
+        let converter = self.projection.sink.conversion().map(|_| self.node.holds.fingerprint().unwrap_or_default());
         let mut position = match stored {
-            None => PassPosition::new_pass(),
+            None => PassPosition::new_pass(converter),
             Some(_) if stored == self.refused.as_deref() => return Err(CopyError::UnknownPosition),
             Some(text) => serde_json::from_str(text).map_err(|_| CopyError::UnknownPosition)?,
         };
@@ -209,10 +297,14 @@ impl<'a> PartitionCopier<'a> {
             let slice = self.node.feeds.continue_scan(scan, &mut known.snapshot).await?;
             match slice.end() {
                 FeedScanEnd::Missing => self.node.feeds.create_in(service, vec![self.partition]).await?,
-                FeedScanEnd::Expired => position = PassPosition::new_pass(),
+                FeedScanEnd::Expired => position = PassPosition::new_pass(converter),
                 FeedScanEnd::Ahead => {
                     self.refused = stored.map(str::to_owned);
                     return Err(CopyError::UnknownPosition);
+                }
+                _ if position.converter != converter => {
+                    known.snapshot = None;
+                    position = PassPosition::new_pass(converter);
                 }
                 FeedScanEnd::Full | FeedScanEnd::CaughtUp => return Ok((position, slice)),
             }

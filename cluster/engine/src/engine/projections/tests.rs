@@ -223,6 +223,33 @@ fn sink_that_loses_commits_while_idle_receives_them_again() {
 }
 
 #[test]
+fn idle_projection_makes_no_calls_until_a_reset_on_any_node_or_the_next_hour() {
+    with_nodes(3, async |nodes| {
+        let sink = Arc::default();
+        for place in 0..3 {
+            nodes.project(place, "Shelf", &sink).await;
+        }
+        sleep(Duration::from_secs(140)).await;
+        sink.fail(Some("asleep"));
+        let idle = nodes.settled().await;
+        assert_eq!((idle.status, idle.last_error), (ProjectionStatus::Current, None));
+        sink.fail(None);
+        nodes.reset().await.unwrap();
+        nodes.settled().await;
+        assert_eq!(sink.contents().positions.len(), 3);
+    });
+    with_nodes(1, async |nodes| {
+        let sink = Arc::default();
+        nodes.project(0, "Shelf", &sink).await;
+        sleep(Duration::from_secs(70)).await;
+        sink.contents().positions.clear();
+        nodes.0.set_clock(0, Duration::from_secs(3_600));
+        nodes.settled().await;
+        assert_eq!(sink.contents().positions.len(), 3);
+    });
+}
+
+#[test]
 fn sink_of_another_origin_or_a_later_state_stays_unchanged_until_a_reset() {
     for has_other_origin in [true, false] {
         let sink = Arc::default();

@@ -13,6 +13,7 @@ mod live;
 mod players;
 mod projected;
 mod register;
+mod staff;
 mod trouble;
 mod vault;
 
@@ -43,6 +44,7 @@ fn main() -> ExitCode {
             abide_model::codec::become_next();
             register::serve()
         }
+        "staff" => staff::serve(),
         "tallies" => projected::serve_tallies(),
         "trouble" => trouble::serve(),
         "vault" => vault::serve(),
