@@ -24,6 +24,8 @@ pub const SIGN_OUT_RETENTION_MS: u64 = 13 * 60 * 60 * 1000;
 pub const AUDIT_RETENTION_MS: u64 = 90 * 24 * 60 * 60 * 1000;
 /// Maximum number of entries in one [`AuditBatch`].
 pub const AUDIT_BATCH_MAX: usize = 256;
+/// Number of entries in [`AuditBoundsRow::unfinished`]. The end of an older request becomes a second entry.
+pub const AUDIT_UNFINISHED_MAX: usize = 256;
 
 /// Returns the name of the token in a node's `admin-token` file.
 #[must_use]
@@ -66,6 +68,9 @@ pub struct AccessRow {
     /// Counts the session keys since [`crate::level::SESSION_KEY_ROTATION`]. Snapshots may contain a key of generation 0.
     #[prost(uint64, tag = "7")]
     pub key_generation: u64,
+    /// All sessions with an earlier start have ended. Since [`crate::level::SIGN_OUT_EVICTION`].
+    #[prost(uint64, tag = "8")]
+    pub sessions_since: u64,
 }
 
 impl AccessRow {
@@ -78,7 +83,14 @@ impl AccessRow {
     #[must_use]
     pub fn has_ended(&self, session: &EndSession) -> bool {
         let user = self.sign_outs.get(&session.user);
-        user.is_some_and(|user| session.started_at < user.since || user.sessions.contains_key(&session.id))
+        session.started_at < self.earliest_start(session.user)
+            || user.is_some_and(|user| user.sessions.contains_key(&session.id))
+    }
+
+    /// Returns the time before which all sessions of `user` have ended.
+    #[must_use]
+    pub fn earliest_start(&self, user: u64) -> u64 {
+        self.sign_outs.get(&user).map_or(0, |user| user.since).max(self.sessions_since)
     }
 }
 
@@ -174,6 +186,9 @@ pub struct AuditRow {
     pub status: u32,
     #[prost(uint32, tag = "12")]
     pub count: u32,
+    /// In a batch, a random number that links the start of a change to its end. It is not stored in the entry.
+    #[prost(fixed64, optional, tag = "13")]
+    pub request: Option<u64>,
 }
 
 /// The entries of one class have the numbers `first..next`.
@@ -186,6 +201,9 @@ pub struct AuditBoundsRow {
     /// The last [`AuditBatch::id`] of each node.
     #[prost(btree_map = "uint32, fixed64", tag = "3")]
     pub batches: BTreeMap<u32, u64>,
+    /// The numbers of the entries that await their status, by [`AuditRow::request`]. Since [`crate::level::EARLY_AUDIT`].
+    #[prost(btree_map = "fixed64, uint64", tag = "4")]
+    pub unfinished: BTreeMap<u64, u64>,
 }
 
 /// An order of access control. Each is safe to repeat after an unknown outcome.

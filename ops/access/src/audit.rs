@@ -12,6 +12,7 @@ use abide_api::Identity;
 use abide_engine::clock;
 use abide_engine::request::EngineError;
 use abide_model::access::{AUDIT_BATCH_MAX, AccessAction, AuditBatch, AuditClass, AuditRow};
+use abide_model::level;
 
 pub use self::key_path::KeyPath;
 use crate::{Authenticator, secret};
@@ -124,6 +125,22 @@ impl AuditQueue {
 impl Authenticator {
     /// Queues an entry for the audit log.
     pub fn record(&self, event: &AuditEvent<'_>) {
+        self.record_part(event, None);
+    }
+
+    /// Queues the entry of a change that is about to begin, and returns its number for [`Self::record_part`]. Below
+    /// [`level::EARLY_AUDIT`], it queues nothing.
+    #[must_use]
+    pub fn record_early(&self, event: &AuditEvent<'_>) -> Option<u64> {
+        (self.0.engine.cluster().wanted().cluster.features >= u32::from(level::EARLY_AUDIT)).then(|| {
+            let request = u64::from_le_bytes(secret::random());
+            self.record_part(event, Some(request));
+            request
+        })
+    }
+
+    /// Like [`Self::record`], but the second event of a `request` only sets the status of the first.
+    pub fn record_part(&self, event: &AuditEvent<'_>, request: Option<u64>) {
         let row = AuditRow {
             class: event.class.into(),
             name: event.identity.map(|identity| shorten(&identity.name)),
@@ -135,6 +152,7 @@ impl Authenticator {
             path: shorten(event.path),
             detail: event.detail.map(shorten),
             status: event.status.into(),
+            request,
             ..AuditRow::default()
         };
         self.0.audit.classes()[event.class as usize].add(row, clock::wall().0);
@@ -148,6 +166,13 @@ impl Authenticator {
     /// Like [`Authenticator::flush_audit`], and returns whether the entries are stored.
     pub async fn try_flush_audit(&self) -> bool {
         matches!(tokio::time::timeout(FLUSH_TIMEOUT, self.store_audit()).await, Ok(Ok(())))
+    }
+
+    /// Like [`Authenticator::flush_audit`], but returns at once without a quorum, so that an outage delays no diagnosis.
+    pub async fn flush_audit_with_quorum(&self) {
+        if self.0.lease.is_valid() || self.is_alone() {
+            self.flush_audit().await;
+        }
     }
 
     /// Stores the queued entries. Cancelling the future loses none.

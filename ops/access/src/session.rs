@@ -52,7 +52,7 @@ impl Authenticator {
         let hash = secret::hash(&serde_json::json!([identity.issuer, identity.name]).to_string());
         let user = u64::from_le_bytes(*hash.first_chunk().expect("SHA-256 has more than 8 bytes"));
         // The node that set this bound may have a faster clock.
-        let earliest = self.0.engine.cluster().wanted().access.sign_outs.get(&user).map_or(0, |known| known.since);
+        let earliest = self.0.engine.cluster().wanted().access.earliest_start(user);
         UiSessionId { id: u64::from_le_bytes(secret::random()), started_at: clock::system().0.max(earliest), user }
     }
 

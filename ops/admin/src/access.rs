@@ -50,11 +50,11 @@ pub(super) async fn check(State(access): State<Authenticator>, request: Request,
         let message = format!("the body is incomplete or exceeds {BODY_BYTES_MAX} bytes");
         return AdminError::new(StatusCode::PAYLOAD_TOO_LARGE, abide_model::error::TOO_LARGE, message).into_response();
     };
-    record.begin(&rule, &body);
+    record.begin(&rule, &body).await;
     let method = head.method.clone();
     let uri = head.uri.clone();
     let response = next.run(Request::from_parts(head, body.into())).await;
-    record.finish(response.status());
+    record.finish(response.status()).await;
     match identity {
         Some(identity) if rule.is_change() => {
             if !access.try_flush_audit().await {

@@ -12,8 +12,8 @@ use serde_json::value::RawValue;
 
 use super::rule::AccessRule;
 
-/// The status of a request whose client left before the response. The request may have taken effect.
-const CLIENT_CLOSED: u16 = 499;
+/// The status of a request that still runs, or lost its client or its node. The request may have taken effect.
+const NO_RESPONSE: u16 = 499;
 
 /// The fields of request bodies that name the subject of a change, by path prefix. None holds a payload or a secret.
 const SUBJECTS: &[(&str, &[&str])] = &[
@@ -42,6 +42,8 @@ pub(super) struct RequestRecord<'a> {
     query: String,
     detail: Option<String>,
     status: u16,
+    /// Set once the start of a change is recorded.
+    request: Option<u64>,
 }
 
 impl<'a> RequestRecord<'a> {
@@ -59,7 +61,8 @@ impl<'a> RequestRecord<'a> {
             path: abide_access::mask(head.uri.path()),
             query: given.collect::<Vec<_>>().join("&"),
             detail: None,
-            status: CLIENT_CLOSED,
+            status: NO_RESPONSE,
+            request: None,
         }
     }
 
@@ -73,39 +76,63 @@ impl<'a> RequestRecord<'a> {
         self.status = denial.status.as_u16();
     }
 
-    /// Marks the start of the handler.
-    pub(super) fn begin(&mut self, rule: &AccessRule, body: &[u8]) {
+    /// Marks the start of the handler. The entry of a verified change is stored first, so that a crash cannot lose it.
+    pub(super) async fn begin(&mut self, rule: &AccessRule, body: &[u8]) {
         let may_read = self.identity.as_ref().is_some_and(|identity| identity.role.includes(Role::Read));
         if rule.is_change() {
             let is_admin = rule.role == Some(Role::Admin);
             self.class = Some(if is_admin { AuditClass::Administration } else { AuditClass::Operation });
             self.detail = rule.route.and_then(|route| subject(route.path, body));
-            // This line remains if the node dies between the change and its audit entry.
             let by = self.identity.as_ref().map(|identity| identity.name.as_str());
             tracing::info!(method = %self.method, path = self.path, by, "an order begins");
+            if by.is_some() {
+                self.request = self.event(&self.target()).and_then(|event| self.access.record_early(&event));
+                if self.request.is_some() && !self.access.try_flush_audit().await {
+                    tracing::warn!(method = %self.method, path = self.path, by, "an order begins before its audit entry is stored");
+                }
+            }
         } else if may_read && rule.shows_payloads() {
             self.class = Some(AuditClass::Access);
         }
     }
 
-    pub(super) fn finish(mut self, status: StatusCode) {
+    /// Marks the end of the handler. A read waits for its entry before it reveals anything.
+    pub(super) async fn finish(mut self, status: StatusCode) {
         self.status = status.as_u16();
+        let access = self.access;
+        let is_read = self.class == Some(AuditClass::Access);
+        drop(self);
+        if is_read {
+            access.flush_audit_with_quorum().await;
+        }
+    }
+
+    fn target(&self) -> String {
+        if self.query.is_empty() { self.path.clone() } else { format!("{}?{}", self.path, self.query) }
+    }
+
+    fn event<'e>(&'e self, path: &'e str) -> Option<AuditEvent<'e>> {
+        Some(AuditEvent {
+            class: self.class?,
+            identity: self.identity.as_deref(),
+            address: self.address,
+            method: self.method.as_str(),
+            path,
+            detail: self.detail.as_deref(),
+            status: self.status,
+        })
     }
 }
 
 impl Drop for RequestRecord<'_> {
     fn drop(&mut self) {
-        let Some(class) = self.class else { return };
-        let identity = self.identity.as_deref();
-        let detail = self.detail.as_deref();
-        let method = self.method.as_str();
-        let status = self.status;
-        if class <= AuditClass::Operation {
-            let by = identity.map(|identity| identity.name.as_str());
-            tracing::info!(%method, path = self.path, status, by, "an operator's order");
+        let target = self.target();
+        let Some(event) = self.event(&target) else { return };
+        if event.class <= AuditClass::Operation {
+            let by = event.identity.map(|identity| identity.name.as_str());
+            tracing::info!(method = %self.method, path = self.path, status = self.status, by, "an operator's order");
         }
-        let path = if self.query.is_empty() { &self.path } else { &format!("{}?{}", self.path, self.query) };
-        self.access.record(&AuditEvent { class, identity, address: self.address, method, path, detail, status });
+        self.access.record_part(&event, self.request);
     }
 }
 

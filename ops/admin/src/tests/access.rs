@@ -351,6 +351,26 @@ async fn change_whose_client_leaves_is_audited() {
 }
 
 #[tokio::test]
+async fn audit_entry_is_stored_before_its_change_and_before_the_response_of_a_read() {
+    let api = SecuredApi::start().await;
+    let ci = api.token("ci", "operate", "never").await;
+    // Like a restarted node, this one lacks the queue of the first.
+    let restarted = Authenticator::new(&api.0.engine, &Config::default()).unwrap();
+    let stored = async || -> Vec<u16> {
+        restarted.audit(Some("ci"), 10, None).await.unwrap().entries.iter().map(|entry| entry.status).collect()
+    };
+    let holder = api.admin("POST /services/Desk/handlers/wait/invoke", json!({ "key": "a" })).await;
+    let observe = async {
+        while api.admin("GET /invocations", Value::Null).await["invocations"].as_array().unwrap().len() < 2 {}
+        assert_eq!(stored().await, [499]);
+        api.admin(&format!("PATCH /invocations/{}/kill", holder["invocation_id"].as_str().unwrap()), Value::Null).await;
+    };
+    tokio::join!(api.send(&ci, "DELETE /services/Desk/state/a", &Value::Null), observe);
+    api.send(&ci, "GET /schedules/none", &Value::Null).await;
+    assert_eq!(stored().await, [404, 200]);
+}
+
+#[tokio::test]
 async fn token_with_invalid_field_is_refused_with_cause() {
     let api = SecuredApi::start().await;
     api.token(" ci\r\n", "View", "2099-01-01T00:00:00Z").await;

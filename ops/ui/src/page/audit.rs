@@ -44,6 +44,7 @@ fn row(entry: &AuditEntry) -> Markup {
     let (tone, result) = match entry.status {
         200..400 => ("good", "Done"),
         401 | 403 => ("bad", "Denied"),
+        499 => ("warn", "No response"),
         400..500 => ("warn", "Refused"),
         _ => ("warn", "Error"),
     };

@@ -4,13 +4,13 @@
 //! |---|---|
 //! | a repeat of an applied order | done; nothing changes |
 //! | a new token with a name in use, or beyond [`TOKENS_MAX`] | 409 |
-//! | a sign-out of a new user beyond [`SIGNED_OUT_USERS_MAX`] | 409 |
+//! | a sign-out of a new user beyond [`SIGNED_OUT_USERS_MAX`] | done, and the oldest sessions end; 409 below level 14 |
 //! | any order below level 11, or a sign-out or a redaction below level 13 | 409 |
 //! | a rotation of the session key below level 14 | 409 |
 
 use abide_model::access::{
     AccessAction, AccessOrder, AccessRow, CreateToken, EndSession, InstallToken, REVOKED_MAX, SIGN_OUT_RETENTION_MS,
-    SIGNED_OUT_USERS_MAX, SessionKeyRotation, TOKENS_MAX, TokenUses, USER_SIGN_OUTS_MAX, node_token_name,
+    SIGNED_OUT_USERS_MAX, SessionKeyRotation, TOKENS_MAX, TokenUses, USER_SIGN_OUTS_MAX, UserSignOuts, node_token_name,
 };
 use abide_model::effect::Answer;
 use abide_model::id::{Millis, NodeId};
@@ -49,6 +49,10 @@ pub(super) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: AccessOrder) -> Re
         }
         AccessAction::EndSession(session) => match end_session(&mut policy, &session, txn.now()) {
             Ok(changed) => changed,
+            Err(_) if txn.has_level(level::SIGN_OUT_EVICTION) => {
+                evict_user(&mut policy);
+                end_session(&mut policy, &session, txn.now()).is_ok()
+            }
             Err(refusal) => return Ok(refusal),
         },
         AccessAction::RotateKey(_) if !txn.has_level(level::SESSION_KEY_ROTATION) => {
@@ -145,6 +149,15 @@ fn end_session(policy: &mut AccessRow, session: &EndSession, now: Millis) -> Res
         user.since = oldest.saturating_add(1);
     }
     Ok(true)
+}
+
+/// Drops the user whose signed-out sessions are the oldest, and ends all sessions of that age in their place.
+fn evict_user(policy: &mut AccessRow) {
+    let bound = |user: &UserSignOuts| user.sessions.values().map(|at| at.saturating_add(1)).fold(user.since, u64::max);
+    if let Some((since, user)) = policy.sign_outs.iter().map(|(id, user)| (bound(user), *id)).min() {
+        policy.sign_outs.remove(&user);
+        policy.sessions_since = policy.sessions_since.max(since);
+    }
 }
 
 fn name_of<V: View>(txn: &Txn<'_, V>, hash: &[u8]) -> Result<Option<String>, ReadError> {
@@ -290,6 +303,26 @@ pub(super) mod tests {
         assert_eq!(end_session(&mut policy, &of_user(0), Millis(SIGN_OUT_RETENTION_MS)), Ok(true));
         assert_eq!(policy.sign_outs.len(), 2);
         assert!(policy.has_ended(&session(1)));
+    }
+
+    #[test]
+    fn sign_out_of_one_user_too_many_ends_the_oldest_sessions_from_level_14_on() {
+        let of_user = |user| EndSession { user, ..session(user) };
+        let sign_out = |user| order(AccessAction::EndSession(of_user(user)));
+        let last = SIGNED_OUT_USERS_MAX as u64 + 1;
+        let mut world = cluster(1);
+        world.machine.set_version(abide_model::codec::LEVEL_13);
+        for user in 1..last {
+            submit(&mut world, sign_out(user));
+        }
+        assert_eq!(code(unchanged(&mut world, sign_out(last))), 419);
+
+        world.machine.set_version(level::SIGN_OUT_EVICTION);
+        submit(&mut world, sign_out(last));
+        let policy = world.rows.row::<AccessPolicy>(&()).unwrap();
+        assert_eq!(policy.sign_outs.len(), SIGNED_OUT_USERS_MAX);
+        assert!((1..=last).all(|user| policy.has_ended(&of_user(user))));
+        assert!(!policy.has_ended(&EndSession { user: 0, ..session(2) }));
     }
 
     #[test]

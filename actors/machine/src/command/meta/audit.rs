@@ -1,6 +1,10 @@
 //! Appends to the audit log, and drops the entries that have expired or exceed the capacity of their class.
 
-use abide_model::access::{AUDIT_BATCH_MAX, AUDIT_RETENTION_MS, AuditBatch, AuditClass, AuditRedactions, AuditRow};
+use abide_model::access::{
+    AUDIT_BATCH_MAX, AUDIT_RETENTION_MS, AUDIT_UNFINISHED_MAX, AuditBatch, AuditBoundsRow, AuditClass, AuditRedactions,
+    AuditRow,
+};
+use abide_model::level;
 use abide_model::table::{AuditBounds, AuditEntries};
 use abide_model::view::{ReadError, View};
 
@@ -18,8 +22,7 @@ pub(super) fn append<V: View>(txn: &mut Txn<'_, V>, batch: &AuditBatch) -> Resul
         }
         let mut bounds = before.clone();
         for entry in batch.entries.iter().take(AUDIT_BATCH_MAX).filter(|entry| entry.class() == class) {
-            txn.insert::<AuditEntries>(&(class, bounds.next), entry);
-            bounds.next += 1;
+            store(txn, &mut bounds, entry)?;
             bounds.batches.insert(batch.node, batch.id);
         }
         for _ in 0..DROPPED_MAX {
@@ -36,6 +39,28 @@ pub(super) fn append<V: View>(txn: &mut Txn<'_, V>, batch: &AuditBatch) -> Resul
             txn.put::<AuditBounds>(&class, &bounds);
         }
     }
+    Ok(())
+}
+
+/// Appends an entry, or completes the one from the start of its request.
+fn store<V: View>(txn: &mut Txn<'_, V>, bounds: &mut AuditBoundsRow, entry: &AuditRow) -> Result<(), ReadError> {
+    if let Some(request) = entry.request.filter(|_| txn.has_level(level::EARLY_AUDIT)) {
+        if let Some(number) = bounds.unfinished.remove(&request) {
+            let key = (entry.class(), number);
+            // An erasure may have redacted the stored texts meanwhile.
+            if let Some(row) = txn.get::<AuditEntries>(&key)? {
+                txn.put::<AuditEntries>(&key, &AuditRow { status: entry.status, ..row });
+            }
+            return Ok(());
+        }
+        if bounds.unfinished.len() >= AUDIT_UNFINISHED_MAX {
+            let oldest = bounds.unfinished.values().copied().min();
+            bounds.unfinished.retain(|_, number| Some(*number) != oldest);
+        }
+        bounds.unfinished.insert(request, bounds.next);
+    }
+    txn.insert::<AuditEntries>(&(entry.class(), bounds.next), &AuditRow { request: None, ..entry.clone() });
+    bounds.next += 1;
     Ok(())
 }
 
@@ -73,6 +98,21 @@ mod tests {
         }
         let rows = world.rows.all::<AuditEntries>();
         assert_eq!((rows[0].0, rows.len() as u64), ((AuditClass::Operation, 0), 1 + AuditClass::Anonymous.capacity()));
+    }
+
+    #[test]
+    fn end_of_a_request_sets_only_the_status_of_a_recent_start() {
+        let batch = |id, entries| order(AccessAction::Audit(AuditBatch { node: 1, id, now: 0, entries }));
+        let start = |request| AuditRow { request: Some(request), status: 499, ..AuditRow::default() };
+        let end = |request| AuditRow { status: 200, path: "/x".into(), ..start(request) };
+        let last = AUDIT_UNFINISHED_MAX as u64;
+        let mut world = cluster(1);
+        submit(&mut world, batch(1, (0..last).map(start).collect()));
+        submit(&mut world, batch(2, vec![start(last), end(last), end(1), end(0)]));
+        let rows = world.rows.all::<AuditEntries>();
+        let ended = rows.iter().filter(|(_, row)| row.status == 200);
+        let ended: Vec<_> = ended.map(|((_, number), row)| (*number, row.path.as_str())).collect();
+        assert_eq!(ended, [(1, ""), (last, ""), (last + 1, "/x")]);
     }
 
     #[test]
