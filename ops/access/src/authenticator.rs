@@ -1,13 +1,14 @@
 //! Turns the credential of a request into an identity.
 
-use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard};
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
 use abide_api::Identity;
 use abide_engine::clock;
 use abide_engine::config::Config;
 use abide_engine::engine::Engine;
-use abide_model::access::{TokenRow, node_token_name};
+use abide_model::access::{TOKENS_MAX, TokenRow, node_token_name};
 
 use crate::Denial;
 use crate::audit::AuditQueue;
@@ -42,6 +43,8 @@ pub(crate) struct AuthenticatorInner {
     pub(crate) sign_outs: LocalSignOuts,
     pub(crate) masked_names: Vec<String>,
     jwt: Option<JwtVerifier>,
+    /// The names of tokens that a JWT has also had.
+    namesakes: Mutex<BTreeSet<String>>,
 }
 
 impl Authenticator {
@@ -61,6 +64,7 @@ impl Authenticator {
             sign_outs: LocalSignOuts::default(),
             masked_names: config.auth().masked_names.clone(),
             jwt: JwtVerifier::new(&config.auth().jwt)?,
+            namesakes: Mutex::default(),
         })))
     }
 
@@ -113,10 +117,25 @@ impl Authenticator {
             let jwt = self.jwt().ok_or_else(|| Denial::unauthenticated("invalid token: tokens start with `abd_`"))?;
             return match jwt.cached(credential) {
                 Some(identity) => Ok(Some(identity)),
-                None => Ok(Some(Box::pin(jwt.verify(credential)).await?)),
+                None => Ok(Some(Box::pin(self.verify_jwt(jwt, credential)).await?)),
             };
         }
         self.verify_hash(secret::hash(credential), needs_quorum).await.map(Some)
+    }
+
+    /// One person may have a token and a JWT, so a shared name gets a warning instead of a refusal.
+    async fn verify_jwt(&self, jwt: &JwtVerifier, credential: &str) -> Result<Arc<Identity>, JwtError> {
+        let identity = jwt.verify(credential).await?;
+        if self.0.engine.cluster().is_namesake_of_token(&identity) {
+            let mut known = self.0.namesakes.lock().unwrap_or_else(PoisonError::into_inner);
+            if known.len() < TOKENS_MAX && known.insert(identity.name.clone()) {
+                tracing::warn!(
+                    caller = identity.name,
+                    "a JWT has the name of a token, so `caller()` confuses them; replace the token, or check `issuer()`"
+                );
+            }
+        }
+        Ok(identity)
     }
 
     /// Verifies one of the cluster's own tokens.

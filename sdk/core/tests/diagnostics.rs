@@ -54,6 +54,25 @@ fn decoding_error_quotes_its_value_only_in_a_check() {
 }
 
 #[test]
+fn moved_flattened_and_derived_fields_lose_only_their_own_defaults() {
+    let mut defaults = abide::__private::default_fields(&*basket()).unwrap();
+    let mut layout = basket().instantiate(&defaults).unwrap().layout();
+    assert_eq!(layout.doubted_defaults(&defaults, abide::__private::MOVES, br#"{"total":"amount"}"#), ["total"]);
+
+    layout.is_complete = false;
+    defaults.extend(stored("gross", "0"));
+    assert_eq!(layout.doubted_defaults(&defaults, "unknown", b"1"), ["gross"]);
+    assert!(layout.doubted_defaults(&defaults, "total", b"1").is_empty());
+
+    layout.migrate = Some(|fields| {
+        if let Some(total) = fields.get("total").cloned() {
+            fields.entry("gross".to_owned()).or_insert(total);
+        }
+    });
+    assert_eq!(Vec::from_iter(layout.derived_fields(&defaults)), ["gross"]);
+}
+
+#[test]
 fn defaults_are_uncertain_only_if_a_conversion_may_apply() {
     let defaults = abide::__private::default_fields(&*basket()).unwrap();
     let mut layout = basket().instantiate(&defaults).unwrap().layout();

@@ -5,6 +5,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use abide_api::{Identity, Role};
 use abide_model::access::AccessRow;
 
 use super::Cluster;
@@ -43,6 +44,12 @@ impl Cluster {
     /// Returns whether requests to this node need a token.
     pub fn requires_tokens(&self) -> bool {
         self.has_tokens_configured() || self.tokens_required_version() > 0
+    }
+
+    /// Returns whether `identity` stems from a JWT and has the name of a token that may call handlers.
+    pub fn is_namesake_of_token(&self, identity: &Identity) -> bool {
+        let role = || self.wanted().tokens.get(&identity.name)?.role.parse::<Role>().ok();
+        identity.issuer.is_some() && role().is_some_and(|role| role.includes(Role::Invoke))
     }
 
     /// Returns the version of the access policy if it requires tokens, and otherwise 0.

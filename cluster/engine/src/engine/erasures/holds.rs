@@ -2,11 +2,12 @@
 //!
 //! Every replica of a key's partition does this, so the loss of a node loses no removal. It waits for that partition's
 //! share of the erasure, because an earlier release would start the held work.
+//! All replicas may stop first, so the partition that started the erasure repeats the removal before its audit entry.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use abide_model::erasure::KeySelection;
+use abide_model::erasure::{ErasureId, KeySelection, UnauditedRow};
 use abide_model::hold::{ErasedKeys, HoldScope};
 use abide_model::id::{PartitionId, PartitionKey};
 use abide_model::view::View as _;
@@ -68,6 +69,20 @@ impl Erasures {
                 self.holds.erase(ErasedKeys { keys: KeySelection::key(&share.keys.service, key), at }).await?;
             }
             backlog.finish(&share);
+        }
+        Ok(())
+    }
+
+    /// Clears the holds that predate these erasures. It waits for the end of an erasure only if a hold names its keys.
+    pub(super) async fn clear_holds_of(&self, erasures: &[(ErasureId, UnauditedRow)]) -> Result<(), EngineError> {
+        for KeyRecord { scope, since } in self.key_records().await? {
+            for (id, row) in erasures {
+                let at = id.started_at().0.saturating_sub(clock::ahead());
+                if since <= at && row.covers(*id, &scope.service, &scope.key) {
+                    self.wait(*id).await?;
+                    self.holds.erase(ErasedKeys { keys: KeySelection::key(&scope.service, &scope.key), at }).await?;
+                }
+            }
         }
         Ok(())
     }

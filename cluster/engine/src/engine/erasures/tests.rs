@@ -1,3 +1,4 @@
+use abide_model::hold::HoldScope;
 use abide_model::table::{AuditEntries, UnauditedErasures};
 
 use super::*;
@@ -58,5 +59,26 @@ async fn erasure_clears_the_memory_and_is_audited_without_its_key() {
     let entries = engine.access().read_meta(all::<AuditEntries>).await.unwrap();
     let details: Vec<_> = entries.iter().map(|entry| (entry.path.as_str(), entry.detail.clone().unwrap())).collect();
     assert_eq!(details, [("/services/Counter", format!("erasure {id} of a key, started by an operator"))]);
+    headless.stop().unwrap();
+}
+
+#[tokio::test]
+async fn holds_of_erased_keys_end_without_the_backlog_in_memory() {
+    let headless = Headless::founded(Registry::builder().bind::<Counter>().build()).await;
+    let erasures = headless.engine.erasures();
+    while !headless.engine.access().can_rotate_key() {
+        sleep(POLL_MIN).await;
+    }
+    for key in ["ada", "adam", "bob.1", "bobé"] {
+        erasures.holds.pause(HoldScope::parse(&format!("Counter/{key}/*")).unwrap(), String::new()).await.unwrap();
+    }
+    for keys in [KeySelection::key("Counter", "ada"), KeySelection::prefix("Counter", "bob.")] {
+        erasures.wait(erasures.start(keys).await.unwrap()).await.unwrap();
+    }
+    for partition in erasures.partitions() {
+        erasures.audit_partition(partition).await.unwrap();
+    }
+    let held: Vec<_> = erasures.holds.list().into_iter().map(|hold| hold.scope.key).collect();
+    assert_eq!(held, ["adam", "bobé"]);
     headless.stop().unwrap();
 }
