@@ -695,7 +695,7 @@ impl OutboxMessage {
             OutboxBody::Attach(attach) | OutboxBody::Peek(attach) => &attach.target,
             OutboxBody::Permit(permit) => return permit.partition_key(),
             OutboxBody::Erase(message) => return Some(PartitionKey(message.to)),
-            OutboxBody::Claim(claim) => return Some(claim.value.partition_key()),
+            OutboxBody::Claim(claim) => return Some(claim.receiver()),
         };
         InvocationId::from_bytes(id).map(|id| id.partition_key)
     }

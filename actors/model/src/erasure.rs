@@ -12,9 +12,13 @@ use prost::Message;
 use crate::base62;
 use crate::command::{Response, Target};
 use crate::error::{ERASED, INVALID_REQUEST, TOO_LARGE, UNSUPPORTED};
+use crate::feed::key_digest;
 use crate::id::{Millis, ParseIdError, PartitionKey};
 use crate::limits::{NAME_BYTES_MAX, SizeLimits};
 use crate::protocol::Failure;
+use crate::raw::RowKey;
+use crate::table::Table;
+use crate::table::key::KeyWriter;
 
 /// Maximum erasures that one invocation starts. Each is a message to every partition.
 pub const ERASURES_PER_INVOCATION_MAX: usize = 100;
@@ -106,6 +110,19 @@ impl KeySelection {
     #[must_use]
     pub fn partition_key(&self) -> Option<PartitionKey> {
         (!self.is_prefix).then(|| PartitionKey::of(&self.key))
+    }
+
+    /// Returns the rows of these keys in a table whose keys start with a service and a key.
+    #[must_use]
+    pub fn bounds<T: Table>(&self) -> (RowKey, RowKey) {
+        let mut prefix = KeyWriter::new(T::TAG);
+        prefix.text(&self.service);
+        if self.is_prefix {
+            prefix.text_start(&self.key);
+        } else {
+            prefix.text(&self.key);
+        }
+        prefix.prefix_bounds()
     }
 
     /// Returns the reason why these keys cannot be erased, if there is one.
@@ -249,6 +266,10 @@ pub struct ErasureOrder {
     /// Binary ids of the erasures that the audit log now has.
     #[prost(bytes = "bytes", repeated, tag = "2")]
     pub audited: Vec<Bytes>,
+    /// Binary ids of postponed transactions to erase, because an operator is about to erase the key of a later part.
+    /// Since [`crate::level::POSTPONED_TURNS`].
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub postponed: Vec<Bytes>,
 }
 
 /// The part of the data that an erasure is removing. The numbers are persisted, and the phases run in this order.
@@ -368,6 +389,37 @@ pub struct UnauditedRow {
     /// The handler that started it, as `Service/handler`; empty for an operator.
     #[prost(string, tag = "3")]
     pub handler: String,
+    /// Finds the holds of the erased keys after a restart. Since [`crate::level::HOLDS`].
+    #[prost(message, optional, tag = "4")]
+    pub digest: Option<SelectionDigest>,
+}
+
+impl UnauditedRow {
+    /// Returns whether the erasure `id` of this row selected a key.
+    #[must_use]
+    pub fn covers(&self, id: ErasureId, service: &str, key: &str) -> bool {
+        let Some(digest) = self.digest.as_ref().filter(|_| self.service == service) else { return false };
+        let length = usize::try_from(digest.length).unwrap_or(usize::MAX);
+        let selected = if self.is_prefix { key.get(..length) } else { Some(key) };
+        selected.is_some_and(|selected| SelectionDigest::new(id, selected) == *digest)
+    }
+}
+
+/// Recognises the key or prefix of an erasure without naming it.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct SelectionDigest {
+    /// In bytes.
+    #[prost(uint64, tag = "1")]
+    length: u64,
+    #[prost(bytes = "vec", tag = "2")]
+    hash: Vec<u8>,
+}
+
+impl SelectionDigest {
+    #[must_use]
+    pub fn new(id: ErasureId, key: &str) -> Self {
+        Self { length: key.len() as u64, hash: key_digest(&format!("{id}{key}")).into() }
+    }
 }
 
 #[cfg(test)]

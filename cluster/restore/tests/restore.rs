@@ -642,7 +642,7 @@ fn partitions_at(stage: ErasureStage) -> [Partition<MemState>; 2] {
 fn start_erasure(partitions: &mut [Partition<MemState>]) {
     let keys = KeySelection::prefix("Customer", "ada");
     let start = Some(Erasure { id: ErasureId::new(NOW, 1).to_bytes(), keys, started_by: Bytes::new() });
-    propose(partitions, P0, Body::Erasure(Box::new(ErasureOrder { start, audited: Vec::new() })));
+    propose(partitions, P0, Body::Erasure(Box::new(ErasureOrder { start, ..ErasureOrder::default() })));
 }
 
 async fn save_at(repository: &Repository, id: PartitionId, stage: ErasureStage) {

@@ -386,6 +386,10 @@ impl<T: Handlers> Executable for Executor<T> {
         T::__indexes().unwrap_or_default()
     }
 
+    fn has_migrate(&self) -> bool {
+        T::__LAYOUT.migrate.is_some()
+    }
+
     fn warnings(&self) -> Vec<String> {
         crate::retry::reset_options(&self.descriptor, T::__RETRY_TEXTS)
     }

@@ -193,6 +193,12 @@ pub trait Executable: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Returns whether the type has the option `migrate`.
+    #[doc(hidden)]
+    fn has_migrate(&self) -> bool {
+        false
+    }
+
     /// Describes the options that are probably mistakes. A node logs them at its start.
     #[doc(hidden)]
     fn warnings(&self) -> Vec<String> {

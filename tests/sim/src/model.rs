@@ -164,6 +164,8 @@ pub(crate) struct InvocationModel {
     has_written_entries: bool,
     /// The requests of the later parts of its transaction.
     later: Vec<Invoke>,
+    /// The send that runs if this call ends at an obstacle.
+    standby: Option<Box<Invoke>>,
 }
 
 #[derive(Clone, Debug)]
@@ -179,6 +181,7 @@ pub(crate) struct ResultModel {
     attempt: u32,
     version: String,
     terms: ModelOptions,
+    was_obstructed: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -265,7 +268,7 @@ impl PartitionModel {
             Some(Body::OutboxAck(ack)) => self.outbox.retain(|(to, seq), _| *to != ack.by || *seq > ack.up_to),
             Some(Body::Letter(order)) => self.letter_order(&order),
             Some(Body::Schedule(order)) => return self.schedule_order(*order),
-            Some(Body::Erasure(order)) => self.order_erasure(order.start),
+            Some(Body::Erasure(order)) => self.order_erasure(*order),
             Some(Body::Index(order)) => self.unique.order(&order),
             Some(Body::Meta(_) | Body::Feed(_)) | None => {}
         }
@@ -328,8 +331,8 @@ impl PartitionModel {
         if invoke.target.as_ref().is_some_and(|target| self.repeats_erased(id, target)) {
             return true;
         }
-        if let Some(transaction) = self.invocations.get_mut(&id).filter(|inv| inv.target.part.is_some()) {
-            transaction.terms.one_way |= invoke.one_way;
+        if invoke.one_way {
+            self.join_send(id, invoke);
         }
         let there = self.invocations.contains_key(&id) || self.kept.contains_key(&id);
         let run = invoke.target.as_ref().is_some_and(is_run);
@@ -392,6 +395,7 @@ impl PartitionModel {
             claims: Vec::new(),
             has_written_entries: false,
             later: invoke.parts.clone(),
+            standby: None,
         };
         self.invocations.insert(id, inv);
     }

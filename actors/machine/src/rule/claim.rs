@@ -1,9 +1,9 @@
-//! Stores the claims on unique values, in the partition of each value. A request never waits.
+//! Stores the claims on unique values, in the partition of each value. A request never waits for a rival.
 //!
 //! This partition needs no definition of the index, so claims hold from the first turn of new code on.
 
 use abide_model::command::{OutboxBody, Outcome, Response, Sink};
-use abide_model::id::{InvocationId, ObjectId};
+use abide_model::id::{InvocationId, ObjectId, PartitionKey};
 use abide_model::index::claim::{ClaimAction, ClaimMessage, ClaimRow, UniqueValue};
 use abide_model::level;
 use abide_model::protocol::Failure;
@@ -28,7 +28,8 @@ pub(crate) fn reserve<V: View>(
     let action = ClaimAction::Reserve.into();
     let is_named = txn.has_level(level::POSTPONED_TURNS);
     let reserved_by = if is_named { Bytes::copy_from_slice(&transaction.to_bytes()) } else { Bytes::new() };
-    let message = ClaimMessage { action, value, holder: object.key.clone(), sink: Some(sink), reserved_by };
+    let message =
+        ClaimMessage { action, value, holder: object.key.clone(), sink: Some(sink), reserved_by, rival_key: 0 };
     route::send(txn, OutboxBody::Claim(Box::new(message)))
 }
 
@@ -44,22 +45,31 @@ pub(crate) fn send<V: View>(
     route::send(txn, OutboxBody::Claim(Box::new(message)))
 }
 
-pub(crate) fn take<V: View>(txn: &mut Txn<'_, V>, message: ClaimMessage) -> Result<(), ReadError> {
+pub(crate) fn take<V: View>(txn: &mut Txn<'_, V>, mut message: ClaimMessage) -> Result<(), ReadError> {
     let action = message.action();
-    let ClaimMessage { value, holder, sink, reserved_by, .. } = message;
-    let claim = (value, holder);
-    let (from, to) = value.bounds();
+    if action == ClaimAction::Flush {
+        message.set_action(ClaimAction::Recheck);
+        return route::send(txn, OutboxBody::Claim(Box::new(message)));
+    }
+    let (from, to) = message.value.bounds();
     let mut rivals = txn.first_keys::<Claims>(&from, &to, HOLDERS_READ)?;
-    rivals.retain(|other| *other != claim);
-    let others = rivals.len();
+    rivals.retain(|(_, holder)| *holder != message.holder);
+    // A recheck stores nothing, because its turn may have ended and released the value meanwhile.
+    if action != ClaimAction::Recheck {
+        store(txn, &message, rivals.len())?;
+    }
+    if message.sink.is_none() { Ok(()) } else { respond(txn, message, &rivals) }
+}
+
+/// Adds or removes the claim of `message`, beside those of `others` objects.
+fn store<V: View>(txn: &mut Txn<'_, V>, message: &ClaimMessage, others: usize) -> Result<(), ReadError> {
+    let ClaimMessage { value, holder, reserved_by, .. } = message.clone();
+    let claim = (value, holder);
     let row = ClaimRow { reserved_by };
     let stored = txn.get::<Claims>(&claim)?;
     let had_claim = stored.is_some();
-    let has_claim = match action {
-        ClaimAction::Reserve => others == 0,
-        ClaimAction::Record => true,
-        ClaimAction::Release => false,
-    };
+    let action = message.action();
+    let has_claim = action == ClaimAction::Record || (action == ClaimAction::Reserve && others == 0);
     if has_claim && !had_claim {
         txn.insert::<Claims>(&claim, &row);
         if others == 1 {
@@ -73,18 +83,37 @@ pub(crate) fn take<V: View>(txn: &mut Txn<'_, V>, message: ClaimMessage) -> Resu
     } else if stored.is_some_and(|stored| stored != row) {
         txn.put::<Claims>(&claim, &row);
     }
-    if sink.is_none() {
-        return Ok(());
-    }
-    let outcome =
-        if has_claim { Outcome::success(Bytes::new()) } else { Outcome::failure(refusal(txn, &row, &rivals)?) };
-    route::send(txn, OutboxBody::Response(Response { sink, outcome: Some(outcome), callee: Bytes::new() }))
+    Ok(())
 }
 
-/// Returns a failure without a message, because only the turn knows the field.
-fn refusal<V: View>(txn: &Txn<'_, V>, own: &ClaimRow, rivals: &[(UniqueValue, String)]) -> Result<Failure, ReadError> {
-    let [rival] = rivals else { return Ok(Failure::default()) };
-    // Two parts of one transaction would meet again at every try.
-    let may_fail = txn.get::<Claims>(rival)?.is_some_and(|rival| !rival.reserved_by.is_empty() && rival != *own);
-    Ok(if may_fail { Obstacle::Reservation.mark(Failure::default()) } else { Failure::default() })
+/// Responds to a reservation. A failure has no message, because only the turn knows the field.
+fn respond<V: View>(
+    txn: &mut Txn<'_, V>,
+    mut message: ClaimMessage,
+    rivals: &[(UniqueValue, String)],
+) -> Result<(), ReadError> {
+    let is_recheck = message.action() == ClaimAction::Recheck;
+    let refusal = Failure::default();
+    let outcome = match rivals {
+        [] if is_recheck => Outcome::failure(Obstacle::Release.mark(refusal)),
+        [] => Outcome::success(Bytes::new()),
+        [rival @ (_, key)] => {
+            let ClaimRow { reserved_by } = txn.get::<Claims>(rival)?.unwrap_or_default();
+            let is_stored = reserved_by.is_empty();
+            // A request names its transaction only from `level::POSTPONED_TURNS` on.
+            if is_stored && !is_recheck && !message.reserved_by.is_empty() {
+                message.set_action(ClaimAction::Flush);
+                message.rival_key = PartitionKey::of(key).0;
+                return route::send(txn, OutboxBody::Claim(Box::new(message)));
+            }
+            // Two parts of one transaction would meet again at every try.
+            let is_final = is_stored || reserved_by == message.reserved_by;
+            Outcome::failure(if is_final { refusal } else { Obstacle::Reservation.mark(refusal) })
+        }
+        _ => Outcome::failure(refusal),
+    };
+    route::send(
+        txn,
+        OutboxBody::Response(Response { sink: message.sink, outcome: Some(outcome), callee: Bytes::new() }),
+    )
 }

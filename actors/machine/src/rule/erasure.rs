@@ -28,7 +28,7 @@ use abide_model::command::{OutboxBody, Outcome, Target, Verb};
 use abide_model::effect::{Answer, Effect};
 use abide_model::erasure::{
     ActiveErasureRow, ErasedCounts, Erasure, ErasureId, ErasureMessage, ErasureOrder, ErasureRow, HeldRow,
-    KeySelection, UnauditedRow, erased,
+    KeySelection, SelectionDigest, UnauditedRow, erased,
 };
 use abide_model::error::MAILBOX_FULL;
 use abide_model::id::{InvocationId, ObjectId, PartitionId};
@@ -60,6 +60,11 @@ pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: ErasureOrder) -> R
             broadcast(txn, &erasure)?;
         }
     }
+    for id in order.postponed.iter().filter_map(|id| InvocationId::from_bytes(id)) {
+        if let Some(row) = txn.get::<Invocations>(&id)? {
+            erase_invocation(txn, id, &row)?;
+        }
+    }
     for id in order.audited.iter().filter_map(|id| ErasureId::from_bytes(id)) {
         txn.delete::<UnauditedErasures>(&id);
     }
@@ -88,7 +93,8 @@ pub(crate) fn start_for_handler<V: View>(
 }
 
 fn record_for_audit<V: View>(txn: &mut Txn<'_, V>, id: ErasureId, keys: &KeySelection, handler: String) {
-    let facts = UnauditedRow { service: keys.service.clone(), is_prefix: keys.is_prefix, handler };
+    let digest = txn.has_level(level::HOLDS).then(|| SelectionDigest::new(id, &keys.key));
+    let facts = UnauditedRow { service: keys.service.clone(), is_prefix: keys.is_prefix, handler, digest };
     txn.put::<UnauditedErasures>(&id, &facts);
 }
 
@@ -155,6 +161,11 @@ pub(crate) fn is_active<V: View>(txn: &Txn<'_, V>, target: &Target) -> bool {
 /// Returns the refusal of an order that would repeat an invocation of `target` with its old input.
 pub(crate) fn refuse_copy<V: View>(txn: &Txn<'_, V>, target: &Target) -> Option<Answer> {
     is_active(txn, target).then(|| refusal::conflict("the key of the invocation is being erased"))
+}
+
+/// Returns whether an unfinished erasure will remove the invocation.
+pub(crate) fn is_covered<V: View>(txn: &Txn<'_, V>, row: &InvocationRow) -> bool {
+    covering(txn, row).or_else(|| covering_later_part(txn, row)).is_some()
 }
 
 /// Returns the erasure that will remove the invocation.

@@ -158,10 +158,6 @@ fn lasting_holder<V: View>(txn: &Txn<'_, V>, row: &InvocationRow) -> Result<Opti
 
 /// Fails a part that still lacks its key at its deadline. A prepared part has its key, so this never ends one.
 pub(crate) fn end_wait<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &InvocationRow) -> Result<(), ReadError> {
-    // A send has joined the call that set this deadline.
-    if row.one_way && of(row).is_some_and(PartLink::is_first) && txn.has_level(level::POSTPONED_TURNS) {
-        return Ok(());
-    }
     match holder(txn, row)? {
         Some(holder) if holder == id => Ok(()),
         holder => give_up(txn, id, row, holder.filter(|_| row.mailbox_seq.is_some()), Obstacle::BusyKey),
@@ -179,7 +175,9 @@ fn give_up<V: View>(
         holder.map_or_else(|| "it is being erased".to_owned(), |holder| format!("invocation {holder} holds it"));
     let text = format!("the key was not free within {PART_WAIT_MS} ms, because {cause}; nothing was changed");
     let outcome = Outcome::failure(Failure::coded(409, KEY_BUSY, text));
-    postpone::or_complete(txn, id, row, outcome, postponable(row).map(|_| obstacle))
+    let is_first = of(row).is_some_and(PartLink::is_first);
+    let is_reported = if is_first { txn.has_level(level::POSTPONED_TURNS) } else { postponable(row).is_some() };
+    postpone::or_complete(txn, id, row, outcome, is_reported.then_some(obstacle))
 }
 
 /// Returns the failure of a part whose outcome cannot travel to its predecessor.

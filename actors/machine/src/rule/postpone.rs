@@ -4,14 +4,14 @@
 //! |---|---|---|
 //! | a busy key, missing code, a rival's reservation | tries again | fails |
 //! | a held key | tries again | tries again for [`PART_WAIT_MS`], and then fails |
-//! | the build of a unique index | tries again | tries again |
+//! | the build of a unique index, the release of a value | tries again | tries again |
 //!
 //! A later part ends, and passes the obstacle to its predecessor. The first part backs off outside of its mailbox, so
 //! a postponed transaction holds no key. Any other turn keeps its key, so the requests of its object keep their order.
 
 use std::ops::RangeInclusive;
 
-use abide_model::command::{Invoke, Next, Outcome, OutcomeKind, Priority, Target};
+use abide_model::command::{Next, Outcome, OutcomeKind, Priority, Target};
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, Millis};
 use abide_model::level;
@@ -23,7 +23,7 @@ use abide_model::transaction::{Obstacle, PartAddress};
 use abide_model::view::{ReadError, View};
 
 use super::complete::{self, EndCause, Record};
-use super::{cycle, erasure, mailbox, part, prepared, start, trace};
+use super::{cycle, erasure, mailbox, part, prepared, refused, start, trace};
 use crate::txn::Txn;
 
 /// The pauses of a sent transaction, in ms. They double with each try, and are long because thousands can wait.
@@ -65,17 +65,11 @@ pub(crate) fn or_complete<V: View>(
                 adjust_patience(txn, &mut row, failure, obstacle)?;
             }
             return back_off(txn, id, row, failure, due);
+        } else {
+            return refused::end_obstructed(txn, id, row, outcome);
         }
     }
     complete::complete(txn, id, row, outcome, EndCause::Flow, Record::Retained)
-}
-
-/// Turns a called transaction into a sent one if `duplicate` is a send, because its sender would not see a failure.
-pub(crate) fn join<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut InvocationRow, duplicate: &Invoke) {
-    if duplicate.one_way && !row.one_way && part::of(row).is_some() && txn.has_level(level::POSTPONED_TURNS) {
-        row.one_way = true;
-        txn.put::<Invocations>(&id, row);
-    }
 }
 
 /// Extends a failure that names the key's holder, if that holder awaits the transaction.
@@ -88,7 +82,7 @@ fn explain_deadlock(row: &InvocationRow, failure: &mut Failure) {
     }
 }
 
-fn is_sent(row: &InvocationRow) -> bool {
+pub(crate) fn is_sent(row: &InvocationRow) -> bool {
     row.one_way || !row.schedule.is_empty()
 }
 
@@ -107,7 +101,7 @@ fn next_try<V: View>(
     // Rivals would otherwise meet again at every try.
     let jitter = u64::try_from(id.unique % u128::from(pause / 2)).unwrap_or_default();
     let due = now.plus(pause - jitter);
-    if is_sent(row) || obstacle == Obstacle::IndexBuild {
+    if is_sent(row) || matches!(obstacle, Obstacle::IndexBuild | Obstacle::Release) {
         return Ok(Some(due));
     }
     let deadline = history.map_or(now, |history| Millis(history.since())).plus(PART_WAIT_MS);
@@ -168,6 +162,10 @@ fn back_off<V: View>(
         // The later parts have ended, so an erasure of their keys needs another way to find the transaction.
         erasure::results::list(txn, id, target);
     }
+    // A queued turn runs without a start, so its first try has no number yet.
+    if row.attempt == 0 {
+        start::count_attempt(txn, &mut row);
+    }
     let next = Next::RetryAfter(due.0 - txn.now().0);
     start::remember_failure(txn, id, &mut row, Some(failure.clone()), Some(next))?;
     row.last_failure = Some(failure.clone());
@@ -192,6 +190,7 @@ pub(crate) fn retry<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut I
         start::start(txn, id, row);
         return Ok(());
     }
+    start::count_attempt(txn, row);
     // Its own deadline and the patience of its rivals count from this try.
     row.started_at = txn.now().0;
     row.modified_at = txn.now().0;

@@ -26,7 +26,7 @@ fn selections() -> [KeySelection; 3] {
 
 fn erase(number: usize, keys: KeySelection) -> Body {
     let start = Some(Erasure { id: ErasureId(number as u128).to_bytes(), keys, started_by: Bytes::new() });
-    Body::Erasure(Box::new(ErasureOrder { start, audited: Vec::new() }))
+    Body::Erasure(Box::new(ErasureOrder { start, ..ErasureOrder::default() }))
 }
 
 /// Adds an index, whose rows [`World::apply`] then compares with the objects.

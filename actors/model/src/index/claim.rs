@@ -107,6 +107,11 @@ pub enum ClaimAction {
     /// Adds the claim of a stored value, even beside others.
     Record = 1,
     Release = 2,
+    /// Takes a refused reservation to the rival's partition, which returns it as a [`Self::Recheck`]. That message
+    /// follows any release that the rival has committed. Since [`crate::level::POSTPONED_TURNS`].
+    Flush = 3,
+    /// Responds to the sink with the refusal, or with an obstacle if the rival's claim is gone.
+    Recheck = 4,
 }
 
 /// A message to the partition of a value. Repeating it changes nothing.
@@ -124,6 +129,15 @@ pub struct ClaimMessage {
     /// As [`ClaimRow::reserved_by`].
     #[prost(bytes = "bytes", tag = "5")]
     pub reserved_by: Bytes,
+    /// The [`PartitionKey`] that receives a [`ClaimAction::Flush`].
+    #[prost(fixed64, tag = "6")]
+    pub rival_key: u64,
+}
+
+impl ClaimMessage {
+    pub(crate) fn receiver(&self) -> PartitionKey {
+        if self.action() == ClaimAction::Flush { PartitionKey(self.rival_key) } else { self.value.partition_key() }
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

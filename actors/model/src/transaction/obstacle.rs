@@ -17,10 +17,13 @@ pub enum Obstacle {
     Reservation,
     /// A unique index does not know all stored values yet.
     IndexBuild,
+    /// The release of a unique value was in flight, and has arrived now.
+    Release,
 }
 
 impl Obstacle {
-    const ALL: [Self; 5] = [Self::BusyKey, Self::HeldKey, Self::MissingCode, Self::Reservation, Self::IndexBuild];
+    const ALL: [Self; 6] =
+        [Self::BusyKey, Self::HeldKey, Self::MissingCode, Self::Reservation, Self::IndexBuild, Self::Release];
 
     /// Outboxes store these names.
     fn name(self) -> &'static str {
@@ -30,6 +33,7 @@ impl Obstacle {
             Self::MissingCode => "code",
             Self::Reservation => "reserved",
             Self::IndexBuild => "index",
+            Self::Release => "released",
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod audit;
 mod holds;
+mod postponed;
 
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -85,10 +86,23 @@ impl Erasures {
         self.router.host().format().check_erasure().map_err(Refusal::Invalid)?;
         keys.service = self.registry.stored_name(&keys.service).to_owned();
         self.deliver_messages().await?;
+        let postponed = self.find_postponed(&keys).await?;
+        if postponed.is_empty() {
+            return self.begin(keys).await;
+        }
+        let started = async {
+            self.erase_postponed(postponed).await?;
+            self.begin(keys).await
+        };
+        // Some transactions may be gone, so a failure must not claim that nothing has changed.
+        Box::pin(started).await.map_err(|_| Refusal::OutcomeUnknown.into())
+    }
+
+    async fn begin(&self, keys: KeySelection) -> Result<ErasureId, EngineError> {
         let partition = self.router.partition_of(PartitionKey::of(&keys.key));
         let id = ErasureId::new(clock::now(), random::u128());
         let start = Some(Erasure { id: id.to_bytes(), keys, started_by: Bytes::new() });
-        self.order(partition, ErasureOrder { start, audited: Vec::new() }).await?;
+        self.order(partition, ErasureOrder { start, ..ErasureOrder::default() }).await?;
         Ok(id)
     }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use abide_model::command::{OutboxBody, Outcome, Target, Verb};
-use abide_model::erasure::{Erasure, ErasureMessage, erased};
+use abide_model::erasure::{Erasure, ErasureMessage, ErasureOrder, erased};
 use abide_model::id::{InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
 use abide_model::table::{Expiry, ExpiryKey};
 use bytes::Bytes;
@@ -91,8 +91,13 @@ fn has_later_part(target: &Target, object: &ObjectId) -> bool {
 }
 
 impl PartitionModel {
-    pub(super) fn order_erasure(&mut self, erasure: Option<Erasure>) {
-        let Some(erasure) = erasure.filter(|erasure| !self.erasures.begun.contains(&erasure.id)) else { return };
+    pub(super) fn order_erasure(&mut self, order: ErasureOrder) {
+        for id in order.postponed.iter().filter_map(|id| InvocationId::from_bytes(id)) {
+            if self.invocations.contains_key(&id) {
+                self.erase_invocation(id);
+            }
+        }
+        let Some(erasure) = order.start.filter(|erasure| !self.erasures.begun.contains(&erasure.id)) else { return };
         self.counts.count("erasures");
         for partition in (0..self.count).map(PartitionId) {
             let to = partition.first_key(self.count).0;
@@ -153,7 +158,7 @@ impl PartitionModel {
         self.invocations.get(&id).is_some_and(|inv| self.erasures.latest(&inv.target) > Some(inv.incarnation))
     }
 
-    fn retries_erased_part(&self, id: InvocationId) -> bool {
+    pub(super) fn retries_erased_part(&self, id: InvocationId) -> bool {
         let Some(inv) = self.invocations.get(&id).filter(|inv| inv.history.total > 0) else { return false };
         self.erasures.active.range(inv.incarnation + 1..).any(|(_, it)| has_later_part(&inv.target, &it.object))
     }

@@ -38,6 +38,7 @@ impl PartitionModel {
             attempt,
             version: version.to_owned(),
             terms: terms.clone(),
+            was_obstructed: false,
         };
         self.kept.insert(id, kept);
     }

@@ -75,6 +75,7 @@ impl PartitionModel {
                 holder: prepared.object.key.clone(),
                 sink,
                 reserved_by: binary(inv.target.part.as_ref().map_or(id, |link| link.transaction_id(id))),
+                rival_key: 0,
             })));
         }
         let (Some(link), [next, rest @ ..]) = (&inv.target.part, &inv.later[..]) else {
@@ -202,8 +203,7 @@ impl PartitionModel {
 
     pub(super) fn end_wait(&mut self, id: InvocationId) {
         let holder = self.invocations[&id].seq.and(self.key_holder(id));
-        // Only a first part can be sent.
-        if holder != Some(id) && !self.invocations[&id].terms.one_way {
+        if holder != Some(id) {
             self.give_up(id, holder, Obstacle::BusyKey);
         }
     }

@@ -1,6 +1,6 @@
 //! Turns and transactions that try again.
 
-use abide_model::command::{AttemptFailed, Form, Next, Outcome};
+use abide_model::command::{AttemptFailed, Form, Invoke, Next, OutboxBody, Outcome};
 use abide_model::error::{INDEX_NOT_READY, KEY_BUSY};
 use abide_model::id::InvocationId;
 use abide_model::protocol::Failure;
@@ -22,9 +22,37 @@ impl PartitionModel {
                 failure = obstacle.mark(failure);
             } else if let Some(pause) = self.pause_after(id, obstacle) {
                 return self.postpone(id, failure, obstacle, pause);
+            } else {
+                return self.end_obstructed(id, failure);
             }
         }
         self.complete(id, &Outcome::failure(failure), EndCause::Itself, true);
+    }
+
+    fn end_obstructed(&mut self, id: InvocationId, failure: Failure) {
+        let is_erased = self.is_covered(id) || self.retries_erased_part(id);
+        let standby = self.invocations[&id].standby.clone().filter(|_| !is_erased);
+        self.complete(id, &Outcome::failure(failure), EndCause::Itself, standby.is_none());
+        self.kept.entry(id).and_modify(|kept| kept.was_obstructed = true);
+        if let Some(send) = standby {
+            self.send(OutboxBody::Invoke(send));
+        }
+    }
+
+    /// Keeps a send from sharing the obstacle of a call with its id.
+    pub(super) fn join_send(&mut self, id: InvocationId, send: &Invoke) {
+        if self.kept.get(&id).is_some_and(|kept| kept.was_obstructed) {
+            self.kept.remove(&id);
+        }
+        let Some(target) = self.invocations.get(&id).map(|inv| &inv.target) else { return };
+        let is_turn = target.form() == Form::Turn && target.exclusive_object().is_some();
+        if is_turn
+            && send.sink.is_none()
+            && !self.is_sent(id)
+            && let Some(call) = self.invocations.get_mut(&id)
+        {
+            call.standby.get_or_insert_with(|| Box::new(send.clone()));
+        }
     }
 
     fn is_sent(&self, id: InvocationId) -> bool {
@@ -38,7 +66,7 @@ impl PartitionModel {
             if self.is_sent(id) && inv.target.part.is_some() { (4_000_u64, 30_000) } else { (50, 1_000) };
         let pause = (first << inv.history.total.min(10)).min(longest);
         let pause = pause - (id.unique % u128::from(pause / 2)) as u64;
-        if self.is_sent(id) || obstacle == Obstacle::IndexBuild {
+        if self.is_sent(id) || matches!(obstacle, Obstacle::IndexBuild | Obstacle::Release) {
             return Some(pause);
         }
         let waited = if inv.history.total == 0 { 0 } else { self.log_time - inv.history.since() };
@@ -73,6 +101,9 @@ impl PartitionModel {
             self.leave(id, &inv);
         }
         self.forget_prepared(id);
+        if self.invocations[&id].attempt == 0 {
+            self.count_attempt(id);
+        }
         let next = Some(Next::RetryAfter(pause));
         self.remember(id, &AttemptFailed { failure: Some(failure), next, uncounted: true, ..AttemptFailed::default() });
         self.set(id, ModelStatus::BackingOff(self.log_time + pause));
@@ -84,6 +115,7 @@ impl PartitionModel {
         match self.invocations.get_mut(&id).filter(|inv| inv.target.part.is_some()) {
             Some(inv) => {
                 inv.times.1 = self.log_time;
+                inv.attempt += 1;
                 self.admit_with_deadline(id);
             }
             None => self.start(id),

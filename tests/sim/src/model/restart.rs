@@ -69,6 +69,7 @@ impl PartitionModel {
             sinks: Vec::new(),
             chain: Vec::new(),
             later: Vec::new(),
+            standby: None,
             terms,
             times: (self.log_time, 0),
             failures: 0,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use abide_model::command::{OutboxBody, Outcome, Response, Turn};
-use abide_model::id::ObjectId;
+use abide_model::id::{ObjectId, PartitionKey};
 use abide_model::index::claim::{ClaimAction, ClaimMessage, Reservation, UniqueValue};
 use abide_model::index::{IndexDefinition, IndexId, IndexOrder};
 use abide_model::protocol::Failure;
@@ -99,20 +99,34 @@ impl PartitionModel {
     }
 
     pub(super) fn take_claim(&mut self, message: ClaimMessage) {
+        let action = message.action();
+        if action == ClaimAction::Flush {
+            let recheck = ClaimMessage { action: ClaimAction::Recheck.into(), ..message };
+            return self.send(OutboxBody::Claim(Box::new(recheck)));
+        }
         let holders = self.unique.claims.entry(message.value).or_default();
-        holders.remove(&message.holder);
-        let is_free = holders.is_empty();
-        let is_reserved = holders.len() == 1 && holders.values().all(|by| !by.is_empty() && *by != message.reserved_by);
-        let refusal = if is_reserved { Obstacle::Reservation.mark(Failure::default()) } else { Failure::default() };
-        if message.action() == ClaimAction::Record || (message.action() == ClaimAction::Reserve && is_free) {
-            holders.insert(message.holder, message.reserved_by);
-            self.counts.add("duplicate values", u64::from(!is_free));
+        let rivals: Vec<_> = holders.clone().into_iter().filter(|(key, _)| *key != message.holder).collect();
+        if action == ClaimAction::Record || (action == ClaimAction::Reserve && rivals.is_empty()) {
+            holders.insert(message.holder.clone(), message.reserved_by.clone());
+            self.counts.add("duplicate values", u64::from(!rivals.is_empty()));
+        } else if action != ClaimAction::Recheck {
+            holders.remove(&message.holder);
         }
-        if message.sink.is_some() {
-            self.counts.count(if is_free { "granted values" } else { "refused values" });
-            let outcome = Some(if is_free { Outcome::success(Bytes::new()) } else { Outcome::failure(refusal) });
-            self.send(OutboxBody::Response(Response { sink: message.sink, outcome, callee: Bytes::new() }));
-        }
+        let obstructed = |obstacle: Obstacle| Outcome::failure(obstacle.mark(Failure::default()));
+        let outcome = match (action, &rivals[..]) {
+            (ClaimAction::Record | ClaimAction::Release, _) => return,
+            (ClaimAction::Reserve, []) => Outcome::success(Bytes::new()),
+            (ClaimAction::Reserve, [(key, by)]) if by.is_empty() => {
+                let rival_key = PartitionKey::of(key).0;
+                let flush = ClaimMessage { action: ClaimAction::Flush.into(), rival_key, ..message };
+                return self.send(OutboxBody::Claim(Box::new(flush)));
+            }
+            (_, []) => obstructed(Obstacle::Release),
+            (_, [(_, by)]) if !by.is_empty() && *by != message.reserved_by => obstructed(Obstacle::Reservation),
+            _ => Outcome::failure(Failure::default()),
+        };
+        self.counts.count(if outcome.is_failure() { "refused values" } else { "granted values" });
+        self.send(OutboxBody::Response(Response { sink: message.sink, outcome: Some(outcome), callee: Bytes::new() }));
     }
 
     /// Makes the claims follow the net changes of a command.

@@ -52,7 +52,7 @@ impl WalletClients<'_> {
             // The engine's own method reads other nodes on a blocked thread, which stops virtual time.
             let id = ErasureId::new(now(), rng.next().into()).to_bytes();
             let start = Some(Erasure { id, keys: KeySelection::key("Member", &key), started_by: Bytes::new() });
-            let order = ErasureOrder { start, audited: Vec::new() };
+            let order = ErasureOrder { start, ..ErasureOrder::default() };
             self.order(PartitionKey::of(&key), Body::Erasure(Box::new(order)), rng).await;
         }
     }

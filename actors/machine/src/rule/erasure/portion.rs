@@ -211,13 +211,13 @@ impl Portion {
             }
             // Only handlers of the same key wait for a promise, and those are gone.
             ErasurePhase::Promises => {
-                for key in self.scan::<Promises, V>(txn, object_bounds::<Promises>(keys), |_| Some(0))? {
+                for key in self.scan::<Promises, V>(txn, keys.bounds::<Promises>(), |_| Some(0))? {
                     txn.delete::<Promises>(&key);
                 }
                 ErasurePhase::Objects
             }
             ErasurePhase::Objects => {
-                let found = self.scan::<Objects, V>(txn, object_bounds::<Objects>(keys), |row| {
+                let found = self.scan::<Objects, V>(txn, keys.bounds::<Objects>(), |row| {
                     Some(
                         row.collections.len() + usize::try_from(row.state_bytes / FIELD_BYTES).unwrap_or(WORK_SOFT_MAX),
                     )
@@ -232,14 +232,14 @@ impl Portion {
             }
             // The expiry index sweeps these rows too, but the erasure must not end before they are gone.
             ErasurePhase::Entries => {
-                for key in self.scan::<Entries, V>(txn, object_bounds::<Entries>(keys), |_| Some(0))? {
+                for key in self.scan::<Entries, V>(txn, keys.bounds::<Entries>(), |_| Some(0))? {
                     txn.delete::<Entries>(&key);
                 }
                 if txn.feeds.has(&keys.service) { ErasurePhase::Feed } else { ErasurePhase::Release }
             }
             // The earlier phases leave marks, so this one comes last.
             ErasurePhase::Feed => {
-                let subjects = self.scan::<FeedSubjects, V>(txn, object_bounds::<FeedSubjects>(keys), |_| Some(0))?;
+                let subjects = self.scan::<FeedSubjects, V>(txn, keys.bounds::<FeedSubjects>(), |_| Some(0))?;
                 rule::feed::erase(txn, &keys.service, &subjects)?;
                 ErasurePhase::Release
             }
@@ -266,7 +266,7 @@ impl Portion {
     }
 
     fn erase_tracked<V: View>(&mut self, txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
-        let (first, to) = object_bounds::<ResultKeys>(&self.erasure.keys);
+        let (first, to) = self.erasure.keys.bounds::<ResultKeys>();
         let cursor = std::mem::take(&mut self.cursor);
         let from = if cursor.is_empty() { &first[..] } else { &cursor[..] };
         // Unlike a scan, this sees the rows that another erasure has listed in this command.
@@ -360,7 +360,7 @@ impl Portion {
 
 /// Skips [`ErasurePhase::TrackedResults`] if it has no work, because older builds do not know that phase.
 fn tracked_or<V: View>(txn: &Txn<'_, V>, keys: &KeySelection, next: ErasurePhase) -> Result<ErasurePhase, ReadError> {
-    let (from, to) = object_bounds::<ResultKeys>(keys);
+    let (from, to) = keys.bounds::<ResultKeys>();
     let is_empty = txn.first_keys::<ResultKeys>(&from, &to, 1)?.is_empty();
     Ok(if is_empty { next } else { ErasurePhase::TrackedResults })
 }
@@ -379,18 +379,6 @@ fn id_bounds<T: Table>(keys: &KeySelection) -> (RowKey, RowKey) {
     let mut prefix = KeyWriter::new(T::TAG);
     if let Some(key) = keys.partition_key() {
         prefix.u64(key.0);
-    }
-    prefix.prefix_bounds()
-}
-
-/// Returns the rows of `keys` in a table whose keys start with a service and a key.
-fn object_bounds<T: Table>(keys: &KeySelection) -> (RowKey, RowKey) {
-    let mut prefix = KeyWriter::new(T::TAG);
-    prefix.text(&keys.service);
-    if keys.is_prefix {
-        prefix.text_start(&keys.key);
-    } else {
-        prefix.text(&keys.key);
     }
     prefix.prefix_bounds()
 }

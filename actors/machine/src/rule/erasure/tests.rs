@@ -60,7 +60,7 @@ fn erasure_id(number: u128) -> ErasureId {
 
 fn erase(number: u128, keys: KeySelection) -> Body {
     let erasure = Some(Erasure { id: erasure_id(number).to_bytes(), keys, started_by: Bytes::new() });
-    Body::Erasure(Box::new(ErasureOrder { start: erasure, audited: Vec::new() }))
+    Body::Erasure(Box::new(ErasureOrder { start: erasure, ..ErasureOrder::default() }))
 }
 
 fn erase_ada() -> Body {

@@ -123,7 +123,7 @@ fn entry_trim_and_clear_of_a_long_log_are_one_change_each() {
 fn erase(world: &mut World, prefix: &str) {
     let keys = KeySelection::prefix("S", prefix);
     let start = Some(Erasure { id: ErasureId(1).to_bytes(), keys, started_by: Bytes::new() });
-    world.apply(Body::Erasure(Box::new(ErasureOrder { start, audited: Vec::new() })));
+    world.apply(Body::Erasure(Box::new(ErasureOrder { start, ..ErasureOrder::default() })));
     (0..8).for_each(|_| pass_time(world, 0));
 }
 

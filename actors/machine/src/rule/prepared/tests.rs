@@ -213,8 +213,9 @@ fn sent_part_behind_a_flow_frees_its_keys_and_leaves_one_hole_in_the_mailbox() {
     assert_eq!(pair.count::<Invocations>(), 3);
     pair.pass(1);
     pair.deliver();
-    for _ in 0..3 {
+    for attempt in 1..=3 {
         let row = pair.of(a).rows.row::<Invocations>(&id_on(a, 1)).unwrap();
+        assert_eq!(row.attempt, attempt);
         assert!(row.last_failure.unwrap().message.contains(&id_on(b, 2).to_string()));
         assert_eq!((row.mailbox_seq, pair.count::<Prepared>(), pair.count::<Letters>()), (None, 0, 0));
         pair.order(Verb::Pause);
@@ -368,10 +369,56 @@ fn send_that_joins_the_call_of_an_exclusive_flow_outlasts_a_busy_first_key() {
     let chain = vec![Holder { service: "S".into(), key: "z".into(), invocation: bytes(id_on("z", 3)) }];
     let mut pair = PartitionPair::new();
     pair.of(a).apply(invoked(request(2, flow_on(a))));
-    pair.of(a).apply(invoked(Invoke { one_way: false, chain, ..sent_transaction(keys()) }));
+    let sink = Some(Sink::new(id_on(keys()[1], 3), 1, 1, Code::CALL_DONE));
+    pair.of(a).apply(invoked(Invoke { one_way: false, chain, sink, ..sent_transaction(keys()) }));
     pair.of(a).apply(invoked(sent_transaction(keys())));
     pair.pass(PART_WAIT_MS);
     assert_eq!(pair.count::<Invocations>(), 2);
+    assert_eq!(pair.count::<Outbox>(), 1, "the flow gets its failure, so that a cycle ends");
+}
+
+#[test]
+fn failed_call_that_a_send_has_joined_leaves_no_letter() {
+    let [a, b] = keys();
+    let mut pair = PartitionPair::prepared_by(Invoke { one_way: false, ..sent_transaction(keys()) });
+    pair.of(a).apply(invoked(sent_transaction(keys())));
+    pair.deliver();
+    pair.of(b).fail(id_on(b, 1), Next::RetryAfter(1));
+    pair.deliver();
+    assert_eq!((pair.count::<Invocations>(), pair.count::<Letters>()), (0, 0));
+}
+
+#[test]
+fn guarded_send_outlasts_an_obstructed_call_only_of_its_own_caller() {
+    let request_of = |name, one_way| {
+        let mut request = Invoke { one_way, needs_authorize: true, ..sent_transaction(keys()) };
+        caller::add(&mut request.headers, name, None);
+        request
+    };
+    for (sender, waiting) in [("ada", 1), ("eve", 0)] {
+        let mut pair = PartitionPair::obstructed_after(request_of("ada", false));
+        pair.0[0].apply(invoked(request_of(sender, true)));
+        pair.deliver();
+        assert_eq!(pair.0[0].rows.all::<Invocations>().len(), waiting, "{sender}");
+    }
+}
+
+#[test]
+fn value_whose_release_is_in_flight_goes_to_the_next_turn() {
+    let [a, b] = keys();
+    // In one of the rounds, the value's claim is in the partition of `next`.
+    for (holder, next) in [(a, b), (b, a)] {
+        let mut pair = PartitionPair::with_unique_index();
+        pair.write(holder, 1, "1", &[unique_x()]);
+        pair.deliver();
+        pair.write(holder, 2, "null", &[unique_x()]);
+        pair.write(next, 1, "1", &[unique_x()]);
+        pair.deliver();
+        pair.pass(100);
+        pair.run(next, 1, "1", |turn| turn.unique = vec![unique_x()]);
+        pair.deliver();
+        assert_eq!((pair.result(next, 1), pair.count::<Claims>()), (Ok("1".into()), 1));
+    }
 }
 
 #[test]

@@ -206,7 +206,9 @@ fn known_start(
     let view = replicas.view(partition);
     let at = match check_read(partition, view.get::<Invocations>(&id))? {
         Some(row) => Some(row.execute_at),
-        None => check_read(partition, view.get::<Completions>(&id))?.map(|row| row.execute_at),
+        None => check_read(partition, view.get::<Completions>(&id))?
+            .filter(|row| !row.was_obstructed)
+            .map(|row| row.execute_at),
     };
     Ok(at.map(|at| if at > 0 { at } else { invoke.execute_at }))
 }

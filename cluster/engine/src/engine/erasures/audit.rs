@@ -68,12 +68,13 @@ impl Erasures {
             if rows.is_empty() {
                 return Ok(());
             }
+            self.clear_holds_of(&rows).await?;
             let audited: Vec<_> = rows.iter().map(|(id, _)| id.to_bytes()).collect();
             let entries = rows.iter().map(|(id, row)| entry(*id, row, node)).collect();
             let id = u64::try_from(random::u128() >> 64).expect("64 bits are left");
             let batch = AuditBatch { node: SENDER, id, now: clock::wall().0, entries };
             access.order(AccessAction::Audit(batch)).await?;
-            self.order(partition, ErasureOrder { start: None, audited }).await?;
+            self.order(partition, ErasureOrder { audited, ..ErasureOrder::default() }).await?;
         }
     }
 }

@@ -9,6 +9,7 @@ use abide_inspect::{self as inspect, AwaitedRequest};
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::table::{Direction, Invocations, Sequences};
 use abide_model::view::View as _;
+use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep};
 
 use super::Inspection;
@@ -44,6 +45,15 @@ impl Inspection {
         if !self.await_delivery(home, responder).await? {
             return Ok(RequestProgress::InFlight { from: home, to: responder });
         }
+        if request.parts.is_empty() {
+            // A refused reservation visits the partition of the value's holder, which may have changed since.
+            let trips: Vec<_> = (0..self.router.partitions())
+                .map(|other| self.await_round_trip(responder, PartitionId(other)))
+                .collect();
+            if let Some(progress) = try_join_all(trips).await?.into_iter().flatten().next() {
+                return Ok(progress);
+            }
+        }
         for part in request.parts.iter().copied() {
             let row = self.reader.inspect(self.router.partition(part), move |view| view.get::<Invocations>(&part));
             if row.await?.is_some() {
@@ -61,6 +71,20 @@ impl Inspection {
 
     async fn awaited_request(&self, id: InvocationId) -> Result<Option<AwaitedRequest>, EngineError> {
         self.reader.inspect(self.router.partition(id), move |view| inspect::awaited_request(view, id)).await
+    }
+
+    /// Returns the direction in which messages stay in flight, if any.
+    async fn await_round_trip(
+        &self,
+        own: PartitionId,
+        other: PartitionId,
+    ) -> Result<Option<RequestProgress>, EngineError> {
+        for (from, to) in [(own, other), (other, own)] {
+            if !self.await_delivery(from, to).await? {
+                return Ok(Some(RequestProgress::InFlight { from, to }));
+            }
+        }
+        Ok(None)
     }
 
     /// Returns whether `to` has applied all messages that `from` had sent before this call.

@@ -102,7 +102,9 @@ impl Overview {
             return Vec::new();
         }
         let Ok(Ok(indexes)) = timeout(READ_TIMEOUT, self.indexes()).await else { return Vec::new() };
-        indexes.iter().filter_map(|index| problem(index, self.started.elapsed(), clock::now())).collect()
+        let mut rows = self.unmigrated_problems().await;
+        rows.extend(indexes.iter().filter_map(|index| problem(index, self.started.elapsed(), clock::now())));
+        rows
     }
 }
 

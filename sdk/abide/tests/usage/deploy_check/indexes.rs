@@ -44,6 +44,7 @@ cart!(migrated, (migrate = to_lower_case), owner, index);
 cart!(unique, (), owner, index(unique));
 cart!(merged, (migrate = to_lower_case), owner, index(unique));
 cart!(public, (), owner, index(public));
+cart!(anonymous, (), owner, index(public, anonymous));
 cart!(restricted, (), owner, index(public, require = "agent"));
 cart!(moved, (index(by_owner(buyer), public)), buyer);
 cart!(renamed, (), buyer, serde(alias = "owner"));
@@ -85,6 +86,26 @@ fn check_of_a_changed_index_or_field_names_builds_and_risks() {
         world.deploy(World::builder().bind::<renamed::Cart>()).await;
         client.object::<renamed::Cart>("b").set("eve".to_owned()).await.unwrap();
         assert_eq!(find(&world.check(with_index()).await, "misindexed:Cart.index(by_owner)").examples, ["b"]);
+    });
+}
+
+#[test]
+fn index_of_an_unmigrated_object_is_a_problem_until_the_object_is_rewritten() {
+    Trio::run(Registry::builder().bind::<indexed::Cart>().build(), async |trio| {
+        let set = async |text: &str| trio.client(0).await.object::<indexed::Cart>("a").set(text.to_owned()).await;
+        let actions = async || {
+            let problems = trio.engine(0).await.overview().now().await.problems;
+            problems.into_iter().filter_map(|problem| problem.action).collect::<Vec<_>>()
+        };
+        set("Ada").await.unwrap();
+        assert!(actions().await.is_empty());
+        for node in 0..NODES {
+            trio.deploy(node, Registry::builder().bind::<migrated::Cart>().build()).await;
+        }
+        trio.advance(5 * SECOND).await;
+        assert_eq!(actions().await, ["abide state migrate Cart"]);
+        set("eve").await.unwrap();
+        assert!(actions().await.is_empty());
     });
 }
 
@@ -140,6 +161,7 @@ async fn public_index_is_a_note_when_added_and_a_finding_when_changed(world: Wor
     assert!(report.is_safe() && report.notes.is_empty(), "{report}");
     for (build, expected) in [
         (World::builder().bind::<indexed::Cart>(), "does not serve"),
+        (World::builder().bind::<anonymous::Cart>(), "other callers"),
         (World::builder().bind::<restricted::Cart>(), "other callers"),
         (World::builder().bind::<moved::Cart>(), "from `owner` to `buyer`"),
     ] {

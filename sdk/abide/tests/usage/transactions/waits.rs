@@ -117,6 +117,32 @@ fn postponed_send_ends_with_an_order_or_the_erasure_of_its_first_key() {
 }
 
 #[abide::test(world = bank())]
+async fn postponed_send_ends_before_the_erasure_of_a_later_key_reaches_its_partition(world: World) {
+    world.client().object::<Purse>(last()).hold(DAY).send().await.unwrap();
+    let id = transfer(&world.client(), 1).send().await.unwrap().id;
+    world.advance(6 * SECOND).await;
+    world.faults().lose_messages(1.0 - f64::EPSILON);
+    tokio::time::timeout(MINUTE, world.erase::<Purse>(&last())).await.unwrap_err();
+    assert!(world.invocation(id).is_none_or(|it| it.status == Status::Completed));
+    world.faults().lose_messages(0.0);
+    world.advance(MINUTE).await;
+    assert_moved(&world, 0).await;
+}
+
+#[abide::test(world = bank())]
+async fn send_with_the_key_of_an_obstructed_call_commits_once(world: World) {
+    let client = world.client();
+    let holder = client.object::<Purse>(last()).hold(MINUTE).send().await.unwrap().id;
+    let request = || transfer(&client, 1).idempotency_key("k");
+    assert_part_fails(request().await, 1, 409, &holder.to_string());
+    for _ in 0..2 {
+        request().send().await.unwrap();
+        world.advance(2 * MINUTE).await;
+        assert_moved(&world, 1).await;
+    }
+}
+
+#[abide::test(world = bank())]
 async fn first_part_behind_an_exclusive_flow_waits_without_a_limit(world: World) {
     let client = world.client();
     client.object::<Purse>(first()).hold(MINUTE).send().await.unwrap();
