@@ -1,8 +1,12 @@
 //! The connections of a node to one database.
 
 mod endpoint;
+mod hosts;
 mod parameters;
+mod password_file;
 mod tls;
+
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -15,6 +19,8 @@ pub(crate) use self::tls::CertificateFileError;
 use crate::error::PostgresError;
 
 const CONNECTIONS_MAX: usize = 4;
+/// A projection that is not idle commits more often than this.
+const UNUSED_AFTER: Duration = Duration::from_secs(10);
 
 /// The conditions on positions rely on `READ COMMITTED`. The idle timeout frees the locks of a frozen node. The
 /// statement timeout replaces that of the role, because a sweep reads a whole table.
@@ -25,6 +31,7 @@ pub(crate) struct PostgresPool {
     pub(crate) endpoint: PostgresEndpoint,
     permits: Semaphore,
     idle: Mutex<Vec<PostgresSession>>,
+    used_at: Mutex<Instant>,
 }
 
 struct PostgresSession {
@@ -42,7 +49,12 @@ pub(crate) struct PooledTransaction<'a> {
 
 impl PostgresPool {
     pub(crate) fn new(endpoint: PostgresEndpoint) -> Self {
-        Self { endpoint, permits: Semaphore::new(CONNECTIONS_MAX), idle: Mutex::default() }
+        Self {
+            endpoint,
+            permits: Semaphore::new(CONNECTIONS_MAX),
+            idle: Mutex::default(),
+            used_at: Mutex::new(Instant::now()),
+        }
     }
 
     pub(crate) async fn begin(&self) -> Result<PooledTransaction<'_>, PostgresError> {
@@ -55,6 +67,13 @@ impl PostgresPool {
         Ok(PooledTransaction { pool: self, session, _permit: permit })
     }
 
+    /// Closes the connections unless another projection still uses them. They would keep a serverless database awake.
+    pub(crate) fn close_unused(&self) {
+        if self.used_at.lock().elapsed() >= UNUSED_AFTER {
+            self.idle.lock().clear();
+        }
+    }
+
     fn take_idle(&self) -> Option<PostgresSession> {
         let mut idle = self.idle.lock();
         idle.retain(|session| !session.client.is_closed());
@@ -62,10 +81,7 @@ impl PostgresPool {
     }
 
     async fn connect(&self) -> Result<PostgresSession, PostgresError> {
-        let connecting = self.endpoint.config.connect(self.endpoint.tls.connector()?);
-        // The driver's own timeout covers neither TLS nor the login.
-        let connected = tokio::time::timeout(self.endpoint.login_timeout(), connecting).await;
-        let (client, socket) = connected.map_err(|_| PostgresError::ConnectTimeout)??;
+        let (client, socket) = self.endpoint.connect().await?;
         Ok(PostgresSession { client, task: tokio::spawn(socket).abort_handle() })
     }
 }
@@ -77,6 +93,7 @@ impl PooledTransaction<'_> {
 
     pub(crate) async fn commit(self) -> Result<(), PostgresError> {
         self.client().batch_execute("COMMIT").await?;
+        *self.pool.used_at.lock() = Instant::now();
         self.pool.idle.lock().push(self.session);
         Ok(())
     }

@@ -3,7 +3,7 @@
 use std::error::Error;
 
 use abide_engine::sink::SinkError;
-use tokio_postgres::error::SqlState;
+use tokio_postgres::error::{DbError, SqlState};
 
 use crate::connection::{CertificateFileError, ConnectionStringError};
 use crate::quote::IDENTIFIER_BYTES_MAX;
@@ -30,6 +30,8 @@ pub(crate) enum ProjectionMistake {
     Unbound,
     #[error("only objects and workflows have state")]
     Stateless,
+    #[error("it has no column `{0}`; pass the stored name of a field, with `.entry_key` or `.value` for a collection")]
+    UnknownColumn(String),
     #[error("it is projected twice")]
     Repeated,
     #[error(
@@ -49,13 +51,20 @@ pub(crate) enum PostgresError {
     Driver(#[from] tokio_postgres::Error),
     #[error(transparent)]
     Certificate(#[from] CertificateFileError),
-    #[error("Postgres did not accept a connection in time")]
-    ConnectTimeout,
+    /// The cause for each address.
+    #[error("{}", .0.join("; "))]
+    Unreachable(Vec<String>),
     #[error("{0} already exists and is not part of this projection; rename it, or change `postgres.schema`")]
     Occupied(String),
     #[error("a column of {view} has a new type, so the view must be created again: {}", describe(cause))]
     ViewInUse { view: String, cause: tokio_postgres::Error },
-    #[error("a table or view of the projection was dropped; the next try creates it again")]
+    #[error("a running query holds {0}, so the view is updated later; rows are still copied")]
+    ViewBusy(String),
+    #[error("the database has the encoding {0}; create one with `ENCODING 'UTF8'`")]
+    Encoding(String),
+    #[error("{0}")]
+    Redacted(String),
+    #[error("a table of the projection was dropped; the next try creates it again")]
     Removed,
     #[error("the tables belong to {owner}")]
     Foreign { owner: String },
@@ -64,8 +73,11 @@ pub(crate) enum PostgresError {
 }
 
 impl PostgresError {
-    pub(crate) fn is_duplicate(&self) -> bool {
-        matches!(self, Self::Driver(error) if error.code() == Some(&SqlState::UNIQUE_VIOLATION))
+    pub(crate) fn db_error(&self) -> Option<&DbError> {
+        match self {
+            Self::Driver(cause) | Self::ViewInUse { cause, .. } => cause.as_db_error(),
+            _ => None,
+        }
     }
 }
 

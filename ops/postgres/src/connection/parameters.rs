@@ -8,9 +8,6 @@ use percent_encoding::percent_decode_str;
 
 /// Parameters that the driver interprets.
 pub(super) const DRIVER_NAMES: &[&str] = &[
-    "host",
-    "hostaddr",
-    "port",
     "dbname",
     "user",
     "password",
@@ -23,20 +20,52 @@ pub(super) const DRIVER_NAMES: &[&str] = &[
     "keepalives_interval",
     "load_balance_hosts",
     "sslnegotiation",
-    "target_session_attrs",
     "tcp_user_timeout",
 ];
-const OWN_NAMES: &[&str] = &["sslmode", "sslrootcert", "sslcert", "sslkey", "gssencmode"];
+const OWN_NAMES: &[&str] = &[
+    "host",
+    "hostaddr",
+    "port",
+    "target_session_attrs",
+    "passfile",
+    "fallback_application_name",
+    "keepalives_count",
+    "requiressl",
+    "sslsni",
+    "ssl_min_protocol_version",
+    "ssl_max_protocol_version",
+    "sslmode",
+    "sslrootcert",
+    "sslcert",
+    "sslkey",
+    "gssencmode",
+];
 /// Parameters for other clients that share the connection string.
 const IGNORED_NAMES: &[&str] = &[
     "client_encoding",
     "connection_limit",
-    "keepalives_count",
+    "gssdelegation",
+    "gsslib",
+    "krbsrvname",
+    "max_protocol_version",
+    "sslcompression",
     "pgbouncer",
     "pool_timeout",
     "schema",
     "statement-cache-capacity",
     "supa",
+];
+/// Parameters of libpq that select or protect a connection, so ignoring them would be unsafe.
+const REFUSED_NAMES: &[&str] = &[
+    "min_protocol_version",
+    "replication",
+    "require_auth",
+    "requirepeer",
+    "service",
+    "sslcertmode",
+    "sslcrl",
+    "sslcrldir",
+    "sslpassword",
 ];
 
 /// No variant holds text of the string, because a mistake can turn a password into any other part.
@@ -50,6 +79,8 @@ pub(crate) enum ConnectionStringError {
     Quote,
     #[error("has an unsupported parameter after `{0}`")]
     UnknownAfter(&'static str),
+    #[error("has the unsupported parameter `{0}`")]
+    Unsupported(&'static str),
     #[error("has an invalid `{0}`")]
     Invalid(&'static str),
     #[error("has no `{0}`")]
@@ -78,11 +109,19 @@ impl ConnectionParameters {
         self.values.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 
+    /// Returns the entries of a value with commas. An absent value has none.
+    pub(super) fn list(&self, name: &str) -> Vec<&str> {
+        self.get(name).into_iter().flat_map(|value| value.split(',')).map(str::trim).collect()
+    }
+
     fn set(&mut self, name: &str, value: String) -> Result<(), ConnectionStringError> {
-        let mut known = DRIVER_NAMES.iter().chain(OWN_NAMES).chain(IGNORED_NAMES).copied();
+        let mut known = DRIVER_NAMES.iter().chain(OWN_NAMES).chain(IGNORED_NAMES).chain(REFUSED_NAMES).copied();
         let Some(name) = known.find(|known| *known == name) else {
             return Err(self.latest.map_or(ConnectionStringError::Form, ConnectionStringError::UnknownAfter));
         };
+        if REFUSED_NAMES.contains(&name) && !value.is_empty() {
+            return Err(ConnectionStringError::Unsupported(name));
+        }
         // In `user= password=x`, the password becomes the user, whose name appears in errors.
         if name != "password" && (value.to_lowercase().contains("password=") || value.contains("://")) {
             return Err(ConnectionStringError::Invalid(name));
@@ -109,7 +148,7 @@ impl ConnectionParameters {
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             match pair.split_once('=').ok_or(ConnectionStringError::Url)? {
                 ("ssl", "true") => self.set("sslmode", "require".to_owned())?,
-                (name, value) => self.set(name, decode(value)?)?,
+                (name, value) => self.set(&decode(name)?, decode(value)?)?,
             }
         }
         Ok(())
