@@ -214,7 +214,7 @@ pub use abide_node::schedule::{
 pub use abide_postgres::Postgres;
 #[cfg(feature = "sqlx")]
 #[cfg_attr(docsrs, doc(cfg(feature = "sqlx")))]
-pub use abide_sdk::PostgresStep;
+pub use abide_sdk::{IsolationLevel, PostgresStep};
 #[cfg(feature = "server")]
 #[cfg_attr(docsrs, doc(cfg(feature = "server")))]
 pub use schedules::Schedules;

@@ -124,6 +124,13 @@ impl StepError {
             StepErrorKind::Retryable(error) => Err(error),
         }
     }
+
+    /// Returns the error of sqlx that caused a retryable error.
+    #[cfg(feature = "sqlx")]
+    pub(crate) fn sqlx_cause(&self) -> Option<&sqlx::Error> {
+        let StepErrorKind::Retryable(retryable) = &self.kind else { return None };
+        std::iter::successors(Some(&*retryable.error), |&error| error.source()).find_map(|error| error.downcast_ref())
+    }
 }
 
 impl<E: Into<Box<dyn std::error::Error>> + 'static> From<E> for StepError {

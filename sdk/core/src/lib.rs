@@ -114,7 +114,7 @@ pub use error::{
     Terminal,
 };
 #[cfg(feature = "sqlx")]
-pub use flow::PostgresStep;
+pub use flow::{IsolationLevel, PostgresStep};
 pub use flow::{
     Awaited, CallFuture, Either, Elapsed, Flow, InvocationHandle, Join, JoinAll, Limit, LogWriter, Operation, Promise,
     Race, SelectAll, Sent, Slept, Step, Timeout,

@@ -4,10 +4,15 @@
 //! execution inserts the row before the user's code runs, so a second execution waits for the first and then finds its
 //! result. A flow that gives up on the step inserts the row too, with a failure. It thereby finds a commit whose
 //! response was lost, and stops every later execution.
+//!
+//! The key of that row depends on the step's name. A second row marks the step's place in the flow, so code that has
+//! renamed the step finds the earlier commit.
 
 mod cleanup;
 mod enclosure;
+mod failure;
 mod row;
+mod session;
 mod table;
 
 use std::fmt;
@@ -24,6 +29,8 @@ use sqlx::{PgConnection, PgPool};
 
 pub(super) use self::enclosure::Enclosure;
 use self::row::{StepRow, StepSettlement};
+pub use self::session::IsolationLevel;
+use self::session::StepSession;
 use super::Flow;
 use crate::{RetryPolicy, StepError, Terminal};
 
@@ -47,7 +54,8 @@ impl Flow {
     /// A step that begins while another operation is unfinished needs a name of its own, and a repetition fails with
     /// code 500. Only the steps that [`Flow::join`] or [`Flow::join_all`] starts together may share one.
     ///
-    /// `action` may run several times, and must not end the transaction itself.
+    /// `action` may run several times, and must not end the transaction itself. If it violates a deferred constraint,
+    /// the step fails with code 422.
     ///
     /// ```
     /// # use abide_sdk::{Flow, Terminal};
@@ -65,7 +73,15 @@ impl Flow {
         T: Serialize + DeserializeOwned + 'static,
     {
         let flow = Self::new(Rc::clone(&self.replay));
-        PostgresStep { flow, name: name.to_owned(), pool, action, retry: None, timeout: None, value: PhantomData }
+        PostgresStep {
+            flow,
+            name: name.to_owned(),
+            pool,
+            action,
+            retry: None,
+            session: StepSession::default(),
+            value: PhantomData,
+        }
     }
 }
 
@@ -77,7 +93,7 @@ pub struct PostgresStep<'a, F, T> {
     pool: &'a PgPool,
     action: F,
     retry: Option<RetryPolicy>,
-    timeout: Option<Duration>,
+    session: StepSession,
     value: PhantomData<fn() -> T>,
 }
 
@@ -94,21 +110,27 @@ where
 
     /// Gives up after `duration`, which includes retries. The step then fails with code 408, unless it has committed.
     pub fn timeout(mut self, duration: Duration) -> Self {
-        self.timeout = Some(duration);
+        self.session.timeout = Some(duration);
+        self
+    }
+
+    /// Replaces the connection's default isolation level. A serialization failure is retried like any error.
+    pub fn isolation(mut self, level: IsolationLevel) -> Self {
+        self.session.isolation = Some(level);
         self
     }
 
     async fn run(self) -> Result<T, Terminal> {
-        let Self { flow, name, pool, action, retry, timeout, .. } = self;
+        let Self { flow, name, pool, action, retry, session, .. } = self;
         let key = admit(&flow, &name).map_err(|cause| Terminal::new(500, format!("step `{name}` {cause}")))?;
-        let row = StepRow::new(&flow.replay.borrow(), key, pool);
+        let row = StepRow::new(&flow.replay, &name, key, pool);
         let unsettled = UnsettledStep { flow: &flow, name: &name };
         // The transaction commits once, so a crash must not change the results that lead to it.
-        let mut step = flow.run(&name, || row.execute(action)).after_commit();
+        let mut step = flow.run(&name, || row.execute(session, action)).after_commit();
         if let Some(policy) = retry {
             step = step.retry(policy);
         }
-        let result = match timeout {
+        let result = match session.timeout {
             Some(duration) => flow.timeout(duration, step).await.unwrap_or_else(|elapsed| Err(elapsed.into())),
             None => step.await,
         };

@@ -112,7 +112,10 @@ async fn steps_behind_pgbouncer_commit_once_and_failed_ones_roll_back() {
         assert!(answer.status == status && answer.text().contains(text), "{fault}: {}", answer.text());
     }
     assert!(database.invoices("failed").await.is_empty());
-    assert_eq!(database.0.rows("SELECT count(value), count(failure) FROM abide_steps.results").await, ["20|3"]);
+    assert_eq!(
+        database.0.rows("SELECT count(value), count(failure) FROM abide_steps.results WHERE length(step) = 32").await,
+        ["20|3"]
+    );
 }
 
 #[tokio::test]
@@ -317,6 +320,61 @@ async fn step_runs_again_after_a_restart_redrive_or_erasure_but_not_after_a_depl
     let node = program.start();
     wait_for_report(&node, &flow, &["a value of another type"]).await;
     node.kill();
+    program.set_env("BILLING_BUILD", "renamed");
+    let node = program.start();
+    wait_for_report(&node, &flow, &["\"paused\"", "has committed in its place"]).await;
+    node.kill();
     program.set_env("BILLING_BUILD", "extended");
-    database.assert_billed_once(&program.start().ingress, &flow, "deployed").await;
+    let node = program.start();
+    order(&node, "resume", &flow);
+    database.assert_billed_once(&node.ingress, &flow, "deployed").await;
+}
+
+#[tokio::test]
+async fn step_with_its_own_role_or_settings_commits_durably_or_names_the_cause() {
+    let Some(postgres) = TestPostgres::start().await else { return };
+    let setup = format!(
+        "CREATE ROLE tenant; CREATE ROLE app LOGIN PASSWORD '{}' IN ROLE tenant;
+         ALTER ROLE app SET synchronous_commit = off; CREATE SCHEMA abide_steps AUTHORIZATION app;
+         CREATE TABLE invoices (id int UNIQUE INITIALLY DEFERRED, customer text); CREATE TABLE seen (line text);
+         GRANT ALL ON invoices, seen TO tenant;
+         CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+           INSERT INTO seen VALUES (concat_ws(' ', current_user, current_setting(TG_ARGV[0]))); RETURN NULL; END $$;
+         CREATE CONSTRAINT TRIGGER note AFTER INSERT ON invoices INITIALLY DEFERRED
+           FOR EACH ROW EXECUTE FUNCTION note('transaction_isolation')",
+        e2e::postgres::PASSWORD
+    );
+    postgres.rows(&setup).await;
+    let program = Program::new(app("billing")).env("DATABASE_URL", postgres.url().replace("tester", "app"));
+    let database = InvoiceDatabase(postgres);
+    let node = program.start();
+    let watch_commits = "CREATE TRIGGER note AFTER UPDATE OF value ON abide_steps.results \
+                         FOR EACH ROW EXECUTE FUNCTION note('synchronous_commit')";
+    for (statements, status, text) in [
+        ("SET LOCAL ROLE tenant; INSERT INTO invoices VALUES (1)", 200, ""),
+        (watch_commits, 200, ""),
+        ("SET ROLE tenant; SET LOCAL synchronous_commit = off; INSERT INTO invoices VALUES (2)", 200, ""),
+        ("INSERT INTO invoices VALUES (1)", 422, "SQLSTATE 23505"),
+        ("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ", 500, ".isolation(level)"),
+        ("SET TRANSACTION READ ONLY", 500, "use `cx.run`"),
+    ] {
+        let answer = node.ingress.json("/Trial/sql", statements).expect().await;
+        assert!(answer.status == status && answer.text().contains(text), "{statements}: {}", answer.text());
+    }
+    assert_eq!(database.0.rows("SELECT DISTINCT line FROM seen ORDER BY 1").await, ["app on", "tenant serializable"]);
+
+    // Overlapping serializable steps do not conflict in the table of results.
+    let lock = database.lock("invoices").await;
+    let mut flows = Vec::new();
+    for _ in 0..3 {
+        flows.push(send(&node.ingress, "sql", json!("INSERT INTO invoices VALUES (NULL)")).await);
+    }
+    database.wait_blocked(flows.len()).await;
+    // A timeout ends a statement that still waits.
+    assert_eq!(node.ingress.json("/Trial/once", json!({ "timeout_ms": 300 })).expect().await.status, 408);
+    drop(lock);
+    for flow in flows {
+        let answer = result(&node.ingress, &flow).await;
+        assert_eq!(answer.status, 200, "{}", answer.text());
+    }
 }

@@ -12,6 +12,8 @@ pub(super) struct PostgresSteps {
     accepted_at: u64,
     /// The latest step of each name.
     begun: BTreeMap<String, NumberedStep>,
+    /// The number of steps that have a place.
+    places: u64,
     /// The latest cancellation.
     cancellation: Option<ResultEvent>,
     /// The number of operations that it has interrupted, and that have not deferred it.
@@ -30,7 +32,7 @@ struct NumberedStep {
 impl PostgresSteps {
     pub(super) fn new(journal: &[JournalRow]) -> Self {
         let accepted_at = journal.first().map_or(0, |input| input.appended_at);
-        Self { accepted_at, begun: BTreeMap::new(), cancellation: None, interrupted: 0 }
+        Self { accepted_at, begun: BTreeMap::new(), places: 0, cancellation: None, interrupted: 0 }
     }
 
     pub(super) fn note_cancellation(&mut self, cancellation: Option<ResultEvent>, interrupted: usize) {
@@ -81,6 +83,23 @@ impl Replay {
             .chain_update(name)
             .finalize()
             .into()
+    }
+
+    /// Returns a key for the position of the next step among all steps in Postgres, whatever their names.
+    ///
+    /// Returns `None` inside another step, because a replay skips that code.
+    pub(crate) fn next_step_place(&mut self) -> Option<[u8; 32]> {
+        if self.is_in_step() {
+            return None;
+        }
+        self.postgres.places += 1;
+        Some(self.step_key("", self.postgres.places))
+    }
+
+    /// Returns the keys of the steps that the code has begun.
+    pub(crate) fn begun_step_keys(&self) -> impl Iterator<Item = [u8; 32]> {
+        let begun = self.postgres.begun.iter();
+        begun.flat_map(move |(name, latest)| (1..=latest.number).map(move |number| self.step_key(name, number)))
     }
 
     /// Records that an interrupted step returns its outcome instead of the cancellation.

@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 use sqlx::postgres::PgRow;
 use sqlx::{PgPool, Row as _};
 
-use super::table::{self, statement};
+use super::session;
+use super::table::statement;
 use crate::TransportError;
 use crate::index::source::{FlowIncarnation, QuerySlot};
 
@@ -89,7 +90,7 @@ async fn clean(pool: PgPool, target: CleanupTarget, queries: QuerySlot) {
 
 /// Returns the number of rows that were due.
 async fn clean_batch(pool: &PgPool, cluster: &str, queries: &QuerySlot) -> Result<usize, StepCleanupError> {
-    let mut tx = table::begin(pool).await?;
+    let mut tx = session::begin_own(pool).await?;
     let rows = statement(SELECT_DUE).bind(cluster).bind(i64::from(BATCH_ROWS)).fetch_all(&mut *tx).await?;
     let flows = rows.iter().map(flow_of).collect::<sqlx::Result<Vec<_>>>()?;
     // Marked rows are checked too, because an operator may have assigned them to a restored cluster.

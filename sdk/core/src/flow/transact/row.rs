@@ -1,15 +1,21 @@
 //! The row that decides the outcome of one step.
 
+use std::cell::RefCell;
 use std::rc::Rc;
 
+use abide_model::command::Next;
 use abide_model::limits::POSTGRES_STEP_BYTES_MAX;
+use abide_model::protocol::Failure;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, PgPool, PgTransaction, Row as _};
 
 use super::cleanup;
+use super::failure::{after_action, ended_by_action, of_action};
+use super::session::{self, StepSession};
 use super::table::{self, statement};
 use crate::attempt::replay::Replay;
 use crate::flow::query::source;
@@ -17,12 +23,17 @@ use crate::index::source::{FlowIncarnation, QuerySlot};
 use crate::wire::{self, Encoded};
 use crate::{StepError, Terminal};
 
-/// Waits for a transaction that has inserted the same row.
-const INSERT: &str = "INSERT INTO abide_steps.results (step, cluster, invocation, incarnation) \
-    VALUES ($1, $2, $3, $4) ON CONFLICT DO NOTHING";
+/// Inserts the step's row and that of its place. Waits for a transaction that has inserted one of them.
+const INSERT: &str = "INSERT INTO abide_steps.results (step, cluster, invocation, incarnation, value) \
+    VALUES ($1, $2, $3, $4, NULL), ($5, $2, $3, $4, $6) ON CONFLICT DO NOTHING RETURNING step";
 const SELECT: &str = "SELECT value, failure FROM abide_steps.results WHERE step = $1";
-const SET_VALUE: &str = "UPDATE abide_steps.results SET value = $2 WHERE step = $1";
+/// Updates the step's row. An `UPDATE` would read the table, so unrelated serializable steps would conflict. The
+/// condition reads it only if the user's code has ended the transaction, which clears the setting.
+const SET_VALUE: &str = "INSERT INTO abide_steps.results (step, cluster, invocation, incarnation) SELECT $1, '', '', 0 \
+    WHERE current_setting('abide.role', true) <> '' OR EXISTS (SELECT FROM abide_steps.results WHERE step = $1) \
+    ON CONFLICT (step) DO UPDATE SET value = $2";
 const SET_FAILURE: &str = "UPDATE abide_steps.results SET failure = $2 WHERE step = $1";
+const PLACE_KEY_BYTES: usize = 16;
 
 /// The journaled outcome of a step that the flow has given up on.
 #[derive(Serialize, Deserialize)]
@@ -41,23 +52,29 @@ enum RowClaim {
 
 pub(super) struct StepRow<'a> {
     pool: &'a PgPool,
+    replay: &'a RefCell<Replay>,
+    name: &'a str,
     key: [u8; 32],
+    place: [u8; 32],
     flow: FlowIncarnation,
     queries: Option<Rc<QuerySlot>>,
 }
 
 impl<'a> StepRow<'a> {
-    pub(super) fn new(replay: &Replay, key: [u8; 32], pool: &'a PgPool) -> Self {
-        let flow = FlowIncarnation { id: replay.facts.id, incarnation: replay.facts.incarnation };
-        Self { pool, key, flow, queries: replay.facts.queries.clone() }
+    pub(super) fn new(replay: &'a RefCell<Replay>, name: &'a str, key: [u8; 32], pool: &'a PgPool) -> Self {
+        let place = replay.borrow_mut().next_step_place().unwrap_or(key);
+        let facts = &replay.borrow().facts;
+        let flow = FlowIncarnation { id: facts.id, incarnation: facts.incarnation };
+        Self { pool, replay, name, key, place, flow, queries: facts.queries.clone() }
     }
 
     /// Runs `action` and commits, unless the step already has an outcome.
     pub(super) async fn execute<T: Serialize + DeserializeOwned + 'static>(
         &self,
+        session: StepSession,
         action: impl AsyncFnOnce(&mut PgConnection) -> Result<T, StepError>,
     ) -> Result<T, StepError> {
-        let mut tx = match self.claim().await? {
+        let mut tx = match self.claim(Some(session)).await? {
             RowClaim::Won(tx) => tx,
             RowClaim::Lost(row) => return Ok(outcome(&row)??),
         };
@@ -67,17 +84,18 @@ impl<'a> StepRow<'a> {
         if unfinished.await.map_err(StepError::retryable)?.is_empty() {
             return Err(StepError::retryable("the flow has ended"));
         }
-        let value = action(&mut tx).await?;
+        let value = action(&mut tx).await.map_err(of_action)?;
         let json = encode(&value)?;
+        session::reclaim(&mut tx).await.map_err(after_action)?;
         let stored = statement(SET_VALUE).bind(self.key).bind(&json[..]).execute(&mut *tx).await;
         if stored.map_err(after_action)?.rows_affected() == 0 {
             return Err(ended_by_action());
         }
         let Err(error) = tx.commit().await else { return Ok(value) };
         // This may be the last attempt of the handler's policy, so find the outcome now if that is possible.
-        match self.claim().await {
+        match self.claim(None).await {
             Ok(RowClaim::Lost(row)) => Ok(outcome(&row)??),
-            Ok(RowClaim::Won(_)) => Err(error.into()),
+            Ok(RowClaim::Won(_)) => Err(after_action(error)),
             Err(_) => Err(StepError::retryable(format!("the outcome of the commit is unknown: {error}"))),
         }
     }
@@ -87,7 +105,7 @@ impl<'a> StepRow<'a> {
         &self,
         failure: &Terminal,
     ) -> Result<StepSettlement<T>, StepError> {
-        match self.claim().await? {
+        match self.claim(None).await? {
             RowClaim::Lost(row) => Ok(outcome(&row)?.map_or(StepSettlement::RolledBack, StepSettlement::Committed)),
             RowClaim::Won(mut tx) => {
                 let json = serde_json::to_vec(failure)?;
@@ -98,12 +116,13 @@ impl<'a> StepRow<'a> {
         }
     }
 
-    async fn claim(&self) -> Result<RowClaim, StepError> {
+    /// `session` is `None` if no user code follows.
+    async fn claim(&self, session: Option<StepSession>) -> Result<RowClaim, StepError> {
         let cluster = source(self.queries.clone())?.founding().ok_or("the node has not joined its cluster yet")?;
-        let mut claim = self.insert(&cluster).await;
+        let mut claim = self.insert(&cluster, session).await;
         if claim.as_ref().is_err_and(table::is_missing) {
             table::create(self.pool).await.map_err(|error| format!("cannot create abide_steps.results: {error}"))?;
-            claim = self.insert(&cluster).await;
+            claim = self.insert(&cluster, session).await;
         }
         let claim = claim?;
         if let Some(queries) = &self.queries {
@@ -112,15 +131,47 @@ impl<'a> StepRow<'a> {
         Ok(claim)
     }
 
-    async fn insert(&self, cluster: &str) -> sqlx::Result<RowClaim> {
-        let mut tx = table::begin(self.pool).await?;
+    async fn insert(&self, cluster: &str, session: Option<StepSession>) -> sqlx::Result<RowClaim> {
+        let mut tx = match session {
+            Some(session) => session.begin(self.pool).await?,
+            None => session::begin_own(self.pool).await?,
+        };
+        // A restored flow may begin its steps in another order, so each cluster has its own places.
+        let place = Sha256::new().chain_update(self.place).chain_update(cluster).finalize();
+        let place = &place[..PLACE_KEY_BYTES];
         let insert = statement(INSERT).bind(self.key).bind(cluster);
         let insert = insert.bind(self.flow.id.to_string()).bind(self.flow.incarnation.cast_signed());
-        if insert.execute(&mut *tx).await?.rows_affected() == 1 {
-            return Ok(RowClaim::Won(tx));
+        let rows = insert.bind(place).bind(mark(&self.key)).fetch_all(&mut *tx).await?;
+        let inserted = rows.iter().map(|row| row.try_get("step")).collect::<sqlx::Result<Vec<&[u8]>>>()?;
+        if !inserted.contains(&&self.key[..]) {
+            return statement(SELECT).bind(self.key).fetch_one(&mut *tx).await.map(RowClaim::Lost);
         }
-        statement(SELECT).bind(self.key).fetch_one(&mut *tx).await.map(RowClaim::Lost)
+        if !inserted.contains(&place) {
+            let owner: Vec<u8> = statement(SELECT).bind(place).fetch_one(&mut *tx).await?.try_get("value")?;
+            if !self.replay.borrow().begun_step_keys().any(|key| mark(&key) == owner) {
+                drop(tx);
+                self.pause_as_renamed();
+                return std::future::pending().await;
+            }
+        }
+        Ok(RowClaim::Won(tx))
     }
+
+    /// Ends the attempt. An error of the step would claim that nothing has committed.
+    fn pause_as_renamed(&self) {
+        let text = format!(
+            "step `{}` was not started, because a step with another name has committed in its place: deploy code with \
+             the earlier step at this place, and resume the flow",
+            self.name
+        );
+        self.replay.borrow_mut().fail(Failure::new(500, text), Some(Next::Pause(true)));
+    }
+}
+
+/// Returns the JSON that identifies a step in the row of its place. The name could contain personal data.
+fn mark(key: &[u8; 32]) -> Vec<u8> {
+    let start = key.first_chunk().expect("a key has more than eight bytes");
+    format!(r#"{{"step":"{:016x}"}}"#, u64::from_be_bytes(*start)).into_bytes()
 }
 
 /// Applies the journal's checks before the commit, because a committed step must not fail.
@@ -142,18 +193,4 @@ fn outcome<T: DeserializeOwned + 'static>(row: &PgRow) -> Result<Result<T, Termi
     let json = row.try_get::<Option<&[u8]>, _>("value")?.ok_or_else(ended_by_action)?;
     let unreadable = |reason| format!("the step has committed a value of another type: {reason}");
     Ok(Ok(wire::decode(json).map_err(|reason| unreadable(crate::redact::without_value(&reason)))?))
-}
-
-fn after_action(error: sqlx::Error) -> StepError {
-    const IN_FAILED_TRANSACTION: &str = "25P02";
-    match error.as_database_error().and_then(|error| error.code()) {
-        Some(code) if code == IN_FAILED_TRANSACTION => StepError::retryable(
-            "the step ignored a failed statement, which aborts the transaction: return its error, or use a savepoint",
-        ),
-        _ => StepError::retryable(&error),
-    }
-}
-
-fn ended_by_action() -> StepError {
-    StepError::terminal(500, "the step ran COMMIT or ROLLBACK itself, so some of its writes may have committed")
 }

@@ -2,16 +2,11 @@
 
 use sqlx::postgres::PgArguments;
 use sqlx::query::Query;
-use sqlx::{PgPool, PgTransaction, Postgres};
+use sqlx::{PgPool, Postgres};
 
-/// A frozen or unreachable node keeps its locks until Postgres ends its transaction, which by default takes hours.
-const BEGIN: &str = "BEGIN; SELECT set_config('idle_in_transaction_session_timeout', '30s', true) \
-    WHERE current_setting('idle_in_transaction_session_timeout') = '0'";
+use super::session;
+
 const UNDEFINED_TABLE: &str = "42P01";
-
-pub(super) async fn begin(pool: &PgPool) -> sqlx::Result<PgTransaction<'static>> {
-    pool.begin_with(BEGIN).await
-}
 
 /// Returns an unnamed statement. It must run in a transaction, because sqlx prepares it in a round trip of its own.
 pub(super) fn statement<'a>(sql: &'static str) -> Query<'a, Postgres, PgArguments> {
@@ -24,12 +19,18 @@ pub(super) fn is_missing(error: &sqlx::Error) -> bool {
 
 /// Creates the table, unless another step has done so meanwhile.
 pub(super) async fn create(pool: &PgPool) -> sqlx::Result<()> {
-    let mut tx = begin(pool).await?;
+    let mut tx = session::begin_own(pool).await?;
     // Concurrent creations fail on the catalog's unique indexes, even with `IF NOT EXISTS`.
     statement("SELECT pg_advisory_xact_lock(hashtext('abide_steps'))").execute(&mut *tx).await?;
     let existing = statement("SELECT 1 FROM pg_tables WHERE schemaname = 'abide_steps' AND tablename = 'results'");
     if existing.fetch_optional(&mut *tx).await?.is_none() {
-        sqlx::raw_sql(include_str!("table.sql")).execute(&mut *tx).await?;
+        let (schema, table) = include_str!("table.sql").split_once('\n').expect("the first line creates the schema");
+        // Even `IF NOT EXISTS` needs a right that the owner of the schema may lack.
+        let existing = statement("SELECT 1 FROM pg_namespace WHERE nspname = 'abide_steps'");
+        if existing.fetch_optional(&mut *tx).await?.is_none() {
+            sqlx::raw_sql(schema).execute(&mut *tx).await?;
+        }
+        sqlx::raw_sql(table).execute(&mut *tx).await?;
     }
     tx.commit().await
 }

@@ -1,6 +1,6 @@
 CREATE SCHEMA IF NOT EXISTS abide_steps;
 CREATE TABLE abide_steps.results (
-    step        bytea PRIMARY KEY,
+    step        bytea PRIMARY KEY,                  -- 32 bytes for a result, 16 for a place
     cluster     text NOT NULL,
     invocation  text NOT NULL,
     incarnation bigint NOT NULL,

@@ -104,6 +104,15 @@ impl Trial {
         statuses
     }
 
+    /// Runs statements in a serializable step. It has one attempt, so the caller sees every error.
+    async fn sql(&self, cx: &mut Flow, statements: String) -> Result<(), Terminal> {
+        let step = cx.transact("sql", &self.pool, async |tx| {
+            sqlx::raw_sql(sqlx::AssertSqlSafe(statements)).execute(tx).await?;
+            Ok(())
+        });
+        step.isolation(abide::IsolationLevel::Serializable).retry(quick_retries(1)).await
+    }
+
     async fn oversized(&self, cx: &mut Flow, plan: BillingPlan) -> Result<String, Terminal> {
         cx.transact("invoice", &self.pool, async |tx| {
             insert(tx, &plan).await?;
@@ -112,11 +121,15 @@ impl Trial {
         .await
     }
 
-    /// `BILLING_BUILD` selects a later version of the code. Each adds a step, and `retyped` changes the value's type.
+    /// `BILLING_BUILD` selects a later version of the code. Each adds a step, and some change the type or the name.
     async fn changed(&self, cx: &mut Flow, plan: BillingPlan) -> Result<f64, Terminal> {
         let build = std::env::var("BILLING_BUILD").ok();
         if build.is_some() {
             cx.run("added", || async { Ok(()) }).await?;
+        }
+        if build.as_deref() == Some("renamed") {
+            let plan = BillingPlan { fault: BillingFault::None, ..plan };
+            return cx.transact("renamed", &self.pool, async |tx| insert(tx, &plan).await).await;
         }
         if build.as_deref() == Some("retyped") {
             cx.transact(STEP_NAME, &self.pool, async |tx| Ok(insert(tx, &plan).await?.to_string())).await?;
