@@ -3,11 +3,13 @@
 //! | file | contents |
 //! |---|---|
 //! | `lines`, `format` | read the lines of the input, and convert each one into an item |
+//! | `array` | converts a JSON array into lines |
 //! | `progress` | the file that records the state of each line |
 //! | `import` | selects the lines that still have to run |
 //! | `sender` | sends them in batches, and retries |
 //! | `report` | prints the progress and the failed lines |
 
+mod array;
 mod format;
 mod import;
 mod lines;
@@ -47,7 +49,7 @@ pub(crate) struct CallArgs {
     /// Calls with the same key run once while the result is kept.
     #[arg(long, value_name = "KEY", conflicts_with = "lines")]
     idempotency_key: Option<String>,
-    /// Make one call for each line of this JSON Lines file, or of standard input for `-`. Repeat the command to continue.
+    /// Make one call for each value of this file (JSON Lines or an array; `-` is standard input). Repeat the command to continue.
     #[arg(long, value_name = "FILE")]
     lines: Option<PathBuf>,
     /// Take the object's key from this field of each line. The target is then OBJECT/HANDLER.

@@ -204,7 +204,7 @@ pub fn main() -> ExitCode {
         // `--json` always prints a document. If standard output is closed, the exit code still reports the failure.
         let _ = output.write(&format!("{:#}\n", error.json()));
     }
-    output.note(&format!("abide: {error}"));
+    output.note(&text::printable(&format!("abide: {error}")));
     if matches!(error, CliError::Answered { status: 401, .. }) {
         output.note("Run `abide login`, or pass a token with --token-file or ABIDE_TOKEN.");
     }

@@ -9,7 +9,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use crate::error::CliError;
-use crate::text::{Style, Tone};
+use crate::text::{Style, Tone, printable, printable_in_color};
 
 /// Clears the terminal, and hides the cursor.
 const BEGIN: &str = "\u{1b}[2J\u{1b}[?25l";
@@ -82,7 +82,7 @@ impl Console {
                 // The node may be restarting, so keep the last output and retry.
                 (Err(error @ CliError::Unreachable { .. }), Some(last)) if in_place => {
                     let text = self.style().paint(Tone::Bad, &format!("{error}"));
-                    self.write(&over(&format!("{last}\n{text}\n")))?;
+                    self.write_raw(&over(&self.escape(&format!("{last}\n{text}\n"))))?;
                     std::thread::sleep(every);
                     continue;
                 }
@@ -91,7 +91,8 @@ impl Console {
                     return Err(error);
                 }
             };
-            self.write(&if in_place { over(&text) } else { text.clone() })?;
+            let text = self.escape(&text);
+            self.write_raw(&if in_place { over(&text) } else { text.clone() })?;
             shown = Some(text);
             std::thread::sleep(every);
         }
@@ -105,11 +106,27 @@ impl Console {
         self.write(&json(document, false))
     }
 
-    /// Writes `text` unchanged to standard output.
+    /// Writes `text` to standard output, with its control characters escaped.
     ///
     /// # Errors
     /// As [`Self::result`].
     pub(crate) fn write(&self, text: &str) -> Result<(), CliError> {
+        self.write_raw(&self.escape(text))
+    }
+
+    /// Writes the output of a handler. A file or a pipe receives it unchanged, because it need not be JSON.
+    ///
+    /// # Errors
+    /// As [`Self::result`].
+    pub(crate) fn payload(&self, text: &str) -> Result<(), CliError> {
+        if io::stdout().is_terminal() { self.write_raw(&printable(text)) } else { self.write_raw(text) }
+    }
+
+    fn escape(&self, text: &str) -> String {
+        if text.contains('\u{1b}') && self.style().colors { printable_in_color(text) } else { printable(text) }
+    }
+
+    fn write_raw(&self, text: &str) -> Result<(), CliError> {
         let mut stdout = io::stdout().lock();
         match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
             Ok(()) => Ok(()),
@@ -121,7 +138,7 @@ impl Console {
     /// Prints a note to standard error.
     pub(crate) fn note(&self, text: &str) {
         // There is nowhere to report a closed standard error.
-        let _ = writeln!(io::stderr().lock(), "{text}");
+        let _ = writeln!(io::stderr().lock(), "{}", self.escape(text));
     }
 
     /// Asks for confirmation of an irreversible or bulk operation.
@@ -132,7 +149,12 @@ impl Console {
         if self.yes {
             return Ok(());
         }
-        prompt_yes_no(question, io::stdin().is_terminal(), &mut io::stdin().lock(), &mut io::stderr().lock())
+        prompt_yes_no(
+            &printable(question),
+            io::stdin().is_terminal(),
+            &mut io::stdin().lock(),
+            &mut io::stderr().lock(),
+        )
     }
 }
 

@@ -105,11 +105,41 @@ pub(crate) fn clean(text: &str) -> String {
         match char {
             '\n' => out.push_str("\\n"),
             '\t' => out.push(' '),
-            '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}' => {
-                out.extend(char.escape_unicode());
-            }
+            _ if is_direction_mark(char) => out.extend(char.escape_unicode()),
             _ if char.is_control() => out.extend(char.escape_default()),
             _ => out.push(char),
+        }
+    }
+    out
+}
+
+fn is_direction_mark(char: char) -> bool {
+    matches!(char, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}')
+}
+
+/// Like [`clean`], but keeps lines and tabs. It writes the escapes of JSON, so a document keeps its value.
+pub(crate) fn printable(text: &str) -> String {
+    escape_controls(text, |_| false)
+}
+
+/// Like [`printable`], but keeps the sequences that select a colour.
+pub(crate) fn printable_in_color(text: &str) -> String {
+    let is_parameter = |char: char| char.is_ascii_digit() || char == ';';
+    escape_controls(text, |rest| {
+        rest.strip_prefix("\u{1b}[").is_some_and(|rest| rest.trim_start_matches(is_parameter).starts_with('m'))
+    })
+}
+
+/// `is_kept` receives the text from a control character on.
+fn escape_controls(text: &str, is_kept: impl Fn(&str) -> bool) -> String {
+    let mut out = String::with_capacity(text.len());
+    for (offset, char) in text.char_indices() {
+        let rest = &text[offset..];
+        let is_layout = matches!(char, '\n' | '\t') || rest.starts_with("\r\n");
+        if (char.is_control() || is_direction_mark(char)) && !is_layout && !is_kept(rest) {
+            out += &format!("\\u{:04x}", u32::from(char));
+        } else {
+            out.push(char);
         }
     }
     out

@@ -17,6 +17,8 @@ pub(super) enum LineError {
     Encoding(#[from] EncodingError),
     #[error("it is not one JSON value: {}", cause(.0))]
     Syntax(serde_json::Error),
+    #[error("it looks like CSV: convert each row into a JSON object")]
+    Csv,
     #[error("{}; name a target if the lines are arguments", cause(.0))]
     Shape(serde_json::Error),
     #[error("its field `{0}` must be a string or an integer")]
@@ -39,13 +41,18 @@ pub(super) fn parse(line: &InputLine, args: &CallArgs) -> Result<Option<OwnedIte
     if text.is_empty() {
         return Ok(None);
     }
-    let json = serde_json::from_str(text).map_err(LineError::Syntax)?;
+    let json = serde_json::from_str(text)
+        .map_err(|error| if is_csv(text) { LineError::Csv } else { LineError::Syntax(error) })?;
     let Some(target) = &args.target else { return serde_json::from_str(text).map(Some).map_err(LineError::Shape) };
     let mut item = item(target, Some(json));
     if let Some(field) = &args.key_field {
         item.key = Some(key_in(text, field).ok_or_else(|| LineError::Key(field.clone()))?);
     }
     Ok(Some(item))
+}
+
+fn is_csv(text: &str) -> bool {
+    !text.contains(['{', '[']) && text.contains([',', ';', '\t'])
 }
 
 fn key_in(text: &str, field: &str) -> Option<String> {
@@ -55,7 +62,25 @@ fn key_in(text: &str, field: &str) -> Option<String> {
     if is_integer { Some(value.to_owned()) } else { serde_json::from_str(value).ok() }
 }
 
-/// Hashes the target and the argument, without the white space that an editor may change.
+/// Hashes the target and the argument, without the white space and the escapes that an editor or a script may change.
 pub(super) fn fingerprint(item: &OwnedItem) -> u128 {
-    xxh3_128(output::json(item, false).as_bytes())
+    xxh3_128(with_plain_strings(&output::json(item, false)).as_bytes())
+}
+
+/// Returns the fingerprints that a record of `item` may have. Earlier releases hashed the escapes too.
+pub(super) fn fingerprints(item: &OwnedItem) -> [u128; 2] {
+    [fingerprint(item), xxh3_128(output::json(item, false).as_bytes())]
+}
+
+/// Writes each string with the fewest escapes. Parsing the whole value would round its numbers.
+fn with_plain_strings(mut json: &str) -> String {
+    let mut out = String::with_capacity(json.len());
+    while let Some(start) = json.find('"') {
+        let mut strings = serde_json::Deserializer::from_str(&json[start..]).into_iter::<serde_json::Value>();
+        // A string with an unpaired surrogate has no other spelling.
+        let Some(Ok(string)) = strings.next() else { break };
+        out.extend([&json[..start], &string.to_string()]);
+        json = &json[start + strings.byte_offset()..];
+    }
+    out + json
 }

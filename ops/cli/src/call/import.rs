@@ -3,6 +3,7 @@
 //! A line is known by its number, so equal lines are separate calls. A repeated run first compares all recorded lines,
 //! because a line that has moved would run again.
 
+use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, BufWriter, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
@@ -14,12 +15,14 @@ use super::format::{self, LineError};
 use super::lines::{InputLine, LineReader};
 use super::progress::{LineRecord, LineState, ProgressFile};
 use super::sender::LineSender;
-use super::{CallArgs, OwnedItem, UnknownLines};
+use super::{CallArgs, OwnedItem, UnknownLines, array};
 use crate::api;
 use crate::context::CliContext;
 use crate::error::CliError;
 
 const STANDARD_INPUT: &str = "-";
+/// Maximum lines that were emptied after they ran. Their fingerprints stay in memory.
+const EMPTIED_LINES_MAX: usize = 5_000_000;
 
 pub(super) fn run(context: &CliContext, args: &CallArgs, input: &Path) -> Result<(), CliError> {
     if args.key_field.is_some() && args.target.as_ref().is_some_and(|target| target.key.is_some()) {
@@ -39,8 +42,16 @@ pub(super) fn run(context: &CliContext, args: &CallArgs, input: &Path) -> Result
     // A proxy may answer health checks itself. The addresses then stand for the cluster.
     let cluster = health.founded_at.unwrap_or_else(|| hash_addresses(ingress.bases()));
     let progress = open_progress(context, &progress_path, cluster)?;
+    let reader = array::unpack(reader, args).map_err(|error| unreadable(input, &error))?;
     let sender = LineSender::new(context, args, &progress, ingress);
-    let mut import = LineImport { args, input, progress: &progress, sender, has_json: progress.recorded_lines > 0 };
+    let mut import = LineImport {
+        args,
+        input,
+        progress: &progress,
+        sender,
+        has_json: progress.recorded_lines > 0,
+        emptied: HashMap::new(),
+    };
     import.run(reader)?;
     import.sender.report.finish()
 }
@@ -91,6 +102,8 @@ struct LineImport<'a> {
     sender: LineSender<'a>,
     /// Whether some line has been valid JSON.
     has_json: bool,
+    /// The numbers of the lines that may have run and are now blank, by their fingerprints.
+    emptied: HashMap<u128, u64>,
 }
 
 impl LineImport<'_> {
@@ -113,9 +126,14 @@ impl LineImport<'_> {
         let mut spool = BufWriter::new(tempfile::tempfile().map_err(spool_error)?);
         for number in 1..=self.progress.recorded_lines {
             let line = reader.read().map_err(|error| unreadable(self.input, &error))?;
-            let line = line.unwrap_or(InputLine { number, text: Ok(String::new()) });
+            let is_emptied = line.as_ref().is_some_and(InputLine::is_blank);
+            let line = line.unwrap_or(InputLine::blank(number));
             let record = self.progress.read(number)?;
-            self.check_unchanged(&line, &record)?;
+            if is_emptied {
+                self.note_emptied(number, &record)?;
+            } else {
+                self.check_unchanged(&line, &record)?;
+            }
             match line.text {
                 Ok(_) if record.state == LineState::Succeeded => self.sender.report.counts.skipped += 1,
                 Ok(text) => spool.write_all(text.as_bytes()).map_err(spool_error)?,
@@ -125,6 +143,27 @@ impl LineImport<'_> {
             self.sender.report.show_progress();
         }
         spool.rewind().and_then(|()| LineReader::new(spool.into_inner()?)).map_err(spool_error)
+    }
+
+    fn note_emptied(&mut self, number: u64, record: &LineRecord) -> Result<(), CliError> {
+        if matches!(record.state, LineState::Succeeded | LineState::Sent) {
+            self.emptied.insert(record.fingerprint, number);
+        }
+        if self.emptied.len() > EMPTIED_LINES_MAX {
+            let text =
+                format!("more than {EMPTIED_LINES_MAX} lines that ran are empty, so nothing was sent: restore them");
+            return Err(CliError::Usage(text));
+        }
+        Ok(())
+    }
+
+    /// Returns the emptied line that had `item`. An inserted blank line looks the same, and moves a line that ran.
+    fn emptied_origin(&self, item: &OwnedItem, record: &LineRecord) -> Option<u64> {
+        if self.emptied.is_empty() || record.state == LineState::Sent && self.is_recorded(item, record) {
+            return None;
+        }
+        let renamed = self.args.was.clone().map(|handler| OwnedItem { handler, ..item.clone() });
+        renamed.iter().chain([item]).flat_map(format::fingerprints).find_map(|hash| self.emptied.get(&hash).copied())
     }
 
     fn check_unchanged(&self, line: &InputLine, record: &LineRecord) -> Result<(), CliError> {
@@ -148,13 +187,13 @@ impl LineImport<'_> {
     }
 
     fn is_recorded(&self, item: &OwnedItem, record: &LineRecord) -> bool {
-        format::fingerprint(item) == record.fingerprint || self.under_earlier_name(item, record).is_some()
+        format::fingerprints(item).contains(&record.fingerprint) || self.under_earlier_name(item, record).is_some()
     }
 
     /// Returns `item` with the handler of `--was`, if `record` was made under that name.
     fn under_earlier_name(&self, item: &OwnedItem, record: &LineRecord) -> Option<OwnedItem> {
         let earlier = OwnedItem { handler: self.args.was.clone()?, ..item.clone() };
-        (format::fingerprint(&earlier) == record.fingerprint).then_some(earlier)
+        format::fingerprints(&earlier).contains(&record.fingerprint).then_some(earlier)
     }
 
     fn submit(&mut self, line: &InputLine) -> Result<(), CliError> {
@@ -164,7 +203,7 @@ impl LineImport<'_> {
         let item = match parsed {
             Ok(item) => item,
             // Some lines of an indented document are valid JSON, and they must not run as calls.
-            Err(error @ (LineError::Syntax(_) | LineError::Encoding(_))) if is_first => {
+            Err(error @ (LineError::Syntax(_) | LineError::Csv | LineError::Encoding(_))) if is_first => {
                 return Err(CliError::Usage(format!(
                     "the input is not JSON Lines, so nothing was sent: line {number}: {error}"
                 )));
@@ -175,6 +214,13 @@ impl LineImport<'_> {
             }
         };
         let earlier = self.progress.read(number)?;
+        if let Some(origin) = self.emptied_origin(&item, &earlier) {
+            let text = format!(
+                "it may have run as line {origin}, which is now empty; if it is another call, restore that line"
+            );
+            self.sender.report.fail(number, text);
+            return Ok(());
+        }
         if earlier.state == LineState::Sent && self.args.unknown != Some(UnknownLines::Run) {
             // An idempotency key holds for one handler, so the line would run again under a new name.
             let item = self.under_earlier_name(&item, &earlier).unwrap_or(item);
@@ -190,7 +236,7 @@ impl LineImport<'_> {
     /// Returns the record with which an unfinished line is sent, or `None` if it must not run again.
     fn next_record(&self, item: &OwnedItem, earlier: LineRecord) -> Option<LineRecord> {
         let fingerprint = format::fingerprint(item);
-        let is_changed = earlier.fingerprint != fingerprint && self.under_earlier_name(item, &earlier).is_none();
+        let is_changed = !self.is_recorded(item, &earlier);
         let round = match earlier.state {
             LineState::Open | LineState::Sent => earlier.round + u32::from(is_changed),
             LineState::Failed if is_changed || self.args.retry_failed => earlier.round + 1,

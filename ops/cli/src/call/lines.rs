@@ -7,11 +7,22 @@ use abide_model::text::{self, EncodingError};
 
 /// Longest line, in bytes. UTF-16 needs twice the bytes of a request.
 const LINE_BYTES_MAX: usize = 2 * BODY_BYTES_MAX;
+const GZIP_ADVICE: &str = "it is compressed with gzip: unpack it, or pipe it from `zcat` into `--lines -`";
 
 pub(super) struct InputLine {
     /// The number that an editor shows, from 1.
     pub(super) number: u64,
     pub(super) text: Result<String, EncodingError>,
+}
+
+impl InputLine {
+    pub(super) fn blank(number: u64) -> Self {
+        Self { number, text: Ok(String::new()) }
+    }
+
+    pub(super) fn is_blank(&self) -> bool {
+        self.text.as_deref() == Ok("")
+    }
 }
 
 pub(super) struct LineReader {
@@ -20,6 +31,8 @@ pub(super) struct LineReader {
     mark: Vec<u8>,
     line_feed: &'static [u8],
     lines_read: u64,
+    /// A line that was read ahead. The lines before it are blank.
+    peeked: Option<InputLine>,
 }
 
 impl LineReader {
@@ -27,17 +40,41 @@ impl LineReader {
         let mut start = Vec::new();
         source.by_ref().take(2).read_to_end(&mut start)?;
         let line_feed: &[u8] = match start[..] {
+            [0x1f, 0x8b] => return Err(io::Error::other(GZIP_ADVICE)),
             [0xff, 0xfe] => b"\n\0",
             [0xfe, 0xff] => b"\0\n",
             _ => b"\n",
         };
         let mark = if line_feed.len() > 1 { std::mem::take(&mut start) } else { Vec::new() };
-        Ok(Self { source: Box::new(BufReader::new(Cursor::new(start).chain(source))), mark, line_feed, lines_read: 0 })
+        Ok(Self {
+            source: Box::new(BufReader::new(Cursor::new(start).chain(source))),
+            mark,
+            line_feed,
+            lines_read: 0,
+            peeked: None,
+        })
+    }
+
+    /// Returns the text of the next line that is not blank, without consuming any line.
+    pub(super) fn peek(&mut self) -> io::Result<Option<&str>> {
+        let lines_read = self.lines_read;
+        while let Some(line) = self.read()? {
+            if !line.is_blank() || self.source.fill_buf()?.is_empty() {
+                self.peeked = Some(line);
+                break;
+            }
+        }
+        self.lines_read = lines_read;
+        Ok(self.peeked.as_ref().and_then(|line| line.text.as_deref().ok()))
     }
 
     /// Returns the next line without the white space around it, or `None` at the end.
     pub(super) fn read(&mut self) -> io::Result<Option<InputLine>> {
         let number = self.lines_read + 1;
+        if self.peeked.is_some() {
+            self.lines_read = number;
+            return Ok(Some(self.peeked.take_if(|line| line.number == number).unwrap_or(InputLine::blank(number))));
+        }
         let unit = self.line_feed.len();
         let mut bytes = self.mark.clone();
         let mut source = self.source.by_ref().take(LINE_BYTES_MAX as u64);
@@ -48,7 +85,8 @@ impl LineReader {
             }
         }
         if source.limit() == 0 {
-            return Err(io::Error::other(format!("line {number} is longer than {LINE_BYTES_MAX} bytes")));
+            let text = format!("line {number} is longer than {LINE_BYTES_MAX} bytes; `jq -c '.[]'` splits an array");
+            return Err(io::Error::other(text));
         }
         if bytes.len() == self.mark.len() {
             return Ok(None);

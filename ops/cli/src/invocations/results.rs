@@ -57,7 +57,7 @@ fn print(context: &CliContext, id: &str, answer: &HttpResponse) -> Result<(), Cl
         return context.output.result(&document, |_| String::new());
     }
     let end = if answer.body.is_empty() || answer.body.ends_with('\n') { "" } else { "\n" };
-    context.output.write(&format!("{}{end}", answer.body))
+    context.output.payload(&format!("{}{end}", answer.body))
 }
 
 /// Distinguishes a failed invocation from a failed request.

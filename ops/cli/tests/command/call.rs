@@ -144,7 +144,7 @@ fn line_with_a_withheld_result_never_runs_again() {
 fn repeated_import_runs_only_corrected_and_new_lines() {
     let node = TillNode::start();
     let add = |lines| node.import("Till/a/add", lines);
-    assert_reports(&add("[\n1\n]"), 2, &["not JSON Lines"]);
+    assert_reports(&add("{\"a\":\n1\n}"), 2, &["not JSON Lines"]);
     let faulty = "1\n1\n\n-2\nthree\n4\n";
     assert_reports(&add(faulty), 1, &["line 4: the invocation failed", "line 5: it is not one JSON", "2 of 5"]);
     assert_reports(&add(faulty), 1, &["line 4: it failed in an earlier run", "line 5"]);
@@ -257,4 +257,43 @@ fn standard_input_needs_a_progress_file_of_its_own() {
     let progress = File::open(node.dir.path().join("p")).unwrap();
     progress.lock().unwrap();
     assert_reports(&run("--lines - --progress p"), 1, &["is using it"]);
+}
+
+#[test]
+fn emptied_or_escaped_line_is_skipped_and_a_moved_one_is_reported() {
+    let node = TillNode::start();
+    let book = |lines: &[&str]| node.import("Till/a/book", &lines.join("\n"));
+    let first = r#"{"name":"Zoë/😀","amount":1}"#;
+    assert_reports(&book(&[first]), 0, &[]);
+    assert_eq!(book(&[r#"{"name": "Zo\u00eb\/\ud83d\ude00", "amount": 1}"#]).json()["skipped"], 1);
+    assert_reports(&book(&["", first]), 1, &["line 2: it may have run as line 1"]);
+    assert_reports(&book(&["", r#"{"amount":2}"#]), 0, &[]);
+    assert_eq!(node.amounts("a"), json!([1, 2]));
+}
+
+#[test]
+fn array_runs_by_element_and_other_formats_are_named() {
+    let node = TillNode::start();
+    let book = |text: &str| node.import("Till/book --key-field id", text);
+    assert_reports(&book("id,amount\na,1\n"), 2, &["CSV"]);
+    assert_reports(&book(r#"[{"id":"a","amount":9},"#), 2, &["nothing of the JSON array was sent"]);
+    assert_reports(&book(r#"[{"id":"a","amount":1},{"amount":2}]"#), 1, &["line 2: its field `id`"]);
+    assert_reports(&book(&format!("\n{:#}", json!([null, { "id": "a", "amount": 2 }]))), 0, &[]);
+    assert_reports(&node.import("Till/a/add --progress numbers", "[\n3,\n4\n]"), 0, &[]);
+    assert_eq!(node.amounts("a"), json!([1, 2, 3, 4]));
+    assert_eq!(node.import("Till/a/book --progress argument", "[5, 6]").json()["succeeded"], 1);
+    fs::write(node.dir.path().join("packed"), [0x1f, 0x8b, 8, 0]).unwrap();
+    assert_reports(&node.call("--lines packed"), 2, &["gzip"]);
+}
+
+#[test]
+fn control_characters_of_results_and_errors_are_escaped() {
+    let text = "a\u{1b}[2J\r\u{7f}\u{9b}\u{202e}";
+    for (status, body) in [(200, json!([{ "output": text }])), (400, json!({ "message": text }))] {
+        let server = FakeServer::start(&[("POST", status, &body.to_string())]);
+        let output = CommandOutput::of(&mut bare(&["call", "Till/a/amounts", "--ingress", &server.addr.to_string()]));
+        let printed = format!("{}{}", output.out, output.err);
+        assert!(printed.contains(r"\u007f\u009b\u202e") && !printed.contains(['\u{1b}', '\r']), "{printed:?}");
+        assert!(status != 200 || output.json() == text, "{output:?}");
+    }
 }
