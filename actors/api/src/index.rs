@@ -223,6 +223,9 @@ pub struct IndexMatches {
     pub hits: Vec<IndexMatch>,
     /// The cursor of the next page. Pass it as `after`.
     pub next: Option<String>,
+    /// The number of objects that the range omits, because their value has another kind than the field.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub other_kinds: u64,
 }
 
 /// An object that matches a query.
@@ -244,4 +247,7 @@ pub struct IndexTotal {
     pub count: u64,
     /// Whether all matches were counted. Otherwise `count` is a lower bound.
     pub exact: bool,
+    /// The number of objects that the range omits, because their value has another kind than the field.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub other_kinds: u64,
 }

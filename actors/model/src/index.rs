@@ -18,7 +18,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 pub use self::query::{IndexAnswer, IndexHit, IndexQuery, InvalidQuery};
 pub use self::rename::RenamedVariant;
-pub use self::scan::{FoundRow, IndexScan, ScanResult, ScanSource};
+pub use self::scan::{FoundRow, IndexScan, KindFilter, ScanResult, ScanSource};
+pub use self::time::{standard_time, unix_millis};
 use crate::limits::{INDEX_DEFINITION_BYTES_MAX, INDEX_FIELDS_MAX, NAME_BYTES_MAX};
 
 /// Identifies one version of an index.
@@ -56,6 +57,9 @@ pub struct IndexField {
     /// The variants of an enum, in ascending order.
     #[prost(message, repeated, tag = "4")]
     pub variants: Vec<IndexVariant>,
+    /// Whether times may have all formats of [`standard_time`]. Since [`crate::level::LENIENT_TIMES`].
+    #[prost(bool, tag = "14")]
+    pub has_lenient_times: bool,
     /// Whether the field's type lacks null, so that queries refuse it.
     #[prost(bool, tag = "15")]
     pub is_required: bool,
@@ -117,6 +121,21 @@ impl IndexDefinition {
     #[must_use]
     pub fn is_version_of(&self, other: &Self) -> bool {
         self.service == other.service && self.name == other.name
+    }
+
+    /// Returns the version with [`IndexField::has_lenient_times`], if it differs from this one.
+    #[must_use]
+    pub fn upgraded(&self) -> Option<Self> {
+        let mut upgraded = self.clone();
+        for field in &mut upgraded.fields {
+            field.has_lenient_times = field.kind() == ValueKind::Time;
+        }
+        (upgraded != *self).then_some(upgraded)
+    }
+
+    #[must_use]
+    pub fn is_upgrade_of(&self, other: &Self) -> bool {
+        other.upgraded().as_ref() == Some(self)
     }
 
     /// Returns the stored names of the fields, separated by commas.
@@ -238,6 +257,10 @@ pub struct IndexOrder {
     /// Whether the order only clears [`IndexDefinitionRow::lacks_claims`].
     #[prost(bool, tag = "4")]
     pub confirms_claims: bool,
+    /// Whether the order applies only beside the version that it upgrades, whose origin it takes. It then cannot undo
+    /// a concurrent order of an operator.
+    #[prost(bool, tag = "15")]
+    pub upgrades: bool,
 }
 
 impl IndexOrder {
@@ -249,6 +272,11 @@ impl IndexOrder {
     #[must_use]
     pub fn confirming(definition: IndexDefinition) -> Self {
         Self { definition, confirms_claims: true, ..Self::default() }
+    }
+
+    #[must_use]
+    pub fn upgrading(definition: IndexDefinition) -> Self {
+        Self { definition, upgrades: true, ..Self::default() }
     }
 
     #[must_use]

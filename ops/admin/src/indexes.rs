@@ -4,7 +4,7 @@ use abide_api::{IndexBody, IndexList, OperatorField, input};
 use abide_engine::engine::{Engine, QueryCaller};
 use abide_engine::request::{EngineError, Freshness};
 use abide_host::Refusal;
-use abide_model::index::{IndexDefinition, IndexOrigin, IndexQuery};
+use abide_model::index::{IndexAnswer, IndexDefinition, IndexOrigin, IndexQuery};
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{Path, RawQuery, State};
@@ -85,8 +85,15 @@ async fn count(
 
 async fn run(engine: &Engine, query: IndexQuery, parameters: &str) -> Result<Response, AdminError> {
     let query = input::index_query(query, parameters).map_err(|error| AdminError::invalid(error.to_string()))?;
-    let answer = engine.indexes().find(query, QueryCaller::Trusted, Freshness::Linear).await.map_err(refusal)?;
-    Ok(([(header::CONTENT_TYPE, "application/json")], answer.to_json()).into_response())
+    let find = |query| engine.indexes().find(query, QueryCaller::Trusted, Freshness::Linear);
+    let other_kinds = query.other_kinds();
+    let mut json = find(query).await.map_err(refusal)?.to_json();
+    if let Some(query) = other_kinds
+        && let IndexAnswer::Count { count: count @ 1.., .. } = find(query).await.map_err(refusal)?
+    {
+        json.insert_str(json.len() - 1, &format!(r#","other_kinds":{count}"#));
+    }
+    Ok(([(header::CONTENT_TYPE, "application/json")], json).into_response())
 }
 
 /// Keeps the status 503 of an index or a feed that is not ready. Other routes report such a refusal as a conflict.

@@ -10,7 +10,7 @@ use crate::context::CliContext;
 use crate::error::CliError;
 use crate::paging::{PageArgs, WatchArgs, rest};
 use crate::table::{self, TableCell, TableColumn};
-use crate::text::{Style, Tone, clean, yes_no};
+use crate::text::{Style, Tone, clean, count, yes_no};
 
 #[derive(Subcommand)]
 pub(crate) enum IndexesCommand {
@@ -130,11 +130,19 @@ pub(crate) fn run(context: &CliContext, command: IndexesCommand) -> Result<(), C
         }
         IndexesCommand::Find { query, desc, page } => {
             let path = page.of(query.of(query.named.path())).with("order", desc.then_some("desc"));
-            output.watch(page.watch.watch, || admin.get::<IndexMatches>(&path), |found, style| hits(found, style))
+            output.watch(
+                page.watch.watch,
+                || admin.get::<IndexMatches>(&path),
+                |found, style| hits(found, style) + &omitted(found.other_kinds),
+            )
         }
         IndexesCommand::Count { query, watch } => {
             let path = query.of(Path::of(["indexes", &query.named.service, &query.named.index, "count"]));
-            output.watch(watch.watch, || admin.get::<IndexTotal>(&path), |found, _| total(found))
+            output.watch(
+                watch.watch,
+                || admin.get::<IndexTotal>(&path),
+                |found, _| total(found) + &omitted(found.other_kinds),
+            )
         }
     }
 }
@@ -196,6 +204,13 @@ fn hits(page: &IndexMatches, style: &Style) -> String {
     table::render(&columns, &page.hits.iter().map(row).collect::<Vec<_>>(), style) + &rest(page.next.as_deref(), style)
 }
 
+fn omitted(objects: u64) -> String {
+    if objects == 0 {
+        return String::new();
+    }
+    format!("The range omits {} whose value has another kind than the field.\n", count(objects, "object"))
+}
+
 fn total(total: &IndexTotal) -> String {
     format!("{}{}\n", if total.exact { "" } else { "at least " }, total.count)
 }
@@ -221,6 +236,6 @@ mod tests {
         for part in ["building  512 objects, 3 of 8 partitions  not counted", "\"x\", 1.50  partial", "--after"] {
             assert!(text.contains(part) && !text.contains('\u{1b}'), "{text}");
         }
-        assert_eq!(total(&IndexTotal { count: 7, exact: false }), "at least 7\n");
+        assert_eq!(total(&IndexTotal { count: 7, exact: false, other_kinds: 0 }), "at least 7\n");
     }
 }

@@ -110,6 +110,8 @@ pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: IndexOrder) -> Ans
     let id = order.definition.id();
     let now = txn.now().0;
     let index = match txn.indexes.position(id) {
+        Ok(_) if order.upgrades => return Answer::Done,
+        Err(position) if order.upgrades => return upgrade(txn, position, order),
         Ok(position) => &mut txn.indexes.indexes[position],
         Err(_) if order.drops || order.confirms_claims => return Answer::Done,
         Err(position) => return add(txn, position, order),
@@ -138,6 +140,16 @@ pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: IndexOrder) -> Ans
     Answer::Done
 }
 
+fn upgrade<V: View>(txn: &mut Txn<'_, V>, position: usize, order: IndexOrder) -> Answer {
+    let mut stored = txn.indexes.indexes.iter().map(|index| &index.row);
+    let earlier =
+        stored.find(|row| order.definition.is_upgrade_of(&row.definition) && row.phase() != IndexPhase::Dropping);
+    match earlier.map(|row| row.origin) {
+        Some(origin) => add(txn, position, IndexOrder { origin, ..order }),
+        None => Answer::Done,
+    }
+}
+
 fn add<V: View>(txn: &mut Txn<'_, V>, position: usize, order: IndexOrder) -> Answer {
     if let Err(error) = order.definition.check() {
         return refusal::invalid(error.to_string());
@@ -152,8 +164,9 @@ fn add<V: View>(txn: &mut Txn<'_, V>, position: usize, order: IndexOrder) -> Ans
         ));
     }
     // No code selects among the versions of an operator's index, so its name must be unambiguous.
-    let is_taken =
-        stored().any(|row| row.definition.is_version_of(&order.definition) && row.phase() != IndexPhase::Dropping);
+    let is_taken = stored()
+        .filter(|row| !order.definition.is_upgrade_of(&row.definition))
+        .any(|row| row.definition.is_version_of(&order.definition) && row.phase() != IndexPhase::Dropping);
     if is_taken && order.origin() != IndexOrigin::Code {
         let name = &order.definition.name;
         return refusal::conflict(format!("`{service}` has a different index named `{name}`: drop it first"));

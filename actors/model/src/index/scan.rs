@@ -2,13 +2,13 @@
 //!
 //! A *position* is the rest of a row's key after the fixed values. Positions have the same order in every partition.
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 use prost::Message;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::key::{self, AFTER_ALL};
-use super::value::FieldValue;
+use super::value::{AFTER_NULL, FieldValue, tags_of};
 use super::{IndexDefinition, IndexDefinitionRow, IndexField, IndexId, IndexPhase, IndexRow, RenamedVariant};
 use crate::collection::EntryView;
 use crate::erasure::KeySelection;
@@ -38,6 +38,19 @@ pub struct IndexScan {
     pub limit: u32,
     #[prost(bool, tag = "8")]
     pub is_count: bool,
+    #[prost(enumeration = "KindFilter", tag = "15")]
+    pub kinds: i32,
+}
+
+/// The values that a scan selects in the field after the fixed ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
+#[repr(i32)]
+pub enum KindFilter {
+    All = 0,
+    /// Null and the values of the field's kind.
+    Own = 1,
+    /// All other values, whatever the bounds.
+    Others = 2,
 }
 
 /// The version of the index that answered a scan.
@@ -132,6 +145,25 @@ impl IndexScan {
         Ok(())
     }
 
+    /// Returns the selected positions, in the direction of the scan.
+    fn spans(&self) -> Vec<Range<Vec<u8>>> {
+        let own = self.definition.fields.get(self.equal.len()).and_then(|field| tags_of(field.kind()));
+        let bounded = |tags: Range<u8>| self.from.clone().max(vec![tags.start])..self.to.clone().min(vec![tags.end]);
+        let mut spans = Vec::new();
+        match (self.kinds(), own) {
+            (KindFilter::Own, Some(own)) => spans.extend([bounded(0..AFTER_NULL), bounded(own)]),
+            (KindFilter::Others, Some(own)) => {
+                spans.extend([vec![AFTER_NULL]..vec![own.start], vec![own.end]..vec![AFTER_ALL]]);
+            }
+            _ => spans.push(self.from.clone()..self.to.clone()),
+        }
+        spans.retain(|span| !span.is_empty());
+        if self.is_descending {
+            spans.reverse();
+        }
+        spans
+    }
+
     /// Returns the number of leading fields that the scan restricts.
     fn conditions(&self) -> usize {
         let has_range = !self.from.is_empty() || self.to != [AFTER_ALL];
@@ -174,30 +206,35 @@ impl IndexScan {
             result.count = stored.map_or(0, |row| row.count);
             return Ok(());
         }
-        let from = [&*prefix, &self.from].concat();
-        let to = [&*prefix, &self.to].concat();
         let mut rows_left = self.limit;
         let mut decoded = Ok(());
         let is_erased = |object: String| erased.iter().any(|keys| keys.contains(&version.service, &object));
-        view.scan(&from, &to, self.is_descending, &mut |key, value| {
-            if !erased.is_empty() && !uses_counts && key::object_key(key, version).is_some_and(is_erased) {
-                return ControlFlow::Continue(());
+        for span in self.spans() {
+            let from = [&*prefix, &span.start].concat();
+            let to = [&*prefix, &span.end].concat();
+            view.scan(&from, &to, self.is_descending, &mut |key, value| {
+                if !erased.is_empty() && !uses_counts && key::object_key(key, version).is_some_and(is_erased) {
+                    return ControlFlow::Continue(());
+                }
+                if rows_left == 0 {
+                    result.has_more = true;
+                    return ControlFlow::Break(());
+                }
+                rows_left -= 1;
+                if uses_counts {
+                    decoded = IndexCounts::decode_value(value).map(|row| result.count += row.count);
+                } else if self.is_count {
+                    result.count += 1;
+                } else {
+                    let position = key[prefix.len()..].to_vec();
+                    decoded = IndexRows::decode_value(value).map(|row| result.rows.push(FoundRow { position, row }));
+                }
+                if decoded.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            })?;
+            if result.has_more || decoded.is_err() {
+                break;
             }
-            if rows_left == 0 {
-                result.has_more = true;
-                return ControlFlow::Break(());
-            }
-            rows_left -= 1;
-            if uses_counts {
-                decoded = IndexCounts::decode_value(value).map(|row| result.count += row.count);
-            } else if self.is_count {
-                result.count += 1;
-            } else {
-                let position = key[prefix.len()..].to_vec();
-                decoded = IndexRows::decode_value(value).map(|row| result.rows.push(FoundRow { position, row }));
-            }
-            if decoded.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-        })?;
+        }
         decoded
     }
 
@@ -220,6 +257,10 @@ impl IndexScan {
     }
 
     fn has_same_rows(&self, other: &IndexDefinition) -> bool {
+        // An upgrade must interrupt no query, although it moves the rows of unusual times.
+        if self.definition.is_upgrade_of(other) || other.is_upgrade_of(&self.definition) {
+            return true;
+        }
         let mut fields = self.definition.fields.iter().zip(&other.fields).enumerate();
         other.is_version_of(&self.definition)
             && other.fields.len() == self.definition.fields.len()

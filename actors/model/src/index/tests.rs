@@ -82,6 +82,29 @@ fn times_with_any_offset_or_fraction_sort_by_instant() {
 }
 
 #[test]
+fn unusual_times_move_only_in_the_upgraded_version() {
+    let released = definition(vec![IndexField::new("at", ValueKind::Time)]);
+    let upgraded = released.upgraded().unwrap();
+    let instant = part(&released.fields[0], r#""2020-03-01T09:30:00Z""#);
+    for text in [
+        "2020-03-01T09:30:00.000+0000",
+        "2020-03-01 04:30:00-05",
+        "2020-03-01 15:00 +0530",
+        "2020-03-01 09:30:00 UTC",
+        "2020-03-01 10:30:00 +0100 CET",
+        "2020-03-01 09:30:00,000000000001",
+        "20200301T093000Z",
+    ] {
+        assert_eq!(part(&upgraded.fields[0], &quoted(text)), instant, "{text}");
+        assert_eq!(part(&released.fields[0], &quoted(text)), any_part(&quoted(text)), "{text}");
+        assert_eq!(unix_millis(&standard_time(text).unwrap()), Some(1_583_055_000_000), "{text}");
+    }
+    for text in ["2020-03-01 09:30 CET", "2020-03-01 09:30 PM", "2020-03-01 09:30+1", "2020-03-01 ää", "20200301"] {
+        assert_eq!(standard_time(text), None, "{text}");
+    }
+}
+
+#[test]
 fn variants_sort_by_rank_and_unknown_ones_last() {
     let groups: &[&[&str]] = &[&["null"], &[r#""Open""#, r#""New""#, r#""\u004fpen""#], &[r#""Closed""#], &[r#""A""#]];
     assert_order(|json| part(&status(), json), groups);

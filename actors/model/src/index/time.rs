@@ -1,4 +1,4 @@
-//! Reads the dates and times that jiff, chrono and JavaScript write.
+//! Reads the dates and times that libraries and databases write.
 //!
 //! Their texts do not sort by time, because offsets and the lengths of fractions differ. A library's parser may accept
 //! more in its next version, and replicas would then store different rows.
@@ -7,6 +7,8 @@ use super::value::is_digits;
 
 const NANOS_PER_SECOND: u32 = 1_000_000_000;
 const SECONDS_PER_DAY: i64 = 86_400;
+const DAYS_BEFORE_1970: i64 = 719_162;
+const FRACTION_DIGITS_MAX: usize = 9;
 
 /// An instant. A time without an offset counts as UTC.
 #[derive(Clone, Copy, Debug)]
@@ -32,6 +34,55 @@ impl TimePoint {
             return Some(Self { seconds: seconds - 1, nanos: nanos + NANOS_PER_SECOND });
         }
         Some(Self { seconds, nanos })
+    }
+}
+
+/// Returns a time in a format that every index reads, or `None` if `text` is no time.
+///
+/// It also accepts the offsets `+01` and `+0100`, a space before the offset, `UTC` and `GMT`, a decimal comma, longer
+/// fractions, and ISO 8601 without separators. Stored rows depend on this grammar.
+#[must_use]
+pub fn standard_time(text: &str) -> Option<String> {
+    if TimePoint::parse(text).is_some() {
+        return Some(text.to_owned());
+    }
+    let text = text.split_once('[').map_or(text, |(instant, _)| instant).trim_ascii();
+    let (date, time) = text.split_once(['T', 't', ' '])?;
+    let (time, zone) = time.split_at(time.find([' ', '+', '-', 'Z', 'z', 'U', 'G']).unwrap_or(time.len()));
+    let (clock, fraction) = time.split_once(['.', ',']).unwrap_or((time, "0"));
+    let fraction = is_digits(fraction).then(|| &fraction[..fraction.len().min(FRACTION_DIGITS_MAX)])?;
+    let date = match date.len() {
+        8 if is_digits(date) => format!("{}-{}-{}", &date[..4], &date[4..6], &date[6..]),
+        _ => date.to_owned(),
+    };
+    let standard = format!("{date}T{}.{fraction}{}", with_colons(clock), standard_offset(zone.trim_ascii())?);
+    TimePoint::parse(&standard).map(|_| standard)
+}
+
+/// Converts a result of [`standard_time`] into milliseconds since 1970.
+#[must_use]
+pub fn unix_millis(standard: &str) -> Option<i64> {
+    let time = TimePoint::parse(standard)?;
+    let millis = time.nanos % NANOS_PER_SECOND / 1_000_000;
+    Some((time.seconds - DAYS_BEFORE_1970 * SECONDS_PER_DAY) * 1_000 + i64::from(millis))
+}
+
+fn standard_offset(zone: &str) -> Option<String> {
+    if matches!(zone, "" | "Z" | "z" | "UTC" | "GMT") {
+        return Some("Z".to_owned());
+    }
+    // Go writes the name of the zone after its offset.
+    let offset = zone.split_once(' ').map_or(zone, |(offset, _)| offset);
+    let (sign, clock) = offset.split_at_checked(1).filter(|(sign, _)| matches!(*sign, "+" | "-"))?;
+    Some(format!("{sign}{}", with_colons(clock)))
+}
+
+fn with_colons(clock: &str) -> String {
+    match is_digits(clock).then_some(clock.len()) {
+        Some(2) => format!("{clock}:00"),
+        Some(4) => format!("{}:{}", &clock[..2], &clock[2..]),
+        Some(6) => format!("{}:{}:{}", &clock[..2], &clock[2..4], &clock[4..]),
+        _ => clock.to_owned(),
     }
 }
 

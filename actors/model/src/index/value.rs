@@ -4,9 +4,10 @@
 //! the features of `serde_json`, which the user's program selects.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use super::key::{end_part, escape};
-use super::time::TimePoint;
+use super::time::{TimePoint, standard_time};
 use super::{IndexField, ValueKind};
 use crate::limits::INDEX_VALUE_BYTES_MAX;
 
@@ -22,6 +23,21 @@ const TEXT: u8 = 0x20;
 const UNORDERED: u8 = 0xF0;
 /// Follows a string that was cut, so that it sorts after its prefix and equals no value of a query.
 const CUT: u8 = 0xFF;
+
+/// The first byte of the parts of all values but null is at least this.
+pub(super) const AFTER_NULL: u8 = NULL + 1;
+
+/// Returns the first bytes of the parts that have `kind`, or `None` if every value has its place in a range.
+pub(super) fn tags_of(kind: ValueKind) -> Option<Range<u8>> {
+    match kind {
+        ValueKind::Bool => Some(FALSE..VARIANT),
+        ValueKind::Number | ValueKind::Millis => Some(NEGATIVE..TIME),
+        ValueKind::Time => Some(TIME..TEXT),
+        ValueKind::Text => Some(TEXT..UNORDERED),
+        // The variants of a later build sort last.
+        ValueKind::Any | ValueKind::Enum => None,
+    }
+}
 
 /// The value of a field, or a value in a query.
 #[derive(Debug)]
@@ -84,6 +100,7 @@ impl<'a> FieldValue<'a> {
 
     fn time(&self, field: &IndexField) -> Option<TimePoint> {
         match &self.content {
+            ValueContent::Text(text) if field.has_lenient_times => TimePoint::parse(&standard_time(text)?),
             ValueContent::Text(text) if field.kind() == ValueKind::Time => TimePoint::parse(text),
             _ => None,
         }

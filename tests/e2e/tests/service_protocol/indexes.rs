@@ -115,3 +115,34 @@ async fn public_index_of_a_service_that_becomes_private_is_no_longer_served() {
     assert_eq!(cli.ok("indexes list Cart")["indexes"][0]["public"], false);
     assert_eq!(keys(&cli.ok("indexes find Cart by_owner")), ["a"]);
 }
+
+#[tokio::test]
+async fn range_of_times_in_any_format_omits_and_counts_other_kinds() {
+    let (process, _played) = play(6, object(json!({}))).await;
+    let cli = Cli::new(env!("CARGO_BIN_EXE_e2e-abide"), &process);
+    for (key, state) in [
+        ("none", json!({ "at": null })),
+        ("old", json!({ "at": "2020-03-01 09:30:00+00", "ms": 1_583_055_000_000_u64 })),
+        ("new", json!({ "at": "2026-01-01 00:00:00 UTC", "ms": 1_767_225_600_000_u64 })),
+        ("below", json!({ "at": 7, "ms": true })),
+        ("above", json!({ "at": "soon", "ms": "soon" })),
+    ] {
+        let change = process.admin.request(hyper::Method::PATCH, &format!("/services/Cart/state/{key}"));
+        let change = change.header("content-type", "application/json").body(json!({ "set": state }).to_string());
+        assert_eq!(change.expect().await.status, 200);
+    }
+    for (index, field) in [("by_at", "at:time"), ("by_ms", "ms:millis --counted")] {
+        cli.ok(&format!("indexes create Cart {index} {field}"));
+        let find = |flags: &str| cli.ok(&format!("indexes find Cart {index} {flags}"));
+        for time in ["2026-01-01", "2026-01-01T01:00+0100", "1767225600"] {
+            assert_eq!(keys(&find(&format!("--gte {time}"))), ["new"], "{index} {time}");
+        }
+        assert_eq!(keys(&find("")), ["none", "below", "old", "new", "above"]);
+        let earlier = "--lt 2026-01-01 --desc --limit 1";
+        let first = find(earlier);
+        assert_eq!(keys(&first), ["old"]);
+        assert_eq!(keys(&find(&format!("{earlier} --after {}", first["next"].as_str().unwrap()))), ["none"]);
+        let counted = cli.ok(&format!("indexes count Cart {index} --gt null"));
+        assert_eq!(counted, json!({ "count": 2, "exact": true, "other_kinds": 2 }));
+    }
+}

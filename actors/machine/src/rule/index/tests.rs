@@ -100,3 +100,19 @@ fn index_with_a_bad_or_taken_name_or_beyond_the_limit_is_refused() {
     }
     assert_eq!(add(&mut world, by("y", "a")), Some(409));
 }
+
+#[test]
+fn upgrade_of_an_index_undoes_no_order_of_an_operator() {
+    let mut world = World::new();
+    let released = IndexDefinition { fields: vec![IndexField::new("a", ValueKind::Time)], ..by("x", "a") };
+    let upgraded = released.upgraded().unwrap();
+    let upgrade = |world: &mut World| {
+        assert_eq!(order(world, IndexOrder::upgrading(upgraded.clone())), None);
+        world.rows.all::<IndexDefinitions>().iter().find(|(id, _)| *id == upgraded.id()).map(|(_, row)| row.origin())
+    };
+    assert_eq!(upgrade(&mut world), None);
+    order(&mut world, IndexOrder::adding(released, IndexOrigin::OperatorPublic));
+    assert_eq!(upgrade(&mut world), Some(IndexOrigin::OperatorPublic));
+    add(&mut world, upgraded.clone());
+    assert_eq!(upgrade(&mut world), Some(IndexOrigin::Operator));
+}

@@ -76,7 +76,14 @@ impl Indexes {
             EngineError::invalid(error.to_string())
         })?;
         self.check_level()?;
-        self.order_all(IndexOrder::adding(definition, origin)).await
+        let Some(upgraded) = self.upgraded(&definition) else {
+            return self.order_all(IndexOrder::adding(definition, origin)).await;
+        };
+        // The earlier version answers during an upgrade, and must not stay public against the operator's order.
+        if self.usable_rows().await?.iter().any(|row| row.definition == definition && row.origin() != origin) {
+            self.order_all(IndexOrder::dropping(definition)).await?;
+        }
+        self.order_all(IndexOrder::adding(upgraded, origin)).await
     }
 
     /// Starts to drop the versions of an index that no running node declares.
@@ -106,6 +113,10 @@ impl Indexes {
         versions.retain(|stored| !declared.contains(&stored.definition.id()));
         for stored in &versions {
             self.order_all(IndexOrder::dropping(stored.definition.clone())).await?;
+            // Another node may have started the upgrade after the versions were listed.
+            if let Some(upgraded) = self.upgraded(&stored.definition).filter(|_| stored.origin != IndexOrigin::Code) {
+                self.order_all(IndexOrder::dropping(upgraded)).await?;
+            }
         }
         Ok(versions.len())
     }

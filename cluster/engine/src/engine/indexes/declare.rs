@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use abide_model::index::{IndexDefinition, IndexId, IndexOrder, IndexOrigin};
+use futures_util::future::join;
 use tokio::time::sleep;
 
 use super::{Indexes, StoredIndex};
@@ -18,14 +19,22 @@ const RETRY_MIN: Duration = Duration::from_millis(100);
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 impl Indexes {
-    /// Adds the declared indexes to all partitions, and adds them again whenever they are missing.
+    /// Adds the declared indexes to all partitions, and adds them again whenever they are missing. Also upgrades the
+    /// indexes of operators.
     pub async fn declare(self, stop: Stop) {
+        tokio::select! {
+            biased;
+            () = stop.requested() => {}
+            _ = join(self.maintain_declared(), self.upgrade_all()) => {}
+        }
+    }
+
+    async fn maintain_declared(&self) {
         if self.0.declared.is_empty() {
             return;
         }
         tokio::select! {
             biased;
-            () = stop.requested() => {}
             () = self.keep_declared() => {}
             () = self.keep_confirmed() => {}
         }

@@ -21,6 +21,8 @@ impl Indexes {
             let stored = self.usable_rows().await?.into_iter();
             public.extend(stored.filter(|row| row.origin() == IndexOrigin::OperatorPublic).map(|row| row.definition));
         }
+        let versions = public.clone();
+        public.retain(|definition| !versions.iter().any(|version| version.is_upgrade_of(definition)));
         public.retain(|definition| definition.service == service);
         Ok(public)
     }

@@ -42,6 +42,9 @@ fn of_field(field: &IndexField, current: &IndexField) -> Vec<String> {
     if field.is_required != current.is_required {
         found.push(if field.is_required { "is not optional" } else { "is optional" }.to_owned());
     }
+    if current.has_lenient_times && !field.has_lenient_times {
+        found.push("reads fewer formats of times".to_owned());
+    }
     if field.default != current.default {
         found.push(format!("has the default {}", field.default));
     }
