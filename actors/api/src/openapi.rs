@@ -1,6 +1,10 @@
 //! OpenAPI 3.1 descriptions of the admin API and of services.
 
+mod components;
+mod dialect;
+mod extract;
 mod index;
+mod names;
 mod service;
 
 use schemars::generate::SchemaSettings;
@@ -48,7 +52,9 @@ pub fn admin(version: &str) -> Value {
         paths.entry(route.path).or_insert_with(|| json!({}))[route.method] = operation;
     }
     let about = "Errors have a message and a stable code. Every path also exists under /v2 to /v5.";
-    let mut document = document("Abide admin API", about, version, paths, schemas.take_definitions(true));
+    let mut schemas = schemas.take_definitions(true);
+    schemas.values_mut().for_each(dialect::respell);
+    let mut document = document("Abide admin API", about, version, paths, schemas);
     let about = "A token or JWT, needed while `auth.required` is set. Each operation names its lowest role. The status is 401 \
                  without a valid token, and 403 with a lower role.";
     document["components"]["securitySchemes"] =
@@ -92,7 +98,8 @@ fn document(title: &str, about: &str, version: &str, paths: Map<String, Value>, 
     })
 }
 
-fn content(schema: Value) -> Value {
+fn content(mut schema: Value) -> Value {
+    dialect::respell(&mut schema);
     json!({ "application/json": { "schema": schema } })
 }
 
@@ -101,13 +108,27 @@ mod tests {
     use super::*;
     use crate::{Handler, Service, ServiceKind};
 
-    /// Asserts that all references resolve.
-    fn check(document: &Value, part: &Value) {
+    /// Asserts that all references resolve, and that no schema has a spelling that generators refuse.
+    pub(super) fn check(document: &Value, part: &Value) {
         match part {
+            Value::String(to) if to.starts_with("#/") => {
+                assert!(document.pointer(&to[1..]).is_some(), "{to} does not resolve");
+            }
             Value::Object(fields) => {
-                if let Some(Value::String(to)) = fields.get("$ref") {
-                    assert!(document.pointer(&to[1..]).is_some(), "{to} does not resolve");
+                if let Some(to) = fields.get("$ref") {
+                    assert!(to.as_str().unwrap().starts_with("#/components/schemas/"), "{to}");
                 }
+                let mut variants = ["anyOf", "oneOf"].iter().filter_map(|union| part[union].as_array()).flatten();
+                assert!(!variants.any(|variant| variant["const"].is_string()), "{part}");
+                let properties = part["properties"].as_object().into_iter().flat_map(Map::values);
+                assert!(
+                    properties.chain(fields.get("items")).chain(fields.get("schema")).all(Value::is_object),
+                    "{part}"
+                );
+                assert!(
+                    part["type"] != "array" || part["items"].is_object() || part["prefixItems"].is_array(),
+                    "{part}"
+                );
                 fields.values().for_each(|part| check(document, part));
             }
             Value::Array(parts) => parts.iter().for_each(|part| check(document, part)),

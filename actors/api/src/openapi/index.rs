@@ -7,7 +7,7 @@ use abide_model::limits::{INDEX_HITS_DEFAULT, INDEX_HITS_MAX};
 use serde_json::{Value, json};
 
 use super::content;
-use super::service::{EVENT_STREAM, query};
+use super::service::{EVENT_STREAM, distinguish_operations, query};
 
 /// Adds the routes of `indexes` to the document of [`super::service()`].
 #[must_use]
@@ -17,6 +17,7 @@ pub fn with_indexes(mut document: Value, indexes: &[IndexDefinition]) -> Value {
         document["paths"][format!("{path}/count")] = json!({ "get": count(index) });
         document["paths"][path] = json!({ "get": find(index) });
     }
+    distinguish_operations(&mut document);
     document
 }
 
@@ -27,6 +28,7 @@ fn find(index: &IndexDefinition) -> Value {
     parameters.push(json!({ "name": "order", "in": "query", "schema": order }));
     parameters.push(json!({ "name": "limit", "in": "query", "schema": limit }));
     parameters.push(query("after", "The `next` of the previous page"));
+    parameters.push(query("until", "A `next` at which the page ends"));
 
     let values: Vec<_> = index.fields.iter().map(value_schema).collect();
     let hit = json!({
@@ -73,6 +75,8 @@ fn field_names(index: &IndexDefinition) -> String {
 fn conditions(index: &IndexDefinition) -> Vec<Value> {
     let mut equal = query("eq", "The JSON values of the leading fields, in their order");
     equal["schema"] = json!({ "type": "array", "items": { "type": "string" }, "maxItems": index.fields.len() });
+    let mut fields = query("fields", "The fields that the client expects. An index with other fields answers 409");
+    fields["schema"] = json!({ "type": "string", "enum": [index.field_names()] });
     vec![
         equal,
         query("gt", "The exclusive lower bound of the next field, as JSON"),
@@ -80,6 +84,7 @@ fn conditions(index: &IndexDefinition) -> Vec<Value> {
         query("lt", "The exclusive upper bound of the next field, as JSON"),
         query("lte", "The inclusive upper bound of the next field, as JSON"),
         query("scope", "The scope of the keys"),
+        fields,
     ]
 }
 
@@ -146,6 +151,6 @@ mod tests {
         assert_eq!(hit["properties"]["values"]["prefixItems"], expected);
         let parameters = paths["/restate/index/Order/by_status/count"]["get"]["parameters"].as_array().unwrap();
         let names: Vec<_> = parameters.iter().map(|parameter| parameter["name"].as_str().unwrap()).collect();
-        assert_eq!(names, ["eq", "gt", "gte", "lt", "lte", "scope"]);
+        assert_eq!(names, ["eq", "gt", "gte", "lt", "lte", "scope", "fields"]);
     }
 }

@@ -6,10 +6,13 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{COMPONENTS, content, document};
+use super::components::SharedTypes;
+use super::extract::{PayloadSide, extract};
+use super::names::GeneratedNames;
+use super::{content, document};
 use crate::{Handler, HandlerKind, Service};
 
-const JSON: &str = "application/json";
+const BYTES: &str = "application/octet-stream";
 pub(super) const EVENT_STREAM: &str = "text/event-stream";
 
 /// The response of a native read handler to a GET request.
@@ -25,33 +28,41 @@ pub enum ReadKind {
 /// Describes the public handlers of a service, served at `ingress`. `read_kind` classifies a handler by its name.
 #[must_use]
 pub fn service(service: &Service, ingress: &str, read_kind: impl Fn(&str) -> Option<ReadKind>) -> Value {
-    let mut paths = Map::new();
-    let mut schemas = Map::new();
+    let mut types = Vec::new();
+    let accepted = extract(&accepted_schema(), "send", PayloadSide::Output, &mut types);
+    let mut described = Vec::new();
     for handler in service.handlers.iter().filter(|handler| handler.public) {
-        let of = &service.name;
-        let name = &handler.name;
-        let target = if service.kind.is_keyed() { format!("{of}/{{key}}/{name}") } else { format!("{of}/{name}") };
-        let mut embedded = |schema: &Option<Value>, part: &str| {
-            schema.clone().map(|schema| embed(schema, &format!("{name}.{part}"), &mut schemas))
-        };
-        let operations = Operations {
+        let mut extracted = |schema: Option<&Value>, side| Some(extract(schema?, &handler.name, side, &mut types));
+        described.push(Operations {
             handler,
             is_keyed: service.kind.is_keyed(),
-            input: embedded(&handler.input_json_schema, "input"),
-            output: embedded(&handler.output_json_schema, "output"),
-        };
+            input: extracted(handler.input_json_schema.as_ref(), PayloadSide::Input),
+            output: extracted(handler.output_json_schema.as_ref(), PayloadSide::Output),
+        });
+    }
+    let types = SharedTypes::new(&types);
+    let accepted = types.link(accepted);
+
+    let mut paths = Map::new();
+    for mut operations in described {
+        operations.input = operations.input.map(|schema| types.link(schema));
+        operations.output = operations.output.map(|schema| types.link(schema));
+        let of = &service.name;
+        let name = &operations.handler.name;
+        let target = if service.kind.is_keyed() { format!("{of}/{{key}}/{name}") } else { format!("{of}/{name}") };
         let mut call = json!({ "post": operations.call() });
         match read_kind(name) {
             Some(ReadKind::Value) => call["get"] = operations.read(),
-            Some(ReadKind::Stream) => call["get"] = operations.stream(),
+            Some(ReadKind::Stream) => call["get"] = operations.stream(&types),
             None => {}
         }
-        paths.insert(format!("/restate/send/{target}"), json!({ "post": operations.send() }));
+        paths.insert(format!("/restate/send/{target}"), json!({ "post": operations.send(&accepted) }));
         paths.insert(format!("/restate/call/{target}"), call);
     }
     let version = service.version.clone().unwrap_or_else(|| service.revision.to_string());
     let about = service.documentation.as_deref().unwrap_or_default();
-    let mut document = document(&service.name, about, &version, paths, schemas);
+    let mut document = document(&service.name, about, &version, paths, types.schemas);
+    distinguish_operations(&mut document);
     // The empty alternative applies to nodes that require no token.
     document["security"] = json!([{ "token": [] }, {}]);
     document["components"]["securitySchemes"] = json!({ "token": { "type": "http", "scheme": "bearer" } });
@@ -63,9 +74,9 @@ pub fn service(service: &Service, ingress: &str, read_kind: impl Fn(&str) -> Opt
 struct Operations<'a> {
     handler: &'a Handler,
     is_keyed: bool,
-    /// The embedded schema of the argument.
+    /// The schema of the argument.
     input: Option<Value>,
-    /// The embedded schema of the result.
+    /// The schema of the result.
     output: Option<Value>,
 }
 
@@ -76,41 +87,35 @@ impl Operations<'_> {
         call
     }
 
-    fn send(&self) -> Value {
+    fn send(&self, accepted: &Value) -> Value {
         let delay = query("delay", "The delay before the start, such as `10s`");
         let mut send = self.post(&format!("{}_send", self.handler.name), Some(delay));
-        let accepted = json!({
-            "type": "object",
-            "required": ["invocationId", "status"],
-            "properties": {
-                "invocationId": { "type": "string" },
-                "status": { "type": "string", "enum": ["Accepted", "PreviouslyAccepted"] },
-                "executionTime": { "type": "string", "format": "date-time" },
-            },
-        });
         send["responses"] = json!({
-            "202": { "description": "Accepted: the response contains the `invocationId`", "content": content(accepted) },
+            "202": { "description": "Accepted: the response contains the `invocationId`", "content": content(accepted.clone()) },
             "default": { "description": "The request was refused" },
         });
         send
     }
 
     fn read(&self) -> Value {
-        let argument = body(&self.handler.input_description, self.input.as_ref()).map(
-            |content| json!({ "name": "argument", "in": "query", "required": self.input.is_some(), "content": content }),
-        );
+        // It is a string, because generators skip a parameter with `content`, or do not encode it as JSON.
+        let argument = body(&self.handler.input_description, self.input.as_ref()).map(|_| {
+            let mut argument = query("argument", "The body of the POST request, as JSON");
+            argument["required"] = self.input.is_some().into();
+            argument
+        });
         let mut read = self.operation(&format!("{}.read", self.handler.name), argument);
         read["responses"] = self.result();
         read["responses"]["200"]["content"][EVENT_STREAM] = json!({ "schema": { "type": "string" } });
         read
     }
 
-    fn stream(&self) -> Value {
+    fn stream(&self, types: &SharedTypes) -> Value {
         let parameters = [
             query("offset", "`-1` for the oldest entry, `now`, or the `Stream-Next-Offset` of a response"),
             query("live", "`long-poll` or `sse`, to wait for entries"),
         ];
-        let entries = self.output.as_ref().and_then(|page| page.pointer("/properties/entries"));
+        let entries = self.output.as_ref().and_then(|page| types.resolve(page).pointer("/properties/entries"));
         let mut page = content(entries.cloned().unwrap_or_else(|| json!({ "type": "array", "items": {} })));
         page[EVENT_STREAM] = json!({ "schema": { "type": "string" } });
         let mut stream = self.operation(&format!("{}.stream", self.handler.name), parameters);
@@ -167,60 +172,48 @@ fn body(content_type: &str, schema: Option<&Value>) -> Option<Value> {
     match (schema, content_type) {
         (Some(schema), _) => Some(content(schema.clone())),
         (None, "none" | "") => None,
-        (None, "*/*") => Some(json!({ JSON: { "schema": {} }, "*/*": { "schema": {} } })),
+        // Generators cannot send a range of media types.
+        (None, "*/*") => Some(content(json!({}))),
+        (None, BYTES) => Some(json!({ BYTES: { "schema": { "type": "string", "format": "binary" } } })),
         (None, _) => Some(json!({ content_type: { "schema": {} } })),
     }
 }
 
-/// Embeds a schema in a document. Its definitions move to `schemas`, with `name` as their prefix.
-fn embed(mut schema: Value, name: &str, schemas: &mut Map<String, Value>) -> Value {
-    let own = schema.as_object_mut().and_then(|schema| schema.remove("$defs"));
-    let mut is_recursive = point(&mut schema, name);
-    if let Some(Value::Object(own)) = own {
-        for (key, mut definition) in own {
-            is_recursive |= point(&mut definition, name);
-            schemas.insert(format!("{name}.{key}"), definition);
-        }
-    }
-    if is_recursive {
-        schemas.insert(name.to_owned(), schema.clone());
-    }
-    schema
+fn accepted_schema() -> Value {
+    json!({
+        "title": "SendResponse",
+        "type": "object",
+        "required": ["invocationId", "status"],
+        "properties": {
+            "invocationId": { "type": "string" },
+            "status": { "type": "string", "enum": ["Accepted", "PreviouslyAccepted"] },
+            "executionTime": { "type": "string", "format": "date-time" },
+        },
+    })
 }
 
-/// Rewrites a schema's references to point to its moved definitions. Returns whether any refers to the schema's root.
-fn point(schema: &mut Value, name: &str) -> bool {
-    let mut refers_to_root = false;
-    match schema {
-        Value::Object(fields) => {
-            for (key, value) in fields {
-                match value {
-                    Value::String(to) if key == "$ref" => {
-                        if let Some(own) = to.strip_prefix("#/$defs/") {
-                            *to = format!("#{COMPONENTS}/{name}.{own}");
-                        } else if to.as_str() == "#" {
-                            *to = format!("#{COMPONENTS}/{name}");
-                            refers_to_root = true;
-                        }
-                    }
-                    value => refers_to_root |= point(value, name),
-                }
-            }
+/// Numbers the ids that would name the same function, such as `mark.read` and `mark_read`. Calls choose first.
+pub(super) fn distinguish_operations(document: &mut Value) {
+    let mut calls = Vec::new();
+    let mut others = Vec::new();
+    for (path, methods) in document["paths"].as_object_mut().into_iter().flatten() {
+        for (method, operation) in methods.as_object_mut().into_iter().flatten() {
+            let ids = if method == "post" && path.starts_with("/restate/call/") { &mut calls } else { &mut others };
+            ids.push(&mut operation["operationId"]);
         }
-        Value::Array(parts) => {
-            for part in parts {
-                refers_to_root |= point(part, name);
-            }
-        }
-        _ => {}
     }
-    refers_to_root
+    let mut names = GeneratedNames::default();
+    for id in calls.into_iter().chain(others) {
+        *id = names.take(id.as_str().unwrap_or_default()).into();
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::ServiceKind;
+
+    const JSON: &str = "application/json";
 
     /// Describes an object with one handler, and returns the document and the operations of its call path.
     fn described(handler: Handler, kind: Option<ReadKind>) -> Described {
@@ -287,7 +280,7 @@ mod tests {
         let Described { document, call } =
             described(Handler { input_json_schema: Some(tree), ..Handler::default() }, None);
         let schema = &call["post"]["requestBody"]["content"][JSON]["schema"];
-        assert_eq!(schema["items"]["$ref"], "#/components/schemas/h.input");
-        assert_eq!(&document["components"]["schemas"]["h.input"], schema);
+        assert_eq!(schema["items"]["$ref"], "#/components/schemas/HInputItem");
+        assert_eq!(&document["components"]["schemas"]["HInputItem"], schema);
     }
 }

@@ -49,9 +49,15 @@ impl Comparison {
         for keyword in ["items", "additionalProperties"] {
             self.compare(old.part(keyword), new.part(keyword), reader, &format!("{place}[]"));
         }
+        for value in old.node["enum"].as_array().into_iter().flatten().filter(|it| !new.constants().contains(it)) {
+            self.faults.push(format!("{place}: the value {value} is gone"));
+        }
         // An option may have become its plain type.
         let candidates = [new.variants(), vec![new]].concat();
         for before in old.variants().into_iter().filter(|variant| variant.types() != ["null"].into()) {
+            if before.node.get("const").is_some_and(|constant| new.constants().contains(&constant)) {
+                continue;
+            }
             let is_same =
                 |after: &&Schema<'_>| after.tags() == before.tags() && !after.types().is_disjoint(&before.types());
             // Untagged variants differ only in their fields.

@@ -51,6 +51,12 @@ impl<'a> Schema<'a> {
         types
     }
 
+    /// Returns the listed values, however the document spells them.
+    pub(super) fn constants(self) -> Vec<&'a Value> {
+        let own = self.node["enum"].as_array().into_iter().flatten().chain(self.node.get("const"));
+        own.chain(self.variants().into_iter().flat_map(Self::constants)).collect()
+    }
+
     /// Returns the constants that identify a variant, by JSON pointer.
     pub(super) fn tags(self) -> BTreeMap<String, &'a Value> {
         let properties = self.properties().into_iter().map(|(name, schema)| (format!("/{name}"), schema));
