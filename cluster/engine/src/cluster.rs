@@ -39,7 +39,7 @@ pub use connect::{roster, until_known};
 pub use gauges::observe_cluster;
 pub use names::CodeName;
 pub(crate) use names::PeerPrograms;
-pub use quotas::{QuotaExceeded, QuotaMeters};
+pub use quotas::{AnonymousQuota, QuotaExceeded, QuotaMeters};
 pub use reachability::{Claim, Unreached};
 pub use ready::{Availability, NotReady};
 pub use space::DiskSpace;

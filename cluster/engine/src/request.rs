@@ -1,5 +1,6 @@
 //! Requests to the engine, with their results and errors.
 
+pub mod anonymous;
 pub(crate) mod client_error;
 mod freshness;
 mod pending;

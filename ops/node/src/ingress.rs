@@ -9,7 +9,7 @@
 //! | `invoke`, `batch`, `transaction`, `result`, `signal`, `index`, `health`, `query_token` | one function for each route |
 //! | `watch`, `stream`, `subscriptions`, `live` | responses that stay open |
 //! | `path`, `request`, `headers`, `target`, `body` | parse a request |
-//! | `access`, `directory` | decide who may call a handler; clients see only public handlers and their invocations |
+//! | `access`, `directory`, `visitor` | decide who may call a handler; clients see only public handlers and their invocations |
 //! | `answer`, `error`, `trace` | build the response and its span |
 //! | `router` | a program's own routes on the same port |
 
@@ -25,6 +25,7 @@ mod index;
 mod invoke;
 mod live;
 mod path;
+mod proxy;
 mod query_token;
 mod request;
 mod result;
@@ -36,6 +37,7 @@ mod subscriptions;
 mod target;
 mod trace;
 mod transaction;
+mod visitor;
 mod watch;
 
 use std::convert::Infallible;
@@ -72,6 +74,7 @@ use self::route::Observation;
 use self::router::{ListenerBody, ProgramRouter};
 pub use self::router::{RouterContext, RouterFactory};
 use self::trace::RequestSpan;
+use self::visitor::VisitorLimits;
 use crate::listener::{Drained, Listener, ListenerSettings, STALL_TIMEOUT};
 use crate::open_files::ConnectionLimit;
 use crate::origin::OriginPolicy;
@@ -89,6 +92,8 @@ pub(crate) struct IngressSettings {
     credentials: bool,
     origins: OriginPolicy,
     is_loopback: bool,
+    /// Requests per second of visitors.
+    anonymous_rate: u32,
     /// The program's own routes.
     router: Option<Router>,
 }
@@ -104,8 +109,13 @@ impl IngressSettings {
             credentials: config.credentials,
             origins: OriginPolicy::ingress(config, addr),
             is_loopback: addr.ip().to_canonical().is_loopback(),
+            anonymous_rate: 0,
             router: None,
         }
+    }
+
+    pub(crate) fn with_anonymous_rate(self, anonymous_rate: u32) -> Self {
+        Self { anonymous_rate, ..self }
     }
 
     pub(crate) fn with_router(self, router: Option<Router>) -> Self {
@@ -206,6 +216,9 @@ struct IngressState {
     uploads: Uploads,
     request_slots: Arc<Shares>,
     watcher_slots: Arc<Shares>,
+    /// The bytes of large events that their clients have not read yet.
+    unsent_events: Arc<Shares>,
+    visitors: Option<VisitorLimits>,
     /// Ends the open responses once the listener closes.
     stopping: Stop,
     origins: OriginPolicy,
@@ -219,13 +232,16 @@ struct IngressState {
 
 impl IngressState {
     fn new(engine: Engine, authenticator: Authenticator, settings: &IngressSettings, health: Health) -> Self {
+        // Watchers hold their connections, so calls keep a share of their own.
+        let watchers_max = settings.connections.open - settings.connections.open / 4;
         Self {
+            visitors: VisitorLimits::new(&engine, settings.anonymous_rate, watchers_max),
             directories: DirectoryCache::new(engine.registry().clone(), engine.driver().activity().clone()),
             engine,
             uploads: Uploads::new(settings.body_bytes_max, BODIES_BYTES_MAX, settings.pace),
             request_slots: Shares::new(settings.requests_max as usize),
-            // Watchers hold their connections, so calls keep a share of their own.
-            watcher_slots: Shares::new(settings.connections.open - settings.connections.open / 4),
+            watcher_slots: Shares::new(watchers_max),
+            unsent_events: Shares::new(live::UNSENT_BYTES_MAX),
             stopping: Stop::default(),
             origins: settings.origins.clone(),
             is_loopback: settings.is_loopback,

@@ -47,7 +47,7 @@ pub fn take_caller_read() -> bool {
 pub enum RequestOrigin {
     /// A caller with a verified token or JWT, or a client that acts as one.
     Verified,
-    /// A client of the ingress, on a node without `auth.required`.
+    /// A client of the ingress without a verified token. With `auth.required`, it reaches only `anonymous` handlers.
     Anonymous,
     /// A handler, a schedule, the in-process client, or the admin API without `auth.required`.
     Trusted,
@@ -103,7 +103,7 @@ impl<'a> AccessRequest<'a> {
         Self { operation, key, handler, headers, has_state }
     }
 
-    /// Returns the name of the caller's token or the subject of its JWT, or `None` on a node without `auth.required`.
+    /// Returns the name of the caller's token or the subject of its JWT, or `None` without a verified token.
     #[must_use]
     pub fn caller(&self) -> Option<&'a str> {
         caller::name(self.headers)

@@ -47,6 +47,9 @@ impl HandlerMethod {
             return Err(Error::new(option.span(), message));
         }
         let ident = method.sig.ident.clone();
+        if let Some(message) = options.anonymous_conflict(signature.shape) {
+            return Err(Error::new(ident.span(), message));
+        }
         let name = options.name.clone().unwrap_or_else(|| LitStr::new(&ident.unraw().to_string(), ident.span()));
         let Names { stored: name, later } = Names::new(&options.was, name)?;
         options.run.later_names = later;

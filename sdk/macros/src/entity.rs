@@ -53,6 +53,7 @@ pub(crate) fn expand(role: Role, options: TokenStream, item: TokenStream) -> Res
     let name = options.name.take().unwrap_or_else(|| LitStr::new(&ident.to_string(), ident.span()));
     let Names { stored: name, later } = Names::new(&options.was, name)?;
     options.run.later_names = later;
+    options.run.set_anonymous_indexes(options.indexes.iter().filter_map(IndexArgs::anonymous_name));
     let docs = documentation(&item.attrs);
     let docs = if docs.is_empty() {
         quote!(::core::option::Option::None)

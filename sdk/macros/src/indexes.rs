@@ -25,6 +25,7 @@ pub(crate) struct IndexArgs {
     is_counted: bool,
     pub(crate) is_unique: bool,
     is_public: bool,
+    is_anonymous: bool,
     require: Option<TokenStream>,
     authorize: Option<TokenStream>,
 }
@@ -62,7 +63,16 @@ fn field_name(input: ParseStream<'_>) -> Result<Ident> {
 
 impl IndexArgs {
     fn new(name: Ident, fields: Vec<Ident>) -> Self {
-        Self { name, fields, is_counted: false, is_unique: false, is_public: false, require: None, authorize: None }
+        Self {
+            name,
+            fields,
+            is_counted: false,
+            is_unique: false,
+            is_public: false,
+            is_anonymous: false,
+            require: None,
+            authorize: None,
+        }
     }
 
     /// Parses `index(name(field, …), option, …)`.
@@ -108,13 +118,15 @@ impl IndexArgs {
             std::mem::replace(&mut self.is_unique, true)
         } else if meta.path.is_ident("public") {
             std::mem::replace(&mut self.is_public, true)
+        } else if meta.path.is_ident("anonymous") {
+            std::mem::replace(&mut self.is_anonymous, true)
         } else if meta.path.is_ident("require") {
             self.require.replace(options::requirement(&meta.value()?.parse()?)?).is_some()
         } else if meta.path.is_ident("authorize") {
             self.authorize.replace(options::path(meta)?).is_some()
         } else {
             return Err(meta.error(
-                "unknown option; an index takes `counted`, `unique`, `public`, `require = \"…\"` and \
+                "unknown option; an index takes `counted`, `unique`, `public`, `anonymous`, `require = \"…\"` and \
                  `authorize = path`, and each index needs its own `index(…)`",
             ));
         };
@@ -125,7 +137,15 @@ impl IndexArgs {
         Error::new(self.name.span(), message)
     }
 
+    /// Returns the name if the index has the option `anonymous`.
+    pub(crate) fn anonymous_name(&self) -> Option<String> {
+        self.is_anonymous.then(|| self.name.unraw().to_string())
+    }
+
     fn check_access(&self, access: TypeAccess) -> Result<()> {
+        if self.is_anonymous && (!self.is_public || self.require.is_some()) {
+            return Err(self.error("`anonymous` admits every outside caller: it needs `public` and excludes `require`"));
+        }
         if !self.is_public && (self.require.is_some() || self.authorize.is_some()) {
             return Err(self.error("`require` and `authorize` apply only to outside callers: add `public`"));
         }

@@ -73,6 +73,7 @@ use proc_macro::TokenStream;
 /// | `counted` | stores a count for each value of the first field |
 /// | `unique` | a turn fails with 409 if another object has its value; for one `Option` field of an object |
 /// | `public` | outside callers may query the index |
+/// | `anonymous` | they need no token, even with `auth.required` |
 /// | `require = "agent"` | the role or claim that they must have, by default that of the type |
 /// | `authorize = path` | a `fn(&IndexRequest) -> bool` that decides on each of their queries |
 ///
@@ -150,6 +151,8 @@ pub fn workflow(options: TokenStream, item: TokenStream) -> TokenStream {
 /// `#[handler(…)]` sets the options of one method. `name = "…"` sets its name, `was = "…"` lists earlier ones, and
 /// `private` allows calls only from other handlers. It also accepts the options of [`macro@object`], except `version`,
 /// `own_default`, `index`, `migrate`, `removed` and `state_ttl`.
+///
+/// `#[handler(anonymous)]` opens a shared turn to callers without a token. It replaces the type's `require`.
 ///
 /// # Earlier versions
 /// Flows finish on the code that they started on. Put the old `async fn`s in another `impl` block under

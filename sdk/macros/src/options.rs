@@ -7,6 +7,8 @@ use syn::meta::ParseNestedMeta;
 use syn::spanned::Spanned as _;
 use syn::{Attribute, Error, Expr, ExprArray, ExprLit, Lit, LitBool, LitFloat, LitInt, LitStr, Meta, Result};
 
+use crate::signature::Shape;
+
 type ValueParser = fn(&ParseNestedMeta<'_>) -> Result<TokenStream>;
 
 /// The options of [`RunOptions`]: the field of `abide::service::Options`, an example value, and its parser.
@@ -49,6 +51,19 @@ impl HandlerArgs {
         Ok(Some(options))
     }
 
+    /// Returns the reason why the handler cannot have its option `anonymous`.
+    pub(crate) fn anonymous_conflict(&self, shape: Shape) -> Option<&'static str> {
+        if !self.run.has("anonymous") {
+            None
+        } else if shape != Shape::SharedTurn {
+            Some("callers without a token may only read: `anonymous` needs `fn name(&self, cx: &Read)`")
+        } else if self.private || self.run.has("require") {
+            Some("`anonymous` admits every caller, so it excludes `private` and `require`")
+        } else {
+            None
+        }
+    }
+
     fn read(&mut self, meta: &ParseNestedMeta<'_>) -> Result<()> {
         if meta.path.is_ident("name") {
             self.name = Some(meta.value()?.parse()?);
@@ -62,13 +77,15 @@ impl HandlerArgs {
                 return Err(meta.error("write `private` alone; leave it out for a public handler"));
             }
             Ok(())
+        } else if meta.path.is_ident("anonymous") {
+            self.run.set(meta, "anonymous", quote!("true"))
         } else if meta.path.is_ident("state_ttl") {
             Err(meta.error("state belongs to the object, not to a handler: write `#[object(state_ttl = \"…\")]`"))
         } else if self.run.read(meta)? {
             Ok(())
         } else {
             Err(meta.error(format!(
-                "unknown option; the options are `name = \"…\"`, `was = \"…\"`, `private`, {}",
+                "unknown option; the options are `name = \"…\"`, `was = \"…\"`, `private`, `anonymous`, {}",
                 RunOptions::examples()
             )))
         }
@@ -115,8 +132,20 @@ impl RunOptions {
         self.set(meta, "state_ttl", ttl)
     }
 
+    /// Lists the type's indexes with the option `anonymous`, because `IndexDeclaration` cannot get a field.
+    pub(crate) fn set_anonymous_indexes(&mut self, names: impl Iterator<Item = String>) {
+        let names = names.collect::<Vec<_>>().join(",");
+        if !names.is_empty() {
+            self.fields.push(("anonymous_indexes", quote!(#names)));
+        }
+    }
+
+    fn has(&self, field: &str) -> bool {
+        self.fields.iter().any(|(known, _)| *known == field)
+    }
+
     fn set(&mut self, meta: &ParseNestedMeta<'_>, field: &'static str, value: TokenStream) -> Result<()> {
-        if self.fields.iter().any(|(known, _)| *known == field) {
+        if self.has(field) {
             return Err(meta.error(format!("`{field}` is set twice")));
         }
         self.fields.push((field, value));
@@ -140,8 +169,9 @@ impl RunOptions {
         let mut fields = Vec::new();
         let mut metadata = Vec::new();
         for (field, value) in &self.fields {
-            if *field == "require" {
-                metadata.push(quote!(("abide.require".into(), #value.into())));
+            if matches!(*field, "require" | "anonymous" | "anonymous_indexes") {
+                let key = format!("abide.{field}");
+                metadata.push(quote!((#key.into(), #value.into())));
             } else if *field == "authorize" {
                 metadata.push(quote!(("abide.authorize".into(), "true".into())));
             } else if *field == "eager_steps" {
@@ -326,6 +356,21 @@ mod tests {
     use syn::parse_quote;
 
     use super::*;
+
+    #[test]
+    fn anonymous_handler_that_writes_or_restricts_is_refused() {
+        for (method, advice) in [
+            ("#[handler(anonymous)] fn h(&mut self, cx: &mut Turn) {}", "may only read"),
+            ("#[handler(anonymous)] fn h(&self, cx: &mut Turn) {}", "may only read"),
+            ("#[handler(anonymous)] async fn h(&self, cx: &mut Flow) {}", "may only read"),
+            ("#[handler(anonymous, private)] fn h(&self, cx: &Read) {}", "excludes"),
+            ("#[handler(anonymous, require = \"agent\")] fn h(&self, cx: &Read) {}", "excludes"),
+            ("#[handler(anonymous = false)] fn h(&self, cx: &Read) {}", "expected `,`"),
+        ] {
+            let read = crate::dispatch::HandlerMethod::read(&parse_quote!(S), &mut syn::parse_str(method).unwrap());
+            assert!(read.err().unwrap().to_string().contains(advice), "{method}");
+        }
+    }
 
     #[test]
     fn every_option_is_suggested_documented_and_parses() {

@@ -34,11 +34,14 @@ pub(super) struct BuildCode {
 
 impl BuildCode {
     pub(super) fn of(registry: &Registry) -> Self {
-        let indexes = registry.bound().flat_map(|service| service.indexes());
+        let indexes = registry.bound().flat_map(|service| {
+            let public = service.indexes().into_iter().filter(|index| index.is_public);
+            public.map(|index| PublicIndex::of(service.descriptor(), index))
+        });
         Self {
             current: registry.bound().map(|service| ServiceCode::of(&**service)).collect(),
             kept: registry.bound_kept().map(|service| ServiceCode::of(&**service)).collect(),
-            public_indexes: Some(indexes.filter(|index| index.is_public).map(PublicIndex::of).collect()),
+            public_indexes: Some(indexes.collect()),
         }
     }
 

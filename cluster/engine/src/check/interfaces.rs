@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use abide_sdk::__private::IndexDeclaration;
+use abide_sdk::service::ServiceDescriptor;
 use serde::{Deserialize, Serialize};
 
 use super::FindingKind::{Changed, Indexed};
 use super::code::BuildCode;
 use super::tally::Place;
 use super::{Finding, FindingKind};
+use crate::request::anonymous;
 use crate::sink::SinkColumns;
 
 /// An index that the ingress serves.
@@ -22,11 +24,14 @@ pub(super) struct PublicIndex {
     kinds: Vec<i32>,
     require: Option<String>,
     has_authorize: bool,
+    #[serde(default)]
+    is_anonymous: bool,
 }
 
 impl PublicIndex {
-    pub(super) fn of(index: IndexDeclaration) -> Self {
+    pub(super) fn of(service: &ServiceDescriptor, index: IndexDeclaration) -> Self {
         Self {
+            is_anonymous: anonymous::opens_index(service, &index),
             fields: index.definition.field_names(),
             kinds: index.definition.fields.iter().map(|field| field.kind).collect(),
             service: index.definition.service,
@@ -47,7 +52,9 @@ impl PublicIndex {
                 format!("the fields of this public index change from `{}` to `{}`", self.fields, new.fields)
             }
             Some(new) if new.kinds != self.kinds => "a field of this public index changes its type".to_owned(),
-            Some(new) if new != self => "`require` or `authorize` admits other callers to this public index".to_owned(),
+            Some(new) if new != self => {
+                "`anonymous`, `require` or `authorize` admits other callers to this public index".to_owned()
+            }
             Some(_) => return None,
         })
     }

@@ -2,6 +2,7 @@
 //!
 //! Each node decides locally, so a request waits for no other node. The status reports carry each node's usage.
 
+mod anonymous;
 mod rate;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +18,7 @@ use tokio::time::Instant;
 use super::Cluster;
 use super::wire::QuotaStatus;
 use crate::clock;
+pub use anonymous::AnonymousQuota;
 use rate::RateShare;
 
 /// The reason why a quota refuses a request.

@@ -6,17 +6,26 @@ use serde::{Deserialize, Serialize};
 use super::Jwt;
 use super::sections::Check;
 
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Auth {
     /// Whether requests need a token, on both ports of every node of the cluster. The node writes a first token to
     /// `admin-token` in its data folder.
     pub required: bool,
+    /// Requests per second that this node accepts without a token, for handlers and indexes with the option
+    /// `anonymous`. With 0, they need a token too.
+    pub anonymous_rate: u32,
     /// Headers and query parameters whose values the ingress replaces with `*****` before it stores a request, for
     /// example `["x-gateway-token"]`. Handlers also receive the mask.
     pub masked_names: Vec<String>,
     /// Tokens from an identity provider.
     pub jwt: Jwt,
+}
+
+impl Default for Auth {
+    fn default() -> Self {
+        Self { required: false, anonymous_rate: 500, masked_names: Vec::new(), jwt: Jwt::default() }
+    }
 }
 
 impl Auth {

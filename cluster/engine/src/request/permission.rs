@@ -10,6 +10,8 @@ use abide_sdk::Registry;
 use abide_sdk::service::ServiceDescriptor;
 use bytes::Bytes;
 
+use super::anonymous;
+
 /// The reason why an identity may not call a target.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
@@ -23,11 +25,14 @@ pub enum Requirement {
 }
 
 impl Requirement {
-    /// Returns the requirement of the handler at index `handler`, or else that of its service.
+    /// Returns the requirement of the handler at index `handler`, or else that of its service. An `anonymous` handler
+    /// inherits none.
     #[must_use]
     pub fn of(service: &ServiceDescriptor, handler: usize) -> Option<Self> {
         let own = service.handlers[handler].options.metadata.get(REQUIRE_METADATA);
-        own.or_else(|| service.options.metadata.get(REQUIRE_METADATA)).map(|word| Self::named(word))
+        let inherited =
+            || service.options.metadata.get(REQUIRE_METADATA).filter(|_| !anonymous::opens_handler(service, handler));
+        own.or_else(inherited).map(|word| Self::named(word))
     }
 
     pub(crate) fn named(word: &str) -> Self {

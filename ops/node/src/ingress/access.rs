@@ -18,7 +18,7 @@ use super::IngressState;
 use super::directory::{HandlerDirectory, PublicHandler};
 use super::error::IngressError;
 use super::path::ResultTarget;
-use super::{query_token, target};
+use super::{proxy, query_token, target};
 
 const PROXY_HEADERS: [&str; 4] = ["forwarded", "x-forwarded-for", "x-forwarded-host", "x-real-ip"];
 
@@ -34,20 +34,31 @@ pub(super) enum IngressCaller {
     Local,
     /// The node requires no token, and other machines may reach it.
     Anonymous,
+    /// The node requires tokens, and `admit_visitor` has allowed this request without one.
+    Visitor,
 }
 
 impl IngressCaller {
     pub(super) fn identity(&self) -> Option<&Identity> {
         match self {
             Self::Verified(identity) => Some(identity),
-            Self::Local | Self::Anonymous => None,
+            Self::Local | Self::Anonymous | Self::Visitor => None,
         }
+    }
+
+    pub(super) fn is_visitor(&self) -> bool {
+        matches!(self, Self::Visitor)
     }
 
     /// Returns whether the caller counts as local only because a proxy runs on this machine. Development servers are
     /// such proxies, so the node reports them instead of refusing.
     pub(super) fn is_local_proxy(&self, head: &Parts) -> bool {
         matches!(self, Self::Local) && PROXY_HEADERS.iter().any(|name| head.headers.contains_key(*name))
+    }
+
+    /// Returns whether the caller reached this node from another machine, through a proxy on this one.
+    pub(super) fn is_forwarded_remote(&self, head: &Parts) -> bool {
+        matches!(self, Self::Local) && proxy::names_remote_client(&head.headers)
     }
 
     pub(super) fn requester(&self) -> Requester {
@@ -67,6 +78,7 @@ impl IngressCaller {
         match (self, requirement) {
             (Self::Local, _) | (_, None) => Ok(()),
             (Self::Verified(identity), Some(requirement)) => requirement.check(identity),
+            (Self::Visitor, Some(_)) => Err(NotPermitted("the handler requires a role or claim".to_owned())),
             (Self::Anonymous, Some(_)) => Err(NotPermitted(
                 "the handler requires a role or claim, but this node verifies no tokens; set `auth.required`"
                     .to_owned(),

@@ -18,6 +18,7 @@ use http::HeaderValue;
 
 use abide_engine::activity::{Activity, Recent};
 use abide_engine::metrics::{HandlerMetrics, UNKNOWN};
+use abide_engine::request::anonymous;
 use abide_engine::request::permission::Requirement;
 
 pub(super) struct HandlerDirectory {
@@ -103,6 +104,8 @@ pub(super) struct PublicHandler {
     /// Whether this is a shared handler of an object or workflow, which cannot change its state.
     pub(super) is_shared: bool,
     pub(super) requirement: Option<Requirement>,
+    /// Whether visitors may call it.
+    pub(super) is_anonymous: bool,
     /// Whether the handler runs in a deployment, for which the service protocol also allows GET.
     pub(super) is_deployed: bool,
     /// Whether requests may choose their priority.
@@ -226,6 +229,7 @@ impl ServiceEntry {
                 is_stream: is_native_turn && options.metadata.contains_key(STREAM_METADATA),
                 is_shared: descriptor.kind.is_keyed() && handler.access == Access::Shared,
                 requirement: Requirement::of(descriptor, number),
+                is_anonymous: anonymous::opens_handler(descriptor, number),
                 is_deployed,
                 takes: media(&handler.input).cloned(),
                 output_type: OutputType::of(&handler.output),

@@ -22,6 +22,9 @@ use super::path::IndexPath;
 use super::route::RoutedRequest;
 use super::{IngressState, query_token, watch};
 
+/// Sets [`IndexQuery::is_typed`]. It is a header because older nodes refuse an unknown parameter.
+const TYPED_HEADER: &str = "x-abide-typed";
+
 impl IngressState {
     pub(super) async fn query_index(
         &self,
@@ -37,13 +40,13 @@ impl IngressState {
             // A refusal of the first answer can still get its own status.
             let first = event(&query.next().await?);
             let rest = stream::unfold(QueryWatcher { client, query }, QueryWatcher::next_write);
-            return Ok(live::respond(stream::iter([first]).chain(rest)));
+            return Ok(self.respond_live(address, stream::iter([first]).chain(rest)));
         }
         query_token::refuse(head)?;
         let freshness = freshness(head)?;
         let query = self.admit_query(routed, path)?;
-        let found = self.engine.indexes().find(query, outside(caller), freshness).await?;
-        Ok(answer::json(StatusCode::OK, found.to_json()))
+        let found = self.engine.indexes().find_document(query, outside(caller), freshness).await?;
+        Ok(answer::json(StatusCode::OK, found))
     }
 
     /// Starts the live query of its own route, or of a subscription of `/restate/live`.
@@ -66,7 +69,9 @@ impl IngressState {
             return Err(IngressError::UnknownService(path.service.into_owned()));
         }
         // The engine ignores `require` without an identity, which is safe only on loopback.
-        if matches!(caller, IngressCaller::Anonymous) && self.has_requirement(&path) {
+        if (matches!(caller, IngressCaller::Anonymous) || caller.is_forwarded_remote(head))
+            && self.has_requirement(&path)
+        {
             let reason = "the index requires a role or claim, but this node verifies no tokens; set `auth.required`";
             return Err(NotPermitted(reason.to_owned()).into());
         }
@@ -81,7 +86,7 @@ impl IngressState {
     /// Returns whether the index or its service requires a role or claim.
     fn has_requirement(&self, path: &IndexPath<'_>) -> bool {
         let mut restricted = self.engine.indexes().declared().iter().filter(|index| index.require.is_some());
-        let service = self.engine.registry().get(&path.service);
+        let service = self.engine.registry().get(&path.service).filter(|_| !self.is_anonymous_index(path));
         restricted.any(|index| index.definition.service == path.service && index.definition.name == path.index)
             || service.is_some_and(|service| service.descriptor().options.metadata.contains_key(REQUIRE_METADATA))
     }
@@ -96,6 +101,7 @@ fn parse_query(head: &Parts, path: IndexPath<'_>) -> Result<IndexQuery, EngineEr
     let parameters: Vec<_> = head.uri.query().unwrap_or_default().split('&').filter(|pair| !is_token(pair)).collect();
     let mut query = IndexQuery::new(path.service, path.index);
     query.is_count = path.is_count;
+    query.is_typed = head.headers.contains_key(TYPED_HEADER);
     index_query(query, &parameters.join("&")).map_err(|error| {
         metrics::counter!("abide_index_rejections_total", "reason" => "invalid").increment(1);
         EngineError::Invalid { reason: error.to_string() }

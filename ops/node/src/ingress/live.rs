@@ -10,11 +10,12 @@ use std::time::Duration;
 use abide_access::Authenticator;
 use abide_api::Identity;
 use abide_engine::health::Health;
+use abide_engine::metrics::Rejection;
 use abide_engine::shutdown::Stop;
 use abide_sdk::Registry;
 use abide_sdk::client::BoxStream;
 use bytes::{BufMut as _, Bytes, BytesMut};
-use futures_util::{Stream, StreamExt as _};
+use futures_util::{Stream, StreamExt as _, future, stream};
 use http::request::Parts;
 use http::{HeaderValue, Request, Response, header};
 use http_body::{Body, Frame, SizeHint};
@@ -27,7 +28,7 @@ use super::answer::BufferedResponse;
 use super::error::IngressError;
 use super::{Ingress, IngressState, query_token};
 use crate::listener::OpenResponse;
-use crate::shares::Reservation;
+use crate::shares::{Reservation, Shares};
 
 pub(super) const EVENT_STREAM: &str = "text/event-stream";
 /// A comment, which keeps proxies from closing a silent connection.
@@ -37,6 +38,10 @@ pub(super) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 const EVENT_INTERVAL_MIN: Duration = Duration::from_millis(10);
 /// Time between two checks of an idle client's token.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Total size of the large events that wait for their clients, in bytes.
+pub(super) const UNSENT_BYTES_MAX: usize = 256 << 20;
+/// Bytes that a connection receives at a time. Only larger events count as unsent.
+const CHUNK_BYTES_MAX: usize = 64 << 10;
 
 /// Marks a request whose response must have a complete body.
 #[derive(Clone, Copy)]
@@ -104,8 +109,23 @@ impl Body for LiveBody {
 #[derive(Clone)]
 struct PendingEvents(Arc<Mutex<Option<BoxStream<Bytes>>>>);
 
-/// Returns a response with a body of server-sent `events`.
-pub(super) fn respond(events: impl Stream<Item = Bytes> + Send + 'static) -> BufferedResponse {
+/// Yields an event in chunks, so that its reservation lasts until the connection has taken all of it.
+struct UnsentEvent {
+    rest: Bytes,
+    _reservation: Reservation,
+}
+
+impl Iterator for UnsentEvent {
+    type Item = Bytes;
+
+    fn next(&mut self) -> Option<Bytes> {
+        let chunk = self.rest.split_to(self.rest.len().min(CHUNK_BYTES_MAX));
+        // A slice in the connection's buffer would keep the whole event in memory.
+        (!chunk.is_empty()).then(|| Bytes::copy_from_slice(&chunk))
+    }
+}
+
+fn respond(events: impl Stream<Item = Bytes> + Send + 'static) -> BufferedResponse {
     let mut answer = BufferedResponse::default();
     let open = OpenResponse::default();
     answer.extensions_mut().insert(open.clone());
@@ -140,7 +160,8 @@ pub(super) fn put_event(out: &mut BytesMut, fields: &str, data: &[u8]) {
 
 /// A client that waits for events.
 pub(super) struct LiveClient {
-    _slot: Reservation,
+    pub(super) address: IpAddr,
+    _slot: WatcherSlot,
     authenticator: Authenticator,
     registry: Registry,
     credential: LiveCredential,
@@ -150,9 +171,17 @@ pub(super) struct LiveClient {
     last_event: Option<Instant>,
 }
 
+/// The place of one open response or subscription.
+pub(super) struct WatcherSlot {
+    _of_node: Reservation,
+    _of_visitors: Option<Reservation>,
+}
+
 enum LiveCredential {
     Bearer(Option<String>),
     Query(String),
+    /// A visitor's targets need no token for as long as the process runs.
+    Unneeded,
 }
 
 pub(super) enum Waited<T> {
@@ -163,9 +192,36 @@ pub(super) enum Waited<T> {
 }
 
 impl IngressState {
-    pub(super) fn watcher_slot(&self, client: IpAddr) -> Result<Reservation, IngressError> {
-        let mut slot = self.watcher_slots.reservation(client);
-        if slot.grow(1) { Ok(slot) } else { Err(IngressError::TooManyWatchers) }
+    /// Returns a response with a body of server-sent `events`. It ends before an event that exceeds the client's share
+    /// of [`UNSENT_BYTES_MAX`], and the client then reconnects.
+    pub(super) fn respond_live(
+        &self,
+        client: IpAddr,
+        events: impl Stream<Item = Bytes> + Send + 'static,
+    ) -> BufferedResponse {
+        let unsent = Arc::clone(&self.unsent_events);
+        let rejections = Arc::clone(&self.rejections);
+        let admitted = events.scan((), move |(), event| {
+            let mut reservation = unsent.reservation(client);
+            let has_room = event.len() <= CHUNK_BYTES_MAX || reservation.grow(event.len());
+            if !has_room {
+                rejections.count(Rejection::Watchers);
+            }
+            future::ready(has_room.then_some(UnsentEvent { rest: event, _reservation: reservation }))
+        });
+        respond(admitted.flat_map(stream::iter))
+    }
+
+    pub(super) fn watcher_slot(&self, client: IpAddr, caller: &IngressCaller) -> Result<WatcherSlot, IngressError> {
+        let reserve = |slots: &Arc<Shares>| {
+            let mut slot = slots.reservation(client);
+            if slot.grow(1) { Ok(slot) } else { Err(IngressError::TooManyWatchers) }
+        };
+        let visitors = self.visitors.as_ref().filter(|_| caller.is_visitor());
+        Ok(WatcherSlot {
+            _of_visitors: visitors.map(|limits| reserve(&limits.watcher_slots)).transpose()?,
+            _of_node: reserve(&self.watcher_slots)?,
+        })
     }
 
     pub(super) fn live_client(
@@ -176,10 +232,12 @@ impl IngressState {
     ) -> Result<LiveClient, IngressError> {
         let credential = match query_token::find(head) {
             Some(token) => LiveCredential::Query(token.into_owned()),
+            None if caller.is_visitor() => LiveCredential::Unneeded,
             None => LiveCredential::Bearer(abide_access::bearer(&head.headers).map(str::to_owned)),
         };
         Ok(LiveClient {
-            _slot: self.watcher_slot(client)?,
+            address: client,
+            _slot: self.watcher_slot(client, caller)?,
             authenticator: self.authenticator.clone(),
             registry: self.engine.registry().clone(),
             credential,
@@ -229,6 +287,7 @@ impl LiveClient {
     /// A changed identity ends the response too, because the permissions were checked for the old one.
     async fn is_still_valid(&self) -> bool {
         let verified = match &self.credential {
+            LiveCredential::Unneeded => return true,
             LiveCredential::Bearer(token) => self.authenticator.authenticate(token.as_deref()).await,
             LiveCredential::Query(token) => self.authenticator.authenticate_query(token).await,
         };

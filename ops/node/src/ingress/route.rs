@@ -57,12 +57,19 @@ impl IngressState {
             query_token::refuse(head)?;
         }
         // Authenticate before reporting a bad path, because that error reveals which services exist.
-        let caller = match route {
+        let mut caller = match route {
             Ok(IngressRoute::Health | IngressRoute::Ready) => IngressCaller::Anonymous,
+            _ if self.is_visitor(head) => {
+                self.admit_visitor(directory, route.as_ref().ok(), body.body.size_hint().upper())?;
+                IngressCaller::Visitor
+            }
             _ => self.authenticate(head).await?,
         };
         if directory.has_requirements && caller.is_local_proxy(head) {
             self.engine.cluster().note_open_proxy();
+            if caller.is_forwarded_remote(head) {
+                caller = IngressCaller::Anonymous;
+            }
         }
         self.count_request(&caller)?;
         if let Err(PathError::UnknownService(service)) = &route {
@@ -75,9 +82,10 @@ impl IngressState {
 
         observed.metrics = route_metrics(&route, directory);
         let routed = RoutedRequest { directory, head, caller };
-        // Health checks need no token, so they reveal no leaders.
-        let reports_leaders =
-            head.headers.contains_key(LEADS) && !matches!(route, IngressRoute::Health | IngressRoute::Ready);
+        // Health checks and visitors have no token, so their responses reveal no leaders.
+        let reports_leaders = head.headers.contains_key(LEADS)
+            && !routed.caller.is_visitor()
+            && !matches!(route, IngressRoute::Health | IngressRoute::Ready);
         let mut response = match route {
             IngressRoute::Invoke(path) => self.invoke(&routed, path, body, observed).await,
             // The other routes are boxed, so that the future of a call stays small.

@@ -399,7 +399,8 @@ fn serve(
         let _ = tokio::time::timeout(crashes::CONFIRM_TIME, engine.holds().confirm()).await;
     };
     runtime.block_on(async { tokio::join!(open_admin, learn_leaders).0 }).map_err(StartError::Access)?;
-    let settings = ingress::IngressSettings::new(&config.ingress, addresses.ingress, start.files.ingress);
+    let settings = ingress::IngressSettings::new(&config.ingress, addresses.ingress, start.files.ingress)
+        .with_anonymous_rate(config.auth().anonymous_rate);
     let at_ingress = {
         let _entered = runtime.enter();
         at_ingress.listen()?.with_tls(certificates.ingress.clone())

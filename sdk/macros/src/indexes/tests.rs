@@ -27,6 +27,8 @@ fn index_with_bad_arguments_is_refused_with_advice() {
         ("index(i(a), authorize = f)", "add `public`"),
         ("index(i(a), require = \"agent\")", "add `public`"),
         ("index(i(a), public), authorize = f", "its own `authorize"),
+        ("index(i(a), anonymous)", "needs `public`"),
+        ("index(i(a), public, anonymous, require = \"agent\")", "excludes `require`"),
         ("index(i(a), public), private", "remove `public`"),
     ] {
         let error = expand(Role::Object, options, "struct S { a: u8, b: u8, c: u8, d: u8, #[index] e: u8 }");

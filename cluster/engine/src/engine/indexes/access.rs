@@ -14,8 +14,8 @@ use abide_sdk::service::ServiceDescriptor;
 use abide_sdk::{IndexRequest, Registry};
 
 use super::{count_rejection, refused};
-use crate::request::EngineError;
 use crate::request::permission::{self, NotPermitted, Requirement};
+use crate::request::{EngineError, anonymous};
 
 /// Checks that the index is public, and that the caller's token covers all of its objects.
 pub(super) fn check_index(
@@ -50,7 +50,8 @@ fn check_identity(
     let scope = query.scope.as_deref().and_then(|name| Scope::new(name).ok());
     let shortest_key = scope.map(|scope| scope.qualify("")).unwrap_or_default();
     permission::check_target(identity, name.unwrap_or(&service.name), Some(&shortest_key))?;
-    let required = index.require.or(service.options.metadata.get(REQUIRE_METADATA).map(String::as_str));
+    let inherited = service.options.metadata.get(REQUIRE_METADATA).filter(|_| !anonymous::opens_index(service, index));
+    let required = index.require.or(inherited.map(String::as_str));
     required.map_or(Ok(()), |word| Requirement::named(word).check_for("index", identity))
 }
 
@@ -61,7 +62,40 @@ pub(super) async fn authorize(
     scan: &IndexScan,
     identity: Option<&Identity>,
 ) -> Result<(), EngineError> {
-    let Some(allows) = index.authorize else { return Ok(()) };
+    if is_allowed(containment, index, scan, identity).await? {
+        return Ok(());
+    }
+    count_rejection("permission");
+    Err(refused(403, error::NOT_AUTHORIZED, format!("the index `{}` does not allow this query", index.definition.name)))
+}
+
+/// Refuses an allowed query of a JWT that has the name of a token, if the function relied on the name alone. The hits may
+/// belong to the token.
+pub(super) async fn check_namesake(
+    containment: &Containment,
+    index: &IndexDeclaration,
+    scan: &IndexScan,
+    user: &Identity,
+) -> Result<(), EngineError> {
+    let stranger = Identity { name: format!("other-{}-name", user.name), ..user.clone() };
+    let token = Identity { issuer: None, ..user.clone() };
+    if is_allowed(containment, index, scan, Some(&stranger)).await?
+        || !is_allowed(containment, index, scan, Some(&token)).await?
+    {
+        return Ok(());
+    }
+    count_rejection("permission");
+    let text = format!("`{}` also names a token; replace that token, or let the index check `issuer()`", user.name);
+    Err(refused(403, error::NOT_AUTHORIZED, text))
+}
+
+async fn is_allowed(
+    containment: &Containment,
+    index: &IndexDeclaration,
+    scan: &IndexScan,
+    identity: Option<&Identity>,
+) -> Result<bool, EngineError> {
+    let Some(allows) = index.authorize else { return Ok(true) };
     let mut headers = Vec::new();
     if let Some(identity) = identity {
         permission::add_caller(&mut headers, identity);
@@ -70,11 +104,7 @@ pub(super) async fn authorize(
     let site = CodeSite { service: &index.definition.service, handler: name, ..CodeSite::default() };
     let scan = scan.clone();
     match containment.check(site, CodePhase::Authorize, move || allows(&IndexRequest::new(&scan, &headers))).await {
-        Ok(true) => Ok(()),
-        Ok(false) => {
-            count_rejection("permission");
-            Err(refused(403, error::NOT_AUTHORIZED, format!("the index `{name}` does not allow this query")))
-        }
+        Ok(verdict) => Ok(verdict),
         Err(CheckError::Refused(refusal)) => Err(refusal.into()),
         Err(CheckError::Panicked) => {
             Err(refused(500, error::HANDLER_PANIC, format!("`authorize` of the index `{name}` panicked")))

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use abide_engine::engine::{LiveQuery, Subscription};
+use abide_engine::engine::{EvaluationWindow, LiveQuery, Subscription};
 use abide_engine::request::{EngineError, InvokeRequest};
 use abide_model::command::{Outcome, OutcomeKind};
 use abide_model::protocol::Failure;
@@ -26,12 +26,12 @@ use crate::ingress::access::IngressCaller;
 use crate::ingress::body::UnreadBody;
 use crate::ingress::error::IngressError;
 use crate::ingress::invoke::AdmittedRequest;
+use crate::ingress::live::WatcherSlot;
 use crate::ingress::path::{self, IndexPath, IngressRoute, PathError};
 use crate::ingress::route::{Observation, RoutedRequest};
 use crate::ingress::stream::{Batch, LogReader, ReadError};
 use crate::ingress::trace::RequestSpan;
 use crate::ingress::{IngressState, answer, query_token, request};
-use crate::shares::Reservation;
 
 /// Size of the hash in the tag of a result, in bytes.
 const TAG_BYTES: usize = 16;
@@ -43,13 +43,14 @@ pub(super) struct Subscriber {
     caller: IngressCaller,
     /// The head of a GET with the request's headers.
     head: Parts,
+    window: EvaluationWindow,
 }
 
 /// An open subscription.
 struct Feed {
     id: String,
     source: FeedSource,
-    _slot: Reservation,
+    _slot: WatcherSlot,
 }
 
 enum FeedSource {
@@ -93,7 +94,7 @@ impl Subscriber {
         let mut head = routed.head.clone();
         head.method = Method::GET;
         head.headers.remove(header::CONTENT_ENCODING);
-        Self { state, address, caller: routed.caller.clone(), head }
+        Self { state, address, caller: routed.caller.clone(), head, window: EvaluationWindow::default() }
     }
 
     async fn first_output(self: Arc<Self>, entry: ListEntry) -> FeedOutput {
@@ -110,7 +111,7 @@ impl Subscriber {
     /// Opens the subscription, and records it as a request of its handler.
     async fn open(&self, entry: &ListEntry) -> Result<FeedOutput, ReadError> {
         let begun = Instant::now();
-        let slot = self.state.watcher_slot(self.address)?;
+        let slot = self.state.watcher_slot(self.address, &self.caller)?;
         let SubscriptionRequest { path, kind } = entry.request()?;
         let mut head = self.head.clone();
         head.uri = path;
@@ -118,7 +119,10 @@ impl Subscriber {
         let routed = RoutedRequest { directory: &directory, head: &head, caller: self.caller.clone() };
         let mut observed = Observation { metrics: &directory.unknown, span: RequestSpan::default() };
         let output = match self.source(&routed, kind, &mut observed).await {
-            Ok(source) => Feed { id: entry.id.clone(), source, _slot: slot }.read().await,
+            Ok(mut source) => {
+                source.set_window(self.window.clone());
+                Feed { id: entry.id.clone(), source, _slot: slot }.read().await
+            }
             Err(error) => Err(error.during_deploy(&self.state.engine, &self.state.directories).await.into()),
         };
         let status = output.as_ref().err().map_or(StatusCode::OK, status_of);
@@ -136,6 +140,9 @@ impl Subscriber {
         request::check_head(routed.head)?;
         state.count_request(&routed.caller)?;
         let route = path::parse(routed.head.uri.path(), |service| routed.directory.kind(service));
+        if routed.caller.is_visitor() {
+            state.admit_visitor(routed.directory, route.as_ref().ok(), Some(0))?;
+        }
         if let Err(PathError::UnknownService(service)) = &route {
             routed.caller.check_service(service)?;
         }
@@ -178,6 +185,16 @@ impl Subscriber {
             }
             SubscriptionKind::Watch { .. } => Err(invalid("an index takes no `argument`; add its query to the path")),
             SubscriptionKind::Stream(_) => Err(invalid("an index is no log; use `watch` instead of `stream`")),
+        }
+    }
+}
+
+impl FeedSource {
+    fn set_window(&mut self, window: EvaluationWindow) {
+        match self {
+            Self::Watch { subscription, .. } => subscription.set_window(window),
+            Self::Query { query, .. } => query.set_window(window),
+            Self::Stream { reader, .. } => reader.subscription.set_window(window),
         }
     }
 }

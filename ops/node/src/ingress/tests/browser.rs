@@ -3,16 +3,20 @@
 mod counters;
 mod headers;
 mod indexes;
+mod memory;
 mod query_token;
 mod sharing;
 mod subscriptions;
+mod visitors;
 
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use abide_sdk::prelude::*;
 use abide_sdk::{Log, Registry};
 use http_body_util::BodyExt as _;
 use serde_json::Value as Json;
+use serde_json::value::{RawValue, to_raw_value};
 
 use super::client::{Reply, request};
 use super::*;
@@ -70,6 +74,13 @@ impl Board {
         }
     }
 
+    /// Returns 2 MB. A raw value is quick to encode without optimisation.
+    fn poster(&self, _cx: &Read) -> Box<RawValue> {
+        static POSTER: LazyLock<Box<RawValue>> = LazyLock::new(|| to_raw_value(&"x".repeat(2_000_000)).unwrap());
+        self.reads.fetch_add(1, Ordering::Relaxed);
+        POSTER.clone()
+    }
+
     fn tenant(&self, cx: &Read) -> String {
         cx.header("x-tenant").expect("the proxy names a tenant").to_owned()
     }
@@ -96,7 +107,7 @@ impl Board {
 /// An ingress that serves `Board` and `Chore`.
 struct Site {
     ingress: TestIngress,
-    /// Counts the runs of `count` and `greeting`.
+    /// Counts the runs of `count`, `greeting` and `poster`.
     reads: Arc<AtomicU32>,
     /// The token for [`Site::change`]. It is empty without access control.
     admin: String,
