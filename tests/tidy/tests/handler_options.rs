@@ -36,7 +36,8 @@ fn handler_options_in_the_manual_match_the_macros() {
     let mut parsed = BTreeSet::new();
     for file in ["entity.rs", "handlers.rs", "indexes.rs", "options.rs", "test.rs"] {
         let source = std::fs::read_to_string(path("sdk/macros/src").join(file)).unwrap();
-        parsed.extend(source.lines().flat_map(|line| parsed_in_line(file, line)));
+        let parser = source.lines().take_while(|line| *line != "#[cfg(test)]");
+        parsed.extend(parser.flat_map(|line| parsed_in_line(file, line)));
     }
     assert_eq!(documented_options(), parsed, "left: reference/handler-options.md, right: sdk/macros");
 }
