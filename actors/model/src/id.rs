@@ -40,6 +40,22 @@ impl ParseIdError {
 #[serde(transparent)]
 pub struct Millis(pub u64);
 
+impl schemars::JsonSchema for Millis {
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        "Millis".into()
+    }
+
+    fn json_schema(generator: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        let mut schema = generator.subschema_for::<u64>();
+        schema.insert("description".to_owned(), "A Unix time in milliseconds".into());
+        schema
+    }
+}
+
 impl Millis {
     /// Whole milliseconds of a duration, saturating.
     #[must_use]
@@ -552,6 +568,11 @@ fn sha_128(text: &str) -> u128 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn millis_in_a_schema_is_an_inline_integer() {
+        assert_eq!(schemars::schema_for!(Vec<Millis>).as_value()["items"]["type"], "integer");
+    }
 
     /// Unfinished flows are pinned to these ids.
     #[test]

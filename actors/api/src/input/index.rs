@@ -2,13 +2,13 @@
 
 use std::ops::Bound;
 
-use abide_model::index::{IndexDefinition, IndexQuery, ValueKind};
+use abide_model::index::{IndexDefinition, IndexQuery, ValueKind, standard_time, unix_millis};
 use abide_model::limits::INDEX_HITS_MAX;
 use percent_encoding::percent_decode_str;
 
 use super::{TimeError, time};
 
-const PARAMETERS: [&str; 10] = ["eq", "gt", "gte", "lt", "lte", "order", "limit", "after", "scope", "fields"];
+const PARAMETERS: [&str; 11] = ["eq", "gt", "gte", "lt", "lte", "order", "limit", "after", "until", "scope", "fields"];
 /// Characters of a refused name or value that its error repeats. A parameter without a name may be a token.
 const SHOWN_CHARS: usize = 20;
 
@@ -39,7 +39,7 @@ pub enum IndexParameterError {
 /// Adds the `parameters` of a URL to a new `query`, which names the index and says whether it counts.
 ///
 /// # Errors
-/// [`IndexParameterError`] names the parameter. A count refuses `order`, `limit` and `after`, because it would ignore
+/// [`IndexParameterError`] names the parameter. A count refuses `order`, `limit` and cursors, because it would ignore
 /// them. The values of fields are checked later, against the index.
 pub fn index_query(mut query: IndexQuery, parameters: &str) -> Result<IndexQuery, IndexParameterError> {
     let mut seen = Vec::new();
@@ -62,7 +62,7 @@ fn apply(query: &mut IndexQuery, name: &'static str, value: String) -> Result<()
     match name {
         "gt" | "gte" if query.from != Bound::Unbounded => return Err(IndexParameterError::TwoBounds("gt")),
         "lt" | "lte" if query.to != Bound::Unbounded => return Err(IndexParameterError::TwoBounds("lt")),
-        "order" | "limit" | "after" if query.is_count => return Err(IndexParameterError::OnlyForPages(name)),
+        "order" | "limit" | "after" | "until" if query.is_count => return Err(IndexParameterError::OnlyForPages(name)),
         "order" if value != "asc" && value != "desc" => return Err(IndexParameterError::Order(shown(&value))),
         "eq" => query.equal.push(value),
         "gt" => query.from = Bound::Excluded(value),
@@ -72,6 +72,7 @@ fn apply(query: &mut IndexQuery, name: &'static str, value: String) -> Result<()
         "order" => query.is_descending = value == "desc",
         "limit" => query.limit = Some(value.parse().map_err(|_| IndexParameterError::Limit(shown(&value)))?),
         "after" => query.after = Some(value),
+        "until" => query.until = Some(value),
         "fields" => query.fields = Some(value),
         "scope" => query.scope = Some(value),
         _ => return Err(IndexParameterError::Unknown(name.to_owned())),
@@ -79,26 +80,30 @@ fn apply(query: &mut IndexQuery, name: &'static str, value: String) -> Result<()
     Ok(())
 }
 
-/// Converts the values of the fields that hold Unix times into milliseconds. They may have any format of [`time()`].
+/// Converts times into the stored form of their fields. They may have any format of [`standard_time`] or [`time()`].
 ///
 /// # Errors
 /// [`IndexParameterError::Time`] for a value that is no time, or whose unit is unclear.
 pub fn resolve_times(query: &mut IndexQuery, definition: &IndexDefinition) -> Result<(), IndexParameterError> {
     // A typed client sends milliseconds, whatever their number of digits.
-    if query.fields.is_some() {
-        return Ok(());
-    }
+    let is_typed = query.is_typed || query.fields.is_some();
     let bounded = definition.fields.get(query.equal.len());
     let bounds = [&mut query.from, &mut query.to].into_iter().filter_map(|bound| match bound {
         Bound::Included(value) | Bound::Excluded(value) => Some((bounded?, value)),
         Bound::Unbounded => None,
     });
     for (field, value) in definition.fields.iter().zip(&mut query.equal).chain(bounds) {
-        if field.kind() == ValueKind::Millis && value.trim_ascii() != "null" {
-            let text: String = serde_json::from_str(value).unwrap_or_else(|_| value.clone());
-            let time = time(&text).map_err(|reason| IndexParameterError::Time { field: field.name.clone(), reason })?;
-            *value = time.0.to_string();
+        let is_stored = is_typed && value.parse::<serde_json::Number>().is_ok();
+        if !matches!(field.kind(), ValueKind::Time | ValueKind::Millis) || is_stored || value.trim_ascii() == "null" {
+            continue;
         }
+        let text: String = serde_json::from_str(value).unwrap_or_else(|_| value.clone());
+        let standard = standard_time(&text).map_or_else(|| time(&text).map(|time| time.to_string()), Ok);
+        let standard = standard.map_err(|reason| IndexParameterError::Time { field: field.name.clone(), reason })?;
+        *value = match unix_millis(&standard) {
+            Some(millis) if field.kind() == ValueKind::Millis => millis.to_string(),
+            _ => serde_json::Value::from(standard).to_string(),
+        };
     }
     Ok(())
 }
@@ -162,7 +167,7 @@ mod tests {
         let mut count = IndexQuery::new("Order", "by_status");
         count.is_count = true;
         assert!(index_query(count.clone(), "eq=1&gt=2&scope=s").unwrap().is_count);
-        for name in ["order", "limit", "after"] {
+        for name in ["order", "limit", "after", "until"] {
             assert_eq!(index_query(count.clone(), &format!("{name}=1")), Err(IndexParameterError::OnlyForPages(name)));
         }
     }

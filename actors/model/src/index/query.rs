@@ -4,7 +4,7 @@ use std::ops::Bound;
 
 use super::key::{AFTER_ALL, skip_parts};
 use super::value::{FieldValue, quoted};
-use super::{FoundRow, IndexDefinition, IndexField, IndexScan, ScanResult, ValueKind};
+use super::{FoundRow, IndexDefinition, IndexField, IndexScan, KindFilter, ScanResult, ValueKind};
 use crate::limits::{INDEX_COUNTED_ROWS_MAX, INDEX_HITS_DEFAULT, INDEX_HITS_MAX, INDEX_VALUE_BYTES_MAX};
 use crate::protocol::scope::{InvalidScope, Scope};
 
@@ -20,6 +20,9 @@ pub struct IndexQuery {
     pub scope: Option<String>,
     /// The [`IndexDefinition::field_names`] that the client expects. Such a client sends each value as its stored JSON.
     pub fields: Option<String>,
+    /// Whether the client's numbers are stored values, and its answer names the fields. The types of a TypeScript
+    /// client do not exist at run time, so it may be unable to send `fields`.
+    pub is_typed: bool,
     /// The values of the leading fields.
     pub equal: Vec<String>,
     /// The lower bound of the next field.
@@ -29,8 +32,12 @@ pub struct IndexQuery {
     pub limit: Option<u32>,
     /// The cursor of the previous page.
     pub after: Option<String>,
-    /// Whether the answer is a count. A count ignores the direction, the limit and the cursor.
+    /// The cursor at which the page ends. A page that starts after this cursor has no gap and no overlap with it.
+    pub until: Option<String>,
+    /// Whether the answer is a count. A count ignores the direction, the limit and the cursors.
     pub is_count: bool,
+    /// See [`IndexQuery::other_kinds`].
+    selects_other_kinds: bool,
 }
 
 /// The reason why a query does not fit its index.
@@ -48,7 +55,7 @@ pub enum InvalidQuery {
     LongValue { field: String },
     #[error("`limit` is {0}, but a page has 1 to {INDEX_HITS_MAX} hits")]
     PageSize(u32),
-    #[error("`after` is not a cursor of this query, or the index has changed: start at the first page")]
+    #[error("`after` or `until` is not a cursor of this query, or the index has changed: start at the first page")]
     Cursor,
     #[error(transparent)]
     Scope(#[from] InvalidScope),
@@ -79,14 +86,28 @@ impl IndexQuery {
             index: index.into(),
             scope: None,
             fields: None,
+            is_typed: false,
             equal: Vec::new(),
             from: Bound::Unbounded,
             to: Bound::Unbounded,
             is_descending: false,
             limit: None,
             after: None,
+            until: None,
             is_count: false,
+            selects_other_kinds: false,
         }
+    }
+
+    /// Returns the count of the objects that this query's range omits, because their value has another kind than the
+    /// field. Returns `None` without a range.
+    #[must_use]
+    pub fn other_kinds(&self) -> Option<Self> {
+        self.has_range().then(|| Self { is_count: true, selects_other_kinds: true, ..self.clone() })
+    }
+
+    fn has_range(&self) -> bool {
+        self.from != Bound::Unbounded || self.to != Bound::Unbounded
     }
 
     /// Returns whether `definition` has the fields that the client expects.
@@ -107,7 +128,7 @@ impl IndexScan {
             return Err(InvalidQuery::OtherFields { expected, actual: definition.field_names() });
         }
         let fields = &definition.fields;
-        let has_range = query.from != Bound::Unbounded || query.to != Bound::Unbounded;
+        let has_range = query.has_range();
         let conditions = query.equal.len() + usize::from(has_range);
         if conditions > fields.len() {
             let fields = fields.iter().map(|field| field.name.clone()).collect();
@@ -139,7 +160,13 @@ impl IndexScan {
             is_descending: false,
             limit: INDEX_COUNTED_ROWS_MAX.div_ceil(partitions.max(1)),
             is_count: query.is_count,
+            kinds: if has_range { KindFilter::Own } else { KindFilter::All }.into(),
         };
+        if query.selects_other_kinds {
+            scan.set_kinds(KindFilter::Others);
+            // Earlier builds ignore the filter, and must then count nothing.
+            scan.to.clone_from(&scan.from);
+        }
         if !query.is_count {
             scan.select_page(query)?;
         }
@@ -152,15 +179,25 @@ impl IndexScan {
         if !(1..=INDEX_HITS_MAX).contains(&self.limit) {
             return Err(InvalidQuery::PageSize(self.limit));
         }
-        let Some(cursor) = &query.after else { return Ok(()) };
-        let position = self.position(cursor).ok_or(InvalidQuery::Cursor)?;
+        let (lower, upper) =
+            if self.is_descending { (&query.until, &query.after) } else { (&query.after, &query.until) };
         // A cursor only narrows the range, so a forged one cannot reach rows outside of the authorized query.
-        if self.is_descending {
-            self.to = position.min(std::mem::take(&mut self.to));
-        } else {
-            self.from = [&*position, &[0]].concat().max(std::mem::take(&mut self.from));
+        if let Some(cursor) = lower {
+            self.from = self.boundary(cursor)?.max(std::mem::take(&mut self.from));
+        }
+        if let Some(cursor) = upper {
+            self.to = self.boundary(cursor)?.min(std::mem::take(&mut self.to));
         }
         Ok(())
+    }
+
+    /// Returns the position that separates the hit of `cursor` from the following hits.
+    fn boundary(&self, cursor: &str) -> Result<Vec<u8>, InvalidQuery> {
+        let mut position = self.position(cursor).ok_or(InvalidQuery::Cursor)?;
+        if !self.is_descending {
+            position.push(0);
+        }
+        Ok(position)
     }
 
     /// Combines the results of all partitions.

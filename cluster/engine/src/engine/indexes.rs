@@ -9,6 +9,7 @@
 //! | `live` | reads a partition again when its rows change |
 //! | `catalog` | adds, lists and drops indexes |
 //! | `declare` | keeps the indexes of this node's code in all partitions |
+//! | `upgrade` | rebuilds the indexes of operators that read too few formats of times |
 //! | `names` | suggests an index for a mistaken name |
 //! | `public` | lists the indexes that the ingress serves |
 
@@ -20,6 +21,7 @@ mod live;
 mod names;
 mod public;
 mod read;
+mod upgrade;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -121,6 +123,34 @@ impl Indexes {
         caller: QueryCaller,
         freshness: Freshness,
     ) -> Result<IndexAnswer, EngineError> {
+        self.run_query(query, caller, freshness, |answer, _| answer).await
+    }
+
+    /// Returns the answer of [`Indexes::find`] as the JSON that clients receive.
+    ///
+    /// # Errors
+    /// Fails like [`Indexes::find`].
+    pub async fn find_document(
+        &self,
+        query: IndexQuery,
+        caller: QueryCaller,
+        freshness: Freshness,
+    ) -> Result<Bytes, EngineError> {
+        let is_typed = query.is_typed;
+        let encode = move |answer: IndexAnswer, scan: &IndexScan| {
+            let json = Bytes::from(answer.to_json());
+            if is_typed { with_fields(&json, scan) } else { json }
+        };
+        self.run_query(query, caller, freshness, encode).await
+    }
+
+    async fn run_query<T: Send + 'static>(
+        &self,
+        query: IndexQuery,
+        caller: QueryCaller,
+        freshness: Freshness,
+        finish: impl FnOnce(IndexAnswer, &IndexScan) -> T + Send + 'static,
+    ) -> Result<T, EngineError> {
         let Ok(_in_flight) = self.0.queries.try_acquire() else {
             count_rejection("queries");
             return Err(Refusal::Overloaded.into());
@@ -130,15 +160,15 @@ impl Indexes {
             let scan = Arc::new(indexes.prepare(query, &caller).await?);
             let reads: Vec<_> =
                 indexes.partitions().map(|partition| PartitionRead { partition, freshness, signal: None }).collect();
-            Ok(scan.merge(indexes.read_ready(&scan, &reads).await?.iter()))
+            let results = indexes.read_ready(&scan, &reads).await?;
+            Ok(finish(scan.merge(results.iter()), &scan))
         };
         self.0.router.on_runtime(answer).await
     }
 
     /// Like [`Indexes::find`], with the answer and the errors of the SDK.
     pub(crate) async fn find_json(self, query: IndexQuery, caller: QueryCaller) -> Result<Bytes, TransportError> {
-        let answer = self.find(query, caller, Freshness::Linear).await.map_err(refused_query)?;
-        Ok(answer.to_json().into())
+        self.find_document(query, caller, Freshness::Linear).await.map_err(refused_query)
     }
 
     /// Subscribes to the answers of a query.
@@ -177,7 +207,11 @@ impl Indexes {
         })?;
         let scan = IndexScan::plan(&index.definition, &query, self.0.router.partitions()).map_err(invalid)?;
         if let QueryCaller::Outside(identity) = caller {
-            access::authorize(self.0.router.host().containment(), index, &scan, identity.as_ref()).await?;
+            let containment = self.0.router.host().containment();
+            access::authorize(containment, index, &scan, identity.as_ref()).await?;
+            if let Some(user) = identity.as_ref().filter(|user| self.0.router.cluster().is_namesake_of_token(user)) {
+                Box::pin(access::check_namesake(containment, index, &scan, user)).await?;
+            }
         }
         Ok(scan)
     }
@@ -226,6 +260,12 @@ impl Indexes {
     fn partitions(&self) -> impl DoubleEndedIterator<Item = PartitionId> + use<> {
         (0..self.0.router.partitions()).map(PartitionId)
     }
+}
+
+/// Adds the names of the index's fields to the JSON object of an answer.
+fn with_fields(answer: &[u8], scan: &IndexScan) -> Bytes {
+    let start = format!(r#"{{"fields":{},"#, serde_json::Value::from(scan.definition.field_names()));
+    [start.as_bytes(), &answer[1..]].concat().into()
 }
 
 pub(super) fn refused(status: u32, code: ErrorCode, text: impl Into<String>) -> EngineError {

@@ -7,6 +7,7 @@
 
 mod evaluate;
 mod follow;
+mod memory;
 mod shared;
 
 use std::collections::HashMap;
@@ -25,6 +26,10 @@ use parking_lot::Mutex;
 use prost::Message as _;
 
 pub(super) use self::evaluate::BUSY_PAUSE;
+use self::evaluate::WatchResult;
+pub use self::memory::EvaluationWindow;
+use self::memory::ResultCache;
+pub(super) use self::memory::{CachedResult, within};
 use self::shared::Evaluated;
 pub(super) use self::shared::Evaluations;
 use super::read::PartitionReader;
@@ -39,6 +44,7 @@ pub(super) struct Watches {
     reader: PartitionReader,
     /// The watches, by their encoded target, argument and compared headers.
     all: Arc<Mutex<HashMap<Bytes, Weak<SharedWatch>>>>,
+    pub(super) results: ResultCache,
     subscribers: Gauge,
     evaluations: Counter,
 }
@@ -58,7 +64,7 @@ struct SharedWatch {
     invoke: Invoke,
     /// `None` only while this is dropped.
     object: Option<WatchedObject>,
-    evaluations: Evaluations<Result<Outcome, Refusal>>,
+    evaluations: Evaluations<Result<Arc<WatchResult>, Refusal>>,
 }
 
 /// One client's watch. Dropping it ends the watch.
@@ -73,8 +79,9 @@ pub struct Subscription {
     after: u64,
     /// The time at which the last result arrived; `None` before the first.
     received: Option<u64>,
-    /// The last result for the current argument.
-    last: Option<Outcome>,
+    /// The hash of the last result for the current argument.
+    last: Option<u128>,
+    window: Option<EvaluationWindow>,
 }
 
 impl Watches {
@@ -83,6 +90,7 @@ impl Watches {
             router,
             reader,
             all: Arc::default(),
+            results: ResultCache::default(),
             subscribers: gauge!("abide_watchers"),
             evaluations: counter!("abide_watch_evaluations_total"),
         }
@@ -101,7 +109,16 @@ impl Watches {
         let compared = if can_report { ComparedHeaders::Named(Vec::new()) } else { ComparedHeaders::All };
         let headers = invoke.headers.clone();
         let watch = self.share_watch(invoke, &compared, object);
-        Ok(Subscription { watch, headers, compared, is_due: true, after: watched.tick(), received: None, last: None })
+        Ok(Subscription {
+            watch,
+            headers,
+            compared,
+            is_due: true,
+            after: watched.tick(),
+            received: None,
+            last: None,
+            window: None,
+        })
     }
 
     /// Subscribes to the changes that a partition reports under `hash`.
@@ -142,7 +159,7 @@ impl SharedWatch {
     }
 
     /// Returns an evaluation that started after `time`, once it has finished.
-    async fn evaluation(&self, time: u64, linear: bool) -> Evaluated<Result<Outcome, Refusal>> {
+    async fn evaluation(&self, time: u64, linear: bool) -> Evaluated<Result<Arc<WatchResult>, Refusal>> {
         let evaluated = self.evaluations.after(self.watches.router.cluster(), time, linear, |is_linear, _| {
             self.watches.evaluations.increment(1);
             self.watches.clone().evaluate(self.object().clone(), self.invoke.clone(), is_linear).boxed()
@@ -177,14 +194,20 @@ impl Subscription {
         loop {
             let time =
                 if self.is_due { self.after } else { self.watch.object().signal.changed_after(self.after).await };
-            let Evaluated { result, started, received } = self.watch.evaluation(time, self.received.is_none()).await;
+            let evaluation = self.watch.evaluation(time, self.received.is_none());
+            let Evaluated { result, started, received } = within(self.window.as_ref(), evaluation).await;
             if self.received.is_some() && result.as_ref().is_err_and(Refusal::is_code_elsewhere) {
                 self.is_due = true;
                 self.after = started;
                 self.watch.watches.wait_for_code().await?;
                 continue;
             }
-            let outcome = result?;
+            let result = result?;
+            let Some(outcome) = result.outcome.get() else {
+                self.is_due = true;
+                self.after = started;
+                continue;
+            };
             if HeaderRead::of_report(&outcome).is_some_and(|read| self.compared.widen(read)) {
                 self.received = self.received.map(|_| received);
                 self.regroup(self.watch.invoke.input.clone());
@@ -193,11 +216,15 @@ impl Subscription {
             self.is_due = false;
             self.after = started;
             self.received = Some(received);
-            if self.last.as_ref() != Some(&outcome) {
-                self.last = Some(outcome.clone());
-                return Ok(outcome);
+            if self.last.replace(result.hash) != Some(result.hash) {
+                return Ok(Arc::unwrap_or_clone(outcome));
             }
         }
+    }
+
+    /// Makes the evaluations wait for room in `window`. They then need a Tokio runtime.
+    pub fn set_window(&mut self, window: EvaluationWindow) {
+        self.window = Some(window);
     }
 
     /// Changes the argument. The next result is due at once, and is not older than the last.

@@ -66,6 +66,8 @@ pub(super) enum IngressError {
         "too many watchers, in total or from your address (three quarters of `ingress.connections_max`); try again later"
     )]
     TooManyWatchers,
+    #[error("the argument of a watch exceeds the limit of {} bytes", super::watch::ARGUMENT_BYTES_MAX)]
+    WatchArgumentTooLarge,
     #[error("{0}; read from `offset=-1`")]
     OffsetGone(&'static str),
     #[error(transparent)]
@@ -210,6 +212,7 @@ impl IngressError {
             Self::AlreadyCompleted => class(409, error::CONFLICT),
             Self::UrlTooLong => limit(414, Rejection::Url),
             Self::HeadersTooLarge => limit(431, Rejection::Headers),
+            Self::WatchArgumentTooLarge => limit(413, Rejection::Body),
             Self::KeyTooLong => limit(400, Rejection::Key),
             Self::IdempotencyKeyTooLong => limit(400, Rejection::IdempotencyKey),
             Self::TooMany => {

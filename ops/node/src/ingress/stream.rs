@@ -136,7 +136,7 @@ impl ReadError {
 }
 
 pub(super) struct LogReader {
-    subscription: Subscription,
+    pub(super) subscription: Subscription,
     position: Position,
 }
 
@@ -218,7 +218,8 @@ impl IngressState {
             let cursor = cursor(head, self.engine.clock());
             let first = events(&batch, cursor);
             let rest = (!batch.is_last).then_some((live, reader));
-            return Ok(live::respond(
+            return Ok(self.respond_live(
+                client,
                 stream::iter([first]).chain(stream::unfold(rest, move |rest| next_events(rest, cursor))),
             ));
         }

@@ -22,7 +22,7 @@ use super::IngressState;
 use super::answer::BufferedResponse;
 use super::body::{RequestBody, UnreadBody};
 use super::error::IngressError;
-use super::live::{self, BufferedOnly, KEEP_ALIVE_INTERVAL, LiveClient, Waited};
+use super::live::{BufferedOnly, KEEP_ALIVE_INTERVAL, LiveClient, Waited};
 use super::route::RoutedRequest;
 
 /// Size in bytes from which a write takes no further events.
@@ -47,7 +47,7 @@ impl IngressState {
             feeds.push(feed::events(Arc::clone(&subscriber), entry));
         }
         let rest = stream::unfold(Multiplexer { client, feeds }, Multiplexer::next_write);
-        Ok(live::respond(stream::iter([heartbeat()]).chain(rest)))
+        Ok(self.respond_live(address, stream::iter([heartbeat()]).chain(rest)))
     }
 }
 

@@ -41,6 +41,7 @@ impl QueryDraft {
         self.query.is_descending = false;
         self.query.limit = None;
         self.query.after = None;
+        self.query.until = None;
         self
     }
 
@@ -95,6 +96,12 @@ impl<V, Open> TypedQuery<V, Open> {
     /// Continues at the [`crate::HitPage::next`] of the previous page. `None` selects the first page.
     pub fn after(mut self, cursor: impl Into<Option<String>>) -> Self {
         self.draft.query.after = cursor.into();
+        self
+    }
+
+    /// Ends the page at a [`crate::HitPage::next`], so that a live page keeps meeting the page after that cursor.
+    pub fn until(mut self, cursor: impl Into<Option<String>>) -> Self {
+        self.draft.query.until = cursor.into();
         self
     }
 

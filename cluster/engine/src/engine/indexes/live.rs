@@ -15,10 +15,11 @@ use bytes::Bytes;
 use futures_util::future::{FutureExt as _, select_all};
 use prost::Message as _;
 use tokio::time::{Instant, sleep, sleep_until};
+use xxhash_rust::xxh3::xxh3_128;
 
 use super::read::PartitionRead;
-use super::{CATALOG_PARTITION, Indexes, QueryCaller, count_rejection, refused};
-use crate::engine::watch::{BUSY_PAUSE, Evaluations, WatchedObject};
+use super::{CATALOG_PARTITION, Indexes, QueryCaller, count_rejection, refused, with_fields};
+use crate::engine::watch::{BUSY_PAUSE, CachedResult, EvaluationWindow, Evaluations, WatchedObject, within};
 use crate::request::{EngineError, Freshness};
 
 /// Average time between two rounds of a query whose rows change all the time.
@@ -43,11 +44,19 @@ struct PartitionTopics {
 struct QueryRound {
     /// The logical time before the reads. No earlier change is missing from the results.
     read_at: u64,
+    /// [`ScanResult::needs_polling`] of each partition.
+    needs_polling: Vec<bool>,
+    /// The hash of the answer.
+    hash: u128,
+    rows: CachedResult<RoundRows>,
+    /// The time at which the burst is fully available again.
+    paced_until: Instant,
+}
+
+struct RoundRows {
     /// One element for each partition.
     results: Vec<Arc<ScanResult>>,
     json: Bytes,
-    /// The time at which the burst is fully available again.
-    paced_until: Instant,
 }
 
 /// One client's live query. Dropping it ends the query.
@@ -57,6 +66,7 @@ pub struct LiveQuery {
     caller: QueryCaller,
     subscribed_at: u64,
     last: Option<Arc<QueryRound>>,
+    window: Option<EvaluationWindow>,
 }
 
 impl Indexes {
@@ -80,7 +90,14 @@ impl Indexes {
             shared
         });
         watches.subscribers().increment(1);
-        LiveQuery { shared, query, caller, subscribed_at: self.0.router.cluster().watched().tick(), last: None }
+        LiveQuery {
+            shared,
+            query,
+            caller,
+            subscribed_at: self.0.router.cluster().watched().tick(),
+            last: None,
+            window: None,
+        }
     }
 
     /// Reads the partitions that changed after `previous`. Without it, a quorum confirms the reads of all partitions.
@@ -91,6 +108,8 @@ impl Indexes {
         previous: Option<Arc<QueryRound>>,
     ) -> Result<Arc<QueryRound>, EngineError> {
         let paced_until = pace(previous.as_deref()).await;
+        let previous_rows = previous.as_ref().and_then(|round| round.rows.get());
+        let previous = previous.filter(|_| previous_rows.is_some());
         let read_at = self.0.router.cluster().watched().tick();
         let freshness = if previous.is_some() { Freshness::Stale } else { Freshness::Linear };
         let outdated = topics.iter().filter(|topics| previous.as_ref().is_none_or(|round| round.is_outdated(topics)));
@@ -107,7 +126,7 @@ impl Indexes {
                 found => break found?,
             }
         };
-        let mut results = previous.map(|round| round.results.clone()).unwrap_or_default();
+        let mut results = previous_rows.map(|rows| rows.results.clone()).unwrap_or_default();
         results.resize_with(topics.len(), Arc::default);
         for (read, result) in reads.iter().zip(found) {
             results[read.partition.0 as usize] = Arc::new(result);
@@ -118,7 +137,12 @@ impl Indexes {
             let text = format!("the page exceeds the limit of {WATCHED_BYTES_MAX} bytes for a watch: lower `limit`");
             return Err(refused(413, error::TOO_LARGE, text));
         }
-        Ok(Arc::new(QueryRound { read_at, results, json: json.into(), paced_until }))
+        let needs_polling = results.iter().map(|result| result.needs_polling).collect();
+        let hash = xxh3_128(json.as_bytes());
+        let row_bytes: usize = results.iter().map(|result| result.encoded_len() + size_of_val(&*result.rows)).sum();
+        let bytes = row_bytes + json.len();
+        let rows = self.0.watches.results.insert(RoundRows { results, json: json.into() }, bytes);
+        Ok(Arc::new(QueryRound { read_at, needs_polling, hash, rows, paced_until }))
     }
 }
 
@@ -135,7 +159,7 @@ async fn pace(previous: Option<&QueryRound>) -> Instant {
 
 impl QueryRound {
     fn is_outdated(&self, topics: &PartitionTopics) -> bool {
-        self.results[topics.rows.partition.0 as usize].needs_polling
+        self.needs_polling[topics.rows.partition.0 as usize]
             || topics.both().any(|topic| topic.signal.has_changed_after(self.read_at))
     }
 }
@@ -195,15 +219,27 @@ impl LiveQuery {
             if self.shared.indexes.0.router.cluster().watched().is_closed() {
                 return Err(Refusal::ShuttingDown.into());
             }
-            let round = self.shared.round_after(time, self.last.is_none()).await?;
+            let mut after = time;
+            let (round, json) = loop {
+                let round = within(self.window.as_ref(), self.shared.round_after(after, self.last.is_none())).await?;
+                match round.rows.get() {
+                    Some(rows) => break (round, rows.json.clone()),
+                    None => after = round.read_at,
+                }
+            };
             if self.may_have_lost_access(time) {
                 self.shared.indexes.prepare_on_runtime(self.query.clone(), self.caller.clone()).await?;
             }
-            let json = round.json.clone();
-            if self.last.replace(round).is_none_or(|last| last.json != json) {
-                return Ok(json);
+            let hash = round.hash;
+            if self.last.replace(round).is_none_or(|last| last.hash != hash) {
+                return Ok(if self.query.is_typed { with_fields(&json, &self.shared.scan) } else { json });
             }
         }
+    }
+
+    /// Makes the evaluations wait for room in `window`. They then need a Tokio runtime.
+    pub fn set_window(&mut self, window: EvaluationWindow) {
+        self.window = Some(window);
     }
 
     /// Returns whether an operator may have made the index or its service private after `time`.
@@ -215,6 +251,8 @@ impl LiveQuery {
         // No signal reports a change between the first check and the subscription.
         self.last.is_none()
             || topics[CATALOG_PARTITION.0 as usize].definition.signal.has_changed_after(time)
+            // The topic does not cover the version that replaces this one.
+            || indexes.upgraded(&scan.definition).is_some()
             || !indexes.is_public_deployment(&scan.definition.service)
     }
 }

@@ -1,5 +1,6 @@
 //! Runs a watched handler once, on the local replica if possible.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use abide_host::{Completion, Refusal};
@@ -10,8 +11,9 @@ use abide_model::protocol::Failure;
 use prost::Message as _;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
+use xxhash_rust::xxh3::xxh3_128;
 
-use super::{WatchedObject, Watches};
+use super::{CachedResult, WatchedObject, Watches};
 use crate::driver::Query;
 use crate::request::Freshness;
 
@@ -21,6 +23,11 @@ pub(super) const LOCAL_TIMEOUT: Duration = Duration::from_secs(2);
 pub(in crate::engine) const BUSY_PAUSE: Duration = Duration::from_millis(50);
 /// Delay before an open watch asks again after a leader lacked the code for its object.
 const CODE_PAUSE: Duration = Duration::from_secs(1);
+
+pub(super) struct WatchResult {
+    pub(super) hash: u128,
+    pub(super) outcome: CachedResult<Outcome>,
+}
 
 impl Watches {
     pub(super) async fn wait_for_code(&self) -> Result<(), Refusal> {
@@ -36,7 +43,7 @@ impl Watches {
         object: WatchedObject,
         invoke: Invoke,
         is_linear: bool,
-    ) -> Result<Outcome, Refusal> {
+    ) -> Result<Arc<WatchResult>, Refusal> {
         let router = self.router.clone();
         router.on_runtime(async move { self.evaluate_with_retries(&object, &invoke, is_linear).await }).await
     }
@@ -46,7 +53,7 @@ impl Watches {
         object: &WatchedObject,
         invoke: &Invoke,
         is_linear: bool,
-    ) -> Result<Outcome, Refusal> {
+    ) -> Result<Arc<WatchResult>, Refusal> {
         while !self.router.cluster().watched().is_closed() {
             let result = match self.read_replica(object, invoke, is_linear).await {
                 Some(result) => result,
@@ -54,10 +61,15 @@ impl Watches {
             };
             match result {
                 Err(Refusal::Overloaded) => sleep(BUSY_PAUSE).await,
-                result => return result.map(|completion| bounded(completion.outcome)),
+                result => return result.map(|completion| self.cache(bounded(completion.outcome))),
             }
         }
         Err(Refusal::ShuttingDown)
+    }
+
+    fn cache(&self, outcome: Outcome) -> Arc<WatchResult> {
+        let encoded = outcome.encode_to_vec();
+        Arc::new(WatchResult { hash: xxh3_128(&encoded), outcome: self.results.insert(outcome, encoded.len()) })
     }
 
     /// Returns `None` if the replica cannot answer, or may be older than an earlier result.

@@ -23,6 +23,8 @@ async fn client_over_http_finds_counts_and_follows_edits() {
     assert_eq!(client.object::<Task>("a").neighbours(None).await.unwrap().keys, keys);
 
     let opened = Task::by_stage().eq(Stage::Open).limit(1);
+    let end = client.find(opened.clone().limit(2)).await.unwrap().next;
+    assert_eq!(keys_of(client.find(opened.clone().limit(9).until(end)).await.unwrap()), keys[..2]);
     assert_eq!(found(&client, opened.clone().range(2..4)).await, keys[1..3]);
     let downwards = opened.range((Bound::Excluded(2), Bound::Included(4))).descending();
     assert_eq!(found(&client, downwards).await, ["t0003", "t0002"]);
@@ -87,7 +89,7 @@ async fn times_and_nulls_over_http_have_one_meaning_or_are_refused() {
         ("by_due?eq=2026-11-23T08:00:00+01:00", 200, r#""2026""#),
         ("by_due/count?gt=null&lt=%222026-11-23T07:00:00.000Z%22", 200, r#""count":1"#),
         ("by_due?gte=20261123", 400, "`due` takes a time"),
-        ("by_due?gte=2026-11-23T08:00", 400, "no offset"),
+        ("by_due?gte=2026-11-31T08:00", 400, "RFC 3339"),
         ("by_title?eq=null", 400, "`title` is no `Option`"),
         ("by_title/count?eq=%22null%22", 200, r#""count":2"#),
         ("by_title?eq=12&fields=title", 400, "not a value"),

@@ -28,9 +28,13 @@ pub(super) fn url(base: &str, query: &IndexQuery) -> String {
         add("order", "desc");
     }
     let limit = query.limit.map(|limit| limit.to_string());
-    for (name, value) in
-        [("limit", &limit), ("after", &query.after), ("scope", &query.scope), ("fields", &query.fields)]
-    {
+    for (name, value) in [
+        ("limit", &limit),
+        ("after", &query.after),
+        ("until", &query.until),
+        ("scope", &query.scope),
+        ("fields", &query.fields),
+    ] {
         if let Some(value) = value {
             add(name, value);
         }

@@ -10,6 +10,8 @@ use super::*;
 const BY_RANK: &str = "/restate/index/Chore/by_rank";
 const MINE: &str = "/restate/index/Chore/mine";
 const BILLED: &str = "/restate/index/Chore/billed";
+const RANK_OF_ALL: i64 = 700;
+const RANK_OF_USERS: i64 = 701;
 
 #[object(
     index(mine(owner, rank), counted, public, authorize = is_own),
@@ -20,10 +22,16 @@ pub(super) struct Chore {
     owner: String,
     #[index(public)]
     rank: i64,
+    #[index(public)]
+    due: Millis,
 }
 
 fn is_own(request: &IndexRequest) -> bool {
-    request.is_caller("owner")
+    match request.value::<i64>("rank") {
+        Some(RANK_OF_ALL) => true,
+        Some(RANK_OF_USERS) => request.is_caller("owner") && request.issuer().is_some(),
+        _ => request.is_caller("owner"),
+    }
 }
 
 #[handlers]
@@ -31,11 +39,12 @@ impl Chore {
     fn assign(&mut self, _cx: &mut Turn, (owner, rank): (String, i64)) {
         self.owner = owner;
         self.rank = rank;
+        self.due = Millis(rank.unsigned_abs());
     }
 }
 
 impl Site {
-    async fn assign(&self, key: &str, owner: &str, rank: i64) {
+    pub(super) async fn assign(&self, key: &str, owner: &str, rank: i64) {
         let line = format!("POST /Chore/{key}/assign");
         let reply = self.ingress.request_as(&self.admin, &line, &json!([owner, rank]).to_string()).await;
         assert_eq!(reply.status, 200, "{reply:?}");
@@ -90,6 +99,7 @@ async fn bad_query_in_every_form_names_its_cause_and_is_counted() {
         (format!("{BY_RANK}?limit=0"), 400, "`limit`"),
         (format!("{BY_RANK}?limit=1001"), 400, "1 to 1000"),
         (format!("{BY_RANK}?after=x"), 400, "`after`"),
+        (format!("{BY_RANK}?until=x"), 400, "`until`"),
         (format!("{BY_RANK}?scope=a+b"), 400, "scope"),
         (format!("{BY_RANK}/count?limit=1"), 400, "a count takes no `limit`"),
         (format!("{MINE}?eq={}", "x".repeat(257)), 400, "256 bytes"),
@@ -108,6 +118,7 @@ async fn bad_query_in_every_form_names_its_cause_and_is_counted() {
     assert!(counted() >= before + 3 * refused.len());
 
     assert_eq!(site.get(BY_RANK, &[("x-abide-read", "fast")]).await.status, 400);
+    assert_eq!(site.get(BILLED, &[("x-real-ip", "192.0.2.1")]).await.status, 403);
     assert_eq!(site.get(BY_RANK, &[("origin", "https://other.example")]).await.status, 403);
     assert_eq!(client::call(site.ingress.addr, BY_RANK).await.status, 405);
     let list = json!([{ "id": "1", "stream": BY_RANK }, { "id": "2", "watch": BY_RANK, "argument": 1 }]);
@@ -250,4 +261,56 @@ async fn live_queries_beyond_the_watchers_or_a_quota_may_retry() {
     site.ingress.set_quota(QuotaSubject::Service("Chore"), "1 0").await;
     let opened = site.subscribe(&[], list(30)).await.by_id(30).await;
     assert!(opened.values().any(|event| is_refused(event, "service/Chore")), "{opened:?}");
+}
+
+#[tokio::test]
+async fn jwt_with_the_name_of_a_token_does_not_pass_by_its_name_alone() {
+    let site = Site::restricted().await;
+    let jwt = include_str!("../../../../../admin/src/tests/access/audience-abide.jwt").trim();
+    let own = format!("{MINE}?eq=ada");
+    assert_eq!(site.query_as(jwt, &own).await.status, 200);
+    let token = site.ingress.token("ada", "invoke", json!({})).await;
+    assert_eq!([site.query_as(&token, &own).await.status, site.query_as(jwt, &own).await.status], [200, 403]);
+    for rank in [RANK_OF_ALL, RANK_OF_USERS] {
+        assert_eq!(site.query_as(jwt, &format!("{own}&eq={rank}")).await.status, 200);
+    }
+}
+
+#[tokio::test]
+async fn live_pages_that_meet_at_a_cursor_show_each_row_once() {
+    for (order, sign) in [("asc", 1), ("desc", -1)] {
+        let site = Site::open().await;
+        for (key, rank) in [("a", 10), ("b", 20), ("c", 30)] {
+            site.assign(key, "ann", sign * rank).await;
+        }
+        let path = format!("{BY_RANK}?order={order}");
+        let page = site.get(&format!("{path}&limit=2"), &[]).await.json();
+        let cursor = page["next"].as_str().unwrap();
+        let mut first = site.watch(&format!("{path}&until={cursor}"), &[]).await;
+        let mut second = site.watch(&format!("{path}&after={cursor}"), &[]).await;
+        assert_eq!(first.data().await, json!({ "hits": page["hits"], "next": null }));
+        assert_eq!(keys(&second.data().await), ["c"]);
+
+        site.assign("new", "ann", sign).await;
+        assert_eq!(keys(&first.data().await), ["new", "a", "b"]);
+        assert!(site.get(&format!("{path}&until={cursor}&limit=2"), &[]).await.json()["next"].is_string());
+        site.assign("b", "ann", sign * 40).await;
+        assert_eq!(keys(&first.data().await), ["new", "a"]);
+        assert_eq!(keys(&second.data().await), ["c", "b"]);
+    }
+}
+
+#[tokio::test]
+async fn typed_query_takes_early_millis_and_names_the_fields() {
+    let site = Site::open().await;
+    let typed = [("x-abide-typed", "1")];
+    site.assign("1990", "ann", 631_152_000_000).await;
+    site.assign("1970", "ann", 5_097_600_000).await;
+    for (query, key) in [("gte=631152000000", "1990"), ("eq=5097600000", "1970"), ("lt=1980-01-01T00:00:00Z", "1970")] {
+        let path = format!("/restate/index/Chore/by_due?{query}");
+        let page = site.get(&path, &typed).await.json();
+        assert_eq!(keys(&page), [key]);
+        assert_eq!(page["fields"], "due");
+        assert_eq!(site.subscribe(&typed, json!([{ "id": "1", "watch": path }])).await.data().await["value"], page);
+    }
 }
