@@ -10,7 +10,7 @@ import { encodePath, encodeQuery } from "./url.js";
 /** @import * as types from "./types.js" */
 
 const TRANSACTION = "abide.transaction/run";
-const ATTACH = /** @type {const} */ ({ method: "GET", mayWait: true });
+const ATTACH = /** @type {const} */ ({ method: "GET", isAttach: true });
 
 /**
  * A client of one cluster, for one user.
@@ -182,6 +182,10 @@ class Target {
     const request = this.#post(`/restate/call${this.#path(handler)}`, handler, argument, options);
     // A second call of the run fails with 409. After a lost response, the first call was probably ours.
     if (handler === this.#run) request.onConflict = () => this.attach(options);
+    request.resultPath = () =>
+      handler === this.#run
+        ? `/restate/workflow${encodePath(this.address)}`
+        : `/restate/invocation${encodePath([...this.address, handler, String(request.idempotencyKey)])}`;
     return this.#parts.transport.request(request);
   }
 
@@ -273,7 +277,7 @@ function post(path, argument, { signal, headers, idempotencyKey }) {
   if (idempotencyKey !== undefined && /^$|^ | $|[\p{Cc}\p{Cs}]/u.test(idempotencyKey)) {
     throw invalid("an idempotency key cannot be empty, contain control characters, or begin or end with a space");
   }
-  return { method: "POST", path, body: stringify(argument), signal, headers, idempotencyKey, mayWait: true };
+  return { method: "POST", path, body: stringify(argument), signal, headers, idempotencyKey };
 }
 
 /** @param {readonly types.Part<unknown>[]} parts */

@@ -20,6 +20,7 @@ const LONG_WAIT_MS = 25_000;
 export const RESPONSE_TIMEOUT_MS = 10_000;
 /** A turn includes the time to upload its body at this speed. */
 const UPLOAD_CHARS_PER_MS = 10;
+const NO_RESULT_YET = 470;
 /** The reason of an attempt whose turn is over. */
 const YIELDED = new Error("another request needs the connection");
 /** Makes a node take the numbers of a query as stored values, and name the fields in its answer. */
@@ -181,7 +182,8 @@ export class Transport {
           operation.signal.throwIfAborted();
           if (connection.signal.reason === YIELDED) {
             hasYielded = true;
-            mayHaveRun ||= request.method === "POST";
+            mayHaveRun = true;
+            request = asAttach(request);
             // A full turn is no failure.
             attempt--;
             await sleep(TURN_MS, operation.signal);
@@ -215,13 +217,21 @@ export class Transport {
    * @param {AbortController} attempt
    */
   async #attempt(node, request, attempt) {
+    let isWaiting = true;
+    let isChecking = false;
     const turns = setInterval(
-      () => request.mayWait && this.#slots.shouldYield(attempt.signal) && attempt.abort(YIELDED),
+      async () => {
+        if (isChecking || !this.#slots.shouldYield(attempt.signal)) return;
+        isChecking = true;
+        if ((await this.#canAttach(node, request, attempt.signal)) && isWaiting) attempt.abort(YIELDED);
+        isChecking = false;
+      },
       TURN_MS + (request.body?.length ?? 0) / UPLOAD_CHARS_PER_MS,
     );
     this.#probe(node, attempt.signal).catch((reason) => attempt.abort(connectionLost(reason)));
     try {
-      const response = await this.open(node, request, attempt.signal).finally(() => clearInterval(turns));
+      const response = await this.open(node, request, attempt.signal);
+      isWaiting = false;
       const text = await response.text().catch(throwConnectionLost);
       try {
         return text ? parse(text) : undefined;
@@ -229,7 +239,24 @@ export class Transport {
         throw new OutcomeUnknownError("the response is not JSON", { status: response.status, cause });
       }
     } finally {
+      clearInterval(turns);
       attempt.abort();
+    }
+  }
+
+  /**
+   * Returns whether the request waits for a stored invocation, which continues without the connection.
+   * @param {string} node
+   * @param {IngressRequest} request
+   * @param {AbortSignal} signal
+   */
+  async #canAttach(node, { isAttach, resultPath, headers }, signal) {
+    if (!resultPath) return isAttach;
+    try {
+      await (await this.open(node, { method: "GET", path: `${resultPath()}/output`, headers }, signal)).body?.cancel();
+      return false;
+    } catch (error) {
+      return error instanceof RefusedError && error.status === NO_RESULT_YET;
     }
   }
 
@@ -300,12 +327,25 @@ export class Transport {
 }
 
 /**
+ * Returns a request for the result of a call. The call itself would run again if its result had expired.
+ * @param {IngressRequest} request
+ * @returns {IngressRequest}
+ */
+function asAttach(request) {
+  const { resultPath, headers, idempotencyKey } = request;
+  if (!resultPath) return request;
+  return { method: "GET", path: `${resultPath()}/attach`, headers, idempotencyKey, isAttach: true };
+}
+
+/**
  * Returns the error of a request whose earlier attempt may have run. A later refusal does not disprove that.
  * @param {unknown} error
  * @param {Pick<IngressRequest, "idempotencyKey">} request
  */
 export function afterLostAttempt(error, request) {
-  if (error instanceof InvocationError || error instanceof OutcomeUnknownError) return error;
+  // The ingress reports an expired result as a failure of its invocation, which may have succeeded.
+  const isExpired = error instanceof InvocationError && error.code === "AB0404" && error.message === "not found";
+  if ((error instanceof InvocationError && !isExpired) || error instanceof OutcomeUnknownError) return error;
   const fields = { status: 0, idempotencyKey: request.idempotencyKey, cause: error };
   return new OutcomeUnknownError(`a response was lost, and the retry failed: ${error}`, fields);
 }

@@ -1,7 +1,7 @@
 // Shares the six connections that a browser opens to an address over HTTP/1.1.
 //
 // A call may take days, and the browser would queue all other requests meanwhile. Long calls therefore take turns: one
-// drops its connection, and later rejoins its invocation as a retry does.
+// drops its connection, and later attaches to its invocation.
 
 /** Requests in flight. The live connection and the probes need the other two connections. */
 const REQUESTS_MAX = 4;

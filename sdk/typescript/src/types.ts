@@ -314,8 +314,10 @@ export interface IngressRequest extends CallOptions {
   method: "GET" | "POST";
   path: string;
   body?: string | undefined;
-  /** Whether the request may wait for an invocation, which continues without the connection. */
-  mayWait?: boolean;
+  /** Whether the request only waits for a result. */
+  isAttach?: boolean;
+  /** Returns the path below which `output` and `attach` find the invocation of a call. */
+  resultPath?: () => string;
   /** Supplies the result if a retry fails with 409 after an attempt that may have run. */
   onConflict?: () => Promise<unknown>;
   /** Receives each successful response. It can change `body` and throw a transient error to cause a retry. */

@@ -328,6 +328,7 @@ for (const scheme of ["http", "https"]) {
     // A watch has the sixth connection.
     let free = 5;
     let isApproved = false;
+    let posts = 0;
     const keys = new Set();
     const client = new Client({
       attempts: 3,
@@ -338,9 +339,13 @@ for (const scheme of ["http", "https"]) {
         while (free === 0) await pause();
         free--;
         try {
-          if (init.method === "POST") keys.add(new Headers(init.headers).get("idempotency-key"));
+          if (init.method === "POST") {
+            keys.add(new Headers(init.headers).get("idempotency-key"));
+            posts++;
+          }
+          if (url.endsWith("/output") && !isApproved) return new Response("", { status: 470 });
           isApproved ||= url.endsWith("/approve");
-          while (url.endsWith("/wait") && !isApproved) await pause();
+          while (/(wait|attach)$/.test(url) && !isApproved) await pause();
           return new Response("1");
         } finally {
           free++;
@@ -355,5 +360,30 @@ for (const scheme of ["http", "https"]) {
     assert.ok(isApproved);
     await advance(10);
     assert.deepEqual(await Promise.all(results), Array(10).fill(1));
+    // With TLS, the unanswered probes cause retries.
+    if (scheme === "http") assert.equal(posts, 10);
   });
 }
+
+test("call_whose_result_expires_between_turns_runs_once_with_an_unknown_outcome", async (t) => {
+  const advance = mockClock(t);
+  Object.assign(globalThis, { location: new URL("http://page.test") });
+  t.after(() => Reflect.deleteProperty(globalThis, "location"));
+  const expired = { code: 404, message: "not found", source: "invocation", abide_code: "AB0404" };
+  let runs = 0;
+  const client = new Client({
+    async fetch(url, init) {
+      if (url.endsWith("/stored/output")) return new Response("", { status: 470 });
+      if (init.method === "GET") return Response.json(expired, { status: 404 });
+      // The fifth call is short, and so frees a connection.
+      return ++runs === 5 ? new Response('"done"') : hang(init);
+    },
+  });
+  const errors = ["a", "b", "stored", "d", "e"].map((idempotencyKey) =>
+    client.service("Order").call("wait", 1, { idempotencyKey }).catch((error) => error.name),
+  );
+  await advance(9);
+  client.close();
+  assert.equal(runs, 5);
+  assert.deepEqual(await Promise.all(errors), ["AbortError", "AbortError", "OutcomeUnknownError", "AbortError", "done"]);
+});
