@@ -2,21 +2,25 @@
 //!
 //! This partition needs no definition of the index, so claims hold from the first turn of new code on.
 
-use abide_model::command::{OutboxBody, Outcome, Response, Sink};
+use abide_model::command::{OutboxBody, Outcome, Response, Sink, Target};
 use abide_model::id::{InvocationId, ObjectId, PartitionKey};
 use abide_model::index::claim::{ClaimAction, ClaimMessage, ClaimRow, UniqueValue};
 use abide_model::level;
 use abide_model::protocol::Failure;
-use abide_model::table::{Claims, Duplicates, Empty};
+use abide_model::table::key::KeyWriter;
+use abide_model::table::{Claims, Duplicates, Empty, Invocations, Prepared, Table as _};
 use abide_model::transaction::Obstacle;
 use abide_model::view::{ReadError, View};
 use bytes::Bytes;
 
-use super::route;
+use super::index::unique;
+use super::{part, route};
 use crate::txn::Txn;
 
 /// Holders that a message reads: its own, and two others, which are still duplicates without it.
 const HOLDERS_READ: usize = 3;
+/// Prepared turns of one key that a flush reads. Each object type has at most one.
+const PREPARED_READ_MAX: usize = 256;
 
 pub(crate) fn reserve<V: View>(
     txn: &mut Txn<'_, V>,
@@ -48,8 +52,12 @@ pub(crate) fn send<V: View>(
 pub(crate) fn take<V: View>(txn: &mut Txn<'_, V>, mut message: ClaimMessage) -> Result<(), ReadError> {
     let action = message.action();
     if action == ClaimAction::Flush {
-        message.set_action(ClaimAction::Recheck);
+        let next = if is_being_released(txn, &message)? { ClaimAction::Defer } else { ClaimAction::Recheck };
+        message.set_action(next);
         return route::send(txn, OutboxBody::Claim(Box::new(message)));
+    }
+    if action == ClaimAction::Defer {
+        return send_outcome(txn, message.sink, Outcome::failure(Obstacle::Reservation.mark(Failure::default())));
     }
     let (from, to) = message.value.bounds();
     let mut rivals = txn.first_keys::<Claims>(&from, &to, HOLDERS_READ)?;
@@ -59,6 +67,26 @@ pub(crate) fn take<V: View>(txn: &mut Txn<'_, V>, mut message: ClaimMessage) -> 
         store(txn, &message, rivals.len())?;
     }
     if message.sink.is_none() { Ok(()) } else { respond(txn, message, &rivals) }
+}
+
+/// Returns whether the rival gives up the value in another transaction, whose last part may have committed.
+///
+/// A turn that awaits a reservation is undecided. It does not count, so two turns that swap values never wait in a cycle.
+fn is_being_released<V: View>(txn: &Txn<'_, V>, flush: &ClaimMessage) -> Result<bool, ReadError> {
+    let mut prefix = KeyWriter::new(Prepared::TAG);
+    prefix.u64(flush.rival_key);
+    let (from, to) = prefix.prefix_bounds();
+    for id in txn.first_keys::<Prepared>(&from, &to, PREPARED_READ_MAX)? {
+        if let Some(turn) = txn.get::<Prepared>(&id)?.filter(|turn| turn.awaited_reservation().is_none())
+            && let Some(row) = txn.get::<Invocations>(&id)?
+            && part::of(&row).is_some_and(|part| part.transaction_id(id).to_bytes()[..] != flush.reserved_by[..])
+            && let Some(object) = row.target.as_ref().and_then(Target::object)
+            && unique::releases(txn, &object, &turn.record, flush.value)
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Adds or removes the claim of `message`, beside those of `others` objects.
@@ -112,8 +140,9 @@ fn respond<V: View>(
         }
         _ => Outcome::failure(refusal),
     };
-    route::send(
-        txn,
-        OutboxBody::Response(Response { sink: message.sink, outcome: Some(outcome), callee: Bytes::new() }),
-    )
+    send_outcome(txn, message.sink, outcome)
+}
+
+fn send_outcome<V: View>(txn: &mut Txn<'_, V>, sink: Option<Sink>, outcome: Outcome) -> Result<(), ReadError> {
+    route::send(txn, OutboxBody::Response(Response { sink, outcome: Some(outcome), callee: Bytes::new() }))
 }

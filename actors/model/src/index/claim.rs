@@ -112,6 +112,8 @@ pub enum ClaimAction {
     Flush = 3,
     /// Responds to the sink with the refusal, or with an obstacle if the rival's claim is gone.
     Recheck = 4,
+    /// Replaces [`Self::Recheck`] while a prepared part releases the value. Responds to the sink with an obstacle.
+    Defer = 5,
 }
 
 /// A message to the partition of a value. Repeating it changes nothing.

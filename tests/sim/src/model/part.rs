@@ -64,6 +64,15 @@ impl PartitionModel {
         true
     }
 
+    pub(super) fn is_being_released(&self, flush: &ClaimMessage) -> bool {
+        self.prepared.iter().filter(|(id, _)| id.partition_key.0 == flush.rival_key).any(|(id, turn)| {
+            let link = self.invocations[id].target.part.as_ref();
+            turn.granted == turn.reservations.len()
+                && link.is_some_and(|link| binary(link.transaction_id(*id)) != flush.reserved_by)
+                && self.unique.releases(&turn.object, &turn.record, flush.value)
+        })
+    }
+
     fn request_next(&mut self, id: InvocationId) {
         let prepared = &self.prepared[&id];
         let inv = &self.invocations[&id];
@@ -130,7 +139,7 @@ impl PartitionModel {
                 } else if prepared.is_cancelled && obstacle.is_some() {
                     failure = Failure::new(409, "canceled");
                 }
-                if prepared.is_cancelled || failure.code == GONE {
+                if prepared.is_cancelled || prepared.is_erased || failure.code == GONE {
                     self.complete(id, &Outcome::failure(failure), EndCause::Order, true);
                 } else {
                     self.postpone_or_fail(id, failure, obstacle);

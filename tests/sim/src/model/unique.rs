@@ -47,6 +47,14 @@ impl UniqueModel {
         self.confirmed.contains(&IndexId(value.index))
     }
 
+    pub(super) fn releases(&self, object: &ObjectId, turn: &Turn, value: UniqueValue) -> bool {
+        let id = IndexId(value.index);
+        let Some(index) = self.indexes.get(&id).filter(|index| index.service == object.service) else { return false };
+        let written = turn.changes.iter().rfind(|change| change.field == index.fields[0].name);
+        turn.removal.as_ref().is_some_and(|removal| removal.deletes_object || removal.erases_own_key)
+            || written.is_some_and(|it| UniqueValue::of(id, index, &object.key, it.value.as_deref()) != Some(value))
+    }
+
     fn add_index(&mut self, definition: &IndexDefinition) {
         if definition.is_unique && self.indexes.insert(definition.id(), definition.clone()).is_none() {
             self.added.insert(definition.id());
@@ -101,7 +109,8 @@ impl PartitionModel {
     pub(super) fn take_claim(&mut self, message: ClaimMessage) {
         let action = message.action();
         if action == ClaimAction::Flush {
-            let recheck = ClaimMessage { action: ClaimAction::Recheck.into(), ..message };
+            let next = if self.is_being_released(&message) { ClaimAction::Defer } else { ClaimAction::Recheck };
+            let recheck = ClaimMessage { action: next.into(), ..message };
             return self.send(OutboxBody::Claim(Box::new(recheck)));
         }
         let holders = self.unique.claims.entry(message.value).or_default();
@@ -109,7 +118,7 @@ impl PartitionModel {
         if action == ClaimAction::Record || (action == ClaimAction::Reserve && rivals.is_empty()) {
             holders.insert(message.holder.clone(), message.reserved_by.clone());
             self.counts.add("duplicate values", u64::from(!rivals.is_empty()));
-        } else if action != ClaimAction::Recheck {
+        } else if !matches!(action, ClaimAction::Recheck | ClaimAction::Defer) {
             holders.remove(&message.holder);
         }
         let obstructed = |obstacle: Obstacle| Outcome::failure(obstacle.mark(Failure::default()));
@@ -121,6 +130,7 @@ impl PartitionModel {
                 let flush = ClaimMessage { action: ClaimAction::Flush.into(), rival_key, ..message };
                 return self.send(OutboxBody::Claim(Box::new(flush)));
             }
+            (ClaimAction::Defer, _) => obstructed(Obstacle::Reservation),
             (_, []) => obstructed(Obstacle::Release),
             (_, [(_, by)]) if !by.is_empty() && *by != message.reserved_by => obstructed(Obstacle::Reservation),
             _ => Outcome::failure(Failure::default()),

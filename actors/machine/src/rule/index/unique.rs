@@ -88,6 +88,15 @@ pub(crate) fn stored<'a, V: View>(
     unique.map(|index| &index.row.definition).filter(|definition| definition.service == object.service)
 }
 
+/// Returns whether `turn` takes `value` from the object that stores it.
+pub(crate) fn releases<V: View>(txn: &Txn<'_, V>, object: &ObjectId, turn: &Turn, value: UniqueValue) -> bool {
+    let id = IndexId(value.index);
+    let Some(definition) = stored(txn, object).find(|definition| definition.id() == id) else { return false };
+    let change = turn.changes.iter().rfind(|change| Some(change.field.as_str()) == definition.unique_field());
+    change.is_some_and(|change| UniqueValue::of(id, definition, &object.key, change.value.as_deref()) != Some(value))
+        || turn.removal.as_ref().is_some_and(|removal| removal.deletes_object || removal.erases_own_key)
+}
+
 /// Returns the failure of a flow or an edit that sets a new value. Their writes cannot wait for a reservation.
 pub(crate) fn refuse_unprepared<'a, V: View>(
     txn: &Txn<'_, V>,

@@ -404,6 +404,31 @@ fn guarded_send_outlasts_an_obstructed_call_only_of_its_own_caller() {
 }
 
 #[test]
+fn send_waits_for_a_value_only_if_a_prepared_part_releases_it() {
+    let [a, b] = keys();
+    for (written, letters) in [("null", 0), ("1", 1)] {
+        let mut pair = PartitionPair::with_unique_index();
+        pair.write(a, 2, "1", &[unique_x()]);
+        pair.deliver();
+        pair.run(a, 1, written, |turn| turn.accept = Some(Box::new(sent_transaction(keys()))));
+        pair.run("next", 1, "1", |turn| {
+            turn.accept = Some(Box::new(Invoke { one_way: true, ..request(1, turn_on("next")) }));
+            turn.unique = vec![unique_x()];
+        });
+        pair.deliver();
+        assert_eq!(pair.count::<Letters>(), letters);
+        if letters == 0 {
+            pair.run(b, 1, "null", |_| ());
+            pair.deliver();
+            pair.pass(100);
+            pair.run("next", 1, "1", |turn| turn.unique = vec![unique_x()]);
+            pair.deliver();
+            assert_eq!(pair.result("next", 1), Ok("1".into()));
+        }
+    }
+}
+
+#[test]
 fn value_whose_release_is_in_flight_goes_to_the_next_turn() {
     let [a, b] = keys();
     // In one of the rounds, the value's claim is in the partition of `next`.
@@ -547,4 +572,28 @@ fn transaction_that_erases_its_first_key_ends_after_a_restore_that_lost_the_mark
         pair.deliver();
     }
     assert_eq!((pair.count::<Prepared>(), pair.count::<ActiveErasures>()), (0, 0));
+}
+
+#[test]
+fn erasure_of_a_later_key_removes_waiting_and_dead_transactions() {
+    let [_, b] = keys();
+    let mut dead = PartitionPair::prepared();
+    dead.deliver();
+    dead.run(b, 1, "2", |turn| {
+        turn.changes.clear();
+        turn.outcome = Some(Outcome::failure(Failure::new(400, "no")));
+    });
+    dead.deliver();
+    let [queued, delayed] = [0, 900_000].map(|execute_at| {
+        let mut pair = PartitionPair::new();
+        pair.0[0].apply(invoked(Invoke { execute_at, ..sent_transaction(keys()) }));
+        pair
+    });
+    for mut pair in [dead, queued, delayed] {
+        assert_eq!(pair.count::<Invocations>() + pair.count::<Letters>(), 1);
+        pair.erase(b);
+        pair.deliver();
+        (0..10).for_each(|_| pair.pass(1));
+        assert_eq!((pair.count::<Invocations>(), pair.count::<Letters>(), pair.count::<ActiveErasures>()), (0, 0, 0));
+    }
 }

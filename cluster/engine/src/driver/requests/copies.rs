@@ -23,7 +23,8 @@ use abide_host::{Completion, DirectCall, HostEvent, Refusal, Responder};
 use abide_model::command::{Body, Command, Form, Invoke, Target};
 use abide_model::hold::CodeSite;
 use abide_model::id::{InvocationId, Millis, PartitionId};
-use abide_model::table::{Completions, Invocations};
+use abide_model::protocol::caller;
+use abide_model::table::{Completions, InvocationRow, Invocations};
 use abide_model::view::View;
 use abide_partition::RecentRequest;
 use abide_storage::StateStore;
@@ -195,8 +196,16 @@ fn is_same_caller(
     Ok(known == Some(variant))
 }
 
-/// Returns the execution time of `id` in ms, or `None` if the tables do not know the id. The time of `invoke` stands in
-/// for one that they do not store.
+/// Returns whether `active` is another request that may end without running, so that `send` must reach the machine.
+fn needs_standby(active: &InvocationRow, send: &Invoke) -> bool {
+    let is_turn = active.target.as_ref().is_some_and(|target| target.form() == Form::Turn);
+    let may_be_obstructed = is_turn && send.one_way && !active.one_way && send.idempotency_key.is_some();
+    let may_be_refused = !active.caller.is_empty() && !caller::is_outside(&send.headers);
+    (may_be_obstructed || may_be_refused) && active.standby.as_deref() != Some(send)
+}
+
+/// Returns the execution time of `id` in ms, or `None` if no row of the id settles the send. The time of `invoke` stands
+/// in for one that the tables do not store.
 fn known_start(
     partition: PartitionId,
     id: InvocationId,
@@ -205,9 +214,10 @@ fn known_start(
 ) -> Result<Option<u64>, Fatal> {
     let view = replicas.view(partition);
     let at = match check_read(partition, view.get::<Invocations>(&id))? {
-        Some(row) => Some(row.execute_at),
+        Some(row) => (!needs_standby(&row, invoke)).then_some(row.execute_at),
         None => check_read(partition, view.get::<Completions>(&id))?
             .filter(|row| !row.was_obstructed)
+            .filter(|row| !row.outcome.as_ref().is_some_and(|outcome| outcome.refused_another_caller(&invoke.headers)))
             .map(|row| row.execute_at),
     };
     Ok(at.map(|at| if at > 0 { at } else { invoke.execute_at }))

@@ -315,6 +315,23 @@ fn send_overtaken_by_its_retry_is_dropped() {
     steps.host.stop();
 }
 
+#[test]
+fn forgotten_send_retried_against_an_active_call_is_accepted_only_as_its_standby() {
+    let mut steps = Steps::new();
+    let call = Invoke { one_way: false, idempotency_key: Some("k".into()), retention_ms: 3_600_000, ..add(1) };
+    let send = Invoke { one_way: true, request_token: 7, ..call.clone() };
+    let _answer = steps.call(&call);
+    steps.step();
+    for (retained, expected) in [(false, Err(Refusal::OutcomeUnknown)), (true, Ok(true)), (false, Ok(true))] {
+        let (responder, mut answer) = oneshot::channel();
+        let copy = SendCopy::Retry { since: 1, retained };
+        steps.query(Query::Send { partition: P0, invoke: send.clone(), copy, responder });
+        steps.step();
+        assert_eq!(answer.try_recv().unwrap().map(|accepted| accepted.known), expected);
+    }
+    steps.host.stop();
+}
+
 /// A group of one keeps no recent results, like a leader that has restarted.
 #[test]
 fn retained_send_retried_after_purge_has_unknown_outcome() {
