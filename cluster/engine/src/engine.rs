@@ -682,7 +682,7 @@ impl Engine {
         let (id, mut invoke) = admitted.map_err(|error| EngineError::invalid(error.to_string()))?;
         self.0.router.host().format().check(&invoke).map_err(|error| Refusal::Invalid(error.into()))?;
         authorize::check_claims(&invoke.headers)?;
-        if executable.descriptor().authorizes(Some(index)) || self.0.authorizer.is_guarded_elsewhere(&invoke) {
+        if executable.descriptor().authorizes(Some(index)) {
             self.0.authorizer.mark(&mut invoke)?;
         }
         if !one_way

@@ -25,7 +25,6 @@ mod index;
 mod invoke;
 mod live;
 mod path;
-mod proxy;
 mod query_token;
 mod request;
 mod result;

@@ -1,7 +1,6 @@
 //! The names that the programs of the nodes define. During a deploy, the nodes run different programs.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use abide_model::id::PartitionKey;
@@ -52,8 +51,6 @@ impl CodeName<'_> {
 pub(crate) struct OwnNames {
     hashes: Mutex<BTreeSet<u64>>,
     access_rules: OnceLock<u64>,
-    /// Whether a running node reports other access rules. It spares requests the search outside of a deploy.
-    has_rival_rules: AtomicBool,
 }
 
 impl OwnNames {
@@ -94,14 +91,6 @@ impl OwnNames {
 
     pub(crate) fn access_rules(&self) -> Option<u64> {
         self.access_rules.get().copied()
-    }
-
-    pub(super) fn compare_rules(&self, mut reported: impl Iterator<Item = Option<u64>>) {
-        self.has_rival_rules.store(reported.any(|rules| rules != self.access_rules()), Ordering::Relaxed);
-    }
-
-    pub(crate) fn has_rival_rules(&self) -> bool {
-        self.has_rival_rules.load(Ordering::Relaxed)
     }
 
     /// Returns the hashes in ascending order.

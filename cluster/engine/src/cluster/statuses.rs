@@ -102,7 +102,6 @@ impl Cluster {
         let pace = pace.collect();
         all.insert(node, LastStatus { at, status: Arc::new(status), connected, clock, pace });
         self.0.space.note(&all);
-        self.0.names.compare_rules(all.values().filter(|last| last.is_alive(at)).map(|last| last.status.access_rules));
     }
 
     pub(crate) fn is_alive(&self, node: NodeId) -> bool {

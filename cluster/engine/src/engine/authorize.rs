@@ -144,13 +144,6 @@ impl Authorizer {
         self.router.cluster().is_only_elsewhere(CodeName::AnyAuthorize)
     }
 
-    /// Returns whether only other nodes have a function for an invocation. A leader without it must then refuse.
-    #[inline]
-    pub(super) fn is_guarded_elsewhere(&self, invoke: &Invoke) -> bool {
-        self.router.cluster().own_names().has_rival_rules()
-            && invoke.target.as_ref().is_some_and(|target| self.check_code(target).is_err())
-    }
-
     /// Marks a new invocation whose handler has a function, unless its sender is trusted.
     pub(super) fn mark(&self, invoke: &mut Invoke) -> Result<(), Refusal> {
         if caller::is_outside(&invoke.headers) {

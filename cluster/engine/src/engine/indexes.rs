@@ -207,11 +207,7 @@ impl Indexes {
         })?;
         let scan = IndexScan::plan(&index.definition, &query, self.0.router.partitions()).map_err(invalid)?;
         if let QueryCaller::Outside(identity) = caller {
-            let containment = self.0.router.host().containment();
-            access::authorize(containment, index, &scan, identity.as_ref()).await?;
-            if let Some(user) = identity.as_ref().filter(|user| self.0.router.cluster().is_namesake_of_token(user)) {
-                Box::pin(access::check_namesake(containment, index, &scan, user)).await?;
-            }
+            access::authorize(self.0.router.host().containment(), index, &scan, identity.as_ref()).await?;
         }
         Ok(scan)
     }

@@ -1,5 +1,6 @@
 //! Authenticates requests, and checks their targets against the caller's permissions and the quotas.
 
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use abide_api::Identity;
@@ -18,7 +19,7 @@ use super::IngressState;
 use super::directory::{HandlerDirectory, PublicHandler};
 use super::error::IngressError;
 use super::path::ResultTarget;
-use super::{proxy, query_token, target};
+use super::{query_token, target};
 
 const PROXY_HEADERS: [&str; 4] = ["forwarded", "x-forwarded-for", "x-forwarded-host", "x-real-ip"];
 
@@ -46,6 +47,12 @@ impl IngressCaller {
         }
     }
 
+    /// Returns the client whose share of memory a request from `address` uses. All visitors count as one client, because
+    /// behind a proxy they would use up the share of the callers with a token.
+    pub(super) fn account(&self, address: IpAddr) -> IpAddr {
+        if self.is_visitor() { Ipv4Addr::UNSPECIFIED.into() } else { address }
+    }
+
     pub(super) fn is_visitor(&self) -> bool {
         matches!(self, Self::Visitor)
     }
@@ -54,11 +61,6 @@ impl IngressCaller {
     /// such proxies, so the node reports them instead of refusing.
     pub(super) fn is_local_proxy(&self, head: &Parts) -> bool {
         matches!(self, Self::Local) && PROXY_HEADERS.iter().any(|name| head.headers.contains_key(*name))
-    }
-
-    /// Returns whether the caller reached this node from another machine, through a proxy on this one.
-    pub(super) fn is_forwarded_remote(&self, head: &Parts) -> bool {
-        matches!(self, Self::Local) && proxy::names_remote_client(&head.headers)
     }
 
     pub(super) fn requester(&self) -> Requester {
@@ -170,6 +172,9 @@ impl IngressState {
     pub(super) fn check_quotas(&self, caller: &IngressCaller, service: &str, stores: bool) -> Result<(), IngressError> {
         if stores {
             self.check_stored_bytes(caller, service)?;
+        } else if caller.is_visitor() {
+            // Visitors have their own quota, so that they cannot lock out the service's other callers.
+            return Ok(());
         }
         Ok(self.engine.cluster().quotas().count_request(QuotaSubject::Service(service))?)
     }

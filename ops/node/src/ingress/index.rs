@@ -40,7 +40,7 @@ impl IngressState {
             // A refusal of the first answer can still get its own status.
             let first = event(&query.next().await?);
             let rest = stream::unfold(QueryWatcher { client, query }, QueryWatcher::next_write);
-            return Ok(self.respond_live(address, stream::iter([first]).chain(rest)));
+            return Ok(self.respond_live(caller.account(address), stream::iter([first]).chain(rest)));
         }
         query_token::refuse(head)?;
         let freshness = freshness(head)?;
@@ -69,9 +69,7 @@ impl IngressState {
             return Err(IngressError::UnknownService(path.service.into_owned()));
         }
         // The engine ignores `require` without an identity, which is safe only on loopback.
-        if (matches!(caller, IngressCaller::Anonymous) || caller.is_forwarded_remote(head))
-            && self.has_requirement(&path)
-        {
+        if matches!(caller, IngressCaller::Anonymous) && self.has_requirement(&path) {
             let reason = "the index requires a role or claim, but this node verifies no tokens; set `auth.required`";
             return Err(NotPermitted(reason.to_owned()).into());
         }

@@ -57,7 +57,7 @@ impl IngressState {
             query_token::refuse(head)?;
         }
         // Authenticate before reporting a bad path, because that error reveals which services exist.
-        let mut caller = match route {
+        let caller = match route {
             Ok(IngressRoute::Health | IngressRoute::Ready) => IngressCaller::Anonymous,
             _ if self.is_visitor(head) => {
                 self.admit_visitor(directory, route.as_ref().ok(), body.body.size_hint().upper())?;
@@ -67,9 +67,6 @@ impl IngressState {
         };
         if directory.has_requirements && caller.is_local_proxy(head) {
             self.engine.cluster().note_open_proxy();
-            if caller.is_forwarded_remote(head) {
-                caller = IngressCaller::Anonymous;
-            }
         }
         self.count_request(&caller)?;
         if let Err(PathError::UnknownService(service)) = &route {

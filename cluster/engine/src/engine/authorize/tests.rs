@@ -73,24 +73,3 @@ async fn outside_requests_below_level_13_are_refused_with_the_cause() {
     engine.send(trusted()).await.unwrap();
     engine.driver().stop();
 }
-
-#[tokio::test]
-async fn outside_requests_are_refused_while_only_another_node_has_the_function() {
-    let node = Headless::with(Registry::builder().bind::<Tally>().build());
-    let engine = &node.engine;
-    let trusted = || InvokeRequest { service: "Tally".into(), ..Headless::request("a", "add", "", None) };
-    let outside = || InvokeRequest { headers: Requester::new(None).headers, ..trusted() };
-    let report = || {
-        let names = vec![CodeName::Authorize { service: "Tally", handler: "add" }.hash()];
-        engine.cluster().record_status(NodeId(9), NodeStatus { names, ..NodeStatus::default() });
-    };
-    report();
-    engine.call(trusted()).unwrap().1.await.unwrap().unwrap();
-    report();
-    assert!(engine.call(outside()).unwrap().1.await.unwrap().unwrap_err().is_code_elsewhere());
-    report();
-    assert_eq!(engine.send(outside()).await.unwrap_err().code(), abide_model::error::NO_CODE);
-    engine.cluster().silent(NodeId(9));
-    engine.send(outside()).await.unwrap();
-    engine.driver().stop();
-}

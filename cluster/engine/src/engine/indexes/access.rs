@@ -62,40 +62,7 @@ pub(super) async fn authorize(
     scan: &IndexScan,
     identity: Option<&Identity>,
 ) -> Result<(), EngineError> {
-    if is_allowed(containment, index, scan, identity).await? {
-        return Ok(());
-    }
-    count_rejection("permission");
-    Err(refused(403, error::NOT_AUTHORIZED, format!("the index `{}` does not allow this query", index.definition.name)))
-}
-
-/// Refuses an allowed query of a JWT that has the name of a token, if the function relied on the name alone. The hits may
-/// belong to the token.
-pub(super) async fn check_namesake(
-    containment: &Containment,
-    index: &IndexDeclaration,
-    scan: &IndexScan,
-    user: &Identity,
-) -> Result<(), EngineError> {
-    let stranger = Identity { name: format!("other-{}-name", user.name), ..user.clone() };
-    let token = Identity { issuer: None, ..user.clone() };
-    if is_allowed(containment, index, scan, Some(&stranger)).await?
-        || !is_allowed(containment, index, scan, Some(&token)).await?
-    {
-        return Ok(());
-    }
-    count_rejection("permission");
-    let text = format!("`{}` also names a token; replace that token, or let the index check `issuer()`", user.name);
-    Err(refused(403, error::NOT_AUTHORIZED, text))
-}
-
-async fn is_allowed(
-    containment: &Containment,
-    index: &IndexDeclaration,
-    scan: &IndexScan,
-    identity: Option<&Identity>,
-) -> Result<bool, EngineError> {
-    let Some(allows) = index.authorize else { return Ok(true) };
+    let Some(allows) = index.authorize else { return Ok(()) };
     let mut headers = Vec::new();
     if let Some(identity) = identity {
         permission::add_caller(&mut headers, identity);
@@ -104,7 +71,11 @@ async fn is_allowed(
     let site = CodeSite { service: &index.definition.service, handler: name, ..CodeSite::default() };
     let scan = scan.clone();
     match containment.check(site, CodePhase::Authorize, move || allows(&IndexRequest::new(&scan, &headers))).await {
-        Ok(verdict) => Ok(verdict),
+        Ok(true) => Ok(()),
+        Ok(false) => {
+            count_rejection("permission");
+            Err(refused(403, error::NOT_AUTHORIZED, format!("the index `{name}` does not allow this query")))
+        }
         Err(CheckError::Refused(refusal)) => Err(refusal.into()),
         Err(CheckError::Panicked) => {
             Err(refused(500, error::HANDLER_PANIC, format!("`authorize` of the index `{name}` panicked")))

@@ -10,7 +10,6 @@ use super::*;
 const BY_RANK: &str = "/restate/index/Chore/by_rank";
 const MINE: &str = "/restate/index/Chore/mine";
 const BILLED: &str = "/restate/index/Chore/billed";
-const RANK_OF_ALL: i64 = 700;
 const RANK_OF_USERS: i64 = 701;
 
 #[object(
@@ -28,7 +27,6 @@ pub(super) struct Chore {
 
 fn is_own(request: &IndexRequest) -> bool {
     match request.value::<i64>("rank") {
-        Some(RANK_OF_ALL) => true,
         Some(RANK_OF_USERS) => request.is_caller("owner") && request.issuer().is_some(),
         _ => request.is_caller("owner"),
     }
@@ -118,7 +116,6 @@ async fn bad_query_in_every_form_names_its_cause_and_is_counted() {
     assert!(counted() >= before + 3 * refused.len());
 
     assert_eq!(site.get(BY_RANK, &[("x-abide-read", "fast")]).await.status, 400);
-    assert_eq!(site.get(BILLED, &[("x-real-ip", "192.0.2.1")]).await.status, 403);
     assert_eq!(site.get(BY_RANK, &[("origin", "https://other.example")]).await.status, 403);
     assert_eq!(client::call(site.ingress.addr, BY_RANK).await.status, 405);
     let list = json!([{ "id": "1", "stream": BY_RANK }, { "id": "2", "watch": BY_RANK, "argument": 1 }]);
@@ -264,16 +261,15 @@ async fn live_queries_beyond_the_watchers_or_a_quota_may_retry() {
 }
 
 #[tokio::test]
-async fn jwt_with_the_name_of_a_token_does_not_pass_by_its_name_alone() {
+async fn jwt_and_token_with_one_name_differ_only_in_their_issuer() {
     let site = Site::restricted().await;
     let jwt = include_str!("../../../../../admin/src/tests/access/audience-abide.jwt").trim();
     let own = format!("{MINE}?eq=ada");
     assert_eq!(site.query_as(jwt, &own).await.status, 200);
     let token = site.ingress.token("ada", "invoke", json!({})).await;
-    assert_eq!([site.query_as(&token, &own).await.status, site.query_as(jwt, &own).await.status], [200, 403]);
-    for rank in [RANK_OF_ALL, RANK_OF_USERS] {
-        assert_eq!(site.query_as(jwt, &format!("{own}&eq={rank}")).await.status, 200);
-    }
+    assert_eq!([site.query_as(&token, &own).await.status, site.query_as(jwt, &own).await.status], [200, 200]);
+    let strict = format!("{own}&eq={RANK_OF_USERS}");
+    assert_eq!([site.query_as(&token, &strict).await.status, site.query_as(jwt, &strict).await.status], [403, 200]);
 }
 
 #[tokio::test]
