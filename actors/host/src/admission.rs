@@ -3,7 +3,7 @@
 use abide_model::command::{Access, Form, Invoke, Priority, Target};
 use abide_model::id::{InvocationId, Millis, PartitionKey};
 use abide_model::limits::SizeLimits;
-use abide_model::protocol::scope::Scope;
+use abide_model::protocol::scope::{self, Scope};
 use abide_model::protocol::{Failure, Header};
 use abide_model::trace::set_traceparent;
 use abide_sdk::service::{Executable, Kind, Options};
@@ -69,7 +69,7 @@ pub fn admit(
     let descriptor = service.descriptor();
     let name = &descriptor.name;
     let handler = &descriptor.handlers[number];
-    let key = key(service, name, descriptor.kind, request.key)?;
+    let key = key(service, name, descriptor.kind, request.key, &request.headers)?;
     check_lengths(key.as_deref(), request.idempotency_key.as_deref(), request.input.len())?;
     let runs_once = handler.access == Access::Workflow;
     let id = match (&request.idempotency_key, &key) {
@@ -130,12 +130,13 @@ fn key(
     service: &str,
     kind: Kind,
     given: Option<String>,
+    headers: &[Header],
 ) -> Result<Option<String>, Inadmissible> {
     let reason = match (kind, &given) {
         (Kind::Service, Some(_)) => format!("`{service}` is a service: it takes no key"),
         (Kind::Object | Kind::Workflow, None) => format!("`{service}` has keys: name one"),
         // An empty key is usually a missing id, but programs for Restate use it for a single instance.
-        (Kind::Object | Kind::Workflow, Some(key)) if is_empty(key) && code.remote().is_none() => {
+        (Kind::Object | Kind::Workflow, Some(key)) if is_empty(key, headers) && code.remote().is_none() => {
             format!("`{service}` was called with an empty key: a key has at least one character")
         }
         (Kind::Service, None) | (Kind::Object | Kind::Workflow, Some(_)) => return Ok(given),
@@ -143,9 +144,10 @@ fn key(
     Err(Inadmissible::Invalid(reason))
 }
 
-/// Returns whether the key is empty apart from its scope.
-fn is_empty(key: &str) -> bool {
-    key.is_empty() || key.ends_with('⟧') && Scope::split(key).is_some_and(|(_, plain)| plain.is_empty())
+/// Returns whether the key was empty before the request's scope qualified it. Outside a scope, `⟦eu⟧` is a valid key.
+fn is_empty(key: &str, headers: &[Header]) -> bool {
+    let is_bare_scope = key.ends_with('⟧') && Scope::split(key).is_some_and(|(_, plain)| plain.is_empty());
+    key.is_empty() || is_bare_scope && headers.iter().any(|header| header.key == scope::HEADER)
 }
 
 /// Checks the lengths against the limits of the newest feature level.

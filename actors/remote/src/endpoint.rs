@@ -10,8 +10,7 @@ use abide_model::protocol::Header;
 use http::uri::{Authority, Scheme};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, Uri, header};
 use hyper::body::Incoming;
-use hyper::client::conn::{http1, http2};
-use hyper_util::rt::TokioIo;
+use hyper::client::conn::http2;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
@@ -237,10 +236,7 @@ impl Endpoint {
             (Box::new(tcp), self.http1)
         };
         if http1 {
-            let (sender, connection) = http1::handshake(TokioIo::new(io)).await.map_err(|error| with_causes(&error))?;
-            // Connection errors surface through the request.
-            tokio::spawn(connection);
-            return Ok(OpenedLink::Http1(self.http1_pool.lease(sender)));
+            return self.http1_pool.open(io).await.map(OpenedLink::Http1).map_err(|error| with_causes(&error));
         }
         Http2Link::open(io, self.ping_timeout()).await.map(OpenedLink::Http2).map_err(|error| with_causes(&error))
     }

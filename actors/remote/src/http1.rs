@@ -1,12 +1,14 @@
 //! Keeps the HTTP/1.1 connections to one deployment for later attempts.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, ThreadId};
 
-use hyper::client::conn::http1::SendRequest;
-use tokio::time::Instant;
+use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper_util::rt::TokioIo;
+use tokio::time::{Instant, timeout};
 
+use crate::endpoint::Io;
 use crate::outbox::OutboxStream;
 use crate::pool::IDLE_TIME;
 
@@ -25,17 +27,36 @@ struct IdleHttp1 {
 pub(crate) struct Http1Pool(Arc<Mutex<VecDeque<IdleHttp1>>>);
 
 impl Http1Pool {
+    pub(crate) async fn open(&self, io: Box<dyn Io>) -> Result<Http1Lease, hyper::Error> {
+        let (sender, mut connection) = handshake(TokioIo::new(io)).await?;
+        let pool = self.clone();
+        // Connection errors surface through the request.
+        tokio::spawn(async move {
+            // A replaced deployment gets no further attempt that would close its idle connections.
+            while timeout(IDLE_TIME, &mut connection).await.is_err() {
+                drop(pool.close_expired());
+            }
+        });
+        Ok(self.lease(sender))
+    }
+
     /// Takes this thread's newest connection whose last request and response have both ended.
     pub(crate) fn take(&self) -> Option<Http1Lease> {
-        let mut idle = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let now = Instant::now();
-        idle.retain(|it| !it.sender.is_closed() && now < it.since + IDLE_TIME);
+        let mut idle = self.close_expired();
         let thread = thread::current().id();
         let index = idle.iter().rposition(|it| it.thread == thread && it.sender.is_ready())?;
         Some(self.lease(idle.remove(index)?.sender))
     }
 
-    pub(crate) fn lease(&self, sender: SendRequest<OutboxStream>) -> Http1Lease {
+    /// Returns the remaining connections.
+    fn close_expired(&self) -> MutexGuard<'_, VecDeque<IdleHttp1>> {
+        let mut idle = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = Instant::now();
+        idle.retain(|it| !it.sender.is_closed() && now < it.since + IDLE_TIME);
+        idle
+    }
+
+    fn lease(&self, sender: SendRequest<OutboxStream>) -> Http1Lease {
         Http1Lease { sender: Some(sender), pool: self.clone() }
     }
 }
@@ -60,5 +81,23 @@ impl Drop for Http1Lease {
             idle.pop_front();
         }
         idle.push_back(IdleHttp1 { sender, thread: thread::current().id(), since: Instant::now() });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, duplex};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn idle_connection_without_further_attempts_is_closed() {
+        let pool = Http1Pool::default();
+        let (client, mut server) = duplex(64);
+        let lease = pool.open(Box::new(client)).await.unwrap();
+        assert!(timeout(IDLE_TIME * 3, server.read_u8()).await.is_err(), "a leased connection stays open");
+        drop(lease);
+        let end = timeout(IDLE_TIME * 3, server.read_u8()).await.unwrap().unwrap_err();
+        assert_eq!(end.kind(), std::io::ErrorKind::UnexpectedEof);
     }
 }

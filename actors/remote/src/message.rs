@@ -237,6 +237,8 @@ pub(crate) fn with_target_id(command: RawMessage) -> RawMessage {
             InvocationId::workflow(&target.name, &target.key)
         }
         Ok(NamedTarget { idempotent: Some(mut target), .. }) => {
+            // As in a call, a service without keys can have an empty one here.
+            target.key.take_if(|key| key.is_empty());
             if !target.scope.is_empty() {
                 let Ok(scope) = Scope::new(&target.scope) else { return command };
                 scope.qualify_request(target.key.as_mut(), Some(&mut target.idempotency_key));
@@ -299,6 +301,21 @@ mod tests {
         let by_id = InvocationTarget { invocation_id: id, ..InvocationTarget::default() };
         let by_id = RawMessage::new(Code::GET_INVOCATION_OUTPUT, &by_id);
         assert_eq!(with_target_id(by_id.clone()), by_id);
+    }
+
+    #[test]
+    fn named_target_with_empty_key_is_a_service_without_keys() {
+        let target = IdempotentTarget {
+            service: "Mail".into(),
+            key: Some(String::new()),
+            handler: "send".into(),
+            idempotency_key: "i".into(),
+            scope: "eu".into(),
+        };
+        let named = NamedTarget { idempotent: Some(target), workflow: None };
+        let found = with_target_id(RawMessage::new(Code::ATTACH_INVOCATION, &named));
+        let id = found.decode::<InvocationTarget>().unwrap().invocation_id;
+        assert_eq!(id, InvocationId::idempotent("Mail", None, "send", "⟦eu⟧i").to_string());
     }
 
     /// Completion 1 succeeded, 2 failed, and the others are pending.

@@ -134,6 +134,8 @@ async fn run_again(
         return Err(AdminError::refused(&Failure::new(u32::from(UNSUPPORTED.0), reason)));
     }
     let scope = old.target_service_key.as_deref().or(old.idempotency_key.as_deref()).and_then(Scope::split);
+    // With the header, admission would take a key such as `⟦eu⟧` for the empty key.
+    let scope = scope.filter(|(_, plain)| !plain.is_empty() || old.target_service_key.is_none());
     let request = InvokeRequest {
         headers: scope.map(|(scope, _)| scope.header()).into_iter().collect(),
         service: old.target_service_name,

@@ -102,6 +102,8 @@ async fn empty_key_long_state_name_and_large_manifest_are_accepted() {
         let refused = process.ingress.json(native, 1).expect().await;
         assert!(refused.status == 400 && refused.text().contains("empty key"), "{}", refused.text());
     }
+    let bracketed = process.ingress.json("/Counter/%E2%9F%A6eu%E2%9F%A7/add", 1).expect().await;
+    assert_eq!(bracketed.status, 200, "a key that looks like a scope is not empty");
 }
 
 #[tokio::test]

@@ -255,7 +255,8 @@ fn turn_that_broke_a_limit_leaves_a_letter_when_it_is_one_way() {
     for one_way in [false, true] {
         let mut world = World::new();
         world.apply(invoked(Invoke { one_way, ..invoke(1, turn_on("k")) }));
-        let wide = abide_model::command::FieldChange { field: "f".repeat(1000), value: None };
+        let field = "f".repeat(abide_model::limits::STATE_NAME_BYTES_MAX + 1);
+        let wide = abide_model::command::FieldChange { field, value: None };
         let effects = world.apply(Body::Turn(from_mailbox(1, version(0, 0), vec![wide])));
         let ends = |effect: &Effect| matches!(effect, Effect::Completed { outcome: Outcome { .. }, .. });
         assert!(effects.iter().any(ends));
