@@ -57,11 +57,12 @@ const IDEMPOTENCY_KEY: (&str, &str) = (
     "Requests with the same key start their invocations once. The header `idempotency-key` works too",
 );
 
-/// The parameters of a query of an index. A count takes all but the first three.
+/// The parameters of a query of an index. A count takes all but the first four.
 const INDEX_QUERY: &[(&str, &str)] = &[
     ("order", "`asc` (default) or `desc`"),
     LIMIT,
     AFTER,
+    ("until", "A `next` cursor at which the page ends"),
     ("eq", "The values of the leading fields, as JSON; strings need no quotes"),
     ("gt", "The next field is greater than this"),
     ("gte", "The next field is at least this"),
@@ -224,7 +225,7 @@ pub const ROUTES: &[Route] = &[
         .query(INDEX_QUERY)
         .answers(of::<IndexMatches>),
     get("/indexes/{service}/{index}/count", Read, "Count objects by a public or private index")
-        .query(INDEX_QUERY.split_at(3).1)
+        .query(INDEX_QUERY.split_at(4).1)
         .answers(of::<IndexTotal>),
     put("/indexes/{service}/{index}", Admin, "Create an index on the state of a deployment's service")
         .takes(of::<IndexBody>)

@@ -66,7 +66,7 @@ pub(super) enum IngressError {
         "too many watchers, in total or from your address (three quarters of `ingress.connections_max`); try again later"
     )]
     TooManyWatchers,
-    #[error("the argument of a watch exceeds the limit of {} bytes", super::watch::ARGUMENT_BYTES_MAX)]
+    #[error("the argument of a subscription exceeds the limit of {} bytes", super::subscriptions::ARGUMENT_BYTES_MAX)]
     WatchArgumentTooLarge,
     #[error("{0}; read from `offset=-1`")]
     OffsetGone(&'static str),

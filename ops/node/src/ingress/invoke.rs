@@ -66,7 +66,7 @@ impl IngressState {
         &self,
         routed: &RoutedRequest<'a>,
         mut path: InvokePath<'_>,
-        body: UnreadBody<impl RequestBody>,
+        mut body: UnreadBody<impl RequestBody>,
         observed: &mut Observation<'a>,
     ) -> Result<AdmittedRequest<'a>, IngressError> {
         let RoutedRequest { head, caller, .. } = routed;
@@ -88,6 +88,7 @@ impl IngressState {
         let idempotency_key = request::idempotency_key(&head.headers)?.filter(|_| !caller.is_visitor());
         // A visitor's cookies may include a session of the web UI.
         let credentials = self.credentials && !caller.is_visitor();
+        body.client = caller.account(body.client);
         let stores = path.send || idempotency_key.is_some() || !handler.is_shared;
         self.check_quotas(caller, &path.service, stores)?;
         headers::warn_of_ignored_priority(head, handler, &path.service, &path.handler);

@@ -160,7 +160,8 @@ pub(super) fn put_event(out: &mut BytesMut, fields: &str, data: &[u8]) {
 
 /// A client that waits for events.
 pub(super) struct LiveClient {
-    pub(super) address: IpAddr,
+    /// See [`IngressCaller::account`].
+    pub(super) account: IpAddr,
     _slot: WatcherSlot,
     authenticator: Authenticator,
     registry: Registry,
@@ -236,7 +237,7 @@ impl IngressState {
             None => LiveCredential::Bearer(abide_access::bearer(&head.headers).map(str::to_owned)),
         };
         Ok(LiveClient {
-            address: client,
+            account: caller.account(client),
             _slot: self.watcher_slot(client, caller)?,
             authenticator: self.authenticator.clone(),
             registry: self.engine.registry().clone(),

@@ -219,7 +219,7 @@ impl IngressState {
             let first = events(&batch, cursor);
             let rest = (!batch.is_last).then_some((live, reader));
             return Ok(self.respond_live(
-                client,
+                caller.account(client),
                 stream::iter([first]).chain(stream::unfold(rest, move |rest| next_events(rest, cursor))),
             ));
         }

@@ -25,6 +25,8 @@ use super::error::IngressError;
 use super::live::{BufferedOnly, KEEP_ALIVE_INTERVAL, LiveClient, Waited};
 use super::route::RoutedRequest;
 
+/// Maximum size of a subscription's argument, in bytes. The node keeps it outside of the budget for bodies.
+pub(super) const ARGUMENT_BYTES_MAX: usize = 8 << 10;
 /// Size in bytes from which a write takes no further events.
 const WRITE_BYTES_SOFT_MAX: usize = 256 << 10;
 
@@ -32,13 +34,15 @@ impl IngressState {
     pub(super) async fn serve_subscriptions(
         self: &Arc<Self>,
         routed: &RoutedRequest<'_>,
-        body: UnreadBody<impl RequestBody>,
+        mut body: UnreadBody<impl RequestBody>,
     ) -> Result<BufferedResponse, IngressError> {
         routed.allow(&[Method::POST], "POST")?;
         if routed.head.extensions.get::<BufferedOnly>().is_some() {
             return Err(invalid("`/restate/live` needs the node's own port, or a mounted `Ingress::live`"));
         }
         let address = body.client;
+        let account = routed.caller.account(address);
+        body.client = account;
         let entries = list::parse(&self.read_json(routed.head, body).await?)?;
         let client = self.live_client(address, routed.head, &routed.caller)?;
         let subscriber = Arc::new(Subscriber::new(Arc::clone(self), address, routed));
@@ -47,7 +51,7 @@ impl IngressState {
             feeds.push(feed::events(Arc::clone(&subscriber), entry));
         }
         let rest = stream::unfold(Multiplexer { client, feeds }, Multiplexer::next_write);
-        Ok(self.respond_live(address, stream::iter([heartbeat()]).chain(rest)))
+        Ok(self.respond_live(account, stream::iter([heartbeat()]).chain(rest)))
     }
 }
 

@@ -18,8 +18,6 @@ use super::{IngressState, headers, query_token, request};
 
 /// The query parameter for the argument, because a browser's `EventSource` sends no body.
 const ARGUMENT: &str = "argument";
-/// Maximum size of a watch's argument, in bytes. The node keeps it for as long as the watch.
-pub(super) const ARGUMENT_BYTES_MAX: usize = 8 << 10;
 
 /// Number of characters of an unknown parameter that its refusal quotes.
 const NAME_CHARS_SHOWN: usize = 20;
@@ -126,9 +124,6 @@ fn remove_ignored(headers: &mut Vec<Header>) {
 impl IngressState {
     /// Starts the watch behind any kind of open response. The handler receives neither the query nor its token.
     pub(super) fn subscribe(&self, head: &Parts, mut invoke: InvokeRequest) -> Result<Subscription, IngressError> {
-        if invoke.input.len() > ARGUMENT_BYTES_MAX {
-            return Err(IngressError::WatchArgumentTooLarge);
-        }
         remove_ignored(&mut invoke.headers);
         headers::remove_query(&mut invoke.headers);
         if let Some(token) = query_token::find(head) {
@@ -149,7 +144,7 @@ impl IngressState {
         let mut subscription = self.subscribe(head, invoke)?;
         // A refusal of the first evaluation can still get its own status.
         let first = event(&subscription.next().await.map_err(EngineError::from)?);
-        Ok(self.respond_live(client.address, stream::iter([first]).chain(stream::unfold((client, subscription), next))))
+        Ok(self.respond_live(client.account, stream::iter([first]).chain(stream::unfold((client, subscription), next))))
     }
 }
 

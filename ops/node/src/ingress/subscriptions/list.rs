@@ -8,7 +8,7 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
-use super::invalid;
+use super::{ARGUMENT_BYTES_MAX, invalid};
 use crate::ingress::error::IngressError;
 use crate::ingress::stream::Position;
 use crate::upload::UploadError;
@@ -105,6 +105,9 @@ impl ListEntry {
         match (watch, stream) {
             (Some(path), None) => {
                 let argument = argument.map_or_else(Bytes::new, |json| Bytes::copy_from_slice(json.get().as_bytes()));
+                if argument.len() > ARGUMENT_BYTES_MAX {
+                    return Err(IngressError::WatchArgumentTooLarge);
+                }
                 let kind = SubscriptionKind::Watch { argument, known: resume };
                 Ok(SubscriptionRequest { path: parse_path(&path)?, kind })
             }

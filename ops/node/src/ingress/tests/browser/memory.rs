@@ -82,12 +82,12 @@ async fn large_event_counts_until_it_is_read_and_ends_a_response_without_room() 
 }
 
 #[tokio::test]
-async fn argument_beyond_its_limit_is_refused_on_both_routes() {
+async fn large_argument_is_refused_only_in_a_list_of_subscriptions() {
     let site = Site::open().await;
     let watch = |id, bytes: usize| json!({ "id": id, "watch": "/Board/a/at", "argument": "x".repeat(bytes - 2) });
     let opened = site.subscribe(&[], json!([watch("fits", 8_192), watch("large", 8_193)])).await.by_id(2).await;
     assert_eq!(opened["fits"].data["error"]["code"], 400);
     assert_eq!(opened["large"].data["status"], 413);
-    let single = site.get(&format!("/Board/a/at?argument=%22{}%22", "x".repeat(8_191)), &[EVENTS]).await;
-    assert!(single.status == 413 && single.body.contains("8192 bytes"), "{single:?}");
+    let mut single = site.watch(&format!("/Board/a/at?argument=%22{}%22", "x".repeat(8_191)), &[]).await;
+    assert_eq!(single.data().await["code"], 400);
 }

@@ -3,6 +3,7 @@
 use abide_engine::request::anonymous;
 use abide_engine::request::permission::Requirement;
 use abide_model::command::{Access, Form};
+use abide_model::quota::QuotaSubject;
 use abide_sdk::IndexRequest;
 use abide_sdk::service::{HandlerDescriptor, Media, Payload};
 
@@ -43,6 +44,11 @@ impl Ware {
     #[handler(anonymous)]
     fn sender(&self, cx: &Read) -> String {
         format!("{:?} {:?}", cx.caller(), cx.header("cookie"))
+    }
+
+    #[handler(anonymous)]
+    fn picture(&self, _cx: &Read) -> String {
+        "x".repeat(100_000)
     }
 
     fn seller(&self, _cx: &Read) -> String {
@@ -172,6 +178,23 @@ async fn visitors_over_their_limits_are_refused_while_tokens_pass() {
         let bearer = format!("Bearer {}", site.admin);
         assert_eq!(site.watch(PRICE, &[("authorization", &bearer)]).await.data().await, 3);
     }
+}
+
+#[tokio::test]
+async fn stalled_visitors_leave_the_memory_and_quota_of_other_callers() {
+    let site = Site::shop(settings().with_anonymous_rate(1_000)).await;
+    let unsent = &site.ingress.service.0.unsent_events;
+    let free = unsent.free();
+    let mut stalled = site.watch("/Ware/tea/picture", &[]).await;
+    stalled.body.frame().await.unwrap().unwrap();
+    assert!(unsent.free() < free);
+    assert_eq!(unsent.reservation([127, 0, 0, 1].into()).client_total(), 0);
+
+    site.ingress.set_quota(QuotaSubject::Service("Ware"), "1 0").await;
+    for path in [PRICE, BY_PRICE].repeat(10) {
+        assert_eq!(site.get(path, &[]).await.status, 200);
+    }
+    site.offer(4).await;
 }
 
 #[test]
