@@ -242,8 +242,7 @@ impl FlowOwner {
 
     fn trusted(start: &StartAttempt) -> Self {
         let mut owner = trusted_owner(&start.fields);
-        let may_outlive_state =
-            owner.has_seen_state && start.work.target.access() == Access::Shared && !start.has_begun();
+        let may_outlive_state = owner.has_seen_state && start.work.target.access() == Access::Shared;
         if may_outlive_state && start.life != 0 {
             owner.lives.push(start.life);
             owner.needs_life = false;

@@ -53,7 +53,7 @@ pub use decoded::DecodedFlow;
 use decoded::DecodedFlows;
 use floors::{Floors, OutboxFloors};
 use progress::FlowProgress;
-pub use rule::erasure::ErasureIndex;
+pub use rule::erasure::{ErasureIndex, SavedSender};
 use rule::feed::FeedCatalog;
 use rule::index::IndexCatalog;
 use txn::Txn;
@@ -162,6 +162,11 @@ impl Machine {
     #[must_use]
     pub fn erasures(&self) -> &ErasureIndex {
         &self.erasures
+    }
+
+    /// Makes erasures treat the next deliveries as those of `sender`, because their markers use the saved numbers.
+    pub fn set_saved_sender(&mut self, sender: SavedSender) {
+        self.erasures.saved_sender = Some(sender);
     }
 
     /// Reads the unfinished erasures, because a replica may serve reads before it applies a command.

@@ -283,6 +283,8 @@ pub enum ErasurePhase {
     Tracking = 12,
     /// Only if that table has one of the keys.
     TrackedResults = 13,
+    /// The dead letters of transactions, if that table still has one of the keys.
+    PartLetters = 15,
     Letters = 3,
     Promises = 4,
     Objects = 5,

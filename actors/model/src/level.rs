@@ -148,6 +148,10 @@ pub const EARLY_AUDIT: u8 = LEVEL_14;
 pub const LARGER_DEPLOYMENTS: u8 = LEVEL_14;
 /// A deployment's flow that can change state pauses at the limit of its state or journal.
 pub const PAUSES_AT_LIMITS: u8 = LEVEL_14;
+/// A schedule stores the offset of its zone at its due time.
+pub const ZONE_OFFSETS: u8 = LEVEL_14;
+/// A deployment stores when it left protocol version 5. Nodes check this level before they record the time.
+pub const KEPT_PROTOCOLS: u8 = LEVEL_14;
 /// A schedule can queue its missed runs. Leaders check this level before they queue one.
 pub const QUEUED_RUNS: u8 = LEVEL_14;
 /// The cancellation or kill of a native flow spares the invocations that it only joined.

@@ -24,7 +24,7 @@ use crate::inbox::InboxSender;
 use crate::manifest::{AttemptSettings, Defaults, EagerState, Manifest, PROTOCOL_MAX, ProtocolMode};
 use crate::message::{START, StartMessage, StateEntry, for_protocol};
 use crate::outbox::RequestQueue;
-use crate::{frame, inbox, trace, turn};
+use crate::{PROTOCOL_MIN, frame, inbox, trace, turn};
 
 const INVOCATION_ID: HeaderName = HeaderName::from_static("x-restate-invocation-id");
 const SERVICE_KEY: HeaderName = HeaderName::from_static("x-restate-service-key");
@@ -47,9 +47,9 @@ pub fn services(
     let protocol = protocol.min(defaults.protocol_max.max(manifest.min_protocol_version));
     let settings = manifest.services.iter().flat_map(|service| service.attempt_settings(defaults));
     endpoint.inactivity_max.get_or_init(|| settings.map(|it| it.inactivity).max().unwrap_or_default());
-    let executable = |service: &crate::manifest::ManifestService| -> Arc<dyn Executable> {
+    let speaking = |service: &crate::manifest::ManifestService, protocol: u32| {
         let descriptor = service.descriptor(id, credentials, defaults);
-        Arc::new(RemoteService {
+        RemoteService {
             routes: descriptor.handlers.iter().map(|handler| route(&descriptor.name, &handler.name)).collect(),
             descriptor,
             attempt_settings: service.attempt_settings(defaults),
@@ -58,7 +58,14 @@ pub fn services(
             content_type: header_value(format!("application/vnd.restate.invocation.v{protocol}")),
             is_open: manifest.protocol_mode == ProtocolMode::BidiStream,
             endpoint: Arc::clone(endpoint),
-        })
+            unseeded: None,
+            unseeded_until: manifest.unseeded_until,
+        }
+    };
+    let has_unseeded = manifest.unseeded_until > 0 && manifest.min_protocol_version <= PROTOCOL_MIN;
+    let executable = |service| -> Arc<dyn Executable> {
+        let unseeded = has_unseeded.then(|| Box::new(speaking(service, PROTOCOL_MIN)));
+        Arc::new(RemoteService { unseeded, ..speaking(service, protocol) })
     };
     manifest.services.iter().map(executable).collect()
 }
@@ -70,6 +77,9 @@ struct RemoteService {
     /// By handler.
     routes: Vec<Arc<HandlerRoute>>,
     protocol: u32,
+    /// The same service for the flows from before [`Manifest::unseeded_until`].
+    unseeded: Option<Box<Self>>,
+    unseeded_until: u64,
     hold_time: Duration,
     content_type: HeaderValue,
     /// Whether requests stay open while the code runs.
@@ -115,6 +125,12 @@ impl Remote for RemoteService {
     ) -> Result<Box<dyn Execution>, String> {
         let Some(stored) = stored else { return Ok(self.begin_loaded(start, handler, span)) };
         let entries = stored.entries();
+        if let Some(unseeded) = &self.unseeded
+            && entries > 1
+            && stored.read(1)?.appended_at < self.unseeded_until
+        {
+            return unseeded.begin_traced(start, Some(stored), handler, span);
+        }
         let loaded = start.journal.len();
         let weight = start.weight.clone();
         let protocol = self.protocol;
@@ -171,6 +187,11 @@ impl JournalEnd {
 
 impl RemoteService {
     fn begin_loaded(&self, start: AttemptStart, handler: usize, span: Option<TraceParent>) -> Box<dyn Execution> {
+        if let Some(unseeded) = &self.unseeded
+            && start.journal.get(1).is_some_and(|first| first.appended_at < self.unseeded_until)
+        {
+            return unseeded.begin_loaded(start, handler, span);
+        }
         let end = JournalEnd::of(&start.journal);
         let PreparedAttempt { attempt, exchange, events } = self.prepare(start, end, handler, span);
         self.launch(exchange, events);

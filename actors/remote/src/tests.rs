@@ -115,7 +115,7 @@ impl MockDeployment {
             "protocolMode": "BIDI_STREAM", "minProtocolVersion": 5, "maxProtocolVersion": 6,
             "services": [{ "name": "Cart", "ty": "VIRTUAL_OBJECT", "handlers": [{ "name": "add" }] }],
         });
-        let manifest = Manifest::parse(manifest.to_string().as_bytes()).unwrap();
+        let manifest = Manifest { unseeded_until: 10, ..Manifest::parse(manifest.to_string().as_bytes()).unwrap() };
         let caller = CallerSettings { reach: Reach { loopback: true, private: false }, identity: None };
         let endpoint = Arc::new(Endpoint::new(&uri, protocol == MockProtocol::Http1, &[], caller).unwrap());
         let service = services("dp_1", &manifest, None, defaults, &endpoint).remove(0);
@@ -125,12 +125,16 @@ impl MockDeployment {
     fn attempt(&self, headers: &[(&str, &str)]) -> Box<dyn Execution> {
         let headers = headers.iter().map(|&(key, value)| Header { key: key.into(), value: value.into() }).collect();
         let input = RawMessage::new(Code::INPUT, &Input { headers, ..Input::default() });
+        self.replay(vec![JournalRow::new(input, Millis(0))])
+    }
+
+    fn replay(&self, journal: Vec<JournalRow>) -> Box<dyn Execution> {
         let start = AttemptStart {
             id: InvocationId::workflow("Cart", "a"),
             key: Some("a".into()),
             shared: false,
             fields: Fields::new(),
-            journal: vec![JournalRow::new(input, Millis(0))],
+            journal,
             failures: 0,
             clock: Rc::new(EpochClock),
             idempotency_key: None,
@@ -296,4 +300,16 @@ async fn headers_without_a_message_name_the_version_of_node() {
     time::pause();
     let failure = finish(attempt).await.unwrap_err();
     assert!(failure.contains("did not suspend") && failure.contains("Node.js 22"), "{failure}");
+}
+
+#[tokio::test]
+async fn flow_that_began_before_the_replacement_keeps_version_5() {
+    let mut deployment = MockDeployment::start(Defaults::default()).await;
+    for (begun_at, version) in [(Some(9), "v5"), (Some(10), "v6"), (None, "v6")] {
+        let mut journal = vec![JournalRow::new(RawMessage::new(Code::INPUT, &Input::default()), Millis(0))];
+        let write = RawMessage::new(Code::SET_STATE, &SetState::default());
+        journal.extend(begun_at.map(|time| JournalRow::new(write, Millis(time))));
+        let _attempt = deployment.replay(journal);
+        assert!(deployment.request().await.request.headers()["content-type"].to_str().unwrap().ends_with(version));
+    }
 }

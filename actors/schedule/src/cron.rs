@@ -10,7 +10,7 @@ use std::fmt;
 
 use abide_model::id::Millis;
 use jiff::civil::DateTime;
-use jiff::tz::{TimeZone, TimeZoneDatabase};
+use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
 use jiff::{SignedDuration, Timestamp};
 
 use crate::error::{SpecError, Token};
@@ -65,9 +65,31 @@ impl Cron {
     /// 10,000.
     #[must_use]
     pub fn next_after(&self, after: Millis) -> Option<Millis> {
-        let after = Timestamp::from_millisecond(i64::try_from(after.0).ok()?).ok()?;
-        let next = self.next(after)?;
+        let next = self.next(to_timestamp(after)?)?;
         u64::try_from(next.as_millisecond()).ok().map(Millis)
+    }
+
+    /// Returns the zone's offset from UTC at `time`, in seconds.
+    #[must_use]
+    pub fn offset_at(&self, time: Millis) -> Option<i32> {
+        Some(self.zone.to_offset(to_timestamp(time)?).seconds())
+    }
+
+    /// Returns the present time of the run that other zone rules have put at `due` with `offset`.
+    pub(crate) fn moved(&self, due: Millis, offset: i32) -> Option<Millis> {
+        if self.offset_at(due)? == offset {
+            return None;
+        }
+        let local = Offset::from_seconds(offset).ok()?.to_datetime(to_timestamp(due)?);
+        let mut moved = self.zone.to_ambiguous_timestamp(local).earlier().ok()?;
+        if self.zone.to_datetime(moved) != local {
+            moved = self.zone.following(moved).next()?.timestamp();
+        }
+        u64::try_from(moved.as_millisecond()).ok().map(Millis)
+    }
+
+    pub(crate) fn follows_elapsed_time(&self) -> bool {
+        self.fields.is_every_hour()
     }
 
     /// Searches each interval between two offset changes, because local time is monotonic within
@@ -151,6 +173,10 @@ pub(crate) fn split_zone<'a>(
     let missing = || SpecError::missing(what, text, "write an expression and a time zone, such as 0 9 * * 1-5 UTC");
     let zone = zone.ok_or_else(missing)?;
     Ok((&both.text[..zone.at - both.at], zone))
+}
+
+fn to_timestamp(time: Millis) -> Option<Timestamp> {
+    Timestamp::from_millisecond(i64::try_from(time.0).ok()?).ok()
 }
 
 fn whole_second(local: DateTime) -> DateTime {

@@ -17,5 +17,5 @@ mod spec;
 
 pub use cron::Cron;
 pub use error::SpecError;
-pub use plan::{Plan, plan};
+pub use plan::{Plan, plan, plan_with_offset};
 pub use spec::{Every, Spec, timestamp};

@@ -35,8 +35,22 @@ pub struct Plan {
 /// `now` before `due` counts as `due`.
 #[must_use]
 pub fn plan(spec: &Spec, due: Millis, now: Millis, catch_up: CatchUp) -> Plan {
+    plan_with_offset(spec, due, None, now, catch_up)
+}
+
+/// Like [`plan`], with the zone's offset that gave `due`. If the rules of the zone have changed since, each local time
+/// still runs once.
+#[must_use]
+pub fn plan_with_offset(spec: &Spec, due: Millis, offset: Option<i32>, now: Millis, catch_up: CatchUp) -> Plan {
     let now = now.max(due);
-    let due = match moved_by_zone(spec, due) {
+    let moved = match (spec, offset) {
+        (Spec::Cron(cron), Some(_)) if cron.follows_elapsed_time() => None,
+        (Spec::Cron(cron), Some(offset)) => cron.moved(due, offset),
+        _ => moved_by_zone(spec, due),
+    };
+    // Times that only the new rules have put into the past were not missed.
+    let catch_up = if due.plus(SCHEDULE_LATE_MS) >= now { CatchUp::All } else { catch_up };
+    let due = match moved {
         Some(moved) if moved > now => return Plan { runs: vec![due], skipped: 0, next: spec.next_after(moved) },
         moved => moved.unwrap_or(due),
     };
@@ -60,7 +74,7 @@ pub fn plan(spec: &Spec, due: Millis, now: Millis, catch_up: CatchUp) -> Plan {
     Plan { runs, skipped, next: spec.next_after(now) }
 }
 
-/// Returns the later time that `due` stands for, if other zone rules computed it. Only one of them may run.
+/// Estimates the later time that `due` stands for, in a row without an offset. Only one of them may run.
 fn moved_by_zone(spec: &Spec, due: Millis) -> Option<Millis> {
     let Spec::Cron(cron) = spec else { return None };
     let first_within = |ms: u64| cron.next_after(Millis(due.0.checked_sub(ms + 1)?));

@@ -94,6 +94,7 @@ impl DeploymentPublisher {
         let made = || {
             let mut manifest = Manifest::parse(&row.manifest).map_err(|error| error.to_string())?;
             manifest.apply_overrides(&row.overrides);
+            manifest.unseeded_until = row.unseeded_until;
             if !edition.has_turns {
                 manifest.disable_turns();
             }

@@ -66,7 +66,7 @@ const DECISIONS: &[(&str, Decision)] = &[
     ("IndexDefinitions", Stays("index that is being built or dropped")),
     ("IndexRows", Follows(&["Objects"])),
     ("IndexCounts", Follows(&["Objects"])),
-    ("LaterParts", Stays("first part of a transaction")),
+    ("LaterParts", Follows(&["Invocations"])),
     ("Prepared", Follows(&["Invocations"])),
     ("Claims", Follows(&["Objects"])),
     ("Duplicates", Follows(&["Objects"])),

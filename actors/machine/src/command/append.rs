@@ -87,20 +87,21 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, append: Append) -> Result<(),
         last_step,
         output: None,
     };
+    let names_code = !append.version.is_empty();
     // The first append pins the version, because the journal now depends on that code.
-    if attempt.row.version.is_none() && !append.version.is_empty() {
+    if attempt.row.version.is_none() && names_code {
         attempt.row.version = Some(append.version);
     }
     if txn.has_level(level::AUTHORIZATION) {
         let needs_life = append.owner.as_ref().is_some_and(|owner| owner.needs_life);
         crate::rule::caller::update_owner(&mut attempt.row, append.owner);
-        if attempt.row.standby.is_some() && !crate::rule::refused::may_be_refused(&attempt.row) {
+        if attempt.row.standby.is_some() && !crate::rule::refused::has_no_effects(&attempt.row) {
             attempt.row.standby = None;
         }
         if let Some(owner) = &mut attempt.row.owner {
             crate::rule::life::bind(txn, id, attempt.row.target.as_ref(), owner)?;
             // The attempt has run no code, because it may have loaded an earlier life.
-            if needs_life && owner.is_trusted && !exclusive && append.messages.is_empty() {
+            if needs_life && owner.is_trusted && !exclusive && !names_code && append.messages.is_empty() {
                 trace::end_attempt(txn, id, &mut attempt.row, SpanOutcome::Suspended);
                 start::start(txn, id, &mut attempt.row);
                 return Ok(());

@@ -99,7 +99,7 @@ fn accept_with<V: View>(
     if invoke.is_timer {
         named_timer::set(txn, id, &target, invoke.idempotency_key.as_deref())?;
     }
-    part::store_later(txn, id, &invoke.parts);
+    part::store_later(txn, id, &target, &invoke.parts);
     let is_free_flow = target.form() == Form::Flow && target.part.is_none() && target.exclusive_object().is_none();
     if is_free_flow && !is_delayed && first == First::Due && !erasure::is_active(txn, &target) {
         let input = input_entry(txn, &invoke, &target);
@@ -268,9 +268,8 @@ pub(crate) fn answer_if_known<V: View>(
         }
         if let Some(sink) = &invoke.sink {
             notify::wait(txn, id, &mut row, sink.clone())?;
-        } else {
-            super::refused::keep_standby(txn, id, row, invoke)?;
         }
+        super::refused::keep_standby(txn, id, row, invoke)?;
         return Ok(true);
     }
     Ok(false)

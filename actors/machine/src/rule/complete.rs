@@ -69,10 +69,11 @@ pub(crate) fn end<V: View>(
     if outcome.owner.is_none() {
         outcome.owner.clone_from(&row.owner);
     }
+    let mut sinks = &row.sinks[..];
     if let Some(owner) = &mut outcome.owner {
         super::life::bind_result(txn, id, row, owner)?;
-        if let Some(standby) = &row.standby {
-            super::refused::resend(txn, standby, &outcome)?;
+        if row.standby.is_some() && super::refused::resend(txn, row, &outcome)? {
+            sinks = &[];
         }
     }
     part::name_in_failure(row, &mut outcome, cause);
@@ -109,7 +110,7 @@ pub(crate) fn end<V: View>(
         let journal = if keeps_journal { packing::pack(txn, id, row)? } else { RetainedJournal::default() };
         retain(txn, id, &target, row, &outcome, journal);
     }
-    for sink in &row.sinks {
+    for sink in sinks {
         notify::respond(txn, id, sink, Some(outcome.clone()))?;
     }
     let origin = Box::new(Origin { withdrawn: record == Record::Withdrawn, ..Origin::of(row, txn.now()) });

@@ -10,7 +10,7 @@
 //! | an earlier invocation would start | it gets no attempt |
 //! | an earlier invocation reports a turn or appends | it is erased at once, so it sends nothing more |
 //! | an earlier part awaits its successor | the transaction is cancelled, and the erasure waits for its outcome |
-//! | an earlier transaction with a later part on the key would try again | it is erased |
+//! | an earlier transaction with a later part on the key waits, or would try again | it is erased |
 //! | a request repeats the id of an earlier invocation | that one is erased at once, and [`remains`] decides |
 //! | an earlier message arrives from another partition | see [`spread`] |
 //! | any other invocation becomes due | it is pending, outside of the mailbox |
@@ -44,8 +44,8 @@ use bytes::Bytes;
 use super::complete::{self, EndCause, Record};
 use super::{prepared, refusal, removal, route};
 use crate::txn::Txn;
-pub use index::ErasureIndex;
 use index::Fence;
+pub use index::{ErasureIndex, SavedSender};
 
 pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: ErasureOrder) -> Result<Answer, ReadError> {
     if let Some(erasure) = order.start {

@@ -169,6 +169,7 @@ fn add<V: View>(txn: &mut Txn<'_, V>, letter: LetterRow) -> Result<(), ReadError
         bounds.next = bounds.next.max(txn.restore_floor());
     }
     txn.insert::<Letters>(&(service.clone(), bounds.next), &letter);
+    erasure::results::list_letter(txn, &letter);
     bounds.next += 1;
     bounds.count += 1;
     txn.put::<LetterBounds>(&service, &bounds);
@@ -188,6 +189,7 @@ fn make_room<V: View>(txn: &mut Txn<'_, V>, service: &str, bounds: &mut LetterBo
             continue;
         };
         if letter.invoked_by.is_empty() {
+            erasure::results::on_letter_removed(txn, &letter)?;
             txn.delete_at::<Letters>(key(bounds.oldest));
             bounds.count -= 1;
             bounds.dropped += 1;
@@ -228,6 +230,9 @@ pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: &LetterOrder) -> R
 
 /// Removes an existing letter.
 pub(crate) fn remove<V: View>(txn: &mut Txn<'_, V>, key: &(String, u64)) -> Result<(), ReadError> {
+    if let Some(letter) = txn.get::<Letters>(key)? {
+        erasure::results::on_letter_removed(txn, &letter)?;
+    }
     txn.delete::<Letters>(key);
     let mut bounds = txn.get::<LetterBounds>(&key.0)?.unwrap_or_default();
     bounds.count = bounds.count.saturating_sub(1);

@@ -4,7 +4,7 @@
 //! when the first result needs it, so other objects pay nothing. Hosts request it only from
 //! [`abide_model::level::KEY_LIVES`] on.
 //!
-//! A life can end between the load of a shared flow and its first append. A trusted one therefore reports the number
+//! A life can end between the load of a shared flow and its next append. A trusted one therefore reports the number
 //! that it has loaded. If there is none yet, it requests one with an empty append, and starts again.
 
 use abide_model::authorization::ResultOwner;

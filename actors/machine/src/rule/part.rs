@@ -51,9 +51,12 @@ pub(crate) fn refuse_reordered(invoke: &Invoke, known: Option<&Target>) -> Optio
     (is_reordered && !invoke.one_way).then(|| Failure::coded(422, UNSUPPORTED, text))
 }
 
-pub(crate) fn store_later<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, parts: &[Invoke]) {
+pub(crate) fn store_later<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, target: &Target, parts: &[Invoke]) {
     if !parts.is_empty() {
         txn.insert::<LaterParts>(&id, &LaterPartsRow { parts: parts.to_vec() });
+        if txn.has_level(level::COMPLETE_ERASURES) && target.part.as_ref().is_some_and(|part| part.is_first()) {
+            erasure::results::list(txn, id, target);
+        }
     }
 }
 
@@ -220,7 +223,7 @@ pub(crate) fn forget<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &Invo
     if !part.later.is_empty() {
         txn.delete::<LaterParts>(&id);
     }
-    if row.has_failures {
+    if part.is_first() || row.has_failures {
         erasure::results::on_removed(txn, id, row.target.as_ref())?;
     }
     forget_deadline(txn, id, row)

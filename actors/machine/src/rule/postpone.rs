@@ -159,7 +159,7 @@ fn back_off<V: View>(
     prepared::forget(txn, id, &row)?;
     part::forget_deadline(txn, id, &row)?;
     if let Some(target) = row.target.as_ref().filter(|target| target.part.is_some() && !row.has_failures) {
-        // The later parts have ended, so an erasure of their keys needs another way to find the transaction.
+        // An older build may have accepted the transaction without listing it.
         erasure::results::list(txn, id, target);
     }
     // A queued turn runs without a start, so its first try has no number yet.

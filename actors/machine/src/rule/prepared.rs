@@ -207,7 +207,7 @@ impl<'a> PreparedTurn<'a> {
             failure = erased();
         }
         // A dead letter would keep the argument of the erased part.
-        let is_erased = failure.metadata.starts_with(&erased().metadata);
+        let is_erased = self.stored.is_erased || failure.metadata.starts_with(&erased().metadata);
         let mut owner = self.stored.record.outcome.and_then(|outcome| outcome.owner);
         if let Some(owner) = &mut owner {
             owner.has_no_effects = true;

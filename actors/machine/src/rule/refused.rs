@@ -1,7 +1,7 @@
 //! Keeps a refused caller or an obstructed call from occupying an idempotency key or a workflow's key.
 
 use abide_model::authorization::ResultOwner;
-use abide_model::command::{Access, Form, Invoke, OutboxBody, Outcome};
+use abide_model::command::{Access, Attach, Form, Invoke, OutboxBody, Outcome};
 use abide_model::id::InvocationId;
 use abide_model::level;
 use abide_model::protocol::caller;
@@ -31,21 +31,29 @@ pub(crate) fn result_for<V: View>(
 }
 
 /// Keeps the first send that joins a request which may still end without running. A trusted send replaces an outside
-/// one, because it cannot be refused.
+/// one, because it cannot be refused. A handler's call is kept only until a send joins.
 pub(crate) fn keep_standby<V: View>(
     txn: &mut Txn<'_, V>,
     id: InvocationId,
     mut row: InvocationRow,
     invoke: &Invoke,
 ) -> Result<(), ReadError> {
-    if !invoke.one_way || !txn.has_level(level::STANDBY_SENDS) {
+    if !txn.has_level(level::STANDBY_SENDS) {
         return Ok(());
     }
-    let is_kept = if caller::is_outside(&invoke.headers) {
-        row.standby.is_none() && may_be_obstructed(&row) && may_join(txn, id, &row, invoke)?
+    let send = row.standby.as_ref().filter(|standby| standby.sink.is_none());
+    let is_kept = if let Some(sink) = &invoke.sink {
+        row.standby.is_none()
+            && !caller::is_outside(&invoke.headers)
+            && row.sinks.contains(sink)
+            && may_be_refused(txn, id, &row)?
+    } else if !invoke.one_way {
+        false
+    } else if caller::is_outside(&invoke.headers) {
+        send.is_none() && may_be_obstructed(&row) && may_join(txn, id, &row, invoke)?
     } else {
-        row.standby.as_ref().is_none_or(|standby| caller::is_outside(&standby.headers))
-            && (may_be_refused(&row) || may_be_obstructed(&row))
+        send.is_none_or(|send| caller::is_outside(&send.headers))
+            && (may_be_obstructed(&row) || may_be_refused(txn, id, &row)?)
     };
     if is_kept {
         row.standby = Some(Box::new(invoke.clone()));
@@ -81,7 +89,7 @@ pub(crate) fn end_obstructed<V: View>(
     row: &InvocationRow,
     outcome: Outcome,
 ) -> Result<(), ReadError> {
-    if let Some(standby) = row.standby.clone().filter(|_| !erasure::is_covered(txn, row)) {
+    if let Some(standby) = row.standby.clone().filter(|send| send.sink.is_none() && !erasure::is_covered(txn, row)) {
         complete::complete(txn, id, row, outcome, EndCause::Flow, Record::Withdrawn)?;
         return route::send(txn, OutboxBody::Invoke(standby));
     }
@@ -92,17 +100,54 @@ pub(crate) fn end_obstructed<V: View>(
     Ok(())
 }
 
-/// Returns whether the invocation has a verified caller, and has had no effect yet.
-pub(crate) fn may_be_refused(row: &InvocationRow) -> bool {
-    // The first append of a flow pins its version, and reports its owner if it has one.
-    !row.caller.is_empty() && row.owner.as_ref().map_or(row.version.is_none(), |owner| owner.has_no_effects)
+fn may_be_refused<V: View>(txn: &Txn<'_, V>, id: InvocationId, row: &InvocationRow) -> Result<bool, ReadError> {
+    // Only the headers show an outside caller without a token.
+    Ok(has_no_effects(row) && (!row.caller.is_empty() || caller::is_outside(&start::work(txn, id, row)?.headers)))
 }
 
-/// Sends `standby` again if the request that it joined has ended with a refusal.
+pub(crate) fn has_no_effects(row: &InvocationRow) -> bool {
+    // The first append of a flow pins its version, and reports its owner if it has one.
+    row.owner.as_ref().map_or(row.version.is_none(), |owner| owner.has_no_effects)
+}
+
+/// Sends the standby again if the request that it joined has ended with a refusal. Returns whether it did, in which
+/// case the waiting handlers receive the result of the standby.
 #[cold]
-pub(crate) fn resend<V: View>(txn: &mut Txn<'_, V>, standby: &Invoke, outcome: &Outcome) -> Result<(), ReadError> {
-    if outcome.refused_another_caller(&standby.headers) {
-        route::send(txn, OutboxBody::Invoke(Box::new(standby.clone())))?;
+pub(crate) fn resend<V: View>(txn: &mut Txn<'_, V>, row: &InvocationRow, outcome: &Outcome) -> Result<bool, ReadError> {
+    let Some(standby) = row.standby.as_ref().filter(|it| outcome.refused_another_caller(&it.headers)) else {
+        return Ok(false);
+    };
+    route::send(txn, OutboxBody::Invoke(standby.clone()))?;
+    for sink in row.sinks.iter().filter(|sink| standby.sink.as_ref() != Some(sink)) {
+        route::send(txn, OutboxBody::Attach(Attach { target: standby.id.clone(), sink: Some(sink.clone()) }))?;
     }
-    Ok(())
+    Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use abide_model::command::{Body, Turn};
+    use abide_model::protocol::{Code, Failure, Header, NotificationResult};
+
+    use super::*;
+    use crate::testing::*;
+
+    #[test]
+    fn calls_that_join_a_refused_request_run_once() {
+        let mut world = World::new();
+        let headers = vec![Header { key: caller::INGRESS_PATH_HEADER.into(), value: "/".into() }];
+        let owner = ResultOwner::of(&headers).map(|owner| Box::new(ResultOwner { has_no_effects: true, ..owner }));
+        world.apply(invoked(Invoke { headers, ..keyed(1, turn_on("k")) }));
+        let flows = [2, 3].map(|number| world.start_flow(number, plain_flow()));
+        for flow in flows {
+            world.append(flow, vec![call(keyed(1, turn_on("k")), 1)]);
+        }
+        let outcome = Some(Outcome { owner, ..Outcome::failure(Failure::not_authorized("no")) });
+        world.apply(Body::Turn(Turn { outcome, ..from_mailbox(1, world.object().version(), vec![]) }));
+        assert!(!world.codes(flows[0]).contains(&Code::CALL_DONE));
+        world.apply(Body::Turn(from_mailbox(1, world.object().version(), vec![set("a", "1")])));
+        for flow in flows {
+            assert!(matches!(world.last_notification(flow).result, Some(NotificationResult::Value(_))));
+        }
+    }
 }

@@ -58,6 +58,7 @@ pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: ScheduleOrder) -> 
     let Some(id) = ScheduleId::from_bytes(&order.id) else {
         return Ok(refusal::invalid("the id of the schedule is malformed"));
     };
+    let zone_offset = order.zone_offset.filter(|_| txn.has_level(level::ZONE_OFFSETS));
     match action {
         ScheduleAction::Put(definition) => {
             // Guessing at an unknown value would make replicas diverge.
@@ -65,12 +66,12 @@ pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: ScheduleOrder) -> 
             CatchUp::try_from(definition.catch_up).map_err(|_| newer())?;
             let known = txn.get::<Schedules>(&id)?;
             let edit = order.edit.filter(|_| txn.checks_schedule_edits());
-            Ok(put(txn, id, known, definition, edit))
+            Ok(put(txn, id, known, definition, edit, zone_offset))
         }
         ScheduleAction::Pause(_) => change(txn, id, |txn, row| Ok(pause(txn, id, row))),
-        ScheduleAction::Resume(next) => change(txn, id, |txn, row| Ok(resume(txn, id, row, next.due))),
+        ScheduleAction::Resume(next) => change(txn, id, |txn, row| Ok(resume(txn, id, row, next.due, zone_offset))),
         ScheduleAction::Trigger(invoke) => change(txn, id, |txn, row| trigger(txn, id, row, invoke)),
-        ScheduleAction::Fire(what) => change(txn, id, |txn, row| fire(txn, id, row, what)),
+        ScheduleAction::Fire(what) => change(txn, id, |txn, row| fire(txn, id, row, what, zone_offset)),
         ScheduleAction::Dequeue(what) => change(txn, id, |txn, row| dequeue(txn, id, row, what)),
         ScheduleAction::Delete(_) => delete(txn, id),
     }
@@ -105,7 +106,7 @@ fn store<V: View>(txn: &mut Txn<'_, V>, id: ScheduleId, mut row: ScheduleRow) {
 
 pub(crate) fn delete<V: View>(txn: &mut Txn<'_, V>, id: ScheduleId) -> Result<Answer, ReadError> {
     let Some(mut row) = txn.get::<Schedules>(&id)? else { return Ok(Answer::NotFound) };
-    set_due(txn, id, &mut row, 0);
+    set_due(txn, id, &mut row, 0, None);
     txn.delete::<Schedules>(&id);
     Ok(Answer::Done)
 }
@@ -116,6 +117,7 @@ fn put<V: View>(
     known: Option<ScheduleRow>,
     definition: ScheduleDefinition,
     edit: Option<ScheduleEdit>,
+    zone_offset: Option<i32>,
 ) -> Answer {
     if let Some(fault) = fault(txn, id, &definition) {
         return refusal::invalid(fault);
@@ -143,7 +145,7 @@ fn put<V: View>(
     row.modified_at = txn.now().0;
     row.definition = Some(definition);
     if !stays_due {
-        set_due(txn, id, &mut row, due);
+        set_due(txn, id, &mut row, due, zone_offset);
     }
     store(txn, id, row);
     Answer::Done
@@ -182,13 +184,14 @@ fn fault<V: View>(txn: &Txn<'_, V>, id: ScheduleId, definition: &ScheduleDefinit
 }
 
 /// Ends the wait or the firing, and waits for `due` unless that is 0.
-fn set_due<V: View>(txn: &mut Txn<'_, V>, id: ScheduleId, row: &mut ScheduleRow, due: u64) {
+fn set_due<V: View>(txn: &mut Txn<'_, V>, id: ScheduleId, row: &mut ScheduleRow, due: u64, zone_offset: Option<i32>) {
     let timer = |due| TimerKey::schedule(Millis(due), id);
     if row.due != 0 && !row.firing {
         txn.delete::<Timers>(&timer(row.due));
     }
     row.firing = false;
     row.due = due;
+    row.zone_offset = zone_offset;
     if due != 0 {
         start::set_timer(txn, timer(due));
     }
@@ -196,16 +199,22 @@ fn set_due<V: View>(txn: &mut Txn<'_, V>, id: ScheduleId, row: &mut ScheduleRow,
 
 fn pause<V: View>(txn: &mut Txn<'_, V>, id: ScheduleId, row: &mut ScheduleRow) -> Answer {
     if !row.paused {
-        set_due(txn, id, row, 0);
+        set_due(txn, id, row, 0, None);
         row.paused = true;
         row.modified_at = txn.now().0;
     }
     Answer::Done
 }
 
-fn resume<V: View>(txn: &mut Txn<'_, V>, id: ScheduleId, row: &mut ScheduleRow, due: u64) -> Answer {
+fn resume<V: View>(
+    txn: &mut Txn<'_, V>,
+    id: ScheduleId,
+    row: &mut ScheduleRow,
+    due: u64,
+    zone_offset: Option<i32>,
+) -> Answer {
     if row.paused {
-        set_due(txn, id, row, due);
+        set_due(txn, id, row, due, zone_offset);
         row.paused = false;
         row.modified_at = txn.now().0;
     }
@@ -241,6 +250,7 @@ fn fire<V: View>(
     id: ScheduleId,
     row: &mut ScheduleRow,
     fire: ScheduleFire,
+    zone_offset: Option<i32>,
 ) -> Result<Answer, ReadError> {
     if !row.firing || row.due != fire.due {
         let text = format!("schedule {id} is not due since {}: what was to run then is void", Millis(fire.due));
@@ -249,7 +259,7 @@ fn fire<V: View>(
     let next = fire.next;
     row.queued.extend(&fire.queued);
     start_runs(txn, id, row, fire)?;
-    set_due(txn, id, row, next);
+    set_due(txn, id, row, next, zone_offset);
     Ok(Answer::Done)
 }
 

@@ -31,8 +31,12 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
     sizes(rows);
     named_timers(rows);
     for ((_, id), _) in rows.all::<ResultKeys>() {
-        let is_postponed = rows.row::<Invocations>(&id).is_some_and(|row| row.has_failures);
-        assert!(is_postponed || rows.row::<Completions>(&id).is_some(), "a key lists a result that is gone");
+        let mut letters = rows.all::<abide_model::table::Letters>().into_iter();
+        let is_letter = letters.any(|(_, letter)| crate::rule::erasure::results::letter_id(&letter) == Some(id));
+        assert!(
+            is_letter || rows.row::<Invocations>(&id).is_some() || rows.row::<Completions>(&id).is_some(),
+            "a key lists a result that is gone"
+        );
     }
     let invocations: BTreeMap<_, _> = rows.all::<Invocations>().into_iter().collect();
 

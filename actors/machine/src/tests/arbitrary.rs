@@ -273,7 +273,13 @@ fn schedule_orders() -> impl Strategy<Value = ScheduleOrder> {
         .prop_map(|(due, runs, next, skipped, fault)| ScheduleFire { due, runs, next, skipped, fault, queued: vec![] });
     let puts = (put, option::weighted(0.05, ids())).prop_map(|(definition, id)| {
         let id = id.unwrap_or_else(|| Bytes::copy_from_slice(&ScheduleId::of(&definition.name).to_bytes()));
-        ScheduleOrder { id, action: Some(ScheduleAction::Put(definition)), edit: None, receipt: None }
+        ScheduleOrder {
+            zone_offset: None,
+            id,
+            action: Some(ScheduleAction::Put(definition)),
+            edit: None,
+            receipt: None,
+        }
     });
     let others = prop_oneof![
         1 => Just(ScheduleAction::Pause(true)),
@@ -283,6 +289,7 @@ fn schedule_orders() -> impl Strategy<Value = ScheduleOrder> {
         4 => fire.prop_map(ScheduleAction::Fire),
     ];
     let others = (schedule_ids(), others).prop_map(|(id, action)| ScheduleOrder {
+        zone_offset: None,
         id,
         action: Some(action),
         edit: None,

@@ -17,6 +17,9 @@ pub struct ScheduleOrder {
     /// Makes a put conditional. Ignored before [`crate::level::CONDITIONAL_SCHEDULE_EDITS`].
     #[prost(message, optional, tag = "8")]
     pub edit: Option<ScheduleEdit>,
+    /// The [`crate::table::ScheduleRow::zone_offset`] of the due time that the action sets.
+    #[prost(sint32, optional, tag = "10")]
+    pub zone_offset: Option<i32>,
     /// Makes a trigger idempotent.
     #[prost(message, optional, boxed, tag = "20")]
     pub receipt: Option<Box<Receipt>>,

@@ -176,7 +176,7 @@ pub struct InvocationRow {
     /// The [`Outcome::owner`] of a flow's result. Since [`crate::level::AUTHORIZATION`].
     #[prost(message, optional, boxed, tag = "70")]
     pub owner: Option<Box<crate::authorization::ResultOwner>>,
-    /// A send with the same id, which runs if this request is refused or ends at an obstacle. Since
+    /// A message with the same id, which runs if this request is refused or ends at an obstacle. Since
     /// [`crate::level::STANDBY_SENDS`].
     #[prost(message, optional, boxed, tag = "71")]
     pub standby: Option<Box<Invoke>>,
@@ -556,6 +556,9 @@ pub struct ScheduleRow {
     /// [`crate::limits::SCHEDULE_CATCH_UP_MAX`]. Since [`crate::level::QUEUED_RUNS`].
     #[prost(uint64, repeated, tag = "16")]
     pub queued: Vec<u64>,
+    /// The offset from UTC with which a cron expression gave `due`, in seconds. Since [`crate::level::ZONE_OFFSETS`].
+    #[prost(sint32, optional, tag = "17")]
+    pub zone_offset: Option<i32>,
 }
 
 impl ScheduleRow {

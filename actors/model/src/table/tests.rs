@@ -190,6 +190,7 @@ fn golden_failures_letters_and_schedules() {
         incarnation: 8,
         failing_since: 0,
         queued: vec![],
+        zone_offset: None,
     };
     assert_eq!(
         Schedules::encode_value(&schedule).as_ref(),
@@ -361,6 +362,7 @@ fn golden_cluster() {
         changes: 2,
         credentials: true,
         withholds_credentials: false,
+        unseeded_until: 0,
         overrides: vec![changed],
         metadata: [("m".to_owned(), "x".to_owned())].into(),
     };

@@ -128,3 +128,14 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn stored_offset_runs_each_local_time_once() {
+    let spec = Spec::cron("0 9,10,11 * * *", "UTC").unwrap();
+    let hour = |hour: u64| Millis(DAY + hour * 3_600 * SECOND);
+    // The old rules have put the run of 10:00 at `due`.
+    for (due, offset, runs, next) in [(10, 0, vec![10], 11), (9, 1, vec![9], 11), (11, -1, vec![10, 11], 33)] {
+        let expected = Plan { runs: runs.into_iter().map(hour).collect(), skipped: 0, next: Some(hour(next)) };
+        assert_eq!(plan_with_offset(&spec, hour(due), Some(offset * 3_600), hour(due), CatchUp::Skip), expected);
+    }
+}

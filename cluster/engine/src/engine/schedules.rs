@@ -26,7 +26,7 @@ use super::read::PartitionReader;
 use super::route::RequestRouter;
 use crate::clock;
 use crate::request::{EngineError, Retention};
-use crate::schedule::{Runner, Schedule, ScheduleChange, ScheduleDetails, ScheduleWrite, check_name};
+use crate::schedule::{Runner, Schedule, ScheduleChange, ScheduleDetails, ScheduleWrite, check_name, zone_offset};
 
 pub const SCHEDULES_PER_PAGE_MAX: usize = 100;
 
@@ -241,7 +241,9 @@ impl Schedules {
             reason: format!("{error}; give schedule `{name}` another time"),
         })?;
         let due = spec.next_after(clock::wall()).map_or(0, |next| next.0);
-        self.order_schedule(name, ScheduleAction::Resume(ScheduleNext { due })).await
+        let action = Some(ScheduleAction::Resume(ScheduleNext { due }));
+        let order = ScheduleOrder { action, zone_offset: zone_offset(&known.spec, due), ..ScheduleOrder::default() };
+        self.submit(name, order).await.map(drop)
     }
 
     /// Starts an extra run now, even if the schedule is paused, and returns its id.
@@ -300,9 +302,17 @@ impl Schedules {
         edit: Option<ScheduleEdit>,
         receipt: Option<Box<Receipt>>,
     ) -> Result<Option<InvocationId>, EngineError> {
+        let zone_offset = match &action {
+            ScheduleAction::Put(definition) => zone_offset(&definition.spec, definition.first_due),
+            _ => None,
+        };
+        self.submit(name, ScheduleOrder { id: Bytes::new(), action: Some(action), edit, zone_offset, receipt }).await
+    }
+
+    async fn submit(&self, name: &str, order: ScheduleOrder) -> Result<Option<InvocationId>, EngineError> {
         check_name(name)?;
         let id = ScheduleId::of(name);
-        let order = ScheduleOrder { id: Bytes::copy_from_slice(&id.to_bytes()), action: Some(action), edit, receipt };
+        let order = ScheduleOrder { id: Bytes::copy_from_slice(&id.to_bytes()), ..order };
         let partition = self.router.partition_of(id.partition_key());
         match self.router.order_in(partition, Body::Schedule(Box::new(order))).await? {
             Answer::NotFound => Err(EngineError::UnknownSchedule { name: name.to_owned() }),

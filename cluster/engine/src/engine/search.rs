@@ -17,6 +17,7 @@ use abide_inspect::{
     self as inspect, Filter, ListCursor, ScanPlan, ScanStep, Selection, Selector, SortCursor, SortedPage, SortedQuery,
 };
 use abide_model::id::{InvocationId, Millis, PartitionId};
+use abide_model::table::{self, Applied, Completions, Listings, Table as _, Timers};
 use abide_model::view::RowKey;
 use bytes::Bytes;
 use futures_util::future::{join, join_all, try_join_all};
@@ -30,9 +31,10 @@ use super::read::PartitionReader;
 use super::route::RequestRouter;
 use crate::clock;
 use crate::cluster::Route;
-use crate::request::EngineError;
+use crate::request::{EngineError, Freshness};
 use crate::tasks::blocking;
 
+const SCANNED_TABLES: &[u8] = &[Applied::TAG, table::Invocations::TAG, Completions::TAG, Listings::TAG, Timers::TAG];
 /// Rows of all partitions that a query reads before it builds indexes.
 const DIRECT_ROWS: usize = 4_000;
 /// Rows that the driver copies at a time.
@@ -178,20 +180,27 @@ impl Search {
         partition: PartitionId,
         plan: &ScanPlan,
         mut selector: Selector,
-        mut step: ScanStep<(RowKey, Bytes)>,
+        first: ScanStep<(RowKey, Bytes)>,
     ) -> Option<Selection> {
-        let mut permit = None;
-        loop {
-            let ScanStep { found, next, .. } = step;
-            if !found.is_empty() {
-                let add = move || found.iter().try_for_each(|(key, row)| selector.add_row(key, row)).map(|()| selector);
-                selector = blocking(add).await?.ok()?;
+        if first.next.is_none() {
+            if first.found.is_empty() {
+                return Some(selector.finish());
             }
-            let Some(place) = next else { return Some(selector.finish()) };
-            drop(permit);
-            permit = Some(self.indexes.steps.acquire().await.ok()?);
-            step = self.rows(partition, plan, place, STEP_ROWS).await?;
+            return Some(blocking(move || with_rows(selector, &first.found)).await??.finish());
         }
+        // A change of status moves an invocation to another range, so all steps must read one snapshot.
+        let mut tables = self.reader.tables(partition, SCANNED_TABLES, Freshness::Stale).await.ok()?;
+        let mut next = Some(ListCursor::Start);
+        while let Some(place) = next {
+            let _permit = self.indexes.steps.acquire().await.ok()?;
+            let plan = plan.clone();
+            (tables, selector, next) = blocking(move || {
+                let step = inspect::rows(&*tables.view, &plan, &place, STEP_ROWS).ok()?;
+                Some((tables, with_rows(selector, &step.found)?, step.next))
+            })
+            .await??;
+        }
+        Some(selector.finish())
     }
 
     async fn rows(
@@ -227,4 +236,9 @@ impl Search {
         })
         .await
     }
+}
+
+fn with_rows(mut selector: Selector, rows: &[(RowKey, Bytes)]) -> Option<Selector> {
+    rows.iter().try_for_each(|(key, row)| selector.add_row(key, row)).ok()?;
+    Some(selector)
 }

@@ -14,7 +14,7 @@ use abide_model::limits;
 use abide_model::protocol::Header;
 use abide_model::table::ScheduleRow;
 use abide_model::transaction;
-use abide_schedule::{Plan, Spec, plan};
+use abide_schedule::{Plan, Spec, plan_with_offset};
 use abide_sdk::{Registry, UnknownTarget};
 use bytes::Bytes;
 
@@ -95,12 +95,9 @@ impl Runner {
         let fire = match definition.spec.parse::<Spec>() {
             Ok(spec) => {
                 if matches!(spec, Spec::Cron(_)) && spec.next_after(Millis(due.0.saturating_sub(1))) != Some(due) {
-                    tracing::warn!(
-                        schedule = definition.name,
-                        "other zone rules have set this run's time, so it replaces the nearest one"
-                    );
+                    tracing::warn!(schedule = definition.name, "other zone rules have set this run's time");
                 }
-                let plan = plan(&spec, due, now, definition.catch_up());
+                let plan = plan_with_offset(&spec, due, row.zone_offset, now, definition.catch_up());
                 if features >= level::QUEUED_RUNS.into() && needs_queue(&definition, &plan, now) {
                     let queued = plan.runs.iter().map(|time| time.0).collect();
                     ScheduleFire { queued, ..without_runs(due, &plan) }
@@ -157,9 +154,21 @@ fn without_runs(due: Millis, plan: &Plan) -> ScheduleFire {
     ScheduleFire { due: due.0, next, skipped: plan.skipped, ..ScheduleFire::default() }
 }
 
-pub(crate) fn order(id: ScheduleId, action: ScheduleAction) -> Command {
+/// Returns the [`ScheduleRow::zone_offset`] for a due time of the rule `spec`.
+pub(crate) fn zone_offset(spec: &str, due: u64) -> Option<i32> {
+    let Ok(Spec::Cron(cron)) = spec.parse() else { return None };
+    cron.offset_at(Millis(due))
+}
+
+pub(crate) fn order(id: ScheduleId, action: ScheduleAction, zone_offset: Option<i32>) -> Command {
     let id = Bytes::copy_from_slice(&id.to_bytes());
-    Command::new(Body::Schedule(Box::new(ScheduleOrder { id, action: Some(action), edit: None, receipt: None })))
+    Command::new(Body::Schedule(Box::new(ScheduleOrder {
+        id,
+        action: Some(action),
+        edit: None,
+        zone_offset,
+        receipt: None,
+    })))
 }
 
 /// All runs of one firing travel in one raft message, with room to spare.

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use abide_machine::Machine;
+use abide_machine::{Machine, SavedSender};
 use abide_model::codec;
 use abide_model::command::{Body, Command, Deliver, OutboxBody, OutboxMessage};
 use abide_model::id::{Millis, PartitionId};
@@ -49,7 +49,7 @@ impl<S: StateStore> OutboxDrain<'_, S> {
                 let Some((last, _)) = page.last() else { break };
                 from = [&last[..], &[0]].concat();
                 for (child, messages) in self.address(sender, page).map_err(error::rows(sender))? {
-                    self.deliver(child, messages, quotas)?;
+                    self.deliver(sender, child, messages, quotas)?;
                 }
             }
         }
@@ -83,13 +83,20 @@ impl<S: StateStore> OutboxDrain<'_, S> {
         Ok(addressed)
     }
 
-    fn deliver(&self, child: PartitionId, messages: Vec<OutboxMessage>, quotas: Quotas) -> Result<(), RestoreError> {
+    fn deliver(
+        &self,
+        sender: PartitionId,
+        child: PartitionId,
+        messages: Vec<OutboxMessage>,
+        quotas: Quotas,
+    ) -> Result<(), RestoreError> {
         let mut view = Overlay::new(child.0, Arc::clone(self.store));
         let applied = view.get::<Applied>(&()).map_err(error::rows(child))?.unwrap_or_default();
         let mut machine = Machine::new(child, self.split.restored, &applied);
         machine.advance_time(self.log_time);
         machine.set_version(codec::entry_version(self.level));
         machine.set_quotas(quotas);
+        machine.set_saved_sender(SavedSender { partition: sender, partitions: self.split.saved });
         let sequence = Sequences::encode_key(&(Direction::Taken, SENDER));
         for message in messages {
             let delivery = Deliver { from: SENDER.0, first: 1, messages: vec![message], ..Deliver::default() };

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use abide_model::command::OutboxBody;
+use abide_model::erasure::Removal;
 use abide_model::feed::{FeedItemKind, FeedOrder, FeedScan, FeedScanEnd};
 use abide_model::index::IndexPhase;
 use abide_model::limits::NUMBERS_SKIPPED_MIN;
@@ -290,4 +291,22 @@ async fn history_of_a_restored_log_follows_its_object() {
     assert_eq!(cluster.all::<RestoredLogs>().len(), 1);
     let restores = values::<RestoredLogs>(cluster.home(&key)).remove(0).restores;
     assert_eq!((restores[0], restores[1].end), (history.restores[0], 9));
+}
+
+#[tokio::test]
+async fn message_in_flight_to_a_key_that_a_handler_erases_does_not_run() {
+    let mut saved = partitions_at(ErasureStage::Before);
+    let [erased, other, sender] = [0, 1, 5].map(|child| {
+        let mut keys = (0..1_000).map(|number| format!("bob{number}"));
+        keys.find(|key| PartitionId::of(PartitionKey::of(key), CHILDREN).0 == child).unwrap()
+    });
+    let sends = [&erased, &other].map(|key| Invoke { one_way: true, ..*first_turn(key, 2).accept.unwrap() }).into();
+    propose(&mut saved, P1, Body::Turn(Turn { sends, ..first_turn(&sender, 1) }));
+    let removal = Some(Box::new(Removal { erases_own_key: true, ..Removal::default() }));
+    propose(&mut saved, P0, Body::Turn(Turn { removal, ..first_turn(&erased, 1) }));
+    for partition in &mut saved {
+        take_messages(partition);
+    }
+    let unfinished = DividedCluster::continuing(&mut saved).await.all::<abide_model::table::Invocations>();
+    assert_eq!(unfinished.into_iter().filter_map(|row| row.target?.key).collect::<Vec<_>>(), [other]);
 }

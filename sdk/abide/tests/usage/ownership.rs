@@ -66,6 +66,13 @@ impl Ticket {
         cx.signal::<u64>("go").await
     }
 
+    /// Records nothing between its two signals.
+    async fn relay(&self, cx: &mut Flow) -> Result<u64, Terminal> {
+        cx.sleep(SECOND).await?;
+        let value = cx.signal::<u64>("value").await?;
+        Ok(value + cx.signal::<u64>("go").await?)
+    }
+
     /// Reads the notes after a minute, and returns after another one. A free key allows it, because of its name.
     async fn open_poll(&self, cx: &mut Flow) -> Result<u64, Terminal> {
         cx.sleep(MINUTE).await?;

@@ -39,6 +39,7 @@ enum ErasureStage {
     Results,
     /// The results of transactions in which the object is a later part.
     Transactions,
+    PartLetters,
     Letters,
     Object,
     Release,
@@ -51,6 +52,7 @@ pub(super) struct DueErasure {
     invocations: Vec<InvocationId>,
     results: Vec<InvocationId>,
     letters: Vec<(String, u64)>,
+    part_letters: Vec<(String, u64)>,
     has_object: bool,
 }
 
@@ -214,6 +216,7 @@ impl PartitionModel {
                 invocations: covered.map(|(id, _)| *id).collect(),
                 results: results.map(|(id, _)| *id).collect(),
                 letters: letters.map(|(key, _)| key.clone()).collect(),
+                part_letters: self.part_letters(&erasure.object),
                 has_object: self.objects.contains_key(&erasure.object),
             });
         }
@@ -221,15 +224,28 @@ impl PartitionModel {
         portions
     }
 
+    fn transactions_with(&self, object: &ObjectId) -> BTreeSet<InvocationId> {
+        let unfinished = self.invocations.iter().map(|(id, it)| (id, &it.target));
+        let first_parts = unfinished.filter(|(_, target)| target.part.as_ref().is_some_and(|part| part.is_first()));
+        let listed = self.kept.iter().map(|(id, kept)| (id, &kept.target)).chain(first_parts);
+        listed.filter(|(_, target)| has_later_part(target, object)).map(|(id, _)| *id).collect()
+    }
+
+    fn part_letters(&self, object: &ObjectId) -> Vec<(String, u64)> {
+        let letters = self.letters.iter().filter(|(_, it)| it.target.iter().any(|it| has_later_part(it, object)));
+        letters.map(|(key, _)| key.clone()).collect()
+    }
+
+    fn is_listed(&self, object: &ObjectId) -> bool {
+        !self.transactions_with(object).is_empty() || !self.part_letters(object).is_empty()
+    }
+
     /// Runs the first stage that has found anything.
     pub(super) fn erase_portion(&mut self, found: DueErasure) {
         let number = found.number;
         let stage = self.erasures.active[&number].stage;
-        let object = &self.erasures.active[&number].object;
-        let postponed = self.invocations.iter().filter(|(_, it)| it.history.total > 0).map(|(id, it)| (id, &it.target));
-        let listed = self.kept.iter().map(|(id, kept)| (id, &kept.target)).chain(postponed);
-        let transactions: BTreeSet<_> =
-            listed.filter(|(_, target)| has_later_part(target, object)).map(|(id, _)| *id).collect();
+        let object = &self.erasures.active[&number].object.clone();
+        let is_listed = self.is_listed(object);
         let is_home = PartitionId::of(PartitionKey::of(&object.key), self.count).0 == self.number;
         let next = if stage == ErasureStage::Invocations && !found.invocations.is_empty() {
             found.invocations.iter().for_each(|id| self.erase_if_covered(*id));
@@ -239,14 +255,24 @@ impl PartitionModel {
             ErasureStage::Results
         } else if stage <= ErasureStage::Results && !found.results.is_empty() {
             found.results.into_iter().for_each(|id| self.erase_result(id));
-            if transactions.is_empty() { ErasureStage::Letters } else { ErasureStage::Transactions }
-        } else if stage <= ErasureStage::Transactions && !transactions.is_empty() {
-            for id in transactions {
+            if is_listed { ErasureStage::Transactions } else { ErasureStage::Letters }
+        } else if stage <= ErasureStage::Transactions && is_listed {
+            for id in self.transactions_with(object) {
                 self.erase_result(id);
-                if self.invocations.get(&id).is_some_and(|inv| inv.incarnation < number) {
+                let earlier = self.invocations.get(&id).filter(|inv| inv.incarnation < number);
+                if earlier.is_some_and(|inv| inv.history.total > 0 || !self.prepared.contains_key(&id)) {
                     self.erase_invocation(id);
                 }
             }
+            if self.is_listed(object) {
+                ErasureStage::PartLetters
+            } else if is_home {
+                ErasureStage::Letters
+            } else {
+                return self.release_held(number);
+            }
+        } else if stage == ErasureStage::PartLetters && !found.part_letters.is_empty() {
+            self.letters.retain(|key, _| !found.part_letters.contains(key));
             if !is_home {
                 return self.release_held(number);
             }

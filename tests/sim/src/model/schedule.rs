@@ -214,6 +214,7 @@ impl ScheduleModel {
             definition: Some(self.definition.clone()),
             due: self.due,
             firing: self.firing,
+            zone_offset: None,
             paused: self.paused,
             created_at: self.created_at,
             modified_at: self.modified_at,

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 
 use abide_model::command::{Response, Target};
 use abide_model::erasure::{ActiveErasureRow, ErasureId, ErasurePhase, KeySelection};
-use abide_model::id::InvocationId;
+use abide_model::id::{InvocationId, PartitionId};
 use abide_model::table::{ActiveErasures, ErasedRequests, ErasureSpreads, Table, TrackedServices};
 use abide_model::view::{ReadError, View};
 
@@ -39,6 +39,15 @@ pub struct ErasureIndex {
     /// The responses of the invocations whose erasures begin at the end of this command.
     pub(super) starting: BTreeMap<InvocationId, Vec<Response>>,
     pub(super) revision: u64,
+    /// Set only by a restore into more partitions.
+    pub(crate) saved_sender: Option<SavedSender>,
+}
+
+/// The partition whose outbox a restore delivers, in the numbering of the saved cluster.
+#[derive(Clone, Copy, Debug)]
+pub struct SavedSender {
+    pub partition: PartitionId,
+    pub partitions: u32,
 }
 
 impl ErasureIndex {

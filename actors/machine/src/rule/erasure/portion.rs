@@ -3,7 +3,7 @@
 //! Invocations come before the data that they write. A scan does not see the writes of its own command, so a phase
 //! that removed anything ends the portion.
 
-use abide_model::command::ScheduleDefinition;
+use abide_model::command::{ScheduleDefinition, Target};
 use abide_model::effect::Effect;
 use abide_model::erasure::{
     ActiveErasureRow, ErasedCounts, Erasure, ErasureId, ErasurePhase, KeySelection, RECORD_RETENTION_MS,
@@ -195,18 +195,18 @@ impl Portion {
             }
             ErasurePhase::TrackedResults => {
                 self.erase_tracked(txn)?;
+                if is_listed(txn, keys)? { ErasurePhase::PartLetters } else { after_results }
+            }
+            ErasurePhase::PartLetters => {
+                self.erase_letters(txn, Letters::whole(), |target| {
+                    target.later_parts().iter().any(|part| keys.contains(&part.service, &part.key))
+                })?;
                 after_results
             }
             ErasurePhase::Letters => {
                 let mut service = KeyWriter::new(Letters::TAG);
                 service.text(&keys.service);
-                let is_selected = |row: &<Letters as Table>::Value| keys.contains_target(row.target.as_ref());
-                for key in self.scan::<Letters, V>(txn, service.prefix_bounds(), |row| is_selected(row).then_some(0))? {
-                    if txn.get::<Letters>(&key)?.is_some() {
-                        letter::remove(txn, &key)?;
-                        self.removed.letters += 1;
-                    }
-                }
+                self.erase_letters(txn, service.prefix_bounds(), |target| keys.contains_target(Some(target)))?;
                 ErasurePhase::Promises
             }
             // Only handlers of the same key wait for a promise, and those are gone.
@@ -247,6 +247,21 @@ impl Portion {
         })
     }
 
+    fn erase_letters<V: View>(
+        &mut self,
+        txn: &mut Txn<'_, V>,
+        bounds: (RowKey, RowKey),
+        is_selected: impl Fn(&Target) -> bool,
+    ) -> Result<(), ReadError> {
+        for key in self.scan::<Letters, V>(txn, bounds, |row| is_selected(row.target.as_ref()?).then_some(0))? {
+            if txn.get::<Letters>(&key)?.is_some() {
+                letter::remove(txn, &key)?;
+                self.removed.letters += 1;
+            }
+        }
+        Ok(())
+    }
+
     /// Lists the earlier results of the service, and those of transactions with it.
     fn track<V: View>(&mut self, txn: &mut Txn<'_, V>, service: &String) -> Result<(), ReadError> {
         let found = self.scan::<Completions, V>(txn, Completions::whole(), |row| {
@@ -282,8 +297,10 @@ impl Portion {
                 self.work += row.journal_len as usize + row.encoded_len() / ROW_BYTES;
                 remains::erase_result(txn, id, &row, &self.erasure)?;
                 self.removed.results += 1;
-            } else if let Some(row) = txn.get::<Invocations>(&id)?.filter(|row| row.incarnation < self.number) {
-                // The next try of a postponed transaction would write its old argument to the key.
+            } else if let Some(row) = txn.get::<Invocations>(&id)?.filter(|row| row.incarnation < self.number)
+                && (row.has_failures || !row.is_prepared())
+            {
+                // The transaction would write its old argument to the key. A first try that is under way may finish.
                 self.removed.invocations += u64::from(super::erase_invocation(txn, id, &row)?);
             }
         }
@@ -360,9 +377,12 @@ impl Portion {
 
 /// Skips [`ErasurePhase::TrackedResults`] if it has no work, because older builds do not know that phase.
 fn tracked_or<V: View>(txn: &Txn<'_, V>, keys: &KeySelection, next: ErasurePhase) -> Result<ErasurePhase, ReadError> {
+    Ok(if is_listed(txn, keys)? { ErasurePhase::TrackedResults } else { next })
+}
+
+fn is_listed<V: View>(txn: &Txn<'_, V>, keys: &KeySelection) -> Result<bool, ReadError> {
     let (from, to) = keys.bounds::<ResultKeys>();
-    let is_empty = txn.first_keys::<ResultKeys>(&from, &to, 1)?.is_empty();
-    Ok(if is_empty { next } else { ErasurePhase::TrackedResults })
+    Ok(!txn.first_keys::<ResultKeys>(&from, &to, 1)?.is_empty())
 }
 
 /// Returns whether a run of the schedule would create one of `keys` again.

@@ -3,13 +3,14 @@
 //! A transaction's result is stored with its first part, so it is listed under the keys of the later ones. The ids of a
 //! prefix are scattered, so a service's first erasure of a prefix starts to list its results. Other services pay nothing.
 //!
-//! A postponed transaction is listed like its result, from its first back-off on.
+//! An unfinished transaction is listed like its result. The row for a dead letter only makes the erasure scan the
+//! letters, because a restore changes their numbers.
 
 use abide_model::command::Target;
 use abide_model::erasure::{KeySelection, TrackedServiceRow};
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::level;
-use abide_model::table::{Empty, Invocations, Prepared, ResultKeys, Table as _, TrackedServices};
+use abide_model::table::{Empty, Invocations, LetterRow, Prepared, ResultKeys, Table as _, TrackedServices};
 use abide_model::transaction::PreparedRow;
 use abide_model::view::{ReadError, View};
 
@@ -73,6 +74,24 @@ pub(crate) fn on_removed<V: View>(
         }
     }
     Ok(())
+}
+
+pub(crate) fn list_letter<V: View>(txn: &mut Txn<'_, V>, letter: &LetterRow) {
+    if let (Some(id), Some(target)) = (letter_id(letter), &letter.target)
+        && txn.has_level(level::COMPLETE_ERASURES)
+    {
+        list(txn, id, target);
+    }
+}
+
+pub(crate) fn on_letter_removed<V: View>(txn: &mut Txn<'_, V>, letter: &LetterRow) -> Result<(), ReadError> {
+    letter_id(letter).map_or(Ok(()), |id| on_removed(txn, id, letter.target.as_ref()))
+}
+
+/// Returns the id that lists the letter of a transaction. The letter outlives the result, so it needs its own.
+pub(crate) fn letter_id(letter: &LetterRow) -> Option<InvocationId> {
+    let id = InvocationId::from_bytes(&letter.invocation).filter(|_| !letter.parts.is_empty())?;
+    Some(InvocationId { unique: !id.unique ^ (u128::from(letter.failed_at) << 64), ..id })
 }
 
 fn listed_objects<V: View>(txn: &Txn<'_, V>, target: &Target) -> Vec<ObjectId> {

@@ -92,6 +92,14 @@ fn begin<V: View>(
     }
     let partitions = txn.partitions();
     if marker.partitions != partitions {
+        if txn.erasures.saved_sender.is_none() {
+            return Ok(());
+        }
+        // The other saved outboxes may hold earlier messages. The first reminder ends the wait for their markers.
+        let parent = PartitionId::of(txn.partition().first_key(partitions), marker.partitions);
+        let awaited = (0..marker.partitions).filter(|partition| *partition != parent.0).collect();
+        let row = ErasureSpreadRow { first: first.clone(), marker, awaited, numbers, responses: Vec::new() };
+        txn.insert::<ErasureSpreads>(&id, &row);
         return Ok(());
     }
     let listens = |partition| {
@@ -178,10 +186,13 @@ pub(crate) fn erase_in_flight<V: View>(
 /// Returns an erasure of the target's key that lacks the marker of `sender`.
 fn awaiting<V: View>(txn: &Txn<'_, V>, sender: PartitionId, invoke: &Invoke) -> Result<Option<ErasureId>, ReadError> {
     let Some(Target { service, key: Some(key), .. }) = &invoke.target else { return Ok(None) };
+    let saved = txn.erasures.saved_sender;
+    let partitions = saved.map_or(txn.partitions(), |saved| saved.partitions);
+    let sender = saved.map_or(sender, |saved| saved.partition);
     for fence in txn.erasures.of_key(service, key) {
         let Some(spread) = fence.spread else { continue };
         let row = txn.get::<ErasureSpreads>(&spread)?;
-        if row.is_some_and(|row| row.marker.partitions == txn.partitions() && row.awaited.contains(&sender.0)) {
+        if row.is_some_and(|row| row.marker.partitions == partitions && row.awaited.contains(&sender.0)) {
             return Ok(Some(fence.id));
         }
     }

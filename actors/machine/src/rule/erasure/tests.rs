@@ -126,7 +126,13 @@ fn schedule_for(key: &str) -> Body {
         ..ScheduleDefinition::default()
     };
     let id = Bytes::copy_from_slice(&ScheduleId::of(key).to_bytes());
-    let order = ScheduleOrder { id, action: Some(ScheduleAction::Put(definition)), edit: None, receipt: None };
+    let order = ScheduleOrder {
+        zone_offset: None,
+        id,
+        action: Some(ScheduleAction::Put(definition)),
+        edit: None,
+        receipt: None,
+    };
     Body::Schedule(Box::new(order))
 }
 

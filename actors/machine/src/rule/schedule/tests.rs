@@ -33,6 +33,7 @@ fn definition() -> ScheduleDefinition {
 
 fn to(action: ScheduleAction) -> Body {
     Body::Schedule(Box::new(ScheduleOrder {
+        zone_offset: None,
         receipt: None,
         id: Bytes::copy_from_slice(&schedule().to_bytes()),
         action: Some(action),
@@ -428,13 +429,14 @@ fn invalid_schedule_is_refused() {
     let id = Bytes::copy_from_slice(&ScheduleId::of(&name).to_bytes());
     let action = Some(ScheduleAction::Put(ScheduleDefinition { name, ..definition() }));
     assert_eq!(
-        refusal(
-            &world
-                .changes_nothing(5, Body::Schedule(Box::new(ScheduleOrder { receipt: None, id, action, edit: None })))
-        ),
+        refusal(&world.changes_nothing(
+            5,
+            Body::Schedule(Box::new(ScheduleOrder { zone_offset: None, receipt: None, id, action, edit: None }))
+        )),
         Some(400)
     );
     let malformed = ScheduleOrder {
+        zone_offset: None,
         receipt: None,
         id: Bytes::from_static(b"x"),
         action: Some(ScheduleAction::Delete(true)),
@@ -448,6 +450,7 @@ fn invalid_schedule_is_refused() {
 fn unknown_action_stops_the_replica() {
     let newer = [
         Body::Schedule(Box::new(ScheduleOrder {
+            zone_offset: None,
             receipt: None,
             id: Bytes::copy_from_slice(&schedule().to_bytes()),
             action: None,
@@ -490,6 +493,7 @@ fn run_is_not_a_call() {
 fn edited(handler: &str, expected: Option<u64>, paused: Option<bool>) -> Body {
     let definition = ScheduleDefinition { handler: handler.into(), first_due: 3000, ..definition() };
     Body::Schedule(Box::new(ScheduleOrder {
+        zone_offset: None,
         receipt: None,
         id: Bytes::copy_from_slice(&schedule().to_bytes()),
         action: Some(ScheduleAction::Put(definition)),
@@ -577,5 +581,24 @@ fn queued_runs_that_are_dropped_count_as_skipped() {
         let mut world = catching_up(3);
         world.apply(order);
         assert_eq!((row(&world).skipped, row(&world).queued.len() as u64), (skipped, 3 - skipped));
+    }
+}
+
+#[test]
+fn zone_offset_follows_the_due_time_from_level_14() {
+    for version in [13, 14] {
+        let mut world = World::new();
+        world.machine.set_version(version);
+        for (before, mut body, offset) in [
+            (crate::testing::fire(), put(definition()), 1),
+            (crate::testing::fire(), fired(2000, &[], 3000), 2),
+            (to(ScheduleAction::Pause(true)), resumed(4000), 3),
+        ] {
+            world.at(2000).apply(before);
+            let Body::Schedule(order) = &mut body else { unreachable!() };
+            order.zone_offset = Some(offset);
+            world.apply(body);
+            assert_eq!(row(&world).zone_offset, (version == 14).then_some(offset));
+        }
     }
 }

@@ -13,7 +13,7 @@ use crate::clock;
 use crate::cluster::Cluster;
 use crate::driver::fatal::{Fatal, check_read};
 use crate::driver::replicas::Replicas;
-use crate::schedule::{Runner, order};
+use crate::schedule::{Runner, order, zone_offset};
 
 /// Schedules that one pass fires, so that a restart with many due schedules does not delay other requests.
 const FIRED_PER_PASS_MAX: usize = 16;
@@ -90,7 +90,7 @@ impl DueSchedules {
             let Some(row) = check_read(partition, replicas.view(partition).get::<Schedules>(&id))? else { continue };
             if let Some(run) = self.runner.dequeue(&row, now) {
                 runs += 1;
-                replicas.propose(partition, order(id, ScheduleAction::Dequeue(run)))?;
+                replicas.propose(partition, order(id, ScheduleAction::Dequeue(run), None))?;
             }
             if row.firing {
                 if row.due > now.0 {
@@ -99,7 +99,8 @@ impl DueSchedules {
                 }
                 let fire = self.runner.fire(&row, now, replicas.features());
                 runs += fire.runs.len();
-                replicas.propose(partition, order(id, ScheduleAction::Fire(fire)))?;
+                let offset = row.definition.as_ref().and_then(|definition| zone_offset(&definition.spec, fire.next));
+                replicas.propose(partition, order(id, ScheduleAction::Fire(fire), offset))?;
             }
         }
         Ok(())

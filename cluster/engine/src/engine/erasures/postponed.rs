@@ -58,7 +58,7 @@ impl Erasures {
     }
 }
 
-/// [`ResultKeys`] lists results and postponed transactions. Only the latter have a row in [`Failures`].
+/// Of the ids in [`ResultKeys`], only postponed transactions have a row in [`Failures`].
 fn read_page(view: &dyn RawView, from: &[u8], to: &[u8]) -> Result<PostponedPage, ReadError> {
     let mut page = PostponedPage::default();
     if !has_failures(view)? {

@@ -159,3 +159,18 @@ async fn trusted_shared_flow_without_a_journal_keeps_the_life_of_its_start(world
     let later = trusted.object::<Ticket>("1").wait().idempotency_key("later").send().await.unwrap().id;
     assert_eq!(result("bob", later).await.unwrap(), 7);
 }
+
+#[abide::test(bind(Ticket))]
+async fn trusted_shared_flow_from_a_free_key_keeps_the_first_life_that_it_loads(world: World) {
+    let trusted = world.client();
+    let id = trusted.object::<Ticket>("1").relay().idempotency_key("early").send().await.unwrap().id;
+    world.advance(MINUTE * 5).await;
+    let ada = open_for_ada(&world).await;
+    trusted.invocation(id).signal("value", &7).await.unwrap();
+    world.settle().await;
+    ada.discard().await.unwrap();
+    ticket(&world, "bob").open().await.unwrap();
+    trusted.invocation(id).signal("go", &0).await.unwrap();
+    assert_refused(world.client_as("bob", &[]).invocation(id).attach::<u64>().await);
+    assert_eq!(trusted.invocation(id).attach::<u64>().await.unwrap(), 7);
+}
