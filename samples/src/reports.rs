@@ -4,7 +4,7 @@ use abide::{Keyed, ServerBuilder};
 
 const VARIABLE: &str = "DATABASE_URL";
 
-/// Projects `T` if the program has the feature `postgres`, and `DATABASE_URL` is set. `times` names its fields that hold
+/// Projects `T` if the program has the feature `postgres`, and `DATABASE_URL` is set. `times` names fields that hold
 /// a point in time.
 #[must_use]
 #[cfg_attr(not(feature = "postgres"), expect(unused_variables))]

@@ -51,7 +51,7 @@ pub trait Sink: Send + Sync + 'static {
         None
     }
 
-    /// Brings the views of the rows up to date with this build. The engine calls it every few seconds, beside the writes.
+    /// Brings the views up to date with this build. The engine calls it every few seconds, beside the writes.
     fn update_views<'a>(
         &'a self,
         _origin: &'a str,
@@ -73,7 +73,7 @@ pub trait Sink: Send + Sync + 'static {
 
     /// Returns the position of a partition. Prepares a new destination first, and makes `origin` its owner.
     ///
-    /// The engine calls it before the first write, after every error or conflict, and every few seconds until it is idle.
+    /// The engine calls it before the first write, after every error or conflict, and every few seconds until idle.
     fn position<'a>(
         &'a self,
         origin: &'a str,

@@ -24,7 +24,8 @@ const PROPERTIES: &str = "
         FROM parts JOIN pg_description ON (classoid, objoid, objsubid) = (class, id, number)
     UNION ALL SELECT format('SECURITY LABEL FOR %I ON %s IS %L', provider, name, label), 2
         FROM parts JOIN pg_seclabel ON (classoid, objoid, objsubid) = (class, id, number)
-    UNION ALL SELECT format('ALTER VIEW %s OWNER TO %s', $1, relowner::regrole), 3 FROM pg_class WHERE oid = $1::regclass
+    UNION ALL SELECT format('ALTER VIEW %s OWNER TO %s', $1, relowner::regrole), 3
+        FROM pg_class WHERE oid = $1::regclass
     ORDER BY step";
 
 /// Lists its grants. Each runs as its grantor if this session may, so that a later `REVOKE … CASCADE` still finds it.
@@ -34,7 +35,8 @@ const GRANTS: &str = "
                   AND has_schema_privilege(grantor, relnamespace, 'USAGE')
              THEN 'SET LOCAL ROLE %2$s; %1$s; SET LOCAL ROLE %3$I' ELSE '%1$s' END,
         format('GRANT %s %s ON %s TO %s %s', privilege_type, part, $1,
-               COALESCE(NULLIF(grantee, 0)::regrole::text, 'PUBLIC'), CASE WHEN is_grantable THEN 'WITH GRANT OPTION' END),
+               COALESCE(NULLIF(grantee, 0)::regrole::text, 'PUBLIC'),
+               CASE WHEN is_grantable THEN 'WITH GRANT OPTION' END),
         grantor::regrole, current_user)
     FROM pg_class c,
         LATERAL (SELECT '', COALESCE(relacl, acldefault('r', relowner))
@@ -70,8 +72,16 @@ impl ViewAttachments {
     }
 }
 
+/// Gives a new view the owner of `model`, whose policies then apply to it, and no readers that `model` lacks.
+pub(crate) async fn protect_like(client: &Client, view: &str, model: &str) -> Result<(), Error> {
+    let find = "SELECT format('ALTER VIEW %s OWNER TO %s', $1, relowner::regrole) FROM pg_class \
+                WHERE oid = $2::regclass";
+    client.batch_execute(&script(client, find, &[(&view, Type::TEXT), (&model, Type::TEXT)]).await?).await?;
+    revoke_defaults(client, view, Some(model)).await
+}
+
 /// Removes the default privileges of a new view, except those of the readers of `model`.
-pub(crate) async fn revoke_defaults(client: &Client, view: &str, model: Option<&str>) -> Result<(), Error> {
+async fn revoke_defaults(client: &Client, view: &str, model: Option<&str>) -> Result<(), Error> {
     let revocations = script(client, REVOCATIONS, &[(&view, Type::TEXT), (&model, Type::TEXT)]).await?;
     client.batch_execute(&revocations).await
 }

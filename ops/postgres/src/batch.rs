@@ -138,7 +138,8 @@ impl<'a> BatchWriter<'a> {
             let former = ProjectionLayout::without_views(schema.clone(), service, row.try_get("projection")?);
             // A build that returns to these tables needs a whole pass, because their position does not cover this.
             let forget = format!(
-                "WITH marked AS (UPDATE {schema}.projections SET was_empty = false WHERE projection = $1 AND was_empty), \
+                "WITH marked AS (UPDATE {schema}.projections SET was_empty = false \
+                 WHERE projection = $1 AND was_empty), \
                  cleared AS (DELETE FROM {schema}.projection_refusals WHERE projection = $1 AND partition = $2) \
                  DELETE FROM {schema}.positions WHERE projection = $1 AND partition = $2"
             );

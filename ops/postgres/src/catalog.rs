@@ -89,10 +89,13 @@ impl<'a> SchemaEditor<'a> {
     /// Takes the lock, and creates the schema and the shared tables if they are missing.
     pub(crate) async fn open(client: &'a Client, layout: &'a ProjectionLayout) -> Result<Self, PostgresError> {
         let encoding: String = client.query_typed_one("SHOW server_encoding", &[]).await?.try_get(0)?;
-        if !ENCODINGS.contains(&encoding.as_str()) {
+        let editor = Self::lock(client, layout).await?;
+        // Earlier releases accepted every encoding, and their tables must still receive changes and erasures.
+        if !ENCODINGS.contains(&encoding.as_str())
+            && editor.definition(&SqlName::new("relations"), NO_SERVICE).await?.is_none()
+        {
             return Err(PostgresError::Encoding(encoding));
         }
-        let editor = Self::lock(client, layout).await?;
         // `IF NOT EXISTS` would need the right to create schemas even if this one exists.
         let find = "SELECT 1 FROM pg_namespace WHERE nspname = $1";
         if client.query_typed(find, &[(&layout.schema.unquoted(), Type::TEXT)]).await?.is_empty() {
@@ -215,8 +218,8 @@ impl<'a> SchemaEditor<'a> {
             client
                 .batch_execute(&create(attachments::options(client, model.as_deref().unwrap_or(&name)).await?))
                 .await?;
-            if model.is_some() {
-                attachments::revoke_defaults(client, &name, model.as_deref()).await?;
+            if let Some(model) = &model {
+                attachments::protect_like(client, &name, model).await?;
             }
         } else {
             // This only takes the lock, because no such view can have the option. `LOCK` would include the tables.

@@ -4,6 +4,7 @@ mod endpoint;
 mod hosts;
 mod parameters;
 mod password_file;
+mod service_file;
 mod tls;
 
 use std::time::{Duration, Instant};

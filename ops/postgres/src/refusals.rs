@@ -100,7 +100,11 @@ pub(crate) async fn record(
             client.execute_typed(&delete, &[(name, Type::TEXT), (&hashes, Type::BYTEA_ARRAY)]).await?;
         }
     }
+    let keys_fit = refused.iter().all(|row| row.address.key.is_ascii())
+        || client.query_typed_one("SHOW server_encoding", &[]).await?.try_get::<_, &str>(0)? == "UTF8";
     for RefusedRow { address, cause } in refused {
+        // The key itself may be the value that the database cannot store.
+        let key = if keys_fit { without_nul(&address.key) } else { address.key.escape_default().to_string() };
         let insert = format!(
             "INSERT INTO {schema}.projection_refusals VALUES ($1, $2, $3, $4, $5, $6, $7, $8, now()) \
              ON CONFLICT DO NOTHING"
@@ -109,7 +113,7 @@ pub(crate) async fn record(
             (name, Type::TEXT),
             (&address_hash(address).to_vec(), Type::BYTEA),
             (&i64::from(batch.partition), Type::INT8),
-            (&without_nul(&address.key), Type::TEXT),
+            (&key, Type::TEXT),
             (&address.key.as_bytes(), Type::BYTEA),
             (&collection_text(address), Type::TEXT),
             (&&address.encoded_key[..], Type::BYTEA),

@@ -112,7 +112,8 @@ impl Projections {
                 sleep(RETRY_MAX).await;
             }
         };
-        tokio::join!(biased; join_all(tasks), measure, admit, self.update_views(&projection), self.watch_activity(&projection));
+        let views = self.update_views(&projection);
+        tokio::join!(biased; join_all(tasks), measure, admit, views, self.watch_activity(&projection));
     }
 
     /// Copies a partition whenever this node leads it. The sink's position fences a leader that notices too late.

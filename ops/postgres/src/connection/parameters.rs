@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 
 use percent_encoding::percent_decode_str;
 
+use super::service_file;
+
 /// Parameters that the driver interprets.
 pub(super) const DRIVER_NAMES: &[&str] = &[
     "dbname",
@@ -28,6 +30,7 @@ const OWN_NAMES: &[&str] = &[
     "port",
     "target_session_attrs",
     "passfile",
+    "service",
     "fallback_application_name",
     "keepalives_count",
     "requiressl",
@@ -61,7 +64,6 @@ const REFUSED_NAMES: &[&str] = &[
     "replication",
     "require_auth",
     "requirepeer",
-    "service",
     "sslcertmode",
     "sslcrl",
     "sslcrldir",
@@ -85,6 +87,10 @@ pub(crate) enum ConnectionStringError {
     Invalid(&'static str),
     #[error("has no `{0}`")]
     Missing(&'static str),
+    #[error("names a `service` that no file defines; set `PGSERVICEFILE`")]
+    UnknownService,
+    #[error("names a `service` whose file cannot be read: {0}")]
+    ServiceFile(std::io::ErrorKind),
 }
 
 #[derive(Default)]
@@ -101,7 +107,22 @@ impl ConnectionParameters {
             Some(url) => parameters.read_url(url)?,
             None => parameters.read_pairs(text)?,
         }
+        parameters.read_service()?;
         Ok(parameters)
+    }
+
+    /// Takes the absent parameters from the section that `service` names.
+    fn read_service(&mut self) -> Result<(), ConnectionStringError> {
+        let Some(service) = self.get("service") else { return Ok(()) };
+        let lines = service_file::find(service).map_err(|error| ConnectionStringError::ServiceFile(error.kind()))?;
+        for line in lines.ok_or(ConnectionStringError::UnknownService)? {
+            let pair = line.split_once('=').filter(|(name, _)| *name != "service");
+            let (name, value) = pair.ok_or(ConnectionStringError::Invalid("service"))?;
+            if self.get(name).is_none() {
+                self.set(name, value.to_owned())?;
+            }
+        }
+        Ok(())
     }
 
     /// An empty value counts as absent.

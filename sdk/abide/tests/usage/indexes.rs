@@ -9,6 +9,7 @@ mod http;
 mod lifetimes;
 mod nodes;
 mod property;
+mod upgrade;
 mod values;
 mod versions;
 

@@ -59,6 +59,15 @@ async fn connection_strings_of_each_form_connect_or_name_the_cause() {
     for (number, connection) in accepted.iter().enumerate() {
         assert_status(connection, &format!("Case \"{number}\""), "current", "").await;
     }
+    let services = format!(
+        "[before]\nport=x\n[shop]\n# ours\nhost={}\nport={}\nuser=tester\npassword={PASSWORD}\ndbname=replaced\n\
+         [after]\nsslmode=x",
+        address.ip(),
+        address.port()
+    );
+    std::fs::write(postgres.path("services"), services).unwrap();
+    let named = program("postgres:///postgres?service=shop").env("PGSERVICEFILE", path("services"));
+    wait_for_status(&named.env("ABIDE_POSTGRES__SCHEMA", "named").start(), "current", "").await;
     let guest = url.replace("tester", "guest");
     assert_status(&guest, "granted", "current", "").await;
 

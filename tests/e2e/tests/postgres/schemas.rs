@@ -63,9 +63,9 @@ async fn views_across_deploys_reports_and_a_restore_keep_their_attachments_and_t
     let types = "SELECT DISTINCT pg_typeof(note), pg_typeof(salary), pg_typeof(phone), pg_typeof(value) \
                  FROM abide.staff, abide.staff_notes";
     assert_eq!(postgres.rows(types).await, ["text|bigint|text|text"]);
-    let added = "SELECT reloptions[1], has_table_privilege('intern', oid, 'SELECT'), \
+    let added = "SELECT relowner::regrole, reloptions[1], has_table_privilege('intern', oid, 'SELECT'), \
                  has_table_privilege('lead', oid, 'SELECT') FROM pg_class WHERE relname = 'staff_reviews'";
-    assert_eq!(postgres.rows(added).await, ["security_invoker=true|f|t"]);
+    assert_eq!(postgres.rows(added).await, ["keeper|security_invoker=true|f|t"]);
 
     postgres.rows("CREATE TABLE starts AS TABLE abide.projection_starts").await;
     let node = deploy(&mut program, node, "widened");
@@ -133,6 +133,14 @@ async fn refused_rows_are_reported_without_state_and_retried_while_others_contin
 
     postgres.rows("CREATE DATABASE postgres_latin ENCODING 'LATIN1' TEMPLATE template0").await;
     wait_for_status(&program(&format!("{}_latin", postgres.url())).start(), "failing", "encoding LATIN1").await;
+
+    // An earlier release could create its tables in such a database.
+    node.stop();
+    postgres.rows("UPDATE pg_database SET encoding = pg_char_to_encoding('LATIN1') WHERE datname = 'postgres'").await;
+    let node = staff.start();
+    tokio::join!(set(&node, "%E2%82%AC", "4"), set(&node, "a", "5"));
+    postgres.wait_for(REFUSED, &[r"\u{20ac}"]).await;
+    postgres.wait_for(NOTES, &["a|5", "late|text"]).await;
 }
 
 #[tokio::test]

@@ -363,6 +363,12 @@ async fn step_with_its_own_role_or_settings_commits_durably_or_names_the_cause()
     }
     assert_eq!(database.0.rows("SELECT DISTINCT line FROM seen ORDER BY 1").await, ["app on", "tenant serializable"]);
 
+    let warning = "ran COMMIT itself";
+    assert!(!node.said().contains(warning));
+    assert_eq!(node.ingress.json("/Trial/sql", "COMMIT").expect().await.status, 200);
+    let has_warned = || async { node.said().contains(warning).then_some(()).ok_or("no warning") };
+    e2e::wait::within(e2e::wait::PATIENCE, std::time::Duration::from_millis(30), warning, has_warned).await;
+
     // Overlapping serializable steps do not conflict in the table of results.
     let lock = database.lock("invoices").await;
     let mut flows = Vec::new();

@@ -67,7 +67,7 @@ impl KnownPosition {
         Self { text, confirmed_at: Instant::now(), snapshot: None }
     }
 
-    /// An idle projection makes no calls, so that a serverless database can sleep. Each write still checks the position.
+    /// An idle projection makes no calls, so a serverless database can sleep. Each write still checks the position.
     fn needs_check(&self, projection: &LocalProjection) -> bool {
         self.confirmed_at.elapsed() >= RECHECK_INTERVAL && !projection.is_idle()
     }

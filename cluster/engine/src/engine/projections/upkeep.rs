@@ -12,7 +12,7 @@ use super::{Projections, within};
 use crate::clock;
 use crate::sink::SinkError;
 
-/// Time between two checks of an idle sink. It follows the wall clock, so that all projections wake a database together.
+/// Time between two checks of an idle sink. It follows the wall clock, so all projections wake a database together.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(3_600);
 
 impl Projections {

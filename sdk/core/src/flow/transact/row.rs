@@ -31,7 +31,7 @@ const SELECT: &str = "SELECT value, failure FROM abide_steps.results WHERE step 
 /// condition reads it only if the user's code has ended the transaction, which clears the setting.
 const SET_VALUE: &str = "INSERT INTO abide_steps.results (step, cluster, invocation, incarnation) SELECT $1, '', '', 0 \
     WHERE current_setting('abide.role', true) <> '' OR EXISTS (SELECT FROM abide_steps.results WHERE step = $1) \
-    ON CONFLICT (step) DO UPDATE SET value = $2";
+    ON CONFLICT (step) DO UPDATE SET value = $2 RETURNING current_setting('abide.role', true) <> '' IS TRUE";
 const SET_FAILURE: &str = "UPDATE abide_steps.results SET failure = $2 WHERE step = $1";
 const PLACE_KEY_BYTES: usize = 16;
 
@@ -87,9 +87,11 @@ impl<'a> StepRow<'a> {
         let value = action(&mut tx).await.map_err(of_action)?;
         let json = encode(&value)?;
         session::reclaim(&mut tx).await.map_err(after_action)?;
-        let stored = statement(SET_VALUE).bind(self.key).bind(&json[..]).execute(&mut *tx).await;
-        if stored.map_err(after_action)?.rows_affected() == 0 {
-            return Err(ended_by_action());
+        let stored = statement(SET_VALUE).bind(self.key).bind(&json[..]).fetch_optional(&mut *tx).await;
+        let is_same_transaction: bool = stored.map_err(after_action)?.ok_or_else(ended_by_action)?.try_get(0)?;
+        if !is_same_transaction {
+            // An error would claim that nothing has committed.
+            tracing::warn!(invocation = %self.flow.id, "a step ran COMMIT itself, so a crash can leave it half done");
         }
         let Err(error) = tx.commit().await else { return Ok(value) };
         // This may be the last attempt of the handler's policy, so find the outcome now if that is possible.
