@@ -1,7 +1,7 @@
 //! The tables `state_<Service>`, with a row per object and a column per field.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
@@ -28,6 +28,8 @@ pub(crate) struct ObjectType {
     /// The values that a handler sees for fields that are not stored.
     defaults: Fields,
     layout: StateLayout,
+    /// The fields that `migrate` fills if they are missing.
+    derived: BTreeSet<String>,
 }
 
 impl ObjectType {
@@ -41,7 +43,14 @@ impl ObjectType {
         let schema = code.state_schema();
         let described = schema.schema().and_then(|schema| schema["properties"].as_object()).into_iter().flatten();
         fields.extend(described.map(|(name, schema)| (name.clone(), type_of_schema(schema))));
-        Self { service: code.descriptor().name.clone(), fields: fields.into_iter().collect(), defaults, layout }
+        let derived = layout.derived_fields(&defaults);
+        Self {
+            service: code.descriptor().name.clone(),
+            fields: fields.into_iter().collect(),
+            defaults,
+            layout,
+            derived,
+        }
     }
 
     pub(crate) fn table(self: &Arc<Self>, source: &Arc<TableSource>) -> Table {
@@ -84,10 +93,10 @@ impl ObjectType {
         let mut stored = Fields::new();
         let mut has_state = false;
         // Only user code could compute a converted value, so its cell is null.
-        let mut has_defaults = true;
+        let mut unknown: BTreeSet<_> = self.derived.iter().collect();
         fields(scan, view, object, row, |scan, name, value| {
             has_state = true;
-            has_defaults &= !self.layout.may_override_defaults(&name, &self.defaults);
+            unknown.extend(self.layout.doubted_defaults(&self.defaults, &name, &value));
             if name == KEY_COLUMN || scan.uses(&[&name]) {
                 stored.insert(name, value);
             }
@@ -99,7 +108,7 @@ impl ObjectType {
         scan.push(&|index| match index.checked_sub(1).map(|field| &self.fields[field]) {
             None => (&object.key).into(),
             Some((name, kind)) => {
-                let default = self.defaults.get(name).filter(|_| has_defaults);
+                let default = self.defaults.get(name).filter(|_| !unknown.contains(name));
                 stored.get(name).or(default).and_then(|json| cell(json, *kind)).into()
             }
         })
