@@ -56,7 +56,10 @@ pub(crate) struct Flows<P> {
 }
 
 /// At most one attempt per invocation.
-type RunningAttempts = RefCell<HashMap<InvocationId, Rc<AttemptSlot>>>;
+type RunningAttempts = RefCell<AttemptMap<Rc<AttemptSlot>>>;
+
+/// A flow causes over a dozen lookups, so the hasher is a quick one. The attempt slots bound the number of keys.
+type AttemptMap<T> = HashMap<InvocationId, T, foldhash::fast::RandomState>;
 
 /// State shared by the shard and the task of an attempt.
 struct AttemptSlot {

@@ -120,6 +120,16 @@ mod tests {
     }
 
     #[test]
+    fn flow_on_a_key_is_kept_if_it_starts_at_once() {
+        let mut world = World::new();
+        for number in [1, 2] {
+            world.apply(invoked(invoke(number, flow_on("k"))));
+        }
+        assert!(is_decoded(&world, id(1)));
+        assert!(!is_decoded(&world, id(2)));
+    }
+
+    #[test]
     fn large_or_quiet_flow_is_not_kept() {
         let mut world = World::new();
         world.apply(invoked(Invoke { input: vec![0; FLOW_BYTES_MAX].into(), ..invoke(1, plain_flow()) }));

@@ -113,12 +113,12 @@ pub use error::{
     AnyError, CODE_METADATA, CallError, ERROR_METADATA, HandlerError, NoError, OrDomain, OrTerminal, StepError,
     Terminal,
 };
-#[cfg(feature = "sqlx")]
-pub use flow::{IsolationLevel, PostgresStep};
 pub use flow::{
     Awaited, CallFuture, Either, Elapsed, Flow, InvocationHandle, Join, JoinAll, Limit, LogWriter, Operation, Promise,
     Race, SelectAll, Sent, Slept, Step, Timeout,
 };
+#[cfg(feature = "sqlx")]
+pub use flow::{IsolationLevel, PostgresStep};
 pub use index::answer::{Hit, HitCount, HitPage, KeyPage};
 pub use index::query::TypedQuery;
 pub use index::request::IndexRequest;

@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 use super::lease::{AttemptLease, LeaseGuard};
 use super::routes::{AttemptRoute, FlowRoutes};
 use super::worker::{FlowEvent, FlowWorker};
-use super::{Flows, submit_in_background};
+use super::{AttemptMap, Flows, submit_in_background};
 use crate::backlog::ShardBacklog;
 use crate::containment::watchdog::{SAMPLE_INTERVAL, samples_in};
 use crate::env::Env;
@@ -59,7 +59,7 @@ pub(crate) struct WorkerSet {
     workers: Vec<FlowWorker>,
     /// Index of the worker for handlers that are not known to block.
     shared: Option<usize>,
-    placed: HashMap<InvocationId, WorkerAssignment>,
+    placed: AttemptMap<WorkerAssignment>,
     /// Handlers with a step that blocked, and the time of the last warning.
     blocking: HashMap<String, Instant>,
     report_end: mpsc::Sender<(InvocationId, Arc<AttemptLease>)>,
@@ -69,7 +69,14 @@ pub(crate) struct WorkerSet {
 impl Default for WorkerSet {
     fn default() -> Self {
         let (report_end, ended) = mpsc::channel();
-        Self { workers: Vec::new(), shared: None, placed: HashMap::new(), blocking: HashMap::new(), report_end, ended }
+        Self {
+            workers: Vec::new(),
+            shared: None,
+            placed: AttemptMap::default(),
+            blocking: HashMap::new(),
+            report_end,
+            ended,
+        }
     }
 }
 

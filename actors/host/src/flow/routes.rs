@@ -3,12 +3,13 @@
 //! A batch bypasses the shard only as a whole, and only after the shard has passed on all earlier batches. Each attempt
 //! therefore receives its events in log order. In all other cases the shard is awake or has to wake anyway.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use abide_model::id::InvocationId;
 
+use super::AttemptMap;
 use super::lease::AttemptLease;
 use super::worker::{FlowEvent, WorkerSender};
 use crate::event::HostEvent;
@@ -24,7 +25,7 @@ pub(crate) struct FlowRoutes {
 #[derive(Default)]
 struct WorkerTable {
     workers: Vec<WorkerSender>,
-    attempts: HashMap<InvocationId, AttemptRoute>,
+    attempts: AttemptMap<AttemptRoute>,
 }
 
 pub(super) struct AttemptRoute {

@@ -100,13 +100,9 @@ fn accept_with<V: View>(
         named_timer::set(txn, id, &target, invoke.idempotency_key.as_deref())?;
     }
     part::store_later(txn, id, &target, &invoke.parts);
-    let is_free_flow = target.form() == Form::Flow && target.part.is_none() && target.exclusive_object().is_none();
-    if is_free_flow && !is_delayed && first == First::Due && !erasure::is_active(txn, &target) {
-        let input = input_entry(txn, &invoke, &target);
-        let mut row = Box::new(record_with(txn, id, &invoke, target, &input));
-        start::make_due(txn, id, &mut row);
-        txn.insert_flow(id, row, input);
-        return Ok(());
+    let is_flow = target.form() == Form::Flow && target.part.is_none();
+    if is_flow && !is_delayed && first == First::Due && !erasure::is_active(txn, &target) {
+        return accept_flow(txn, id, invoke, target);
     }
     let mut row = record(txn, id, &invoke, target.clone());
     if is_delayed {
@@ -118,16 +114,7 @@ fn accept_with<V: View>(
         start::set_timer(txn, TimerKey::start(due, id));
         return Ok(());
     }
-    let incarnation = row.incarnation;
-    let work = Work {
-        id,
-        target,
-        input: invoke.input,
-        headers: invoke.headers,
-        failures: 0,
-        incarnation,
-        awaited: !invoke.one_way,
-    };
+    let work = first_work(id, invoke, target, &row);
     if first == First::Failed
         && work.target.exclusive_object().is_none()
         && work.target.form() != Form::Edit
@@ -141,6 +128,43 @@ fn accept_with<V: View>(
     // An insert lets the overlay drop the row if the invocation ends before the next checkpoint.
     txn.insert::<Invocations>(&id, &row);
     if work.target.part.is_some() { part::admit(txn, id, &mut row, work) } else { admit(txn, id, &mut row, work) }
+}
+
+/// Queues or starts a flow that is due. Its row is encoded once, and stays decoded for the first attempt.
+fn accept_flow<V: View>(
+    txn: &mut Txn<'_, V>,
+    id: InvocationId,
+    invoke: Invoke,
+    target: Target,
+) -> Result<(), ReadError> {
+    let input = input_entry(txn, &invoke, &target);
+    let exclusive = target.exclusive_object().map(|object| (object, target.clone()));
+    let mut row = Box::new(record_with(txn, id, &invoke, target, &input));
+    if let Some((object, target)) = exclusive {
+        let state = txn.get::<Objects>(&object)?.unwrap_or_default();
+        let is_busy = !state.is_idle();
+        let work = first_work(id, invoke, target, &row);
+        mailbox::push(txn, object, state, &mut row, work);
+        if is_busy {
+            txn.insert::<Invocations>(&id, &row);
+            return Ok(());
+        }
+    }
+    start::make_due(txn, id, &mut row);
+    txn.insert_flow(id, row, input);
+    Ok(())
+}
+
+fn first_work(id: InvocationId, invoke: Invoke, target: Target, row: &InvocationRow) -> Work {
+    Work {
+        id,
+        target,
+        input: invoke.input,
+        headers: invoke.headers,
+        failures: 0,
+        incarnation: row.incarnation,
+        awaited: !invoke.one_way,
+    }
 }
 
 /// Queues or starts an accepted invocation, or holds it for an erasure.

@@ -2,11 +2,10 @@
 
 use abide_model::authorization::ResultOwner;
 use abide_model::command::Invoke;
-use abide_model::id::ObjectId;
 use abide_model::level;
 use abide_model::protocol::caller;
-use abide_model::table::{InvocationRow, ObjectRow, Objects};
-use abide_model::view::{ReadError, View};
+use abide_model::table::{InvocationRow, ObjectRow};
+use abide_model::view::View;
 
 use crate::txn::Txn;
 
@@ -20,17 +19,6 @@ pub(crate) fn attribute(row: &mut ObjectRow, name: &str) {
     if !name.is_empty() {
         row.caller_hash = caller::hash(name);
     }
-}
-
-/// As [`attribute`], for a row that is not loaded.
-pub(crate) fn attribute_stored<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, name: &str) -> Result<(), ReadError> {
-    if !name.is_empty()
-        && let Some(mut row) = txn.get::<Objects>(object)?.filter(|row| row.caller_hash != caller::hash(name))
-    {
-        attribute(&mut row, name);
-        txn.put::<Objects>(object, &row);
-    }
-    Ok(())
 }
 
 /// Records the owner that an append reports. A result stays private, because a replay skips the steps that read the

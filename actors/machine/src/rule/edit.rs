@@ -160,7 +160,7 @@ pub(crate) fn carry_out<V: View>(
     if state::write(txn, object, &edit.changes)? {
         collection::remove_unbound(txn, object)?;
     }
-    state::publish(txn, object, row.state_ttl_ms)?;
+    state::publish(txn, object, row.state_ttl_ms, "")?;
     if is_migration {
         state::keep_expiry(txn, object, expires_at)?;
     }

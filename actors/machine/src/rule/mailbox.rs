@@ -92,13 +92,31 @@ pub(crate) fn enqueue<V: View>(
     row: &mut InvocationRow,
     work: Work,
 ) -> Result<(), ReadError> {
-    let mut state = txn.get::<Objects>(&object)?.unwrap_or_default();
+    let state = txn.get::<Objects>(&object)?.unwrap_or_default();
     let idle = state.is_idle();
     let form = work.target.form();
-    let class = work.target.class();
     if form == Form::Edit && (idle || edit::is_repair(txn, &object, &state)?) {
         return edit::at_once(txn, id, &object, row, &work.input);
     }
+    push(txn, object, state, row, work);
+    if idle && form == Form::Flow {
+        start::start(txn, id, row);
+    } else {
+        txn.put::<Invocations>(&id, row);
+    }
+    Ok(())
+}
+
+/// Gives `work` the last place of its class, and the key if that is free. The caller writes `row`.
+pub(crate) fn push<V: View>(
+    txn: &mut Txn<'_, V>,
+    object: ObjectId,
+    mut state: ObjectRow,
+    row: &mut InvocationRow,
+    work: Work,
+) {
+    let idle = state.is_idle();
+    let class = work.target.class();
     let mut lane = state.lane(class);
     let place = MailboxPosition { class, seq: lane.tail };
     lane.tail += 1;
@@ -107,19 +125,13 @@ pub(crate) fn enqueue<V: View>(
         state.set_holding(class);
     }
     save(txn, &object, &mut state);
-    put(txn, &object, place, id);
+    put(txn, &object, place, work.id);
     row.mailbox_seq = Some(place.seq);
     row.status = Some(Status::Queued(Empty {}));
     // The host receives each turn at once, so that it can run ahead of the log. An edit needs no host.
-    if form != Form::Edit {
+    if work.target.form() != Form::Edit {
         txn.emit(Effect::Enqueued { object, work });
     }
-    if idle && form == Form::Flow {
-        start::start(txn, id, row);
-    } else {
-        txn.put::<Invocations>(&id, row);
-    }
-    Ok(())
 }
 
 /// Removes the invocation at `place` and passes the key on if it held it.

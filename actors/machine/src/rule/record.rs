@@ -30,7 +30,7 @@ pub(crate) fn commit<V: View>(
         }
         caller::attribute(&mut state, caller_name);
         let version = state.version().next(ActivationId(turn.activation));
-        state::set_version_of(txn, object, state, version, ttl_ms);
+        state::set_version(txn, object, state, version, ttl_ms);
     }
     let mut cancels = turn.cancels.iter();
     let mut sent_cancels = 0;

@@ -40,7 +40,7 @@ pub(crate) fn delete<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId) -> Result
     } else {
         collection::remove_unbound_of(txn, object, &mut row);
         let version = StateVersion { version: txn.version_above(row.version().version), writer: 0 };
-        state::set_version_of(txn, object, row, version, 0);
+        state::set_version(txn, object, row, version, 0);
         let mut row = txn.get::<Objects>(object)?.unwrap_or_default();
         row.deleted = true;
         row.caller_hash = 0;

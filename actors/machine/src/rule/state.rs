@@ -25,7 +25,7 @@ use abide_model::table::{
 use abide_model::view::{ReadError, View};
 use bytes::Bytes;
 
-use super::{collection, expiry, state_size};
+use super::{caller, collection, expiry, state_size};
 use crate::txn::Txn;
 
 /// Returns whether a field's name or value exceeds its limit.
@@ -144,29 +144,23 @@ pub(crate) fn clear<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId) -> Result<
 }
 
 /// Gives the object a new version after a change by a flow or an operator, and invalidates copies of the state in
-/// memory.
-pub(crate) fn publish<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, ttl_ms: u64) -> Result<(), ReadError> {
-    let before = txn.get::<Objects>(object)?.unwrap_or_default().version().version;
-    let version = txn.version_above(before);
-    set_version(txn, object, StateVersion { version, writer: 0 }, ttl_ms)?;
+/// memory. An empty `author` keeps the object's last caller.
+pub(crate) fn publish<V: View>(
+    txn: &mut Txn<'_, V>,
+    object: &ObjectId,
+    ttl_ms: u64,
+    author: &str,
+) -> Result<(), ReadError> {
+    let mut row = txn.get::<Objects>(object)?.unwrap_or_default();
+    let version = txn.version_above(row.version().version);
+    caller::attribute(&mut row, author);
+    set_version(txn, object, row, StateVersion { version, writer: 0 }, ttl_ms);
     txn.emit(Effect::StateChanged { object: object.clone() });
     Ok(())
 }
 
 /// Sets the object's version and its TTL. A `ttl_ms` of 0 disables expiry.
 pub(crate) fn set_version<V: View>(
-    txn: &mut Txn<'_, V>,
-    object: &ObjectId,
-    version: StateVersion,
-    ttl_ms: u64,
-) -> Result<(), ReadError> {
-    let row = txn.get::<Objects>(object)?.unwrap_or_default();
-    set_version_of(txn, object, row, version, ttl_ms);
-    Ok(())
-}
-
-/// As [`set_version`], for an object whose row is known.
-pub(crate) fn set_version_of<V: View>(
     txn: &mut Txn<'_, V>,
     object: &ObjectId,
     mut row: ObjectRow,

@@ -49,6 +49,9 @@ pub(crate) struct StateUpgrade {
 impl LoadedStruct<'_> {
     pub(crate) fn upgrade(self, form: WriterForm, level: StateLevel) -> Result<StateUpgrade, StateError> {
         let Self { service, layout, stored, seen } = self;
+        if layout.reads_directly(stored) && stored == seen {
+            return Ok(StateUpgrade { fields: stored.clone(), ..StateUpgrade::default() });
+        }
         let defaults = || layout.load_and_save(service, &Fields::new());
         let view = layout.view(stored, &defaults)?;
         let mut upgrade = StateUpgrade::default();

@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use super::{AppendStep, AppendingAttempt, StepResult, Violation, describe, finish};
 use crate::rule::complete::EndCause;
-use crate::rule::{caller, collection, notify, state};
+use crate::rule::{collection, notify, state};
 use crate::txn::Txn;
 
 pub(super) fn write<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
@@ -111,8 +111,7 @@ pub(super) fn publish<V: View>(txn: &mut Txn<'_, V>, attempt: &AppendingAttempt)
 /// Gives the object a new version.
 pub(super) fn bump<V: View>(txn: &mut Txn<'_, V>, attempt: &AppendingAttempt) -> Result<(), ReadError> {
     let Some(object) = &attempt.object else { return Ok(()) };
-    state::publish(txn, object, attempt.row.state_ttl_ms)?;
-    caller::attribute_stored(txn, object, &attempt.row.caller)
+    state::publish(txn, object, attempt.row.state_ttl_ms, &attempt.row.caller)
 }
 
 fn field(key: &Bytes, sizes: &SizeLimits) -> Option<String> {
