@@ -21,11 +21,12 @@
 
 use abide_host::{Completion, DirectCall, HostEvent, Refusal, Responder};
 use abide_model::command::{Body, Command, Form, Invoke, Target};
+use abide_model::effect::Work;
 use abide_model::hold::CodeSite;
 use abide_model::id::{InvocationId, Millis, PartitionId};
 use abide_model::protocol::caller;
-use abide_model::table::{Completions, InvocationRow, Invocations};
-use abide_model::view::View;
+use abide_model::table::{Completions, InvocationRow, Invocations, Journals};
+use abide_model::view::{ReadError, View};
 use abide_partition::RecentRequest;
 use abide_storage::StateStore;
 use tokio::sync::oneshot;
@@ -197,11 +198,18 @@ fn is_same_caller(
 }
 
 /// Returns whether `active` is another request that may end without running, so that `send` must reach the machine.
-fn needs_standby(active: &InvocationRow, send: &Invoke) -> bool {
+fn needs_standby(view: &impl View, id: InvocationId, active: &InvocationRow, send: &Invoke) -> Result<bool, ReadError> {
     let is_turn = active.target.as_ref().is_some_and(|target| target.form() == Form::Turn);
     let may_be_obstructed = is_turn && send.one_way && !active.one_way && send.idempotency_key.is_some();
-    let may_be_refused = !active.caller.is_empty() && !caller::is_outside(&send.headers);
-    (may_be_obstructed || may_be_refused) && active.standby.as_deref() != Some(send)
+    let may_be_refused =
+        !caller::is_outside(&send.headers) && (!active.caller.is_empty() || has_outside_headers(view, id, active)?);
+    Ok((may_be_obstructed || may_be_refused) && active.standby.as_deref() != Some(send))
+}
+
+/// Only the headers show an outside caller without a token.
+fn has_outside_headers(view: &impl View, id: InvocationId, row: &InvocationRow) -> Result<bool, ReadError> {
+    let Some(input) = view.get::<Journals>(&(id, 0))? else { return Ok(false) };
+    Ok(caller::is_outside(&Work::read(id, row, Some(&input))?.headers))
 }
 
 /// Returns the execution time of `id` in ms, or `None` if no row of the id settles the send. The time of `invoke` stands
@@ -214,7 +222,7 @@ fn known_start(
 ) -> Result<Option<u64>, Fatal> {
     let view = replicas.view(partition);
     let at = match check_read(partition, view.get::<Invocations>(&id))? {
-        Some(row) => (!needs_standby(&row, invoke)).then_some(row.execute_at),
+        Some(row) => (!check_read(partition, needs_standby(view, id, &row, invoke))?).then_some(row.execute_at),
         None => check_read(partition, view.get::<Completions>(&id))?
             .filter(|row| !row.was_obstructed)
             .filter(|row| !row.outcome.as_ref().is_some_and(|outcome| outcome.refused_another_caller(&invoke.headers)))

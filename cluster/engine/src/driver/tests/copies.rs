@@ -4,6 +4,7 @@ mod authorized;
 
 use abide_host::{Completion, DirectCall, Job, Refusal};
 use abide_model::command::{Access, Control, Form, Invoke, Outcome, Target, Verb};
+use abide_model::protocol::{Header, caller};
 use abide_model::table::{Invocations, Table as _};
 use abide_model::view::RawView as _;
 use bytes::Bytes;
@@ -319,8 +320,20 @@ fn send_overtaken_by_its_retry_is_dropped() {
 fn forgotten_send_retried_against_an_active_call_is_accepted_only_as_its_standby() {
     let mut steps = Steps::new();
     let call = Invoke { one_way: false, idempotency_key: Some("k".into()), retention_ms: 3_600_000, ..add(1) };
-    let send = Invoke { one_way: true, request_token: 7, ..call.clone() };
     let _answer = steps.call(&call);
+    assert_accepted_only_as_standby(steps, &Invoke { one_way: true, request_token: 7, ..call });
+}
+
+#[test]
+fn trusted_send_retried_against_an_anonymous_send_is_accepted_only_as_its_standby() {
+    let mut steps = Steps::new();
+    let send = Invoke { one_way: true, idempotency_key: Some("k".into()), retention_ms: 3_600_000, ..add(1) };
+    let headers = vec![Header { key: caller::INGRESS_PATH_HEADER.into(), value: "/".into() }];
+    let _answer = steps.send(&Invoke { headers, ..send.clone() }, None);
+    assert_accepted_only_as_standby(steps, &Invoke { request_token: 7, ..send });
+}
+
+fn assert_accepted_only_as_standby(mut steps: Steps, send: &Invoke) {
     steps.step();
     for (retained, expected) in [(false, Err(Refusal::OutcomeUnknown)), (true, Ok(true)), (false, Ok(true))] {
         let (responder, mut answer) = oneshot::channel();

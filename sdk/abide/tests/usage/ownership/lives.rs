@@ -174,3 +174,12 @@ async fn trusted_shared_flow_from_a_free_key_keeps_the_first_life_that_it_loads(
     assert_refused(world.client_as("bob", &[]).invocation(id).attach::<u64>().await);
     assert_eq!(trusted.invocation(id).attach::<u64>().await.unwrap(), 7);
 }
+
+#[abide::test(bind(Ticket))]
+async fn trusted_call_that_joins_a_refused_request_runs(world: World) {
+    let ada = open_for_ada(&world).await;
+    ada.note("outside".into()).idempotency_key("k").send_after(MINUTE).await.unwrap();
+    assign(&world, "bob").await;
+    let trusted = world.client().object::<Ticket>("1");
+    assert_eq!(trusted.note("trusted".into()).idempotency_key("k").await.unwrap(), 2);
+}
