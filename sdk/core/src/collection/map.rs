@@ -16,7 +16,9 @@ use super::inline::PendingEntries;
 use super::key;
 use super::range::MapRange;
 use super::stored_order::{StoredOrder, encode_bound};
+use crate::json::dropped::count_dropped_values;
 use crate::state::nan;
+use crate::warned::WarnedSubjects;
 
 /// An ordered map that stores each entry in a row of its own, for use as a field of an object or workflow.
 ///
@@ -164,13 +166,36 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
     }
 
     fn replace(&mut self, key: Bytes, value: Option<Bytes>) -> Option<V> {
+        let is_overwrite = value.is_some();
         let mut state = self.handle.lock();
         let Some(old) = state.replace(key.clone(), value) else {
             state.check_miss::<K>(&key);
             return None;
         };
         drop(state);
-        decode_replaced(&old)
+        let replaced: V = decode_replaced(&old)?;
+        if is_overwrite && drops_members(&old, &replaced) {
+            warn_of_dropped_members(std::any::type_name::<V>());
+        }
+        Some(replaced)
+    }
+}
+
+/// Returns whether `stored` has members that its decoded form does not write back.
+fn drops_members(stored: &[u8], decoded: &impl Serialize) -> bool {
+    stored.contains(&b'{')
+        && serde_json::to_string(decoded).is_ok_and(|loaded| {
+            loaded.as_bytes() != stored && count_dropped_values(&String::from_utf8_lossy(stored), &loaded) > 0
+        })
+}
+
+fn warn_of_dropped_members(entry_type: &str) {
+    static WARNED: WarnedSubjects = WarnedSubjects::new();
+    if WARNED.insert([entry_type, ""]) {
+        tracing::warn!(
+            entry_type,
+            "a write drops members of a map's entry that this build does not know or has renamed"
+        );
     }
 }
 
@@ -270,5 +295,19 @@ impl<'de, K: Serialize + DeserializeOwned, V: DeserializeOwned> Visitor<'de> for
             entries.insert(key, Some(Bytes::copy_from_slice(value.get().as_bytes())));
         }
         Ok(entries)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::drops_members;
+
+    #[test]
+    fn entry_with_an_unknown_value_drops_members() {
+        let decoded = serde_json::json!({ "a": 1 });
+        assert!(drops_members(br#"{"a":1,"b":2}"#, &decoded));
+        for stored in [r#"{"a":1}"#, r#"{"a":1,"b":null}"#, "{}"] {
+            assert!(!drops_members(stored.as_bytes(), &decoded), "{stored}");
+        }
     }
 }
