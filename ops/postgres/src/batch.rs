@@ -14,7 +14,7 @@ use crate::refusals::{self, RowBisection};
 
 /// Bytes of a key that the column `id` holds. A B-tree cannot hold the longest keys.
 const ID_PREFIX_BYTES: usize = 64;
-/// Objects of one deletion among which refused ones are searched.
+/// Rows of one deletion among which refused ones are searched.
 const ISOLATED_REMOVALS_MAX: usize = 10_000;
 
 pub(crate) type TypedParameter<'a> = (&'a (dyn ToSql + Sync), Type);
@@ -198,12 +198,53 @@ impl<'a> BatchWriter<'a> {
         Ok(())
     }
 
-    async fn truncate_collections(&self) -> Result<(), Error> {
+    async fn truncate_collections(&mut self) -> Result<(), Error> {
+        let batch = self.batch;
         let mut bounds = EntryKeyColumns::default();
-        for truncated in &self.batch.truncated {
+        for truncated in &batch.truncated {
             bounds.push(&truncated.key, truncated.collection, &truncated.below);
         }
+        if self.mode == BatchMode::Isolate && !bounds.ids.is_empty() {
+            let condition = "EXISTS (SELECT FROM unnest($1, $2, $3) k (id, collection, encoded_key) \
+                             WHERE t.id = k.id AND t.collection = k.collection AND t.encoded_key < k.encoded_key)";
+            return self.delete_accepted_entries(condition, &bounds.parameters()).await;
+        }
         self.delete_entries("<", &bounds).await
+    }
+
+    /// Deletes the entries `t` that satisfy `condition`, and sets the refused ones aside.
+    async fn delete_accepted_entries(
+        &mut self,
+        condition: &str,
+        parameters: &[TypedParameter<'_>],
+    ) -> Result<(), Error> {
+        let entries = self.layout.qualify(&self.layout.entries);
+        let objects = self.layout.qualify(&self.layout.objects);
+        let list = format!(
+            "SELECT ctid::text AS place, id, collection, encoded_key, \
+             (SELECT o.key FROM {objects} o WHERE o.id = t.id) AS key \
+             FROM {entries} t WHERE {condition} LIMIT {ISOLATED_REMOVALS_MAX}"
+        );
+        let found = self.client.query_typed(&list, parameters).await?;
+        let places = found.iter().map(|row| row.try_get("place")).collect::<Result<Vec<String>, _>>()?;
+        let delete = format!("DELETE FROM {entries} WHERE ctid = ANY ($1::tid[])");
+        let mut kept = Vec::new();
+        let mut search = RowBisection::new(self.client, found.len());
+        while let Some(rows) = search.begin().await? {
+            let tried = &places[rows.clone()];
+            let outcome = self.client.execute_typed(&delete, &[(&tried, Type::TEXT_ARRAY)]).await.map(drop);
+            if let Some(cause) = search.end(&rows, outcome).await?
+                && let Some(address) = entry_address(&found[rows.start])?
+            {
+                self.refused.push(RefusedRow { address, cause });
+                kept.extend_from_slice(tried);
+            }
+        }
+        let mut parameters = parameters.to_vec();
+        parameters.push((&kept, Type::TEXT_ARRAY));
+        let delete =
+            format!("DELETE FROM {entries} t WHERE ctid <> ALL (${}::tid[]) AND {condition}", parameters.len());
+        self.client.execute_typed(&delete, &parameters).await.map(drop)
     }
 
     async fn upsert_objects(&mut self, objects: &[ProjectedObject]) -> Result<(), Error> {
@@ -299,8 +340,13 @@ impl<'a> BatchWriter<'a> {
         condition: &str,
         parameters: &[TypedParameter<'_>],
     ) -> Result<(), Error> {
-        let delete = format!("DELETE FROM {} t WHERE {condition}", tables.qualify(&tables.entries));
-        self.client.execute_typed(&delete, parameters).await?;
+        // The retry of an entry does not reach former tables.
+        if self.mode == BatchMode::Isolate && tables.name == self.layout.name {
+            self.delete_accepted_entries(condition, parameters).await?;
+        } else {
+            let delete = format!("DELETE FROM {} t WHERE {condition}", tables.qualify(&tables.entries));
+            self.client.execute_typed(&delete, parameters).await?;
+        }
         let objects = tables.qualify(&tables.objects);
         let mut kept = Vec::new();
         if self.mode == BatchMode::Isolate {
@@ -345,6 +391,15 @@ impl<'a> BatchWriter<'a> {
         );
         self.client.execute_typed(&delete, &keys.parameters()).await.map(drop)
     }
+}
+
+/// Returns `None` if the key is too long for the column `id`, and its object has no row.
+fn entry_address(row: &Row) -> Result<Option<RowAddress>, Error> {
+    let id: Vec<u8> = row.try_get("id")?;
+    let key: Option<String> = if id.len() < ID_PREFIX_BYTES { String::from_utf8(id).ok() } else { row.try_get("key")? };
+    let collection = CollectionId::parse(row.try_get("collection")?);
+    let encoded_key: Vec<u8> = row.try_get("encoded_key")?;
+    Ok(key.map(|key| RowAddress { key, collection, encoded_key: encoded_key.into() }))
 }
 
 /// Returns a unique value that sorts like the key. A pass starts in that order, so its batches touch few index pages.

@@ -112,7 +112,12 @@ async fn refused_rows_are_reported_without_state_and_retried_while_others_contin
     let rules = "CREATE INDEX numbers ON abide.staff_state (((state ->> 'note')::int));
                  CREATE INDEX entries ON abide.staff_state_entries (((value #>> '{}')::int));
                  CREATE TABLE badges (id bytea REFERENCES abide.staff_state INITIALLY DEFERRED);
-                 INSERT INTO badges VALUES ('held')";
+                 INSERT INTO badges VALUES ('held');
+                 CREATE FUNCTION pin() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE check_violation; END';
+                 CREATE TRIGGER pin BEFORE DELETE ON abide.staff_state_entries
+                     FOR EACH ROW WHEN (OLD.id = 'held') EXECUTE FUNCTION pin()";
+    let held_entries = "SELECT count(*) FROM abide.staff_state_entries WHERE id = 'held'";
+    postgres.wait_for(held_entries, &["1"]).await;
     postgres.rows(rules).await;
     tokio::join!(set(&node, "a", "2"), set(&node, "odd", "SECRET"), set(&node, "z", "3"));
     let report = wait_for_status(&node, "failing", "`odd`").await;
@@ -125,11 +130,12 @@ async fn refused_rows_are_reported_without_state_and_retried_while_others_contin
     postgres.wait_for(REFUSED, &["held", "late"]).await;
 
     node.stop();
-    postgres.rows("DROP INDEX abide.numbers, abide.entries; DROP TABLE badges").await;
+    postgres.rows("DROP INDEX abide.numbers, abide.entries; DROP TABLE badges; DROP FUNCTION pin CASCADE").await;
     let node = staff.start();
     assert!(wait_for_status(&node, "current", "").await["last_error"].is_null());
     assert_eq!(postgres.rows(NOTES).await, ["a|2", "late|text"]);
     assert_eq!(postgres.rows("SELECT value FROM abide.staff_notes ORDER BY 1").await, ["2", "text"]);
+    assert_eq!(postgres.rows(held_entries).await, ["0"]);
 
     postgres.rows("CREATE DATABASE postgres_latin ENCODING 'LATIN1' TEMPLATE template0").await;
     wait_for_status(&program(&format!("{}_latin", postgres.url())).start(), "failing", "encoding LATIN1").await;
