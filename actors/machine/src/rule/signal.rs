@@ -109,6 +109,10 @@ fn deliver_with<V: View>(txn: &mut Txn<'_, V>, signal: &Signal, may_refuse: bool
     } else if is_early {
         return Ok(refusal::not_started(format!("invocation {id} has not started, and cannot store a signal yet")));
     } else {
+        // The value may belong to a life that ends before the flow's next append.
+        if let Some(owner) = row.owner.as_mut().filter(|owner| owner.is_trusted) {
+            super::life::bind(txn, id, row.target.as_ref(), owner)?;
+        }
         notify::notify(txn, id, &mut row, Code::SIGNAL, &notification);
     }
     Ok(Answer::Appended)

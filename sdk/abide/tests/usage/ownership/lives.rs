@@ -183,3 +183,18 @@ async fn trusted_call_that_joins_a_refused_request_runs(world: World) {
     let trusted = world.client().object::<Ticket>("1");
     assert_eq!(trusted.note("trusted".into()).idempotency_key("k").await.unwrap(), 2);
 }
+
+#[abide::test(bind(Ticket))]
+async fn trusted_shared_flow_from_a_free_key_keeps_the_life_of_its_first_signal(world: World) {
+    let trusted = world.client();
+    let id = trusted.object::<Ticket>("1").relay().idempotency_key("early").send().await.unwrap().id;
+    world.advance(MINUTE * 5).await;
+    let ada = open_for_ada(&world).await;
+    // The flow does not await this signal yet, so no attempt loads the state.
+    trusted.invocation(id).signal("go", &7).await.unwrap();
+    ada.discard().await.unwrap();
+    ticket(&world, "bob").open().await.unwrap();
+    trusted.invocation(id).signal("value", &0).await.unwrap();
+    assert_refused(world.client_as("bob", &[]).invocation(id).attach::<u64>().await);
+    assert_eq!(trusted.invocation(id).attach::<u64>().await.unwrap(), 7);
+}
