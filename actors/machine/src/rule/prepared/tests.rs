@@ -320,7 +320,7 @@ fn obstacle_that_crosses_the_erasure_of_a_later_key_ends_the_transaction() {
     for first in [Invoke { retention_ms: 0, idempotency_key: None, ..retained.clone() }, retained] {
         let mut pair = PartitionPair::obstructed_after(first);
         pair.erase_from(0, keys()[1]);
-        pair.pass(1);
+        (0..10).for_each(|_| pair.pass(1));
         assert_eq!(pair.count::<ActiveErasures>(), 0);
         pair.deliver();
         assert_eq!((pair.0[0].status(id_on(keys()[0], 1)), pair.count::<Letters>()), ("unknown", 0));
