@@ -27,6 +27,7 @@ mod fields;
 mod folders;
 mod json;
 mod layout;
+mod policies;
 mod quote;
 mod refusals;
 mod sink;

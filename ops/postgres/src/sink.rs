@@ -18,7 +18,7 @@ use crate::error::PostgresError;
 use crate::fields::FieldLookup;
 use crate::layout::ProjectionLayout;
 use crate::view::TypedView;
-use crate::{digest_index, folders, refusals};
+use crate::{digest_index, folders, policies, refusals};
 
 pub(crate) struct PostgresSink {
     pool: Arc<PostgresPool>,
@@ -26,11 +26,18 @@ pub(crate) struct PostgresSink {
     conversion: Option<FieldConversion>,
     /// Every error clears it, because the database may return with an earlier schema.
     is_prepared: AtomicBool,
+    has_reported_policy: AtomicBool,
 }
 
 impl PostgresSink {
     pub(crate) fn new(pool: Arc<PostgresPool>, layout: ProjectionLayout, conversion: Option<FieldConversion>) -> Self {
-        Self { pool, layout, conversion, is_prepared: AtomicBool::new(false) }
+        Self {
+            pool,
+            layout,
+            conversion,
+            is_prepared: AtomicBool::new(false),
+            has_reported_policy: AtomicBool::new(false),
+        }
     }
 
     async fn prepare(&self, origin: &str) -> Result<(), PostgresError> {
@@ -102,6 +109,17 @@ impl PostgresSink {
         let mut writer = BatchWriter::new(transaction.client(), &self.layout, batch, mode);
         let outcome = writer.write().await?;
         let replaced = writer.encoder.replaced;
+        // A conditional policy may still admit the node to every row, so the batch commits.
+        if (!batch.erased.is_empty() || !self.has_reported_policy.load(Ordering::Relaxed))
+            && let Some(table) = policies::filtered_table(transaction.client(), &self.layout, batch).await?
+        {
+            self.has_reported_policy.store(true, Ordering::Relaxed);
+            tracing::warn!(
+                table,
+                "row-level security may keep deleted or erased rows: give the node's role a policy `USING (true)`, \
+                 and reset the projection"
+            );
+        }
         transaction.commit().await?;
         metrics::counter!("abide_projection_replaced_values_total", "service" => self.layout.service.clone())
             .increment(replaced);
