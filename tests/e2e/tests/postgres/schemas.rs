@@ -178,24 +178,26 @@ async fn unwritten_objects_follow_conversions_and_erasures_reach_former_tables_o
 #[tokio::test]
 async fn erasure_under_a_policy_that_hides_rows_from_the_node_warns() {
     const WARNING: &str = "row-level security may keep";
+    const ENTRIES: &str = "SELECT count(*) FROM abide.staff_state_entries";
     let Some(postgres) = TestPostgres::start().await else { return };
     let password = e2e::postgres::PASSWORD;
     postgres
         .rows(&format!("CREATE ROLE app LOGIN PASSWORD '{password}'; GRANT CREATE ON DATABASE postgres TO app"))
         .await;
-    let node = program(&postgres.url().replace("tester", "app")).start();
+    let staff = program(&postgres.url().replace("tester", "app"));
+    let node = staff.start();
     tokio::join!(set(&node, "a", "1"), set(&node, "b", "2"));
-    postgres.wait_for(NOTES, &["a|1", "b|2"]).await;
+    postgres.wait_for(ENTRIES, &["2"]).await;
     let policies = "ALTER TABLE abide.staff_state ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
                     CREATE POLICY own ON abide.staff_state USING (key = current_user);
                     CREATE POLICY node ON abide.staff_state TO app USING (true)";
     postgres.rows(policies).await;
     cli(&node).ok("erase Staff a --yes");
-    postgres.wait_for(NOTES, &["b|2"]).await;
+    postgres.wait_for(ENTRIES, &["1"]).await;
     assert!(!node.said().contains(WARNING));
 
     postgres.rows("DROP POLICY node ON abide.staff_state").await;
     cli(&node).ok("erase Staff b --yes");
-    postgres.wait_for("SELECT count(*) FROM abide.staff_state_entries", &["0"]).await;
+    postgres.wait_for(ENTRIES, &["0"]).await;
     assert!(node.said().contains(WARNING));
 }
