@@ -639,7 +639,12 @@ impl RequestRouter {
     fn final_refusal(&self, interrupted: bool, refusal: Refusal) -> Refusal {
         #[cfg(feature = "testing")]
         let interrupted = self.0.broken_rules.alter_interrupted(interrupted);
-        if interrupted { refusal.after_write() } else { refusal }
+        match refusal {
+            // A denial leaves no trace, so the earlier copy may still arrive after the caller has gained access.
+            Refusal::Invalid(failure) if interrupted && failure.is_not_authorized() => Refusal::OutcomeUnknown,
+            refusal if interrupted => refusal.after_write(),
+            refusal => refusal,
+        }
     }
 
     /// Like [`Self::request`], but gives up once the partition has another leader. A hung or isolated node would never
