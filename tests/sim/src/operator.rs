@@ -163,9 +163,11 @@ impl SimulatedOperator<'_> {
     /// Returns the transactions that report a part whose handler has become a flow. They would wait for a rollback.
     fn outdated_transactions(&self) -> Vec<InvocationId> {
         let model = &self.monitor.lock().history.model;
-        let outdated = model.parts.iter().flat_map(|part| &part.invocations).filter(|(_, invocation)| {
-            invocation.last_failure.as_ref().is_some_and(|failure| failure.message.contains("a flow cannot be a part"))
-        });
+        let outdated = model
+            .parts
+            .iter()
+            .flat_map(|part| &part.invocations)
+            .filter(|(_, invocation)| invocation.last_failure.as_ref().is_some_and(is_outdated_part));
         outdated.map(|(id, _)| *id).collect()
     }
 
@@ -223,4 +225,8 @@ fn any_schedule(name: &str, rng: &mut Rng) -> Schedule {
     schedule.overlap = rng.pick(&[Overlap::Allow, Overlap::Skip, Overlap::CancelOther]);
     schedule.paused = rng.chance(1_000);
     schedule
+}
+
+pub(crate) fn is_outdated_part(failure: &abide_model::protocol::Failure) -> bool {
+    failure.message.contains("a flow cannot be a part")
 }

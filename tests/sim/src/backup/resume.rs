@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use abide::testing::cluster::hooks::{ClusterHooks, HookedState};
 use abide::testing::cluster::{ClusterPlan, SimulatedCluster, now};
-use abide_model::id::PartitionId;
-use abide_model::table::{Prepared, Table as _};
+use abide_engine::engine::Order;
+use abide_model::id::{InvocationId, PartitionId};
+use abide_model::table::{Invocations, Prepared, Table as _};
 use abide_partition::Partition;
 use abide_restore::{FillOrder, fill};
 use abide_storage::{LogBatch, LogStore as _, MemLog, MemState, StateStore as _};
@@ -18,6 +19,8 @@ use crate::app::member::new::Member;
 use crate::app::wallet::Wallet;
 use crate::canary::Canary;
 use crate::counts::EventCounts;
+use crate::model::all;
+use crate::operator::is_outdated_part;
 use crate::rng::Rng;
 use crate::scenario::Scenario;
 use crate::transactions::settled;
@@ -34,6 +37,8 @@ struct RestoredMachine {
     state: MemState,
     /// The result of the last check. `None` requests another.
     verdict: Option<Check>,
+    /// The transactions that wait for an operator, as of that check.
+    outdated: Vec<InvocationId>,
 }
 
 impl RestoredNodeHooks {
@@ -44,13 +49,20 @@ impl RestoredNodeHooks {
 
 impl ClusterHooks for RestoredNodeHooks {
     fn crash(&self, _: usize, log: &mut MemLog, state: &MemState) {
-        *self.lock() = RestoredMachine { log: log.clone(), state: state.clone(), verdict: None };
+        *self.lock() = RestoredMachine { log: log.clone(), state: state.clone(), verdict: None, outdated: Vec::new() };
     }
 
     fn after_pass(&self, _: usize, _: &MemLog, replicas: &[(PartitionId, &Partition<HookedState>)]) {
-        self.lock().verdict.get_or_insert_with(|| {
+        let RestoredMachine { verdict, outdated, .. } = &mut *self.lock();
+        verdict.get_or_insert_with(|| {
             let partitions = replicas.iter().filter(|(id, _)| *id != PartitionId::META);
-            settled::check_tables(&partitions.map(|(_, partition)| partition.view()).collect::<Vec<_>>())
+            let views: Vec<_> = partitions.map(|(_, partition)| partition.view()).collect();
+            for view in &views {
+                for (id, row) in all::<Invocations, _>(*view)? {
+                    outdated.extend(row.last_failure.as_ref().is_some_and(is_outdated_part).then_some(id));
+                }
+            }
+            settled::check_tables(&views)
         });
     }
 }
@@ -79,6 +91,12 @@ pub(super) fn run_busiest_cut(scenario: Scenario, captures: &[Capture], counts: 
         cluster.start(place);
         let deadline = Instant::now() + Duration::from_millis(scenario.calm_ms);
         loop {
+            let outdated = std::mem::take(&mut hooks.lock().outdated);
+            for id in outdated {
+                // The next check finds the transaction again if this order fails.
+                let _ =
+                    cluster.with_engine(place, |engine| async move { engine.control(id, Order::Cancel).await }).await;
+            }
             sleep(POLL_INTERVAL).await;
             let verdict = hooks.lock().verdict.take().unwrap_or_else(|| Err(stopped("the node does not run")));
             if verdict.is_ok() || Instant::now() > deadline {
