@@ -38,6 +38,12 @@ fn all_features_under_faults_keep_all_promises() {
 }
 
 #[test]
+fn denied_retry_with_a_late_first_copy_gets_no_false_refusal() {
+    let report = sim::run_mixed(452, FeatureMix::ALL, None);
+    assert!(report.violation.is_none(), "{report:?}");
+}
+
+#[test]
 fn equal_mixed_seeds_give_equal_runs() {
     let run = || sim::run_mixed(1, FeatureMix::ALL, Some(1)).trace_hash;
     assert_eq!(run(), run());
