@@ -396,7 +396,10 @@ impl<'a> BatchWriter<'a> {
 /// Returns `None` if the key is too long for the column `id`, and its object has no row.
 fn entry_address(row: &Row) -> Result<Option<RowAddress>, Error> {
     let id: Vec<u8> = row.try_get("id")?;
-    let key: Option<String> = if id.len() < ID_PREFIX_BYTES { String::from_utf8(id).ok() } else { row.try_get("key")? };
+    let key: Option<String> =
+        if id.len() < ID_PREFIX_BYTES { String::from_utf8(id.clone()).ok() } else { row.try_get("key")? };
+    // The column `key` cannot hold NUL.
+    let key = key.filter(|key| row_id(key) == id);
     let collection = CollectionId::parse(row.try_get("collection")?);
     let encoded_key: Vec<u8> = row.try_get("encoded_key")?;
     Ok(key.map(|key| RowAddress { key, collection, encoded_key: encoded_key.into() }))

@@ -9,7 +9,7 @@ use crate::layout::ProjectionLayout;
 /// Only a policy without a condition proves that the role sees all rows. Role 0 is `PUBLIC`.
 const FILTERED_TABLE: &str = "SELECT name FROM unnest($1) name WHERE row_security_active(name) AND (\
     SELECT bool_and(polpermissive) AND bool_or(polcmd = '*' AND pg_get_expr(polqual, polrelid) = 'true') \
-    FROM pg_policy WHERE polrelid = to_regclass(name) \
+    FROM pg_policy WHERE polrelid = to_regclass(name) AND polcmd IN ('*', 'r', 'd') \
     AND EXISTS (SELECT FROM unnest(polroles) r WHERE r = 0 OR pg_has_role(r, 'USAGE'))) IS NOT TRUE LIMIT 1";
 
 /// Returns a table that may keep rows which `batch` deletes.

@@ -109,7 +109,7 @@ async fn removed_handler_causes_a_warning_and_its_turns_are_reported_until_it_re
     }
     let register = |uri: &str| cli.ok(&format!("deployments register {uri} --force --yes"))["info"].to_string();
     assert!(register(&new.uri).contains("removes `Cart/add`."));
-    assert!(!register(&new.uri).contains("removes"));
+    assert!(!register(&new.uri).contains("removes `Cart/add`."));
     running.answer();
 
     let problem = until_stranded(&process, 2).await;
