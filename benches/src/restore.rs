@@ -119,14 +119,10 @@ fn verify(data: &Path, partitions: u32, objects: u64) -> anyhow::Result<()> {
     let store = Arc::new(FjallState::open(&data.join("state"), FjallStateSettings::default())?);
     for partition in (0..partitions).map(PartitionId) {
         let mut found = MemoryView::default();
-        Overlay::new(partition.0, Arc::clone(&store)).scan_raw(
-            &Applied::whole().1,
-            &[u8::MAX],
-            &mut |key, value| {
-                found.0.insert(key.into(), value.clone());
-                ControlFlow::Continue(())
-            },
-        )?;
+        Overlay::new(partition.0, store.clone()).scan_raw(&Applied::whole().1, &[u8::MAX], &mut |key, value| {
+            found.0.insert(key.into(), value.clone());
+            ControlFlow::Continue(())
+        })?;
         ensure!(found == tables(partition, partitions, objects)?, "{partition} of {partitions} has the wrong rows");
     }
     Ok(())

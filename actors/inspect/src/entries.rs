@@ -7,7 +7,7 @@ use abide_api::{Collection, CollectionKind};
 use abide_model::collection::{CollectionId, CollectionRow, KEY_END, index_key, row_key};
 use abide_model::id::ObjectId;
 use abide_model::table::{Entries, ObjectRow, Objects, States};
-use abide_model::view::{RawView, ReadError, RowKey, View};
+use abide_model::view::{RawView, ReadError, RowKey, View as _};
 use abide_sdk::__private::inline_entries;
 use bytes::Bytes;
 
@@ -49,8 +49,8 @@ pub fn entry_range(object: &ObjectId, row: &CollectionRow) -> (RowKey, RowKey) {
 ///
 /// # Errors
 /// [`ReadError`] when the view cannot be read.
-pub fn unconverted_entries<V: RawView + ?Sized>(
-    view: &V,
+pub fn unconverted_entries(
+    view: &dyn RawView,
     object: &ObjectId,
     row: &ObjectRow,
     collection: &CollectionRow,

@@ -19,11 +19,11 @@ mod turn;
 
 use abide_model::command::{Body, Command};
 use abide_model::id::PartitionId;
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use crate::txn::Txn;
 
-pub(crate) fn apply<V: View>(txn: &mut Txn<'_, V>, command: Command) -> Result<(), ReadError> {
+pub(crate) fn apply(txn: &mut Txn<'_>, command: Command) -> Result<(), ReadError> {
     let request = command.request;
     match command.body {
         Some(Body::LeaderStart(_)) => leader_start::apply(txn),

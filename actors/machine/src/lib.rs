@@ -46,7 +46,7 @@ use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, Millis, PartitionId};
 use abide_model::quota::Quotas;
 use abide_model::table::AppliedRow;
-use abide_model::view::{ReadError, RowKey, View, Write};
+use abide_model::view::{RawView, ReadError, RowKey, Write};
 use bytes::Bytes;
 
 pub use decoded::DecodedFlow;
@@ -173,7 +173,7 @@ impl Machine {
     ///
     /// # Errors
     /// As [`Machine::apply`].
-    pub fn load_erasures<V: View>(&mut self, view: &V) -> Result<(), ReadError> {
+    pub fn load_erasures(&mut self, view: &dyn RawView) -> Result<(), ReadError> {
         self.erasures.ensure_loaded(view)
     }
 
@@ -201,7 +201,7 @@ impl Machine {
     ///
     /// # Errors
     /// [`ReadError`] when `view` cannot be read. The state is then not trustworthy and the process must stop.
-    pub fn apply<V: View>(&mut self, view: &V, command: Command) -> Result<Transition, ReadError> {
+    pub fn apply(&mut self, view: &dyn RawView, command: Command) -> Result<Transition, ReadError> {
         let mut transition = Transition::default();
         self.apply_into(view, command, &mut transition)?;
         Ok(transition)
@@ -212,9 +212,9 @@ impl Machine {
     /// # Errors
     /// As [`Machine::apply`].
     #[inline]
-    pub fn apply_into<V: View>(
+    pub fn apply_into(
         &mut self,
-        view: &V,
+        view: &dyn RawView,
         command: Command,
         transition: &mut Transition,
     ) -> Result<(), ReadError> {

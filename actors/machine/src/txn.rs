@@ -14,7 +14,7 @@ use abide_model::level;
 use abide_model::limits::{NUMBERS_SKIPPED_MIN, SizeLimits};
 use abide_model::quota::Quotas;
 use abide_model::table::{InvocationRow, Invocations, Journals, Objects, Table};
-use abide_model::view::{ReadError, RowKey, View, WriteOp};
+use abide_model::view::{RawView, ReadError, RowKey, View as _, WriteOp};
 use bytes::Bytes;
 
 use crate::decoded::DecodedFlows;
@@ -32,8 +32,8 @@ pub(crate) type KeyedRows<T> = Vec<(<T as Table>::Key, <T as Table>::Value)>;
 /// A key, and its row before and after.
 pub(crate) type Changed = (RowKey, Option<Bytes>, Option<Bytes>);
 
-pub(crate) struct Txn<'v, V> {
-    view: &'v V,
+pub(crate) struct Txn<'v> {
+    view: &'v dyn RawView,
     partition: PartitionId,
     partitions: u32,
     version: u8,
@@ -66,8 +66,8 @@ pub(crate) struct Txn<'v, V> {
     pub(crate) killed_entries: usize,
 }
 
-impl<'v, V: View> Txn<'v, V> {
-    pub(crate) fn new(view: &'v V, machine: &'v mut Machine, transition: &'v mut Transition) -> Self {
+impl<'v> Txn<'v> {
+    pub(crate) fn new(view: &'v dyn RawView, machine: &'v mut Machine, transition: &'v mut Transition) -> Self {
         transition.writes.clear();
         transition.effects.clear();
         transition.unstored.clear();

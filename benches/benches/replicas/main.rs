@@ -88,7 +88,7 @@ impl StateStore for Counted {
 
 /// The replicas of a partition, with instant writes and message delivery.
 struct Group {
-    replicas: Vec<(Partition<Counted>, Arc<Counted>)>,
+    replicas: Vec<(Partition, Arc<Counted>)>,
     completed: u64,
     sent: u64,
 }
@@ -103,7 +103,7 @@ impl Group {
                 bootstrap_voters: voters.clone(),
                 ..PartitionSettings::single(PartitionId(0), 1)
             };
-            let overlay = Overlay::new(0, Arc::clone(&store));
+            let overlay = Overlay::new(0, store.clone());
             (Partition::open(settings, RecoveredLog::default(), overlay).expect("an empty log can be opened"), store)
         };
         let mut group = Self { replicas: voters.iter().map(open).collect(), completed: 0, sent: 0 };

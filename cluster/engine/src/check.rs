@@ -28,6 +28,7 @@ mod work;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
+use abide_macros::boxed;
 use abide_model::id::PartitionId;
 use abide_model::table::NodeState;
 use abide_sdk::Registry;
@@ -251,6 +252,7 @@ pub fn export_index(engine: &Engine) -> ExportIndex {
 ///
 /// # Errors
 /// [`CheckError`] if the partition has no leader or cannot be read.
+#[boxed]
 pub async fn export_page(engine: &Engine, partition: PartitionId, from: Bytes) -> Result<ExportPage, CheckError> {
     read_page(engine, partition, from, Reader::BlockingThread).await
 }

@@ -102,11 +102,11 @@ pub struct Surroundings {
     pub deployments: Option<DeploymentPublisher>,
 }
 
-pub struct Driver<L, S> {
+pub struct Driver {
     inputs: DriverInputs,
     host: HostQueue,
-    disk: Disk<L>,
-    replicas: Replicas<S>,
+    disk: Disk,
+    replicas: Replicas,
     requests: Requests,
     attempts: Attempts,
     peers: Peers,
@@ -131,12 +131,12 @@ impl Drop for DriverInputs {
     }
 }
 
-impl<L: LogStore, S: StateStore> Driver<L, S> {
+impl Driver {
     /// Opens one driver for each queue of [`Surroundings::events`], with the replicas that `log` and `state` hold. The
     /// founding node starts with a replica of every group.
     pub fn open_all(
-        log: L,
-        state: &Arc<S>,
+        log: Box<dyn LogStore>,
+        state: Arc<dyn StateStore>,
         settings: DriverSettings,
         surroundings: Surroundings,
         registry: &Registry,
@@ -164,7 +164,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
                 peers: Peers::new(&shared, index, frames.clone(), unsaved.clone(), now),
                 due: Due::new(runner, &shared, index, now),
                 gauges: Gauges::new(cluster, metrics, now),
-                replicas: Replicas::new(&shared, index, state, snapshots.clone(), deployments.clone(), now),
+                replicas: Replicas::new(&shared, index, &state, snapshots.clone(), deployments.clone(), now),
                 #[cfg(feature = "testing")]
                 canary: None,
             };
@@ -661,7 +661,7 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
 }
 
 #[cfg(any(test, feature = "testing"))]
-impl<L: LogStore, S: StateStore> Driver<L, S> {
+impl Driver {
     /// Prepares a driver whose caller runs the passes.
     pub(crate) fn lead(&mut self) -> Result<(), Fatal> {
         self.replay()?;
@@ -672,12 +672,12 @@ impl<L: LogStore, S: StateStore> Driver<L, S> {
 }
 
 #[cfg(feature = "testing")]
-impl<L: LogStore, S: StateStore> Driver<L, S> {
+impl Driver {
     pub(crate) fn watch(&mut self, probe: Arc<dyn inspect::Probe>) {
         self.canary = Some(canary::DriverCanary::new(probe));
     }
 
-    pub(crate) fn inspect(&self) -> inspect::Inspector<'_, S> {
+    pub(crate) fn inspect(&self) -> inspect::Inspector<'_> {
         inspect::Inspector::new(&self.replicas)
     }
 

@@ -143,14 +143,14 @@ pub(crate) fn in_place_settings(partitions: u32, retention: Retention, start: u6
 }
 
 /// Opens the driver and the engine of a node without peers.
-pub(crate) fn open_alone<L: LogStore>(
-    log: L,
+pub(crate) fn open_alone(
+    log: impl LogStore,
     state: &Arc<MemState>,
     settings: DriverSettings,
     host: &Host,
     (handle, events): (DriverHandle, Events),
     registry: Registry,
-) -> Result<(Driver<L, MemState>, Engine), Fatal> {
+) -> Result<(Driver, Engine), Fatal> {
     let cluster = Cluster::new(FOUNDER);
     let partitions = settings.partitions;
     let retention = settings.retention;
@@ -164,7 +164,7 @@ pub(crate) fn open_alone<L: LogStore>(
         unsaved: None,
         deployments: None,
     };
-    let driver = Driver::open_all(log, state, settings, surroundings, &registry)?.remove(0);
+    let driver = Driver::open_all(Box::new(log), state.clone(), settings, surroundings, &registry)?.remove(0);
     Ok((driver, Engine::new(registry, handle, host.handle(), partitions, retention, cluster, None)))
 }
 
@@ -232,7 +232,7 @@ impl Headless {
         log: MemLog,
         state: MemState,
         overlay_bytes: usize,
-        prepare: impl FnOnce(&mut Driver<MemLog, MemState>),
+        prepare: impl FnOnce(&mut Driver),
     ) -> Self {
         Self::start_driver(registry, log, state, settings(4, overlay_bytes), prepare)
     }
@@ -242,7 +242,7 @@ impl Headless {
         log: MemLog,
         state: MemState,
         settings: DriverSettings,
-        prepare: impl FnOnce(&mut Driver<MemLog, MemState>),
+        prepare: impl FnOnce(&mut Driver),
     ) -> Self {
         let partitions = settings.partitions;
         let state = Arc::new(state);

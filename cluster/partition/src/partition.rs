@@ -21,8 +21,8 @@ use abide_machine::{DecodedFlow, ErasureIndex, Machine};
 use abide_model::id::{InvocationId, Millis};
 use abide_model::limits::WRITE_BYTES_SOFT_MAX;
 use abide_model::table::{Applied, AppliedRow};
-use abide_model::view::{RawView, View};
-use abide_storage::{Overlay, RecoveredLog, StateStore};
+use abide_model::view::{RawView, View as _};
+use abide_storage::{Overlay, RecoveredLog};
 use raft::RawNode;
 
 use crate::finished::{FinishedFlows, InspectionView};
@@ -43,12 +43,12 @@ pub use changes::object_hash;
 pub use cut::Exported;
 
 /// One replica of a partition. See the crate's documentation for how it is driven.
-pub struct Partition<S> {
+pub struct Partition {
     settings: PartitionSettings,
     raft: RawNode<RaftLog>,
     machine: Machine,
     buffers: apply::ApplyBuffers,
-    overlay: Overlay<S>,
+    overlay: Overlay,
     /// The position of the tables, as the overlay stores it.
     applied: AppliedRow,
     /// The shell's time at the latest input, but at least the log time.
@@ -78,12 +78,12 @@ pub struct Partition<S> {
     changed: Option<Vec<u64>>,
 }
 
-impl<S: StateStore> Partition<S> {
+impl Partition {
     /// Opens the replica. `overlay` must use the log's generation.
     ///
     /// # Errors
     /// Fails without changing anything if the log and the state are inconsistent.
-    pub fn open(settings: PartitionSettings, log: RecoveredLog, overlay: Overlay<S>) -> Result<Self, PartitionError> {
+    pub fn open(settings: PartitionSettings, log: RecoveredLog, overlay: Overlay) -> Result<Self, PartitionError> {
         let partition = settings.partition;
         let applied = overlay
             .get::<Applied>(&())
@@ -189,7 +189,7 @@ impl<S: StateStore> Partition<S> {
     }
 
     #[must_use]
-    pub fn view(&self) -> &Overlay<S> {
+    pub fn view(&self) -> &Overlay {
         &self.overlay
     }
 

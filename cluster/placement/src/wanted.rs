@@ -11,7 +11,7 @@ use abide_model::table::{
     AccessPolicy, AccessTokens, Cluster, ClusterRow, DeploymentRow, Deployments, Holds, NodeRow, Nodes, PlacementRow,
     Placements, Settings, Table,
 };
-use abide_model::view::{ReadError, View};
+use abide_model::view::{RawView, ReadError, View as _};
 
 /// The tables of meta.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,7 +36,7 @@ impl Wanted {
     ///
     /// # Errors
     /// [`ReadError`] when the store fails or a row does not decode; the caller must stop the process.
-    pub fn read(view: &impl View) -> Result<Option<Self>, ReadError> {
+    pub fn read(view: &dyn RawView) -> Result<Option<Self>, ReadError> {
         let Some(cluster) = view.get::<Cluster>(&())? else { return Ok(None) };
         let mut settings = BTreeMap::new();
         for (name, row) in all::<Settings>(view)? {
@@ -60,7 +60,7 @@ impl Wanted {
     }
 }
 
-fn all<T: Table>(view: &impl View) -> Result<BTreeMap<T::Key, T::Value>, ReadError>
+fn all<T: Table>(view: &dyn RawView) -> Result<BTreeMap<T::Key, T::Value>, ReadError>
 where
     T::Key: Ord,
 {

@@ -3,7 +3,7 @@
 use abide_model::id::{NodeId, PartitionId, ReplicaId};
 use abide_model::limits::NUMBERS_SKIPPED_MIN;
 use abide_model::table::{Applied, AppliedRow, Table};
-use abide_model::view::View;
+use abide_model::view::View as _;
 use abide_snapshot::{Manifest, SnapshotError};
 use abide_storage::{HardState, LogPosition, LogReset, LogWrite, Overlay, Owner, StateStore, load_rows};
 
@@ -18,7 +18,7 @@ pub(crate) fn founder() -> u64 {
 }
 
 /// Reads the loaded applied row and checks it against the manifest.
-pub(crate) fn read<S: StateStore>(view: &Overlay<S>, manifest: &Manifest) -> Result<AppliedRow, RestoreError> {
+pub(crate) fn read(view: &Overlay, manifest: &Manifest) -> Result<AppliedRow, RestoreError> {
     let partition = manifest.meta.partition;
     let row = view.get::<Applied>(&()).map_err(error::rows(partition))?.unwrap_or_default();
     check(row, manifest)
@@ -70,7 +70,7 @@ pub(crate) fn alone(row: AppliedRow, position: LogPosition) -> AppliedRow {
     }
 }
 
-pub(crate) fn write<S: StateStore>(store: &S, partition: PartitionId, row: &AppliedRow) -> Result<(), RestoreError> {
+pub(crate) fn write(store: &dyn StateStore, partition: PartitionId, row: &AppliedRow) -> Result<(), RestoreError> {
     let row = (Applied::encode_key(&()).to_vec().into(), Applied::encode_value(row));
     Ok(load_rows(store, partition.0, 0, [row])?)
 }

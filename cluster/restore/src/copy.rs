@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use abide_model::id::{Millis, PartitionId};
 use abide_model::table::Applied;
-use abide_model::view::View;
+use abide_model::view::View as _;
 use abide_partition::{Input, Output, Partition, PartitionError, PartitionSettings};
 use abide_snapshot::{Created, ObjectStore, Repository, SnapshotId, SnapshotKind, SnapshotMeta};
 use abide_storage::{
@@ -102,7 +102,7 @@ fn read_replica(
     identity: &Identity,
     order: &CopyOrder,
 ) -> Result<Option<ReplicaState>, RestoreError> {
-    let mut tables = Overlay::open(partition.0, log.generation, Arc::clone(state));
+    let mut tables = Overlay::open(partition.0, log.generation, state.clone());
     let stored = tables.get::<Applied>(&()).map_err(error::rows(partition))?;
     let stored_index = stored.as_ref().map_or(0, |applied| applied.index);
     let missing = log.last().index.saturating_sub(stored_index);
@@ -142,7 +142,7 @@ fn read_replica(
 /// Applies all entries as a follower without peers. Nothing is written to the folder.
 fn apply_log(
     mut log: RecoveredLog,
-    tables: Overlay<FjallState>,
+    tables: Overlay,
     partitions: u32,
     template: &SnapshotMeta,
     committed: u64,

@@ -19,7 +19,7 @@ use std::ops::ControlFlow;
 
 use abide_model::id::PartitionId;
 use abide_model::table::{Direction, Outbox, SequenceRow, Sequences, Table};
-use abide_model::view::{RawView, ReadError, View};
+use abide_model::view::{RawView, ReadError, View as _};
 
 /// A mismatch of message numbers between two partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,7 +55,7 @@ pub(crate) struct Raise {
 }
 
 impl SequencePairs {
-    pub(crate) fn read(&mut self, partition: PartitionId, view: &impl RawView) -> Result<(), ReadError> {
+    pub(crate) fn read(&mut self, partition: PartitionId, view: &dyn RawView) -> Result<(), ReadError> {
         let mut receivers = BTreeSet::new();
         let (from, to) = Sequences::whole();
         view.scan_bytes::<Sequences>(&from, &to, &mut |(direction, other), SequenceRow { last }| {

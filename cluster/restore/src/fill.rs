@@ -98,11 +98,12 @@ impl Report {
 ///
 /// # Errors
 /// Any error leaves the store unusable.
-pub async fn fill<S: StateStore>(
+pub async fn fill(
     repository: &Repository,
     order: &FillOrder,
-    store: &Arc<S>,
+    store: Arc<dyn StateStore>,
 ) -> Result<Filled, RestoreError> {
+    let store = &store;
     let split = PartitionSplit::of(repository, order)?;
     let cuts = StoredCuts::of(repository, order).await?;
     let newest_cut = cuts.newest;
@@ -173,12 +174,12 @@ pub async fn fill<S: StateStore>(
 }
 
 /// Loads the newest snapshots that belong together.
-async fn load_all<S: StateStore>(
+async fn load_all(
     repository: &Repository,
     order: &FillOrder,
     cuts: StoredCuts,
     split: PartitionSplit,
-    store: &Arc<S>,
+    store: &Arc<dyn StateStore>,
 ) -> Result<Vec<LoadedPartition>, RestoreError> {
     let StoredCuts { whole, mut passed, .. } = cuts;
     let choice = SnapshotFilter { as_of: order.as_of, cut: None, features: order.features };
@@ -203,13 +204,13 @@ async fn load_all<S: StateStore>(
     Ok(with_passed(load_each(repository, order, &partitions, choice, split, store).await?, passed))
 }
 
-async fn load_each<S: StateStore>(
+async fn load_each(
     repository: &Repository,
     order: &FillOrder,
     partitions: &[PartitionId],
     choice: SnapshotFilter,
     split: PartitionSplit,
-    store: &Arc<S>,
+    store: &Arc<dyn StateStore>,
 ) -> Result<Vec<LoadedPartition>, RestoreError> {
     let mut loaded = Vec::new();
     for partition in partitions.iter().copied() {
@@ -232,10 +233,10 @@ fn with_passed(
 }
 
 /// Reconciles the message numbers between partitions.
-fn settle<S: StateStore>(
+fn settle(
     loaded: &[LoadedPartition],
     split: PartitionSplit,
-    store: &Arc<S>,
+    store: &Arc<dyn StateStore>,
 ) -> Result<Vec<Gap>, RestoreError> {
     let mut exchange = SequencePairs::default();
     for partition in loaded.iter().map(|loaded| loaded.id.partition) {
@@ -255,8 +256,8 @@ fn settle<S: StateStore>(
 
 /// Gives a child of `loaded` one replica and returns its log reset. Later cuts exceed `cut`, so they never include
 /// snapshots from before the restore.
-fn found<S: StateStore>(
-    store: &S,
+fn found(
+    store: &dyn StateStore,
     loaded: &LoadedPartition,
     partition: PartitionId,
     cut: u64,

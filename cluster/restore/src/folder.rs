@@ -70,7 +70,7 @@ pub async fn restore(repository: &Repository, order: &RestoreOrder) -> Result<Re
         error => error.into(),
     })?;
     let store = Arc::new(FjallState::open(&order.data.join("state"), FjallStateSettings::default())?);
-    let Filled { log: writes, report, level } = fill(repository, &order_of_rows, &store).await?;
+    let Filled { log: writes, report, level } = fill(repository, &order_of_rows, store.clone()).await?;
     let data = order.data.clone();
     // Sync the tables first: a log without its tables would be refused, while tables without a log belong to no
     // replica.

@@ -46,12 +46,12 @@ pub(crate) struct SnapshotFilter {
 }
 
 /// Loads the rows of the newest snapshot of `partition` into the first generation of its children.
-pub(crate) async fn load<S: StateStore>(
+pub(crate) async fn load(
     repository: &Repository,
     partition: PartitionId,
     choice: SnapshotFilter,
     split: PartitionSplit,
-    store: &Arc<S>,
+    store: &Arc<dyn StateStore>,
     spool_folder: &Path,
 ) -> Result<LoadedPartition, RestoreError> {
     let SnapshotFilter { as_of, cut, features } = choice;
@@ -90,11 +90,11 @@ pub(crate) async fn load<S: StateStore>(
     Err(candidates.exhausted(partition))
 }
 
-async fn load_one<S: StateStore>(
+async fn load_one(
     repository: &Repository,
     manifest: &Manifest,
     split: PartitionSplit,
-    store: &Arc<S>,
+    store: &Arc<dyn StateStore>,
     spool_folder: &Path,
 ) -> Result<LoadedSnapshot, RestoreError> {
     let partition = manifest.meta.partition;

@@ -70,11 +70,11 @@ pub(crate) struct RestoredMeta {
 
 /// Restores the newest sound snapshot of the meta group, if any. With `keeps_id`, the log starts above all saved
 /// indexes, because the store refuses older snapshots.
-pub(crate) async fn carry_over<S: StateStore>(
+pub(crate) async fn carry_over(
     repository: &Repository,
     order: &FillOrder,
     keeps_id: bool,
-    store: &Arc<S>,
+    store: &Arc<dyn StateStore>,
 ) -> Result<RestoredMeta, RestoreError> {
     let mut candidates = Candidates::of(repository, PartitionId::META, order.as_of).await?;
     let start = if keeps_id { start_after_snapshots(repository).await? } else { START };

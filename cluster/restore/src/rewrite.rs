@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use abide_model::id::PartitionId;
 use abide_model::table::Table;
-use abide_model::view::{ReadError, View, Write, WriteOp};
+use abide_model::view::{ReadError, View as _, Write, WriteOp};
 use abide_storage::{Overlay, StateStore, StorageError};
 
 use crate::{RestoreError, error};
@@ -14,10 +14,10 @@ use crate::{RestoreError, error};
 pub(crate) const PAGE_ROWS: usize = 4_096;
 
 /// Stores the writes that `change` returns for each row of a table.
-pub(crate) fn update<S: StateStore, T: Table>(
-    store: &Arc<S>,
+pub(crate) fn update<T: Table>(
+    store: &Arc<dyn StateStore>,
     partition: PartitionId,
-    mut change: impl FnMut(&Overlay<S>, T::Key, T::Value) -> Result<Vec<Write>, ReadError>,
+    mut change: impl FnMut(&Overlay, T::Key, T::Value) -> Result<Vec<Write>, ReadError>,
 ) -> Result<(), RestoreError> {
     let mut view = Overlay::new(partition.0, Arc::clone(store));
     let (first, end) = T::whole();
@@ -46,7 +46,7 @@ pub(crate) fn update<S: StateStore, T: Table>(
 }
 
 /// Moves the writes of `view` to its store.
-pub(crate) fn checkpoint<S: StateStore>(view: &mut Overlay<S>) -> Result<(), StorageError> {
+pub(crate) fn checkpoint(view: &mut Overlay) -> Result<(), StorageError> {
     if let Some(checkpoint) = view.freeze() {
         view.base().write(checkpoint.writes())?;
         view.checkpointed();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::table::{Invocations, Schedules, Table};
-use abide_model::view::{View, Write, WriteOp};
+use abide_model::view::{View as _, Write, WriteOp};
 use abide_storage::{Overlay, StateStore};
 
 use crate::RestoreError;
@@ -14,12 +14,12 @@ use crate::rewrite::update;
 ///
 /// The end of such a run would never arrive, so a schedule that skips overlapping runs would never run again. A run
 /// that is still in an outbox is removed too, and may overlap with the next one.
-pub(crate) fn forget_lost_runs<S: StateStore>(
-    store: &Arc<S>,
+pub(crate) fn forget_lost_runs(
+    store: &Arc<dyn StateStore>,
     partition: PartitionId,
     partitions: u32,
 ) -> Result<(), RestoreError> {
-    update::<S, Schedules>(store, partition, |_, schedule, mut row| {
+    update::<Schedules>(store, partition, |_, schedule, mut row| {
         let mut existing = Vec::new();
         for run in &row.active {
             let Some(id) = InvocationId::from_bytes(run) else { continue };

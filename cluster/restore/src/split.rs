@@ -78,16 +78,16 @@ impl PartitionSplit {
     }
 
     /// Returns a view that has the rows whose owner is the parent itself.
-    pub(crate) fn parent_view<S: StateStore>(self, store: &Arc<S>, parent: PartitionId) -> Overlay<S> {
+    pub(crate) fn parent_view(self, store: &Arc<dyn StateStore>, parent: PartitionId) -> Overlay {
         Overlay::open(parent.0, if self.divides() { SCRATCH_GENERATION } else { 0 }, Arc::clone(store))
     }
 
     /// Writes the rows that stay with `parent`, and corrects its children's counts.
     ///
     /// These writes are out of key order, so they must wait until the children of all parents are loaded.
-    pub(crate) fn complete<S: StateStore>(
+    pub(crate) fn complete(
         self,
-        store: &Arc<S>,
+        store: &Arc<dyn StateStore>,
         parent: PartitionId,
         parent_rows: RowSpool,
     ) -> Result<(), RestoreError> {
@@ -96,11 +96,11 @@ impl PartitionSplit {
     }
 
     /// Removes the rows of the children of `parent`.
-    pub(crate) fn unload(self, store: &impl StateStore, parent: PartitionId) -> Result<(), StorageError> {
+    pub(crate) fn unload(self, store: &dyn StateStore, parent: PartitionId) -> Result<(), StorageError> {
         self.children(parent).try_for_each(|child| drop_rows(store, child.0, 0))
     }
 
-    pub(crate) fn drop_scratch(self, store: &impl StateStore) -> Result<(), StorageError> {
+    pub(crate) fn drop_scratch(self, store: &dyn StateStore) -> Result<(), StorageError> {
         self.parents().try_for_each(|parent| drop_rows(store, parent.0, SCRATCH_GENERATION))
     }
 }

@@ -9,7 +9,7 @@ use abide_model::level::POSTPONED_TURNS;
 use abide_model::table::{
     Claims, Duplicates, Empty, Expiries, Expiry, ExpiryKey, IndexDefinitions, Invocations, Prepared, Table,
 };
-use abide_model::view::{View, Write, WriteOp};
+use abide_model::view::{View as _, Write, WriteOp};
 use abide_storage::StateStore;
 use bytes::Bytes;
 
@@ -33,12 +33,12 @@ pub struct RestoredTurn {
     pub target: String,
 }
 
-pub(crate) fn prepared_turns<S: StateStore>(
-    store: &Arc<S>,
+pub(crate) fn prepared_turns(
+    store: &Arc<dyn StateStore>,
     partition: PartitionId,
 ) -> Result<Vec<RestoredTurn>, RestoreError> {
     let mut turns = Vec::new();
-    update::<S, Prepared>(store, partition, |view, id, _| {
+    update::<Prepared>(store, partition, |view, id, _| {
         let target = view.get::<Invocations>(&id)?.and_then(|row| row.target).unwrap_or_default();
         turns.push(RestoredTurn { id, target: target.to_string() });
         Ok(Vec::new())
@@ -49,16 +49,16 @@ pub(crate) fn prepared_turns<S: StateStore>(
 /// Removes all claims, and makes the partition record the values of its objects again. Returns the unique fields.
 ///
 /// Otherwise a lost release would block its value forever, and a lost claim would hide a duplicate.
-pub(crate) fn reset_claims<S: StateStore>(
-    store: &Arc<S>,
+pub(crate) fn reset_claims(
+    store: &Arc<dyn StateStore>,
     partition: PartitionId,
     log_time: Millis,
     level: u32,
 ) -> Result<Vec<String>, RestoreError> {
-    clear::<S, Claims>(store, partition)?;
-    clear::<S, Duplicates>(store, partition)?;
+    clear::<Claims>(store, partition)?;
+    clear::<Duplicates>(store, partition)?;
     let mut fields = Vec::new();
-    update::<S, IndexDefinitions>(store, partition, |_, id, mut row| {
+    update::<IndexDefinitions>(store, partition, |_, id, mut row| {
         let mut writes = Vec::new();
         let field = row.definition.unique_field().filter(|_| row.phase() != IndexPhase::Dropping);
         let Some(field) = field else { return Ok(writes) };
@@ -75,6 +75,6 @@ pub(crate) fn reset_claims<S: StateStore>(
     Ok(fields)
 }
 
-fn clear<S: StateStore, T: Table>(store: &Arc<S>, partition: PartitionId) -> Result<(), RestoreError> {
-    update::<S, T>(store, partition, |_, key, _| Ok(vec![Write { key: T::encode_key(&key), op: WriteOp::Delete }]))
+fn clear<T: Table>(store: &Arc<dyn StateStore>, partition: PartitionId) -> Result<(), RestoreError> {
+    update::<T>(store, partition, |_, key, _| Ok(vec![Write { key: T::encode_key(&key), op: WriteOp::Delete }]))
 }

@@ -27,13 +27,13 @@ use abide_model::table::{
     RestoredLogs, SequenceRow, Sequences, SettingRow, Settings, Table,
 };
 use abide_model::transaction::PreparedRow;
-use abide_model::view::View;
+use abide_model::view::View as _;
 use abide_partition::{Input, Output, Partition, PartitionSettings};
 use abide_restore::{CopyOrder, Gap, RestoreOrder, copy, open_cluster, restore};
 use abide_snapshot::{MemoryStore, ObjectStore, Repository, SnapshotId, SnapshotKind, SnapshotMeta};
 use abide_storage::{
     DataDir, EntryKind, FjallLog, FjallLogSettings, FjallState, FjallStateSettings, HardState, LogBatch, LogEntry,
-    LogStore, LogWrite, MemLog, MemState, Overlay, StateStore,
+    LogStore, LogWrite, MemLog, MemState, Overlay,
 };
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
@@ -127,8 +127,8 @@ impl Found {
         Self { log, state: Arc::new(state) }
     }
 
-    fn view(&self, id: PartitionId) -> Overlay<FjallState> {
-        Overlay::new(id.0, Arc::clone(&self.state))
+    fn view(&self, id: PartitionId) -> Overlay {
+        Overlay::new(id.0, self.state.clone())
     }
 
     fn sequence(&self, id: PartitionId, direction: Direction, other: PartitionId) -> u64 {
@@ -136,7 +136,7 @@ impl Found {
     }
 
     /// Opens the replica as a node does.
-    fn partition(&mut self, id: PartitionId) -> Partition<FjallState> {
+    fn partition(&mut self, id: PartitionId) -> Partition {
         let recovered = self.log.recover(id.0).unwrap();
         Partition::open(PartitionSettings::single(id, 2), recovered, self.view(id)).unwrap()
     }
@@ -530,7 +530,7 @@ enum ErasureStage {
 }
 
 /// Executes the outputs of a partition, and returns its messages with their receivers.
-fn take_messages<S: StateStore>(partition: &mut Partition<S>) -> Vec<(PartitionId, Body)> {
+fn take_messages(partition: &mut Partition) -> Vec<(PartitionId, Body)> {
     let mut messages = Vec::new();
     while let Some(output) = partition.poll_output().unwrap() {
         match output {
@@ -543,12 +543,12 @@ fn take_messages<S: StateStore>(partition: &mut Partition<S>) -> Vec<(PartitionI
     messages
 }
 
-fn propose<S: StateStore>(partitions: &mut [Partition<S>], to: PartitionId, body: Body) {
+fn propose(partitions: &mut [Partition], to: PartitionId, body: Body) {
     partitions[to.0 as usize].handle(Input::Propose(Command::new(body)), NOW).unwrap();
 }
 
 /// Delivers messages and fires due timers until none is left.
-fn run_until_idle<S: StateStore>(partitions: &mut [Partition<S>]) {
+fn run_until_idle(partitions: &mut [Partition]) {
     for _ in 0..1_000 {
         let messages: Vec<_> = partitions.iter_mut().flat_map(take_messages).collect();
         let has_due_timer = partitions.iter().any(|partition| partition.poll_timeout().is_some_and(|due| due <= NOW));
@@ -565,7 +565,7 @@ fn run_until_idle<S: StateStore>(partitions: &mut [Partition<S>]) {
     panic!("the partitions never become idle");
 }
 
-fn elect<S: StateStore>(partitions: &mut [Partition<S>]) {
+fn elect(partitions: &mut [Partition]) {
     for partition in &mut *partitions {
         partition.handle(Input::Features(codec::features()), NOW).unwrap();
         partition.handle(Input::Campaign, NOW).unwrap();
@@ -573,7 +573,7 @@ fn elect<S: StateStore>(partitions: &mut [Partition<S>]) {
     run_until_idle(partitions);
 }
 
-fn row_count<S: StateStore, T: Table>(partition: &Partition<S>) -> usize {
+fn row_count<T: Table>(partition: &Partition) -> usize {
     let (from, to) = T::whole();
     let mut count = 0;
     let scanned = partition.view().scan_bytes::<T>(&from, &to, &mut |_, _| {
@@ -615,7 +615,7 @@ fn first_turn(key: &str, unique: u128) -> Turn {
 }
 
 /// Returns two partitions at `stage` of an erasure of all their keys.
-fn partitions_at(stage: ErasureStage) -> [Partition<MemState>; 2] {
+fn partitions_at(stage: ErasureStage) -> [Partition; 2] {
     let mut partitions = [P0, P1].map(|id| {
         let tables = Overlay::new(id.0, Arc::new(MemState::new()));
         Partition::open(PartitionSettings::single(id, 2), MemLog::new().recover(id.0).unwrap(), tables).unwrap()
@@ -632,14 +632,14 @@ fn partitions_at(stage: ErasureStage) -> [Partition<MemState>; 2] {
     start_erasure(&mut partitions);
     if stage == ErasureStage::During {
         take_messages(&mut partitions[0]);
-        assert_eq!(partitions.each_ref().map(row_count::<_, ActiveErasures>), [1, 0]);
+        assert_eq!(partitions.each_ref().map(row_count::<ActiveErasures>), [1, 0]);
     } else {
         run_until_idle(&mut partitions);
     }
     partitions
 }
 
-fn start_erasure(partitions: &mut [Partition<MemState>]) {
+fn start_erasure(partitions: &mut [Partition]) {
     let keys = KeySelection::prefix("Customer", "ada");
     let start = Some(Erasure { id: ErasureId::new(NOW, 1).to_bytes(), keys, started_by: Bytes::new() });
     propose(partitions, P0, Body::Erasure(Box::new(ErasureOrder { start, ..ErasureOrder::default() })));
@@ -650,7 +650,7 @@ async fn save_at(repository: &Repository, id: PartitionId, stage: ErasureStage) 
 }
 
 /// Saves the partition `id` together with further `rows`.
-async fn save_partition(repository: &Repository, id: PartitionId, all: &mut [Partition<MemState>], mut rows: Rows) {
+async fn save_partition(repository: &Repository, id: PartitionId, all: &mut [Partition], mut rows: Rows) {
     let exported = all[id.0 as usize].export().unwrap().unwrap();
     let meta = SnapshotMeta {
         kind: SnapshotKind::Partition,
@@ -673,7 +673,7 @@ async fn save_partition(repository: &Repository, id: PartitionId, all: &mut [Par
 async fn restore_undoes_a_later_erasure_and_finishes_a_running_one() {
     use ErasureStage::{After, Before, During};
 
-    let [first, second] = partitions_at(Before).each_ref().map(row_count::<_, Objects>);
+    let [first, second] = partitions_at(Before).each_ref().map(row_count::<Objects>);
     assert!(first > 0 && second > 0, "{first} and {second} keys");
     for (stages, lost_messages, kept) in [
         ([Before, Before], 0, [first, second]),
@@ -691,9 +691,9 @@ async fn restore_undoes_a_later_erasure_and_finishes_a_running_one() {
         let mut found = Found::open(folder.path());
         let mut partitions = [P0, P1].map(|id| found.partition(id));
         elect(&mut partitions);
-        assert_eq!(partitions.each_ref().map(row_count::<_, Objects>), kept, "{stages:?}");
-        assert_eq!(partitions.each_ref().map(row_count::<_, Completions>), kept, "{stages:?}");
-        assert_eq!(partitions.each_ref().map(row_count::<_, ActiveErasures>), [0, 0], "{stages:?}");
+        assert_eq!(partitions.each_ref().map(row_count::<Objects>), kept, "{stages:?}");
+        assert_eq!(partitions.each_ref().map(row_count::<Completions>), kept, "{stages:?}");
+        assert_eq!(partitions.each_ref().map(row_count::<ActiveErasures>), [0, 0], "{stages:?}");
     }
 }
 
@@ -734,7 +734,7 @@ async fn only_mismatched_snapshots_list_prepared_turns_and_record_claims_again()
         elect(&mut partitions);
         // All objects have the same value.
         let kept = usize::from(lost == 0);
-        assert_eq!(partitions.iter().map(row_count::<_, Claims>).sum::<usize>(), ERASED_KEYS as usize + kept);
-        assert_eq!(partitions.iter().map(row_count::<_, Duplicates>).sum::<usize>(), 1 + kept);
+        assert_eq!(partitions.iter().map(row_count::<Claims>).sum::<usize>(), ERASED_KEYS as usize + kept);
+        assert_eq!(partitions.iter().map(row_count::<Duplicates>).sum::<usize>(), 1 + kept);
     }
 }

@@ -37,8 +37,7 @@ pub use tables::TableSnapshot;
 /// Write-back overlay of one partition.
 ///
 /// Reads see all applied writes, even while a checkpoint is in flight.
-#[derive(Debug)]
-pub struct Overlay<S> {
+pub struct Overlay {
     prefix: [u8; 2],
     recent: RecentInvocations,
     active: Layer,
@@ -46,22 +45,22 @@ pub struct Overlay<S> {
     sealed: Option<Arc<Layer>>,
     /// The layer that the running checkpoint writes.
     frozen: Option<Arc<Layer>>,
-    base: Arc<S>,
+    base: Arc<dyn StateStore>,
     gaps: Arc<Mutex<GapTracker>>,
 }
 
-impl<S: StateStore> Overlay<S> {
+impl Overlay {
     /// An empty overlay of `partition` (lower than [`crate::PARTITIONS_MAX`]) above its first generation in `base`.
-    pub fn new(partition: u32, base: Arc<S>) -> Self {
+    pub fn new(partition: u32, base: Arc<dyn StateStore>) -> Self {
         Self::open(partition, 0, base)
     }
 
     /// Like [`Overlay::new`], for any generation below [`crate::GENERATIONS`].
-    pub fn open(partition: u32, generation: u8, base: Arc<S>) -> Self {
+    pub fn open(partition: u32, generation: u8, base: Arc<dyn StateStore>) -> Self {
         Self::with_prefix(prefix(partition, generation), base)
     }
 
-    fn with_prefix(prefix: [u8; 2], base: Arc<S>) -> Self {
+    fn with_prefix(prefix: [u8; 2], base: Arc<dyn StateStore>) -> Self {
         Self {
             prefix,
             recent: RecentInvocations::default(),
@@ -85,7 +84,7 @@ impl<S: StateStore> Overlay<S> {
     }
 
     #[must_use]
-    pub fn base(&self) -> &Arc<S> {
+    pub fn base(&self) -> &Arc<dyn StateStore> {
         &self.base
     }
 
@@ -183,7 +182,7 @@ impl<S: StateStore> Overlay<S> {
     }
 }
 
-impl<S: StateStore> RawView for Overlay<S> {
+impl RawView for Overlay {
     fn get_raw(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
         if let Some(value) = self.recent.get(key) {
             return Ok(Some(value.clone()));

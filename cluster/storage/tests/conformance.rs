@@ -263,7 +263,7 @@ fn value(number: u8) -> Bytes {
     Bytes::from(vec![number; usize::from(number) % 40])
 }
 
-fn scan(store: &impl StateStore, from: &[u8], to: &[u8], limit: usize) -> Vec<(Vec<u8>, Bytes)> {
+fn scan(store: &dyn StateStore, from: &[u8], to: &[u8], limit: usize) -> Vec<(Vec<u8>, Bytes)> {
     let mut rows = Vec::new();
     let visit = &mut |key: &[u8], value: &Bytes| {
         rows.push((key.to_vec(), value.clone()));
@@ -336,12 +336,12 @@ fn overlay_op() -> impl Strategy<Value = OverlayOp> {
 }
 
 /// Runs an overlay of partition 1 against a plain map, while partitions 0 and 2 hold rows that must not be seen.
-fn run_overlay(base: Arc<impl StateStore>, ops: &[OverlayOp]) {
+fn run_overlay(base: Arc<dyn StateStore>, ops: &[OverlayOp]) {
     for partition in [[0, 0], [0, 2]] {
         let foreign = |at| ([&partition[..], &key(at)].concat().into(), Some(value(1)));
         base.write((0..24).map(foreign).collect()).unwrap();
     }
-    let mut overlay = Overlay::new(1, Arc::clone(&base));
+    let mut overlay = Overlay::new(1, base.clone());
     let mut reference: BTreeMap<Box<[u8]>, Bytes> = BTreeMap::new();
     let mut in_flight = None;
     let mut exports = Vec::new();
@@ -399,7 +399,7 @@ fn run_overlay(base: Arc<impl StateStore>, ops: &[OverlayOp]) {
     }
 }
 
-fn check_read(overlay: &impl RawView, reference: &BTreeMap<Box<[u8]>, Bytes>, from: &[u8], to: &[u8], limit: usize) {
+fn check_read(overlay: &dyn RawView, reference: &BTreeMap<Box<[u8]>, Bytes>, from: &[u8], to: &[u8], limit: usize) {
     assert_eq!(overlay.get_raw(from).unwrap().as_ref(), reference.get(from));
     let mut rows = Vec::new();
     let visit = &mut |key: &[u8], value: &Bytes| {

@@ -10,6 +10,7 @@
 #![warn(missing_docs)]
 
 mod awaits;
+mod boxed;
 mod client;
 mod dispatch;
 mod entity;
@@ -191,4 +192,12 @@ pub fn derive_index_value(item: TokenStream) -> TokenStream {
 #[proc_macro_attribute]
 pub fn test(options: TokenStream, item: TokenStream) -> TokenStream {
     test::expand(options.into(), item.into()).unwrap_or_else(syn::Error::into_compile_error).into()
+}
+
+/// Compiles an `async fn` once, in its own crate, at the cost of an allocation per call. Otherwise each crate that
+/// awaits the function compiles it again, with all that it awaits. This is not public API.
+#[doc(hidden)]
+#[proc_macro_attribute]
+pub fn boxed(_: TokenStream, item: TokenStream) -> TokenStream {
+    boxed::expand(syn::parse_macro_input!(item)).into()
 }

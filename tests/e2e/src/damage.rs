@@ -18,7 +18,7 @@ pub fn diverge(data: &Path, partition: u32, service: &str, field: &str, value: &
     let generation = log.recover(partition).unwrap().generation;
     drop(log);
     let store = Arc::new(FjallState::open(&data.join("state"), FjallStateSettings::default()).unwrap());
-    let mut tables = Overlay::open(partition, generation, Arc::clone(&store));
+    let mut tables = Overlay::open(partition, generation, store.clone());
     let mut applied = tables.get::<Applied>(&()).unwrap().expect("the replica is there");
     applied.state_hash ^= 1;
     let mut writes = vec![put::<Applied>(&(), &applied)];

@@ -20,7 +20,7 @@ fn put_logs_ahead(data: &Path, ms: u64) {
     let partitions = DataDir::peek_identity(data).unwrap().unwrap().partitions;
     let state = Arc::new(FjallState::open(&data.join("state"), FjallStateSettings::default()).unwrap());
     for partition in (0..partitions).map(PartitionId).chain([PartitionId::META]) {
-        let mut row = Overlay::new(partition.0, Arc::clone(&state)).get::<Applied>(&()).unwrap().unwrap();
+        let mut row = Overlay::new(partition.0, state.clone()).get::<Applied>(&()).unwrap().unwrap();
         row.log_time += ms;
         let row = (Applied::encode_key(&()).to_vec().into(), Applied::encode_value(&row));
         load_rows(&*state, partition.0, 0, [row]).unwrap();

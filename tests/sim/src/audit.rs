@@ -1,6 +1,7 @@
 //! The checks of the history after all work has ended.
 
 use abide_model::id::PartitionId;
+use abide_model::view::RawView;
 
 use crate::app::bank::OPENING_BALANCE;
 use crate::history::CommitHistory;
@@ -18,7 +19,7 @@ pub(crate) fn audit(scenario: Scenario, history: &mut CommitHistory, wallets: &W
         model::compare(replica.view(), &history.model.parts[id.0 as usize])?;
         replicas.push(replica);
     }
-    let views: Vec<_> = replicas.iter().map(|replica| replica.view()).collect();
+    let views: Vec<_> = replicas.iter().map(|replica| replica.view() as &dyn RawView).collect();
     scenario.transactions.map_or(Ok(()), |load| load.audit(wallets, &views))
 }
 

@@ -89,7 +89,7 @@ impl CommitHistory {
     }
 
     /// Applies the log up to `index` to empty tables, and checks the resulting hash.
-    pub(crate) fn replay(&mut self, id: PartitionId, index: u64) -> Check<Partition<MemState>> {
+    pub(crate) fn replay(&mut self, id: PartitionId, index: u64) -> Check<Partition> {
         let entries: Vec<_> = self.entries(id).iter().take_while(|entry| entry.index <= index).cloned().collect();
         let hard_state = HardState { term: entries.last().map_or(0, |entry| entry.term), vote: FOUNDER, commit: index };
         let log = RecoveredLog { start: LogPosition::default(), hard_state, entries, ..RecoveredLog::default() };

@@ -7,7 +7,6 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use abide::Limit;
-use abide::testing::cluster::hooks::HookedState;
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::table::Invocations;
@@ -87,7 +86,7 @@ pub(crate) fn observe(effect: &Effect) {
 
 /// Reads the attempts that a pass has started from its own replicas, because the model may be ahead of a deposed
 /// leader.
-pub(crate) fn after_pass(place: usize, partition_count: u32, replicas: &[(PartitionId, &Partition<HookedState>)]) {
+pub(crate) fn after_pass(place: usize, partition_count: u32, replicas: &[(PartitionId, &Partition)]) {
     HOLDERS.with_borrow_mut(|tracker| {
         for id in tracker.started.drain(..) {
             let own = PartitionId::of(id.partition_key, partition_count);

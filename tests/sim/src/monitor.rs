@@ -7,7 +7,7 @@ mod wire;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use abide::testing::cluster::hooks::{ClusterHooks, FrameContents, HookedState, KnownHolds};
+use abide::testing::cluster::hooks::{ClusterHooks, FrameContents, KnownHolds};
 use abide_engine::driver::Fatal;
 use abide_model::effect::Effect;
 use abide_model::id::{Millis, NodeId, PartitionId};
@@ -156,7 +156,7 @@ impl ClusterHooks for Monitor {
         }
     }
 
-    fn after_pass(&self, place: usize, log: &MemLog, replicas: &[(PartitionId, &Partition<HookedState>)]) {
+    fn after_pass(&self, place: usize, log: &MemLog, replicas: &[(PartitionId, &Partition)]) {
         self.check(|seen| {
             seen.observe_replicas(place, log, replicas)?;
             if seen.scenario.is_mixed {

@@ -16,7 +16,7 @@ pub(crate) mod settled;
 use std::time::Duration;
 
 use abide::testing::cluster::SimulatedCluster;
-use abide_model::view::View;
+use abide_model::view::RawView;
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
@@ -96,7 +96,7 @@ impl TransactionLoad {
     }
 
     /// Checks the clients' history against the final tables of all partitions.
-    pub(crate) fn audit<V: View>(self, history: &WalletHistory, views: &[&V]) -> Check {
+    pub(crate) fn audit(self, history: &WalletHistory, views: &[&dyn RawView]) -> Check {
         let ledgers = settled::ledgers(views)?;
         serial::check_atomicity(&history.operations, &ledgers)?;
         if !self.checks_only_serializability {

@@ -20,7 +20,7 @@ use abide_model::level;
 use abide_model::protocol::{Code, Failure, Output, OutputResult, PlainCommand, RawMessage};
 use abide_model::table::{Empty, InvocationRow, Journals, Status};
 use abide_model::trace::SpanOutcome;
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 use prost::Message as _;
 
 use crate::decoded::{DecodedFlow, StepEntry};
@@ -62,7 +62,7 @@ impl Violation {
 
 type StepResult = Result<Result<AppendStep, Violation>, ReadError>;
 
-pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, append: Append) -> Result<(), ReadError> {
+pub(super) fn apply(txn: &mut Txn<'_>, append: Append) -> Result<(), ReadError> {
     let Some(id) = InvocationId::from_bytes(&append.id) else { return Ok(()) };
     let Some(flow) = txn.flow_before(id)? else { return Ok(()) };
     let DecodedFlow { row, last_step, .. } = *flow;
@@ -144,7 +144,7 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, append: Append) -> Result<(),
     Ok(())
 }
 
-fn pause<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, failure: Failure) -> Result<(), ReadError> {
+fn pause(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, failure: Failure) -> Result<(), ReadError> {
     state::publish(txn, attempt)?;
     trace::end_attempt(txn, attempt.id, &mut attempt.row, SpanOutcome::Failure(failure.code));
     attempt.row.last_failure = Some(failure);
@@ -153,7 +153,7 @@ fn pause<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, failure:
     Ok(())
 }
 
-fn step<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, message: FlowMessage) -> StepResult {
+fn step(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, message: FlowMessage) -> StepResult {
     let raw = RawMessage { code: Code::from_stored(message.code), payload: message.payload };
     match raw.code {
         // A flow must be able to end or suspend even if its journal is full.
@@ -229,7 +229,7 @@ fn step<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, message: 
 }
 
 /// Applies a message that is not part of the service protocol.
-fn native<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
+fn native(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
     // A step that streams or takes a permit and then fails has made no progress.
     if raw.code.is_command() {
         attempt.row.failures = 0;
@@ -246,13 +246,13 @@ fn native<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, raw: Ra
 }
 
 impl AppendingAttempt {
-    fn append<V: View>(&mut self, txn: &mut Txn<'_, V>, message: RawMessage) -> u32 {
+    fn append(&mut self, txn: &mut Txn<'_>, message: RawMessage) -> u32 {
         notify::append(txn, self.id, &mut self.row, message)
     }
 }
 
 /// Ends the invocation with its last Output. `removed` counts only if that is a success.
-fn end<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, removed: Removal) -> Result<(), ReadError> {
+fn end(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, removed: Removal) -> Result<(), ReadError> {
     let outcome = match last_output(txn, attempt)?.and_then(|output| output.result) {
         Some(OutputResult::Value(value)) => Outcome::success(value.content),
         Some(OutputResult::Failure(failure)) => Outcome::failure(failure),
@@ -278,7 +278,7 @@ fn end<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, removed: R
     finish(txn, attempt, outcome, EndCause::Flow)
 }
 
-fn last_output<V: View>(txn: &Txn<'_, V>, attempt: &mut AppendingAttempt) -> Result<Option<Output>, ReadError> {
+fn last_output(txn: &Txn<'_>, attempt: &mut AppendingAttempt) -> Result<Option<Output>, ReadError> {
     if let Some(output) = attempt.output.take() {
         return Ok(Some(output));
     }
@@ -292,8 +292,8 @@ fn last_output<V: View>(txn: &Txn<'_, V>, attempt: &mut AppendingAttempt) -> Res
     Ok(None)
 }
 
-fn finish<V: View>(
-    txn: &mut Txn<'_, V>,
+fn finish(
+    txn: &mut Txn<'_>,
     attempt: &mut AppendingAttempt,
     outcome: Outcome,
     cause: EndCause,

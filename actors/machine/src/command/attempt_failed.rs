@@ -26,7 +26,7 @@ use abide_model::protocol::Failure;
 use abide_model::table::{Empty, InvocationRow, Invocations, Objects, Status, TimerKey};
 use abide_model::trace::SpanOutcome;
 use abide_model::transaction::Obstacle;
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use crate::rule::accept::{self, First};
 use crate::rule::complete::{EndCause, Record};
@@ -34,7 +34,7 @@ use crate::rule::control::kept;
 use crate::rule::{complete, erasure, mailbox, part, permit, postpone, retries, start, trace};
 use crate::txn::Txn;
 
-pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, failed: AttemptFailed) -> Result<(), ReadError> {
+pub(super) fn apply(txn: &mut Txn<'_>, request: u64, failed: AttemptFailed) -> Result<(), ReadError> {
     let Some(id) = InvocationId::from_bytes(&failed.id) else {
         let failure = Failure::new(u32::from(INVALID_REQUEST.0), "the invocation id is malformed");
         txn.emit(Effect::Answered { request, answer: Answer::Refused(failure) });
@@ -111,8 +111,8 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, failed: Attempt
 }
 
 /// Records the end of the attempt, and the retries of its steps. The caller writes the row.
-fn record<V: View>(
-    txn: &mut Txn<'_, V>,
+fn record(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     row: &mut InvocationRow,
     failed: &AttemptFailed,
@@ -136,8 +136,8 @@ fn record<V: View>(
 }
 
 /// Returns whether the failed attempt is the current one.
-fn is_current<V: View>(
-    txn: &Txn<'_, V>,
+fn is_current(
+    txn: &Txn<'_>,
     row: &InvocationRow,
     failed: &AttemptFailed,
     accepted_here: bool,
@@ -166,8 +166,8 @@ fn is_current<V: View>(
 
 /// Offers a failed turn to the host again if an invocation of higher priority overtook it. The host would otherwise
 /// never rerun it.
-fn offer_overtaken<V: View>(
-    txn: &mut Txn<'_, V>,
+fn offer_overtaken(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     row: &InvocationRow,
     failed: &AttemptFailed,

@@ -3,12 +3,12 @@
 use abide_model::command::Control;
 use abide_model::effect::{Answer, Effect};
 use abide_model::level;
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use crate::rule;
 use crate::txn::Txn;
 
-pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, control: &Control) -> Result<(), ReadError> {
+pub(super) fn apply(txn: &mut Txn<'_>, request: u64, control: &Control) -> Result<(), ReadError> {
     if let Some(permit) = control.release.as_ref().filter(|_| txn.has_level(level::PERMIT_RECOVERY)) {
         // The holder keeps its claim, whose later release then has no effect.
         rule::limit::release(txn, &permit.limit, &permit.claimant, rule::limit::PermitUse::Used)?;

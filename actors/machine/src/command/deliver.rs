@@ -9,12 +9,12 @@
 use abide_model::command::Deliver;
 use abide_model::effect::Effect;
 use abide_model::table::{Direction, SequenceRow, Sequences};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use crate::rule::{erasure, route};
 use crate::txn::Txn;
 
-pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, delivery: Deliver) -> Result<(), ReadError> {
+pub(super) fn apply(txn: &mut Txn<'_>, delivery: Deliver) -> Result<(), ReadError> {
     let from = delivery.from_partition();
     let key = (Direction::Taken, from);
     let before = txn.get::<Sequences>(&key)?.unwrap_or_default().last;

@@ -2,12 +2,12 @@
 
 use abide_model::effect::Effect;
 use abide_model::feed::FeedOrder;
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use crate::rule;
 use crate::txn::Txn;
 
-pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, order: FeedOrder) -> Result<(), ReadError> {
+pub(super) fn apply(txn: &mut Txn<'_>, request: u64, order: FeedOrder) -> Result<(), ReadError> {
     let answer = rule::feed::carry_out(txn, order)?;
     txn.emit(Effect::Answered { request, answer });
     Ok(())

@@ -7,13 +7,13 @@ use abide_model::limits::TIMERS_PER_COMMAND_MAX;
 use abide_model::protocol::Code;
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{Completions, Invocations, Status, Table, TimerKey, TimerKind, Timers};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use crate::rule::sleeps::slept;
 use crate::rule::{accept, erasure, expiry, notify, part, postpone, retries, schedule, start, takeover, trace};
 use crate::txn::Txn;
 
-pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
+pub(super) fn apply(txn: &mut Txn<'_>) -> Result<(), ReadError> {
     takeover::proceed(txn)?;
     let (from, to) = txn.floors.due::<Timers>(txn.now());
     let due = txn.scan_before::<Timers>(&from, &to, TIMERS_PER_COMMAND_MAX)?;
@@ -40,14 +40,14 @@ fn earliest(a: Option<Millis>, b: Option<Millis>) -> Option<Millis> {
     a.into_iter().chain(b).min()
 }
 
-fn next_after<V: View>(txn: &Txn<'_, V>) -> Result<Option<Millis>, ReadError> {
+fn next_after(txn: &Txn<'_>) -> Result<Option<Millis>, ReadError> {
     let mut from = KeyWriter::new(Timers::TAG);
     from.u64(txn.now().0.saturating_add(1));
     let (_, to) = Timers::whole();
     Ok(txn.scan_before::<Timers>(&from.finish(), &to, 1)?.first().map(|(key, _)| key.due))
 }
 
-fn fire<V: View>(txn: &mut Txn<'_, V>, timer: TimerKey) -> Result<(), ReadError> {
+fn fire(txn: &mut Txn<'_>, timer: TimerKey) -> Result<(), ReadError> {
     let id = timer.invocation;
     if timer.kind == TimerKind::Schedule {
         return schedule::due(txn, ScheduleId::from_invocation(id), timer.due);

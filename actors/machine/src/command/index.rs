@@ -2,12 +2,11 @@
 
 use abide_model::effect::Effect;
 use abide_model::index::IndexOrder;
-use abide_model::view::View;
 
 use crate::rule;
 use crate::txn::Txn;
 
-pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, order: IndexOrder) {
+pub(super) fn apply(txn: &mut Txn<'_>, request: u64, order: IndexOrder) {
     let answer = rule::index::carry_out(txn, order);
     txn.emit(Effect::Answered { request, answer });
 }

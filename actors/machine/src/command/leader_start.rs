@@ -4,7 +4,7 @@
 use abide_model::effect::Effect;
 use abide_model::id::PartitionId;
 use abide_model::table::{Direction, Expiries, Outbox, Sequences, Table, Timers};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 use prost::Message as _;
 
 use crate::rule::{takeover, waiters};
@@ -15,7 +15,7 @@ const SHIPPED_MESSAGES_MAX: usize = 256;
 /// Bytes of messages after which the command reads only the first one for each target.
 const SHIPPED_BYTES_SOFT_MAX: usize = 8 << 20;
 
-pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
+pub(super) fn apply(txn: &mut Txn<'_>) -> Result<(), ReadError> {
     takeover::begin(txn)?;
     waiters::wake_all(txn)?;
     ship_outbox(txn)?;
@@ -31,7 +31,7 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
 }
 
 /// Ships the start of the outbox, and reports the range of the remaining messages for each target.
-fn ship_outbox<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
+fn ship_outbox(txn: &mut Txn<'_>) -> Result<(), ReadError> {
     let (mut from, end) = Outbox::whole();
     let mut messages = 0;
     let mut bytes = 0;

@@ -27,12 +27,12 @@ use abide_model::command::{MetaAction, MetaOrder};
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::table::{Cluster, NodeRow, NodeState, Nodes, Placements, Table};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use crate::rule::refusal;
 use crate::txn::{KeyedRows, Txn};
 
-pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, order: MetaOrder) -> Result<(), ReadError> {
+pub(super) fn apply(txn: &mut Txn<'_>, request: u64, order: MetaOrder) -> Result<(), ReadError> {
     let action = order.action.ok_or_else(newer)?;
     let answer = if txn.partition() == PartitionId::META {
         carry_out(txn, action)?
@@ -44,13 +44,13 @@ pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, order: MetaOrde
 }
 
 /// Refuses a command that is not a cluster order.
-pub(super) fn refuse_other<V: View>(txn: &mut Txn<'_, V>, request: u64) {
+pub(super) fn refuse_other(txn: &mut Txn<'_>, request: u64) {
     if request != 0 {
         txn.emit(Effect::Answered { request, answer: refusal::invalid("`meta` takes orders about the cluster only") });
     }
 }
 
-fn carry_out<V: View>(txn: &mut Txn<'_, V>, action: MetaAction) -> Result<Answer, ReadError> {
+fn carry_out(txn: &mut Txn<'_>, action: MetaAction) -> Result<Answer, ReadError> {
     match (txn.get::<Cluster>(&())?, action) {
         (known, MetaAction::Found(order)) => found::carry_out(txn, known, order),
         (None, _) => Ok(refusal::conflict("the cluster is not founded yet: wait for its first node")),
@@ -74,19 +74,19 @@ fn newer() -> ReadError {
 }
 
 /// All nodes as they were before this command.
-fn nodes<V: View>(txn: &Txn<'_, V>) -> Result<KeyedRows<Nodes>, ReadError> {
+fn nodes(txn: &Txn<'_>) -> Result<KeyedRows<Nodes>, ReadError> {
     let (from, to) = Nodes::whole();
     txn.scan_before::<Nodes>(&from, &to, usize::MAX)
 }
 
 /// All placements as they were before this command.
-fn placements<V: View>(txn: &Txn<'_, V>) -> Result<KeyedRows<Placements>, ReadError> {
+fn placements(txn: &Txn<'_>) -> Result<KeyedRows<Placements>, ReadError> {
     let (from, to) = Placements::whole();
     txn.scan_before::<Placements>(&from, &to, usize::MAX)
 }
 
 /// Returns the row of a node that belongs to the cluster.
-fn member<V: View>(txn: &Txn<'_, V>, node: NodeId) -> Result<Result<NodeRow, Answer>, ReadError> {
+fn member(txn: &Txn<'_>, node: NodeId) -> Result<Result<NodeRow, Answer>, ReadError> {
     Ok(match txn.get::<Nodes>(&node)? {
         Some(row) if row.state() == NodeState::Removed => Err(gone(node)),
         Some(row) => Ok(row),

@@ -3,11 +3,11 @@
 use abide_model::command::OutboxAck;
 use abide_model::id::PartitionId;
 use abide_model::table::{Direction, Outbox, Sequences, Table};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use crate::txn::Txn;
 
-pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, ack: OutboxAck) -> Result<(), ReadError> {
+pub(super) fn apply(txn: &mut Txn<'_>, ack: OutboxAck) -> Result<(), ReadError> {
     let to = PartitionId(ack.by);
     let Some(sent) = txn.get::<Sequences>(&(Direction::Sent, to))? else { return Ok(()) };
     // The floor must not pass unassigned numbers.

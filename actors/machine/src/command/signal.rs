@@ -2,12 +2,12 @@
 
 use abide_model::command::Signal;
 use abide_model::effect::Effect;
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use crate::rule;
 use crate::txn::Txn;
 
-pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, signal: Signal) -> Result<(), ReadError> {
+pub(super) fn apply(txn: &mut Txn<'_>, request: u64, signal: Signal) -> Result<(), ReadError> {
     let answer = rule::signal::deliver(txn, &signal)?;
     txn.emit(Effect::Answered { request, answer });
     Ok(())

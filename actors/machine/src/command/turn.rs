@@ -24,7 +24,7 @@ use abide_model::limits;
 use abide_model::protocol::Failure;
 use abide_model::table::{Invocations, ObjectRow, Objects, Status};
 use abide_model::transaction::Obstacle;
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use crate::rule::accept::{self, First};
@@ -35,7 +35,7 @@ use crate::rule::{
 };
 use crate::txn::Txn;
 
-pub(super) fn apply<V: View>(txn: &mut Txn<'_, V>, request: u64, mut turn: Turn) -> Result<(), ReadError> {
+pub(super) fn apply(txn: &mut Txn<'_>, request: u64, mut turn: Turn) -> Result<(), ReadError> {
     let Some(id) = InvocationId::from_bytes(&turn.id) else {
         return malformed(txn, request, "the invocation id is malformed");
     };
@@ -56,8 +56,8 @@ fn excess(turn: &Turn, sizes: &limits::SizeLimits) -> Option<Failure> {
 }
 
 /// Returns the failure of a turn that grows the state of its object past the limit.
-fn state_excess<V: View>(
-    txn: &Txn<'_, V>,
+fn state_excess(
+    txn: &Txn<'_>,
     object: Option<(&ObjectId, &ObjectRow)>,
     turn: &Turn,
 ) -> Result<Option<Failure>, ReadError> {
@@ -70,13 +70,7 @@ fn state_excess<V: View>(
     state_size::excess(txn, object, row, &turn.changes, false)
 }
 
-fn direct<V: View>(
-    txn: &mut Txn<'_, V>,
-    request: u64,
-    id: InvocationId,
-    invoke: Invoke,
-    turn: Turn,
-) -> Result<(), ReadError> {
+fn direct(txn: &mut Txn<'_>, request: u64, id: InvocationId, invoke: Invoke, turn: Turn) -> Result<(), ReadError> {
     let object = invoke.target.as_ref().and_then(Target::exclusive_object);
     let valid =
         accept::validate(&invoke, txn.sizes()).and_then(|(accepted, target)| match excess(&turn, txn.sizes()) {
@@ -131,13 +125,13 @@ fn direct<V: View>(
 /// Returns whether a shared turn read a state that has changed since. Its stored result could hold erased data.
 ///
 /// A shared turn names its state only from [`level::ERASURE`] on.
-fn is_outdated_read<V: View>(txn: &Txn<'_, V>, target: &Target, turn: &Turn) -> Result<bool, ReadError> {
+fn is_outdated_read(txn: &Txn<'_>, target: &Target, turn: &Turn) -> Result<bool, ReadError> {
     let Some(base) = turn.base.filter(|_| target.access() == Access::Shared) else { return Ok(false) };
     let Some(object) = target.object() else { return Ok(false) };
     Ok(txn.get::<Objects>(&object)?.unwrap_or_default().version() != base)
 }
 
-fn from_mailbox<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, turn: Turn) -> Result<(), ReadError> {
+fn from_mailbox(txn: &mut Txn<'_>, id: InvocationId, turn: Turn) -> Result<(), ReadError> {
     let Some(row) = txn.get::<Invocations>(&id)? else {
         // The turn was cancelled or killed, and the host has received an `Abort`. If the turn changed state, all later
         // records of its activation fail the version check, because no other writer can produce that version.
@@ -191,13 +185,13 @@ fn from_mailbox<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, turn: Turn) -> 
 }
 
 /// Makes the host drop the activation, because its state includes the changes of this turn.
-fn reject<V: View>(txn: &mut Txn<'_, V>, object: Option<ObjectId>, turn: &Turn) {
+fn reject(txn: &mut Txn<'_>, object: Option<ObjectId>, turn: &Turn) {
     if let Some(object) = object {
         txn.emit(Effect::TurnRejected { object, activation: ActivationId(turn.activation) });
     }
 }
 
-fn malformed<V: View>(txn: &mut Txn<'_, V>, request: u64, what: &str) -> Result<(), ReadError> {
+fn malformed(txn: &mut Txn<'_>, request: u64, what: &str) -> Result<(), ReadError> {
     txn.emit(Effect::Answered { request, answer: Answer::Refused(Failure::new(u32::from(INVALID_REQUEST.0), what)) });
     Ok(())
 }

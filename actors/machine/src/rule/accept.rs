@@ -29,7 +29,7 @@ use abide_model::quota::journal_entry_bytes;
 use abide_model::restart::RestartOrigin;
 use abide_model::table::{Completions, InvocationRow, Invocations, JournalRow, Journals, Objects, Status, TimerKey};
 use abide_model::trace::SpanOutcome;
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 use bytes::Bytes;
 use prost::Message as _;
 
@@ -48,12 +48,7 @@ pub(crate) enum First {
 }
 
 /// Accepts `invoke`, or answers `request` (0 for none) and its sink.
-pub(crate) fn accept<V: View>(
-    txn: &mut Txn<'_, V>,
-    request: u64,
-    invoke: Invoke,
-    first: First,
-) -> Result<(), ReadError> {
+pub(crate) fn accept(txn: &mut Txn<'_>, request: u64, invoke: Invoke, first: First) -> Result<(), ReadError> {
     accept_with(txn, request, invoke, first, WhenFull::Refuse)
 }
 
@@ -61,7 +56,7 @@ pub(crate) fn accept<V: View>(
 ///
 /// The sender cannot take it back, so it queues even in a full mailbox. Leaving it in the outbox would block the
 /// messages for all other keys of the partition, including the results that the holder of the full key may wait for.
-pub(crate) fn accept_committed<V: View>(txn: &mut Txn<'_, V>, invoke: Invoke) -> Result<(), ReadError> {
+pub(crate) fn accept_committed(txn: &mut Txn<'_>, invoke: Invoke) -> Result<(), ReadError> {
     let when_full = if txn.has_quotas() { WhenFull::Queue } else { WhenFull::Refuse };
     accept_with(txn, 0, invoke, First::Due, when_full)
 }
@@ -72,8 +67,8 @@ enum WhenFull {
     Queue,
 }
 
-fn accept_with<V: View>(
-    txn: &mut Txn<'_, V>,
+fn accept_with(
+    txn: &mut Txn<'_>,
     request: u64,
     invoke: Invoke,
     first: First,
@@ -131,12 +126,7 @@ fn accept_with<V: View>(
 }
 
 /// Queues or starts a flow that is due. Its row is encoded once, and stays decoded for the first attempt.
-fn accept_flow<V: View>(
-    txn: &mut Txn<'_, V>,
-    id: InvocationId,
-    invoke: Invoke,
-    target: Target,
-) -> Result<(), ReadError> {
+fn accept_flow(txn: &mut Txn<'_>, id: InvocationId, invoke: Invoke, target: Target) -> Result<(), ReadError> {
     let input = input_entry(txn, &invoke, &target);
     let exclusive = target.exclusive_object().map(|object| (object, target.clone()));
     let mut row = Box::new(record_with(txn, id, &invoke, target, &input));
@@ -168,17 +158,12 @@ fn first_work(id: InvocationId, invoke: Invoke, target: Target, row: &Invocation
 }
 
 /// Queues or starts an accepted invocation, or holds it for an erasure.
-pub(crate) fn admit<V: View>(
-    txn: &mut Txn<'_, V>,
-    id: InvocationId,
-    row: &mut InvocationRow,
-    work: Work,
-) -> Result<(), ReadError> {
+pub(crate) fn admit(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow, work: Work) -> Result<(), ReadError> {
     if erasure::hold(txn, id, row)? { Ok(()) } else { queue_or_start(txn, id, row, work) }
 }
 
-pub(crate) fn queue_or_start<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn queue_or_start(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     row: &mut InvocationRow,
     work: Work,
@@ -241,13 +226,13 @@ fn validate_workflow(id: InvocationId, target: &Target) -> Result<(), &'static s
 
 /// Answers from an earlier invocation with the same id. Ids that derive from a key repeat: of idempotent requests and
 /// of workflows.
-pub(crate) fn answer_if_known<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn answer_if_known(
+    txn: &mut Txn<'_>,
     request: u64,
     id: InvocationId,
     invoke: &Invoke,
 ) -> Result<bool, ReadError> {
-    let known = |txn: &mut Txn<'_, V>, execute_at: u64| {
+    let known = |txn: &mut Txn<'_>, execute_at: u64| {
         let execute_at = (execute_at > 0).then_some(Millis(execute_at));
         txn.emit(Effect::Accepted { request, invocation: id, known: true, execute_at });
     };
@@ -300,13 +285,13 @@ pub(crate) fn answer_if_known<V: View>(
 }
 
 #[inline]
-pub(crate) fn input_checksum<V: View>(txn: &Txn<'_, V>, invoke: &Invoke) -> u32 {
+pub(crate) fn input_checksum(txn: &Txn<'_>, invoke: &Invoke) -> u32 {
     let is_compared = invoke.idempotency_key.is_some() && txn.has_level(level::INPUT_CHECKSUMS);
     if is_compared { InvocationRow::checksum_of(&invoke.input) } else { 0 }
 }
 
 /// A refusal would break the clients whose retries differ, for example in a timestamp.
-fn warn_of_other_input<V: View>(txn: &mut Txn<'_, V>, first: InvocationId, invoke: &Invoke, stored: u32) {
+fn warn_of_other_input(txn: &mut Txn<'_>, first: InvocationId, invoke: &Invoke, stored: u32) {
     let repeated = input_checksum(txn, invoke);
     if stored != 0 && repeated != 0 && stored != repeated {
         let Target { service, handler, .. } = invoke.target.clone().unwrap_or_default();
@@ -315,23 +300,18 @@ fn warn_of_other_input<V: View>(txn: &mut Txn<'_, V>, first: InvocationId, invok
 }
 
 /// Returns whether `invoke` calls a workflow's `run` that another request started.
-fn is_second_run<V: View>(txn: &Txn<'_, V>, id: InvocationId, invoke: &Invoke) -> Result<bool, ReadError> {
+fn is_second_run(txn: &Txn<'_>, id: InvocationId, invoke: &Invoke) -> Result<bool, ReadError> {
     let is_call = !invoke.one_way && invoke.target.as_ref().is_some_and(|target| target.run_object().is_some());
     Ok(is_call && (txn.get::<Invocations>(&id)?.is_some() || txn.get::<Completions>(&id)?.is_some()))
 }
 
 /// Writes the journal's Input entry and returns the row of a new invocation, not yet written, without a status.
-pub(crate) fn record<V: View>(
-    txn: &mut Txn<'_, V>,
-    id: InvocationId,
-    invoke: &Invoke,
-    target: Target,
-) -> InvocationRow {
+pub(crate) fn record(txn: &mut Txn<'_>, id: InvocationId, invoke: &Invoke, target: Target) -> InvocationRow {
     let input = input_entry(txn, invoke, &target);
     record_with(txn, id, invoke, target, &input)
 }
 
-fn input_entry<V: View>(txn: &Txn<'_, V>, invoke: &Invoke, target: &Target) -> JournalRow {
+fn input_entry(txn: &Txn<'_>, invoke: &Invoke, target: &Target) -> JournalRow {
     let input = Input {
         headers: invoke.headers.clone(),
         name: String::new(),
@@ -354,8 +334,8 @@ fn input_entry<V: View>(txn: &Txn<'_, V>, invoke: &Invoke, target: &Target) -> J
     entry
 }
 
-fn record_with<V: View>(
-    txn: &mut Txn<'_, V>,
+fn record_with(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     invoke: &Invoke,
     target: Target,
@@ -382,7 +362,7 @@ fn record_with<V: View>(
 }
 
 /// Returns the refusal for a further invocation of `target`, if its mailbox is full.
-pub(crate) fn mailbox_full<V: View>(txn: &mut Txn<'_, V>, target: &Target) -> Result<Option<Failure>, ReadError> {
+pub(crate) fn mailbox_full(txn: &mut Txn<'_>, target: &Target) -> Result<Option<Failure>, ReadError> {
     if let Some(failure) = erasure::hold_full(txn, target)? {
         return Ok(Some(failure));
     }
@@ -401,12 +381,7 @@ pub(crate) fn mailbox_full<V: View>(txn: &mut Txn<'_, V>, target: &Target) -> Re
 }
 
 /// Refuses `invoke`. A message without a waiting caller becomes a dead letter.
-pub(crate) fn refuse<V: View>(
-    txn: &mut Txn<'_, V>,
-    request: u64,
-    invoke: &Invoke,
-    failure: Failure,
-) -> Result<(), ReadError> {
+pub(crate) fn refuse(txn: &mut Txn<'_>, request: u64, invoke: &Invoke, failure: Failure) -> Result<(), ReadError> {
     trace::end_at_once(txn, invoke, SpanOutcome::Failure(failure.code));
     if let (Some(sink), Some(id)) = (&invoke.sink, invoke.id()) {
         notify::respond(txn, id, sink, Some(Outcome::failure(failure.clone())))?;

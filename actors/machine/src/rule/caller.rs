@@ -5,12 +5,11 @@ use abide_model::command::Invoke;
 use abide_model::level;
 use abide_model::protocol::caller;
 use abide_model::table::{InvocationRow, ObjectRow};
-use abide_model::view::View;
 
 use crate::txn::Txn;
 
 /// Returns the caller's name, or an empty string if rows record none.
-pub(crate) fn of<'a, V: View>(txn: &Txn<'_, V>, invoke: &'a Invoke) -> &'a str {
+pub(crate) fn of<'a>(txn: &Txn<'_>, invoke: &'a Invoke) -> &'a str {
     caller::name(&invoke.headers).filter(|_| txn.has_level(level::CALLERS)).unwrap_or_default()
 }
 

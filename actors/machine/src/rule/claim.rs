@@ -10,7 +10,7 @@ use abide_model::protocol::Failure;
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{Claims, Duplicates, Empty, Invocations, Prepared, Table as _};
 use abide_model::transaction::Obstacle;
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use super::index::unique;
@@ -22,8 +22,8 @@ const HOLDERS_READ: usize = 3;
 /// Prepared turns of one key that a flush reads. Each object type has at most one.
 const PREPARED_READ_MAX: usize = 256;
 
-pub(crate) fn reserve<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn reserve(
+    txn: &mut Txn<'_>,
     value: UniqueValue,
     object: &ObjectId,
     transaction: InvocationId,
@@ -38,8 +38,8 @@ pub(crate) fn reserve<V: View>(
 }
 
 /// Records or releases a claim. Does nothing without a value.
-pub(crate) fn send<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn send(
+    txn: &mut Txn<'_>,
     action: ClaimAction,
     value: Option<UniqueValue>,
     object: &ObjectId,
@@ -49,7 +49,7 @@ pub(crate) fn send<V: View>(
     route::send(txn, OutboxBody::Claim(Box::new(message)))
 }
 
-pub(crate) fn take<V: View>(txn: &mut Txn<'_, V>, mut message: ClaimMessage) -> Result<(), ReadError> {
+pub(crate) fn take(txn: &mut Txn<'_>, mut message: ClaimMessage) -> Result<(), ReadError> {
     let action = message.action();
     if action == ClaimAction::Flush {
         let next = if is_being_released(txn, &message)? { ClaimAction::Defer } else { ClaimAction::Recheck };
@@ -72,7 +72,7 @@ pub(crate) fn take<V: View>(txn: &mut Txn<'_, V>, mut message: ClaimMessage) -> 
 /// Returns whether the rival gives up the value in another transaction, whose last part may have committed.
 ///
 /// A turn that awaits a reservation is undecided. It does not count, so two turns that swap values never wait in a cycle.
-fn is_being_released<V: View>(txn: &Txn<'_, V>, flush: &ClaimMessage) -> Result<bool, ReadError> {
+fn is_being_released(txn: &Txn<'_>, flush: &ClaimMessage) -> Result<bool, ReadError> {
     let mut prefix = KeyWriter::new(Prepared::TAG);
     prefix.u64(flush.rival_key);
     let (from, to) = prefix.prefix_bounds();
@@ -90,7 +90,7 @@ fn is_being_released<V: View>(txn: &Txn<'_, V>, flush: &ClaimMessage) -> Result<
 }
 
 /// Adds or removes the claim of `message`, beside those of `others` objects.
-fn store<V: View>(txn: &mut Txn<'_, V>, message: &ClaimMessage, others: usize) -> Result<(), ReadError> {
+fn store(txn: &mut Txn<'_>, message: &ClaimMessage, others: usize) -> Result<(), ReadError> {
     let ClaimMessage { value, holder, reserved_by, .. } = message.clone();
     let claim = (value, holder);
     let row = ClaimRow { reserved_by };
@@ -115,11 +115,7 @@ fn store<V: View>(txn: &mut Txn<'_, V>, message: &ClaimMessage, others: usize) -
 }
 
 /// Responds to a reservation. A failure has no message, because only the turn knows the field.
-fn respond<V: View>(
-    txn: &mut Txn<'_, V>,
-    mut message: ClaimMessage,
-    rivals: &[(UniqueValue, String)],
-) -> Result<(), ReadError> {
+fn respond(txn: &mut Txn<'_>, mut message: ClaimMessage, rivals: &[(UniqueValue, String)]) -> Result<(), ReadError> {
     let is_recheck = message.action() == ClaimAction::Recheck;
     let refusal = Failure::default();
     let outcome = match rivals {
@@ -143,6 +139,6 @@ fn respond<V: View>(
     send_outcome(txn, message.sink, outcome)
 }
 
-fn send_outcome<V: View>(txn: &mut Txn<'_, V>, sink: Option<Sink>, outcome: Outcome) -> Result<(), ReadError> {
+fn send_outcome(txn: &mut Txn<'_>, sink: Option<Sink>, outcome: Outcome) -> Result<(), ReadError> {
     route::send(txn, OutboxBody::Response(Response { sink, outcome: Some(outcome), callee: Bytes::new() }))
 }

@@ -16,7 +16,7 @@ use abide_model::level;
 use abide_model::limits::COLLECTIONS_PER_OBJECT_MAX;
 use abide_model::protocol::Failure;
 use abide_model::table::{Entries, EntryRange, Expiry, ExpiryKey, ObjectRow, Objects};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use super::expiry;
@@ -47,8 +47,8 @@ pub(crate) fn excess(row: &ObjectRow, changes: &[CollectionChange]) -> Option<Fa
 }
 
 /// Applies `changes`. The caller writes the row.
-pub(crate) fn write<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn write(
+    txn: &mut Txn<'_>,
     object: &ObjectId,
     row: &mut ObjectRow,
     changes: &[CollectionChange],
@@ -85,8 +85,8 @@ pub(crate) fn write<V: View>(
 }
 
 /// Removes the rows of a log from index `from` up to `to`.
-fn trim<V: View>(
-    txn: &mut Txn<'_, V>,
+fn trim(
+    txn: &mut Txn<'_>,
     object: &ObjectId,
     collection: &mut CollectionRow,
     from: u64,
@@ -109,7 +109,7 @@ fn trim<V: View>(
 }
 
 /// Returns the collection that the new value of a field refers to.
-fn referred<V: View>(txn: &Txn<'_, V>, change: &FieldChange) -> Option<CollectionId> {
+fn referred(txn: &Txn<'_>, change: &FieldChange) -> Option<CollectionId> {
     let value = change.value.as_deref()?;
     match txn.has_level(level::COLLECTION_CHANGES) {
         true => CollectionId::referred_by(value),
@@ -118,13 +118,13 @@ fn referred<V: View>(txn: &Txn<'_, V>, change: &FieldChange) -> Option<Collectio
 }
 
 /// Returns the first changed field that refers to a collection which the object does not have.
-pub(crate) fn dangling<'a, V: View>(txn: &Txn<'_, V>, row: &ObjectRow, changes: &'a [FieldChange]) -> Option<&'a str> {
+pub(crate) fn dangling<'a>(txn: &Txn<'_>, row: &ObjectRow, changes: &'a [FieldChange]) -> Option<&'a str> {
     let is_missing = |id| !row.collections.iter().any(|collection| collection.id == id);
     changes.iter().find(|change| referred(txn, change).is_some_and(is_missing)).map(|change| change.field.as_str())
 }
 
 /// Updates the fields of the collections after `changes`.
-pub(crate) fn bind<V: View>(txn: &Txn<'_, V>, collections: &mut [CollectionRow], changes: &[FieldChange]) {
+pub(crate) fn bind(txn: &Txn<'_>, collections: &mut [CollectionRow], changes: &[FieldChange]) {
     for change in changes {
         let field = &change.field;
         let referred = referred(txn, change);
@@ -139,14 +139,14 @@ pub(crate) fn bind<V: View>(txn: &Txn<'_, V>, collections: &mut [CollectionRow],
 }
 
 /// Removes the collections that no field refers to. The caller writes the row.
-pub(crate) fn remove_unbound_of<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, row: &mut ObjectRow) {
+pub(crate) fn remove_unbound_of(txn: &mut Txn<'_>, object: &ObjectId, row: &mut ObjectRow) {
     for collection in row.collections.extract_if(.., |collection| collection.field.is_none()) {
         remove(txn, object, &collection);
     }
 }
 
 /// As [`remove_unbound_of`], for the stored row.
-pub(crate) fn remove_unbound<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId) -> Result<(), ReadError> {
+pub(crate) fn remove_unbound(txn: &mut Txn<'_>, object: &ObjectId) -> Result<(), ReadError> {
     let has_unbound = |row: &ObjectRow| row.collections.iter().any(|collection| collection.field.is_none());
     if let Some(mut row) = txn.get::<Objects>(object)?.filter(has_unbound) {
         remove_unbound_of(txn, object, &mut row);
@@ -156,7 +156,7 @@ pub(crate) fn remove_unbound<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId) -
 }
 
 /// Removes the entries of a collection that has left the row of its object.
-pub(crate) fn remove<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, collection: &CollectionRow) {
+pub(crate) fn remove(txn: &mut Txn<'_>, object: &ObjectId, collection: &CollectionRow) {
     // Lower indices of a log are gone, or part of an earlier range.
     let from = match collection.head.is_log {
         true => Bytes::copy_from_slice(&index_key(collection.head.first)),
@@ -165,12 +165,12 @@ pub(crate) fn remove<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, collectio
     sweep_later(txn, EntryRange { object: object.clone(), id: collection.id, from, to: Bytes::from_static(KEY_END) });
 }
 
-fn sweep_later<V: View>(txn: &mut Txn<'_, V>, range: EntryRange) {
+fn sweep_later(txn: &mut Txn<'_>, range: EntryRange) {
     expiry::set(txn, ExpiryKey { due: txn.now(), what: Expiry::Entries(Box::new(range)) });
 }
 
 /// Removes the first rows of `range`, and leaves the rest to a later command. Returns the number of rows removed.
-pub(crate) fn sweep<V: View>(txn: &mut Txn<'_, V>, range: &EntryRange) -> Result<usize, ReadError> {
+pub(crate) fn sweep(txn: &mut Txn<'_>, range: &EntryRange) -> Result<usize, ReadError> {
     let EntryRange { object, id, from, to } = range;
     let mut keys = Vec::new();
     let mut bytes = 0;

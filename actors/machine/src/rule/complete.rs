@@ -10,7 +10,7 @@ use abide_model::table::{
     CompletionRow, Completions, Expiry, ExpiryKey, Failures, InvocationRow, Invocations, JournalRow, Journals, Ready,
     Status, TimerKey, Timers,
 };
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use super::packing::{self, RetainedJournal};
 use super::sleeps::OpenSleeps;
@@ -42,8 +42,8 @@ pub(crate) enum Record {
 }
 
 /// Ends an invocation and frees its key.
-pub(crate) fn complete<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn complete(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     row: &InvocationRow,
     outcome: Outcome,
@@ -58,8 +58,8 @@ pub(crate) fn complete<V: View>(
 }
 
 /// Like [`complete`], but keeps the mailbox slot.
-pub(crate) fn end<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn end(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     row: &InvocationRow,
     mut outcome: Outcome,
@@ -121,7 +121,7 @@ pub(crate) fn end<V: View>(
     Ok(())
 }
 
-fn drop_credentials<V: View>(txn: &mut Txn<'_, V>, id: InvocationId) -> Result<(), ReadError> {
+fn drop_credentials(txn: &mut Txn<'_>, id: InvocationId) -> Result<(), ReadError> {
     let Some(mut entry) = txn.get::<Journals>(&(id, 0))? else { return Ok(()) };
     let mut input: Input = entry.message().decode()?;
     if remove_credentials(txn, &mut input) {
@@ -132,7 +132,7 @@ fn drop_credentials<V: View>(txn: &mut Txn<'_, V>, id: InvocationId) -> Result<(
 }
 
 /// Removes the secret headers, and masks the tokens in URLs. Returns whether `input` had any.
-fn remove_credentials<V: View>(txn: &Txn<'_, V>, input: &mut Input) -> bool {
+fn remove_credentials(txn: &Txn<'_>, input: &mut Input) -> bool {
     let before = input.headers.len();
     let covers_proxies = txn.has_level(level::PROXY_TOKEN_REMOVAL);
     input.headers.retain(|header| if covers_proxies { !is_secret(&header.key) } else { !is_credential(&header.key) });
@@ -150,8 +150,8 @@ fn voided(row: &InvocationRow, cause: EndCause) -> Option<ObjectId> {
 }
 
 /// Ends a turn that was accepted and executed by one record, so that no row of it exists.
-pub(crate) fn complete_at_once<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn complete_at_once(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     invoke: Invoke,
     target: Target,
@@ -191,8 +191,8 @@ pub(crate) fn complete_at_once<V: View>(
 }
 
 /// Stores the completion record for the retention of the result or the journal.
-fn retain<V: View>(
-    txn: &mut Txn<'_, V>,
+fn retain(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     target: &Target,
     row: &InvocationRow,
@@ -226,7 +226,7 @@ fn retain<V: View>(
 }
 
 /// Removes the pending timers of an invocation that ends.
-fn forget_timers<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &InvocationRow) -> Result<(), ReadError> {
+fn forget_timers(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) -> Result<(), ReadError> {
     match row.status {
         Some(Status::Scheduled(due)) => txn.delete::<Timers>(&TimerKey::start(Millis(due), id)),
         Some(Status::BackingOff(due)) => txn.delete::<Timers>(&TimerKey::retry(Millis(due), id)),

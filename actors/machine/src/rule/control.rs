@@ -30,12 +30,12 @@ use abide_model::effect::Answer;
 use abide_model::id::InvocationId;
 use abide_model::protocol::{SIGNAL_CANCEL, SignalId, SignalResult, Void};
 use abide_model::table::{CompletionRow, Completions, InvocationRow, Invocations, Status};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use super::{erasure, prepared, refusal, signal};
 use crate::txn::Txn;
 
-pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, control: &Control) -> Result<Answer, ReadError> {
+pub(crate) fn carry_out(txn: &mut Txn<'_>, control: &Control) -> Result<Answer, ReadError> {
     let verb = Verb::try_from(control.verb).map_err(|_| {
         ReadError("an order in the log is of a kind this build does not know: start the newer build".into())
     })?;
@@ -70,7 +70,7 @@ pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, control: &Control) -> Res
     }
 }
 
-fn cancel<V: View>(txn: &mut Txn<'_, V>, control: &Control) -> Result<Answer, ReadError> {
+fn cancel(txn: &mut Txn<'_>, control: &Control) -> Result<Answer, ReadError> {
     let signal = Signal {
         target: control.target.clone(),
         signal: Some(SignalId::Index(SIGNAL_CANCEL)),
@@ -83,10 +83,10 @@ fn cancel<V: View>(txn: &mut Txn<'_, V>, control: &Control) -> Result<Answer, Re
     signal::deliver(txn, &signal)
 }
 
-fn unfinished<V: View>(
-    txn: &mut Txn<'_, V>,
+fn unfinished(
+    txn: &mut Txn<'_>,
     id: InvocationId,
-    rule: impl FnOnce(&mut Txn<'_, V>, InvocationId, InvocationRow) -> Result<Answer, ReadError>,
+    rule: impl FnOnce(&mut Txn<'_>, InvocationId, InvocationRow) -> Result<Answer, ReadError>,
 ) -> Result<Answer, ReadError> {
     match txn.get::<Invocations>(&id)? {
         Some(row) => rule(txn, id, row),
@@ -95,11 +95,11 @@ fn unfinished<V: View>(
     }
 }
 
-fn completed<V: View>(
-    txn: &mut Txn<'_, V>,
+fn completed(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     done: &str,
-    rule: impl FnOnce(&mut Txn<'_, V>, InvocationId, CompletionRow) -> Result<Answer, ReadError>,
+    rule: impl FnOnce(&mut Txn<'_>, InvocationId, CompletionRow) -> Result<Answer, ReadError>,
 ) -> Result<Answer, ReadError> {
     if let Some(row) = txn.get::<Completions>(&id)? {
         return rule(txn, id, row);

@@ -8,7 +8,7 @@ use abide_model::error::DEADLOCK;
 use abide_model::id::InvocationId;
 use abide_model::protocol::Failure;
 use abide_model::table::Invocations;
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use super::accept;
 use crate::txn::Txn;
@@ -16,7 +16,7 @@ use crate::txn::Txn;
 /// Accepts a handler's invocation, unless one of its callers still holds the key.
 ///
 /// This rule has no level of its own, because the sender's partition may reach the level first.
-pub(crate) fn accept_unless_cyclic<V: View>(txn: &mut Txn<'_, V>, mut invoke: Box<Invoke>) -> Result<(), ReadError> {
+pub(crate) fn accept_unless_cyclic(txn: &mut Txn<'_>, mut invoke: Box<Invoke>) -> Result<(), ReadError> {
     if let Some(target) = &invoke.target
         && let Some(place) = holder_of_key(&invoke.chain, target)
     {
@@ -29,7 +29,7 @@ pub(crate) fn accept_unless_cyclic<V: View>(txn: &mut Txn<'_, V>, mut invoke: Bo
     accept::accept_committed(txn, *invoke)
 }
 
-fn is_unfinished<V: View>(txn: &Txn<'_, V>, holder: &Holder) -> Result<bool, ReadError> {
+fn is_unfinished(txn: &Txn<'_>, holder: &Holder) -> Result<bool, ReadError> {
     let Some(id) = InvocationId::from_bytes(&holder.invocation) else { return Ok(false) };
     Ok(txn.get::<Invocations>(&id)?.is_some())
 }

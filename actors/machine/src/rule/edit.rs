@@ -29,7 +29,7 @@ use abide_model::level;
 use abide_model::limits::SizeLimits;
 use abide_model::protocol::Failure;
 use abide_model::table::{Failures, InvocationRow, Invocations, MailboxPosition, ObjectRow, Objects, Status};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 use bytes::Bytes;
 use prost::Message;
 
@@ -62,7 +62,7 @@ pub(crate) fn read(input: &Bytes, sizes: &SizeLimits) -> Result<StateEdit, Strin
 }
 
 /// Returns whether the mailbox cannot advance without an edit. The waiting turn has committed nothing.
-pub(crate) fn is_repair<V: View>(txn: &Txn<'_, V>, object: &ObjectId, state: &ObjectRow) -> Result<bool, ReadError> {
+pub(crate) fn is_repair(txn: &Txn<'_>, object: &ObjectId, state: &ObjectRow) -> Result<bool, ReadError> {
     let Some(place) = state.holder().filter(|_| txn.has_level(level::STATE_READERS)) else { return Ok(false) };
     let Some(holder) = mailbox::at(txn, object, place)? else { return Ok(false) };
     let is_waiting_turn = txn.get::<Invocations>(&holder)?.is_some_and(|row| {
@@ -76,7 +76,7 @@ pub(crate) fn is_repair<V: View>(txn: &Txn<'_, V>, object: &ObjectId, state: &Ob
 }
 
 /// An earlier edit would overwrite a repair that has overtaken it. A mailbox that is too long to search may have one.
-fn has_queued_edit<V: View>(txn: &Txn<'_, V>, object: &ObjectId, state: &ObjectRow) -> Result<bool, ReadError> {
+fn has_queued_edit(txn: &Txn<'_>, object: &ObjectId, state: &ObjectRow) -> Result<bool, ReadError> {
     let class = Priority::Normal;
     let lane = state.lane(class);
     if lane.tail - lane.head > OVERTAKEN_MAX {
@@ -92,8 +92,8 @@ fn has_queued_edit<V: View>(txn: &Txn<'_, V>, object: &ObjectId, state: &ObjectR
 }
 
 /// Applies and completes an edit that need not queue.
-pub(crate) fn at_once<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn at_once(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     object: &ObjectId,
     row: &InvocationRow,
@@ -107,8 +107,8 @@ pub(crate) fn at_once<V: View>(
 }
 
 /// Changes the state, if it is the expected one.
-pub(crate) fn carry_out<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn carry_out(
+    txn: &mut Txn<'_>,
     object: &ObjectId,
     row: &InvocationRow,
     input: &Bytes,
@@ -169,8 +169,8 @@ pub(crate) fn carry_out<V: View>(
 }
 
 /// The run would add its later entries to a collection without a field, so they would be lost.
-fn removes_collection_of_run<V: View>(
-    txn: &Txn<'_, V>,
+fn removes_collection_of_run(
+    txn: &Txn<'_>,
     object: &ObjectId,
     stored: &ObjectRow,
     edit: &StateEdit,
@@ -185,7 +185,7 @@ fn removes_collection_of_run<V: View>(
 }
 
 /// Removes the row of an object that an edit left without fields, unless the object is still in use.
-pub(crate) fn forget_emptied<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId) -> Result<(), ReadError> {
+pub(crate) fn forget_emptied(txn: &mut Txn<'_>, object: &ObjectId) -> Result<(), ReadError> {
     match txn.get::<Objects>(object)? {
         Some(row) if row.is_idle() => state::forget_row(txn, object, &row),
         _ => {}

@@ -38,7 +38,7 @@ use abide_model::table::{
     ActiveErasures, CompletionRow, Completions, Empty, Erasures, HeldInvocations, InvocationRow, Invocations, Objects,
     Status, UnauditedErasures,
 };
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use super::complete::{self, EndCause, Record};
@@ -47,7 +47,7 @@ use crate::txn::Txn;
 use index::Fence;
 pub use index::{ErasureIndex, SavedSender};
 
-pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: ErasureOrder) -> Result<Answer, ReadError> {
+pub(crate) fn carry_out(txn: &mut Txn<'_>, order: ErasureOrder) -> Result<Answer, ReadError> {
     if let Some(erasure) = order.start {
         let Some(id) = ErasureId::from_bytes(&erasure.id) else {
             return Ok(refusal::invalid("the id of the erasure is malformed"));
@@ -71,8 +71,8 @@ pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: ErasureOrder) -> R
     Ok(Answer::Done)
 }
 
-pub(crate) fn start_for_handler<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn start_for_handler(
+    txn: &mut Txn<'_>,
     selections: impl Iterator<Item = KeySelection>,
     invocation: InvocationId,
     target: &Target,
@@ -92,7 +92,7 @@ pub(crate) fn start_for_handler<V: View>(
     spread::start(txn, invocation, &erasures)
 }
 
-fn record_for_audit<V: View>(txn: &mut Txn<'_, V>, id: ErasureId, keys: &KeySelection, handler: String) {
+fn record_for_audit(txn: &mut Txn<'_>, id: ErasureId, keys: &KeySelection, handler: String) {
     let digest = txn.has_level(level::HOLDS).then(|| SelectionDigest::new(id, &keys.key));
     let facts = UnauditedRow { service: keys.service.clone(), is_prefix: keys.is_prefix, handler, digest };
     txn.put::<UnauditedErasures>(&id, &facts);
@@ -100,7 +100,7 @@ fn record_for_audit<V: View>(txn: &mut Txn<'_, V>, id: ErasureId, keys: &KeySele
 
 /// Sends an erasure to all partitions. Even a single key concerns them all, because a schedule lives in the partition
 /// of its name, and any node may remember calls.
-fn broadcast<V: View>(txn: &mut Txn<'_, V>, erasure: &Erasure) -> Result<(), ReadError> {
+fn broadcast(txn: &mut Txn<'_>, erasure: &Erasure) -> Result<(), ReadError> {
     for partition in 0..txn.partitions() {
         let to = PartitionId(partition).first_key(txn.partitions()).0;
         route::send(txn, OutboxBody::Erase(Box::new(ErasureMessage { to, erasure: erasure.clone(), marker: None })))?;
@@ -108,7 +108,7 @@ fn broadcast<V: View>(txn: &mut Txn<'_, V>, erasure: &Erasure) -> Result<(), Rea
     Ok(())
 }
 
-pub(crate) fn take<V: View>(txn: &mut Txn<'_, V>, message: ErasureMessage) -> Result<(), ReadError> {
+pub(crate) fn take(txn: &mut Txn<'_>, message: ErasureMessage) -> Result<(), ReadError> {
     match &message.marker {
         Some(marker) => spread::on_marker(txn, &message.erasure, marker),
         None => begin(txn, message.erasure, Bytes::new()).map(drop),
@@ -116,7 +116,7 @@ pub(crate) fn take<V: View>(txn: &mut Txn<'_, V>, message: ErasureMessage) -> Re
 }
 
 /// Begins this partition's share of an erasure. Returns its number, unless it has begun before.
-fn begin<V: View>(txn: &mut Txn<'_, V>, erasure: Erasure, spread: Bytes) -> Result<Option<u64>, ReadError> {
+fn begin(txn: &mut Txn<'_>, erasure: Erasure, spread: Bytes) -> Result<Option<u64>, ReadError> {
     let Some(id) = ErasureId::from_bytes(&erasure.id) else { return Ok(None) };
     if txn.get::<Erasures>(&id)?.is_some() {
         return Ok(None);
@@ -149,33 +149,33 @@ fn may_have_keys(partition: PartitionId, partitions: u32, keys: &KeySelection) -
 }
 
 /// Returns whether a result only awaits its removal.
-pub(crate) fn hides_result<V: View>(txn: &Txn<'_, V>, row: &CompletionRow) -> bool {
+pub(crate) fn hides_result(txn: &Txn<'_>, row: &CompletionRow) -> bool {
     txn.has_level(level::COMPLETE_ERASURES) && row.target.as_ref().is_some_and(|target| txn.erasures.hides(target))
 }
 
 /// Returns whether an erasure of the target's key is unfinished in this partition.
-pub(crate) fn is_active<V: View>(txn: &Txn<'_, V>, target: &Target) -> bool {
+pub(crate) fn is_active(txn: &Txn<'_>, target: &Target) -> bool {
     txn.erasures.latest(target, |_| true).is_some()
 }
 
 /// Returns the refusal of an order that would repeat an invocation of `target` with its old input.
-pub(crate) fn refuse_copy<V: View>(txn: &Txn<'_, V>, target: &Target) -> Option<Answer> {
+pub(crate) fn refuse_copy(txn: &Txn<'_>, target: &Target) -> Option<Answer> {
     is_active(txn, target).then(|| refusal::conflict("the key of the invocation is being erased"))
 }
 
 /// Returns whether an unfinished erasure will remove the invocation.
-pub(crate) fn is_covered<V: View>(txn: &Txn<'_, V>, row: &InvocationRow) -> bool {
+pub(crate) fn is_covered(txn: &Txn<'_>, row: &InvocationRow) -> bool {
     covering(txn, row).or_else(|| covering_later_part(txn, row)).is_some()
 }
 
 /// Returns the erasure that will remove the invocation.
-fn covering<V: View>(txn: &Txn<'_, V>, row: &InvocationRow) -> Option<Fence> {
+fn covering(txn: &Txn<'_>, row: &InvocationRow) -> Option<Fence> {
     txn.erasures.latest(row.target.as_ref()?, |fence| row.incarnation < fence.number)
 }
 
 /// Returns the erasure of a later part's key that will remove a postponed transaction.
 #[inline]
-fn covering_later_part<V: View>(txn: &Txn<'_, V>, row: &InvocationRow) -> Option<Fence> {
+fn covering_later_part(txn: &Txn<'_>, row: &InvocationRow) -> Option<Fence> {
     let target = row.target.as_ref().filter(|_| row.has_failures && txn.has_level(level::POSTPONED_TURNS))?;
     let mut fences = target.later_parts().iter().flat_map(|part| txn.erasures.of_key(&part.service, &part.key));
     fences.find(|fence| row.incarnation < fence.number)
@@ -186,7 +186,7 @@ fn covering_later_part<V: View>(txn: &Txn<'_, V>, row: &InvocationRow) -> Option
 ///
 /// This runs at the end of the command, because a handler passes its key on before its own erasure begins.
 #[inline]
-pub(crate) fn withhold_attempts<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
+pub(crate) fn withhold_attempts(txn: &mut Txn<'_>) -> Result<(), ReadError> {
     if txn.erasures.is_empty() {
         return Ok(());
     }
@@ -214,11 +214,7 @@ pub(crate) fn withhold_attempts<V: View>(txn: &mut Txn<'_, V>) -> Result<(), Rea
 }
 
 /// Erases an invocation before the portions reach it. Returns `false` if it stays.
-pub(crate) fn erase_if_covered<V: View>(
-    txn: &mut Txn<'_, V>,
-    id: InvocationId,
-    row: &InvocationRow,
-) -> Result<bool, ReadError> {
+pub(crate) fn erase_if_covered(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) -> Result<bool, ReadError> {
     let Some(fence) = covering(txn, row).or_else(|| covering_later_part(txn, row)) else { return Ok(false) };
     if !erase_invocation(txn, id, row)? {
         return Ok(false);
@@ -228,11 +224,7 @@ pub(crate) fn erase_if_covered<V: View>(
 }
 
 /// Erases an earlier invocation with the id of a new request, so that it cannot answer the request.
-pub(crate) fn erase_namesake<V: View>(
-    txn: &mut Txn<'_, V>,
-    id: InvocationId,
-    target: &Target,
-) -> Result<(), ReadError> {
+pub(crate) fn erase_namesake(txn: &mut Txn<'_>, id: InvocationId, target: &Target) -> Result<(), ReadError> {
     let Some(fence) = txn.erasures.removing(target) else { return Ok(()) };
     if !txn.has_level(level::COMPLETE_ERASURES) && txn.erasures.latest(target, |fence| fence.is_removing).is_none() {
         return Ok(());
@@ -253,7 +245,7 @@ pub(crate) fn erase_namesake<V: View>(
 /// Ends an invocation without a record. Its callees belong to other keys, so they continue.
 ///
 /// Returns `false` for a part that must first pass its successor's decision on.
-fn erase_invocation<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &InvocationRow) -> Result<bool, ReadError> {
+fn erase_invocation(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) -> Result<bool, ReadError> {
     if prepared::forward(txn, id, row, Verb::Cancel)? {
         return Ok(false);
     }
@@ -263,11 +255,7 @@ fn erase_invocation<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &Invoc
 }
 
 /// Holds a due invocation back if its key is being erased, and writes its row. Returns whether it did.
-pub(crate) fn hold<V: View>(
-    txn: &mut Txn<'_, V>,
-    id: InvocationId,
-    row: &mut InvocationRow,
-) -> Result<bool, ReadError> {
+pub(crate) fn hold(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow) -> Result<bool, ReadError> {
     let fence = row.target.as_ref().and_then(|target| txn.erasures.latest(target, |_| true));
     if let Some(fence) = fence {
         hold_at(txn, fence, id, row)?;
@@ -276,7 +264,7 @@ pub(crate) fn hold<V: View>(
 }
 
 /// Returns the refusal for a further invocation of `target`, if its erasure holds as many as a mailbox may.
-pub(crate) fn hold_full<V: View>(txn: &Txn<'_, V>, target: &Target) -> Result<Option<Failure>, ReadError> {
+pub(crate) fn hold_full(txn: &Txn<'_>, target: &Target) -> Result<Option<Failure>, ReadError> {
     let Some(fence) = txn.erasures.latest(target, |_| true) else { return Ok(None) };
     let limit = txn.quotas.mailbox;
     if txn.get::<Erasures>(&fence.id)?.is_none_or(|record| record.held < limit) {
@@ -286,12 +274,7 @@ pub(crate) fn hold_full<V: View>(txn: &Txn<'_, V>, target: &Target) -> Result<Op
     Ok(Some(Failure::new(u32::from(MAILBOX_FULL.0), text)))
 }
 
-fn hold_at<V: View>(
-    txn: &mut Txn<'_, V>,
-    fence: Fence,
-    id: InvocationId,
-    row: &mut InvocationRow,
-) -> Result<(), ReadError> {
+fn hold_at(txn: &mut Txn<'_>, fence: Fence, id: InvocationId, row: &mut InvocationRow) -> Result<(), ReadError> {
     let held = HeldRow { invocation: Bytes::copy_from_slice(&id.to_bytes()), incarnation: row.incarnation };
     let position = txn.next_incarnation();
     txn.insert::<HeldInvocations>(&(fence.number, position), &held);
@@ -304,7 +287,7 @@ fn hold_at<V: View>(
     Ok(())
 }
 
-fn count<V: View>(txn: &mut Txn<'_, V>, id: ErasureId, removed: ErasedCounts) -> Result<(), ReadError> {
+fn count(txn: &mut Txn<'_>, id: ErasureId, removed: ErasedCounts) -> Result<(), ReadError> {
     if let Some(mut record) = txn.get::<Erasures>(&id)?.filter(|_| removed != ErasedCounts::default()) {
         record.removed += removed;
         txn.put::<Erasures>(&id, &record);

@@ -16,19 +16,19 @@ use abide_model::table::key::KeyWriter;
 use abide_model::table::{
     CompletionRow, Completions, Empty, Erasures, Expiries, Expiry, ExpiryKey, Journals, Objects, Receipts, Table,
 };
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use super::{collection, erasure, feed, limit, promise, state, waiters};
 use crate::txn::Txn;
 
 /// Adds `key` to the expiry index and notifies the leader.
-pub(crate) fn set<V: View>(txn: &mut Txn<'_, V>, key: ExpiryKey) {
+pub(crate) fn set(txn: &mut Txn<'_>, key: ExpiryKey) {
     txn.insert::<Expiries>(&key, &Empty {});
     txn.emit(Effect::TimerSet { due: key.due });
 }
 
 /// Removes a bounded amount of expired data. Returns the next due time, or now if expired data remains.
-pub(crate) fn forget_due<V: View>(txn: &mut Txn<'_, V>) -> Result<Option<Millis>, ReadError> {
+pub(crate) fn forget_due(txn: &mut Txn<'_>) -> Result<Option<Millis>, ReadError> {
     let (from, to) = txn.floors.due::<Expiries>(txn.now());
     let due = txn.scan_before::<Expiries>(&from, &to, EXPIRIES_PER_COMMAND_MAX)?;
     let next = match due.last() {
@@ -57,7 +57,7 @@ pub(crate) fn forget_due<V: View>(txn: &mut Txn<'_, V>) -> Result<Option<Millis>
 }
 
 /// Returns the first due time after now.
-pub(crate) fn next<V: View>(txn: &Txn<'_, V>) -> Result<Option<Millis>, ReadError> {
+pub(crate) fn next(txn: &Txn<'_>) -> Result<Option<Millis>, ReadError> {
     let floor = txn.floors.get::<Expiries>();
     let mut from = KeyWriter::new(Expiries::TAG);
     from.u64(txn.now().plus(1).max(floor).0);
@@ -66,7 +66,7 @@ pub(crate) fn next<V: View>(txn: &Txn<'_, V>) -> Result<Option<Millis>, ReadErro
 }
 
 /// Removes the subject of `key` unless the entry is stale. Returns the number of rows removed.
-fn forget<V: View>(txn: &mut Txn<'_, V>, key: &ExpiryKey) -> Result<usize, ReadError> {
+fn forget(txn: &mut Txn<'_>, key: &ExpiryKey) -> Result<usize, ReadError> {
     match &key.what {
         Expiry::Completion(id) => match txn.get::<Completions>(id)? {
             Some(row) if row.expires_at == key.due.0 => forget_completion(txn, *id, &row),
@@ -103,11 +103,7 @@ fn forget<V: View>(txn: &mut Txn<'_, V>, key: &ExpiryKey) -> Result<usize, ReadE
 /// Removes a completed invocation and its index entries. Returns the number of rows removed.
 ///
 /// If a workflow has too many rows for one command, its record stays and a new expiry removes the rest.
-pub(crate) fn forget_completion<V: View>(
-    txn: &mut Txn<'_, V>,
-    id: InvocationId,
-    row: &CompletionRow,
-) -> Result<usize, ReadError> {
+pub(crate) fn forget_completion(txn: &mut Txn<'_>, id: InvocationId, row: &CompletionRow) -> Result<usize, ReadError> {
     let workflow = row.target.as_ref().and_then(Target::run_object);
     let mut rows = drop_journal_and_expiries(txn, id, row);
     if let Some(workflow) = workflow {
@@ -128,7 +124,7 @@ pub(crate) fn forget_completion<V: View>(
 }
 
 /// Removes the journal and the index entries of a completed invocation. Returns the number of journal rows.
-pub(crate) fn drop_journal_and_expiries<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &CompletionRow) -> usize {
+pub(crate) fn drop_journal_and_expiries(txn: &mut Txn<'_>, id: InvocationId, row: &CompletionRow) -> usize {
     let rows = drop_retained_rows(txn, id, row);
     if row.journal_expires_at != 0 {
         let what = Expiry::Journal(id);
@@ -139,7 +135,7 @@ pub(crate) fn drop_journal_and_expiries<V: View>(txn: &mut Txn<'_, V>, id: Invoc
 }
 
 /// Defers the removal of a record to the next command.
-fn postpone<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &CompletionRow) {
+fn postpone(txn: &mut Txn<'_>, id: InvocationId, row: &CompletionRow) {
     // The new entry needs a different key, because the caller removes the old one.
     let due = if row.expires_at == txn.now().0 { txn.now().plus(1) } else { txn.now() };
     let record = CompletionRow { expires_at: due.0, ..row.clone().without_journal() };
@@ -148,12 +144,12 @@ fn postpone<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &CompletionRow
 }
 
 /// Removes the rows of a retained journal, and returns their number. A packed journal has none.
-pub(crate) fn drop_retained_rows<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &CompletionRow) -> usize {
+pub(crate) fn drop_retained_rows(txn: &mut Txn<'_>, id: InvocationId, row: &CompletionRow) -> usize {
     if row.packed_journal.is_empty() { drop_journal(txn, id, row.journal_len) } else { 0 }
 }
 
 /// Removes the first `len` entries of a journal. Returns the number of rows removed.
-pub(crate) fn drop_journal<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, len: u32) -> usize {
+pub(crate) fn drop_journal(txn: &mut Txn<'_>, id: InvocationId, len: u32) -> usize {
     for index in 0..len {
         txn.delete::<Journals>(&(id, index));
     }

@@ -15,7 +15,7 @@ use abide_model::effect::Answer;
 use abide_model::feed::{FeedOrder, FeedPhase, FeedRow};
 use abide_model::limits::{FEEDS_MAX, NAME_BYTES_MAX};
 use abide_model::table::{FeedDefinitions, FeedSubjects, Table};
-use abide_model::view::{ReadError, RowKey, View};
+use abide_model::view::{RawView, ReadError, RowKey, View as _};
 use bytes::Bytes;
 
 use super::refusal;
@@ -53,7 +53,7 @@ impl ActiveFeed {
 }
 
 impl FeedCatalog {
-    pub(crate) fn ensure_loaded(&mut self, view: &impl View) -> Result<(), ReadError> {
+    pub(crate) fn ensure_loaded(&mut self, view: &dyn RawView) -> Result<(), ReadError> {
         if !self.is_loaded {
             let (from, to) = FeedDefinitions::whole();
             view.scan_bytes::<FeedDefinitions>(&from, &to, &mut |_, row| {
@@ -88,7 +88,7 @@ impl FeedCatalog {
     }
 }
 
-pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: FeedOrder) -> Result<Answer, ReadError> {
+pub(crate) fn carry_out(txn: &mut Txn<'_>, order: FeedOrder) -> Result<Answer, ReadError> {
     let FeedOrder { service, drops } = order;
     let feed = match txn.feeds.position(&service) {
         Ok(position) => &mut txn.feeds.feeds[position],
@@ -106,7 +106,7 @@ pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: FeedOrder) -> Resu
     Ok(Answer::Done)
 }
 
-fn create<V: View>(txn: &mut Txn<'_, V>, position: usize, service: String) -> Result<Answer, ReadError> {
+fn create(txn: &mut Txn<'_>, position: usize, service: String) -> Result<Answer, ReadError> {
     if service.is_empty() || service.len() > NAME_BYTES_MAX {
         return Ok(refusal::invalid(format!("the name of a service must have 1 to {NAME_BYTES_MAX} bytes")));
     }
@@ -129,13 +129,13 @@ fn create<V: View>(txn: &mut Txn<'_, V>, position: usize, service: String) -> Re
 }
 
 /// Removes a mark that is due.
-pub(crate) fn expire<V: View>(txn: &mut Txn<'_, V>, service: &str, number: u64) -> Result<(), ReadError> {
+pub(crate) fn expire(txn: &mut Txn<'_>, service: &str, number: u64) -> Result<(), ReadError> {
     with_feed(txn, service, |txn, feed| feed.forget_change(txn, number))
 }
 
 /// Replaces the rows of erased objects, which hold their keys, with one mark each that holds a digest.
-pub(crate) fn erase<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn erase(
+    txn: &mut Txn<'_>,
     service: &str,
     subjects: &[<FeedSubjects as Table>::Key],
 ) -> Result<(), ReadError> {
@@ -151,10 +151,10 @@ pub(crate) fn erase<V: View>(
     })
 }
 
-fn with_feed<V: View>(
-    txn: &mut Txn<'_, V>,
+fn with_feed(
+    txn: &mut Txn<'_>,
     service: &str,
-    change: impl FnOnce(&mut Txn<'_, V>, &mut ActiveFeed) -> Result<(), ReadError>,
+    change: impl FnOnce(&mut Txn<'_>, &mut ActiveFeed) -> Result<(), ReadError>,
 ) -> Result<(), ReadError> {
     let Ok(position) = txn.feeds.position(service) else { return Ok(()) };
     let mut feeds = std::mem::take(&mut txn.feeds.feeds);
@@ -164,7 +164,7 @@ fn with_feed<V: View>(
 }
 
 /// Runs the due portions, and updates the feeds from the command's writes.
-pub(crate) fn settle<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
+pub(crate) fn settle(txn: &mut Txn<'_>) -> Result<(), ReadError> {
     if txn.feeds.feeds.is_empty() {
         return Ok(());
     }

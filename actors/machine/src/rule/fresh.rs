@@ -3,14 +3,14 @@
 use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::table::{Completions, Invocations};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use super::refusal;
 use crate::txn::Txn;
 
 /// Parses the id in `bytes`. Returns a refusal unless it is unused and belongs to this partition.
-pub(crate) fn id<V: View>(txn: &Txn<'_, V>, bytes: &Bytes) -> Result<Result<InvocationId, Answer>, ReadError> {
+pub(crate) fn id(txn: &Txn<'_>, bytes: &Bytes) -> Result<Result<InvocationId, Answer>, ReadError> {
     let Some(new) = InvocationId::from_bytes(bytes) else {
         return Ok(Err(refusal::invalid("the id of the new invocation is malformed")));
     };

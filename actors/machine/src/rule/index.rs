@@ -25,7 +25,7 @@ use abide_model::level;
 use abide_model::limits::{INDEX_VERSIONS_MAX, INDEX_VERSIONS_PER_SERVICE_MAX};
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{IndexDefinitions, Objects, Table as _};
-use abide_model::view::{ReadError, RowKey, View};
+use abide_model::view::{RawView, ReadError, RowKey, View as _};
 use bytes::Bytes;
 
 use super::{refusal, route};
@@ -76,7 +76,7 @@ impl ActiveIndex {
 }
 
 impl IndexCatalog {
-    pub(crate) fn ensure_loaded(&mut self, view: &impl View) -> Result<(), ReadError> {
+    pub(crate) fn ensure_loaded(&mut self, view: &dyn RawView) -> Result<(), ReadError> {
         if !self.is_loaded {
             let (from, to) = IndexDefinitions::whole();
             view.scan_bytes::<IndexDefinitions>(&from, &to, &mut |id, row| {
@@ -106,7 +106,7 @@ impl IndexCatalog {
     }
 }
 
-pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: IndexOrder) -> Answer {
+pub(crate) fn carry_out(txn: &mut Txn<'_>, order: IndexOrder) -> Answer {
     let id = order.definition.id();
     let now = txn.now().0;
     let index = match txn.indexes.position(id) {
@@ -140,7 +140,7 @@ pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: IndexOrder) -> Ans
     Answer::Done
 }
 
-fn upgrade<V: View>(txn: &mut Txn<'_, V>, position: usize, order: IndexOrder) -> Answer {
+fn upgrade(txn: &mut Txn<'_>, position: usize, order: IndexOrder) -> Answer {
     let mut stored = txn.indexes.indexes.iter().map(|index| &index.row);
     let earlier =
         stored.find(|row| order.definition.is_upgrade_of(&row.definition) && row.phase() != IndexPhase::Dropping);
@@ -150,7 +150,7 @@ fn upgrade<V: View>(txn: &mut Txn<'_, V>, position: usize, order: IndexOrder) ->
     }
 }
 
-fn add<V: View>(txn: &mut Txn<'_, V>, position: usize, order: IndexOrder) -> Answer {
+fn add(txn: &mut Txn<'_>, position: usize, order: IndexOrder) -> Answer {
     if let Err(error) = order.definition.check() {
         return refusal::invalid(error.to_string());
     }
@@ -187,7 +187,7 @@ fn add<V: View>(txn: &mut Txn<'_, V>, position: usize, order: IndexOrder) -> Ans
 }
 
 /// Lets a new index and the stored ones record the variants that the other's build has renamed.
-fn exchange_renames<V: View>(txn: &mut Txn<'_, V>, added: &mut IndexDefinitionRow) {
+fn exchange_renames(txn: &mut Txn<'_>, added: &mut IndexDefinitionRow) {
     let mut changed = Vec::new();
     for index in &mut txn.indexes.indexes {
         added.record_renames(&index.row.definition);
@@ -201,7 +201,7 @@ fn exchange_renames<V: View>(txn: &mut Txn<'_, V>, added: &mut IndexDefinitionRo
 }
 
 /// Runs the due portions, and updates the indexes from the command's writes.
-pub(crate) fn settle<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
+pub(crate) fn settle(txn: &mut Txn<'_>) -> Result<(), ReadError> {
     if txn.indexes.is_empty() && txn.indexes.ended_reservations.is_empty() {
         return Ok(());
     }

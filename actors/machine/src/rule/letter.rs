@@ -29,7 +29,7 @@ use abide_model::limits::LETTERS_MAX;
 use abide_model::protocol::{Code, Failure, Header, Input, Notification, NotificationId, RawMessage, SIGNAL_CANCEL};
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{InvocationRow, Journals, LetterBounds, LetterBoundsRow, LetterRow, Letters, Table};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use super::accept::{self, First};
@@ -38,8 +38,8 @@ use super::{erasure, fresh, part, refusal};
 use crate::txn::Txn;
 
 /// Stores a dead letter if the outcome requires one. The journal must still exist.
-pub(crate) fn leave<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn leave(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     row: &InvocationRow,
     outcome: &Outcome,
@@ -63,8 +63,8 @@ pub(crate) fn leave<V: View>(
 }
 
 /// As [`leave`], for a turn that was accepted and executed by one record.
-pub(crate) fn leave_at_once<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn leave_at_once(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     row: &InvocationRow,
     invoke: &Invoke,
@@ -81,11 +81,7 @@ pub(crate) fn leave_at_once<V: View>(
 }
 
 /// As [`leave`], for a message that its target did not accept.
-pub(crate) fn leave_refused<V: View>(
-    txn: &mut Txn<'_, V>,
-    invoke: &Invoke,
-    failure: &Failure,
-) -> Result<(), ReadError> {
+pub(crate) fn leave_refused(txn: &mut Txn<'_>, invoke: &Invoke, failure: &Failure) -> Result<(), ReadError> {
     let (Some(id), Some(target)) = (invoke.id(), invoke.target.clone()) else { return Ok(()) };
     if !invoke.one_way || target.form() == Form::Edit {
         return Ok(());
@@ -103,12 +99,7 @@ pub(crate) fn leave_refused<V: View>(
 }
 
 /// Returns whether a flow failed because it was cancelled.
-fn was_cancelled<V: View>(
-    txn: &Txn<'_, V>,
-    id: InvocationId,
-    row: &InvocationRow,
-    failure: &Failure,
-) -> Result<bool, ReadError> {
+fn was_cancelled(txn: &Txn<'_>, id: InvocationId, row: &InvocationRow, failure: &Failure) -> Result<bool, ReadError> {
     if failure.code != u32::from(CANCELLED.0) {
         return Ok(false);
     }
@@ -125,8 +116,8 @@ fn is_cancel(message: &RawMessage) -> bool {
     message.code == Code::SIGNAL && message.decode::<Notification>().is_ok_and(|signal| signal.id == Some(cancel))
 }
 
-fn letter<V: View>(
-    txn: &Txn<'_, V>,
+fn letter(
+    txn: &Txn<'_>,
     id: InvocationId,
     row: &InvocationRow,
     target: Target,
@@ -151,7 +142,7 @@ fn letter<V: View>(
     }
 }
 
-fn add<V: View>(txn: &mut Txn<'_, V>, letter: LetterRow) -> Result<(), ReadError> {
+fn add(txn: &mut Txn<'_>, letter: LetterRow) -> Result<(), ReadError> {
     let service = letter.target.as_ref().map(|target| target.service.clone()).unwrap_or_default();
     let mut bounds = txn.get::<LetterBounds>(&service)?.unwrap_or_default();
     // A leader that has not learned of the upgrade yet still writes older entries. These must not drop kept letters.
@@ -177,7 +168,7 @@ fn add<V: View>(txn: &mut Txn<'_, V>, letter: LetterRow) -> Result<(), ReadError
 }
 
 /// Drops the oldest of the newest [`LETTERS_MAX`] letters, or skips it for good if a handler sent it.
-fn make_room<V: View>(txn: &mut Txn<'_, V>, service: &str, bounds: &mut LetterBoundsRow) -> Result<(), ReadError> {
+fn make_room(txn: &mut Txn<'_>, service: &str, bounds: &mut LetterBoundsRow) -> Result<(), ReadError> {
     let key = |seq| Letters::encode_key(&(service.to_owned(), seq));
     while bounds.count.saturating_sub(bounds.kept) >= LETTERS_MAX {
         let Some(letter) = txn.get_at::<Letters>(&key(bounds.oldest))? else {
@@ -203,7 +194,7 @@ fn make_room<V: View>(txn: &mut Txn<'_, V>, service: &str, bounds: &mut LetterBo
 
 /// Returns the number of the oldest letter that existed before this command. Only entries of older builds need this
 /// scan.
-fn oldest<V: View>(txn: &Txn<'_, V>, service: &str) -> Result<Option<u64>, ReadError> {
+fn oldest(txn: &Txn<'_>, service: &str) -> Result<Option<u64>, ReadError> {
     let mut prefix = KeyWriter::new(Letters::TAG);
     prefix.text(service);
     let (mut from, to) = prefix.prefix_bounds();
@@ -217,7 +208,7 @@ fn oldest<V: View>(txn: &Txn<'_, V>, service: &str) -> Result<Option<u64>, ReadE
 }
 
 /// Drops a letter or invokes it again.
-pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: &LetterOrder) -> Result<Answer, ReadError> {
+pub(crate) fn carry_out(txn: &mut Txn<'_>, order: &LetterOrder) -> Result<Answer, ReadError> {
     let key = (order.service.clone(), order.seq);
     let Some(letter) = txn.get::<Letters>(&key)? else { return Ok(Answer::NotFound) };
     let answer = if order.redrive_as.is_empty() { Answer::Done } else { redrive(txn, letter, order)? };
@@ -229,7 +220,7 @@ pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: &LetterOrder) -> R
 }
 
 /// Removes an existing letter.
-pub(crate) fn remove<V: View>(txn: &mut Txn<'_, V>, key: &(String, u64)) -> Result<(), ReadError> {
+pub(crate) fn remove(txn: &mut Txn<'_>, key: &(String, u64)) -> Result<(), ReadError> {
     if let Some(letter) = txn.get::<Letters>(key)? {
         erasure::results::on_letter_removed(txn, &letter)?;
     }
@@ -241,7 +232,7 @@ pub(crate) fn remove<V: View>(txn: &mut Txn<'_, V>, key: &(String, u64)) -> Resu
     Ok(())
 }
 
-fn redrive<V: View>(txn: &mut Txn<'_, V>, letter: LetterRow, order: &LetterOrder) -> Result<Answer, ReadError> {
+fn redrive(txn: &mut Txn<'_>, letter: LetterRow, order: &LetterOrder) -> Result<Answer, ReadError> {
     let target = letter.target.clone().unwrap_or_default();
     if target.access() == Access::Workflow {
         let text = format!("{target} is the run of a workflow, which happens once per key: start another key");

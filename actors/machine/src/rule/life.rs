@@ -11,7 +11,7 @@ use abide_model::authorization::ResultOwner;
 use abide_model::command::Target;
 use abide_model::id::InvocationId;
 use abide_model::table::{InvocationRow, Invocations, Objects};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use crate::txn::Txn;
 
@@ -19,8 +19,8 @@ use crate::txn::Txn;
 const ENDED: u64 = 2;
 
 /// Adds the current life of the key to `owner`, if it needs one and the key has state.
-pub(crate) fn bind<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn bind(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     target: Option<&Target>,
     owner: &mut ResultOwner,
@@ -46,8 +46,8 @@ pub(crate) fn bind<V: View>(
 /// Binds the result of an invocation that ends, and the unbound flows of its key that receive it.
 ///
 /// Such a flow began without state, and the life may end before its next append.
-pub(crate) fn bind_result<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn bind_result(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     row: &InvocationRow,
     owner: &mut ResultOwner,

@@ -17,7 +17,7 @@ use abide_model::permit::{
 };
 use abide_model::protocol::Failure;
 use abide_model::table::{Expiry, ExpiryKey, LimitQueues, Limits, Permits, Table as _};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use super::{expiry, permit};
 use crate::txn::Txn;
@@ -47,11 +47,11 @@ struct Seat {
 }
 
 /// Returns the failure for a limit that the rules in force refuse.
-pub(crate) fn fault<V: View>(txn: &Txn<'_, V>, spec: &LimitSpec) -> Option<Failure> {
+pub(crate) fn fault(txn: &Txn<'_>, spec: &LimitSpec) -> Option<Failure> {
     if txn.has_level(level::LIMIT_CHANGES) { spec.fault() } else { spec.fault_before_level_13() }
 }
 
-pub(crate) fn request<V: View>(txn: &mut Txn<'_, V>, spec: &LimitSpec, claimant: &Claimant) -> Result<(), ReadError> {
+pub(crate) fn request(txn: &mut Txn<'_>, spec: &LimitSpec, claimant: &Claimant) -> Result<(), ReadError> {
     if fault(txn, spec).is_some() {
         return Ok(());
     }
@@ -75,12 +75,7 @@ pub(crate) fn request<V: View>(txn: &mut Txn<'_, V>, spec: &LimitSpec, claimant:
 }
 
 /// Puts the claimant at the free position of `permit`.
-fn enqueue<V: View>(
-    txn: &mut Txn<'_, V>,
-    window: Window,
-    claimant: &Claimant,
-    permit: PermitRow,
-) -> Result<(), ReadError> {
+fn enqueue(txn: &mut Txn<'_>, window: Window, claimant: &Claimant, permit: PermitRow) -> Result<(), ReadError> {
     let Window { limit, mut row } = window;
     let Some(key) = key(&limit, claimant, true) else { return Ok(()) };
     txn.insert::<LimitQueues>(&(limit.clone(), permit.position), claimant);
@@ -91,7 +86,7 @@ fn enqueue<V: View>(
     grant(txn, &limit, row)
 }
 
-fn open_windows<V: View>(txn: &Txn<'_, V>, spec: &LimitSpec) -> Result<Vec<Window>, ReadError> {
+fn open_windows(txn: &Txn<'_>, spec: &LimitSpec) -> Result<Vec<Window>, ReadError> {
     let mut open = Vec::new();
     for limit in spec.windows() {
         if let Some(row) = txn.get::<Limits>(&limit)? {
@@ -102,7 +97,7 @@ fn open_windows<V: View>(txn: &Txn<'_, V>, spec: &LimitSpec) -> Result<Vec<Windo
 }
 
 /// Returns the window for `spec`, with the numbers that `spec` gives it.
-fn choose_window<V: View>(txn: &mut Txn<'_, V>, spec: &LimitSpec, mut open: Vec<Window>) -> Window {
+fn choose_window(txn: &mut Txn<'_>, spec: &LimitSpec, mut open: Vec<Window>) -> Window {
     let has_windows = txn.has_level(level::LIMIT_CHANGES);
     if let Some(place) = open.iter().position(|window| window.row.per_ms == spec.per_ms || !has_windows) {
         let Window { limit, row } = open.swap_remove(place);
@@ -124,7 +119,7 @@ fn choose_window<V: View>(txn: &mut Txn<'_, V>, spec: &LimitSpec, mut open: Vec<
     Window { limit: free.unwrap_or_else(|| spec.id()), row }
 }
 
-fn find_seat<V: View>(txn: &Txn<'_, V>, open: &[Window], claimant: &Claimant) -> Result<Option<Seat>, ReadError> {
+fn find_seat(txn: &Txn<'_>, open: &[Window], claimant: &Claimant) -> Result<Option<Seat>, ReadError> {
     for window in open {
         for key in [false, true].into_iter().filter_map(|is_waiting| key(&window.limit, claimant, is_waiting)) {
             if let Some(permit) = txn.get::<Permits>(&key)? {
@@ -136,7 +131,7 @@ fn find_seat<V: View>(txn: &Txn<'_, V>, open: &[Window], claimant: &Claimant) ->
 }
 
 /// Applies the numbers that the code of a claimant now declares.
-pub(crate) fn update<V: View>(txn: &mut Txn<'_, V>, spec: &LimitSpec, claimant: &Claimant) -> Result<(), ReadError> {
+pub(crate) fn update(txn: &mut Txn<'_>, spec: &LimitSpec, claimant: &Claimant) -> Result<(), ReadError> {
     if fault(txn, spec).is_some() {
         return Ok(());
     }
@@ -146,8 +141,8 @@ pub(crate) fn update<V: View>(txn: &mut Txn<'_, V>, spec: &LimitSpec, claimant: 
 }
 
 /// Gives the window for `spec` its numbers, and moves a waiting claimant there.
-fn follow<V: View>(
-    txn: &mut Txn<'_, V>,
+fn follow(
+    txn: &mut Txn<'_>,
     spec: &LimitSpec,
     claimant: &Claimant,
     seat: Seat,
@@ -172,7 +167,7 @@ fn follow<V: View>(
 }
 
 /// Makes a new window continue the window `old`. The used permits are free after the shorter period.
-fn inherit<V: View>(txn: &mut Txn<'_, V>, window: &mut Window, old: &LimitRow) {
+fn inherit(txn: &mut Txn<'_>, window: &mut Window, old: &LimitRow) {
     let Window { limit, row } = window;
     row.head = old.tail;
     row.tail = old.tail;
@@ -185,8 +180,8 @@ fn inherit<V: View>(txn: &mut Txn<'_, V>, window: &mut Window, old: &LimitRow) {
 }
 
 /// Returns the claimant's permit, or removes it from the queue.
-pub(crate) fn release<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn release(
+    txn: &mut Txn<'_>,
     spec: &LimitSpec,
     claimant: &Claimant,
     usage: PermitUse,
@@ -202,7 +197,7 @@ pub(crate) fn release<V: View>(
     }
 }
 
-fn vacate<V: View>(txn: &mut Txn<'_, V>, seat: Seat, usage: PermitUse) -> Result<(), ReadError> {
+fn vacate(txn: &mut Txn<'_>, seat: Seat, usage: PermitUse) -> Result<(), ReadError> {
     let Window { limit, mut row } = seat.window;
     txn.delete::<Permits>(&seat.key);
     if seat.key.is_waiting {
@@ -219,7 +214,7 @@ fn vacate<V: View>(txn: &mut Txn<'_, V>, seat: Seat, usage: PermitUse) -> Result
 }
 
 /// Frees the permits of the expiry with `number`, whose period has passed.
-pub(crate) fn cooled<V: View>(txn: &mut Txn<'_, V>, limit: &LimitId, number: u64) -> Result<(), ReadError> {
+pub(crate) fn cooled(txn: &mut Txn<'_>, limit: &LimitId, number: u64) -> Result<(), ReadError> {
     let Some(mut row) = txn.get::<Limits>(limit)? else { return Ok(()) };
     let inherited = row.inherited.take_if(|inherited| inherited.number == number);
     let freed = inherited.map_or(1, |inherited| inherited.permits);
@@ -228,13 +223,13 @@ pub(crate) fn cooled<V: View>(txn: &mut Txn<'_, V>, limit: &LimitId, number: u64
 }
 
 /// Keeps one permit unavailable for `ms`.
-fn cool<V: View>(txn: &mut Txn<'_, V>, limit: &LimitId, row: &mut LimitRow, ms: u64) {
+fn cool(txn: &mut Txn<'_>, limit: &LimitId, row: &mut LimitRow, ms: u64) {
     row.cooling += 1;
     set_expiry(txn, limit, ms);
 }
 
 /// Schedules a call of [`cooled`] in `ms`, and returns its number.
-fn set_expiry<V: View>(txn: &mut Txn<'_, V>, limit: &LimitId, ms: u64) -> u64 {
+fn set_expiry(txn: &mut Txn<'_>, limit: &LimitId, ms: u64) -> u64 {
     let number = txn.next_incarnation();
     let what = Expiry::Permit(Box::new(limit.clone()), number);
     expiry::set(txn, ExpiryKey { due: txn.now().plus(ms), what });
@@ -242,7 +237,7 @@ fn set_expiry<V: View>(txn: &mut Txn<'_, V>, limit: &LimitId, ms: u64) -> u64 {
 }
 
 /// Grants the free permits in the order of the queue, and writes the row.
-fn grant<V: View>(txn: &mut Txn<'_, V>, limit: &LimitId, mut row: LimitRow) -> Result<(), ReadError> {
+fn grant(txn: &mut Txn<'_>, limit: &LimitId, mut row: LimitRow) -> Result<(), ReadError> {
     let mut granted = 0;
     while row.waiting > 0 && row.held.saturating_add(row.cooling) < row.max {
         if granted == GRANTS_MAX {
@@ -271,7 +266,7 @@ fn grant<V: View>(txn: &mut Txn<'_, V>, limit: &LimitId, mut row: LimitRow) -> R
 }
 
 /// Returns the first position of a queue that is not empty, and its claimant.
-fn first<V: View>(txn: &Txn<'_, V>, limit: &LimitId, row: &LimitRow) -> Result<(u64, Claimant), ReadError> {
+fn first(txn: &Txn<'_>, limit: &LimitId, row: &LimitRow) -> Result<(u64, Claimant), ReadError> {
     let at = |position| (limit.clone(), position);
     if let Some(claimant) = txn.get::<LimitQueues>(&at(row.head))? {
         return Ok((row.head, claimant));

@@ -11,13 +11,13 @@
 
 use abide_model::level;
 use abide_model::table::{Completions, CountRow, Counts, Empty, Invocations, Listing, Listings, Table, count_key};
-use abide_model::view::{ReadError, RowKey, View};
+use abide_model::view::{ReadError, RowKey};
 use bytes::Bytes;
 
 use crate::txn::Txn;
 
 /// Updates the index from the command's writes. The first command at level 8 or above indexes all existing invocations.
-pub(crate) fn settle<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
+pub(crate) fn settle(txn: &mut Txn<'_>) -> Result<(), ReadError> {
     if !txn.lists() {
         return Ok(());
     }
@@ -57,7 +57,7 @@ pub(crate) fn settle<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
 }
 
 /// Adds, moves or removes a listing.
-fn change<V: View>(txn: &mut Txn<'_, V>, before: Option<RowKey>, after: Option<RowKey>) -> Result<(), ReadError> {
+fn change(txn: &mut Txn<'_>, before: Option<RowKey>, after: Option<RowKey>) -> Result<(), ReadError> {
     if before == after {
         return Ok(());
     }
@@ -70,7 +70,7 @@ fn change<V: View>(txn: &mut Txn<'_, V>, before: Option<RowKey>, after: Option<R
     Ok(())
 }
 
-fn enter<V: View>(txn: &mut Txn<'_, V>, listing: RowKey) -> Result<(), ReadError> {
+fn enter(txn: &mut Txn<'_>, listing: RowKey) -> Result<(), ReadError> {
     let (key, count) = count(txn, &listing)?;
     txn.insert_at::<Listings>(listing, &Empty {});
     match count {
@@ -80,7 +80,7 @@ fn enter<V: View>(txn: &mut Txn<'_, V>, listing: RowKey) -> Result<(), ReadError
     Ok(())
 }
 
-fn leave<V: View>(txn: &mut Txn<'_, V>, listing: RowKey) -> Result<(), ReadError> {
+fn leave(txn: &mut Txn<'_>, listing: RowKey) -> Result<(), ReadError> {
     let (key, count) = count(txn, &listing)?;
     txn.delete_at::<Listings>(listing);
     match count {
@@ -91,7 +91,7 @@ fn leave<V: View>(txn: &mut Txn<'_, V>, listing: RowKey) -> Result<(), ReadError
 }
 
 /// Returns the encoded key and the value of the count for `listing`.
-fn count<V: View>(txn: &Txn<'_, V>, listing: &RowKey) -> Result<(RowKey, u64), ReadError> {
+fn count(txn: &Txn<'_>, listing: &RowKey) -> Result<(RowKey, u64), ReadError> {
     let key = count_key(listing);
     let count = txn.get_at::<Counts>(&key)?.map_or(0, |row| row.count);
     Ok((key, count))

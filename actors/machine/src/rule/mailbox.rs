@@ -19,7 +19,7 @@ use abide_model::table::{
     CrowdedMailboxes, Empty, InvocationRow, Invocations, Lanes, MailboxPosition, MailboxRow, Mailboxes, ObjectRow,
     Objects, Status,
 };
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 use abide_model::{level, quota};
 use bytes::Bytes;
 
@@ -40,11 +40,7 @@ pub(crate) fn holds(state: &ObjectRow, row: &InvocationRow) -> bool {
 }
 
 /// Returns the invocation at `place` in the mailbox of `object`.
-pub(crate) fn at<V: View>(
-    txn: &Txn<'_, V>,
-    object: &ObjectId,
-    place: MailboxPosition,
-) -> Result<Option<InvocationId>, ReadError> {
+pub(crate) fn at(txn: &Txn<'_>, object: &ObjectId, place: MailboxPosition) -> Result<Option<InvocationId>, ReadError> {
     let slot = match place.class {
         Priority::Normal => txn.get::<Mailboxes>(&(object.clone(), place.seq))?,
         class => txn.get::<Lanes>(&(object.clone(), class, place.seq))?,
@@ -58,7 +54,7 @@ pub(crate) fn read(object: &ObjectId, slot: &MailboxRow) -> Result<InvocationId,
         .ok_or_else(|| ReadError(format!("the mailbox of {object} holds a malformed invocation id")))
 }
 
-fn put<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, place: MailboxPosition, id: InvocationId) {
+fn put(txn: &mut Txn<'_>, object: &ObjectId, place: MailboxPosition, id: InvocationId) {
     let slot = MailboxRow { invocation: Bytes::copy_from_slice(&id.to_bytes()) };
     match place.class {
         Priority::Normal => txn.insert::<Mailboxes>(&(object.clone(), place.seq), &slot),
@@ -66,7 +62,7 @@ fn put<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, place: MailboxPosition,
     }
 }
 
-fn remove<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, place: MailboxPosition) {
+fn remove(txn: &mut Txn<'_>, object: &ObjectId, place: MailboxPosition) {
     match place.class {
         Priority::Normal => txn.delete::<Mailboxes>(&(object.clone(), place.seq)),
         class => txn.delete::<Lanes>(&(object.clone(), class, place.seq)),
@@ -74,7 +70,7 @@ fn remove<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, place: MailboxPositi
 }
 
 /// Writes the row of an object whose mailbox changed, and updates the index of crowded mailboxes.
-pub(crate) fn save<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, state: &mut ObjectRow) {
+pub(crate) fn save(txn: &mut Txn<'_>, object: &ObjectId, state: &mut ObjectRow) {
     let crowded = txn.has_quotas() && quota::is_crowded(state.queued(), txn.quotas.mailbox);
     match (std::mem::replace(&mut state.crowded, crowded), crowded) {
         (false, true) => txn.insert::<CrowdedMailboxes>(object, &Empty {}),
@@ -85,8 +81,8 @@ pub(crate) fn save<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, state: &mut
 }
 
 /// Puts an accepted invocation after all others of its class and its object, and starts it when the object is idle.
-pub(crate) fn enqueue<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn enqueue(
+    txn: &mut Txn<'_>,
     object: ObjectId,
     id: InvocationId,
     row: &mut InvocationRow,
@@ -108,13 +104,7 @@ pub(crate) fn enqueue<V: View>(
 }
 
 /// Gives `work` the last place of its class, and the key if that is free. The caller writes `row`.
-pub(crate) fn push<V: View>(
-    txn: &mut Txn<'_, V>,
-    object: ObjectId,
-    mut state: ObjectRow,
-    row: &mut InvocationRow,
-    work: Work,
-) {
+pub(crate) fn push(txn: &mut Txn<'_>, object: ObjectId, mut state: ObjectRow, row: &mut InvocationRow, work: Work) {
     let idle = state.is_idle();
     let class = work.target.class();
     let mut lane = state.lane(class);
@@ -137,8 +127,8 @@ pub(crate) fn push<V: View>(
 /// Removes the invocation at `place` and passes the key on if it held it.
 ///
 /// `by_turn` means that a turn's record ended it. The host then continues with the mailbox by itself.
-pub(crate) fn leave<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn leave(
+    txn: &mut Txn<'_>,
     object: &ObjectId,
     place: MailboxPosition,
     mut by_turn: bool,
@@ -202,8 +192,8 @@ pub(crate) fn leave<V: View>(
 }
 
 /// Passes the key on after its holder has left, and returns the new holder. Skips the slots of cancelled invocations.
-fn advance<V: View>(
-    txn: &Txn<'_, V>,
+fn advance(
+    txn: &Txn<'_>,
     object: &ObjectId,
     state: &mut ObjectRow,
 ) -> Result<Option<(MailboxPosition, InvocationId)>, ReadError> {

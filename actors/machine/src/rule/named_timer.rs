@@ -11,7 +11,7 @@ use abide_model::effect::Effect;
 use abide_model::id::InvocationId;
 use abide_model::table::{InvocationRow, Invocations, NamedTimers};
 use abide_model::timer::NamedTimerRow;
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use super::complete::{self, EndCause, Record};
@@ -22,24 +22,19 @@ fn alias(target: &Target, name: Option<&str>) -> Option<InvocationId> {
     Some(InvocationId::timer_alias(&target.service, target.key.as_deref()?, name?))
 }
 
-fn latest<V: View>(txn: &Txn<'_, V>, alias: InvocationId) -> Result<Option<InvocationId>, ReadError> {
+fn latest(txn: &Txn<'_>, alias: InvocationId) -> Result<Option<InvocationId>, ReadError> {
     Ok(txn.get::<NamedTimers>(&alias)?.and_then(|row| InvocationId::from_bytes(&row.invocation)))
 }
 
 /// Gives the name to the new invocation `id`.
-pub(super) fn set<V: View>(
-    txn: &mut Txn<'_, V>,
-    id: InvocationId,
-    target: &Target,
-    name: Option<&str>,
-) -> Result<(), ReadError> {
+pub(super) fn set(txn: &mut Txn<'_>, id: InvocationId, target: &Target, name: Option<&str>) -> Result<(), ReadError> {
     let Some(alias) = alias(target, name) else { return Ok(()) };
     cancel(txn, alias)?;
     txn.put::<NamedTimers>(&alias, &NamedTimerRow { invocation: Bytes::copy_from_slice(&id.to_bytes()) });
     Ok(())
 }
 
-pub(super) fn cancel<V: View>(txn: &mut Txn<'_, V>, alias: InvocationId) -> Result<(), ReadError> {
+pub(super) fn cancel(txn: &mut Txn<'_>, alias: InvocationId) -> Result<(), ReadError> {
     let Some(id) = latest(txn, alias)? else { return Ok(()) };
     let Some(row) = txn.get::<Invocations>(&id)? else { return Ok(()) };
     let starts_now = row.attempt == 1 && txn.effects().contains(&Effect::Start { invocation: id });
@@ -50,7 +45,7 @@ pub(super) fn cancel<V: View>(txn: &mut Txn<'_, V>, alias: InvocationId) -> Resu
 }
 
 /// Frees the name of a timer that ends, unless a later invocation has taken it.
-pub(super) fn forget<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &InvocationRow) -> Result<(), ReadError> {
+pub(super) fn forget(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) -> Result<(), ReadError> {
     if let Some(alias) = row.target.as_ref().and_then(|target| alias(target, row.idempotency_key.as_deref()))
         && latest(txn, alias)? == Some(id)
     {

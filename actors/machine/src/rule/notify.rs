@@ -9,29 +9,19 @@ use abide_model::limits;
 use abide_model::protocol::{Code, Failure, Notification, NotificationId, NotificationResult, RawMessage, Value, Void};
 use abide_model::quota::journal_entry_bytes;
 use abide_model::table::{Completions, InvocationRow, Invocations, JournalRow, Journals, Status};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use super::{erasure, prepared, retries, schedule, start, trace};
 use crate::txn::Txn;
 
 /// Appends `message` to the journal; the caller writes the row.
-pub(crate) fn append<V: View>(
-    txn: &mut Txn<'_, V>,
-    id: InvocationId,
-    row: &mut InvocationRow,
-    message: RawMessage,
-) -> u32 {
+pub(crate) fn append(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow, message: RawMessage) -> u32 {
     append_entry(txn, id, row, &JournalRow::new(message, txn.now()))
 }
 
 /// As [`append`], with a complete row.
-pub(crate) fn append_entry<V: View>(
-    txn: &mut Txn<'_, V>,
-    id: InvocationId,
-    row: &mut InvocationRow,
-    entry: &JournalRow,
-) -> u32 {
+pub(crate) fn append_entry(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow, entry: &JournalRow) -> u32 {
     let index = row.journal_len;
     row.journal_len += 1;
     // A size of 0 marks a journal that is not counted in bytes, and it must stay 0.
@@ -45,8 +35,8 @@ pub(crate) fn append_entry<V: View>(
 }
 
 /// Appends a notification and sends it to a running attempt. The caller writes the row.
-pub(crate) fn append_and_notify<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn append_and_notify(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     row: &mut InvocationRow,
     code: Code,
@@ -60,8 +50,8 @@ pub(crate) fn append_and_notify<V: View>(
 
 /// Delivers `notification` to an invocation. A running attempt receives it, and a stopped invocation that awaits it
 /// starts.
-pub(crate) fn notify<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn notify(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     row: &mut InvocationRow,
     code: Code,
@@ -93,8 +83,8 @@ pub(crate) fn notify<V: View>(
 }
 
 /// Sends `outcome` to the journal that waits for it.
-pub(crate) fn respond<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn respond(
+    txn: &mut Txn<'_>,
     callee: InvocationId,
     sink: &Sink,
     outcome: Option<Outcome>,
@@ -104,7 +94,7 @@ pub(crate) fn respond<V: View>(
 }
 
 /// Delivers a response to its caller, which belongs to this partition.
-pub(crate) fn respond_here<V: View>(txn: &mut Txn<'_, V>, response: Response) -> Result<(), ReadError> {
+pub(crate) fn respond_here(txn: &mut Txn<'_>, response: Response) -> Result<(), ReadError> {
     let Some(sink) = response.sink else { return Ok(()) };
     let Some(id) = InvocationId::from_bytes(&sink.caller) else { return Ok(()) };
     if sink.code == u32::from(Code::SCHEDULED_RUN_DONE.0) {
@@ -131,7 +121,7 @@ pub(crate) fn respond_here<V: View>(txn: &mut Txn<'_, V>, response: Response) ->
 }
 
 /// Sends a local invocation's result to the sink, now or when it completes.
-pub(crate) fn attach<V: View>(txn: &mut Txn<'_, V>, attach: Attach) -> Result<(), ReadError> {
+pub(crate) fn attach(txn: &mut Txn<'_>, attach: Attach) -> Result<(), ReadError> {
     let (Some(target), Some(sink)) = (InvocationId::from_bytes(&attach.target), attach.sink) else { return Ok(()) };
     if let Some(mut row) = txn.get::<Invocations>(&target)? {
         if erasure::results::is_erased(txn, target, row.target.as_ref())? {
@@ -144,12 +134,7 @@ pub(crate) fn attach<V: View>(txn: &mut Txn<'_, V>, attach: Attach) -> Result<()
 }
 
 /// Registers `sink` for the result of `id`, or fails it if there are too many waiters.
-pub(crate) fn wait<V: View>(
-    txn: &mut Txn<'_, V>,
-    id: InvocationId,
-    row: &mut InvocationRow,
-    sink: Sink,
-) -> Result<(), ReadError> {
+pub(crate) fn wait(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow, sink: Sink) -> Result<(), ReadError> {
     if row.sinks.len() >= limits::SINKS_MAX {
         let text = format!("{} invocations wait for the result of {id}, no more can; retry later", row.sinks.len());
         let failure = Failure::new(u32::from(OVERLOADED.0), text);
@@ -161,7 +146,7 @@ pub(crate) fn wait<V: View>(
 }
 
 /// Sends a local invocation's result to the sink, or reports that it has none yet.
-pub(crate) fn peek<V: View>(txn: &mut Txn<'_, V>, attach: Attach) -> Result<(), ReadError> {
+pub(crate) fn peek(txn: &mut Txn<'_>, attach: Attach) -> Result<(), ReadError> {
     let (Some(target), Some(sink)) = (InvocationId::from_bytes(&attach.target), attach.sink) else { return Ok(()) };
     let outcome = match txn.get::<Invocations>(&target)? {
         Some(_) => None,
@@ -170,7 +155,7 @@ pub(crate) fn peek<V: View>(txn: &mut Txn<'_, V>, attach: Attach) -> Result<(), 
     respond(txn, target, &sink, outcome)
 }
 
-fn stored<V: View>(txn: &Txn<'_, V>, target: InvocationId) -> Result<Outcome, ReadError> {
+fn stored(txn: &Txn<'_>, target: InvocationId) -> Result<Outcome, ReadError> {
     Ok(match txn.get::<Completions>(&target)?.filter(|row| !erasure::hides_result(txn, row)) {
         Some(row) => row.outcome.unwrap_or_default(),
         None => Outcome::failure(Failure::new(u32::from(NOT_FOUND.0), "not found")),

@@ -3,7 +3,7 @@
 use abide_model::id::InvocationId;
 use abide_model::quota::JOURNAL_ENTRY_OVERHEAD_BYTES;
 use abide_model::table::{InvocationRow, JournalRow, Journals};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 use abide_model::{journal, level};
 use bytes::Bytes;
 
@@ -19,11 +19,7 @@ pub(super) struct RetainedJournal {
 }
 
 /// Removes the rows of a small journal and returns them packed. A larger journal keeps its rows.
-pub(super) fn pack<V: View>(
-    txn: &mut Txn<'_, V>,
-    id: InvocationId,
-    row: &InvocationRow,
-) -> Result<RetainedJournal, ReadError> {
+pub(super) fn pack(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) -> Result<RetainedJournal, ReadError> {
     let len = row.journal_len;
     let in_rows = RetainedJournal { len, packed: Bytes::new() };
     // The recorded size rules out most large journals without a read. Turns and old flows have none.
@@ -46,7 +42,7 @@ pub(super) fn pack<V: View>(
 }
 
 /// Retains a journal that has no rows yet and consists of `input`.
-pub(super) fn retain_input<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, input: JournalRow) -> RetainedJournal {
+pub(super) fn retain_input(txn: &mut Txn<'_>, id: InvocationId, input: JournalRow) -> RetainedJournal {
     if journal::is_packable(1, input.payload.len() as u64) {
         return RetainedJournal { len: 1, packed: journal::pack(vec![input]) };
     }

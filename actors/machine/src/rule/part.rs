@@ -14,7 +14,7 @@ use abide_model::protocol::Failure;
 use abide_model::table::{InvocationRow, Invocations, LaterParts, Objects, TimerKey, TimerKind, Timers};
 use abide_model::trace::{TraceContext, set_traceparent};
 use abide_model::transaction::{LaterPartsRow, Obstacle, PartLink, results};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 use bytes::Bytes;
 use prost::Message as _;
 
@@ -51,7 +51,7 @@ pub(crate) fn refuse_reordered(invoke: &Invoke, known: Option<&Target>) -> Optio
     (is_reordered && !invoke.one_way).then(|| Failure::coded(422, UNSUPPORTED, text))
 }
 
-pub(crate) fn store_later<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, target: &Target, parts: &[Invoke]) {
+pub(crate) fn store_later(txn: &mut Txn<'_>, id: InvocationId, target: &Target, parts: &[Invoke]) {
     if !parts.is_empty() {
         txn.insert::<LaterParts>(&id, &LaterPartsRow { parts: parts.to_vec() });
         if txn.has_level(level::COMPLETE_ERASURES) && target.part.as_ref().is_some_and(|part| part.is_first()) {
@@ -61,11 +61,7 @@ pub(crate) fn store_later<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, targe
 }
 
 /// Returns the requests of the later parts.
-pub(crate) fn later<V: View>(
-    txn: &Txn<'_, V>,
-    id: InvocationId,
-    row: &InvocationRow,
-) -> Result<Vec<Invoke>, ReadError> {
+pub(crate) fn later(txn: &Txn<'_>, id: InvocationId, row: &InvocationRow) -> Result<Vec<Invoke>, ReadError> {
     if of(row).is_none_or(|part| part.later.is_empty()) {
         return Ok(Vec::new());
     }
@@ -74,8 +70,8 @@ pub(crate) fn later<V: View>(
 }
 
 /// Invokes the next part with this part's headers. Returns `false` if there is none.
-pub(crate) fn invoke_successor<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn invoke_successor(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     row: &InvocationRow,
     sink: Sink,
@@ -116,7 +112,7 @@ fn postponable(row: &InvocationRow) -> Option<&PartLink> {
 }
 
 /// Returns the invocation that holds the key that `row` needs.
-fn holder<V: View>(txn: &Txn<'_, V>, row: &InvocationRow) -> Result<Option<InvocationId>, ReadError> {
+fn holder(txn: &Txn<'_>, row: &InvocationRow) -> Result<Option<InvocationId>, ReadError> {
     let Some(object) = row.target.as_ref().and_then(Target::object) else { return Ok(None) };
     let place = txn.get::<Objects>(&object)?.and_then(|state| state.holder());
     place.map_or(Ok(None), |place| mailbox::at(txn, &object, place))
@@ -128,12 +124,7 @@ fn blocks_keys(row: &InvocationRow) -> bool {
 }
 
 /// Queues a part, and sets its deadline if it has to wait. A part that blocks no key waits like any turn.
-pub(crate) fn admit<V: View>(
-    txn: &mut Txn<'_, V>,
-    id: InvocationId,
-    row: &mut InvocationRow,
-    work: Work,
-) -> Result<(), ReadError> {
+pub(crate) fn admit(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow, work: Work) -> Result<(), ReadError> {
     if let Some(holder) = lasting_holder(txn, row)? {
         return give_up(txn, id, row, Some(holder), Obstacle::HeldKey);
     }
@@ -146,7 +137,7 @@ pub(crate) fn admit<V: View>(
 
 /// Returns the holder of the part's key if it has already outlasted the part's patience. Each transaction that waited
 /// for such a holder would block its earlier keys for that time again.
-fn lasting_holder<V: View>(txn: &Txn<'_, V>, row: &InvocationRow) -> Result<Option<InvocationId>, ReadError> {
+fn lasting_holder(txn: &Txn<'_>, row: &InvocationRow) -> Result<Option<InvocationId>, ReadError> {
     let Some(part) = postponable(row) else { return Ok(None) };
     let Some(holder) = holder(txn, row)? else { return Ok(None) };
     let Some(held) = txn.get::<Invocations>(&holder)? else { return Ok(None) };
@@ -160,15 +151,15 @@ fn lasting_holder<V: View>(txn: &Txn<'_, V>, row: &InvocationRow) -> Result<Opti
 }
 
 /// Fails a part that still lacks its key at its deadline. A prepared part has its key, so this never ends one.
-pub(crate) fn end_wait<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &InvocationRow) -> Result<(), ReadError> {
+pub(crate) fn end_wait(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) -> Result<(), ReadError> {
     match holder(txn, row)? {
         Some(holder) if holder == id => Ok(()),
         holder => give_up(txn, id, row, holder.filter(|_| row.mailbox_seq.is_some()), Obstacle::BusyKey),
     }
 }
 
-fn give_up<V: View>(
-    txn: &mut Txn<'_, V>,
+fn give_up(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     row: &InvocationRow,
     holder: Option<InvocationId>,
@@ -218,7 +209,7 @@ pub(crate) fn name_in_failure(row: &InvocationRow, outcome: &mut Outcome, cause:
 }
 
 /// Removes the rows of a part that ends.
-pub(crate) fn forget<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &InvocationRow) -> Result<(), ReadError> {
+pub(crate) fn forget(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) -> Result<(), ReadError> {
     let Some(part) = of(row) else { return Ok(()) };
     if !part.later.is_empty() {
         txn.delete::<LaterParts>(&id);
@@ -229,11 +220,7 @@ pub(crate) fn forget<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &Invo
     forget_deadline(txn, id, row)
 }
 
-pub(crate) fn forget_deadline<V: View>(
-    txn: &mut Txn<'_, V>,
-    id: InvocationId,
-    row: &InvocationRow,
-) -> Result<(), ReadError> {
+pub(crate) fn forget_deadline(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) -> Result<(), ReadError> {
     // Most parts have no deadline, and a blind removal would leave a tombstone among the timers.
     if blocks_keys(row) && txn.get::<Timers>(&deadline(id, row))?.is_some() {
         txn.delete::<Timers>(&deadline(id, row));

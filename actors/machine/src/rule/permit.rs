@@ -24,7 +24,7 @@ use abide_model::permit::{
 };
 use abide_model::protocol::{Code, Failure, Notification, NotificationId, NotificationResult, RawMessage, Void};
 use abide_model::table::{InvocationRow, Invocations, JournalRow, Status};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use super::limit::PermitUse;
@@ -32,13 +32,13 @@ use super::{limit, notify, retries, route};
 use crate::txn::Txn;
 
 /// Sends a message at the end of the command, after its other messages.
-pub(crate) fn send<V: View>(txn: &mut Txn<'_, V>, action: PermitAction, limit: LimitSpec, claimant: Claimant) {
+pub(crate) fn send(txn: &mut Txn<'_>, action: PermitAction, limit: LimitSpec, claimant: Claimant) {
     let message = PermitMessage { action: action.into(), limit, claimant };
     txn.local.push_back(OutboxMessage::new(OutboxBody::Permit(Box::new(message))));
 }
 
 /// Applies a message, or forwards one that [`send`] queued for another partition.
-pub(crate) fn take<V: View>(txn: &mut Txn<'_, V>, message: Box<PermitMessage>) -> Result<(), ReadError> {
+pub(crate) fn take(txn: &mut Txn<'_>, message: Box<PermitMessage>) -> Result<(), ReadError> {
     let Some(key) = message.partition_key() else { return Ok(()) };
     if PartitionId::of(key, txn.partitions()) != txn.partition() {
         return route::send(txn, OutboxBody::Permit(message));
@@ -52,8 +52,8 @@ pub(crate) fn take<V: View>(txn: &mut Txn<'_, V>, message: Box<PermitMessage>) -
     }
 }
 
-pub(crate) fn claim<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn claim(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     row: &mut InvocationRow,
     request: PermitRequest,
@@ -65,12 +65,7 @@ pub(crate) fn claim<V: View>(
 }
 
 /// Makes the claims of a step follow `request`, which the code of a later attempt has made.
-pub(crate) fn follow_step<V: View>(
-    txn: &mut Txn<'_, V>,
-    id: InvocationId,
-    row: &mut InvocationRow,
-    request: &PermitRequest,
-) {
+pub(crate) fn follow_step(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow, request: &PermitRequest) {
     let is_of_step = |claim: &PermitClaim| claim.for_step && claim.request.completion == request.completion;
     let claim = row.permits.iter_mut().find(|claim| is_of_step(claim) && claim.request.index == request.index);
     let Some(claim) = claim.filter(|claim| is_replaced_by(claim, &request.limit)) else { return };
@@ -84,12 +79,7 @@ pub(crate) fn follow_step<V: View>(
 }
 
 /// Makes the claim of a journaled `ACQUIRE` follow the code of a later attempt.
-pub(crate) fn follow_acquire<V: View>(
-    txn: &mut Txn<'_, V>,
-    id: InvocationId,
-    row: &mut InvocationRow,
-    change: AcquireChange,
-) {
+pub(crate) fn follow_acquire(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow, change: AcquireChange) {
     let is_acquired = |claim: &PermitClaim| !claim.for_step && claim.request.completion == change.completion;
     let Some(place) = row.permits.iter().position(is_acquired) else { return };
     let Some(limit) = change.limit else {
@@ -119,14 +109,14 @@ pub(crate) fn follow_acquire<V: View>(
 }
 
 /// Sends the request of a waiting claim again. The limit lacks it after a pause, and may lack it after a restore.
-pub(crate) fn repeat<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, claim: &PermitClaim) {
+pub(crate) fn repeat(txn: &mut Txn<'_>, id: InvocationId, claim: &PermitClaim) {
     if !claim.granted && txn.has_level(level::PERMIT_RECOVERY) {
         send_claim(txn, PermitAction::Request, id, claim);
     }
 }
 
 /// Takes a paused flow out of the queues, so that it gets no permit that it cannot use.
-pub(crate) fn leave_queues<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut InvocationRow) {
+pub(crate) fn leave_queues(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow) {
     if !txn.has_level(level::PERMIT_RECOVERY) {
         return;
     }
@@ -143,8 +133,8 @@ fn is_replaced_by(claim: &PermitClaim, limit: &LimitSpec) -> bool {
 }
 
 /// Completes an `ACQUIRE`, with its permit or with `refusal`.
-pub(crate) fn notify_acquired<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn notify_acquired(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     row: &mut InvocationRow,
     completion: u32,
@@ -155,14 +145,14 @@ pub(crate) fn notify_acquired<V: View>(
     notify::notify(txn, id, row, Code::ACQUIRED, &notification);
 }
 
-fn send_claim<V: View>(txn: &mut Txn<'_, V>, action: PermitAction, id: InvocationId, claim: &PermitClaim) {
+fn send_claim(txn: &mut Txn<'_>, action: PermitAction, id: InvocationId, claim: &PermitClaim) {
     let claimant = Claimant { invocation: Bytes::copy_from_slice(&id.to_bytes()), ticket: claim.ticket };
     send(txn, action, claim.request.limit.clone(), claimant);
 }
 
 /// Ends the claims of steps that match `ends`.
-pub(crate) fn release_steps<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn release_steps(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     row: &mut InvocationRow,
     ends: impl Fn(&PermitClaim) -> bool,
@@ -176,7 +166,7 @@ pub(crate) fn release_steps<V: View>(
 }
 
 /// Ends the claims of a step that has not started.
-pub(crate) fn withdraw_step<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut InvocationRow, completion: u32) {
+pub(crate) fn withdraw_step(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow, completion: u32) {
     for claim in row.permits.extract_if(.., |claim| claim.for_step && claim.request.completion == completion) {
         send_claim(txn, PermitAction::Withdraw, id, &claim);
     }
@@ -184,12 +174,12 @@ pub(crate) fn withdraw_step<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row
 
 /// Ends all claims of the steps that hold a permit. A step that kept its place at a later limit would take its limits
 /// out of order.
-pub(crate) fn release_holding_steps<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut InvocationRow) {
+pub(crate) fn release_holding_steps(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow) {
     let holding: Vec<_> = row.permits.iter().filter(|claim| claim.granted).map(|it| it.request.completion).collect();
     release_steps(txn, id, row, |claim| holding.contains(&claim.request.completion));
 }
 
-pub(crate) fn release_all<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &InvocationRow) {
+pub(crate) fn release_all(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) {
     for claim in &row.permits {
         send_claim(txn, PermitAction::Release, id, claim);
     }
@@ -208,22 +198,22 @@ pub(crate) fn is_step_permitted(row: &InvocationRow, completion: u32) -> bool {
 }
 
 /// Reports a step's permit to the running attempt.
-pub(crate) fn notify_step<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, attempt: u32, request: &PermitRequest) {
+pub(crate) fn notify_step(txn: &mut Txn<'_>, id: InvocationId, attempt: u32, request: &PermitRequest) {
     answer_step(txn, id, attempt, RawMessage::new(Code::STEP_PERMITTED, request));
 }
 
 /// Reports to the running attempt that a step gets no permit. The attempt journals the failure as the step's result.
-pub(crate) fn refuse_step<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, attempt: u32, refusal: &StepRefusal) {
+pub(crate) fn refuse_step(txn: &mut Txn<'_>, id: InvocationId, attempt: u32, refusal: &StepRefusal) {
     answer_step(txn, id, attempt, RawMessage::new(Code::STEP_PERMITTED, refusal));
 }
 
-fn answer_step<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, attempt: u32, message: RawMessage) {
+fn answer_step(txn: &mut Txn<'_>, id: InvocationId, attempt: u32, message: RawMessage) {
     let entry = JournalRow::new(message, txn.now());
     // The entry is not in the journal. Index 0 leaves the attempt's position there unchanged.
     txn.emit(Effect::Notify { invocation: id, attempt, index: 0, entry });
 }
 
-fn granted<V: View>(txn: &mut Txn<'_, V>, grant: PermitMessage) -> Result<(), ReadError> {
+fn granted(txn: &mut Txn<'_>, grant: PermitMessage) -> Result<(), ReadError> {
     let Some(id) = grant.claimant.id() else { return Ok(()) };
     let mut row = txn.get::<Invocations>(&id)?.unwrap_or_default();
     let Some(place) = row.permits.iter().position(|claim| claim.ticket == grant.claimant.ticket) else {

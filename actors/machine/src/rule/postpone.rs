@@ -20,7 +20,7 @@ use abide_model::protocol::Failure;
 use abide_model::table::{Failures, InvocationRow, Invocations, MailboxPosition, Objects, Status, TimerKey};
 use abide_model::trace::SpanOutcome;
 use abide_model::transaction::{Obstacle, PartAddress};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use super::complete::{self, EndCause, Record};
 use super::{cycle, erasure, mailbox, part, prepared, refused, start, trace};
@@ -36,8 +36,8 @@ const PATIENCE_MS_MAX: u64 = 32 * PART_WAIT_MS;
 const SEARCHED_PLACES_MAX: usize = 256;
 
 /// Ends a turn that holds its key with `failure`, unless it can try again after `obstacle`.
-pub(crate) fn or_fail<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn or_fail(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     row: &InvocationRow,
     failure: Failure,
@@ -48,8 +48,8 @@ pub(crate) fn or_fail<V: View>(
 }
 
 /// As [`or_fail`], for an obstacle that only a cluster at [`level::POSTPONED_TURNS`] can report.
-pub(crate) fn or_complete<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn or_complete(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     row: &InvocationRow,
     mut outcome: Outcome,
@@ -87,8 +87,8 @@ pub(crate) fn is_sent(row: &InvocationRow) -> bool {
 }
 
 /// Returns `None` if the caller receives the failure instead.
-fn next_try<V: View>(
-    txn: &Txn<'_, V>,
+fn next_try(
+    txn: &Txn<'_>,
     id: InvocationId,
     row: &InvocationRow,
     obstacle: Obstacle,
@@ -112,8 +112,8 @@ fn next_try<V: View>(
 /// it. The failure names the key's holder, so one long flow causes no growth.
 ///
 /// A cycle resets the patience, because a longer wait would only prolong the deadlock.
-fn adjust_patience<V: View>(
-    txn: &Txn<'_, V>,
+fn adjust_patience(
+    txn: &Txn<'_>,
     row: &mut InvocationRow,
     failure: &Failure,
     obstacle: Obstacle,
@@ -131,7 +131,7 @@ fn adjust_patience<V: View>(
 }
 
 /// Returns whether a flow holds the key of a later part, and has a call in the mailbox of the `first` part.
-fn blocks_later_holder<V: View>(txn: &Txn<'_, V>, first: &Target) -> Result<bool, ReadError> {
+fn blocks_later_holder(txn: &Txn<'_>, first: &Target) -> Result<bool, ReadError> {
     let Some(object) = first.exclusive_object() else { return Ok(false) };
     let state = txn.get::<Objects>(&object)?.unwrap_or_default();
     let later: Vec<_> = first.later_parts().iter().map(PartAddress::target).collect();
@@ -149,8 +149,8 @@ fn blocks_later_holder<V: View>(txn: &Txn<'_, V>, first: &Target) -> Result<bool
     Ok(false)
 }
 
-fn back_off<V: View>(
-    txn: &mut Txn<'_, V>,
+fn back_off(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     mut row: InvocationRow,
     failure: &Failure,
@@ -185,7 +185,7 @@ fn back_off<V: View>(
 }
 
 /// Continues an invocation that is backing off or paused. A transaction queues for its first key again.
-pub(crate) fn retry<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut InvocationRow) -> Result<(), ReadError> {
+pub(crate) fn retry(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow) -> Result<(), ReadError> {
     if part::of(row).is_none() || row.mailbox_seq.is_some() {
         start::start(txn, id, row);
         return Ok(());

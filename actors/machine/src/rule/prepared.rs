@@ -24,7 +24,7 @@ use abide_model::index::claim::Reservation;
 use abide_model::protocol::{Code, Failure};
 use abide_model::table::{Awaiting, InvocationRow, Objects, Prepared, Status};
 use abide_model::transaction::{Obstacle, PreparedRow};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use super::complete::{self, EndCause, Record};
@@ -33,8 +33,8 @@ use super::{claim, part, postpone, record, refusal, removal, route, signal, star
 use crate::txn::Txn;
 
 /// Stores the checked record of a successful turn that holds its key, and sends its first request.
-pub(crate) fn begin<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn begin(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     mut row: InvocationRow,
     record: Turn,
@@ -54,8 +54,8 @@ pub(crate) fn begin<V: View>(
 }
 
 /// Handles the response to the request with the number `completion`.
-pub(crate) fn on_response<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn on_response(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     row: &InvocationRow,
     completion: u32,
@@ -76,8 +76,8 @@ pub(crate) fn on_response<V: View>(
 }
 
 /// Applies an operator's decision in place of a response that a restore has lost.
-pub(crate) fn resolve<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn resolve(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     row: &InvocationRow,
     verb: Verb,
@@ -93,12 +93,7 @@ pub(crate) fn resolve<V: View>(
 }
 
 /// Passes a cancellation or a kill on to the successor. Returns `false` if the invocation awaits none, and may end.
-pub(crate) fn forward<V: View>(
-    txn: &mut Txn<'_, V>,
-    id: InvocationId,
-    row: &InvocationRow,
-    verb: Verb,
-) -> Result<bool, ReadError> {
+pub(crate) fn forward(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow, verb: Verb) -> Result<bool, ReadError> {
     let turn = PreparedTurn::load(txn, id, row)?.filter(|turn| turn.stored.awaited_reservation().is_none());
     let successor = part::of(row).and_then(|part| part.later.first()?.id());
     let (Some(mut turn), Some(successor)) = (turn, successor) else { return Ok(false) };
@@ -117,7 +112,7 @@ pub(crate) fn refuse_order(id: InvocationId) -> Answer {
 }
 
 /// Removes the rows of a prepared turn that ends, and lets its object serve reads again.
-pub(crate) fn forget<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &InvocationRow) -> Result<(), ReadError> {
+pub(crate) fn forget(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) -> Result<(), ReadError> {
     let Some(turn) = PreparedTurn::load(txn, id, row)? else { return Ok(()) };
     txn.delete::<Prepared>(&id);
     let object = object_of(id, row)?;
@@ -141,7 +136,7 @@ struct PreparedTurn<'a> {
 }
 
 impl<'a> PreparedTurn<'a> {
-    fn load<V: View>(txn: &Txn<'_, V>, id: InvocationId, row: &'a InvocationRow) -> Result<Option<Self>, ReadError> {
+    fn load(txn: &Txn<'_>, id: InvocationId, row: &'a InvocationRow) -> Result<Option<Self>, ReadError> {
         if !row.is_prepared() {
             return Ok(None);
         }
@@ -149,7 +144,7 @@ impl<'a> PreparedTurn<'a> {
     }
 
     /// Sends the next request, or commits if none is left.
-    fn proceed<V: View>(self, txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
+    fn proceed(self, txn: &mut Txn<'_>) -> Result<(), ReadError> {
         let sink = Sink::new(self.id, self.row.incarnation, self.stored.granted, Code::PREPARED_DONE);
         if let Some(reservation) = self.stored.awaited_reservation() {
             let transaction = part::of(self.row).map_or(self.id, |part| part.transaction_id(self.id));
@@ -158,7 +153,7 @@ impl<'a> PreparedTurn<'a> {
         if part::invoke_successor(txn, self.id, self.row, sink)? { Ok(()) } else { self.commit(txn, &Bytes::new()) }
     }
 
-    fn decide<V: View>(mut self, txn: &mut Txn<'_, V>, response: Outcome) -> Result<(), ReadError> {
+    fn decide(mut self, txn: &mut Txn<'_>, response: Outcome) -> Result<(), ReadError> {
         self.add_owner(response.owner);
         match response.kind {
             Some(OutcomeKind::Failure(failure)) => self.abort(txn, failure),
@@ -185,7 +180,7 @@ impl<'a> PreparedTurn<'a> {
         }
     }
 
-    fn commit<V: View>(self, txn: &mut Txn<'_, V>, of_successor: &Bytes) -> Result<(), ReadError> {
+    fn commit(self, txn: &mut Txn<'_>, of_successor: &Bytes) -> Result<(), ReadError> {
         let Self { id, row, stored: PreparedRow { record, .. } } = self;
         let object = object_of(id, row)?;
         let mut state = txn.get::<Objects>(&object)?.unwrap_or_default();
@@ -200,7 +195,7 @@ impl<'a> PreparedTurn<'a> {
         complete::complete(txn, id, row, outcome, EndCause::Flow, Record::Retained)
     }
 
-    fn abort<V: View>(self, txn: &mut Txn<'_, V>, mut failure: Failure) -> Result<(), ReadError> {
+    fn abort(self, txn: &mut Txn<'_>, mut failure: Failure) -> Result<(), ReadError> {
         let obstacle = Obstacle::take(&mut failure);
         if self.stored.is_erased && obstacle.is_some() {
             // The next try would write its old argument to the erased key.

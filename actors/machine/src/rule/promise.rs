@@ -8,7 +8,7 @@ use abide_model::limits::SINKS_MAX;
 use abide_model::protocol::{Failure, PromiseResult};
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{Invocations, PromiseRow, Promises, Table};
-use abide_model::view::{ReadError, RowKey, View};
+use abide_model::view::{ReadError, RowKey};
 
 use super::notify;
 use crate::txn::Txn;
@@ -21,8 +21,8 @@ fn outcome(result: PromiseResult) -> Outcome {
 }
 
 /// Registers `sink` for the promise. Returns `false` if there are too many waiters.
-pub(crate) fn wait<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn wait(
+    txn: &mut Txn<'_>,
     promise: &(ObjectId, String),
     row: &mut PromiseRow,
     sink: Sink,
@@ -39,7 +39,7 @@ pub(crate) fn wait<V: View>(
 }
 
 /// Removes listeners that have ended. All listeners are in the promise's partition.
-fn forget_gone<V: View>(txn: &Txn<'_, V>, row: &mut PromiseRow) -> Result<(), ReadError> {
+fn forget_gone(txn: &Txn<'_>, row: &mut PromiseRow) -> Result<(), ReadError> {
     let mut here = Vec::new();
     for sink in std::mem::take(&mut row.listeners) {
         let Some(id) = InvocationId::from_bytes(&sink.caller) else { continue };
@@ -52,8 +52,8 @@ fn forget_gone<V: View>(txn: &Txn<'_, V>, row: &mut PromiseRow) -> Result<(), Re
 }
 
 /// Completes the promise and notifies its waiters. Returns `false` if it was already completed.
-pub(crate) fn complete<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn complete(
+    txn: &mut Txn<'_>,
     promise: &(ObjectId, String),
     by: InvocationId,
     result: PromiseResult,
@@ -70,14 +70,14 @@ pub(crate) fn complete<V: View>(
     Ok(true)
 }
 
-pub(crate) fn any<V: View>(txn: &Txn<'_, V>, workflow: &ObjectId) -> Result<bool, ReadError> {
+pub(crate) fn any(txn: &Txn<'_>, workflow: &ObjectId) -> Result<bool, ReadError> {
     let (from, to) = bounds(workflow);
     Ok(!txn.first_keys::<Promises>(&from, &to, 1)?.is_empty())
 }
 
 /// Removes promises of the workflow, within a budget of about `most` rows, and notifies their waiters. Returns the rows
 /// used.
-pub(crate) fn forget<V: View>(txn: &mut Txn<'_, V>, workflow: &ObjectId, most: usize) -> Result<usize, ReadError> {
+pub(crate) fn forget(txn: &mut Txn<'_>, workflow: &ObjectId, most: usize) -> Result<usize, ReadError> {
     let (from, to) = bounds(workflow);
     let run = InvocationId::workflow(&workflow.service, &workflow.key);
     let mut rows = 0;

@@ -11,17 +11,17 @@ use abide_model::effect::Answer;
 use abide_model::id::InvocationId;
 use abide_model::level;
 use abide_model::table::{Expiry, ExpiryKey, Receipts};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use super::{expiry, refusal};
 use crate::txn::Txn;
 
 const KEPT_MS: u64 = 24 * 60 * 60 * 1_000;
 
-pub(crate) fn once<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn once(
+    txn: &mut Txn<'_>,
     receipt: Option<&Receipt>,
-    order: impl FnOnce(&mut Txn<'_, V>) -> Result<Answer, ReadError>,
+    order: impl FnOnce(&mut Txn<'_>) -> Result<Answer, ReadError>,
 ) -> Result<Answer, ReadError> {
     let Some(receipt) = receipt.filter(|_| txn.has_level(level::RECEIPTS)) else { return order(txn) };
     let (Some(key), Some(invocation)) = (InvocationId::from_bytes(&receipt.key), receipt.invocation()) else {

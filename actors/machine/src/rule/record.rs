@@ -5,15 +5,15 @@ use abide_model::id::{ActivationId, InvocationId, ObjectId};
 use abide_model::level;
 use abide_model::protocol::{SIGNAL_CANCEL, SignalId, SignalResult, Void};
 use abide_model::table::ObjectRow;
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use super::{caller, collection, route, state};
 use crate::txn::Txn;
 
 /// Writes the changed fields of the object, whose row is given, and sends the messages.
-pub(crate) fn commit<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn commit(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     object: Option<(&ObjectId, ObjectRow)>,
     turn: &Turn,
@@ -47,7 +47,7 @@ pub(crate) fn commit<V: View>(
     cancels.try_for_each(|target| cancel(txn, target.clone()))
 }
 
-fn cancel<V: View>(txn: &mut Txn<'_, V>, target: Bytes) -> Result<(), ReadError> {
+fn cancel(txn: &mut Txn<'_>, target: Bytes) -> Result<(), ReadError> {
     // Builds at level 1 ignore `cancels`.
     if txn.has_level(level::PROMPT_CANCELLATION) {
         let signal = Some(SignalId::Index(SIGNAL_CANCEL));

@@ -6,15 +6,15 @@ use abide_model::id::InvocationId;
 use abide_model::level;
 use abide_model::protocol::caller;
 use abide_model::table::{CompletionRow, Completions, InvocationRow, Invocations};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use super::complete::{self, EndCause, Record};
 use super::{erasure, expiry, postpone, route, start};
 use crate::txn::Txn;
 
 /// Returns the stored result of `id`. Removes it instead if its refusal does not apply to `invoke`, so that it runs.
-pub(crate) fn result_for<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn result_for(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     invoke: &Invoke,
 ) -> Result<Option<CompletionRow>, ReadError> {
@@ -32,8 +32,8 @@ pub(crate) fn result_for<V: View>(
 
 /// Keeps the first send that joins a request which may still end without running. A trusted send replaces an outside
 /// one, because it cannot be refused. A handler's call is kept only until a send joins.
-pub(crate) fn keep_standby<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn keep_standby(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     mut row: InvocationRow,
     invoke: &Invoke,
@@ -69,12 +69,7 @@ fn may_be_obstructed(row: &InvocationRow) -> bool {
 
 /// Returns `false` for a guarded send that meets the call of another outside caller. Its node answers it with 409, so
 /// it must not run.
-fn may_join<V: View>(
-    txn: &Txn<'_, V>,
-    id: InvocationId,
-    call: &InvocationRow,
-    send: &Invoke,
-) -> Result<bool, ReadError> {
+fn may_join(txn: &Txn<'_>, id: InvocationId, call: &InvocationRow, send: &Invoke) -> Result<bool, ReadError> {
     if !send.needs_authorize {
         return Ok(true);
     }
@@ -83,8 +78,8 @@ fn may_join<V: View>(
 }
 
 /// Ends a call that gives up at an obstacle. A send with its id would not see the failure, so it runs instead.
-pub(crate) fn end_obstructed<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn end_obstructed(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     row: &InvocationRow,
     outcome: Outcome,
@@ -100,7 +95,7 @@ pub(crate) fn end_obstructed<V: View>(
     Ok(())
 }
 
-fn may_be_refused<V: View>(txn: &Txn<'_, V>, id: InvocationId, row: &InvocationRow) -> Result<bool, ReadError> {
+fn may_be_refused(txn: &Txn<'_>, id: InvocationId, row: &InvocationRow) -> Result<bool, ReadError> {
     // Only the headers show an outside caller without a token.
     Ok(has_no_effects(row) && (!row.caller.is_empty() || caller::is_outside(&start::work(txn, id, row)?.headers)))
 }
@@ -113,7 +108,7 @@ pub(crate) fn has_no_effects(row: &InvocationRow) -> bool {
 /// Sends the standby again if the request that it joined has ended with a refusal. Returns whether it did, in which
 /// case the waiting handlers receive the result of the standby.
 #[cold]
-pub(crate) fn resend<V: View>(txn: &mut Txn<'_, V>, row: &InvocationRow, outcome: &Outcome) -> Result<bool, ReadError> {
+pub(crate) fn resend(txn: &mut Txn<'_>, row: &InvocationRow, outcome: &Outcome) -> Result<bool, ReadError> {
     let Some(standby) = row.standby.as_ref().filter(|it| outcome.refused_another_caller(&it.headers)) else {
         return Ok(false);
     };

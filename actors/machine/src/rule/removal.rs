@@ -10,15 +10,15 @@ use abide_model::effect::Effect;
 use abide_model::erasure::{KeySelection, Removal};
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::table::Objects;
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use super::{collection, erasure, state};
 use crate::txn::Txn;
 
 /// Applies a removal without a fault. Call it before the invocation completes. Its erasures begin at the end of the
 /// command, so they cover its own result and messages.
-pub(crate) fn carry_out<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn carry_out(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     target: &Target,
     removal: Removal,
@@ -32,7 +32,7 @@ pub(crate) fn carry_out<V: View>(
 }
 
 /// Removes the state and the collections of an object, and its row unless the mailbox needs it.
-pub(crate) fn delete<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId) -> Result<(), ReadError> {
+pub(crate) fn delete(txn: &mut Txn<'_>, object: &ObjectId) -> Result<(), ReadError> {
     state::clear(txn, object)?;
     let Some(mut row) = txn.get::<Objects>(object)? else { return Ok(()) };
     if row.is_idle() {

@@ -7,14 +7,14 @@ use abide_model::id::{InvocationId, Millis};
 use abide_model::protocol::Notification;
 use abide_model::retries::RetryWake;
 use abide_model::table::{Awaiting, InvocationRow, Journals, Status, TimerKey, Timers};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use super::{permit, start};
 use crate::txn::Txn;
 
 /// Returns whether an awaited permit is granted, or an awaited notification follows the first `seen` entries.
-pub(crate) fn has_arrived<V: View>(
-    txn: &Txn<'_, V>,
+pub(crate) fn has_arrived(
+    txn: &Txn<'_>,
     id: InvocationId,
     row: &InvocationRow,
     awaiting: &Awaiting,
@@ -38,7 +38,7 @@ pub(crate) fn has_arrived<V: View>(
 }
 
 /// Starts a stopped flow before its retry is due.
-pub(crate) fn wake<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut InvocationRow) {
+pub(crate) fn wake(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow) {
     if let Some(Status::BackingOff(due)) = row.status {
         txn.delete::<Timers>(&TimerKey::retry(Millis(due), id));
     }

@@ -5,7 +5,7 @@ use abide_model::effect::Effect;
 use abide_model::id::PartitionId;
 use abide_model::level;
 use abide_model::table::{Direction, Outbox, SequenceRow, Sequences};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use super::{claim, control, cycle, erasure, notify, permit, signal};
 use crate::txn::Txn;
@@ -14,7 +14,7 @@ use crate::txn::Txn;
 const KILLED_ENTRIES_SOFT_MAX: usize = 4_096;
 
 /// Sends `body` to its partition. Drops malformed messages, which only a bug can produce.
-pub(crate) fn send<V: View>(txn: &mut Txn<'_, V>, mut body: OutboxBody) -> Result<(), ReadError> {
+pub(crate) fn send(txn: &mut Txn<'_>, mut body: OutboxBody) -> Result<(), ReadError> {
     if let OutboxBody::Invoke(invoke) = &mut body
         && !txn.has_level(level::AWAKEABLE_TOKENS)
     {
@@ -33,7 +33,7 @@ pub(crate) fn send<V: View>(txn: &mut Txn<'_, V>, mut body: OutboxBody) -> Resul
 }
 
 /// Puts `message` into the outbox.
-fn store<V: View>(txn: &mut Txn<'_, V>, to: PartitionId, message: OutboxMessage) -> Result<(), ReadError> {
+fn store(txn: &mut Txn<'_>, to: PartitionId, message: OutboxMessage) -> Result<(), ReadError> {
     let sequence = (Direction::Sent, to);
     let seq = txn.get::<Sequences>(&sequence)?.unwrap_or_default().last + 1;
     txn.put::<Sequences>(&sequence, &SequenceRow { last: seq });
@@ -43,7 +43,7 @@ fn store<V: View>(txn: &mut Txn<'_, V>, to: PartitionId, message: OutboxMessage)
 }
 
 /// Applies a message from this or another partition.
-pub(crate) fn take<V: View>(txn: &mut Txn<'_, V>, message: OutboxMessage) -> Result<(), ReadError> {
+pub(crate) fn take(txn: &mut Txn<'_>, message: OutboxMessage) -> Result<(), ReadError> {
     match message.body {
         Some(OutboxBody::Invoke(invoke)) => cycle::accept_unless_cyclic(txn, invoke),
         Some(OutboxBody::Response(response)) => notify::respond_here(txn, response),
@@ -68,7 +68,7 @@ pub(crate) fn take<V: View>(txn: &mut Txn<'_, V>, message: OutboxMessage) -> Res
 }
 
 /// Handles the messages that this command sent to its own partition, and those that they caused.
-pub(crate) fn settle<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
+pub(crate) fn settle(txn: &mut Txn<'_>) -> Result<(), ReadError> {
     while let Some(message) = txn.local.pop_front() {
         take(txn, message)?;
     }

@@ -45,13 +45,13 @@ use abide_model::level;
 use abide_model::limits;
 use abide_model::protocol::Code;
 use abide_model::table::{ScheduleRow, Schedules, TimerKey, Timers};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use super::{accept, refusal, route, start};
 use crate::txn::Txn;
 
-pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: ScheduleOrder) -> Result<Answer, ReadError> {
+pub(crate) fn carry_out(txn: &mut Txn<'_>, order: ScheduleOrder) -> Result<Answer, ReadError> {
     let newer =
         || ReadError("an order about a schedule is of a kind this build does not know: start the newer build".into());
     let action = order.action.ok_or_else(newer)?;
@@ -78,10 +78,10 @@ pub(crate) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: ScheduleOrder) -> 
 }
 
 /// Applies an order to an existing schedule, and writes the row unless the order is refused.
-fn change<V: View>(
-    txn: &mut Txn<'_, V>,
+fn change(
+    txn: &mut Txn<'_>,
     id: ScheduleId,
-    rule: impl FnOnce(&mut Txn<'_, V>, &mut ScheduleRow) -> Result<Answer, ReadError>,
+    rule: impl FnOnce(&mut Txn<'_>, &mut ScheduleRow) -> Result<Answer, ReadError>,
 ) -> Result<Answer, ReadError> {
     let Some(mut row) = txn.get::<Schedules>(&id)? else { return Ok(Answer::NotFound) };
     let answer = rule(txn, &mut row)?;
@@ -92,7 +92,7 @@ fn change<V: View>(
 }
 
 /// Writes the row without the queued times that it may not keep, and requests the next queued run.
-fn store<V: View>(txn: &mut Txn<'_, V>, id: ScheduleId, mut row: ScheduleRow) {
+fn store(txn: &mut Txn<'_>, id: ScheduleId, mut row: ScheduleRow) {
     let runs_all = row.definition.as_ref().is_some_and(|definition| definition.catch_up() == CatchUp::All);
     let capacity = if runs_all && !row.paused { limits::SCHEDULE_CATCH_UP_MAX } else { 0 };
     let surplus = row.queued.len().saturating_sub(capacity);
@@ -104,15 +104,15 @@ fn store<V: View>(txn: &mut Txn<'_, V>, id: ScheduleId, mut row: ScheduleRow) {
     }
 }
 
-pub(crate) fn delete<V: View>(txn: &mut Txn<'_, V>, id: ScheduleId) -> Result<Answer, ReadError> {
+pub(crate) fn delete(txn: &mut Txn<'_>, id: ScheduleId) -> Result<Answer, ReadError> {
     let Some(mut row) = txn.get::<Schedules>(&id)? else { return Ok(Answer::NotFound) };
     set_due(txn, id, &mut row, 0, None);
     txn.delete::<Schedules>(&id);
     Ok(Answer::Done)
 }
 
-fn put<V: View>(
-    txn: &mut Txn<'_, V>,
+fn put(
+    txn: &mut Txn<'_>,
     id: ScheduleId,
     known: Option<ScheduleRow>,
     definition: ScheduleDefinition,
@@ -152,7 +152,7 @@ fn put<V: View>(
 }
 
 /// Returns an error message for the schedule's owner, or `None` if the definition is valid.
-fn fault<V: View>(txn: &Txn<'_, V>, id: ScheduleId, definition: &ScheduleDefinition) -> Option<String> {
+fn fault(txn: &Txn<'_>, id: ScheduleId, definition: &ScheduleDefinition) -> Option<String> {
     let too_long = |what: &str, max: usize| Some(format!("the {what} of the schedule is longer than {max} bytes"));
     let ScheduleDefinition { name, spec, service, handler, key, input, headers, .. } = definition;
     if name.is_empty() || service.is_empty() || handler.is_empty() || spec.is_empty() {
@@ -184,7 +184,7 @@ fn fault<V: View>(txn: &Txn<'_, V>, id: ScheduleId, definition: &ScheduleDefinit
 }
 
 /// Ends the wait or the firing, and waits for `due` unless that is 0.
-fn set_due<V: View>(txn: &mut Txn<'_, V>, id: ScheduleId, row: &mut ScheduleRow, due: u64, zone_offset: Option<i32>) {
+fn set_due(txn: &mut Txn<'_>, id: ScheduleId, row: &mut ScheduleRow, due: u64, zone_offset: Option<i32>) {
     let timer = |due| TimerKey::schedule(Millis(due), id);
     if row.due != 0 && !row.firing {
         txn.delete::<Timers>(&timer(row.due));
@@ -197,7 +197,7 @@ fn set_due<V: View>(txn: &mut Txn<'_, V>, id: ScheduleId, row: &mut ScheduleRow,
     }
 }
 
-fn pause<V: View>(txn: &mut Txn<'_, V>, id: ScheduleId, row: &mut ScheduleRow) -> Answer {
+fn pause(txn: &mut Txn<'_>, id: ScheduleId, row: &mut ScheduleRow) -> Answer {
     if !row.paused {
         set_due(txn, id, row, 0, None);
         row.paused = true;
@@ -206,13 +206,7 @@ fn pause<V: View>(txn: &mut Txn<'_, V>, id: ScheduleId, row: &mut ScheduleRow) -
     Answer::Done
 }
 
-fn resume<V: View>(
-    txn: &mut Txn<'_, V>,
-    id: ScheduleId,
-    row: &mut ScheduleRow,
-    due: u64,
-    zone_offset: Option<i32>,
-) -> Answer {
+fn resume(txn: &mut Txn<'_>, id: ScheduleId, row: &mut ScheduleRow, due: u64, zone_offset: Option<i32>) -> Answer {
     if row.paused {
         set_due(txn, id, row, due, zone_offset);
         row.paused = false;
@@ -221,12 +215,7 @@ fn resume<V: View>(
     Answer::Done
 }
 
-fn trigger<V: View>(
-    txn: &mut Txn<'_, V>,
-    id: ScheduleId,
-    row: &mut ScheduleRow,
-    invoke: Invoke,
-) -> Result<Answer, ReadError> {
+fn trigger(txn: &mut Txn<'_>, id: ScheduleId, row: &mut ScheduleRow, invoke: Invoke) -> Result<Answer, ReadError> {
     if let Err(failure) = accept::validate(&invoke, txn.sizes()) {
         return Ok(refusal::invalid(failure.message));
     }
@@ -235,7 +224,7 @@ fn trigger<V: View>(
 }
 
 /// Handles the schedule's due timer.
-pub(crate) fn due<V: View>(txn: &mut Txn<'_, V>, id: ScheduleId, due: Millis) -> Result<(), ReadError> {
+pub(crate) fn due(txn: &mut Txn<'_>, id: ScheduleId, due: Millis) -> Result<(), ReadError> {
     let Some(mut row) = txn.get::<Schedules>(&id)? else { return Ok(()) };
     if row.due == due.0 && !row.paused && !row.firing {
         row.firing = true;
@@ -245,8 +234,8 @@ pub(crate) fn due<V: View>(txn: &mut Txn<'_, V>, id: ScheduleId, due: Millis) ->
     Ok(())
 }
 
-fn fire<V: View>(
-    txn: &mut Txn<'_, V>,
+fn fire(
+    txn: &mut Txn<'_>,
     id: ScheduleId,
     row: &mut ScheduleRow,
     fire: ScheduleFire,
@@ -263,12 +252,7 @@ fn fire<V: View>(
     Ok(Answer::Done)
 }
 
-fn dequeue<V: View>(
-    txn: &mut Txn<'_, V>,
-    id: ScheduleId,
-    row: &mut ScheduleRow,
-    fire: ScheduleFire,
-) -> Result<Answer, ReadError> {
+fn dequeue(txn: &mut Txn<'_>, id: ScheduleId, row: &mut ScheduleRow, fire: ScheduleFire) -> Result<Answer, ReadError> {
     if row.next_queued() != Some(Millis(fire.due)) {
         return Ok(refusal::conflict(format!("the run at {} is not the next of schedule {id}", Millis(fire.due))));
     }
@@ -280,12 +264,7 @@ fn dequeue<V: View>(
 }
 
 /// Starts the runs that the overlap policy allows, and counts the others as skipped.
-fn start_runs<V: View>(
-    txn: &mut Txn<'_, V>,
-    id: ScheduleId,
-    row: &mut ScheduleRow,
-    fire: ScheduleFire,
-) -> Result<(), ReadError> {
+fn start_runs(txn: &mut Txn<'_>, id: ScheduleId, row: &mut ScheduleRow, fire: ScheduleFire) -> Result<(), ReadError> {
     row.skipped = row.skipped.saturating_add(fire.skipped);
     if !fire.fault.is_empty() {
         note_fault(txn, row, &fire.fault);
@@ -322,7 +301,7 @@ fn start_runs<V: View>(
 }
 
 /// Starts and tracks a run.
-fn run<V: View>(txn: &mut Txn<'_, V>, id: ScheduleId, row: &mut ScheduleRow, invoke: Invoke) -> Result<(), ReadError> {
+fn run(txn: &mut Txn<'_>, id: ScheduleId, row: &mut ScheduleRow, invoke: Invoke) -> Result<(), ReadError> {
     row.runs += 1;
     row.last_run_at = txn.now().0;
     row.last_run = invoke.id.clone();
@@ -341,8 +320,8 @@ fn run<V: View>(txn: &mut Txn<'_, V>, id: ScheduleId, row: &mut ScheduleRow, inv
 }
 
 /// Records the end of a run that this incarnation of the schedule started.
-pub(crate) fn run_ended<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn run_ended(
+    txn: &mut Txn<'_>,
     id: ScheduleId,
     incarnation: u64,
     run: &Bytes,
@@ -363,7 +342,7 @@ pub(crate) fn run_ended<V: View>(
     Ok(())
 }
 
-fn note_fault<V: View>(txn: &Txn<'_, V>, row: &mut ScheduleRow, fault: &str) {
+fn note_fault(txn: &Txn<'_>, row: &mut ScheduleRow, fault: &str) {
     row.last_fault = cut(fault);
     if row.failing_since == 0 && txn.has_level(level::FIRST_FAILURE_TIMES) {
         row.failing_since = txn.now().0;

@@ -25,7 +25,7 @@ use abide_model::protocol::{
 };
 use abide_model::quota::{JOURNAL_BYTES, journal_entry_bytes};
 use abide_model::table::{Completions, InvocationRow, Invocations, Journals, Status, TimerKey, Timers};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 use subtle::ConstantTimeEq as _;
 
 use super::complete::{self, EndCause, Record};
@@ -36,12 +36,12 @@ use crate::txn::Txn;
 const SIGNALLED_ENTRIES_MAX: u32 = limits::JOURNAL_ENTRIES_MAX - limits::JOURNAL_ENTRIES_FOR_FLOW;
 
 /// Delivers a signal from a client or operator.
-pub(crate) fn deliver<V: View>(txn: &mut Txn<'_, V>, signal: &Signal) -> Result<Answer, ReadError> {
+pub(crate) fn deliver(txn: &mut Txn<'_>, signal: &Signal) -> Result<Answer, ReadError> {
     deliver_with(txn, signal, true)
 }
 
 /// Delivers a handler's signal even if the journal is full, because the sender would never receive a refusal.
-pub(crate) fn deliver_committed<V: View>(txn: &mut Txn<'_, V>, signal: &Signal) -> Result<(), ReadError> {
+pub(crate) fn deliver_committed(txn: &mut Txn<'_>, signal: &Signal) -> Result<(), ReadError> {
     let may_refuse = !txn.has_quotas();
     if deliver_with(txn, signal, may_refuse)? == Answer::NotFound
         && signal.signal == Some(SignalId::Index(SIGNAL_CANCEL))
@@ -53,7 +53,7 @@ pub(crate) fn deliver_committed<V: View>(txn: &mut Txn<'_, V>, signal: &Signal) 
 }
 
 /// Returns whether the journal has room for a signal. The last tenth is reserved for the flow and its cancellation.
-fn has_room<V: View>(txn: &Txn<'_, V>, row: &InvocationRow, is_cancel: bool) -> bool {
+fn has_room(txn: &Txn<'_>, row: &InvocationRow, is_cancel: bool) -> bool {
     let limit = txn.quotas.journal_bytes;
     match (row.journal_bytes, is_cancel) {
         (0, true) => row.journal_len < limits::JOURNAL_ENTRIES_MAX,
@@ -63,7 +63,7 @@ fn has_room<V: View>(txn: &Txn<'_, V>, row: &InvocationRow, is_cancel: bool) -> 
     }
 }
 
-fn deliver_with<V: View>(txn: &mut Txn<'_, V>, signal: &Signal, may_refuse: bool) -> Result<Answer, ReadError> {
+fn deliver_with(txn: &mut Txn<'_>, signal: &Signal, may_refuse: bool) -> Result<Answer, ReadError> {
     let Some(id) = InvocationId::from_bytes(&signal.target) else { return Ok(Answer::NotFound) };
     let Some(mut row) = txn.get::<Invocations>(&id)? else {
         return Ok(if txn.get::<Completions>(&id)?.is_some() { Answer::AlreadyCompleted } else { Answer::NotFound });
@@ -119,8 +119,8 @@ fn deliver_with<V: View>(txn: &mut Txn<'_, V>, signal: &Signal, may_refuse: bool
 }
 
 /// Appends a signal to the journal of an invocation that has not started. Its first attempt finds it there.
-fn store_early<V: View>(
-    txn: &mut Txn<'_, V>,
+fn store_early(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     mut row: InvocationRow,
     signal: &Notification,
@@ -148,21 +148,21 @@ pub(crate) fn cancelled() -> Outcome {
 }
 
 /// Returns whether the invocation is a turn that would keep the result of an awakeable until it starts as a flow.
-fn may_get_token_later<V: View>(txn: &Txn<'_, V>, row: &InvocationRow) -> bool {
+fn may_get_token_later(txn: &Txn<'_>, row: &InvocationRow) -> bool {
     let is_turn = row.target.as_ref().is_some_and(|target| target.form() == Form::Turn);
     is_turn && !control::has_started(row) && txn.has_level(level::EARLY_SIGNALS)
 }
 
 /// Returns whether `given` is the invocation's awakeable token. An invocation without a token accepts any.
-fn is_token<V: View>(txn: &Txn<'_, V>, id: InvocationId, given: &[u8]) -> Result<bool, ReadError> {
+fn is_token(txn: &Txn<'_>, id: InvocationId, given: &[u8]) -> Result<bool, ReadError> {
     let entry =
         txn.get::<Journals>(&(id, 0))?.ok_or_else(|| ReadError(format!("the journal of {id} has no entry 0")))?;
     let token = entry.message().decode::<Input>()?.awakeable_token;
     Ok(token.is_empty() || bool::from(token.ct_eq(given)))
 }
 
-fn cancel<V: View>(
-    txn: &mut Txn<'_, V>,
+fn cancel(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     mut row: InvocationRow,
     notification: &Notification,

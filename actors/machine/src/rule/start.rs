@@ -11,19 +11,19 @@ use abide_model::table::{
     TimerKey, Timers,
 };
 use abide_model::trace::SpanOutcome;
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use super::{permit, retries, trace};
 use crate::txn::Txn;
 
 /// Makes the next attempt of `id` due. Attempts are numbered so that late messages from an older one can be dropped.
-pub(crate) fn start<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut InvocationRow) {
+pub(crate) fn start(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow) {
     make_due(txn, id, row);
     txn.put::<Invocations>(&id, row);
 }
 
 /// As [`start`], but the caller writes the row.
-pub(crate) fn make_due<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut InvocationRow) {
+pub(crate) fn make_due(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow) {
     let ready = ReadyRow { term: if txn.has_level(level::PORTIONED_TAKEOVER) { txn.leader_term() } else { 0 } };
     // Only running invocations already have a ready row. An insert lets the overlay drop a short-lived row.
     if matches!(row.status, Some(Status::Running(_))) {
@@ -38,13 +38,13 @@ pub(crate) fn make_due<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mu
 }
 
 /// Counts a new attempt in `row`, without making the host run it.
-pub(crate) fn begin<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut InvocationRow) {
+pub(crate) fn begin(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow) {
     trace::begin_attempt(txn, id, row);
     count_attempt(txn, row);
     row.status = Some(Status::Running(Empty {}));
 }
 
-pub(crate) fn count_attempt<V: View>(txn: &Txn<'_, V>, row: &mut InvocationRow) {
+pub(crate) fn count_attempt(txn: &Txn<'_>, row: &mut InvocationRow) {
     if row.attempt == 0 && txn.has_level(level::START_TIMES) {
         row.started_at = txn.now().0;
     }
@@ -52,7 +52,7 @@ pub(crate) fn count_attempt<V: View>(txn: &Txn<'_, V>, row: &mut InvocationRow) 
 }
 
 /// Moves `id` to a status in which no attempt is due or running.
-pub(crate) fn rest<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut InvocationRow, status: Status) {
+pub(crate) fn rest(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow, status: Status) {
     trace::end_attempt(txn, id, row, SpanOutcome::Interrupted);
     // A step that the flow awaits keeps its claims, because their grant resumes the flow.
     let wakes_for = row.retry_wake().map(|wake| wake.awaiting.clone());
@@ -70,8 +70,8 @@ pub(crate) fn rest<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut In
 }
 
 /// Adds the attempt to the bounded history of failures. The caller writes the row.
-pub(crate) fn remember_failure<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn remember_failure(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     row: &mut InvocationRow,
     failure: Option<Failure>,
@@ -98,12 +98,12 @@ pub(crate) fn remember_failure<V: View>(
 }
 
 /// Inserts a new timer and notifies the leader.
-pub(crate) fn set_timer<V: View>(txn: &mut Txn<'_, V>, timer: TimerKey) {
+pub(crate) fn set_timer(txn: &mut Txn<'_>, timer: TimerKey) {
     txn.insert::<Timers>(&timer, &Empty {});
     txn.emit(Effect::TimerSet { due: timer.due });
 }
 
 /// Returns the invocation with its input, from the journal's first entry.
-pub(crate) fn work<V: View>(txn: &Txn<'_, V>, id: InvocationId, row: &InvocationRow) -> Result<Work, ReadError> {
+pub(crate) fn work(txn: &Txn<'_>, id: InvocationId, row: &InvocationRow) -> Result<Work, ReadError> {
     Work::read(id, row, txn.get::<Journals>(&(id, 0))?.as_ref())
 }

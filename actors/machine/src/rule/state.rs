@@ -22,7 +22,7 @@ use abide_model::table::{
     Empty, Expiries, Expiry, ExpiryKey, Fields, FieldsPlace, Invocations, ObjectRow, Objects, StateRow, States,
     fields_apart,
 };
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use super::{caller, collection, expiry, state_size};
@@ -41,11 +41,7 @@ pub(crate) fn excess(changes: &[FieldChange], sizes: &limits::SizeLimits) -> Opt
 }
 
 /// Changes fields, and returns whether the object has collections. The caller gives the object its new version.
-pub(crate) fn write<V: View>(
-    txn: &mut Txn<'_, V>,
-    object: &ObjectId,
-    changes: &[FieldChange],
-) -> Result<bool, ReadError> {
+pub(crate) fn write(txn: &mut Txn<'_>, object: &ObjectId, changes: &[FieldChange]) -> Result<bool, ReadError> {
     let mut row = txn.get::<Objects>(object)?.unwrap_or_default();
     let place = row.fields.clone();
     let bytes = row.state_bytes;
@@ -58,8 +54,8 @@ pub(crate) fn write<V: View>(
 }
 
 /// As [`write`], for an object whose row is known. The caller writes the row.
-pub(crate) fn write_of<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn write_of(
+    txn: &mut Txn<'_>,
     object: &ObjectId,
     row: &mut ObjectRow,
     changes: &[FieldChange],
@@ -105,7 +101,7 @@ pub(crate) fn write_of<V: View>(
     Ok(())
 }
 
-pub(crate) fn field<V: View>(txn: &Txn<'_, V>, object: &ObjectId, field: String) -> Result<Option<Bytes>, ReadError> {
+pub(crate) fn field(txn: &Txn<'_>, object: &ObjectId, field: String) -> Result<Option<Bytes>, ReadError> {
     match txn.get::<Objects>(object)?.unwrap_or_default().fields_here()? {
         Some(mut fields) => Ok(fields.remove(&field)),
         None => Ok(txn.get::<States>(&(object.clone(), field))?.map(|row| row.value)),
@@ -113,7 +109,7 @@ pub(crate) fn field<V: View>(txn: &Txn<'_, V>, object: &ObjectId, field: String)
 }
 
 /// Returns the names of all fields, in order.
-pub(crate) fn names<V: View>(txn: &Txn<'_, V>, object: &ObjectId) -> Result<Vec<String>, ReadError> {
+pub(crate) fn names(txn: &Txn<'_>, object: &ObjectId) -> Result<Vec<String>, ReadError> {
     if let Some(fields) = txn.get::<Objects>(object)?.unwrap_or_default().fields_here()? {
         return Ok(fields.into_keys().collect());
     }
@@ -122,7 +118,7 @@ pub(crate) fn names<V: View>(txn: &Txn<'_, V>, object: &ObjectId) -> Result<Vec<
 }
 
 /// Removes all fields and returns their number. The caller updates the object's version, and removes its collections.
-pub(crate) fn clear<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId) -> Result<usize, ReadError> {
+pub(crate) fn clear(txn: &mut Txn<'_>, object: &ObjectId) -> Result<usize, ReadError> {
     let names = names(txn, object)?;
     let row = txn.get::<Objects>(object)?;
     if !matches!(row, Some(ObjectRow { fields: Some(FieldsPlace::Here(_)), .. })) {
@@ -145,12 +141,7 @@ pub(crate) fn clear<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId) -> Result<
 
 /// Gives the object a new version after a change by a flow or an operator, and invalidates copies of the state in
 /// memory. An empty `author` keeps the object's last caller.
-pub(crate) fn publish<V: View>(
-    txn: &mut Txn<'_, V>,
-    object: &ObjectId,
-    ttl_ms: u64,
-    author: &str,
-) -> Result<(), ReadError> {
+pub(crate) fn publish(txn: &mut Txn<'_>, object: &ObjectId, ttl_ms: u64, author: &str) -> Result<(), ReadError> {
     let mut row = txn.get::<Objects>(object)?.unwrap_or_default();
     let version = txn.version_above(row.version().version);
     caller::attribute(&mut row, author);
@@ -160,8 +151,8 @@ pub(crate) fn publish<V: View>(
 }
 
 /// Sets the object's version and its TTL. A `ttl_ms` of 0 disables expiry.
-pub(crate) fn set_version<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn set_version(
+    txn: &mut Txn<'_>,
     object: &ObjectId,
     mut row: ObjectRow,
     version: StateVersion,
@@ -180,7 +171,7 @@ pub(crate) fn set_version<V: View>(
 }
 
 /// Takes back the renewal of a TTL, so that a migration keeps no data for longer.
-pub(crate) fn keep_expiry<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, expires_at: u64) -> Result<(), ReadError> {
+pub(crate) fn keep_expiry(txn: &mut Txn<'_>, object: &ObjectId, expires_at: u64) -> Result<(), ReadError> {
     if let Some(mut row) = txn.get::<Objects>(object)?.filter(|row| (1..row.expires_at).contains(&expires_at)) {
         row.expires_at = expires_at;
         txn.put::<Objects>(object, &row);
@@ -189,7 +180,7 @@ pub(crate) fn keep_expiry<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, expi
 }
 
 /// Removes the row of an idle object without fields.
-pub(crate) fn forget_row<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, row: &ObjectRow) {
+pub(crate) fn forget_row(txn: &mut Txn<'_>, object: &ObjectId, row: &ObjectRow) {
     if row.expiry_due != 0 {
         let what = Expiry::State(object.clone());
         txn.delete::<Expiries>(&ExpiryKey { due: Millis(row.expiry_due), what });
@@ -202,7 +193,7 @@ pub(crate) fn forget_row<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, row: 
 }
 
 /// Handles the object's expiry entry at `due`, which the caller removes. Returns the number of rows removed.
-pub(crate) fn expire<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, due: Millis) -> Result<usize, ReadError> {
+pub(crate) fn expire(txn: &mut Txn<'_>, object: &ObjectId, due: Millis) -> Result<usize, ReadError> {
     let Some(mut row) = txn.get::<Objects>(object)?.filter(|row| row.expiry_due == due.0) else { return Ok(0) };
     let run = InvocationId::workflow(&object.service, &object.key);
     let busy = !row.is_idle() || txn.get::<Invocations>(&run)?.is_some();
@@ -221,7 +212,7 @@ pub(crate) fn expire<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, due: Mill
 }
 
 /// Moves the index entry to the state's expiry time. The caller writes the row.
-fn move_entry<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, row: &mut ObjectRow) {
+fn move_entry(txn: &mut Txn<'_>, object: &ObjectId, row: &mut ObjectRow) {
     let entry = |due| ExpiryKey { due: Millis(due), what: Expiry::State(object.clone()) };
     if row.expiry_due != 0 {
         txn.delete::<Expiries>(&entry(row.expiry_due));

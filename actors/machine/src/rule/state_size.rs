@@ -11,7 +11,7 @@ use abide_model::id::ObjectId;
 use abide_model::protocol::Failure;
 use abide_model::quota::STATE_BYTES;
 use abide_model::table::{FIELDS_HERE_BYTES_MAX, FieldsPlace, ObjectRow, States, fields_apart};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use crate::txn::Txn;
@@ -22,12 +22,12 @@ pub(crate) fn of_field(field: &str, value: Option<&Bytes>) -> u64 {
 }
 
 /// Returns the bytes of one field in [`States`].
-pub(crate) fn of_stored<V: View>(txn: &Txn<'_, V>, key: &(ObjectId, String)) -> Result<u64, ReadError> {
+pub(crate) fn of_stored(txn: &Txn<'_>, key: &(ObjectId, String)) -> Result<u64, ReadError> {
     Ok(of_field(&key.1, txn.get::<States>(key)?.map(|row| row.value).as_ref()))
 }
 
 /// Returns the bytes of all fields in [`States`]. State that was not counted yet is read one field at a time.
-pub(crate) fn apart<V: View>(txn: &Txn<'_, V>, object: &ObjectId, row: &ObjectRow) -> Result<u64, ReadError> {
+pub(crate) fn apart(txn: &Txn<'_>, object: &ObjectId, row: &ObjectRow) -> Result<u64, ReadError> {
     if row.state_bytes > 0 {
         return Ok(row.state_bytes);
     }
@@ -36,15 +36,15 @@ pub(crate) fn apart<V: View>(txn: &Txn<'_, V>, object: &ObjectId, row: &ObjectRo
 }
 
 /// Returns whether `added` more bytes certainly fit. Reads nothing, and decides nearly all writes.
-pub(crate) fn has_room<V: View>(txn: &Txn<'_, V>, row: &ObjectRow, added: u64) -> bool {
+pub(crate) fn has_room(txn: &Txn<'_>, row: &ObjectRow, added: u64) -> bool {
     let is_known = matches!(row.fields, Some(FieldsPlace::Here(_))) || row.state_bytes > 0 || row.is_stateless();
     !txn.has_quotas() || is_known && row.state_bytes + FIELDS_HERE_BYTES_MAX as u64 + added <= txn.quotas.state_bytes
 }
 
 /// Returns the failure for `changes` if they grow the state past its limit. With `replace`, all other fields are
 /// removed.
-pub(crate) fn excess<V: View>(
-    txn: &Txn<'_, V>,
+pub(crate) fn excess(
+    txn: &Txn<'_>,
     object: &ObjectId,
     row: &ObjectRow,
     changes: &[FieldChange],

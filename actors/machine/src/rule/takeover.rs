@@ -12,7 +12,7 @@ use abide_model::table::{
     Invocations, Lanes, MailboxPosition, MailboxRow, Mailboxes, Objects, Ready, Schedules, Status, Table, TakeoverRow,
     Takeovers,
 };
-use abide_model::view::{ReadError, RowKey, View};
+use abide_model::view::{ReadError, RowKey};
 use bytes::Bytes;
 
 use super::{mailbox, permit, start};
@@ -38,7 +38,7 @@ impl Portion {
 }
 
 /// Handles the first portion for a new leader. It replaces the unfinished takeover of an earlier one.
-pub(crate) fn begin<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
+pub(crate) fn begin(txn: &mut Txn<'_>) -> Result<(), ReadError> {
     if txn.get::<Takeovers>(&())?.is_some() {
         txn.delete::<Takeovers>(&());
     }
@@ -53,7 +53,7 @@ pub(crate) fn begin<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
 
 /// Handles the next portion, if there is one. Call this before the command writes, because the scans do not see its
 /// writes.
-pub(crate) fn proceed<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
+pub(crate) fn proceed(txn: &mut Txn<'_>) -> Result<(), ReadError> {
     let Some(positions) = txn.get::<Takeovers>(&())? else { return Ok(()) };
     txn.delete::<Takeovers>(&());
     advance(txn, positions, Portion::Later)
@@ -63,13 +63,13 @@ fn position(key: &RowKey) -> Option<Bytes> {
     Some(Bytes::copy_from_slice(key))
 }
 
-fn advance<V: View>(txn: &mut Txn<'_, V>, from: TakeoverRow, portion: Portion) -> Result<(), ReadError> {
+fn advance(txn: &mut Txn<'_>, from: TakeoverRow, portion: Portion) -> Result<(), ReadError> {
     let mut next = TakeoverRow::default();
     if let Some(from) = from.mailboxes {
-        next.mailboxes = offer_turns::<Mailboxes, V>(txn, &from, portion)?;
+        next.mailboxes = offer_turns::<Mailboxes>(txn, &from, portion)?;
     }
     if let Some(from) = from.lanes {
-        next.lanes = offer_turns::<Lanes, V>(txn, &from, portion)?;
+        next.lanes = offer_turns::<Lanes>(txn, &from, portion)?;
     }
     if let Some(from) = from.ready {
         next.ready = restart_attempts(txn, &from, portion)?;
@@ -114,11 +114,7 @@ impl SlotTable for Lanes {
 
 /// Offers each turn that holds its key to the host, which loads the rest of the mailbox. Returns the position of the
 /// next portion.
-fn offer_turns<T: SlotTable, V: View>(
-    txn: &mut Txn<'_, V>,
-    from: &[u8],
-    portion: Portion,
-) -> Result<Option<Bytes>, ReadError> {
+fn offer_turns<T: SlotTable>(txn: &mut Txn<'_>, from: &[u8], portion: Portion) -> Result<Option<Bytes>, ReadError> {
     let mut from = RowKey::from(from);
     let mut rows = 0;
     let mut bytes = 0;
@@ -152,7 +148,7 @@ fn offer_turns<T: SlotTable, V: View>(
 }
 
 /// Starts the attempts of earlier leaders again. Returns the position of the next portion.
-fn restart_attempts<V: View>(txn: &mut Txn<'_, V>, from: &[u8], portion: Portion) -> Result<Option<Bytes>, ReadError> {
+fn restart_attempts(txn: &mut Txn<'_>, from: &[u8], portion: Portion) -> Result<Option<Bytes>, ReadError> {
     let mut stale = Vec::new();
     let mut rows = 0;
     let mut next = None;
@@ -179,7 +175,7 @@ fn restart_attempts<V: View>(txn: &mut Txn<'_, V>, from: &[u8], portion: Portion
 
 /// Reports the schedules that wait for their runs. A repeated report is harmless. Returns the position of the next
 /// portion.
-fn report_schedules<V: View>(txn: &mut Txn<'_, V>, from: &[u8], portion: Portion) -> Result<Option<Bytes>, ReadError> {
+fn report_schedules(txn: &mut Txn<'_>, from: &[u8], portion: Portion) -> Result<Option<Bytes>, ReadError> {
     let mut due = Vec::new();
     let mut rows = 0;
     let mut next = None;

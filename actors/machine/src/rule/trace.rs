@@ -12,18 +12,17 @@ use abide_model::protocol::{
 };
 use abide_model::table::{InvocationRow, JournalRow};
 use abide_model::trace::{OPEN_SPANS_MAX, OpenSpan, Span, SpanKind, SpanOutcome, TraceContext, TraceRow, shortened};
-use abide_model::view::View;
 
 use super::accept;
 use crate::txn::Txn;
 
 /// Returns the trace for the row of a new invocation.
-pub(crate) fn begin<V: View>(txn: &Txn<'_, V>, invoke: &Invoke) -> Option<Box<TraceRow>> {
+pub(crate) fn begin(txn: &Txn<'_>, invoke: &Invoke) -> Option<Box<TraceRow>> {
     TraceContext::of(&invoke.headers).filter(|_| txn.has_level(level::TRACES)).map(TraceRow::boxed)
 }
 
 /// Ends the invocation's span and all that are open below it.
-pub(crate) fn end<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &InvocationRow, outcome: SpanOutcome) {
+pub(crate) fn end(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow, outcome: SpanOutcome) {
     let Some(trace) = &row.trace else { return };
     let open = trace.open.iter().map(|open| operation(id, row, open.clone(), SpanOutcome::Interrupted));
     for span in open.chain([attempt(id, row, outcome), invocation(id, row, outcome)]) {
@@ -32,7 +31,7 @@ pub(crate) fn end<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &Invocat
 }
 
 /// Reports a request that gets no row: a turn that ended at once, a duplicate or a refusal.
-pub(crate) fn end_at_once<V: View>(txn: &mut Txn<'_, V>, invoke: &Invoke, outcome: SpanOutcome) {
+pub(crate) fn end_at_once(txn: &mut Txn<'_>, invoke: &Invoke, outcome: SpanOutcome) {
     if let trace @ Some(_) = begin(txn, invoke)
         && let Some(id) = invoke.id()
     {
@@ -42,20 +41,20 @@ pub(crate) fn end_at_once<V: View>(txn: &mut Txn<'_, V>, invoke: &Invoke, outcom
 }
 
 /// Reports a request whose id is known. A node's retry has the context of the `first` request, and so shares its span.
-pub(crate) fn duplicate<V: View>(txn: &mut Txn<'_, V>, invoke: &Invoke, first: Option<&TraceRow>) {
+pub(crate) fn duplicate(txn: &mut Txn<'_>, invoke: &Invoke, first: Option<&TraceRow>) {
     if TraceContext::of(&invoke.headers) != first.map(|first| first.context) {
         end_at_once(txn, invoke, SpanOutcome::Duplicate);
     }
 }
 
-pub(crate) fn end_delay<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &InvocationRow) {
+pub(crate) fn end_delay(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) {
     let Some(trace) = &row.trace else { return };
     let parent = invocation(id, row, SpanOutcome::Success);
     emit(txn, parent.map(|parent| parent.into_child(trace.context.delay_span(id), SpanKind::Delay, 0)));
 }
 
 /// Begins the span of a flow's next attempt. Call this before the attempt number changes.
-pub(crate) fn begin_attempt<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut InvocationRow) {
+pub(crate) fn begin_attempt(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow) {
     end_attempt(txn, id, row, SpanOutcome::Interrupted);
     // The host reports the attempts of turns, because most of them never start through the log.
     let is_flow = accept::can_listen(row);
@@ -65,12 +64,7 @@ pub(crate) fn begin_attempt<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row
 }
 
 /// Ends the span of the running attempt, if it is open.
-pub(crate) fn end_attempt<V: View>(
-    txn: &mut Txn<'_, V>,
-    id: InvocationId,
-    row: &mut InvocationRow,
-    outcome: SpanOutcome,
-) {
+pub(crate) fn end_attempt(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow, outcome: SpanOutcome) {
     emit(txn, attempt(id, row, outcome));
     if let Some(trace) = &mut row.trace {
         trace.attempt_at = None;
@@ -78,7 +72,7 @@ pub(crate) fn end_attempt<V: View>(
 }
 
 /// Begins or ends the span of the step, call or sleep that a new journal entry belongs to.
-pub(crate) fn on_entry<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &mut InvocationRow, entry: &JournalRow) {
+pub(crate) fn on_entry(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow, entry: &JournalRow) {
     let Some(trace) = &mut row.trace else { return };
     let message = entry.message();
     let now = txn.now().0;
@@ -146,7 +140,7 @@ fn operation(id: InvocationId, row: &InvocationRow, open: OpenSpan, outcome: Spa
     Some(parent.or_else(|| invocation(id, row, outcome))?.into_child(span, kind, micros(begun_at)))
 }
 
-fn emit<V: View>(txn: &mut Txn<'_, V>, span: Option<Span>) {
+fn emit(txn: &mut Txn<'_>, span: Option<Span>) {
     if let Some(span) = span {
         txn.emit(Effect::SpanEnded(Box::new(span)));
     }

@@ -9,7 +9,7 @@ use abide_model::level;
 use abide_model::table::{
     Expiries, Expiry, ExpiryKey, Group, InvocationRow, Invocations, Listings, Status, StatusKind, Table,
 };
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use super::{expiry, start};
 use crate::txn::Txn;
@@ -22,7 +22,7 @@ const WOKEN_MAX: usize = 128;
 const PAUSE_MS: u64 = 100;
 
 /// Wakes the first portion of the waiting flows.
-pub(crate) fn wake_all<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
+pub(crate) fn wake_all(txn: &mut Txn<'_>) -> Result<(), ReadError> {
     let (from, to) = Group::listed(StatusKind::Suspended, None, None);
     if txn.has_level(level::PERMIT_RECOVERY) && !txn.scan_before::<Listings>(&from, &to, 1)?.is_empty() {
         wake(txn, &Invocations::whole().0)?;
@@ -31,11 +31,11 @@ pub(crate) fn wake_all<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
 }
 
 /// Wakes the portion that starts at `first`. Returns the number of rows read.
-pub(crate) fn wake_from<V: View>(txn: &mut Txn<'_, V>, first: InvocationId) -> Result<usize, ReadError> {
+pub(crate) fn wake_from(txn: &mut Txn<'_>, first: InvocationId) -> Result<usize, ReadError> {
     wake(txn, &Invocations::encode_key(&first))
 }
 
-fn wake<V: View>(txn: &mut Txn<'_, V>, from: &[u8]) -> Result<usize, ReadError> {
+fn wake(txn: &mut Txn<'_>, from: &[u8]) -> Result<usize, ReadError> {
     let mut waiting = Vec::new();
     let mut read = 0;
     let mut next = None;

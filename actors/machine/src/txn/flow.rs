@@ -2,12 +2,12 @@
 
 use abide_model::id::InvocationId;
 use abide_model::table::{InvocationRow, Invocations, JournalRow, Status, Table as _};
-use abide_model::view::{ReadError, View, WriteOp};
+use abide_model::view::{ReadError, WriteOp};
 
 use super::Txn;
 use crate::decoded::{DecodedFlow, StepEntry};
 
-impl<V: View> Txn<'_, V> {
+impl Txn<'_> {
     /// Inserts the row of a new invocation whose first attempt is due.
     pub(crate) fn insert_flow(&mut self, id: InvocationId, row: Box<InvocationRow>, input: JournalRow) {
         let stored = Invocations::encode_value(&row);

@@ -34,7 +34,7 @@ pub(super) async fn node_with_orders(count: u64, filled: Command, args: &Args) -
 
 fn copy_first_order(data: &Path, count: u64) -> anyhow::Result<()> {
     let store = Arc::new(FjallState::open(&data.join("state"), FjallStateSettings::default())?);
-    let tables = Overlay::open(partition_of(0), GENERATION, Arc::clone(&store));
+    let tables = Overlay::open(partition_of(0), GENERATION, store.clone());
     let row = tables.get_raw(&row_key(0))?.context("the first order is in no checkpoint")?;
     let mut shares = vec![Vec::new(); PARTITIONS as usize];
     for number in 1..count {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use abide_macros::boxed;
 use abide_model::id::{Millis, PartitionId};
 use abide_model::setting::SNAPSHOT_INTERVAL;
 use abide_snapshot::{SnapshotError, SnapshotId, WholeCut};
@@ -52,6 +53,7 @@ impl Archive {
     }
 
     /// Counts the `faults` that an operator's verification found in a snapshot, and begins their repair.
+    #[boxed]
     pub async fn report_damage(&self, id: SnapshotId, faults: &[SnapshotError]) {
         let Some(error) = faults.first() else { return };
         tracing::error!(snapshot = %id, faults = faults.len(), code = error.code(), %error, "a snapshot is damaged");

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use abide_macros::boxed;
 use abide_model::id::{Millis, PartitionId};
 use tokio::time::Instant;
 
@@ -61,6 +62,7 @@ impl KeeperState {
 
 impl Archive {
     /// Saves the states of cuts until the node stops.
+    #[boxed]
     pub async fn keep(self, mut requests: SaveRequests, stop: Stop) {
         let mut keeper = KeeperState::default();
         let work = async {

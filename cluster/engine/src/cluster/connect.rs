@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use abide_macros::boxed;
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::table::NodeState;
 use abide_peer::Peers;
@@ -19,6 +20,7 @@ const KNOWN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Keeps the transport connected to all members until the node stops. Uses `seeds`, the nodes that admitted this one,
 /// until the local meta replica lists the members.
+#[boxed]
 pub async fn roster(cluster: Cluster, peers: Peers, seeds: Vec<NodeAddress>, health: Health, stop: Stop) {
     let mut changes = cluster.changes();
     let mut connected = BTreeMap::new();
@@ -60,6 +62,7 @@ pub async fn roster(cluster: Cluster, peers: Peers, seeds: Vec<NodeAddress>, hea
 
 /// Waits until this node knows each partition's leader and progress, so that its first requests are not delayed. The
 /// wait times out, so a leaderless partition does not block the others.
+#[boxed]
 pub async fn until_known(cluster: &Cluster, partitions: u32) {
     let known = |partition| cluster.route(partition) != Route::NoLeader && cluster.applied(partition) > 0;
     let until = Instant::now() + KNOWN_TIMEOUT;

@@ -23,7 +23,6 @@ use abide_model::quota::FLOW_MEMORY;
 use abide_model::table::{Invocations, Status};
 use abide_model::view::View as _;
 use abide_sdk::Registry;
-use abide_storage::StateStore;
 
 use super::fatal::{Fatal, check_read};
 use super::host::HostQueue;
@@ -125,11 +124,7 @@ impl Attempts {
 
     /// Starts the due attempts. Call it after a whole batch is applied, so that each attempt has its complete journal
     /// and those that ended within the batch never start.
-    pub(super) fn start_due(
-        &mut self,
-        replicas: &Replicas<impl StateStore>,
-        host: &mut HostQueue,
-    ) -> Result<(), Fatal> {
+    pub(super) fn start_due(&mut self, replicas: &Replicas, host: &mut HostQueue) -> Result<(), Fatal> {
         while let Some(invocation) = self.poll_budgets(replicas) {
             self.start(invocation, replicas, host)?;
         }
@@ -146,12 +141,7 @@ impl Attempts {
     }
 
     /// Starts an attempt unless it is held or must wait for a slot.
-    fn admit(
-        &mut self,
-        invocation: InvocationId,
-        replicas: &Replicas<impl StateStore>,
-        host: &mut HostQueue,
-    ) -> Result<(), Fatal> {
+    fn admit(&mut self, invocation: InvocationId, replicas: &Replicas, host: &mut HostQueue) -> Result<(), Fatal> {
         let partition = replicas.partition_of(invocation.partition_key);
         let containment = host.handle().containment();
         let decide = |target: &Target| {
@@ -193,11 +183,7 @@ impl Attempts {
     }
 
     /// Offers one portion of the queued turns that a hold or an abandoned thread has left.
-    pub(super) fn offer_turns(
-        &mut self,
-        replicas: &Replicas<impl StateStore>,
-        host: &mut HostQueue,
-    ) -> Result<(), Fatal> {
+    pub(super) fn offer_turns(&mut self, replicas: &Replicas, host: &mut HostQueue) -> Result<(), Fatal> {
         self.offers.advance(replicas, host)
     }
 
@@ -206,7 +192,7 @@ impl Attempts {
     }
 
     /// Lists the running attempts for the handler threads, if one of those was abandoned since the last call.
-    pub(super) fn recover(&mut self, replicas: &Replicas<impl StateStore>, host: &mut HostQueue) -> Result<(), Fatal> {
+    pub(super) fn recover(&mut self, replicas: &Replicas, host: &mut HostQueue) -> Result<(), Fatal> {
         let abandoned = host.handle().containment().abandoned();
         if std::mem::replace(&mut self.recovered, abandoned) == abandoned {
             return Ok(());
@@ -228,7 +214,7 @@ impl Attempts {
     }
 
     /// Collects the slots that other drivers have freed. Returns an attempt that waited for memory and may start now.
-    fn poll_budgets(&mut self, replicas: &Replicas<impl StateStore>) -> Option<InvocationId> {
+    fn poll_budgets(&mut self, replicas: &Replicas) -> Option<InvocationId> {
         let mut budgets = self.budgets.lock();
         let revision = self.cluster.wanted_revision();
         if std::mem::replace(&mut self.meta_revision, revision) != revision {
@@ -240,12 +226,7 @@ impl Attempts {
         next
     }
 
-    fn start(
-        &mut self,
-        invocation: InvocationId,
-        replicas: &Replicas<impl StateStore>,
-        host: &mut HostQueue,
-    ) -> Result<(), Fatal> {
+    fn start(&mut self, invocation: InvocationId, replicas: &Replicas, host: &mut HostQueue) -> Result<(), Fatal> {
         let partition = replicas.partition_of(invocation.partition_key);
         if let Some(term) = replicas.leadership(partition)
             && let Some(mut attempt) =
@@ -271,11 +252,7 @@ impl Attempts {
     }
 
     /// Gives a shared flow the current version of its object. Call it before each event of the attempt.
-    pub(super) fn refresh(
-        &mut self,
-        invocation: InvocationId,
-        replicas: &Replicas<impl StateStore>,
-    ) -> Result<(), Fatal> {
+    pub(super) fn refresh(&mut self, invocation: InvocationId, replicas: &Replicas) -> Result<(), Fatal> {
         if !self.shared_flows.contains(invocation) {
             return Ok(());
         }
@@ -302,7 +279,7 @@ impl Attempts {
     }
 
     /// Drops the attempts of a partition that this node no longer leads.
-    pub(super) fn abandon(&mut self, id: PartitionId, replicas: &Replicas<impl StateStore>) {
+    pub(super) fn abandon(&mut self, id: PartitionId, replicas: &Replicas) {
         let is_lost = |invocation: InvocationId| replicas.partition_of(invocation.partition_key) == id;
         self.due.retain(|invocation| !is_lost(*invocation));
         self.held_reads.retain(|_, held| !held.first().copied().is_some_and(is_lost));

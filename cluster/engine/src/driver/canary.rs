@@ -10,7 +10,6 @@ use abide_model::id::PartitionId;
 use abide_model::table::{InvocationRow, Invocations};
 use abide_model::view::View as _;
 use abide_partition::Output;
-use abide_storage::StateStore;
 
 use super::event::Event;
 use super::inspect::Probe;
@@ -33,7 +32,7 @@ impl DriverCanary {
         !self.probe.keeps(rule)
     }
 
-    pub(super) fn alter_event(&self, event: Event, replicas: &Replicas<impl StateStore>) -> Event {
+    pub(super) fn alter_event(&self, event: Event, replicas: &Replicas) -> Event {
         match event {
             Event::HostRequest(mut request) if self.breaks(Rule::OrdersHaveTerms) => {
                 request.leadership = replicas.leadership(request.partition).unwrap_or(request.leadership);
@@ -44,7 +43,7 @@ impl DriverCanary {
         }
     }
 
-    fn alter_query(&self, mut query: Query, replicas: &Replicas<impl StateStore>) -> Query {
+    fn alter_query(&self, mut query: Query, replicas: &Replicas) -> Query {
         let is_run = |invoke: &Invoke| invoke.target.as_ref().and_then(Target::run_object).is_some();
         if let Query::Again { partition, invoke, .. } | Query::PassedOn { partition, invoke, .. } = &mut query
             && self.breaks(Rule::RunsHaveOneCaller)
@@ -77,7 +76,7 @@ impl DriverCanary {
         input
     }
 
-    pub(super) fn before_tick(&self, replicas: &mut Replicas<impl StateStore>) {
+    pub(super) fn before_tick(&self, replicas: &mut Replicas) {
         if self.breaks(Rule::LogsWait) {
             replicas.hide_sent_bytes();
         }
@@ -87,7 +86,7 @@ impl DriverCanary {
     }
 
     /// Reports an output to the probe. Returns whether to drop it.
-    pub(super) fn intercept(&self, id: PartitionId, output: &Output, replicas: &Replicas<impl StateStore>) -> bool {
+    pub(super) fn intercept(&self, id: PartitionId, output: &Output, replicas: &Replicas) -> bool {
         match output {
             Output::Deliver { to, .. } => return self.probe.is_lost(id, *to),
             Output::SnapshotWanted => return self.breaks(Rule::StatesAreNew) && replicas.offers_export(id),
@@ -99,6 +98,6 @@ impl DriverCanary {
     }
 }
 
-fn active_row(partition: PartitionId, invoke: &Invoke, replicas: &Replicas<impl StateStore>) -> Option<InvocationRow> {
+fn active_row(partition: PartitionId, invoke: &Invoke, replicas: &Replicas) -> Option<InvocationRow> {
     replicas.get(partition)?.view().get::<Invocations>(&invoke.id()?).ok()?
 }

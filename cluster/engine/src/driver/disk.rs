@@ -35,8 +35,8 @@ pub(super) struct LogFetch {
     pub(super) max_bytes: u64,
 }
 
-pub(super) struct Disk<L> {
-    log: LogWriter<L>,
+pub(super) struct Disk {
+    log: LogWriter,
     /// The next batch, with at most one write per partition.
     unwritten: LogBatch,
     /// Reads that wait for a write of this driver or another.
@@ -49,8 +49,8 @@ pub(super) struct Disk<L> {
     metrics: Arc<DriverMetrics>,
 }
 
-impl<L: LogStore> Disk<L> {
-    pub(super) fn new(log: LogWriter<L>, driver: DriverIndex, cluster: &Cluster, metrics: &Arc<DriverMetrics>) -> Self {
+impl Disk {
+    pub(super) fn new(log: LogWriter, driver: DriverIndex, cluster: &Cluster, metrics: &Arc<DriverMetrics>) -> Self {
         Self {
             log,
             unwritten: LogBatch::default(),
@@ -123,7 +123,7 @@ impl<L: LogStore> Disk<L> {
     }
 
     /// Waits for the writes in flight and locks the log store.
-    pub(super) fn store(&mut self) -> Result<MutexGuard<'_, L>, Fatal> {
+    pub(super) fn store(&mut self) -> Result<MutexGuard<'_, Box<dyn LogStore>>, Fatal> {
         self.log.store()
     }
 

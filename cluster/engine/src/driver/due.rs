@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use abide_model::command::{Body, OutboxAck};
 use abide_model::id::{Millis, PartitionId, ScheduleId};
-use abide_storage::StateStore;
 use tokio::time::Instant;
 
 use super::fatal::Fatal;
@@ -68,7 +67,7 @@ impl Due {
         &self,
         now: Instant,
         backlog: impl FnOnce() -> usize,
-        replicas: &Replicas<impl StateStore>,
+        replicas: &Replicas,
     ) -> Option<Duration> {
         if self.schedules.can_fire(replicas) {
             return Some(Duration::ZERO);
@@ -83,11 +82,7 @@ impl Due {
     }
 
     /// Fires due timers, unless the `backlog` of events is too long.
-    pub(super) fn fire_timers(
-        &mut self,
-        backlog: usize,
-        replicas: &mut Replicas<impl StateStore>,
-    ) -> Result<(), Fatal> {
+    pub(super) fn fire_timers(&mut self, backlog: usize, replicas: &mut Replicas) -> Result<(), Fatal> {
         self.timers.fire(backlog, replicas)
     }
 
@@ -106,7 +101,7 @@ impl Due {
         self.schedules.push(schedule);
     }
 
-    pub(super) fn fire_schedules(&mut self, replicas: &mut Replicas<impl StateStore>) -> Result<(), Fatal> {
+    pub(super) fn fire_schedules(&mut self, replicas: &mut Replicas) -> Result<(), Fatal> {
         self.schedules.fire(replicas)
     }
 
@@ -114,11 +109,7 @@ impl Due {
         self.acks.add(to, ack, Instant::now());
     }
 
-    pub(super) fn send_acks(
-        &mut self,
-        replicas: &mut Replicas<impl StateStore>,
-        peers: &mut Peers,
-    ) -> Result<(), Fatal> {
+    pub(super) fn send_acks(&mut self, replicas: &mut Replicas, peers: &mut Peers) -> Result<(), Fatal> {
         for (to, ack) in self.acks.take(Instant::now(), |to| replicas.is_dirty(to)) {
             peers.propose(to, Body::OutboxAck(ack), replicas)?;
         }

@@ -12,9 +12,8 @@ use std::time::Duration;
 use abide_model::id::{Millis, NodeId, PartitionId};
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{LetterBounds, LetterBoundsRow, StatusKind, Table as _, TimerKind, Timers};
-use abide_model::view::View;
+use abide_model::view::{RawView, View as _};
 use abide_partition::Stats;
-use abide_storage::StateStore;
 use tokio::time::Instant;
 
 use super::attempts::Attempts;
@@ -55,12 +54,7 @@ impl Gauges {
         }
     }
 
-    pub(super) fn refresh(
-        &mut self,
-        replicas: &Replicas<impl StateStore>,
-        attempts: &Attempts,
-        requests: &mut Requests,
-    ) {
+    pub(super) fn refresh(&mut self, replicas: &Replicas, attempts: &Attempts, requests: &mut Requests) {
         if !self.refresh.take(Instant::now()) {
             return;
         }
@@ -104,7 +98,7 @@ impl Gauges {
     }
 
     /// Counts the permits in each partition that this node leads, and resets the gauges of the others.
-    fn report_permits(&mut self, replicas: &Replicas<impl StateStore>) {
+    fn report_permits(&mut self, replicas: &Replicas) {
         for id in replicas.assigned() {
             let counts = self.permits.entry(id).or_default();
             let totals = if replicas.leads(id) { counts.refresh(replicas.view(id)) } else { counts.reset() };
@@ -115,7 +109,7 @@ impl Gauges {
     }
 
     /// Counts the crowded mailboxes of each partition that this node leads, and warns of the longest.
-    fn report_mailboxes(&mut self, replicas: &Replicas<impl StateStore>) {
+    fn report_mailboxes(&mut self, replicas: &Replicas) {
         let limit = replicas.quotas().mailbox;
         for id in replicas.assigned() {
             let found = replicas.leads(id).then(|| abide_inspect::crowded_mailboxes(replicas.view(id), limit));
@@ -154,7 +148,7 @@ fn follower_lag(partition: PartitionId, stats: &Stats, reports: &BTreeMap<NodeId
     indexes.min().map_or(0, |slowest| stats.last.saturating_sub(slowest))
 }
 
-fn count_due_timers(view: &impl View, from: Millis, now: Millis) -> u64 {
+fn count_due_timers(view: &dyn RawView, from: Millis, now: Millis) -> u64 {
     let end = now.plus(1);
     let mut begin = KeyWriter::new(Timers::TAG);
     begin.u64(from.min(end).0);
@@ -168,7 +162,7 @@ fn count_due_timers(view: &impl View, from: Millis, now: Millis) -> u64 {
     count
 }
 
-fn count_dead_letters(view: &impl View) -> LetterBoundsRow {
+fn count_dead_letters(view: &dyn RawView) -> LetterBoundsRow {
     let (from, to) = LetterBounds::whole();
     let mut total = LetterBoundsRow::default();
     let _ = view.scan_bytes::<LetterBounds>(&from, &to, &mut |_, bounds| {

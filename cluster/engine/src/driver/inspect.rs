@@ -10,7 +10,6 @@ use abide_model::id::{InvocationId, ObjectId, PartitionId, PartitionKey, Schedul
 use abide_model::table::{Fields, Invocations, Schedules, Table as _};
 use abide_model::view::View as _;
 use abide_partition::{Dropped, Partition};
-use abide_storage::StateStore;
 
 use super::fatal::{Fatal, check_read};
 use super::load;
@@ -39,16 +38,16 @@ pub(crate) trait Probe: Send + Sync {
 }
 
 /// Reads the applied tables of the local replicas.
-pub(crate) struct Inspector<'a, S> {
-    replicas: &'a Replicas<S>,
+pub(crate) struct Inspector<'a> {
+    replicas: &'a Replicas,
 }
 
-impl<'a, S: StateStore> Inspector<'a, S> {
-    pub(super) fn new(replicas: &'a Replicas<S>) -> Self {
+impl<'a> Inspector<'a> {
+    pub(super) fn new(replicas: &'a Replicas) -> Self {
         Self { replicas }
     }
 
-    pub(crate) fn partitions(self) -> impl Iterator<Item = (PartitionId, &'a Partition<S>)> {
+    pub(crate) fn partitions(self) -> impl Iterator<Item = (PartitionId, &'a Partition)> {
         self.replicas.iter()
     }
 

@@ -13,10 +13,10 @@ use abide_model::table::{
     self, Completions, Fields, InvocationRow, Invocations, Journals, Lane, Lanes, MailboxPosition, MailboxRow,
     Mailboxes, ObjectRow, Objects, Status, Table,
 };
-use abide_model::view::{RawView as _, ReadError, View};
+use abide_model::view::{RawView, ReadError, View as _};
 use abide_partition::Partition;
 use abide_sdk::attempt::Weight;
-use abide_storage::{Overlay, StateStore};
+use abide_storage::Overlay;
 use bytes::Bytes;
 
 /// Maximum number of mailbox entries loaded with an object's state.
@@ -25,8 +25,8 @@ const QUEUE_MAX: usize = 256;
 const QUEUE_BYTES_MAX: usize = 1 << 20;
 
 /// Loads an object's applied state and the head of its mailbox.
-pub(super) fn object<S: StateStore>(
-    view: &Overlay<S>,
+pub(super) fn object(
+    view: &Overlay,
     object: ObjectId,
     loader: u32,
     activation: ActivationId,
@@ -65,8 +65,8 @@ pub(super) fn object<S: StateStore>(
 }
 
 /// Returns the turn that holds the key of `object`, if it is at `position` and needs no further event to run.
-pub(super) fn due_turn<V: View>(
-    view: &V,
+pub(super) fn due_turn(
+    view: &dyn RawView,
     object: &ObjectId,
     position: MailboxPosition,
     slot: &MailboxRow,
@@ -82,8 +82,8 @@ pub(super) fn due_turn<V: View>(
 }
 
 /// Applies `read` to the target of an invocation. The row of a new flow needs no decoding.
-pub(super) fn with_target<S: StateStore, T>(
-    replica: &Partition<S>,
+pub(super) fn with_target<T>(
+    replica: &Partition,
     id: InvocationId,
     read: impl FnOnce(&Target) -> T,
 ) -> Result<Option<T>, ReadError> {
@@ -95,13 +95,13 @@ pub(super) fn with_target<S: StateStore, T>(
 }
 
 /// Returns whether reads of `object` must wait for a prepared part.
-pub(super) fn holds_reads<V: View>(view: &V, object: &ObjectId) -> Result<bool, ReadError> {
+pub(super) fn holds_reads(view: &dyn RawView, object: &ObjectId) -> Result<bool, ReadError> {
     Ok(view.get::<Objects>(object)?.is_some_and(|row| row.holds_reads))
 }
 
 /// Returns the head of the mailbox: the key's holder, then each priority class in order. A longer mailbox yields
 /// [`QUEUE_MAX`] + 1 entries.
-fn mailbox<V: View>(view: &V, object: &ObjectId, row: &ObjectRow) -> Result<Vec<InvocationId>, ReadError> {
+fn mailbox(view: &dyn RawView, object: &ObjectId, row: &ObjectRow) -> Result<Vec<InvocationId>, ReadError> {
     let mut ids = Vec::new();
     let Some(holder) = row.holder() else { return Ok(ids) };
     let first = Priority::ORDER.into_iter().find(|class| !row.lane(*class).is_empty());
@@ -118,8 +118,8 @@ fn mailbox<V: View>(view: &V, object: &ObjectId, row: &ObjectRow) -> Result<Vec<
 }
 
 /// Appends a lane to `ids`, until there are more than [`QUEUE_MAX`].
-fn lane_of<V: View>(
-    view: &V,
+fn lane_of(
+    view: &dyn RawView,
     object: &ObjectId,
     class: Priority,
     lane: Lane,
@@ -142,8 +142,8 @@ fn lane_of<V: View>(
 }
 
 /// Loads an attempt. Returns `None` if the invocation is no longer running.
-pub(super) fn attempt<S: StateStore>(
-    replica: &Partition<S>,
+pub(super) fn attempt(
+    replica: &Partition,
     partition: PartitionId,
     id: InvocationId,
     term: u64,
@@ -206,8 +206,8 @@ pub(super) fn attempt<S: StateStore>(
 ///
 /// An exclusive flow may run for days and is the only writer, so its view pins no rows. A shared flow gets a new view
 /// after each wait.
-pub(super) fn state<S: StateStore>(
-    view: &Overlay<S>,
+pub(super) fn state(
+    view: &Overlay,
     object: &ObjectId,
     is_exclusive_flow: bool,
 ) -> Result<(Fields, Option<StoredCollections>), ReadError> {
@@ -216,8 +216,8 @@ pub(super) fn state<S: StateStore>(
 }
 
 /// Loads the applied state of a workflow for a read handler. Its collections are final once the run has ended.
-pub(super) fn workflow_state<S: StateStore>(
-    view: &Overlay<S>,
+pub(super) fn workflow_state(
+    view: &Overlay,
     object: &ObjectId,
 ) -> Result<(Fields, Option<StoredCollections>), ReadError> {
     let run = InvocationId::workflow(&object.service, &object.key);
@@ -229,8 +229,8 @@ pub(super) fn workflow_state<S: StateStore>(
     Ok((fields, Some(StoredCollections::after_run(object.clone(), row.collections, view.entries(object)?))))
 }
 
-fn collections<S: StateStore>(
-    view: &Overlay<S>,
+fn collections(
+    view: &Overlay,
     object: &ObjectId,
     row: ObjectRow,
     is_exclusive_flow: bool,
@@ -243,16 +243,16 @@ fn collections<S: StateStore>(
 }
 
 /// Copies an object's fields. A stored value is a slice of a whole block, which an active object would otherwise pin.
-fn fields<V: View>(view: &V, object: &ObjectId, row: &ObjectRow) -> Result<Fields, ReadError> {
+fn fields(view: &dyn RawView, object: &ObjectId, row: &ObjectRow) -> Result<Fields, ReadError> {
     let mut fields = table::fields(view, object, row)?;
     fields.values_mut().for_each(|value| *value = Bytes::copy_from_slice(value));
     Ok(fields)
 }
 
-fn invocation<V: View>(view: &V, id: InvocationId) -> Result<InvocationRow, ReadError> {
+fn invocation(view: &dyn RawView, id: InvocationId) -> Result<InvocationRow, ReadError> {
     view.get::<Invocations>(&id)?.ok_or_else(|| ReadError(format!("invocation {id} is queued but has no row")))
 }
 
-fn work<V: View>(view: &V, id: InvocationId, row: &InvocationRow) -> Result<Work, ReadError> {
+fn work(view: &dyn RawView, id: InvocationId, row: &InvocationRow) -> Result<Work, ReadError> {
     Work::read(id, row, view.get::<Journals>(&(id, 0))?.as_ref())
 }

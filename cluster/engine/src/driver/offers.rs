@@ -10,8 +10,7 @@ use abide_host::HostEvent;
 use abide_model::command::Priority;
 use abide_model::id::{ObjectId, PartitionId};
 use abide_model::table::{Lanes, MailboxPosition, MailboxRow, Mailboxes, Table};
-use abide_model::view::{ReadError, RowKey, View};
-use abide_storage::StateStore;
+use abide_model::view::{RawView, ReadError, RowKey, View as _};
 
 use super::fatal::{Fatal, check_read};
 use super::host::HostQueue;
@@ -66,7 +65,7 @@ impl Offers {
             || (!self.scans.is_empty() && host.stored_backlog(self.driver.number) < BACKLOG_MAX)
     }
 
-    pub(super) fn advance(&mut self, replicas: &Replicas<impl StateStore>, host: &mut HostQueue) -> Result<(), Fatal> {
+    pub(super) fn advance(&mut self, replicas: &Replicas, host: &mut HostQueue) -> Result<(), Fatal> {
         self.plan(replicas, host);
         // A new leader finds the turns by itself.
         let Some(mut scan) = self.scans.pop_front().filter(|scan| replicas.leads(scan.partition)) else {
@@ -81,7 +80,7 @@ impl Offers {
         Ok(())
     }
 
-    fn plan(&mut self, replicas: &Replicas<impl StateStore>, host: &HostQueue) {
+    fn plan(&mut self, replicas: &Replicas, host: &HostQueue) {
         let holds = host.handle().containment().holds();
         let planned = std::mem::replace(&mut self.revision, holds.revision());
         if planned == self.revision {
@@ -108,7 +107,7 @@ impl Offers {
 
 impl MailboxScan {
     /// Returns whether mailboxes may remain.
-    fn offer_portion(&mut self, view: &impl View, host: &mut HostQueue) -> Result<bool, ReadError> {
+    fn offer_portion(&mut self, view: &dyn RawView, host: &mut HostQueue) -> Result<bool, ReadError> {
         let mut bytes = 0;
         for _ in 0..PORTION_ROWS_MAX {
             let Some(FirstSlot { object, position, slot }) = self.next(view)? else { return Ok(false) };
@@ -125,7 +124,7 @@ impl MailboxScan {
     }
 
     /// Returns the first slot of the next lane.
-    fn next(&mut self, view: &impl View) -> Result<Option<FirstSlot>, ReadError> {
+    fn next(&mut self, view: &dyn RawView) -> Result<Option<FirstSlot>, ReadError> {
         let origin = || ObjectId { service: self.service.clone(), key: String::new() };
         let is_wanted = |object: &ObjectId| self.service.is_empty() || object.service == self.service;
         loop {
@@ -151,7 +150,7 @@ impl MailboxScan {
 }
 
 fn first_row<T: Table<Value = MailboxRow>>(
-    view: &impl View,
+    view: &dyn RawView,
     from: &[u8],
 ) -> Result<Option<(T::Key, MailboxRow)>, ReadError> {
     let mut first = None;

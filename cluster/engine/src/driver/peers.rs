@@ -12,7 +12,6 @@ use abide_host::HostHandle;
 use abide_model::command::{Body, Command};
 use abide_model::id::{Millis, NodeId, PartitionId};
 use abide_partition::{Dropped, Message};
-use abide_storage::{LogStore, StateStore};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -98,12 +97,7 @@ impl Peers {
     }
 
     /// Proposes a command at the partition's leader, on any node. The command may be lost.
-    pub(super) fn propose(
-        &mut self,
-        partition: PartitionId,
-        body: Body,
-        replicas: &mut Replicas<impl StateStore>,
-    ) -> Result<(), Fatal> {
+    pub(super) fn propose(&mut self, partition: PartitionId, body: Body, replicas: &mut Replicas) -> Result<(), Fatal> {
         if replicas.leads(partition) {
             return replicas.propose(partition, Command::new(body));
         }
@@ -124,12 +118,7 @@ impl Peers {
         self.metrics.message_dropped(dropped);
     }
 
-    pub(super) fn on_status(
-        &mut self,
-        from: NodeId,
-        status: NodeStatus,
-        replicas: &mut Replicas<impl StateStore>,
-    ) -> Result<(), Fatal> {
+    pub(super) fn on_status(&mut self, from: NodeId, status: NodeStatus, replicas: &mut Replicas) -> Result<(), Fatal> {
         let cut = status.cut;
         self.cluster.record_status(from, status);
         self.join_cut(cut, replicas)
@@ -152,8 +141,8 @@ impl Peers {
     pub(super) fn report_status(
         &mut self,
         stopping: bool,
-        disk: &Disk<impl LogStore>,
-        replicas: &mut Replicas<impl StateStore>,
+        disk: &Disk,
+        replicas: &mut Replicas,
         attempts: &Attempts,
         host: &HostHandle,
     ) -> Result<(), Fatal> {
@@ -219,7 +208,7 @@ impl Peers {
     }
 
     /// Hands over the leaderships of a retiring node, including those that it gains meanwhile.
-    pub(super) fn continue_retirement(&mut self, replicas: &mut Replicas<impl StateStore>) -> Result<(), Fatal> {
+    pub(super) fn continue_retirement(&mut self, replicas: &mut Replicas) -> Result<(), Fatal> {
         if let Some(waiting) = &mut self.retiring
             && !replicas.transfer_all()?
         {

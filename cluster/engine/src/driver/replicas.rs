@@ -24,7 +24,7 @@ use std::sync::Arc;
 use abide_model::command::Command;
 use abide_model::id::{NodeId, PartitionId, PartitionKey};
 use abide_partition::{ChangedRows, FeedRequest, Input, Output, Partition, PartitionError};
-use abide_storage::{LogStore, Overlay, StateStore};
+use abide_storage::{Overlay, StateStore};
 use tokio::time::Instant;
 
 use super::disk::{Disk, LogFetch, WrittenBatch};
@@ -50,9 +50,9 @@ use sweeper::Sweeper;
 #[cfg(test)]
 pub(super) use sweeper::tests::GatedState;
 
-pub(super) struct Replicas<S> {
-    open: BTreeMap<PartitionId, LocalReplica<S>>,
-    state: Arc<S>,
+pub(super) struct Replicas {
+    open: BTreeMap<PartitionId, LocalReplica>,
+    state: Arc<dyn StateStore>,
     driver: DriverIndex,
     /// The node's settings, with this driver's share of [`DriverSettings::overlay_bytes`].
     settings: DriverSettings,
@@ -82,8 +82,8 @@ pub(super) struct Replicas<S> {
     metrics: Arc<DriverMetrics>,
 }
 
-struct LocalReplica<S> {
-    partition: Partition<S>,
+struct LocalReplica {
+    partition: Partition,
     opened: Instant,
     /// Whether the partition may have outputs.
     dirty: bool,
@@ -113,7 +113,7 @@ struct LocalReplica<S> {
     handover_at: Option<Instant>,
 }
 
-impl<S: StateStore> LocalReplica<S> {
+impl LocalReplica {
     fn handle(&mut self, input: Input) -> Result<(), Fatal> {
         self.dirty = true;
         Ok(self.partition.handle(input, clock::now())?)
@@ -124,11 +124,11 @@ impl<S: StateStore> LocalReplica<S> {
     }
 }
 
-impl<S: StateStore> Replicas<S> {
+impl Replicas {
     pub(super) fn new(
         shared: &Shared,
         driver: DriverIndex,
-        state: &Arc<S>,
+        state: &Arc<dyn StateStore>,
         snapshot_sender: Option<SnapshotSender>,
         deployments: Option<DeploymentPublisher>,
         now: Instant,
@@ -142,7 +142,7 @@ impl<S: StateStore> Replicas<S> {
             state: Arc::clone(state),
             driver,
             checkpoints: Checkpoints::start(Arc::clone(state), settings.writers),
-            sweeper: Sweeper::start(Arc::clone(state) as Arc<dyn StateStore>, settings.writers),
+            sweeper: Sweeper::start(Arc::clone(state), settings.writers),
             checkpointing: Vec::new(),
             rewrite: None,
             snapshot_sender,
@@ -172,7 +172,7 @@ impl<S: StateStore> Replicas<S> {
     }
 
     /// Returns the partitions that this driver runs if the node has them, without meta.
-    pub(super) fn assigned(&self) -> impl Iterator<Item = PartitionId> + use<S> {
+    pub(super) fn assigned(&self) -> impl Iterator<Item = PartitionId> + use<> {
         let driver = self.driver;
         (0..self.settings.partitions).map(PartitionId).filter(move |id| driver.owns(*id))
     }
@@ -186,21 +186,21 @@ impl<S: StateStore> Replicas<S> {
         self.open.keys().copied().collect()
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (PartitionId, &Partition<S>)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (PartitionId, &Partition)> {
         self.open.iter().map(|(id, local)| (*id, &local.partition))
     }
 
-    pub(super) fn get(&self, id: PartitionId) -> Option<&Partition<S>> {
+    pub(super) fn get(&self, id: PartitionId) -> Option<&Partition> {
         self.open.get(&id).map(|local| &local.partition)
     }
 
     /// Panics unless this node has a replica of the partition.
-    pub(super) fn partition(&self, id: PartitionId) -> &Partition<S> {
+    pub(super) fn partition(&self, id: PartitionId) -> &Partition {
         &self.open[&id].partition
     }
 
     /// Returns the applied tables. Panics unless this node has a replica of the partition.
-    pub(super) fn view(&self, id: PartitionId) -> &Overlay<S> {
+    pub(super) fn view(&self, id: PartitionId) -> &Overlay {
         self.partition(id).view()
     }
 
@@ -290,16 +290,16 @@ impl<S: StateStore> Replicas<S> {
         Ok(())
     }
 
-    pub(super) fn fetch(&mut self, fetch: LogFetch, disk: &mut Disk<impl LogStore>) -> Result<(), Fatal> {
+    pub(super) fn fetch(&mut self, fetch: LogFetch, disk: &mut Disk) -> Result<(), Fatal> {
         let Some(entries) = disk.fetch(fetch)? else { return Ok(()) };
         self.handle(fetch.partition, Input::Fetched { low: fetch.low, entries })
     }
 
-    pub(super) fn retry_fetches(&mut self, disk: &mut Disk<impl LogStore>) -> Result<(), Fatal> {
+    pub(super) fn retry_fetches(&mut self, disk: &mut Disk) -> Result<(), Fatal> {
         disk.take_deferred().into_iter().try_for_each(|fetch| self.fetch(fetch, disk))
     }
 
-    pub(super) fn on_written(&mut self, written: &WrittenBatch, disk: &mut Disk<impl LogStore>) -> Result<(), Fatal> {
+    pub(super) fn on_written(&mut self, written: &WrittenBatch, disk: &mut Disk) -> Result<(), Fatal> {
         self.retry_fetches(disk)?;
         for id in &written.partitions {
             if let Some(local) = self.open.get_mut(id).filter(|local| local.partition.is_writing()) {
@@ -366,7 +366,7 @@ impl<S: StateStore> Replicas<S> {
     }
 
     /// Returns whether a leader waits for the disk, so that new requests could only queue.
-    pub(super) fn is_stalled(&self, disk: &Disk<impl LogStore>) -> bool {
+    pub(super) fn is_stalled(&self, disk: &Disk) -> bool {
         disk.is_writing()
             && self.open.values().any(|local| local.partition.is_writing() && local.leadership().is_some())
     }
@@ -404,8 +404,8 @@ impl<S: StateStore> Replicas<S> {
 }
 
 #[cfg(test)]
-impl<S: StateStore> Replicas<S> {
-    pub(super) fn partition_mut(&mut self, id: PartitionId) -> &mut Partition<S> {
+impl Replicas {
+    pub(super) fn partition_mut(&mut self, id: PartitionId) -> &mut Partition {
         &mut self.open.get_mut(&id).unwrap().partition
     }
 

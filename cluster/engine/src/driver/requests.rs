@@ -15,7 +15,6 @@ use abide_model::id::{ActivationId, InvocationId, Millis, ObjectId, PartitionId,
 use abide_model::protocol::sharing::HeaderRead;
 use abide_model::table::{Completions, ErasedRequests, Invocations, Table as _};
 use abide_model::view::{RawView as _, View as _};
-use abide_storage::StateStore;
 
 use super::attempts::Attempts;
 use super::fatal::{Fatal, check_read};
@@ -65,7 +64,7 @@ impl Requests {
     pub(super) fn on_host_request(
         &mut self,
         request: HostRequest,
-        replicas: &mut Replicas<impl StateStore>,
+        replicas: &mut Replicas,
         attempts: &mut Attempts,
         host: &mut HostQueue,
     ) -> Result<(), Fatal> {
@@ -112,7 +111,7 @@ impl Requests {
     pub(super) fn on_query(
         &mut self,
         query: Query,
-        replicas: &mut Replicas<impl StateStore>,
+        replicas: &mut Replicas,
         host: &mut HostQueue,
     ) -> Result<(), Fatal> {
         let partition = query.partition();
@@ -177,11 +176,7 @@ impl Requests {
     }
 
     /// Runs the held work whose earlier records are applied and whose round is confirmed.
-    pub(super) fn release_held(
-        &mut self,
-        replicas: &mut Replicas<impl StateStore>,
-        host: &mut HostQueue,
-    ) -> Result<(), Fatal> {
+    pub(super) fn release_held(&mut self, replicas: &mut Replicas, host: &mut HostQueue) -> Result<(), Fatal> {
         if !self.erasing.is_empty() {
             self.release_erasure_waiters(replicas, host)?;
         }
@@ -207,12 +202,7 @@ impl Requests {
     }
 
     /// Answers a query from tables that are known to be fresh enough.
-    fn run_read(
-        &mut self,
-        query: Query,
-        replicas: &mut Replicas<impl StateStore>,
-        host: &mut HostQueue,
-    ) -> Result<(), Fatal> {
+    fn run_read(&mut self, query: Query, replicas: &mut Replicas, host: &mut HostQueue) -> Result<(), Fatal> {
         let partition = query.partition();
         if check_read(partition, erasing::must_wait(replicas.partition(partition), &query))? {
             self.erasing.push(partition, ErasureWaiter::Query(Box::new(query)));
@@ -252,7 +242,7 @@ impl Requests {
         partition: PartitionId,
         id: InvocationId,
         responder: Responder,
-        replicas: &Replicas<impl StateStore>,
+        replicas: &Replicas,
     ) -> Result<(), Fatal> {
         if let Some(completion) = stored_result(partition, id, replicas)? {
             let _ = responder.send(Ok(completion));
@@ -269,7 +259,7 @@ impl Requests {
         partition: PartitionId,
         id: InvocationId,
         responder: Responder,
-        replicas: &Replicas<impl StateStore>,
+        replicas: &Replicas,
     ) -> Result<(), Fatal> {
         let replica = replicas.partition(partition);
         // A transaction continues after the erasure of a later part, but its result may hold the erased data.
@@ -330,7 +320,7 @@ impl Requests {
         id: PartitionId,
         object: ObjectId,
         loader: u32,
-        replicas: &Replicas<impl StateStore>,
+        replicas: &Replicas,
         host: &mut HostQueue,
     ) -> Result<(), Fatal> {
         self.activations += 1;
@@ -346,7 +336,7 @@ impl Requests {
     }
 
     /// Voids the pending results of all activations of `object` so far.
-    pub(super) fn void_object(&mut self, id: PartitionId, object: ObjectId, replicas: &Replicas<impl StateStore>) {
+    pub(super) fn void_object(&mut self, id: PartitionId, object: ObjectId, replicas: &Replicas) {
         let term = replicas.get(id).and_then(|partition| partition.leading());
         self.held.disturb(object, activation_id(term, self.activations));
     }
@@ -378,7 +368,7 @@ impl Requests {
         completion: &Completion,
         target: &Target,
         origin: &Origin,
-        replicas: &Replicas<impl StateStore>,
+        replicas: &Replicas,
     ) {
         // An answer from a stored result is not another execution.
         if completion.expires_at.is_none() {
@@ -402,7 +392,7 @@ impl Requests {
     }
 
     /// Records how a finished flow spent its time, if its journal is still in memory.
-    fn sample_flow(&mut self, invocation: InvocationId, target: &Target, replicas: &Replicas<impl StateStore>) {
+    fn sample_flow(&mut self, invocation: InvocationId, target: &Target, replicas: &Replicas) {
         if target.form() != Form::Flow || !self.flow_times.wants_another() {
             return;
         }
@@ -426,7 +416,7 @@ impl Requests {
     }
 
     /// Fails the requests of a partition that this node no longer leads.
-    pub(super) fn abandon(&mut self, id: PartitionId, replicas: &Replicas<impl StateStore>, host: &mut HostQueue) {
+    pub(super) fn abandon(&mut self, id: PartitionId, replicas: &Replicas, host: &mut HostQueue) {
         self.waiters.abandon(id, replicas.partition_count(), &Refusal::Interrupted);
         self.in_flight.abandon(id);
         self.erasing.abandon(id);
@@ -459,7 +449,7 @@ fn refuse_job(job: Job, leads: bool, attempts: &mut Attempts, host: &mut HostQue
 }
 
 /// Returns whether the local replica satisfies `freshness` without a read round.
-fn is_fresh(partition: PartitionId, freshness: Freshness, replicas: &Replicas<impl StateStore>) -> bool {
+fn is_fresh(partition: PartitionId, freshness: Freshness, replicas: &Replicas) -> bool {
     match freshness {
         Freshness::Stale => true,
         Freshness::Linear => false,
@@ -472,7 +462,7 @@ fn run_shared_turn(
     invoke: Invoke,
     freshness: Freshness,
     responder: Responder,
-    replicas: &Replicas<impl StateStore>,
+    replicas: &Replicas,
     host: &mut HostQueue,
 ) -> Result<(), Fatal> {
     let Some(object) = invoke.target.as_ref().and_then(Target::object) else {
@@ -493,11 +483,7 @@ fn run_shared_turn(
     Ok(())
 }
 
-fn stored_result(
-    partition: PartitionId,
-    id: InvocationId,
-    replicas: &Replicas<impl StateStore>,
-) -> Result<Option<Completion>, Fatal> {
+fn stored_result(partition: PartitionId, id: InvocationId, replicas: &Replicas) -> Result<Option<Completion>, Fatal> {
     let row = check_read(partition, replicas.view(partition).get::<Completions>(&id))?;
     Ok(row.map(|row| Completion {
         invocation: id,
@@ -506,7 +492,7 @@ fn stored_result(
     }))
 }
 
-fn is_active(partition: PartitionId, id: InvocationId, replicas: &Replicas<impl StateStore>) -> Result<bool, Fatal> {
+fn is_active(partition: PartitionId, id: InvocationId, replicas: &Replicas) -> Result<bool, Fatal> {
     let row = replicas.view(partition).get_raw(&Invocations::encode_key(&id));
     Ok(check_read(partition, row)?.is_some())
 }

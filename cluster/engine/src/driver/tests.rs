@@ -25,23 +25,23 @@ mod siblings;
 mod snapshots;
 
 /// Opens a driver whose loop does not run, and starts its handler threads.
-fn open_driver<S: StateStore>(
-    state: S,
+fn open_driver(
+    state: impl StateStore,
     settings: DriverSettings,
     cluster: Cluster,
     frames: Option<Arc<dyn FrameSender>>,
-) -> (Driver<MemLog, S>, Host, DriverHandle) {
+) -> (Driver, Host, DriverHandle) {
     let registry = Registry::builder().bind::<Counter>().bind::<Signup>().build();
     open_driver_with(&registry, state, settings, cluster, frames)
 }
 
-fn open_driver_with<S: StateStore>(
+fn open_driver_with(
     registry: &Registry,
-    state: S,
+    state: impl StateStore,
     settings: DriverSettings,
     cluster: Cluster,
     frames: Option<Arc<dyn FrameSender>>,
-) -> (Driver<MemLog, S>, Host, DriverHandle) {
+) -> (Driver, Host, DriverHandle) {
     let (handle, events) = DriverHandle::new(1024);
     let host_settings = HostSettings { partitions: 1, ..HostSettings::default() };
     let host = Host::start(registry.clone(), handle.clone(), host_settings).unwrap();
@@ -56,17 +56,17 @@ fn open_driver_with<S: StateStore>(
         deployments: None,
     };
     let mut driver =
-        Driver::open_all(MemLog::new(), &Arc::new(state), settings, surroundings, registry).unwrap().remove(0);
+        Driver::open_all(Box::new(MemLog::new()), Arc::new(state), settings, surroundings, registry).unwrap().remove(0);
     driver.lead().unwrap();
     (driver, host, handle)
 }
 
-pub(super) fn idle_driver() -> (Driver<MemLog, MemState>, Host) {
+pub(super) fn idle_driver() -> (Driver, Host) {
     let (driver, host, _) = idle_driver_with_handle();
     (driver, host)
 }
 
-pub(super) fn idle_driver_with_handle() -> (Driver<MemLog, MemState>, Host, DriverHandle) {
+pub(super) fn idle_driver_with_handle() -> (Driver, Host, DriverHandle) {
     let settings =
         DriverSettings { meta: true, checkpoint_interval: Duration::from_secs(3600), ..settings(1, 1 << 20) };
     open_driver(MemState::new(), settings, Cluster::new(FOUNDER), None)

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use abide_host::Refusal;
+use abide_macros::boxed;
 use abide_model::access::{AccessAction, AccessOrder};
 use abide_model::command::{Body, MetaAction, MetaOrder};
 use abide_model::effect::Answer;
@@ -55,6 +56,7 @@ impl Access {
 
     /// Waits until [`Cluster::wanted`](crate::cluster::Cluster::wanted) has every change of tokens that was
     /// acknowledged before this call. Fails without a quorum.
+    #[boxed]
     pub async fn confirm(&self) -> Result<(), EngineError> {
         let version = self.read_meta(|view| Ok(view.get::<AccessPolicy>(&())?.map_or(0, |row| row.version))).await?;
         // The driver publishes the tables later in the pass that answered the read.
@@ -67,6 +69,7 @@ impl Access {
 
     /// Applies an order, and repeats it across a failover. Fails while older nodes, which cannot decode it, are
     /// members.
+    #[boxed]
     pub async fn order(&self, action: AccessAction) -> Result<(), EngineError> {
         if !self.has_tables() {
             let failure = Failure::coded(409, BUILD_TOO_OLD, "tokens can be used once all nodes are upgraded");

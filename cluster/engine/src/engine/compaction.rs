@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use abide_host::Refusal;
+use abide_macros::boxed;
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::table::{Applied, NodeState};
 use abide_model::view::{RawView, ReadError, View};
@@ -69,6 +70,7 @@ impl Compactor {
 
     /// Removes everything that was erased, deleted or overwritten before this call from the files of all members.
     /// The caller must first wait for unfinished erasures.
+    #[boxed]
     pub async fn run(&self) -> CompactionReport {
         let mut report = CompactionReport::default();
         let members = self.members();

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use abide_host::Refusal;
 use abide_inspect::Filter;
+use abide_macros::boxed;
 use abide_model::command::{Access, Body, Deploy, MetaAction, MetaOrder, Undeploy};
 use abide_model::effect::Answer;
 use abide_model::error::{CONFLICT, UNSUPPORTED};
@@ -151,6 +152,7 @@ impl Deployments {
 
     /// Registers a deployment and waits until all live nodes offer its services. A known deployment changes only with
     /// `force`.
+    #[boxed]
     pub async fn register(&self, new: NewDeployment) -> Result<Registered, DeploymentError> {
         let wanted = self.router.cluster().wanted();
         self.check_features(if new.credentials == Some(false) {
@@ -194,6 +196,7 @@ impl Deployments {
     }
 
     /// Changes a deployment and keeps its revision.
+    #[boxed]
     pub async fn change(&self, id: &str, change: DeploymentChange) -> Result<Registered, DeploymentError> {
         self.check_features(if change.credentials == Some(false) {
             level::CREDENTIAL_REMOVAL
@@ -231,6 +234,7 @@ impl Deployments {
     /// # Errors
     /// Returns [`EngineError::UnknownService`], or [`EngineError::Refused`] for a native service, whose options are set
     /// in code.
+    #[boxed]
     pub async fn configure(&self, overrides: ServiceOverrides) -> Result<(), DeploymentError> {
         self.check_features(level::DEPLOYMENTS)?;
         let service = self.registry.get(&overrides.service);
@@ -314,6 +318,7 @@ impl Deployments {
     }
 
     /// Removes a deployment. Flows that are pinned to it wait until it is registered again.
+    #[boxed]
     pub async fn unregister(&self, id: &str) -> Result<(), EngineError> {
         self.order_meta(MetaAction::Undeploy(Undeploy { id: id.to_owned() })).await?;
         self.until(|rows| (!rows.contains_key(id)).then_some(())).await;
@@ -326,6 +331,7 @@ impl Deployments {
     ///
     /// # Errors
     /// Fails if this node still lags behind another one after one or two seconds. A missing quorum is no error.
+    #[boxed]
     pub async fn confirm(&self) -> Result<(), EngineError> {
         let cluster = self.router.cluster();
         if cluster.contacts().is_empty() {

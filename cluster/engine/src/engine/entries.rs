@@ -1,6 +1,7 @@
 //! An operator's edit of single entries of a map or log.
 
 use abide_host::Refusal;
+use abide_macros::boxed;
 use abide_model::collection::EntryEdit;
 use abide_model::command::{StateEdit, StateVersion};
 use abide_model::error::BUILD_TOO_OLD;
@@ -16,6 +17,7 @@ impl Engine {
     ///
     /// # Errors
     /// [`EngineError::Invalid`] for an entry that does not fit; [`EngineError::Refused`].
+    #[boxed]
     pub async fn edit_entries(
         &self,
         object: ObjectId,

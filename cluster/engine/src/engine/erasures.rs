@@ -8,6 +8,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use abide_host::Refusal;
+use abide_macros::boxed;
 use abide_model::command::Body;
 use abide_model::effect::Answer;
 use abide_model::erasure::{ErasedCounts, Erasure, ErasureId, ErasureOrder, KeySelection, RECORD_RETENTION_MS};
@@ -76,6 +77,7 @@ impl Erasures {
     /// # Errors
     /// [`EngineError::Invalid`] for an empty prefix, a key that is too long or a service without keys.
     /// [`EngineError::Refused`] while older nodes are members or a partition has no leader.
+    #[boxed]
     pub async fn start(&self, mut keys: KeySelection) -> Result<ErasureId, EngineError> {
         if let Some(failure) = keys.fault() {
             return Err(EngineError::invalid(failure.message));
@@ -107,6 +109,7 @@ impl Erasures {
     }
 
     /// Returns the progress of an erasure, or `None` if no partition knows it.
+    #[boxed]
     pub async fn progress(&self, id: ErasureId) -> Result<Option<ErasureProgress>, EngineError> {
         let rows = self.read_all(move |view| view.get::<table::Erasures>(&id)).await?;
         let Some(service) = rows.iter().flatten().next().map(|row| row.service.clone()) else { return Ok(None) };
@@ -129,6 +132,7 @@ impl Erasures {
     }
 
     /// Waits for the end of an erasure, across failovers and without a time limit.
+    #[boxed]
     pub async fn wait(&self, id: ErasureId) -> Result<Option<ErasureProgress>, EngineError> {
         let mut pause = PollPause::default();
         loop {
@@ -142,6 +146,7 @@ impl Erasures {
     }
 
     /// Returns the erasures that some partition has begun and not finished, oldest first.
+    #[boxed]
     pub async fn unfinished(&self) -> Result<Vec<ErasureId>, EngineError> {
         let mut ids = self.read_all(unfinished_in).await?.concat();
         ids.sort_unstable();
@@ -151,6 +156,7 @@ impl Erasures {
 
     /// Waits until the erasures that were committed before this call have ended, and no outbox or hold names their keys.
     /// It has no time limit.
+    #[boxed]
     pub async fn settle(&self) -> Result<(), EngineError> {
         self.deliver_messages().await?;
         loop {

@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use abide_api::{FeedList, FeedSummary, IndexStatus, Time};
 use abide_host::Refusal;
+use abide_macros::boxed;
 use abide_model::command::Body;
 use abide_model::effect::Answer;
 use abide_model::error;
@@ -70,6 +71,7 @@ impl Feeds {
     /// # Errors
     /// Fails for a service that is unknown or has no state. [`Refusal::Invalid`] has the status 409 at the limit of
     /// feeds, and during a drop.
+    #[boxed]
     pub async fn create(&self, service: &str) -> Result<(), EngineError> {
         self.create_in(service, self.partitions()).await
     }
@@ -86,6 +88,7 @@ impl Feeds {
     ///
     /// # Errors
     /// [`Refusal::Invalid`] has the status 404 without a feed, and 409 while a running node projects it.
+    #[boxed]
     pub async fn remove(&self, name: &str) -> Result<(), EngineError> {
         let service = self.stored_name(name);
         self.status(&service).await?;
@@ -96,6 +99,7 @@ impl Feeds {
         self.order(FeedOrder { service, drops: true }, self.partitions()).await
     }
 
+    #[boxed]
     pub async fn list(&self) -> Result<FeedList, EngineError> {
         let read = |partition| self.reader.leader_table::<FeedDefinitions>(partition);
         let reads: Vec<_> = self.partitions().into_iter().map(read).collect();

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use abide_host::Refusal;
 use abide_host::containment::Containment;
+use abide_macros::boxed;
 use abide_model::command::{Body, MetaAction, MetaOrder};
 use abide_model::effect::Answer;
 use abide_model::error::{BUILD_TOO_OLD, HANDLER_HELD};
@@ -120,6 +121,7 @@ impl Holds {
     ///
     /// # Errors
     /// Fails like [`Holds::resolve`], without a quorum, and while older nodes are members.
+    #[boxed]
     pub async fn pause(&self, scope: HoldScope, reason: String) -> Result<Hold, EngineError> {
         let scope = Self::resolve(&self.registry, scope)?;
         if scope.key == "*" {
@@ -144,6 +146,7 @@ impl Holds {
     ///
     /// # Errors
     /// Fails without a quorum, and for unknown names that no hold has.
+    #[boxed]
     pub async fn resume(&self, scope: HoldScope) -> Result<Vec<Hold>, EngineError> {
         let within = |scope: &HoldScope| {
             let mut holds = self.list();
@@ -172,6 +175,7 @@ impl Holds {
     }
 
     /// Removes erased keys from the holds, reports and crash files of all running nodes.
+    #[boxed]
     pub async fn erase(&self, erased: ErasedKeys) -> Result<(), EngineError> {
         Ok(self.change(HoldAction::Erase(erased), 0).await?)
     }
@@ -218,6 +222,7 @@ impl Holds {
     ///
     /// # Errors
     /// Fails without a quorum.
+    #[boxed]
     pub async fn confirm(&self) -> Result<(), Refusal> {
         let read = self.reader.read_local(PartitionId::META, |view| view.get::<table::Holds>(&()));
         let version = read.await?.map_or(0, |row| row.version);

@@ -29,6 +29,7 @@ use std::sync::{Arc, Weak};
 use abide_api::Identity;
 use abide_api::input::resolve_times;
 use abide_host::Refusal;
+use abide_macros::boxed;
 use abide_model::error::{self, ErrorCode};
 use abide_model::id::PartitionId;
 use abide_model::index::{IndexAnswer, IndexDefinition, IndexOrigin, IndexQuery, IndexScan, InvalidQuery};
@@ -117,6 +118,7 @@ impl Indexes {
     /// [`EngineError::Invalid`] for a query that does not fit the index. [`Refusal::Invalid`] has the status 403, 404,
     /// 409 if the client expects other fields, or 503 while the index is not ready. The query fails if any partition
     /// does.
+    #[boxed]
     pub async fn find(
         &self,
         query: IndexQuery,
@@ -130,6 +132,7 @@ impl Indexes {
     ///
     /// # Errors
     /// Fails like [`Indexes::find`].
+    #[boxed]
     pub async fn find_document(
         &self,
         query: IndexQuery,
@@ -175,6 +178,7 @@ impl Indexes {
     ///
     /// # Errors
     /// Fails like [`Indexes::find`], except that only [`LiveQuery::next`] reports an index that is not ready.
+    #[boxed]
     pub async fn watch(&self, query: IndexQuery, caller: QueryCaller) -> Result<LiveQuery, EngineError> {
         let scan = self.prepare_on_runtime(query.clone(), caller.clone()).await?;
         Ok(self.subscribe(scan, query, caller))

@@ -19,6 +19,7 @@ use abide_inspect::{
     self as inspect, Cursor, EntryPage, Filter, KeyCursor, Letter, LetterAddress, LetterCursor, ListCursor,
     ObjectState, Page, ScanPlan, ScanStep, Wait, Walk,
 };
+use abide_macros::boxed;
 use abide_model::command::Target;
 use abide_model::hold::Hold;
 use abide_model::id::{InvocationId, ObjectId, PartitionId, PartitionKey};
@@ -71,17 +72,20 @@ impl Inspection {
         Self { router, reader, holds, deployments }
     }
 
+    #[boxed]
     pub async fn describe(&self, id: InvocationId) -> Result<Option<InvocationDetails>, EngineError> {
         self.reader.inspect(self.router.partition(id), move |view| inspect::describe(view, id)).await
     }
 
     /// Returns the target of an active or completed invocation.
+    #[boxed]
     pub async fn target(&self, id: InvocationId) -> Result<Option<Target>, EngineError> {
         self.reader.inspect(self.router.partition(id), move |view| inspect::target(view, id)).await
     }
 
     /// Returns the chain of causes for an invocation's wait, or `None` if it has ended. An unresponsive partition ends
     /// the chain.
+    #[boxed]
     pub async fn why(&self, id: InvocationId) -> Option<Why> {
         let mut walk = Walk::new(id);
         let holds = self.holds.list();
@@ -183,6 +187,7 @@ impl Inspection {
     }
 
     /// Returns up to `limit` journal entries from index `from`, or `None` for an unknown invocation.
+    #[boxed]
     pub async fn journal(&self, id: InvocationId, from: u32, limit: usize) -> Result<Option<Journal>, EngineError> {
         self.reader.inspect(self.router.partition(id), move |view| inspect::journal(view, id, from, limit)).await
     }
@@ -192,6 +197,7 @@ impl Inspection {
     ///
     /// # Errors
     /// Returns [`EngineError::Refused`], or [`EngineError::Invalid`] if the recording exceeds [`RECORDING_BYTES_MAX`].
+    #[boxed]
     pub async fn recording(&self, id: InvocationId) -> Result<Option<Recording>, EngineError> {
         let partition = self.router.partition(id);
         let inspection = |from| self.reader.inspect(partition, move |view| inspect::recording(view, id, from));
@@ -219,6 +225,7 @@ impl Inspection {
     ///
     /// # Errors
     /// Returns [`EngineError::Invalid`] for a cursor of another filter or cluster.
+    #[boxed]
     pub async fn list(
         &self,
         filter: Filter,
@@ -232,6 +239,7 @@ impl Inspection {
     }
 
     /// Like [`Self::list`], but returns only the ids, in order.
+    #[boxed]
     pub async fn ids(
         &self,
         filter: Filter,
@@ -279,6 +287,7 @@ impl Inspection {
     }
 
     /// Returns the applied state of an object. An unknown key has empty state.
+    #[boxed]
     pub async fn state(&self, object: ObjectId) -> Result<ObjectState, EngineError> {
         let partition = self.router.partition_of(PartitionKey::of(&object.key));
         self.reader.inspect(partition, move |view| inspect::object_state(view, &object)).await
@@ -286,6 +295,7 @@ impl Inspection {
 
     /// Returns up to `limit` entries of a map or log from the encoded key `from` on, or `None` unless `field` is a
     /// collection.
+    #[boxed]
     pub async fn entries(
         &self,
         object: ObjectId,
@@ -298,6 +308,7 @@ impl Inspection {
     }
 
     /// Returns up to `limit` keys of `service` that have state and start with `prefix`.
+    #[boxed]
     pub async fn keys(
         &self,
         service: &str,
@@ -329,6 +340,7 @@ impl Inspection {
     }
 
     /// Returns up to `limit` dead letters, oldest first within each partition.
+    #[boxed]
     pub async fn letters(
         &self,
         service: Option<&str>,
@@ -359,6 +371,7 @@ impl Inspection {
         }
     }
 
+    #[boxed]
     pub async fn letter(&self, at: &LetterAddress) -> Result<Option<Letter>, EngineError> {
         if at.partition.0 >= self.router.partitions() {
             return Ok(None);

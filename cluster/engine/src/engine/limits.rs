@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use abide_api::{LimitDetails, LimitUsage};
 use abide_inspect::{self as inspect, LimitCursor, Page};
+use abide_macros::boxed;
 use abide_model::command::{Body, Control};
 use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, PartitionId};
@@ -36,6 +37,7 @@ impl ClusterLimits {
     }
 
     /// Returns a page of the limits that are in use, optionally only those called `name`.
+    #[boxed]
     pub async fn list(
         &self,
         name: Option<&str>,
@@ -62,6 +64,7 @@ impl ClusterLimits {
     }
 
     /// Describes the limits with one name and tenant, each with up to `max` holders and waiters.
+    #[boxed]
     pub async fn details(&self, name: &str, tenant: &str, max: usize) -> Result<Vec<LimitDetails>, EngineError> {
         let named = named(name, tenant);
         let partition = self.router.partition_of(named.partition_key());
@@ -81,6 +84,7 @@ impl ClusterLimits {
 
     /// Releases the permits that `holder` has of the limits with one name and tenant, and returns their number. The
     /// holder is not notified.
+    #[boxed]
     pub async fn release_permits(&self, name: &str, tenant: &str, holder: InvocationId) -> Result<usize, EngineError> {
         let named = named(name, tenant);
         let partition = self.router.partition_of(named.partition_key());
@@ -109,6 +113,7 @@ impl ClusterLimits {
     ///
     /// Only a restore from snapshots of different times leaves such permits. A claim exists before its request and
     /// never returns once it has ended, so a release that is still in flight is merely repeated.
+    #[boxed]
     pub async fn release_orphaned_permits(&self, partition: PartitionId) -> Result<usize, EngineError> {
         let mut released = 0;
         let mut last = None::<RowKey>;

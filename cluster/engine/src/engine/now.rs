@@ -20,6 +20,7 @@ use std::time::Duration;
 use abide_api::input::quote;
 use abide_api::{CrowdedMailbox, HandlerNow, Now, ProblemKind, ProblemRow, Severity, Time, Trouble, TroubleKind};
 use abide_inspect::{self as inspect, Affected, Fault, Tally, UnfinishedErasure};
+use abide_macros::boxed;
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::quota;
 use abide_model::view::{RawView, ReadError, RowKey};
@@ -99,6 +100,7 @@ impl Overview {
     }
 
     /// Returns the work in progress and its problems. The admin API adds the problems of the cluster and sorts them.
+    #[boxed]
     pub async fn now(&self) -> Now {
         let mut now = self.stored_work().await;
         self.add_faulty_code(&mut now);
@@ -106,6 +108,7 @@ impl Overview {
     }
 
     /// Returns the part of [`Self::now`] that reads the partitions, and is thus worth a cache.
+    #[boxed]
     pub async fn stored_work(&self) -> Now {
         let projections = Box::pin(self.projection_problems());
         let ((survey, silent), reports, indexes, projections) =

@@ -1,6 +1,7 @@
 //! Idempotency keys for operators' orders. The partition that applies an order stores its [`Receipt`] in the same
 //! command.
 
+use abide_macros::boxed;
 use abide_model::command::{Body, Control, Receipt};
 use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, PartitionId};
@@ -28,6 +29,7 @@ impl OrderKey {
 
 impl Engine {
     /// Reserves a key for a batch of orders. Returns `false` if an earlier request has reserved it.
+    #[boxed]
     pub async fn reserve(&self, key: OrderKey) -> Result<bool, EngineError> {
         let own = fresh_id(key.0.partition_key);
         let body = Body::Control(Control { receipt: Some(key.receipt(own)), ..Control::default() });
@@ -35,6 +37,7 @@ impl Engine {
     }
 
     /// Returns whether [`Engine::reserve`] has reserved a key.
+    #[boxed]
     pub async fn is_reserved(&self, key: OrderKey) -> Result<bool, EngineError> {
         Ok(self.created_with(Some(key), self.0.router.partition(key.0)).await?.is_some())
     }

@@ -23,11 +23,12 @@ use std::time::Duration;
 
 use abide_api::{ProjectionList, ProjectionStatus};
 use abide_host::Refusal;
+use abide_macros::boxed;
 use abide_model::error;
 use abide_model::id::PartitionId;
 use abide_model::protocol::Failure;
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use tokio::time::{sleep, timeout};
 
 use self::board::LocalProjection;
@@ -74,25 +75,20 @@ impl Projections {
     }
 
     /// Registers the projections of this node. The future creates their feeds, and copies them until `stop`.
-    pub fn run(
-        &self,
-        projections: Vec<Projection>,
-        lineage: &FolderLineage,
-        stop: Stop,
-    ) -> impl Future<Output = ()> + Send + use<> {
+    pub fn run(&self, projections: Vec<Projection>, lineage: &FolderLineage, stop: Stop) -> BoxFuture<'static, ()> {
         let local = |it: Projection| {
             Arc::new(LocalProjection::new(self.feeds.stored_name(&it.service), it.sink, lineage.clone()))
         };
         let projections: Vec<_> = projections.into_iter().map(local).collect();
         self.board.register(&projections);
         let runs: Vec<_> = projections.into_iter().map(|projection| self.clone().run_one(projection)).collect();
-        async move {
+        Box::pin(async move {
             tokio::select! {
                 biased;
                 () = stop.requested() => {}
                 _ = join_all(runs) => {}
             }
-        }
+        })
     }
 
     async fn run_one(self, projection: Arc<LocalProjection>) {
@@ -148,11 +144,13 @@ impl Projections {
     }
 
     /// Returns the projections of all nodes that answer.
+    #[boxed]
     pub async fn list(&self) -> ProjectionList {
         self.board.list().await
     }
 
     /// Returns the reason why rows of erased objects may outlast their erasure, if there is one.
+    #[boxed]
     pub async fn erasure_warning(&self, service: &str) -> Result<Option<String>, EngineError> {
         if let Some(projection) = self.list().await.projections.into_iter().find(|it| it.service == service) {
             let is_behind = projection.status != ProjectionStatus::Current || projection.lag_ms > ERASURE_LAG_MS_MAX;
@@ -175,6 +173,7 @@ impl Projections {
     ///
     /// # Errors
     /// [`Refusal::Invalid`] has the status 404 if no running node has the projection, and 503 if the sink fails.
+    #[boxed]
     pub async fn reset(&self, service: &str) -> Result<(), EngineError> {
         let service = self.feeds.stored_name(service);
         let node = self.board.node_with(&service).await.ok_or_else(|| unknown(&service))?;

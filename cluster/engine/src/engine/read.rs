@@ -1,11 +1,13 @@
 //! Reads the tables of any partition: from the local replica if there is one, and otherwise through the leader.
 
+use std::any::Any;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
 use abide_host::Refusal;
 use abide_inspect as inspect;
+use abide_macros::boxed;
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::table::{Completions, Invocations, Table};
 use abide_model::view::{RawView, ReadError, View as _};
@@ -46,6 +48,7 @@ impl PartitionReader {
 
     /// Opens the tables with these `tags` for a long scan outside of the driver. Drop the result soon, because it keeps
     /// overwritten rows on disk.
+    #[boxed]
     pub async fn tables(
         &self,
         partition: PartitionId,
@@ -78,12 +81,17 @@ impl PartitionReader {
         partition: PartitionId,
         inspection: impl FnOnce(&dyn RawView) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, EngineError> {
+        Ok(downcast(self.inspect_any(partition, untyped(inspection)).await?))
+    }
+
+    #[boxed]
+    async fn inspect_any(&self, partition: PartitionId, inspection: AnyInspection) -> Result<AnyValue, Refusal> {
         if self.reads_locally(partition) {
-            return Ok(self.read_local(partition, inspection).await?);
+            return self.read_local_any(partition, inspection).await;
         }
         let view = RemoteView { reader: self.clone(), partition, runtime: Handle::current() };
         let seen = tokio::task::spawn_blocking(move || inspection(&view)).await.map_err(|_| Refusal::OutcomeUnknown)?;
-        Ok(seen.map_err(|_| Refusal::NotLeader)?)
+        seen.map_err(|_| Refusal::NotLeader)
     }
 
     pub(super) fn reads_locally(&self, partition: PartitionId) -> bool {
@@ -101,6 +109,11 @@ impl PartitionReader {
         partition: PartitionId,
         inspection: impl FnOnce(&dyn RawView) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, Refusal> {
+        self.read_local_any(partition, untyped(inspection)).await.map(downcast)
+    }
+
+    #[boxed]
+    async fn read_local_any(&self, partition: PartitionId, inspection: AnyInspection) -> Result<AnyValue, Refusal> {
         let (responder, receiver) = oneshot::channel();
         let inspection = Box::new(move |view: Result<&dyn RawView, Refusal>| {
             let seen = match view {
@@ -183,6 +196,7 @@ impl PartitionReader {
         value.map(|value| T::decode_value(&value)).transpose().map_err(|_| Refusal::NotLeader)
     }
 
+    #[boxed]
     async fn leader_value(&self, partition: PartitionId, key: Bytes) -> Result<Option<Bytes>, Refusal> {
         let read = self.router.route_read(partition, |route| {
             let reader = self.clone();
@@ -248,6 +262,20 @@ impl PartitionReader {
             self.router.partitions()
         )))
     }
+}
+
+type AnyValue = Box<dyn Any + Send>;
+/// An inspection without its type, so that all inspections share the compiled channels, timers and tasks.
+type AnyInspection = Box<dyn FnOnce(&dyn RawView) -> Result<AnyValue, ReadError> + Send>;
+
+fn untyped<T: Send + 'static>(
+    inspection: impl FnOnce(&dyn RawView) -> Result<T, ReadError> + Send + 'static,
+) -> AnyInspection {
+    Box::new(move |view| Ok(Box::new(inspection(view)?)))
+}
+
+fn downcast<T: 'static>(value: AnyValue) -> T {
+    *value.downcast().expect("the value is the result of the caller's inspection")
 }
 
 type KeyedRows<T> = Vec<(<T as Table>::Key, <T as Table>::Value)>;

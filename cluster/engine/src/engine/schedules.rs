@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use abide_host::Refusal;
+use abide_macros::boxed;
 use abide_model::command::{
     Body, Receipt, ScheduleAction, ScheduleDefinition, ScheduleEdit, ScheduleNext, ScheduleOrder,
 };
@@ -76,12 +77,14 @@ impl Schedules {
     ///
     /// # Errors
     /// Fails if the schedule is invalid or its handler is unknown.
+    #[boxed]
     pub async fn put(&self, schedule: Schedule) -> Result<(), EngineError> {
         let name = schedule.name.clone();
         self.write(&name, ScheduleWrite::Put { schedule, create_only: false, paused: None }, None).await
     }
 
     /// Like [`Self::put`], but fails if the schedule exists.
+    #[boxed]
     pub async fn create(&self, schedule: Schedule) -> Result<(), EngineError> {
         let name = schedule.name.clone();
         self.write(&name, ScheduleWrite::Put { schedule, create_only: true, paused: None }, None).await
@@ -92,6 +95,7 @@ impl Schedules {
     ///
     /// # Errors
     /// Fails as [`Self::put`] does, and with a conflict if the schedule no longer has `version`.
+    #[boxed]
     pub async fn write(&self, name: &str, mut write: ScheduleWrite, version: Option<&str>) -> Result<(), EngineError> {
         if let ScheduleWrite::Put { schedule, .. } = &mut write {
             self.use_stored_names(&mut schedule.service, &mut schedule.handler, &mut schedule.input);
@@ -145,6 +149,7 @@ impl Schedules {
     ///
     /// # Errors
     /// As [`Self::put`].
+    #[boxed]
     pub async fn declare(&self, mut schedule: Schedule) -> Result<Declared, EngineError> {
         self.note_declaration(&schedule.name);
         self.use_stored_names(&mut schedule.service, &mut schedule.handler, &mut schedule.input);
@@ -191,6 +196,7 @@ impl Schedules {
     ///
     /// # Errors
     /// As [`Self::put`].
+    #[boxed]
     pub async fn declare_at_start(&self, schedule: Schedule) -> Result<Declared, EngineError> {
         for _ in 1..DECLARE_TRIES {
             match self.declare(schedule.clone()).await {
@@ -206,6 +212,7 @@ impl Schedules {
 
     /// Returns the schedules after the one named `after`, in a stable order. `limit` is capped at
     /// [`SCHEDULES_PER_PAGE_MAX`].
+    #[boxed]
     pub async fn list(&self, after: Option<&str>, limit: usize) -> Result<Vec<ScheduleDetails>, EngineError> {
         let after = after.map(ScheduleId::of);
         let limit = limit.clamp(1, SCHEDULES_PER_PAGE_MAX);
@@ -222,6 +229,7 @@ impl Schedules {
         Ok(found)
     }
 
+    #[boxed]
     pub async fn describe(&self, name: &str) -> Result<ScheduleDetails, EngineError> {
         let id = ScheduleId::of(name);
         let found = self.schedule_row(name).await?;
@@ -230,11 +238,13 @@ impl Schedules {
     }
 
     /// Skips all due times until the schedule is resumed.
+    #[boxed]
     pub async fn pause(&self, name: &str) -> Result<(), EngineError> {
         self.order_schedule(name, ScheduleAction::Pause(true)).await
     }
 
     /// Resumes a schedule at its next due time. Fails if its rule cannot be parsed.
+    #[boxed]
     pub async fn resume(&self, name: &str) -> Result<(), EngineError> {
         let known = self.describe(name).await?.definition();
         let spec: Spec = known.spec.parse().map_err(|error: abide_schedule::SpecError| EngineError::Invalid {
@@ -247,11 +257,13 @@ impl Schedules {
     }
 
     /// Starts an extra run now, even if the schedule is paused, and returns its id.
+    #[boxed]
     pub async fn trigger(&self, name: &str) -> Result<InvocationId, EngineError> {
         self.trigger_once(name, None).await
     }
 
     /// Like [`Self::trigger`], but a repeated key returns the id of the first run.
+    #[boxed]
     pub async fn trigger_once(&self, name: &str, key: Option<OrderKey>) -> Result<InvocationId, EngineError> {
         let known = self.schedule_row(name).await?.and_then(|row| row.definition);
         let known = known.ok_or_else(|| EngineError::UnknownSchedule { name: name.to_owned() })?;
@@ -277,11 +289,13 @@ impl Schedules {
     }
 
     /// Changes a schedule, which keeps its counters and its pause state.
+    #[boxed]
     pub async fn reschedule(&self, name: &str, change: ScheduleChange) -> Result<(), EngineError> {
         self.write(name, ScheduleWrite::Change(change), None).await
     }
 
     /// Deletes a schedule. Active runs continue.
+    #[boxed]
     pub async fn delete(&self, name: &str) -> Result<(), EngineError> {
         self.order_schedule(name, ScheduleAction::Delete(true)).await
     }

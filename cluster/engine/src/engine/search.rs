@@ -16,6 +16,7 @@ use abide_host::Refusal;
 use abide_inspect::{
     self as inspect, Filter, ListCursor, ScanPlan, ScanStep, Selection, Selector, SortCursor, SortedPage, SortedQuery,
 };
+use abide_macros::boxed;
 use abide_model::id::{InvocationId, Millis, PartitionId};
 use abide_model::table::{self, Applied, Completions, Listings, Table as _, Timers};
 use abide_model::view::RowKey;
@@ -87,6 +88,7 @@ impl Search {
     /// # Errors
     /// Returns [`EngineError::Invalid`] for an invalid filter or cursor, and [`EngineError::Refused`] if no partition
     /// responds.
+    #[boxed]
     pub async fn find(
         &self,
         filter: &str,

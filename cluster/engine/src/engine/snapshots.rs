@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use abide_macros::boxed;
 use abide_model::id::{NodeId, PartitionId};
 use futures_util::future::join_all;
 
@@ -36,6 +37,7 @@ impl Snapshots {
     }
 
     /// Saves the partitions as one cut and returns the outcome of each.
+    #[boxed]
     pub async fn save(&self, partitions: &[PartitionId]) -> Vec<SavedPartition> {
         let cut = self.router.cluster().cut() + 1;
         let mut saved = Vec::new();

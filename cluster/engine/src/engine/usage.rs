@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use abide_host::Refusal;
 use abide_inspect::UsageScan;
+use abide_macros::boxed;
 use abide_model::id::PartitionId;
 use tokio::time::sleep;
 
@@ -40,6 +41,7 @@ impl QuotaUsage {
     }
 
     /// Keeps the usage of quotas current until `stop` is requested.
+    #[boxed]
     pub async fn measure(self, stop: Stop) {
         let rounds = async {
             let mut measured = BTreeMap::new();

@@ -8,6 +8,7 @@ use abide_api::input::json_body;
 use abide_api::{Binary, Recording};
 use abide_host::Refusal;
 use abide_host::containment::CheckError;
+use abide_macros::boxed;
 use abide_model::collection::{CollectionId, EntryEdit};
 use abide_model::command::StateEdit;
 use abide_model::hold::{CodePhase, CodeSite};
@@ -75,6 +76,7 @@ impl Validator {
     ///
     /// # Errors
     /// [`EngineError::Invalid`] with the name of the field; [`EngineError::Refused`].
+    #[boxed]
     pub async fn check_edit(&self, object: &ObjectId, edit: &StateEdit) -> Result<(), EngineError> {
         // Removing all state is the last resort for a broken object, so it needs no check.
         let is_reset = edit.replace && edit.changes.is_empty();

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use abide_macros::boxed;
 use abide_model::codec;
 use abide_model::command::{AnnounceNode, MetaAction, NodeInfo};
 use abide_model::effect::Answer;
@@ -41,6 +42,7 @@ enum Met {
 /// Returns [`JoinError::OtherCluster`] if every address of `join` leads to a node of another cluster. The check passes
 /// if an address is unreachable, because it may belong to the folder's cluster. It also passes if `join` names a known
 /// member, because then that member has the wrong folder.
+#[boxed]
 pub async fn check_cluster(cluster: &Cluster, peers: &Peers, join: &[String], own: &str) -> Result<(), JoinError> {
     let wanted = cluster.wanted();
     let known = |address: &String| address != own && wanted.nodes.values().any(|row| row.address() == address);
@@ -57,6 +59,7 @@ fn are_strangers(met: &[Met]) -> bool {
 
 /// Announces this node's address and build until the meta group has stored them. Returns only when the build turns out
 /// to be too old for the cluster, then or later. The node must stop in that case.
+#[boxed]
 pub async fn announce(engine: Engine, peers: Peers, join: Vec<String>, node: NodeId, info: NodeInfo) -> JoinError {
     let own = info.address.clone();
     let cluster = engine.cluster().clone();

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use abide_macros::boxed;
 use abide_model::codec;
 use abide_model::command::{Body, MetaAction, MetaOrder, PlaceReplicas, RaiseFeatures, SetNodeState};
 use abide_model::effect::Answer;
@@ -23,6 +24,7 @@ use crate::shutdown::Stop;
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs the controller until the node stops.
+#[boxed]
 pub async fn run(engine: Engine, sender: Arc<dyn FrameSender>, stop: Stop) {
     let mut tracker = LivenessTracker::default();
     let mut returns = replace::ReturnTracker::default();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use abide_host::Refusal;
+use abide_macros::boxed;
 use abide_model::codec;
 use abide_model::command::{Body, FoundCluster, JoinNode, MetaAction, MetaOrder, NodeInfo, SetSetting};
 use abide_model::effect::Answer;
@@ -105,6 +106,7 @@ enum JoinReply {
 
 impl ClusterSearch<'_> {
     /// Sends join requests until a member admits this node.
+    #[boxed]
     pub async fn join(&self) -> Result<Joined, JoinError> {
         let joined = self.seek(None).await?;
         joined.ok_or_else(|| JoinError::Nobody("there is no cluster".to_owned()))
@@ -112,6 +114,7 @@ impl ClusterSearch<'_> {
 
     /// Like [`ClusterSearch::join`], for a node with an empty folder. Returns `None` if the node should found a cluster
     /// (see [`founds`]) and no node contacted it during `listen`.
+    #[boxed]
     pub async fn join_or_found(&self, listen: Duration) -> Result<Option<Joined>, JoinError> {
         self.seek(Some(listen)).await
     }
@@ -295,6 +298,7 @@ pub(crate) async fn meta(engine: &Engine, action: MetaAction) -> Result<Answer, 
 }
 
 /// Records a new cluster in its meta group. Repeating the call has no effect.
+#[boxed]
 pub async fn found(
     engine: &Engine,
     cluster_id: &str,

@@ -1,15 +1,18 @@
 //! Passes frames from other nodes to the driver and their requests to the engine.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use abide_model::codec;
 use abide_model::id::NodeId;
 use abide_partition::Dropped;
-use abide_peer::{Declined, PartStream, PeerCaller, PeerHandler, PeerIdentity, Refusal as PeerRefusal};
+use abide_peer::{
+    Declined, PartStream, PeerCaller, PeerError, PeerHandler, PeerIdentity, PeerSettings, Peers, Refusal as PeerRefusal,
+};
 use bytes::Bytes;
 use metrics::{Counter, counter};
+use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use super::join::{self, Callers, EMPTY};
@@ -59,6 +62,17 @@ impl PeerService {
     /// Starts serving requests.
     pub fn open(&self, engine: Engine) {
         let _ = self.engine.set(engine);
+    }
+
+    /// Starts the transport with this service. Unlike the generic [`Peers::start`], it is compiled in this crate.
+    pub fn listen(
+        self,
+        runtime: &Handle,
+        listener: TcpListener,
+        identity: PeerIdentity,
+        settings: PeerSettings,
+    ) -> Result<Peers, PeerError> {
+        Peers::start(runtime, listener, identity, settings, self)
     }
 
     async fn answer(&self, from: &PeerCaller, request: Bytes) -> Result<PeerResponse, Declined> {

@@ -61,7 +61,7 @@ pub(super) enum Stepped {
 
 struct Process {
     // The drop order matters: the driver goes first, so output from handlers that are being dropped has no effect.
-    driver: Driver<WorldLog, MemState>,
+    driver: Driver,
     tasks: LocalSet,
     host: Host,
 }
@@ -158,7 +158,7 @@ impl WorldMachine {
         Ok(())
     }
 
-    pub(super) fn driver(&self) -> &Driver<WorldLog, MemState> {
+    pub(super) fn driver(&self) -> &Driver {
         &self.process.as_ref().expect("a process runs until the world ends").driver
     }
 

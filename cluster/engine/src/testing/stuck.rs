@@ -4,7 +4,6 @@ use std::fmt::Write as _;
 
 use abide_api::InvocationDetails;
 use abide_model::id::InvocationId;
-use abide_storage::{LogStore, StateStore};
 
 use crate::clock;
 use crate::driver::Driver;
@@ -19,7 +18,7 @@ pub(super) enum Cause {
     Busy(u64),
 }
 
-pub(super) fn report<L: LogStore, S: StateStore>(driver: &Driver<L, S>, cause: &Cause) -> String {
+pub(super) fn report(driver: &Driver, cause: &Cause) -> String {
     let mut text = match cause {
         Cause::Still => "the test waits for something that never comes: nothing can happen any more".to_owned(),
         Cause::Busy(turns) => format!(

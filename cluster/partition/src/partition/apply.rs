@@ -10,8 +10,7 @@ use abide_model::effect::Effect;
 use abide_model::id::{Millis, PartitionId};
 use abide_model::quota::Quotas;
 use abide_model::table::{Applied, Outbox, Table};
-use abide_model::view::{View, Write, WriteOp};
-use abide_storage::StateStore;
+use abide_model::view::{View as _, Write, WriteOp};
 use raft::eraftpb::{Entry, EntryType};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
 
@@ -44,7 +43,7 @@ impl ApplyBuffers {
     }
 }
 
-impl<S: StateStore> Partition<S> {
+impl Partition {
     pub(super) fn apply(&mut self, entries: Vec<Entry>) -> Result<(), PartitionError> {
         let log = &self.raft.raft.raft_log;
         let durable = log.committed.min(log.persisted);

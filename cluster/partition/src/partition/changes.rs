@@ -5,7 +5,6 @@ use abide_model::id::ObjectId;
 use abide_model::index;
 use abide_model::table::{Objects, Table as _};
 use abide_model::view::Write;
-use abide_storage::StateStore;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Partition;
@@ -35,7 +34,7 @@ pub(super) fn record_ended_runs(changed: &mut Vec<u64>, effects: &[Effect]) {
     }
 }
 
-impl<S: StateStore> Partition<S> {
+impl Partition {
     /// Starts or stops the collection of changes.
     pub fn collect_changes(&mut self, is_on: bool) {
         if self.changed.is_some() != is_on {

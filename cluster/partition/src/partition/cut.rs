@@ -12,7 +12,7 @@
 use abide_model::command::{Body, Command};
 use abide_model::id::Millis;
 use abide_model::view::ReadError;
-use abide_storage::{Export, StateStore};
+use abide_storage::Export;
 
 use super::Partition;
 use crate::{Output, PartitionError, SnapshotPoint};
@@ -79,7 +79,7 @@ impl CutTracker {
     }
 }
 
-impl<S: StateStore> Partition<S> {
+impl Partition {
     /// Exports the current rows for another thread. Returns `None` while an earlier export waits for its checkpoint.
     ///
     /// # Errors

@@ -2,7 +2,6 @@
 
 use abide_model::command::{Body, Command, FireTimers};
 use abide_model::id::Millis;
-use abide_storage::StateStore;
 use raft::StateRole;
 
 use super::Partition;
@@ -62,7 +61,7 @@ impl Election {
     }
 }
 
-impl<S: StateStore> Partition<S> {
+impl Partition {
     /// Advances raft-rs by one tick. Its check of the quorum marks every follower as inactive until the next response,
     /// so this keeps the marks for one more period. Healthy followers would otherwise seem unable to lead at random
     /// moments.

@@ -4,7 +4,6 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use abide_model::table::AppliedRow;
-use abide_storage::StateStore;
 use raft::StateRole;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, Entry};
 
@@ -63,7 +62,7 @@ pub(super) fn of(applied: &AppliedRow) -> Members {
     }
 }
 
-impl<S: StateStore> Partition<S> {
+impl Partition {
     /// Returns the members as of the applied index.
     #[must_use]
     pub fn members(&self) -> Members {

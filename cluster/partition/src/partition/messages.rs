@@ -1,7 +1,5 @@
 //! Messages between the replicas of a group.
 
-use abide_storage::StateStore;
-
 use super::Partition;
 use crate::guard::{self, Dropped, Receiver};
 use crate::raft_log::RaftLog;
@@ -11,7 +9,7 @@ use crate::{Input, Output};
 /// Maximum inputs queued during a write. Further messages are dropped, and raft resends them.
 const WAITING_MAX: usize = 4096;
 
-impl<S: StateStore> Partition<S> {
+impl Partition {
     pub(super) fn receive(&mut self, message: Box<Message>) {
         if self.waiting.len() < WAITING_MAX {
             self.waiting.push_back(Input::Receive(message));

@@ -1,7 +1,7 @@
 //! The writes and reads of the log. One write is in flight at a time, and raft-rs continues only once it is durable
 //! (rule P1).
 
-use abide_storage::{HardState, LogEntry, LogWrite, Owner, StateStore};
+use abide_storage::{HardState, LogEntry, LogWrite, Owner};
 use raft::{GetEntriesContext, Ready, StateRole};
 
 use super::Partition;
@@ -49,7 +49,7 @@ impl LogRequests {
     }
 }
 
-impl<S: StateStore> Partition<S> {
+impl Partition {
     /// Returns whether a write is in flight. Inputs for raft wait until it is durable.
     #[must_use]
     pub fn is_writing(&self) -> bool {

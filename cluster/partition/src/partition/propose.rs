@@ -14,7 +14,6 @@ use abide_model::quota::Quotas;
 use abide_model::table::Objects;
 use abide_model::view::View as _;
 use abide_model::{codec, level};
-use abide_storage::StateStore;
 use prost::Message as _;
 use raft::StateRole;
 
@@ -130,7 +129,7 @@ impl Proposals {
     }
 }
 
-impl<S: StateStore> Partition<S> {
+impl Partition {
     /// Sets the limits for the entries that this replica proposes from now on.
     pub fn set_quotas(&mut self, quotas: Quotas) {
         self.proposals.quotas = quotas;

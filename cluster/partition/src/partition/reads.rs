@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use abide_storage::StateStore;
 use raft::ReadState;
 
 use super::Partition;
@@ -44,7 +43,7 @@ impl Reads {
     }
 }
 
-impl<S: StateStore> Partition<S> {
+impl Partition {
     /// raft-rs silently drops reads until the leader commits in its term (row B.6). The shell retries after
     /// [`Output::Leading`].
     pub(super) fn read(&mut self, context: u64) {

@@ -7,8 +7,8 @@
 use abide_machine::Machine;
 use abide_model::id::Millis;
 use abide_model::table::Applied;
-use abide_model::view::View;
-use abide_storage::{LogPosition, LogReset, LogWrite, StateStore};
+use abide_model::view::View as _;
+use abide_storage::{LogPosition, LogReset, LogWrite};
 use raft::{Ready, SnapshotStatus};
 
 use super::Partition;
@@ -40,7 +40,7 @@ impl Generations {
     }
 }
 
-impl<S: StateStore> Partition<S> {
+impl Partition {
     /// Returns the point of an export that is taken now.
     #[must_use]
     pub fn snapshot_point(&self) -> SnapshotPoint {

@@ -1,12 +1,11 @@
 //! The figures of a replica for metrics and operators.
 
-use abide_storage::StateStore;
 use raft::StateRole;
 
 use super::Partition;
 use crate::{FollowerProgress, Stats};
 
-impl<S: StateStore> Partition<S> {
+impl Partition {
     #[must_use]
     pub fn stats(&self) -> Stats {
         let raft = &self.raft.raft;

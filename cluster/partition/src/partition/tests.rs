@@ -6,7 +6,7 @@ use abide_model::command::{
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, ObjectId, PartitionId, PartitionKey};
 use abide_model::table::{self, Objects};
-use abide_model::view::{View, Write, WriteOp};
+use abide_model::view::{RawView, View as _, Write, WriteOp};
 use abide_storage::{LogBatch, LogStore, MemLog, MemState, Overlay};
 use bytes::Bytes;
 
@@ -16,7 +16,7 @@ use super::*;
 struct Node {
     log: MemLog,
     state: MemState,
-    partition: Partition<MemState>,
+    partition: Partition,
     effects: Vec<Effect>,
     cuts: Vec<Exported>,
     now: u64,
@@ -89,7 +89,7 @@ impl Node {
     }
 }
 
-fn counter_of(view: &impl View) -> Option<String> {
+fn counter_of(view: &dyn RawView) -> Option<String> {
     let object = ObjectId { service: "Counter".into(), key: "a".into() };
     let row = view.get::<Objects>(&object).unwrap().unwrap_or_default();
     let value = table::fields(view, &object, &row).unwrap().remove("n")?;
@@ -425,7 +425,7 @@ fn lost_message_is_retransmitted() {
     let overlay = Overlay::new(0, Arc::new(MemState::new()));
     let settings = PartitionSettings::single(PartitionId(0), 2);
     let mut partition = Partition::open(settings, recovered, overlay).unwrap();
-    let step = |partition: &mut Partition<MemState>, input| {
+    let step = |partition: &mut Partition, input| {
         let mut deliveries = Vec::new();
         partition.handle(input, Millis(1_000)).unwrap();
         while let Some(output) = partition.poll_output().unwrap() {

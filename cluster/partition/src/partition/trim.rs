@@ -1,6 +1,6 @@
 //! Checkpoints, and the trimming of the log that they allow (rules P4, P6).
 
-use abide_storage::{Checkpoint, StateStore};
+use abide_storage::Checkpoint;
 
 use super::Partition;
 
@@ -58,7 +58,7 @@ impl LogRetention {
     }
 }
 
-impl<S: StateStore> Partition<S> {
+impl Partition {
     /// Freezes the overlay and returns its writes with the index they reach. See [`abide_storage::Overlay::freeze`].
     pub fn begin_checkpoint(&mut self) -> Option<(Checkpoint, u64)> {
         // A sealed layer is written alone, so its checkpoint ends at the export and not at the applied index.

@@ -31,8 +31,8 @@ pub(super) fn shift_bounds(value: &Bytes, shift: u64) -> Result<Bytes, ReadError
 }
 
 /// Replaces the parent's numbers of stored dead letters with those of `child`.
-pub(super) fn recount<S: StateStore>(store: &Arc<S>, child: PartitionId) -> Result<(), RestoreError> {
-    update::<S, LetterBounds>(store, child, |view, service, bounds| {
+pub(super) fn recount(store: &Arc<dyn StateStore>, child: PartitionId) -> Result<(), RestoreError> {
+    update::<LetterBounds>(store, child, |view, service, bounds| {
         let key = |seq| Letters::encode_key(&(service.clone(), seq));
         let oldest = key(bounds.oldest);
         let mut own = LetterBoundsRow { count: 0, kept: 0, ..bounds };

@@ -16,7 +16,7 @@ use abide_model::command::{Body, Command, Deliver, OutboxBody, OutboxMessage};
 use abide_model::id::{Millis, PartitionId};
 use abide_model::quota::Quotas;
 use abide_model::table::{Applied, AppliedRow, Direction, Outbox, Sequences, Settings, Table};
-use abide_model::view::{RawView, ReadError, View};
+use abide_model::view::{RawView, ReadError, View as _};
 use abide_storage::{Overlay, StateStore};
 use bytes::Bytes;
 
@@ -27,8 +27,8 @@ use crate::{RestoreError, error};
 /// The sender of all deliveries. The meta group sends no messages, so the children's own numbers are unaffected.
 const SENDER: PartitionId = PartitionId::META;
 
-pub(crate) struct OutboxDrain<'a, S> {
-    pub(crate) store: &'a Arc<S>,
+pub(crate) struct OutboxDrain<'a> {
+    pub(crate) store: &'a Arc<dyn StateStore>,
     pub(crate) split: PartitionSplit,
     /// The feature level of the snapshots. With newer rules, the build that saved them could not open the folder.
     pub(crate) level: u32,
@@ -36,7 +36,7 @@ pub(crate) struct OutboxDrain<'a, S> {
     pub(crate) log_time: Millis,
 }
 
-impl<S: StateStore> OutboxDrain<'_, S> {
+impl OutboxDrain<'_> {
     /// Delivers all messages. The store must have the settings and the children's applied rows.
     pub(crate) fn run(&self) -> Result<(), RestoreError> {
         let meta = Overlay::new(PartitionId::META.0, Arc::clone(self.store));
@@ -122,7 +122,7 @@ impl<S: StateStore> OutboxDrain<'_, S> {
 }
 
 /// Returns the next rows of an outbox.
-fn page(outbox: &impl RawView, from: &[u8]) -> Result<Vec<(Bytes, Bytes)>, ReadError> {
+fn page(outbox: &dyn RawView, from: &[u8]) -> Result<Vec<(Bytes, Bytes)>, ReadError> {
     let mut rows = Vec::new();
     let mut bytes = 0;
     outbox.scan_raw(from, &Outbox::whole().1, &mut |key, value| {
@@ -134,7 +134,7 @@ fn page(outbox: &impl RawView, from: &[u8]) -> Result<Vec<(Bytes, Bytes)>, ReadE
     Ok(rows)
 }
 
-fn quotas(meta: &impl View) -> Result<Quotas, ReadError> {
+fn quotas(meta: &dyn RawView) -> Result<Quotas, ReadError> {
     let mut values = BTreeMap::new();
     let (from, to) = Settings::whole();
     meta.scan_bytes::<Settings>(&from, &to, &mut |name, row| {

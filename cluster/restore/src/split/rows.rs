@@ -55,7 +55,7 @@ impl RowDivider {
     }
 
     /// Writes the children's rows after the last part. Returns the rows for [`PartitionSplit::complete`].
-    pub(crate) fn finish(mut self, store: &impl StateStore) -> Result<RowSpool, StorageError> {
+    pub(crate) fn finish(mut self, store: &dyn StateStore) -> Result<RowSpool, StorageError> {
         for (child, counter) in self.counters {
             let (key, value) = counter.into_row();
             self.children_rows.push(child, &key, &value);

@@ -60,7 +60,7 @@ impl RowSpool {
     }
 
     /// Writes all rows to `generation` of their partitions.
-    pub(super) fn load(self, store: &impl StateStore, generation: u8) -> Result<(), StorageError> {
+    pub(super) fn load(self, store: &dyn StateStore, generation: u8) -> Result<(), StorageError> {
         self.drain(|partition, encoded| load_rows(store, partition.0, generation, decode(encoded)))
     }
 

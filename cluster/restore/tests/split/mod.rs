@@ -19,7 +19,7 @@ use super::*;
 const CHILDREN: u32 = 6;
 
 struct DividedCluster {
-    partitions: Vec<Partition<FjallState>>,
+    partitions: Vec<Partition>,
     _folder: TempDir,
 }
 
@@ -38,7 +38,7 @@ impl DividedCluster {
     }
 
     /// Saves and divides running partitions, and runs the result until it is idle.
-    async fn continuing(saved: &mut [Partition<MemState>]) -> Self {
+    async fn continuing(saved: &mut [Partition]) -> Self {
         let repository = repository().await;
         for id in [P0, P1] {
             save_partition(&repository, id, saved, Vec::new()).await;
@@ -56,7 +56,7 @@ impl DividedCluster {
         Self::restore(&repository).await
     }
 
-    fn home(&self, key: &str) -> &Partition<FjallState> {
+    fn home(&self, key: &str) -> &Partition {
         &self.partitions[PartitionId::of(PartitionKey::of(key), CHILDREN).0 as usize]
     }
 
@@ -69,7 +69,7 @@ fn dividing(data: &Path) -> RestoreOrder {
     RestoreOrder { partition_count: Some(CHILDREN), ..order(data) }
 }
 
-fn values<T: Table>(partition: &Partition<impl StateStore>) -> Vec<T::Value> {
+fn values<T: Table>(partition: &Partition) -> Vec<T::Value> {
     let (from, to) = T::whole();
     let mut values = Vec::new();
     let scanned = partition.view().scan_bytes::<T>(&from, &to, &mut |_, value| {
@@ -89,12 +89,12 @@ fn customer(key: &str) -> ObjectId {
     ObjectId { service: "Customer".into(), key: key.into() }
 }
 
-fn open_customer<S: StateStore>(partitions: &mut [Partition<S>], key: &str) {
+fn open_customer(partitions: &mut [Partition], key: &str) {
     let home = PartitionId::of(PartitionKey::of(key), partitions.len().try_into().unwrap());
     propose(partitions, home, Body::Turn(first_turn(key, 1_000)));
 }
 
-fn order_everywhere(partitions: &mut [Partition<MemState>], body: &Body) {
+fn order_everywhere(partitions: &mut [Partition], body: &Body) {
     for id in [P0, P1] {
         propose(partitions, id, body.clone());
     }
@@ -159,7 +159,7 @@ async fn damaged_cut_leaves_no_row_in_any_child() {
     let meta = SnapshotMeta { index: 80, cut: 2, ..repository.manifest(sound).await.unwrap().meta };
     repository.create(meta, [Ok::<_, std::convert::Infallible>(object(5))].into_iter()).await.unwrap();
     let cluster = DividedCluster::restore(&repository).await;
-    assert_eq!(cluster.partitions.iter().map(row_count::<_, Objects>).collect::<Vec<_>>(), [0, 1, 0, 0, 0, 0]);
+    assert_eq!(cluster.partitions.iter().map(row_count::<Objects>).collect::<Vec<_>>(), [0, 1, 0, 0, 0, 0]);
 }
 
 #[tokio::test]
@@ -208,7 +208,7 @@ async fn backfills_in_progress_finish_with_all_objects_and_unusual_keys() {
         open_customer(&mut saved, &key);
     }
     run_until_idle(&mut saved);
-    let objects: usize = saved.iter().map(row_count::<_, Objects>).sum();
+    let objects: usize = saved.iter().map(row_count::<Objects>).sum();
     let index = |name: &str, fields: &[&str]| IndexDefinition {
         service: "Customer".into(),
         name: name.into(),
@@ -229,8 +229,8 @@ async fn backfills_in_progress_finish_with_all_objects_and_unusual_keys() {
     }
     run_until_idle(&mut cluster.partitions);
     for partition in &cluster.partitions {
-        let own = row_count::<_, Objects>(partition);
-        assert_eq!(row_count::<_, IndexRows>(partition), 2 * own);
+        let own = row_count::<Objects>(partition);
+        assert_eq!(row_count::<IndexRows>(partition), 2 * own);
         assert_eq!(values::<IndexCounts>(partition).iter().map(|row| row.count).sum::<u64>(), own as u64);
     }
     assert_eq!(cluster.all::<IndexDefinitions>().iter().map(|row| row.backfilled).sum::<u64>(), 2 * objects as u64);

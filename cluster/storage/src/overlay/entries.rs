@@ -79,19 +79,19 @@ impl EntryWrites {
     }
 }
 
-enum EntryBase<S> {
+enum EntryBase {
     Pinned(Box<dyn StateSnapshot>),
-    Live(Arc<S>),
+    Live(Arc<dyn StateStore>),
 }
 
-struct ObjectEntries<S> {
+struct ObjectEntries {
     prefix: [u8; 2],
     /// Newest first.
     layers: Vec<(KeyFilter, WrittenEntries)>,
-    base: EntryBase<S>,
+    base: EntryBase,
 }
 
-impl<S: StateStore> Overlay<S> {
+impl Overlay {
     /// Returns the current entries of `object`. Drop the view soon, because it keeps overwritten rows on disk.
     ///
     /// # Errors
@@ -106,14 +106,14 @@ impl<S: StateStore> Overlay<S> {
         self.entries_over(object, EntryBase::Live(Arc::clone(&self.base)))
     }
 
-    fn entries_over(&self, object: &ObjectId, base: EntryBase<S>) -> Box<dyn EntryView> {
+    fn entries_over(&self, object: &ObjectId, base: EntryBase) -> Box<dyn EntryView> {
         let key = row_key(object, CollectionId::default(), &[]);
         let layers = self.layers().into_iter().flatten().filter_map(|layer| layer.entries.share(object_prefix(&key)));
         Box::new(ObjectEntries { prefix: self.prefix, layers: layers.collect(), base })
     }
 }
 
-impl<S: StateStore> ObjectEntries<S> {
+impl ObjectEntries {
     fn scan_from(
         &self,
         layer: usize,
@@ -149,7 +149,7 @@ pub(super) fn scan_stored(
     if backward { base.scan_backward(&from, &to, visit) } else { base.scan(&from, &to, visit) }
 }
 
-impl<S: StateStore> EntryView for ObjectEntries<S> {
+impl EntryView for ObjectEntries {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
         let mut candidates = self.layers.iter().filter(|(filter, _)| filter.may_contain(key));
         if let Some(value) = candidates.find_map(|(_, written)| written.get(key)) {
@@ -180,12 +180,12 @@ mod tests {
         ObjectId { service: "Ledger".into(), key: "a".into() }
     }
 
-    fn write(overlay: &mut Overlay<MemState>, key: u8, value: Option<u8>) {
+    fn write(overlay: &mut Overlay, key: u8, value: Option<u8>) {
         let op = value.map_or(WriteOp::Delete, |value| WriteOp::Put(vec![value].into()));
         overlay.apply(vec![Write { key: row_key(&object(), CollectionId::default(), &[key]), op }]);
     }
 
-    fn checkpoint(overlay: &mut Overlay<MemState>) {
+    fn checkpoint(overlay: &mut Overlay) {
         let writes = overlay.freeze().unwrap().writes();
         overlay.base().write(writes).unwrap();
         overlay.checkpointed();

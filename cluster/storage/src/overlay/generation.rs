@@ -10,8 +10,8 @@ use crate::{PARTITIONS_MAX, StateStore, StateWrite, StorageError};
 pub const SWEEP_ROWS: usize = 10_000;
 
 /// Writes the rows of a snapshot into a generation that is not in use yet.
-pub fn load_rows<S: StateStore + ?Sized>(
-    store: &S,
+pub fn load_rows(
+    store: &dyn StateStore,
     partition: u32,
     generation: u8,
     rows: impl IntoIterator<Item = (Bytes, Bytes)>,
@@ -21,7 +21,7 @@ pub fn load_rows<S: StateStore + ?Sized>(
 }
 
 /// Removes all rows of an unused generation, in batches.
-pub fn drop_rows<S: StateStore + ?Sized>(store: &S, partition: u32, generation: u8) -> Result<(), StorageError> {
+pub fn drop_rows(store: &dyn StateStore, partition: u32, generation: u8) -> Result<(), StorageError> {
     let mut sweep = Sweep::new(partition, generation);
     while sweep.step(store)? {}
     Ok(())
@@ -44,7 +44,7 @@ impl Sweep {
     }
 
     /// Removes up to [`SWEEP_ROWS`] rows. Returns whether more may remain.
-    pub fn step<S: StateStore + ?Sized>(&mut self, store: &S) -> Result<bool, StorageError> {
+    pub fn step(&mut self, store: &dyn StateStore) -> Result<bool, StorageError> {
         let mut deletions: Vec<StateWrite> = Vec::new();
         store.scan(&self.from, &self.to, &mut |key, _| {
             deletions.push((key.into(), None));
@@ -59,7 +59,7 @@ impl Sweep {
 }
 
 /// Returns each partition and generation that has rows, with one seek for each.
-pub fn generations<S: StateStore + ?Sized>(store: &S) -> Result<Vec<(u32, u8)>, StorageError> {
+pub fn generations(store: &dyn StateStore) -> Result<Vec<(u32, u8)>, StorageError> {
     let mut found = Vec::new();
     let mut from = Vec::new();
     loop {

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use super::entries::{WrittenEntries, scan_stored};
 use super::gaps::{GapSet, GapTracker, successor};
 use super::{Overlay, read_error, with_prefix};
-use crate::{StateSnapshot, StateStore, StorageError};
+use crate::{StateSnapshot, StorageError};
 
 /// A scan reports a gap if the next row takes this long. The store does not reveal how many tombstones it has passed.
 const SLOW_STEP: Duration = Duration::from_micros(100);
@@ -42,7 +42,7 @@ pub struct IndexSnapshot {
     slow_step: Duration,
 }
 
-impl<S: StateStore> Overlay<S> {
+impl Overlay {
     pub(super) fn note_index_row(&self, key: &RowKey) {
         let mut gaps = lock(&self.gaps);
         let has_snapshots = Arc::strong_count(&self.gaps) > 1;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::generation::join;
 use super::layer::{LAYERS, Layer, MergedLayers, Visit};
 use super::{Overlay, read_error, with_prefix};
-use crate::{StateSnapshot, StateStore};
+use crate::StateSnapshot;
 
 /// Some tables of a partition at one moment. Reading any other table fails.
 pub struct TableSnapshot {
@@ -20,7 +20,7 @@ pub struct TableSnapshot {
     base: Box<dyn StateSnapshot>,
 }
 
-impl<S: StateStore> Overlay<S> {
+impl Overlay {
     /// Returns a snapshot of the tables with these `tags`.
     ///
     /// Unlike [`Overlay::export`], this forces no checkpoint. It copies the keys that were written since the last one.
@@ -87,13 +87,13 @@ mod tests {
     use abide_model::view::{Write, WriteOp};
 
     use super::*;
-    use crate::{FjallState, FjallStateSettings};
+    use crate::{FjallState, FjallStateSettings, StateStore as _};
 
     #[test]
     fn snapshot_merges_layers_and_ignores_later_writes() {
         let dir = tempfile::tempdir().unwrap();
         let store = Arc::new(FjallState::open(dir.path(), FjallStateSettings::default()).unwrap());
-        let mut overlay = Overlay::new(3, Arc::clone(&store));
+        let mut overlay = Overlay::new(3, store.clone());
         let write = |key: u8, op| Write { key: [2, key][..].into(), op };
         let put = |key, value: &'static str| write(key, WriteOp::Put(value.into()));
         overlay.apply(vec![put(1, "stored"), put(2, "stored"), put(3, "stored")]);

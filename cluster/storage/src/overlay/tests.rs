@@ -48,7 +48,7 @@ fn possibly_stored_row_deleted_leaves_tombstone() {
 #[test]
 fn freshness_ends_with_the_checkpoint() {
     let base = Arc::new(MemState::new());
-    let mut overlay = Overlay::new(0, Arc::clone(&base));
+    let mut overlay = Overlay::new(0, base.clone());
     overlay.apply(vec![insert("a")]);
     let checkpoint = overlay.freeze().unwrap();
     overlay.apply(vec![delete("a")]);
@@ -71,7 +71,7 @@ fn keys_of(export: &Export, page_bytes: usize) -> Vec<Bytes> {
 fn export_ignores_later_writes() {
     for size in [1, 7, 1_000] {
         let base = Arc::new(MemState::new());
-        let mut overlay = Overlay::open(3, 2, Arc::clone(&base));
+        let mut overlay = Overlay::open(3, 2, base.clone());
         overlay.apply(vec![put("a"), put("c"), put("d")]);
         base.write(overlay.freeze().unwrap().writes()).unwrap();
         overlay.checkpointed();
@@ -87,7 +87,7 @@ fn export_ignores_later_writes() {
 #[test]
 fn second_export_waits_for_checkpoint() {
     let base = Arc::new(MemState::new());
-    let mut overlay = Overlay::new(0, Arc::clone(&base));
+    let mut overlay = Overlay::new(0, base.clone());
     overlay.apply(vec![put("a"), put("b")]);
     let first = overlay.freeze().unwrap();
     overlay.apply(vec![delete("a"), put("c")]);
@@ -120,7 +120,7 @@ fn generations_are_isolated() {
     load_rows(&*base, 1023, 63, rows(&["x"])).unwrap();
     load_rows(&*base, 7, 0, rows(&["a", "b"])).unwrap();
     load_rows(&*base, 7, 1, rows(&["c", "d", "e"])).unwrap();
-    let mut overlay = Overlay::new(7, Arc::clone(&base));
+    let mut overlay = Overlay::new(7, base.clone());
     assert!(overlay.get_raw(b"a").unwrap().is_some() && overlay.get_raw(b"c").unwrap().is_none());
     overlay.apply(vec![put("z")]);
     overlay.reopen(7, 1);
@@ -222,6 +222,6 @@ fn get_long_key_finds_row() {
 #[test]
 fn overlay_and_checkpoint_are_send() {
     fn is_send<T: Send>() {}
-    is_send::<Overlay<MemState>>();
+    is_send::<Overlay>();
     is_send::<Checkpoint>();
 }

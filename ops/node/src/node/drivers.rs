@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 
 use abide_engine::driver::{Driver, Fatal};
 use abide_partition::PartitionError;
-use abide_storage::{DataDir, LogStore, StateStore};
+use abide_storage::DataDir;
 
 use super::disk::DataDisk;
 use super::{EXIT_FATAL, StartError};
@@ -15,11 +15,7 @@ pub(super) struct DriverThreads(Vec<JoinHandle<()>>);
 
 impl DriverThreads {
     /// Starts the threads and waits until all have replayed their logs. The last thread to end unlocks `data`.
-    pub(super) fn start<L: LogStore, S: StateStore>(
-        drivers: Vec<Driver<L, S>>,
-        data: DataDir,
-        disk: DataDisk,
-    ) -> Result<Self, StartError> {
+    pub(super) fn start(drivers: Vec<Driver>, data: DataDir, disk: DataDisk) -> Result<Self, StartError> {
         let replayed = Arc::new(Barrier::new(drivers.len() + 1));
         let shared = Arc::new((data, disk));
         let mut threads = Vec::with_capacity(drivers.len());
@@ -49,7 +45,7 @@ impl DriverThreads {
     }
 }
 
-fn run_or_exit<L: LogStore, S: StateStore>(driver: &mut Driver<L, S>, replayed: &Barrier, disk: &DataDisk) {
+fn run_or_exit(driver: &mut Driver, replayed: &Barrier, disk: &DataDisk) {
     let ready = || {
         replayed.wait();
     };

@@ -279,7 +279,7 @@ fn open(
         unsaved: archive.as_ref().map(|(_, unsaved)| unsaved.clone()),
         deployments: Some(deployments.clone()),
     };
-    let mut drivers = Driver::open_all(log, &state, settings, surroundings, registry)?;
+    let mut drivers = Driver::open_all(Box::new(log), state, settings, surroundings, registry)?;
     check_features(&cluster)?;
     if *node == FOUNDER && identity.format >= u32::from(level::REPORTED_LEVELS) {
         Driver::adopt_restored_level(&mut drivers, &cluster, identity.format)?;
@@ -455,7 +455,7 @@ fn start_peers(
         build: info.build.clone(),
         address: Some(info.address.clone()),
     };
-    Ok(Peers::start(runtime, listener, identity, settings, service)?)
+    Ok(service.listen(runtime, listener, identity, settings)?)
 }
 
 fn peer_settings(config: &Config, files: FileBudget) -> PeerSettings {

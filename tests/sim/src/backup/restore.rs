@@ -12,7 +12,7 @@ use abide_model::table::{
     Applied, Claims, Direction, Duplicates, Expiries, Expiry, IndexDefinitions, Outbox, RestoredLogs, Schedules,
     Sequences, Table,
 };
-use abide_model::view::{RawView, ReadError, View};
+use abide_model::view::{RawView, ReadError, View as _};
 use abide_partition::{Input, Output, Partition, PartitionSettings};
 use abide_restore::{FillOrder, Filled, Gap, Report, RestoreError, fill};
 use abide_snapshot::{MemoryStore, PointerMove, Repository, SnapshotMeta};
@@ -86,7 +86,7 @@ pub(super) async fn rehearse(
     bucket: &mut CheckedBucket,
     history: &mut CommitHistory,
     rng: &mut Rng,
-) -> Check<Vec<Partition<MemState>>> {
+) -> Check<Vec<Partition>> {
     // The repository is missing if every upload failed.
     let Ok(repository) = bucket.repository() else { return Ok(Vec::new()) };
     let cluster_id = rng.pick(&[CLUSTER, "another"]);
@@ -95,7 +95,7 @@ pub(super) async fn rehearse(
     let expected: Vec<_> = (0..history.partition_count).map(|p| bucket.newest_sound(p, cut)).collect();
     let store = Arc::new(MemState::new());
     let order = FillOrder { newest_of_each, ..fill_order(cluster_id) };
-    let Filled { log, report, .. } = match fill(&repository, &order, &store).await {
+    let Filled { log, report, .. } = match fill(&repository, &order, store.clone()).await {
         Ok(filled) => filled,
         Err(RestoreError::NothingSound { partition, .. }) if expected[partition.0 as usize].is_none() => {
             return Ok(Vec::new());
@@ -110,7 +110,7 @@ pub(super) async fn rehearse(
             format!("{id} was restored instead of index {expected:?}; skipped: {:?}", restored.passed)
         })?;
         let replayed = rows(history.replay(id.partition, id.index)?.view()).map_err(stopped)?;
-        same_rows(id.partition.0, &report, &replayed, &Overlay::new(id.partition.0, Arc::clone(&store)))?;
+        same_rows(id.partition.0, &report, &replayed, &Overlay::new(id.partition.0, store.clone()))?;
         tables.push(replayed);
     }
     let gaps = gaps(&tables);
@@ -125,11 +125,7 @@ pub(super) async fn rehearse(
 }
 
 /// Checks that the first snapshot after a restore supersedes all earlier ones of the cluster.
-pub(super) async fn save_again(
-    bucket: &CheckedBucket,
-    restored: &mut [Partition<MemState>],
-    template: &SnapshotMeta,
-) -> Check {
+pub(super) async fn save_again(bucket: &CheckedBucket, restored: &mut [Partition], template: &SnapshotMeta) -> Check {
     for (partition, replica) in (0..).map(PartitionId).zip(restored) {
         let state = replica.export().map_err(stopped)?.expect("no checkpoint is in progress");
         let index = state.point.index;
@@ -147,12 +143,12 @@ pub(super) async fn save_again(
 }
 
 /// Starts the restored partitions and checks that all pending messages arrive.
-fn start(history: &CommitHistory, mut log: MemLog, store: &Arc<MemState>) -> Check<Vec<Partition<MemState>>> {
+fn start(history: &CommitHistory, mut log: MemLog, store: &Arc<MemState>) -> Check<Vec<Partition>> {
     let now = Millis(history.model.parts.iter().map(|part| part.log_time).max().unwrap_or(0) + 1);
     let mut partitions = Vec::new();
     for p in 0..history.partition_count {
         let recovered = log.recover(p).map_err(stopped)?;
-        let overlay = Overlay::open(p, recovered.generation, Arc::clone(store));
+        let overlay = Overlay::open(p, recovered.generation, store.clone());
         let single = PartitionSettings::single(PartitionId(p), history.partition_count);
         let settings = PartitionSettings { replica: FOUNDER, bootstrap_voters: vec![FOUNDER], ..single };
         let mut partition = Partition::open(settings, recovered, overlay).map_err(stopped)?;
@@ -241,7 +237,7 @@ fn partition(p: usize) -> PartitionId {
 
 /// Checks that the restored rows equal the replayed ones, except for the members, adjusted sequence numbers and the
 /// histories of logs.
-fn same_rows(p: u32, report: &Report, before: &Rows, view: &Overlay<MemState>) -> Check {
+fn same_rows(p: u32, report: &Report, before: &Rows, view: &Overlay) -> Check {
     let mut found = rows(view).map_err(stopped)?;
     found.retain(|key, _| key.first() != Some(&RestoredLogs::TAG));
     let mut expected = before.clone();
@@ -308,7 +304,7 @@ fn drop_claims(rows: &mut Rows) {
     });
 }
 
-pub(super) fn rows(view: &impl RawView) -> Result<Rows, ReadError> {
+pub(super) fn rows(view: &dyn RawView) -> Result<Rows, ReadError> {
     let mut rows = Rows::new();
     view.scan_raw(&[], &[u8::MAX], &mut |key, value| {
         rows.insert(Bytes::copy_from_slice(key), value.clone());

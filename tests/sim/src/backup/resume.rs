@@ -3,11 +3,12 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use abide::testing::cluster::hooks::{ClusterHooks, HookedState};
+use abide::testing::cluster::hooks::ClusterHooks;
 use abide::testing::cluster::{ClusterPlan, SimulatedCluster, now};
 use abide_engine::engine::Order;
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::table::{Invocations, Prepared, Table as _};
+use abide_model::view::RawView;
 use abide_partition::Partition;
 use abide_restore::{FillOrder, fill};
 use abide_storage::{LogBatch, LogStore as _, MemLog, MemState, StateStore as _};
@@ -52,13 +53,13 @@ impl ClusterHooks for RestoredNodeHooks {
         *self.lock() = RestoredMachine { log: log.clone(), state: state.clone(), verdict: None, outdated: Vec::new() };
     }
 
-    fn after_pass(&self, _: usize, _: &MemLog, replicas: &[(PartitionId, &Partition<HookedState>)]) {
+    fn after_pass(&self, _: usize, _: &MemLog, replicas: &[(PartitionId, &Partition)]) {
         let RestoredMachine { verdict, outdated, .. } = &mut *self.lock();
         verdict.get_or_insert_with(|| {
             let partitions = replicas.iter().filter(|(id, _)| *id != PartitionId::META);
-            let views: Vec<_> = partitions.map(|(_, partition)| partition.view()).collect();
+            let views: Vec<_> = partitions.map(|(_, partition)| partition.view() as &dyn RawView).collect();
             for view in &views {
-                for (id, row) in all::<Invocations, _>(*view)? {
+                for (id, row) in all::<Invocations>(*view)? {
                     outdated.extend(row.last_failure.as_ref().is_some_and(is_outdated_part).then_some(id));
                 }
             }
@@ -120,7 +121,7 @@ async fn restore_onto(
     let repository = save_cut(cut, omitted.as_slice()).await?;
     let order = FillOrder { partition_count: Some(partition_count), ..fill_order("resumed") };
     let state = Arc::new(machine.state);
-    let filled = fill(&repository, &order, &state).await.map_err(stopped)?;
+    let filled = fill(&repository, &order, state.clone()).await.map_err(stopped)?;
     state.sync().map_err(stopped)?;
     machine.log.commit(&LogBatch { writes: filled.log, sync: true }).map_err(stopped)
 }

@@ -74,10 +74,10 @@ pub(super) async fn check_cuts(
 async fn divide(cut: &[&Capture], omitted_tables: &[u8], partition_count: u32) -> Check<Vec<DividedPartition>> {
     let store = Arc::new(MemState::new());
     let order = FillOrder { partition_count: Some(partition_count), ..fill_order("divided") };
-    let filled = fill(&save_cut(cut, omitted_tables).await?, &order, &store).await;
+    let filled = fill(&save_cut(cut, omitted_tables).await?, &order, store.clone()).await;
     filled.map_err(|error| Invariant::I24Restored.violation(error))?;
     let read = |number| {
-        let rows = rows(&Overlay::new(number, Arc::clone(&store))).map_err(stopped)?;
+        let rows = rows(&Overlay::new(number, store.clone())).map_err(stopped)?;
         let tables = MemoryView(rows.into_iter().map(|(key, value)| (RowKey::from(&*key), value)).collect());
         Ok(DividedPartition { id: PartitionId(number), partition_count, tables })
     };

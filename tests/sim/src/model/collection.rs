@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use abide_model::collection::{CollectionChange, CollectionHead, CollectionId, index_key};
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::table::{Entries, Expiries, Expiry, Objects};
-use abide_model::view::View;
+use abide_model::view::RawView;
 use bytes::Bytes;
 
 use super::compare::{all, same};
@@ -109,16 +109,16 @@ impl PartitionModel {
 }
 
 /// Checks that the rows of entries are those of the model, apart from ranges that wait for their sweep.
-pub(super) fn compare<V: View>(view: &V, part: &PartitionModel) -> Check {
+pub(super) fn compare(view: &dyn RawView, part: &PartitionModel) -> Check {
     let mut ranges = Vec::new();
-    for (key, _) in all::<Expiries, V>(view)? {
+    for (key, _) in all::<Expiries>(view)? {
         let Expiry::Entries(range) = key.what else { continue };
         check((part.swept_at..=part.log_time).contains(&key.due.0), Invariant::I20Expiry, || {
             format!("p{}: {range:?} is due at {}, and the last sweep was at {}", part.number, key.due.0, part.swept_at)
         })?;
         ranges.push(range);
     }
-    let mut found: Vec<_> = all::<Entries, V>(view)?.into_iter().map(|(key, row)| (key, row.value)).collect();
+    let mut found: Vec<_> = all::<Entries>(view)?.into_iter().map(|(key, row)| (key, row.value)).collect();
     found.retain(|((object, id, key), _)| {
         !ranges
             .iter()
@@ -141,7 +141,7 @@ pub(super) fn compare<V: View>(view: &V, part: &PartitionModel) -> Check {
     same(Invariant::I27Collections, part, "entries", &found, &entries)?;
 
     let mut found = Vec::new();
-    for (object, mut row) in all::<Objects, V>(view)? {
+    for (object, mut row) in all::<Objects>(view)? {
         row.collections.sort_by_key(|collection| collection.id);
         found.extend(row.collections.iter().map(|collection| (object.clone(), collection.id, collection.head)));
     }

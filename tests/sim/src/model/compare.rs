@@ -16,7 +16,7 @@ use abide_model::table::{
     Listing, Listings, Mailboxes, ObjectRow, Objects, Outbox, Permits, PromiseRow, Promises, Ready, Schedules,
     Sequences, Status as RowStatus, Table, Timers,
 };
-use abide_model::view::View;
+use abide_model::view::{RawView, View as _};
 use bytes::Bytes;
 
 use super::timer::{Timer, WAKE};
@@ -24,7 +24,7 @@ use super::{InvocationModel, ModelStatus, PartitionModel, ResultModel};
 use crate::violation::{Check, Invariant, check, stopped};
 
 /// Finds the first difference between a partition's tables and the model.
-pub(crate) fn compare<V: View>(view: &V, part: &PartitionModel) -> Check {
+pub(crate) fn compare(view: &dyn RawView, part: &PartitionModel) -> Check {
     limits(view, part)?;
     super::unique::compare(view, part)?;
     super::part::compare(view, part)?;
@@ -33,7 +33,7 @@ pub(crate) fn compare<V: View>(view: &V, part: &PartitionModel) -> Check {
     completions(view, part)?;
 
     let mut found = Vec::new();
-    for (object, row) in all::<Objects, V>(view)? {
+    for (object, row) in all::<Objects>(view)? {
         let fields = table::fields(view, &object, &row).map_err(stopped)?;
         found.extend(fields.into_iter().map(|(field, value)| ((object.clone(), field), value)));
     }
@@ -58,11 +58,11 @@ pub(crate) fn compare<V: View>(view: &V, part: &PartitionModel) -> Check {
             (key.clone(), row)
         })
         .collect();
-    same(Invariant::I18Promises, part, "promises", &all::<Promises, V>(view)?, &pairs(&expected))?;
+    same(Invariant::I18Promises, part, "promises", &all::<Promises>(view)?, &pairs(&expected))?;
     letters(view, part)?;
     schedules(view, part)?;
 
-    let found: Vec<_> = all::<Timers, V>(view)?
+    let found: Vec<_> = all::<Timers>(view)?
         .into_iter()
         .map(|(key, _)| Timer {
             due: key.due.0,
@@ -73,26 +73,25 @@ pub(crate) fn compare<V: View>(view: &V, part: &PartitionModel) -> Check {
         .collect();
     same(Invariant::I13Timers, part, "timers", &found, &part.timers.iter().copied().collect())?;
 
-    let ready: Vec<_> = all::<Ready, V>(view)?.into_iter().map(|(id, _)| id).collect();
+    let ready: Vec<_> = all::<Ready>(view)?.into_iter().map(|(id, _)| id).collect();
     let running = part.invocations.iter().filter(|(_, inv)| inv.status == ModelStatus::Running).map(|(id, _)| *id);
     same(Invariant::I1NoLostWork, part, "ready", &ready, &running.collect())?;
     exchange(view, part)
 }
 
-fn exchange<V: View>(view: &V, part: &PartitionModel) -> Check {
-    let found: Vec<_> =
-        all::<Outbox, V>(view)?.into_iter().map(|((to, seq), message)| ((to.0, seq), message)).collect();
+fn exchange(view: &dyn RawView, part: &PartitionModel) -> Check {
+    let found: Vec<_> = all::<Outbox>(view)?.into_iter().map(|((to, seq), message)| ((to.0, seq), message)).collect();
     same(Invariant::I16Exchange, part, "outbox", &found, &pairs(&part.outbox))?;
     let mut expected: Vec<_> =
         part.sent.iter().map(|(to, last)| ((Direction::Sent, PartitionId(*to)), *last)).collect();
     expected.extend(part.taken.iter().map(|(from, last)| ((Direction::Taken, PartitionId(*from)), *last)));
-    let mut found: Vec<_> = all::<Sequences, V>(view)?.into_iter().map(|(key, row)| (key, row.last)).collect();
+    let mut found: Vec<_> = all::<Sequences>(view)?.into_iter().map(|(key, row)| (key, row.last)).collect();
     found.retain(|(_, last)| *last > 0);
     same(Invariant::I16Exchange, part, "sequences", &found, &expected)
 }
 
-fn invocations<V: View>(view: &V, part: &PartitionModel) -> Check {
-    let rows = all::<Invocations, V>(view)?;
+fn invocations(view: &dyn RawView, part: &PartitionModel) -> Check {
+    let rows = all::<Invocations>(view)?;
     let ids: Vec<_> = rows.iter().map(|(id, _)| *id).collect();
     same(Invariant::I1NoLostWork, part, "invocations", &ids, &part.invocations.keys().copied().collect())?;
     for (id, row) in rows {
@@ -107,21 +106,21 @@ fn invocations<V: View>(view: &V, part: &PartitionModel) -> Check {
     listings(view, part)?;
     let failed = part.invocations.iter().filter(|(_, inv)| inv.history.total > 0);
     let expected = failed.map(|(id, inv)| (*id, inv.history.clone()));
-    same(Invariant::I4EffectOnce, part, "failures", &all::<Failures, V>(view)?, &expected.collect())
+    same(Invariant::I4EffectOnce, part, "failures", &all::<Failures>(view)?, &expected.collect())
 }
 
 /// Checks that the index, once enabled, lists and counts each active or failed invocation once.
-fn listings<V: View>(view: &V, part: &PartitionModel) -> Check {
-    let listed = all::<Applied, V>(view)?.first().is_some_and(|((), row)| row.listed);
-    let rows = all::<Invocations, V>(view)?;
-    let failed = all::<Completions, V>(view)?.into_iter().filter_map(|(id, row)| Listing::of_completion(id, &row));
+fn listings(view: &dyn RawView, part: &PartitionModel) -> Check {
+    let listed = all::<Applied>(view)?.first().is_some_and(|((), row)| row.listed);
+    let rows = all::<Invocations>(view)?;
+    let failed = all::<Completions>(view)?.into_iter().filter_map(|(id, row)| Listing::of_completion(id, &row));
     let active = rows.iter().map(|(id, row)| Listing::of(*id, row));
     let expected: BTreeSet<_> = active.chain(failed).filter(|_| listed).collect();
-    let found: Vec<_> = all::<Listings, V>(view)?.into_iter().map(|(listing, _)| listing).collect();
+    let found: Vec<_> = all::<Listings>(view)?.into_iter().map(|(listing, _)| listing).collect();
     let mut counts: BTreeMap<Group, u64> = BTreeMap::new();
     expected.iter().for_each(|listing| *counts.entry(listing.group.clone()).or_default() += 1);
     same(Invariant::I1NoLostWork, part, "listings", &found, &expected.into_iter().collect())?;
-    let found: Vec<_> = all::<Counts, V>(view)?.into_iter().map(|(group, row)| (group, row.count)).collect();
+    let found: Vec<_> = all::<Counts>(view)?.into_iter().map(|(group, row)| (group, row.count)).collect();
     same(Invariant::I1NoLostWork, part, "counts", &found, &pairs(&counts))
 }
 
@@ -191,9 +190,9 @@ fn expected(part: &PartitionModel, id: InvocationId, inv: &InvocationModel) -> I
     }
 }
 
-fn completions<V: View>(view: &V, part: &PartitionModel) -> Check {
+fn completions(view: &dyn RawView, part: &PartitionModel) -> Check {
     let expected = part.kept.iter().map(|(id, kept)| (*id, completion(kept))).collect();
-    let mut found = all::<Completions, V>(view)?;
+    let mut found = all::<Completions>(view)?;
     let mut packed = Vec::new();
     for (id, row) in &mut found {
         // It decides only about a warning.
@@ -246,9 +245,9 @@ fn completion(kept: &ResultModel) -> CompletionRow {
     }
 }
 
-fn journals<V: View>(view: &V, part: &PartitionModel) -> Check {
-    let mut stored = all::<Journals, V>(view)?;
-    for (id, row) in all::<Completions, V>(view)? {
+fn journals(view: &dyn RawView, part: &PartitionModel) -> Check {
+    let mut stored = all::<Journals>(view)?;
+    for (id, row) in all::<Completions>(view)? {
         stored.extend((0..).map(|index| (id, index)).zip(unpack(&row.packed_journal).map_err(stopped)?));
     }
     stored.sort_by_key(|(key, _)| *key);
@@ -263,12 +262,12 @@ fn journals<V: View>(view: &V, part: &PartitionModel) -> Check {
     same(Invariant::I5JournalAppendOnly, part, "journals", &found, &pairs(&expected))
 }
 
-fn objects<V: View>(view: &V, part: &PartitionModel) -> Check<BTreeMap<ObjectId, ObjectRow>> {
+fn objects(view: &dyn RawView, part: &PartitionModel) -> Check<BTreeMap<ObjectId, ObjectRow>> {
     let mut queues = BTreeMap::new();
-    for ((object, seq), slot) in all::<Mailboxes, V>(view)? {
+    for ((object, seq), slot) in all::<Mailboxes>(view)? {
         queues.entry(object).or_insert_with(Vec::new).push((seq, InvocationId::from_bytes(&slot.invocation)));
     }
-    let rows: BTreeMap<_, _> = all::<Objects, V>(view)?.into_iter().collect();
+    let rows: BTreeMap<_, _> = all::<Objects>(view)?.into_iter().collect();
     for (object, obj) in &part.objects {
         let row = rows.get(object).cloned().unwrap_or_default();
         let version = row.version();
@@ -301,7 +300,7 @@ fn objects<V: View>(view: &V, part: &PartitionModel) -> Check<BTreeMap<ObjectId,
 }
 
 /// Checks the expiry index. A state's entry may be earlier than its expiry, as recorded in its row.
-fn expiries<V: View>(view: &V, part: &PartitionModel, rows: &BTreeMap<ObjectId, ObjectRow>) -> Check {
+fn expiries(view: &dyn RawView, part: &PartitionModel, rows: &BTreeMap<ObjectId, ObjectRow>) -> Check {
     let mut expected: Vec<_> = part.erasures.expiries().collect();
     let mut at = |due, what| expected.push(ExpiryKey { due: Millis(due), what });
     for (id, kept) in &part.kept {
@@ -327,14 +326,14 @@ fn expiries<V: View>(view: &V, part: &PartitionModel, rows: &BTreeMap<ObjectId, 
         at(*due, Expiry::Waiters(*first));
     }
     expected.sort_unstable();
-    let mut found: Vec<_> = all::<Expiries, V>(view)?.into_iter().map(|(key, _)| key).collect();
+    let mut found: Vec<_> = all::<Expiries>(view)?.into_iter().map(|(key, _)| key).collect();
     // The comparisons of collections and indexes have checked their entries.
     found.retain(|key| !matches!(key.what, Expiry::Entries(_) | Expiry::Index(_)));
     found.retain(|key| !matches!(key.what, Expiry::Feed(_) | Expiry::FeedMark { .. } | Expiry::ErasureRecord(_)));
     same(Invariant::I20Expiry, part, "expiries", &found, &expected)
 }
 
-fn limits<V: View>(view: &V, part: &PartitionModel) -> Check {
+fn limits(view: &dyn RawView, part: &PartitionModel) -> Check {
     let mut counts = Vec::new();
     let mut queues = Vec::new();
     let mut permits = Vec::new();
@@ -345,28 +344,28 @@ fn limits<V: View>(view: &V, part: &PartitionModel) -> Check {
         permits.extend(limit.queue.iter().map(|waiter| (id.clone(), true, waiter.id(), waiter.ticket)));
     }
     permits.sort_unstable();
-    let found = all::<Limits, V>(view)?.into_iter().map(|(id, row)| (id, row.held, row.cooling, row.waiting));
+    let found = all::<Limits>(view)?.into_iter().map(|(id, row)| (id, row.held, row.cooling, row.waiting));
     same(Invariant::I26Permits, part, "limits", &found.collect(), &counts)?;
-    let found = all::<LimitQueues, V>(view)?.into_iter().map(|((id, _), waiter)| (id, waiter));
+    let found = all::<LimitQueues>(view)?.into_iter().map(|((id, _), waiter)| (id, waiter));
     same(Invariant::I26Permits, part, "limit queues", &found.collect(), &queues)?;
-    let found = all::<Permits, V>(view)?.into_iter();
+    let found = all::<Permits>(view)?.into_iter();
     let found = found.map(|(key, _)| (key.limit, key.is_waiting, Some(key.invocation), key.ticket));
     same(Invariant::I26Permits, part, "permits", &found.collect(), &permits)
 }
 
-fn letters<V: View>(view: &V, part: &PartitionModel) -> Check {
-    same(Invariant::I19Letters, part, "letters", &all::<Letters, V>(view)?, &pairs(&part.letters))?;
+fn letters(view: &dyn RawView, part: &PartitionModel) -> Check {
+    same(Invariant::I19Letters, part, "letters", &all::<Letters>(view)?, &pairs(&part.letters))?;
     let expected = part.letter_counts.iter().map(|(service, (next, dropped, oldest))| {
         let count = part.letters.keys().filter(|key| key.0 == *service).count() as u64;
         let kept = part.letters.keys().filter(|key| key.0 == *service && key.1 < *oldest).count() as u64;
         (service.clone(), LetterBoundsRow { next: *next, count, dropped: *dropped, oldest: *oldest, kept })
     });
-    same(Invariant::I19Letters, part, "letter bounds", &all::<LetterBounds, V>(view)?, &expected.collect())
+    same(Invariant::I19Letters, part, "letter bounds", &all::<LetterBounds>(view)?, &expected.collect())
 }
 
-fn schedules<V: View>(view: &V, part: &PartitionModel) -> Check {
+fn schedules(view: &dyn RawView, part: &PartitionModel) -> Check {
     let expected = part.schedules.iter().map(|(id, sched)| (*id, sched.row())).collect();
-    let mut found = all::<Schedules, V>(view)?;
+    let mut found = all::<Schedules>(view)?;
     for (_, row) in &mut found {
         // A wrong offset would move a run, which the model checks.
         row.zone_offset = None;
@@ -386,7 +385,7 @@ fn number(len: usize) -> u32 {
     u32::try_from(len).unwrap_or(u32::MAX)
 }
 
-pub(crate) fn all<T: Table, V: View>(view: &V) -> Check<Vec<(T::Key, T::Value)>> {
+pub(crate) fn all<T: Table>(view: &dyn RawView) -> Check<Vec<(T::Key, T::Value)>> {
     let (from, to) = T::whole();
     let mut rows = Vec::new();
     view.scan_bytes::<T>(&from, &to, &mut |key, value| {

@@ -5,7 +5,7 @@ use abide_model::index::{IndexDefinitionRow, IndexField, IndexPhase};
 use abide_model::table::{
     self, Expiries, Expiry, IndexCounts, IndexDefinitions, IndexRows, ObjectRow, Objects, Table as _,
 };
-use abide_model::view::View;
+use abide_model::view::RawView;
 use serde_json::Value;
 
 use super::PartitionModel;
@@ -42,15 +42,15 @@ impl SortedValue {
 }
 
 /// Returns whether an index is being built or dropped.
-pub(crate) fn has_unfinished<V: View>(view: &V) -> Check<bool> {
-    Ok(all::<IndexDefinitions, V>(view)?.iter().any(|(_, index)| index.phase() != IndexPhase::Ready))
+pub(crate) fn has_unfinished(view: &dyn RawView) -> Check<bool> {
+    Ok(all::<IndexDefinitions>(view)?.iter().any(|(_, index)| index.phase() != IndexPhase::Ready))
 }
 
 /// Compares the indexes with the objects in the same tables, so `view` may be older than `part`.
-pub(crate) fn compare<V: View>(view: &V, part: &PartitionModel) -> Check {
-    let indexes = all::<IndexDefinitions, V>(view)?;
-    let rows = all::<IndexRows, V>(view)?;
-    let counts = all::<IndexCounts, V>(view)?;
+pub(crate) fn compare(view: &dyn RawView, part: &PartitionModel) -> Check {
+    let indexes = all::<IndexDefinitions>(view)?;
+    let rows = all::<IndexRows>(view)?;
+    let counts = all::<IndexCounts>(view)?;
     let mut keys = rows.iter().map(|(key, _)| key).chain(counts.iter().map(|(key, _)| key));
     let orphan = keys.find(|(owner, _)| indexes.iter().all(|(id, _)| id != owner));
     check(orphan.is_none(), Invariant::I33Indexes, || format!("p{}: {orphan:?} has no index", part.number))?;
@@ -59,7 +59,7 @@ pub(crate) fn compare<V: View>(view: &V, part: &PartitionModel) -> Check {
     }
 
     let mut due = Vec::new();
-    for (key, _) in all::<Expiries, V>(view)? {
+    for (key, _) in all::<Expiries>(view)? {
         if let Expiry::Index(id) = key.what {
             due.push(id);
         }
@@ -69,7 +69,7 @@ pub(crate) fn compare<V: View>(view: &V, part: &PartitionModel) -> Check {
     let unfinished = indexes.iter().filter(|(_, index)| has_portions(index)).map(|(id, _)| *id);
     same(Invariant::I33Indexes, part, "expiries of indexes", &due, &unfinished.collect())?;
 
-    let objects = all::<Objects, V>(view)?;
+    let objects = all::<Objects>(view)?;
     for (id, index) in indexes.iter().filter(|(_, index)| index.phase() != IndexPhase::Dropping) {
         let name = &index.definition.name;
         let expected = expected_rows(view, index, &objects)?;
@@ -85,8 +85,8 @@ pub(crate) fn compare<V: View>(view: &V, part: &PartitionModel) -> Check {
     Ok(())
 }
 
-fn expected_rows<V: View>(
-    view: &V,
+fn expected_rows(
+    view: &dyn RawView,
     index: &IndexDefinitionRow,
     objects: &[(ObjectId, ObjectRow)],
 ) -> Check<Vec<SortedRow>> {

@@ -10,7 +10,7 @@ use abide_model::index::claim::{ClaimAction, ClaimMessage, Reservation};
 use abide_model::protocol::{Code, Failure, Input};
 use abide_model::table::{LaterParts, Prepared};
 use abide_model::transaction::{Obstacle, PartLink};
-use abide_model::view::View;
+use abide_model::view::RawView;
 use bytes::Bytes;
 use prost::Message as _;
 use serde_json::value::RawValue;
@@ -278,14 +278,14 @@ pub(super) fn with_position(target: &Target, outcome: &Outcome, by: EndCause) ->
     }
 }
 
-pub(super) fn compare<V: View>(view: &V, part: &PartitionModel) -> Check {
+pub(super) fn compare(view: &dyn RawView, part: &PartitionModel) -> Check {
     part.check_letter_causes()?;
-    let rows = all::<Prepared, V>(view)?;
+    let rows = all::<Prepared>(view)?;
     let found = rows.iter().map(|(id, row)| (id, &row.record.changes, row.granted as usize, row.is_cancelled));
     let expected = part.prepared.iter().map(|(id, it)| (id, &it.record.changes, it.granted, it.is_cancelled));
     same(Invariant::I36Atomic, part, "prepared turns", &found.collect(), &expected.collect())?;
 
-    let rows = all::<LaterParts, V>(view)?;
+    let rows = all::<LaterParts>(view)?;
     let found = rows.iter().map(|(id, row)| (id, &row.parts));
     let expected = part.invocations.iter().map(|(id, inv)| (id, &inv.later)).filter(|(_, later)| !later.is_empty());
     same(Invariant::I36Atomic, part, "later parts", &found.collect(), &expected.collect())

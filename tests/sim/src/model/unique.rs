@@ -9,7 +9,7 @@ use abide_model::index::{IndexDefinition, IndexId, IndexOrder};
 use abide_model::protocol::Failure;
 use abide_model::table::{Claims, Duplicates};
 use abide_model::transaction::Obstacle;
-use abide_model::view::View;
+use abide_model::view::RawView;
 use bytes::Bytes;
 
 use super::compare::{all, same};
@@ -173,14 +173,14 @@ impl Model {
     }
 }
 
-pub(super) fn compare<V: View>(view: &V, part: &PartitionModel) -> Check {
+pub(super) fn compare(view: &dyn RawView, part: &PartitionModel) -> Check {
     let claims = &part.unique.claims;
-    let found = all::<Claims, V>(view)?.into_iter().map(|(claim, row)| (claim, row.reserved_by));
+    let found = all::<Claims>(view)?.into_iter().map(|(claim, row)| (claim, row.reserved_by));
     let expected =
         claims.iter().flat_map(|(value, holders)| holders.iter().map(|(key, by)| ((*value, key.clone()), by.clone())));
     same(Invariant::I40Unique, part, "claims", &found.collect(), &expected.collect())?;
 
-    let found = all::<Duplicates, V>(view)?.into_iter().map(|(value, _)| value);
+    let found = all::<Duplicates>(view)?.into_iter().map(|(value, _)| value);
     let expected = claims.iter().filter(|(_, holders)| holders.len() > 1).map(|(value, _)| *value);
     same(Invariant::I40Unique, part, "duplicates", &found.collect(), &expected.collect())
 }

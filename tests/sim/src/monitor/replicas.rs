@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use abide::testing::cluster::hooks::HookedState;
 use abide_model::id::{NodeId, PartitionId, ReplicaId};
 use abide_partition::{Members, Partition};
 use abide_storage::{LogStore as _, MemLog};
@@ -43,7 +42,7 @@ impl Observations {
         &mut self,
         place: usize,
         log: &MemLog,
-        replicas: &[(PartitionId, &Partition<HookedState>)],
+        replicas: &[(PartitionId, &Partition)],
     ) -> Check {
         let now = Instant::now();
         for (id, partition) in replicas.iter().copied() {
@@ -87,7 +86,7 @@ impl Observations {
     }
 
     /// Checks unfinished indexes after each commit, because most backfills end between two regular comparisons.
-    fn observe_indexes(&mut self, id: PartitionId, partition: &Partition<HookedState>) -> Check {
+    fn observe_indexes(&mut self, id: PartitionId, partition: &Partition) -> Check {
         if self.scenario.indexes.is_none() || id == PartitionId::META {
             return Ok(());
         }
@@ -101,13 +100,7 @@ impl Observations {
     }
 
     /// Checks the entries after index `before` that `partition` has applied.
-    fn observe_entries(
-        &mut self,
-        id: PartitionId,
-        partition: &Partition<HookedState>,
-        log: &MemLog,
-        before: u64,
-    ) -> Check {
+    fn observe_entries(&mut self, id: PartitionId, partition: &Partition, log: &MemLog, before: u64) -> Check {
         let stats = partition.stats();
         let committed = self.history.last_index(id);
         let entries = log.entries(id.0, stats.first.max(before + 1), stats.applied + 1, u64::MAX);

@@ -8,7 +8,7 @@ use abide_model::index::claim::UniqueValue;
 use abide_model::table::{
     self, ActiveErasures, Claims, IndexDefinitions, Invocations, LaterParts, Objects, Outbox, Prepared,
 };
-use abide_model::view::View;
+use abide_model::view::{RawView, View as _};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
@@ -21,36 +21,36 @@ use crate::violation::{Check, Invariant, check, stopped};
 /// The services that take part in transactions.
 pub(super) const SERVICES: [&str; 2] = ["Wallet", "Member"];
 
-pub(crate) fn check_tables<V: View>(views: &[&V]) -> Check {
+pub(crate) fn check_tables(views: &[&dyn RawView]) -> Check {
     views.iter().try_for_each(|view| check_idle(*view))?;
     let changes: Vec<_> = ledgers(views)?.iter().map(|ledger| ledger.change).collect();
     check(changes.iter().sum::<i64>() == 0, Invariant::L11Settled, || format!("the wallets changed by {changes:?}"))?;
     check_claims(views)
 }
 
-fn check_idle<V: View>(view: &V) -> Check {
-    let mut targets = all::<Invocations, V>(view)?.into_iter().filter_map(|(_, row)| row.target);
+fn check_idle(view: &dyn RawView) -> Check {
+    let mut targets = all::<Invocations>(view)?.into_iter().filter_map(|(_, row)| row.target);
     if let Some(target) = targets.find(|target| SERVICES.contains(&target.service.as_str())) {
         return Err(Invariant::L11Settled.violation(format!("an invocation of {target} has not ended")));
     }
     let left = [
-        ("prepared turns", all::<Prepared, V>(view)?.len()),
-        ("lists of later parts", all::<LaterParts, V>(view)?.len()),
-        ("objects that hold reads", all::<Objects, V>(view)?.iter().filter(|(_, row)| row.holds_reads).count()),
-        ("erasures", all::<ActiveErasures, V>(view)?.len()),
-        ("messages", all::<Outbox, V>(view)?.len()),
+        ("prepared turns", all::<Prepared>(view)?.len()),
+        ("lists of later parts", all::<LaterParts>(view)?.len()),
+        ("objects that hold reads", all::<Objects>(view)?.iter().filter(|(_, row)| row.holds_reads).count()),
+        ("erasures", all::<ActiveErasures>(view)?.len()),
+        ("messages", all::<Outbox>(view)?.len()),
     ];
     left.iter()
         .try_for_each(|(name, count)| check(*count == 0, Invariant::L11Settled, || format!("{count} {name} are left")))
 }
 
-fn check_claims<V: View>(views: &[&V]) -> Check {
+fn check_claims(views: &[&dyn RawView]) -> Check {
     let mut claims = BTreeSet::new();
     let mut stored = BTreeSet::new();
-    for view in views {
-        claims.extend(all::<Claims, V>(view)?.into_iter().map(|(claim, _)| claim));
-        let objects = all::<Objects, V>(view)?;
-        for (id, index) in all::<IndexDefinitions, V>(view)? {
+    for &view in views {
+        claims.extend(all::<Claims>(view)?.into_iter().map(|(claim, _)| claim));
+        let objects = all::<Objects>(view)?;
+        for (id, index) in all::<IndexDefinitions>(view)? {
             let Some(name) = index.definition.unique_field() else { continue };
             for (object, _) in objects.iter().filter(|(object, _)| object.service == index.definition.service) {
                 let value = UniqueValue::of(id, &index.definition, &object.key, field(views, object, name)?.as_deref());
@@ -61,7 +61,7 @@ fn check_claims<V: View>(views: &[&V]) -> Check {
     check(claims == stored, Invariant::I40Unique, || format!("the claims are {claims:?}, but the values {stored:?}"))
 }
 
-pub(super) fn ledgers<V: View>(views: &[&V]) -> Check<Vec<WalletLedger>> {
+pub(super) fn ledgers(views: &[&dyn RawView]) -> Check<Vec<WalletLedger>> {
     let ledger = |wallet| {
         let object = ObjectId { service: "Wallet".into(), key: key_in_quarter(wallet) };
         Ok(WalletLedger {
@@ -73,7 +73,7 @@ pub(super) fn ledgers<V: View>(views: &[&V]) -> Check<Vec<WalletLedger>> {
     (0..WALLETS).map(ledger).collect()
 }
 
-fn field<V: View>(views: &[&V], object: &ObjectId, name: &str) -> Check<Option<Bytes>> {
+fn field(views: &[&dyn RawView], object: &ObjectId, name: &str) -> Check<Option<Bytes>> {
     let view = views[PartitionId::of(PartitionKey::of(&object.key), views.len() as u32).0 as usize];
     let row = view.get::<Objects>(object).map_err(stopped)?.unwrap_or_default();
     Ok(table::fields(view, object, &row).map_err(stopped)?.get(name).cloned())

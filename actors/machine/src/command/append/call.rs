@@ -9,15 +9,14 @@ use abide_model::limits;
 use abide_model::protocol::{
     Call, Code, Failure, Notification, NotificationId, NotificationResult, OneWayCall, RawMessage,
 };
-use abide_model::view::View;
 use bytes::Bytes;
 
 use super::{AppendStep, AppendingAttempt, StepResult, Violation};
 use crate::rule::{accept, cycle, notify, route};
 use crate::txn::Txn;
 
-pub(super) fn call<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(super) fn call(
+    txn: &mut Txn<'_>,
     attempt: &mut AppendingAttempt,
     raw: RawMessage,
     callee: Option<Invoke>,
@@ -85,7 +84,7 @@ fn chain(attempt: &AppendingAttempt) -> Vec<Holder> {
 
 /// Returns a failure if the call would deadlock, because a waiting caller holds the callee's key, or if the chain is
 /// too long.
-fn deadlock<V: View>(txn: &Txn<'_, V>, caller: InvocationId, chain: &[Holder], callee: &Invoke) -> Option<Failure> {
+fn deadlock(txn: &Txn<'_>, caller: InvocationId, chain: &[Holder], callee: &Invoke) -> Option<Failure> {
     if chain.len() > limits::CALL_CHAIN_MAX {
         let text = format!("{} calls wait for one another, more than {}", chain.len(), limits::CALL_CHAIN_MAX);
         return Some(Failure::coded(508, DEADLOCK, text));

@@ -6,18 +6,13 @@ use abide_model::level;
 use abide_model::protocol::{
     AwakeableResult, Code, CompleteAwakeable, InvocationTarget, RawMessage, SendSignal, SignalResult,
 };
-use abide_model::view::View;
 use bytes::Bytes;
 
 use super::{AppendStep, AppendingAttempt, StepResult, Violation};
 use crate::rule::route;
 use crate::txn::Txn;
 
-pub(super) fn send_signal<V: View>(
-    txn: &mut Txn<'_, V>,
-    attempt: &mut AppendingAttempt,
-    raw: RawMessage,
-) -> StepResult {
+pub(super) fn send_signal(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
     let target = raw
         .decode::<SendSignal>()
         .ok()
@@ -38,11 +33,7 @@ pub(super) fn send_signal<V: View>(
     Ok(Ok(AppendStep::Continue))
 }
 
-pub(super) fn complete_awakeable<V: View>(
-    txn: &mut Txn<'_, V>,
-    attempt: &mut AppendingAttempt,
-    raw: RawMessage,
-) -> StepResult {
+pub(super) fn complete_awakeable(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
     let target = raw
         .decode::<CompleteAwakeable>()
         .ok()
@@ -64,7 +55,7 @@ pub(super) fn complete_awakeable<V: View>(
     Ok(Ok(AppendStep::Continue))
 }
 
-pub(super) fn attach<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
+pub(super) fn attach(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
     let target = raw
         .decode::<InvocationTarget>()
         .ok()

@@ -6,14 +6,13 @@ use abide_model::level;
 use abide_model::limits::PERMITS_PER_INVOCATION_MAX;
 use abide_model::permit::{AcquireChange, PermitClaim, PermitRequest, StepRefusal, StepRelease};
 use abide_model::protocol::{Code, Failure, RawMessage};
-use abide_model::view::View;
 
 use super::{AppendStep, AppendingAttempt, StepResult, Violation, finish};
 use crate::rule::complete::EndCause;
 use crate::rule::{limit, permit};
 use crate::txn::Txn;
 
-pub(super) fn request<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
+pub(super) fn request(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
     let Ok(request) = raw.decode::<PermitRequest>() else {
         return Ok(Err(Violation::new(format!("a {} does not decode", raw.code))));
     };
@@ -60,7 +59,7 @@ pub(super) fn request<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAtte
     Ok(Ok(AppendStep::Continue))
 }
 
-pub(super) fn release<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, raw: &RawMessage) -> StepResult {
+pub(super) fn release(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, raw: &RawMessage) -> StepResult {
     let Ok(StepRelease { completion, rates_only, is_unused }) = raw.decode() else {
         return Ok(Err(Violation::new(format!("a {} does not decode", raw.code))));
     };

@@ -8,7 +8,7 @@ use abide_model::protocol::{
     Void,
 };
 use abide_model::table::{JournalRow, Journals, TimerKey, Timers};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use super::{AppendStep, AppendingAttempt, StepResult, Violation};
 use crate::rule::sleeps::slept;
@@ -19,11 +19,7 @@ use crate::txn::Txn;
 const LAST_ENTRIES: u32 = 16;
 
 /// Stores a step's result as its notification. The attempt already has the result, so it is notified only on request.
-pub(super) fn run_completion<V: View>(
-    txn: &mut Txn<'_, V>,
-    attempt: &mut AppendingAttempt,
-    raw: &RawMessage,
-) -> StepResult {
+pub(super) fn run_completion(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, raw: &RawMessage) -> StepResult {
     let Ok(proposal) = raw.decode::<ProposeRunCompletion>() else {
         return Ok(Err(Violation::new("a ProposeRunCompletion does not decode")));
     };
@@ -50,7 +46,7 @@ pub(super) fn run_completion<V: View>(
 
 /// Returns whether a Run command with this completion is in the journal and has no result. Searched from the end:
 /// nearly always the step is among the last entries.
-fn is_open_run<V: View>(txn: &mut Txn<'_, V>, attempt: &AppendingAttempt, completion: u32) -> Result<bool, ReadError> {
+fn is_open_run(txn: &mut Txn<'_>, attempt: &AppendingAttempt, completion: u32) -> Result<bool, ReadError> {
     if attempt.last_step.is_some_and(|step| step.completion == completion && step.index + 1 == attempt.row.journal_len)
     {
         return Ok(true);
@@ -78,7 +74,7 @@ fn is_open_run<V: View>(txn: &mut Txn<'_, V>, attempt: &AppendingAttempt, comple
 }
 
 /// A sleep ends by a durable timer, or at once when its time has passed.
-pub(super) fn sleep<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
+pub(super) fn sleep(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
     let Ok(sleep) = raw.decode::<Sleep>() else { return Ok(Err(Violation::new("a Sleep does not decode"))) };
     let due = Millis(sleep.wake_up_time);
     let completion = sleep.result_completion_id;

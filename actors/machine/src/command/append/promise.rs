@@ -14,7 +14,6 @@ use abide_model::protocol::{
     RawMessage, Void,
 };
 use abide_model::table::Promises;
-use abide_model::view::View;
 
 use super::{AppendStep, AppendingAttempt, StepResult, Violation, describe};
 use crate::rule::{notify, promise};
@@ -23,7 +22,7 @@ use crate::txn::Txn;
 /// The failure of a second completion.
 const ALREADY_COMPLETED: u32 = 409;
 
-pub(super) fn get<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
+pub(super) fn get(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
     let (key, completion) = match read(attempt, &raw, txn.sizes()) {
         Ok(read) => read,
         Err(violation) => return Ok(Err(violation)),
@@ -43,7 +42,7 @@ pub(super) fn get<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt,
     Ok(Ok(AppendStep::Continue))
 }
 
-pub(super) fn peek<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
+pub(super) fn peek(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
     let (key, completion) = match read(attempt, &raw, txn.sizes()) {
         Ok(read) => read,
         Err(violation) => return Ok(Err(violation)),
@@ -55,7 +54,7 @@ pub(super) fn peek<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt
     Ok(Ok(AppendStep::Continue))
 }
 
-pub(super) fn complete<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
+pub(super) fn complete(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
     let Ok(command) = raw.decode::<CompletePromise>() else {
         return Ok(Err(Violation::new("a CompletePromise does not decode")));
     };
@@ -112,8 +111,8 @@ fn notification_of(result: PromiseResult) -> NotificationResult {
     }
 }
 
-fn send_result<V: View>(
-    txn: &mut Txn<'_, V>,
+fn send_result(
+    txn: &mut Txn<'_>,
     attempt: &mut AppendingAttempt,
     code: Code,
     completion: u32,

@@ -7,7 +7,7 @@ use abide_model::limits::{JOURNAL_ENTRIES_MAX, JOURNAL_ENTRIES_TO_END};
 use abide_model::protocol::{Code, Failure, SetState, StateKeyCommand};
 use abide_model::quota::{JOURNAL_BYTES, JOURNAL_ENTRY_OVERHEAD_BYTES};
 use abide_model::table::{InvocationRow, Objects};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use super::AppendingAttempt;
 use crate::rule::{accept, state_size};
@@ -15,7 +15,7 @@ use crate::txn::Txn;
 
 /// Returns whether the flow pauses at a limit. Code for Restate does not expect these limits, so its end would leave the
 /// object half changed. A flow that is already cancelled, or whose limit is fixed, must still end.
-pub(super) fn pauses<V: View>(txn: &Txn<'_, V>, attempt: &AppendingAttempt) -> bool {
+pub(super) fn pauses(txn: &Txn<'_>, attempt: &AppendingAttempt) -> bool {
     let can_continue = !attempt.row.full && attempt.row.journal_bytes != 0;
     txn.has_level(level::PAUSES_AT_LIMITS)
         && attempt.exclusive
@@ -24,7 +24,7 @@ pub(super) fn pauses<V: View>(txn: &Txn<'_, V>, attempt: &AppendingAttempt) -> b
 }
 
 /// Returns the failure of a flow that pauses because its journal is full.
-pub(super) fn journal_pause<V: View>(txn: &Txn<'_, V>) -> Failure {
+pub(super) fn journal_pause(txn: &Txn<'_>) -> Failure {
     let text = format!(
         "the journal has reached the limit of {} bytes: raise the cluster setting `{}` and resume the flow, or kill it",
         txn.quotas.journal_bytes, JOURNAL_BYTES.name
@@ -33,7 +33,7 @@ pub(super) fn journal_pause<V: View>(txn: &Txn<'_, V>) -> Failure {
 }
 
 /// Returns whether the flow has to be cancelled, or was, because its journal is full.
-pub(super) fn is_full<V: View>(txn: &Txn<'_, V>, row: &InvocationRow) -> bool {
+pub(super) fn is_full(txn: &Txn<'_>, row: &InvocationRow) -> bool {
     match row.journal_bytes {
         0 => row.journal_len >= JOURNAL_ENTRIES_MAX,
         bytes => row.full || bytes >= txn.quotas.journal_bytes,
@@ -41,7 +41,7 @@ pub(super) fn is_full<V: View>(txn: &Txn<'_, V>, row: &InvocationRow) -> bool {
 }
 
 /// Returns whether a cancelled flow has also used up its room for compensation, which is a quarter of the limit.
-pub(super) fn is_exhausted<V: View>(txn: &Txn<'_, V>, row: &InvocationRow) -> bool {
+pub(super) fn is_exhausted(txn: &Txn<'_>, row: &InvocationRow) -> bool {
     match row.journal_bytes {
         0 => row.journal_len >= JOURNAL_ENTRIES_MAX + JOURNAL_ENTRIES_TO_END,
         bytes => row.full && bytes >= row.full_at_bytes + txn.quotas.journal_bytes / 4,
@@ -49,7 +49,7 @@ pub(super) fn is_exhausted<V: View>(txn: &Txn<'_, V>, row: &InvocationRow) -> bo
 }
 
 /// Returns the failure that names the limit of a full journal.
-pub(super) fn journal_failure<V: View>(txn: &Txn<'_, V>, row: &InvocationRow) -> Failure {
+pub(super) fn journal_failure(txn: &Txn<'_>, row: &InvocationRow) -> Failure {
     if row.journal_bytes == 0 {
         let text = format!("the journal has reached its limit of {JOURNAL_ENTRIES_MAX} entries");
         return Failure::new(u32::from(TOO_LARGE.0), text);
@@ -63,7 +63,7 @@ pub(super) fn journal_failure<V: View>(txn: &Txn<'_, V>, row: &InvocationRow) ->
 }
 
 /// Replaces the bare "cancelled" of a flow whose journal is full with the reason.
-pub(super) fn with_reason<V: View>(txn: &Txn<'_, V>, row: &InvocationRow, outcome: Outcome) -> Outcome {
+pub(super) fn with_reason(txn: &Txn<'_>, row: &InvocationRow, outcome: Outcome) -> Outcome {
     match &outcome.kind {
         Some(OutcomeKind::Failure(failure))
             if row.full && txn.has_quotas() && failure.code == u32::from(CANCELLED.0) =>
@@ -85,8 +85,8 @@ pub(super) fn state_change_len(messages: &[FlowMessage]) -> usize {
 /// Returns the failure of consecutive writes that together grow the state past its limit.
 ///
 /// They are judged as one, so a flow can move data between fields and a refusal leaves no partial change.
-pub(super) fn state_excess<V: View>(
-    txn: &Txn<'_, V>,
+pub(super) fn state_excess(
+    txn: &Txn<'_>,
     attempt: &AppendingAttempt,
     messages: &[FlowMessage],
 ) -> Result<Option<Failure>, ReadError> {

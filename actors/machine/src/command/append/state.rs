@@ -8,7 +8,7 @@ use abide_model::protocol::{
     StateKeys, Value, Void,
 };
 use abide_model::table::Objects;
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use super::{AppendStep, AppendingAttempt, StepResult, Violation, describe, finish};
@@ -16,7 +16,7 @@ use crate::rule::complete::EndCause;
 use crate::rule::{collection, notify, state};
 use crate::txn::Txn;
 
-pub(super) fn write<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
+pub(super) fn write(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
     let Some(object) = attempt.object.clone().filter(|_| attempt.exclusive) else {
         let target = describe(attempt.row.target.as_ref());
         return Ok(Err(Violation::new(format!("{target} has no state that it may change: {} refused", raw.code))));
@@ -52,11 +52,7 @@ pub(super) fn write<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttemp
 }
 
 /// Changes collections. The output of a running step stays out of the journal, because a replay does not run the step.
-pub(super) fn write_entries<V: View>(
-    txn: &mut Txn<'_, V>,
-    attempt: &mut AppendingAttempt,
-    raw: RawMessage,
-) -> StepResult {
+pub(super) fn write_entries(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
     let Some(object) = attempt.object.clone().filter(|_| attempt.exclusive) else {
         let target = describe(attempt.row.target.as_ref());
         return Ok(Err(Violation::new(format!("{target} has no state that it may change: {} refused", raw.code))));
@@ -79,7 +75,7 @@ pub(super) fn write_entries<V: View>(
     Ok(Ok(AppendStep::Continue))
 }
 
-pub(super) fn read<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
+pub(super) fn read(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
     let Some(object) = attempt.object.clone() else {
         let target = describe(attempt.row.target.as_ref());
         return Ok(Err(Violation::new(format!("{target} has no state: {} refused", raw.code))));
@@ -104,12 +100,12 @@ pub(super) fn read<V: View>(txn: &mut Txn<'_, V>, attempt: &mut AppendingAttempt
 }
 
 /// Gives the object a new version when the append changed its state.
-pub(super) fn publish<V: View>(txn: &mut Txn<'_, V>, attempt: &AppendingAttempt) -> Result<(), ReadError> {
+pub(super) fn publish(txn: &mut Txn<'_>, attempt: &AppendingAttempt) -> Result<(), ReadError> {
     if attempt.state_changed { bump(txn, attempt) } else { Ok(()) }
 }
 
 /// Gives the object a new version.
-pub(super) fn bump<V: View>(txn: &mut Txn<'_, V>, attempt: &AppendingAttempt) -> Result<(), ReadError> {
+pub(super) fn bump(txn: &mut Txn<'_>, attempt: &AppendingAttempt) -> Result<(), ReadError> {
     let Some(object) = &attempt.object else { return Ok(()) };
     state::publish(txn, object, attempt.row.state_ttl_ms, &attempt.row.caller)
 }

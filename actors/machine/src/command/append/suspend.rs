@@ -4,7 +4,7 @@ use abide_model::command::Outcome;
 use abide_model::protocol::{RawMessage, Suspension};
 use abide_model::table::{Awaiting, Status};
 use abide_model::trace::SpanOutcome;
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use super::{AppendStep, AppendingAttempt, StepResult, Violation, finish};
 use crate::rule::complete::EndCause;
@@ -12,11 +12,7 @@ use crate::rule::control::kept;
 use crate::rule::{permit, retries, start, trace};
 use crate::txn::Txn;
 
-pub(super) fn suspension<V: View>(
-    txn: &mut Txn<'_, V>,
-    attempt: &mut AppendingAttempt,
-    raw: &RawMessage,
-) -> StepResult {
+pub(super) fn suspension(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, raw: &RawMessage) -> StepResult {
     let Ok(suspension) = raw.decode::<Suspension>() else {
         return Ok(Err(Violation::new("a Suspension does not decode")));
     };
@@ -48,11 +44,7 @@ pub(super) fn suspension<V: View>(
 
 /// Returns whether the journal has an awaited notification. Any completion counts. A signal counts only if the attempt
 /// has not seen it, because an earlier one may have been consumed.
-fn is_satisfied<V: View>(
-    txn: &mut Txn<'_, V>,
-    attempt: &AppendingAttempt,
-    awaiting: &Awaiting,
-) -> Result<bool, ReadError> {
+fn is_satisfied(txn: &mut Txn<'_>, attempt: &AppendingAttempt, awaiting: &Awaiting) -> Result<bool, ReadError> {
     if retries::has_arrived(txn, attempt.id, &attempt.row, awaiting, attempt.seen)? {
         return Ok(true);
     }

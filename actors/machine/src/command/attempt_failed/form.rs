@@ -17,7 +17,7 @@ use abide_model::level;
 use abide_model::protocol::{Code, Failure, Input, Notification, RawMessage};
 use abide_model::quota::journal_entry_bytes;
 use abide_model::table::{InvocationRow, Journals, Ready};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use crate::rule::complete::{self, EndCause, Record};
@@ -25,11 +25,7 @@ use crate::rule::{mailbox, signal, start};
 use crate::txn::Txn;
 
 /// Returns whether the journal has only the input, and signals that arrived before the start.
-pub(super) fn has_no_command<V: View>(
-    txn: &Txn<'_, V>,
-    id: InvocationId,
-    row: &InvocationRow,
-) -> Result<bool, ReadError> {
+pub(super) fn has_no_command(txn: &Txn<'_>, id: InvocationId, row: &InvocationRow) -> Result<bool, ReadError> {
     for index in 1..row.journal_len {
         let is_signal = txn.get::<Journals>(&(id, index))?.is_some_and(|entry| entry.code() == Code::SIGNAL);
         if !is_signal || !txn.has_level(level::EARLY_SIGNALS) {
@@ -40,7 +36,7 @@ pub(super) fn has_no_command<V: View>(
 }
 
 /// Returns whether a journal without commands has the signal that cancels.
-fn is_cancelled<V: View>(txn: &Txn<'_, V>, id: InvocationId, row: &InvocationRow) -> Result<bool, ReadError> {
+fn is_cancelled(txn: &Txn<'_>, id: InvocationId, row: &InvocationRow) -> Result<bool, ReadError> {
     for index in 1..row.journal_len {
         if let Some(entry) = txn.get::<Journals>(&(id, index))?
             && entry.message().decode::<Notification>()?.id == signal::cancellation().id
@@ -61,8 +57,8 @@ pub(super) fn can_change(row: &InvocationRow, new: &HandlerForm) -> bool {
 }
 
 /// Starts the invocation again in the form `new`. If it is exclusive, it must hold its key.
-pub(super) fn change<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(super) fn change(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     mut row: InvocationRow,
     new: &HandlerForm,
@@ -115,7 +111,7 @@ pub(super) fn change<V: View>(
 
 /// Stores the token unless the input has one. Without it, the invocation id would be enough to complete the flow's
 /// awakeables. Returns the size of the input's entry in bytes.
-fn add_token<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, token: &Bytes) -> Result<u64, ReadError> {
+fn add_token(txn: &mut Txn<'_>, id: InvocationId, token: &Bytes) -> Result<u64, ReadError> {
     let Some(mut entry) = txn.get::<Journals>(&(id, 0))? else { return Ok(0) };
     let input = entry.message().decode::<Input>()?;
     if input.awakeable_token.is_empty() && !token.is_empty() {

@@ -16,13 +16,13 @@ use abide_model::effect::Answer;
 use abide_model::id::{Millis, NodeId};
 use abide_model::level;
 use abide_model::table::{AccessPolicy, AccessTokens};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use super::{audit, newer};
 use crate::rule::refusal;
 use crate::txn::Txn;
 
-pub(super) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: AccessOrder) -> Result<Answer, ReadError> {
+pub(super) fn carry_out(txn: &mut Txn<'_>, order: AccessOrder) -> Result<Answer, ReadError> {
     if !txn.has_level(level::ACCESS_TOKENS) {
         return Ok(refusal::build_too_old("tokens can be used once all nodes are upgraded"));
     }
@@ -67,7 +67,7 @@ pub(super) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: AccessOrder) -> Re
     Ok(Answer::Done)
 }
 
-fn install<V: View>(txn: &mut Txn<'_, V>, policy: &mut AccessRow, order: InstallToken) -> Result<bool, ReadError> {
+fn install(txn: &mut Txn<'_>, policy: &mut AccessRow, order: InstallToken) -> Result<bool, ReadError> {
     let InstallToken { node, row, session_key } = order;
     if policy.installed.get(&node) == Some(&row.hash) {
         return Ok(false);
@@ -100,8 +100,8 @@ fn rotate_key(policy: &mut AccessRow, rotation: SessionKeyRotation) -> bool {
     true
 }
 
-fn create<V: View>(
-    txn: &mut Txn<'_, V>,
+fn create(
+    txn: &mut Txn<'_>,
     policy: &AccessRow,
     CreateToken { name, row }: &CreateToken,
 ) -> Result<Result<bool, Answer>, ReadError> {
@@ -119,7 +119,7 @@ fn create<V: View>(
     Ok(Ok(true))
 }
 
-fn revoke<V: View>(txn: &mut Txn<'_, V>, policy: &mut AccessRow, name: &String) -> Result<bool, ReadError> {
+fn revoke(txn: &mut Txn<'_>, policy: &mut AccessRow, name: &String) -> Result<bool, ReadError> {
     let Some(row) = txn.get::<AccessTokens>(name)? else { return Ok(false) };
     txn.delete::<AccessTokens>(name);
     policy.revoked.insert(0, row.hash);
@@ -160,11 +160,11 @@ fn evict_user(policy: &mut AccessRow) {
     }
 }
 
-fn name_of<V: View>(txn: &Txn<'_, V>, hash: &[u8]) -> Result<Option<String>, ReadError> {
+fn name_of(txn: &Txn<'_>, hash: &[u8]) -> Result<Option<String>, ReadError> {
     Ok(txn.pick_before::<AccessTokens, _>(|name, row| (row.hash == hash).then_some(name))?.pop())
 }
 
-fn note_uses<V: View>(txn: &mut Txn<'_, V>, uses: TokenUses) -> Result<(), ReadError> {
+fn note_uses(txn: &mut Txn<'_>, uses: TokenUses) -> Result<(), ReadError> {
     for (name, time) in uses.times {
         if let Some(mut row) = txn.get::<AccessTokens>(&name)?.filter(|row| row.last_used_at < Some(time)) {
             row.last_used_at = Some(time);

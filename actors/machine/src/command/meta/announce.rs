@@ -13,17 +13,13 @@ use abide_model::command::AnnounceNode;
 use abide_model::effect::Answer;
 use abide_model::id::NodeId;
 use abide_model::table::{ClusterRow, NodeRow, Nodes};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use super::{info, join, member};
 use crate::rule::refusal;
 use crate::txn::Txn;
 
-pub(super) fn carry_out<V: View>(
-    txn: &mut Txn<'_, V>,
-    cluster: &ClusterRow,
-    order: AnnounceNode,
-) -> Result<Answer, ReadError> {
+pub(super) fn carry_out(txn: &mut Txn<'_>, cluster: &ClusterRow, order: AnnounceNode) -> Result<Answer, ReadError> {
     let node = NodeId(order.node);
     let info = order.info.unwrap_or_default();
     let row = match member(txn, node)? {

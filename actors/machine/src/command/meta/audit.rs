@@ -6,7 +6,7 @@ use abide_model::access::{
 };
 use abide_model::level;
 use abide_model::table::{AuditBounds, AuditEntries};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use crate::txn::Txn;
 
@@ -14,7 +14,7 @@ use crate::txn::Txn;
 /// capacity.
 const DROPPED_MAX: usize = 4 * AUDIT_BATCH_MAX;
 
-pub(super) fn append<V: View>(txn: &mut Txn<'_, V>, batch: &AuditBatch) -> Result<(), ReadError> {
+pub(super) fn append(txn: &mut Txn<'_>, batch: &AuditBatch) -> Result<(), ReadError> {
     for class in AuditClass::ALL {
         let before = txn.get::<AuditBounds>(&class)?.unwrap_or_default();
         if before.batches.get(&batch.node) == Some(&batch.id) {
@@ -43,7 +43,7 @@ pub(super) fn append<V: View>(txn: &mut Txn<'_, V>, batch: &AuditBatch) -> Resul
 }
 
 /// Appends an entry, or completes the one from the start of its request.
-fn store<V: View>(txn: &mut Txn<'_, V>, bounds: &mut AuditBoundsRow, entry: &AuditRow) -> Result<(), ReadError> {
+fn store(txn: &mut Txn<'_>, bounds: &mut AuditBoundsRow, entry: &AuditRow) -> Result<(), ReadError> {
     if let Some(request) = entry.request.filter(|_| txn.has_level(level::EARLY_AUDIT)) {
         if let Some(number) = bounds.unfinished.remove(&request) {
             let key = (entry.class(), number);
@@ -65,7 +65,7 @@ fn store<V: View>(txn: &mut Txn<'_, V>, bounds: &mut AuditBoundsRow, entry: &Aud
 }
 
 /// Replaces the path and the detail of entries. Skips those that were dropped meanwhile.
-pub(super) fn redact<V: View>(txn: &mut Txn<'_, V>, redactions: AuditRedactions) -> Result<(), ReadError> {
+pub(super) fn redact(txn: &mut Txn<'_>, redactions: AuditRedactions) -> Result<(), ReadError> {
     for redaction in redactions.entries.into_iter().take(AUDIT_BATCH_MAX) {
         let key = (redaction.class(), redaction.number);
         if let Some(row) = txn.get::<AuditEntries>(&key)? {

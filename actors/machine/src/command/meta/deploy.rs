@@ -16,12 +16,12 @@ use abide_model::effect::Answer;
 use abide_model::level;
 use abide_model::limits;
 use abide_model::table::{DeploymentRow, Deployments, Table};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use crate::rule::refusal;
 use crate::txn::Txn;
 
-pub(super) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: Deploy) -> Result<Answer, ReadError> {
+pub(super) fn carry_out(txn: &mut Txn<'_>, order: Deploy) -> Result<Answer, ReadError> {
     let Some(row) = order.row.filter(|row| !row.uri.is_empty() && !row.manifest.is_empty() && !order.id.is_empty())
     else {
         return Ok(refusal::invalid("a deployment has an id, an address and a description"));
@@ -72,7 +72,7 @@ fn unknown(id: &str) -> Answer {
     refusal::not_found(format!("there is no deployment `{shown}`"))
 }
 
-pub(super) fn undo<V: View>(txn: &mut Txn<'_, V>, order: &Undeploy) -> Result<Answer, ReadError> {
+pub(super) fn undo(txn: &mut Txn<'_>, order: &Undeploy) -> Result<Answer, ReadError> {
     if txn.get::<Deployments>(&order.id)?.is_none() {
         return Ok(unknown(&order.id));
     }

@@ -12,17 +12,13 @@
 use abide_model::command::RaiseFeatures;
 use abide_model::effect::Answer;
 use abide_model::table::{Cluster, ClusterRow, NodeState};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use super::nodes;
 use crate::rule::refusal;
 use crate::txn::Txn;
 
-pub(super) fn carry_out<V: View>(
-    txn: &mut Txn<'_, V>,
-    cluster: ClusterRow,
-    order: RaiseFeatures,
-) -> Result<Answer, ReadError> {
+pub(super) fn carry_out(txn: &mut Txn<'_>, cluster: ClusterRow, order: RaiseFeatures) -> Result<Answer, ReadError> {
     let level = order.level;
     if level == cluster.features {
         return Ok(Answer::Done);

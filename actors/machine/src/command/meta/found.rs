@@ -13,7 +13,7 @@ use abide_model::effect::Answer;
 use abide_model::id::{NodeId, PartitionId, ReplicaId};
 use abide_model::limits::{NODE_TEXT_BYTES_MAX, PARTITIONS_MAX};
 use abide_model::table::{Cluster, ClusterRow, Incarnation, NodeRow, NodeState, Nodes, PlacementRow, Placements};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use super::info;
 use crate::rule::refusal;
@@ -21,8 +21,8 @@ use crate::txn::Txn;
 
 const FIRST: NodeId = NodeId(1);
 
-pub(super) fn carry_out<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(super) fn carry_out(
+    txn: &mut Txn<'_>,
     known: Option<ClusterRow>,
     order: FoundCluster,
 ) -> Result<Answer, ReadError> {

@@ -3,12 +3,12 @@
 use abide_model::effect::Answer;
 use abide_model::hold::{HoldAction, HoldOrder};
 use abide_model::table::Holds;
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use crate::rule::refusal;
 use crate::txn::Txn;
 
-pub(super) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: HoldOrder) -> Result<Answer, ReadError> {
+pub(super) fn carry_out(txn: &mut Txn<'_>, order: HoldOrder) -> Result<Answer, ReadError> {
     let action = order.action.ok_or_else(super::newer)?;
     if let HoldAction::Put(hold) = &action
         && let Some(fault) = hold.fault()

@@ -20,17 +20,13 @@ use abide_model::effect::Answer;
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::limits::NODES_MAX;
 use abide_model::table::{Cluster, ClusterRow, NodeRow, NodeState, Nodes, Placements};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use super::{gone, info, nodes, place};
 use crate::rule::refusal;
 use crate::txn::Txn;
 
-pub(super) fn carry_out<V: View>(
-    txn: &mut Txn<'_, V>,
-    mut cluster: ClusterRow,
-    order: JoinNode,
-) -> Result<Answer, ReadError> {
+pub(super) fn carry_out(txn: &mut Txn<'_>, mut cluster: ClusterRow, order: JoinNode) -> Result<Answer, ReadError> {
     let info = order.info.unwrap_or_default();
     if let Some(fault) = info::fault(&info) {
         return Ok(refusal::invalid(fault));

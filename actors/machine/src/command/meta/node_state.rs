@@ -16,13 +16,13 @@ use abide_model::command::SetNodeState;
 use abide_model::effect::Answer;
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::table::{NodeRow, NodeState, Nodes, Placements};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use super::{gone, newer, nodes, placements};
 use crate::rule::refusal;
 use crate::txn::Txn;
 
-pub(super) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: SetNodeState) -> Result<Answer, ReadError> {
+pub(super) fn carry_out(txn: &mut Txn<'_>, order: SetNodeState) -> Result<Answer, ReadError> {
     let state = NodeState::try_from(order.state).map_err(|_| newer())?;
     let node = NodeId(order.node);
     let Some(row) = txn.get::<Nodes>(&node)? else {
@@ -44,7 +44,7 @@ pub(super) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: SetNodeState) -> R
     Ok(Answer::Done)
 }
 
-pub(super) fn replace<V: View>(txn: &mut Txn<'_, V>, node: NodeId) -> Result<Answer, ReadError> {
+pub(super) fn replace(txn: &mut Txn<'_>, node: NodeId) -> Result<Answer, ReadError> {
     let Some(row) = txn.get::<Nodes>(&node)? else {
         return Ok(refusal::not_found(format!("there is no node {node}")));
     };
@@ -55,7 +55,7 @@ pub(super) fn replace<V: View>(txn: &mut Txn<'_, V>, node: NodeId) -> Result<Ans
 }
 
 /// Removes the node from all placements, or returns a refusal.
-fn remove<V: View>(txn: &mut Txn<'_, V>, node: NodeId) -> Result<Option<Answer>, ReadError> {
+fn remove(txn: &mut Txn<'_>, node: NodeId) -> Result<Option<Answer>, ReadError> {
     let others = nodes(txn)?.into_iter().filter(|(other, row)| *other != node && row.state() == NodeState::Active);
     if others.count() == 0 {
         let text = format!("{node} cannot be removed: no other node is active");

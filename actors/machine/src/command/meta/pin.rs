@@ -12,13 +12,13 @@ use abide_model::command::PinLeader;
 use abide_model::effect::Answer;
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::table::Placements;
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use super::member;
 use crate::rule::refusal;
 use crate::txn::Txn;
 
-pub(super) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: PinLeader) -> Result<Answer, ReadError> {
+pub(super) fn carry_out(txn: &mut Txn<'_>, order: PinLeader) -> Result<Answer, ReadError> {
     let partition = PartitionId(order.partition);
     let Some(mut row) = txn.get::<Placements>(&partition)? else {
         return Ok(refusal::not_found(format!("there is no partition {partition}")));

@@ -23,13 +23,13 @@ use abide_model::command::PlaceReplicas;
 use abide_model::effect::Answer;
 use abide_model::id::{NodeId, PartitionId, ReplicaId};
 use abide_model::table::{Incarnation, NodeState, PlacementRow, Placements};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use super::{member, nodes};
 use crate::rule::refusal;
 use crate::txn::Txn;
 
-pub(super) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: &PlaceReplicas) -> Result<Answer, ReadError> {
+pub(super) fn carry_out(txn: &mut Txn<'_>, order: &PlaceReplicas) -> Result<Answer, ReadError> {
     let partition = PartitionId(order.partition);
     let Some(before) = txn.get::<Placements>(&partition)? else {
         return Ok(refusal::not_found(format!("there is no partition {partition}")));
@@ -79,7 +79,7 @@ fn meant(before: &PlacementRow, requested: ReplicaId) -> Option<ReplicaId> {
 }
 
 /// Returns a cluster node that `named` omits.
-fn left_out<V: View>(txn: &Txn<'_, V>, named: &BTreeSet<NodeId>) -> Result<Option<NodeId>, ReadError> {
+fn left_out(txn: &Txn<'_>, named: &BTreeSet<NodeId>) -> Result<Option<NodeId>, ReadError> {
     let mut nodes = nodes(txn)?.into_iter();
     Ok(nodes.find(|(node, row)| row.state() != NodeState::Removed && !named.contains(node)).map(|(node, _)| node))
 }

@@ -4,12 +4,12 @@ use abide_model::command::SetSetting;
 use abide_model::effect::Answer;
 use abide_model::quota::{QUOTAS_MAX, QuotaLimits, QuotaSubject};
 use abide_model::table::{SettingRow, Settings, Table};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use crate::rule::refusal;
 use crate::txn::Txn;
 
-pub(super) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: SetSetting) -> Result<Answer, ReadError> {
+pub(super) fn carry_out(txn: &mut Txn<'_>, order: SetSetting) -> Result<Answer, ReadError> {
     let exists = txn.get::<Settings>(&order.name)?.is_some();
     match order.value {
         None if exists => txn.delete::<Settings>(&order.name),
@@ -23,7 +23,7 @@ pub(super) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: SetSetting) -> Res
     Ok(Answer::Done)
 }
 
-fn count<V: View>(txn: &Txn<'_, V>) -> Result<usize, ReadError> {
+fn count(txn: &Txn<'_>) -> Result<usize, ReadError> {
     let (from, to) = Settings::whole();
     Ok(txn.keys::<Settings>(&from, &to)?.iter().filter(|name| QuotaSubject::of_setting(name).is_some()).count())
 }

@@ -13,12 +13,12 @@ use abide_model::level;
 use abide_model::quota;
 use abide_model::setting::{SETTINGS, Setting};
 use abide_model::table::{SettingRow, Settings};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use crate::rule::refusal;
 use crate::txn::Txn;
 
-pub(super) fn carry_out<V: View>(txn: &mut Txn<'_, V>, order: SetSetting) -> Result<Answer, ReadError> {
+pub(super) fn carry_out(txn: &mut Txn<'_>, order: SetSetting) -> Result<Answer, ReadError> {
     if txn.has_level(level::NAMED_QUOTAS) && quota::QuotaSubject::of_setting(&order.name).is_some() {
         return super::quota::carry_out(txn, order);
     }

@@ -25,7 +25,7 @@ use abide_model::protocol::{
 };
 use abide_model::restart::{DEFAULT_ENTRY, RestartOrigin};
 use abide_model::table::{Awaiting, InvocationRow, JournalRow, Journals};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 use bytes::Bytes;
 use prost::Message as _;
 
@@ -33,8 +33,8 @@ use crate::rule::{accept, state};
 use crate::txn::Txn;
 
 /// Records in `input` that the flow of `row` repeats another one, and that its journal begins with `copied` entries.
-pub(super) fn note_origin<V: View>(
-    txn: &Txn<'_, V>,
+pub(super) fn note_origin(
+    txn: &Txn<'_>,
     row: &InvocationRow,
     input: &mut JournalRow,
     copied: u32,
@@ -54,11 +54,7 @@ pub(super) fn note_origin<V: View>(
 }
 
 /// Returns the refusal of a restart of `target` whose journal would begin with `entries`, if their state is outdated.
-pub(super) fn refusal<V: View>(
-    txn: &Txn<'_, V>,
-    target: &Target,
-    entries: &[JournalRow],
-) -> Result<Option<Failure>, ReadError> {
+pub(super) fn refusal(txn: &Txn<'_>, target: &Target, entries: &[JournalRow]) -> Result<Option<Failure>, ReadError> {
     let Some(object) = target.exclusive_object().filter(|_| txn.has_level(level::RESTART_ORIGINS)) else {
         return Ok(None);
     };
@@ -70,8 +66,8 @@ pub(super) fn refusal<V: View>(
 }
 
 /// Returns the failure of a queued flow that gets the key of `object`, if it is a restart whose state is outdated.
-pub(crate) fn failure_at_key<V: View>(
-    txn: &Txn<'_, V>,
+pub(crate) fn failure_at_key(
+    txn: &Txn<'_>,
     id: InvocationId,
     row: &InvocationRow,
     object: &ObjectId,
@@ -91,8 +87,8 @@ pub(crate) fn failure_at_key<V: View>(
 /// Returns the failure of a restart whose attempt has failed with `cause`, if that is a mismatch with the kept entries.
 ///
 /// Retries would hold the key for an invocation that the operator can simply restart from another entry.
-pub(crate) fn failure_of_replay<V: View>(
-    txn: &Txn<'_, V>,
+pub(crate) fn failure_of_replay(
+    txn: &Txn<'_>,
     id: InvocationId,
     row: &InvocationRow,
     cause: &Failure,
@@ -112,8 +108,8 @@ pub(crate) fn failure_of_replay<V: View>(
 ///
 /// An awakeable's id names its invocation, so the outside has only the ids of the repeated one. The native SDK makes
 /// this check itself.
-pub(crate) fn failure_of_wait<V: View>(
-    txn: &Txn<'_, V>,
+pub(crate) fn failure_of_wait(
+    txn: &Txn<'_>,
     id: InvocationId,
     row: &InvocationRow,
     awaiting: &Awaiting,
@@ -130,7 +126,7 @@ pub(crate) fn failure_of_wait<V: View>(
 }
 
 /// Returns whether the invocation is a restart that has kept entries, and has issued no command of its own.
-fn has_only_kept_commands<V: View>(txn: &Txn<'_, V>, id: InvocationId, row: &InvocationRow) -> Result<bool, ReadError> {
+fn has_only_kept_commands(txn: &Txn<'_>, id: InvocationId, row: &InvocationRow) -> Result<bool, ReadError> {
     if row.restarted_from.is_empty() {
         return Ok(false);
     }
@@ -241,7 +237,7 @@ impl KnownState {
     }
 
     /// Describes the earliest entry that does not hold for the stored state of `object`.
-    fn conflict<V: View>(&self, txn: &Txn<'_, V>, object: &ObjectId) -> Result<Option<Failure>, ReadError> {
+    fn conflict(&self, txn: &Txn<'_>, object: &ObjectId) -> Result<Option<Failure>, ReadError> {
         let changed =
             |field: &str, index: u32| (index, format!("field `{field}` has changed since entry {index} used it"));
         let mut conflicts = Vec::new();

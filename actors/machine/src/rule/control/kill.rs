@@ -7,7 +7,7 @@ use abide_model::id::InvocationId;
 use abide_model::level;
 use abide_model::protocol::{Code, Failure, Notification, NotificationResult};
 use abide_model::table::{InvocationRow, Journals};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use super::has_started;
 use crate::rule::complete::{self, EndCause, Record};
@@ -17,7 +17,7 @@ use crate::txn::Txn;
 /// The failure code of a killed invocation.
 const KILLED: u32 = 409;
 
-pub(super) fn kill<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: InvocationRow) -> Result<Answer, ReadError> {
+pub(super) fn kill(txn: &mut Txn<'_>, id: InvocationId, row: InvocationRow) -> Result<Answer, ReadError> {
     if prepared::forward(txn, id, &row, Verb::Kill)? {
         return Ok(Answer::Appended);
     }
@@ -35,7 +35,7 @@ pub(super) fn kill<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: Invocat
 }
 
 /// Returns the invocations that this one created or joined, as its journal names them.
-fn children<V: View>(txn: &Txn<'_, V>, id: InvocationId, row: &InvocationRow) -> Result<Vec<InvocationId>, ReadError> {
+fn children(txn: &Txn<'_>, id: InvocationId, row: &InvocationRow) -> Result<Vec<InvocationId>, ReadError> {
     let mut children = Vec::new();
     for index in 1..row.journal_len {
         let Some(entry) = txn.get::<Journals>(&(id, index))? else { continue };

@@ -6,13 +6,12 @@
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::{InvocationId, Millis};
 use abide_model::table::{Empty, InvocationRow, Invocations, Status, TimerKey, Timers};
-use abide_model::view::View;
 
 use super::word;
 use crate::rule::{permit, refusal, retries, start};
 use crate::txn::Txn;
 
-pub(super) fn pause<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, mut row: InvocationRow) -> Answer {
+pub(super) fn pause(txn: &mut Txn<'_>, id: InvocationId, mut row: InvocationRow) -> Answer {
     let could_wake = retries::take_wake(&mut row).is_some();
     if could_wake {
         permit::release_steps(txn, id, &mut row, |_| true);

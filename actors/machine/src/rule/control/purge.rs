@@ -3,19 +3,19 @@
 use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, Millis};
 use abide_model::table::{CompletionRow, Completions, Expiries, Expiry, ExpiryKey};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use crate::rule::expiry;
 use crate::txn::Txn;
 
-pub(super) fn purge<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: CompletionRow) -> Result<Answer, ReadError> {
+pub(super) fn purge(txn: &mut Txn<'_>, id: InvocationId, row: CompletionRow) -> Result<Answer, ReadError> {
     expiry::forget_completion(txn, id, &row)?;
     txn.delete::<Expiries>(&ExpiryKey { due: Millis(row.expires_at), what: Expiry::Completion(id) });
     Ok(Answer::Done)
 }
 
 /// Succeeds if the journal is already gone.
-pub(super) fn purge_journal<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: CompletionRow) -> Answer {
+pub(super) fn purge_journal(txn: &mut Txn<'_>, id: InvocationId, row: CompletionRow) -> Answer {
     if row.journal_len == 0 {
         return Answer::Done;
     }

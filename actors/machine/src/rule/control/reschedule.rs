@@ -3,14 +3,14 @@
 use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, Millis};
 use abide_model::table::{InvocationRow, Invocations, Status, TimerKey, Timers};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use super::word;
 use crate::rule::{accept, refusal, start};
 use crate::txn::Txn;
 
-pub(super) fn reschedule<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(super) fn reschedule(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     mut row: InvocationRow,
     execute_at: u64,

@@ -27,7 +27,7 @@ use abide_model::journal::JournalReader;
 use abide_model::protocol::{Code, Notification, NotificationId, RawMessage};
 use abide_model::quota::journal_entry_bytes;
 use abide_model::table::{CompletionRow, InvocationRow, Invocations, JournalRow, Journals, TimerKey};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use super::{kept, resume};
@@ -35,8 +35,8 @@ use crate::rule::sleeps::{self, OpenSleeps};
 use crate::rule::{accept, erasure, fresh, refusal, start};
 use crate::txn::Txn;
 
-pub(super) fn restart<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(super) fn restart(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     row: &CompletionRow,
     control: &Control,
@@ -85,13 +85,7 @@ pub(super) fn restart<V: View>(
 }
 
 /// Returns the new invocation's row, without a journal or a status.
-fn again<V: View>(
-    txn: &mut Txn<'_, V>,
-    id: InvocationId,
-    row: &CompletionRow,
-    target: Target,
-    control: &Control,
-) -> InvocationRow {
+fn again(txn: &mut Txn<'_>, id: InvocationId, row: &CompletionRow, target: Target, control: &Control) -> InvocationRow {
     let pinned = (!row.version.is_empty()).then(|| row.version.clone());
     InvocationRow {
         target: Some(target),
@@ -113,12 +107,7 @@ fn again<V: View>(
 }
 
 /// Writes the new invocation's journal, then queues or starts it.
-fn begin<V: View>(
-    txn: &mut Txn<'_, V>,
-    new: InvocationId,
-    copy: CopiedJournal,
-    mut row: InvocationRow,
-) -> Result<(), ReadError> {
+fn begin(txn: &mut Txn<'_>, new: InvocationId, copy: CopiedJournal, mut row: InvocationRow) -> Result<(), ReadError> {
     let mut entries = copy.entries;
     for (completion, due) in copy.sleeps.into_due() {
         if due > txn.now() {
@@ -150,8 +139,8 @@ struct CopiedJournal {
 }
 
 /// Returns the first `keep` entries followed by their results, or a refusal.
-fn copy<V: View>(
-    txn: &Txn<'_, V>,
+fn copy(
+    txn: &Txn<'_>,
     id: InvocationId,
     row: &CompletionRow,
     keep: u32,

@@ -3,7 +3,7 @@
 use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, Millis};
 use abide_model::table::{InvocationRow, Status, TimerKey, Timers};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use super::word;
 use crate::rule::{postpone, refusal};
@@ -17,8 +17,8 @@ pub(super) fn version(pinned: Option<String>, requested: Option<&str>) -> Option
     }
 }
 
-pub(super) fn resume<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(super) fn resume(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     mut row: InvocationRow,
     requested: Option<&str>,

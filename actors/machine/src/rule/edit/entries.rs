@@ -6,7 +6,7 @@ use abide_model::collection::{CollectionChange, CollectionId, EntryEdit, index_k
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::protocol::Failure;
 use abide_model::table::{Entries, Invocations, ObjectRow, Objects};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use super::CONFLICT;
@@ -16,8 +16,8 @@ use crate::txn::Txn;
 const NOT_FOUND: u32 = 404;
 
 /// Changes all entries of `edit`, or none. The caller gives the object its new version.
-pub(super) fn write<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(super) fn write(
+    txn: &mut Txn<'_>,
     object: &ObjectId,
     mut row: ObjectRow,
     edit: EntryEdit,

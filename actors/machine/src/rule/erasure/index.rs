@@ -8,7 +8,7 @@ use abide_model::command::{Response, Target};
 use abide_model::erasure::{ActiveErasureRow, ErasureId, ErasurePhase, KeySelection};
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::table::{ActiveErasures, ErasedRequests, ErasureSpreads, Table, TrackedServices};
-use abide_model::view::{ReadError, View};
+use abide_model::view::{RawView, ReadError, View as _};
 
 /// The point of the log at which an erasure took effect.
 #[derive(Clone, Copy, Debug)]
@@ -97,12 +97,12 @@ impl ErasureIndex {
 
     /// Reads the tables before the machine's first command.
     #[inline]
-    pub(crate) fn ensure_loaded<V: View>(&mut self, view: &V) -> Result<(), ReadError> {
+    pub(crate) fn ensure_loaded(&mut self, view: &dyn RawView) -> Result<(), ReadError> {
         if self.is_loaded { Ok(()) } else { self.load(view) }
     }
 
     #[cold]
-    fn load<V: View>(&mut self, view: &V) -> Result<(), ReadError> {
+    fn load(&mut self, view: &dyn RawView) -> Result<(), ReadError> {
         let (from, to) = ActiveErasures::whole();
         view.scan_bytes::<ActiveErasures>(&from, &to, &mut |number, row| {
             self.set(number, &row);

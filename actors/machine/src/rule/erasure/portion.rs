@@ -16,7 +16,7 @@ use abide_model::table::{
     Invocations, Letters, Objects, Promises, ResultKeys, Schedules, Table, TrackedServices,
 };
 use abide_model::transaction;
-use abide_model::view::{ReadError, RowKey, View};
+use abide_model::view::{ReadError, RowKey};
 use bytes::Bytes;
 use prost::Message as _;
 
@@ -38,7 +38,7 @@ const PREPARED_PAUSE_MS: u64 = 100;
 const REMINDER_PAUSE_MS: u64 = 2_000;
 
 /// Makes the next portion of an erasure due, and returns its step.
-pub(super) fn schedule<V: View>(txn: &mut Txn<'_, V>, number: u64, pause_ms: u64) -> u64 {
+pub(super) fn schedule(txn: &mut Txn<'_>, number: u64, pause_ms: u64) -> u64 {
     // The caller removes the entry of this portion, which may have the same time.
     let step = txn.next_incarnation();
     expiry::set(txn, ExpiryKey { due: txn.now().plus(pause_ms), what: Expiry::Erasure { number, step } });
@@ -46,7 +46,7 @@ pub(super) fn schedule<V: View>(txn: &mut Txn<'_, V>, number: u64, pause_ms: u64
 }
 
 /// Continues an erasure at once if it only waited for markers.
-pub(super) fn wake<V: View>(txn: &mut Txn<'_, V>, number: u64) -> Result<(), ReadError> {
+pub(super) fn wake(txn: &mut Txn<'_>, number: u64) -> Result<(), ReadError> {
     if let Some(active) = txn.get::<ActiveErasures>(&number)?.filter(|row| row.phase() == ErasurePhase::Markers) {
         let what = Expiry::Erasure { number, step: active.reminder_step };
         txn.delete::<Expiries>(&ExpiryKey { due: Millis(active.reminder_due), what });
@@ -56,7 +56,7 @@ pub(super) fn wake<V: View>(txn: &mut Txn<'_, V>, number: u64) -> Result<(), Rea
 }
 
 /// Runs one portion, and returns its work in rows.
-pub(crate) fn proceed<V: View>(txn: &mut Txn<'_, V>, number: u64) -> Result<usize, ReadError> {
+pub(crate) fn proceed(txn: &mut Txn<'_>, number: u64) -> Result<usize, ReadError> {
     let Some(mut active) = txn.get::<ActiveErasures>(&number)? else { return Ok(0) };
     let id = ErasureId::from_bytes(&active.erasure.id)
         .ok_or_else(|| ReadError(format!("erasure {number} has a malformed id")))?;
@@ -109,12 +109,7 @@ pub(crate) fn proceed<V: View>(txn: &mut Txn<'_, V>, number: u64) -> Result<usiz
     Ok(portion.work)
 }
 
-fn finish<V: View>(
-    txn: &mut Txn<'_, V>,
-    id: ErasureId,
-    number: u64,
-    active: &ActiveErasureRow,
-) -> Result<(), ReadError> {
+fn finish(txn: &mut Txn<'_>, id: ErasureId, number: u64, active: &ActiveErasureRow) -> Result<(), ReadError> {
     txn.delete::<ActiveErasures>(&number);
     txn.erasures.remove(number, &active.erasure.keys);
     let mut record = txn.get::<Erasures>(&id)?.unwrap_or_default();
@@ -141,14 +136,14 @@ impl Portion {
     /// Removes rows of `phase`, and returns the phase after it. The cursor is empty if the phase is over.
     ///
     /// Each row is read again before its removal, because this command may have changed it since the scan's view.
-    fn remove<V: View>(&mut self, txn: &mut Txn<'_, V>, phase: ErasurePhase) -> Result<ErasurePhase, ReadError> {
+    fn remove(&mut self, txn: &mut Txn<'_>, phase: ErasurePhase) -> Result<ErasurePhase, ReadError> {
         let keys = &self.erasure.keys.clone();
         let number = self.number;
         let has_keys = super::may_have_keys(txn.partition(), txn.partitions(), keys);
         let after_results = if has_keys { ErasurePhase::Letters } else { ErasurePhase::Release };
         Ok(match phase {
             ErasurePhase::Schedules => {
-                let found = self.scan::<Schedules, V>(txn, Schedules::whole(), |row| {
+                let found = self.scan::<Schedules>(txn, Schedules::whole(), |row| {
                     (calls_any(row.definition.as_ref()?, keys) && row.incarnation < number).then_some(0)
                 })?;
                 for id in found {
@@ -158,7 +153,7 @@ impl Portion {
                 if has_keys { ErasurePhase::Invocations } else { tracked_or(txn, keys, after_results)? }
             }
             ErasurePhase::Invocations => {
-                let found = self.scan::<Invocations, V>(txn, id_bounds::<Invocations>(keys), |row| {
+                let found = self.scan::<Invocations>(txn, id_bounds::<Invocations>(keys), |row| {
                     let is_selected = row.incarnation < number && keys.contains_target(row.target.as_ref());
                     is_selected.then_some(row.journal_len as usize + row.sinks.len())
                 })?;
@@ -178,7 +173,7 @@ impl Portion {
                 }
             }
             ErasurePhase::Results => {
-                let found = self.scan::<Completions, V>(txn, id_bounds::<Completions>(keys), |row| {
+                let found = self.scan::<Completions>(txn, id_bounds::<Completions>(keys), |row| {
                     keys.contains_target(row.target.as_ref()).then_some(row.journal_len as usize)
                 })?;
                 for id in found {
@@ -211,13 +206,13 @@ impl Portion {
             }
             // Only handlers of the same key wait for a promise, and those are gone.
             ErasurePhase::Promises => {
-                for key in self.scan::<Promises, V>(txn, keys.bounds::<Promises>(), |_| Some(0))? {
+                for key in self.scan::<Promises>(txn, keys.bounds::<Promises>(), |_| Some(0))? {
                     txn.delete::<Promises>(&key);
                 }
                 ErasurePhase::Objects
             }
             ErasurePhase::Objects => {
-                let found = self.scan::<Objects, V>(txn, keys.bounds::<Objects>(), |row| {
+                let found = self.scan::<Objects>(txn, keys.bounds::<Objects>(), |row| {
                     Some(
                         row.collections.len() + usize::try_from(row.state_bytes / FIELD_BYTES).unwrap_or(WORK_SOFT_MAX),
                     )
@@ -232,14 +227,14 @@ impl Portion {
             }
             // The expiry index sweeps these rows too, but the erasure must not end before they are gone.
             ErasurePhase::Entries => {
-                for key in self.scan::<Entries, V>(txn, keys.bounds::<Entries>(), |_| Some(0))? {
+                for key in self.scan::<Entries>(txn, keys.bounds::<Entries>(), |_| Some(0))? {
                     txn.delete::<Entries>(&key);
                 }
                 if txn.feeds.has(&keys.service) { ErasurePhase::Feed } else { ErasurePhase::Release }
             }
             // The earlier phases leave marks, so this one comes last.
             ErasurePhase::Feed => {
-                let subjects = self.scan::<FeedSubjects, V>(txn, keys.bounds::<FeedSubjects>(), |_| Some(0))?;
+                let subjects = self.scan::<FeedSubjects>(txn, keys.bounds::<FeedSubjects>(), |_| Some(0))?;
                 rule::feed::erase(txn, &keys.service, &subjects)?;
                 ErasurePhase::Release
             }
@@ -247,13 +242,13 @@ impl Portion {
         })
     }
 
-    fn erase_letters<V: View>(
+    fn erase_letters(
         &mut self,
-        txn: &mut Txn<'_, V>,
+        txn: &mut Txn<'_>,
         bounds: (RowKey, RowKey),
         is_selected: impl Fn(&Target) -> bool,
     ) -> Result<(), ReadError> {
-        for key in self.scan::<Letters, V>(txn, bounds, |row| is_selected(row.target.as_ref()?).then_some(0))? {
+        for key in self.scan::<Letters>(txn, bounds, |row| is_selected(row.target.as_ref()?).then_some(0))? {
             if txn.get::<Letters>(&key)?.is_some() {
                 letter::remove(txn, &key)?;
                 self.removed.letters += 1;
@@ -263,8 +258,8 @@ impl Portion {
     }
 
     /// Lists the earlier results of the service, and those of transactions with it.
-    fn track<V: View>(&mut self, txn: &mut Txn<'_, V>, service: &String) -> Result<(), ReadError> {
-        let found = self.scan::<Completions, V>(txn, Completions::whole(), |row| {
+    fn track(&mut self, txn: &mut Txn<'_>, service: &String) -> Result<(), ReadError> {
+        let found = self.scan::<Completions>(txn, Completions::whole(), |row| {
             let target = row.target.as_ref()?;
             let has_part = target.later_parts().iter().any(|part| part.service == *service);
             (has_part || target.service == *service).then_some(0)
@@ -280,7 +275,7 @@ impl Portion {
         Ok(())
     }
 
-    fn erase_tracked<V: View>(&mut self, txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
+    fn erase_tracked(&mut self, txn: &mut Txn<'_>) -> Result<(), ReadError> {
         let (first, to) = self.erasure.keys.bounds::<ResultKeys>();
         let cursor = std::mem::take(&mut self.cursor);
         let from = if cursor.is_empty() { &first[..] } else { &cursor[..] };
@@ -309,9 +304,9 @@ impl Portion {
 
     /// Returns the keys of the selected rows from the cursor on, and moves the cursor. `select` returns the number of
     /// further rows that go with a row.
-    fn scan<T: Table, V: View>(
+    fn scan<T: Table>(
         &mut self,
-        txn: &Txn<'_, V>,
+        txn: &Txn<'_>,
         (from, to): (RowKey, RowKey),
         select: impl Fn(&T::Value) -> Option<usize>,
     ) -> Result<Vec<T::Key>, ReadError> {
@@ -335,7 +330,7 @@ impl Portion {
     }
 
     /// Starts held invocations in their order. Returns whether none is left.
-    fn release<V: View>(&mut self, txn: &mut Txn<'_, V>) -> Result<bool, ReadError> {
+    fn release(&mut self, txn: &mut Txn<'_>) -> Result<bool, ReadError> {
         let number = self.number;
         let to = HeldInvocations::encode_key(&(number + 1, 0));
         let from = match &self.cursor[..] {
@@ -376,11 +371,11 @@ impl Portion {
 }
 
 /// Skips [`ErasurePhase::TrackedResults`] if it has no work, because older builds do not know that phase.
-fn tracked_or<V: View>(txn: &Txn<'_, V>, keys: &KeySelection, next: ErasurePhase) -> Result<ErasurePhase, ReadError> {
+fn tracked_or(txn: &Txn<'_>, keys: &KeySelection, next: ErasurePhase) -> Result<ErasurePhase, ReadError> {
     Ok(if is_listed(txn, keys)? { ErasurePhase::TrackedResults } else { next })
 }
 
-fn is_listed<V: View>(txn: &Txn<'_, V>, keys: &KeySelection) -> Result<bool, ReadError> {
+fn is_listed(txn: &Txn<'_>, keys: &KeySelection) -> Result<bool, ReadError> {
     let (from, to) = keys.bounds::<ResultKeys>();
     Ok(!txn.first_keys::<ResultKeys>(&from, &to, 1)?.is_empty())
 }

@@ -11,14 +11,14 @@ use abide_model::effect::{Answer, Effect};
 use abide_model::erasure::{ErasedRequestRow, Erasure, erased};
 use abide_model::id::{InvocationId, Millis};
 use abide_model::table::{CompletionRow, Completions, ErasedRequests, Expiries, Expiry, ExpiryKey, InvocationRow};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use crate::rule::{expiry, notify};
 use crate::txn::Txn;
 
 /// Replaces a retained result and its journal with the bare id.
-pub(super) fn erase_result<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(super) fn erase_result(
+    txn: &mut Txn<'_>,
     id: InvocationId,
     row: &CompletionRow,
     erasure: &Erasure,
@@ -36,11 +36,7 @@ pub(super) fn erase_result<V: View>(
     leave(txn, id, &ErasedRequestRow { expires_at: row.expires_at, blank_result })
 }
 
-pub(super) fn leave_for_unfinished<V: View>(
-    txn: &mut Txn<'_, V>,
-    id: InvocationId,
-    row: &InvocationRow,
-) -> Result<(), ReadError> {
+pub(super) fn leave_for_unfinished(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) -> Result<(), ReadError> {
     let kept_ms = row.retention_ms.max(row.journal_retention_ms);
     if kept_ms == 0 {
         return Ok(());
@@ -49,7 +45,7 @@ pub(super) fn leave_for_unfinished<V: View>(
     leave(txn, id, &ErasedRequestRow { expires_at, blank_result: None })
 }
 
-fn leave<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &ErasedRequestRow) -> Result<(), ReadError> {
+fn leave(txn: &mut Txn<'_>, id: InvocationId, row: &ErasedRequestRow) -> Result<(), ReadError> {
     forget(txn, id)?;
     txn.put::<ErasedRequests>(&id, row);
     txn.erasures.may_have_remains = true;
@@ -57,12 +53,12 @@ fn leave<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, row: &ErasedRequestRow
     Ok(())
 }
 
-pub(super) fn find<V: View>(txn: &Txn<'_, V>, id: InvocationId) -> Result<Option<ErasedRequestRow>, ReadError> {
+pub(super) fn find(txn: &Txn<'_>, id: InvocationId) -> Result<Option<ErasedRequestRow>, ReadError> {
     if txn.erasures.may_have_remains { txn.get::<ErasedRequests>(&id) } else { Ok(None) }
 }
 
 /// Frees the id for another invocation. Returns whether it was taken.
-pub(crate) fn forget<V: View>(txn: &mut Txn<'_, V>, id: InvocationId) -> Result<bool, ReadError> {
+pub(crate) fn forget(txn: &mut Txn<'_>, id: InvocationId) -> Result<bool, ReadError> {
     let Some(row) = find(txn, id)? else { return Ok(false) };
     txn.delete::<ErasedRequests>(&id);
     txn.delete::<Expiries>(&ExpiryKey { due: Millis(row.expires_at), what: Expiry::ErasedRequest(id) });
@@ -70,7 +66,7 @@ pub(crate) fn forget<V: View>(txn: &mut Txn<'_, V>, id: InvocationId) -> Result<
 }
 
 /// Frees the id unless the expiry at `due` is stale.
-pub(crate) fn expire<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, due: Millis) -> Result<usize, ReadError> {
+pub(crate) fn expire(txn: &mut Txn<'_>, id: InvocationId, due: Millis) -> Result<usize, ReadError> {
     if find(txn, id)?.is_some_and(|row| row.expires_at == due.0) {
         txn.delete::<ErasedRequests>(&id);
     }
@@ -78,12 +74,7 @@ pub(crate) fn expire<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, due: Milli
 }
 
 /// Answers a request that repeats an erased invocation. Returns `false` if the request may run.
-pub(crate) fn answer<V: View>(
-    txn: &mut Txn<'_, V>,
-    request: u64,
-    id: InvocationId,
-    invoke: &Invoke,
-) -> Result<bool, ReadError> {
+pub(crate) fn answer(txn: &mut Txn<'_>, request: u64, id: InvocationId, invoke: &Invoke) -> Result<bool, ReadError> {
     let Some(row) = find(txn, id)? else { return Ok(false) };
     let target = invoke.target.clone().unwrap_or_default();
     let is_message = !invoke.invoked_by.is_empty() || !invoke.schedule.is_empty();

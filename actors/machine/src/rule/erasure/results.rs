@@ -12,12 +12,12 @@ use abide_model::id::{InvocationId, ObjectId};
 use abide_model::level;
 use abide_model::table::{Empty, Invocations, LetterRow, Prepared, ResultKeys, Table as _, TrackedServices};
 use abide_model::transaction::PreparedRow;
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use super::remains;
 use crate::txn::Txn;
 
-pub(super) fn on_begin<V: View>(txn: &mut Txn<'_, V>, keys: &KeySelection) -> Result<(), ReadError> {
+pub(super) fn on_begin(txn: &mut Txn<'_>, keys: &KeySelection) -> Result<(), ReadError> {
     if keys.is_prefix && txn.erasures.tracked.insert(keys.service.clone()) {
         txn.insert::<TrackedServices>(&keys.service, &TrackedServiceRow { is_complete: false });
     }
@@ -36,33 +36,25 @@ pub(super) fn on_begin<V: View>(txn: &mut Txn<'_, V>, keys: &KeySelection) -> Re
 
 /// Returns whether an erasure has covered the result of a transaction before its end.
 #[inline]
-pub(crate) fn is_erased<V: View>(
-    txn: &Txn<'_, V>,
-    id: InvocationId,
-    target: Option<&Target>,
-) -> Result<bool, ReadError> {
+pub(crate) fn is_erased(txn: &Txn<'_>, id: InvocationId, target: Option<&Target>) -> Result<bool, ReadError> {
     Ok(target.is_some_and(|target| !target.later_parts().is_empty()) && remains::find(txn, id)?.is_some())
 }
 
 #[inline]
-pub(crate) fn on_retained<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, target: &Target) {
+pub(crate) fn on_retained(txn: &mut Txn<'_>, id: InvocationId, target: &Target) {
     if !txn.erasures.tracked.is_empty() || (target.part.is_some() && txn.has_level(level::COMPLETE_ERASURES)) {
         list(txn, id, target);
     }
 }
 
-pub(crate) fn list<V: View>(txn: &mut Txn<'_, V>, id: InvocationId, target: &Target) {
+pub(crate) fn list(txn: &mut Txn<'_>, id: InvocationId, target: &Target) {
     for object in listed_objects(txn, target) {
         txn.put::<ResultKeys>(&(object, id), &Empty {});
     }
 }
 
 #[inline]
-pub(crate) fn on_removed<V: View>(
-    txn: &mut Txn<'_, V>,
-    id: InvocationId,
-    target: Option<&Target>,
-) -> Result<(), ReadError> {
+pub(crate) fn on_removed(txn: &mut Txn<'_>, id: InvocationId, target: Option<&Target>) -> Result<(), ReadError> {
     let Some(target) = target.filter(|target| target.part.is_some() || !txn.erasures.tracked.is_empty()) else {
         return Ok(());
     };
@@ -76,7 +68,7 @@ pub(crate) fn on_removed<V: View>(
     Ok(())
 }
 
-pub(crate) fn list_letter<V: View>(txn: &mut Txn<'_, V>, letter: &LetterRow) {
+pub(crate) fn list_letter(txn: &mut Txn<'_>, letter: &LetterRow) {
     if let (Some(id), Some(target)) = (letter_id(letter), &letter.target)
         && txn.has_level(level::COMPLETE_ERASURES)
     {
@@ -84,7 +76,7 @@ pub(crate) fn list_letter<V: View>(txn: &mut Txn<'_, V>, letter: &LetterRow) {
     }
 }
 
-pub(crate) fn on_letter_removed<V: View>(txn: &mut Txn<'_, V>, letter: &LetterRow) -> Result<(), ReadError> {
+pub(crate) fn on_letter_removed(txn: &mut Txn<'_>, letter: &LetterRow) -> Result<(), ReadError> {
     letter_id(letter).map_or(Ok(()), |id| on_removed(txn, id, letter.target.as_ref()))
 }
 
@@ -94,7 +86,7 @@ pub(crate) fn letter_id(letter: &LetterRow) -> Option<InvocationId> {
     Some(InvocationId { unique: !id.unique ^ (u128::from(letter.failed_at) << 64), ..id })
 }
 
-fn listed_objects<V: View>(txn: &Txn<'_, V>, target: &Target) -> Vec<ObjectId> {
+fn listed_objects(txn: &Txn<'_>, target: &Target) -> Vec<ObjectId> {
     let own = if txn.erasures.tracked.contains(&target.service) { target.object() } else { None };
     let later =
         target.later_parts().iter().map(|part| ObjectId { service: part.service.clone(), key: part.key.clone() });

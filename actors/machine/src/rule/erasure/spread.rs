@@ -14,7 +14,7 @@ use abide_model::id::{InvocationId, PartitionId};
 use abide_model::table::{
     Completions, Direction, ErasureSpreads, Erasures, InvocationRow, Invocations, Outbox, Sequences,
 };
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use super::{portion, remains};
 use crate::rule::{notify, route};
@@ -24,11 +24,7 @@ use crate::txn::Txn;
 const REMINDER_BACKLOG_MAX: u64 = 1_024;
 
 /// Makes the erasures of `invocation` begin at the end of the command.
-pub(super) fn start<V: View>(
-    txn: &mut Txn<'_, V>,
-    invocation: InvocationId,
-    erasures: &[Erasure],
-) -> Result<(), ReadError> {
+pub(super) fn start(txn: &mut Txn<'_>, invocation: InvocationId, erasures: &[Erasure]) -> Result<(), ReadError> {
     let Some((first, further)) = erasures.split_first() else { return Ok(()) };
     let own = txn.partition().0;
     let partitions = txn.partitions();
@@ -39,11 +35,7 @@ pub(super) fn start<V: View>(
 
 /// Sends a response, unless it has to wait for the erasures of `callee`.
 #[inline]
-pub(crate) fn respond<V: View>(
-    txn: &mut Txn<'_, V>,
-    callee: InvocationId,
-    response: Response,
-) -> Result<(), ReadError> {
+pub(crate) fn respond(txn: &mut Txn<'_>, callee: InvocationId, response: Response) -> Result<(), ReadError> {
     let Some(responses) = txn.erasures.starting.get_mut(&callee) else {
         return route::send(txn, OutboxBody::Response(response));
     };
@@ -51,16 +43,12 @@ pub(crate) fn respond<V: View>(
     Ok(())
 }
 
-fn send<V: View>(txn: &mut Txn<'_, V>, to: u32, first: &Erasure, marker: ErasureMarker) -> Result<(), ReadError> {
+fn send(txn: &mut Txn<'_>, to: u32, first: &Erasure, marker: ErasureMarker) -> Result<(), ReadError> {
     let to = PartitionId(to).first_key(txn.partitions()).0;
     route::send(txn, OutboxBody::Erase(Box::new(ErasureMessage { to, erasure: first.clone(), marker: Some(marker) })))
 }
 
-pub(super) fn on_marker<V: View>(
-    txn: &mut Txn<'_, V>,
-    first: &Erasure,
-    marker: &ErasureMarker,
-) -> Result<(), ReadError> {
+pub(super) fn on_marker(txn: &mut Txn<'_>, first: &Erasure, marker: &ErasureMarker) -> Result<(), ReadError> {
     let Some(id) = ErasureId::from_bytes(&first.id) else { return Ok(()) };
     let own = ErasureMarker { sender: txn.partition().0, is_reminder: false, ..marker.clone() };
     // Without its record, a finished erasure looks like a new one.
@@ -79,12 +67,7 @@ pub(super) fn on_marker<V: View>(
     Ok(())
 }
 
-fn begin<V: View>(
-    txn: &mut Txn<'_, V>,
-    id: ErasureId,
-    first: &Erasure,
-    marker: ErasureMarker,
-) -> Result<(), ReadError> {
+fn begin(txn: &mut Txn<'_>, id: ErasureId, first: &Erasure, marker: ErasureMarker) -> Result<(), ReadError> {
     let erasures = || std::iter::once(first).chain(&marker.further);
     let mut numbers = Vec::new();
     for erasure in erasures() {
@@ -122,7 +105,7 @@ fn begin<V: View>(
     Ok(())
 }
 
-fn end<V: View>(txn: &mut Txn<'_, V>, id: ErasureId, row: ErasureSpreadRow) -> Result<(), ReadError> {
+fn end(txn: &mut Txn<'_>, id: ErasureId, row: ErasureSpreadRow) -> Result<(), ReadError> {
     txn.delete::<ErasureSpreads>(&id);
     for number in row.numbers {
         portion::wake(txn, number)?;
@@ -139,13 +122,13 @@ fn end<V: View>(txn: &mut Txn<'_, V>, id: ErasureId, row: ErasureSpreadRow) -> R
     Ok(())
 }
 
-pub(super) fn is_open<V: View>(txn: &Txn<'_, V>, spread: &[u8]) -> Result<bool, ReadError> {
+pub(super) fn is_open(txn: &Txn<'_>, spread: &[u8]) -> Result<bool, ReadError> {
     let Some(id) = ErasureId::from_bytes(spread) else { return Ok(false) };
     Ok(txn.get::<ErasureSpreads>(&id)?.is_some())
 }
 
 /// Requests the missing markers again, because a restore may have lost them.
-pub(super) fn remind<V: View>(txn: &mut Txn<'_, V>, id: ErasureId) -> Result<(), ReadError> {
+pub(super) fn remind(txn: &mut Txn<'_>, id: ErasureId) -> Result<(), ReadError> {
     let Some(row) = txn.get::<ErasureSpreads>(&id)? else { return Ok(()) };
     if row.marker.partitions != txn.partitions() {
         // This command may be running the portions of the erasures, so they keep their times.
@@ -163,8 +146,8 @@ pub(super) fn remind<V: View>(txn: &mut Txn<'_, V>, id: ErasureId) -> Result<(),
 
 /// Erases an invocation that `sender` sent before it began an erasure of the target. Returns whether it did.
 #[cold]
-pub(crate) fn erase_in_flight<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(crate) fn erase_in_flight(
+    txn: &mut Txn<'_>,
     sender: PartitionId,
     message: &OutboxMessage,
 ) -> Result<bool, ReadError> {
@@ -184,7 +167,7 @@ pub(crate) fn erase_in_flight<V: View>(
 }
 
 /// Returns an erasure of the target's key that lacks the marker of `sender`.
-fn awaiting<V: View>(txn: &Txn<'_, V>, sender: PartitionId, invoke: &Invoke) -> Result<Option<ErasureId>, ReadError> {
+fn awaiting(txn: &Txn<'_>, sender: PartitionId, invoke: &Invoke) -> Result<Option<ErasureId>, ReadError> {
     let Some(Target { service, key: Some(key), .. }) = &invoke.target else { return Ok(None) };
     let saved = txn.erasures.saved_sender;
     let partitions = saved.map_or(txn.partitions(), |saved| saved.partitions);

@@ -18,6 +18,7 @@ use abide_model::table::{
 };
 use abide_model::testing::CountingView;
 use abide_model::view::RawView;
+use abide_model::view::View as _;
 
 use super::*;
 use crate::Machine;

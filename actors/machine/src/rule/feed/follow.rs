@@ -3,14 +3,14 @@
 use abide_model::collection::row_key;
 use abide_model::feed::subject_key;
 use abide_model::table::{Entries, FieldsPlace, ObjectRow, Objects, States, Table as _, fields_apart};
-use abide_model::view::{ReadError, RowKey, View, WriteOp};
+use abide_model::view::{ReadError, RowKey, WriteOp};
 use bytes::Bytes;
 
 use super::ActiveFeed;
 use crate::txn::Txn;
 
 /// Records the changes of objects and whole collections. Each of them writes the object's row.
-pub(super) fn objects<V: View>(txn: &mut Txn<'_, V>, feed: &mut ActiveFeed) -> Result<(), ReadError> {
+pub(super) fn objects(txn: &mut Txn<'_>, feed: &mut ActiveFeed) -> Result<(), ReadError> {
     for (key, before, after) in txn.changed_where::<Objects>(|key| feed.covers(key))? {
         let before = decode(before)?;
         let after = decode(after)?;
@@ -52,8 +52,8 @@ fn has_data<T>(
     })
 }
 
-fn collections<V: View>(
-    txn: &mut Txn<'_, V>,
+fn collections(
+    txn: &mut Txn<'_>,
     feed: &mut ActiveFeed,
     key: &RowKey,
     before: &ObjectRow,
@@ -71,7 +71,7 @@ fn collections<V: View>(
 }
 
 /// Records the changes of entries. Trimmed and cleared ones leave no marks, because the collection's row covers them.
-pub(super) fn entries<V: View>(txn: &mut Txn<'_, V>, feed: &mut ActiveFeed) -> Result<(), ReadError> {
+pub(super) fn entries(txn: &mut Txn<'_>, feed: &mut ActiveFeed) -> Result<(), ReadError> {
     let covered = txn.written::<Entries>().filter(|(key, _)| feed.covers(key));
     let writes: Vec<_> = covered.map(|(key, op)| (key.clone(), op.clone())).collect();
     for (key, op) in writes {

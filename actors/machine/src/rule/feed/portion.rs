@@ -2,7 +2,7 @@
 
 use abide_model::feed::{FeedPhase, change_key};
 use abide_model::table::{Expiry, ExpiryKey, FeedChanges};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use super::ActiveFeed;
@@ -15,7 +15,7 @@ pub(super) const PORTION_ROWS: usize = 256;
 /// requests queue up.
 const PAUSE_MS: u64 = 1;
 
-pub(super) fn run<V: View>(txn: &mut Txn<'_, V>, feed: &mut ActiveFeed) -> Result<(), ReadError> {
+pub(super) fn run(txn: &mut Txn<'_>, feed: &mut ActiveFeed) -> Result<(), ReadError> {
     let first = change_key(&feed.row.service, 0);
     let end = change_key(&feed.row.service, u64::MAX);
     let cursor = std::mem::take(&mut feed.row.cursor);

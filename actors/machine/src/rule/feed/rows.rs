@@ -4,7 +4,7 @@ use abide_model::feed::{FeedChangeRow, FeedSubjectRow, change_key, key_digest};
 use abide_model::id::Millis;
 use abide_model::limits::FEED_MARK_RETENTION_MS;
 use abide_model::table::{Expiries, Expiry, ExpiryKey, FeedChanges, FeedSubjects};
-use abide_model::view::{ReadError, RowKey, View};
+use abide_model::view::{ReadError, RowKey};
 use bytes::Bytes;
 
 use super::ActiveFeed;
@@ -12,21 +12,21 @@ use crate::rule::expiry;
 use crate::txn::Txn;
 
 impl ActiveFeed {
-    pub(super) fn record_change<V: View>(&mut self, txn: &mut Txn<'_, V>, subject: RowKey) -> Result<(), ReadError> {
+    pub(super) fn record_change(&mut self, txn: &mut Txn<'_>, subject: RowKey) -> Result<(), ReadError> {
         self.record(txn, subject, 0)
     }
 
-    pub(super) fn record_removal<V: View>(&mut self, txn: &mut Txn<'_, V>, subject: RowKey) -> Result<(), ReadError> {
+    pub(super) fn record_removal(&mut self, txn: &mut Txn<'_>, subject: RowKey) -> Result<(), ReadError> {
         self.record(txn, subject, mark_expiry(txn))
     }
 
-    pub(super) fn record_erasure<V: View>(&mut self, txn: &mut Txn<'_, V>, key: &str) {
+    pub(super) fn record_erasure(&mut self, txn: &mut Txn<'_>, key: &str) {
         let subject = Bytes::copy_from_slice(&key_digest(key));
         self.append(txn, &FeedChangeRow { subject, is_erased: true, expires_at: mark_expiry(txn) });
     }
 
     /// Removes the row of a subject whose removal another row reports.
-    pub(super) fn forget_subject<V: View>(&self, txn: &mut Txn<'_, V>, subject: RowKey) -> Result<(), ReadError> {
+    pub(super) fn forget_subject(&self, txn: &mut Txn<'_>, subject: RowKey) -> Result<(), ReadError> {
         if let Some(place) = txn.get_at::<FeedSubjects>(&subject)? {
             self.vacate(txn, place);
             txn.delete_at::<FeedSubjects>(subject);
@@ -35,7 +35,7 @@ impl ActiveFeed {
     }
 
     /// Removes a row, and ends the passes that still need it.
-    pub(super) fn forget_change<V: View>(&mut self, txn: &mut Txn<'_, V>, number: u64) -> Result<(), ReadError> {
+    pub(super) fn forget_change(&mut self, txn: &mut Txn<'_>, number: u64) -> Result<(), ReadError> {
         let Some(change) = txn.get_at::<FeedChanges>(&change_key(&self.row.service, number))? else { return Ok(()) };
         self.vacate(txn, FeedSubjectRow { number, expires_at: change.expires_at });
         if !change.is_erased {
@@ -46,7 +46,7 @@ impl ActiveFeed {
         Ok(())
     }
 
-    fn record<V: View>(&mut self, txn: &mut Txn<'_, V>, subject: RowKey, expires_at: u64) -> Result<(), ReadError> {
+    fn record(&mut self, txn: &mut Txn<'_>, subject: RowKey, expires_at: u64) -> Result<(), ReadError> {
         let change = FeedChangeRow { subject: Bytes::copy_from_slice(&subject), is_erased: false, expires_at };
         let place = self.append(txn, &change);
         match txn.get_at::<FeedSubjects>(&subject)? {
@@ -59,7 +59,7 @@ impl ActiveFeed {
         Ok(())
     }
 
-    fn append<V: View>(&mut self, txn: &mut Txn<'_, V>, change: &FeedChangeRow) -> FeedSubjectRow {
+    fn append(&mut self, txn: &mut Txn<'_>, change: &FeedChangeRow) -> FeedSubjectRow {
         self.row.last_number += 1;
         self.is_changed = true;
         let place = FeedSubjectRow { number: self.row.last_number, expires_at: change.expires_at };
@@ -70,7 +70,7 @@ impl ActiveFeed {
         place
     }
 
-    fn vacate<V: View>(&self, txn: &mut Txn<'_, V>, place: FeedSubjectRow) {
+    fn vacate(&self, txn: &mut Txn<'_>, place: FeedSubjectRow) {
         txn.delete_at::<FeedChanges>(change_key(&self.row.service, place.number));
         if let Some(key) = self.expiry(place) {
             txn.delete::<Expiries>(&key);
@@ -83,6 +83,6 @@ impl ActiveFeed {
     }
 }
 
-fn mark_expiry<V: View>(txn: &Txn<'_, V>) -> u64 {
+fn mark_expiry(txn: &Txn<'_>) -> u64 {
     txn.now().plus(FEED_MARK_RETENTION_MS).0
 }

@@ -4,7 +4,7 @@ use abide_model::id::ObjectId;
 use abide_model::index::key::AFTER_ALL;
 use abide_model::index::{IndexId, IndexPhase};
 use abide_model::table::{Expiry, ExpiryKey, IndexCounts, IndexDefinitions, IndexRows, ObjectRow, Objects, Table};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use super::{ActiveIndex, rows, unique};
@@ -18,7 +18,7 @@ const PORTION_BYTES_SOFT_MAX: usize = 4 << 20;
 /// The pause between two portions leaves most of the driver's time to requests.
 const PAUSE_MS: u64 = 50;
 
-pub(super) fn run_due<V: View>(txn: &mut Txn<'_, V>, indexes: &mut Vec<ActiveIndex>) -> Result<(), ReadError> {
+pub(super) fn run_due(txn: &mut Txn<'_>, indexes: &mut Vec<ActiveIndex>) -> Result<(), ReadError> {
     let mut removed = Vec::new();
     for index in indexes.iter_mut().filter(|index| index.is_due) {
         index.is_due = false;
@@ -31,8 +31,8 @@ pub(super) fn run_due<V: View>(txn: &mut Txn<'_, V>, indexes: &mut Vec<ActiveInd
             _ if index.row.claim_cursor.is_some() => Some(index.row.cursor.clone()),
             IndexPhase::Building => backfill(txn, index)?,
             IndexPhase::Ready => continue,
-            IndexPhase::Dropping => match sweep::<IndexRows, _>(txn, index)? {
-                None => sweep::<IndexCounts, _>(txn, index)?,
+            IndexPhase::Dropping => match sweep::<IndexRows>(txn, index)? {
+                None => sweep::<IndexCounts>(txn, index)?,
                 next => next,
             },
         };
@@ -53,7 +53,7 @@ pub(super) fn run_due<V: View>(txn: &mut Txn<'_, V>, indexes: &mut Vec<ActiveInd
 }
 
 /// Indexes the next objects. Returns the next cursor, or `None` at the end.
-fn backfill<V: View>(txn: &mut Txn<'_, V>, index: &mut ActiveIndex) -> Result<Option<Bytes>, ReadError> {
+fn backfill(txn: &mut Txn<'_>, index: &mut ActiveIndex) -> Result<Option<Bytes>, ReadError> {
     let mut visited = 0;
     let next = walk(txn, index, &index.row.cursor, |txn, object, row| {
         visited += 1;
@@ -64,11 +64,11 @@ fn backfill<V: View>(txn: &mut Txn<'_, V>, index: &mut ActiveIndex) -> Result<Op
 }
 
 /// Visits one portion of the objects, and returns the next cursor. `visit` returns the bytes that it has read.
-fn walk<V: View>(
-    txn: &mut Txn<'_, V>,
+fn walk(
+    txn: &mut Txn<'_>,
     index: &ActiveIndex,
     cursor: &[u8],
-    mut visit: impl FnMut(&mut Txn<'_, V>, &ObjectId, &ObjectRow) -> Result<usize, ReadError>,
+    mut visit: impl FnMut(&mut Txn<'_>, &ObjectId, &ObjectRow) -> Result<usize, ReadError>,
 ) -> Result<Option<Bytes>, ReadError> {
     let from = std::cmp::max(cursor, &*index.first_object);
     let objects = txn.scan_before::<Objects>(from, &index.objects_end, PORTION_ROWS + 1)?;
@@ -83,10 +83,7 @@ fn walk<V: View>(
 }
 
 /// Removes the next rows of an index from one table. Returns the next cursor, or `None` at the end.
-fn sweep<T: Table<Key = (IndexId, Bytes)>, V: View>(
-    txn: &mut Txn<'_, V>,
-    index: &ActiveIndex,
-) -> Result<Option<Bytes>, ReadError> {
+fn sweep<T: Table<Key = (IndexId, Bytes)>>(txn: &mut Txn<'_>, index: &ActiveIndex) -> Result<Option<Bytes>, ReadError> {
     let first = T::encode_key(&(index.id, Bytes::new()));
     let end = T::encode_key(&(index.id, Bytes::from_static(&[AFTER_ALL])));
     // Without the cursor, each portion would pass the tombstones of all earlier ones.

@@ -6,7 +6,7 @@ use abide_model::limits::INDEX_FIELDS_MAX;
 use abide_model::table::{
     CountRow, FieldsPlace, IndexCounts, IndexRows, ObjectRow, Objects, States, Table as _, fields_apart, inline_field,
 };
-use abide_model::view::{ReadError, RowKey, View};
+use abide_model::view::{ReadError, RowKey};
 use bytes::Bytes;
 
 use super::{ActiveIndex, unique};
@@ -23,7 +23,7 @@ pub(super) enum CommandSide {
 }
 
 /// Updates `indexes` for the objects that the command has written. Every change of state writes the object's row.
-pub(super) fn follow_changes<V: View>(txn: &mut Txn<'_, V>, indexes: &[ActiveIndex]) -> Result<(), ReadError> {
+pub(super) fn follow_changes(txn: &mut Txn<'_>, indexes: &[ActiveIndex]) -> Result<(), ReadError> {
     let is_covered = |object: &RowKey| indexes.iter().any(|index| index.follows(object));
     for (object, before, after) in txn.changed_where::<Objects>(is_covered)? {
         let decode =
@@ -49,8 +49,8 @@ pub(super) fn follow_changes<V: View>(txn: &mut Txn<'_, V>, indexes: &[ActiveInd
 }
 
 /// Indexes an object as it was before the command. Returns the bytes of its indexed values.
-pub(super) fn add_stored<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(super) fn add_stored(
+    txn: &mut Txn<'_>,
     index: &ActiveIndex,
     object: &ObjectId,
     row: &ObjectRow,
@@ -65,8 +65,8 @@ pub(super) fn bytes(values: Option<&IndexedValues>) -> usize {
 }
 
 /// Returns `None` for an object without any stored field, which is not indexed.
-pub(super) fn values<V: View>(
-    txn: &Txn<'_, V>,
+pub(super) fn values(
+    txn: &Txn<'_>,
     index: &ActiveIndex,
     object: &RowKey,
     row: &ObjectRow,
@@ -101,8 +101,8 @@ pub(super) fn values<V: View>(
     Ok(has_state.then_some(values))
 }
 
-fn replace<V: View>(
-    txn: &mut Txn<'_, V>,
+fn replace(
+    txn: &mut Txn<'_>,
     index: &ActiveIndex,
     object: &ObjectId,
     old: Option<&IndexedValues>,
@@ -131,7 +131,7 @@ fn replace<V: View>(
     Ok(())
 }
 
-fn change_count<V: View>(txn: &mut Txn<'_, V>, key: RowKey, difference: i64) -> Result<(), ReadError> {
+fn change_count(txn: &mut Txn<'_>, key: RowKey, difference: i64) -> Result<(), ReadError> {
     let before = txn.get_at::<IndexCounts>(&key)?.map_or(0, |row| row.count);
     match before.saturating_add_signed(difference) {
         0 => txn.delete_at::<IndexCounts>(key),

@@ -20,7 +20,7 @@ use abide_model::index::claim::{ClaimAction, Reservation, UniqueValue};
 use abide_model::index::{IndexDefinition, IndexId, IndexOrder, IndexOrigin, IndexPhase};
 use abide_model::protocol::Failure;
 use abide_model::table::{ObjectRow, Objects, Table as _};
-use abide_model::view::{ReadError, View};
+use abide_model::view::ReadError;
 
 use super::ActiveIndex;
 use super::rows::{self, CommandSide, IndexedValues};
@@ -45,7 +45,7 @@ impl ActiveIndex {
 }
 
 /// Adds the indexes of `turn` that this partition lacks, so that new code is checked before its node declares them.
-pub(crate) fn add_missing<V: View>(txn: &mut Txn<'_, V>, turn: &Turn) -> Option<Failure> {
+pub(crate) fn add_missing(txn: &mut Txn<'_>, turn: &Turn) -> Option<Failure> {
     for definition in &turn.unique {
         if !txn.indexes.indexes.iter().any(|index| index.keeps_claims() && index.row.definition == *definition)
             && let Answer::Refused(cause) =
@@ -61,18 +61,14 @@ pub(crate) fn add_missing<V: View>(txn: &mut Txn<'_, V>, turn: &Turn) -> Option<
 /// Returns the values that `turn` must reserve. Their order is the same for all turns, so one of two rivals wins.
 ///
 /// An earlier version of an index counts too, because it knows the stored values while the new one is building.
-pub(crate) fn reservations<V: View>(
-    txn: &Txn<'_, V>,
-    object: &ObjectId,
-    turn: &Turn,
-) -> Result<Vec<Reservation>, ReadError> {
+pub(crate) fn reservations(txn: &Txn<'_>, object: &ObjectId, turn: &Turn) -> Result<Vec<Reservation>, ReadError> {
     let is_declared =
         |stored: &&IndexDefinition| turn.unique.iter().any(|declared| declared.unique_field() == stored.unique_field());
     new_values(txn, stored(txn, object).filter(is_declared), object, &turn.changes)
 }
 
 /// Returns the failure of a turn with a field that no version of its index can check yet.
-pub(crate) fn refuse_unchecked<V: View>(txn: &Txn<'_, V>, reservations: &[Reservation]) -> Option<Failure> {
+pub(crate) fn refuse_unchecked(txn: &Txn<'_>, reservations: &[Reservation]) -> Option<Failure> {
     let is_complete = |id| txn.indexes.indexes.iter().any(|index| index.id == IndexId(id) && !index.row.lacks_claims);
     let is_checked = |field: &str| reservations.iter().any(|it| it.field == field && is_complete(it.value.index));
     let Reservation { field, .. } = reservations.iter().find(|reservation| !is_checked(&reservation.field))?;
@@ -80,16 +76,13 @@ pub(crate) fn refuse_unchecked<V: View>(txn: &Txn<'_, V>, reservations: &[Reserv
 }
 
 /// Returns the unique indexes of the object's service.
-pub(crate) fn stored<'a, V: View>(
-    txn: &'a Txn<'_, V>,
-    object: &'a ObjectId,
-) -> impl Iterator<Item = &'a IndexDefinition> {
+pub(crate) fn stored<'a>(txn: &'a Txn<'_>, object: &'a ObjectId) -> impl Iterator<Item = &'a IndexDefinition> {
     let unique = txn.indexes.indexes.iter().filter(|index| index.keeps_claims());
     unique.map(|index| &index.row.definition).filter(|definition| definition.service == object.service)
 }
 
 /// Returns whether `turn` takes `value` from the object that stores it.
-pub(crate) fn releases<V: View>(txn: &Txn<'_, V>, object: &ObjectId, turn: &Turn, value: UniqueValue) -> bool {
+pub(crate) fn releases(txn: &Txn<'_>, object: &ObjectId, turn: &Turn, value: UniqueValue) -> bool {
     let id = IndexId(value.index);
     let Some(definition) = stored(txn, object).find(|definition| definition.id() == id) else { return false };
     let change = turn.changes.iter().rfind(|change| Some(change.field.as_str()) == definition.unique_field());
@@ -98,8 +91,8 @@ pub(crate) fn releases<V: View>(txn: &Txn<'_, V>, object: &ObjectId, turn: &Turn
 }
 
 /// Returns the failure of a flow or an edit that sets a new value. Their writes cannot wait for a reservation.
-pub(crate) fn refuse_unprepared<'a, V: View>(
-    txn: &Txn<'_, V>,
+pub(crate) fn refuse_unprepared<'a>(
+    txn: &Txn<'_>,
     definitions: impl Iterator<Item = &'a IndexDefinition>,
     object: &ObjectId,
     changes: &[FieldChange],
@@ -113,8 +106,8 @@ pub(crate) fn refuse_unprepared<'a, V: View>(
     }))
 }
 
-fn new_values<'a, V: View>(
-    txn: &Txn<'_, V>,
+fn new_values<'a>(
+    txn: &Txn<'_>,
     definitions: impl Iterator<Item = &'a IndexDefinition>,
     object: &ObjectId,
     changes: &[FieldChange],
@@ -134,14 +127,14 @@ fn new_values<'a, V: View>(
 }
 
 /// Makes [`release_unused`] check these reservations at the end of the command.
-pub(crate) fn end_reservations<V: View>(txn: &mut Txn<'_, V>, object: &ObjectId, reservations: Vec<Reservation>) {
+pub(crate) fn end_reservations(txn: &mut Txn<'_>, object: &ObjectId, reservations: Vec<Reservation>) {
     let ended = reservations.into_iter().map(|reservation| EndedReservation { object: object.clone(), reservation });
     txn.indexes.ended_reservations.extend(ended);
 }
 
 /// Releases the ended reservations whose value is not stored. Even after a commit, the same command can have applied
 /// an edit or a removal, or the index can be gone.
-pub(super) fn release_unused<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadError> {
+pub(super) fn release_unused(txn: &mut Txn<'_>) -> Result<(), ReadError> {
     for EndedReservation { object, reservation } in std::mem::take(&mut txn.indexes.ended_reservations) {
         let id = IndexId(reservation.value.index);
         let json = state::field(txn, &object, reservation.field)?;
@@ -155,8 +148,8 @@ pub(super) fn release_unused<V: View>(txn: &mut Txn<'_, V>) -> Result<(), ReadEr
 }
 
 /// Moves the claim of an object whose field has changed.
-pub(super) fn follow_change<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(super) fn follow_change(
+    txn: &mut Txn<'_>,
     index: &ActiveIndex,
     object: &ObjectId,
     old: Option<&IndexedValues>,
@@ -172,8 +165,8 @@ pub(super) fn follow_change<V: View>(
 }
 
 /// Records or releases the value that an object had before the command. Returns the bytes of that value.
-pub(super) fn visit<V: View>(
-    txn: &mut Txn<'_, V>,
+pub(super) fn visit(
+    txn: &mut Txn<'_>,
     index: &ActiveIndex,
     object: &ObjectId,
     row: &ObjectRow,

@@ -21,7 +21,6 @@ use abide_model::level;
 use abide_model::protocol::Failure;
 use abide_model::table::JournalRow;
 use abide_sdk::Registry;
-use abide_storage::StateStore;
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -309,7 +308,7 @@ impl Attempts {
     pub(super) fn run_or_lend(
         &mut self,
         mut start: StartAttempt,
-        replicas: &Replicas<impl StateStore>,
+        replicas: &Replicas,
         host: &mut HostQueue,
     ) -> Result<(), Fatal> {
         if start.stored.is_some() && !self.loans.has_code(&start.work.target.service, start.version.as_deref()) {
@@ -344,11 +343,7 @@ impl Attempts {
     }
 
     /// Retries lent attempts and aborts borrowed ones whose channel has closed.
-    pub(crate) fn end_broken_loans(
-        &mut self,
-        replicas: &mut Replicas<impl StateStore>,
-        host: &mut HostQueue,
-    ) -> Result<(), Fatal> {
+    pub(crate) fn end_broken_loans(&mut self, replicas: &mut Replicas, host: &mut HostQueue) -> Result<(), Fatal> {
         if !self.may_borrow {
             // Their leaders choose other borrowers.
             for borrowed in self.loans.borrowed.values_mut() {
@@ -386,7 +381,7 @@ impl Attempts {
     pub(crate) fn on_loan_event(
         &mut self,
         event: LoanEvent,
-        replicas: &mut Replicas<impl StateStore>,
+        replicas: &mut Replicas,
         host: &mut HostQueue,
     ) -> Result<(), Fatal> {
         match event {
@@ -425,7 +420,7 @@ impl Attempts {
         &mut self,
         start: Box<StartAttempt>,
         commands: mpsc::Sender<Body>,
-        replicas: &Replicas<impl StateStore>,
+        replicas: &Replicas,
         host: &mut HostQueue,
     ) {
         let has_code = self.loans.has_code(&start.work.target.service, start.version.as_deref());

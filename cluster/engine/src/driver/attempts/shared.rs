@@ -13,7 +13,7 @@ use abide_model::protocol::Code;
 use abide_model::table::{Invocations, Objects};
 use abide_model::view::{ReadError, View as _};
 use abide_sdk::attempt::{LatestState, ObjectVersion, StateSender};
-use abide_storage::{Overlay, StateStore};
+use abide_storage::Overlay;
 
 use super::loans::LentCollections;
 use crate::driver::load;
@@ -46,11 +46,7 @@ fn shared_object(start: &StartAttempt) -> Option<&ObjectId> {
 
 impl SharedFlows {
     /// Connects an attempt that runs on this node, if it is one of a shared flow.
-    pub(super) fn add_local<S: StateStore>(
-        &mut self,
-        start: &mut StartAttempt,
-        view: &Overlay<S>,
-    ) -> Result<(), ReadError> {
+    pub(super) fn add_local(&mut self, start: &mut StartAttempt, view: &Overlay) -> Result<(), ReadError> {
         let Some(object) = shared_object(start).cloned() else { return Ok(()) };
         let version = Some(view.get::<Objects>(&object)?.unwrap_or_default().version());
         let place = AttemptPlace::Local(start.latest.insert(LatestState::default()).sender());
@@ -59,10 +55,10 @@ impl SharedFlows {
     }
 
     /// Like [`SharedFlows::add_local`], for an attempt on another node.
-    pub(super) fn add_lent<S: StateStore>(
+    pub(super) fn add_lent(
         &mut self,
         start: &StartAttempt,
-        view: &Overlay<S>,
+        view: &Overlay,
         collections: &LentCollections,
     ) -> Result<(), ReadError> {
         let Some(object) = shared_object(start).cloned() else { return Ok(()) };
@@ -80,7 +76,7 @@ impl SharedFlows {
     }
 
     /// Sends the attempt of `id` the applied version of its object, unless it has that version.
-    pub(super) fn refresh<S: StateStore>(&mut self, id: InvocationId, view: &Overlay<S>) -> Result<(), ReadError> {
+    pub(super) fn refresh(&mut self, id: InvocationId, view: &Overlay) -> Result<(), ReadError> {
         let Some(flow) = self.0.get_mut(&id) else { return Ok(()) };
         if matches!(&flow.place, AttemptPlace::Local(sender) if sender.is_closed()) {
             self.0.remove(&id);

@@ -22,19 +22,19 @@ use crate::driver::fatal::Fatal;
 use crate::driver::settings::Writers;
 use crate::metrics::DriverMetrics;
 
-struct GroupLog<L> {
+struct GroupLog {
     /// Held during a sync.
-    store: Mutex<L>,
+    store: Mutex<Box<dyn LogStore>>,
     monitor: Mutex<SyncMonitor>,
     metrics: Arc<DriverMetrics>,
 }
 
 /// One driver's access to the log. The store closes with the last writer, and so does the thread.
-pub(crate) struct LogWriter<L> {
+pub(crate) struct LogWriter {
     driver: usize,
-    log: Arc<GroupLog<L>>,
+    log: Arc<GroupLog>,
     /// `None` if there is no thread.
-    jobs: Option<ParkingSender<WriteJob<L>>>,
+    jobs: Option<ParkingSender<WriteJob>>,
     /// The partitions of the batch in flight.
     writing: Option<Vec<PartitionId>>,
     /// A written batch that the driver has not taken yet.
@@ -43,10 +43,10 @@ pub(crate) struct LogWriter<L> {
     pressure: BatchPressure,
 }
 
-struct WriteJob<L> {
+struct WriteJob {
     driver: usize,
     /// The thread keeps no reference of its own, because the store must be closed before the data folder is unlocked.
-    log: Arc<GroupLog<L>>,
+    log: Arc<GroupLog>,
     batch: LogBatch,
     /// The number of newly proposed commands.
     commands: usize,
@@ -67,8 +67,8 @@ enum SyncTime {
     Long,
 }
 
-impl<L: LogStore> GroupLog<L> {
-    fn commit(&self, store: &mut L, batch: &LogBatch, commands: usize) -> WriteReport {
+impl GroupLog {
+    fn commit(&self, store: &mut dyn LogStore, batch: &LogBatch, commands: usize) -> WriteReport {
         let started = Instant::now();
         self.monitor.lock().begin(batch, started);
         let result = store.commit(batch);
@@ -80,9 +80,14 @@ impl<L: LogStore> GroupLog<L> {
     }
 }
 
-impl<L: LogStore> LogWriter<L> {
+impl LogWriter {
     /// Returns a writer for each of `drivers`.
-    pub(crate) fn start(store: L, drivers: usize, writers: Writers, metrics: &Arc<DriverMetrics>) -> Vec<Self> {
+    pub(crate) fn start(
+        store: Box<dyn LogStore>,
+        drivers: usize,
+        writers: Writers,
+        metrics: &Arc<DriverMetrics>,
+    ) -> Vec<Self> {
         let monitor = Mutex::new(SyncMonitor::new(Instant::now()));
         let log = Arc::new(GroupLog { store: Mutex::new(store), monitor, metrics: Arc::clone(metrics) });
         // Each driver has at most one batch in flight.
@@ -114,10 +119,10 @@ impl<L: LogStore> LogWriter<L> {
         self.writing = Some(batch.writes.iter().map(|write| PartitionId(write.partition)).collect());
         self.pressure.record(commands);
         let report = match &self.jobs {
-            None => self.log.commit(&mut self.log.store.lock(), &batch, commands),
+            None => self.log.commit(self.log.store.lock().as_mut(), &batch, commands),
             // Queued batches go first, or a busy driver could keep the thread from the lock.
             Some(jobs) => match (inline && jobs.is_empty()).then(|| self.log.store.try_lock()).flatten() {
-                Some(mut store) => self.log.commit(&mut store, &batch, commands),
+                Some(mut store) => self.log.commit(store.as_mut(), &batch, commands),
                 None => {
                     let job = WriteJob { driver: self.driver, log: Arc::clone(&self.log), batch, commands };
                     return jobs.send(job).map_err(|_| Fatal::LogThread);
@@ -176,13 +181,13 @@ impl<L: LogStore> LogWriter<L> {
     }
 
     /// Waits for the writes in flight and locks the log store.
-    pub(super) fn store(&mut self) -> Result<MutexGuard<'_, L>, Fatal> {
+    pub(super) fn store(&mut self) -> Result<MutexGuard<'_, Box<dyn LogStore>>, Fatal> {
         self.finish()?;
         Ok(self.log.store.lock())
     }
 
     /// Locks the log store, unless this driver has a batch in flight or another driver's takes longer than `timeout`.
-    pub(super) fn try_store(&self, timeout: Duration) -> Option<MutexGuard<'_, L>> {
+    pub(super) fn try_store(&self, timeout: Duration) -> Option<MutexGuard<'_, Box<dyn LogStore>>> {
         if self.is_writing() { None } else { self.log.store.try_lock_for(timeout) }
     }
 
@@ -192,7 +197,7 @@ impl<L: LogStore> LogWriter<L> {
     }
 }
 
-fn run_worker<L: LogStore>(queue: &ParkingReceiver<WriteJob<L>>, reports: &[ParkingSender<WriteReport>]) {
+fn run_worker(queue: &ParkingReceiver<WriteJob>, reports: &[ParkingSender<WriteReport>]) {
     let mut others = Vec::new();
     while let Ok(WriteJob { driver, log, mut batch, mut commands }) = queue.recv() {
         let mut store = log.store.lock();
@@ -203,7 +208,7 @@ fn run_worker<L: LogStore>(queue: &ParkingReceiver<WriteJob<L>>, reports: &[Park
             commands += job.commands;
             others.push(job.driver);
         }
-        let report = log.commit(&mut store, &batch, commands);
+        let report = log.commit(store.as_mut(), &batch, commands);
         // A driver may close the data folder as soon as it has its report, so release the store first.
         drop(store);
         drop(log);
@@ -247,11 +252,11 @@ mod tests {
         }
     }
 
-    fn hanging<const N: usize>() -> ([LogWriter<Hanging>; N], Receiver<Vec<u32>>, Sender<()>) {
+    fn hanging<const N: usize>() -> ([LogWriter; N], Receiver<Vec<u32>>, Sender<()>) {
         let (begun, commits) = crossbeam_channel::unbounded();
         let (release, go) = crossbeam_channel::unbounded();
         let store = Hanging { log: MemLog::new(), begun, go };
-        let writers = LogWriter::start(store, N, Writers::Threads, &Arc::new(DriverMetrics::new(1)));
+        let writers = LogWriter::start(Box::new(store), N, Writers::Threads, &Arc::new(DriverMetrics::new(1)));
         (writers.try_into().ok().unwrap(), commits, release)
     }
 

@@ -7,7 +7,6 @@ use abide_model::command::ScheduleAction;
 use abide_model::id::{Millis, ScheduleId};
 use abide_model::table::Schedules;
 use abide_model::view::View as _;
-use abide_storage::StateStore;
 
 use crate::clock;
 use crate::cluster::Cluster;
@@ -69,7 +68,7 @@ impl DueSchedules {
     }
 
     /// Proposes due and queued runs. Reads each row again, because the schedule may have changed.
-    pub(super) fn fire(&mut self, replicas: &mut Replicas<impl StateStore>) -> Result<(), Fatal> {
+    pub(super) fn fire(&mut self, replicas: &mut Replicas) -> Result<(), Fatal> {
         let now = clock::wall();
         let due = self.early.take_due(now);
         self.due.extend(due);
@@ -107,7 +106,7 @@ impl DueSchedules {
     }
 
     /// Returns whether a due schedule may propose its runs. They wait while checkpoints lag or the disk is almost full.
-    pub(super) fn can_fire(&self, replicas: &Replicas<impl StateStore>) -> bool {
+    pub(super) fn can_fire(&self, replicas: &Replicas) -> bool {
         !self.due.is_empty() && !replicas.is_over_budget() && !self.cluster.space().is_low()
     }
 }

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use abide_model::id::{Millis, PartitionId};
 use abide_partition::Input;
-use abide_storage::StateStore;
 use tokio::time::Instant;
 
 use crate::clock;
@@ -35,7 +34,7 @@ impl TimerPacer {
         Self { last: PartitionId(0), at: now }
     }
 
-    pub(super) fn fire(&mut self, backlog: usize, replicas: &mut Replicas<impl StateStore>) -> Result<(), Fatal> {
+    pub(super) fn fire(&mut self, backlog: usize, replicas: &mut Replicas) -> Result<(), Fatal> {
         let time = clock::now();
         let now = Instant::now();
         if self.is_paused(backlog, now) {

@@ -27,7 +27,7 @@ struct CountScan {
 }
 
 impl InvocationCounts {
-    pub(super) fn refresh(&mut self, view: &impl RawView) {
+    pub(super) fn refresh(&mut self, view: &dyn RawView) {
         for status in StatusKind::ALL {
             let scan = self.0.entry(status).or_default();
             let from = scan.next.take().unwrap_or_else(|| vec![Counts::TAG, status as u8]);

@@ -20,7 +20,7 @@ pub(super) struct OldestPending {
 
 impl OldestPending {
     /// Returns the time since which the oldest known invocation has waited.
-    pub(super) fn refresh(&mut self, view: &impl RawView) -> Option<Millis> {
+    pub(super) fn refresh(&mut self, view: &dyn RawView) -> Option<Millis> {
         let status = StatusKind::Queued as u8;
         let from = self.next.take().unwrap_or_else(|| vec![Counts::TAG, status]);
         let mut groups = Vec::new();

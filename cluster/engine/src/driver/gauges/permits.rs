@@ -29,7 +29,7 @@ pub(super) struct PermitCounts {
 
 impl PermitCounts {
     /// Returns the gauges to set, which are none until a scan is complete.
-    pub(super) fn refresh(&mut self, view: &impl RawView) -> Totals {
+    pub(super) fn refresh(&mut self, view: &dyn RawView) -> Totals {
         let from = self.next.take().unwrap_or_else(|| vec![Limits::TAG]);
         let mut left = ROWS_PER_REFRESH_MAX;
         // A store that fails to read stops the driver at the next command.

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use abide_host::StartAttempt;
 use abide_model::id::InvocationId;
 use abide_model::table::{JournalRow, Journals};
-use abide_model::view::{ReadError, View};
+use abide_model::view::{RawView, ReadError, View as _};
 use abide_sdk::attempt::StoredJournal;
-use abide_storage::{Overlay, StateStore};
+use abide_storage::Overlay;
 
 /// Bytes of a journal above which it is read on demand.
 pub(in crate::driver) const LOADED_BYTES_MAX: usize = 1 << 20;
@@ -18,8 +18,8 @@ pub(in crate::driver) const LOADED_BYTES_MAX: usize = 1 << 20;
 pub(in crate::driver) const ENTRY_BYTES: usize = 128;
 
 /// Returns all `len` entries of a small journal, or the first entry and a reader of a large one.
-pub(in crate::driver) fn load<S: StateStore>(
-    view: &Overlay<S>,
+pub(in crate::driver) fn load(
+    view: &Overlay,
     id: InvocationId,
     len: u32,
 ) -> Result<(Vec<JournalRow>, Option<StoredJournal>), ReadError> {
@@ -52,7 +52,7 @@ pub(in crate::driver) fn load_whole(start: &mut StartAttempt, bytes_max: usize) 
     }
 }
 
-fn reader<S: StateStore>(view: &Overlay<S>, id: InvocationId, len: u32) -> Result<StoredJournal, ReadError> {
+fn reader(view: &Overlay, id: InvocationId, len: u32) -> Result<StoredJournal, ReadError> {
     let store = view.stored();
     // Checkpoints are atomic, so the store has a prefix of the journal. The rest shares its memory with the overlay.
     let mut unwritten = BTreeMap::new();
@@ -75,7 +75,7 @@ fn reader<S: StateStore>(view: &Overlay<S>, id: InvocationId, len: u32) -> Resul
     }))
 }
 
-fn entry<V: View>(view: &V, id: InvocationId, index: u32) -> Result<JournalRow, ReadError> {
+fn entry(view: &dyn RawView, id: InvocationId, index: u32) -> Result<JournalRow, ReadError> {
     view.get::<Journals>(&(id, index))?
         .ok_or_else(|| ReadError(format!("entry {index} is missing in the journal of {id}")))
 }
@@ -93,7 +93,7 @@ mod tests {
 
     const ID: InvocationId = InvocationId { partition_key: PartitionKey(1), unique: 1 };
 
-    fn append(view: &mut Overlay<MemState>, index: u32, appended_at: u64) {
+    fn append(view: &mut Overlay, index: u32, appended_at: u64) {
         let entry = JournalRow { payload: vec![0; 400 << 10].into(), appended_at, ..JournalRow::default() };
         view.apply(vec![Write {
             key: Journals::encode_key(&(ID, index)),
@@ -101,7 +101,7 @@ mod tests {
         }]);
     }
 
-    fn checkpoint(view: &mut Overlay<MemState>) {
+    fn checkpoint(view: &mut Overlay) {
         let writes = view.freeze().unwrap().writes();
         view.base().write(writes).unwrap();
         view.checkpointed();

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use abide_model::id::PartitionId;
-use abide_storage::StateStore;
 use tokio::sync::Notify;
 
 use super::Peers;
@@ -61,7 +60,7 @@ impl Unsaved {
 
 impl Peers {
     /// Passes the state that a local leader captured to the archive.
-    pub(crate) fn on_cut(&mut self, id: PartitionId, replicas: &mut Replicas<impl StateStore>) -> Result<(), Fatal> {
+    pub(crate) fn on_cut(&mut self, id: PartitionId, replicas: &mut Replicas) -> Result<(), Fatal> {
         let Some(state) = replicas.take_cut(id) else { return Ok(()) };
         let number = state.cut;
         if let Some(unsaved) = &self.unsaved {
@@ -72,7 +71,7 @@ impl Peers {
 
     /// Begins a cut in all local partitions before their next command. Otherwise a client could read one partition
     /// after the cut and write the result to another before it.
-    pub(crate) fn join_cut(&mut self, number: u64, replicas: &mut Replicas<impl StateStore>) -> Result<(), Fatal> {
+    pub(crate) fn join_cut(&mut self, number: u64, replicas: &mut Replicas) -> Result<(), Fatal> {
         if number <= self.cluster.cut() {
             return Ok(());
         }

@@ -1,7 +1,5 @@
 //! Reports changed objects to their watchers.
 
-use abide_storage::StateStore;
-
 use super::Replicas;
 use crate::cluster::Cluster;
 
@@ -23,7 +21,7 @@ impl Drop for ChangeReporter {
     }
 }
 
-impl<S: StateStore> Replicas<S> {
+impl Replicas {
     /// Starts or stops collecting changes. Call it before entries are applied, so that none is missed after a watcher's
     /// first read.
     pub(crate) fn follow_watchers(&mut self) {

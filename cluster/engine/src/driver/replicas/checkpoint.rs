@@ -54,7 +54,7 @@ pub(crate) struct CheckpointReport {
 }
 
 impl Checkpoints {
-    pub(super) fn start<S: StateStore>(state: Arc<S>, writers: Writers) -> Self {
+    pub(super) fn start(state: Arc<dyn StateStore>, writers: Writers) -> Self {
         // Each partition has at most one job in flight, which bounds both queues.
         let (report, done) = crossbeam_channel::unbounded::<CheckpointReport>();
         let write: WriteOut = Arc::new(move |checkpoints| {
@@ -104,10 +104,7 @@ impl Checkpoints {
     }
 
     /// Stops the thread and writes the remaining changes of all partitions.
-    pub(super) fn finish<S: StateStore>(
-        &mut self,
-        open: &mut BTreeMap<PartitionId, LocalReplica<S>>,
-    ) -> Result<(), Fatal> {
+    pub(super) fn finish(&mut self, open: &mut BTreeMap<PartitionId, LocalReplica>) -> Result<(), Fatal> {
         if let CheckpointWorker::Thread { jobs, thread } =
             std::mem::replace(&mut self.worker, CheckpointWorker::Finished)
         {
@@ -167,7 +164,7 @@ fn write_jobs(jobs: Vec<CheckpointJob>, report: &Sender<CheckpointReport>, write
     outcome
 }
 
-impl<S: StateStore> Replicas<S> {
+impl Replicas {
     /// Begins the checkpoints that are due by size, length or age, or that an export or a compaction waits for.
     pub(crate) fn begin_checkpoints(&mut self) -> Result<(), Fatal> {
         let bytes: usize = self.open.values().map(|local| local.partition.view().active_bytes()).sum();

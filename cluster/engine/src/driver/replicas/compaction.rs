@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use abide_model::id::PartitionId;
 use abide_partition::{FollowerProgress, Input};
-use abide_storage::{Compaction, CompactionProgress, LogStore, StateStore, StorageError};
+use abide_storage::{Compaction, CompactionProgress, StorageError};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -133,7 +133,7 @@ fn rewrite_store(mut store: Compaction, cluster: &Cluster, stop: &Arc<AtomicBool
     }
 }
 
-impl<S: StateStore> Replicas<S> {
+impl Replicas {
     /// Advances a request, and returns `None` once it is finished. The caller repeats it until then.
     pub(crate) fn trim_all(&mut self, request: TrimRequest) -> Result<Option<TrimDelay>, Fatal> {
         let TrimRequest { partition: id, through, spares_followers } = request;
@@ -176,11 +176,7 @@ impl<S: StateStore> Replicas<S> {
     }
 
     /// Starts to remove all deleted rows and trimmed entries from the files of both stores.
-    pub(crate) fn begin_rewrite(
-        &mut self,
-        responder: RewriteResponder,
-        disk: &mut Disk<impl LogStore>,
-    ) -> Result<(), Fatal> {
+    pub(crate) fn begin_rewrite(&mut self, responder: RewriteResponder, disk: &mut Disk) -> Result<(), Fatal> {
         if let Err(error) = self.check_rewrite() {
             // The caller may have stopped waiting.
             let _ = responder.send(Err(error));

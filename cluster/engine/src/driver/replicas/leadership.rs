@@ -13,7 +13,6 @@ use std::time::Duration;
 use abide_host::HostEvent;
 use abide_model::id::PartitionId;
 use abide_partition::{Input, Kind, Message};
-use abide_storage::{LogStore, StateStore};
 use tokio::time::Instant;
 
 use super::Replicas;
@@ -30,7 +29,7 @@ const REPORT_AGE_MAX: Duration = Duration::from_secs(1);
 /// Time for a successor to win its election before the transfer is repeated.
 const ELECTION_TIME: Duration = Duration::from_secs(1);
 
-impl<S: StateStore> Replicas<S> {
+impl Replicas {
     pub(crate) fn campaign_where_alone(&mut self) -> Result<(), Fatal> {
         let mut alone = self.open.values_mut().filter(|local| local.partition.is_alone());
         alone.try_for_each(|local| local.handle(Input::Campaign))
@@ -127,7 +126,7 @@ impl<S: StateStore> Replicas<S> {
     }
 
     /// Hands leaderships over while the disk is slow or almost full. Runs on every tick and after every long sync.
-    pub(crate) fn check_disk(&mut self, disk: &mut Disk<impl LogStore>) -> Result<(), Fatal> {
+    pub(crate) fn check_disk(&mut self, disk: &mut Disk) -> Result<(), Fatal> {
         disk.record_wait();
         if self.cluster.space().is_low() {
             // A slow disk is better than a full one.

@@ -5,11 +5,10 @@ use std::sync::Arc;
 
 use abide_model::id::{PartitionId, ReplicaId};
 use abide_model::table::Applied;
-use abide_model::view::View;
+use abide_model::view::View as _;
 use abide_partition::{Input, Partition, PartitionSettings};
 use abide_storage::{
-    GENERATIONS, HardState, LogPosition, LogReset, LogStore, LogWrite, Overlay, Owner, RecoveredLog, StateStore,
-    generations,
+    GENERATIONS, HardState, LogPosition, LogReset, LogWrite, Overlay, Owner, RecoveredLog, generations,
 };
 use tokio::time::Instant;
 
@@ -30,8 +29,8 @@ pub(crate) enum Presence {
     Invalid,
 }
 
-impl<S: StateStore> Replicas<S> {
-    pub(crate) fn open_all(&mut self, disk: &mut Disk<impl LogStore>) -> Result<(), Fatal> {
+impl Replicas {
+    pub(crate) fn open_all(&mut self, disk: &mut Disk) -> Result<(), Fatal> {
         let mut groups: Vec<PartitionId> = self.assigned().collect();
         groups.extend((self.settings.meta && self.driver.is_first()).then_some(PartitionId::META));
         let mut present = BTreeMap::new();
@@ -66,7 +65,7 @@ impl<S: StateStore> Replicas<S> {
     }
 
     /// Reads the entries of a partition that its tables do not reflect yet.
-    fn recover(&self, id: PartitionId, disk: &mut Disk<impl LogStore>) -> Result<RecoveredLog, Fatal> {
+    fn recover(&self, id: PartitionId, disk: &mut Disk) -> Result<RecoveredLog, Fatal> {
         let state = Arc::clone(&self.state);
         Ok(disk.store()?.recover_behind(id.0, &mut |generation| {
             let tables = Overlay::open(id.0, generation, Arc::clone(&state));
@@ -80,7 +79,7 @@ impl<S: StateStore> Replicas<S> {
         id: PartitionId,
         replica: ReplicaId,
         recovered: RecoveredLog,
-        disk: &Disk<impl LogStore>,
+        disk: &Disk,
     ) -> Result<(), Fatal> {
         let overlay = Overlay::open(id.0, recovered.generation, Arc::clone(&self.state));
         let settings = PartitionSettings {
@@ -138,12 +137,7 @@ impl<S: StateStore> Replicas<S> {
     }
 
     /// Creates a replica. Returns `false` if this node has already used its incarnation.
-    pub(crate) fn create(
-        &mut self,
-        id: PartitionId,
-        replica: ReplicaId,
-        disk: &mut Disk<impl LogStore>,
-    ) -> Result<bool, Fatal> {
+    pub(crate) fn create(&mut self, id: PartitionId, replica: ReplicaId, disk: &mut Disk) -> Result<bool, Fatal> {
         let recovered = self.recover(id, disk)?;
         if recovered.owner.is_some_and(|owner| ReplicaId::from_u64(owner.replica).incarnation >= replica.incarnation) {
             return Ok(false);
@@ -156,7 +150,7 @@ impl<S: StateStore> Replicas<S> {
     /// Deletes the local replica after its group removed it. Its id stays recorded and is never reused (rule P9).
     ///
     /// Returns the generation of its rows for [`Replicas::sweep_removed`], or `None` if there was no replica.
-    pub(crate) fn remove(&mut self, id: PartitionId, disk: &mut Disk<impl LogStore>) -> Result<Option<u8>, Fatal> {
+    pub(crate) fn remove(&mut self, id: PartitionId, disk: &mut Disk) -> Result<Option<u8>, Fatal> {
         let Some(local) = self.open.remove(&id) else { return Ok(None) };
         self.cluster.set_hosted(id, false);
         let replica = local.partition.replica();

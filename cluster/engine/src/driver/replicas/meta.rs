@@ -4,13 +4,12 @@ use abide_model::id::PartitionId;
 use abide_model::quota::Quotas;
 use abide_partition::Input;
 use abide_placement::Wanted;
-use abide_storage::StateStore;
 
 use super::Replicas;
 use crate::driver::fatal::{Fatal, check_read};
 use crate::driver::host::HostQueue;
 
-impl<S: StateStore> Replicas<S> {
+impl Replicas {
     pub(crate) fn quotas(&self) -> Quotas {
         let wanted = self.cluster.wanted();
         Quotas::from_settings(|setting| wanted.number(setting))

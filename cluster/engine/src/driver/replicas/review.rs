@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use abide_model::id::{NodeId, PartitionId, ReplicaId};
 use abide_partition::Members;
-use abide_storage::{LogStore, StateStore};
 use tokio::time::Instant;
 
 use super::{Replicas, evidence};
@@ -53,7 +52,7 @@ pub(crate) enum Review {
     Remove,
 }
 
-impl<S: StateStore> Replicas<S> {
+impl Replicas {
     /// Returns the reports of all nodes if a review is due.
     pub(crate) fn begin_review(&mut self) -> Option<BTreeMap<NodeId, LastStatus>> {
         (self.settings.meta && self.review.take(Instant::now())).then(|| self.cluster.statuses())
@@ -63,7 +62,7 @@ impl<S: StateStore> Replicas<S> {
         &mut self,
         id: PartitionId,
         reports: &BTreeMap<NodeId, LastStatus>,
-        disk: &mut Disk<impl LogStore>,
+        disk: &mut Disk,
     ) -> Result<Review, Fatal> {
         let now = Instant::now();
         let mut others: Vec<&ReplicaStatus> = reports
@@ -148,7 +147,7 @@ impl<S: StateStore> Replicas<S> {
     }
 
     /// Saves the evidence of a diverged replica. The controller replaces the replica after its removal.
-    fn quarantine(&mut self, id: PartitionId, index: u64, disk: &mut Disk<impl LogStore>) -> Result<Review, Fatal> {
+    fn quarantine(&mut self, id: PartitionId, index: u64, disk: &mut Disk) -> Result<Review, Fatal> {
         let Some(local) = self.open.get_mut(&id) else { return Ok(Review::Keep) };
         let replica = ReplicaId::from_u64(local.partition.replica());
         let Some(taken) = local.partition.export()? else {

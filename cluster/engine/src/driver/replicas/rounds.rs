@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use abide_model::id::{NodeId, PartitionId};
 use abide_partition::Input;
-use abide_storage::{DISTINCT_STARTS, StateStore};
+use abide_storage::DISTINCT_STARTS;
 use tokio::time::Instant;
 
 use super::Replicas;
@@ -113,7 +113,7 @@ impl Rounds {
     }
 }
 
-impl<S: StateStore> Replicas<S> {
+impl Replicas {
     /// Returns the round that a read must wait for, or 0 if no other replica can lead.
     pub(crate) fn next_round(&mut self, partition: PartitionId) -> u64 {
         let Some(local) = self.open.get_mut(&partition) else { return 0 };

@@ -155,7 +155,7 @@ impl Exports {
     }
 }
 
-impl<S: StateStore> Replicas<S> {
+impl Replicas {
     pub(crate) fn request_export(&mut self, id: PartitionId) {
         if let Some(local) = self.open.get_mut(&id) {
             local.exports.wanted = true;
@@ -276,7 +276,7 @@ impl<S: StateStore> Replicas<S> {
         }
         let (loaded, receiver) = oneshot::channel();
         self.restores.0.insert(id, IncomingSnapshot { generation, phase: RestorePhase::Loading(receiver) });
-        let store: Arc<dyn StateStore> = Arc::clone(&self.state) as Arc<dyn StateStore>;
+        let store = Arc::clone(&self.state);
         Some(Load { generation, store, loaded })
     }
 

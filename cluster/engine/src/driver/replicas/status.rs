@@ -1,7 +1,6 @@
 //! Describes the local replicas for status reports.
 
 use abide_model::id::{Millis, PartitionId};
-use abide_storage::StateStore;
 
 use super::{LocalReplica, Replicas};
 use crate::cluster::Saved;
@@ -10,7 +9,7 @@ use crate::cluster::wire::{FollowerStatus, HashPoint, ReplicaStatus, SavedStatus
 /// Hash points per report. Peers need several, because they may be slightly ahead or behind.
 const REPORTED_HASHES: usize = 16;
 
-impl<S: StateStore> Replicas<S> {
+impl Replicas {
     pub(crate) fn statuses(&self) -> Vec<ReplicaStatus> {
         self.open.iter().map(|(id, local)| replica_status(*id, local, self.cluster.saved(*id))).collect()
     }
@@ -20,7 +19,7 @@ impl<S: StateStore> Replicas<S> {
     }
 }
 
-fn replica_status<S: StateStore>(id: PartitionId, local: &LocalReplica<S>, saved: Option<Saved>) -> ReplicaStatus {
+fn replica_status(id: PartitionId, local: &LocalReplica, saved: Option<Saved>) -> ReplicaStatus {
     let stats = local.partition.stats();
     let hashes = local.partition.hash_points().iter().rev().take(REPORTED_HASHES);
     ReplicaStatus {

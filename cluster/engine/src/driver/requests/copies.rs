@@ -26,9 +26,8 @@ use abide_model::hold::CodeSite;
 use abide_model::id::{InvocationId, Millis, PartitionId};
 use abide_model::protocol::caller;
 use abide_model::table::{Completions, InvocationRow, Invocations, Journals};
-use abide_model::view::{ReadError, View};
+use abide_model::view::{RawView, ReadError, View as _};
 use abide_partition::RecentRequest;
-use abide_storage::StateStore;
 use tokio::sync::oneshot;
 
 use super::query::SendCopy;
@@ -55,7 +54,7 @@ impl Requests {
         partition: PartitionId,
         invoke: Invoke,
         responder: Responder,
-        replicas: &mut Replicas<impl StateStore>,
+        replicas: &mut Replicas,
     ) -> Result<(), Fatal> {
         let Some(id) = invoke.id() else { return Ok(()) };
         let request = self.waiters.call(partition, id, CallVariant::of(&invoke), responder);
@@ -65,7 +64,7 @@ impl Requests {
     pub(super) fn call_copy(
         &mut self,
         copy: CallCopy,
-        replicas: &mut Replicas<impl StateStore>,
+        replicas: &mut Replicas,
         host: &mut HostQueue,
     ) -> Result<(), Fatal> {
         let CallCopy { partition, invoke, since, start_over, responder } = copy;
@@ -119,7 +118,7 @@ impl Requests {
         invoke: Invoke,
         copy: SendCopy,
         responder: SendResponder,
-        replicas: &mut Replicas<impl StateStore>,
+        replicas: &mut Replicas,
     ) -> Result<(), Fatal> {
         let Some(id) = invoke.id() else { return Ok(()) };
         let (SendCopy::First { since, .. } | SendCopy::Retry { since, .. }) = copy else {
@@ -158,7 +157,7 @@ impl Requests {
         id: InvocationId,
         invoke: Invoke,
         responder: SendResponder,
-        replicas: &mut Replicas<impl StateStore>,
+        replicas: &mut Replicas,
     ) -> Result<(), Fatal> {
         let request = self.waiters.send(partition, id, invoke.request_token, responder);
         replicas.propose(partition, Command { request, body: Some(Body::Invoke(Box::new(invoke))) })
@@ -185,7 +184,7 @@ fn is_same_caller(
     partition: PartitionId,
     id: InvocationId,
     invoke: &Invoke,
-    replicas: &Replicas<impl StateStore>,
+    replicas: &Replicas,
 ) -> Result<bool, Fatal> {
     let Some(variant) = CallVariant::of(invoke) else { return Ok(true) };
     let view = replicas.view(partition);
@@ -198,7 +197,12 @@ fn is_same_caller(
 }
 
 /// Returns whether `active` is another request that may end without running, so that `send` must reach the machine.
-fn needs_standby(view: &impl View, id: InvocationId, active: &InvocationRow, send: &Invoke) -> Result<bool, ReadError> {
+fn needs_standby(
+    view: &dyn RawView,
+    id: InvocationId,
+    active: &InvocationRow,
+    send: &Invoke,
+) -> Result<bool, ReadError> {
     let is_turn = active.target.as_ref().is_some_and(|target| target.form() == Form::Turn);
     let may_be_obstructed = is_turn && send.one_way && !active.one_way && send.idempotency_key.is_some();
     let may_be_refused =
@@ -207,7 +211,7 @@ fn needs_standby(view: &impl View, id: InvocationId, active: &InvocationRow, sen
 }
 
 /// Only the headers show an outside caller without a token.
-fn has_outside_headers(view: &impl View, id: InvocationId, row: &InvocationRow) -> Result<bool, ReadError> {
+fn has_outside_headers(view: &dyn RawView, id: InvocationId, row: &InvocationRow) -> Result<bool, ReadError> {
     let Some(input) = view.get::<Journals>(&(id, 0))? else { return Ok(false) };
     Ok(caller::is_outside(&Work::read(id, row, Some(&input))?.headers))
 }
@@ -218,7 +222,7 @@ fn known_start(
     partition: PartitionId,
     id: InvocationId,
     invoke: &Invoke,
-    replicas: &Replicas<impl StateStore>,
+    replicas: &Replicas,
 ) -> Result<Option<u64>, Fatal> {
     let view = replicas.view(partition);
     let at = match check_read(partition, view.get::<Invocations>(&id))? {

@@ -15,7 +15,6 @@ use abide_model::id::{InvocationId, PartitionId};
 use abide_model::table::Completions;
 use abide_model::view::{ReadError, View as _};
 use abide_partition::Partition;
-use abide_storage::StateStore;
 
 use super::{Query, Requests};
 use crate::driver::fatal::{Fatal, check_read};
@@ -32,7 +31,7 @@ pub(super) enum ErasureWaiter {
 }
 
 impl ErasureWaiter {
-    fn must_wait(&self, replica: &Partition<impl StateStore>) -> Result<bool, ReadError> {
+    fn must_wait(&self, replica: &Partition) -> Result<bool, ReadError> {
         match self {
             Self::Call(call) => Ok(holds(replica, call)),
             Self::Query(query) => must_wait(replica, query),
@@ -94,17 +93,17 @@ impl ErasureQueues {
 }
 
 #[inline]
-pub(super) fn holds(replica: &Partition<impl StateStore>, call: &DirectCall) -> bool {
+pub(super) fn holds(replica: &Partition, call: &DirectCall) -> bool {
     let erasures = replica.erasures();
     !erasures.is_empty() && call.invoke.target.as_ref().is_some_and(|target| erasures.holds(target))
 }
 
-fn hides_result(replica: &Partition<impl StateStore>, id: InvocationId) -> Result<bool, ReadError> {
+fn hides_result(replica: &Partition, id: InvocationId) -> Result<bool, ReadError> {
     let target = replica.view().get::<Completions>(&id)?.and_then(|row| row.target);
     Ok(replica.erasures().awaits_markers(id) || target.is_some_and(|target| replica.erasures().hides(&target)))
 }
 
-pub(super) fn must_wait(replica: &Partition<impl StateStore>, query: &Query) -> Result<bool, ReadError> {
+pub(super) fn must_wait(replica: &Partition, query: &Query) -> Result<bool, ReadError> {
     match query {
         _ if replica.erasures().is_empty() => Ok(false),
         Query::Read { invoke, .. } => Ok(invoke.target.as_ref().is_some_and(|target| replica.erasures().hides(target))),
@@ -121,7 +120,7 @@ impl Requests {
         &mut self,
         call: Box<DirectCall>,
         outcome: &Outcome,
-        replicas: &mut Replicas<impl StateStore>,
+        replicas: &mut Replicas,
     ) -> Result<(), Fatal> {
         let is_read = call.invoke.target.as_ref().is_some_and(|target| target.access() == Access::Shared);
         if is_read || abide_host::authorize::is_verdict(&call.invoke, outcome) {
@@ -135,7 +134,7 @@ impl Requests {
     #[cold]
     pub(super) fn release_erasure_waiters(
         &mut self,
-        replicas: &mut Replicas<impl StateStore>,
+        replicas: &mut Replicas,
         host: &mut HostQueue,
     ) -> Result<(), Fatal> {
         let mut released = Vec::new();

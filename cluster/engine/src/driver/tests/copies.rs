@@ -18,7 +18,7 @@ const P0: PartitionId = PartitionId(0);
 
 /// A driver that the test steps by hand.
 struct Steps {
-    driver: Driver<MemLog, MemState>,
+    driver: Driver,
     host: Host,
 }
 

@@ -23,7 +23,7 @@ impl FrameSender for Frames {
 
 /// The replicas of one partition. The first one leads.
 struct Group {
-    drivers: Vec<Driver<MemLog, MemState>>,
+    drivers: Vec<Driver>,
     clusters: Vec<Cluster>,
     sent: Vec<Arc<Frames>>,
     _hosts: Vec<Host>,
@@ -71,7 +71,7 @@ impl Group {
         group
     }
 
-    fn partition(&self, index: usize) -> &Partition<MemState> {
+    fn partition(&self, index: usize) -> &Partition {
         self.drivers[index].replicas.partition(P0)
     }
 

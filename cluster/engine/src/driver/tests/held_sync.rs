@@ -47,7 +47,7 @@ impl LogStore for HeldLog {
 
 /// A node with one partition, whose passes the test runs.
 struct HeldNode {
-    driver: Driver<HeldLog, MemState>,
+    driver: Driver,
     engine: Engine,
     gate: Arc<Mutex<()>>,
     _host: Host,

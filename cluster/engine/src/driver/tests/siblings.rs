@@ -9,7 +9,7 @@ use crate::engine::Engine;
 use crate::request::ResultReceiver;
 
 struct Siblings {
-    drivers: Vec<Driver<MemLog, MemState>>,
+    drivers: Vec<Driver>,
     engine: Engine,
     unsaved: Unsaved,
     _host: Host,
@@ -36,7 +36,7 @@ impl Siblings {
         let settings = DriverSettings { meta: true, attempts, writers: Writers::InPlace, ..settings(2, 1 << 20) };
         let retention = settings.retention;
         let state = Arc::new(MemState::new());
-        let mut drivers = Driver::open_all(MemLog::new(), &state, settings, surroundings, &registry).unwrap();
+        let mut drivers = Driver::open_all(Box::new(MemLog::new()), state, settings, surroundings, &registry).unwrap();
         let mut wanted = Wanted::default();
         wanted.cluster.features = abide_model::codec::features();
         cluster.set_wanted(wanted);

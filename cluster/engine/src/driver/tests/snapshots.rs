@@ -9,13 +9,13 @@ use crate::driver::replicas::GatedState;
 
 const P0: PartitionId = PartitionId(0);
 
-fn driver<S: StateStore>(state: S, writers: Writers) -> (Driver<MemLog, S>, Host) {
+fn driver(state: impl StateStore, writers: Writers) -> (Driver, Host) {
     let settings = DriverSettings { meta: true, writers, ..settings(1, 1 << 20) };
     let (driver, host, _) = open_driver(state, settings, Cluster::new(FOUNDER), None);
     (driver, host)
 }
 
-fn begin<S: StateStore>(driver: &mut Driver<MemLog, S>) -> Option<Load> {
+fn begin(driver: &mut Driver) -> Option<Load> {
     driver.begin_restore(P0, ReplicaId::first(FOUNDER)).unwrap()
 }
 

@@ -6,6 +6,7 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use abide_macros::boxed;
 use abide_model::access::{AUDIT_BATCH_MAX, AccessAction, AuditBatch, AuditClass, AuditRow};
 use abide_model::erasure::{ErasureId, ErasureOrder, UnauditedRow};
 use abide_model::id::{NodeId, PartitionId};
@@ -28,6 +29,7 @@ const SENDER: u32 = 0;
 
 impl Erasures {
     /// Writes the audit entries of the partitions that this node leads, and clears holds, until `stop`.
+    #[boxed]
     pub async fn audit(self, stop: Stop) {
         join(self.write_entries(&stop), self.keep_holds_clear(&stop)).await;
     }
@@ -55,6 +57,7 @@ impl Erasures {
     }
 
     /// Returns the stored names of the services whose erasures are not in the audit log yet.
+    #[boxed]
     pub async fn unaudited_services(&self) -> Result<Vec<String>, EngineError> {
         let rows = self.read_all(unaudited).await?;
         Ok(rows.into_iter().flatten().map(|(_, row)| row.service).collect())

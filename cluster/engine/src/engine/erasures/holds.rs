@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use abide_macros::boxed;
 use abide_model::erasure::{ErasureId, KeySelection, UnauditedRow};
 use abide_model::hold::{ErasedKeys, HoldScope};
 use abide_model::id::{PartitionId, PartitionKey};
@@ -49,6 +50,7 @@ impl Erasures {
     }
 
     /// Clears the holds of the keys whose erasure this node has applied. It commits nothing for a key without one.
+    #[boxed]
     pub async fn clear_holds(&self) -> Result<(), EngineError> {
         let backlog = self.router.driver().activity().erased();
         let shares = backlog.all();

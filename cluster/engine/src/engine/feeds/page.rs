@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use abide_api::{FEED_START, FeedChange, FeedPage, IndexStatus};
 use abide_host::Refusal;
+use abide_macros::boxed;
 use abide_model::error;
 use abide_model::feed::{FeedCursor, FeedItem, FeedItemKind, FeedPosition, FeedScan, FeedScanEnd};
 use abide_model::limits::{FEED_PAGE_BYTES_SOFT_MAX, FEED_PAGE_CHANGES_MAX};
@@ -25,6 +26,7 @@ impl Feeds {
     /// # Errors
     /// [`EngineError::Invalid`] for a bad position or limit. [`Refusal::Invalid`] has the status 404 without a feed,
     /// 409 for a position of another cluster, and 410 if the reader must start a new pass.
+    #[boxed]
     pub async fn read(
         &self,
         service: &str,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use abide_host::Refusal;
+use abide_macros::boxed;
 use abide_model::hold::{Hold, HoldAction, HoldCause};
 use abide_model::id::PartitionId;
 use abide_model::table::NodeState;
@@ -23,6 +24,7 @@ const UNCONFIRMED_TIME_MAX: Duration = Duration::from_secs(5);
 
 impl Holds {
     /// Runs until the node stops. See [`abide_model::hold::HoldOrder::widen_at`].
+    #[boxed]
     pub async fn keep(self, widen_at: u32, stop: Stop) {
         let observe = async {
             loop {
@@ -70,6 +72,7 @@ impl Holds {
     }
 
     /// Moves this node's records of deaths into the meta group. While older nodes are members, quarantines stay local.
+    #[boxed]
     pub async fn report_deaths(&self, widen_at: u32) -> Result<(), Refusal> {
         for hold in self.containment().holds().own() {
             match hold.cause() {

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use abide_host::Refusal;
+use abide_macros::boxed;
 use abide_model::command::Body;
 use abide_model::effect::Answer;
 use abide_model::error;
@@ -61,6 +62,7 @@ impl Indexes {
     /// # Errors
     /// [`EngineError::Invalid`] for a bad definition, or a service that is native or has no state. [`Refusal::Invalid`]
     /// has the status 409 if the name is taken or a limit is reached.
+    #[boxed]
     pub async fn create(&self, definition: IndexDefinition, origin: IndexOrigin) -> Result<(), EngineError> {
         let name = &definition.service;
         let service = self.0.registry.get(name).ok_or_else(|| EngineError::UnknownService { service: name.clone() })?;
@@ -90,6 +92,7 @@ impl Indexes {
     ///
     /// # Errors
     /// [`Refusal::Invalid`] has the status 404 for an unknown index, and 409 if running nodes declare all versions.
+    #[boxed]
     pub async fn remove(&self, service: &str, name: &str) -> Result<(), EngineError> {
         let stored_name = self.0.registry.stored_name(service);
         let all = self.list().await?;
@@ -122,6 +125,7 @@ impl Indexes {
     }
 
     /// Returns the stored indexes and those that this node declares, by service, name and age.
+    #[boxed]
     pub async fn list(&self) -> Result<Vec<StoredIndex>, EngineError> {
         let mut indexes = BTreeMap::new();
         for declared in &self.0.declared {
@@ -146,6 +150,7 @@ impl Indexes {
     }
 
     /// Returns the versions that running nodes declare. Fails if one of them does not answer.
+    #[boxed]
     pub async fn declared_anywhere(&self) -> Result<BTreeSet<IndexId>, EngineError> {
         let cluster = self.0.router.cluster();
         let is_other = |node: &NodeId| *node != cluster.node() && cluster.is_alive(*node);

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use abide_macros::boxed;
 use abide_model::index::{IndexDefinition, IndexId, IndexOrder, IndexOrigin};
 use futures_util::future::join;
 use tokio::time::sleep;
@@ -21,6 +22,7 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 impl Indexes {
     /// Adds the declared indexes to all partitions, and adds them again whenever they are missing. Also upgrades the
     /// indexes of operators.
+    #[boxed]
     pub async fn declare(self, stop: Stop) {
         tokio::select! {
             biased;

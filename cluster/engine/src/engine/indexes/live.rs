@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use abide_host::Refusal;
+use abide_macros::boxed;
 use abide_model::error;
 use abide_model::index::{IndexQuery, IndexScan, ScanResult};
 use abide_model::limits::WATCHED_BYTES_MAX;
@@ -210,6 +211,7 @@ impl LiveQuery {
     ///
     /// # Errors
     /// Fails like [`Indexes::find`], and with the status 413 for a page that is too large.
+    #[boxed]
     pub async fn next(&mut self) -> Result<Bytes, EngineError> {
         loop {
             let time = match &self.last {

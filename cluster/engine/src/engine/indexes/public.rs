@@ -1,5 +1,6 @@
 //! Lists the indexes that the ingress serves, for the OpenAPI document of their service.
 
+use abide_macros::boxed;
 use abide_model::index::{IndexDefinition, IndexOrigin};
 
 use super::Indexes;
@@ -10,6 +11,7 @@ impl Indexes {
     ///
     /// # Errors
     /// Fails for the object of a deployment if the stored definitions cannot be read.
+    #[boxed]
     pub async fn public(&self, service: &str) -> Result<Vec<IndexDefinition>, EngineError> {
         let service = self.0.registry.stored_name(service);
         let has_state = self.0.registry.get(service).is_some_and(|found| found.descriptor().kind.is_keyed());

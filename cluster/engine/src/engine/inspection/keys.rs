@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use abide_inspect::{self as inspect, Page};
+use abide_macros::boxed;
 use abide_model::id::PartitionId;
 use futures_util::future::try_join_all;
 use tokio::time::Instant;
@@ -28,6 +29,7 @@ pub struct KeyCount {
 
 impl Inspection {
     /// Returns up to `limit` keys that have state and start with `prefix`, in byte order.
+    #[boxed]
     pub async fn sorted_keys(
         &self,
         service: &str,
@@ -67,6 +69,7 @@ impl Inspection {
     }
 
     /// Returns the number of keys that [`Self::sorted_keys`] lists.
+    #[boxed]
     pub async fn count_keys(&self, service: &str, prefix: &str) -> Result<KeyCount, EngineError> {
         let mut open: Vec<_> = (0..self.router.partitions()).map(|partition| (partition, None)).collect();
         let mut count = 0;

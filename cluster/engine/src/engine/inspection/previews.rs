@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use abide_api::StatePreview;
+use abide_macros::boxed;
 use abide_model::id::{ObjectId, PartitionKey};
 use abide_model::table::{Objects, States, fields_apart};
 use abide_model::view::{RawView, ReadError, View as _};
@@ -22,6 +23,7 @@ const READ_BYTES_SOFT_MAX: usize = 1 << 20;
 
 impl Inspection {
     /// Returns one preview for each of `keys`, in their order.
+    #[boxed]
     pub async fn previews(&self, service: &str, keys: &[String]) -> Result<Vec<StatePreview>, EngineError> {
         let mut partitions = BTreeMap::<_, Vec<_>>::new();
         for key in keys {

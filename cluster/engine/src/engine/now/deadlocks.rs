@@ -6,6 +6,7 @@ use std::time::Duration;
 use abide_api::input::quote;
 use abide_api::{ProblemKind, ProblemRow, Severity, Why};
 use abide_inspect::{self as inspect, Blocked, Deadlock, Reading, WaitGraph, Waiter};
+use abide_macros::boxed;
 use abide_model::id::{Millis, ObjectId, PartitionId};
 use abide_model::permit::{LimitId, LimitRow};
 use abide_model::table::Awaiting;
@@ -56,6 +57,7 @@ impl Overview {
 
     /// Keeps the metrics of deadlocks, overdue turns and duplicates current until `stop` is requested. Also frees the
     /// permits that a restore has left without a holder.
+    #[boxed]
     pub async fn watch_waits(self, stop: Stop) {
         let rounds = async {
             metrics::set_deadlocks(0);
@@ -81,6 +83,7 @@ impl Overview {
     }
 
     /// Counts the deadlocks that block work in the partitions that this node leads.
+    #[boxed]
     pub async fn count_deadlocks(&self) -> usize {
         let led = self.led_partitions();
         let mut queues = Vec::new();

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use abide_api::input::quote;
 use abide_api::{IndexStatus, IndexSummary, IndexUsage, ProblemKind, ProblemRow, Severity, Time};
+use abide_macros::boxed;
 use abide_model::id::{Millis, PartitionId};
 use abide_model::index::{IndexId, IndexOrigin};
 use tokio::time::timeout;
@@ -24,6 +25,7 @@ const DECLARED_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Overview {
     /// Returns all versions of all indexes. Fails unless every partition responds.
+    #[boxed]
     pub async fn indexes(&self) -> Result<Vec<IndexSummary>, EngineError> {
         let all = self.indexes.list().await?;
         let own: BTreeSet<_> = self.indexes.declared().iter().map(|declared| declared.definition.id()).collect();

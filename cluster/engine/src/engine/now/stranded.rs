@@ -7,6 +7,7 @@ use std::time::Duration;
 use abide_api::input::quote;
 use abide_api::{HandlerNow, ProblemKind, ProblemRow, Severity, Status, TroubleKind};
 use abide_inspect::{self as inspect, StoredObjects, Tally};
+use abide_macros::boxed;
 use abide_model::command::ScheduleDefinition;
 use abide_model::id::PartitionId;
 use abide_model::table::fixed_part;
@@ -272,6 +273,7 @@ impl Overview {
     }
 
     /// Logs each of these problems when it appears, until `stop` is requested.
+    #[boxed]
     pub async fn log_stranded(self, stop: Stop) {
         let rounds = async {
             let mut logged = BTreeSet::new();

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use abide_api::{HandlerHistory, History, InvocationDetails, Series, Status, Time};
 use abide_host::Refusal;
+use abide_macros::boxed;
 use abide_model::id::{InvocationId, Millis, NodeId};
 use abide_model::level;
 use abide_model::table::NodeState;
@@ -48,6 +49,7 @@ pub(super) enum ShareRequest {
 impl Search {
     /// Like [`Inspection::describe`](crate::engine::Inspection::describe), but also finds a recent call on any node,
     /// and adds its input to a retained result.
+    #[boxed]
     pub async fn describe_with_recent(&self, id: InvocationId) -> Result<Option<InvocationDetails>, EngineError> {
         let stored = self.inspection.describe(id).await?;
         // The input of a journal that was purged or has expired must not come back.
@@ -81,6 +83,7 @@ impl Search {
     ///
     /// # Errors
     /// Returns [`EngineError::Invalid`] if the range is empty or longer than the history.
+    #[boxed]
     pub async fn history(
         &self,
         length: Duration,

@@ -45,7 +45,7 @@ pub trait ClusterHooks: Send + Sync {
     fn effect(&self, _place: usize, _effect: &Effect) {}
 
     /// Called after each pass of a driver, including one that failed.
-    fn after_pass(&self, _place: usize, _log: &MemLog, _replicas: &[(PartitionId, &Partition<HookedState>)]) {}
+    fn after_pass(&self, _place: usize, _log: &MemLog, _replicas: &[(PartitionId, &Partition)]) {}
 
     /// Receives the holds that a node obeys, after each pass of a driver.
     fn holds(&self, _place: usize, _holds: &KnownHolds) {}

@@ -49,8 +49,6 @@ const BETWEEN_BLOCKS: Duration = Duration::from_secs(4);
 const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-type SimulatedDriver = Driver<HookedLog, HookedState>;
-
 pub(super) struct ClusterMachine {
     log: MemLog,
     state: MemState,
@@ -181,13 +179,14 @@ async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<No
         unsaved: Some(unsaved.clone()),
         deployments: None,
     };
-    let opened = Driver::open_all(HookedLog(log.clone(), hooks.clone()), &state, settings, surroundings, registry);
+    let opened =
+        Driver::open_all(Box::new(HookedLog(log.clone(), hooks.clone())), state, settings, surroundings, registry);
     let mut drivers = match opened {
         Ok(drivers) => drivers,
         Err(fatal) => return fatal,
     };
     let containment = host.handle().containment().clone();
-    let report = |driver: &SimulatedDriver| {
+    let report = |driver: &Driver| {
         hooks.hooks.after_pass(place, &log, &driver.inspect().partitions().collect::<Vec<_>>());
         hooks.hooks.holds(place, containment.holds());
         hooks.report_cuts(node, &unsaved);
@@ -263,7 +262,7 @@ async fn run_handlers(mut handlers: LocalSet, world: &Inner, place: usize, mut b
 }
 
 /// Runs a pass whenever the driver has work. The driver stalls during each sync.
-async fn drive(mut driver: SimulatedDriver, world: &Inner, place: usize, report: impl Fn(&SimulatedDriver)) -> Fatal {
+async fn drive(mut driver: Driver, world: &Inner, place: usize, report: impl Fn(&Driver)) -> Fatal {
     let log = world.machines.borrow()[place].log.clone();
     loop {
         let paused_until = world.machines.borrow()[place].paused_until;

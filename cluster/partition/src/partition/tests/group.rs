@@ -12,7 +12,7 @@ use crate::{Dropped, Kind, Members, Message, SnapshotPoint, Stats};
 struct Replica {
     log: MemLog,
     state: MemState,
-    partition: Partition<MemState>,
+    partition: Partition,
     effects: Vec<Effect>,
     reads: Vec<u64>,
     dropped: Vec<Dropped>,

@@ -12,7 +12,7 @@ fn key(number: u8) -> RowKey {
 }
 
 /// Returns a snapshot that reports every range between two rows.
-fn eager(overlay: &Overlay<MemState>) -> IndexSnapshot {
+fn eager(overlay: &Overlay) -> IndexSnapshot {
     IndexSnapshot { slow_step: Duration::ZERO, ..overlay.indexes().unwrap() }
 }
 
@@ -26,7 +26,7 @@ fn rows(view: &IndexSnapshot, range: Range<u8>, backward: bool, limit: usize) ->
     seen
 }
 
-fn put(overlay: &mut Overlay<MemState>, number: u8) {
+fn put(overlay: &mut Overlay, number: u8) {
     overlay.apply(vec![Write { key: key(number), op: WriteOp::Put(Bytes::new()) }]);
 }
 

@@ -7,7 +7,7 @@ use abide_model::view::RawView;
 use proptest::prelude::*;
 
 use super::*;
-use crate::{MemState, Overlay, StateStore as _};
+use crate::{MemState, Overlay};
 
 type RowModel = BTreeMap<RowKey, Bytes>;
 
@@ -51,7 +51,7 @@ fn assert_scan(view: &dyn RawView, model: &RowModel, from: &[u8], to: &[u8]) {
     assert_eq!(rows, Vec::from_iter(model.clone().into_iter().filter(|(key, _)| (from..to).contains(&&**key))));
 }
 
-fn checkpoint(overlay: &mut Overlay<MemState>) {
+fn checkpoint(overlay: &mut Overlay) {
     while let Some(checkpoint) = overlay.freeze() {
         overlay.base().write(checkpoint.writes()).unwrap();
         overlay.checkpointed();

@@ -14,8 +14,8 @@ use abide_model::collection::{
 use abide_model::id::ObjectId;
 use abide_model::protocol::Code;
 use abide_model::table::{Entries, Invocations, Objects, Table as _};
-use abide_model::view::{ReadError, View};
-use abide_storage::{Overlay, StateStore};
+use abide_model::view::{RawView, ReadError, View as _};
+use abide_storage::Overlay;
 use bytes::Bytes;
 
 use super::{LOAN_BYTES_MAX, bytes};
@@ -38,7 +38,7 @@ pub(crate) struct LentCollections {
 
 impl LentCollections {
     /// Reads the collections on the leader. Returns `None` if they are too large for a borrower without a replica.
-    pub(super) fn read(view: &impl View, start: &StartAttempt, has_replica: bool) -> Result<Option<Self>, ReadError> {
+    pub(super) fn read(view: &dyn RawView, start: &StartAttempt, has_replica: bool) -> Result<Option<Self>, ReadError> {
         let (Some(object), Some(stored)) = (&start.object, &start.collections) else {
             return Ok(Some(Self::default()));
         };
@@ -71,11 +71,7 @@ impl LentCollections {
     }
 
     /// Connects a borrowed attempt to its entries. Returns `false` if it needs `replica`, and that is missing or lags.
-    pub(super) fn attach<S: StateStore>(
-        self,
-        start: &mut StartAttempt,
-        replica: Option<&Overlay<S>>,
-    ) -> Result<bool, ReadError> {
+    pub(super) fn attach(self, start: &mut StartAttempt, replica: Option<&Overlay>) -> Result<bool, ReadError> {
         let Some(object) = start.object.clone().filter(|_| !self.changes.is_empty()) else { return Ok(true) };
         start.collections = match replica {
             _ if !self.in_replica => Some(self.into_stored(object)),
@@ -98,9 +94,9 @@ impl LentCollections {
         StoredCollections::new(object, collections, Box::new(ReceivedRows(rows)))
     }
 
-    fn find_in<S: StateStore>(
+    fn find_in(
         &self,
-        replica: &Overlay<S>,
+        replica: &Overlay,
         start: &StartAttempt,
         object: ObjectId,
     ) -> Result<Option<StoredCollections>, ReadError> {

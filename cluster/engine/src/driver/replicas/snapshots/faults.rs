@@ -8,7 +8,7 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 use super::RestorePhase;
 use crate::driver::replicas::Replicas;
 
-impl<S> Replicas<S> {
+impl Replicas {
     pub(crate) fn offers_export(&self, id: PartitionId) -> bool {
         self.open.get(&id).is_some_and(|local| local.exports.offered.is_some())
     }
