@@ -13,8 +13,6 @@ pub mod check;
 pub mod client;
 pub mod clock;
 pub mod cluster;
-pub mod config;
-pub mod delay;
 pub mod deployments;
 pub mod driver;
 pub mod engine;
@@ -34,3 +32,5 @@ pub mod transport;
 
 mod changes;
 mod tasks;
+
+pub use abide_config::{self as config, delay};

@@ -12,7 +12,6 @@ use abide_model::id::{InvocationId, Millis};
 use abide_model::protocol::Header;
 use bytes::Bytes;
 
-use crate::config;
 pub use abide_host::Retention;
 pub use freshness::{Freshness, UnknownFreshness};
 pub use pending::Pending;
@@ -123,15 +122,5 @@ impl EngineError {
 
     pub(crate) fn invalid(reason: impl Into<String>) -> Self {
         Self::Invalid { reason: reason.into() }
-    }
-}
-
-impl From<&config::Retention> for Retention {
-    fn from(config: &config::Retention) -> Self {
-        Self {
-            completed_ms: Millis::of(config.completed),
-            journal_ms: Millis::of(config.journal),
-            workflow_ms: Millis::of(config.workflow),
-        }
     }
 }

@@ -3,21 +3,12 @@
 //! [`Node::start`] opens the data directory, starts the partitions and listens for clients ([`ingress`]), operators and
 //! other nodes.
 
-// The macros generate paths that start with `abide`.
-#[cfg(test)]
-extern crate abide_sdk as abide;
-
 pub mod check;
-pub mod ingress;
-pub mod listener;
 pub mod node;
 
 mod log_level;
 mod open_files;
 mod operators;
-mod origin;
-mod shares;
-mod upload;
 
 pub use abide_api::input::environment;
 #[cfg(feature = "testing")]
@@ -25,4 +16,5 @@ pub use abide_engine::{check::check_registry, testing};
 pub use abide_engine::{config, engine, request, schedule, sink};
 pub use abide_host::print_panics_once;
 pub use abide_host::trace::{LOG_SPAN_TARGET, LogIds};
+pub use abide_ingress::{ingress, listener};
 pub use node::{Node, StartError};

@@ -31,6 +31,8 @@ use abide_engine::request::EngineError;
 use abide_engine::shutdown::Stop;
 use abide_engine::sink::Projection;
 use abide_host::Host;
+use abide_ingress::ingress::{Ingress, RouterFactory};
+use abide_ingress::listener::BindError;
 use abide_model::error::NODE_REMOVED;
 #[cfg(feature = "otlp")]
 use abide_otlp::{ExportThread, Exporter};
@@ -46,8 +48,6 @@ use self::ports::ListenAddresses;
 use self::runtimes::{BackgroundRuntime, Runtimes};
 #[cfg(not(feature = "otlp"))]
 use self::without_otlp::{ExportThread, Exporter};
-use crate::ingress::{Ingress, RouterFactory};
-use crate::listener::BindError;
 use crate::log_level;
 
 /// Exit code after a failure of the log or the tables. The outcome of requests in flight is unknown.

@@ -3,6 +3,7 @@
 //! Half of the limit, within fixed bounds, is reserved for the databases, other nodes, deployments, snapshots and
 //! handlers. The admin listener and the ingress share the rest.
 
+use abide_ingress::listener::ConnectionLimit;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 const RESERVE_MIN: usize = abide_storage::OPEN_FILES_MAX + 192;
@@ -12,15 +13,6 @@ const REFUSALS_MAX: usize = 64;
 /// The soft limit to request if the hard limit is refused. macOS reports an unlimited hard limit, but may grant only
 /// this.
 const FALLBACK_LIMIT: u64 = 10_240;
-
-/// The descriptors that one listener may use.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ConnectionLimit {
-    /// Maximum connections that are served.
-    pub(crate) open: usize,
-    /// Maximum excess connections that receive a 429 concurrently. Further ones are closed without a response.
-    pub(crate) refusals: usize,
-}
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FileBudget {

@@ -12,18 +12,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use abide_admin::BODY_BYTES_MAX;
-use abide_api::ClientAddr;
 use abide_engine::config;
 use abide_engine::metrics::{ListenerMetrics, Rejections};
 use abide_engine::shutdown::Stop;
+use abide_ingress::listener::{ConnectionLimit, Drained, Listener, ListenerSettings, STALL_TIMEOUT};
 use axum::{Router, middleware};
-use http::Request;
-use hyper::service::{Service, service_fn};
-use hyper_util::service::TowerToHyperService;
 
 use self::guard::AdminGuard;
-use crate::listener::{Drained, Listener, ListenerSettings, RequestBody, STALL_TIMEOUT};
-use crate::open_files::ConnectionLimit;
 
 /// Time that a connection stays open between requests. It exceeds the idle timeouts of common proxies.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
@@ -64,14 +59,7 @@ pub(crate) async fn serve(
         rejections: Arc::clone(&rejections),
     };
     let router = guarded(api, AdminGuard::new(settings, rejections, metrics));
-    let service = move |client| {
-        let router = TowerToHyperService::new(router.clone());
-        service_fn(move |mut request: Request<RequestBody>| {
-            request.extensions_mut().insert(ClientAddr(client));
-            router.call(request)
-        })
-    };
-    Ok(listener.serve(service, listening, stop, drain).await)
+    Ok(listener.serve_router(router, listening, stop, drain).await)
 }
 
 fn guarded(api: Router, guard: AdminGuard) -> Router {

@@ -61,7 +61,10 @@ fn engine_modules_respect_layers() {
             continue;
         }
         let floor = floors.get(module).unwrap_or_else(|| panic!("the floors lack `{module}`"));
-        for used in used_modules(&read(&file)).into_iter().filter(|used| used != module) {
+        // `config` and `delay` are re-exports of abide-config.
+        for used in
+            used_modules(&read(&file)).into_iter().filter(|used| ![module, "config", "delay"].contains(&&**used))
+        {
             let below = floors.get(&used).unwrap_or_else(|| panic!("{file}: `crate::{used}` is on no floor"));
             assert!(below < floor, "{file}: `{module}` uses `{used}`, which does not stand before it");
         }

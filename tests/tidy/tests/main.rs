@@ -5,6 +5,7 @@ mod documents;
 mod driver;
 mod erasure;
 mod handler_options;
+mod log_targets;
 mod manual;
 mod messages;
 mod packages;

@@ -8,12 +8,18 @@ use abide_sdk::Registry;
 
 use super::*;
 use crate::activity::Activity;
-use crate::config::tests::assert_committed;
 use crate::headless::Headless;
 
 #[test]
 fn committed_metrics_page_is_current() {
-    assert_committed("../../ops/manual/src/reference/metrics.md", &inventory_table());
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../ops/manual/src/reference/metrics.md");
+    if std::env::var_os("BLESS").is_some() {
+        std::fs::write(path, inventory_table()).unwrap();
+    }
+    assert!(
+        std::fs::read_to_string(path).unwrap() == inventory_table(),
+        "{path} is not current: run the tests with BLESS=1"
+    );
 }
 
 #[test]

@@ -84,7 +84,7 @@ fn settings_files_in_the_manual_parse() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("abide.toml");
     let mut examples = blocks("toml");
-    // abide-engine generates the included file from the defaults.
+    // abide-config generates the included file from the defaults.
     examples.retain(|code| !code.starts_with("{{#include "));
     assert!(!examples.is_empty());
     for code in examples {

@@ -7,12 +7,12 @@ use std::time::{Duration, SystemTime};
 use abide_engine::cluster::Cluster;
 use abide_engine::config::Config;
 use abide_engine::shutdown::Stop;
+use abide_ingress::listener::ListenerTls;
 use abide_model::id::Millis;
 use abide_peer::Peers;
 use tokio::time::timeout;
 
 use super::StartError;
-use crate::listener::ListenerTls;
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -4,6 +4,7 @@ use std::net::{SocketAddr, TcpListener};
 
 use abide_engine::config::Config;
 use abide_engine::shutdown::Stop;
+use abide_ingress::listener::{Listener, ReservedPort};
 use axum::Router;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -11,7 +12,6 @@ use tokio::task::JoinHandle;
 
 use super::certificates::ListenerCertificates;
 use super::{DRAIN_TIME, StartError};
-use crate::listener::{Listener, ReservedPort};
 use crate::open_files::FileBudget;
 use crate::operators;
 

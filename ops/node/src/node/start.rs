@@ -36,6 +36,7 @@ use abide_engine::transport::{loan, transfer};
 use abide_engine::{clock, metrics, random};
 use abide_host::locality::Locality;
 use abide_host::{Host, HostSettings};
+use abide_ingress::ingress::{self, Ingress, RouterContext, RouterFactory};
 use abide_model::codec;
 use abide_model::command::NodeInfo;
 use abide_model::id::NodeId;
@@ -56,7 +57,6 @@ use super::memory::StorageMemory;
 use super::ports::{ListenAddresses, Ports, bind};
 use super::runtimes::{Runtimes, background};
 use super::{ABANDON_TIME, DRAIN_TIME, ExportThread, Exporter, Node, StartError, crashes, second_cluster};
-use crate::ingress::{self, Ingress, RouterContext, RouterFactory};
 use crate::open_files::FileBudget;
 
 /// The supported versions of the peer protocol.

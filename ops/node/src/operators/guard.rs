@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use abide_admin::{AdminError, BODY_BYTES_MAX};
 use abide_api::ClientAddr;
+use abide_ingress::origin::{OriginError, OriginPolicy};
+use abide_ingress::upload::{UploadError, UploadTimeouts, Uploads, unencoded};
 use axum::Extension;
 use axum::body::{Body, HttpBody as _};
 use axum::extract::{Request, State};
@@ -14,8 +16,6 @@ use tracing::Instrument as _;
 
 use super::BODIES_BYTES_MAX;
 use super::deferred::DeferredBody;
-use crate::origin::{OriginError, OriginPolicy};
-use crate::upload::{UploadError, UploadTimeouts, Uploads, unencoded};
 use abide_engine::config;
 use abide_engine::metrics::{ListenerMetrics, Rejection, Rejections};
 

@@ -1,8 +1,9 @@
 //! Tests of the admin listener's access rules and limits. The API's own tests cover the responses.
 
+use abide_api::ClientAddr;
 use axum::Extension;
 use axum::body::Body;
-use axum::http::header;
+use axum::http::{Request, header};
 use axum::routing::{get, post};
 use bytes::Bytes;
 use http_body_util::BodyExt as _;

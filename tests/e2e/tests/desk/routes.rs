@@ -1,7 +1,7 @@
 //! Requests a ticket on every route of the ingress, as its owner and as another customer.
 
-// A test of abide-node fails if this table lacks a route.
-#[path = "../../../../ops/node/src/ingress/tests/ownership/routes.rs"]
+// A test of abide-ingress fails if this table lacks a route.
+#[path = "../../../../ops/ingress/src/ingress/tests/ownership/routes.rs"]
 mod table;
 
 use abide_model::id::AwakeableId;

@@ -20,7 +20,7 @@ fn flags_in(text: &str) -> impl Iterator<Item = &str> {
 
 /// Returns the flags of a node that are not the full name of a setting.
 fn short_node_flags() -> BTreeSet<String> {
-    let source = read("cluster/engine/src/config/source.rs");
+    let source = read("cluster/config/src/source.rs");
     let list = source.split("const SHORT").nth(1).unwrap().split("\n];").next().unwrap();
     let names = list.lines().filter_map(|line| line.split('"').nth(1));
     names.chain(["config"]).map(|name| format!("--{name}")).collect()

@@ -1,6 +1,6 @@
 //! Checks the settings, metrics and error codes that the pages name.
 //!
-//! Other tests compare the lists in the manual with the code: abide-engine generates `ops/abide.toml` and the page of
+//! Other tests compare the lists in the manual with the code: they generate `ops/abide.toml` and the page of
 //! metrics, and `documents.rs` checks the page of error codes.
 
 use std::collections::BTreeSet;

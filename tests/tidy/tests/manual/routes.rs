@@ -1,6 +1,6 @@
 //! Checks the routes that the pages name against the OpenAPI document and the page on the ingress.
 //!
-//! A test of abide-node compares that page with the parser of the ingress.
+//! A test of abide-ingress compares that page with the parser of the ingress.
 
 use serde_json::Value;
 

@@ -45,7 +45,8 @@ pub struct RouterContext {
 }
 
 impl RouterContext {
-    pub(crate) fn new(client: Client, service: Ingress, ingress: SocketAddr) -> Self {
+    #[doc(hidden)]
+    pub fn new(client: Client, service: Ingress, ingress: SocketAddr) -> Self {
         Self { client, service, ingress }
     }
 

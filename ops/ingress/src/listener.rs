@@ -19,11 +19,15 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use abide_api::ClientAddr;
 use abide_engine::metrics::Rejections;
 use abide_engine::shutdown::Stop;
+use abide_macros::boxed;
+use axum::Router;
 use http::{Request, Response};
 use hyper::body::Body;
-use hyper::service::Service;
+use hyper::service::{Service, service_fn};
+use hyper_util::service::TowerToHyperService;
 use metrics::Gauge;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::sleep;
@@ -32,11 +36,10 @@ pub(crate) use self::body::RequestBody;
 use self::connection::HttpServer;
 pub(crate) use self::connection::OpenResponse;
 use self::pool::ConnectionPool;
-pub(crate) use self::tls::ListenerTls;
-use crate::open_files::ConnectionLimit;
+pub use self::tls::{ListenerTls, LoadedCertificate};
 
 /// The default of [`ListenerSettings::stall_timeout`].
-pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum connections that wait to be accepted.
 const BACKLOG: u32 = 1_024;
 
@@ -49,16 +52,25 @@ pub struct BindError {
     pub source: io::Error,
 }
 
+/// The descriptors that one listener may use.
+#[derive(Clone, Copy, Debug)]
+pub struct ConnectionLimit {
+    /// Maximum connections that are served.
+    pub open: usize,
+    /// Maximum excess connections that receive a 429 concurrently. Further ones are closed without a response.
+    pub refusals: usize,
+}
+
 #[derive(Clone)]
-pub(crate) struct ListenerSettings {
-    pub(crate) limit: ConnectionLimit,
+pub struct ListenerSettings {
+    pub limit: ConnectionLimit,
     /// Time that a client has to send its first request, or to resume reading a response.
-    pub(crate) stall_timeout: Duration,
+    pub stall_timeout: Duration,
     /// Time that a connection stays open between requests.
-    pub(crate) idle_timeout: Duration,
+    pub idle_timeout: Duration,
     /// The number of open connections.
-    pub(crate) open: Gauge,
-    pub(crate) rejections: Arc<Rejections>,
+    pub open: Gauge,
+    pub rejections: Arc<Rejections>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -130,8 +142,27 @@ impl Listener {
         self.addr
     }
 
-    pub(crate) fn with_tls(self, tls: Option<Arc<ListenerTls>>) -> Self {
+    pub fn with_tls(self, tls: Option<Arc<ListenerTls>>) -> Self {
         Self { tls, ..self }
+    }
+
+    /// Serves `router` until `stop` is requested. Each request has a [`ClientAddr`].
+    #[boxed]
+    pub async fn serve_router(
+        self,
+        router: Router,
+        settings: ListenerSettings,
+        stop: Stop,
+        drain: Duration,
+    ) -> Drained {
+        let service = move |client| {
+            let router = TowerToHyperService::new(router.clone());
+            service_fn(move |mut request: Request<RequestBody>| {
+                request.extensions_mut().insert(ClientAddr(client));
+                router.call(request)
+            })
+        };
+        self.serve(service, settings, stop, drain).await
     }
 
     /// Serves connections until `stop` is requested, calling `service` once per connection. Requests in flight then get
@@ -168,7 +199,7 @@ impl Listener {
                 },
                 Err(error) => {
                     // The process is out of file descriptors, or the client has disconnected.
-                    tracing::debug!(%error, "cannot accept a connection");
+                    tracing::debug!(target: "abide_node::listener", %error, "cannot accept a connection");
                     sleep(Duration::from_millis(20)).await;
                 }
             }

@@ -238,17 +238,14 @@ fn annotated_defaults_parse_to_defaults() {
 
 #[test]
 fn committed_defaults_file_is_current() {
-    assert_committed("../../ops/abide.toml", &annotated_defaults());
-}
-
-/// Compares a generated file with its committed copy. `BLESS=1` rewrites the copy.
-pub(crate) fn assert_committed(path: &str, generated: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../ops/abide.toml");
     if std::env::var_os("BLESS").is_some() {
-        fs::write(&path, generated).unwrap();
+        fs::write(path, annotated_defaults()).unwrap();
     }
-    let committed = fs::read_to_string(&path).unwrap_or_default();
-    assert!(committed == generated, "{} is not current: run the tests with BLESS=1", path.display());
+    assert!(
+        fs::read_to_string(path).unwrap() == annotated_defaults(),
+        "{path} is not current: run the tests with BLESS=1"
+    );
 }
 
 #[test]

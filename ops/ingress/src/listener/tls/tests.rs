@@ -17,8 +17,7 @@ use tokio_rustls::client::TlsStream;
 
 use super::*;
 use crate::listener::stream::HANDSHAKE_TIMEOUT;
-use crate::listener::{Drained, Listener, ListenerSettings, STALL_TIMEOUT};
-use crate::open_files::ConnectionLimit;
+use crate::listener::{ConnectionLimit, Drained, Listener, ListenerSettings, STALL_TIMEOUT};
 
 /// Exceeds the buffers of TLS and of the socket.
 const RESPONSE_BYTES: usize = 8 << 20;

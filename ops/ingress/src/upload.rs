@@ -29,7 +29,7 @@ const DISCARD_TIME: Duration = Duration::from_secs(2);
 const DISCARD_BYTES: usize = 64 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct UploadTimeouts {
+pub struct UploadTimeouts {
     /// Time limit for the whole body.
     pub(crate) whole: Duration,
     /// Time limit for each 64 KiB of the body, or its remainder. It ends a stalled upload long before `whole` does.
@@ -44,7 +44,7 @@ impl Default for UploadTimeouts {
 
 /// The reason why a body was refused. Any received part is discarded.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum UploadError {
+pub enum UploadError {
     #[error("the body is larger than {limit} bytes")]
     TooLarge { limit: usize },
     #[error(
@@ -67,7 +67,7 @@ pub(crate) enum UploadError {
 
 impl UploadError {
     /// Returns the response's status and error code, and the rejection to count.
-    pub(crate) fn class(&self) -> (StatusCode, ErrorCode, Option<Rejection>) {
+    pub fn class(&self) -> (StatusCode, ErrorCode, Option<Rejection>) {
         match self {
             Self::TooLarge { .. } => (StatusCode::PAYLOAD_TOO_LARGE, error::TOO_LARGE, Some(Rejection::Body)),
             Self::Slow(_) => (StatusCode::REQUEST_TIMEOUT, error::TOO_SLOW, Some(Rejection::BodyTime)),
@@ -79,7 +79,7 @@ impl UploadError {
 }
 
 /// Returns `body` unless `headers` declare a content encoding for it.
-pub(crate) fn unencoded(headers: &HeaderMap, body: Bytes) -> Result<Bytes, UploadError> {
+pub fn unencoded(headers: &HeaderMap, body: Bytes) -> Result<Bytes, UploadError> {
     // Some clients put the character set into this header.
     let is_plain = |coding: &[u8]| {
         ["", "identity", "utf-8", "utf8"].iter().any(|name| coding.trim_ascii().eq_ignore_ascii_case(name.as_bytes()))
@@ -91,7 +91,7 @@ pub(crate) fn unencoded(headers: &HeaderMap, body: Bytes) -> Result<Bytes, Uploa
     }
 }
 
-pub(crate) struct Uploads {
+pub struct Uploads {
     bytes_max: usize,
     pace: UploadTimeouts,
     /// Budget for bodies that arrived in several chunks and are not in the log yet.
@@ -100,13 +100,13 @@ pub(crate) struct Uploads {
 
 impl Uploads {
     /// Limits each body to `bytes_max` bytes, and all together to `memory`.
-    pub(crate) fn new(bytes_max: usize, memory: usize, pace: UploadTimeouts) -> Self {
+    pub fn new(bytes_max: usize, memory: usize, pace: UploadTimeouts) -> Self {
         Self { bytes_max, pace, memory: Shares::new(memory) }
     }
 
     /// Reads a whole request body from `client`. If `waits` is set, a body with a declared length waits for memory. A
     /// body that arrives in one chunk is not copied.
-    pub(crate) async fn read<B>(&self, client: IpAddr, body: B, waits: bool) -> Result<Bytes, UploadError>
+    pub async fn read<B>(&self, client: IpAddr, body: B, waits: bool) -> Result<Bytes, UploadError>
     where
         B: Body<Data = Bytes>,
         B::Error: std::fmt::Display,

@@ -6,6 +6,7 @@
 //! The first paragraph of a setting's doc comment becomes its text in `--help` and `ops/abide.toml`.
 
 mod auth;
+pub mod delay;
 mod drivers;
 mod fault;
 mod jwt;
@@ -24,6 +25,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use abide_model::id::Millis;
 use abide_model::limits;
 use abide_remote::reach::Reach;
 use abide_remote::{Defaults, PROTOCOL_MAX, PROTOCOL_MIN};
@@ -237,8 +239,8 @@ pub struct Limits {
     pub list_index: ByteSize,
 }
 
-pub(crate) const LIST_INDEX: ByteSize = ByteSize::mib(256);
-pub(crate) const RECENT_CALLS: ByteSize = ByteSize::mib(4);
+pub const LIST_INDEX: ByteSize = ByteSize::mib(256);
+pub const RECENT_CALLS: ByteSize = ByteSize::mib(4);
 pub const HANDLER_THREADS_MAX: u32 = 256;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -766,7 +768,17 @@ impl Config {
     }
 }
 
-pub(crate) const LEADER_PATIENCE: Duration = Duration::from_secs(30);
+impl From<&Retention> for abide_host::Retention {
+    fn from(config: &Retention) -> Self {
+        Self {
+            completed_ms: Millis::of(config.completed),
+            journal_ms: Millis::of(config.journal),
+            workflow_ms: Millis::of(config.workflow),
+        }
+    }
+}
+
+pub const LEADER_PATIENCE: Duration = Duration::from_secs(30);
 
 /// A hundred years, which keeps every expiry time printable.
 const RETENTION_MAX: Duration = Duration::from_secs(36_500 * 86_400);
@@ -785,4 +797,4 @@ fn is_host_name(host: &str) -> bool {
 }
 
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;

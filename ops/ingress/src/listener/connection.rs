@@ -94,7 +94,7 @@ impl HttpServer {
                     return Some(stream);
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "a TLS handshake failed");
+                    tracing::debug!(target: "abide_node::listener::connection", %error, "a TLS handshake failed");
                     Rejection::Handshake
                 }
             },
@@ -186,7 +186,7 @@ impl HttpServer {
             if error.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_parse) {
                 rejections.count(Rejection::Malformed);
             }
-            tracing::debug!(%error, "a connection ended with an error");
+            tracing::debug!(target: "abide_node::listener::connection", %error, "a connection ended with an error");
         }
     }
 }

@@ -10,7 +10,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::{self, ServerConfig};
 
 #[derive(Debug)]
-pub(crate) struct ListenerTls {
+pub struct ListenerTls {
     files: CertificateFiles,
     current: Mutex<Arc<LoadedCertificate>>,
 }
@@ -24,17 +24,17 @@ struct CertificateFiles {
 }
 
 #[derive(Debug)]
-pub(crate) struct LoadedCertificate {
-    pub(crate) end: SystemTime,
+pub struct LoadedCertificate {
+    pub end: SystemTime,
     /// The host names in the certificate.
-    pub(crate) names: Vec<String>,
+    pub names: Vec<String>,
     pem: String,
     config: Arc<ServerConfig>,
 }
 
 impl ListenerTls {
     /// Returns `None` if `cert` is empty. An error names the setting and the file.
-    pub(crate) fn open(listener: &'static str, cert: &Path, key: &Path) -> Result<Option<Arc<Self>>, String> {
+    pub fn open(listener: &'static str, cert: &Path, key: &Path) -> Result<Option<Arc<Self>>, String> {
         if cert.as_os_str().is_empty() {
             return Ok(None);
         }
@@ -43,22 +43,22 @@ impl ListenerTls {
         Ok(Some(Arc::new(Self { files, current })))
     }
 
-    pub(crate) fn listener(&self) -> &'static str {
+    pub fn listener(&self) -> &'static str {
         self.files.listener
     }
 
-    pub(crate) fn current(&self) -> Arc<LoadedCertificate> {
+    pub fn current(&self) -> Arc<LoadedCertificate> {
         Arc::clone(&self.current.lock().expect("the lock is not poisoned"))
     }
 
     /// Loads a changed certificate for new connections. After an error, the previous one stays in use.
-    pub(crate) fn reload(&self) -> Result<(), String> {
+    pub fn reload(&self) -> Result<(), String> {
         // Contents are compared, because copies and swapped links can keep the modification time.
         let pem = self.files.read_cert()?;
         if pem != self.current().pem {
             let loaded = Arc::new(self.files.load(pem)?);
             *self.current.lock().expect("the lock is not poisoned") = loaded;
-            tracing::info!(listener = self.listener(), "reloaded the certificate");
+            tracing::info!(target: "abide_node::listener::tls", listener = self.listener(), "reloaded the certificate");
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use abide_model::id::Millis;
 use percent_encoding::percent_decode_str;
 
 /// A hundred years, which keeps every due time printable.
-pub(crate) const DELAY_MAX: Duration = Duration::from_secs(36_500 * 86_400);
+const DELAY_MAX: Duration = Duration::from_secs(36_500 * 86_400);
 
 /// An invalid duration, time or parameter name. The message gives a valid example.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

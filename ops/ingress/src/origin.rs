@@ -21,7 +21,7 @@ const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 const FETCH_MODE: HeaderName = HeaderName::from_static("sec-fetch-mode");
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum OriginError {
+pub enum OriginError {
     #[error(
         "the host `{host}` is not a name of this node; use localhost or an address, or add the name to `{setting}`"
     )]
@@ -32,7 +32,7 @@ pub(crate) enum OriginError {
 
 /// The hosts and origins that one listener accepts.
 #[derive(Clone, Debug)]
-pub(crate) struct OriginPolicy {
+pub struct OriginPolicy {
     /// Accepted names in addition to the loopback names. `None` accepts all.
     hosts: Option<Vec<String>>,
     /// The setting that `hosts` come from.
@@ -60,7 +60,7 @@ impl OriginPolicy {
     }
 
     /// Returns the policy for the admin listener, which always checks host names and accepts no other origin.
-    pub(crate) fn admin(settings: &config::Admin) -> Self {
+    pub fn admin(settings: &config::Admin) -> Self {
         let hosts = Some(settings.hosts.clone());
         Self {
             hosts,
@@ -73,12 +73,7 @@ impl OriginPolicy {
 
     /// Checks a request. Returns the value for `Access-Control-Allow-Origin` if the request comes from another allowed
     /// origin.
-    pub(crate) fn check(
-        &self,
-        method: &Method,
-        uri: &Uri,
-        headers: &HeaderMap,
-    ) -> Result<Option<HeaderValue>, OriginError> {
+    pub fn check(&self, method: &Method, uri: &Uri, headers: &HeaderMap) -> Result<Option<HeaderValue>, OriginError> {
         let text = |name: &HeaderName| headers.get(name).map(|value| value.to_str().unwrap_or_default());
         let host = uri.authority().map(|authority| authority.as_str()).or_else(|| text(&header::HOST));
         // Browsers always send a host, but old tools may not.

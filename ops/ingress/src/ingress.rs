@@ -59,6 +59,7 @@ pub use axum::Router;
 use axum::extract::ConnectInfo;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use http::{Method, Request, Version};
 use http_body::Body;
 use hyper::service::service_fn;
@@ -74,14 +75,13 @@ use self::router::{ListenerBody, ProgramRouter};
 pub use self::router::{RouterContext, RouterFactory};
 use self::trace::RequestSpan;
 use self::visitor::VisitorLimits;
-use crate::listener::{Drained, Listener, ListenerSettings, STALL_TIMEOUT};
-use crate::open_files::ConnectionLimit;
+use crate::listener::{ConnectionLimit, Drained, Listener, ListenerSettings, STALL_TIMEOUT};
 use crate::origin::OriginPolicy;
 use crate::shares::Shares;
 use crate::upload::{UploadTimeouts, Uploads};
 
 #[derive(Clone, Debug)]
-pub(crate) struct IngressSettings {
+pub struct IngressSettings {
     connections: ConnectionLimit,
     requests_max: u32,
     body_bytes_max: usize,
@@ -98,7 +98,7 @@ pub(crate) struct IngressSettings {
 }
 
 impl IngressSettings {
-    pub(crate) fn new(config: &config::Ingress, addr: SocketAddr, connections: ConnectionLimit) -> Self {
+    pub fn new(config: &config::Ingress, addr: SocketAddr, connections: ConnectionLimit) -> Self {
         Self {
             connections,
             requests_max: config.requests_max,
@@ -113,11 +113,11 @@ impl IngressSettings {
         }
     }
 
-    pub(crate) fn with_anonymous_rate(self, anonymous_rate: u32) -> Self {
+    pub fn with_anonymous_rate(self, anonymous_rate: u32) -> Self {
         Self { anonymous_rate, ..self }
     }
 
-    pub(crate) fn with_router(self, router: Option<Router>) -> Self {
+    pub fn with_router(self, router: Option<Router>) -> Self {
         Self { router, ..self }
     }
 }
@@ -134,12 +134,8 @@ pub struct Ingress(Arc<IngressState>);
 impl Ingress {
     /// Creates the ingress and registers its counters, so that a ready node always exports them. Install the metrics
     /// recorder ([`abide_engine::metrics::recorder`]) first.
-    pub(crate) fn new(
-        engine: Engine,
-        authenticator: Authenticator,
-        settings: &IngressSettings,
-        health: Health,
-    ) -> Self {
+    #[doc(hidden)]
+    pub fn new(engine: Engine, authenticator: Authenticator, settings: &IngressSettings, health: Health) -> Self {
         let state = IngressState::new(engine, authenticator, settings, health);
         let indexes = state.engine.indexes().declared();
         let has_requirements =
@@ -148,23 +144,30 @@ impl Ingress {
             state.directories.now().has_authorize || indexes.iter().any(|index| index.authorize.is_some());
         if has_requirements && !state.authenticator.is_required() {
             let effect = if state.is_loopback { "accept" } else { "refuse" };
-            tracing::warn!("indexes and handlers with `require` {effect} all requests until `auth.required` is set");
+            tracing::warn!(
+                target: "abide_node::ingress",
+                "indexes and handlers with `require` {effect} all requests until `auth.required` is set"
+            );
         }
         if has_authorize && !state.authenticator.is_required() {
-            tracing::warn!("`authorize` functions see no caller on the ingress until `auth.required` is set");
+            tracing::warn!(
+                target: "abide_node::ingress",
+                "`authorize` functions see no caller on the ingress until `auth.required` is set"
+            );
         }
         Self(Arc::new(state))
     }
 
     /// Serves requests until `stop` is requested. Requests in flight then get up to `drain` to finish.
-    pub(crate) fn serve(
+    #[doc(hidden)]
+    pub fn serve(
         &self,
         listener: Listener,
         settings: IngressSettings,
         stop: Stop,
         drain: Duration,
-    ) -> impl Future<Output = Drained> + Send + 'static {
-        Arc::clone(&self.0).serve(listener, settings, stop, drain)
+    ) -> BoxFuture<'static, Drained> {
+        Box::pin(Arc::clone(&self.0).serve(listener, settings, stop, drain))
     }
 
     /// Answers a request that a web application has passed on.

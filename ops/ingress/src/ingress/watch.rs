@@ -97,6 +97,7 @@ pub(super) fn warn_of_ignored_argument(head: &Parts, handler: &PublicHandler, in
     if invoke.input.is_empty() && delay::parameter(head.uri.query().unwrap_or_default(), ARGUMENT).is_some() {
         handler.argument_warning.call_once(|| {
             tracing::warn!(
+                target: "abide_node::ingress::watch",
                 service = invoke.service,
                 handler = invoke.handler,
                 "`?argument=` is not the input of a deployment's handler; send the input as the body of a POST"

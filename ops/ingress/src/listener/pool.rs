@@ -18,7 +18,7 @@ use tokio_rustls::TlsAcceptor;
 use super::ListenerTls;
 use super::activity::{ConnectionActivity, EVICTION_AGE};
 use super::stream::ClientStream;
-use crate::open_files::ConnectionLimit;
+use crate::listener::ConnectionLimit;
 use crate::shares::{Reservation, Shares};
 
 /// Maximum wait for a connection to become evictable. The listener accepts nothing meanwhile.
@@ -149,6 +149,7 @@ impl ConnectionPool {
         if self.warned_at.get(action).is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
             self.warned_at.insert(action, Instant::now());
             tracing::warn!(
+                target: "abide_node::listener::pool",
                 listener = %self.addr,
                 open = self.open.len(),
                 limit = self.limit,

@@ -84,6 +84,7 @@ pub(super) fn warn_of_ignored_priority(head: &Parts, found: &PublicHandler, serv
     if !found.request_priority && head.headers.contains_key(Priority::HEADER) {
         found.priority_warning.call_once(|| {
             tracing::warn!(
+                target: "abide_node::ingress::headers",
                 service,
                 handler,
                 "the header `x-abide-priority` is ignored; declare the handler with `request_priority = true` to honour it"
@@ -97,7 +98,9 @@ pub(super) fn warn_of_limit_key(head: &Parts) {
     static WARNING: std::sync::Once = std::sync::Once::new();
     let mut parameters = head.uri.query().unwrap_or_default().split('&');
     if head.headers.contains_key("x-restate-limit-key") || parameters.any(|it| it.starts_with("limit-key=")) {
-        WARNING.call_once(|| tracing::warn!("the limit key of a request has no effect"));
+        WARNING.call_once(|| {
+            tracing::warn!(target: "abide_node::ingress::headers", "the limit key of a request has no effect");
+        });
     }
 }
 
