@@ -1,4 +1,7 @@
-//! Removes retained data when it expires or an operator purges it.
+//! Runs the due entries of the expiry index, and removes results that an operator purges.
+//!
+//! Some entries continue work that is too large for one command: erasures, the portions of indexes and feeds, and the
+//! waking of waiters. Others end the cooling of a permit. The rest remove retained data:
 //!
 //! | data | removed with |
 //! |---|---|
@@ -7,6 +10,7 @@
 //! | a journal | nothing; the result stays |
 //! | the state of an object | see [`super::state`] |
 //! | a range of a collection's entries | nothing; the range is removed in portions |
+//! | a receipt, the record of an erasure, an erased request or a feed's mark | nothing |
 
 use abide_model::command::Target;
 use abide_model::effect::Effect;
