@@ -13,7 +13,7 @@
 //! - [`restart`]: the origin of a restarted or redriven flow
 //! - [`codec`], [`level`]: the envelope of stored values; the feature level of each rule
 //! - [`limits`], [`setting`]: limits and cluster settings
-//! - [`error`]: codes of public errors
+//! - [`error`], [`causes`]: codes of public errors; the text of an error and its causes
 //! - [`trace`]: trace context and spans
 //! - [`text`]: decoding of saved files and environment variables
 //! - [`testing`]: in-memory tables for tests
@@ -23,6 +23,7 @@
 pub mod access;
 pub mod authorization;
 pub mod batch;
+pub mod causes;
 pub mod codec;
 pub mod collection;
 pub mod command;

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use abide_model::causes::with_causes;
 use abide_model::limits;
 use bytes::Bytes;
 use http::{StatusCode, header};
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use tokio::time::{sleep, timeout};
 
-use crate::endpoint::{ConnectError, Endpoint, with_causes};
+use crate::endpoint::{ConnectError, Endpoint};
 use crate::manifest::{Manifest, ManifestError};
 use crate::outbox::RequestQueue;
 

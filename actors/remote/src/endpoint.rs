@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use abide_model::causes::with_causes;
 use abide_model::protocol::Header;
+use abide_tls::Authorities;
 use http::uri::{Authority, Scheme};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, Uri, header};
 use hyper::body::Incoming;
@@ -69,6 +71,8 @@ pub struct Endpoint {
     /// The longest inactivity timeout of the deployment's handlers.
     pub(crate) inactivity_max: OnceLock<Duration>,
     pub(crate) silent: SilentRequests,
+/// Whether a connection has failed after a long silence, and no response has begun since.
+pub(crate) seems_frozen: AtomicBool,
     /// Whether the last connection used HTTP/2. Otherwise attempts do not wait for a shared handshake.
     expects_http2: AtomicBool,
 }
@@ -146,7 +150,7 @@ impl Endpoint {
             pool: Pool::default(),
             http1_pool: Http1Pool::default(),
             inactivity_max: OnceLock::new(),
-            silent: SilentRequests::default(),
+            silent: SilentRequests::default(), seems_frozen: AtomicBool::new(false),
             expects_http2: AtomicBool::new(!http1),
         })
     }
@@ -187,7 +191,7 @@ impl Endpoint {
             let is_reused = !fresh && permit.connection().initialized();
             let open = async {
                 match self.open().await {
-                    Ok(OpenedLink::Http2(link)) => Negotiated::Http2(link),
+                    Ok(OpenedLink::Http2(link)) => { self.pool.close_when_idle(&permit); Negotiated::Http2(link) }
                     Ok(OpenedLink::Http1(lease)) => {
                         unshared = Some(lease);
                         Negotiated::Http1
@@ -251,28 +255,10 @@ impl Endpoint {
 }
 
 /// Trusts the certificate authorities of the system.
-#[allow(deprecated, reason = "rustls 0.23.48 deprecates `ring`, but its successor needs a long C build")]
 fn tls(http1: bool) -> Result<TlsConnector, String> {
-    let mut roots = rustls::RootCertStore::empty();
-    let found = rustls_native_certs::load_native_certs();
-    roots.add_parsable_certificates(found.certs);
-    if roots.is_empty() {
-        return Err("this system has no certificate authorities, which `https://` needs".to_owned());
-    }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let config = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let mut config = config.map_err(|error| error.to_string())?.with_root_certificates(roots).with_no_client_auth();
+    let authorities =
+        Authorities::system().map_err(|_| "this system has no certificate authorities, which `https://` needs")?;
+    let mut config = authorities.client().with_no_client_auth();
     config.alpn_protocols = if http1 { vec![b"http/1.1".to_vec()] } else { vec![b"h2".to_vec(), b"http/1.1".to_vec()] };
     Ok(TlsConnector::from(Arc::new(config)))
-}
-
-/// Formats an error with its causes: `connection error: broken pipe`.
-pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text = format!("{text}: {cause}");
-        source = cause.source();
-    }
-    text
 }

@@ -4,9 +4,11 @@
 //! ends the request, which asks the deployment to suspend. A deployment that does not suspend is disconnected. After a
 //! suspension, the next attempt starts when an awaited result arrives.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
+use abide_model::causes::with_causes;
 use abide_model::command::Next;
 use abide_model::error::TOO_LARGE;
 use abide_model::id::InvocationId;
@@ -18,7 +20,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::endpoint::{Endpoint, RequestChannel, with_causes};
+use crate::endpoint::{Endpoint, RequestChannel};
 use crate::frame::{Decoder, OversizedMessage, ProtocolFrame};
 use crate::inbox::{ExchangeEvent, InboxSender};
 use crate::manifest::{AttemptSettings, Defaults};
@@ -31,6 +33,7 @@ const DRAIN_TIME: Duration = Duration::from_secs(5);
 /// Maximum time that a handler gets to suspend before its silence is reported.
 const SUSPEND_TIME_MAX: Duration = Duration::from_secs(5);
 const RUNNING_HINT: &str = "the handler may still be running";
+const FROZEN_HINT: &str = "an earlier connection ended in silence, so the process may be frozen";
 /// The TypeScript SDK 1.17 registers on Node.js 20. It then sends the headers of each response, but no message.
 const NO_MESSAGE_HINT: &str = "the handler may still be running, or the TypeScript SDK needs Node.js 22";
 
@@ -109,6 +112,7 @@ impl Exchange {
     /// Sends the request, and checks the head of the response.
     pub(crate) async fn open(&self) -> Result<MessageStream, RemoteFailure> {
         let (response, channel) = self.send().await?;
+if self.endpoint.seems_frozen.load(Ordering::Relaxed) { self.endpoint.seems_frozen.store(false, Ordering::Relaxed); }
         let status = response.status();
         if status != StatusCode::OK {
             return Err(refused(status, response.headers()));
@@ -196,6 +200,10 @@ impl Exchange {
     async fn silence(&self, hint: &'static str) {
         let AttemptSettings { inactivity, abort, .. } = self.settings;
         let mut since = Instant::now();
+let list = |since, hint| self.endpoint.silent.add(SilentRequest { route: Arc::clone(&self.route), id: self.id, since, hint });
+// A ping ends each retry before its own silence would be reported.
+let is_frozen = self.endpoint.seems_frozen.load(Ordering::Relaxed);
+let listed = is_frozen.then(|| list(since, FROZEN_HINT));
         let patience = if inactivity.is_zero() {
             // This value only asks for immediate suspensions, so it is no measure for the length of a step.
             Defaults::default().inactivity
@@ -211,13 +219,13 @@ impl Exchange {
             inactivity.min(SUSPEND_TIME_MAX)
         };
         sleep(patience.min(abort)).await;
-        let _listed =
-            self.endpoint.silent.add(SilentRequest { route: Arc::clone(&self.route), id: self.id, since, hint });
-        sleep(abort.saturating_sub(patience)).await;
+        let _listed = listed.unwrap_or_else(|| list(since, hint));
+sleep(abort.saturating_sub(patience)).await;
     }
 
     /// Explains a connection that failed after a long silence. hyper does not name an unanswered ping in a body's error.
     fn frozen(&self, error: &hyper::Error) -> RemoteFailure {
+self.endpoint.seems_frozen.store(true, Ordering::Relaxed);
         failed(format!(
             "the connection ended after more than {:?} of silence ({}): the process may be frozen, or a handler blocks it \
              and needs a longer inactivity timeout",

@@ -19,13 +19,10 @@ use std::{
     time::Duration,
 };
 
+use abide_tls::Authorities;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, SanType,
-};
-use rustls::{
-    RootCertStore,
-    pki_types::{CertificateDer, pem::PemObject},
 };
 use time::OffsetDateTime;
 
@@ -34,7 +31,7 @@ use crate::{
     identity::NodeId,
     settings::TlsFiles,
     subject::{ANY_NODE, name_of},
-    tls::{check_chain, read_pem},
+    tls::{check_chain, read_pem, unusable},
 };
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -116,11 +113,7 @@ pub fn create_node(
     let certificate = params.signed_by(&key, &issuer).map_err(failed)?;
 
     // The issuer was rebuilt from the key alone, so verify the result against the authority.
-    let mut roots = RootCertStore::empty();
-    for root in CertificateDer::pem_slice_iter(ca_pem.as_bytes()) {
-        let root = root.map_err(|error| broken(&ca_path, error.to_string()))?;
-        roots.add(root).map_err(|error| broken(&ca_path, error.to_string()))?;
-    }
+    let roots = Authorities::read(&ca_path).map_err(|error| unusable(&ca_path, error))?.roots();
     let requested = TlsFiles { ca: ca_path, ..files.clone() };
     match check_chain(&requested, &roots, &[certificate.der().clone()]) {
         // The caller chose the validity period.

@@ -2,6 +2,7 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
+use abide_model::causes::with_causes;
 use hyper::{server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::{
@@ -110,7 +111,7 @@ async fn serve<S: PeerHandler>(tcp: TcpStream, remote: SocketAddr, context: &Arc
         () = over.cancelled() => {}
         end = connection => {
             if let Err(error) = end {
-                tracing::debug!(%remote, error = crate::wire::describe(&error), "peer connection ended");
+                tracing::debug!(%remote, error = with_causes(&error), "peer connection ended");
             }
         }
         () = unknown => tracing::debug!(%remote, "peer connection closed: handshake timeout"),

@@ -2,6 +2,7 @@
 
 use std::{io, sync::Arc};
 
+use abide_model::causes::with_causes;
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::{net::TcpStream, time::timeout};
@@ -20,7 +21,7 @@ use crate::{
     refusal::{Agreement, Refusal, validate},
     settings::TlsMode,
     tls::{Material, server_name},
-    wire::{Wire, describe},
+    wire::Wire,
 };
 
 #[derive(Debug, thiserror::Error)]
@@ -105,7 +106,7 @@ async fn open(
         .max_concurrent_reset_streams(RESETS_MAX)
         .handshake(TokioIo::new(io))
         .await
-        .map_err(|error| http_error(describe(&error)))?;
+        .map_err(|error| http_error(with_causes(&error)))?;
     let over = CancellationToken::new();
     let guard = over.clone().drop_guard();
     let ended = over.clone();

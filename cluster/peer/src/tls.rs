@@ -11,6 +11,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use abide_tls::{Authorities, PemError, read_certificates};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme,
     client::{
@@ -69,16 +70,13 @@ impl Material {
 
     fn read(files: &TlsFiles) -> Result<Self, PeerError> {
         let broken = |path: &Path, reason: String| PeerError::Material { path: path.to_path_buf(), reason };
-        let roots_der = certificates(&files.ca)?;
-        let ca_end = roots_der.iter().filter_map(certificate_end).max();
-        let chain = certificates(&files.certificate)?;
+        let authorities = Authorities::read(&files.ca).map_err(|error| unusable(&files.ca, error))?;
+        let ca_end = authorities.certificates().iter().filter_map(certificate_end).max();
+        let chain = read_certificates(&files.certificate).map_err(|error| unusable(&files.certificate, error))?;
         let key = read_pem(&files.key)?;
         let key =
             PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|error| broken(&files.key, error.to_string()))?;
-        let mut roots = RootCertStore::empty();
-        for root in roots_der {
-            roots.add(root).map_err(|error| broken(&files.ca, error.to_string()))?;
-        }
+        let roots = authorities.roots();
         check_chain(files, &roots, &chain)?;
 
         let roots = Arc::new(roots);
@@ -120,17 +118,14 @@ fn provider() -> Arc<CryptoProvider> {
 }
 
 pub(crate) fn read_pem(path: &Path) -> Result<String, PeerError> {
-    let text = fs::read(path).and_then(|bytes| Ok(abide_model::text::decode_pem(&bytes)?));
-    text.map_err(|error| PeerError::file("read", path, error))
+    abide_tls::read_pem(path).map_err(|error| PeerError::file("read", path, error))
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, PeerError> {
-    let broken = |reason: String| PeerError::Material { path: path.to_path_buf(), reason };
-    let content = read_pem(path)?;
-    let all = CertificateDer::pem_slice_iter(content.as_bytes())
-        .collect::<Result<Vec<_>, _>>()
-        .map_err(|error| broken(error.to_string()))?;
-    if all.is_empty() { Err(broken("it holds no certificate".to_owned())) } else { Ok(all) }
+pub(crate) fn unusable(path: &Path, error: PemError) -> PeerError {
+    match error {
+        PemError::Unreadable(error) => PeerError::file("read", path, error),
+        error => PeerError::Material { path: path.to_path_buf(), reason: error.to_string() },
+    }
 }
 
 /// Verifies this node's certificate as its peers will.

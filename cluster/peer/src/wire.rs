@@ -7,6 +7,7 @@ use std::{
     task::{Context, Poll},
 };
 
+use abide_model::causes::with_causes;
 use bytes::Bytes;
 use futures_core::Stream;
 use http::{Request, Response, Uri, uri::PathAndQuery};
@@ -159,22 +160,8 @@ impl Service<Request<Body>> for Wire {
             // hyper returns the request only if none of it was written.
             answer.await.map_err(|mut error| match error.take_message() {
                 Some(_) => WireError::Unsent,
-                None => WireError::Lost(describe(error.error())),
+                None => WireError::Lost(with_causes(error.error())),
             })
         })
     }
-}
-
-/// An error with its causes.
-pub(crate) fn describe(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(next) = cause {
-        let next_text = next.to_string();
-        if !text.contains(&next_text) {
-            text = format!("{text}: {next_text}");
-        }
-        cause = next.source();
-    }
-    text
 }

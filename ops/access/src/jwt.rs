@@ -53,8 +53,6 @@ pub enum JwtSetupError {
     UnreadableCa { path: PathBuf, source: io::Error },
     #[error("`auth.jwt.ca`: cannot use `{}`: it holds no certificate in PEM format", path.display())]
     EmptyCa { path: PathBuf },
-    #[error(transparent)]
-    Tls(#[from] rustls::Error),
 }
 
 /// Verifies the JWTs of one issuer. Clones share the keys and the cache.

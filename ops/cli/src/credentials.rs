@@ -10,9 +10,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use abide_api::input;
+use abide_tls::Authorities;
 use clap::Args;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
 use ureq::tls::{Certificate, TlsConfig};
 
 use self::store::LoginStore;
@@ -74,13 +73,13 @@ impl Credentials {
 
     #[allow(deprecated, reason = "rustls 0.23.48 deprecates `ring`, but its successor needs a long C build")]
     pub(crate) fn tls(&self, base: &str) -> TlsConfig {
-        let roots = match self.ca(base) {
-            Some(pem) => certificates(pem),
-            None if base.starts_with("https://") => rustls_native_certs::load_native_certs().certs,
-            None => Vec::new(),
+        let authorities = match self.ca(base) {
+            Some(pem) => Authorities::from_bundle(pem).unwrap_or_default(),
+            None if base.starts_with("https://") => Authorities::system().unwrap_or_default(),
+            None => Authorities::default(),
         };
         TlsConfig::builder()
-            .root_certs(roots.iter().map(|root| Certificate::from_der(root).to_owned()).into())
+            .root_certs(authorities.certificates().iter().map(|root| Certificate::from_der(root).to_owned()).into())
             .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .build()
     }
@@ -97,14 +96,10 @@ fn parse_token(text: &str, source: &str) -> Result<String, CliError> {
     Ok(token.to_owned())
 }
 
-fn certificates(pem: &str) -> Vec<CertificateDer<'static>> {
-    CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().collect()
-}
-
 fn read_ca(path: &Path) -> Result<String, CliError> {
     let text = read(path, File::open(path).map_err(|error| unusable(path, error))?)?;
     let pem = abide_model::text::decode_pem(text.as_bytes()).map_err(|error| unusable(path, error))?;
-    if certificates(&pem).is_empty() { Err(unusable(path, "it holds no certificate in PEM format")) } else { Ok(pem) }
+    Authorities::from_bundle(&pem).map(|_| pem).ok_or_else(|| unusable(path, "it holds no certificate in PEM format"))
 }
 
 /// Reads a pipe, or a file that has none of the permission bits in `forbidden`.

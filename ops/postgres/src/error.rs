@@ -1,8 +1,7 @@
 //! Errors of projections. Their texts contain no passwords, keys or state.
 
-use std::error::Error;
-
 use abide_engine::sink::SinkError;
+use abide_model::causes::with_causes;
 use tokio_postgres::error::{DbError, SqlState};
 
 use crate::connection::{CertificateFileError, ConnectionStringError};
@@ -92,10 +91,7 @@ impl From<PostgresError> for SinkError {
 }
 
 fn describe(error: &tokio_postgres::Error) -> String {
-    let Some(refusal) = error.as_db_error() else {
-        let causes = std::iter::successors(Some(error as &dyn Error), |&cause| cause.source());
-        return causes.map(ToString::to_string).collect::<Vec<_>>().join(": ");
-    };
+    let Some(refusal) = error.as_db_error() else { return with_causes(error) };
     // The details of other errors quote rows.
     let detail = refusal.detail().filter(|_| *refusal.code() == SqlState::DEPENDENT_OBJECTS_STILL_EXIST);
     let detail = detail.map(|detail| format!(": {}", detail.replace('\n', "; "))).unwrap_or_default();

@@ -143,7 +143,7 @@ impl KeyStore {
 }
 
 fn read(path: &str) -> Result<Vec<PublicKey>, JwtSetupError> {
-    let text = abide_api::input::read_pem(path).map_err(UnusableKeys::from);
+    let text = abide_tls::read_pem(path.as_ref()).map_err(UnusableKeys::from);
     text.and_then(|text| parse(&text)).map_err(|source| JwtSetupError::Keys { path: path.into(), source })
 }
 

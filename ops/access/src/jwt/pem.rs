@@ -1,16 +1,17 @@
 //! Reads public keys from PEM blocks: `PUBLIC KEY`, `RSA PUBLIC KEY` and `CERTIFICATE`.
 
+use std::convert::Infallible;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use bcder::decode::{Constructed, DecodeError, SliceSource};
+use bcder::{BitString, Mode, Oid, Tag};
 use num_bigint::BigUint;
 
 use super::signature::KeyMaterial;
 
-const INTEGER: u8 = 0x02;
-const BIT_STRING: u8 = 0x03;
-const OBJECT_IDENTIFIER: u8 = 0x06;
-const SEQUENCE: u8 = 0x30;
-const CERTIFICATE_VERSION: u8 = 0xa0;
+type Values<'a, 'b> = Constructed<'a, SliceSource<'b>>;
+type DecodedKey = Result<KeyMaterial, DecodeError<Infallible>>;
 
 /// 1.2.840.113549.1.1.1
 const RSA_OID: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x01];
@@ -29,51 +30,60 @@ pub(super) fn public_keys(text: &str) -> impl Iterator<Item = KeyMaterial> {
         let (label, rest) = block.split_once("-----")?;
         let (body, _) = rest.split_once("-----END ")?;
         let der = STANDARD.decode(body.split_whitespace().collect::<String>()).ok()?;
-        match label {
-            "PUBLIC KEY" => from_key_info(DerReader(&der).read(SEQUENCE)?),
-            "RSA PUBLIC KEY" => from_pkcs1(&der),
-            "CERTIFICATE" => from_certificate(&der),
-            _ => None,
-        }
+        let read = match label {
+            "PUBLIC KEY" => from_key_info,
+            "RSA PUBLIC KEY" => from_pkcs1,
+            "CERTIFICATE" => from_certificate,
+            _ => return None,
+        };
+        // Unlike DER, BER allows padded lengths, which OpenSSL also reads.
+        Mode::Ber.decode(&der[..], read).ok()
     })
 }
 
 /// The certificate only carries the key, so its signature and validity period are not checked.
-fn from_certificate(der: &[u8]) -> Option<KeyMaterial> {
-    let certificate = DerReader(der).read(SEQUENCE)?;
-    let mut fields = DerReader(DerReader(certificate).read(SEQUENCE)?);
-    // Version 1 omits this field.
-    let _version = fields.read(CERTIFICATE_VERSION);
-    let _serial_number = fields.read(INTEGER)?;
-    let _signature_algorithm = fields.read(SEQUENCE)?;
-    let _issuer = fields.read(SEQUENCE)?;
-    let _validity = fields.read(SEQUENCE)?;
-    let _subject = fields.read(SEQUENCE)?;
-    from_key_info(fields.read(SEQUENCE)?)
+fn from_certificate(values: &mut Values<'_, '_>) -> DecodedKey {
+    values.take_sequence(|certificate| {
+        let key = certificate.take_sequence(|fields| {
+            // Version 1 omits its number.
+            fields.take_opt_constructed_if(Tag::CTX_0, |version| version.skip_all())?;
+            for _field in ["serial number", "signature algorithm", "issuer", "validity", "subject"] {
+                fields.skip_one()?;
+            }
+            let key = from_key_info(fields)?;
+            fields.skip_all().map(|()| key)
+        })?;
+        certificate.skip_all().map(|()| key)
+    })
 }
 
-/// Reads the content of a `SubjectPublicKeyInfo` (RFC 5280).
-fn from_key_info(content: &[u8]) -> Option<KeyMaterial> {
-    let mut fields = DerReader(content);
-    let mut identifier = DerReader(fields.read(SEQUENCE)?);
-    let algorithm = identifier.read(OBJECT_IDENTIFIER)?;
-    // A key with explicit parameters names no curve. `ring` checks its point.
-    let has_known_curve = identifier.read(OBJECT_IDENTIFIER).is_none_or(|curve| [P256_OID, P384_OID].contains(&curve));
-    // The first byte counts the unused bits.
-    let key = fields.read(BIT_STRING)?.strip_prefix(&[0])?;
-    match algorithm {
-        RSA_OID => from_pkcs1(key),
-        ECDSA_OID if has_known_curve => Some(KeyMaterial::Ecdsa(decompress(key).unwrap_or_else(|| key.to_vec()))),
-        ED25519_OID => key.try_into().ok().map(KeyMaterial::Ed25519),
-        _ => None,
-    }
+/// Reads a `SubjectPublicKeyInfo` (RFC 5280).
+fn from_key_info(values: &mut Values<'_, '_>) -> DecodedKey {
+    values.take_sequence(|fields| {
+        let (algorithm, curve) = fields.take_sequence(|identifier| {
+            let names = (Oid::take_from(identifier)?, Oid::take_opt_from(identifier)?);
+            identifier.skip_all().map(|()| names)
+        })?;
+        // A key with explicit parameters names no curve. `ring` checks its point.
+        let has_known_curve = curve.is_none_or(|curve| [P256_OID, P384_OID].contains(&curve.as_ref()));
+        let key = BitString::take_from(fields)?.octet_bytes();
+        let unknown = || fields.content_err("unknown kind of key");
+        match algorithm.as_ref() {
+            RSA_OID => Mode::Ber.decode(&key[..], from_pkcs1),
+            ECDSA_OID if has_known_curve => Ok(KeyMaterial::Ecdsa(decompress(&key).unwrap_or_else(|| key.to_vec()))),
+            ED25519_OID => key[..].try_into().map(KeyMaterial::Ed25519).map_err(|_| unknown()),
+            _ => Err(unknown()),
+        }
+    })
 }
 
-fn from_pkcs1(der: &[u8]) -> Option<KeyMaterial> {
-    let mut fields = DerReader(DerReader(der).read(SEQUENCE)?);
-    let modulus = fields.read(INTEGER)?;
-    let exponent = fields.read(INTEGER)?;
-    Some(KeyMaterial::rsa(modulus, exponent))
+/// Reads the numbers as bytes, so a modulus may lack the zero that keeps it positive.
+fn from_pkcs1(values: &mut Values<'_, '_>) -> DecodedKey {
+    values.take_sequence(|fields| {
+        let modulus = fields.take_primitive_if(Tag::INTEGER, |number| number.take_all())?;
+        let exponent = fields.take_primitive_if(Tag::INTEGER, |number| number.take_all())?;
+        Ok(KeyMaterial::rsa(&modulus, &exponent))
+    })
 }
 
 /// The curve y² = x³ - 3x + b modulo a prime. The numbers are hexadecimal.
@@ -93,7 +103,8 @@ const P384: Curve = Curve {
 
 /// Expands a compressed point of P-256 or P-384 (SEC 1), because `ring` reads only uncompressed ones.
 ///
-/// `ring` refuses a result that is not on the curve.
+/// `ring` refuses a result that is not on the curve. The crates `p256` and `p384` would add a second crypto stack to
+/// every build for this one square root.
 fn decompress(point: &[u8]) -> Option<Vec<u8>> {
     let [form @ (2 | 3), x_bytes @ ..] = point else { return None };
     let curve = [P256, P384].into_iter().find(|curve| curve.prime.len() == 2 * x_bytes.len())?;
@@ -108,21 +119,4 @@ fn decompress(point: &[u8]) -> Option<Vec<u8>> {
     let y_bytes = y.to_bytes_be();
     let padding = vec![0; x_bytes.len() - y_bytes.len()];
     Some([&[4], x_bytes, &padding, &y_bytes].concat())
-}
-
-/// The unread DER values of one sequence.
-struct DerReader<'a>(&'a [u8]);
-
-impl<'a> DerReader<'a> {
-    /// Returns the content of the next value, if that has this tag and is shorter than 64 KiB.
-    fn read(&mut self, tag: u8) -> Option<&'a [u8]> {
-        let (length, rest) = match self.0.strip_prefix(&[tag])? {
-            [length @ ..=0x7f, rest @ ..] | [0x81, length, rest @ ..] => (u16::from(*length), rest),
-            [0x82, high, low, rest @ ..] => (u16::from_be_bytes([*high, *low]), rest),
-            _ => return None,
-        };
-        let (content, rest) = rest.split_at_checked(length.into())?;
-        self.0 = rest;
-        Some(content)
-    }
 }

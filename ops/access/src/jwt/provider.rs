@@ -1,10 +1,10 @@
 //! The HTTP client for the identity provider. It follows no redirects.
 
-use std::error::Error;
-use std::sync::Arc;
 use std::time::Duration;
 
 use abide_engine::config;
+use abide_model::causes::with_causes;
+use abide_tls::Authorities;
 use bytes::Bytes;
 use http::{Request, header, request};
 use http_body_util::{BodyExt as _, Full, Limited};
@@ -12,9 +12,6 @@ use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::{ClientConfig, RootCertStore};
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::{Mutex, Semaphore};
@@ -51,12 +48,8 @@ pub(super) struct Provider {
 }
 
 impl Provider {
-    #[allow(deprecated, reason = "rustls 0.23.48 deprecates `ring`, but its successor needs a long C build")]
     pub(super) fn new(settings: &config::Jwt) -> Result<Self, JwtSetupError> {
-        let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(roots(settings)?)
-            .with_no_client_auth();
+        let tls = authorities(settings)?.client().with_no_client_auth();
         let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
         Ok(Self {
             issuer: settings.issuer.clone(),
@@ -99,7 +92,7 @@ impl Provider {
         let request = request.uri(url).header(header::ACCEPT, "application/json").header(header::USER_AGENT, "abide");
         let exchange = async {
             let request = request.body(Full::from(body)).map_err(|error| error.to_string())?;
-            let (head, body) = self.client.request(request).await.map_err(|error| causes(&error))?.into_parts();
+            let (head, body) = self.client.request(request).await.map_err(|error| with_causes(&error))?.into_parts();
             let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
             let body = body.map_err(|error| format!("no response of up to {RESPONSE_BYTES_MAX} bytes: {error}"))?;
             let document = serde_json::from_slice::<Value>(&body.to_bytes());
@@ -120,19 +113,11 @@ pub(super) fn check_url(url: &str) -> Result<(), String> {
     if config::Jwt::is_secure_url(url) { Ok(()) } else { Err(format!("the endpoint {url:?} is not an https URL")) }
 }
 
-fn roots(settings: &config::Jwt) -> Result<RootCertStore, JwtSetupError> {
-    let mut roots = RootCertStore::empty();
-    if settings.ca.as_os_str().is_empty() {
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        return Ok(roots);
-    }
+fn authorities(settings: &config::Jwt) -> Result<Authorities, JwtSetupError> {
     let path = &settings.ca;
-    let pem = abide_api::input::read_pem(path)
-        .map_err(|source| JwtSetupError::UnreadableCa { path: path.clone(), source })?;
-    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
-    if roots.is_empty() { Err(JwtSetupError::EmptyCa { path: path.clone() }) } else { Ok(roots) }
-}
-
-fn causes(error: &(dyn Error + 'static)) -> String {
-    std::iter::successors(Some(error), |&error| error.source()).map(ToString::to_string).collect::<Vec<_>>().join(": ")
+    if path.as_os_str().is_empty() {
+        return Ok(Authorities::system().unwrap_or_default());
+    }
+    let pem = abide_tls::read_pem(path).map_err(|source| JwtSetupError::UnreadableCa { path: path.clone(), source })?;
+    Authorities::from_bundle(&pem).ok_or_else(|| JwtSetupError::EmptyCa { path: path.clone() })
 }

@@ -147,6 +147,16 @@ fn pem_of(label: &str, der: &[u8]) -> String {
     format!("-----BEGIN {label}-----\n{}\n-----END {label}-----", STANDARD.encode(der))
 }
 
+#[tokio::test]
+async fn rsa_key_with_padded_lengths_and_a_negative_modulus_verifies() {
+    let keys: BTreeMap<String, KeyFixture> = serde_json::from_str(include_str!("fixtures/forms.json")).unwrap();
+    let key = &keys["RSA-1024"];
+    let der = der_of(&key.forms["PKCS #1"]);
+    let numbers = der.strip_prefix(b"\x30\x81\x89\x02\x81\x81\x00").unwrap();
+    let pem = pem_of("RSA PUBLIC KEY", &[b"\x30\x82\x00\x89\x02\x82\x00\x80", numbers, b"trailing"].concat());
+    with_keys(pem, settings()).unwrap().verify(&key.jwts["RS256"]).await.unwrap();
+}
+
 #[test]
 fn der_that_is_truncated_yields_no_key_and_damage_never_panics() {
     let keys: BTreeMap<String, KeyFixture> = serde_json::from_str(include_str!("fixtures/forms.json")).unwrap();

@@ -4,6 +4,7 @@ use std::error::Error as _;
 use std::fmt::Display;
 use std::sync::Arc;
 
+use abide_tls::{Authorities, PemError};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, ring, verify_tls13_signature_with_raw_key};
@@ -116,7 +117,7 @@ impl PostgresTls {
         Ok(match &self.root_file {
             _ if self.check == ServerCheck::Nothing => Vec::new(),
             Some(file) => read_certificates("sslrootcert", file)?,
-            None => rustls_native_certs::load_native_certs().certs,
+            None => Authorities::system().unwrap_or_default().certificates().to_vec(),
         })
     }
 }
@@ -195,12 +196,11 @@ fn read_certificates(
     parameter: &'static str,
     file: &str,
 ) -> Result<Vec<CertificateDer<'static>>, CertificateFileError> {
-    let read: Result<Vec<_>, _> = CertificateDer::pem_file_iter(file).and_then(Iterator::collect);
-    let certificates = read.map_err(|error| unusable(parameter, error))?;
-    if certificates.is_empty() {
-        return Err(unusable(parameter, "it holds no PEM certificate"));
-    }
-    Ok(certificates)
+    abide_tls::read_certificates(file.as_ref()).map_err(|error| match error {
+        PemError::Empty => unusable(parameter, "it holds no PEM certificate"),
+        PemError::Unreadable(error) => unusable(parameter, format_args!("I/O error: {error}")),
+        error => unusable(parameter, error),
+    })
 }
 
 fn unusable(parameter: &'static str, reason: impl Display) -> CertificateFileError {

@@ -10,10 +10,13 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use abide_model::batch::{ErrorDocument, ItemResult};
+use abide_model::causes::with_causes;
 use abide_model::id::{AwakeableId, InvocationId, Millis, PartitionKey};
 use abide_model::index::IndexQuery;
 use abide_model::protocol::{Failure, Metadata, SignalResult};
 use abide_model::transaction;
+#[cfg(feature = "https")]
+use abide_tls::Authorities;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
@@ -79,19 +82,12 @@ pub struct InvalidToken;
 
 /// Creates a connector, which uses TLS if `tls` is set.
 #[cfg(feature = "https")]
-#[allow(deprecated, reason = "rustls 0.23.48 deprecates `ring`, but its successor needs a long C build")]
 fn connector(tls: bool) -> Result<Connector, String> {
-    let builder = hyper_rustls::HttpsConnectorBuilder::new();
-    let provider = rustls::crypto::ring::default_provider();
-    let builder = if tls {
-        let refused = |error| format!("the system's certificate authorities cannot be read: {error}");
-        builder.with_provider_and_native_roots(provider).map_err(refused)?
-    } else {
-        // Plain HTTP needs no root certificates, and minimal containers have none.
-        let config = rustls::ClientConfig::builder_with_provider(provider.into()).with_safe_default_protocol_versions();
-        let config = config.map_err(|error| error.to_string())?.with_root_certificates(rustls::RootCertStore::empty());
-        builder.with_tls_config(config.with_no_client_auth())
-    };
+    let refused = |error| format!("the system's certificate authorities cannot be read: {error}");
+    // Plain HTTP needs no root certificates, and minimal containers have none.
+    let authorities = if tls { Authorities::system().map_err(refused)? } else { Authorities::default() };
+    let builder =
+        hyper_rustls::HttpsConnectorBuilder::new().with_tls_config(authorities.client().with_no_client_auth());
     let mut tcp = tcp();
     tcp.enforce_http(false);
     Ok(builder.https_or_http().enable_http1().wrap_connector(tcp))
@@ -99,24 +95,13 @@ fn connector(tls: bool) -> Result<Connector, String> {
 
 /// Creates a TLS connector that trusts only the authorities in `pem`.
 #[cfg(feature = "https")]
-#[allow(deprecated, reason = "rustls 0.23.48 deprecates `ring`, but its successor needs a long C build")]
 fn private_connector(pem: &[u8]) -> Result<Connector, String> {
-    use rustls::pki_types::CertificateDer;
-    use rustls::pki_types::pem::PemObject as _;
-
     let pem = abide_model::text::decode_pem(pem).unwrap_or_default();
-    let mut roots = rustls::RootCertStore::empty();
-    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
-    if roots.is_empty() {
-        return Err("its authority is not a certificate in PEM format".to_owned());
-    }
-    let config = rustls::ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
-    let config = config.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
-    let config = config.with_root_certificates(roots).with_no_client_auth();
+    let authorities = Authorities::from_bundle(&pem).ok_or("its authority is not a certificate in PEM format")?;
     let mut tcp = tcp();
     tcp.enforce_http(false);
     Ok(hyper_rustls::HttpsConnectorBuilder::new()
-        .with_tls_config(config)
+        .with_tls_config(authorities.client().with_no_client_auth())
         .https_only()
         .enable_http1()
         .wrap_connector(tcp))
@@ -420,16 +405,6 @@ fn segment(text: &str) -> String {
 
 fn rejected(error: hyper::http::Error) -> TransportError {
     TransportError::Rejected { code: 400, message: error.to_string() }
-}
-
-fn with_causes(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        text = format!("{text}: {error}");
-        cause = error.source();
-    }
-    text
 }
 
 fn accepted(result: ItemResult) -> Result<Accepted, String> {

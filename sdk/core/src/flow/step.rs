@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
+use abide_model::causes::with_causes;
 use abide_model::command::Next;
 use abide_model::id::Millis;
 use abide_model::protocol::Failure;
@@ -199,21 +200,6 @@ where
             }
         }
     }
-}
-
-/// Formats an error with its causes.
-fn with_causes(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        let suffix = format!(": {error}");
-        // Some errors, such as those of sqlx, already print their cause.
-        if !text.ends_with(&suffix) {
-            text.push_str(&suffix);
-        }
-        cause = error.source();
-    }
-    text
 }
 
 impl<F, Fut, T> Future for Step<F, Fut, T>
