@@ -1,4 +1,4 @@
-//! The types of chrono in indexes. The test is here because SQL already needs chrono, and `cargo quick` does not.
+//! The types of chrono in indexes. The test is here because SQL already needs chrono, and `cargo wide` does not.
 
 use abide::prelude::*;
 use abide::testing::World;

@@ -4,6 +4,7 @@
 mod documents;
 mod driver;
 mod erasure;
+mod features;
 mod handler_options;
 mod log_targets;
 mod manual;

@@ -38,17 +38,3 @@ fn packaged_example_is_in_the_readme() {
     let (_, code) = include_str!("../../../sdk/abide/examples/account.rs").split_once("\n\n").unwrap();
     assert!(include_str!("../../../README.md").contains(code));
 }
-
-/// Cargo unifies the features of the selected packages, so one misplaced feature would reach all of them.
-#[test]
-fn samples_and_quick_tests_compile_no_postgres_driver() {
-    let alias = include_str!("../../../.cargo/config.toml").split_once("\"test ").unwrap().1;
-    let quick = alias.split_whitespace().take_while(|word| *word != "--lib").filter(|word| *word != "\\");
-    let tree = ["tree", "--offline", "--prefix", "none"];
-    let output = std::process::Command::new(env!("CARGO")).args(tree).args(quick).output().unwrap();
-    let listed = String::from_utf8(output.stdout).unwrap();
-    let mut names: Vec<_> = listed.lines().filter_map(|line| line.split(' ').next()).collect();
-    assert!(names.contains(&"samples"), "{}", String::from_utf8_lossy(&output.stderr));
-    names.retain(|name| name.contains("postgres") || name.contains("sqlx"));
-    assert!(names.is_empty(), "{names:?}");
-}
