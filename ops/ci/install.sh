@@ -1,18 +1,18 @@
 #!/usr/bin/env bash
 # Installs the programs that the tests need beyond a Rust toolchain, on Debian or Ubuntu. Needs root or passwordless sudo,
-# and micromamba unless Helm, Compose, mdBook and lychee are installed.
+# and micromamba unless Helm, Compose, mdBook, lychee and cargo-deny are installed.
 set -euo pipefail
 
 packages=(prometheus curl iproute2 iptables chromium chromium-driver buildah jq procps shellcheck systemd postgresql pgbouncer)
 
-# Debian 12 packages none of Helm, Compose 2, mdBook and lychee.
+# Debian 12 packages none of Helm, Compose 2, mdBook, lychee and cargo-deny.
 tools=$(cd "$(dirname "$0")/../.." && pwd)/target/tools
 PATH=$tools/bin:$PATH
-for program in helm docker-compose mdbook lychee; do
+for program in helm docker-compose mdbook lychee cargo-deny; do
     if ! command -v "$program" >/dev/null; then
         # `create` replaces an environment that lacks one of the programs.
         micromamba create --quiet --yes --prefix "$tools" --channel conda-forge \
-            kubernetes-helm docker-compose mdbook=0.5 lychee=0.23
+            kubernetes-helm docker-compose mdbook=0.5 lychee=0.23 cargo-deny=0.19
         break
     fi
 done

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests checks.sh and failures.awk with stand-in commands, and rustc.sh with a small program.
+# Tests checks.sh and failures.awk with stand-in commands, and the wrappers of rustc and rustdoc with small crates.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 work=$(mktemp -d)
@@ -54,3 +54,15 @@ mkdir "$work/src"
 echo 'fn main() { debug_assert!(std::env::args().count() > 1, "asserted"); }' >"$work/src/main.rs"
 CARGO_PKG_NAME=example CARGO_MANIFEST_DIR=$work "$here/rustc.sh" rustc "$work/src/main.rs" -o "$work/example"
 grep -x asserted <("$work/example" 2>&1)
+
+# Runs the doc tests of a library whose documentation has the given lines.
+document() {
+    printf '//! %s\n' "$@" >"$work/src/lib.rs"
+    RUSTDOC=$here/rustdoc.sh cargo test --quiet --doc --manifest-path "$work/Cargo.toml" --target-dir "$work/target" 2>&1
+}
+printf '%s\n' '[package]' 'name = "abide-example"' 'edition = "2024"' >"$work/Cargo.toml"
+document '[String]' >/dev/null
+output=$(document '[Missing]') && exit 1
+grep -o 'unresolved link' <<<"$output"
+output=$(document '```' 'panic!("the doctest ran");' '```') && exit 1
+grep -x 'the doctest ran' <<<"$output"
