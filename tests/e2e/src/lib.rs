@@ -64,3 +64,10 @@ pub fn told<T: FromStr>(name: &str) -> Option<T> {
 pub fn in_ci() -> bool {
     std::env::var("CI").is_ok_and(|ci| ci == "true")
 }
+
+/// Reports that a test cannot run here. Panics in CI, which must run every test.
+#[track_caller]
+pub fn skip(reason: &str) {
+    assert!(!in_ci(), "CI may not skip a test: {reason}");
+    report(&format!("skipped: {reason}"));
+}

@@ -9,7 +9,7 @@ use std::fs;
 use std::net::Ipv4Addr;
 use std::process::Command;
 
-use crate::{in_ci, report};
+use crate::skip;
 
 /// Names a file that the inner test deletes. This detects a test name that matches nothing.
 const INSIDE: &str = "E2E_INSIDE_NAMESPACE";
@@ -27,7 +27,7 @@ pub enum Place {
     Impossible,
 }
 
-/// Reruns the calling test, named `module::function`, in new namespaces. Panics if it fails, or if tools are missing in
+/// Reruns the calling test, named `module::function`, in new namespaces. Panics if it fails, or if it cannot run in
 /// CI.
 #[must_use]
 pub fn enter(test: &str) -> Place {
@@ -37,8 +37,7 @@ pub fn enter(test: &str) -> Place {
     }
     for tool in TOOLS {
         if Command::new(tool).arg("-V").output().is_err() {
-            assert!(!in_ci(), "{tool} is missing; ops/ci/install.sh installs it");
-            report(&format!("skipped: {test} needs {tool}, which is not installed"));
+            skip(&format!("{test} needs {tool}; ops/ci/install.sh installs it"));
             return Place::Impossible;
         }
     }
@@ -48,7 +47,7 @@ pub fn enter(test: &str) -> Place {
     let tried = Command::new(unshare[0]).args(&unshare[1..]).args(["sh", "-c", attempt]).output().unwrap();
     if !tried.status.success() {
         let why = String::from_utf8_lossy(&tried.stderr);
-        report(&format!("skipped: {test} needs network namespaces, which are not permitted here: {}", why.trim()));
+        skip(&format!("{test} needs network namespaces, which are not permitted here: {}", why.trim()));
         return Place::Impossible;
     }
     let mut command = Command::new(unshare[0]);
@@ -184,7 +183,7 @@ mod tests {
     #[test]
     fn cut_link_drops_traffic() {
         if !runs(&["python3", "-V"]) {
-            return report("skipped: no python3");
+            return skip("no python3");
         }
         if enter("netns::tests::cut_link_drops_traffic") != Place::Inside {
             return;

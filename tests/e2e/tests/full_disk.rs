@@ -95,12 +95,7 @@ async fn file_size_limit_keeps_acknowledged_writes() {
 
 #[tokio::test]
 async fn full_disk_keeps_acknowledged_writes() {
-    let Some(disk) = SmallDisk::mount() else {
-        e2e::report(
-            "full_disk: full_disk_keeps_acknowledged_writes is SKIPPED, mounting a tmpfs is not permitted here",
-        );
-        return;
-    };
+    let Some(disk) = SmallDisk::mount() else { return e2e::skip("mounting a tmpfs is not permitted") };
     let mut program = Program::new(app("actors")).env("ABIDE_DATA", disk.0.join("data").to_str().unwrap());
     program.set_env("ABIDE_STORAGE__RESERVE_BYTES", "0");
     fill_and_compare(&mut program, |_| disk.grow()).await;
@@ -116,10 +111,7 @@ async fn until_status(http: &Http, path: &str, status: u16) -> Answer {
 
 #[tokio::test]
 async fn full_disk_refuses_writes_allows_purges_and_starts_again() {
-    let Some(disk) = SmallDisk::mount() else {
-        e2e::report("full_disk: the test of the reserve is SKIPPED, mounting a tmpfs is not permitted here");
-        return;
-    };
+    let Some(disk) = SmallDisk::mount() else { return e2e::skip("mounting a tmpfs is not permitted") };
     let (data, other) = (disk.0.join("data"), disk.0.join("other"));
     let program = Program::new(app("actors")).env("ABIDE_DATA", data.to_str().unwrap());
     let process = program.start();

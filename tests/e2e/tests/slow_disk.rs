@@ -27,7 +27,7 @@ async fn led_by(cluster: &Cluster, place: usize) -> Vec<String> {
 async fn leaders_leave_a_slow_disk() {
     let mut cluster = Plan::new(app("register")).faulty_machines().start(3).await;
     if !cluster.slow_disk(0, Duration::ZERO) {
-        return e2e::report("skipped: no C compiler");
+        return e2e::skip("no C compiler");
     }
     let mut random = Random::from_environment();
     let load = Load::start(cluster.doors(), Mix::default(), &mut random).await;

@@ -102,7 +102,7 @@ async fn starting_node_fails_health_checks_and_handles_signals() {
 async fn process_1_stops_on_sigterm_during_startup() {
     let unshare = ["unshare", "--pid", "--fork", "--kill-child"];
     if !Command::new(unshare[0]).args(&unshare[1..]).arg("true").output().is_ok_and(|output| output.status.success()) {
-        eprintln!("skipped: PID namespaces are not permitted");
+        e2e::skip("PID namespaces are not permitted");
         return;
     }
     let silent_peer = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -30,6 +30,9 @@ done
 
 #[test]
 fn guide_yields_three_nodes_with_tls_and_tokens() {
+    if Command::new("jq").arg("--version").output().is_err() {
+        return e2e::skip("the guide on access needs jq");
+    }
     let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../ops/manual/src/operate/access.md"))
         .unwrap();
     let section = page.split("\n## ").nth(1).unwrap();
