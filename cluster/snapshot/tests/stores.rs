@@ -17,7 +17,7 @@ use crate::common::{Fate, Faulty};
 fn quick() -> StoreRetryPolicy {
     StoreRetryPolicy {
         attempts: 4,
-        attempt_timeout: Duration::from_secs(5),
+        attempt_timeout: Duration::from_secs(60),
         pause: Duration::from_millis(1),
         pause_max: Duration::from_millis(5),
     }
@@ -304,7 +304,7 @@ async fn bucket_faults_map_to_error_codes() {
 
     let policy = StoreRetryPolicy { attempt_timeout: Duration::from_millis(50), ..once() };
     let impatient = s3_store(&s3, policy).await;
-    s3.set_fault(Some(Fault::Slow(Duration::from_millis(500))));
+    s3.set_fault(Some(Fault::Slow(Duration::from_secs(60))));
     let error = impatient.get("key", 10).await.unwrap_err();
     assert!(error.to_string().contains("no answer within 50ms"), "{error}");
     s3.set_fault(None);

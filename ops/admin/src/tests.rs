@@ -144,7 +144,7 @@ impl TestApi {
 
     /// Polls a list until it has `count` invocations, and returns their ids.
     async fn listed(&self, filter: &str, count: usize) -> Vec<String> {
-        for _ in 0..500 {
+        for _ in 0..6_000 {
             let query = filter.replace('=', "%3D").replace(' ', "+");
             let (status, list) = self.send(Method::GET, &format!("/invocations?filter={query}"), "").await;
             if status == 503 {

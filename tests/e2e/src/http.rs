@@ -13,6 +13,8 @@ use hyper_util::rt::TokioExecutor;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 use crate::wait;
 
@@ -152,6 +154,18 @@ impl Sent {
         tokio::time::timeout(patience, exchange).await.unwrap_or_else(|_| Err(lost("timeout".to_owned())))
     }
 
+    /// Writes the request to a new connection, so that a paused node finds it when it resumes.
+    pub async fn enqueue(self) -> EnqueuedRequest {
+        let Self { http, method, path, headers, body, .. } = self;
+        let address = http.base.trim_start_matches("http://");
+        // An HTTP/1.0 response has no chunks, and ends with its connection.
+        let mut head = format!("{method} {path} HTTP/1.0\r\nhost: {address}\r\ncontent-length: {}\r\n", body.len());
+        head.extend(headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")));
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        stream.write_all(&[head.as_bytes(), b"\r\n", &body].concat()).await.unwrap();
+        EnqueuedRequest(stream)
+    }
+
     /// Like [`Sent::answer`], but panics if no response arrives. It waits longer by default, because nothing retries
     /// it.
     pub async fn expect(mut self) -> Answer {
@@ -165,6 +179,24 @@ impl Sent {
         let answer = self.expect().await;
         assert_eq!(answer.status, 200, "{path}: {}", answer.text());
         answer.json()
+    }
+}
+
+/// The result of [`Sent::enqueue`].
+pub struct EnqueuedRequest(TcpStream);
+
+impl EnqueuedRequest {
+    /// Waits for the response, and panics if none arrives.
+    pub async fn expect(mut self) -> Answer {
+        let mut text = String::new();
+        tokio::time::timeout(wait::PATIENCE, self.0.read_to_string(&mut text)).await.unwrap().unwrap();
+        let (head, body) = text.split_once("\r\n\r\n").expect("the node responds before it closes the connection");
+        let fields = head.lines().filter_map(|line| line.split_once(": "));
+        Answer {
+            status: head.split(' ').nth(1).unwrap().parse().unwrap(),
+            headers: fields.map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect(),
+            body: body.to_owned().into(),
+        }
     }
 }
 

@@ -4,6 +4,7 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// The environment variable with the ledger's path.
 pub const LEDGER: &str = "E2E_LEDGER";
@@ -33,4 +34,32 @@ pub fn read(path: &Path, prefix: &str) -> Vec<String> {
     let complete = text.rfind('\n').map_or("", |end| &text[..end]);
     let of_prefix = |line: &str| line.strip_prefix(prefix)?.strip_prefix(' ').map(str::to_owned);
     complete.lines().filter_map(of_prefix).collect()
+}
+
+/// Blocks the callers of [`LedgerGate::pass`] until it is dropped. It is a file beside their ledger.
+pub struct LedgerGate(PathBuf);
+
+impl LedgerGate {
+    const EXTENSION: &str = "gate";
+
+    #[must_use]
+    pub fn close(ledger: &Path) -> Self {
+        let file = ledger.with_extension(Self::EXTENSION);
+        File::create(&file).unwrap();
+        Self(file)
+    }
+
+    /// Blocks the thread while the gate of this process is closed.
+    pub fn pass() {
+        let file = PathBuf::from(std::env::var_os(LEDGER).unwrap()).with_extension(Self::EXTENSION);
+        while file.exists() {
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    }
+}
+
+impl Drop for LedgerGate {
+    fn drop(&mut self) {
+        let _ = fs::remove_file(&self.0);
+    }
 }

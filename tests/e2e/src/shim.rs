@@ -67,12 +67,13 @@ mod tests {
     fn sync_takes_configured_delay() {
         let folder = tempfile::tempdir().unwrap();
         let Some(shim) = Shim::build(folder.path()) else {
-            return crate::report("skipped: no C compiler");
+            return crate::skip("no C compiler");
         };
         let sync = || {
             let begun = Instant::now();
             let file = folder.path().join("file");
-            let mut command = Command::new("dd");
+            let mut command = Command::new("timeout");
+            command.arg(crate::wait::PATIENCE.as_secs().to_string()).arg("dd");
             command.args(["if=/dev/zero", "count=1", "conv=fsync"]).arg(format!("of={}", file.display()));
             assert!(command.envs(shim.environment(folder.path())).output().unwrap().status.success());
             begun.elapsed()
@@ -80,15 +81,17 @@ mod tests {
         sync();
         Shim::slow_sync(folder.path(), Duration::from_secs(2));
         assert!(sync() >= Duration::from_secs(2));
+        // If this delay stayed in force, the command would time out.
+        Shim::slow_sync(folder.path(), Duration::from_hours(1));
         Shim::slow_sync(folder.path(), Duration::ZERO);
-        assert!(sync() < Duration::from_secs(2));
+        sync();
     }
 
     #[test]
     fn clock_has_configured_offset() {
         let folder = tempfile::tempdir().unwrap();
         let Some(shim) = Shim::build(folder.path()) else {
-            return crate::report("skipped: no C compiler");
+            return crate::skip("no C compiler");
         };
         let ahead = || {
             let output = Command::new("date").arg("+%s").envs(shim.environment(folder.path())).output().unwrap();

@@ -170,16 +170,13 @@ async fn read_without_quorum_respects_consistency() {
 
     // The old leader resumes with queued reads and stale state.
     tokio::time::sleep(2 * BOUND).await;
-    let asked: Vec<_> = (0..20)
-        .map(|number| {
-            let how = if number % 2 == 0 { "bounded=500ms" } else { "linear" };
-            (how, tokio::spawn(read(&doors[leader], how).answer()))
-        })
-        .collect();
-    tokio::time::sleep(Duration::from_millis(100)).await;
+    let mut asked = Vec::new();
+    for how in ["bounded=500ms", "linear"].repeat(10) {
+        asked.push((how, read(&doors[leader], how).enqueue().await));
+    }
     cluster.resume(leader);
     for (how, asked) in asked {
-        let answer = asked.await.unwrap().unwrap();
+        let answer = asked.expect().await;
         assert_eq!(answer.status, 200, "{}", answer.text());
         assert_eq!(answer.json::<Versioned>(), after, "{how}");
     }

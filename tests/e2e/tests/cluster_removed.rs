@@ -1,18 +1,14 @@
 //! A node that was removed while it was down must not serve again.
 
-use std::time::{Duration, Instant};
-
-use e2e::cluster::EXIT_REMOVED;
-use e2e::{Cli, Cluster, wait};
+use e2e::cluster::{EXIT_REMOVED, Plan};
+use e2e::{Cli, wait};
 
 use crate::app;
 
-/// Shorter than the 30 s that a request waits at a node unaware of its removal.
-const AT_ONCE: Duration = Duration::from_secs(15);
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removed_node_refuses_requests_and_ends() {
-    let mut cluster = Cluster::start(app("register"), 3).await;
+    // Only the removal can end the request, because the wait for a leader outlasts the test.
+    let mut cluster = Plan::new(app("register")).env("ABIDE_CLUSTER__LEADER_PATIENCE", "1h").start(3).await;
     let status = cluster.status().await;
     let id = cluster.id(&status, 2).unwrap();
     cluster.pause(2);
@@ -27,14 +23,10 @@ async fn removed_node_refuses_requests_and_ends() {
     }
     let cli = Cli::at(env!("CARGO_BIN_EXE_e2e-abide"), &cluster.node(0).admin, &cluster.node(0).ingress);
     cli.ok(&format!("cluster nodes remove {id} --force --yes"));
-    let asked = cluster.node(2).ingress.json("/Account/alice/deposit", 1).within(AT_ONCE * 2);
-    let asked = tokio::spawn(async move { asked.answer().await });
-    tokio::time::sleep(Duration::from_millis(200)).await;
+    let asked = cluster.node(2).ingress.json("/Account/alice/deposit", 1).enqueue().await;
     cluster.resume(2);
-    let resumed = Instant::now();
-    let answer = asked.await.unwrap();
-    assert!(resumed.elapsed() < AT_ONCE, "{answer:?} after {:?}", resumed.elapsed());
-    assert!(answer.as_ref().is_ok_and(|answer| answer.status >= 500), "{answer:?}");
+    let answer = asked.expect().await;
+    assert!(answer.status >= 500, "{answer:?}");
     let ended = cluster.ended(2);
     assert_eq!(ended.code, Some(EXIT_REMOVED), "{ended:?}");
     assert!(ended.stderr.contains("was removed from its cluster"), "{ended:?}");

@@ -44,7 +44,9 @@ async fn long_waits_outlast_kills_drains_and_a_rolling_restart() {
     for place in [1, 2] {
         cluster.kill(place);
         // Let other nodes take over before the restart.
-        tokio::time::sleep(Duration::from_secs(3)).await;
+        for partition in cluster.partitions().await {
+            cluster.leader_of(&partition).await;
+        }
         cluster.restart(place);
         cluster.wait_healthy().await;
     }

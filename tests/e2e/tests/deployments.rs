@@ -8,7 +8,6 @@ mod traces;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use abide_model::id::{InvocationId, PartitionId};
 use e2e::{Cluster, Http, Process, Program, in_ci, report, wait};
@@ -236,34 +235,51 @@ async fn service_with_rust_sdk_pays_into_bank() {
     assert_eq!(shipped, "a lamp in a box with a label, gone");
 }
 
+/// Waits until a flow has recorded a step or has ended.
+async fn wait_for_step(admin: &Http, id: &str) {
+    wait::until("a step is done", || async {
+        let flow: Value = admin.get(&format!("/invocations/{id}")).expect().await.json();
+        let has_step = flow["journal"].as_array().into_iter().flatten().any(|entry| entry["type"] == "RunCompletion");
+        if has_step || flow["status"] == "completed" { Ok(()) } else { Err(flow) }
+    })
+    .await;
+}
+
 /// Every wait ends the attempt, and the next one replays its journal.
 #[tokio::test]
 async fn invocations_survive_kill_of_node_or_service() {
     let port = free_port();
-    let (Some(basket), Some(reminder)) = (python(free_port()), typescript(port, 0)) else { return };
+    let (Some(basket), Some(mut reminder)) = (python(free_port()), typescript(port, 0)) else { return };
     let program = Program::new(app("bank"));
-    let process = program.start();
+    let mut process = program.start();
     register(&process.admin, &basket).await;
     register(&process.admin, &reminder).await;
     process.ingress.json("/Basket/b1/add", "lamp").ok::<u64>().await;
-    let plan = json!({ "basket": "b1", "times": 6, "pause": 400 });
-    let id = process.ingress.json("/Reminder/remind/send", plan).expect().await.invocation();
-    let steps = async |admin: &Http| {
-        let told: Value = admin.get(&format!("/invocations/{id}")).ok().await;
-        let journal = told["journal"].as_array().unwrap();
-        journal.iter().filter(|entry| entry["type"] == "RunCompletion").count()
-    };
-    wait::until("a step is done", || async { if steps(&process.admin).await > 0 { Ok(()) } else { Err("none") } })
+    // On a slow machine, the flow can end before the kills. A longer one then repeats the case.
+    for pause in [400, 2_000, 10_000] {
+        let plan = json!({ "basket": "b1", "times": 6, "pause": pause });
+        let id = process.ingress.json("/Reminder/remind/send", plan).expect().await.invocation();
+        wait_for_step(&process.admin, &id).await;
+        process.kill();
+        process = program.start();
+        drop(reminder);
+        let was_interrupted = wait::until("an attempt fails or the flow ends", || async {
+            let flow: Value = process.admin.get(&format!("/invocations/{id}")).ok().await;
+            match flow["status"].as_str() {
+                Some("backing-off") => Ok(true),
+                Some("completed") => Ok(false),
+                _ => Err(flow),
+            }
+        })
         .await;
-    process.kill();
-    let process = program.start();
-    let before = steps(&process.admin).await;
-    drop(reminder);
-    tokio::time::sleep(Duration::from_millis(500)).await;
-    let _reminder = typescript(port, 0);
-    let sent: Vec<String> = process.ingress.get(&format!("/restate/invocation/{id}/attach")).ok().await;
-    assert_eq!(sent, (1..=6).map(|time| format!("{time}: lamp")).collect::<Vec<_>>());
-    assert!((1..6).contains(&before), "{before} steps were done when the node came back");
+        reminder = typescript(port, 0).unwrap();
+        let sent: Vec<String> = process.ingress.get(&format!("/restate/invocation/{id}/attach")).ok().await;
+        assert_eq!(sent, (1..=6).map(|time| format!("{time}: lamp")).collect::<Vec<_>>());
+        if was_interrupted {
+            return;
+        }
+    }
+    panic!("every flow ended before the kills");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -303,7 +319,7 @@ async fn remote_flow_survives_leader_loss() {
     let partitions = u32::try_from(cluster.partitions().await.len()).unwrap();
     let partition = PartitionId::of(id.parse::<InvocationId>().unwrap().partition_key, partitions);
     let leader = cluster.leader_of(&partition.to_string()).await;
-    tokio::time::sleep(Duration::from_millis(600)).await;
+    wait_for_step(&cluster.node(leader).admin, &id).await;
     cluster.kill(leader);
     let other = cluster.running()[0];
     let sent: Vec<String> = cluster.node(other).ingress.get(&format!("/restate/invocation/{id}/attach")).ok().await;
@@ -382,6 +398,7 @@ async fn operations(process: &Process, name: &str, own: &str) {
 /// TLS negotiates the HTTP version and verifies the service against the system's CAs.
 #[tokio::test]
 async fn service_is_reachable_over_tls() {
+    let Some((folder, hypercorn)) = installed("python", ".venv/bin/hypercorn") else { return };
     let program = Program::new(app("bank"));
     let (certificate, key) = (program.path("certificate.pem"), program.path("key.pem"));
     let mut make = Command::new("openssl");
@@ -389,7 +406,6 @@ async fn service_is_reachable_over_tls() {
     make.args(["-addext", "subjectAltName=DNS:localhost", "-addext", "basicConstraints=critical,CA:FALSE"]);
     make.arg("-keyout").arg(&key).arg("-out").arg(&certificate);
     assert!(make.stdin(Stdio::null()).stderr(Stdio::null()).status().unwrap().success());
-    let Some((folder, hypercorn)) = installed("python", ".venv/bin/hypercorn") else { return };
     let port = free_port();
     let mut command = Command::new(hypercorn);
     command.args(hypercorn_args("service:app", port)).current_dir(folder);

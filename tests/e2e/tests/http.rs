@@ -320,9 +320,12 @@ async fn health_routes_respond() {
 #[tokio::test]
 async fn blocking_turn_stalls_only_its_thread_and_is_reported() {
     let program = Program::new(app("actors")).env("ABIDE_HANDLERS__THREADS", "2");
+    let program = program.env("ABIDE_HANDLERS__STUCK_AFTER", "1h");
     let process = program.start();
     let http = &process.ingress;
-    let slow = tokio::spawn(http.json("/Counter/s/slow", 3_000).expect());
+    let gate = ledger::LedgerGate::close(&program.ledger());
+    // The log names turns of more than 100 ms.
+    let slow = tokio::spawn(http.json("/Counter/s/slow", 200).expect());
     wait::until("it blocks", || async { ledger::read(&program.ledger(), "s").pop().ok_or("no line") }).await;
     let mut others = tokio::task::JoinSet::new();
     for key in 0..16 {
@@ -330,6 +333,7 @@ async fn blocking_turn_stalls_only_its_thread_and_is_reported() {
     }
     assert_eq!(others.join_next().await.unwrap().unwrap(), 1);
     assert!(!slow.is_finished(), "the other thread has to answer before");
+    drop(gate);
     assert_eq!(slow.await.unwrap().status, 200);
     wait::until("the log names it", || async {
         let said = process.said();

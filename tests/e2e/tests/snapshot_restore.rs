@@ -256,6 +256,13 @@ impl Load {
         self.done.load(Ordering::Relaxed)
     }
 
+    /// Waits until the clients have completed some more transfers.
+    async fn advance(&self) {
+        let goal = self.done() + 20;
+        wait::until("the transfers continue", || async { (self.done() >= goal).then_some(()).ok_or(self.done()) })
+            .await;
+    }
+
     async fn ended(self) -> u64 {
         for task in self.tasks {
             assert_eq!(task.await.unwrap(), Vec::<String>::new());
@@ -273,16 +280,19 @@ async fn snapshot_under_load_is_consistent_after_bucket_outage() {
     let process = program.start();
     open_accounts(&process.ingress).await;
     let load = Load::start(&process.ingress);
-    tokio::time::sleep(Duration::from_secs(2)).await;
-    let (first, before) = (metric(&process, "abide_snapshot_age_seconds").await, load.done());
-    tokio::time::sleep(Duration::from_secs(6)).await;
-    let second = metric(&process, "abide_snapshot_age_seconds").await;
-    assert!(second > first + 3.0, "the age grows: {first} {second}");
-    assert!(load.done() > before, "work goes on");
+    let exceeds = async |name: &str, bound: f64| {
+        wait::within(wait::PATIENCE, Duration::from_millis(100), &format!("{name} exceeds {bound}"), || async {
+            let value = metric(&process, name).await;
+            if value > bound { Ok(value) } else { Err(value) }
+        })
+        .await
+    };
+    let age = exceeds("abide_snapshot_age_seconds", 0.0).await;
+    exceeds("abide_snapshot_age_seconds", age + 3.0).await;
+    load.advance().await;
     let answer = process.admin.get("/cluster/snapshots").expect().await;
     assert_eq!((answer.status, answer.field("abide_code")), (503, json!("AB0522")), "{}", answer.text());
-    let failures = metric(&process, "abide_snapshot_failures_total").await;
-    assert!(failures > 0.0);
+    let failures = exceeds("abide_snapshot_failures_total", 0.0).await;
     // The bucket recovers but is slow. The first round starts automatically.
     let recovered_at = Instant::now();
     s3.set_fault(Some(Fault::Slow(Duration::from_millis(20))));
@@ -307,7 +317,7 @@ async fn snapshot_under_load_is_consistent_after_bucket_outage() {
         if age < recovered_at.elapsed().as_secs_f64() { Ok(()) } else { Err(age) }
     })
     .await;
-    tokio::time::sleep(Duration::from_millis(300)).await;
+    load.advance().await;
     load.stop.store(true, Ordering::Relaxed);
     process.kill();
     let done = load.ended().await;
@@ -397,12 +407,12 @@ async fn restore_skips_damaged_snapshots_and_delivers_new_messages() {
     assert!(restored["messages"]["unknown"].as_u64().unwrap() > 0, "{restored}");
     let process = program.start();
     let http = &process.ingress;
-    // New messages arrive in every direction.
-    let total = settled(http).await;
-    ranking::assert_matches_accounts(&process.admin, &process.ingress).await;
     // Each message carries one coin, so the counts must explain the total exactly.
     let count = |name: &str| restored["messages"][name].as_i64().unwrap();
-    assert_eq!(total, OPENING * ACCOUNTS as i64 - count("lost") + count("unknown"));
+    let total = OPENING * ACCOUNTS as i64 - count("lost") + count("unknown");
+    wait_sum(http, total).await;
+    ranking::assert_matches_accounts(&process.admin, &process.ingress).await;
+    // New messages arrive in every direction.
     for number in 0..2 * ACCOUNTS * ACCOUNTS {
         assert_eq!(transfer(http, number, number / ACCOUNTS, 1).await, 200);
     }
@@ -416,19 +426,6 @@ async fn restore_skips_damaged_snapshots_and_delivers_new_messages() {
     let process = program.start();
     assert_eq!(balances(&process.ingress).await, vec![OPENING; ACCOUNTS as usize]);
     process.stop();
-}
-
-/// Returns the total once it is stable.
-async fn settled(http: &Http) -> i64 {
-    let mut last = (sum(http).await, Instant::now());
-    while last.1.elapsed() < Duration::from_secs(2) {
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        let now = sum(http).await;
-        if now != last.0 {
-            last = (now, Instant::now());
-        }
-    }
-    last.0
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -499,7 +496,7 @@ async fn cluster_under_load_restores_into_more_partitions_and_grows() {
     wait_sum(&running[0].ingress, OPENING * ACCOUNTS as i64).await;
     // Any node accepts the request. Each snapshots the partitions it leads while transfers continue.
     let load = Load::start(&running[1].ingress);
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    load.advance().await;
     // A node that stalls loses its partitions until the leaders are balanced again.
     let saved = wait::until("all are saved, by three nodes", || async {
         let saved: Value = running[1].admin.json("/cluster/snapshots", json!({})).ok().await;
@@ -509,7 +506,7 @@ async fn cluster_under_load_restores_into_more_partitions_and_grows() {
     })
     .await;
     assert_eq!(made(&saved).len(), 9);
-    tokio::time::sleep(Duration::from_millis(300)).await;
+    load.advance().await;
     load.stop.store(true, Ordering::Relaxed);
     report(&format!("{} transfers", load.ended().await));
     running.into_iter().for_each(Process::kill);

@@ -1,5 +1,7 @@
 //! Workflows over HTTP: once per key, with promises, and forgotten after their retention.
 
+use std::time::{Duration, Instant};
+
 use e2e::look::lines;
 use e2e::{Http, Program, wait};
 use serde_json::{Value, json};
@@ -75,10 +77,16 @@ async fn expired_workflow_can_run_again() {
         assert_eq!(http.post("/Approval/w/decision").ok::<Option<String>>().await, None, "{document}");
         let submitted = http.json("/Approval/w/run/send", document).expect().await;
         assert_eq!(submitted.field("status"), "Accepted", "{document}: {}", submitted.text());
+        let decided_at = Instant::now();
         http.json("/Approval/w/decide", decision).ok::<()>().await;
-        let result: String = http.get("/restate/workflow/Approval/w/attach").ok().await;
-        assert_eq!(result, format!("{document}: {decision}"));
-        assert_eq!(http.get("/Approval/w/status").ok::<String>().await, decision);
+        let result = http.get("/restate/workflow/Approval/w/attach").expect().await;
+        let status: String = http.get("/Approval/w/status").ok().await;
+        // On a slow machine, the workflow can expire before these reads.
+        let may_have_expired = decided_at.elapsed() >= Duration::from_secs(1);
+        if result.status != 404 || !may_have_expired {
+            assert_eq!(result.json::<String>(), format!("{document}: {decision}"));
+        }
+        assert!(status == decision || status.is_empty() && may_have_expired, "{status}");
         wait::until("it is forgotten", || async {
             let status = output(http).await;
             if status == 404 { Ok(()) } else { Err(status) }

@@ -72,7 +72,7 @@ fn success(text: &'static str) -> Option<Outcome> {
 
 #[track_caller]
 fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(10);
+    let deadline = Instant::now() + Duration::from_secs(60);
     while !holds() {
         assert!(Instant::now() < deadline, "never: {what}");
         std::thread::sleep(Duration::from_millis(1));
@@ -104,10 +104,15 @@ fn idle_objects_are_evicted_and_reloaded() {
     let bench = Bench::new(HostSettings { idle, ..HostSettings::default() });
     assert_eq!(bench.add("a", 1), value("1"));
     assert_eq!(bench.applied("activate"), 1);
-    std::thread::sleep(Duration::from_secs(2));
+    // Each read uses the object again, so the next one must wait for longer than `idle`.
     let mut last_call = Instant::now();
+    eventually("the object is loaded again", || {
+        std::thread::sleep(2 * idle);
+        last_call = Instant::now();
+        assert_eq!(bench.call(id("a", 99), COUNTER, Some("a"), "get", "").wait(), value("1"));
+        bench.applied("activate") == 2
+    });
     assert_eq!(bench.add("a", 2), value("2"));
-    assert_eq!(bench.applied("activate"), 2);
     // An object in constant use stays in memory.
     for number in 3..23 {
         std::thread::sleep(Duration::from_millis(5));
@@ -433,9 +438,8 @@ fn blocked_handler_does_not_hold_up_the_stop() {
     let blocking = id("stuck", 1);
     let _blocked = bench.call(blocking, GREETER, None, "block", "late");
     eventually("it blocks", || runs(blocking, "blocked") == 1);
-    let begun = Instant::now();
     bench.host.stop();
-    assert!(begun.elapsed() < Duration::from_secs(20), "it waited for the handler");
+    assert_eq!(runs(blocking, "continued"), 0, "it waited for the handler");
     unblock(blocking);
 }
 

@@ -102,10 +102,11 @@ pub(crate) fn runs(id: InvocationId, step: &'static str) -> u32 {
 /// Blocks the thread until [`unblock`]. The deadline keeps a failing test from hanging.
 fn block(id: InvocationId) {
     ran(id, "blocked");
-    let deadline = Instant::now() + Duration::from_secs(30);
+    let deadline = Instant::now() + Duration::from_secs(120);
     while runs(id, "unblocked") == 0 && Instant::now() < deadline {
         std::thread::sleep(Duration::from_millis(1));
     }
+    ran(id, "continued");
 }
 
 pub(crate) fn unblock(id: InvocationId) {

@@ -124,7 +124,7 @@ fn messages_across_a_crash_arrive_once() {
         let (log, state) = world.crash();
         world = Headless::start(log, state, 1 << 20);
         let sum = || (0..10).map(|n| world.value(&format!("to-{n}"))).sum::<i64>();
-        let deadline = Instant::now() + Duration::from_secs(10);
+        let deadline = Instant::now() + Duration::from_secs(60);
         while sum() < 10 * (round + 1) && Instant::now() < deadline {
             std::thread::sleep(Duration::from_millis(5));
         }
@@ -235,7 +235,7 @@ fn busy_object_runs_its_mailbox_by_priority() {
             world = Headless::start(log, state, 1 << 20);
         }
         let object = ObjectId { service: "Counter".into(), key: "a".into() };
-        let deadline = Instant::now() + Duration::from_secs(10);
+        let deadline = Instant::now() + Duration::from_secs(60);
         while runtime.block_on(world.engine.inspection().state(object.clone())).unwrap().queued < 9 {
             assert!(Instant::now() < deadline, "the messages did not arrive");
             std::thread::sleep(Duration::from_millis(5));

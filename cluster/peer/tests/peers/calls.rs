@@ -6,7 +6,7 @@ use abide_peer::{Bound, Declined, NotSent, PeerLimits, PeerSettings, RequestClas
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 
-use crate::support::{Network, SOON, identity, pair, refusing_address, start, start_with, until};
+use crate::support::{Network, SOON, identity, pair, patient, refusing_address, start, start_with, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_requests_get_own_responses() {
@@ -32,7 +32,7 @@ async fn concurrent_requests_get_own_responses() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn errors_distinguish_unsent_from_unknown() {
     let limits = PeerLimits { frame_bytes: 1 << 20, asks_in_flight: 1, ..PeerLimits::default() };
-    let settings = PeerSettings { limits, ..PeerSettings::default() };
+    let settings = PeerSettings { limits, ..patient() };
     let local = "127.0.0.1:0".parse::<SocketAddr>().unwrap();
     let one = start_with(identity(1, 1), settings.clone(), local);
     let two = start_with(identity(2, 1), settings, local);
@@ -71,8 +71,8 @@ async fn errors_distinguish_unsent_from_unknown() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn request_reported_unsent_is_never_handled() {
-    let timing = Timing { backoff_max: Duration::from_millis(50), ..Timing::default() };
-    let settings = PeerSettings { timing, ..PeerSettings::default() };
+    let timing = Timing { backoff_max: Duration::from_millis(50), ..patient().timing };
+    let settings = PeerSettings { timing, ..patient() };
     let one = start_with(identity(1, 1), settings, "127.0.0.1:0".parse().unwrap());
     let two = start(identity(2, 1));
     let network = Network::before(two.addr).await;

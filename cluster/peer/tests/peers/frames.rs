@@ -5,7 +5,7 @@ use std::{net::SocketAddr, sync::atomic::Ordering, time::Duration};
 use abide_peer::{PeerLimits, PeerSettings, SendError};
 use bytes::Bytes;
 
-use crate::support::{Network, identity, pair, refusing_address, start, start_with, until};
+use crate::support::{Network, identity, pair, patient, refusing_address, start, start_with, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn frames_arrive_in_order_in_both_directions() {
@@ -58,7 +58,7 @@ async fn full_queue_fails_and_clears_on_disconnect() {
     let two = start(identity(2, 1));
     let network = Network::before(two.addr).await;
     let limits = PeerLimits { queue_bytes: 4 << 20, frame_bytes: 1 << 20, ..PeerLimits::default() };
-    let settings = PeerSettings { limits, ..PeerSettings::default() };
+    let settings = PeerSettings { limits, ..patient() };
     let one = start_with(identity(1, 1), settings, "127.0.0.1:0".parse::<SocketAddr>().unwrap());
     one.join(&[(2, network.addr)]).await;
     network.silence(true);

@@ -6,14 +6,14 @@ use abide_peer::{NotSent, PeerIdentity, PeerSettings, ProtocolRange, Refusal, Re
 use bytes::Bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::support::{SOON, identity, pair, start, start_with, until};
+use crate::support::{SOON, identity, pair, patient, start, start_with, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarted_peer_is_reconnected() {
     // The backoff alone would take at least half a minute.
     let minute = Duration::from_secs(60);
-    let timing = Timing { backoff_min: minute, backoff_max: minute, ..Timing::default() };
-    let settings = PeerSettings { timing, ..PeerSettings::default() };
+    let timing = Timing { backoff_min: minute, backoff_max: minute, ..patient().timing };
+    let settings = PeerSettings { timing, ..patient() };
     let one = start_with(identity(1, 1), settings, "127.0.0.1:0".parse().unwrap());
     let two = start(identity(2, 1));
     one.join(&[(2, two.addr)]).await;
@@ -24,7 +24,7 @@ async fn restarted_peer_is_reconnected() {
     two.peers.stop().await;
     until(|| one.links().len() == 2, || format!("{:?}", one.links())).await;
     assert_eq!(one.peers.send(2, Bytes::new()), Err(SendError::NotConnected));
-    let two = start_with(identity(2, 2), PeerSettings::default(), addr);
+    let two = start_with(identity(2, 2), patient(), addr);
     two.join(&[(1, one.addr)]).await;
     // The incoming connection ends the backoff.
     one.until_connected(2).await;

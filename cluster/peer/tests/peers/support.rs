@@ -11,7 +11,7 @@ use std::{
 };
 
 use abide_peer::{
-    Declined, NodeId, PartStream, PeerCaller, PeerHandler, PeerIdentity, PeerSettings, PeerStatus, Peers,
+    Declined, NodeId, PartStream, PeerCaller, PeerError, PeerHandler, PeerIdentity, PeerSettings, PeerStatus, Peers,
     ProtocolRange, Refusal, Timing,
 };
 use bytes::Bytes;
@@ -150,20 +150,27 @@ pub(crate) fn identity(node: NodeId, boot_id: u64) -> PeerIdentity {
     }
 }
 
-/// Starts a node whose connections outlast a pause of the other end.
+/// Returns settings with which connections outlast a pause of the other end.
+pub(crate) fn patient() -> PeerSettings {
+    PeerSettings { timing: Timing { keepalive_timeout: SOON, ..Timing::default() }, ..PeerSettings::default() }
+}
+
 pub(crate) fn start(identity: PeerIdentity) -> Node {
-    let timing = Timing { keepalive_timeout: SOON, ..Timing::default() };
-    start_with(identity, PeerSettings { timing, ..PeerSettings::default() }, "127.0.0.1:0".parse().unwrap())
+    start_with(identity, patient(), "127.0.0.1:0".parse().unwrap())
 }
 
 pub(crate) fn start_with(identity: PeerIdentity, settings: PeerSettings, addr: SocketAddr) -> Node {
+    try_start(identity, settings, addr).unwrap()
+}
+
+pub(crate) fn try_start(identity: PeerIdentity, settings: PeerSettings, addr: SocketAddr) -> Result<Node, PeerError> {
     let listener = TcpListener::bind(addr).unwrap();
     let addr = listener.local_addr().unwrap();
     let seen = Arc::new(Seen::default());
     let gate = Arc::new(Semaphore::new(0));
     let probe = Probe { seen: seen.clone(), gate: gate.clone() };
-    let peers = Peers::start(&Handle::current(), listener, identity, settings, probe).unwrap();
-    Node { peers, addr, seen, gate }
+    let peers = Peers::start(&Handle::current(), listener, identity, settings, probe)?;
+    Ok(Node { peers, addr, seen, gate })
 }
 
 impl Node {

@@ -1,6 +1,10 @@
 //! Certificates.
 
-use std::{net::SocketAddr, path::Path, time::Duration};
+use std::{
+    net::SocketAddr,
+    path::Path,
+    time::{Duration, Instant},
+};
 
 use abide_peer::{
     NodeId, PeerError, PeerIdentity, PeerSettings, Peers, Refusal, TlsFiles, TlsMode, TlsSettings,
@@ -9,14 +13,14 @@ use abide_peer::{
 use bytes::Bytes;
 use tokio::runtime::Handle;
 
-use crate::support::{Node, Probe, SOON, identity, start_with};
+use crate::support::{Node, Probe, SOON, identity, patient, start_with, try_start};
 
 fn local() -> SocketAddr {
     "127.0.0.1:0".parse().unwrap()
 }
 
 fn settings(mode: TlsMode, files: &TlsFiles) -> PeerSettings {
-    PeerSettings { tls: Some(TlsSettings { mode, files: files.clone() }), ..PeerSettings::default() }
+    PeerSettings { tls: Some(TlsSettings { mode, files: files.clone() }), ..patient() }
 }
 
 fn issue(dir: &Path, node: Option<NodeId>) -> TlsFiles {
@@ -111,12 +115,19 @@ async fn certificate_of_other_node_is_refused() {
 async fn expired_certificate_opens_no_connection() {
     let dir = tempfile::tempdir().unwrap();
     let one = start_tls(1, TlsMode::Require, &issue(dir.path(), None));
-    let options = CertOptions { validity: Duration::from_secs(2), force: false };
-    let files = create_node(&dir.path().join("short"), &dir.path().join("ca"), None, &[], options).unwrap();
-    let two = start_tls(2, TlsMode::Require, &files);
-    one.join(&[(2, two.addr)]).await;
-    two.join(&[(1, one.addr)]).await;
-    tokio::time::sleep(Duration::from_millis(3_100)).await;
+    let options = CertOptions { validity: Duration::from_secs(2), force: true };
+    // On a slow machine, the certificate can expire before the node starts or connects.
+    let start = |_| {
+        let files = create_node(&dir.path().join("short"), &dir.path().join("ca"), None, &[], options).unwrap();
+        let started = try_start(identity(2, 1), settings(TlsMode::Require, &files), local());
+        started.inspect_err(|error| assert_eq!(error.code(), "PE006")).ok()
+    };
+    let two = (0..10).find_map(start).expect("the node starts with a valid certificate");
+    // Certificates count whole seconds.
+    let expired_at = Instant::now() + options.validity + Duration::from_millis(1_100);
+    one.aim(&[(2, two.addr)]);
+    two.aim(&[(1, one.addr)]);
+    tokio::time::sleep_until(expired_at.into()).await;
     two.peers.set_cluster("c1".to_owned());
     one.peers.set_cluster("c1".to_owned());
     one.until_refused(2, "certificate expired").await;

@@ -4,7 +4,7 @@ use super::*;
 
 /// Polls the dead letters until there are `count`.
 async fn letters(api: &TestApi, count: usize) -> Vec<Value> {
-    for _ in 0..500 {
+    for _ in 0..6_000 {
         let (_, list) = api.send(Method::GET, "/deadletters?service=Counter", "").await;
         let found = list["deadletters"].as_array().unwrap();
         if found.len() == count {

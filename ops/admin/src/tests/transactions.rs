@@ -70,7 +70,7 @@ impl TestApi {
 
     /// Repeats the order while the transaction still moves.
     async fn resolve_when_stuck(&self, id: &str, decision: &str) {
-        for _ in 0..500 {
+        for _ in 0..6_000 {
             match self.resolve(id, decision).await {
                 (200, _) => return,
                 (status, text) => assert_eq!(status, 409, "{text}"),

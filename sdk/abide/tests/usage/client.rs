@@ -138,7 +138,7 @@ async fn delayed_send_waits_for_its_time() {
 async fn call_to_own_key_reports_a_deadlock() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path()).await;
-    let answer = tokio::time::timeout(Duration::from_secs(10), node.client().object::<Desk>("a").ask_itself().call());
+    let answer = tokio::time::timeout(Duration::from_secs(60), node.client().object::<Desk>("a").ask_itself().call());
     assert_eq!(answer.await.unwrap().unwrap(), "Desk/a → Desk/a");
     node.stop().await;
 }

@@ -278,7 +278,7 @@ async fn silent_slow_and_idle_peers_are_closed() {
     // A connection with a request in flight is never idle.
     let (mut busy, id) = ingress.wait().await;
     for peer in [&mut silent, &mut half_preface, &mut half_head, &mut idle] {
-        assert!(tokio::time::timeout(Duration::from_secs(5), peer.closed()).await.unwrap());
+        assert!(tokio::time::timeout(Duration::from_secs(60), peer.closed()).await.unwrap());
     }
     assert!(counted(Rejection::HeadTime) > before);
     ingress.release(id).await;
