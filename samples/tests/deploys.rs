@@ -9,6 +9,17 @@ mod old {
     use abide::Map;
     use abide::prelude::*;
 
+    #[service]
+    pub(super) struct Orders;
+
+    #[handlers]
+    impl Orders {
+        async fn place(&self, cx: &mut Flow, cents: u64) -> Result<String, Terminal> {
+            cx.sleep(Duration::from_secs(3_600)).await?; // time to cancel
+            cx.run("charge", || async { Ok(format!("charged {cents}")) }).await
+        }
+    }
+
     #[object(version = 1)]
     pub(super) struct Account {
         balance: i64,
@@ -110,31 +121,40 @@ async fn basket_survives_any_deploy(world: World) {
 }
 // ANCHOR_END: every_commit
 
+// ANCHOR: gate
 #[service]
-#[derive(Default)]
 struct Orders;
 
 #[handlers]
 impl Orders {
-    async fn place(&self, cx: &mut Flow, cents: u64) -> Result<(), Terminal> {
-        // ANCHOR: gate
+    async fn place(&self, cx: &mut Flow, cents: u64) -> Result<String, Terminal> {
         if cx.changed("fraud check") {
             let is_suspicious = cx.run("check", || async { Ok(cents > 100_000) }).await?;
             if is_suspicious {
                 return Err(Terminal::new(403, "the order needs a review"));
             }
         }
-        // ANCHOR_END: gate
-        cx.sleep(Duration::from_secs(60)).await
+        cx.sleep(Duration::from_secs(3_600)).await?; // time to cancel
+        cx.run("charge", || async { Ok(format!("charged {cents}")) }).await
     }
 }
+// ANCHOR_END: gate
 
-#[abide::test(bind(Orders))]
-async fn new_flow_runs_the_step_behind_the_gate(world: World) {
-    let orders = world.client().service::<Orders>();
-    orders.place(100).await.unwrap();
-    assert_eq!(orders.place(200_000).await.unwrap_err().code(), 403);
+// ANCHOR: gate_test
+#[abide::test(bind(old::Orders))]
+async fn only_new_orders_are_checked(world: World) -> Result<(), Terminal> {
+    let client = world.client();
+    let waiting = client.service::<old::Orders>().place(200_000).send().await?;
+    world.advance(Duration::from_secs(60)).await;
+
+    assert!(world.check(World::builder().bind::<Orders>()).await.is_safe());
+    world.deploy(World::builder().bind::<Orders>()).await;
+
+    assert_eq!(client.invocation(waiting.id).attach::<String>().await?, "charged 200000");
+    assert_eq!(client.service::<Orders>().place(200_000).await.unwrap_err().code(), 403);
+    Ok(())
 }
+// ANCHOR_END: gate_test
 
 // ANCHOR: versions
 #[object(version = 2)]

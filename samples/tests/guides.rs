@@ -15,5 +15,8 @@ mod ownership;
 mod postgres;
 mod schedules;
 mod state;
+mod tags;
+mod teams;
 mod testing;
 mod transactions;
+mod webhook;

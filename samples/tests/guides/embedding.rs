@@ -29,7 +29,7 @@ impl Counter {
 }
 
 // ANCHOR: config
-fn config(data: &Path) -> Config {
+pub(crate) fn config(data: &Path) -> Config {
     let free_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let mut config = Config { data: data.to_owned(), ..Config::default() };
     config.ingress.addr = free_port;

@@ -15,6 +15,10 @@ impl Ticket {
         self.text = text;
     }
 
+    fn text(&self, _cx: &Read) -> String {
+        self.text.clone()
+    }
+
     fn discard(&mut self, cx: &mut Turn) {
         cx.delete();
     }

@@ -11,14 +11,13 @@ enum Status {
     Closed,
 }
 
-#[object(index(by_status(status, placed_at), counted))]
+#[object(index(by_status(status, placed_at, customer), counted, public))]
 struct Order {
     status: Status,
     placed_at: Millis,
     #[index]
     customer: String,
 }
-// ANCHOR_END: declare
 
 #[handlers]
 impl Order {
@@ -37,6 +36,7 @@ impl Order {
         self.customer.clear();
     }
 }
+// ANCHOR_END: declare
 
 #[service]
 struct Cleanup;
@@ -104,7 +104,7 @@ async fn orders_are_found_counted_and_visited(world: World) -> Result<(), CallEr
 
     let newest = Order::by_status().eq(Status::Open).range(since..).descending().limit(20);
     let page = client.find(newest).await?;
-    let (status, placed_at) = &page.hits[0].values;
+    let (status, placed_at, _customer) = &page.hits[0].values;
     // ANCHOR_END: find
     assert_eq!(*status, Status::Open);
     assert!(*placed_at >= since);
@@ -126,6 +126,28 @@ async fn orders_are_found_counted_and_visited(world: World) -> Result<(), CallEr
     assert_eq!(client.count(Order::by_customer().eq("")).await?.count, 2);
     Ok(())
 }
+
+// ANCHOR: pages
+#[abide::test(bind(Order))]
+async fn open_orders_are_listed_newest_first(world: World) -> Result<(), Terminal> {
+    let client = world.client();
+    for (key, customer) in [("1", "ada"), ("2", "bob"), ("3", "cy")] {
+        client.object::<Order>(key).place(customer.into()).await?;
+        world.advance(Duration::from_secs(60)).await;
+    }
+
+    let newest = Order::by_status().eq(Status::Open).descending().limit(2);
+    let first = client.find(newest.clone()).await?;
+    let (_status, _placed_at, customer) = &first.hits[0].values;
+    assert_eq!(customer, "cy");
+    assert_eq!(first.hits[1].key, "2");
+
+    let second = client.find(newest.after(first.next)).await?;
+    assert_eq!(second.hits[0].key, "1");
+    assert_eq!(second.next, None);
+    Ok(())
+}
+// ANCHOR_END: pages
 
 #[abide::test(bind(Ticket))]
 async fn customer_finds_only_own_tickets(world: World) {

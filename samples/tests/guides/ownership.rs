@@ -1,10 +1,11 @@
 //! The guide on access by owner.
 
-use abide::prelude::*;
 use abide::testing::World;
-use abide::{AccessOperation, RequestOrigin};
 
 // ANCHOR: object
+use abide::prelude::*;
+use abide::{AccessOperation, RequestOrigin};
+
 #[object(authorize = Self::allows)]
 struct Ticket {
     owner: Option<String>,
@@ -22,6 +23,7 @@ impl Ticket {
 }
 // ANCHOR_END: object
 
+// ANCHOR: handlers
 #[handlers]
 impl Ticket {
     fn open(&mut self, cx: &mut Turn) {
@@ -30,14 +32,11 @@ impl Ticket {
         }
     }
 
-    // ANCHOR: handler
     #[handler(authorize = is_agent)]
     fn assign(&mut self, _cx: &mut Turn, owner: String) {
         self.owner = Some(owner);
     }
-    // ANCHOR_END: handler
 
-    // ANCHOR: claims
     fn reply(&mut self, cx: &mut Turn, text: String) {
         let author = match cx.origin() {
             RequestOrigin::Trusted => "assistant",
@@ -46,7 +45,6 @@ impl Ticket {
         };
         self.messages.push(format!("{author}: {text}"));
     }
-    // ANCHOR_END: claims
 
     fn messages(&self, _cx: &Read) -> Vec<String> {
         self.messages.clone()
@@ -56,6 +54,7 @@ impl Ticket {
 fn is_agent(_: &Ticket, request: &AccessRequest) -> bool {
     request.has_claim("agent")
 }
+// ANCHOR_END: handlers
 
 // ANCHOR: operation
 #[workflow(authorize = Self::allows)]

@@ -5,8 +5,28 @@ use abide::{Config, Postgres, Server, ServerBuilder};
 use samples::bank::Account;
 
 // ANCHOR: project
+#[object]
+struct Invoice {
+    customer: String,
+    cents: i64,
+    issued_at: Millis,
+    is_paid: bool,
+}
+
+#[handlers]
+impl Invoice {
+    fn issue(&mut self, cx: &mut Turn, (customer, cents): (String, i64)) {
+        *self = Self { customer, cents, issued_at: cx.now(), is_paid: false };
+    }
+
+    fn pay(&mut self, _cx: &mut Turn) {
+        self.is_paid = true;
+    }
+}
+
 fn server() -> ServerBuilder {
-    Server::builder().bind::<Account>().project::<Account>(Postgres::from_env("DATABASE_URL"))
+    let database = Postgres::from_env("DATABASE_URL").timestamptz("issued_at");
+    Server::builder().bind::<Invoice>().project::<Invoice>(database)
 }
 // ANCHOR_END: project
 
@@ -40,7 +60,7 @@ async fn assert_refused(server: ServerBuilder, cause: &str) {
 
 #[test]
 fn projection_without_a_node_needs_no_database() {
-    assert!(server().into_registry().get("Account").is_some());
+    assert!(server().into_registry().get("Invoice").is_some());
 }
 
 #[tokio::test]

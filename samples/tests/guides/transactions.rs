@@ -3,6 +3,7 @@
 use abide::prelude::*;
 use abide::testing::World;
 
+// ANCHOR: account
 #[derive(Debug, PartialEq, Serialize, Deserialize, thiserror::Error)]
 #[error("overdrawn by {0}")]
 struct Overdrawn(u64);
@@ -13,7 +14,6 @@ impl HandlerError for Overdrawn {
     }
 }
 
-// ANCHOR: account
 #[object]
 struct Account {
     balance: u64,
@@ -57,13 +57,15 @@ impl Shop {
 #[abide::test(bind(Account))]
 async fn transfer_changes_both_accounts_or_neither(world: World) -> Result<(), Terminal> {
     let client = world.client();
-    client.object::<Account>("alice").deposit(100).await?;
     // ANCHOR: transfer
     let alice = client.object::<Account>("alice");
     let bob = client.object::<Account>("bob");
-    let (left, ()) = client.transaction((alice.withdraw(30), bob.deposit(30))).idempotency_key("t-1").await?;
-    // ANCHOR_END: transfer
+    alice.deposit(100).await?;
+
+    let parts = (alice.withdraw(30), bob.deposit(30));
+    let (left, ()) = client.transaction(parts).idempotency_key("payment-1").await?;
     assert_eq!(left, 70);
+    // ANCHOR_END: transfer
 
     // ANCHOR: error
     let error = client.transaction((bob.deposit(75), alice.withdraw(75))).await.expect_err("Alice has 70");
@@ -73,7 +75,7 @@ async fn transfer_changes_both_accounts_or_neither(world: World) -> Result<(), T
 
     // ANCHOR: read
     let balances = client.transaction(vec![alice.balance(), bob.balance()]).await?;
-    assert_eq!(balances.iter().sum::<u64>(), 100);
+    assert_eq!(balances, [70, 30]);
     // ANCHOR_END: read
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Changes of code, crossed with a restart, a rolling deploy and a rollback. `ops/manual/src/guides/deploys.md` shows
+//! Changes of code, crossed with a restart, a rolling deploy and a rollback. `ops/manual/src/reference/deploys.md` shows
 //! the result.
 //!
 //! Every change has its own type, and all types share one cluster. Each has stored data, waiting flows and delayed
@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use crate::SECOND;
 use crate::rolling::Trio;
 
-const GUIDE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../ops/manual/src/guides/deploys.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../ops/manual/src/reference/deploys.md");
 const HEADER: &str = "| change | restart | rolling deploy | rollback |\n|---|---|---|---|\n";
 /// Longer than the deploys of a scenario, so that the messages arrive after them.
 const DELAY: Duration = Duration::from_secs(30);
@@ -225,15 +225,15 @@ fn every_change_in_every_kind_of_deploy_works_or_fails_the_check() {
     }
     assert!(!table.contains("FAULT"), "{table}");
 
-    let guide = std::fs::read_to_string(GUIDE).unwrap();
-    let start = guide.find(HEADER).expect("the guide has the table");
-    let end = start + guide[start..].find("\n\n").unwrap() + 1;
+    let page = std::fs::read_to_string(PAGE).unwrap();
+    let start = page.find(HEADER).expect("the page has the table");
+    let end = start + page[start..].find("\n\n").unwrap() + 1;
     if std::env::var_os("BLESS").is_some() {
-        std::fs::write(GUIDE, [&guide[..start], &table, &guide[end..]].concat()).unwrap();
+        std::fs::write(PAGE, [&page[..start], &table, &page[end..]].concat()).unwrap();
     } else {
         assert!(
-            guide[start..end] == table,
-            "ops/manual/src/guides/deploys.md is outdated; BLESS=1 writes this table:\n{table}"
+            page[start..end] == table,
+            "ops/manual/src/reference/deploys.md is outdated; BLESS=1 writes this table:\n{table}"
         );
     }
 }

@@ -162,7 +162,7 @@ fn wrong_command_or_flag_is_reported() {
 
 #[test]
 fn every_flag_of_a_node_is_on_its_page() {
-    for (name, flags) in [("reference/settings.md", short_node_flags()), ("guides/deploys.md", check_flags())] {
+    for (name, flags) in [("reference/settings.md", short_node_flags()), ("reference/deploys.md", check_flags())] {
         let page = Page::named(name);
         let named: BTreeSet<_> = page.spans().flat_map(flags_in).collect();
         assert!(flags.len() > 5, "only {flags:?} were found");
