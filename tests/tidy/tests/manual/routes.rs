@@ -73,6 +73,12 @@ fn ingress_routes() -> Vec<Route> {
     routes
 }
 
+/// Returns the routes that the recipe for webhooks adds to its own program.
+fn recipe_routes() -> Vec<Route> {
+    let source = read("samples/tests/guides/webhook.rs");
+    source.split(".route(\"").skip(1).map(|rest| Route::new(None, rest)).collect()
+}
+
 /// Returns whether `path` calls a handler or a transaction. The manual's services have capital letters.
 fn is_call(path: &str) -> bool {
     path[1..].starts_with(|c: char| c.is_ascii_uppercase() || c == '{')
@@ -109,7 +115,7 @@ fn unknown_routes(page: &Page, known: &[Route]) -> Vec<String> {
 
 #[test]
 fn every_named_route_exists() {
-    let known: Vec<_> = admin_routes().into_iter().chain(ingress_routes()).collect();
+    let known: Vec<_> = admin_routes().into_iter().chain(ingress_routes()).chain(recipe_routes()).collect();
     assert_no_faults("unknown routes", |page| unknown_routes(page, &known));
     let page = Page::with_text("`GET /now`, `PUT /now`, `/restate/stop`, `curl localhost:9070/invocations/1/halt`");
     assert_eq!(unknown_routes(&page, &known), ["/now", "/restate/stop", "/invocations/1/halt"]);
