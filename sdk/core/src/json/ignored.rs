@@ -20,7 +20,11 @@ pub(crate) fn ignored_members<T: DeserializeOwned>(value: &[u8]) -> BTreeSet<Los
 
 fn search(value: &[u8], decodes: fn(&[u8]) -> bool, shape: fn() -> Shape) -> BTreeSet<Loss> {
     let mut search = MemberSearch { value, decodes, shape, tested: BTreeSet::new(), found: BTreeSet::new() };
-    search.visit(str::from_utf8(value).unwrap_or_default(), "", 0);
+    match str::from_utf8(value) {
+        Ok(text) => search.visit(text, "", 0),
+        // serde does not check the encoding of a member that it skips.
+        Err(_) => search.give_up(),
+    }
     search.found
 }
 
@@ -37,7 +41,7 @@ impl MemberSearch<'_> {
     /// `part` must be a slice of the value.
     fn visit(&mut self, part: &str, path: &str, depth: usize) {
         if depth > DEPTH_MAX {
-            return;
+            return self.give_up();
         }
         for element in parse_elements(part).unwrap_or_default() {
             self.visit(element, &format!("{path}[]"), depth + 1);
@@ -48,8 +52,7 @@ impl MemberSearch<'_> {
                 continue;
             }
             if (self.tested.len() + self.found.len()) * self.value.len() > TESTED_BYTES_MAX {
-                self.found.insert(Loss { path: String::new(), kind: LossKind::Unchecked });
-                return;
+                return self.give_up();
             }
             if !self.tested.contains(&path)
                 && let Some(kind) = self.loss_of(member)
@@ -60,6 +63,10 @@ impl MemberSearch<'_> {
                 self.visit(member, &path, depth + 1);
             }
         }
+    }
+
+    fn give_up(&mut self) {
+        self.found.insert(Loss { path: String::new(), kind: LossKind::Unchecked });
     }
 
     fn loss_of(&self, member: &str) -> Option<LossKind> {
@@ -74,5 +81,21 @@ impl MemberSearch<'_> {
         }
         // Where serde buffers, an ignored member looks like one that holds any JSON.
         (self.shape)().has_opaque_part().then_some(LossKind::Unchecked)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::de::IgnoredAny;
+
+    use super::*;
+
+    #[test]
+    fn search_that_cannot_reach_a_member_reports_the_value_as_unchecked() {
+        let nested = |depth| format!(r#"{}{{"note":1}}{}"#, "[".repeat(depth), "]".repeat(depth)).into_bytes();
+        let kinds = |json: &[u8]| Vec::from_iter(ignored_members::<IgnoredAny>(json).into_iter().map(|loss| loss.kind));
+        assert_eq!(kinds(&nested(DEPTH_MAX)), [LossKind::Unread]);
+        assert_eq!(kinds(&nested(DEPTH_MAX + 1)), [LossKind::Unchecked]);
+        assert_eq!(kinds(b"{\"note\":\"Z\xfcrich\"}"), [LossKind::Unchecked]);
     }
 }
