@@ -9,7 +9,7 @@ mod shell;
 mod time;
 
 pub use abide_model::text::{EncodingError, decode, unquote, variable, without_comment};
-pub use encoding::{json_body, read_pem};
+pub use encoding::json_body;
 pub use index::{IndexParameterError, index_query, resolve_times};
 pub use parameter::is_near_miss;
 pub use shell::{environment, quote};

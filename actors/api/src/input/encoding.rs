@@ -1,17 +1,6 @@
 //! Byte-order marks and UTF-16, which Windows editors and PowerShell write.
 
-use std::io;
-use std::path::Path;
-
 const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
-
-/// Reads a text file with keys or certificates.
-///
-/// # Errors
-/// Fails if the file cannot be read or decoded.
-pub fn read_pem(path: impl AsRef<Path>) -> io::Result<String> {
-    Ok(abide_model::text::decode_pem(&std::fs::read(path)?)?)
-}
 
 /// Returns a JSON request body without its byte-order mark.
 ///

@@ -2,11 +2,12 @@
 
 use std::error::Error;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use abide_engine::check::{CheckError, CheckSource, EXPORT_PAGE_BYTES_MAX, ExportIndex, ExportPage};
+use abide_model::causes::with_causes;
 use abide_model::id::PartitionId;
+use abide_tls::Authorities;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
@@ -17,9 +18,6 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use tokio::runtime::Handle;
-use tokio_rustls::rustls::pki_types::CertificateDer;
-use tokio_rustls::rustls::pki_types::pem::PemObject as _;
-use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
 
 use super::flags::CheckFlags;
 
@@ -39,8 +37,7 @@ enum RequestError {
 
 impl RequestError {
     fn connection(error: &(dyn Error + 'static)) -> Self {
-        let causes = std::iter::successors(Some(error), |&error| error.source());
-        Self::Connection(causes.map(ToString::to_string).collect::<Vec<_>>().join(": "))
+        Self::Connection(with_causes(error))
     }
 
     fn is_transient(&self) -> bool {
@@ -121,18 +118,16 @@ struct AdminClient {
 }
 
 impl AdminClient {
-    #[allow(deprecated, reason = "rustls 0.23.48 deprecates `ring`, but its successor needs a long C build")]
     fn new(flags: &CheckFlags, runtime: &Handle) -> Result<Self, String> {
         if flags.source.contains(['@', '?', '#']) {
             return Err("the admin URL must have no credentials and no query; use ABIDE_TOKEN".to_owned());
         }
-        let roots =
-            if flags.source.starts_with("https://") { roots(flags.ca.as_deref())? } else { RootCertStore::empty() };
-        let tls = ClientConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()))
-            .with_safe_default_protocol_versions()
-            .map_err(|error| error.to_string())?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+        let trusted = if flags.source.starts_with("https://") {
+            authorities(flags.ca.as_deref())?
+        } else {
+            Authorities::default()
+        };
+        let tls = trusted.client().with_no_client_auth();
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
@@ -180,13 +175,8 @@ impl AdminClient {
 }
 
 /// Returns the authorities in the PEM file `ca`, or else those of the system.
-fn roots(ca: Option<&Path>) -> Result<RootCertStore, String> {
-    let mut roots = RootCertStore::empty();
-    let Some(path) = ca else {
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        return Ok(roots);
-    };
-    let pem = abide_api::input::read_pem(path).map_err(|error| format!("cannot read `{}`: {error}", path.display()))?;
-    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
-    if roots.is_empty() { Err(format!("`{}` holds no certificate in PEM format", path.display())) } else { Ok(roots) }
+fn authorities(ca: Option<&Path>) -> Result<Authorities, String> {
+    let Some(path) = ca else { return Ok(Authorities::system().unwrap_or_default()) };
+    let pem = abide_tls::read_pem(path).map_err(|error| format!("cannot read `{}`: {error}", path.display()))?;
+    Authorities::from_bundle(&pem).ok_or_else(|| format!("`{}` holds no certificate in PEM format", path.display()))
 }
