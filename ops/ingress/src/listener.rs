@@ -36,7 +36,7 @@ pub(crate) use self::body::RequestBody;
 use self::connection::HttpServer;
 pub(crate) use self::connection::OpenResponse;
 use self::pool::ConnectionPool;
-pub use self::tls::{ListenerTls, LoadedCertificate};
+pub use self::tls::{ListenerTls, ListenerTlsError, LoadedCertificate, TlsFileFault};
 
 /// The default of [`ListenerSettings::stall_timeout`].
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(30);

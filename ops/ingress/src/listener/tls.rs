@@ -9,6 +9,33 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::{self, ServerConfig};
 
+/// A file that a listener cannot use. The message names its setting.
+#[derive(Debug, thiserror::Error)]
+pub enum ListenerTlsError {
+    #[error("`{listener}.tls_cert`: cannot use `{}`: {fault}", path.display())]
+    Certificate { listener: &'static str, path: PathBuf, fault: TlsFileFault },
+    #[error("`{listener}.tls_key`: cannot use `{}`: {fault}", path.display())]
+    Key { listener: &'static str, path: PathBuf, fault: TlsFileFault },
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum TlsFileFault {
+    #[error(transparent)]
+    Unreadable(#[from] std::io::Error),
+    #[error("it is a binary file; convert it to PEM")]
+    Binary,
+    #[error("it is not a chain of X.509 v3 certificates in PEM format")]
+    NoChain,
+    #[error("the certificate has expired")]
+    Expired,
+    #[error("it holds no unencrypted private key in PEM format")]
+    NoKey,
+    #[error("the key does not match the first certificate")]
+    OtherKey,
+    #[error(transparent)]
+    Refused(rustls::Error),
+}
+
 #[derive(Debug)]
 pub struct ListenerTls {
     files: CertificateFiles,
@@ -33,8 +60,8 @@ pub struct LoadedCertificate {
 }
 
 impl ListenerTls {
-    /// Returns `None` if `cert` is empty. An error names the setting and the file.
-    pub fn open(listener: &'static str, cert: &Path, key: &Path) -> Result<Option<Arc<Self>>, String> {
+    /// Returns `None` if `cert` is empty.
+    pub fn open(listener: &'static str, cert: &Path, key: &Path) -> Result<Option<Arc<Self>>, ListenerTlsError> {
         if cert.as_os_str().is_empty() {
             return Ok(None);
         }
@@ -52,7 +79,7 @@ impl ListenerTls {
     }
 
     /// Loads a changed certificate for new connections. After an error, the previous one stays in use.
-    pub fn reload(&self) -> Result<(), String> {
+    pub fn reload(&self) -> Result<(), ListenerTlsError> {
         // Contents are compared, because copies and swapped links can keep the modification time.
         let pem = self.files.read_cert()?;
         if pem != self.current().pem {
@@ -76,47 +103,45 @@ impl ListenerTls {
 }
 
 impl CertificateFiles {
-    fn read_cert(&self) -> Result<String, String> {
-        read(&self.cert).map_err(|reason| self.bad_cert(&reason))
+    fn read_cert(&self) -> Result<String, ListenerTlsError> {
+        read(&self.cert).map_err(|fault| self.bad_cert(fault))
     }
 
     #[allow(deprecated, reason = "rustls 0.23.48 deprecates `ring`, but its successor needs a long C build")]
-    fn load(&self, pem: String) -> Result<LoadedCertificate, String> {
-        let malformed = || self.bad_cert("it is not a chain of X.509 v3 certificates in PEM format");
+    fn load(&self, pem: String) -> Result<LoadedCertificate, ListenerTlsError> {
+        let malformed = || self.bad_cert(TlsFileFault::NoChain);
         let chain: Vec<_> =
             CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<_, _>>().map_err(|_| malformed())?;
         let end = chain.first().and_then(abide_peer::certificate_end).ok_or_else(malformed)?;
         if end < SystemTime::now() {
-            return Err(self.bad_cert("the certificate has expired"));
+            return Err(self.bad_cert(TlsFileFault::Expired));
         }
         let leaf = webpki::EndEntityCert::try_from(&chain[0]).map_err(|_| malformed())?;
         let names = leaf.valid_dns_names().map(str::to_owned).collect();
-        let key = read(&self.key).map_err(|reason| self.bad_key(&reason))?;
-        let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
-            .map_err(|_| self.bad_key("it holds no unencrypted private key in PEM format"))?;
+        let key = read(&self.key).map_err(|fault| self.bad_key(fault))?;
+        let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| self.bad_key(TlsFileFault::NoKey))?;
         let mut config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()
             .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))
             .map_err(|error| match error {
-                rustls::Error::InconsistentKeys(_) => self.bad_key("the key does not match the first certificate"),
-                error => self.bad_key(&error.to_string()),
+                rustls::Error::InconsistentKeys(_) => self.bad_key(TlsFileFault::OtherKey),
+                error => self.bad_key(TlsFileFault::Refused(error)),
             })?;
         config.alpn_protocols = ["h2", "http/1.1", "http/1.0"].map(Vec::from).into();
         Ok(LoadedCertificate { end, names, pem, config: Arc::new(config) })
     }
 
-    fn bad_cert(&self, reason: &str) -> String {
-        format!("`{}.tls_cert`: cannot use `{}`: {reason}", self.listener, self.cert.display())
+    fn bad_cert(&self, fault: TlsFileFault) -> ListenerTlsError {
+        ListenerTlsError::Certificate { listener: self.listener, path: self.cert.clone(), fault }
     }
 
-    fn bad_key(&self, reason: &str) -> String {
-        format!("`{}.tls_key`: cannot use `{}`: {reason}", self.listener, self.key.display())
+    fn bad_key(&self, fault: TlsFileFault) -> ListenerTlsError {
+        ListenerTlsError::Key { listener: self.listener, path: self.key.clone(), fault }
     }
 }
 
-fn read(path: &Path) -> Result<String, String> {
-    let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
-    abide_model::text::decode_pem(&bytes).map_err(|_| "it is a binary file; convert it to PEM".to_owned())
+fn read(path: &Path) -> Result<String, TlsFileFault> {
+    abide_model::text::decode_pem(&std::fs::read(path)?).map_err(|_| TlsFileFault::Binary)
 }
 
 #[cfg(test)]

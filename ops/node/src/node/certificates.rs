@@ -37,7 +37,7 @@ impl ListenerCertificates {
         loop {
             let mut ends = peers.certificate_ends();
             for tls in self.ingress.iter().chain(&self.admin) {
-                let error = tls.reload().err();
+                let error = tls.reload().err().map(|error| error.to_string());
                 if logged.insert(tls.listener(), error.clone()).flatten() != error && error.is_some() {
                     tracing::error!(error, "cannot reload the certificate; keeping the previous one");
                 }

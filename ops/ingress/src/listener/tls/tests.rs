@@ -100,10 +100,10 @@ async fn reload_with_a_mismatched_pair_keeps_the_previous_one() {
     assert!(left.abs_diff(NODE_VALIDITY) < Duration::from_secs(3600));
 
     fs::write(&old.certificate, "").unwrap();
-    assert!(listener.tls.reload().unwrap_err().contains("`ingress.tls_cert`"));
+    assert!(listener.tls.reload().unwrap_err().to_string().contains("`ingress.tls_cert`"));
     let pem = fs::read_to_string(&new.certificate).unwrap();
     fs::write(&old.certificate, format!("\u{feff}{}", pem.replace('\n', "\r\n"))).unwrap();
-    assert!(listener.tls.reload().unwrap_err().contains("does not match"));
+    assert!(listener.tls.reload().unwrap_err().to_string().contains("does not match"));
     let earlier = listener.connect(&old, "http/1.1").await.unwrap();
 
     fs::copy(&new.key, &old.key).unwrap();
