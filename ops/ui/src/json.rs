@@ -19,19 +19,30 @@ pub(crate) fn parse(text: &str) -> Result<Option<Box<RawValue>>, ApiError> {
         .map_err(|error| ApiError::invalid(format!("This is not JSON: {error}. Strings need quotes: \"yes\"")))
 }
 
-/// Yields each significant character of valid JSON, and whether it is inside a string.
-fn significant(json: &str) -> impl Iterator<Item = (char, bool)> {
-    let mut quoted = false;
+pub(crate) struct JsonCharacter {
+    pub(crate) char: char,
+    pub(crate) offset: usize,
+    /// Whether it is inside a string.
+    pub(crate) is_quoted: bool,
+}
+
+pub(crate) fn characters(json: &str) -> impl Iterator<Item = JsonCharacter> {
+    let mut is_quoted = false;
     let mut escaped = false;
-    json.chars().filter_map(move |char| {
-        quoted ^= char == '"' && !escaped;
-        escaped = quoted && char == '\\' && !escaped;
-        (quoted || !char.is_whitespace()).then_some((char, quoted))
+    json.char_indices().map(move |(offset, char)| {
+        is_quoted ^= char == '"' && !escaped;
+        escaped = is_quoted && char == '\\' && !escaped;
+        JsonCharacter { char, offset, is_quoted }
     })
 }
 
+/// Skips the white space between the tokens of valid JSON.
+fn significant(json: &str) -> impl Iterator<Item = JsonCharacter> {
+    characters(json).filter(|it| it.is_quoted || !it.char.is_whitespace())
+}
+
 pub(crate) fn compact(json: &str) -> String {
-    significant(json).map(|(char, _)| char).collect()
+    significant(json).map(|it| it.char).collect()
 }
 
 /// Indents JSON. Other text stays as it is.
@@ -42,9 +53,9 @@ pub(crate) fn pretty(text: &str) -> String {
     let mut out = String::new();
     let mut depth = 0;
     let mut line_ended = false;
-    for (char, quoted) in significant(text) {
-        let opens = !quoted && matches!(char, '[' | '{');
-        let closes = !quoted && matches!(char, ']' | '}');
+    for JsonCharacter { char, is_quoted, .. } in significant(text) {
+        let opens = !is_quoted && matches!(char, '[' | '{');
+        let closes = !is_quoted && matches!(char, ']' | '}');
         depth -= usize::from(closes);
         // An empty list or object stays on one line.
         if line_ended != closes {
@@ -52,11 +63,11 @@ pub(crate) fn pretty(text: &str) -> String {
             out.push_str(&"  ".repeat(depth.min(INDENT_MAX)));
         }
         out.push(char);
-        if !quoted && char == ':' {
+        if !is_quoted && char == ':' {
             out.push(' ');
         }
         depth += usize::from(opens);
-        line_ended = opens || (!quoted && char == ',');
+        line_ended = opens || (!is_quoted && char == ',');
     }
     out
 }

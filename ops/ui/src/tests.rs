@@ -40,6 +40,7 @@ fn ui() -> (Router, RequestLog) {
     let invocation = || Invocation {
         id: "inv_1a".into(),
         target: "Mail/<script>alert(1)</script>/send".into(),
+        caller: Some("<ada>".into()),
         ..Invocation::default()
     };
     let list = move || async move { json(&Invocations { invocations: vec![invocation()], ..Invocations::default() }) };
@@ -86,6 +87,7 @@ async fn user_text_is_escaped_and_inline_scripts_are_forbidden() {
             && !page.contains("<script>alert"),
         "{page}"
     );
+    assert!(page.contains(">Caller</th>") && page.contains(">&lt;ada&gt;</td>"), "{page}");
     let policy = headers[header::CONTENT_SECURITY_POLICY].to_str().unwrap();
     assert!(policy.starts_with("default-src 'none'") && !policy.contains("unsafe"), "{policy}");
     assert!(!page.contains(" style=") && !page.contains(" onclick="), "the policy would refuse them");

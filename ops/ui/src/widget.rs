@@ -4,6 +4,7 @@ pub(crate) mod cause;
 pub(crate) mod chart;
 pub(crate) mod holds;
 pub(crate) mod icon;
+pub(crate) mod millis;
 pub(crate) mod transaction;
 pub(crate) mod value;
 

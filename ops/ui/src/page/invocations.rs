@@ -124,6 +124,7 @@ pub(super) fn excerpt_footer(found: &Invocations, all: &Address) -> Markup {
 }
 
 fn table(invocations: &[Invocation], list: &Address, is_selectable: bool) -> Markup {
+    let has_callers = invocations.iter().any(|invocation| invocation.caller.is_some());
     let current: Sort = list.get("sort").parse().unwrap_or_default();
     let column = |title: &str, class: &str, sorts: &[Sort]| {
         let direction = if matches!(current, Sort::Oldest | Sort::Target) { "ascending" } else { "descending" };
@@ -141,20 +142,28 @@ fn table(invocations: &[Invocation], list: &Address, is_selectable: bool) -> Mar
                     th class="pick" { label { span class="unseen" { "Select all on this page" } input type="checkbox" id="pick-all" form="selection" class="scripted"; } }
                 }
                 (column("Target", "w-target", &[Sort::Target])) th class="w-m" { "Status" } th { "Details" }
+                @if has_callers { th class="w-short" { "Caller" } }
                 (column("Duration", "w-s number", &[Sort::Slowest]))
                 (column("Accepted", "w-m number", &[Sort::Newest, Sort::Oldest]))
             } }
-            tbody { @for invocation in invocations { (row(invocation, is_selectable)) } }
+            tbody { @for invocation in invocations { (row(invocation, RowCells { is_selectable, has_callers })) } }
         }
     }
 }
 
-fn row(invocation: &Invocation, is_selectable: bool) -> Markup {
+/// The cells that only some lists have.
+#[derive(Clone, Copy)]
+struct RowCells {
+    is_selectable: bool,
+    has_callers: bool,
+}
+
+fn row(invocation: &Invocation, cells: RowCells) -> Markup {
     // A turn is accepted and completed by one log entry, so its duration is unknown.
     let end = invocation.completed_at.filter(|end| *end > invocation.created_at);
     html! {
         tr id=(invocation.id) {
-            @if is_selectable { td class="pick" { (orders::checkbox(invocation)) } }
+            @if cells.is_selectable { td class="pick" { (orders::checkbox(invocation)) } }
             td class="title" { (widget::row_link(&Address::invocation(&invocation.id), &invocation.target)) }
             td { (widget::status(invocation)) }
             td class="wide" {
@@ -162,6 +171,7 @@ fn row(invocation: &Invocation, is_selectable: bool) -> Markup {
                 @else if let Some(failure) = &invocation.completion_failure { (value::message(failure)) }
                 @else { small class="id" { (invocation.id) } }
             }
+            @if cells.has_callers { td data-label="Caller" { (invocation.caller.as_deref().unwrap_or_default()) } }
             td class="number" data-label="Took" { @if let Some(end) = end { (text::span(text::ms_between(invocation.created_at, end))) } }
             td class="number hint" { (text::ago(invocation.created_at)) }
         }

@@ -6,6 +6,7 @@ use abide_api::{Content, Failure, Outcome};
 use maud::{Markup, html};
 use similar::{ChangeTag, TextDiff};
 
+use super::millis::annotated;
 use crate::{json, text};
 
 /// The most characters of a value that is shown without a click.
@@ -19,13 +20,13 @@ const DIFF_TIMEOUT: Duration = Duration::from_millis(20);
 pub(crate) fn inline(value: &str) -> Markup {
     let start = text::excerpt(value, INLINE_CHARS_MAX);
     html! {
-        @if start == value { code { (value) } }
-        @else { details class="value" { summary { code { (start) } } (block(value, "value")) } }
+        @if start == value { code { (annotated(value)) } }
+        @else { details class="value" { summary { code { (annotated(&start)) } } (block(value, "value")) } }
     }
 }
 
 pub(crate) fn block(value: &str, what: &str) -> Markup {
-    html! { div class="block" { pre tabindex="0" { (json::pretty(value)) } (super::copy(what)) } }
+    html! { div class="block" { pre tabindex="0" { (annotated(&json::pretty(value))) } (super::copy(what)) } }
 }
 
 pub(crate) fn inline_content(value: &Content) -> Markup {

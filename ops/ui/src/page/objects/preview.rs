@@ -7,6 +7,7 @@ use maud::{Markup, html};
 use crate::address::Address;
 use crate::api::{self, ApiError};
 use crate::visit::Visit;
+use crate::widget::millis;
 
 pub(super) fn is_allowed(visit: &Visit) -> bool {
     visit.may(("post", "/services/{name}/previews"))
@@ -20,7 +21,7 @@ pub(super) async fn fetch(visit: &Visit, service: &str, body: &PreviewBody) -> R
 pub(super) fn cell(preview: &StatePreview) -> Markup {
     html! {
         td class="wide preview" {
-            @for (name, value) in &preview.fields { span { span class="hint" { (name) } " " code { (value) } } " " }
+            @for (name, value) in &preview.fields { span { span class="hint" { (name) } " " code { (millis::annotated(value)) } } " " }
             @if preview.fields_cut { span class="hint" { "…" } }
         }
     }
