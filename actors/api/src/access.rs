@@ -6,6 +6,8 @@ use std::str::FromStr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::UnknownWord;
+
 /// A set of permissions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase", try_from = "String")]
@@ -54,18 +56,18 @@ impl fmt::Display for Role {
 }
 
 impl FromStr for Role {
-    type Err = String;
+    type Err = UnknownWord;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, UnknownWord> {
         let role = Self::ALL.into_iter().find(|role| role.as_str().eq_ignore_ascii_case(text.trim()));
-        role.ok_or_else(|| format!("{text:?} is not a role; use view, read, invoke, operate or admin"))
+        role.ok_or_else(|| UnknownWord::Role(text.to_owned()))
     }
 }
 
 impl TryFrom<String> for Role {
-    type Error = String;
+    type Error = UnknownWord;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, UnknownWord> {
         text.parse()
     }
 }

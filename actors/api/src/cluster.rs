@@ -159,6 +159,8 @@ pub struct Node {
     pub build: Option<String>,
     /// The feature level of that build.
     pub features: Option<u32>,
+    /// The name that its program gives to its own release.
+    pub release: Option<String>,
     /// The sequence number of the node's current start.
     pub boot: Option<u64>,
     /// When it joined.

@@ -39,6 +39,7 @@ mod order;
 mod query;
 mod quota;
 mod recording;
+mod release;
 mod route;
 mod schedule;
 mod search;
@@ -51,6 +52,7 @@ mod token;
 mod transaction;
 mod value;
 mod why;
+mod word;
 
 pub use abide_model::id::Millis;
 use schemars::JsonSchema;
@@ -79,6 +81,7 @@ pub use order::InvocationOrder;
 pub use query::*;
 pub use quota::*;
 pub use recording::*;
+pub use release::{InvalidRelease, NodeBuild};
 pub use route::*;
 pub use schedule::*;
 pub use search::*;
@@ -91,6 +94,7 @@ pub use token::*;
 pub use transaction::*;
 pub use value::{Content, Failure};
 pub use why::*;
+pub use word::UnknownWord;
 
 /// An error response.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Status, Time, is_default};
+use crate::{Status, Time, UnknownWord, is_default};
 
 /// The order of a list of invocations. Ids break ties.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -66,12 +66,13 @@ impl fmt::Display for Sort {
 }
 
 impl FromStr for Sort {
-    type Err = String;
+    type Err = UnknownWord;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        Self::ALL.into_iter().find(|sort| sort.word().eq_ignore_ascii_case(text.trim())).ok_or_else(|| {
-            format!("unknown sort order '{text:.64}'; expected one of {}", Self::ALL.map(Self::word).join(", "))
-        })
+    fn from_str(text: &str) -> Result<Self, UnknownWord> {
+        Self::ALL
+            .into_iter()
+            .find(|sort| sort.word().eq_ignore_ascii_case(text.trim()))
+            .ok_or_else(|| UnknownWord::Sort(text.to_owned()))
     }
 }
 

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use crate::UnknownWord;
+
 /// The kind of an order. Its parameters travel in the query or in a [`crate::Batch`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InvocationOrder {
@@ -61,11 +63,9 @@ impl fmt::Display for InvocationOrder {
 }
 
 impl FromStr for InvocationOrder {
-    type Err = String;
+    type Err = UnknownWord;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        Self::ALL.into_iter().find(|order| order.word() == text).ok_or_else(|| {
-            format!("unknown order '{text:.64}'; expected one of {}", Self::ALL.map(Self::word).join(", "))
-        })
+    fn from_str(text: &str) -> Result<Self, UnknownWord> {
+        Self::ALL.into_iter().find(|order| order.word() == text).ok_or_else(|| UnknownWord::Order(text.to_owned()))
     }
 }

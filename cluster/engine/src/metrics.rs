@@ -56,10 +56,11 @@ pub fn recorder() -> &'static PrometheusHandle {
     })
 }
 
-/// Exports the node's version, given as `release` or `release (commit)`.
-pub fn set_version(version: &'static str) {
-    let (release, commit) = version.trim_end_matches(')').split_once(" (").unwrap_or((version, ""));
-    metrics::gauge!("abide_build_info", "version" => release, "commit" => commit).set(1.0);
+/// Exports the version of Abide, given as `number` or `number (commit)`, and the release of the program.
+pub fn set_version(version: &'static str, release: Option<&str>) {
+    let (number, commit) = version.trim_end_matches(')').split_once(" (").unwrap_or((version, ""));
+    metrics::gauge!("abide_build_info", "version" => number, "commit" => commit).set(1.0);
+    metrics::gauge!("abide_release_info", "release" => release.unwrap_or_default().to_owned()).set(1.0);
 }
 
 /// Records the duration of a startup step.

@@ -48,7 +48,7 @@ async fn run(
         at: batch.at.as_deref().map(Cow::Borrowed),
         delay: batch.delay.as_deref().map(Cow::Borrowed),
     };
-    let kind: InvocationOrder = name.parse().map_err(AdminError::not_found)?;
+    let kind = name.parse::<InvocationOrder>().map_err(|error| AdminError::not_found(error.to_string()))?;
     let order = orders::order(kind, &details, engine.clock())?;
     match (batch.invocation_ids, batch.filter) {
         (Some(ids), None) => {

@@ -156,7 +156,8 @@ pub(super) fn parse(name: &str, parameters: &Parameters, now: Millis) -> Result<
         at: parameters.get("at"),
         delay: parameters.get("delay"),
     };
-    order(name.parse().map_err(AdminError::not_found)?, &details, now)
+    let kind = name.parse::<InvocationOrder>().map_err(|error| AdminError::not_found(error.to_string()))?;
+    order(kind, &details, now)
 }
 
 /// The older route for cancel, kill and purge. It also responds with 202 for an invocation that has already completed.

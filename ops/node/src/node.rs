@@ -209,8 +209,9 @@ impl Node {
         registry: &Registry,
         router: Option<RouterFactory>,
         version: &'static str,
+        release: &str,
     ) -> Result<Self, StartError> {
-        let node = start::start(config, registry, router, version)?;
+        let node = start::start(config, registry, router, version, release)?;
         if node.health.phase() == Phase::Removed {
             node.stop();
             return Err(Removed.into());

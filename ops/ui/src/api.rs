@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use abide_api::{ClientAddr, JwtSession, QueryBody, QueryTable, Refused};
+use abide_api::{ClientAddr, JwtSession, QueryBody, QueryTable, Refused, UnknownWord};
 use axum::Router;
 use axum::body::{Body, Bytes};
 use axum::http::request::{Builder, Parts};
@@ -28,6 +28,12 @@ pub(crate) struct ApiError {
     pub(crate) code: Option<String>,
     /// The form field that caused the error.
     pub(crate) field: Option<String>,
+}
+
+impl From<UnknownWord> for ApiError {
+    fn from(error: UnknownWord) -> Self {
+        Self::invalid(error.to_string())
+    }
 }
 
 impl ApiError {

@@ -58,6 +58,7 @@ impl Server {
             config: Config::default(),
             router: None,
             hint: None,
+            release: String::new(),
         }
     }
 }
@@ -70,6 +71,7 @@ pub struct ServerBuilder {
     config: Config,
     router: Option<RouterFactory>,
     hint: Option<Hint>,
+    release: String,
 }
 
 type Hint = Box<dyn FnOnce(&Running) -> String>;
@@ -143,6 +145,16 @@ impl ServerBuilder {
         self
     }
 
+    /// Names this release of the program, for example by its version or commit. The UI, `abide cluster status` and the
+    /// metric `abide_release_info` show the name for each node. It does not affect which code runs an invocation.
+    ///
+    /// The name is trimmed. The node refuses to start if it has more than 64 bytes or a control character.
+    #[must_use]
+    pub fn release(mut self, name: impl Into<String>) -> Self {
+        self.release = name.into();
+        self
+    }
+
     /// Serves the program's own axum router on the port of the ingress, with the same TLS, limits and graceful stop.
     ///
     /// The ingress keeps `/restate/…` and the paths of services, and the router receives all others. Its fallback
@@ -191,9 +203,9 @@ impl ServerBuilder {
     /// # Errors
     /// [`StartError`].
     pub async fn start(self) -> Result<Running, StartError> {
-        let Self { registry, schedules, projections, config, router, .. } = self;
+        let Self { registry, schedules, projections, config, router, release, .. } = self;
         // Opening databases blocks.
-        blocking(move || Running::start(&config, &registry.build(), schedules, projections, router)).await
+        blocking(move || Running::start(&config, &registry.build(), schedules, projections, router, &release)).await
     }
 
     /// Runs the node as the program's `main`. The settings come from flags, the environment and a file; `--help` lists
@@ -258,18 +270,24 @@ impl ServerBuilder {
             }
         };
         abide_node::print_panics_once();
-        let running =
-            match Running::start(config, &self.registry.build(), self.schedules, self.projections, self.router) {
-                Ok(running) => running,
-                Err(StartError::Removed(_)) => {
-                    console.error(removal_message(&config.data));
-                    return ExitCode::from(EXIT_REMOVED);
-                }
-                Err(error) => {
-                    console.error(start_failure_message(&error));
-                    return ExitCode::FAILURE;
-                }
-            };
+        let running = match Running::start(
+            config,
+            &self.registry.build(),
+            self.schedules,
+            self.projections,
+            self.router,
+            &self.release,
+        ) {
+            Ok(running) => running,
+            Err(StartError::Removed(_)) => {
+                console.error(removal_message(&config.data));
+                return ExitCode::from(EXIT_REMOVED);
+            }
+            Err(error) => {
+                console.error(start_failure_message(&error));
+                return ExitCode::FAILURE;
+            }
+        };
         let (levels, mut level) = tokio::sync::watch::channel(None);
         running.0.on_log_level(move |level| drop(levels.send_replace(level.map(str::to_owned))));
         supervisor.report_ready();
@@ -329,6 +347,7 @@ impl Running {
         schedules: Vec<Schedule>,
         projections: PostgresProjections,
         router: Option<RouterFactory>,
+        release: &str,
     ) -> Result<Self, StartError> {
         if let Some(conflict) = registry.conflict() {
             return Err(StartError::System { what: "the node", source: std::io::Error::other(conflict) });
@@ -341,7 +360,7 @@ impl Running {
         let projections = projections
             .build(config.postgres(), registry)
             .map_err(|error| StartError::System { what: "the node", source: std::io::Error::other(error) })?;
-        let mut node = Node::start(config, registry, router, crate::VERSION)?;
+        let mut node = Node::start(config, registry, router, crate::VERSION, release)?;
         if let Err(error) = node.project(projections, &config.data) {
             node.stop();
             return Err(error);

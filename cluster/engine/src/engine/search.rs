@@ -59,7 +59,7 @@ impl ListRequest {
     fn query(&self, search: &Search) -> Result<Arc<SortedQuery>, String> {
         let filter = Filter::parse(&self.filter).map_err(|error| error.to_string())?;
         let filter = search.inspection.deployments.resolve(filter);
-        let sort = self.sort.parse()?;
+        let sort = self.sort.parse::<Sort>().map_err(|error| error.to_string())?;
         let cursor =
             self.cursor.as_deref().map(str::parse::<SortCursor>).transpose().map_err(|error| error.to_string())?;
         if cursor.as_ref().is_some_and(|cursor| cursor.sort != sort) {

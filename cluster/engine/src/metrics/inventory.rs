@@ -49,6 +49,7 @@ const PEER: &[&str] = &["peer"];
 #[rustfmt::skip]
 pub const INVENTORY: &[MetricDoc] = &[
     doc("abide_build_info", Gauge, &["version", "commit"], "", "Always 1. The labels identify the build; `commit` is empty if it is unknown."),
+    doc("abide_release_info", Gauge, &["release"], "", "Always 1. The label is the name that the program gives to its release, or empty."),
     doc("abide_ready", Gauge, &[], "", "1 while `GET /ready` returns 200."),
     doc("abide_node_info", Gauge, &["member"], "", "Always 1. The label is the name of this node."),
     doc("abide_node_unreachable", Gauge, &["member"], "", "1 while this node has no contact with the member. Removed members count as 0."),

@@ -64,7 +64,7 @@ fn handles_and_inventory_agree() {
         crate::shutdown::Stop::default(),
     ));
     node.stop().unwrap();
-    set_version("0.1.0 (abc1234)");
+    set_version("0.1.0 (abc1234)", None);
     set_deadlocks(1);
     set_overdue_turns(1);
     set_duplicates(1);

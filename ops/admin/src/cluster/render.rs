@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use abide_api::{Members, Node, NodeState, Partition, PartitionSize, Replica, Time};
+use abide_api::{Members, Node, NodeBuild, NodeState, Partition, PartitionSize, Replica, Time};
 use abide_model::id::{Millis, NodeId, PartitionId, ReplicaId};
 use abide_model::table::{self, PlacementRow};
 
@@ -25,6 +25,7 @@ pub(super) fn node(view: &ClusterView, node: NodeId) -> Node {
     let lags = status.into_iter().flat_map(|status| &status.replicas).filter_map(|replica| {
         lag(view.leader_status(PartitionId(replica.partition)).map(|leader| leader.committed), Some(replica))
     });
+    let build = info.filter(|info| !info.build.is_empty()).map(|info| NodeBuild::parse(&info.build));
     let expiry = status.and_then(|status| status.certificates.values().min());
     Node {
         id: node.to_string(),
@@ -47,7 +48,8 @@ pub(super) fn node(view: &ClusterView, node: NodeId) -> Node {
         certificate_expires_at: expiry.map(|at| Time(Millis(*at))),
         clock_off_ms: view.clock_off_ms(node),
         logs_ahead_ms: view.logs_ahead_ms(node),
-        build: info.and_then(|info| text(&info.build)),
+        build: build.map(|build| build.version.to_owned()),
+        release: build.and_then(|build| build.release).map(str::to_owned),
         features: info.map(|info| info.features),
         boot: view.reports.get(&node).map(|reported| reported.status.boot),
         joined_at: row.map(|row| Time(Millis(row.joined_at))),

@@ -1,5 +1,7 @@
 //! The cluster on one screen.
 
+use std::collections::BTreeMap;
+
 use abide_api::{Backups, Cluster, Node, NodeState, Partition, Problem, Severity};
 
 use super::nodes;
@@ -19,6 +21,7 @@ pub(super) fn render(cluster: &Cluster, address: &str, style: &Style) -> String 
         ("nodes", count_nodes(&cluster.nodes)),
         ("partitions", count_partitions(&cluster.partitions)),
         ("builds", builds(&cluster.nodes)),
+        ("releases", releases(&cluster.nodes)),
         ("features", format!("level {}", cluster.features)),
         ("backup", cluster.backups.as_ref().map(|backups| backup(backups, style)).unwrap_or_default()),
         ("settings", settings.collect::<Vec<_>>().join(", ")),
@@ -38,6 +41,17 @@ fn builds(nodes: &[Node]) -> String {
     builds.sort_unstable();
     builds.dedup();
     builds.join(", ")
+}
+
+/// `1.4 on n1 n2, 1.5 on n3`. A narrow terminal drops that column too.
+fn releases(nodes: &[Node]) -> String {
+    let mut by_release = BTreeMap::<_, Vec<_>>::new();
+    for node in nodes.iter().filter(|node| node.state != Some(NodeState::Removed)) {
+        if let Some(release) = &node.release {
+            by_release.entry(release).or_default().push(node.id.as_str());
+        }
+    }
+    by_release.iter().map(|(release, ids)| format!("{release} on {}", ids.join(" "))).collect::<Vec<_>>().join(", ")
 }
 
 fn backup(backups: &Backups, style: &Style) -> String {

@@ -108,6 +108,11 @@ fn status_shows_nodes_and_problems() {
     assert!(shown(&cluster).contains("\n  backup      off: "));
     cluster.backups = Some(abide_api::Backups::new(vec!["n1".into()], Some(abide_api::Time::default())));
     assert!(shown(&cluster).contains("\n  backup      all partitions as of "));
+    for (node, release) in cluster.nodes.iter_mut().zip(["1.5", "1.4", "1.3"]) {
+        node.release = Some(release.into());
+    }
+    assert!(shown(&cluster).contains("\n  releases    1.4 on n2, 1.5 on n1\n"));
+    assert!(shown(&cluster).contains(" 8  1.5 "));
     cluster.problems.clear();
     assert!(shown(&cluster).ends_with("No problems right now.\n"));
     let narrow = Style { width: Some(60), ..style() };

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use abide_access::Authenticator;
+use abide_api::NodeBuild;
 use abide_engine::archive::{self, Archive, SnapshotLocation};
 use abide_engine::client::LocalTransport;
 use abide_engine::cluster;
@@ -71,8 +72,11 @@ pub(super) fn start(
     registry: &Registry,
     router: Option<RouterFactory>,
     version: &'static str,
+    release: &str,
 ) -> Result<Node, StartError> {
     config.validate()?;
+    let build = NodeBuild::new(version, release)
+        .map_err(|error| StartError::System { what: "the node", source: std::io::Error::other(error) })?;
     for ignored in &config.ignored {
         tracing::warn!("{ignored} It is ignored.");
     }
@@ -82,7 +86,7 @@ pub(super) fn start(
     let exporter = Exporter::configure(config.tracing()).map_err(std::io::Error::other).map_err(export_failed)?;
     let files = FileBudget::claim(config.ingress.connections_max as usize);
     metrics::recorder();
-    metrics::set_version(version);
+    metrics::set_version(version, build.release);
     let (driver, events) =
         DriverHandle::for_drivers(config.sized_drivers().count(), config.limits.outstanding as usize);
     driver.activity().set_call_bytes(config.retention.recent_calls.bytes());
@@ -90,7 +94,7 @@ pub(super) fn start(
     let health = Health::default();
     let caller = CallerSettings { reach: config.reach(), identity: identity(&config.deployments.identity)? };
     let deployments = DeploymentPublisher::new(registry.clone(), caller, config.deployment_defaults());
-    let start = StartContext { config, registry, runtimes, health, driver, deployments, files, version };
+    let start = StartContext { config, registry, runtimes, health, driver, deployments, files, version, build };
     let (ports, at_peer) = bind(config, start.runtimes.listeners.handle(), files)?;
     let (mut member, data) = identify(&start, at_peer, &ports.addresses)?;
     let opened = open(&start, &member, data, events, exporter)?;
@@ -118,6 +122,7 @@ struct StartContext<'a> {
     config: &'a Config,
     registry: &'a Registry,
     version: &'static str,
+    build: NodeBuild<'a>,
     runtimes: Runtimes,
     health: Health,
     driver: DriverHandle,
@@ -147,7 +152,7 @@ fn identify(
     at_peer: TcpListener,
     addresses: &ListenAddresses,
 ) -> Result<(NodeMembership, DataDir), StartError> {
-    let StartContext { config, runtimes, health, driver, version, .. } = start;
+    let StartContext { config, runtimes, health, driver, build, .. } = start;
     let peer_settings = peer_settings(config, start.files);
     let advertised = &config.peer.advertise;
     let address = if advertised.is_empty() { addresses.peer.to_string() } else { advertised.clone() };
@@ -174,7 +179,7 @@ fn identify(
         ingress: addresses.ingress.to_string(),
         admin: addresses.admin.to_string(),
         zone: config.cluster.zone.clone(),
-        build: (*version).to_owned(),
+        build: build.to_string(),
         features: codec::features(),
     };
     let peers =

@@ -60,7 +60,7 @@ pub(super) async fn execute(visit: &Visit, draft: &Draft) -> Result<Reply, ApiEr
 }
 
 async fn question(visit: &Visit, draft: &Draft) -> Result<Panel, ApiError> {
-    let order: InvocationOrder = draft.get("order").parse().map_err(ApiError::invalid)?;
+    let order: InvocationOrder = draft.get("order").parse()?;
     let picked: Vec<_> = draft.fields.iter().filter(|(name, _)| *name == "pick").map(|(_, id)| id).collect();
     let filter = match draft.fields.filled("filter") {
         Some(filter) => filter.to_owned(),

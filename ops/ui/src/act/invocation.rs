@@ -28,7 +28,7 @@ pub(super) async fn panel(visit: &Visit, draft: &Draft) -> Result<Panel, ApiErro
     if draft.get("order") == START {
         return Ok(Panel::question(format!("Start {target} now?"), due, "Start call"));
     }
-    Ok(match draft.get("order").parse().map_err(ApiError::invalid)? {
+    Ok(match draft.get("order").parse()? {
         InvocationOrder::Cancel => {
             let effect = if let Some(effect) = effect_on_turns(&found) {
                 effect
@@ -76,7 +76,7 @@ pub(super) async fn execute(visit: &Visit, draft: &Draft) -> Result<Reply, ApiEr
         visit.api.order(Method::PATCH, path(draft).join("reschedule").with("delay", "0s")).await?;
         return Ok(Reply::Done("Started the call".to_owned()));
     }
-    let order: InvocationOrder = draft.get("order").parse().map_err(ApiError::invalid)?;
+    let order: InvocationOrder = draft.get("order").parse()?;
     let mut path = path(draft).join(order.word());
     let message = match order {
         InvocationOrder::Restart => return restart::execute(visit, draft).await,

@@ -90,7 +90,10 @@ fn node(visit: &Visit, cluster: &Cluster, node: &Node) -> Markup {
             td class="number" data-label="Leads" { (leads) }
             td class="number" data-label="Replicas" { (replicas) }
             td class="number" data-label="Lag" { @if let Some(lag) = node.lag { (text::number(lag)) } }
-            td class="number" data-label="Build" { (node.build.as_deref().unwrap_or_default()) }
+            td class="number" data-label="Build" {
+                @let build = node.build.as_deref().unwrap_or_default();
+                @if let Some(release) = &node.release { (release) small { "Abide " (build) } } @else { (build) }
+            }
             td class="end" { (widget::more(if is_draining { action("activate").submits("Activate") } else { action("drain").opens("Drain") })) }
         }
     }
