@@ -31,7 +31,7 @@ fn has_word(code: &str, word: &str) -> bool {
 #[test]
 fn driver_has_at_most_ten_fields() {
     let (_, code) = sources(&engine().join("driver.rs")).remove(0);
-    let body = code.lines().skip_while(|line| !line.starts_with("pub struct Driver<")).skip(1);
+    let body = code.lines().skip_while(|line| !line.starts_with("pub struct Driver {")).skip(1);
     let fields = body.take_while(|line| *line != "}").filter(|line| line.contains(": ")).count();
     assert!((COMPONENTS.len()..=FIELDS_MAX).contains(&fields), "`Driver` has {fields} fields");
 }
