@@ -226,6 +226,9 @@ pub struct IndexMatches {
     /// The number of objects that the range omits, because their value has another kind than the field.
     #[serde(default, skip_serializing_if = "is_default")]
     pub other_kinds: u64,
+    /// Whether the index may hold values from before `migrate`, which `abide state migrate` replaces.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub unmigrated: bool,
 }
 
 /// An object that matches a query.
@@ -250,4 +253,7 @@ pub struct IndexTotal {
     /// The number of objects that the range omits, because their value has another kind than the field.
     #[serde(default, skip_serializing_if = "is_default")]
     pub other_kinds: u64,
+    /// Whether the index may hold values from before `migrate`, which `abide state migrate` replaces.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub unmigrated: bool,
 }

@@ -202,9 +202,6 @@ pub struct DeploymentRow {
     /// Whether its handlers receive no credential headers. Proposed only from [`crate::level::CREDENTIAL_REMOVAL`] on.
     #[prost(bool, tag = "12")]
     pub withholds_credentials: bool,
-    /// The time at which new code replaced code of protocol version 5, or 0. Since [`crate::level::KEPT_PROTOCOLS`].
-    #[prost(uint64, tag = "13")]
-    pub unseeded_until: u64,
 }
 
 impl DeploymentRow {

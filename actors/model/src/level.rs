@@ -150,7 +150,7 @@ pub const LARGER_DEPLOYMENTS: u8 = LEVEL_14;
 pub const PAUSES_AT_LIMITS: u8 = LEVEL_14;
 /// A schedule stores the offset of its zone at its due time.
 pub const ZONE_OFFSETS: u8 = LEVEL_14;
-/// A deployment stores when it left protocol version 5. Nodes check this level before they record the time.
+/// The first command of a deployment's flow names its protocol version. Older builds would send that to the SDK.
 pub const KEPT_PROTOCOLS: u8 = LEVEL_14;
 /// A schedule can queue its missed runs. Leaders check this level before they queue one.
 pub const QUEUED_RUNS: u8 = LEVEL_14;

@@ -21,6 +21,7 @@ use crate::message::{
     with_target_id,
 };
 use crate::outbox::RequestQueue;
+use crate::pin::ProtocolPin;
 
 /// The first protocol version in which deployments report awaited results as a tree and keep their step results.
 pub(crate) const FUTURES: u32 = 7;
@@ -41,6 +42,8 @@ pub(crate) struct RemoteAttempt {
     /// The size of each uncommitted batch in bytes, oldest first.
     uncommitted: VecDeque<usize>,
     protocol: u32,
+    /// Goes into the first command after the input.
+    pub(crate) pin: Option<ProtocolPin>,
     /// Journal entries below this index are in the outbox.
     delivered: u32,
     rights: HandlerRights,
@@ -141,6 +144,7 @@ impl RemoteAttempt {
             held: HeldMessages::new(hold_time),
             uncommitted: VecDeque::new(),
             protocol,
+            pin: None,
             delivered: 0,
             rights,
             steps: BTreeSet::new(),
@@ -244,8 +248,11 @@ impl RemoteAttempt {
                 if wants_ack {
                     self.acks.requested.push(self.acks.commands);
                 }
+                let mut message = with_target_id(message);
+                if let Some(pin) = self.pin.filter(|_| self.acks.commands == 1 && code != Code::OUTPUT) {
+                    pin.add(&mut message);
+                }
                 self.acks.commands += 1;
-                let message = with_target_id(message);
                 self.note(u32::MAX, &message);
                 message
             }

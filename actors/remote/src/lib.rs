@@ -40,6 +40,7 @@ mod inbox;
 mod manifest;
 mod message;
 mod outbox;
+mod pin;
 mod pool;
 mod quick_acks;
 pub mod reach;

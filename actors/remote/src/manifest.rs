@@ -57,9 +57,9 @@ pub struct Manifest {
     pub min_protocol_version: u32,
     pub max_protocol_version: u32,
     pub(crate) services: Vec<ManifestService>,
-    /// Flows that began before this time keep protocol version 5, in which the SDK chooses their random seed.
+    /// Grows with each registration and change. Without it, flows do not record their protocol version.
     #[serde(skip)]
-    pub unseeded_until: u64,
+    pub edition: Option<u64>,
 }
 
 /// How requests and responses overlap.

@@ -176,7 +176,8 @@ const FAILURE_METADATA: u32 = 6;
 
 /// Returns a journal entry as a deployment of version `protocol` can use it. An SDK fails the attempt when a handler
 /// rethrows a failure with metadata that the version cannot carry.
-pub(crate) fn for_protocol(entry: RawMessage, protocol: u32) -> RawMessage {
+pub(crate) fn for_protocol(mut entry: RawMessage, protocol: u32) -> RawMessage {
+    crate::pin::ProtocolPin::remove(&mut entry);
     if protocol < FAILURE_METADATA
         && entry.code.is_notification()
         && let Ok(Notification { id, result: Some(NotificationResult::Failure(mut failure)) }) = entry.decode()

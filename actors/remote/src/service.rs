@@ -24,6 +24,7 @@ use crate::inbox::InboxSender;
 use crate::manifest::{AttemptSettings, Defaults, EagerState, Manifest, PROTOCOL_MAX, ProtocolMode};
 use crate::message::{START, StartMessage, StateEntry, for_protocol};
 use crate::outbox::RequestQueue;
+use crate::pin::{ProtocolPin, SEEDED};
 use crate::{PROTOCOL_MIN, frame, inbox, trace, turn};
 
 const INVOCATION_ID: HeaderName = HeaderName::from_static("x-restate-invocation-id");
@@ -58,14 +59,15 @@ pub fn services(
             content_type: header_value(format!("application/vnd.restate.invocation.v{protocol}")),
             is_open: manifest.protocol_mode == ProtocolMode::BidiStream,
             endpoint: Arc::clone(endpoint),
-            unseeded: None,
-            unseeded_until: manifest.unseeded_until,
+            edition: manifest.edition,
+            is_supported: (manifest.min_protocol_version..=manifest.max_protocol_version).contains(&protocol),
+            others: Vec::new(),
         }
     };
-    let has_unseeded = manifest.unseeded_until > 0 && manifest.min_protocol_version <= PROTOCOL_MIN;
     let executable = |service| -> Arc<dyn Executable> {
-        let unseeded = has_unseeded.then(|| Box::new(speaking(service, PROTOCOL_MIN)));
-        Arc::new(RemoteService { unseeded, ..speaking(service, protocol) })
+        let others = (PROTOCOL_MIN..=PROTOCOL_MAX).filter(|other| (*other < SEEDED) != (protocol < SEEDED));
+        let others = others.map(|other| speaking(service, other)).collect();
+        Arc::new(RemoteService { others, ..speaking(service, protocol) })
     };
     manifest.services.iter().map(executable).collect()
 }
@@ -77,9 +79,12 @@ struct RemoteService {
     /// By handler.
     routes: Vec<Arc<HandlerRoute>>,
     protocol: u32,
-    /// The same service for the flows from before [`Manifest::unseeded_until`].
-    unseeded: Option<Box<Self>>,
-    unseeded_until: u64,
+    /// Whether the manifest offers `protocol`.
+    is_supported: bool,
+    /// See [`Manifest::edition`].
+    edition: Option<u64>,
+    /// The same service in the versions with another random seed.
+    others: Vec<Self>,
     hold_time: Duration,
     content_type: HeaderValue,
     /// Whether requests stay open while the code runs.
@@ -125,11 +130,11 @@ impl Remote for RemoteService {
     ) -> Result<Box<dyn Execution>, String> {
         let Some(stored) = stored else { return Ok(self.begin_loaded(start, handler, span)) };
         let entries = stored.entries();
-        if let Some(unseeded) = &self.unseeded
-            && entries > 1
-            && stored.read(1)?.appended_at < self.unseeded_until
-        {
-            return unseeded.begin_traced(start, Some(stored), handler, span);
+        let mut later = (1..entries).map(|index| stored.read(index));
+        let first =
+            later.find(|entry| !entry.as_ref().is_ok_and(|entry| entry.code().is_notification())).transpose()?;
+        if let Some(pinned) = first.and_then(|first| self.pinned_by(&first)) {
+            return pinned.begin_traced(start, Some(stored), handler, span);
         }
         let loaded = start.journal.len();
         let weight = start.weight.clone();
@@ -186,11 +191,18 @@ impl JournalEnd {
 }
 
 impl RemoteService {
+    /// Returns this service in the version of a flow's `first` command, if the flow needs that and the code supports it.
+    fn pinned_by(&self, first: &JournalRow) -> Option<&Self> {
+        let pin = ProtocolPin::of(&first.message())?;
+        // The flow may have begun on a node that already knew a later registration.
+        let is_outdated = self.edition < Some(pin.edition);
+        self.others.iter().find(|other| other.protocol == pin.protocol && (other.is_supported || is_outdated))
+    }
+
     fn begin_loaded(&self, start: AttemptStart, handler: usize, span: Option<TraceParent>) -> Box<dyn Execution> {
-        if let Some(unseeded) = &self.unseeded
-            && start.journal.get(1).is_some_and(|first| first.appended_at < self.unseeded_until)
-        {
-            return unseeded.begin_loaded(start, handler, span);
+        let first = start.journal.iter().skip(1).find(|entry| !entry.code().is_notification());
+        if let Some(pinned) = first.and_then(|first| self.pinned_by(first)) {
+            return pinned.begin_loaded(start, handler, span);
         }
         let end = JournalEnd::of(&start.journal);
         let PreparedAttempt { attempt, exchange, events } = self.prepare(start, end, handler, span);
@@ -223,7 +235,7 @@ impl RemoteService {
             change: kind.is_keyed() && access != Access::Shared,
             promises: kind == Kind::Workflow,
         };
-        let attempt = RemoteAttempt::new(
+        let mut attempt = RemoteAttempt::new(
             exchange.outbox.clone(),
             received,
             self.protocol,
@@ -231,6 +243,7 @@ impl RemoteService {
             self.hold_time,
             &start.journal,
         );
+        attempt.pin = self.edition.map(|edition| ProtocolPin { protocol: self.protocol, edition });
         PreparedAttempt { attempt, exchange, events }
     }
 

@@ -115,7 +115,7 @@ impl MockDeployment {
             "protocolMode": "BIDI_STREAM", "minProtocolVersion": 5, "maxProtocolVersion": 6,
             "services": [{ "name": "Cart", "ty": "VIRTUAL_OBJECT", "handlers": [{ "name": "add" }] }],
         });
-        let manifest = Manifest { unseeded_until: 10, ..Manifest::parse(manifest.to_string().as_bytes()).unwrap() };
+        let manifest = Manifest { edition: Some(10), ..Manifest::parse(manifest.to_string().as_bytes()).unwrap() };
         let caller = CallerSettings { reach: Reach { loopback: true, private: false }, identity: None };
         let endpoint = Arc::new(Endpoint::new(&uri, protocol == MockProtocol::Http1, &[], caller).unwrap());
         let service = services("dp_1", &manifest, None, defaults, &endpoint).remove(0);
@@ -303,13 +303,13 @@ async fn headers_without_a_message_name_the_version_of_node() {
 }
 
 #[tokio::test]
-async fn flow_that_began_before_the_replacement_keeps_version_5() {
-    let mut deployment = MockDeployment::start(Defaults::default()).await;
-    for (begun_at, version) in [(Some(9), "v5"), (Some(10), "v6"), (None, "v6")] {
-        let mut journal = vec![JournalRow::new(RawMessage::new(Code::INPUT, &Input::default()), Millis(0))];
-        let write = RawMessage::new(Code::SET_STATE, &SetState::default());
-        journal.extend(begun_at.map(|time| JournalRow::new(write, Millis(time))));
-        let _attempt = deployment.replay(journal);
+async fn pinned_version_outside_of_the_manifest_is_used_only_after_a_later_registration() {
+    let mut deployment = MockDeployment::start(Defaults { protocol_max: 5, ..Defaults::default() }).await;
+    for (protocol, edition, version) in [(6, 9, "v6"), (7, 9, "v5"), (7, 11, "v7")] {
+        let input = RawMessage::new(Code::INPUT, &Input::default());
+        let mut write = RawMessage::new(Code::SET_STATE, &SetState::default());
+        crate::pin::ProtocolPin { protocol, edition }.add(&mut write);
+        let _attempt = deployment.replay([input, write].map(|entry| JournalRow::new(entry, Millis(0))).into());
         assert!(deployment.request().await.request.headers()["content-type"].to_str().unwrap().ends_with(version));
     }
 }

@@ -37,8 +37,8 @@ struct Edition {
     revision: u64,
     /// The count of later changes.
     changes: u64,
-    /// Whether every node can run turns of deployments.
-    has_turns: bool,
+    /// The cluster's feature level.
+    features: u32,
 }
 
 impl DeploymentPublisher {
@@ -67,8 +67,8 @@ impl DeploymentPublisher {
     /// that started on the earlier one finish there.
     pub(crate) fn publish(&self, wanted: &Wanted) {
         let mut known = self.0.known.lock().unwrap_or_else(PoisonError::into_inner);
-        let has_turns = wanted.cluster.features >= u32::from(level::DEPLOYED_TURNS);
-        let edition = |row: &DeploymentRow| Edition { revision: row.revision, changes: row.changes, has_turns };
+        let features = wanted.cluster.features;
+        let edition = |row: &DeploymentRow| Edition { revision: row.revision, changes: row.changes, features };
         let now = wanted.deployments.iter().map(|(id, row)| (id, edition(row)));
         if known.iter().map(|(id, known)| (id, known.edition)).eq(now) {
             return;
@@ -94,8 +94,9 @@ impl DeploymentPublisher {
         let made = || {
             let mut manifest = Manifest::parse(&row.manifest).map_err(|error| error.to_string())?;
             manifest.apply_overrides(&row.overrides);
-            manifest.unseeded_until = row.unseeded_until;
-            if !edition.has_turns {
+            manifest.edition =
+                (edition.features >= u32::from(level::KEPT_PROTOCOLS)).then_some((row.revision << 32) | row.changes);
+            if edition.features < u32::from(level::DEPLOYED_TURNS) {
                 manifest.disable_turns();
             }
             let endpoint = Endpoint::new(&row.uri, row.http1, &row.headers, self.caller());

@@ -87,7 +87,8 @@ async fn run(engine: &Engine, query: IndexQuery, parameters: &str) -> Result<Res
     let query = input::index_query(query, parameters).map_err(|error| AdminError::invalid(error.to_string()))?;
     let find = |query| engine.indexes().find(query, QueryCaller::Trusted, Freshness::Linear);
     let other_kinds = query.other_kinds();
-    let mut json = find(query).await.map_err(refusal)?.to_json();
+    let document = engine.indexes().find_document(query, QueryCaller::Trusted, Freshness::Linear).await;
+    let mut json = String::from_utf8_lossy(&document.map_err(refusal)?).into_owned();
     if let Some(query) = other_kinds
         && let IndexAnswer::Count { count: count @ 1.., .. } = find(query).await.map_err(refusal)?
     {

@@ -133,7 +133,9 @@ pub(crate) fn run(context: &CliContext, command: IndexesCommand) -> Result<(), C
             output.watch(
                 page.watch.watch,
                 || admin.get::<IndexMatches>(&path),
-                |found, style| hits(found, style) + &omitted(found.other_kinds),
+                |found, style| {
+                    hits(found, style) + &omitted(found.other_kinds) + if found.unmigrated { UNMIGRATED } else { "" }
+                },
             )
         }
         IndexesCommand::Count { query, watch } => {
@@ -141,7 +143,7 @@ pub(crate) fn run(context: &CliContext, command: IndexesCommand) -> Result<(), C
             output.watch(
                 watch.watch,
                 || admin.get::<IndexTotal>(&path),
-                |found, _| total(found) + &omitted(found.other_kinds),
+                |found, _| total(found) + &omitted(found.other_kinds) + if found.unmigrated { UNMIGRATED } else { "" },
             )
         }
     }
@@ -204,6 +206,8 @@ fn hits(page: &IndexMatches, style: &Style) -> String {
     table::render(&columns, &page.hits.iter().map(row).collect::<Vec<_>>(), style) + &rest(page.next.as_deref(), style)
 }
 
+const UNMIGRATED: &str = "The index may hold values from before `migrate`: see `abide status`.\n";
+
 fn omitted(objects: u64) -> String {
     if objects == 0 {
         return String::new();
@@ -236,6 +240,6 @@ mod tests {
         for part in ["building  512 objects, 3 of 8 partitions  not counted", "\"x\", 1.50  partial", "--after"] {
             assert!(text.contains(part) && !text.contains('\u{1b}'), "{text}");
         }
-        assert_eq!(total(&IndexTotal { count: 7, exact: false, other_kinds: 0 }), "at least 7\n");
+        assert_eq!(total(&IndexTotal { count: 7, ..IndexTotal::default() }), "at least 7\n");
     }
 }

@@ -386,8 +386,8 @@ impl<T: Handlers> Executable for Executor<T> {
         T::__indexes().unwrap_or_default()
     }
 
-    fn has_migrate(&self) -> bool {
-        T::__LAYOUT.migrate.is_some()
+    fn state_layout(&self) -> StateLayout {
+        T::__LAYOUT
     }
 
     fn warnings(&self) -> Vec<String> {

@@ -193,10 +193,10 @@ pub trait Executable: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Returns whether the type has the option `migrate`.
+    /// Returns the layout of the type's state, without running user code.
     #[doc(hidden)]
-    fn has_migrate(&self) -> bool {
-        false
+    fn state_layout(&self) -> StateLayout {
+        StateLayout::UNKNOWN
     }
 
     /// Describes the options that are probably mistakes. A node logs them at its start.

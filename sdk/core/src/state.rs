@@ -10,7 +10,7 @@ pub(crate) mod equality;
 pub(crate) mod fit;
 pub(crate) mod layout;
 pub(crate) mod loading;
-mod merge;
+pub(crate) mod merge;
 mod migration;
 pub(crate) mod nan;
 pub(crate) mod read_back;

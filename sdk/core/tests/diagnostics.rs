@@ -54,37 +54,6 @@ fn decoding_error_quotes_its_value_only_in_a_check() {
 }
 
 #[test]
-fn moved_flattened_and_derived_fields_lose_only_their_own_defaults() {
-    let mut defaults = abide::__private::default_fields(&*basket()).unwrap();
-    let mut layout = basket().instantiate(&defaults).unwrap().layout();
-    assert_eq!(layout.doubted_defaults(&defaults, abide::__private::MOVES, br#"{"total":"amount"}"#), ["total"]);
-
-    layout.is_complete = false;
-    defaults.extend(stored("gross", "0"));
-    assert_eq!(layout.doubted_defaults(&defaults, "unknown", b"1"), ["gross"]);
-    assert!(layout.doubted_defaults(&defaults, "total", b"1").is_empty());
-
-    layout.migrate = Some(|fields| {
-        if let Some(total) = fields.get("total").cloned() {
-            fields.entry("gross".to_owned()).or_insert(total);
-        }
-    });
-    assert_eq!(Vec::from_iter(layout.derived_fields(&defaults)), ["gross"]);
-}
-
-#[test]
-fn defaults_are_uncertain_only_if_a_conversion_may_apply() {
-    let defaults = abide::__private::default_fields(&*basket()).unwrap();
-    let mut layout = basket().instantiate(&defaults).unwrap().layout();
-    for (name, expected) in [("total", false), ("unknown", false), ("sum", true), (abide::__private::MOVES, false)] {
-        assert_eq!(layout.may_override_defaults(name, &defaults), expected, "{name}");
-    }
-    layout.migrate = Some(Fields::clear);
-    assert!(layout.may_override_defaults("unknown", &defaults));
-    assert!(!layout.may_override_defaults("total", &defaults));
-}
-
-#[test]
 fn handler_retry_warns_only_of_omitted_options_that_its_type_changes() {
     let expected = "`retry` of `Basket/total` resets the type's `exhausted` to its default; set it on the handler too";
     assert_eq!(basket().warnings(), [expected]);
@@ -136,5 +105,17 @@ fn write_that_drops_an_unknown_member_warns_once() {
         baseline.take(&*service, &*instance, &before, StateLevel::Level14).unwrap();
         let write = || drop(baseline.write(&*service, &before, stored("lines", lines)));
         assert_eq!(warnings_after("Basket", write), expected, "{lines}");
+    }
+}
+
+#[test]
+fn removal_of_an_entry_with_an_unknown_member_warns_once() {
+    #[derive(Serialize, Deserialize)]
+    struct Voucher {}
+
+    let json = r#"{"1":{"note":null},"2":{"note":"gift"},"3":{"note":"gift"}}"#;
+    let mut vouchers: abide::Map<u8, Voucher> = serde_json::from_str(json).unwrap();
+    for (key, expected) in [(1, 0), (2, 1), (3, 1)] {
+        assert_eq!(warnings_after("Voucher", || assert!(vouchers.remove(&key).is_some())), expected);
     }
 }

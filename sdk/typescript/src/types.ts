@@ -202,6 +202,8 @@ export interface Page<Values> {
   hits: Hit<Values>[];
   /** The cursor for `after`, or `null` on the last page. */
   next: string | null;
+  /** Whether the index may hold values from before the type's `migrate`. */
+  unmigrated?: boolean;
 }
 
 export interface Hit<Values> {
@@ -215,6 +217,8 @@ export interface Count {
   count: number;
   /** If this is false, `count` is a lower bound. */
   exact: boolean;
+  /** Whether the index may hold values from before the type's `migrate`. */
+  unmigrated?: boolean;
 }
 
 // The following types derive handlers and indexes from the output of openapi-typescript.

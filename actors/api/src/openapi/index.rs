@@ -43,7 +43,11 @@ fn find(index: &IndexDefinition) -> Value {
     let page = json!({
         "type": "object",
         "required": ["hits", "next"],
-        "properties": { "hits": { "type": "array", "items": hit }, "next": { "type": ["string", "null"] } },
+        "properties": {
+            "hits": { "type": "array", "items": hit },
+            "next": { "type": ["string", "null"] },
+            "unmigrated": { "type": "boolean" },
+        },
     });
     json!({
         "operationId": format!("{}.find", index.name),
@@ -57,7 +61,11 @@ fn count(index: &IndexDefinition) -> Value {
     let count = json!({
         "type": "object",
         "required": ["count", "exact"],
-        "properties": { "count": { "type": "integer", "minimum": 0 }, "exact": { "type": "boolean" } },
+        "properties": {
+            "count": { "type": "integer", "minimum": 0 },
+            "exact": { "type": "boolean" },
+            "unmigrated": { "type": "boolean" },
+        },
     });
     json!({
         "operationId": format!("{}.count", index.name),

@@ -362,7 +362,6 @@ fn golden_cluster() {
         changes: 2,
         credentials: true,
         withholds_credentials: false,
-        unseeded_until: 0,
         overrides: vec![changed],
         metadata: [("m".to_owned(), "x".to_owned())].into(),
     };

@@ -132,6 +132,11 @@ impl PeerPrograms {
         self.define(CodeName::Handler { service, handler }) || older.any(|code| code.service == service)
     }
 
+    /// Returns whether a node binds `service` in a program with another fingerprint than `build`.
+    pub(crate) fn bind_in_other_build(&self, service: &str, build: u64) -> bool {
+        self.0.iter().any(|status| status.build != build && status.code.iter().any(|code| code.service == service))
+    }
+
     /// Returns the stored names of the bound services, with repetitions.
     pub(crate) fn services(&self) -> impl Iterator<Item = &str> {
         self.0.iter().flat_map(|status| &status.code).map(|code| code.service.as_str())

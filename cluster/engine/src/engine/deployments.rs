@@ -17,7 +17,7 @@ use abide_model::level;
 use abide_model::protocol::{Failure, Header};
 use abide_model::table::{DeploymentRow, ServiceOverrides};
 use abide_remote::discovery::{Discovered, DiscoveryError, discover};
-use abide_remote::{Endpoint, InvalidUri, Manifest, ManifestError, PROTOCOL_MIN, SilentHandler};
+use abide_remote::{Endpoint, InvalidUri, Manifest, ManifestError, SilentHandler};
 use abide_sdk::Registry;
 use abide_sdk::service::{Kind, ServiceDescriptor};
 use tokio::time::{Instant, timeout};
@@ -296,14 +296,10 @@ impl Deployments {
     async fn deploy(
         &self,
         id: String,
-        mut row: DeploymentRow,
+        row: DeploymentRow,
         before: Option<DeploymentRow>,
         revision: Revision,
     ) -> Result<Registered, DeploymentError> {
-        if let Some(before) = before.as_ref().filter(|_| self.check_features(level::KEPT_PROTOCOLS).is_ok()) {
-            let was_unseeded = Manifest::parse(&before.manifest).is_ok_and(|old| old.protocol() == Ok(PROTOCOL_MIN));
-            row.unseeded_until = if was_unseeded { crate::clock::now().0 + 1 } else { before.unseeded_until };
-        }
         let known = before.is_some();
         let edition = |row: &DeploymentRow| (row.revision, row.changes);
         let before = before.as_ref().map_or((0, 0), edition);

@@ -9,6 +9,7 @@
 //! | `live` | reads a partition again when its rows change |
 //! | `catalog` | adds, lists and drops indexes |
 //! | `declare` | keeps the indexes of this node's code in all partitions |
+//! | `unmigrated` | searches for objects whose indexed values `migrate` would change |
 //! | `upgrade` | rebuilds the indexes of operators that read too few formats of times |
 //! | `names` | suggests an index for a mistaken name |
 //! | `public` | lists the indexes that the ingress serves |
@@ -21,6 +22,7 @@ mod live;
 mod names;
 mod public;
 mod read;
+mod unmigrated;
 mod upgrade;
 
 use std::collections::HashMap;
@@ -46,6 +48,8 @@ pub use self::catalog::StoredIndex;
 pub use self::live::LiveQuery;
 use self::live::SharedQuery;
 use self::read::PartitionRead;
+pub(super) use self::unmigrated::IndexMigration;
+use self::unmigrated::MigrationSearch;
 use super::read::PartitionReader;
 use super::route::RequestRouter;
 use super::watch::Watches;
@@ -78,6 +82,7 @@ struct IndexesInner {
     watches: Watches,
     registry: Registry,
     declared: Vec<IndexDeclaration>,
+    migrations: Vec<MigrationSearch>,
     queries: Semaphore,
     scans: Arc<Semaphore>,
     /// Keeps concurrent queries from adding the same missing index.
@@ -97,6 +102,7 @@ impl Indexes {
             reader,
             watches,
             declared: registry.bound().flat_map(|service| service.indexes()).collect(),
+            migrations: registry.bound().flat_map(MigrationSearch::all).collect(),
             registry,
             queries: Semaphore::new(QUERIES_MAX),
             scans: Arc::new(Semaphore::new(SCANS_MAX)),
@@ -125,7 +131,7 @@ impl Indexes {
         caller: QueryCaller,
         freshness: Freshness,
     ) -> Result<IndexAnswer, EngineError> {
-        self.run_query(query, caller, freshness, |answer, _| answer).await
+        self.run_query(query, caller, freshness, |found, _| found.answer).await
     }
 
     /// Returns the answer of [`Indexes::find`] as the JSON that clients receive.
@@ -140,7 +146,7 @@ impl Indexes {
         freshness: Freshness,
     ) -> Result<Bytes, EngineError> {
         let is_typed = query.is_typed;
-        let encode = move |answer: IndexAnswer, scan: &IndexScan| {
+        let encode = move |answer: MarkedAnswer, scan: &IndexScan| {
             let json = Bytes::from(answer.to_json());
             if is_typed { with_fields(&json, scan) } else { json }
         };
@@ -152,7 +158,7 @@ impl Indexes {
         query: IndexQuery,
         caller: QueryCaller,
         freshness: Freshness,
-        finish: impl FnOnce(IndexAnswer, &IndexScan) -> T + Send + 'static,
+        finish: impl FnOnce(MarkedAnswer, &IndexScan) -> T + Send + 'static,
     ) -> Result<T, EngineError> {
         let Ok(_in_flight) = self.0.queries.try_acquire() else {
             count_rejection("queries");
@@ -163,8 +169,9 @@ impl Indexes {
             let scan = Arc::new(indexes.prepare(query, &caller).await?);
             let reads: Vec<_> =
                 indexes.partitions().map(|partition| PartitionRead { partition, freshness, signal: None }).collect();
+            let is_unmigrated = indexes.may_be_unmigrated(&scan.definition, freshness).await;
             let results = indexes.read_ready(&scan, &reads).await?;
-            Ok(finish(scan.merge(results.iter()), &scan))
+            Ok(finish(MarkedAnswer { answer: scan.merge(results.iter()), is_unmigrated }, &scan))
         };
         self.0.router.on_runtime(answer).await
     }
@@ -259,6 +266,22 @@ impl Indexes {
 
     fn partitions(&self) -> impl DoubleEndedIterator<Item = PartitionId> + use<> {
         (0..self.0.router.partitions()).map(PartitionId)
+    }
+}
+
+struct MarkedAnswer {
+    answer: IndexAnswer,
+    /// See [`Indexes::may_be_unmigrated`].
+    is_unmigrated: bool,
+}
+
+impl MarkedAnswer {
+    fn to_json(&self) -> String {
+        let mut json = self.answer.to_json();
+        if self.is_unmigrated {
+            json.insert_str(json.len() - 1, r#","unmigrated":true"#);
+        }
+        json
     }
 }
 

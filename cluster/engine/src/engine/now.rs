@@ -11,7 +11,6 @@ mod prepared;
 mod projections;
 mod silence;
 mod stranded;
-mod unmigrated;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -69,7 +68,6 @@ pub struct Overview {
     projections: Projections,
     registry: Registry,
     started: Instant,
-    unmigrated: unmigrated::UnmigratedCursors,
 }
 
 impl Overview {
@@ -95,7 +93,6 @@ impl Overview {
             projections,
             registry,
             started: Instant::now(),
-            unmigrated: unmigrated::UnmigratedCursors::default(),
         }
     }
 

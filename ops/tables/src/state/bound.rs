@@ -3,16 +3,12 @@
 use std::sync::{Arc, OnceLock};
 
 use abide_engine::engine::Engine;
-use abide_model::hold::CodeSite;
 use abide_sdk::Registry;
 use abide_sdk::service::Executable;
 use abide_sql::{ColumnType, SqlColumn, SqlErrorKind, Table};
 
-use super::typed::{KEY_COLUMN, ObjectType};
+use super::typed::{KEY_COLUMN, ObjectType, code_site};
 use crate::source::TableSource;
-
-/// The handler that reports name for this code. A hold on it stops no real handler.
-const SQL_HANDLER: &str = "abide.sql";
 
 /// A native object or workflow.
 pub(crate) struct BoundType {
@@ -31,9 +27,9 @@ impl BoundType {
         if self.described.get().is_some() {
             return;
         }
-        let site = CodeSite { service: &self.code.descriptor().name, handler: SQL_HANDLER, ..CodeSite::default() };
+        let site = code_site(&self.code.descriptor().name);
         let code = Arc::clone(&self.code);
-        if let Ok(Some(kind)) = engine.validator().run_user_code(site, move || ObjectType::of(code.as_ref())).await {
+        if let Ok(Some(kind)) = engine.validator().run_user_code(site, move || ObjectType::of(code)).await {
             self.described.get_or_init(|| Arc::new(kind));
         }
     }

@@ -1,15 +1,15 @@
 //! The tables `state_<Service>`, with a row per object and a column per field.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use abide_api::Role;
+use abide_model::hold::CodeSite;
 use abide_model::id::ObjectId;
 use abide_model::table::{Fields, ObjectRow, Objects, Table as _};
 use abide_model::view::RawView;
-use abide_sdk::__private::macro_support::StateLayout;
 use abide_sdk::service::Executable;
 use abide_sql::{Cell, ColumnType, Scan, SqlColumn, Table};
 use serde_json::Value;
@@ -17,9 +17,26 @@ use serde_json::Value;
 use super::lookup::IndexLookup;
 use super::objects::{read_indexed, selects_keys};
 use super::{STATE_TAGS, fields};
-use crate::source::{ScanResult, TableSource};
+use crate::source::{ScanResult, TableSource, unavailable};
 
 pub(super) const KEY_COLUMN: &str = "service_key";
+/// The handler that reports name for the code that a query runs. A hold on it stops no real handler.
+const SQL_HANDLER: &str = "abide.sql";
+/// Most objects that are loaded together, because a change of thread costs more than a load.
+const BATCH_OBJECTS_MAX: usize = 64;
+/// A batch ends once its fields have this many bytes.
+const BATCH_BYTES_SOFT_MAX: usize = 1 << 20;
+
+pub(super) fn code_site(service: &str) -> CodeSite<'_> {
+    CodeSite { service, handler: SQL_HANDLER, ..CodeSite::default() }
+}
+
+/// The objects whose values only the type's code can compute, with their keys.
+#[derive(Default)]
+struct UnloadedObjects {
+    objects: Vec<(String, Fields)>,
+    bytes: usize,
+}
 
 /// The fields of a native object or workflow.
 pub(crate) struct ObjectType {
@@ -27,30 +44,19 @@ pub(crate) struct ObjectType {
     fields: Vec<(String, ColumnType)>,
     /// The values that a handler sees for fields that are not stored.
     defaults: Fields,
-    layout: StateLayout,
-    /// The fields that `migrate` fills if they are missing.
-    derived: BTreeSet<String>,
+    code: Arc<dyn Executable>,
 }
 
 impl ObjectType {
-    pub(super) fn of(code: &dyn Executable) -> Self {
-        let defaults = catch_unwind(AssertUnwindSafe(|| abide_sdk::__private::default_fields(code)));
+    pub(super) fn of(code: Arc<dyn Executable>) -> Self {
+        let defaults = catch_unwind(AssertUnwindSafe(|| abide_sdk::__private::default_fields(&*code)));
         let defaults = defaults.ok().and_then(Result::ok).unwrap_or_default();
-        let layout = catch_unwind(AssertUnwindSafe(|| code.instantiate(&Fields::new()).map(|object| object.layout())));
-        let layout = layout.ok().and_then(Result::ok).unwrap_or(StateLayout::UNKNOWN);
         let mut fields: BTreeMap<_, _> =
             defaults.iter().map(|(name, json)| (name.clone(), type_of_value(json))).collect();
         let schema = code.state_schema();
         let described = schema.schema().and_then(|schema| schema["properties"].as_object()).into_iter().flatten();
         fields.extend(described.map(|(name, schema)| (name.clone(), type_of_schema(schema))));
-        let derived = layout.derived_fields(&defaults);
-        Self {
-            service: code.descriptor().name.clone(),
-            fields: fields.into_iter().collect(),
-            defaults,
-            layout,
-            derived,
-        }
+        Self { service: code.descriptor().name.clone(), fields: fields.into_iter().collect(), defaults, code }
     }
 
     pub(crate) fn table(self: &Arc<Self>, source: &Arc<TableSource>) -> Table {
@@ -67,14 +73,19 @@ impl ObjectType {
 
     fn read(&self, source: &TableSource, scan: &mut Scan) -> ScanResult {
         let lookups = self.lookups(source, scan);
+        let mut batch = UnloadedObjects::default();
         let visit = |scan: &mut Scan, view: &dyn RawView, object: ObjectId, row: ObjectRow| {
-            self.push(scan, view, &object, &row)
+            self.visit(scan, view, object, &row, &mut batch)?;
+            let is_full = batch.objects.len() == BATCH_OBJECTS_MAX || batch.bytes >= BATCH_BYTES_SOFT_MAX;
+            if is_full { self.push_loaded(source, scan, std::mem::take(&mut batch)) } else { Ok(()) }
         };
-        if !lookups.is_empty() {
-            return read_indexed(source, scan, &self.service, |_| Ok(&lookups), visit);
+        if lookups.is_empty() {
+            let ranges = source.object_ranges(scan, Objects::TAG, Some(vec![self.service.clone()]));
+            source.read::<Objects>(scan, STATE_TAGS, ranges, visit)?;
+        } else {
+            read_indexed(source, scan, &self.service, |_| Ok(&lookups), visit)?;
         }
-        let ranges = source.object_ranges(scan, Objects::TAG, Some(vec![self.service.clone()]));
-        source.read::<Objects>(scan, STATE_TAGS, ranges, visit)
+        self.push_loaded(source, scan, batch)
     }
 
     /// Returns the indexes that suit the filters, the narrowest first.
@@ -82,35 +93,82 @@ impl ObjectType {
         if selects_keys(scan) {
             return Vec::new();
         }
-        let own = source.engine.indexes().declared().iter().filter(|index| index.definition.service == self.service);
-        let mut lookups: Vec<_> =
-            own.filter_map(|index| IndexLookup::plan(&index.definition, &self.defaults, scan)).collect();
+        let indexes = source.engine.indexes();
+        let own =
+            indexes.declared().iter().map(|index| &index.definition).filter(|index| index.service == self.service);
+        let usable = own.filter_map(|index| {
+            let lookup = IndexLookup::plan(index, &self.defaults, scan)?;
+            (!source.runtime.block_on(indexes.may_be_unmigrated(index, source.freshness))).then_some(lookup)
+        });
+        let mut lookups: Vec<_> = usable.collect();
         lookups.sort_by_key(|lookup| Reverse(lookup.narrowness));
         lookups
     }
 
-    fn push(&self, scan: &mut Scan, view: &dyn RawView, object: &ObjectId, row: &ObjectRow) -> ScanResult {
+    /// Writes the row of an object, or adds the object to `batch` if a handler may see other fields than the stored ones.
+    fn visit(
+        &self,
+        scan: &mut Scan,
+        view: &dyn RawView,
+        object: ObjectId,
+        row: &ObjectRow,
+        batch: &mut UnloadedObjects,
+    ) -> ScanResult {
+        let layout = self.code.state_layout();
         let mut stored = Fields::new();
-        let mut has_state = false;
-        // Only user code could compute a converted value, so its cell is null.
-        let mut unknown: BTreeSet<_> = self.derived.iter().collect();
-        fields(scan, view, object, row, |scan, name, value| {
-            has_state = true;
-            unknown.extend(self.layout.doubted_defaults(&self.defaults, &name, &value));
+        let mut bytes = 0;
+        let mut count = 0;
+        let mut known = 0;
+        let mut has_alias = false;
+        fields(scan, view, &object, row, |scan, name, value| {
+            bytes += name.len() + value.len();
+            count += 1;
+            known += usize::from(self.defaults.contains_key(&name));
+            has_alias |= layout.fields.iter().any(|field| field.aliases.contains(&name.as_str()));
             if name == KEY_COLUMN || scan.uses(&[&name]) {
                 stored.insert(name, value);
             }
             Ok(())
         })?;
-        if !has_state {
+        if count == 0 {
             return Ok(());
         }
+        // Another stored name may hold the value of a missing field.
+        let may_differ = layout.converts() || has_alias || known < count.min(self.defaults.len());
+        if !may_differ || scan.uses_only(&[KEY_COLUMN]) {
+            return self.push(scan, &object.key, &stored, &self.defaults);
+        }
+        scan.check_size(bytes)?;
+        let stored = abide_model::table::fields(view, &object, row).map_err(unavailable)?;
+        batch.objects.push((object.key, stored));
+        batch.bytes += bytes;
+        Ok(())
+    }
+
+    /// Loads the objects on a watched thread, and writes their rows.
+    fn push_loaded(&self, source: &TableSource, scan: &mut Scan, batch: UnloadedObjects) -> ScanResult {
+        if batch.objects.is_empty() {
+            return Ok(());
+        }
+        scan.pace()?;
+        let code = Arc::clone(&self.code);
+        let load = move |(key, stored): (String, Fields)| {
+            let layout = code.state_layout();
+            let loaded = layout.load_and_save(&*code, &stored);
+            (key, loaded.unwrap_or_else(|_| if layout.converts() { Fields::new() } else { stored }))
+        };
+        let load_all = move || Vec::from_iter(batch.objects.into_iter().map(load));
+        let loaded =
+            source.runtime.block_on(source.engine.validator().run_user_code(code_site(&self.service), load_all));
+        let loaded =
+            loaded.map_err(unavailable)?.ok_or_else(|| unavailable("the code that loads the objects panicked"))?;
+        loaded.iter().try_for_each(|(key, fields)| self.push(scan, key, fields, &Fields::new()))
+    }
+
+    fn push(&self, scan: &mut Scan, key: &str, values: &Fields, defaults: &Fields) -> ScanResult {
         scan.push(&|index| match index.checked_sub(1).map(|field| &self.fields[field]) {
-            None => (&object.key).into(),
-            Some((name, kind)) => {
-                let default = self.defaults.get(name).filter(|_| !unknown.contains(name));
-                stored.get(name).or(default).and_then(|json| cell(json, *kind)).into()
-            }
+            None => key.into(),
+            Some((name, kind)) => values.get(name).or(defaults.get(name)).and_then(|json| cell(json, *kind)).into(),
         })
     }
 }

@@ -1,6 +1,7 @@
 //! Collections and limits under builds whose declarations differ.
 
 mod limits;
+mod members;
 mod remains;
 
 use std::collections::BTreeMap;

@@ -7,7 +7,7 @@ use abide_model::command::{Body, MetaAction, MetaOrder, SetSetting};
 use abide_model::hold::HoldScope;
 use abide_model::id::PartitionId;
 
-use crate::rolling::Trio;
+use crate::rolling::{NODES, Trio};
 use crate::{SECOND, assert_fails};
 
 #[object]
@@ -74,6 +74,62 @@ fn save_past_the_state_limit_is_refused_alike_in_every_replay() {
             flow.signal("go", &0).await.unwrap();
             assert_eq!(flow.attach::<(usize, u32)>().await.unwrap(), (1_600, 1));
         }
+    });
+}
+
+/// A helper has no access to the state, so its save judges no size.
+async fn save_in_helper(cx: &Flow) -> Result<(), Terminal> {
+    cx.save().await
+}
+
+#[object]
+struct Cellar {
+    text: String,
+    shelves: [u8; 32],
+    #[serde(skip)]
+    is_refactored: bool,
+}
+
+#[handlers]
+impl Cellar {
+    /// Returns the text of the refusal.
+    async fn overfill(&mut self, cx: &mut Flow, bytes: usize) -> Result<String, Terminal> {
+        if self.is_refactored {
+            save_in_helper(cx).await?;
+        } else {
+            cx.save().await?;
+            cx.acquire(Limit::concurrency("stairs", 1)).await?;
+        }
+        self.text = "x".repeat(bytes);
+        let refusal = cx.save().await.unwrap_err();
+        self.text = "full".to_owned();
+        cx.sleep(60 * SECOND).await?;
+        Ok(refusal.to_string())
+    }
+}
+
+#[test]
+fn refused_save_after_a_deploy_keeps_its_place() {
+    Trio::run(Registry::builder().bind::<Cellar>().build(), async |trio| {
+        limit_state(&trio, 2_000).await;
+        let sent =
+            trio.client(0).await.object::<Cellar>("a").overfill(3_000).idempotency_key("k").send().await.unwrap();
+        trio.advance(SECOND).await;
+        for node in 0..NODES {
+            trio.deploy(node, Registry::builder().bind_prepared::<Cellar>(|it| it.is_refactored = true).build()).await;
+        }
+        trio.advance(60 * SECOND).await;
+        let refusal: String = trio.client(0).await.invocation(sent.id).output().await.unwrap().unwrap();
+        assert!(refusal.contains("Cellar/a would grow to 3078 bytes, and the limit is 2000"), "{refusal}");
+    });
+}
+
+#[test]
+fn save_that_only_defaults_take_past_the_limit_is_refused() {
+    Trio::run(Registry::builder().bind::<Cellar>().build(), async |trio| {
+        limit_state(&trio, 2_000).await;
+        let refusal = trio.client(0).await.object::<Cellar>("a").overfill(1_990).await.unwrap();
+        assert!(refusal.contains("2068 bytes"), "{refusal}");
     });
 }
 

@@ -5,6 +5,7 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::ops::{Deref, RangeBounds};
 
+use abide_model::collection::entry_excess;
 use bytes::Bytes;
 use serde::de::{DeserializeOwned, Error as _, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -16,7 +17,11 @@ use super::inline::PendingEntries;
 use super::key;
 use super::range::MapRange;
 use super::stored_order::{StoredOrder, encode_bound};
-use crate::json::dropped::count_dropped_values;
+use crate::attempt::scope;
+use crate::json::dropped::{RecodedValue, count_dropped_values};
+use crate::json::{ValueType, is_same, recode};
+use crate::outline::shape_of;
+use crate::state::merge::merge_entry;
 use crate::state::nan;
 use crate::warned::WarnedSubjects;
 
@@ -166,27 +171,41 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
     }
 
     fn replace(&mut self, key: Bytes, value: Option<Bytes>) -> Option<V> {
-        let is_overwrite = value.is_some();
         let mut state = self.handle.lock();
-        let Some(old) = state.replace(key.clone(), value) else {
+        let Some(old) = state.replace(key.clone(), value.clone()) else {
             state.check_miss::<K>(&key);
             return None;
         };
         drop(state);
         let replaced: V = decode_replaced(&old)?;
-        if is_overwrite && drops_members(&old, &replaced) {
-            warn_of_dropped_members(std::any::type_name::<V>());
+        if old.contains(&b'{')
+            && let (Ok(stored), Ok(loaded)) = (str::from_utf8(&old), serde_json::to_string(&replaced))
+            && let unknown @ 1.. = count_dropped_values(stored, &loaded)
+        {
+            let old = RecodedValue { stored, loaded: &loaded, recode: &recode::<V> };
+            // A removal warns too, because the handler may insert the value again.
+            if value.and_then(|value| self.keep_members(key, old, &value)).unwrap_or(0) < unknown {
+                warn_of_dropped_members(std::any::type_name::<V>());
+            }
         }
         Some(replaced)
     }
-}
 
-/// Returns whether `stored` has members that its decoded form does not write back.
-fn drops_members(stored: &[u8], decoded: &impl Serialize) -> bool {
-    stored.contains(&b'{')
-        && serde_json::to_string(decoded).is_ok_and(|loaded| {
-            loaded.as_bytes() != stored && count_dropped_values(&String::from_utf8_lossy(stored), &loaded) > 0
-        })
+    /// Adds the unknown members in the unchanged parts of `old` to the entry that has replaced it. Returns their number.
+    fn keep_members(&mut self, key: Bytes, old: RecodedValue<'_>, value: &Bytes) -> Option<usize> {
+        let changed = str::from_utf8(value).ok()?;
+        let merged = merge_entry(old, &scope::outside(shape_of::<V>), changed);
+        let entry = Bytes::from(merged.clone());
+        // The elements of a set have another order after a load, so the merge can pair the wrong ones.
+        if !is_same(recode::<V>(&merged)?, changed) || entry_excess(&key, Some(&entry)).is_some() {
+            return None;
+        }
+        if scope::is_replaying() {
+            scope::encoded(&merged, ValueType::Decodable(recode::<V>));
+        }
+        self.handle.lock().write(key, Some(value), Some(entry));
+        Some(count_dropped_values(&merged, changed))
+    }
 }
 
 fn warn_of_dropped_members(entry_type: &str) {
@@ -295,19 +314,5 @@ impl<'de, K: Serialize + DeserializeOwned, V: DeserializeOwned> Visitor<'de> for
             entries.insert(key, Some(Bytes::copy_from_slice(value.get().as_bytes())));
         }
         Ok(entries)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::drops_members;
-
-    #[test]
-    fn entry_with_an_unknown_value_drops_members() {
-        let decoded = serde_json::json!({ "a": 1 });
-        assert!(drops_members(br#"{"a":1,"b":2}"#, &decoded));
-        for stored in [r#"{"a":1}"#, r#"{"a":1,"b":null}"#, "{}"] {
-            assert!(!drops_members(stored.as_bytes(), &decoded), "{stored}");
-        }
     }
 }

@@ -21,6 +21,9 @@ pub struct HitPage<V> {
     pub hits: Vec<Hit<V>>,
     /// The cursor for [`crate::TypedQuery::after`], or `None` on the last page.
     pub next: Option<String>,
+    /// Whether the index may hold values from before `migrate`, which `abide state migrate` replaces.
+    #[serde(rename = "unmigrated", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unmigrated: bool,
 }
 
 /// An object that matches a query.
@@ -99,6 +102,9 @@ pub struct HitCount {
     /// `false` if the count stopped at its limit of rows.
     #[serde(rename = "exact")]
     pub is_exact: bool,
+    /// Whether the index may hold values from before `migrate`, which `abide state migrate` replaces.
+    #[serde(rename = "unmigrated", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unmigrated: bool,
 }
 
 /// One page of the keys of a type, see [`crate::Flow::keys`].

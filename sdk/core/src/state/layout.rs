@@ -114,43 +114,6 @@ impl StateLayout {
         !self.is_complete || self.migrate.is_some()
     }
 
-    /// Returns whether an object that stores the field `name` may load a missing field with another value than its default.
-    #[must_use]
-    pub fn may_override_defaults(&self, name: &str, defaults: &Fields) -> bool {
-        let is_converted = || self.field(name).map_or(self.migrate.is_some(), |field| field.name != name);
-        !is_record(name) && !defaults.contains_key(name) && is_converted()
-    }
-
-    /// Returns the fields that `migrate` fills from the struct's other fields.
-    #[must_use]
-    pub fn derived_fields(&self, defaults: &Fields) -> BTreeSet<String> {
-        let Some(migrate) = self.migrate else { return BTreeSet::new() };
-        let is_filled = |name: &&String| {
-            let mut fields = defaults.clone();
-            fields.remove(*name);
-            catch_unwind(AssertUnwindSafe(|| migrate(&mut fields))).is_err() || fields.contains_key(*name)
-        };
-        defaults.keys().filter(is_filled).cloned().collect()
-    }
-
-    /// Returns the fields whose defaults may not apply to an object that stores `value` under `name`.
-    #[must_use]
-    pub fn doubted_defaults<'a>(&self, defaults: &'a Fields, name: &str, value: &[u8]) -> Vec<&'a String> {
-        let is_own = |name: &str| self.fields.iter().any(|field| field.name == name);
-        if is_record(name) {
-            // Another build has moved or retired a missing field that its record names.
-            let record = String::from_utf8_lossy(value);
-            defaults.keys().filter(|field| record.split('"').any(|text| text == *field)).collect()
-        } else if self.may_override_defaults(name, defaults) {
-            defaults.keys().collect()
-        } else if !self.is_complete && !defaults.contains_key(name) && !is_own(name) {
-            // The name may be an alias within a flattened struct.
-            defaults.keys().filter(|field| !is_own(field)).collect()
-        } else {
-            Vec::new()
-        }
-    }
-
     /// Returns the result of `migrate` for fields that no object may have. It is `None` after a panic, or without the option.
     pub(super) fn try_migrate(&self, mut fields: Fields) -> Option<Fields> {
         let migrate = self.migrate?;

@@ -80,8 +80,11 @@ impl StateLayout {
         String::from_utf8(self.load_and_save(service, &fields).ok()?.remove(name)?.into()).ok()
     }
 
-    /// Returns `fields` as the struct of `service` encodes them.
-    pub(crate) fn load_and_save(&self, service: &dyn Executable, fields: &Fields) -> Result<Fields, StateError> {
+    /// Returns `fields` as the struct of `service` encodes them. Runs user code.
+    ///
+    /// # Errors
+    /// [`StateError`] when the code cannot read the state, or panics.
+    pub fn load_and_save(&self, service: &dyn Executable, fields: &Fields) -> Result<Fields, StateError> {
         self.load_and_report(service, fields).map(|(fields, _)| fields)
     }
 

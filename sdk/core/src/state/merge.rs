@@ -5,6 +5,7 @@
 //! structs that every object has at that path. A changed element of a list, a map or an `Option` loses its unknown
 //! members.
 
+use crate::json::dropped::RecodedValue;
 use crate::json::members::{Members, member_text, object_text, paired_elements, parse_elements};
 use crate::outline::Shape;
 
@@ -19,6 +20,12 @@ pub(super) struct StoredValue<'a> {
     pub(super) is_fixed: bool,
     /// Returns whether the type accepts any string in place of a part of `loaded`, which is then no tag.
     pub(super) is_free_text: &'a dyn Fn(&str) -> bool,
+}
+
+/// Returns the `changed` value of a map's entry with the unknown members of its unchanged parts.
+pub(crate) fn merge_entry(old: RecodedValue<'_>, shape: &Shape, changed: &str) -> String {
+    let stored = &old.renew().json;
+    StoredValue { stored, loaded: old.loaded, shape, is_fixed: false, is_free_text: &|_| false }.merge(changed)
 }
 
 /// Returns whether every value of `shape` is the same struct.

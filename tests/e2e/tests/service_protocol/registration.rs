@@ -58,3 +58,24 @@ async fn settings_without_an_effect_get_a_warning_each() {
     assert!(expected.iter().all(|text| info.contains(text)), "{info}");
     assert_eq!(info.matches("Warning").count(), expected.len(), "{info}");
 }
+
+#[tokio::test]
+async fn flow_keeps_version_5_when_new_flows_get_a_later_one() {
+    let mut program = Program::new(app("actors")).env("ABIDE_DEPLOYMENTS__PROTOCOL_MAX", "5");
+    let process = program.start();
+    let mut played = join(&process, 6, object(json!({}))).await;
+    process.ingress.json("/Cart/old/add/send", 1).expect().await.invocation();
+    let mut first = played.attempt().await;
+    first.journal().await;
+    sleep(&mut first, 0, 1);
+    first.hear().await.unwrap();
+    process.kill();
+
+    program.set_env("ABIDE_DEPLOYMENTS__PROTOCOL_MAX", "6");
+    let process = program.start();
+    let mut replay = played.attempt().await;
+    assert_eq!(replay.headers["content-type"], "application/vnd.restate.invocation.v5");
+    assert_eq!(replay.journal().await.1[1].number(2010), 0, "the record of the version stays on the node");
+    process.ingress.json("/Cart/new/add/send", 1).expect().await.invocation();
+    assert_eq!(played.attempt().await.headers["content-type"], "application/vnd.restate.invocation.v6");
+}

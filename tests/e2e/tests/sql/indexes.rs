@@ -92,3 +92,31 @@ async fn moving_object_appears_once(process: &Process) {
         assert_eq!(found, json!([["moving"]]));
     }
 }
+
+#[tokio::test]
+async fn unmigrated_objects_show_the_values_of_their_handlers() {
+    let mut program = Program::new(&link(BANK, "untyped-parcels")).env("ABIDE_PARTITIONS", "1");
+    let process = program.start();
+    // The only owner that changes lies beyond the first page of the search.
+    for number in 10..80 {
+        let owner = if number == 79 { "Ada" } else { "bob" };
+        let stored =
+            process.ingress.json(&format!("/Parcel/k{number}/store"), json!({ "owner": owner, "number": number }));
+        assert_eq!(stored.expect().await.status, 200);
+    }
+    process.stop();
+
+    program.set_exe(&link(BANK, "migrated-parcels"));
+    let process = program.start();
+    for expected in [json!({ "count": 0, "exact": true, "unmigrated": true }), json!({ "count": 1, "exact": true })] {
+        assert_eq!(rows(&process.admin, "SELECT sum(serial) FROM state_Parcel").await, json!([[3_115]]));
+        wait::until("the index answers", || async {
+            let answer = process.admin.get("/indexes/Parcel/by_owner/count?eq=ada").expect().await;
+            if answer.json::<Value>() == expected { Ok(()) } else { Err(answer.text()) }
+        })
+        .await;
+        assert_eq!(rows(&process.admin, "SELECT serial FROM state_Parcel WHERE owner = 'ada'").await, json!([[79]]));
+        process.admin.post("/services/Parcel/migrate?limit=100").ok::<Value>().await;
+    }
+    process.stop();
+}

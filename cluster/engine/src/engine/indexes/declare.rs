@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use abide_macros::boxed;
 use abide_model::index::{IndexDefinition, IndexId, IndexOrder, IndexOrigin};
-use futures_util::future::join;
+use futures_util::future::join3;
 use tokio::time::sleep;
 
 use super::{Indexes, StoredIndex};
@@ -27,7 +27,7 @@ impl Indexes {
         tokio::select! {
             biased;
             () = stop.requested() => {}
-            _ = join(self.maintain_declared(), self.upgrade_all()) => {}
+            _ = join3(self.maintain_declared(), self.upgrade_all(), self.keep_searching()) => {}
         }
     }
 

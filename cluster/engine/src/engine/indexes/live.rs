@@ -19,7 +19,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::read::PartitionRead;
-use super::{CATALOG_PARTITION, Indexes, QueryCaller, count_rejection, refused, with_fields};
+use super::unmigrated::RECHECK_PAUSE;
+use super::{CATALOG_PARTITION, Indexes, MarkedAnswer, QueryCaller, count_rejection, refused, with_fields};
 use crate::engine::watch::{BUSY_PAUSE, CachedResult, EvaluationWindow, Evaluations, WatchedObject, within};
 use crate::request::{EngineError, Freshness};
 
@@ -47,6 +48,7 @@ struct QueryRound {
     read_at: u64,
     /// [`ScanResult::needs_polling`] of each partition.
     needs_polling: Vec<bool>,
+    is_unmigrated: bool,
     /// The hash of the answer.
     hash: u128,
     rows: CachedResult<RoundRows>,
@@ -110,7 +112,9 @@ impl Indexes {
     ) -> Result<Arc<QueryRound>, EngineError> {
         let paced_until = pace(previous.as_deref()).await;
         let previous_rows = previous.as_ref().and_then(|round| round.rows.get());
-        let previous = previous.filter(|_| previous_rows.is_some());
+        let is_unmigrated = self.may_be_unmigrated(&scan.definition, Freshness::Linear).await;
+        // The first answer without the mark must not reuse rows from before the last migration.
+        let previous = previous.filter(|round| previous_rows.is_some() && round.is_unmigrated == is_unmigrated);
         let read_at = self.0.router.cluster().watched().tick();
         let freshness = if previous.is_some() { Freshness::Stale } else { Freshness::Linear };
         let outdated = topics.iter().filter(|topics| previous.as_ref().is_none_or(|round| round.is_outdated(topics)));
@@ -132,7 +136,7 @@ impl Indexes {
         for (read, result) in reads.iter().zip(found) {
             results[read.partition.0 as usize] = Arc::new(result);
         }
-        let json = scan.merge(results.iter().map(Arc::as_ref)).to_json();
+        let json = MarkedAnswer { answer: scan.merge(results.iter().map(Arc::as_ref)), is_unmigrated }.to_json();
         if json.len() > WATCHED_BYTES_MAX {
             count_rejection("page_bytes");
             let text = format!("the page exceeds the limit of {WATCHED_BYTES_MAX} bytes for a watch: lower `limit`");
@@ -143,7 +147,7 @@ impl Indexes {
         let row_bytes: usize = results.iter().map(|result| result.encoded_len() + size_of_val(&*result.rows)).sum();
         let bytes = row_bytes + json.len();
         let rows = self.0.watches.results.insert(RoundRows { results, json: json.into() }, bytes);
-        Ok(Arc::new(QueryRound { read_at, needs_polling, hash, rows, paced_until }))
+        Ok(Arc::new(QueryRound { read_at, needs_polling, is_unmigrated, hash, rows, paced_until }))
     }
 }
 
@@ -176,7 +180,15 @@ impl SharedQuery {
     async fn outdated(&self, round: &QueryRound) -> u64 {
         if !self.topics.iter().any(|topics| round.is_outdated(topics)) {
             let topics = self.topics.iter().flat_map(PartitionTopics::both);
-            let changes: Vec<_> = topics.map(|topic| topic.signal.changed_after(round.read_at).boxed()).collect();
+            let mut changes: Vec<_> = topics.map(|topic| topic.signal.changed_after(round.read_at).boxed()).collect();
+            if round.is_unmigrated {
+                // The last migration may change none of this query's rows.
+                let pause = async {
+                    sleep(RECHECK_PAUSE).await;
+                    Ok::<_, Refusal>(())
+                };
+                changes.push(self.indexes.0.router.on_runtime(pause).map(|_| round.read_at).boxed());
+            }
             select_all(changes).await;
         }
         round.read_at

@@ -9,14 +9,16 @@ use abide_api::input::quote;
 use abide_api::{IndexStatus, IndexSummary, IndexUsage, ProblemKind, ProblemRow, Severity, Time};
 use abide_macros::boxed;
 use abide_model::id::{Millis, PartitionId};
-use abide_model::index::{IndexId, IndexOrigin};
+use abide_model::index::{IndexDefinition, IndexId, IndexOrigin};
+use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use self::differences::differences;
 use super::{Overview, READ_TIMEOUT};
 use crate::clock;
 use crate::engine::StoredIndex;
-use crate::request::EngineError;
+use crate::engine::indexes::IndexMigration;
+use crate::request::{EngineError, Freshness};
 
 /// Time in ms that a new node or index gets for elections, the feature level and a short backfill.
 const GRACE_MS: u64 = 30_000;
@@ -24,6 +26,26 @@ const GRACE_MS: u64 = 30_000;
 const DECLARED_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Overview {
+    async fn unmigrated_problems(&self) -> Vec<ProblemRow> {
+        let searches: Vec<_> =
+            self.indexes.declared().iter().map(|it| self.unmigrated_problem(&it.definition)).collect();
+        join_all(searches).await.into_iter().flatten().collect()
+    }
+
+    async fn unmigrated_problem(&self, index: &IndexDefinition) -> Option<ProblemRow> {
+        let status = timeout(READ_TIMEOUT, self.indexes.migration_status(index, Freshness::Linear)).await.ok()?;
+        let risk = if index.is_unique { ", and other objects can take their values" } else { "" };
+        (status == IndexMigration::Outstanding).then(|| ProblemRow {
+            kind: ProblemKind::Index,
+            severity: Severity::Warning,
+            name: format!("{}/{}", index.service, index.name),
+            cause: format!("some objects are not migrated, so queries see them as they were before `migrate`{risk}"),
+            action: Some(format!("abide state migrate {}", quote(&index.service))),
+            service: Some(index.service.clone()),
+            ..ProblemRow::default()
+        })
+    }
+
     /// Returns all versions of all indexes. Fails unless every partition responds.
     #[boxed]
     pub async fn indexes(&self) -> Result<Vec<IndexSummary>, EngineError> {

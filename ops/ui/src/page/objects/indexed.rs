@@ -115,8 +115,12 @@ impl IndexFilter<'_> {
             visit.api.get::<IndexMatches>(page.with("limit", PER_PAGE)),
             visit.api.get::<IndexTotal>(route.join("count")),
         )?;
+        let notice = html! {
+            @if page.unmigrated { (widget::notice("warn", "The index may hold values from before a migration.")) }
+        };
         if page.hits.is_empty() && self.here.get("after").is_empty() {
-            return Ok(widget::empty(icon::SEARCH, "No object matches.", "A query searches one scope."));
+            let empty = widget::empty(icon::SEARCH, "No object matches.", "A query searches one scope.");
+            return Ok(html! { (notice) (empty) });
         }
         let keys = page.hits.iter().map(|hit| hit.key.clone()).collect();
         let scope = self.here.query.filled("scope").map(str::to_owned);
@@ -143,6 +147,7 @@ impl IndexFilter<'_> {
         });
         let shown =
             html! { (page.hits.len()) " of " @if !total.exact { "at least " } (text::count(total.count, "object")) };
-        Ok(html! { (widget::table(&columns, rows)) (widget::pager(self.here, shown, page.next.as_deref())) })
+        let pager = widget::pager(self.here, shown, page.next.as_deref());
+        Ok(html! { (notice) (widget::table(&columns, rows)) (pager) })
     }
 }

@@ -109,6 +109,22 @@ fn index_of_an_unmigrated_object_is_a_problem_until_the_object_is_rewritten() {
     });
 }
 
+#[abide::test(bind(indexed::Cart))]
+async fn answers_of_an_index_are_marked_until_its_last_object_is_migrated(world: World) {
+    let client = world.client();
+    let set = async |key: &str, text: &str| client.object::<indexed::Cart>(key).set(text.to_owned()).await.unwrap();
+    set("a", "Ada").await;
+    set("b", "bob").await;
+    world.deploy(World::builder().bind::<migrated::Cart>()).await;
+    let query = || migrated::Cart::by_owner().eq(Some("bob".to_owned()));
+    let mut counts = client.count(query()).watch();
+    for is_marked in [true, false] {
+        assert_eq!(client.find(query()).await.unwrap().is_unmigrated, is_marked);
+        assert_eq!(counts.next().await.unwrap().unwrap().is_unmigrated, is_marked);
+        set("a", "eve").await;
+    }
+}
+
 #[test]
 fn index_during_deploys_is_a_problem_only_once_no_node_declares_it() {
     Trio::run(Registry::builder().bind::<indexed::Cart>().build(), async |trio| {

@@ -4,6 +4,7 @@
 //! the partition receives the current one.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use abide_model::permit::{AcquireChange, LimitSpec, PermitRequest};
 use abide_model::protocol::{Code, Failure, NotificationId, RawMessage};
@@ -76,6 +77,12 @@ impl Replay {
         let op = self.begin_completion(completion);
         self.permits.live.begin(op, completion, id);
         Ok(op)
+    }
+
+    /// Returns the ids that the next operation may get. It skips those of the requests that the code leaves out.
+    pub(super) fn upcoming_completions(&self) -> RangeInclusive<u32> {
+        let first = self.ops.next_completion();
+        first..=(first..u32::MAX).find(|id| !self.permits.acquires.0.contains_key(id)).unwrap_or(first)
     }
 
     /// Drops the journaled request with the id `completion`, which the code wanted for another operation. Returns

@@ -55,8 +55,6 @@ pub(super) struct StateTracker {
     /// The missing fields whose defaults JSON cannot hold.
     unstorable: Vec<String>,
     save: SavePhase,
-    /// The number of saves whose size was judged.
-    saves: u32,
     bytes_max: Option<u64>,
 }
 

@@ -57,6 +57,7 @@ fn main() -> ExitCode {
     match std::env::args().next().unwrap_or_default().rsplit('/').next() {
         Some("customers") => customers::serve(),
         Some("untyped-parcels") => abide::Server::builder().bind::<parcels::untyped::Parcel>().serve(),
+        Some("migrated-parcels") => abide::Server::builder().bind::<parcels::migrated::Parcel>().serve(),
         Some("parcels") => abide::Server::builder().bind::<parcels::indexed::Parcel>().serve(),
         _ => abide::Server::builder().bind::<Account>().bind::<Meter>().serve(),
     }

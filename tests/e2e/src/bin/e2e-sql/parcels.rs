@@ -1,4 +1,4 @@
-//! Two builds of `Parcel`. The first stores any JSON, so that the indexes of the second meet values of other types.
+//! Builds of `Parcel`. The first stores any JSON, so that the indexes of the others meet values of other types.
 
 pub(crate) mod untyped {
     use std::collections::BTreeMap;
@@ -49,6 +49,32 @@ pub(crate) mod indexed {
     impl Parcel {
         fn renumber(&mut self, _: &mut Turn, number: u64) {
             self.number = number;
+        }
+    }
+}
+
+pub(crate) mod migrated {
+    use abide::prelude::*;
+    use abide::service::Fields;
+
+    #[object(migrate = to_lower_case)]
+    pub(crate) struct Parcel {
+        #[index]
+        owner: String,
+        #[serde(alias = "number")]
+        serial: u64,
+    }
+
+    fn to_lower_case(fields: &mut Fields) {
+        if let Some(owner) = fields.get_mut("owner") {
+            *owner = owner.to_ascii_lowercase().into();
+        }
+    }
+
+    #[handlers]
+    impl Parcel {
+        fn serial(&self, _: &Read) -> u64 {
+            self.serial
         }
     }
 }

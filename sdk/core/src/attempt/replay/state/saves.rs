@@ -24,27 +24,26 @@ pub(super) enum SavePhase {
 }
 
 impl StateTracker {
-    /// Returns whether `fields` would grow the state past its limit. The partition checks the exact size again.
-    fn is_too_large(&self, fields: &Fields, report: &StateReport) -> bool {
-        let (Some(limit), Some(StateCode { service, layout })) = (self.bytes_max, &self.code) else { return false };
-        let before: u64 = self.stored.iter().map(|(name, value)| (name.len() + value.len()) as u64).sum();
+    /// Returns the size of the state after a write of `fields`. The partition checks the exact size again.
+    fn size_after(&self, code: &StateCode, fields: &Fields, report: &StateReport) -> u64 {
         let collections: Vec<_> = report.collections.iter().filter_map(|it| it.lock().field.clone()).collect();
         let size = |name: &String, len: usize| {
             (name.len() + if collections.contains(name) { len.min(COLLECTION_FIELD_BYTES_MAX) } else { len }) as u64
         };
-        let exceeds = |base: &Fields| {
-            let mut next = base.clone();
-            next.retain(|name, _| fields.contains_key(name) || !self.seen.contains_key(name));
-            let changed = fields.iter().filter(|(name, value)| self.seen.get(*name) != Some(*value));
-            next.extend(changed.map(|(name, value)| (name.clone(), value.clone())));
-            next.iter().map(|(name, value)| size(name, value.len())).sum::<u64>() > limit.max(before)
+        // The first write also stores defaults, and migrates and removes fields.
+        let is_first_write = self.writer.is_none() && (*fields != self.seen || self.is_upgrade_due());
+        let object = LoadedStruct {
+            service: code.service.as_ref(),
+            layout: code.layout,
+            stored: &self.stored,
+            seen: &self.seen,
         };
-        // The first write also migrates and removes fields, which can make room.
-        let object =
-            LoadedStruct { service: service.as_ref(), layout: *layout, stored: &self.stored, seen: &self.seen };
-        exceeds(&self.stored)
-            && (self.writer.is_some()
-                || object.upgrade(WriterForm::Flow, self.rules).is_ok_and(|it| exceeds(&it.fields)))
+        let upgrade = is_first_write.then(|| object.upgrade(WriterForm::Flow, self.rules));
+        let mut next = upgrade.and_then(Result::ok).map_or_else(|| self.stored.clone(), |upgrade| upgrade.fields);
+        next.retain(|name, _| fields.contains_key(name) || !self.seen.contains_key(name));
+        let changed = fields.iter().filter(|(name, value)| self.seen.get(*name) != Some(*value));
+        next.extend(changed.map(|(name, value)| (name.clone(), value.clone())));
+        next.iter().map(|(name, value)| size(name, value.len())).sum()
     }
 }
 
@@ -81,17 +80,31 @@ impl Replay {
         }
     }
 
-    /// The limit may change before a replay, so the journal records each refusal.
+    /// The limit may change before a replay, so the journal records each refusal. The record names the completion id of
+    /// the save, which is the same in every build that can replay the flow.
     fn refuse_growth(&mut self, fields: &Fields, report: &StateReport) -> Option<Failure> {
-        self.state.saves += 1;
-        let gate = format!("$abide.refused save {}", self.state.saves);
-        if !self.has_recorded_gate(&gate) {
-            if self.is_replaying() || !self.state.is_too_large(fields, report) {
-                return None;
-            }
-            self.record_gate(&gate);
+        let gate = |completion: u32| format!("$abide.refused save {completion}");
+        let completions = self.upcoming_completions();
+        let is_recorded = completions.clone().any(|completion| self.has_recorded_gate(&gate(completion)));
+        if !is_recorded && self.is_replaying() {
+            return None;
         }
-        let text = "the state would grow past its limit: spread it over more keys, or raise the cluster setting `state_bytes_max`";
+        let code = self.state.code.as_ref()?;
+        let limit = self.state.bytes_max.unwrap_or(u64::MAX);
+        let before: u64 = self.state.stored.iter().map(|(name, value)| (name.len() + value.len()) as u64).sum();
+        let after = self.state.size_after(code, fields, report);
+        if !is_recorded && after <= limit.max(before) {
+            return None;
+        }
+        let text = format!(
+            "the state of {}/{} would grow to {after} bytes, and the limit is {limit}: spread it over more keys, or \
+             raise the cluster setting `state_bytes_max`",
+            code.service.descriptor().name,
+            self.facts.key.as_deref().unwrap_or_default(),
+        );
+        if !is_recorded {
+            self.record_gate(&gate(*completions.end()));
+        }
         Some(Failure::coded(413, TOO_LARGE, text))
     }
 
