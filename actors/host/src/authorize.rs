@@ -6,7 +6,7 @@
 use abide_model::authorization::{AccessOperation, ResultOwner};
 use abide_model::command::{Access, Invoke, Outcome, OutcomeKind, Target};
 use abide_model::effect::Work;
-use abide_model::error::{HANDLER_PANIC, STATE_MISMATCH};
+use abide_model::error::{HANDLER_PANIC, NO_CODE, STATE_MISMATCH};
 use abide_model::hold::CodePhase;
 use abide_model::id::InvocationId;
 use abide_model::protocol::{Failure, Header, caller};
@@ -21,6 +21,7 @@ use crate::event::StartAttempt;
 use crate::fault::AttemptFault;
 use crate::guard::catch;
 use crate::metrics::FailureKind;
+use crate::peer_rules::PeerRules;
 use crate::port::{Completion, Port, Refusal};
 use crate::turn::{self, LoadedInstance, TurnRequest};
 
@@ -86,6 +87,9 @@ pub(crate) fn recheck<P: Port>(
     work: &Work,
     state: CheckedState<'_>,
 ) -> Result<Option<Outcome>, AttemptFault> {
+    if !env.settings.format.peer_rules().is_empty() {
+        await_function(env.settings.format.peer_rules(), work)?;
+    }
     if !service.has_authorize {
         return Ok(None);
     }
@@ -105,11 +109,24 @@ pub(crate) fn recheck<P: Port>(
 
 /// Like [`recheck`], for an attempt of a flow. The current code decides, and a flow that has begun continues.
 pub(crate) fn recheck_flow<P: Port>(env: &Env<P>, start: &StartAttempt) -> Result<Option<Outcome>, AttemptFault> {
+    if !env.settings.format.peer_rules().is_empty() && !start.has_begun() {
+        await_function(env.settings.format.peer_rules(), &start.work)?;
+    }
     let service = env.service(&start.work.target.service);
     let Some(service) = service.filter(|service| service.has_authorize && !start.has_begun()) else { return Ok(None) };
     let entries = start.collections.clone().map(EntrySource::new);
     let state = CheckedState { fields: &start.fields, entries: entries.as_ref(), instance: &mut None };
     recheck(env, &service, &start.work, state)
+}
+
+/// Makes a stored request from outside wait while only other nodes have its function.
+#[cold]
+fn await_function(rules: &PeerRules, work: &Work) -> Result<(), AttemptFault> {
+    if caller::is_outside(&work.headers) && rules.has_function((&work.target).into()) {
+        let text = "only some nodes have the `authorize` function of this handler: finish the deploy or the rollback";
+        return Err(AttemptFault::missing(Failure::coded(503, NO_CODE, text)));
+    }
+    Ok(())
 }
 
 fn decide(

@@ -1,5 +1,6 @@
 //! The feature level that is in force in the cluster.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
@@ -13,6 +14,7 @@ use abide_model::quota::Quotas;
 use abide_sdk::__private::StateLevel;
 
 use crate::admission::{Inadmissible, check_against};
+use crate::peer_rules::{CallerRule, PeerRules};
 
 /// The cluster's feature level, shared by all clones. It is the lowest level until the driver sets it.
 #[derive(Clone, Debug, Default)]
@@ -22,11 +24,16 @@ pub struct LogFormat(Arc<RulesInForce>);
 struct RulesInForce {
     level: AtomicU8,
     state_bytes_max: AtomicU64,
+    peer_rules: PeerRules,
 }
 
 impl Default for RulesInForce {
     fn default() -> Self {
-        Self { level: AtomicU8::new(0), state_bytes_max: Quotas::IMPLIED.state_bytes.into() }
+        Self {
+            level: AtomicU8::new(0),
+            state_bytes_max: Quotas::IMPLIED.state_bytes.into(),
+            peer_rules: PeerRules::default(),
+        }
     }
 }
 
@@ -34,6 +41,19 @@ impl LogFormat {
     /// Sets the format from the cluster's feature level.
     pub fn set_features(&self, level: u32) {
         self.0.level.store(codec::entry_version(level), Ordering::Relaxed);
+    }
+
+    /// Sets the access rules that only other nodes have. It has no effect while older builds are members.
+    pub fn set_peer_rules(&self, rules: BTreeSet<CallerRule>) {
+        if self.0.level.load(Ordering::Relaxed) >= level::PEER_RULES {
+            self.0.peer_rules.set(rules);
+        }
+    }
+
+    #[inline]
+    #[must_use]
+    pub fn peer_rules(&self) -> &PeerRules {
+        &self.0.peer_rules
     }
 
     pub fn set_state_bytes_max(&self, bytes: u64) {

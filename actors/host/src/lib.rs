@@ -20,6 +20,7 @@
 //! | `layout` | assigns the threads to drivers |
 //! | [`argument`] | messages whose argument no longer decodes |
 //! | [`authorize`] | runs `authorize` functions, and marks results with their caller |
+//! | [`peer_rules`] | the access rules that only other nodes have during a deploy |
 //! | `outgoing` | resolves the sends and calls of handlers |
 //! | [`trace`] | sampling, the queue of spans, ids in logs |
 //! | [`containment`] | watches user code, and keeps held code from starting |
@@ -50,6 +51,7 @@ mod metrics;
 mod object;
 mod outgoing;
 mod parking;
+pub mod peer_rules;
 pub mod port;
 mod random;
 mod rotation;

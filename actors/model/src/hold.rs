@@ -10,6 +10,7 @@ use prost::Message;
 
 pub use self::list::{ErasedKeys, HOLDS_MAX, HoldAction, HoldOrder, HoldsRow, QUARANTINE_WINDOW_MS, TooManyHolds};
 pub use self::site::{CodePhase, CodeSite, HoldScope, SlowCall};
+use crate::erasure::KeySelection;
 use crate::error::HANDLER_HELD;
 use crate::protocol::Failure;
 
@@ -90,6 +91,17 @@ impl Hold {
         };
         let reason = if self.reason.is_empty() { String::new() } else { format!(": {}", self.reason) };
         Failure::coded(503, HANDLER_HELD, format!("{subject} is {}{reason}; nothing was accepted", self.cause().word()))
+    }
+
+    /// Returns the reason of a pause up to the first of `keys`, or `None` if no word of it is such a key.
+    #[must_use]
+    pub fn reason_before(&self, keys: &KeySelection) -> Option<&str> {
+        let mut places = self.reason.match_indices(&keys.key).filter(|(_, key)| !key.is_empty());
+        let (start, _) = places.find(|(start, key)| {
+            !self.reason[..*start].ends_with(char::is_alphanumeric)
+                && (keys.is_prefix || !self.reason[start + key.len()..].starts_with(char::is_alphanumeric))
+        })?;
+        (self.cause() == HoldCause::Paused).then(|| self.reason[..start].trim_end())
     }
 
     /// Returns the reason why the hold cannot be stored.

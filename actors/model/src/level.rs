@@ -152,6 +152,10 @@ pub const PAUSES_AT_LIMITS: u8 = LEVEL_14;
 pub const ZONE_OFFSETS: u8 = LEVEL_14;
 /// The first command of a deployment's flow names its protocol version. Older builds would send that to the SDK.
 pub const KEPT_PROTOCOLS: u8 = LEVEL_14;
+/// The cluster counts the changes of its deployments.
+pub const COUNTED_DEPLOYS: u8 = LEVEL_14;
+/// A feed records whether it belongs to a projection.
+pub const PROJECTED_FEEDS: u8 = LEVEL_14;
 /// A schedule can queue its missed runs. Leaders check this level before they queue one.
 pub const QUEUED_RUNS: u8 = LEVEL_14;
 /// The cancellation or kill of a native flow spares the invocations that it only joined.
@@ -168,3 +172,5 @@ pub const COMPLETE_ERASURES: u8 = LEVEL_14;
 pub const NO_EMPTY_OBJECTS: u8 = LEVEL_14;
 /// An edit cannot remove a collection of a running workflow.
 pub const GUARDED_RUN_COLLECTIONS: u8 = LEVEL_14;
+/// Nodes obey the `require` and `authorize` options that other nodes report.
+pub const PEER_RULES: u8 = LEVEL_14;

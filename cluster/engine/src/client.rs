@@ -25,9 +25,6 @@ use crate::engine::{Delivery, Engine, Order, QueryCaller, Requester};
 use crate::request::client_error::refused;
 use crate::request::{EngineError, InvokeRequest, permission};
 
-/// Times that a trusted call starts again because the request that it joined was refused.
-const REFUSED_JOINS_MAX: usize = 3;
-
 #[derive(Clone)]
 pub struct LocalTransport {
     engine: Engine,
@@ -61,24 +58,6 @@ impl LocalTransport {
         let refuse = |error| refused(Some(id), error);
         let Some((target, requester)) = self.checked_target(id).await.map_err(refuse)? else { return Ok(()) };
         self.engine.authorizer().check(&target, &requester, operation).await.map_err(refuse)
-    }
-
-    /// Calls again while the result only refuses an outside request with the same idempotency key.
-    fn call_past_refusals(&self, request: InvokeRequest) -> BoxFuture<'_, Result<Bytes, TransportError>> {
-        let mut called = self.engine.call(request.clone());
-        Box::pin(async move {
-            let mut joins = 0;
-            loop {
-                let (id, receiver) = called.map_err(|error| refused(None, error))?;
-                let answer = receiver.await.unwrap_or(Err(Refusal::OutcomeUnknown));
-                let outcome = answer.map_err(|refusal| refused(Some(id), refusal.into()))?.outcome;
-                if joins == REFUSED_JOINS_MAX || !outcome.refused_another_caller(&request.headers) {
-                    return result(outcome);
-                }
-                joins += 1;
-                called = self.engine.call(request.clone());
-            }
-        })
     }
 
     fn query_caller(&self) -> QueryCaller {
@@ -119,9 +98,6 @@ impl Transport for LocalTransport {
     fn call(&self, request: OutgoingRequest) -> BoxFuture<'_, Result<Bytes, TransportError>> {
         if let Err(refusal) = self.check_requirement(&request) {
             return Box::pin(ready(Err(refusal)));
-        }
-        if request.idempotency_key.is_some() && self.caller.is_none() {
-            return self.call_past_refusals(self.request(request));
         }
         let called = self.engine.call(self.request(request));
         Box::pin(async move {

@@ -478,7 +478,16 @@ impl Engine {
 
     /// Waits for the result of an invocation. Fails with [`EngineError::NotFound`] for an unknown id.
     pub async fn attach(&self, id: InvocationId) -> Result<Completion, EngineError> {
-        found(id, self.0.router.route_attach(self.0.router.partition(id), id).await)
+        let attach = || self.0.router.route_attach(self.0.router.partition(id), id);
+        let first = found(id, attach().await)?;
+        if !first.outcome.refused_another_caller(&[]) {
+            return Ok(first);
+        }
+        // A trusted send that had joined the refused request now runs under this id.
+        match attach().await {
+            Err(Refusal::NotFound) => Ok(first),
+            second => found(id, second),
+        }
     }
 
     /// Like [`Engine::attach`], but returns `None` instead of waiting.
@@ -682,6 +691,9 @@ impl Engine {
         let (id, mut invoke) = admitted.map_err(|error| EngineError::invalid(error.to_string()))?;
         self.0.router.host().format().check(&invoke).map_err(|error| Refusal::Invalid(error.into()))?;
         authorize::check_claims(&invoke.headers)?;
+        if !self.0.router.host().format().peer_rules().is_empty() {
+            self.0.authorizer.apply_peer_rules(&mut invoke)?;
+        }
         if executable.descriptor().authorizes(Some(index)) {
             self.0.authorizer.mark(&mut invoke)?;
         }

@@ -49,7 +49,7 @@ pub(super) fn check_requirement(
 ) -> Result<(), AdminError> {
     let Some(Extension(identity)) = operator else { return Ok(()) };
     let Err(refusal) = permission::check_request(identity, engine.registry(), service, handler, input) else {
-        return Ok(());
+        return Ok(engine.authorizer().check_peer_requirements(identity, service, handler, input)?);
     };
     check_claims(identity)?;
     Err(AdminError::new(StatusCode::FORBIDDEN, NOT_PERMITTED, refusal.0))

@@ -12,7 +12,7 @@ enum Decision {
     Follows(&'static [&'static str]),
     /// Neither keys nor data of objects are stored here.
     NoData,
-    /// The rows may name a key or hold its data. The guide on erasure lists them under the given words.
+    /// The rows may name a key or hold its data. The page on erasure lists them under the given words.
     Stays(&'static str),
 }
 
@@ -29,7 +29,8 @@ const DECISIONS: &[(&str, Decision)] = &[
     ("Outbox", Stays("messages that the erased key has sent")),
     ("Sequences", NoData),
     ("Ready", Follows(&["Invocations"])),
-    ("Takeovers", Stays("position of a new leader")),
+    // Each command that runs a portion of an erasure first moves these positions to existing rows.
+    ("Takeovers", Follows(&["Invocations"])),
     ("Promises", Scanned),
     ("Expiries", Follows(&["Completions", "Objects", "Entries"])),
     ("Failures", Follows(&["Invocations"])),
@@ -63,7 +64,7 @@ const DECISIONS: &[(&str, Decision)] = &[
     ("TrackedServices", NoData),
     ("ResultKeys", Scanned),
     ("UnauditedErasures", NoData),
-    ("IndexDefinitions", Stays("index that is being built or dropped")),
+    ("IndexDefinitions", Follows(&["Objects"])),
     ("IndexRows", Follows(&["Objects"])),
     ("IndexCounts", Follows(&["Objects"])),
     ("LaterParts", Follows(&["Invocations"])),
@@ -73,7 +74,7 @@ const DECISIONS: &[(&str, Decision)] = &[
     ("FeedDefinitions", NoData),
     ("FeedChanges", Stays("SHA-256 of an erased key")),
     ("FeedSubjects", Scanned),
-    ("Holds", Stays("reason of a wider pause")),
+    ("Holds", Follows(&["ActiveErasures"])),
 ];
 
 #[test]
@@ -86,13 +87,13 @@ fn every_table_has_a_decision() {
 }
 
 #[test]
-fn every_decision_leads_to_a_scan_or_to_the_guide() {
-    let guide = read("ops/manual/src/guides/erasure.md");
+fn every_decision_leads_to_a_scan_or_to_the_manual() {
+    let page = read("ops/manual/src/reference/erasure.md");
     let is_scanned = |table: &&str| DECISIONS.iter().any(|(name, it)| name == table && matches!(it, Scanned));
     for (name, decision) in DECISIONS {
         match decision {
             Follows(tables) => assert!(tables.iter().all(is_scanned), "{name} follows a table that is not scanned"),
-            Stays(words) => assert!(guide.contains(words), "the guide does not mention {name} as `{words}`"),
+            Stays(words) => assert!(page.contains(words), "the page does not mention {name} as `{words}`"),
             Scanned | NoData => {}
         }
     }

@@ -100,6 +100,7 @@ pub(super) fn apply(txn: &mut Txn<'_>, append: Append) -> Result<(), ReadError> 
         }
         if let Some(owner) = &mut attempt.row.owner {
             crate::rule::life::bind(txn, id, attempt.row.target.as_ref(), owner)?;
+            crate::rule::life::check_signal(owner, attempt.row.signal_life);
             // The attempt has run no code, because it may have loaded an earlier life.
             if needs_life && owner.is_trusted && !exclusive && !names_code && append.messages.is_empty() {
                 trace::end_attempt(txn, id, &mut attempt.row, SpanOutcome::Suspended);

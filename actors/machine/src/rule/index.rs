@@ -8,7 +8,7 @@
 //! | no index | starts the backfill | nothing | none |
 //! | building | updates the origin and `declared_at` | starts the removal | those before the cursor |
 //! | ready | updates the origin and `declared_at` | starts the removal | all |
-//! | dropping | refused | nothing | none |
+//! | dropping | refused | nothing | none; a changed object loses its row |
 //!
 //! An index that is building, dropping or walking its claims has exactly one entry in `Expiries`, which drives its next
 //! portion.
@@ -28,6 +28,7 @@ use abide_model::table::{IndexDefinitions, Objects, Table as _};
 use abide_model::view::{RawView, ReadError, RowKey, View as _};
 use bytes::Bytes;
 
+pub(crate) use self::portion::pass_erased;
 use super::{refusal, route};
 use crate::txn::Txn;
 
@@ -61,7 +62,8 @@ impl ActiveIndex {
 
     /// Returns whether a change of the row `object` concerns the rows or the claims of this index.
     fn follows(&self, object: &[u8]) -> bool {
-        if self.row.definition.is_unique { object.starts_with(&self.first_object) } else { self.covers(object) }
+        let follows_all = self.row.definition.is_unique || self.row.phase() == IndexPhase::Dropping;
+        if follows_all { object.starts_with(&self.first_object) } else { self.covers(object) }
     }
 
     /// Returns whether a change of the row `object` must update this index.

@@ -1,7 +1,7 @@
 //! Ties results to a life of their key, which lasts from the creation of its state to the removal.
 //!
 //! `authorize` sees only the current state, so it cannot speak for a result of an earlier life. A life gets its number
-//! when the first result needs it, so other objects pay nothing. Hosts request it only from
+//! when a result or a signal needs it, so other objects pay nothing. Hosts request it only from
 //! [`abide_model::level::KEY_LIVES`] on.
 //!
 //! A life can end between the load of a shared flow and its next append. A trusted one therefore reports the number
@@ -10,6 +10,7 @@
 use abide_model::authorization::ResultOwner;
 use abide_model::command::Target;
 use abide_model::id::InvocationId;
+use abide_model::level;
 use abide_model::table::{InvocationRow, Invocations, Objects};
 use abide_model::view::ReadError;
 
@@ -29,8 +30,8 @@ pub(crate) fn bind(
     let life = match txn.get::<Objects>(&object)?.filter(|row| !row.deleted && !row.is_stateless()) {
         Some(mut row) if row.life == 0 => {
             let of_id = u64::try_from(id.unique & u128::from(u64::MAX)).unwrap_or_default();
-            // An id can be used again, so the number also depends on the time.
-            row.life = ((of_id ^ txn.now().0) << 1) | 1;
+            // One id can number several lives, even in the same millisecond.
+            row.life = ((of_id ^ txn.now().0.wrapping_add(row.version().version)) << 1) | 1;
             txn.put::<Objects>(&object, &row);
             row.life
         }
@@ -41,6 +42,28 @@ pub(crate) fn bind(
     owner.lives.push(life);
     owner.needs_life = false;
     Ok(())
+}
+
+/// Records the life in which a signal arrives, because that life may end before the flow's next append.
+pub(crate) fn note_signal(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow) -> Result<(), ReadError> {
+    if let Some(owner) = &mut row.owner {
+        return bind(txn, id, row.target.as_ref(), owner);
+    }
+    // Only an append shows whether the handler has `authorize`.
+    if row.signal_life == 0 && txn.has_level(level::KEY_LIVES) {
+        let mut sender = ResultOwner { needs_life: true, ..ResultOwner::default() };
+        bind(txn, id, row.target.as_ref(), &mut sender)?;
+        row.signal_life = sender.lives.pop().unwrap_or_default();
+    }
+    Ok(())
+}
+
+/// Withholds a result that belongs to another life than [`InvocationRow::signal_life`]. Call it after [`bind`].
+pub(crate) fn check_signal(owner: &mut ResultOwner, signal_life: u64) {
+    if signal_life != 0 && (owner.needs_life || owner.lives.iter().any(|life| *life != signal_life)) {
+        owner.lives = vec![ENDED];
+        owner.needs_life = false;
+    }
 }
 
 /// Binds the result of an invocation that ends, and the unbound flows of its key that receive it.

@@ -104,15 +104,14 @@ fn deliver_with(txn: &mut Txn<'_>, signal: &Signal, may_refuse: bool) -> Result<
     if is_cancel {
         return cancel(txn, id, row, &notification);
     }
+    if needs_room {
+        super::life::note_signal(txn, id, &mut row)?;
+    }
     if keeps_early {
         store_early(txn, id, row, &notification)?;
     } else if is_early {
         return Ok(refusal::not_started(format!("invocation {id} has not started, and cannot store a signal yet")));
     } else {
-        // The value may belong to a life that ends before the flow's next append.
-        if let Some(owner) = row.owner.as_mut().filter(|owner| owner.is_trusted) {
-            super::life::bind(txn, id, row.target.as_ref(), owner)?;
-        }
         notify::notify(txn, id, &mut row, Code::SIGNAL, &notification);
     }
     Ok(Answer::Appended)

@@ -92,6 +92,11 @@ impl HoldsRow {
             removal => {
                 self.holds.retain(|hold| !removal.removes(&hold.scope, hold.since));
                 self.suspects.retain(|hold| !removal.removes(&hold.scope, hold.since));
+                if let HoldAction::Erase(ErasedKeys { keys, .. }) = &removal {
+                    for hold in &mut self.holds {
+                        hold.reason.truncate(hold.reason_before(keys).unwrap_or(&hold.reason).len());
+                    }
+                }
             }
         }
         Ok(())

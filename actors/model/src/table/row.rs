@@ -183,6 +183,10 @@ pub struct InvocationRow {
     /// See [`InvocationRow::checksum_of`]. 0 without an idempotency key, and before [`crate::level::INPUT_CHECKSUMS`].
     #[prost(uint32, tag = "72")]
     pub input_checksum: u32,
+    /// The first [`ObjectRow::life`] in which a signal arrived while `owner` was unknown, or 0. Since
+    /// [`crate::level::KEY_LIVES`].
+    #[prost(fixed64, tag = "73")]
+    pub signal_life: u64,
 }
 
 impl InvocationRow {

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
+use abide_api::Role;
+use abide_host::peer_rules::{CallerRule, CallerRules, RequiredRight, RuleSubject};
 use abide_model::id::PartitionKey;
 use abide_sdk::Registry;
 use parking_lot::{Mutex, MutexGuard};
@@ -50,7 +52,7 @@ impl CodeName<'_> {
 #[derive(Default)]
 pub(crate) struct OwnNames {
     hashes: Mutex<BTreeSet<u64>>,
-    access_rules: OnceLock<u64>,
+    access_rules: OnceLock<CallerRules>,
 }
 
 impl OwnNames {
@@ -64,7 +66,7 @@ impl OwnNames {
 
     /// Adds all names of the bound services and their handlers.
     pub(crate) fn add_bound(&self, registry: &Registry) {
-        self.access_rules.get_or_init(|| hash_access_rules(registry));
+        self.access_rules.get_or_init(|| access_rules(registry));
         for code in registry.bound().chain(registry.bound_kept()) {
             let descriptor = code.descriptor();
             for service in descriptor.names() {
@@ -89,8 +91,8 @@ impl OwnNames {
         self.lock().contains(&name.hash())
     }
 
-    pub(crate) fn access_rules(&self) -> Option<u64> {
-        self.access_rules.get().copied()
+    pub(crate) fn access_rules(&self) -> Option<CallerRules> {
+        self.access_rules.get().cloned()
     }
 
     /// Returns the hashes in ascending order.
@@ -99,20 +101,36 @@ impl OwnNames {
     }
 }
 
-/// Hashes the `require` and `authorize` options of the bound handlers. Their order has no effect.
-fn hash_access_rules(registry: &Registry) -> u64 {
-    let mut hash = 0;
+/// Lists the `require` and `authorize` options of the bound handlers and their public indexes.
+fn access_rules(registry: &Registry) -> CallerRules {
+    let mut rules = BTreeSet::new();
     for code in registry.bound() {
         let service = code.descriptor();
-        for (index, handler) in service.handlers.iter().enumerate() {
-            let requirement = Requirement::of(service, index);
-            let authorizes = service.authorizes(Some(index));
-            if requirement.is_some() || authorizes {
-                hash ^= PartitionKey::of(&format!("{}/{} {requirement:?} {authorizes}", service.name, handler.name)).0;
-            }
+        for (number, handler) in service.handlers.iter().enumerate() {
+            let subject = RuleSubject::Handler { service: &service.name, name: &handler.name };
+            rules.extend(service.authorizes(Some(number)).then(|| CallerRule::function(subject)));
+            rules.extend(rules_of(subject, Requirement::of(service, number)));
+        }
+        for index in code.indexes().iter().filter(|index| index.is_public) {
+            let subject = RuleSubject::Index { service: &service.name, name: &index.definition.name };
+            rules.extend(index.authorize.map(|_| CallerRule::function(subject)));
+            rules.extend(rules_of(subject, Requirement::of_index(service, index)));
         }
     }
-    hash
+    CallerRules { rules: rules.into_iter().collect() }
+}
+
+/// A role stands for all roles that it includes, so the stricter of two builds lacks no rule and keeps serving.
+fn rules_of(subject: RuleSubject<'_>, requirement: Option<Requirement>) -> Vec<CallerRule> {
+    let rule = |right| CallerRule::requirement(subject, right);
+    match requirement {
+        None => Vec::new(),
+        Some(Requirement::Claim(claim)) => vec![rule(RequiredRight::Claim(claim))],
+        Some(Requirement::Role(required)) => {
+            let included = Role::ALL.into_iter().filter(|role| required.includes(*role));
+            included.map(|role| rule(RequiredRight::Role(role.as_str().to_owned()))).collect()
+        }
+    }
 }
 
 /// The programs of the other running nodes, at one moment.
@@ -152,6 +170,15 @@ impl Cluster {
         let now = Instant::now();
         let peers = self.statuses().into_iter().filter(|(node, report)| *node != self.node() && report.is_alive(now));
         PeerPrograms(peers.map(|(_, report)| report.status).collect())
+    }
+
+    /// Returns the access rules of other running nodes that this node lacks.
+    pub(crate) fn rules_only_elsewhere(&self) -> BTreeSet<CallerRule> {
+        let Some(own) = self.own_names().access_rules.get() else { return BTreeSet::new() };
+        let now = Instant::now();
+        let statuses = self.all_statuses();
+        let programs = statuses.values().filter(|last| last.is_alive(now)).flat_map(|last| &last.status.access_rules);
+        programs.flat_map(|other| &other.rules).filter(|rule| own.rules.binary_search(rule).is_err()).cloned().collect()
     }
 
     /// Returns whether another running node defines `name`, and this node does not.

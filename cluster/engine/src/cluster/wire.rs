@@ -164,9 +164,9 @@ pub struct NodeStatus {
     /// Whether its ingress ignores `require` and has received a request through a proxy.
     #[prost(bool, tag = "60")]
     pub has_open_proxy: bool,
-    /// The fingerprint of its handlers' `require` and `authorize` options; `None` for builds up to level 13.
-    #[prost(fixed64, optional, tag = "61")]
-    pub access_rules: Option<u64>,
+    /// Its `require` and `authorize` options; `None` for builds up to level 13.
+    #[prost(message, optional, tag = "62")]
+    pub access_rules: Option<abide_host::peer_rules::CallerRules>,
 }
 
 /// The part of a node's status that describes one replica.

@@ -10,16 +10,17 @@ use std::sync::Arc;
 
 use abide_api::Identity;
 use abide_host::authorize::HAS_STATE;
+use abide_host::peer_rules::RuleSubject;
 use abide_host::{Completion, Refusal};
 use abide_model::authorization::{AccessOperation, ResultOwner};
 use abide_model::command::{Access, Form, Invoke, Outcome, OutcomeKind, Target};
 use abide_model::erasure::erased;
-use abide_model::error::BUILD_TOO_OLD;
+use abide_model::error::{BUILD_TOO_OLD, HANDLER_PANIC, STATE_MISMATCH};
 use abide_model::id::{InvocationId, PartitionId, PartitionKey};
 use abide_model::limits::CLAIMS_BYTES_MAX;
 use abide_model::protocol::{Failure, Header, caller};
 use abide_model::table::Objects;
-use abide_model::transaction::PartAddress;
+use abide_model::transaction::{self, PartAddress};
 use abide_sdk::Registry;
 use abide_sdk::service::{Executable, Kind};
 use bytes::Bytes;
@@ -39,7 +40,7 @@ pub(super) type ResolvedHandler = (Arc<dyn Executable>, usize);
 /// A caller that is not trusted: a verified one, or a client of an ingress without access control.
 #[derive(Clone, Debug)]
 pub struct Requester {
-    headers: Vec<Header>,
+    pub(super) headers: Vec<Header>,
 }
 
 impl Requester {
@@ -73,6 +74,21 @@ enum Permission {
     OwnResults,
     /// The function decided on the state of a workflow, which expires together with the result of its run.
     WorkflowResult,
+}
+
+impl Permission {
+    /// Removes the text of a failure that names no owner, and may quote the state of an earlier one.
+    fn conceal(self, mut completion: Completion) -> Completion {
+        let quotes_state =
+            |code: &String| [HANDLER_PANIC, STATE_MISMATCH].iter().any(|known| known.to_string() == *code);
+        if self == Self::OwnResults
+            && let Outcome { owner: None, kind: Some(OutcomeKind::Failure(failure)), .. } = &mut completion.outcome
+            && failure.metadata.iter().any(|fact| quotes_state(&fact.value))
+        {
+            failure.message = "the handler panicked or could not use its state; operators can read the cause".into();
+        }
+        completion
+    }
 }
 
 /// Runs the `authorize` functions for requests from outside. Clones share it.
@@ -116,7 +132,7 @@ impl Authorizer {
         if !self.may_receive(&completion.outcome, target, requester, permission).await? {
             return Err(foreign_result().into());
         }
-        Ok(completion)
+        Ok(permission.conceal(completion))
     }
 
     /// Like [`Authorizer::attach`], but returns `None` instead of waiting.
@@ -135,7 +151,7 @@ impl Authorizer {
         {
             return Err(foreign_result().into());
         }
-        Ok(completion)
+        Ok(completion.map(|completion| permission.conceal(completion)))
     }
 
     /// Returns whether another node has a function that this node lacks, for any handler.
@@ -153,6 +169,46 @@ impl Authorizer {
         Ok(())
     }
 
+    /// Applies the rules that only other nodes have to a new invocation. A leader that lacks their function refuses it.
+    #[cold]
+    pub(super) fn apply_peer_rules(&self, invoke: &mut Invoke) -> Result<(), Refusal> {
+        if let Some(target) = invoke.target.as_ref().filter(|_| caller::is_outside(&invoke.headers)) {
+            let rules = self.router.host().format().peer_rules();
+            rules.check_rights(target.into(), &invoke.headers)?;
+            invoke.needs_authorize |= rules.has_function(target.into());
+        }
+        Ok(())
+    }
+
+    /// Like [`permission::check_request`], for the requirements that only other nodes have.
+    pub fn check_peer_requirements(
+        &self,
+        identity: &Identity,
+        service: &str,
+        handler: &str,
+        input: &Bytes,
+    ) -> Result<(), EngineError> {
+        let requester = Requester::vouched(identity);
+        if transaction::is_target(service, handler) {
+            for part in transaction::parse(input).unwrap_or_default() {
+                self.check_peer_rights(&part.service, &part.handler, &requester)?;
+            }
+        }
+        Ok(self.check_peer_rights(service, handler, &requester)?)
+    }
+
+    fn check_peer_rights(&self, service: &str, handler: &str, requester: &Requester) -> Result<(), Refusal> {
+        let rules = self.router.host().format().peer_rules();
+        if !rules.is_empty()
+            && let Ok((code, handler)) = self.registry.handler(service, handler)
+        {
+            let service = code.descriptor();
+            let subject = RuleSubject::Handler { service: &service.name, name: &service.handlers[handler].name };
+            rules.check_rights(subject, &requester.headers)?;
+        }
+        Ok(())
+    }
+
     /// Returns whether an invocation needs a probe. Any part of an outside transaction may have a function.
     pub(super) fn is_marked(invoke: &Invoke) -> bool {
         invoke.needs_authorize || (!invoke.parts.is_empty() && caller::is_outside(&invoke.headers))
@@ -165,11 +221,10 @@ impl Authorizer {
 
     /// Returns whether a call needs [`Authorizer::call`], because the host cannot check all of it.
     pub(super) fn intercepts(form: Form, invoke: &Invoke) -> bool {
-        (Self::is_marked(invoke) && !Self::is_screened(form, invoke))
-            || (invoke.idempotency_key.is_some() && caller::is_outside(&invoke.headers))
+        (Self::is_marked(invoke) && !Self::is_screened(form, invoke)) || invoke.idempotency_key.is_some()
     }
 
-    /// Submits an outside call of a flow, or one that may receive the result of an earlier request.
+    /// Submits an outside call of a flow, or any call that may receive the result of an earlier request.
     pub(super) fn call(
         &self,
         partition: PartitionId,
@@ -178,6 +233,11 @@ impl Authorizer {
         handler: ResolvedHandler,
         submission: &mut TurnSubmission,
     ) -> Result<Pending, Refusal> {
+        if !caller::is_outside(&invoke.headers) {
+            let router = self.router.clone();
+            let first = router.invoke_with(partition, form, invoke.clone(), submission)?;
+            return Ok(first.past_refusals(move || router.invoke(partition, form, invoke.clone())));
+        }
         if !Self::is_marked(&invoke) {
             return self.call_plain(partition, form, invoke, handler, submission);
         }
@@ -229,7 +289,7 @@ impl Authorizer {
             return Err(id_held());
         }
         let may_receive = self.may_receive(outcome, target, requester, permission).await?;
-        Ok(if may_receive { completion } else { withheld(*id) })
+        Ok(if may_receive { permission.conceal(completion) } else { withheld(*id) })
     }
 
     /// Returns whether the function's permission covers a result. Call it after the probe, so that a life that still
@@ -346,6 +406,7 @@ impl Authorizer {
         requester: &Requester,
         operation: AccessOperation,
     ) -> Result<Permission, Refusal> {
+        self.check_peer_rights(&target.service, &target.handler, requester)?;
         let Some(target) = self.probe_target(target) else {
             return self.check_code(target).map(|()| Permission::Unchecked);
         };

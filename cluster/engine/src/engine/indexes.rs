@@ -212,6 +212,7 @@ impl Indexes {
         if let QueryCaller::Outside(identity) = caller {
             access::check_index(&self.0.registry, index, &query, identity.as_ref())?;
         }
+        access::check_peer_rules(self, &query, caller)?;
         resolve_times(&mut query, &index.definition).map_err(|error| {
             count_rejection("invalid");
             EngineError::invalid(error.to_string())

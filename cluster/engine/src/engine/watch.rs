@@ -17,6 +17,7 @@ use abide_host::Refusal;
 use abide_model::command::{Invoke, Outcome, Target};
 use abide_model::id::PartitionId;
 use abide_model::protocol::Header;
+use abide_model::protocol::caller::is_outside;
 use abide_model::protocol::sharing::{ComparedHeaders, HeaderRead};
 use abide_partition::object_hash;
 use bytes::Bytes;
@@ -196,6 +197,7 @@ impl Subscription {
                 if self.is_due { self.after } else { self.watch.object().signal.changed_after(self.after).await };
             let evaluation = self.watch.evaluation(time, self.received.is_none());
             let Evaluated { result, started, received } = within(self.window.as_ref(), evaluation).await;
+            let result = self.check_peer_rules().and(result);
             if self.received.is_some() && result.as_ref().is_err_and(Refusal::is_code_elsewhere) {
                 self.is_due = true;
                 self.after = started;
@@ -220,6 +222,13 @@ impl Subscription {
                 return Ok(Arc::unwrap_or_clone(outcome));
             }
         }
+    }
+
+    /// Another node may have reported a rule since the watch began.
+    fn check_peer_rules(&self) -> Result<(), Refusal> {
+        let rules = self.watch.watches.router.host().format().peer_rules();
+        let target = self.watch.invoke.target.as_ref().filter(|_| !rules.is_empty() && is_outside(&self.headers));
+        target.map_or(Ok(()), |target| rules.check_all(target.into(), &self.headers))
     }
 
     /// Makes the evaluations wait for room in `window`. They then need a Tokio runtime.

@@ -12,6 +12,9 @@ use tokio::sync::oneshot::error::RecvError;
 
 pub(crate) type ResultReceiver = oneshot::Receiver<Result<Completion, Refusal>>;
 
+/// Times that a trusted call starts again because the request that it joined was refused.
+const REFUSED_JOINS_MAX: usize = 3;
+
 /// Passes a call that this node refused to the partition's next leader.
 type Retry = Box<dyn FnOnce(Refusal) -> ResultReceiver + Send + Sync>;
 
@@ -27,6 +30,30 @@ enum PendingState {
     },
     /// A call with access checks before or after it. The mutex is never locked, and only keeps the type `Sync`.
     Checked(Mutex<BoxFuture<'static, Result<Completion, Refusal>>>),
+    Joining(Box<JoiningCall>),
+}
+
+/// A trusted call that may join an outside request with its idempotency key.
+struct JoiningCall {
+    current: Pending,
+    restart: Box<dyn Fn() -> Result<Pending, Refusal> + Send + Sync>,
+    restarts: usize,
+}
+
+impl JoiningCall {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<<Pending as Future>::Output> {
+        loop {
+            match ready!(Pin::new(&mut self.current).poll(cx)) {
+                Ok(Ok(joined)) if joined.outcome.refused_another_caller(&[]) => self.restarts += 1,
+                response => return Poll::Ready(response),
+            }
+            let next = if self.restarts > REFUSED_JOINS_MAX { Err(Refusal::Overloaded) } else { (self.restart)() };
+            match next {
+                Ok(next) => self.current = next,
+                Err(refusal) => return Poll::Ready(Ok(Err(refusal))),
+            }
+        }
+    }
 }
 
 impl Pending {
@@ -41,6 +68,12 @@ impl Pending {
         Self(PendingState::Checked(Mutex::new(Box::pin(result))))
     }
 
+    /// Makes a trusted call start again if its result only refuses an outside caller.
+    #[must_use]
+    pub(crate) fn past_refusals(self, restart: impl Fn() -> Result<Self, Refusal> + Send + Sync + 'static) -> Self {
+        Self(PendingState::Joining(Box::new(JoiningCall { current: self, restart: Box::new(restart), restarts: 0 })))
+    }
+
     /// Returns the final receiver. Tests without peers use it to wait on a plain thread.
     ///
     /// # Panics
@@ -48,10 +81,11 @@ impl Pending {
     #[cfg(any(test, feature = "testing"))]
     #[must_use]
     pub fn into_receiver(self) -> ResultReceiver {
-        let PendingState::Submitted { receiver, retry: None } = self.0 else {
-            panic!("the call needs a retry or an access check");
-        };
-        receiver
+        match self.0 {
+            PendingState::Submitted { receiver, retry: None } => receiver,
+            PendingState::Joining(call) => call.current.into_receiver(),
+            _ => panic!("the call needs a retry or an access check"),
+        }
     }
 }
 
@@ -68,6 +102,7 @@ impl Future for Pending {
         let (receiver, retry) = match &mut self.0 {
             PendingState::Submitted { receiver, retry } => (receiver, retry),
             PendingState::Checked(result) => return result.get_mut().as_mut().poll(cx).map(Ok),
+            PendingState::Joining(call) => return call.poll(cx),
         };
         let response = ready!(Pin::new(&mut *receiver).poll(cx));
         let refusal = match &response {

@@ -6,6 +6,7 @@ use abide_api::{Identity, Role};
 use abide_model::protocol::caller::{self, REQUIRE_METADATA};
 use abide_model::protocol::{Failure, Header};
 use abide_model::transaction;
+use abide_sdk::__private::IndexDeclaration;
 use abide_sdk::Registry;
 use abide_sdk::service::ServiceDescriptor;
 use bytes::Bytes;
@@ -35,7 +36,15 @@ impl Requirement {
         own.or_else(inherited).map(|word| Self::named(word))
     }
 
-    pub(crate) fn named(word: &str) -> Self {
+    /// Like [`Requirement::of`], for an index.
+    #[must_use]
+    pub(crate) fn of_index(service: &ServiceDescriptor, index: &IndexDeclaration) -> Option<Self> {
+        let inherited =
+            service.options.metadata.get(REQUIRE_METADATA).filter(|_| !anonymous::opens_index(service, index));
+        index.require.or(inherited.map(String::as_str)).map(Self::named)
+    }
+
+    fn named(word: &str) -> Self {
         let word = word.trim();
         word.parse().map_or_else(|_| Self::Claim(word.to_owned()), Self::Role)
     }

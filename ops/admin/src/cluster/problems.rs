@@ -217,7 +217,7 @@ fn open_proxy(view: &ClusterView, node: NodeId) -> Option<Problem> {
 
 /// Reports live nodes whose programs protect their handlers differently. That is normal during a deploy.
 fn access_rules(view: &ClusterView) -> Option<Problem> {
-    let rules = |node: NodeId| view.reports.get(&node).filter(|_| view.is_alive(node))?.status.access_rules;
+    let rules = |node: NodeId| view.reports.get(&node).filter(|_| view.is_alive(node))?.status.access_rules.as_ref();
     let own = rules(view.own_node)?;
     let others = view.wanted.nodes.keys().filter(|node| rules(**node).is_some_and(|rules| rules != own));
     let others: Vec<_> = others.map(ToString::to_string).collect();

@@ -4,6 +4,7 @@ mod changes;
 mod forwarding;
 mod lives;
 mod results;
+mod rollouts;
 
 use std::fmt::Debug;
 
@@ -73,6 +74,11 @@ impl Ticket {
         Ok(value + cx.signal::<u64>("go").await?)
     }
 
+    /// Records nothing before its two signals.
+    async fn add_signals(&self, cx: &mut Flow) -> Result<u64, Terminal> {
+        Ok(cx.signal::<u64>("value").await? + cx.signal::<u64>("go").await?)
+    }
+
     /// Reads the notes after a minute, and returns after another one. A free key allows it, because of its name.
     async fn open_poll(&self, cx: &mut Flow) -> Result<u64, Terminal> {
         cx.sleep(MINUTE).await?;
@@ -90,6 +96,10 @@ impl Ticket {
     fn discard(&mut self, cx: &mut Turn) -> u64 {
         cx.delete();
         self.notes.len()
+    }
+
+    fn crash(&mut self, _cx: &mut Turn) {
+        panic!("a secret of {:?}", self.owner);
     }
 
     fn invite(&mut self, _cx: &mut Turn, guest: String) {

@@ -97,8 +97,8 @@ fn invocations(view: &dyn RawView, part: &PartitionModel) -> Check {
     for (id, row) in rows {
         let Some(inv) = part.invocations.get(&id) else { continue };
         // The model does not track these fields.
-        let InvocationRow { modified_at, input_checksum, .. } = row;
-        let expected = InvocationRow { modified_at, input_checksum, ..expected(part, id, inv) };
+        let InvocationRow { modified_at, input_checksum, signal_life, .. } = row;
+        let expected = InvocationRow { modified_at, input_checksum, signal_life, ..expected(part, id, inv) };
         check(row == expected, Invariant::I4EffectOnce, || {
             format!("p{}: {id} is {row:?}, expected {expected:?}", part.number)
         })?;
@@ -186,6 +186,7 @@ fn expected(part: &PartitionModel, id: InvocationId, inv: &InvocationModel) -> I
         is_timer: false,
         owner: None,
         standby: inv.standby.clone(),
+        signal_life: 0,
         input_checksum: 0,
     }
 }

@@ -10,6 +10,7 @@ use abide_model::erasure::{
     TrackedServiceRow,
 };
 use abide_model::id::{InvocationId, Millis};
+use abide_model::level;
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{
     ActiveErasures, Completions, Entries, Erasures, Expiries, Expiry, ExpiryKey, FeedSubjects, HeldInvocations,
@@ -83,6 +84,9 @@ pub(crate) fn proceed(txn: &mut Txn<'_>, number: u64) -> Result<usize, ReadError
         }
         active.set_phase(next);
         if next == ErasurePhase::Release {
+            if txn.has_level(level::COMPLETE_ERASURES) {
+                rule::index::pass_erased(txn, &active.erasure.keys)?;
+            }
             txn.erasures.set(number, &active);
             txn.emit(Effect::Erased { keys: Box::new(active.erasure.keys.clone()) });
         }

@@ -10,11 +10,13 @@ use abide_model::command::{
 use abide_model::effect::Effect;
 use abide_model::erasure::{RECORD_RETENTION_MS, Removal};
 use abide_model::id::{Millis, PartitionKey, ScheduleId};
+use abide_model::index::{IndexDefinition, IndexField, IndexOrder, IndexOrigin, ValueKind};
 use abide_model::permit::{LimitSpec, PermitRequest};
 use abide_model::protocol::{Code, NotificationResult};
 use abide_model::quota::Quotas;
 use abide_model::table::{
-    AppliedRow, Entries, ErasedRequests, Letters, Limits, Outbox, ResultKeys, Schedules, Table as _,
+    AppliedRow, Entries, ErasedRequests, IndexDefinitions, IndexRows, Letters, Limits, Outbox, ResultKeys, Schedules,
+    Table as _,
 };
 use abide_model::testing::CountingView;
 use abide_model::view::RawView;
@@ -532,4 +534,42 @@ fn erasure_ends_after_a_restore_that_lost_its_markers() {
     deliver_last(&other, &mut origin);
     finish(&mut origin);
     finish(&mut other);
+}
+
+/// Applies a command without the check of all tables, which is slow for many rows.
+fn apply_unchecked(world: &mut World, body: Body) {
+    let transition = world.machine.apply(&world.rows, Command::new(body)).unwrap();
+    world.rows.write(transition.writes);
+}
+
+#[test]
+fn erasure_leaves_no_key_in_an_index_that_is_built_or_dropped() {
+    for (is_unique, drops, later) in [(false, false, 1), (false, false, 0), (true, false, 1), (false, true, 1)] {
+        let mut world = World::new();
+        // The first portion ends just before the erased key.
+        let others = (0..256).map(|number| number.to_string()).chain((0..later).map(|_| "bob".to_owned()));
+        for key in others.chain([ADA.to_owned()]) {
+            let turn = turn(&world, &key, 1, vec![set("name", &format!("{key:?}"))]);
+            apply_unchecked(&mut world, Body::Turn(turn));
+        }
+        let fields = vec![IndexField::new("name", ValueKind::Any)];
+        let index = IndexDefinition { service: "S".into(), name: "x".into(), fields, is_counted: true, is_unique };
+        let run_portions = |world: &mut World| {
+            for _ in 0..3 {
+                let now = world.machine.log_time().0;
+                world.at(now + 50).apply(fire());
+            }
+        };
+        world.apply(Body::Index(Box::new(IndexOrder::adding(index.clone(), IndexOrigin::Code))));
+        if drops {
+            run_portions(&mut world);
+            world.apply(Body::Index(Box::new(IndexOrder::dropping(index))));
+        }
+        assert!(tables_with(&world.rows, ADA).contains(&IndexDefinitions::TAG));
+        world.apply(erase_ada());
+        finish(&mut world);
+        assert_eq!(tables_with(&world.rows, ADA), [0; 0]);
+        run_portions(&mut world);
+        assert_eq!(world.rows.all::<IndexRows>().len(), if drops { 0 } else { 256 + later });
+    }
 }

@@ -1,5 +1,6 @@
 //! Builds and removes indexes in bounded portions.
 
+use abide_model::erasure::KeySelection;
 use abide_model::id::ObjectId;
 use abide_model::index::key::AFTER_ALL;
 use abide_model::index::{IndexId, IndexPhase};
@@ -49,6 +50,47 @@ pub(super) fn run_due(txn: &mut Txn<'_>, indexes: &mut Vec<ActiveIndex>) -> Resu
         txn.put::<IndexDefinitions>(&index.id, &index.row);
     }
     indexes.retain(|index| !removed.contains(&index.id));
+    Ok(())
+}
+
+/// Moves the cursors past erased keys and their values.
+pub(crate) fn pass_erased(txn: &mut Txn<'_>, keys: &KeySelection) -> Result<(), ReadError> {
+    let (from, to) = keys.bounds::<Objects>();
+    for position in 0..txn.indexes.indexes.len() {
+        let index = &txn.indexes.indexes[position];
+        if index.row.definition.service != keys.service {
+            continue;
+        }
+        let id = index.id;
+        let mut row = index.row.clone();
+        for cursor in row.claim_cursor.iter_mut().chain([&mut row.cursor]) {
+            if from[..] <= cursor[..] && cursor[..] < to[..] {
+                let next = txn.scan_before::<Objects>(&to, &index.objects_end, 1)?.pop();
+                let next = next.map(|(object, _)| Objects::encode_key(&object));
+                *cursor = Bytes::copy_from_slice(next.as_ref().unwrap_or(&index.objects_end));
+            }
+        }
+        pass_removed::<IndexRows>(txn, id, &mut row.cursor)?;
+        pass_removed::<IndexCounts>(txn, id, &mut row.cursor)?;
+        if row != index.row {
+            txn.put::<IndexDefinitions>(&id, &row);
+            txn.indexes.indexes[position].row = row;
+        }
+    }
+    Ok(())
+}
+
+/// Moves the cursor of a [`sweep`] of `T` to a row that still exists, or else to the end.
+fn pass_removed<T: Table<Key = (IndexId, Bytes)>>(
+    txn: &Txn<'_>,
+    id: IndexId,
+    cursor: &mut Bytes,
+) -> Result<(), ReadError> {
+    if cursor.first() == Some(&T::TAG) {
+        let end = T::encode_key(&(id, Bytes::from_static(&[AFTER_ALL])));
+        let next = txn.first_keys::<T>(cursor, &end, 1)?.pop();
+        *cursor = Bytes::copy_from_slice(&next.map_or(end, |key| T::encode_key(&key)));
+    }
     Ok(())
 }
 

@@ -1,7 +1,8 @@
 //! Derives an object's index rows from its state, and moves them when the state changes.
 
 use abide_model::id::ObjectId;
-use abide_model::index::{IndexRow, key};
+use abide_model::index::{IndexPhase, IndexRow, key};
+use abide_model::level;
 use abide_model::limits::INDEX_FIELDS_MAX;
 use abide_model::table::{
     CountRow, FieldsPlace, IndexCounts, IndexRows, ObjectRow, Objects, States, Table as _, fields_apart, inline_field,
@@ -39,6 +40,14 @@ pub(super) fn follow_changes(txn: &mut Txn<'_>, indexes: &[ActiveIndex]) -> Resu
             let id = Objects::decode_key(&object)?;
             if index.covers(&object) {
                 replace(txn, index, &id, old.as_ref(), new.as_ref())?;
+            } else if let Some(old) = &old
+                && index.row.phase() == IndexPhase::Dropping
+                && txn.has_level(level::COMPLETE_ERASURES)
+            {
+                // An erasure could not find this row once the state has other values.
+                let (row, _) = key::row(index.id, &index.row.definition, &id.key, old.iter().map(Option::as_deref));
+                txn.delete_at::<IndexCounts>(key::count_key(&row));
+                txn.delete_at::<IndexRows>(row);
             }
             if index.row.definition.is_unique {
                 unique::follow_change(txn, index, &id, old.as_ref(), new.as_ref())?;

@@ -70,6 +70,11 @@ impl Erasures {
             for key in keys {
                 self.holds.erase(ErasedKeys { keys: KeySelection::key(&share.keys.service, key), at }).await?;
             }
+            let stored = self.router.cluster().wanted().holds.holds.clone();
+            if stored.iter().any(|hold| hold.since <= at && hold.reason_before(&share.keys).is_some()) {
+                // The time 0 ends no hold, because other partitions may still be erasing these keys.
+                self.holds.erase(ErasedKeys { keys: KeySelection::clone(&share.keys), at: 0 }).await?;
+            }
             backlog.finish(&share);
         }
         Ok(())

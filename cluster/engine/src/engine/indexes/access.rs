@@ -4,18 +4,19 @@
 
 use abide_api::Identity;
 use abide_host::containment::{CheckError, Containment};
+use abide_host::peer_rules::RuleSubject;
 use abide_model::error;
 use abide_model::hold::{CodePhase, CodeSite};
 use abide_model::index::{IndexQuery, IndexScan};
-use abide_model::protocol::caller::REQUIRE_METADATA;
 use abide_model::protocol::scope::Scope;
 use abide_sdk::__private::IndexDeclaration;
 use abide_sdk::service::ServiceDescriptor;
 use abide_sdk::{IndexRequest, Registry};
 
-use super::{count_rejection, refused};
+use super::{Indexes, QueryCaller, count_rejection, refused};
+use crate::engine::Requester;
+use crate::request::EngineError;
 use crate::request::permission::{self, NotPermitted, Requirement};
-use crate::request::{EngineError, anonymous};
 
 /// Checks that the index is public, and that the caller's token covers all of its objects.
 pub(super) fn check_index(
@@ -50,9 +51,20 @@ fn check_identity(
     let scope = query.scope.as_deref().and_then(|name| Scope::new(name).ok());
     let shortest_key = scope.map(|scope| scope.qualify("")).unwrap_or_default();
     permission::check_target(identity, name.unwrap_or(&service.name), Some(&shortest_key))?;
-    let inherited = service.options.metadata.get(REQUIRE_METADATA).filter(|_| !anonymous::opens_index(service, index));
-    let required = index.require.or(inherited.map(String::as_str));
-    required.map_or(Ok(()), |word| Requirement::named(word).check_for("index", identity))
+    Requirement::of_index(service, index).map_or(Ok(()), |required| required.check_for("index", identity))
+}
+
+/// Refuses an outside query that a rule of another node may forbid.
+pub(super) fn check_peer_rules(indexes: &Indexes, query: &IndexQuery, caller: &QueryCaller) -> Result<(), EngineError> {
+    let rules = indexes.0.router.host().format().peer_rules();
+    if let QueryCaller::Outside(identity) = caller
+        && !rules.is_empty()
+    {
+        let subject =
+            RuleSubject::Index { service: indexes.0.registry.stored_name(&query.service), name: &query.index };
+        rules.check_all(subject, &Requester::new(identity.as_ref()).headers)?;
+    }
+    Ok(())
 }
 
 /// Runs the index's `authorize` function, if it has one.

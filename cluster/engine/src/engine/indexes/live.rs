@@ -241,6 +241,7 @@ impl LiveQuery {
                     None => after = round.read_at,
                 }
             };
+            super::access::check_peer_rules(&self.shared.indexes, &self.query, &self.caller)?;
             if self.may_have_lost_access(time) {
                 self.shared.indexes.prepare_on_runtime(self.query.clone(), self.caller.clone()).await?;
             }

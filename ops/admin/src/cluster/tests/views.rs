@@ -1,5 +1,6 @@
 use std::time::Duration;
 
+use abide_host::peer_rules::{CallerRule, CallerRules};
 use abide_peer::{Bound, Refusal, RequestClass};
 use serde_json::json;
 
@@ -292,10 +293,11 @@ async fn certificates_near_their_expiry_are_problems() {
 #[tokio::test(start_paused = true)]
 async fn access_rules_that_do_not_hold_everywhere_are_problems() {
     let fake = three();
-    fake.report(1, |status| status.access_rules = Some(1));
-    fake.report(2, |status| status.access_rules = Some(1));
+    let guarded = || Some(CallerRules { rules: vec![CallerRule::default()] });
+    fake.report(1, |status| status.access_rules = guarded());
+    fake.report(2, |status| status.access_rules = guarded());
     assert!(texts(&fake.get("/cluster").await).is_empty());
-    fake.report(2, |status| status.access_rules = Some(0));
+    fake.report(2, |status| status.access_rules = Some(CallerRules::default()));
     fake.report(3, |status| status.has_open_proxy = true);
     let text = texts(&fake.get("/cluster").await);
     assert_eq!(text.len(), 2, "{text:?}");

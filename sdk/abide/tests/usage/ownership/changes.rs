@@ -1,6 +1,8 @@
 //! `authorize` in a cluster, and while the code changes.
 
 use abide::Registry;
+use abide_model::erasure::KeySelection;
+use abide_model::hold::HoldScope;
 
 use super::*;
 use crate::rolling::Trio;
@@ -145,7 +147,7 @@ fn stranger_is_refused_if_either_node_has_the_function() {
         let bob = old.acting_as("bob", &[]).unwrap();
         let note = || bob.object::<unprotected::Ticket>("1").note("x".into());
         assert_refused(note().await);
-        assert_fails(old.invocation(note().send().await.unwrap().id).attach::<u64>().await, REFUSED);
+        assert_fails(note().send().await, "only some nodes have the code");
         assert_fails(bob.invocation(id).output::<u64>().await, "only some nodes have the code");
         assert_eq!(ada.note("x".into()).await.unwrap(), 2);
     });
@@ -173,5 +175,23 @@ fn redrive_by_an_operator_is_checked_as_the_original_caller() {
             assert_eq!(trusted.count().await.unwrap(), notes, "{owner}");
         }
         assert!(engine.inspection().letters(None, 10, None).await.unwrap().items.is_empty());
+    });
+}
+
+#[test]
+fn reason_of_a_wider_pause_ends_before_an_erased_key() {
+    Trio::run(protected(), async |trio| {
+        trio.advance(SECOND * 2).await;
+        let engine = trio.engine(0).await;
+        let scope = HoldScope::parse("Ticket/note").unwrap();
+        engine.holds().pause(scope, "adam saw it fail for bob.1, and for ada.".into()).await.unwrap();
+        for (keys, reason) in [
+            (KeySelection::key("Ticket", "ada"), "adam saw it fail for bob.1, and for"),
+            (KeySelection::prefix("Ticket", "bob."), "adam saw it fail for"),
+        ] {
+            engine.erasures().start(keys).await.unwrap();
+            engine.erasures().settle().await.unwrap();
+            assert_eq!(engine.holds().list()[0].reason, reason);
+        }
     });
 }

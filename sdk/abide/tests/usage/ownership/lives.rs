@@ -198,3 +198,56 @@ async fn trusted_shared_flow_from_a_free_key_keeps_the_life_of_its_first_signal(
     assert_refused(world.client_as("bob", &[]).invocation(id).attach::<u64>().await);
     assert_eq!(trusted.invocation(id).attach::<u64>().await.unwrap(), 7);
 }
+
+#[abide::test(bind(Ticket))]
+async fn signal_before_the_first_append_stays_with_its_owner(world: World) {
+    let trusted = world.client();
+    for delay in [Duration::ZERO, MINUTE] {
+        let start = async || trusted.object::<Ticket>("1").add_signals().send_after(delay).await.unwrap().id;
+        let finish = async |caller, id| {
+            trusted.invocation(id).signal("value", &0).await.unwrap();
+            world.client_as(caller, &[]).invocation(id).attach::<u64>().await
+        };
+        for (caller, expected) in [("ada", Ok(7)), ("bob", Err(403))] {
+            let id = start().await;
+            world.settle().await;
+            let ada = open_for_ada(&world).await;
+            world.client_as("ada", &[]).invocation(id).signal("go", &7).await.unwrap();
+            if caller == "bob" {
+                ada.discard().await.unwrap();
+                ticket(&world, caller).open().await.unwrap();
+            }
+            assert_eq!(finish(caller, id).await.map_err(|error| error.code()), expected, "{delay:?}");
+            ticket(&world, caller).discard().await.unwrap();
+        }
+    }
+}
+
+#[abide::test(bind(Ticket))]
+async fn trusted_batch_and_attach_that_join_refused_requests_get_their_own_results(world: World) {
+    let ada = open_for_ada(&world).await;
+    ada.note("outside".into()).idempotency_key("call").send_after(MINUTE).await.unwrap();
+    ada.note("outside".into()).idempotency_key("send").send_after(MINUTE * 5).await.unwrap();
+    assign(&world, "bob").await;
+    let trusted = world.client();
+    let note = |key| trusted.object::<Ticket>("1").note("trusted".into()).idempotency_key(key);
+    let called = trusted.batch(vec![note("call"), note("next")]).await;
+    let sent = note("send").send().await.unwrap().id;
+    let attached = trusted.invocation(sent).attach::<u64>().await;
+    assert_eq!((called, attached.ok()), (vec![Ok(2), Ok(3)], Some(4)));
+}
+
+#[abide::test(bind(Ticket))]
+async fn stored_panic_shows_the_next_owner_no_text(world: World) {
+    let crash = |client: Client| client.object::<Ticket>("1").crash().idempotency_key("k");
+    let ada = open_for_ada(&world).await;
+    assert_fails(ada.crash().idempotency_key("k").await, "panicked");
+    ada.discard().await.unwrap();
+    ticket(&world, "bob").open().await.unwrap();
+    let bob = world.client_as("bob", &[]);
+    let stored = bob.invocation(crash(world.client()).send().await.unwrap().id);
+    assert_fails(stored.attach::<()>().await, "operators can read the cause");
+    assert_fails(stored.output::<()>().await, "operators can read the cause");
+    assert_fails(crash(bob).await, "operators can read the cause");
+    assert_fails(crash(world.client()).await, "a secret");
+}
