@@ -2,13 +2,14 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::time::SystemTime;
 
 use abide_model::index::{IndexField, ValueKind};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::{Time, is_default};
+use crate::{Millis, Time, is_default};
 
 /// The indexes of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -150,6 +151,16 @@ const fn kind_word(kind: ValueKind) -> &'static str {
         ValueKind::Time => "time",
         ValueKind::Enum => "enum",
         ValueKind::Millis => "millis",
+    }
+}
+
+impl IndexColumn {
+    /// Returns the time that `value` means in a field of the kind `millis`, unless it lies beyond the year 9999.
+    #[must_use]
+    pub fn time(&self, value: &RawValue) -> Option<Time> {
+        let at = Millis(value.get().parse().ok()?);
+        let has_date = Millis::from(SystemTime::from(at)) == at;
+        (self.kind == kind_word(ValueKind::Millis) && has_date).then_some(Time(at))
     }
 }
 

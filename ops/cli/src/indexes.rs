@@ -1,6 +1,8 @@
 //! `abide indexes`: lists, creates, drops and queries indexes.
 
-use abide_api::{IndexBody, IndexList, IndexMatch, IndexMatches, IndexStatus, IndexSummary, IndexTotal};
+use std::cell::LazyCell;
+
+use abide_api::{IndexBody, IndexColumn, IndexList, IndexMatch, IndexMatches, IndexStatus, IndexSummary, IndexTotal};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use ureq::http::Method;
@@ -69,6 +71,11 @@ impl IndexNameArgs {
     fn path(&self) -> Path {
         Path::of(["indexes", &self.service, &self.index])
     }
+
+    fn fields(&self, context: &CliContext) -> Option<Vec<IndexColumn>> {
+        let all = context.admin.get::<IndexList>(&Path::of(["indexes"]).with("service", Some(&self.service))).ok()?;
+        all.indexes.iter().find(|index| index.current && index.name == self.index).map(|index| index.fields.clone())
+    }
 }
 
 #[derive(Args)]
@@ -130,11 +137,15 @@ pub(crate) fn run(context: &CliContext, command: IndexesCommand) -> Result<(), C
         }
         IndexesCommand::Find { query, desc, page } => {
             let path = page.of(query.of(query.named.path())).with("order", desc.then_some("desc"));
+            // `--json` needs no fields. Without them, times appear as numbers.
+            let fields = LazyCell::new(|| query.named.fields(context).unwrap_or_default());
             output.watch(
                 page.watch.watch,
                 || admin.get::<IndexMatches>(&path),
                 |found, style| {
-                    hits(found, style) + &omitted(found.other_kinds) + if found.unmigrated { UNMIGRATED } else { "" }
+                    hits(found, &fields, style)
+                        + &omitted(found.other_kinds)
+                        + if found.unmigrated { UNMIGRATED } else { "" }
                 },
             )
         }
@@ -194,13 +205,17 @@ pub(crate) fn status(status: IndexStatus) -> TableCell {
     }
 }
 
-fn hits(page: &IndexMatches, style: &Style) -> String {
+fn hits(page: &IndexMatches, fields: &[IndexColumn], style: &Style) -> String {
     if page.hits.is_empty() {
         return "No object matches.\n".to_owned();
     }
     let columns = [TableColumn::new("KEY"), TableColumn::new("VALUES").shrinks(20), TableColumn::new("NOTE")];
     let row = |hit: &IndexMatch| -> Vec<TableCell> {
-        let values: Vec<_> = hit.values.iter().map(|value| clean(value.get())).collect();
+        let values = hit.values.iter().enumerate().map(|(position, value)| {
+            let time = fields.get(position).and_then(|field| field.time(value));
+            time.map_or_else(|| clean(value.get()), |time| time.to_string())
+        });
+        let values: Vec<_> = values.collect();
         vec![clean(&hit.key).into(), values.join(", ").into(), hit.partial.then(|| "partial".to_owned()).into()]
     };
     table::render(&columns, &page.hits.iter().map(row).collect::<Vec<_>>(), style) + &rest(page.next.as_deref(), style)
@@ -224,6 +239,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn hits_show_only_millis_as_times() {
+        let style = Style { width: None, colors: false, absolute: false, now: std::time::UNIX_EPOCH };
+        let fields = ["number", "millis", "millis", "millis"]
+            .map(|kind| IndexColumn { kind: kind.into(), ..IndexColumn::default() });
+        let page = r#"{"hits":[{"key":"a","values":[1500,1500,null,253402300800000]}]}"#;
+        let text = hits(&serde_json::from_str(page).unwrap(), &fields, &style);
+        assert!(text.contains("1500, 1970-01-01T00:00:01.500Z, null, 253402300800000"), "{text}");
+    }
+
+    #[test]
     fn index_output_shows_progress_and_cuts_without_control_characters() {
         let style = Style { width: None, colors: false, absolute: false, now: std::time::UNIX_EPOCH };
         let index = IndexSummary {
@@ -236,7 +261,7 @@ mod tests {
             ..IndexSummary::default()
         };
         let page = r#"{"hits":[{"key":"a\u001b","values":["x",1.50],"partial":true}],"next":"c"}"#;
-        let text = list(&[index], &style) + &hits(&serde_json::from_str(page).unwrap(), &style);
+        let text = list(&[index], &style) + &hits(&serde_json::from_str(page).unwrap(), &[], &style);
         for part in ["building  512 objects, 3 of 8 partitions  not counted", "\"x\", 1.50  partial", "--after"] {
             assert!(text.contains(part) && !text.contains('\u{1b}'), "{text}");
         }

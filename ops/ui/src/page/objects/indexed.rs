@@ -14,7 +14,7 @@ use crate::api::ApiError;
 use crate::page::PER_PAGE;
 use crate::text;
 use crate::visit::Visit;
-use crate::widget::{self, icon, value};
+use crate::widget::{self, icon, millis, value};
 
 struct IndexFilter<'a> {
     here: &'a Address,
@@ -139,7 +139,7 @@ impl IndexFilter<'_> {
                         @if hit.partial { " " span class="tag" title="The index lacks a part of a value" { "partial" } }
                     }
                     @for (field, json) in fields.iter().zip(&hit.values) {
-                        td data-label=(field.name) { (value::inline(json.get())) }
+                        td data-label=(field.name) { (field.time(json).map_or_else(|| value::inline(json.get()), millis::time)) }
                     }
                     (preview::cell(&object))
                 }

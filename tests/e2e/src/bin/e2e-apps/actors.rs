@@ -197,5 +197,6 @@ pub(crate) fn serve() -> ExitCode {
         Ok(connection) => abide::Server::builder().project::<Counter>(abide::Postgres::new(connection)),
         Err(_) => abide::Server::builder(),
     };
+    let server = server.release(std::env::var("E2E_RELEASE").unwrap_or_default());
     server.bind::<Counter>().bind::<List>().bind::<Steps>().bind::<Chain>().bind::<Echo>().serve()
 }
