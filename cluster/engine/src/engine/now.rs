@@ -210,7 +210,7 @@ impl Overview {
     async fn inspect_briefly<T: Send + 'static>(
         &self,
         partition: PartitionId,
-        inspection: impl FnOnce(&dyn RawView) -> Result<T, ReadError> + Send + 'static,
+        inspection: impl FnOnce(&dyn RawView) -> Result<T, ReadError> + Clone + Send + 'static,
     ) -> Option<T> {
         timeout(READ_TIMEOUT, self.reader.inspect(partition, inspection)).await.ok()?.ok()
     }

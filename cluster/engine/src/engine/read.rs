@@ -1,5 +1,7 @@
 //! Reads the tables of any partition: from the local replica if there is one, and otherwise through the leader.
 
+mod leader;
+
 use std::any::Any;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -9,17 +11,18 @@ use abide_host::Refusal;
 use abide_inspect as inspect;
 use abide_macros::boxed;
 use abide_model::id::{InvocationId, PartitionId};
-use abide_model::table::{Completions, Invocations, Table};
-use abide_model::view::{RawView, ReadError, View as _};
+use abide_model::table::{Completions, Invocations, Table as _};
+use abide_model::view::{RawView, ReadError};
 use abide_storage::TableSnapshot;
 use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
+pub(super) use self::leader::LeaderRead;
 use super::route::RequestRouter;
 use crate::cluster::Route;
-use crate::cluster::wire::{PeerRequest, PeerResponse, Rows, RowsFound};
+use crate::cluster::wire::{Rows, RowsFound};
 use crate::driver::Query;
 use crate::request::{EngineError, Freshness};
 
@@ -27,6 +30,8 @@ use crate::request::{EngineError, Freshness};
 const REMOTE_ROWS: u32 = 200;
 /// Maximum time a query waits for a quorum.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// Delay before an inspection is tried again during a failover.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Tables of one partition. Reads block, so they must run outside of the async runtime.
 pub struct PartitionTables {
@@ -75,17 +80,35 @@ impl PartitionReader {
         snapshot.unwrap_or(Err(Refusal::ShuttingDown))
     }
 
-    /// Reads a partition's tables from the local replica, or else through its leader.
+    /// Reads a partition's tables from the local replica, or else through its leader. During a failover, it starts
+    /// over for up to [`READ_TIMEOUT`].
     pub(super) async fn inspect<T: Send + 'static>(
         &self,
         partition: PartitionId,
-        inspection: impl FnOnce(&dyn RawView) -> Result<T, ReadError> + Send + 'static,
+        inspection: impl FnOnce(&dyn RawView) -> Result<T, ReadError> + Clone + Send + 'static,
     ) -> Result<T, EngineError> {
-        Ok(downcast(self.inspect_any(partition, untyped(inspection)).await?))
+        Ok(downcast(self.inspect_any(partition, Box::new(move || untyped(inspection.clone()))).await?))
     }
 
+    /// Unlike [`Self::at_leader`], this keeps the known leader, because a follower's refusal is no evidence against it.
     #[boxed]
-    async fn inspect_any(&self, partition: PartitionId, inspection: AnyInspection) -> Result<AnyValue, Refusal> {
+    async fn inspect_any(
+        &self,
+        partition: PartitionId,
+        inspection: Box<dyn Fn() -> AnyInspection + Send>,
+    ) -> Result<AnyValue, Refusal> {
+        let deadline = Instant::now() + READ_TIMEOUT;
+        loop {
+            let attempt = self.inspect_once(partition, inspection());
+            match attempt.await {
+                Err(Refusal::NotLeader) if self.router.peers().is_some() && Instant::now() < deadline => {}
+                result => return result,
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn inspect_once(&self, partition: PartitionId, inspection: AnyInspection) -> Result<AnyValue, Refusal> {
         if self.reads_locally(partition) {
             return self.read_local_any(partition, inspection).await;
         }
@@ -141,93 +164,13 @@ impl PartitionReader {
         to: &[u8],
         limit: u32,
     ) -> Result<RowsFound, ReadError> {
-        let failed = |reason: String| ReadError(format!("cannot read {partition}: {reason}"));
         let rows =
             Rows { partition: partition.0, from: Bytes::copy_from_slice(from), to: Bytes::copy_from_slice(to), limit };
         let found = match self.router.cluster().route(partition) {
-            Route::There(node) => self.router.request(node, PeerRequest::Rows(rows), READ_TIMEOUT).await,
+            Route::There(node) => self.clone().at_node(partition, node, rows).await,
             Route::Here | Route::NoLeader => Err(Refusal::NotLeader),
         };
-        match found {
-            Ok(PeerResponse::Rows(found)) => Ok(found),
-            Ok(_) => Err(failed("unexpected response type".into())),
-            Err(refusal) => Err(failed(refusal.to_string())),
-        }
-    }
-
-    /// Reads all values of a small table at the partition's leader, and retries after a failover.
-    pub(super) async fn leader_table<T: Table + 'static>(
-        &self,
-        partition: PartitionId,
-    ) -> Result<Vec<T::Value>, Refusal>
-    where
-        T::Key: Send,
-    {
-        Ok(self.leader_rows::<T>(partition).await?.into_iter().map(|(_, value)| value).collect())
-    }
-
-    /// As [`Self::leader_table`], with the keys.
-    pub(super) async fn leader_rows<T: Table + 'static>(&self, partition: PartitionId) -> Result<KeyedRows<T>, Refusal>
-    where
-        T::Key: Send,
-    {
-        let read = self.router.route_read(partition, |route| {
-            let reader = self.clone();
-            Box::pin(async move {
-                match route {
-                    Route::There(_) => reader.remote_table::<T>(partition).await,
-                    _ => reader.read_local(partition, all_rows::<T>).await,
-                }
-            })
-        });
-        read.await
-    }
-
-    /// Like [`Self::leader_table`], for one row.
-    pub(super) async fn leader_row<T: Table>(
-        &self,
-        partition: PartitionId,
-        key: &T::Key,
-    ) -> Result<Option<T::Value>, Refusal> {
-        let key = Bytes::copy_from_slice(&T::encode_key(key));
-        let reader = self.clone();
-        // A client in the process may have another executor, which lacks the timers.
-        let value = self.router.on_runtime(async move { reader.leader_value(partition, key).await }).await?;
-        value.map(|value| T::decode_value(&value)).transpose().map_err(|_| Refusal::NotLeader)
-    }
-
-    #[boxed]
-    async fn leader_value(&self, partition: PartitionId, key: Bytes) -> Result<Option<Bytes>, Refusal> {
-        let read = self.router.route_read(partition, |route| {
-            let reader = self.clone();
-            let key = key.clone();
-            Box::pin(async move {
-                if !matches!(route, Route::There(_)) {
-                    return reader.read_local(partition, move |view| view.get_raw(&key)).await;
-                }
-                let found = reader.remote_rows(partition, &key, &[], 1).await.map_err(|_| Refusal::NotLeader)?;
-                Ok(found.rows.into_iter().next().map(|row| row.value))
-            })
-        });
-        read.await
-    }
-
-    /// Reads all rows of a small table from the partition's leader on another node. It blocks no thread.
-    pub(super) async fn remote_table<T: Table>(&self, partition: PartitionId) -> Result<KeyedRows<T>, Refusal> {
-        let (first, end) = T::whole();
-        let mut from = first.to_vec();
-        let mut values = Vec::new();
-        loop {
-            let found = self.remote_rows(partition, &from, &end, REMOTE_ROWS).await.map_err(|_| Refusal::NotLeader)?;
-            for row in &found.rows {
-                let key = T::decode_key(&row.key).map_err(|_| Refusal::NotLeader)?;
-                values.push((key, T::decode_value(&row.value).map_err(|_| Refusal::NotLeader)?));
-            }
-            match found.rows.last() {
-                Some(last) if found.more => from = [&last.key, &[0][..]].concat(),
-                _ => return Ok(values),
-            }
-        }
+        found.map_err(|refusal| ReadError(format!("cannot read {partition}: {refusal}")))
     }
 
     /// Returns whether an invocation is active or retained. Unlike an inspection, it blocks no thread, so it suits
@@ -276,18 +219,6 @@ fn untyped<T: Send + 'static>(
 
 fn downcast<T: 'static>(value: AnyValue) -> T {
     *value.downcast().expect("the value is the result of the caller's inspection")
-}
-
-type KeyedRows<T> = Vec<(<T as Table>::Key, <T as Table>::Value)>;
-
-fn all_rows<T: Table>(view: &dyn RawView) -> Result<KeyedRows<T>, ReadError> {
-    let (from, to) = T::whole();
-    let mut values = Vec::new();
-    view.scan_bytes::<T>(&from, &to, &mut |key, value| {
-        values.push((key, value));
-        ControlFlow::Continue(())
-    })?;
-    Ok(values)
 }
 
 /// Reads the tables of a partition without a local replica through other nodes. Reads block the thread and do not share

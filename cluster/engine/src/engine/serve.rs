@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::ops::ControlFlow;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use abide_host::{Completion, Refusal};
@@ -12,15 +11,9 @@ use tokio::sync::oneshot;
 
 use super::route::is_read;
 use super::{Engine, loans};
-use crate::cluster::wire::{
-    Forwarded, PeerRequest, PeerResponse, Proposal, Row, Rows, RowsFound, WireAnswer, WireCompletion, WireRefusal,
-};
+use crate::cluster::wire::{Forwarded, PeerRequest, PeerResponse, Proposal, WireAnswer, WireCompletion, WireRefusal};
 use crate::driver::{Query, SendCopy};
 use crate::request::ResultReceiver;
-
-const ROWS_MAX: u32 = 2_000;
-/// A response ends after the row that reaches this size.
-const ROW_BYTES_SOFT_MAX: usize = 4 << 20;
 
 type CallWaiters = Vec<oneshot::Sender<Result<PeerResponse, Refusal>>>;
 
@@ -137,7 +130,7 @@ impl Engine {
                 None => Err(Refusal::NotFound),
             },
             PeerRequest::Control(proposal) => self.serve_control(proposal).await.map(PeerResponse::Answered),
-            PeerRequest::Rows(rows) => self.serve_rows(rows).await.map(PeerResponse::Rows),
+            PeerRequest::Rows(rows) => self.0.reader.local_rows(rows).await.map(PeerResponse::Rows),
             PeerRequest::Save(save) => Ok(PeerResponse::Saved(self.0.snapshots.serve_save(&save).await)),
             PeerRequest::Waiting(known) => match InvocationId::from_bytes(&known.id) {
                 Some(id) => {
@@ -250,32 +243,6 @@ impl Engine {
     async fn serve_control(&self, proposal: Proposal) -> Result<WireAnswer, Refusal> {
         let body = proposal.command.and_then(|command| command.body).ok_or(Refusal::NotFound)?;
         Ok(self.0.router.control_here(PartitionId(proposal.partition), body).await?.into())
-    }
-
-    async fn serve_rows(&self, rows: Rows) -> Result<RowsFound, Refusal> {
-        let Rows { partition, from, to, limit } = rows;
-        let limit = limit.min(ROWS_MAX) as usize;
-        let found = self.0.reader.read_local(PartitionId(partition), move |view| {
-            let mut found = RowsFound::default();
-            if to.is_empty() {
-                let value = view.get_raw(&from)?;
-                found.rows.extend(value.map(|value| Row { key: from.clone(), value }));
-                return Ok(found);
-            }
-            let mut bytes = 0;
-            view.scan_raw(&from, &to, &mut |key, value| {
-                if found.rows.len() >= limit || bytes >= ROW_BYTES_SOFT_MAX {
-                    found.more = true;
-                    return ControlFlow::Break(());
-                }
-                bytes += key.len() + value.len();
-                let key = bytes::Bytes::copy_from_slice(key);
-                found.rows.push(Row { key, value: value.clone() });
-                ControlFlow::Continue(())
-            })?;
-            Ok(found)
-        });
-        found.await
     }
 }
 

@@ -22,6 +22,7 @@ mod embedded;
 mod ended_flows;
 mod erasure;
 mod indexes;
+mod inspection;
 mod limits;
 mod migrated_state;
 mod mistakes;

@@ -14,15 +14,13 @@ use abide_storage::TableSnapshot;
 use tokio::time::Instant;
 
 use super::Feeds;
-use crate::cluster::Route;
 use crate::cluster::wire::{PeerRequest, PeerResponse};
+use crate::engine::read::LeaderRead;
 use crate::request::Freshness;
 use crate::tasks;
 
 /// Rows that the driver reads itself. A snapshot for another thread copies the recent writes, which costs it more.
 const DRIVER_ROWS_MAX: u64 = 256;
-/// Time that another node may take to answer.
-const PEER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time for which further scans may use a snapshot. It keeps replaced rows in memory and on disk.
 const SNAPSHOT_AGE_MAX: Duration = Duration::from_secs(1);
 
@@ -43,21 +41,21 @@ impl BacklogSnapshot {
     }
 }
 
+impl LeaderRead for FeedScan {
+    type Output = FeedSlice;
+    const TIMEOUT: Duration = Duration::from_secs(30);
+    const REQUEST: fn(Self) -> PeerRequest = PeerRequest::Feed;
+
+    fn output(response: PeerResponse) -> Option<FeedSlice> {
+        if let PeerResponse::Feed(slice) = response { Some(slice) } else { None }
+    }
+}
+
 impl Feeds {
     pub(super) async fn scan_at_leader(&self, scan: &FeedScan) -> Result<FeedSlice, Refusal> {
         let partition = PartitionId(scan.partition);
-        let read = self.router.route_read(partition, |route| {
-            let feeds = self.clone();
-            let scan = scan.clone();
-            Box::pin(async move {
-                let Route::There(node) = route else { return feeds.scan_here(scan).await };
-                match feeds.router.request_leader(partition, node, PeerRequest::Feed(scan), PEER_TIMEOUT).await? {
-                    PeerResponse::Feed(slice) => Ok(slice),
-                    _ => Err(Refusal::NotLeader),
-                }
-            })
-        });
-        read.await
+        let feeds = self.clone();
+        self.reader.at_leader(partition, scan.clone(), |scan| async move { feeds.scan_here(scan).await }).await
     }
 
     pub(in crate::engine) async fn scan_here(&self, scan: FeedScan) -> Result<FeedSlice, Refusal> {

@@ -13,9 +13,10 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Indexes, count_rejection, refused};
+use crate::cluster::ObjectSignal;
 use crate::cluster::wire::{PartitionScan, PeerRequest, PeerResponse};
-use crate::cluster::{ObjectSignal, Route};
 use crate::driver::{IndexView, Query};
+use crate::engine::read::LeaderRead;
 use crate::request::{EngineError, Freshness};
 use crate::tasks;
 
@@ -37,9 +38,19 @@ pub(super) struct PartitionRead {
     pub(super) signal: Option<Arc<ObjectSignal>>,
 }
 
-enum OpenedPartition {
+pub(in crate::engine) enum OpenedPartition {
     Local(IndexView),
     Remote(ScanResult),
+}
+
+impl LeaderRead for PartitionScan {
+    type Output = OpenedPartition;
+    const TIMEOUT: Duration = PEER_TIMEOUT;
+    const REQUEST: fn(Self) -> PeerRequest = PeerRequest::Scan;
+
+    fn output(response: PeerResponse) -> Option<OpenedPartition> {
+        if let PeerResponse::Scanned(result) = response { Some(OpenedPartition::Remote(result)) } else { None }
+    }
 }
 
 impl Indexes {
@@ -127,21 +138,11 @@ impl Indexes {
     }
 
     async fn open_leader(&self, scan: &Arc<IndexScan>, partition: PartitionId) -> Result<OpenedPartition, Refusal> {
-        let read = self.0.router.route_read(partition, |route| {
-            let indexes = self.clone();
-            let scan = IndexScan::clone(scan);
-            Box::pin(async move {
-                let Route::There(node) = route else {
-                    return indexes.snapshot(partition, Freshness::Linear).await.map(OpenedPartition::Local);
-                };
-                let request = PeerRequest::Scan(PartitionScan { partition: partition.0, scan });
-                match indexes.0.router.request_leader(partition, node, request, PEER_TIMEOUT).await? {
-                    PeerResponse::Scanned(result) => Ok(OpenedPartition::Remote(result)),
-                    _ => Err(Refusal::NotLeader),
-                }
-            })
-        });
-        read.await
+        let indexes = self.clone();
+        let here =
+            move |_| async move { indexes.snapshot(partition, Freshness::Linear).await.map(OpenedPartition::Local) };
+        let scan = PartitionScan { partition: partition.0, scan: IndexScan::clone(scan) };
+        self.0.reader.at_leader(partition, scan, here).await
     }
 
     pub(in crate::engine) async fn serve_scan(&self, request: PartitionScan) -> Result<ScanResult, Refusal> {

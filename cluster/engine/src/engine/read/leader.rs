@@ -1,0 +1,146 @@
+//! Reads a partition at its leader, which may be this node, and retries after a failover.
+
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use abide_host::Refusal;
+use abide_model::id::{NodeId, PartitionId};
+use abide_model::table::Table;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+
+use super::{PartitionReader, READ_TIMEOUT};
+use crate::cluster::Route;
+use crate::cluster::wire::{PeerRequest, PeerResponse, Row, Rows, RowsFound};
+
+const ROWS_MAX: u32 = 2_000;
+/// A response ends after the row that reaches this size.
+const ROW_BYTES_SOFT_MAX: usize = 4 << 20;
+
+type KeyedRows<T> = Vec<(<T as Table>::Key, <T as Table>::Value)>;
+
+/// A read that a leader on another node can serve.
+pub(in crate::engine) trait LeaderRead: Clone + Send + Sync + 'static {
+    type Output;
+    /// Time that the other node may take to answer.
+    const TIMEOUT: Duration;
+    const REQUEST: fn(Self) -> PeerRequest;
+
+    fn output(response: PeerResponse) -> Option<Self::Output>;
+}
+
+impl LeaderRead for Rows {
+    type Output = RowsFound;
+    const TIMEOUT: Duration = READ_TIMEOUT;
+    const REQUEST: fn(Self) -> PeerRequest = PeerRequest::Rows;
+
+    fn output(response: PeerResponse) -> Option<RowsFound> {
+        if let PeerResponse::Rows(found) = response { Some(found) } else { None }
+    }
+}
+
+impl PartitionReader {
+    /// Tries `read` at successive leaders. `here` runs it if this node leads.
+    pub(in crate::engine) async fn at_leader<R: LeaderRead, F>(
+        &self,
+        partition: PartitionId,
+        read: R,
+        here: impl FnOnce(R) -> F + Clone,
+    ) -> Result<R::Output, Refusal>
+    where
+        F: Future<Output = Result<R::Output, Refusal>> + Send + 'static,
+    {
+        let tries = self.router.route_read(partition, |route| match route {
+            Route::There(node) => Box::pin(self.clone().at_node(partition, node, read.clone())),
+            Route::Here | Route::NoLeader => Box::pin(here.clone()(read.clone())),
+        });
+        tries.await
+    }
+
+    pub(super) async fn at_node<R: LeaderRead>(
+        self,
+        partition: PartitionId,
+        node: NodeId,
+        read: R,
+    ) -> Result<R::Output, Refusal> {
+        match self.router.request_leader(partition, node, R::REQUEST(read), R::TIMEOUT).await {
+            // A read changes nothing, so the next leader can repeat it.
+            Err(Refusal::OutcomeUnknown) => Err(Refusal::NotLeader),
+            response => R::output(response?).ok_or(Refusal::NotLeader),
+        }
+    }
+
+    /// Reads all values of a small table. Its pages do not share a snapshot.
+    pub(in crate::engine) async fn leader_table<T: Table>(
+        &self,
+        partition: PartitionId,
+    ) -> Result<Vec<T::Value>, Refusal> {
+        Ok(self.leader_rows::<T>(partition).await?.into_iter().map(|(_, value)| value).collect())
+    }
+
+    /// As [`Self::leader_table`], with the keys.
+    pub(in crate::engine) async fn leader_rows<T: Table>(
+        &self,
+        partition: PartitionId,
+    ) -> Result<KeyedRows<T>, Refusal> {
+        let (from, to) = T::whole();
+        let mut page =
+            Rows { partition: partition.0, from: from.to_vec().into(), to: to.to_vec().into(), limit: ROWS_MAX };
+        let mut values = Vec::new();
+        loop {
+            let found = self.clone().leader_page(page.clone()).await?;
+            for row in &found.rows {
+                let key = T::decode_key(&row.key).map_err(|_| Refusal::NotLeader)?;
+                values.push((key, T::decode_value(&row.value).map_err(|_| Refusal::NotLeader)?));
+            }
+            match found.rows.last() {
+                Some(last) if found.more => page.from = [&last.key, &[0][..]].concat().into(),
+                _ => return Ok(values),
+            }
+        }
+    }
+
+    pub(in crate::engine) async fn leader_row<T: Table>(
+        &self,
+        partition: PartitionId,
+        key: &T::Key,
+    ) -> Result<Option<T::Value>, Refusal> {
+        let from = Bytes::copy_from_slice(&T::encode_key(key));
+        let row = Rows { partition: partition.0, from, to: Bytes::new(), limit: 1 };
+        // A client in the process may have another executor, which lacks the timers.
+        let found = self.router.on_runtime(self.clone().leader_page(row)).await?;
+        found.rows.first().map(|row| T::decode_value(&row.value)).transpose().map_err(|_| Refusal::NotLeader)
+    }
+
+    fn leader_page(self, rows: Rows) -> BoxFuture<'static, Result<RowsFound, Refusal>> {
+        let reader = self.clone();
+        let here = |rows| async move { reader.local_rows(rows).await };
+        Box::pin(async move { self.at_leader(PartitionId(rows.partition), rows, here).await })
+    }
+
+    pub(in crate::engine) async fn local_rows(&self, rows: Rows) -> Result<RowsFound, Refusal> {
+        let Rows { partition, from, to, limit } = rows;
+        let limit = limit.min(ROWS_MAX) as usize;
+        let found = self.read_local(PartitionId(partition), move |view| {
+            let mut found = RowsFound::default();
+            if to.is_empty() {
+                let value = view.get_raw(&from)?;
+                found.rows.extend(value.map(|value| Row { key: from.clone(), value }));
+                return Ok(found);
+            }
+            let mut bytes = 0;
+            view.scan_raw(&from, &to, &mut |key, value| {
+                if found.rows.len() >= limit || bytes >= ROW_BYTES_SOFT_MAX {
+                    found.more = true;
+                    return ControlFlow::Break(());
+                }
+                bytes += key.len() + value.len();
+                let key = Bytes::copy_from_slice(key);
+                found.rows.push(Row { key, value: value.clone() });
+                ControlFlow::Continue(())
+            })?;
+            Ok(found)
+        });
+        found.await
+    }
+}
