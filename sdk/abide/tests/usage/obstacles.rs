@@ -5,7 +5,7 @@ use abide::testing::World;
 use abide::{Limit, Registry};
 use abide_model::command::{Body, MetaAction, MetaOrder, SetSetting};
 use abide_model::hold::HoldScope;
-use abide_model::id::PartitionId;
+use abide_model::id::{InvocationId, PartitionId};
 
 use crate::rolling::{NODES, Trio};
 use crate::{SECOND, assert_fails};
@@ -103,9 +103,16 @@ impl Cellar {
         self.text = "x".repeat(bytes);
         let refusal = cx.save().await.unwrap_err();
         self.text = "full".to_owned();
-        cx.sleep(60 * SECOND).await?;
+        cx.signal::<u32>("go").await?;
         Ok(refusal.to_string())
     }
+}
+
+async fn finish_overfill(trio: &Trio, id: InvocationId) -> String {
+    let flow = trio.client(0).await.invocation(id);
+    flow.signal("go", &0).await.unwrap();
+    trio.advance(SECOND).await;
+    flow.output().await.unwrap().unwrap()
 }
 
 #[test]
@@ -118,8 +125,7 @@ fn refused_save_after_a_deploy_keeps_its_place() {
         for node in 0..NODES {
             trio.deploy(node, Registry::builder().bind_prepared::<Cellar>(|it| it.is_refactored = true).build()).await;
         }
-        trio.advance(60 * SECOND).await;
-        let refusal: String = trio.client(0).await.invocation(sent.id).output().await.unwrap().unwrap();
+        let refusal = finish_overfill(&trio, sent.id).await;
         assert!(refusal.contains("Cellar/a would grow to 3078 bytes, and the limit is 2000"), "{refusal}");
     });
 }
@@ -128,7 +134,8 @@ fn refused_save_after_a_deploy_keeps_its_place() {
 fn save_that_only_defaults_take_past_the_limit_is_refused() {
     Trio::run(Registry::builder().bind::<Cellar>().build(), async |trio| {
         limit_state(&trio, 2_000).await;
-        let refusal = trio.client(0).await.object::<Cellar>("a").overfill(1_990).await.unwrap();
+        let overfill = trio.client(0).await.object::<Cellar>("a").overfill(1_990);
+        let refusal = finish_overfill(&trio, overfill.idempotency_key("k").send().await.unwrap().id).await;
         assert!(refusal.contains("2068 bytes"), "{refusal}");
     });
 }
