@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 /// Maximum bytes of a value to display.
 pub(crate) const SHOWN_BYTES_MAX: usize = 16 << 10;
 
-/// Renders up to [`SHOWN_BYTES_MAX`] bytes of a value, as text if possible and otherwise as base64.
+/// Renders up to `SHOWN_BYTES_MAX` bytes of a value, as text if possible and otherwise as base64.
 #[must_use]
 pub fn content(bytes: &[u8]) -> Content {
     let (value, value_base64) = match std::str::from_utf8(bytes) {

@@ -1,6 +1,6 @@
 //! The node's clocks. No other module reads a clock to make a decision.
 //!
-//! * [`steady`] is monotonic from the start of the process and ignores changes of the system clock.
+//! * `steady` is monotonic from the start of the process and ignores changes of the system clock.
 //! * [`wall`] is the time of day. It follows the system clock unless most other nodes contradict it.
 //! * [`now`] is the log time: the time of day, but never earlier than a previous proposal. After a clock was ahead, it
 //!   runs at half speed until the time of day catches up.

@@ -1,16 +1,16 @@
-//! A driver: one thread that runs the logs and the tables of its share of a node's partitions. [`shared`] lists
+//! A driver: one thread that runs the logs and the tables of its share of a node's partitions. `shared` lists
 //! everything that the drivers of a node have in common.
 //!
 //! Each pass of its loop receives events, turns them into entries and writes all entries with one fsync. Before and
 //! after the fsync, it applies committed entries and dispatches effects and answers. Events that arrive during the
 //! fsync form the next batch, so batches grow under load and an idle node adds no delay. In a cluster, a separate
-//! thread performs the fsync, so the node stays responsive if it hangs ([`disk`]).
+//! thread performs the fsync, so the node stays responsive if it hangs (`disk`).
 //!
 //! No output leaves before the writes that it depends on are synced. If the log or the tables fail, the outcome of all
 //! work in flight is unknown. The loop then ends with [`Fatal`], and the process must stop.
 //!
 //! The state and the rules live in six components. Each receives shared handles through its constructor and earlier
-//! components as arguments: [`disk`], [`replicas`], [`attempts`], [`requests`], [`peers`] and [`due`]. This
+//! components as arguments: `disk`, `replicas`, `attempts`, `requests`, `peers` and `due`. This
 //! file holds the order of a pass and routes inputs and outputs between them.
 
 mod attempts;

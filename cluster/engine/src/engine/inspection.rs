@@ -196,7 +196,7 @@ impl Inspection {
     /// if there is no such flow. The parts are not read atomically.
     ///
     /// # Errors
-    /// Returns [`EngineError::Refused`], or [`EngineError::Invalid`] if the recording exceeds [`RECORDING_BYTES_MAX`].
+    /// Returns [`EngineError::Refused`], or [`EngineError::Invalid`] if the recording exceeds `RECORDING_BYTES_MAX`.
     #[boxed]
     pub async fn recording(&self, id: InvocationId) -> Result<Option<Recording>, EngineError> {
         let partition = self.router.partition(id);

@@ -113,7 +113,7 @@ impl ClusterSearch<'_> {
     }
 
     /// Like [`ClusterSearch::join`], for a node with an empty folder. Returns `None` if the node should found a cluster
-    /// (see [`founds`]) and no node contacted it during `listen`.
+    /// (see `founds`) and no node contacted it during `listen`.
     #[boxed]
     pub async fn join_or_found(&self, listen: Duration) -> Result<Option<Joined>, JoinError> {
         self.seek(Some(listen)).await
