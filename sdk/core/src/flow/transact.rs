@@ -6,7 +6,7 @@
 //! response was lost, and stops every later execution.
 //!
 //! The key of that row depends on the step's name. A second row marks the step's place in the flow, so code that has
-//! renamed the step finds the earlier commit.
+//! renamed or also moved the step finds the earlier commit.
 
 mod cleanup;
 mod enclosure;

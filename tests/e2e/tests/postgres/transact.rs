@@ -131,7 +131,19 @@ async fn interrupted_step_returns_its_true_outcome() {
     database.lose_response().await;
     database.assert_billed_once(&node.ingress, &flow, "crash").await;
 
-    let flow = database.hold_commit(&node, "once", json!({ "customer": "late", "timeout_ms": 3_000 })).await;
+    // On a slow machine, the step can time out before its commit. Another flow then repeats the case.
+    let flow = e2e::wait::until("a commit begins before its timeout", || async {
+        let plan = json!({ "customer": "late", "fault": "HeldCommit", "timeout_ms": 3_000 });
+        let flow = send(&node.ingress, "once", plan).await;
+        let is_held = e2e::wait::until("the commit is held or the step times out", || async {
+            let is_held = database.0.rows(&format!("SELECT count(*) {HELD_COMMITS}")).await == ["1"];
+            let output = node.ingress.get(&format!("/restate/invocation/{flow}/output")).expect().await;
+            if is_held || output.status == 408 { Ok(is_held) } else { Err(output) }
+        })
+        .await;
+        if is_held { Ok(flow) } else { Err(flow) }
+    })
+    .await;
     database.wait_blocked(1).await;
     database.lose_response().await;
     database.assert_billed_once(&node.ingress, &flow, "late").await;
@@ -322,12 +334,19 @@ async fn step_runs_again_after_a_restart_redrive_or_erasure_but_not_after_a_depl
     node.kill();
     program.set_env("BILLING_BUILD", "renamed");
     let node = program.start();
-    wait_for_report(&node, &flow, &["\"paused\"", "has committed in its place"]).await;
+    wait_for_report(&node, &flow, &["\"paused\"", "another name has committed"]).await;
     node.kill();
     program.set_env("BILLING_BUILD", "extended");
     let node = program.start();
     order(&node, "resume", &flow);
     database.assert_billed_once(&node.ingress, &flow, "deployed").await;
+
+    let flow = database.hold_commit(&node, "moved", json!({ "customer": "moved" })).await;
+    node.kill();
+    database.lose_response().await;
+    program.set_env("BILLING_BUILD", "renamed");
+    wait_for_report(&program.start(), &flow, &["\"paused\"", "another name has committed"]).await;
+    assert_eq!(database.invoices("moved").await.len(), 1);
 }
 
 #[tokio::test]

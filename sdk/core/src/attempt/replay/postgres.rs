@@ -13,7 +13,9 @@ pub(super) struct PostgresSteps {
     /// The latest step of each name.
     begun: BTreeMap<String, NumberedStep>,
     /// The number of steps that have a place.
-    places: u64,
+    places: u32,
+    /// Whether the code has begun all steps that earlier attempts have committed.
+    knows_commits: bool,
     /// The latest cancellation.
     cancellation: Option<ResultEvent>,
     /// The number of operations that it has interrupted, and that have not deferred it.
@@ -32,7 +34,14 @@ struct NumberedStep {
 impl PostgresSteps {
     pub(super) fn new(journal: &[JournalRow]) -> Self {
         let accepted_at = journal.first().map_or(0, |input| input.appended_at);
-        Self { accepted_at, begun: BTreeMap::new(), places: 0, cancellation: None, interrupted: 0 }
+        Self {
+            accepted_at,
+            begun: BTreeMap::new(),
+            places: 0,
+            knows_commits: false,
+            cancellation: None,
+            interrupted: 0,
+        }
     }
 
     pub(super) fn note_cancellation(&mut self, cancellation: Option<ResultEvent>, interrupted: usize) {
@@ -85,15 +94,23 @@ impl Replay {
             .into()
     }
 
-    /// Returns a key for the position of the next step among all steps in Postgres, whatever their names.
+    /// Returns the position of the next step among all steps in Postgres, whatever their names.
     ///
     /// Returns `None` inside another step, because a replay skips that code.
-    pub(crate) fn next_step_place(&mut self) -> Option<[u8; 32]> {
+    pub(crate) fn next_step_place(&mut self) -> Option<u32> {
         if self.is_in_step() {
             return None;
         }
         self.postgres.places += 1;
-        Some(self.step_key("", self.postgres.places))
+        Some(self.postgres.places)
+    }
+
+    pub(crate) fn knows_commits(&self) -> bool {
+        self.postgres.knows_commits
+    }
+
+    pub(crate) fn note_known_commits(&mut self) {
+        self.postgres.knows_commits = true;
     }
 
     /// Returns the keys of the steps that the code has begun.

@@ -1,6 +1,7 @@
 //! The row that decides the outcome of one step.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use abide_model::command::Next;
@@ -11,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use sqlx::postgres::PgRow;
-use sqlx::{PgConnection, PgPool, PgTransaction, Row as _};
+use sqlx::{AssertSqlSafe, PgConnection, PgPool, PgTransaction, Row as _};
 
 use super::cleanup;
 use super::failure::{after_action, ended_by_action, of_action};
@@ -33,7 +34,8 @@ const SET_VALUE: &str = "INSERT INTO abide_steps.results (step, cluster, invocat
     WHERE current_setting('abide.role', true) <> '' OR EXISTS (SELECT FROM abide_steps.results WHERE step = $1) \
     ON CONFLICT (step) DO UPDATE SET value = $2 RETURNING current_setting('abide.role', true) <> '' IS TRUE";
 const SET_FAILURE: &str = "UPDATE abide_steps.results SET failure = $2 WHERE step = $1";
-const PLACE_KEY_BYTES: usize = 16;
+/// Latest places that an attempt compares with its code. The journal covers the steps that have ended.
+const COMPARED_PLACES_MAX: usize = 10_000;
 
 /// The journaled outcome of a step that the flow has given up on.
 #[derive(Serialize, Deserialize)]
@@ -55,14 +57,14 @@ pub(super) struct StepRow<'a> {
     replay: &'a RefCell<Replay>,
     name: &'a str,
     key: [u8; 32],
-    place: [u8; 32],
+    place: Option<u32>,
     flow: FlowIncarnation,
     queries: Option<Rc<QuerySlot>>,
 }
 
 impl<'a> StepRow<'a> {
     pub(super) fn new(replay: &'a RefCell<Replay>, name: &'a str, key: [u8; 32], pool: &'a PgPool) -> Self {
-        let place = replay.borrow_mut().next_step_place().unwrap_or(key);
+        let place = replay.borrow_mut().next_step_place();
         let facts = &replay.borrow().facts;
         let flow = FlowIncarnation { id: facts.id, incarnation: facts.incarnation };
         Self { pool, replay, name, key, place, flow, queries: facts.queries.clone() }
@@ -134,13 +136,14 @@ impl<'a> StepRow<'a> {
     }
 
     async fn insert(&self, cluster: &str, session: Option<StepSession>) -> sqlx::Result<RowClaim> {
+        let first_place = place_key(&self.replay.borrow().step_key("", 0), cluster);
+        let mut owners = self.unknown_commits(first_place).await?;
         let mut tx = match session {
             Some(session) => session.begin(self.pool).await?,
             None => session::begin_own(self.pool).await?,
         };
-        // A restored flow may begin its steps in another order, so each cluster has its own places.
-        let place = Sha256::new().chain_update(self.place).chain_update(cluster).finalize();
-        let place = &place[..PLACE_KEY_BYTES];
+        let place = self.place.map_or_else(|| place_key(&self.key, cluster), |place| first_place + u128::from(place));
+        let place = &place.to_be_bytes()[..];
         let insert = statement(INSERT).bind(self.key).bind(cluster);
         let insert = insert.bind(self.flow.id.to_string()).bind(self.flow.incarnation.cast_signed());
         let rows = insert.bind(place).bind(mark(&self.key)).fetch_all(&mut *tx).await?;
@@ -149,25 +152,64 @@ impl<'a> StepRow<'a> {
             return statement(SELECT).bind(self.key).fetch_one(&mut *tx).await.map(RowClaim::Lost);
         }
         if !inserted.contains(&place) {
-            let owner: Vec<u8> = statement(SELECT).bind(place).fetch_one(&mut *tx).await?.try_get("value")?;
-            if !self.replay.borrow().begun_step_keys().any(|key| mark(&key) == owner) {
-                drop(tx);
-                self.pause_as_renamed();
-                return std::future::pending().await;
-            }
+            owners.insert(statement(SELECT).bind(place).fetch_one(&mut *tx).await?.try_get("value")?);
+        }
+        if !self.without_begun(owners).is_empty() {
+            drop(tx);
+            self.pause_as_renamed();
+            return std::future::pending().await;
         }
         Ok(RowClaim::Won(tx))
+    }
+
+    /// Returns the marks of the committed steps that the code has not begun. This step could be one of them.
+    ///
+    /// The read has its own transaction, because it would make unrelated serializable steps conflict.
+    async fn unknown_commits(&self, first_place: u128) -> sqlx::Result<BTreeSet<Vec<u8>>> {
+        if self.replay.borrow().knows_commits() {
+            return Ok(BTreeSet::new());
+        }
+        let last_place = first_place + u128::from(u32::MAX);
+        let select = format!(
+            "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SELECT encode(value, 'escape') FROM abide_steps.results \
+             WHERE step BETWEEN decode('{first_place:032x}', 'hex') AND decode('{last_place:032x}', 'hex') \
+             ORDER BY step DESC LIMIT {COMPARED_PLACES_MAX}"
+        );
+        let rows = sqlx::raw_sql(AssertSqlSafe(select)).fetch_all(self.pool).await?;
+        let marks = rows.iter().map(|row| row.try_get(0).map(String::into_bytes)).collect::<sqlx::Result<_>>()?;
+        let unknown = self.without_begun(marks);
+        if unknown.is_empty() {
+            self.replay.borrow_mut().note_known_commits();
+        }
+        Ok(unknown)
+    }
+
+    fn without_begun(&self, mut marks: BTreeSet<Vec<u8>>) -> BTreeSet<Vec<u8>> {
+        if !marks.is_empty() {
+            for key in self.replay.borrow().begun_step_keys() {
+                marks.remove(&mark(&key));
+            }
+        }
+        marks
     }
 
     /// Ends the attempt. An error of the step would claim that nothing has committed.
     fn pause_as_renamed(&self) {
         let text = format!(
-            "step `{}` was not started, because a step with another name has committed in its place: deploy code with \
-             the earlier step at this place, and resume the flow",
+            "step `{}` was not started, because a step with another name has committed and may be the same: deploy \
+             code that begins the earlier steps as before, and resume the flow",
             self.name
         );
         self.replay.borrow_mut().fail(Failure::new(500, text), Some(Next::Pause(true)));
     }
+}
+
+/// Returns a key whose low bits are free for the number of a place.
+///
+/// A restored flow may begin its steps in another order, so each cluster has its own places.
+fn place_key(key: &[u8; 32], cluster: &str) -> u128 {
+    let hash = Sha256::new().chain_update(key).chain_update(cluster).finalize();
+    u128::from_be_bytes(*hash.first_chunk().expect("SHA-256 has more than 16 bytes")) << u32::BITS
 }
 
 /// Returns the JSON that identifies a step in the row of its place. The name could contain personal data.

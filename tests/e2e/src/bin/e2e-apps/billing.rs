@@ -121,6 +121,18 @@ impl Trial {
         .await
     }
 
+    /// The build `renamed` gives the second step another name and the first place.
+    async fn moved(&self, cx: &mut Flow, plan: BillingPlan) -> Result<f64, Terminal> {
+        if std::env::var("BILLING_BUILD").as_deref() == Ok("renamed") {
+            let plan = BillingPlan { fault: BillingFault::None, ..plan };
+            return cx.transact("renamed", &self.pool, async |tx| insert(tx, &plan).await).await;
+        }
+        let endless = async {
+            cx.transact("endless", &self.pool, async |_| std::future::pending::<Result<(), StepError>>().await).await
+        };
+        cx.join(endless, bill(cx, &self.pool, &plan)).await.1
+    }
+
     /// `BILLING_BUILD` selects a later version of the code. Each adds a step, and some change the type or the name.
     async fn changed(&self, cx: &mut Flow, plan: BillingPlan) -> Result<f64, Terminal> {
         let build = std::env::var("BILLING_BUILD").ok();
