@@ -16,7 +16,8 @@ use crate::output;
 /// It reads the whole array first, so that no part of a broken document runs as a call.
 pub(super) fn unpack(mut reader: LineReader, args: &CallArgs) -> io::Result<LineReader> {
     let needs_objects = args.key_field.is_some() || args.target.is_none();
-    let Some(first) = reader.peek()?.filter(|first| first.starts_with('[')) else { return Ok(reader) };
+    let first = reader.peek()?.and_then(|line| line.text.as_deref().ok());
+    let Some(first) = first.filter(|first| first.starts_with('[')) else { return Ok(reader) };
     // A whole array on one line can be the argument of one call.
     if !needs_objects && serde_json::from_str::<IgnoredAny>(first).is_ok() {
         return Ok(reader);
@@ -27,7 +28,9 @@ pub(super) fn unpack(mut reader: LineReader, args: &CallArgs) -> io::Result<Line
     let parsed = parser.deserialize_seq(ElementWriter { out: &mut spool, needs_objects }).and_then(|()| parser.end());
     parsed.map_err(|error| io::Error::other(format!("nothing of the JSON array was sent: {error}")))?;
     spool.rewind()?;
-    LineReader::new(spool.into_inner()?)
+    let mut elements = LineReader::new(spool.into_inner()?)?;
+    elements.is_array = true;
+    Ok(elements)
 }
 
 /// The input as UTF-8.

@@ -41,19 +41,28 @@ pub(super) fn run(context: &CliContext, args: &CallArgs, input: &Path) -> Result
     let health = ingress.send(&Method::GET, &api::Path::of(["restate", "health"]))?;
     // A proxy may answer health checks itself. The addresses then stand for the cluster.
     let cluster = health.founded_at.unwrap_or_else(|| hash_addresses(ingress.bases()));
+    let mut reader = array::unpack(reader, args).map_err(|error| unreadable(input, &error))?;
+    if !ProgressFile::has_records(&progress_path)
+        && let Some(first) = reader.peek().map_err(|error| unreadable(input, &error))?
+    {
+        check_format(first, args)?;
+    }
     let progress = open_progress(context, &progress_path, cluster)?;
-    let reader = array::unpack(reader, args).map_err(|error| unreadable(input, &error))?;
     let sender = LineSender::new(context, args, &progress, ingress);
-    let mut import = LineImport {
-        args,
-        input,
-        progress: &progress,
-        sender,
-        has_json: progress.recorded_lines > 0,
-        emptied: HashMap::new(),
-    };
+    let mut import = LineImport { args, input, progress: &progress, sender, emptied: HashMap::new() };
     import.run(reader)?;
     import.sender.report.finish()
+}
+
+/// Some lines of an indented document are valid JSON, and they must not run as calls.
+fn check_format(first: &InputLine, args: &CallArgs) -> Result<(), CliError> {
+    if let Err(error @ (LineError::Syntax(_) | LineError::Csv | LineError::Encoding(_))) = format::parse(first, args) {
+        let is_indented = matches!(&error, LineError::Syntax(cause) if cause.is_eof());
+        let advice = if is_indented { "; `jq -c .` puts each value on one line" } else { "" };
+        let text = format!("the input is not JSON Lines, so nothing was sent: line {}: {error}{advice}", first.number);
+        return Err(CliError::Usage(text));
+    }
+    Ok(())
 }
 
 fn progress_path(args: &CallArgs, input: &Path) -> Result<PathBuf, CliError> {
@@ -100,8 +109,6 @@ struct LineImport<'a> {
     input: &'a Path,
     progress: &'a ProgressFile,
     sender: LineSender<'a>,
-    /// Whether some line has been valid JSON.
-    has_json: bool,
     /// The numbers of the lines that may have run and are now blank, by their fingerprints.
     emptied: HashMap<u128, u64>,
 }
@@ -126,9 +133,13 @@ impl LineImport<'_> {
         let mut spool = BufWriter::new(tempfile::tempfile().map_err(spool_error)?);
         for number in 1..=self.progress.recorded_lines {
             let line = reader.read().map_err(|error| unreadable(self.input, &error))?;
-            let is_emptied = line.as_ref().is_some_and(InputLine::is_blank);
-            let line = line.unwrap_or(InputLine::blank(number));
             let record = self.progress.read(number)?;
+            // An array has no blank elements. `null` can be an argument, so it empties only a line that was another.
+            let is_nulled = |line: &InputLine| {
+                reader.is_array && line.text.as_deref() == Ok("null") && self.check_unchanged(line, &record).is_err()
+            };
+            let is_emptied = line.as_ref().is_some_and(|line| line.is_blank() || is_nulled(line));
+            let line = line.filter(|_| !is_emptied).unwrap_or(InputLine::blank(number));
             if is_emptied {
                 self.note_emptied(number, &record)?;
             } else {
@@ -180,7 +191,8 @@ impl LineImport<'_> {
         }
         Err(CliError::Usage(format!(
             "line {} or its target differs from the one that {history}. Keep each line at its number: empty a line \
-             instead of deleting it, and add lines at the end. To run all lines a second time, delete `{}`",
+             but keep its line feed, or write `null` in an array, and add lines at the end. To run all lines a second \
+             time, delete `{}`",
             line.number,
             self.progress.path.display()
         )))
@@ -199,15 +211,8 @@ impl LineImport<'_> {
     fn submit(&mut self, line: &InputLine) -> Result<(), CliError> {
         let number = line.number;
         let Some(parsed) = format::parse(line, self.args).transpose() else { return Ok(()) };
-        let is_first = !std::mem::replace(&mut self.has_json, true);
         let item = match parsed {
             Ok(item) => item,
-            // Some lines of an indented document are valid JSON, and they must not run as calls.
-            Err(error @ (LineError::Syntax(_) | LineError::Csv | LineError::Encoding(_))) if is_first => {
-                return Err(CliError::Usage(format!(
-                    "the input is not JSON Lines, so nothing was sent: line {number}: {error}"
-                )));
-            }
             Err(error) => {
                 self.sender.report.fail(number, error);
                 return Ok(());

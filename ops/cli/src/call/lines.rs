@@ -33,6 +33,8 @@ pub(super) struct LineReader {
     lines_read: u64,
     /// A line that was read ahead. The lines before it are blank.
     peeked: Option<InputLine>,
+    /// Whether the lines are the elements of an array.
+    pub(super) is_array: bool,
 }
 
 impl LineReader {
@@ -52,20 +54,22 @@ impl LineReader {
             line_feed,
             lines_read: 0,
             peeked: None,
+            is_array: false,
         })
     }
 
-    /// Returns the text of the next line that is not blank, without consuming any line.
-    pub(super) fn peek(&mut self) -> io::Result<Option<&str>> {
+    /// Returns the next line that is not blank, without consuming any line.
+    pub(super) fn peek(&mut self) -> io::Result<Option<&InputLine>> {
         let lines_read = self.lines_read;
-        while let Some(line) = self.read()? {
+        while self.peeked.is_none()
+            && let Some(line) = self.read()?
+        {
             if !line.is_blank() || self.source.fill_buf()?.is_empty() {
                 self.peeked = Some(line);
-                break;
             }
         }
         self.lines_read = lines_read;
-        Ok(self.peeked.as_ref().and_then(|line| line.text.as_deref().ok()))
+        Ok(self.peeked.as_ref())
     }
 
     /// Returns the next line without the white space around it, or `None` at the end.

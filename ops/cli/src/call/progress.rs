@@ -72,6 +72,10 @@ pub(super) struct ProgressFile {
 }
 
 impl ProgressFile {
+    pub(super) fn has_records(path: &Path) -> bool {
+        path.metadata().is_ok_and(|metadata| metadata.len() > offset(1))
+    }
+
     /// Opens or creates the file, and locks it.
     pub(super) fn open(path: &Path, cluster: u64) -> Result<Self, CliError> {
         Self::try_open(path, cluster).map_err(|error| unusable(path, error))

@@ -86,13 +86,30 @@ impl TillNode {
 
     /// Runs an import whose first batch reaches the node, while the command gets no result.
     fn import_with_lost_response(&self, args: &str, lines: &str) {
-        // The refusal ends the retries. A short timeout could end the command before it has sent the batch.
-        let proxy = FakeServer::scripted(&[("GET", 404, ""), ("POST", 502, ""), ("POST", 403, "")]);
-        let output = self.import(&format!("{args} --ingress {}", proxy.addr), lines);
-        assert_reports(&output, 1, &["Repeat the command"]);
+        let proxy = FakeServer::start(&[("POST", 502, "")]);
+        // The timeout ends the retries. It also limits each request, so a slow machine needs a longer one.
+        let attempts = ["500ms", "5s", "30s"].into_iter().find_map(|timeout| {
+            let earlier = proxy.requests().len();
+            let output = self.import(&format!("{args} --ingress {} --request-timeout {timeout}", proxy.addr), lines);
+            let mut attempts = proxy.requests().split_off(earlier);
+            attempts.retain(|request| request.line.starts_with("POST"));
+            let (_, last_error) = output.err.split_once("Repeat the command")?;
+            (attempts.len() >= 3 && last_error.contains("502")).then(|| {
+                assert_reports(&output, 1, &["retrying"]);
+                attempts
+            })
+        });
+        let mut attempts = attempts.expect("the import stops after at least three responses with 502");
+        for (number, attempt) in attempts.iter_mut().enumerate() {
+            for item in attempt.body.as_array_mut().unwrap() {
+                let age = item.as_object_mut().unwrap().remove("retryAgeMs");
+                assert!(number == 0 || age.is_some(), "a retry must state its age: {item}");
+            }
+        }
+        assert!(attempts.iter().all(|attempt| attempt.body == attempts[0].body), "a retry changed the batch");
         let agent = ureq::Agent::from(ureq::Agent::config_builder().proxy(None).build());
         let request = agent.post(format!("{}/restate/batch/call", self.url())).content_type("application/json");
-        request.send(&proxy.requests()[1].raw).unwrap();
+        request.send(attempts[0].body.to_string()).unwrap();
     }
 
     fn amounts(&self, key: &str) -> Value {
@@ -144,7 +161,7 @@ fn line_with_a_withheld_result_never_runs_again() {
 fn repeated_import_runs_only_corrected_and_new_lines() {
     let node = TillNode::start();
     let add = |lines| node.import("Till/a/add", lines);
-    assert_reports(&add("{\"a\":\n1\n}"), 2, &["not JSON Lines"]);
+    assert_reports(&add("{\"a\":\n1\n}"), 2, &["not JSON Lines", "jq -c"]);
     let faulty = "1\n1\n\n-2\nthree\n4\n";
     assert_reports(&add(faulty), 1, &["line 4: the invocation failed", "line 5: it is not one JSON", "2 of 5"]);
     assert_reports(&add(faulty), 1, &["line 4: it failed in an earlier run", "line 5"]);
@@ -277,9 +294,11 @@ fn array_runs_by_element_and_other_formats_are_named() {
     let book = |text: &str| node.import("Till/book --key-field id", text);
     assert_reports(&book("id,amount\na,1\n"), 2, &["CSV"]);
     assert_reports(&book(r#"[{"id":"a","amount":9},"#), 2, &["nothing of the JSON array was sent"]);
+    assert!(!node.dir.path().join("input.progress").exists());
     assert_reports(&book(r#"[{"id":"a","amount":1},{"amount":2}]"#), 1, &["line 2: its field `id`"]);
     assert_reports(&book(&format!("\n{:#}", json!([null, { "id": "a", "amount": 2 }]))), 0, &[]);
     assert_reports(&node.import("Till/a/add --progress numbers", "[\n3,\n4\n]"), 0, &[]);
+    assert_reports(&node.import("Till/a/add --progress numbers", "[\nnull,\n4\n]"), 0, &[]);
     assert_eq!(node.amounts("a"), json!([1, 2, 3, 4]));
     assert_eq!(node.import("Till/a/book --progress argument", "[5, 6]").json()["succeeded"], 1);
     fs::write(node.dir.path().join("packed"), [0x1f, 0x8b, 8, 0]).unwrap();
