@@ -141,7 +141,7 @@ export class Client {
     checkParts(parts);
     const request = post(path, parts, options);
     request.idempotencyKey ??= randomId();
-    return this.#parts.transport.request(request);
+    return this.#parts.transport.request({ ...request, isPinned: path.startsWith("/restate/call/") });
   }
 
   /**
@@ -151,7 +151,8 @@ export class Client {
    */
   #postItems(path, items, options) {
     checkParts(items);
-    return runBatch(this.#parts.transport, post(path, undefined, options), items);
+    const request = { ...post(path, undefined, options), isPinned: path === "/restate/batch/call" };
+    return runBatch(this.#parts.transport, request, items);
   }
 }
 

@@ -171,7 +171,7 @@ export class Transport {
     try {
       for (let attempt = 1; ; attempt++) {
         const connection = this.begin(operation.signal);
-        await this.#slots.acquire(connection.signal, hasYielded);
+        await this.#slots.acquire(connection.signal, { isRepeat: hasYielded, isPinned: request.isPinned });
         const node = this.node;
         const startedAt = performance.now();
         try {

@@ -1,18 +1,25 @@
 // Shares the six connections that a browser opens to an address over HTTP/1.1.
 //
 // A call may take days, and the browser would queue all other requests meanwhile. Long calls therefore take turns: one
-// drops its connection, and later attaches to its invocation.
+// drops its connection, and later attaches to its invocation. A batch or transaction cannot attach, so it is *pinned*
+// to its connection, and such requests leave one to the others.
 
 /** Requests in flight. The live connection and the probes need the other two connections. */
 const REQUESTS_MAX = 4;
 /** Time for which a call keeps its connection while others wait, and for which it then pauses. */
 export const TURN_MS = 2_000;
 
+/**
+ * @typedef {object} SlotRequest
+ * @property {boolean} isRepeat Such a request waits for new ones, which are probably short.
+ * @property {boolean | undefined} isPinned
+ */
+
 export class ConnectionSlots {
   #isLimited;
-  /** @type {Set<AbortSignal>} */
-  #holders = new Set();
-  /** @type {Set<{ isRepeat: boolean, grant: () => void }>} */
+  /** @type {Map<AbortSignal, SlotRequest>} */
+  #holders = new Map();
+  /** @type {Set<SlotRequest & { grant: () => void }>} */
   #waiters = new Set();
 
   /** @param {string[]} urls */
@@ -29,13 +36,13 @@ export class ConnectionSlots {
   /**
    * Waits for a slot, and holds it until `signal` aborts.
    * @param {AbortSignal} signal
-   * @param {boolean} isRepeat Such a request waits for new ones, which are probably short.
+   * @param {SlotRequest} request
    * @returns {Promise<unknown>}
    */
-  acquire(signal, isRepeat) {
+  acquire(signal, request) {
     return new Promise((resolve, reject) => {
       signal.throwIfAborted();
-      const waiter = { isRepeat, grant: () => resolve(this.#holders.add(signal)) };
+      const waiter = { ...request, grant: () => resolve(this.#holders.set(signal, request)) };
       signal.addEventListener("abort", () => {
         this.#waiters.delete(waiter);
         this.#holders.delete(signal);
@@ -48,17 +55,27 @@ export class ConnectionSlots {
   }
 
   /**
-   * Returns whether a holder should give up its slot. The oldest one stays, so that its probes detect a frozen node.
+   * Returns whether a holder should give up its slot. One always stays, so that its probes detect a frozen node.
    * @param {AbortSignal} signal
    */
   shouldYield(signal) {
-    const [oldest] = this.#holders;
-    return this.#waiters.size > 0 && signal !== oldest;
+    const [oldest] = this.#holders.keys();
+    return this.#candidates().length > 0 && (signal !== oldest || this.#countPinned() > 0);
+  }
+
+  #countPinned() {
+    return [...this.#holders.values()].filter(({ isPinned }) => isPinned).length;
+  }
+
+  /** Returns the waiters that may take a free slot. */
+  #candidates() {
+    const admitsPinned = !this.#isLimited || this.#countPinned() < REQUESTS_MAX - 1;
+    return [...this.#waiters].filter(({ isPinned }) => admitsPinned || !isPinned);
   }
 
   #grantNext() {
     if (this.#isLimited && this.#holders.size >= REQUESTS_MAX) return;
-    const waiters = [...this.#waiters];
+    const waiters = this.#candidates();
     const next = waiters.find(({ isRepeat }) => !isRepeat) ?? waiters[0];
     if (!next) return;
     this.#waiters.delete(next);

@@ -189,7 +189,8 @@ interface QueryOptions {
   scope?: string | undefined;
 }
 
-type Operand<Value> = Value extends number ? Value | bigint : Value;
+/** Generated types do not show which numbers and strings are times. */
+type Operand<Value> = Value extends number ? Value | bigint | Date : string extends Value ? Value | Date : Value;
 type Bounds<Value> = { [Name in "gt" | "gte" | "lt" | "lte"]?: Value | undefined };
 type Equality<Fixed extends unknown[]> = Fixed extends [] ? { eq?: readonly [] } : { eq: Readonly<Fixed> };
 
@@ -320,6 +321,8 @@ export interface IngressRequest extends CallOptions {
   body?: string | undefined;
   /** Whether the request only waits for a result. */
   isAttach?: boolean;
+  /** Whether the request may wait for long, and cannot give up its connection meanwhile. */
+  isPinned?: boolean;
   /** Returns the path below which `output` and `attach` find the invocation of a call. */
   resultPath?: () => string;
   /** Supplies the result if a retry fails with 409 after an attempt that may have run. */

@@ -387,3 +387,18 @@ test("call_whose_result_expires_between_turns_runs_once_with_an_unknown_outcome"
   assert.equal(runs, 5);
   assert.deepEqual(await Promise.all(errors), ["AbortError", "AbortError", "OutcomeUnknownError", "AbortError", "done"]);
 });
+
+test("long_batches_and_transactions_leave_a_connection_to_calls", async (t) => {
+  const advance = mockClock(t);
+  Object.assign(globalThis, { location: new URL("http://page.test") });
+  t.after(() => Reflect.deleteProperty(globalThis, "location"));
+  const client = new Client({ fetch: async (url, init) => (url.endsWith("/approve") ? new Response("1") : hang(init)) });
+  const part = client.object("Order", "a").part("wait");
+  /** @type {Promise<unknown>[]} */
+  const waits = [client.attach("inv_1")];
+  for (let count = 0; count < 4; count++) waits.push(client.batch([part]), client.transaction([part, part]));
+  const settled = Promise.allSettled([client.service("Order").call("approve"), ...waits]);
+  await advance(4);
+  client.close();
+  assert.deepEqual((await settled)[0], { status: "fulfilled", value: 1 });
+});

@@ -74,6 +74,7 @@ typeOf((await new Client().index("Any", "any").find({ eq: [1], gt: "a" })).hits[
 typeOf(useFind(byStatus, { eq: ["open"], gt: 1 }).value?.hits[0].values[0]).is<"open" | "closed" | undefined>(true);
 typeOf(useCount(byStatus, { eq: ["open", null] }).value?.count).is<number | undefined>(true);
 
+await byStatus.find({ eq: ["open"], gte: new Date() });
 // @ts-expect-error: the index has other fields
 client.index("Account", "by_balance", "owner,balance");
 // @ts-expect-error: unknown index
