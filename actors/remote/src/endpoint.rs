@@ -71,8 +71,8 @@ pub struct Endpoint {
     /// The longest inactivity timeout of the deployment's handlers.
     pub(crate) inactivity_max: OnceLock<Duration>,
     pub(crate) silent: SilentRequests,
-/// Whether a connection has failed after a long silence, and no response has begun since.
-pub(crate) seems_frozen: AtomicBool,
+    /// Whether a connection has failed after a long silence, and no response has begun since.
+    pub(crate) seems_frozen: AtomicBool,
     /// Whether the last connection used HTTP/2. Otherwise attempts do not wait for a shared handshake.
     expects_http2: AtomicBool,
 }
@@ -150,7 +150,8 @@ impl Endpoint {
             pool: Pool::default(),
             http1_pool: Http1Pool::default(),
             inactivity_max: OnceLock::new(),
-            silent: SilentRequests::default(), seems_frozen: AtomicBool::new(false),
+            silent: SilentRequests::default(),
+            seems_frozen: AtomicBool::new(false),
             expects_http2: AtomicBool::new(!http1),
         })
     }
@@ -191,7 +192,10 @@ impl Endpoint {
             let is_reused = !fresh && permit.connection().initialized();
             let open = async {
                 match self.open().await {
-                    Ok(OpenedLink::Http2(link)) => { self.pool.close_when_idle(&permit); Negotiated::Http2(link) }
+                    Ok(OpenedLink::Http2(link)) => {
+                        self.pool.close_when_idle(&permit);
+                        Negotiated::Http2(link)
+                    }
                     Ok(OpenedLink::Http1(lease)) => {
                         unshared = Some(lease);
                         Negotiated::Http1

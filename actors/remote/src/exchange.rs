@@ -112,7 +112,9 @@ impl Exchange {
     /// Sends the request, and checks the head of the response.
     pub(crate) async fn open(&self) -> Result<MessageStream, RemoteFailure> {
         let (response, channel) = self.send().await?;
-if self.endpoint.seems_frozen.load(Ordering::Relaxed) { self.endpoint.seems_frozen.store(false, Ordering::Relaxed); }
+        if self.endpoint.seems_frozen.load(Ordering::Relaxed) {
+            self.endpoint.seems_frozen.store(false, Ordering::Relaxed);
+        }
         let status = response.status();
         if status != StatusCode::OK {
             return Err(refused(status, response.headers()));
@@ -200,10 +202,12 @@ if self.endpoint.seems_frozen.load(Ordering::Relaxed) { self.endpoint.seems_froz
     async fn silence(&self, hint: &'static str) {
         let AttemptSettings { inactivity, abort, .. } = self.settings;
         let mut since = Instant::now();
-let list = |since, hint| self.endpoint.silent.add(SilentRequest { route: Arc::clone(&self.route), id: self.id, since, hint });
-// A ping ends each retry before its own silence would be reported.
-let is_frozen = self.endpoint.seems_frozen.load(Ordering::Relaxed);
-let listed = is_frozen.then(|| list(since, FROZEN_HINT));
+        let list = |since, hint| {
+            self.endpoint.silent.add(SilentRequest { route: Arc::clone(&self.route), id: self.id, since, hint })
+        };
+        // A ping ends each retry before its own silence would be reported.
+        let is_frozen = self.endpoint.seems_frozen.load(Ordering::Relaxed);
+        let listed = is_frozen.then(|| list(since, FROZEN_HINT));
         let patience = if inactivity.is_zero() {
             // This value only asks for immediate suspensions, so it is no measure for the length of a step.
             Defaults::default().inactivity
@@ -220,12 +224,12 @@ let listed = is_frozen.then(|| list(since, FROZEN_HINT));
         };
         sleep(patience.min(abort)).await;
         let _listed = listed.unwrap_or_else(|| list(since, hint));
-sleep(abort.saturating_sub(patience)).await;
+        sleep(abort.saturating_sub(patience)).await;
     }
 
     /// Explains a connection that failed after a long silence. hyper does not name an unanswered ping in a body's error.
     fn frozen(&self, error: &hyper::Error) -> RemoteFailure {
-self.endpoint.seems_frozen.store(true, Ordering::Relaxed);
+        self.endpoint.seems_frozen.store(true, Ordering::Relaxed);
         failed(format!(
             "the connection ended after more than {:?} of silence ({}): the process may be frozen, or a handler blocks it \
              and needs a longer inactivity timeout",

@@ -10,7 +10,7 @@ use std::thread::{self, ThreadId};
 use std::time::Duration;
 
 use tokio::sync::OnceCell;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::http2::Http2Link;
 
@@ -91,9 +91,21 @@ impl Drop for StreamPermit {
 }
 
 #[derive(Default)]
-pub(crate) struct Pool(Mutex<Vec<Arc<DeploymentConnection>>>);
+pub(crate) struct Pool(Arc<Mutex<Vec<Arc<DeploymentConnection>>>>);
 
 impl Pool {
+    /// Closes the permit's connection once it is idle, because no further attempt may come to do that.
+    pub(crate) fn close_when_idle(&self, permit: &StreamPermit) {
+        let pool = Arc::clone(&self.0);
+        let connection = Arc::downgrade(&permit.connection);
+        tokio::spawn(async move {
+            while connection.upgrade().is_some_and(|it| it.is_usable()) {
+                sleep(IDLE_TIME).await;
+            }
+            pool.lock().unwrap_or_else(PoisonError::into_inner).retain(|it| it.is_usable());
+        });
+    }
+
     /// Reserves a stream on the least busy connection. Open connections are preferred, or excluded if `fresh` is set.
     pub(crate) fn reserve(&self, fresh: bool) -> StreamPermit {
         let mut pool = self.0.lock().unwrap_or_else(PoisonError::into_inner);

@@ -71,6 +71,7 @@ enum MockProtocol {
 struct MockDeployment {
     /// Stops the server without closing its connections.
     frozen: watch::Sender<bool>,
+    endpoint: Arc<Endpoint>,
     service: Arc<dyn Executable>,
     requests: mpsc::UnboundedReceiver<OpenRequest>,
     connections: Arc<AtomicUsize>,
@@ -119,7 +120,7 @@ impl MockDeployment {
         let caller = CallerSettings { reach: Reach { loopback: true, private: false }, identity: None };
         let endpoint = Arc::new(Endpoint::new(&uri, protocol == MockProtocol::Http1, &[], caller).unwrap());
         let service = services("dp_1", &manifest, None, defaults, &endpoint).remove(0);
-        Self { frozen, service, requests, connections }
+        Self { frozen, endpoint, service, requests, connections }
     }
 
     fn attempt(&self, headers: &[(&str, &str)]) -> Box<dyn Execution> {
@@ -288,6 +289,11 @@ async fn frozen_process_fails_its_attempts_after_the_ping_timeout() {
             assert!(failure.contains(text), "{failure}");
         }
         time::resume();
+        let _retry = deployment.attempt(&[]);
+        while deployment.endpoint.silent_handlers().is_empty() {
+            tokio::task::yield_now().await;
+        }
+        assert!(deployment.endpoint.silent_handlers()[0].hint.contains("frozen"));
     }
 }
 
@@ -312,4 +318,20 @@ async fn pinned_version_outside_of_the_manifest_is_used_only_after_a_later_regis
         let _attempt = deployment.replay([input, write].map(|entry| JournalRow::new(entry, Millis(0))).into());
         assert!(deployment.request().await.request.headers()["content-type"].to_str().unwrap().ends_with(version));
     }
+}
+
+#[tokio::test]
+async fn idle_http2_connection_without_further_attempts_is_closed() {
+    let mut deployment = MockDeployment::start(Defaults::default()).await;
+    let attempt = deployment.attempt(&[]);
+    deployment.request().await.respond(std::iter::empty());
+    finish(attempt).await.unwrap();
+    time::pause();
+    // The listener and each of its connections hold a receiver.
+    let closed = async {
+        while deployment.frozen.receiver_count() > 1 {
+            time::sleep(Duration::from_secs(1)).await;
+        }
+    };
+    time::timeout(Duration::from_secs(36_000), closed).await.unwrap();
 }
