@@ -27,6 +27,9 @@ pub struct ClusterRow {
     /// Log time of its founding.
     #[prost(uint64, tag = "5")]
     pub created_at: u64,
+    /// Counts the changes of deployments. Since [`crate::level::COUNTED_DEPLOYS`].
+    #[prost(uint64, tag = "6")]
+    pub deploys: u64,
 }
 
 /// The information that a node reports about itself.

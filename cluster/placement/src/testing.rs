@@ -41,7 +41,7 @@ impl ModelGroup {
 
 pub(crate) struct ModelCluster {
     machine: Machine,
-    rows: MemoryView,
+    pub(crate) rows: MemoryView,
     pub(crate) groups: BTreeMap<PartitionId, ModelGroup>,
     /// Milliseconds of silence per node; 0 means alive.
     pub(crate) silent: BTreeMap<NodeId, u64>,
@@ -136,7 +136,7 @@ impl ModelCluster {
     }
 
     pub(crate) fn wanted(&self) -> Wanted {
-        Wanted::read(&self.rows).unwrap().expect("the cluster is founded")
+        Wanted::read(&self.rows, &Wanted::default()).unwrap().expect("the cluster is founded")
     }
 
     pub(crate) fn row(&self, partition: PartitionId) -> PlacementRow {

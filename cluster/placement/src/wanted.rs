@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 use abide_model::access::{AccessRow, TokenRow};
 use abide_model::hold::HoldsRow;
 use abide_model::id::{NodeId, PartitionId};
+use abide_model::level;
 use abide_model::setting::Setting;
 use abide_model::table::{
     AccessPolicy, AccessTokens, Cluster, ClusterRow, DeploymentRow, Deployments, Holds, NodeRow, Nodes, PlacementRow,
@@ -32,22 +33,24 @@ pub struct Wanted {
 }
 
 impl Wanted {
-    /// The tables in `view`; `None` before the cluster is founded.
+    /// The tables in `view`; `None` before the cluster is founded. Unchanged deployments come from `previous`,
+    /// because their manifests are large.
     ///
     /// # Errors
     /// [`ReadError`] when the store fails or a row does not decode; the caller must stop the process.
-    pub fn read(view: &dyn RawView) -> Result<Option<Self>, ReadError> {
+    pub fn read(view: &dyn RawView, previous: &Self) -> Result<Option<Self>, ReadError> {
         let Some(cluster) = view.get::<Cluster>(&())? else { return Ok(None) };
         let mut settings = BTreeMap::new();
         for (name, row) in all::<Settings>(view)? {
             settings.insert(name, row.value);
         }
+        let is_known = cluster == previous.cluster && cluster.features >= u32::from(level::COUNTED_DEPLOYS);
         Ok(Some(Self {
             cluster,
             nodes: all::<Nodes>(view)?,
             placements: all::<Placements>(view)?,
             settings,
-            deployments: all::<Deployments>(view)?,
+            deployments: if is_known { previous.deployments.clone() } else { all::<Deployments>(view)? },
             access: view.get::<AccessPolicy>(&())?.unwrap_or_default(),
             tokens: all::<AccessTokens>(view)?,
             holds: view.get::<Holds>(&())?.unwrap_or_default(),

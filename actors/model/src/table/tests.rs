@@ -328,7 +328,8 @@ fn golden_cluster() {
     assert_eq!(Nodes::decode_key(&[0x14, 0, 0, 1, 2]).unwrap(), NodeId(258));
     assert_eq!(Placements::decode_key(&[0x15, 0, 0, 3, 0xFF]).unwrap(), PartitionId::META);
 
-    let cluster = ClusterRow { cluster_id: "c".into(), partitions: 8, last_node: 3, features: 2, created_at: 9 };
+    let cluster =
+        ClusterRow { cluster_id: "c".into(), partitions: 8, last_node: 3, features: 2, created_at: 9, deploys: 0 };
     assert_eq!(Cluster::encode_value(&cluster).as_ref(), [1, 0x0a, 1, b'c', 16, 8, 24, 3, 32, 2, 40, 9]);
     let info = NodeInfo { store_uuid: "u".into(), features: 2, ..NodeInfo::default() };
     let node = NodeRow { info: Some(info), state: NodeState::Removed as i32, joined_at: 9, replaced: false };

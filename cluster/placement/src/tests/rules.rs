@@ -28,7 +28,28 @@ fn set_members(
 
 #[test]
 fn wanted_before_founding_is_none() {
-    assert_eq!(Wanted::read(&abide_model::testing::MemoryView::default()).unwrap(), None);
+    assert_eq!(Wanted::read(&abide_model::testing::MemoryView::default(), &Wanted::default()).unwrap(), None);
+}
+
+#[test]
+fn deployments_are_read_again_only_after_a_change_or_without_a_count() {
+    use abide_model::command::{Deploy, MetaAction, Undeploy};
+    use abide_model::table::{Cluster, ClusterRow, DeploymentRow};
+
+    for features in [13, 14] {
+        let mut world = ModelCluster::new(1);
+        let cluster = ClusterRow { features, ..world.wanted().cluster };
+        world.rows.put::<Cluster>(&(), &cluster);
+        let row = DeploymentRow { uri: "http://a".into(), manifest: "{}".into(), ..DeploymentRow::default() };
+        let deploy = MetaAction::Deploy(Deploy { id: "dp_a".into(), row: Some(row), after: None });
+        for order in [deploy, MetaAction::Undeploy(Undeploy { id: "dp_a".into() })] {
+            let mut previous = world.wanted();
+            previous.deployments.insert("only in memory".into(), DeploymentRow::default());
+            assert_eq!(Wanted::read(&world.rows, &previous).unwrap().as_ref() == Some(&previous), features == 14);
+            world.order(order);
+            assert_eq!(Wanted::read(&world.rows, &previous).unwrap(), Some(world.wanted()));
+        }
+    }
 }
 
 #[test]

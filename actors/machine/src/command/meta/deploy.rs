@@ -15,7 +15,7 @@ use abide_model::command::{Deploy, Undeploy};
 use abide_model::effect::Answer;
 use abide_model::level;
 use abide_model::limits;
-use abide_model::table::{DeploymentRow, Deployments, Table};
+use abide_model::table::{Cluster, DeploymentRow, Deployments, Table};
 use abide_model::view::ReadError;
 
 use crate::rule::refusal;
@@ -64,6 +64,15 @@ pub(super) fn carry_out(txn: &mut Txn<'_>, order: Deploy) -> Result<Answer, Read
         },
     };
     txn.put::<Deployments>(&order.id, &row);
+    count_change(txn)
+}
+
+/// The cluster's level decides instead of the entry's, because nodes rely on the count as soon as they see that level.
+fn count_change(txn: &mut Txn<'_>) -> Result<Answer, ReadError> {
+    if let Some(mut cluster) = txn.get::<Cluster>(&())?.filter(|it| it.features >= u32::from(level::COUNTED_DEPLOYS)) {
+        cluster.deploys += 1;
+        txn.put::<Cluster>(&(), &cluster);
+    }
     Ok(Answer::Done)
 }
 
@@ -77,7 +86,7 @@ pub(super) fn undo(txn: &mut Txn<'_>, order: &Undeploy) -> Result<Answer, ReadEr
         return Ok(unknown(&order.id));
     }
     txn.delete::<Deployments>(&order.id);
-    Ok(Answer::Done)
+    count_change(txn)
 }
 
 #[cfg(test)]

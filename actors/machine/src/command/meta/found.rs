@@ -50,7 +50,10 @@ pub(super) fn carry_out(
     }
     let created_at = txn.now().0;
     let features = info.features;
-    txn.insert::<Cluster>(&(), &ClusterRow { cluster_id, partitions, last_node: FIRST.0, features, created_at });
+    txn.insert::<Cluster>(
+        &(),
+        &ClusterRow { cluster_id, partitions, last_node: FIRST.0, features, created_at, deploys: 0 },
+    );
     let node = NodeRow { info: Some(info), state: NodeState::Active as i32, joined_at: created_at, replaced: false };
     txn.insert::<Nodes>(&FIRST, &node);
     let placement = PlacementRow {
@@ -76,7 +79,14 @@ mod tests {
     fn first_node_makes_the_cluster() {
         let mut world = meta();
         assert_eq!(submit(&mut world, found(2)), Answer::Done);
-        let cluster = ClusterRow { cluster_id: "c".into(), partitions: 2, last_node: 1, features: 3, created_at: 1000 };
+        let cluster = ClusterRow {
+            cluster_id: "c".into(),
+            partitions: 2,
+            last_node: 1,
+            features: 3,
+            created_at: 1000,
+            deploys: 0,
+        };
         assert_eq!(world.rows.all::<Cluster>(), [((), cluster)]);
         let row = NodeRow { info: Some(info(1)), state: 0, joined_at: 1000, replaced: false };
         assert_eq!(world.rows.all::<Nodes>(), [(FIRST, row)]);

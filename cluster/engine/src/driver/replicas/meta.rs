@@ -26,7 +26,9 @@ impl Replicas {
             return Ok(());
         }
         let Some(meta) = self.get(PartitionId::META) else { return Ok(()) };
-        let Some(wanted) = check_read(PartitionId::META, Wanted::read(meta.view()))? else { return Ok(()) };
+        let Some(wanted) = check_read(PartitionId::META, Wanted::read(meta.view(), &self.cluster.wanted()))? else {
+            return Ok(());
+        };
         // Publish the services first, so that readers of the tables find every service named there.
         if let Some(deployments) = &self.deployments {
             deployments.publish(&wanted);
