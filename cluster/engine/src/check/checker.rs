@@ -68,6 +68,7 @@ impl<'a> Checker<'a> {
         if let Some(running) = self.running.code {
             findings.extend(work::renamed_signals(running, new));
             findings.extend(interfaces::changed_indexes(running, new));
+            findings.extend(interfaces::changed_visitors(running, new));
             notes.extend(interfaces::published_indexes(running, new));
         }
         if let Some(columns) = &self.build.columns {

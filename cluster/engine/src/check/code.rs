@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::checker::guarded;
 use super::interfaces::PublicIndex;
+use crate::request::anonymous;
 
 /// The context method of a gate.
 const GATE: &str = "changed";
@@ -72,13 +73,14 @@ impl ServiceCode {
         let descriptor = service.descriptor();
         // Handlers that were written without the macros have no outline.
         let outline = service.outline();
-        let handlers = descriptor.handlers.iter().map(|handler| {
+        let handlers = descriptor.handlers.iter().enumerate().map(|(index, handler)| {
             let outline = outline.as_ref().and_then(|outline| outline.handler(&handler.name));
             let operations = outline.iter().flat_map(|outline| outline.operations);
             HandlerCode {
                 name: handler.name.clone(),
                 is_flow: handler.form == Form::Flow,
                 is_shared: handler.access == Access::Shared,
+                is_anonymous: anonymous::opens_handler(descriptor, index),
                 argument: outline
                     .map_or(Shape::Opaque, |outline| outline.argument.map_or(Shape::Unit, |it| it.shape())),
                 operations: operations
@@ -145,6 +147,8 @@ pub(super) struct HandlerCode {
     pub(super) name: String,
     pub(super) is_flow: bool,
     pub(super) is_shared: bool,
+    #[serde(default)]
+    pub(super) is_anonymous: bool,
     pub(super) argument: Shape,
     /// The calls of context methods in the text of a flow.
     pub(super) operations: Vec<FlowCall>,

@@ -1,4 +1,4 @@
-//! Compares the parts of two builds that other programs query: public indexes and the columns of projections.
+//! Compares the parts of two builds that other programs query: public indexes, anonymous reads and projected columns.
 
 use std::collections::BTreeMap;
 
@@ -80,6 +80,26 @@ pub(super) fn published_indexes(running: &BuildCode, new: &BuildCode) -> Vec<Fin
     new.public_indexes.iter().flatten().filter(is_added).map(|index| index.finding(Indexed, message, remedy)).collect()
 }
 
+/// Returns a finding for each handler that visitors can call in only one of the builds.
+pub(super) fn changed_visitors(running: &BuildCode, new: &BuildCode) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (open, other, message) in [
+        (new, running, "callers without a token will read this handler, for every key that `authorize` allows"),
+        (running, new, "callers without a token will get 401 from this handler"),
+    ] {
+        for service in &open.current {
+            for handler in service.handlers.iter().filter(|handler| handler.is_anonymous) {
+                let counterpart = other.service(&service.name).and_then(|service| service.handler(&handler.name));
+                if !counterpart.is_some_and(|handler| handler.is_anonymous) {
+                    let place = Place { service: &service.name, subject: &format!("anonymous({})", handler.name) };
+                    findings.push(Finding::new(Changed, place, message, "accept this finding if you intend that"));
+                }
+            }
+        }
+    }
+    findings
+}
+
 /// Returns a finding for each projected column that changes its type or loses its field.
 pub(super) fn changed_columns(
     running: &BTreeMap<String, SinkColumns>,
@@ -93,7 +113,7 @@ pub(super) fn changed_columns(
                 Some(after) if after == before => {}
                 Some(after) => {
                     let message = format!("the Postgres column changes from `{before}` to `{after}`");
-                    let remedy = "drop your views that depend on its view, because they would stop the projection; \
+                    let remedy = "drop your views that depend on its view, because they would block the change; \
                         then accept this finding";
                     findings.push(Finding::new(Changed, place, &message, remedy));
                 }

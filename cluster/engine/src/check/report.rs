@@ -92,7 +92,7 @@ pub enum FindingKind {
     Indexed,
     /// Several objects share a value of a field that becomes unique.
     Duplicated,
-    /// A public index or a Postgres column changes, so the queries of other programs may fail.
+    /// A public index, an anonymous read or a Postgres column changes, so the queries of other programs may fail.
     Changed,
 }
 

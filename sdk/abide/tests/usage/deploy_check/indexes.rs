@@ -198,3 +198,26 @@ fn conversion_in_place_on_a_cluster_fails_for_the_field_and_its_index() {
         assert_eq!(ids(&report.findings), expected);
     });
 }
+
+#[object(name = "Cart")]
+struct VisitedCart {
+    owner: Option<String>,
+}
+
+#[handlers]
+impl VisitedCart {
+    #[handler(anonymous)]
+    fn owner(&self, _cx: &Read) -> Option<String> {
+        self.owner.clone()
+    }
+}
+
+#[abide::test(bind(plain::Cart))]
+async fn anonymous_handler_is_a_finding_when_added_or_removed(world: World) {
+    let visited = || World::builder().bind::<VisitedCart>();
+    let id = "changed:Cart.anonymous(owner)";
+    assert!(find(&world.check(visited()).await, id).message.contains("will read"));
+    world.deploy(visited()).await;
+    assert!(world.check(visited()).await.is_safe());
+    assert!(find(&world.check(World::builder().bind::<plain::Cart>()).await, id).message.contains("401"));
+}
