@@ -1,6 +1,6 @@
 //! The URL parameters of a query of an index. The ingress and the admin API take the same ones.
 
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 
 use abide_model::index::{IndexDefinition, IndexQuery, ValueKind, standard_time, unix_millis};
 use abide_model::limits::INDEX_HITS_MAX;
@@ -11,6 +11,8 @@ use super::{TimeError, time};
 const PARAMETERS: [&str; 11] = ["eq", "gt", "gte", "lt", "lte", "order", "limit", "after", "until", "scope", "fields"];
 /// Characters of a refused name or value that its error repeats. A parameter without a name may be a token.
 const SHOWN_CHARS: usize = 20;
+/// The values of hits from April 1970 to 2001. As seconds, they would be after the year 2285.
+const EARLY_MILLIS: Range<i64> = 10_000_000_000..1_000_000_000_000;
 
 /// The reason why a query string is not a query of an index.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -93,6 +95,14 @@ pub fn resolve_times(query: &mut IndexQuery, definition: &IndexDefinition) -> Re
         Bound::Unbounded => None,
     });
     for (field, value) in definition.fields.iter().zip(&mut query.equal).chain(bounds) {
+        let is_millis = |number: &i64| match field.kind() {
+            ValueKind::Time if query.is_typed => true,
+            ValueKind::Time | ValueKind::Millis => !is_typed && EARLY_MILLIS.contains(number),
+            _ => false,
+        };
+        if let Some(Ok(time)) = value.parse().ok().filter(is_millis).map(jiff::Timestamp::from_millisecond) {
+            *value = time.to_string();
+        }
         let is_stored = is_typed && value.parse::<serde_json::Number>().is_ok();
         if !matches!(field.kind(), ValueKind::Time | ValueKind::Millis) || is_stored || value.trim_ascii() == "null" {
             continue;

@@ -132,7 +132,9 @@ async fn range_of_times_in_any_format_omits_and_counts_other_kinds() {
         assert_eq!(change.expect().await.status, 200);
     }
     for (index, field) in [("by_at", "at:time"), ("by_ms", "ms:millis --counted")] {
-        cli.ok(&format!("indexes create Cart {index} {field}"));
+        cli.ok(&format!("indexes create Cart {index} {field} --public"));
+        let typed = process.ingress.get(&format!("/restate/index/Cart/{index}?gt=-1&lte=1583055000000"));
+        assert_eq!(keys(&typed.header("x-abide-typed", "1").ok::<Value>().await), ["old"], "{index}");
         let find = |flags: &str| cli.ok(&format!("indexes find Cart {index} {flags}"));
         for time in ["2026-01-01", "2026-01-01T01:00+0100", "1767225600"] {
             assert_eq!(keys(&find(&format!("--gte {time}"))), ["new"], "{index} {time}");

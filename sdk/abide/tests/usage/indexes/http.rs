@@ -88,6 +88,7 @@ async fn times_and_nulls_over_http_have_one_meaning_or_are_refused() {
         ("by_due?gte=1795417200&limit=1", 200, r#""2026""#),
         ("by_due?eq=2026-11-23T08:00:00+01:00", 200, r#""2026""#),
         ("by_due/count?gt=null&lt=%222026-11-23T07:00:00.000Z%22", 200, r#""count":1"#),
+        ("by_due?gte=631152000000&limit=1", 200, r#""2026""#),
         ("by_due?gte=20261123", 400, "`due` takes a time"),
         ("by_due?gte=2026-11-31T08:00", 400, "RFC 3339"),
         ("by_title?eq=null", 400, "`title` is no `Option`"),
