@@ -28,7 +28,8 @@ use super::metadata::{self, ClientKind, ServiceDefaults};
 use super::request::{self, Parameters};
 
 const CREDENTIALS_NOTICE: &str = "Handlers receive the `authorization` and `cookie` headers, which are stored with each request. \
-                                  `abide deployments update ID --credentials false` removes them.";
+                                  `abide deployments update ID --credentials false` removes them. With \
+                                  `auth.required`, they never receive `authorization`.";
 
 #[derive(Clone)]
 struct Registrar {

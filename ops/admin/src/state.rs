@@ -44,13 +44,30 @@ pub(super) fn routes() -> Router<Engine> {
         .route("/services/{name}/previews", post(previews::list))
         .route("/services/{name}/state", post(replace))
         .route("/services/{name}/state/{key}", get(read).patch(change).delete(clear))
+        .route("/services/{name}/state/", get(read).patch(change).delete(clear))
         .route("/services/{name}/state/{key}/entries/{field}", get(entries::list).patch(entry_edit::change))
 }
 
-async fn read(
-    State(engine): State<Engine>,
-    Path((service, key)): Path<(String, String)>,
-) -> Result<Response, AdminError> {
+#[derive(serde::Deserialize)]
+struct StatePath {
+    name: String,
+    #[serde(default)]
+    key: String,
+}
+
+impl StatePath {
+    /// Native code has no empty key, so a script has probably left its key out.
+    fn checked(self, engine: &Engine) -> Result<ObjectId, AdminError> {
+        let Self { name: service, key } = self;
+        if key.is_empty() && engine.registry().get(&service).is_some_and(|code| code.remote().is_none()) {
+            return Err(AdminError::not_found(format!("`{service}` has no object with the empty key")));
+        }
+        Ok(ObjectId { service, key })
+    }
+}
+
+async fn read(State(engine): State<Engine>, Path(path): Path<StatePath>) -> Result<Response, AdminError> {
+    let ObjectId { service, key } = path.checked(&engine)?;
     let object = stored_object(&engine, service, key).await?;
     let state = engine.inspection().state(object.clone()).await?;
     let mut fields = BTreeMap::new();
@@ -117,11 +134,8 @@ async fn replace(
 }
 
 /// Sets or clears some fields.
-async fn change(
-    State(engine): State<Engine>,
-    Path((service, key)): Path<(String, String)>,
-    body: Body,
-) -> Result<Response, AdminError> {
+async fn change(State(engine): State<Engine>, Path(path): Path<StatePath>, body: Body) -> Result<Response, AdminError> {
+    let ObjectId { service, key } = path.checked(&engine)?;
     let StateChange { version, set, clear } = request::json(&body)?;
     if set.is_empty() && clear.is_empty() {
         return Err(AdminError::invalid("nothing to change; name fields in `set` or `clear`"));
@@ -140,9 +154,10 @@ async fn change(
 
 async fn clear(
     State(engine): State<Engine>,
-    Path((service, key)): Path<(String, String)>,
+    Path(path): Path<StatePath>,
     RawQuery(query): RawQuery,
 ) -> Result<Response, AdminError> {
+    let ObjectId { service, key } = path.checked(&engine)?;
     let expected = expected(Parameters(query).get("version").as_deref())?;
     let edit = StateEdit { expected, replace: true, changes: Vec::new() };
     apply(&engine, stored_object(&engine, service, key).await?, edit, StatusCode::OK).await

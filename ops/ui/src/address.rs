@@ -77,9 +77,13 @@ impl Address {
     }
 
     pub(crate) fn object(service: &str, key: &str) -> Self {
-        let base = Self::new("/ui/objects").join(service);
+        let mut base = Self::new("/ui/objects").join(service);
         // Browsers remove these segments from a path, even if they are escaped.
-        if matches!(key, "." | "..") { base.with("key", key) } else { base.join(key) }
+        if !matches!(key, "" | "." | "..") {
+            return base.join(key);
+        }
+        base.query.push("key", key);
+        base
     }
 
     pub(crate) fn service(name: &str) -> Self {

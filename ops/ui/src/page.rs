@@ -51,7 +51,7 @@ pub(crate) async fn render(visit: &Visit) -> PageContent {
         ["deadletters"] => letters::list(visit).await,
         ["deadletters", service, partition, seq] => letters::one(visit, service, partition, seq).await,
         ["objects"] => objects::list(visit).await,
-        ["objects", service] if !key.is_empty() => Ok(objects::one(visit, service, key).await),
+        ["objects", service] if visit.here.query.find("key").is_some() => Ok(objects::one(visit, service, key).await),
         ["objects", service, key] => Ok(objects::one(visit, service, key).await),
         ["schedules"] => Ok(schedules::page(visit).await),
         ["services"] => services::page(visit).await,

@@ -170,7 +170,7 @@ fn tracked_files_name_no_machine() {
 #[test]
 fn every_route_of_the_admin_api_is_described() {
     let shape = |path: &str| {
-        let segments = path.split('/').map(|segment| if segment.starts_with('{') { "{}" } else { segment });
+        let segments = path.split('/').map(|segment| if segment.starts_with('{') { "" } else { segment });
         segments.collect::<Vec<_>>().join("/")
     };
     let document: Value = serde_json::from_str(&read("ops/openapi.json")).unwrap();

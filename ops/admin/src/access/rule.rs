@@ -86,7 +86,7 @@ impl AccessRule {
     }
 }
 
-/// Returns the segments of a pattern, with `None` for each parameter.
+/// Returns the segments of a pattern, with `None` for each parameter. An empty segment is the empty key.
 fn shape(pattern: &str) -> impl Iterator<Item = Option<&str>> {
-    pattern.split('/').map(|segment| (!segment.starts_with('{')).then_some(segment))
+    pattern.split('/').map(|segment| (!segment.is_empty() && !segment.starts_with('{')).then_some(segment))
 }

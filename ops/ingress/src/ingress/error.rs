@@ -42,7 +42,7 @@ pub(super) enum IngressError {
     Method(&'static str),
     #[error("bad delay: {0}")]
     BadDelay(DelayError),
-    #[error("bad delay: only sends can be delayed; append `/send` to the path")]
+    #[error("bad delay: only sends can be delayed with `delay` or `at`; append `/send` to the path")]
     DelayOnCall,
     #[error("bad delay: `delay` and `at` exclude each other")]
     DelayAndTime,

@@ -92,7 +92,15 @@ fn progress(erasure: &Erasure) -> Markup {
         Some(_) => format!("Erased {removed}. Run `abide cluster compact` to remove the bytes from the data folders."),
         None => format!("The erasure is running. It has removed {removed} so far."),
     };
-    widget::notice("", text::prose(&message))
+    html! {
+        (widget::notice("", text::prose(&message)))
+        @if let Some(warning) = &erasure.warning { (widget::notice("warn", text::prose(warning))) }
+    }
+}
+
+/// Returns the text of a link to an object.
+fn label(key: &str) -> &str {
+    if key.is_empty() { "(empty key)" } else { key }
 }
 
 pub(super) async fn one(visit: &Visit, service: &str, key: &str) -> PageContent {
@@ -106,7 +114,7 @@ pub(super) async fn one(visit: &Visit, service: &str, key: &str) -> PageContent 
     } else {
         widget::empty(icon::SHIELD, "The state is hidden.", text::prose("It needs the role `read`."))
     };
-    let filter = filter::with(&filter::handler(service, ""), "key", key);
+    let filter = format!("{} key={}", filter::handler(service, ""), abide_api::filter_value(key));
     let calls = invocations::fetch(visit, &filter, Sort::Queue.word(), "", PER_PAGE).await;
     let calls = invocations::excerpt(calls, &Address::list(&filter).with("sort", Sort::Queue));
     let name = format!("{service}/{key}");
@@ -116,8 +124,11 @@ pub(super) async fn one(visit: &Visit, service: &str, key: &str) -> PageContent 
     let forms = html! { @for handler in handlers { (call::action(visit, service, &handler.name).with("key", key).opens(&handler.name)) } };
     let actions = html! {
         a class="button" href=(Address::service(service)) { "Show service" }
-        @if !forms.0.is_empty() { (widget::dropdown("Call a handler", forms)) }
-        (holds.switch(None))
+        // These forms read the empty key as no key, so a pause would cover the whole service.
+        @if !key.is_empty() {
+            @if !forms.0.is_empty() { (widget::dropdown("Call a handler", forms)) }
+            (holds.switch(None))
+        }
         (erase(visit, "key", service, key).opens("Erase"))
     };
     let body = html! {

@@ -98,6 +98,16 @@ async fn empty_key_long_state_name_and_large_manifest_are_accepted() {
         let found: Value = process.admin.get(&format!("/invocations?filter=key=%22%22{sort}")).ok().await;
         assert_eq!(found["invocations"].as_array().unwrap().len(), 2, "{found}");
     }
+    for (path, status, text) in [
+        ("/services/Cart/state/", 200, name.as_str()),
+        ("/v2/services/Cart/state/", 200, name.as_str()),
+        ("/ui/objects/Cart?key=", 200, name.as_str()),
+        ("/ui/objects?service=Cart", 200, "/ui/objects/Cart?key="),
+        ("/services/Counter/state/", 404, "empty key"),
+    ] {
+        let answer = process.admin.get(path).expect().await;
+        assert!(answer.status == status && answer.text().contains(text), "{path}: {}", answer.text());
+    }
     for native in ["/Counter//add", "/restate/scope/eu/call/Counter//add"] {
         let refused = process.ingress.json(native, 1).expect().await;
         assert!(refused.status == 400 && refused.text().contains("empty key"), "{}", refused.text());

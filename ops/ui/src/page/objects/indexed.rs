@@ -135,7 +135,7 @@ impl IndexFilter<'_> {
             html! {
                 tr {
                     td class="title" {
-                        (widget::row_link(&Address::object(service, &object.key), &hit.key))
+                        (widget::row_link(&Address::object(service, &object.key), super::label(&hit.key)))
                         @if hit.partial { " " span class="tag" title="The index lacks a part of a value" { "partial" } }
                     }
                     @for (field, json) in fields.iter().zip(&hit.values) {

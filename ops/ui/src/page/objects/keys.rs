@@ -3,7 +3,7 @@
 use abide_api::{Keys, PreviewBody};
 use maud::{Markup, html};
 
-use super::{ObjectListing, erase, preview};
+use super::{ObjectListing, erase, label, preview};
 use crate::act::panel::hidden;
 use crate::address::Address;
 use crate::api::ApiError;
@@ -47,12 +47,12 @@ async fn rows(visit: &Visit, service: &str, prefix: &str) -> Result<Markup, ApiE
     let list = if preview::is_allowed(visit) {
         let previews = preview::fetch(visit, service, &PreviewBody { keys: found.keys.clone(), scope: None }).await?;
         let rows = previews.iter().map(|object| {
-            let link = widget::row_link(&Address::object(service, &object.key), &object.key);
+            let link = widget::row_link(&Address::object(service, &object.key), label(&object.key));
             html! { tr { td class="title" { (link) } (preview::cell(object)) } }
         });
         widget::table(&[("Key", "w-target"), ("State", "")], rows)
     } else {
-        html! { ul class="keys" { @for key in &found.keys { li { a href=(Address::object(service, key)) { (icon::CUBE) (key) } } } } }
+        html! { ul class="keys" { @for key in &found.keys { li { a href=(Address::object(service, key)) { (icon::CUBE) (label(key)) } } } } }
     };
     let shown = html! {
         (found.keys.len())
