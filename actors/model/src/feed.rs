@@ -54,6 +54,9 @@ pub struct FeedOrder {
     pub service: String,
     #[prost(bool, tag = "2")]
     pub drops: bool,
+    /// Sets [`FeedRow::is_projected`], also for an existing feed.
+    #[prost(bool, tag = "3")]
+    pub is_projected: bool,
 }
 
 /// The numbers are persisted.
@@ -93,6 +96,9 @@ pub struct FeedRow {
     pub cursor: Bytes,
     #[prost(uint64, tag = "7")]
     pub created_at: u64,
+    /// Whether a projection has read the feed. Since [`crate::level::PROJECTED_FEEDS`].
+    #[prost(bool, tag = "8")]
+    pub is_projected: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

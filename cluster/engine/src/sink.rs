@@ -65,6 +65,11 @@ pub trait Sink: Send + Sync + 'static {
         Box::pin(ready(Ok(Vec::new())))
     }
 
+    /// Describes deleted rows that may stay until a reset, as of the last write or [`Sink::update_views`].
+    fn leftover(&self) -> Option<String> {
+        None
+    }
+
     /// Closes unused connections. The engine calls it while the projection is idle.
     fn disconnect(&self) {}
 

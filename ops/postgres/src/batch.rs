@@ -10,11 +10,15 @@ use tokio_postgres::{Client, Error, Row};
 
 use crate::json::JsonbEncoder;
 use crate::layout::{ENTRIES_SUFFIX, OBJECTS_SUFFIX, ProjectionLayout};
+use crate::leftovers;
+use crate::quote::SqlName;
 use crate::refusals::{self, RowBisection};
 
 /// Bytes of a key that the column `id` holds. A B-tree cannot hold the longest keys.
 const ID_PREFIX_BYTES: usize = 64;
-/// Rows of one deletion among which refused ones are searched.
+/// Rows that a deletion fetches at a time while it searches for refused ones.
+const REMOVAL_PAGE_ROWS: usize = 10_000;
+/// Refused rows of one batch after which its deletions stop searching. Each costs several statements.
 const ISOLATED_REMOVALS_MAX: usize = 10_000;
 
 pub(crate) type TypedParameter<'a> = (&'a (dyn ToSql + Sync), Type);
@@ -46,6 +50,10 @@ pub(crate) struct BatchWriter<'a> {
     batch: &'a SinkBatch,
     mode: BatchMode,
     refused: Vec<RefusedRow>,
+    /// The number of refused deletions that `refused` lacks.
+    unlisted: usize,
+    /// Describes deleted rows that may stay until a reset.
+    pub(crate) leftover: Option<String>,
     pub(crate) encoder: JsonbEncoder,
 }
 
@@ -58,6 +66,16 @@ struct EntryKeyColumns<'a> {
 }
 
 impl<'a> EntryKeyColumns<'a> {
+    fn of_rows(rows: &'a [Row]) -> Result<Self, Error> {
+        let mut keys = Self::default();
+        for row in rows {
+            keys.ids.push(row.try_get("id")?);
+            keys.collections.push(row.try_get("collection")?);
+            keys.encoded_keys.push(row.try_get("encoded_key")?);
+        }
+        Ok(keys)
+    }
+
     fn push(&mut self, key: &str, collection: CollectionId, encoded_key: &'a [u8]) {
         self.ids.push(row_id(key));
         self.collections.push(collection.to_string());
@@ -73,7 +91,7 @@ impl<'a> BatchWriter<'a> {
     pub(crate) fn new(client: &'a Client, layout: &'a ProjectionLayout, batch: &'a SinkBatch, mode: BatchMode) -> Self {
         let unconverted = |key: &String| refusals::of_object(key, "the code cannot convert its state".to_owned());
         let refused = batch.unconverted.iter().map(unconverted).collect();
-        Self { client, layout, batch, mode, refused, encoder: JsonbEncoder::default() }
+        Self { client, layout, batch, mode, refused, unlisted: 0, leftover: None, encoder: JsonbEncoder::default() }
     }
 
     pub(crate) async fn write(&mut self) -> Result<BatchOutcome, Error> {
@@ -97,7 +115,19 @@ impl<'a> BatchWriter<'a> {
         self.sweep().await?;
         self.prune_former_tables().await?;
         refusals::record(self.client, self.layout, batch, &self.refused).await?;
+        self.check_policies(self.layout).await?;
+        if let Some(cause) = &self.leftover {
+            leftovers::record(self.client, self.layout, cause).await?;
+        }
         Ok(if self.refused.is_empty() { BatchOutcome::Committed } else { BatchOutcome::Partial })
+    }
+
+    /// A conditional policy may still admit the node to every row, so the batch commits.
+    async fn check_policies(&mut self, tables: &ProjectionLayout) -> Result<(), Error> {
+        if self.leftover.is_none() {
+            self.leftover = leftovers::of_policies(self.client, tables, self.batch).await?;
+        }
+        Ok(())
     }
 
     async fn write_accepted_rows(&mut self) -> Result<(), Error> {
@@ -147,6 +177,7 @@ impl<'a> BatchWriter<'a> {
                 .execute_typed(&forget, &[(&former.name, Type::TEXT), (&i64::from(*partition), Type::INT8)])
                 .await?;
             self.remove_objects(&former).await?;
+            self.check_policies(&former).await?;
             if let Some(range) = sweep {
                 let current = self.layout.qualify(objects);
                 let condition =
@@ -207,44 +238,51 @@ impl<'a> BatchWriter<'a> {
         if self.mode == BatchMode::Isolate && !bounds.ids.is_empty() {
             let condition = "EXISTS (SELECT FROM unnest($1, $2, $3) k (id, collection, encoded_key) \
                              WHERE t.id = k.id AND t.collection = k.collection AND t.encoded_key < k.encoded_key)";
-            return self.delete_accepted_entries(condition, &bounds.parameters()).await;
+            return self.delete_accepted(self.layout, &self.layout.entries, condition, &bounds.parameters()).await;
         }
         self.delete_entries("<", &bounds).await
     }
 
-    /// Deletes the entries `t` that satisfy `condition`, and sets the refused ones aside.
-    async fn delete_accepted_entries(
+    /// Deletes the rows `t` that satisfy `condition`, and sets the refused ones aside. `table` is one of `tables`.
+    async fn delete_accepted(
         &mut self,
+        tables: &ProjectionLayout,
+        table: &SqlName,
         condition: &str,
         parameters: &[TypedParameter<'_>],
     ) -> Result<(), Error> {
-        let entries = self.layout.qualify(&self.layout.entries);
-        let objects = self.layout.qualify(&self.layout.objects);
-        let list = format!(
-            "SELECT ctid::text AS place, id, collection, encoded_key, \
-             (SELECT o.key FROM {objects} o WHERE o.id = t.id) AS key \
-             FROM {entries} t WHERE {condition} LIMIT {ISOLATED_REMOVALS_MAX}"
+        let is_objects = *table == tables.objects;
+        // The retry of an entry does not reach former tables.
+        let can_retry = is_objects || tables.name == self.layout.name;
+        let entry = if is_objects { "''::text, ''::bytea" } else { "collection, encoded_key" };
+        let table = tables.qualify(table);
+        let declare = format!(
+            "DECLARE removed NO SCROLL CURSOR FOR SELECT *, (SELECT key FROM {} o WHERE o.id = r.id) \
+             FROM (SELECT id, {entry} FROM {table} t WHERE {condition}) r (id, collection, encoded_key)",
+            tables.qualify(&tables.objects)
         );
-        let found = self.client.query_typed(&list, parameters).await?;
-        let places = found.iter().map(|row| row.try_get("place")).collect::<Result<Vec<String>, _>>()?;
-        let delete = format!("DELETE FROM {entries} WHERE ctid = ANY ($1::tid[])");
-        let mut kept = Vec::new();
-        let mut search = RowBisection::new(self.client, found.len());
-        while let Some(rows) = search.begin().await? {
-            let tried = &places[rows.clone()];
-            let outcome = self.client.execute_typed(&delete, &[(&tried, Type::TEXT_ARRAY)]).await.map(drop);
-            if let Some(cause) = search.end(&rows, outcome).await?
-                && let Some(address) = entry_address(&found[rows.start])?
-            {
-                self.refused.push(RefusedRow { address, cause });
-                kept.extend_from_slice(tried);
+        self.client.execute_typed(&declare, parameters).await?;
+        let delete = format!("DELETE FROM {table} WHERE (id, {entry}) IN (SELECT * FROM unnest($1, $2, $3))");
+        loop {
+            let page = self.client.query_typed(&format!("FETCH {REMOVAL_PAGE_ROWS} FROM removed"), &[]).await?;
+            if page.is_empty() {
+                return self.client.batch_execute("CLOSE removed").await;
+            }
+            let mut search = RowBisection::new(self.client, page.len());
+            while let Some(rows) = search.begin().await? {
+                let keys = EntryKeyColumns::of_rows(&page[rows.clone()])?;
+                let outcome = self.client.execute_typed(&delete, &keys.parameters()).await.map(drop);
+                search.splits = self.refused.len() + self.unlisted < ISOLATED_REMOVALS_MAX;
+                let Some(cause) = search.end(&rows, outcome).await? else { continue };
+                match row_address(&page[rows.start])?.filter(|_| can_retry && search.splits) {
+                    Some(address) => self.refused.push(RefusedRow { address, cause }),
+                    None => {
+                        self.unlisted += rows.len();
+                        self.leftover = Some(format!("{table} keeps deleted or erased rows, because {cause}"));
+                    }
+                }
             }
         }
-        let mut parameters = parameters.to_vec();
-        parameters.push((&kept, Type::TEXT_ARRAY));
-        let delete =
-            format!("DELETE FROM {entries} t WHERE ctid <> ALL (${}::tid[]) AND {condition}", parameters.len());
-        self.client.execute_typed(&delete, &parameters).await.map(drop)
     }
 
     async fn upsert_objects(&mut self, objects: &[ProjectedObject]) -> Result<(), Error> {
@@ -340,43 +378,15 @@ impl<'a> BatchWriter<'a> {
         condition: &str,
         parameters: &[TypedParameter<'_>],
     ) -> Result<(), Error> {
-        // The retry of an entry does not reach former tables.
-        if self.mode == BatchMode::Isolate && tables.name == self.layout.name {
-            self.delete_accepted_entries(condition, parameters).await?;
-        } else {
-            let delete = format!("DELETE FROM {} t WHERE {condition}", tables.qualify(&tables.entries));
-            self.client.execute_typed(&delete, parameters).await?;
-        }
-        let objects = tables.qualify(&tables.objects);
-        let mut kept = Vec::new();
-        if self.mode == BatchMode::Isolate {
-            let list = format!("SELECT key FROM {objects} t WHERE {condition} LIMIT {ISOLATED_REMOVALS_MAX}");
-            let rows = self.client.query_typed(&list, parameters).await?;
-            let keys = rows.iter().map(|row| row.try_get("key")).collect::<Result<Vec<&str>, _>>()?;
-            let delete = format!("DELETE FROM {objects} t WHERE id = ANY (${}) AND {condition}", parameters.len() + 1);
-            let mut search = RowBisection::new(self.client, keys.len());
-            while let Some(rows) = search.begin().await? {
-                let ids: Vec<_> = keys[rows.clone()].iter().copied().map(row_id).collect();
-                let outcome = self.execute_with_ids(&delete, parameters, &ids).await;
-                if let Some(cause) = search.end(&rows, outcome).await? {
-                    self.refused.push(refusals::of_object(keys[rows.start], cause));
-                    kept.extend(ids);
-                }
+        for table in [&tables.entries, &tables.objects] {
+            if self.mode == BatchMode::Isolate {
+                self.delete_accepted(tables, table, condition, parameters).await?;
+            } else {
+                let delete = format!("DELETE FROM {} t WHERE {condition}", tables.qualify(table));
+                self.client.execute_typed(&delete, parameters).await?;
             }
         }
-        let delete = format!("DELETE FROM {objects} t WHERE id <> ALL (${}) AND {condition}", parameters.len() + 1);
-        self.execute_with_ids(&delete, parameters, &kept).await
-    }
-
-    async fn execute_with_ids(
-        &self,
-        statement: &str,
-        parameters: &[TypedParameter<'_>],
-        ids: &[Vec<u8>],
-    ) -> Result<(), Error> {
-        let mut parameters = parameters.to_vec();
-        parameters.push((&ids, Type::BYTEA_ARRAY));
-        self.client.execute_typed(statement, &parameters).await.map(drop)
+        Ok(())
     }
 
     /// Deletes the entries whose encoded key satisfies `operator` with one of `keys` in the same collection.
@@ -394,7 +404,7 @@ impl<'a> BatchWriter<'a> {
 }
 
 /// Returns `None` if the key is too long for the column `id`, and its object has no row.
-fn entry_address(row: &Row) -> Result<Option<RowAddress>, Error> {
+fn row_address(row: &Row) -> Result<Option<RowAddress>, Error> {
     let id: Vec<u8> = row.try_get("id")?;
     let key: Option<String> =
         if id.len() < ID_PREFIX_BYTES { String::from_utf8(id.clone()).ok() } else { row.try_get("key")? };

@@ -27,7 +27,7 @@ pub(crate) struct SharedTable {
 }
 
 /// `relations` lists the tables and views that projections created, including itself. No other one is ever changed.
-pub(crate) const SHARED_TABLES: [SharedTable; 7] = [
+pub(crate) const SHARED_TABLES: [SharedTable; 8] = [
     SharedTable {
         name: "relations",
         columns: "name text PRIMARY KEY, service text NOT NULL, definition text NOT NULL",
@@ -56,6 +56,7 @@ pub(crate) const SHARED_TABLES: [SharedTable; 7] = [
         name: "projection_starts",
         columns: "projection text, folder text, token bigint NOT NULL, PRIMARY KEY (projection, folder)",
     },
+    SharedTable { name: "projection_leftovers", columns: "projection text PRIMARY KEY, cause text NOT NULL" },
     // `text` cannot hold every key. `id` is a hash of the row's address, which may be too long for an index.
     SharedTable {
         name: "projection_refusals",
@@ -183,7 +184,7 @@ impl<'a> SchemaEditor<'a> {
              ON CONFLICT (projection) DO UPDATE SET owner = $2, was_empty = false"
         );
         self.client.execute_typed(&claim, &[(name, Type::TEXT), (&origin, Type::TEXT)]).await?;
-        for table in ["positions", "projection_refusals", "projection_starts"] {
+        for table in ["positions", "projection_refusals", "projection_leftovers", "projection_starts"] {
             let forget = format!("DELETE FROM {schema}.{table} WHERE projection = $1");
             self.client.execute_typed(&forget, &[(name, Type::TEXT)]).await?;
         }

@@ -9,7 +9,7 @@
 //! | `fields`, `times`, `layout`, `view` | the tables and views that a type needs |
 //! | `catalog` | their creation, and the owner of each projection |
 //! | `attachments` | the options, rights and comments that users give a view |
-//! | `refusals` | the rows that Postgres refuses |
+//! | `refusals`, `leftovers` | the rows that Postgres refuses, or keeps after their deletion |
 //! | `folders` | the data folders that may write |
 //! | `sink`, `batch`, `json`, `digest_index` | positions and rows |
 //!
@@ -27,7 +27,7 @@ mod fields;
 mod folders;
 mod json;
 mod layout;
-mod policies;
+mod leftovers;
 mod quote;
 mod refusals;
 mod sink;

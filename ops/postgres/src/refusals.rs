@@ -45,11 +45,13 @@ pub(crate) fn redact(error: &DbError) -> String {
 pub(crate) struct RowBisection<'a> {
     client: &'a Client,
     pending: Vec<Range<usize>>,
+    /// Without it, the rows of a failed statement count as refused together.
+    pub(crate) splits: bool,
 }
 
 impl<'a> RowBisection<'a> {
     pub(crate) fn new(client: &'a Client, rows: usize) -> Self {
-        Self { client, pending: Vec::from_iter((rows > 0).then_some(0..rows)) }
+        Self { client, pending: Vec::from_iter((rows > 0).then_some(0..rows)), splits: true }
     }
 
     /// Returns the rows to write next.
@@ -60,7 +62,7 @@ impl<'a> RowBisection<'a> {
         Ok(self.pending.pop())
     }
 
-    /// Returns the cause if `rows` is a single row that Postgres has refused.
+    /// Returns the cause if Postgres has refused `rows`, and the search does not halve them.
     pub(crate) async fn end(
         &mut self,
         rows: &Range<usize>,
@@ -71,7 +73,7 @@ impl<'a> RowBisection<'a> {
             return Err(error);
         };
         self.client.batch_execute("ROLLBACK TO part; RELEASE part").await?;
-        if rows.len() == 1 {
+        if rows.len() == 1 || !self.splits {
             return Ok(Some(cause));
         }
         let middle = rows.start.midpoint(rows.end);

@@ -8,6 +8,7 @@ use abide_engine::sink::{
 };
 use abide_model::id::PartitionId;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
 
@@ -18,7 +19,7 @@ use crate::error::PostgresError;
 use crate::fields::FieldLookup;
 use crate::layout::ProjectionLayout;
 use crate::view::TypedView;
-use crate::{digest_index, folders, policies, refusals};
+use crate::{digest_index, folders, leftovers, refusals};
 
 pub(crate) struct PostgresSink {
     pool: Arc<PostgresPool>,
@@ -26,18 +27,13 @@ pub(crate) struct PostgresSink {
     conversion: Option<FieldConversion>,
     /// Every error clears it, because the database may return with an earlier schema.
     is_prepared: AtomicBool,
-    has_reported_policy: AtomicBool,
+    /// A copy of the row in `projection_leftovers`.
+    leftover: Mutex<Option<String>>,
 }
 
 impl PostgresSink {
     pub(crate) fn new(pool: Arc<PostgresPool>, layout: ProjectionLayout, conversion: Option<FieldConversion>) -> Self {
-        Self {
-            pool,
-            layout,
-            conversion,
-            is_prepared: AtomicBool::new(false),
-            has_reported_policy: AtomicBool::new(false),
-        }
+        Self { pool, layout, conversion, is_prepared: AtomicBool::new(false), leftover: Mutex::default() }
     }
 
     async fn prepare(&self, origin: &str) -> Result<(), PostgresError> {
@@ -109,16 +105,8 @@ impl PostgresSink {
         let mut writer = BatchWriter::new(transaction.client(), &self.layout, batch, mode);
         let outcome = writer.write().await?;
         let replaced = writer.encoder.replaced;
-        // A conditional policy may still admit the node to every row, so the batch commits.
-        if (!batch.erased.is_empty() || !self.has_reported_policy.load(Ordering::Relaxed))
-            && let Some(table) = policies::filtered_table(transaction.client(), &self.layout, batch).await?
-        {
-            self.has_reported_policy.store(true, Ordering::Relaxed);
-            tracing::warn!(
-                table,
-                "row-level security may keep deleted or erased rows: give the node's role a policy `USING (true)`, \
-                 and reset the projection"
-            );
+        if let Some(cause) = writer.leftover {
+            self.leftover.lock().get_or_insert(cause);
         }
         transaction.commit().await?;
         metrics::counter!("abide_projection_replaced_values_total", "service" => self.layout.service.clone())
@@ -141,6 +129,8 @@ impl PostgresSink {
              AND NOT EXISTS (SELECT FROM unnest($4) name WHERE to_regclass(name) IS NULL)"
         );
         let transaction = self.pool.begin().await?;
+        let leftover = leftovers::read(transaction.client(), &self.layout).await?;
+        *self.leftover.lock() = leftover;
         if transaction.client().query_typed_opt(&find, start).await?.is_some() {
             return transaction.commit().await;
         }
@@ -224,6 +214,10 @@ impl Sink for PostgresSink {
 
     fn refused(&self, partition: PartitionId) -> BoxFuture<'_, Result<Vec<RefusedRow>, SinkError>> {
         self.run(self.read_refusals(partition))
+    }
+
+    fn leftover(&self) -> Option<String> {
+        self.leftover.lock().clone()
     }
 
     fn disconnect(&self) {

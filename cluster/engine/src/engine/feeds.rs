@@ -21,6 +21,7 @@ use abide_model::effect::Answer;
 use abide_model::error;
 use abide_model::feed::{FeedOrder, FeedPhase, FeedRow};
 use abide_model::id::{Millis, PartitionId};
+use abide_model::level;
 use abide_model::table::FeedDefinitions;
 use abide_sdk::Registry;
 use futures_util::future::try_join_all;
@@ -35,6 +36,8 @@ use crate::request::EngineError;
 
 /// Requests for pages in flight on one node, including those that wait.
 const READERS_MAX: usize = 64;
+/// The partition whose [`FeedRow::is_projected`] counts.
+const MARKED_PARTITION: PartitionId = PartitionId(0);
 
 /// The feeds of a cluster. Clones share them.
 #[derive(Clone)]
@@ -81,7 +84,25 @@ impl Feeds {
         if !service.descriptor().kind.is_keyed() {
             return Err(EngineError::invalid(format!("`{name}` is a service: it has no state")));
         }
-        self.order(FeedOrder { service: self.stored_name(name), drops: false }, partitions).await
+        let service = self.stored_name(name);
+        let is_projected = self.board.node_with(&service).await.is_some();
+        self.order(FeedOrder { service, drops: false, is_projected }, partitions).await
+    }
+
+    /// Returns the services whose feeds have [`FeedRow::is_projected`].
+    pub(super) async fn projected(&self) -> Result<Vec<String>, EngineError> {
+        let rows = self.reader.leader_table::<FeedDefinitions>(MARKED_PARTITION).await?.into_iter();
+        Ok(rows.filter(|row| row.is_projected && row.phase().is_maintained()).map(|row| row.service).collect())
+    }
+
+    /// Orders that mark for a service that this node projects. Returns whether the feed already had it.
+    pub(super) async fn mark_projected(&self, service: &str) -> Result<bool, EngineError> {
+        let has_marks = self.router.cluster().wanted().cluster.features >= u32::from(level::PROJECTED_FEEDS);
+        if has_marks && !self.projected().await?.iter().any(|marked| marked == service) {
+            self.create_in(service, vec![MARKED_PARTITION]).await?;
+            return Ok(false);
+        }
+        Ok(has_marks)
     }
 
     /// Starts to drop the feed of a service.
@@ -96,7 +117,7 @@ impl Feeds {
             let text = format!("a running node projects `{name}`: remove the projection first");
             return Err(refused(409, error::CONFLICT, text));
         }
-        self.order(FeedOrder { service, drops: true }, self.partitions()).await
+        self.order(FeedOrder { service, drops: true, is_projected: false }, self.partitions()).await
     }
 
     #[boxed]

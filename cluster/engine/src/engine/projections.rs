@@ -32,7 +32,7 @@ use futures_util::future::{BoxFuture, join_all};
 use tokio::time::{sleep, timeout};
 
 use self::board::LocalProjection;
-pub(super) use self::board::ProjectionBoard;
+pub(super) use self::board::{ProjectionBoard, ProjectionHealth};
 use self::copier::{PartitionCopier, RETRY_MAX};
 use super::feeds::Feeds;
 use super::read::PartitionReader;
@@ -56,7 +56,7 @@ const RESET_TIMEOUT: Duration = Duration::from_secs(20);
 pub struct Projections {
     router: RequestRouter,
     reader: PartitionReader,
-    feeds: Feeds,
+    pub(super) feeds: Feeds,
     validator: Validator,
     holds: Holds,
     board: ProjectionBoard,
@@ -109,7 +109,8 @@ impl Projections {
             }
         };
         let views = self.update_views(&projection);
-        tokio::join!(biased; join_all(tasks), measure, admit, views, self.watch_activity(&projection));
+        let mark = self.mark_feed(&projection.service);
+        tokio::join!(biased; join_all(tasks), measure, admit, views, mark, self.watch_activity(&projection));
     }
 
     /// Copies a partition whenever this node leads it. The sink's position fences a leader that notices too late.
@@ -146,13 +147,21 @@ impl Projections {
     /// Returns the projections of all nodes that answer.
     #[boxed]
     pub async fn list(&self) -> ProjectionList {
-        self.board.list().await
+        ProjectionList { projections: self.survey().await.into_iter().map(|health| health.summary).collect() }
+    }
+
+    pub(super) async fn survey(&self) -> Vec<ProjectionHealth> {
+        self.board.survey().await
     }
 
     /// Returns the reason why rows of erased objects may outlast their erasure, if there is one.
     #[boxed]
     pub async fn erasure_warning(&self, service: &str) -> Result<Option<String>, EngineError> {
-        if let Some(projection) = self.list().await.projections.into_iter().find(|it| it.service == service) {
+        let found = self.survey().await.into_iter().find(|it| it.summary.service == service);
+        if let Some(ProjectionHealth { summary: projection, leftover }) = found {
+            if leftover.is_some() {
+                return Ok(leftover);
+            }
             let is_behind = projection.status != ProjectionStatus::Current || projection.lag_ms > ERASURE_LAG_MS_MAX;
             return Ok(is_behind.then(|| {
                 format!(

@@ -37,6 +37,15 @@ fn deploy(program: &mut Program, node: Process, build: &str) -> Process {
     program.start()
 }
 
+/// Waits until the presence of `text` among the problems equals `is_listed`.
+async fn wait_for_problem(node: &Process, text: &str, is_listed: bool) {
+    e2e::wait::until(text, || async {
+        let problems = node.admin.get("/now").expect().await.field("problems").to_string();
+        if problems.contains(text) == is_listed { Ok(()) } else { Err(problems) }
+    })
+    .await;
+}
+
 async fn set(node: &Process, key: &str, note: &str) {
     assert_eq!(node.ingress.json(&format!("/Staff/{key}/set"), note).expect().await.status, 200);
 }
@@ -115,7 +124,12 @@ async fn refused_rows_are_reported_without_state_and_retried_while_others_contin
                  INSERT INTO badges VALUES ('held');
                  CREATE FUNCTION pin() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE check_violation; END';
                  CREATE TRIGGER pin BEFORE DELETE ON abide.staff_state_entries
-                     FOR EACH ROW WHEN (OLD.id = 'held') EXECUTE FUNCTION pin()";
+                     FOR EACH ROW WHEN (OLD.id = 'held' AND OLD.entry_key = '0') EXECUTE FUNCTION pin();
+        -- These rows put the pinned entry on the second page of its deletion.
+        INSERT INTO abide.staff_state_entries
+            SELECT hash, pass, id, digest, '', int4send(n), to_jsonb(n), value
+            FROM abide.staff_state_entries, generate_series(1, 10500) n;
+        UPDATE abide.staff_state_entries SET pass = pass WHERE entry_key = '0'";
     let held_entries = "SELECT count(*) FROM abide.staff_state_entries WHERE id = 'held'";
     postgres.wait_for(held_entries, &["1"]).await;
     postgres.rows(rules).await;
@@ -128,6 +142,7 @@ async fn refused_rows_are_reported_without_state_and_retried_while_others_contin
     }
     postgres.wait_for(NOTES, &["a|2", "held|1"]).await;
     postgres.wait_for(REFUSED, &["held", "late"]).await;
+    assert_eq!(postgres.rows(held_entries).await, ["1"]);
 
     node.stop();
     postgres.rows("DROP INDEX abide.numbers, abide.entries; DROP TABLE badges; DROP FUNCTION pin CASCADE").await;
@@ -162,7 +177,11 @@ async fn unwritten_objects_follow_conversions_and_erasures_reach_former_tables_o
     wait_for_status(&node, "failing", "`odd`").await;
 
     let node = deploy(&mut program, node, "unprojected");
-    assert!(cli(&node).ok("erase Staff a --yes")["warning"].as_str().unwrap().contains("no node projects"));
+    let erasure = cli(&node).ok("erase Staff a --yes");
+    assert!(erasure["warning"].as_str().unwrap().contains("no node projects"));
+    let page = node.admin.get(&format!("/ui/objects?erasure={}", erasure["id"].as_str().unwrap())).expect().await;
+    assert!(page.text().contains("no node projects"));
+    wait_for_problem(&node, "no running node has its projection", true).await;
 
     program.set_env("NAME", "people");
     let node = deploy(&mut program, node, "converted");
@@ -176,7 +195,7 @@ async fn unwritten_objects_follow_conversions_and_erasures_reach_former_tables_o
 }
 
 #[tokio::test]
-async fn erasure_under_a_policy_that_hides_rows_from_the_node_warns() {
+async fn erasure_under_a_policy_that_hides_rows_from_the_node_is_a_problem_until_a_reset() {
     const WARNING: &str = "row-level security may keep";
     const ENTRIES: &str = "SELECT count(*) FROM abide.staff_state_entries";
     let Some(postgres) = TestPostgres::start().await else { return };
@@ -199,5 +218,11 @@ async fn erasure_under_a_policy_that_hides_rows_from_the_node_warns() {
     postgres.rows("DROP POLICY node ON abide.staff_state").await;
     cli(&node).ok("erase Staff b --yes");
     postgres.wait_for(ENTRIES, &["0"]).await;
-    assert!(node.said().contains(WARNING));
+    node.stop();
+    let node = staff.start();
+    wait_for_problem(&node, WARNING, true).await;
+    postgres.rows("CREATE POLICY node ON abide.staff_state TO app USING (true)").await;
+    cli(&node).ok("projections reset Staff --yes");
+    postgres.wait_for(NOTES, &[]).await;
+    wait_for_problem(&node, WARNING, false).await;
 }

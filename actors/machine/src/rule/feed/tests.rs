@@ -16,7 +16,9 @@ const ID: CollectionId = CollectionId { created_at: 1, nonce: 2 };
 
 /// Returns the status of a refusal.
 fn create_feed(world: &mut World, service: &str) -> Option<u32> {
-    refusal(&world.apply_request(1, Body::Feed(FeedOrder { service: service.into(), drops: false })))
+    refusal(
+        &world.apply_request(1, Body::Feed(FeedOrder { service: service.into(), drops: false, is_projected: false })),
+    )
 }
 
 fn with_feed() -> World {
@@ -248,7 +250,7 @@ fn drop_during_or_after_a_walk_removes_all_rows_and_ends_the_pass() {
         world.apply(clear("a"));
         change_entries(&mut world, CollectionHead::default(), 0..600, Some("2"));
         let position = read(&world, &START, limit).next;
-        world.apply(Body::Feed(FeedOrder { service: "S".into(), drops: true }));
+        world.apply(Body::Feed(FeedOrder { service: "S".into(), drops: true, is_projected: false }));
         assert_eq!(read_all(&world, &position).end(), FeedScanEnd::Missing);
         assert_eq!(create_feed(&mut world, "S"), Some(409));
         (0..2).for_each(|_| pass_time(&mut world, 1));

@@ -4,8 +4,11 @@ use std::time::Duration;
 
 use abide_api::input::quote;
 use abide_api::{ProblemKind, ProblemRow, ProjectionStatus, ProjectionSummary, Severity, span};
+use futures_util::future::join;
+use tokio::time::timeout;
 
-use super::Overview;
+use super::{Overview, READ_TIMEOUT};
+use crate::engine::projections::ProjectionHealth;
 
 /// Time that a new node gets to find the leaders.
 const START_GRACE: Duration = Duration::from_secs(30);
@@ -14,8 +17,35 @@ const LAG_MAX: Duration = Duration::from_secs(60);
 
 impl Overview {
     pub(super) async fn projection_problems(&self) -> Vec<ProblemRow> {
-        let all = self.projections.list().await.projections;
-        all.iter().filter_map(|projection| problem(projection, self.started.elapsed())).collect()
+        let marked = timeout(READ_TIMEOUT, self.projections.feeds.projected());
+        let (running, marked) = join(self.projections.survey(), marked).await;
+        // Other rows report a partition that does not respond.
+        let mut removed = marked.ok().and_then(Result::ok).unwrap_or_default();
+        let mut rows = Vec::new();
+        for ProjectionHealth { summary, leftover } in running {
+            removed.retain(|service| *service != summary.service);
+            rows.extend(problem(&summary, self.started.elapsed()));
+            let action = format!("fix the cause, and run `abide projections reset {}`", quote(&summary.service));
+            rows.extend(leftover.map(|cause| warning(&summary.service, cause, action)));
+        }
+        for service in removed {
+            let cause = "no running node has its projection, so the tables keep deleted and erased rows".to_owned();
+            let action = format!("declare it again, or drop its tables and run `abide feeds drop {}`", quote(&service));
+            rows.push(warning(&service, cause, action));
+        }
+        rows
+    }
+}
+
+fn warning(service: &str, cause: String, action: String) -> ProblemRow {
+    ProblemRow {
+        kind: ProblemKind::Projection,
+        severity: Severity::Warning,
+        name: service.to_owned(),
+        cause,
+        action: Some(action),
+        service: Some(service.to_owned()),
+        ..ProblemRow::default()
     }
 }
 
@@ -24,13 +54,8 @@ fn problem(projection: &ProjectionSummary, uptime: Duration) -> Option<ProblemRo
     let is_behind = lag >= LAG_MAX;
     let error = projection.last_error.as_deref().unwrap_or_default();
     let row = |severity, state: &str, action: &str| ProblemRow {
-        kind: ProblemKind::Projection,
         severity,
-        name: projection.service.clone(),
-        cause: format!("the projection into {} {state}", projection.sink),
-        action: Some(action.to_owned()),
-        service: Some(projection.service.clone()),
-        ..ProblemRow::default()
+        ..warning(&projection.service, format!("the projection into {} {state}", projection.sink), action.to_owned())
     };
     Some(match projection.status {
         ProjectionStatus::Stopped => row(

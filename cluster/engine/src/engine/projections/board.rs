@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use abide_api::{ProjectionList, ProjectionStatus, ProjectionSummary, Time};
+use abide_api::{ProjectionStatus, ProjectionSummary, Time};
 use abide_model::id::{Millis, NodeId, PartitionId};
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -88,6 +88,7 @@ struct ProjectionReport {
     copied: u64,
     last_error: Option<TimedError>,
     active_at_ms: u64,
+    leftover: Option<String>,
 }
 
 impl LocalProjection {
@@ -238,8 +239,17 @@ impl LocalProjection {
             copied: partitions.values().map(|progress| progress.copied).sum(),
             last_error: refusals.chain(self.last_error.lock().clone()).max(),
             active_at_ms: self.active_at_ms.load(Ordering::Relaxed),
+            // Only a node that copies learns of a reset.
+            leftover: self.sink.leftover().filter(|_| !partitions.is_empty()),
         }
     }
+}
+
+/// A projection on all nodes that answer.
+pub(in crate::engine) struct ProjectionHealth {
+    pub(in crate::engine) summary: ProjectionSummary,
+    /// See [`Sink::leftover`].
+    pub(in crate::engine) leftover: Option<String>,
 }
 
 /// Finds the running projections, on this node and on the others. Clones share it.
@@ -275,13 +285,16 @@ impl ProjectionBoard {
         others.find_map(|(node, reports)| reports.iter().any(|report| report.service == service).then_some(node))
     }
 
-    pub(super) async fn list(&self) -> ProjectionList {
+    pub(super) async fn survey(&self) -> Vec<ProjectionHealth> {
         let mut by_service = BTreeMap::<_, Vec<_>>::new();
         for report in self.all_reports().await {
             by_service.entry(report.service.clone()).or_default().push(report);
         }
-        let summarize = |(service, reports): (_, Vec<_>)| summary(service, &reports, self.router.partitions());
-        ProjectionList { projections: by_service.into_iter().map(summarize).collect() }
+        let summarize = |(service, reports): (_, Vec<ProjectionReport>)| ProjectionHealth {
+            summary: summary(service, &reports, self.router.partitions()),
+            leftover: reports.into_iter().find_map(|report| report.leftover),
+        };
+        by_service.into_iter().map(summarize).collect()
     }
 
     /// Returns the tokens of the running nodes that project the service.

@@ -55,5 +55,8 @@ pub(super) fn address(item: &FeedItem) -> RowAddress {
 pub(super) fn describe(RefusedRow { address, cause }: &RefusedRow) -> String {
     let row = if address.collection.is_some() { "an entry" } else { "the row" };
     let key: String = address.key.chars().take(KEY_CHARS_MAX).collect();
-    format!("{row} of the key `{key}` is set aside: {cause}. The table `projection_refusals` lists all such rows")
+    format!(
+        "{row} of the key `{key}` is set aside: {cause}. `projection_refusals` lists all such rows, and the \
+         others are still copied"
+    )
 }

@@ -38,6 +38,16 @@ impl Projections {
         }
     }
 
+    /// Marks a feed that an operator or an earlier release has created, so that the status reports a later removal.
+    pub(super) async fn mark_feed(&self, service: &str) {
+        loop {
+            sleep(RECHECK_INTERVAL).await;
+            if self.feeds.mark_projected(service).await.unwrap_or(false) {
+                return;
+            }
+        }
+    }
+
     /// Ends an idle period when another node has used the sink, because that node may have reset it or met a loss.
     pub(super) async fn watch_activity(&self, projection: &LocalProjection) {
         let period = || clock::now().0 / Millis::of(IDLE_CHECK_INTERVAL);
