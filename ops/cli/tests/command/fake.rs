@@ -147,7 +147,10 @@ fn answer(mut stream: TcpStream, answers: &Answers, remembered: &Mutex<Vec<Recei
         }
     }
     let mut body = vec![0; length];
-    reader.read_exact(&mut body).unwrap();
+    // A command that times out may leave its request incomplete.
+    if reader.read_exact(&mut body).is_err() {
+        return;
+    }
     let line = first.rsplit_once(' ').map_or("", |(line, _)| line).to_owned();
     let known = answers.iter().find(|(known, _, _)| line.starts_with(known));
     let (status, text) = known.map_or((404, r#"{"message":"nothing here"}"#), |(_, status, text)| (*status, text));

@@ -47,10 +47,11 @@ impl Counter {
         self.value
     }
 
-    /// Blocks its thread.
+    /// Blocks its thread for `millis`, and then until the gate is open.
     fn slow(&mut self, cx: &mut Turn, millis: u64) -> i64 {
         ledger::write(&format!("{} slow", cx.key())).expect("the ledger can be written");
         std::thread::sleep(Duration::from_millis(millis));
+        ledger::LedgerGate::pass();
         self.value += 1;
         self.value
     }
