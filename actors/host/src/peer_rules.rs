@@ -1,4 +1,4 @@
-//! The options `require` and `authorize` that only other nodes have during a deploy.
+//! The access rules that only other nodes have during a deploy.
 //!
 //! Builds have no order, so a rule holds while any running node reports it. It may be on its way out, so a request
 //! that this node cannot permit gets 503 instead of 403.
@@ -44,6 +44,12 @@ pub enum RequiredRight {
     /// Headers name no roles, so only a node that has the rule can check it.
     #[prost(string, tag = "3")]
     Role(String),
+    /// The subject is private, so the ingress must not reach it.
+    #[prost(message, tag = "4")]
+    Inside(()),
+    /// The subject lacks the option `anonymous`.
+    #[prost(message, tag = "5")]
+    Token(()),
 }
 
 /// One condition for outside callers.
@@ -52,7 +58,7 @@ pub struct CallerRule {
     #[prost(fixed64, tag = "1")]
     subject: u64,
     /// `None` stands for an `authorize` function.
-    #[prost(oneof = "RequiredRight", tags = "2, 3")]
+    #[prost(oneof = "RequiredRight", tags = "2, 3, 4, 5")]
     right: Option<RequiredRight>,
 }
 
@@ -66,6 +72,12 @@ impl CallerRule {
     pub fn requirement(subject: RuleSubject<'_>, right: RequiredRight) -> Self {
         Self { subject: subject.hash(), right: Some(right) }
     }
+
+    /// Returns whether the rule holds only in a cluster that requires tokens.
+    #[must_use]
+    pub fn needs_tokens(&self) -> bool {
+        self.right == Some(RequiredRight::Token(()))
+    }
 }
 
 /// The rules of one program.
@@ -74,6 +86,15 @@ pub struct CallerRules {
     /// In ascending order.
     #[prost(message, repeated, tag = "1")]
     pub rules: Vec<CallerRule>,
+}
+
+impl CallerRules {
+    /// Returns the rules of `require` and `authorize`. The others also differ when a build only adds a handler.
+    pub fn guards(&self) -> impl Iterator<Item = &CallerRule> {
+        self.rules
+            .iter()
+            .filter(|rule| !matches!(rule.right, Some(RequiredRight::Inside(()) | RequiredRight::Token(()))))
+    }
 }
 
 /// The rules of running nodes that this node lacks.
@@ -108,12 +129,17 @@ impl PeerRules {
             return Ok(());
         }
         let subject = subject.hash();
-        let is_met = self.rules.read().iter().filter(|rule| rule.subject == subject).all(|rule| match &rule.right {
-            Some(RequiredRight::Claim(required)) => caller::claims(headers).any(|claim| claim == required),
-            Some(RequiredRight::Role(_)) => false,
-            None => true,
-        });
-        if is_met { Ok(()) } else { Err(Refusal::code_elsewhere("require")) }
+        let rules = self.rules.read();
+        let option =
+            rules.iter().filter(|rule| rule.subject == subject).find_map(|rule| match rule.right.as_ref()? {
+                RequiredRight::Claim(required) if caller::claims(headers).any(|claim| claim == required) => None,
+                RequiredRight::Claim(_) | RequiredRight::Role(_) => Some("require"),
+                RequiredRight::Inside(()) => {
+                    headers.iter().any(|header| header.key == caller::INGRESS_PATH_HEADER).then_some("private")
+                }
+                RequiredRight::Token(()) => caller::name(headers).is_none().then_some("anonymous"),
+            });
+        option.map_or(Ok(()), |option| Err(Refusal::code_elsewhere(option)))
     }
 
     /// Like [`PeerRules::check_rights`], for a request that no other node would check.

@@ -61,7 +61,7 @@ pub fn limits(view: &dyn RawView, name: Option<&str>, last: Option<&[u8]>, max: 
     let from = last.map(key_after).unwrap_or_default().max(start);
     let mut items = Vec::new();
     let next = visit::<Limits>(view, &from, &to, &mut Budget::default(), |id, row| {
-        items.push((id, row));
+        items.extend((!id.is_alias()).then_some((id, row)));
         Ok(if items.len() < max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
     })?;
     Ok(Page { items, next })

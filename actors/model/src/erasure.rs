@@ -277,6 +277,8 @@ pub struct ErasureOrder {
 #[repr(i32)]
 pub enum ErasurePhase {
     Schedules = 0,
+    /// The tenants of rate limits. Since [`crate::level::COMPLETE_ERASURES`].
+    Tenants = 16,
     Invocations = 1,
     Results = 2,
     /// Replaces `Results` for a prefix, until all results of the service are in [`crate::table::ResultKeys`].

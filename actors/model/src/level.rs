@@ -172,5 +172,5 @@ pub const COMPLETE_ERASURES: u8 = LEVEL_14;
 pub const NO_EMPTY_OBJECTS: u8 = LEVEL_14;
 /// An edit cannot remove a collection of a running workflow.
 pub const GUARDED_RUN_COLLECTIONS: u8 = LEVEL_14;
-/// Nodes obey the `require` and `authorize` options that other nodes report.
+/// Nodes obey the access rules that other nodes report.
 pub const PEER_RULES: u8 = LEVEL_14;

@@ -6,13 +6,17 @@
 use bytes::Bytes;
 use prost::Message;
 
+use crate::base62;
 use crate::error::{INVALID_REQUEST, TOO_LARGE};
+use crate::feed::key_digest;
 use crate::id::{InvocationId, PartitionKey};
 use crate::limits::{KEY_BYTES_MAX, LIMIT_PERMITS_MAX, NAME_BYTES_MAX};
 use crate::protocol::Failure;
 
 /// Maximum periods that rate limits with one name and tenant count separately. Further ones share the last window.
 pub const RATE_WINDOWS_MAX: u8 = 8;
+/// The base-62 digits of the hash in an alias, which has 128 bits.
+const ALIAS_DIGITS: usize = 22;
 
 /// A limit as the code declares it. The numbers of the latest request or update apply.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -89,7 +93,7 @@ pub struct LimitId {
     pub tenant: String,
     pub is_rate: bool,
     /// Distinguishes rate limits with different periods. The limit's partition assigns it. Always 0 for a concurrency
-    /// limit, and before [`crate::level::LIMIT_CHANGES`].
+    /// limit, and before [`crate::level::LIMIT_CHANGES`]. An [alias](LimitId::alias) adds [`RATE_WINDOWS_MAX`].
     pub window: u8,
 }
 
@@ -99,7 +103,24 @@ fn limit_hash(name: &str, tenant: &str) -> PartitionKey {
 
 impl LimitId {
     pub(crate) fn partition_key(&self) -> PartitionKey {
-        limit_hash(&self.name, &self.tenant)
+        let stored = self.tenant.split_once('.').filter(|_| self.is_alias()).and_then(|(key, _)| key.parse().ok());
+        stored.map_or_else(|| limit_hash(&self.name, &self.tenant), PartitionKey)
+    }
+
+    /// Returns a second id for a tenant's rate, with only the partition key and a hash of the tenant.
+    #[must_use]
+    pub fn alias(&self) -> Option<Self> {
+        if !self.is_rate || self.tenant.is_empty() || self.is_alias() {
+            return None;
+        }
+        let mut tenant = format!("{}.", self.partition_key().0);
+        base62::encode(u128::from_be_bytes(*key_digest(&self.tenant).first_chunk()?), ALIAS_DIGITS, &mut tenant);
+        Some(Self { name: self.name.clone(), tenant, is_rate: true, window: self.window + RATE_WINDOWS_MAX })
+    }
+
+    #[must_use]
+    pub fn is_alias(&self) -> bool {
+        self.window >= RATE_WINDOWS_MAX
     }
 
     /// Returns the limit with the numbers that apply now.
@@ -239,7 +260,7 @@ impl Claimant {
 }
 
 /// A limit that is in use. The row is removed once all counts are zero.
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
+#[derive(Clone, PartialEq, Eq, Message)]
 pub struct LimitRow {
     #[prost(uint32, tag = "1")]
     pub max: u32,
@@ -262,6 +283,15 @@ pub struct LimitRow {
     /// Since [`crate::level::LIMIT_CHANGES`].
     #[prost(message, optional, tag = "8")]
     pub inherited: Option<InheritedPermits>,
+    /// Whether [`LimitId::alias`] has a row. This and the next fields exist since [`crate::level::COMPLETE_ERASURES`].
+    #[prost(bool, tag = "9")]
+    pub has_alias: bool,
+    /// Whether the tenant equals an erased key.
+    #[prost(bool, tag = "10")]
+    pub is_erased: bool,
+    /// In the row of an alias, the tenant whose row has the counts. Empty if this row has them.
+    #[prost(string, tag = "11")]
+    pub alias_of: String,
 }
 
 /// The permits that a backlog had used when its period changed. They count as cooling, and one expiry frees them all.

@@ -167,7 +167,10 @@ impl Transport for LocalTransport {
             let id = awakeable.invocation;
             let completed = async {
                 if let Some((target, requester)) = self.checked_target(id).await? {
-                    self.engine.authorizer().check(&target, &requester, AccessOperation::Signal).await?;
+                    self.engine
+                        .authorizer()
+                        .check(&target, &requester.with_awakeable(), AccessOperation::Signal)
+                        .await?;
                 }
                 self.engine.complete_awakeable(awakeable, result).await
             };

@@ -64,6 +64,10 @@ pub(super) async fn check(State(access): State<Authenticator>, request: Request,
             }
             response
         }
+        None if rule.is_change() => {
+            access.flush_audit().await;
+            response
+        }
         Some(identity) if !identity.role.includes(Role::Read) && rule.needs_redaction() => {
             redact::response(response).await
         }

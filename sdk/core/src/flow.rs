@@ -214,7 +214,7 @@ impl Flow {
     /// # use abide_sdk::{Flow, StepError, Terminal};
     /// async fn pay(cx: &Flow) -> Result<String, Terminal> {
     ///     cx.run("bank", || async {
-    ///         let receipt: u32 = "17".parse()?; // any error is retried
+    ///         let receipt: u32 = "17".parse()?; // an error is retried, unless it is a `Terminal`
     ///         if receipt == 0 {
     ///             return Err(StepError::terminal(402, "no money"));
     ///         }

@@ -48,7 +48,7 @@ use proc_macro::TokenStream;
 /// | `name = "…"` | the service name, by default the struct's name |
 /// | `was = "Basket"`, `was = ["Basket", "Cart"]` | the earlier names of a renamed type, with the first one first; see below |
 /// | `version = 2` | a number or string that pins flows to the code they started on; without it they continue on the current code |
-/// | `private` | only other handlers reach it; for one handler: `#[handler(private)]` |
+/// | `private` | the ingress does not serve it, but handlers and the in-process client can call it; for one handler: `#[handler(private)]` |
 /// | `own_default` | do not derive `Default`; needed if your `impl` is in another module, behind `#[cfg]`, or written by a macro |
 /// | `migrate = path`, `removed = ["field"]` | see below |
 /// | `index(by_status(status, placed_at))` | an index on one to four fields; see below |
@@ -150,7 +150,7 @@ pub fn workflow(options: TokenStream, item: TokenStream) -> TokenStream {
 /// such a type exactly as a handler borrows its context belongs in another `impl` block.
 ///
 /// `#[handler(…)]` sets the options of one method. `name = "…"` sets its name, `was = "…"` lists earlier ones, and
-/// `private` allows calls only from other handlers. It also accepts the options of [`macro@object`], except `version`,
+/// `private` hides it from the ingress. It also accepts the options of [`macro@object`], except `version`,
 /// `own_default`, `index`, `migrate`, `removed` and `state_ttl`.
 ///
 /// `#[handler(anonymous)]` opens a shared turn to callers without a token. It replaces the type's `require`.

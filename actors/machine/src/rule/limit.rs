@@ -9,11 +9,14 @@
 //!
 //! A window that opens for such a waiter continues the old one. It inherits the used permits, and its first positions
 //! are those of the old queue, so a backlog keeps its order through a deploy.
+//!
+//! A tenant may be a key, and its used permits outlast an erasure. Expiries therefore name the window's alias, whose
+//! row points to the window. After an erasure, that row has the counts itself while the window has no claimant.
 
 use abide_model::effect::{Effect, RuleWarning};
 use abide_model::level;
 use abide_model::permit::{
-    Claimant, InheritedPermits, LimitId, LimitRow, LimitSpec, PermitAction, PermitKey, PermitRow,
+    Claimant, InheritedPermits, LimitId, LimitRow, LimitSpec, PermitAction, PermitKey, PermitRow, RATE_WINDOWS_MAX,
 };
 use abide_model::protocol::Failure;
 use abide_model::table::{Expiry, ExpiryKey, LimitQueues, Limits, Permits, Table as _};
@@ -89,11 +92,46 @@ fn enqueue(txn: &mut Txn<'_>, window: Window, claimant: &Claimant, permit: Permi
 fn open_windows(txn: &Txn<'_>, spec: &LimitSpec) -> Result<Vec<Window>, ReadError> {
     let mut open = Vec::new();
     for limit in spec.windows() {
-        if let Some(row) = txn.get::<Limits>(&limit)? {
+        if let Some(row) = load(txn, &limit)? {
             open.push(Window { limit, row });
         }
     }
     Ok(open)
+}
+
+fn load(txn: &Txn<'_>, limit: &LimitId) -> Result<Option<LimitRow>, ReadError> {
+    match txn.get::<Limits>(limit)? {
+        None => limit.alias().map_or(Ok(None), |alias| txn.get::<Limits>(&alias)),
+        found => Ok(found),
+    }
+}
+
+fn store(txn: &mut Txn<'_>, limit: &LimitId, row: &LimitRow) {
+    let is_unclaimed = row.held == 0 && row.waiting == 0;
+    let alias = if row.has_alias { limit.alias() } else { None };
+    if is_unclaimed && row.cooling == 0 {
+        for id in alias.iter().chain([limit]) {
+            txn.delete::<Limits>(id);
+        }
+    } else if let Some(alias) = alias.as_ref().filter(|_| is_unclaimed && row.is_erased) {
+        txn.delete::<Limits>(limit);
+        txn.put::<Limits>(alias, row);
+    } else {
+        txn.put::<Limits>(limit, row);
+        if let Some(alias) = alias {
+            txn.put::<Limits>(&alias, &LimitRow { alias_of: limit.tenant.clone(), ..LimitRow::default() });
+        }
+    }
+}
+
+/// Removes the tenant of a rate from the tables once the window has no claimant. Its used permits still count.
+pub(crate) fn erase_tenant(txn: &mut Txn<'_>, limit: &LimitId) -> Result<(), ReadError> {
+    if limit.alias().is_some()
+        && let Some(row) = txn.get::<Limits>(limit)?
+    {
+        store(txn, limit, &LimitRow { has_alias: true, is_erased: true, ..row });
+    }
+    Ok(())
 }
 
 /// Returns the window for `spec`, with the numbers that `spec` gives it.
@@ -173,7 +211,8 @@ fn inherit(txn: &mut Txn<'_>, window: &mut Window, old: &LimitRow) {
     row.tail = old.tail;
     let permits = old.held.saturating_add(old.cooling);
     if permits > 0 {
-        let number = set_expiry(txn, limit, row.per_ms.min(old.per_ms));
+        let ms = row.per_ms.min(old.per_ms);
+        let number = set_expiry(txn, limit, row, ms);
         row.cooling = permits;
         row.inherited = Some(InheritedPermits { number, permits });
     }
@@ -215,7 +254,11 @@ fn vacate(txn: &mut Txn<'_>, seat: Seat, usage: PermitUse) -> Result<(), ReadErr
 
 /// Frees the permits of the expiry with `number`, whose period has passed.
 pub(crate) fn cooled(txn: &mut Txn<'_>, limit: &LimitId, number: u64) -> Result<(), ReadError> {
-    let Some(mut row) = txn.get::<Limits>(limit)? else { return Ok(()) };
+    let Some(mut row) = load(txn, limit)? else { return Ok(()) };
+    if limit.is_alias() && !row.alias_of.is_empty() {
+        let window = limit.window - RATE_WINDOWS_MAX;
+        return cooled(txn, &LimitId { tenant: row.alias_of, window, ..limit.clone() }, number);
+    }
     let inherited = row.inherited.take_if(|inherited| inherited.number == number);
     let freed = inherited.map_or(1, |inherited| inherited.permits);
     row.cooling = row.cooling.saturating_sub(freed);
@@ -225,13 +268,15 @@ pub(crate) fn cooled(txn: &mut Txn<'_>, limit: &LimitId, number: u64) -> Result<
 /// Keeps one permit unavailable for `ms`.
 fn cool(txn: &mut Txn<'_>, limit: &LimitId, row: &mut LimitRow, ms: u64) {
     row.cooling += 1;
-    set_expiry(txn, limit, ms);
+    set_expiry(txn, limit, row, ms);
 }
 
 /// Schedules a call of [`cooled`] in `ms`, and returns its number.
-fn set_expiry(txn: &mut Txn<'_>, limit: &LimitId, ms: u64) -> u64 {
+fn set_expiry(txn: &mut Txn<'_>, limit: &LimitId, row: &mut LimitRow, ms: u64) -> u64 {
     let number = txn.next_incarnation();
-    let what = Expiry::Permit(Box::new(limit.clone()), number);
+    let alias = limit.alias().filter(|_| txn.has_level(level::COMPLETE_ERASURES));
+    row.has_alias |= alias.is_some();
+    let what = Expiry::Permit(Box::new(alias.unwrap_or_else(|| limit.clone())), number);
     expiry::set(txn, ExpiryKey { due: txn.now().plus(ms), what });
     number
 }
@@ -257,11 +302,7 @@ fn grant(txn: &mut Txn<'_>, limit: &LimitId, mut row: LimitRow) -> Result<(), Re
         permit::send(txn, PermitAction::Grant, limit.spec(&row), claimant);
         granted += 1;
     }
-    if row.held == 0 && row.cooling == 0 && row.waiting == 0 {
-        txn.delete::<Limits>(limit);
-    } else {
-        txn.put::<Limits>(limit, &row);
-    }
+    store(txn, limit, &row);
     Ok(())
 }
 

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::Cluster;
 use super::wire::NodeStatus;
+use crate::request::anonymous;
 use crate::request::permission::Requirement;
 
 /// A name that a program defines.
@@ -101,8 +102,10 @@ impl OwnNames {
     }
 }
 
-/// Lists the `require` and `authorize` options of the bound handlers and their public indexes.
+/// Lists the access rules of the bound handlers and their indexes.
 fn access_rules(registry: &Registry) -> CallerRules {
+    let inside = |subject: RuleSubject<'_>| CallerRule::requirement(subject, RequiredRight::Inside(()));
+    let token = |subject: RuleSubject<'_>| CallerRule::requirement(subject, RequiredRight::Token(()));
     let mut rules = BTreeSet::new();
     for code in registry.bound() {
         let service = code.descriptor();
@@ -110,9 +113,16 @@ fn access_rules(registry: &Registry) -> CallerRules {
             let subject = RuleSubject::Handler { service: &service.name, name: &handler.name };
             rules.extend(service.authorizes(Some(number)).then(|| CallerRule::function(subject)));
             rules.extend(rules_of(subject, Requirement::of(service, number)));
+            rules.extend((!handler.public).then(|| inside(subject)));
+            rules.extend((!anonymous::opens_handler(service, number)).then(|| token(subject)));
         }
-        for index in code.indexes().iter().filter(|index| index.is_public) {
+        for index in &code.indexes() {
             let subject = RuleSubject::Index { service: &service.name, name: &index.definition.name };
+            if !index.is_public {
+                rules.insert(inside(subject));
+                continue;
+            }
+            rules.extend((!anonymous::opens_index(service, index)).then(|| token(subject)));
             rules.extend(index.authorize.map(|_| CallerRule::function(subject)));
             rules.extend(rules_of(subject, Requirement::of_index(service, index)));
         }
@@ -178,7 +188,9 @@ impl Cluster {
         let now = Instant::now();
         let statuses = self.all_statuses();
         let programs = statuses.values().filter(|last| last.is_alive(now)).flat_map(|last| &last.status.access_rules);
-        programs.flat_map(|other| &other.rules).filter(|rule| own.rules.binary_search(rule).is_err()).cloned().collect()
+        let rules = programs.filter(|other| *other != own).flat_map(|other| &other.rules);
+        let in_force = rules.filter(|rule| !rule.needs_tokens() || self.requires_tokens());
+        in_force.filter(|rule| own.rules.binary_search(rule).is_err()).cloned().collect()
     }
 
     /// Returns whether another running node defines `name`, and this node does not.

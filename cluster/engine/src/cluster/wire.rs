@@ -164,7 +164,7 @@ pub struct NodeStatus {
     /// Whether its ingress ignores `require` and has received a request through a proxy.
     #[prost(bool, tag = "60")]
     pub has_open_proxy: bool,
-    /// Its `require` and `authorize` options; `None` for builds up to level 13.
+    /// The access rules of its program; `None` for builds up to level 13.
     #[prost(message, optional, tag = "62")]
     pub access_rules: Option<abide_host::peer_rules::CallerRules>,
 }

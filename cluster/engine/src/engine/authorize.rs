@@ -41,6 +41,8 @@ pub(super) type ResolvedHandler = (Arc<dyn Executable>, usize);
 #[derive(Clone, Debug)]
 pub struct Requester {
     pub(super) headers: Vec<Header>,
+    /// See [`Requester::with_awakeable`].
+    has_awakeable: bool,
 }
 
 impl Requester {
@@ -50,18 +52,25 @@ impl Requester {
         if let Some(identity) = identity {
             permission::add_caller(&mut headers, identity);
         }
-        Self { headers }
+        Self { headers, has_awakeable: false }
     }
 
     /// Describes the user for which an in-process client acts.
     pub(crate) fn vouched(identity: &Identity) -> Self {
         let mut headers = Vec::new();
         permission::add_caller(&mut headers, identity);
-        Self { headers }
+        Self { headers, has_awakeable: false }
     }
 
     fn of(headers: &[Header]) -> Self {
-        Self { headers: headers.iter().filter(|header| caller::is_reserved(&header.key)).cloned().collect() }
+        let headers = headers.iter().filter(|header| caller::is_reserved(&header.key)).cloned().collect();
+        Self { headers, has_awakeable: false }
+    }
+
+    /// Marks a caller that presents the id of an awakeable. Of a native handler's rules, only `authorize` applies to it.
+    #[must_use]
+    pub fn with_awakeable(self) -> Self {
+        Self { has_awakeable: true, ..self }
     }
 }
 
@@ -200,6 +209,7 @@ impl Authorizer {
     fn check_peer_rights(&self, service: &str, handler: &str, requester: &Requester) -> Result<(), Refusal> {
         let rules = self.router.host().format().peer_rules();
         if !rules.is_empty()
+            && !requester.has_awakeable
             && let Ok((code, handler)) = self.registry.handler(service, handler)
         {
             let service = code.descriptor();

@@ -219,7 +219,8 @@ fn open_proxy(view: &ClusterView, node: NodeId) -> Option<Problem> {
 fn access_rules(view: &ClusterView) -> Option<Problem> {
     let rules = |node: NodeId| view.reports.get(&node).filter(|_| view.is_alive(node))?.status.access_rules.as_ref();
     let own = rules(view.own_node)?;
-    let others = view.wanted.nodes.keys().filter(|node| rules(**node).is_some_and(|rules| rules != own));
+    let others =
+        view.wanted.nodes.keys().filter(|node| rules(**node).is_some_and(|rules| rules.guards().ne(own.guards())));
     let others: Vec<_> = others.map(ToString::to_string).collect();
     (!others.is_empty()).then(|| {
         let cause = format!("`require` or `authorize` differs between {} and {}", view.own_node, others.join(", "));

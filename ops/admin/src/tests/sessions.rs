@@ -213,3 +213,20 @@ async fn key_rotation_ends_cookies_open_pages_and_query_tokens() {
     assert_eq!(access.resume(&page).await.unwrap_err().status, 401);
     assert_eq!(second.status("/ui/audit", &first.sign_in(&jwt).await).await, 200);
 }
+
+#[tokio::test]
+async fn sign_in_and_change_of_an_open_cluster_are_audited_before_their_response() {
+    // Like a restarted node, another port lacks the queue of the first.
+    let newest = async |api: &TestApi| {
+        let stored = AdminPort::new(api, &Config::default()).access.audit(None, 10, None).await.unwrap();
+        serde_json::to_string(&stored).unwrap()
+    };
+    let closed = cluster().await;
+    AdminPort::new(&closed, &config()).sign_in(&sign(&json!({}))).await;
+    assert!(newest(&closed).await.contains("/ui/sign-in"));
+
+    let engine = Headless::founded_at(fixtures::registry(), codec::features()).await;
+    let open = TestApi::with_config(engine, &Config::default());
+    AdminPort::new(&open, &Config::default()).send("DELETE", "/services/Desk/state/a", "", String::new()).await;
+    assert!(newest(&open).await.contains("/services/Desk/state/a"));
+}

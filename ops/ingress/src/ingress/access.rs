@@ -248,7 +248,7 @@ impl IngressState {
         {
             caller.check_requirement(Requirement::of(service.descriptor(), handler).as_ref())?;
         }
-        self.engine.authorizer().check(&target, &caller.requester(), AccessOperation::Signal).await?;
+        self.engine.authorizer().check(&target, &caller.requester().with_awakeable(), AccessOperation::Signal).await?;
         Ok(true)
     }
 }

@@ -11,7 +11,7 @@ use abide_model::id::ObjectId;
 use abide_model::table::{Fields, ObjectRow, Objects, Table as _};
 use abide_model::view::RawView;
 use abide_sdk::service::Executable;
-use abide_sql::{Cell, ColumnType, Scan, SqlColumn, Table};
+use abide_sql::{Cell, ColumnType, Scan, SqlColumn, SqlErrorKind, Table};
 use serde_json::Value;
 
 use super::lookup::IndexLookup;
@@ -152,17 +152,28 @@ impl ObjectType {
         }
         scan.pace()?;
         let code = Arc::clone(&self.code);
+        let used: Vec<_> = self.defaults.keys().filter(|name| scan.uses(&[name.as_str()])).cloned().collect();
         let load = move |(key, stored): (String, Fields)| {
             let layout = code.state_layout();
-            let loaded = layout.load_and_save(&*code, &stored);
-            (key, loaded.unwrap_or_else(|_| if layout.converts() { Fields::new() } else { stored }))
+            match layout.load_and_save(&*code, &stored) {
+                Ok(loaded) => Ok((key, loaded)),
+                Err(_) if layout.migrate.is_none() && used.iter().all(|name| stored.contains_key(name)) => {
+                    Ok((key, stored))
+                }
+                Err(error) => Err(SqlErrorKind::Failed.because(format!(
+                    "the object with the key {key:?} cannot be converted: {error}; the table `state` has its stored fields"
+                ))),
+            }
         };
         let load_all = move || Vec::from_iter(batch.objects.into_iter().map(load));
         let loaded =
             source.runtime.block_on(source.engine.validator().run_user_code(code_site(&self.service), load_all));
         let loaded =
             loaded.map_err(unavailable)?.ok_or_else(|| unavailable("the code that loads the objects panicked"))?;
-        loaded.iter().try_for_each(|(key, fields)| self.push(scan, key, fields, &Fields::new()))
+        loaded.into_iter().try_for_each(|object| {
+            let (key, fields) = object?;
+            self.push(scan, &key, &fields, &Fields::new())
+        })
     }
 
     fn push(&self, scan: &mut Scan, key: &str, values: &Fields, defaults: &Fields) -> ScanResult {

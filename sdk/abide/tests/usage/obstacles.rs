@@ -122,6 +122,7 @@ fn refused_save_after_a_deploy_keeps_its_place() {
         let sent =
             trio.client(0).await.object::<Cellar>("a").overfill(3_000).idempotency_key("k").send().await.unwrap();
         trio.advance(SECOND).await;
+        limit_state(&trio, 9_000).await;
         for node in 0..NODES {
             trio.deploy(node, Registry::builder().bind_prepared::<Cellar>(|it| it.is_refactored = true).build()).await;
         }

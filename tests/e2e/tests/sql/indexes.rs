@@ -119,4 +119,14 @@ async fn unmigrated_objects_show_the_values_of_their_handlers() {
         process.admin.post("/services/Parcel/migrate?limit=100").ok::<Value>().await;
     }
     process.stop();
+
+    program.set_exe(&link(BANK, "untyped-parcels"));
+    let process = program.start();
+    assert_eq!(process.ingress.json("/Parcel/odd/store", json!({ "number": "x" })).expect().await.status, 200);
+    process.stop();
+    program.set_exe(&link(BANK, "migrated-parcels"));
+    let process = program.start();
+    let failed = query(&process.admin, "SELECT sum(serial) FROM state_Parcel").expect().await.text();
+    assert!(failed.contains("odd") && failed.contains("cannot be converted"), "{failed}");
+    process.stop();
 }

@@ -11,10 +11,11 @@ use abide_model::erasure::{
 };
 use abide_model::id::{InvocationId, Millis};
 use abide_model::level;
+use abide_model::permit::LimitId;
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{
     ActiveErasures, Completions, Entries, Erasures, Expiries, Expiry, ExpiryKey, FeedSubjects, HeldInvocations,
-    Invocations, Letters, Objects, Promises, ResultKeys, Schedules, Table, TrackedServices,
+    Invocations, Letters, Limits, Objects, Promises, ResultKeys, Schedules, Table, TrackedServices,
 };
 use abide_model::transaction;
 use abide_model::view::{ReadError, RowKey};
@@ -145,6 +146,9 @@ impl Portion {
         let number = self.number;
         let has_keys = super::may_have_keys(txn.partition(), txn.partitions(), keys);
         let after_results = if has_keys { ErasurePhase::Letters } else { ErasurePhase::Release };
+        let after_tenants = |txn: &Txn<'_>| {
+            if has_keys { Ok(ErasurePhase::Invocations) } else { tracked_or(txn, keys, after_results) }
+        };
         Ok(match phase {
             ErasurePhase::Schedules => {
                 let found = self.scan::<Schedules>(txn, Schedules::whole(), |row| {
@@ -154,7 +158,11 @@ impl Portion {
                     rule::schedule::delete(txn, id)?;
                     self.removed.schedules += 1;
                 }
-                if has_keys { ErasurePhase::Invocations } else { tracked_or(txn, keys, after_results)? }
+                if txn.has_level(level::COMPLETE_ERASURES) { ErasurePhase::Tenants } else { after_tenants(txn)? }
+            }
+            ErasurePhase::Tenants => {
+                self.erase_tenants(txn)?;
+                after_tenants(txn)?
             }
             ErasurePhase::Invocations => {
                 let found = self.scan::<Invocations>(txn, id_bounds::<Invocations>(keys), |row| {
@@ -244,6 +252,34 @@ impl Portion {
             }
             ErasurePhase::Markers | ErasurePhase::Release => ErasurePhase::Release,
         })
+    }
+
+    /// Seeks the keys among the tenants of each limit, so that other tenants cost nothing.
+    fn erase_tenants(&mut self, txn: &mut Txn<'_>) -> Result<(), ReadError> {
+        let (start, end) = Limits::whole();
+        let cursor = std::mem::take(&mut self.cursor);
+        let mut from = if cursor.is_empty() { start } else { RowKey::from(&cursor[..]) };
+        while let Some(limit) = txn.first_keys::<Limits>(&from, &end, 1)?.pop() {
+            if self.work >= WORK_SOFT_MAX {
+                self.cursor = Bytes::copy_from_slice(&from);
+                break;
+            }
+            self.work += ITEM_WORK;
+            let tenants = KeySelection { service: limit.name.clone(), ..self.erasure.keys.clone() };
+            let (first, to) = tenants.bounds::<Limits>();
+            let found = Limits::encode_key(&limit);
+            from = if found < first {
+                first
+            } else if found < to {
+                rule::limit::erase_tenant(txn, &limit)?;
+                Limits::encode_key(&LimitId { window: limit.window + 1, ..limit })
+            } else {
+                let mut name = KeyWriter::new(Limits::TAG);
+                name.text(&limit.name);
+                name.prefix_bounds().1
+            };
+        }
+        Ok(())
     }
 
     fn erase_letters(

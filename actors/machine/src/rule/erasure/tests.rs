@@ -573,3 +573,39 @@ fn erasure_leaves_no_key_in_an_index_that_is_built_or_dropped() {
         assert_eq!(world.rows.all::<IndexRows>().len(), if drops { 0 } else { 256 + later });
     }
 }
+
+#[test]
+fn erased_tenant_of_a_rate_leaves_no_key_and_keeps_its_used_permit() {
+    let acquire = |world: &mut World, key: &str, unique, name: &str| {
+        world.apply(invoked(request(unique, flow_on(key))));
+        let limit = LimitSpec { name: name.into(), tenant: key.into(), max: 1, per_ms: 60_000 };
+        let permit = message(Code::ACQUIRE, &PermitRequest { completion: 1, limit, ..PermitRequest::default() });
+        world.append(id_of(key, unique), vec![permit]);
+        let is_granted = world.codes(id_of(key, unique)).contains(&Code::ACQUIRED);
+        if is_granted {
+            world.append(id_of(key, unique), vec![output("null"), end()]);
+        }
+        is_granted
+    };
+    let pass_period = |world: &mut World| {
+        let now = world.machine.log_time().0;
+        world.at(now + 60_000).apply(fire());
+    };
+    for keys in [KeySelection::key("S", ADA), KeySelection::prefix("S", "ada@")] {
+        let mut world = World::new();
+        for key in ["ab", ADA, "adam"] {
+            assert!(acquire(&mut world, key, 1, "mail") && acquire(&mut world, key, 2, "sms"));
+        }
+        assert!(!acquire(&mut world, ADA, 3, "sms"));
+        world.apply(erase(1, keys));
+        finish(&mut world);
+        assert_eq!(tables_with(&world.rows, ADA), [0; 0]);
+        assert!(tables_with(&world.rows, "adam").contains(&Limits::TAG));
+
+        assert!(!acquire(&mut world, ADA, 4, "mail"));
+        pass_period(&mut world);
+        assert!(world.codes(id_of(ADA, 4)).contains(&Code::ACQUIRED));
+        pass_period(&mut world);
+        assert!(world.rows.all::<Limits>().is_empty());
+    }
+}

@@ -170,7 +170,7 @@ impl Authorizer {
 
     /// Reads the tables in the order in which an invocation passes them, so that it cannot slip between two reads.
     async fn earlier_request(&self, request: &GuardedRequest) -> Result<Option<EarlierRequest>, Refusal> {
-        let GuardedRequest { id, requester: Requester { headers }, .. } = request;
+        let GuardedRequest { id, requester: Requester { headers, .. }, .. } = request;
         let partition = self.router.partition(*id);
         let time = |ms: u64| (ms > 0).then_some(Millis(ms));
         if let Some(row) = self.reader.leader_row::<Invocations>(partition, id).await?

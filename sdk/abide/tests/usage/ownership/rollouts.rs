@@ -1,6 +1,11 @@
 //! Access rules that only some nodes have.
 
 use abide::{IndexRequest, Registry};
+use abide_model::authorization::AccessOperation;
+use abide_model::command::Target;
+use abide_model::protocol::{Header, caller};
+use abide_node::engine::Requester;
+use abide_node::request::InvokeRequest;
 use tokio::time::timeout;
 
 use super::*;
@@ -10,7 +15,7 @@ const ELSEWHERE: &str = "only some nodes have the code";
 
 /// Declares a build whose type and index have the given options.
 macro_rules! build {
-    ($name:ident, [$($of_type:tt)*], [$($of_index:tt)*]) => {
+    ($name:ident, [$($of_type:tt)*], [$($of_index:tt)*] $(, $of_read:ident)?) => {
         mod $name {
             use super::*;
 
@@ -31,6 +36,7 @@ macro_rules! build {
                     Ok(())
                 }
 
+                $(#[handler($of_read)])?
                 pub(super) fn coins(&self, _cx: &Read) -> u64 {
                     self.coins
                 }
@@ -44,6 +50,8 @@ macro_rules! build {
 }
 
 build!(open, [], [public]);
+build!(visited, [], [public], anonymous);
+build!(hidden, [], [], private);
 build!(claimed, [require = "agent"], [public]);
 build!(operated, [require = "operate"], [public]);
 build!(guarded, [authorize = is_agent], [public, authorize = is_query_of_agent]);
@@ -116,5 +124,42 @@ fn stored_requests_wait_for_a_leader_with_the_new_function() {
         for (id, is_allowed) in sent {
             assert_eq!(trusted.invocation(id).attach::<()>().await.is_ok(), is_allowed);
         }
+    });
+}
+
+#[test]
+fn new_private_and_removed_anonymous_hold_on_old_nodes() {
+    Trio::run(visited::registry(), async |trio| {
+        let engine = trio.engine(2).await;
+        let admits = |name: Option<&str>| {
+            let mut headers = vec![Header { key: caller::INGRESS_PATH_HEADER.into(), value: "/".into() }];
+            headers.extend(name.map(|name| Header { key: caller::HEADER.into(), value: name.into() }));
+            let read = InvokeRequest {
+                service: "Purse".into(),
+                handler: "coins".into(),
+                key: Some("1".into()),
+                headers,
+                ..InvokeRequest::default()
+            };
+            engine.call(read).is_ok()
+        };
+        deploy(&trio, open::registry()).await;
+        assert!(admits(None), "an open cluster needs no token");
+        engine.cluster().configure_tokens();
+        for (registry, expected) in [
+            (open::registry(), [false, true]),
+            (visited::registry(), [true, true]),
+            (hidden::registry(), [false, false]),
+        ] {
+            deploy(&trio, registry).await;
+            assert_eq!([admits(None), admits(Some("bob"))], expected);
+        }
+        let target = Target { service: "Purse".into(), handler: "coins".into(), ..Target::default() };
+        for (requester, passes) in [(Requester::new(None), false), (Requester::new(None).with_awakeable(), true)] {
+            assert_eq!(engine.authorizer().check(&target, &requester, AccessOperation::Signal).await.is_ok(), passes);
+        }
+        let bob = trio.client(2).await.acting_as("bob", &[]).unwrap();
+        assert_eq!(bob.object::<Purse>("1").coins().await.unwrap(), 0);
+        assert_fails(bob.find(Purse::by_coins().range(0..)).await, ELSEWHERE);
     });
 }

@@ -103,8 +103,9 @@ impl Replay {
         (may_open || self.gates.recorded.contains(STORED_BOUNDS_GATE)) && self.pass_gate(STORED_BOUNDS_GATE)
     }
 
-    pub(super) fn has_recorded_gate(&self, name: &str) -> bool {
-        self.gates.recorded.contains(name)
+    /// Returns the rest of the name of a recorded gate that starts with `prefix`.
+    pub(super) fn recorded_gate(&self, prefix: &str) -> Option<&str> {
+        self.gates.recorded.iter().find_map(|name| name.strip_prefix(prefix))
     }
 
     /// Journals a decision that a replay cannot derive.

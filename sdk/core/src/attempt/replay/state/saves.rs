@@ -81,30 +81,32 @@ impl Replay {
     }
 
     /// The limit may change before a replay, so the journal records each refusal. The record names the completion id of
-    /// the save, which is the same in every build that can replay the flow.
+    /// the save, which is the same in every build that can replay the flow. It also has the sizes, because the flow may
+    /// pass the text to a later operation.
     fn refuse_growth(&mut self, fields: &Fields, report: &StateReport) -> Option<Failure> {
-        let gate = |completion: u32| format!("$abide.refused save {completion}");
+        let gate = |completion: u32| format!("$abide.refused save {completion}: ");
         let completions = self.upcoming_completions();
-        let is_recorded = completions.clone().any(|completion| self.has_recorded_gate(&gate(completion)));
-        if !is_recorded && self.is_replaying() {
-            return None;
-        }
-        let code = self.state.code.as_ref()?;
-        let limit = self.state.bytes_max.unwrap_or(u64::MAX);
-        let before: u64 = self.state.stored.iter().map(|(name, value)| (name.len() + value.len()) as u64).sum();
-        let after = self.state.size_after(code, fields, report);
-        if !is_recorded && after <= limit.max(before) {
-            return None;
-        }
+        let sizes = match completions.clone().find_map(|completion| self.recorded_gate(&gate(completion))) {
+            Some(recorded) => recorded.to_owned(),
+            None if self.is_replaying() => return None,
+            None => {
+                let limit = self.state.bytes_max?;
+                let before: u64 = self.state.stored.iter().map(|(name, value)| (name.len() + value.len()) as u64).sum();
+                let after = self.state.size_after(self.state.code.as_ref()?, fields, report);
+                if after <= limit.max(before) {
+                    return None;
+                }
+                let sizes = format!("{after} bytes, and the limit is {limit}");
+                self.record_gate(&(gate(*completions.end()) + &sizes));
+                sizes
+            }
+        };
         let text = format!(
-            "the state of {}/{} would grow to {after} bytes, and the limit is {limit}: spread it over more keys, or \
-             raise the cluster setting `state_bytes_max`",
-            code.service.descriptor().name,
+            "the state of {}/{} would grow to {sizes}: spread it over more keys, or raise the cluster setting \
+             `state_bytes_max`",
+            self.state.code.as_ref()?.service.descriptor().name,
             self.facts.key.as_deref().unwrap_or_default(),
         );
-        if !is_recorded {
-            self.record_gate(&gate(*completions.end()));
-        }
         Some(Failure::coded(413, TOO_LARGE, text))
     }
 
