@@ -17,7 +17,7 @@ use abide_storage::TableSnapshot;
 use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 pub(super) use self::leader::LeaderRead;
 use super::route::RequestRouter;
@@ -30,7 +30,7 @@ use crate::request::{EngineError, Freshness};
 const REMOTE_ROWS: u32 = 200;
 /// Maximum time a query waits for a quorum.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
-/// Delay before an inspection is tried again during a failover.
+/// Delay before a read is tried again during a failover.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Tables of one partition. Reads block, so they must run outside of the async runtime.
@@ -60,11 +60,30 @@ impl PartitionReader {
         tags: &'static [u8],
         freshness: Freshness,
     ) -> Result<PartitionTables, EngineError> {
-        if !self.reads_locally(partition) {
-            let view = RemoteView { reader: self.clone(), partition, runtime: Handle::current() };
-            return Ok(PartitionTables { view: Box::new(view), is_local: false });
+        let open = move || async move {
+            if !self.reads_locally(partition) {
+                let view = RemoteView { reader: self.clone(), partition, runtime: Handle::current(), retries: true };
+                return Ok(PartitionTables { view: Box::new(view), is_local: false });
+            }
+            Ok(PartitionTables { view: Box::new(self.local_tables(partition, tags, freshness).await?), is_local: true })
+        };
+        Ok(self.retrying(open).await?)
+    }
+
+    /// Repeats `read` during a failover, until [`READ_TIMEOUT`] after its first try began.
+    ///
+    /// Unlike [`Self::at_leader`], this keeps the known leader, because a follower's refusal is no evidence against it.
+    async fn retrying<T, F>(&self, mut read: impl FnMut() -> F) -> Result<T, Refusal>
+    where
+        F: Future<Output = Result<T, Refusal>>,
+    {
+        let deadline = Instant::now() + READ_TIMEOUT;
+        let mut result = read().await;
+        while matches!(result, Err(Refusal::NotLeader)) && self.router.peers().is_some() && Instant::now() < deadline {
+            sleep(RETRY_PAUSE).await;
+            result = timeout_at(deadline, read()).await.unwrap_or(Err(Refusal::NotLeader));
         }
-        Ok(PartitionTables { view: Box::new(self.local_tables(partition, tags, freshness).await?), is_local: true })
+        result
     }
 
     pub(super) async fn local_tables(
@@ -90,29 +109,20 @@ impl PartitionReader {
         Ok(downcast(self.inspect_any(partition, Box::new(move || untyped(inspection.clone()))).await?))
     }
 
-    /// Unlike [`Self::at_leader`], this keeps the known leader, because a follower's refusal is no evidence against it.
     #[boxed]
     async fn inspect_any(
         &self,
         partition: PartitionId,
         inspection: Box<dyn Fn() -> AnyInspection + Send>,
     ) -> Result<AnyValue, Refusal> {
-        let deadline = Instant::now() + READ_TIMEOUT;
-        loop {
-            let attempt = self.inspect_once(partition, inspection());
-            match attempt.await {
-                Err(Refusal::NotLeader) if self.router.peers().is_some() && Instant::now() < deadline => {}
-                result => return result,
-            }
-            sleep(RETRY_PAUSE).await;
-        }
+        self.retrying(move || self.inspect_once(partition, inspection())).await
     }
 
     async fn inspect_once(&self, partition: PartitionId, inspection: AnyInspection) -> Result<AnyValue, Refusal> {
         if self.reads_locally(partition) {
             return self.read_local_any(partition, inspection).await;
         }
-        let view = RemoteView { reader: self.clone(), partition, runtime: Handle::current() };
+        let view = RemoteView { reader: self.clone(), partition, runtime: Handle::current(), retries: false };
         let seen = tokio::task::spawn_blocking(move || inspection(&view)).await.map_err(|_| Refusal::OutcomeUnknown)?;
         seen.map_err(|_| Refusal::NotLeader)
     }
@@ -156,21 +166,22 @@ impl PartitionReader {
         }
     }
 
-    /// Reads up to `limit` rows from the partition's leader on another node. An empty `to` selects the row `from`.
+    /// Reads up to `limit` rows from the partition's current leader. An empty `to` selects the row `from`.
     async fn remote_rows(
         &self,
         partition: PartitionId,
         from: &[u8],
         to: &[u8],
         limit: u32,
-    ) -> Result<RowsFound, ReadError> {
+    ) -> Result<RowsFound, Refusal> {
         let rows =
             Rows { partition: partition.0, from: Bytes::copy_from_slice(from), to: Bytes::copy_from_slice(to), limit };
-        let found = match self.router.cluster().route(partition) {
-            Route::There(node) => self.clone().at_node(partition, node, rows).await,
-            Route::Here | Route::NoLeader => Err(Refusal::NotLeader),
-        };
-        found.map_err(|refusal| ReadError(format!("cannot read {partition}: {refusal}")))
+        match self.router.cluster().route(partition) {
+            // A read changes nothing, so it can be repeated after any refusal.
+            Route::There(node) => self.clone().at_node(partition, node, rows).await.map_err(|_| Refusal::NotLeader),
+            Route::Here => self.local_rows(rows).await,
+            Route::NoLeader => Err(Refusal::NotLeader),
+        }
     }
 
     /// Returns whether an invocation is active or retained. Unlike an inspection, it blocks no thread, so it suits
@@ -182,7 +193,7 @@ impl PartitionReader {
         }
         // An invocation moves from the first table to the second, so this order cannot miss it.
         for key in [Invocations::encode_key(&id), Completions::encode_key(&id)] {
-            let found = self.remote_rows(partition, &key, &[], 1).await.map_err(|_| Refusal::NotLeader)?;
+            let found = self.remote_rows(partition, &key, &[], 1).await?;
             if !found.rows.is_empty() {
                 return Ok(true);
             }
@@ -227,11 +238,16 @@ struct RemoteView {
     reader: PartitionReader,
     partition: PartitionId,
     runtime: Handle,
+    /// Whether each read waits out a failover. An inspection starts over instead, so it frees its thread meanwhile.
+    retries: bool,
 }
 
 impl RemoteView {
     fn rows(&self, from: &[u8], to: &[u8], limit: u32) -> Result<RowsFound, ReadError> {
-        self.runtime.block_on(self.reader.remote_rows(self.partition, from, to, limit))
+        let Self { reader, partition, runtime, retries } = self;
+        let read = || reader.remote_rows(*partition, from, to, limit);
+        let found = if *retries { runtime.block_on(reader.retrying(read)) } else { runtime.block_on(read()) };
+        found.map_err(|refusal| ReadError(format!("cannot read {partition}: {refusal}")))
     }
 }
 

@@ -2,7 +2,8 @@
 
 use abide::Registry;
 use abide::prelude::*;
-use abide_model::id::ObjectId;
+use abide_model::id::{ObjectId, PartitionId};
+use abide_node::request::Freshness;
 
 use crate::rolling::Trio;
 
@@ -43,15 +44,21 @@ fn inspection_at_deposed_leader_retries_and_sees_the_successors_write() {
             client.object::<Lamp>("desk").set(60).await.unwrap();
             isolate_first_node(&trio, false);
         };
-        let (watts, ()) = tokio::join!(inspect_watts(&trio), fail_over);
+        let scan = trio.cluster().with_engine(0, |engine| async move {
+            engine.reader().tables(PartitionId(0), &[], Freshness::Linear).await.map(drop)
+        });
+        let (watts, scan, ()) = tokio::join!(inspect_watts(&trio), scan, fail_over);
+        scan.unwrap().unwrap();
         assert_eq!(watts, Some(b"60".to_vec()));
     });
 }
 
 #[test]
-fn inspection_without_quorum_gives_up() {
+fn inspection_without_quorum_gives_up_after_one_timeout() {
     Trio::run(Registry::builder().bind::<Lamp>().build(), async |trio| {
         isolate_first_node(&trio, true);
+        let virtual_start = tokio::time::Instant::now();
         assert_eq!(inspect_watts(&trio).await, None);
+        assert_eq!(virtual_start.elapsed().as_secs(), 10);
     });
 }
