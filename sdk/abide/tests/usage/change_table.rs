@@ -167,7 +167,7 @@ impl Scenario {
             match trial.fault {
                 None if fails_check => "works, but check fails".to_owned(),
                 None => "works".to_owned(),
-                Some(_) if fails_check => "**check fails**".to_owned(),
+                Some(_) if fails_check => "**breaks; check fails**".to_owned(),
                 Some(fault) => format!("FAULT: {fault}"),
             }
         };
