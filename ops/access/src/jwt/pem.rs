@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bcder::decode::{Constructed, DecodeError, SliceSource};
 use bcder::{BitString, Mode, Oid, Tag};
-use num_bigint::BigUint;
+use p256::elliptic_curve::sec1::ToSec1Point as _;
 
 use super::signature::KeyMaterial;
 
@@ -86,37 +86,11 @@ fn from_pkcs1(values: &mut Values<'_, '_>) -> DecodedKey {
     })
 }
 
-/// The curve y² = x³ - 3x + b modulo a prime. The numbers are hexadecimal.
-struct Curve {
-    prime: &'static str,
-    b: &'static str,
-}
-
-const P256: Curve = Curve {
-    prime: "ffffffff00000001000000000000000000000000ffffffffffffffffffffffff",
-    b: "5ac635d8aa3a93e7b3ebbd55769886bc651d06b0cc53b0f63bce3c3e27d2604b",
-};
-const P384: Curve = Curve {
-    prime: "fffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffeffffffff0000000000000000ffffffff",
-    b: "b3312fa7e23ee7e4988e056be3f82d19181d9c6efe8141120314088f5013875ac656398d8a2ed19d2a85c8edd3ec2aef",
-};
-
 /// Expands a compressed point of P-256 or P-384 (SEC 1), because `ring` reads only uncompressed ones.
-///
-/// `ring` refuses a result that is not on the curve. The crates `p256` and `p384` would add a second crypto stack to
-/// every build for this one square root.
 fn decompress(point: &[u8]) -> Option<Vec<u8>> {
-    let [form @ (2 | 3), x_bytes @ ..] = point else { return None };
-    let curve = [P256, P384].into_iter().find(|curve| curve.prime.len() == 2 * x_bytes.len())?;
-    let prime = BigUint::parse_bytes(curve.prime.as_bytes(), 16)?;
-    let b = BigUint::parse_bytes(curve.b.as_bytes(), 16)?;
-    let x = BigUint::from_bytes_be(x_bytes);
-    let square = x.pow(3) + (&prime - 3_u8) * &x + b;
-    // Both primes are 3 modulo 4, so this power is a square root.
-    let root = square.modpow(&((&prime + 1_u8) / 4_u8), &prime);
-    let y_is_odd = *form == 3;
-    let y = if root.bit(0) == y_is_odd { root } else { prime - root };
-    let y_bytes = y.to_bytes_be();
-    let padding = vec![0; x_bytes.len() - y_bytes.len()];
-    Some([&[4], x_bytes, &padding, &y_bytes].concat())
+    if let Ok(key) = p256::PublicKey::from_sec1_bytes(point) {
+        return Some(key.to_uncompressed_point().to_vec());
+    }
+    let key = p384::PublicKey::from_sec1_bytes(point).ok()?;
+    Some(key.to_uncompressed_point().to_vec())
 }
