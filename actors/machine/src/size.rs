@@ -27,15 +27,18 @@ use prost::Message as _;
 ///
 /// # Errors
 /// A failure with code 413 when no part of the command may enter the log.
+#[inline]
 pub fn fit(command: Command, version: u8) -> Result<(Command, usize), Failure> {
     // Delivered messages were in the sender's log, so every node accepts their size even if this one has not seen the
     // upgrade yet.
     let is_delivery = matches!(command.body, Some(Body::Deliver(_)));
     let max = if is_delivery { COMMAND_BYTES_MAX } else { SizeLimits::of(version).command };
     let bytes = command.encoded_len();
-    if bytes <= max {
-        return Ok((command, bytes));
-    }
+    if bytes <= max { Ok((command, bytes)) } else { shrink(command, bytes, max) }
+}
+
+#[cold]
+fn shrink(command: Command, bytes: usize, max: usize) -> Result<(Command, usize), Failure> {
     let failure = too_large(bytes, max);
     let Command { request, body } = command;
     let body = match body {

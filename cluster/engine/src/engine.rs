@@ -720,8 +720,10 @@ impl Engine {
             self.cluster().check_space(self.0.router.partition(id))?;
         }
         let key = invoke.target.as_ref().and_then(|target| target.key.as_deref());
-        let admitted = self.0.limiter.admit(&executable.descriptor().name, index, key, clock::steady());
-        admitted.map_err(|retry_after| Refusal::RateLimited { retry_after })?;
+        if let Some(charge) = self.0.limiter.charge(&executable.descriptor().name, index, key) {
+            let admitted = self.0.limiter.admit_all(&[charge], clock::steady());
+            admitted.map_err(|retry_after| Refusal::RateLimited { retry_after })?;
+        }
         if access == command::Access::Workflow && !one_way {
             // Only the call that starts a workflow receives its result. All calls share one id, so this key
             // distinguishes retries of this call from other calls.

@@ -114,11 +114,6 @@ impl Limiter {
         Self { services, buckets: Mutex::new(buckets) }
     }
 
-    /// Admits a request, or returns the time to wait. A refused request consumes no tokens.
-    pub(super) fn admit(&self, service: &str, handler: usize, key: Option<&str>, now: Millis) -> Result<(), Duration> {
-        self.admit_all(self.charge(service, handler, key).as_slice(), now)
-    }
-
     /// Returns `None` for a call without limits.
     pub(super) fn charge(&self, service: &str, handler: usize, key: Option<&str>) -> Option<RateCharge<'_>> {
         let limits = &self.services.get(service)?[handler];
@@ -126,8 +121,9 @@ impl Limiter {
         (limits.rate.is_some() || by_key.is_some()).then_some(RateCharge { limits, by_key })
     }
 
-    /// Admits the parts of a transaction together. A bucket that they share goes into debt, because it may never hold
-    /// enough tokens for all of them.
+    /// Admits a request, or returns the time to wait. A refused request consumes no tokens.
+    ///
+    /// A bucket that the parts of a transaction share goes into debt, because it may never hold enough for all of them.
     pub(super) fn admit_all(&self, charges: &[RateCharge<'_>], now: Millis) -> Result<(), Duration> {
         if charges.is_empty() {
             return Ok(());
@@ -165,6 +161,12 @@ mod tests {
 
     use super::*;
     use crate::engine::tests::StubService;
+
+    impl Limiter {
+        fn admit(&self, service: &str, handler: usize, key: Option<&str>, now: Millis) -> Result<(), Duration> {
+            self.admit_all(self.charge(service, handler, key).as_slice(), now)
+        }
+    }
 
     fn per_second(count: u32) -> Option<Rate> {
         Some(Rate { count, per: Duration::from_secs(1) })
