@@ -22,6 +22,17 @@ fn attach(door: &Http, key: usize) -> Sent {
     door.get(&format!("/restate/workflow/Approval/w{key}/attach")).within(FOR_EVER)
 }
 
+/// Waits until the node's ingress has at least `count` requests in flight.
+async fn wait_for_requests(admin: &Http, count: usize, patience: Duration) {
+    wait::within(patience, Duration::from_millis(500), "all wait", || async {
+        let page = admin.get("/metrics").expect().await.text();
+        let line = page.lines().find_map(|line| line.strip_prefix("abide_door_requests_in_flight{door=\"ingress\"} "));
+        let in_flight = line.map_or(0, |count| count.parse::<f64>().unwrap() as usize);
+        if in_flight >= count { Ok(()) } else { Err(in_flight) }
+    })
+    .await;
+}
+
 /// An attach that is older than the leader timeout must not fail with 503 during a failover.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn long_waits_outlast_kills_drains_and_a_rolling_restart() {
@@ -40,6 +51,7 @@ async fn long_waits_outlast_kills_drains_and_a_rolling_restart() {
         .await;
     }
     let attached: Vec<_> = (0..KEYS).map(|key| tokio::spawn(attach(&door, key).answer())).collect();
+    wait_for_requests(&cluster.node(0).admin, 2 * KEYS, wait::PATIENCE).await;
     tokio::time::sleep(PATIENCE + Duration::from_secs(1)).await;
     for place in [1, 2] {
         cluster.kill(place);
@@ -146,16 +158,7 @@ async fn measure_cost_of_waiting_requests() {
         // Let the other requests proceed.
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    let in_flight = async || {
-        let page = cluster.node(0).admin.get("/metrics").expect().await.text();
-        let line = page.lines().find_map(|line| line.strip_prefix("abide_door_requests_in_flight{door=\"ingress\"} "));
-        line.map_or(0, |count| count.parse::<f64>().unwrap() as usize)
-    };
-    wait::within(FOR_EVER, Duration::from_millis(500), "all wait", || async {
-        let count = in_flight().await;
-        if count >= waits.len() { Ok(()) } else { Err(count) }
-    })
-    .await;
+    wait_for_requests(&cluster.node(0).admin, waits.len(), FOR_EVER).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert_eq!(ended.load(Ordering::Relaxed), 0, "{:?}", waits.remove(0).await);
     let each = |place: usize| (memory(&cluster, place).saturating_sub(before[place])) / waits.len() as u64;

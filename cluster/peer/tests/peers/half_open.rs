@@ -5,10 +5,12 @@ use std::{sync::atomic::Ordering, time::Duration};
 use abide_peer::{PeerSettings, RequestError};
 use bytes::Bytes;
 
+use crate::steady_clock::ignore_pauses;
 use crate::support::{Network, SOON, identity, start_with, until};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn silent_peer_is_disconnected() {
+    ignore_pauses();
     let start = |node| start_with(identity(node, 1), PeerSettings::default(), "127.0.0.1:0".parse().unwrap());
     let one = start(1);
     let two = start(2);

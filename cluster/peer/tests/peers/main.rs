@@ -10,4 +10,5 @@ mod handshake;
 mod transfers;
 mod with_tls;
 
+mod steady_clock;
 mod support;

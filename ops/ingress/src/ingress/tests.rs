@@ -13,6 +13,8 @@ mod protocol;
 mod router;
 mod services;
 mod spellings;
+#[path = "../../../../cluster/peer/tests/peers/steady_clock.rs"]
+mod steady_clock;
 mod transactions;
 
 use std::sync::Mutex;

@@ -4,9 +4,10 @@
 //! refused.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 
 use super::{BREATH, Office};
 use crate::history::{Action, Heard, Operation, Outcome, hear};
@@ -14,8 +15,12 @@ use crate::wait;
 
 /// Longer than any load.
 const FOR_EVER: Duration = Duration::from_secs(24 * 60 * 60);
-/// Maximum age of a request that may be refused, allowing for slow machines.
-const REFUSED_WITHIN: Duration = Duration::from_secs(5);
+const PROBE_INTERVAL: Duration = Duration::from_millis(250);
+/// A request is new until its node has answered this many probes. A pause of either process thus does not age it.
+const NEW_FOR_PROBES: u32 = 20;
+
+/// The number of probes that each node has answered.
+type ProbeCounts = Arc<[AtomicU32]>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Way {
@@ -31,7 +36,10 @@ impl Way {
     const ALL: [Self; 3] = [Self::Call, Self::Attach, Self::PlainCall];
 }
 
-pub(super) struct Waits(Vec<Wait>);
+pub(super) struct Waits {
+    waits: Vec<Wait>,
+    _probes: JoinSet<()>,
+}
 
 struct Wait {
     key: String,
@@ -42,9 +50,16 @@ struct Wait {
 impl Waits {
     /// Starts the clients and returns once all their flows are waiting.
     pub(super) async fn begin(office: &Arc<Office>) -> Self {
+        let answered: ProbeCounts = office.nodes.read().unwrap().iter().map(|_| AtomicU32::new(0)).collect();
+        let mut probes = JoinSet::new();
+        if office.mix.waits > 0 {
+            for node in 0..answered.len() {
+                probes.spawn(Arc::clone(office).probe(node, Arc::clone(&answered)));
+            }
+        }
         let clients = (0..office.mix.waits).map(|number| {
             let key = format!("w{}-{number}", office.name);
-            let client = tokio::spawn(Arc::clone(office).wait_for_result(number, key.clone()));
+            let client = tokio::spawn(Arc::clone(office).wait_for_result(number, key.clone(), Arc::clone(&answered)));
             (key, client)
         });
         let mut waits = Vec::new();
@@ -60,7 +75,7 @@ impl Waits {
             .await;
             waits.push(Wait { key, awakeable, client });
         }
-        Self(waits)
+        Self { waits, _probes: probes }
     }
 
     /// Resolves the awakeables and waits until each client has its result.
@@ -74,10 +89,10 @@ impl Waits {
             })
             .await;
         };
-        for Wait { key, awakeable, .. } in &self.0 {
+        for Wait { key, awakeable, .. } in &self.waits {
             done(format!("{key} is told"), format!("/restate/awakeables/{awakeable}/resolve")).await;
         }
-        for Wait { key, client, .. } in self.0 {
+        for Wait { key, client, .. } in self.waits {
             match tokio::time::timeout(wait::PATIENCE, client).await {
                 Ok(ended) => ended.unwrap(),
                 Err(_) => office.recorder.broke(format!("{key} has no result {:?} after its end", wait::PATIENCE)),
@@ -89,18 +104,27 @@ impl Waits {
 }
 
 impl Office {
-    async fn wait_for_result(self: Arc<Self>, number: usize, key: String) {
+    async fn probe(self: Arc<Self>, node: usize, answered: ProbeCounts) {
+        loop {
+            if self.node(node).get("/restate/health").answer().await.is_ok() {
+                answered[node].fetch_add(1, Ordering::Relaxed);
+            }
+            tokio::time::sleep(PROBE_INTERVAL).await;
+        }
+    }
+
+    async fn wait_for_result(self: Arc<Self>, number: usize, key: String, answered: ProbeCounts) {
         let way = Way::ALL[number % Way::ALL.len()];
         // Avoid the other clients' numbers.
         let client = self.mix.registers + self.mix.ledgers + self.mix.bankers + number;
         let mut operation = Operation::new(&self.recorder, client, key, Action::Wait);
-        operation.outcome = self.result(&mut operation, way, number).await;
+        operation.outcome = self.result(&mut operation, way, number, &answered).await;
         operation.ended = self.recorder.now();
         self.recorder.ended(operation);
     }
 
     /// Retries until the result arrives, switching nodes on failure.
-    async fn result(&self, operation: &mut Operation, way: Way, mut node: usize) -> Outcome {
+    async fn result(&self, operation: &mut Operation, way: Way, mut node: usize, answered: &ProbeCounts) -> Outcome {
         let invocation = if way == Way::Attach { Some(self.send(operation, node).await) } else { None };
         let mut unknown = false;
         loop {
@@ -111,7 +135,8 @@ impl Office {
                 (None, Way::PlainCall) => operation.request(&door),
                 (None, _) => operation.sent(&door),
             };
-            let asked = Instant::now();
+            let probes = &answered[node % answered.len()];
+            let probes_before = probes.load(Ordering::Relaxed);
             let answer = sent.within(FOR_EVER).answer().await;
             let (unknown_now, seen) = match hear(&answer) {
                 Heard::Done(value) => return Outcome::Done(value),
@@ -119,9 +144,9 @@ impl Office {
                 Heard::NotAccepted(seen) => (false, seen),
                 Heard::Unknown(seen) => (true, seen),
             };
-            let waited = asked.elapsed();
-            if answer.is_ok() && (unknown_now || waited > REFUSED_WITHIN) {
-                self.recorder.broke(format!("{way:?} at node {node}, after {waited:?}: {seen}: {operation:?}"));
+            let age = probes.load(Ordering::Relaxed) - probes_before;
+            if answer.is_ok() && (unknown_now || age > NEW_FOR_PROBES) {
+                self.recorder.broke(format!("{way:?} at node {node}, after {age} probes: {seen}: {operation:?}"));
             }
             unknown |= unknown_now;
             match way {

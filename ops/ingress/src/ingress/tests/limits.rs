@@ -265,6 +265,7 @@ async fn client_at_its_body_share_does_not_block_others() {
 #[tokio::test]
 async fn silent_slow_and_idle_peers_are_closed() {
     recorder();
+    steady_clock::ignore_pauses();
     let ingress = TestIngress::open(IngressSettings { idle_timeout: Duration::from_millis(80), ..settings() });
     let before = counted(Rejection::HeadTime);
     let mut silent = RawClient::connect(ingress.addr).await;
@@ -289,6 +290,7 @@ async fn silent_slow_and_idle_peers_are_closed() {
 async fn slow_reader_outlasts_the_idle_timeout() {
     // This exceeds the socket buffers of both ends.
     const BYTES: usize = 31 << 20;
+    steady_clock::ignore_pauses();
     let ingress = TestIngress::open(IngressSettings { idle_timeout: Duration::from_millis(500), ..settings() });
     let mut client = tokio::net::TcpStream::connect(ingress.addr).await.unwrap();
     let head = "POST /Greeter/repeat HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json";

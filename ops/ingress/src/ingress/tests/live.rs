@@ -123,6 +123,7 @@ async fn watch_sends_results_and_failures_until_the_stop() {
 
 #[tokio::test]
 async fn watcher_that_stops_reading_is_disconnected() {
+    steady_clock::ignore_pauses();
     let ingress = open(IngressSettings { idle_timeout: Duration::from_millis(300), ..settings() });
     let mut stalled = EventClient::connect(&ingress, "/Room/a/padded", "").await.0.into_inner().into_inner();
     for _ in 0..1_000 {
@@ -138,6 +139,7 @@ async fn watcher_that_stops_reading_is_disconnected() {
 
 #[tokio::test]
 async fn silent_watch_outlasts_the_idle_timeout() {
+    steady_clock::ignore_pauses();
     let ingress = open(IngressSettings { idle_timeout: Duration::from_millis(300), ..settings() });
     let mut count = EventClient::connect(&ingress, "/Room/a/count", "").await;
     count.next().await.unwrap();
