@@ -5,4 +5,9 @@ set -euo pipefail
 here=$(dirname "$0")
 # shellcheck source=benches/reference/programs.sh
 source "$here/reference/programs.sh"
+if [ "${1:-}" = orders ]; then
+    # shellcheck source=benches/reference/long.sh
+    source "$here/reference/long.sh"
+    exec "$PYTHON" -B "$here/reference/orders.py" service "${@:2}"
+fi
 exec python3 -B "$here/reference/compare.py" "$@"

@@ -2,20 +2,16 @@
 
 Without hosts, all nodes run on this machine. With three, the programs are copied there over ssh, and this machine
 generates the load. The nodes use neither tokens nor TLS, so the hosts need a private network. The variable SSH
-replaces the command `ssh`.
+replaces the command `ssh`. For long loads on larger objects, see `reference.sh orders --help`.
 """
 
 import argparse
-import resource
 import shutil
-import signal
-import subprocess
 import sys
 from contextlib import ExitStack
 from dataclasses import dataclass
-from pathlib import Path
 
-from hosts import ComparisonError, Host
+from hosts import TARGET, ComparisonError, Host, run_script
 from loads import Figures, Workload, fill, workloads
 from servers import ABIDE, RESTATE, ClusterNode, Server
 
@@ -88,12 +84,8 @@ def report(comparisons: list[Comparison]) -> None:
 
 def main() -> None:
     arguments = parse_arguments()
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     hosts = [Host(name) for name in arguments.hosts] or [Host(None)]
-    # The default is not a temporary folder, which may be in memory.
-    folder = arguments.scratch or ("." if arguments.hosts else str(Path(__file__).resolve().parents[2] / "target"))
+    folder = arguments.scratch or ("." if arguments.hosts else str(TARGET))
     comparisons = []
     with ExitStack() as stack:
         for host in hosts:
@@ -106,9 +98,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    try:
-        main()
-    except (ComparisonError, OSError, subprocess.CalledProcessError) as error:
-        sys.exit(f"error: {error}")
-    except KeyboardInterrupt:
-        sys.exit("interrupted")
+    run_script(main)

@@ -1,33 +1,52 @@
 """Runs commands on this machine, or on another one over ssh."""
 
 import os
+import resource
 import shlex
 import shutil
+import signal
 import socket
 import subprocess
-from collections.abc import Iterator
+import sys
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from pathlib import Path
 from typing import IO
 
 LOOPBACK = "127.0.0.1"
 PROGRAMS = ("ABIDE", "SERVICE", "RESTATE")
+# The default parent of local data. A temporary folder may be in memory.
+TARGET = Path(__file__).resolve().parents[2] / "target"
 
 
 class ComparisonError(Exception):
     """The comparison cannot continue."""
 
 
+def run_script(main: Callable[[], None]) -> None:
+    """Runs `main` so that it cleans up after a signal, and prints its error without a traceback."""
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    try:
+        main()
+    except (ComparisonError, OSError, subprocess.CalledProcessError) as error:
+        sys.exit(f"error: {error}")
+    except KeyboardInterrupt:
+        sys.exit("interrupted")
+
+
 class Host:
     """A machine with a scratch folder and the programs of the comparison."""
 
-    def __init__(self, name: str | None) -> None:
-        """`name` is `DESTINATION[=ADDRESS]`, or `None` for this machine."""
+    def __init__(self, name: str | None, programs: Iterable[str] = PROGRAMS) -> None:
+        """`name` is `DESTINATION[=ADDRESS]`, or `None` for this machine. `programs` are variables with commands."""
         self.address = LOOPBACK
         self.shell = ["sh", "-c"]
         self.is_remote = name is not None
         self.folder = "."
-        self.programs = {program: shlex.split(os.environ[program]) for program in PROGRAMS}
+        self.programs = {program: shlex.split(os.environ[program]) for program in programs}
         if name is not None:
             destination, _, address = name.partition("=")
             # The timeouts end the command when a host stops answering.

@@ -1,19 +1,22 @@
 """Starts a cluster of either server, with a copy of the service on each host."""
 
 import json
+import os
 import re
 import shlex
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 
 from hosts import LOOPBACK, ComparisonError, Daemon, Host
 
-INGRESS_PORT = 18080
-ADMIN_PORT = 19070
-PEER_PORT = 15122
-SERVICE_PORT = 19082
+# The variable selects ten consecutive ports, so that several runs can share a machine.
+FIRST_PORT = int(os.environ.get("FIRST_PORT", "0"))
+INGRESS_PORT = FIRST_PORT or 18080
+ADMIN_PORT = FIRST_PORT + 3 if FIRST_PORT else 19070
+PEER_PORT = FIRST_PORT + 6 if FIRST_PORT else 15122
+SERVICE_PORT = FIRST_PORT + 9 if FIRST_PORT else 19082
 READY_SECONDS_MAX = 180
 # Time in which a new cluster of Restate spreads its replicas and leaders.
 RESTATE_SPREAD_SECONDS = 20
@@ -30,13 +33,13 @@ class ClusterNode:
         self.peer = f"{host.address}:{PEER_PORT + number}"
         self.admin = f"{LOOPBACK}:{ADMIN_PORT + number}"
 
-    def request(self, url: str, body: object = None) -> str:
+    def request(self, url: str, body: object = None, method: str = "POST") -> str:
         """Sends a request from the node's host, and repeats it until it succeeds."""
         words = ["curl", "--silent", "--show-error", "--fail", "--noproxy", "*", "--max-time", "10", f"http://{url}"]
         words += ["--retry", str(READY_SECONDS_MAX), "--retry-max-time", str(READY_SECONDS_MAX)]
         words += ["--retry-delay", "1", "--retry-all-errors"]
         if body is not None:
-            words += ["--header", "content-type: application/json", "--data", json.dumps(body)]
+            words += ["--request", method, "--header", "content-type: application/json", "--data", json.dumps(body)]
         return self.host.run(shlex.join(words))
 
 
@@ -60,9 +63,9 @@ def restate_command(node: ClusterNode, nodes: list[ClusterNode]) -> list[str]:
     ]
 
 
-def abide_command(node: ClusterNode, nodes: list[ClusterNode]) -> list[str]:
+def abide_command(node: ClusterNode, nodes: list[ClusterNode], program: str = "ABIDE") -> list[str]:
     return [
-        *node.host.programs["ABIDE"],
+        *node.host.programs[program],
         f"--data={node.data}",
         f"--ingress={node.ingress}",
         f"--admin={node.admin}",
@@ -78,11 +81,13 @@ def settle_restate(nodes: list[ClusterNode]) -> None:
 
 
 def gauges(page: str, name: str) -> list[float]:
-    return [float(value) for value in re.findall(rf"^{name}{{.*}} (\S+)$", page, re.MULTILINE)]
+    return [float(value) for value in re.findall(rf"^{name}(?:{{.*}})? (\S+)$", page, re.MULTILINE)]
 
 
 def settle_abide(nodes: list[ClusterNode]) -> None:
     """Waits until every node votes in every partition, and the leaders are spread and have stopped moving."""
+    for node in nodes:
+        node.request(f"{node.ingress}/restate/ready")
     deadline = time.monotonic() + READY_SECONDS_MAX
     earlier: list[float] = []
     while time.monotonic() < deadline:
@@ -96,34 +101,46 @@ def settle_abide(nodes: list[ClusterNode]) -> None:
     raise ComparisonError(f"the cluster has not settled; its nodes lead {earlier} partitions")
 
 
+def register_service(nodes: list[ClusterNode]) -> None:
+    nodes[0].request(f"{nodes[0].admin}/deployments", {"uri": f"http://{LOOPBACK}:{SERVICE_PORT}"})
+    for node in nodes:
+        node.request(f"{node.ingress}/Parcel/ship", "a lamp")
+
+
 @dataclass(frozen=True)
 class Server:
     name: str
     command: Callable[[ClusterNode, list[ClusterNode]], list[str]]
     settle: Callable[[list[ClusterNode]], None]
+    # A native program has its own handlers.
+    has_service: bool = True
 
     @contextmanager
-    def cluster(self, nodes: list[ClusterNode]) -> Iterator[list[Daemon]]:
-        """Yields the server's processes once every node serves the service."""
+    def cluster(self, nodes: list[ClusterNode], prefix: Sequence[str] = ()) -> Iterator[list[Daemon]]:
+        """Yields the server's processes once every node serves. Each node runs under the command `prefix`."""
         with ExitStack() as stack:
             services = []
-            for host in {node.host for node in nodes}:
+            for host in {node.host for node in nodes if self.has_service}:
                 command = ["env", f"BIND_IP={LOOPBACK}", f"PORT={SERVICE_PORT}", *host.programs["SERVICE"]]
                 services.append(stack.enter_context(host.started("service", command)))
             servers = []
             for node in nodes:
                 stack.callback(node.host.run, f"rm -rf {shlex.quote(node.data)}")
-                started = node.host.started(f"{self.name}-{node.number}", self.command(node, nodes))
+                started = node.host.started(f"{self.name}-{node.number}", [*prefix, *self.command(node, nodes)])
                 servers.append(stack.enter_context(started))
             # A program whose port is taken ends at once. The load must not reach the port's owner.
             time.sleep(2)
             for daemon in services + servers:
                 daemon.peak_mib()
-            nodes[0].request(f"{nodes[0].admin}/deployments", {"uri": f"http://{LOOPBACK}:{SERVICE_PORT}"})
-            for node in nodes:
-                node.request(f"{node.ingress}/Parcel/ship", "a lamp")
+            if self.has_service:
+                register_service(nodes)
             self.settle(nodes)
             yield servers
+
+
+def native(name: str, program: str) -> Server:
+    """Returns the server whose command is in the variable `program`."""
+    return Server(name, lambda node, nodes: abide_command(node, nodes, program), settle_abide, has_service=False)
 
 
 RESTATE = Server("Restate", restate_command, settle_restate)

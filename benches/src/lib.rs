@@ -5,6 +5,7 @@
 //! [`queues`] measure the cost of replication, large state and long queues. [`cost`] compares two builds.
 //! [`collections`] compares maps of several sizes, and [`watch`] measures the delivery of events.
 //! [`indexes`] measures indexes and their queries, and [`transactions`] measures transfers.
+//! [`orders`] generates the long loads of the scripts.
 
 pub mod app;
 pub mod cluster;
@@ -17,6 +18,7 @@ pub mod indexes;
 pub mod load;
 pub mod node;
 mod nodes;
+pub mod orders;
 pub mod process;
 pub mod queues;
 pub mod restore;

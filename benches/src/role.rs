@@ -9,7 +9,7 @@ use std::process::{Command, ExitCode};
 use anyhow::Context as _;
 
 use crate::{
-    app, cluster, collections, cost, growth, indexes, load, node, queues, restore, suite, transactions, watch,
+    app, cluster, collections, cost, growth, indexes, load, node, orders, queues, restore, suite, transactions, watch,
 };
 
 pub const VARIABLE: &str = "BENCH_ROLE";
@@ -18,6 +18,7 @@ pub const VARIABLE: &str = "BENCH_ROLE";
 pub enum Role {
     Node,
     Load,
+    Orders,
     Suite,
     Cluster,
     Cost,
@@ -42,6 +43,7 @@ impl Role {
         match self {
             Self::Node => "node",
             Self::Load => "load",
+            Self::Orders => "orders",
             Self::Suite => "suite",
             Self::Cluster => "cluster",
             Self::Cost => "cost",
@@ -81,6 +83,7 @@ pub fn main(own: Role) -> ExitCode {
     let roles = [
         Role::Node,
         Role::Load,
+        Role::Orders,
         Role::Suite,
         Role::Cluster,
         Role::Cost,
@@ -105,6 +108,7 @@ pub fn main(own: Role) -> ExitCode {
         Role::IndexedOrders => return node::serve(indexes::app::bind_indexed, named.is_some()),
         Role::Accounts => return node::serve(transactions::app::bind, named.is_some()),
         Role::Load => load::main(),
+        Role::Orders => orders::main(),
         Role::Suite => suite::main(),
         Role::Cluster => cluster::main(),
         Role::Cost => cost::main(),

@@ -13,6 +13,8 @@ use super::access::{NodeAccess, Stream};
 pub(crate) struct Connection {
     stream: Box<dyn Stream>,
     authorization: String,
+    /// Sent with the next request only.
+    pub(crate) idempotency_key: Option<String>,
     request: Vec<u8>,
     answer: Vec<u8>,
 }
@@ -26,6 +28,7 @@ impl Connection {
         Ok(Self {
             stream: access.connect(to).await?,
             authorization: access.header_line(),
+            idempotency_key: None,
             request: Vec::with_capacity(256),
             answer: Vec::with_capacity(1024),
         })
@@ -60,9 +63,10 @@ impl Connection {
         let length = body.len();
         // A deployment's handler without an input refuses a content type.
         let kind = if body.is_empty() { "" } else { "content-type: application/json\r\n" };
+        let key = self.idempotency_key.take().map(|key| format!("idempotency-key: {key}\r\n")).unwrap_or_default();
         write!(
             self.request,
-            "{method} {path} HTTP/1.1\r\nhost: localhost\r\n{kind}{}content-length: {length}\r\n\r\n{body}",
+            "{method} {path} HTTP/1.1\r\nhost: localhost\r\n{kind}{key}{}content-length: {length}\r\n\r\n{body}",
             self.authorization
         )?;
         self.stream.write_all(&self.request).await.context("writing a request")?;

@@ -37,10 +37,17 @@ impl Due {
         std::mem::take(&mut *self.0.calls.borrow_mut())
     }
 
-    pub(crate) async fn fill(self, mut calls: UnboundedReceiver<Instant>) {
-        while let Some(at) = calls.recv().await {
-            self.0.calls.borrow_mut().push_back(at);
-            self.0.more.notify_one();
+    pub(crate) async fn fill(self, calls: UnboundedReceiver<Instant>) {
+        self.fill_in_bursts(calls, 1).await;
+    }
+
+    /// Makes `calls` calls due at each of the `times`.
+    pub(crate) async fn fill_in_bursts(self, mut times: UnboundedReceiver<Instant>, calls: u32) {
+        while let Some(at) = times.recv().await {
+            for _ in 0..calls {
+                self.0.calls.borrow_mut().push_back(at);
+                self.0.more.notify_one();
+            }
         }
     }
 }

@@ -1,4 +1,6 @@
-//! Services for cashback, points and parcels that use only the Restate SDK.
+//! Services for cashback, points, parcels and orders that use only the Restate SDK.
+
+mod order;
 
 use restate_sdk::context::RequestTarget;
 use restate_sdk::prelude::*;
@@ -68,6 +70,6 @@ async fn main() {
     let address = format!("{host}:{port}").parse().expect("BIND_IP is an IP address, and PORT a number");
     // Restate's server ignores this metadata.
     let points = Points.into_service_definition().options(ServiceOptions::new().metadata("abide.turn", "true"));
-    let endpoint = Endpoint::builder().bind(Cashback).bind(points).bind(Parcel).build();
+    let endpoint = Endpoint::builder().bind(Cashback).bind(points).bind(Parcel).bind(order::Order).build();
     HttpServer::new(endpoint).listen_and_serve(address).await;
 }
