@@ -40,6 +40,7 @@ class Tolerance:
 
 
 MEMORY = Tolerance(high_level, share=0.05)
-FOLDER = Tolerance(high_level, share=0.1)
+# The journals of the two stores fill and empty at different periods, so the tops of their sum vary.
+FOLDER = Tolerance(mean, share=0.1)
 OPEN_FILES = Tolerance(mean, share=0.05, amount=5)
 P99 = Tolerance(median, share=0.25, amount=1)

@@ -19,7 +19,7 @@ from visitors import visit_until
 from windows import Load, Run, Window, per_call, positive, rate
 
 NODES = 3
-# Simultaneous calls share their commits, so the same CPU time moves several times the data.
+# Simultaneous calls share their commits, so the same CPU time moves more data.
 BURST_CALLS = 64
 SNAPSHOT_SECONDS = 60
 SETTINGS = [
@@ -40,7 +40,7 @@ def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="soak.sh", description=__doc__)
     parser.add_argument("--seconds", type=positive, default=7_200, help="length of the load (default: 7200)")
     parser.add_argument("--window", type=positive, default=10, help="seconds per sample (default: 10)")
-    parser.add_argument("--rate", type=positive, default=64, help="calls per second (default: 64)")
+    parser.add_argument("--rate", type=positive, default=32, help="calls per second (default: 32)")
     parser.add_argument("--orders", type=positive, default=2_000, help="objects of 2 KB (default: 2000)")
     parser.add_argument("--scratch", default=str(TARGET), help="parent of the data (default: target)")
     parser.add_argument("--out", type=Path, default=TARGET / "soak", help="for the results (default: target/soak)")

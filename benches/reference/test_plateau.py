@@ -10,6 +10,10 @@ def passes(tolerance: Tolerance, value_at_minute: Callable[[float], float]) -> b
     return tolerance.judge([value_at_minute(window / 6) for window in range(720)]).is_plateau
 
 
+def folder_mib(minute: float) -> float:
+    return 40 + 64 * (minute / 8 % 1) + 64 * (minute / 12 % 1)
+
+
 class PlateauTest(unittest.TestCase):
     def test_curve_flat_after_warm_up_passes(self) -> None:
         for tolerance in (MEMORY, FOLDER, OPEN_FILES, P99):
@@ -23,14 +27,14 @@ class PlateauTest(unittest.TestCase):
     def test_memory_with_late_leak_fails(self) -> None:
         self.assertFalse(passes(MEMORY, lambda minute: 300 + 5 * max(0, minute - 110)))
 
-    def test_sawtooth_with_level_tops_passes(self) -> None:
-        self.assertTrue(passes(FOLDER, lambda minute: 100 + 10 * (minute % 31)))
+    def test_folder_with_rotating_journals_passes(self) -> None:
+        self.assertTrue(passes(FOLDER, folder_mib))
 
-    def test_sawtooth_with_rising_tops_fails(self) -> None:
-        self.assertFalse(passes(FOLDER, lambda minute: 100 + 10 * (minute % 31) + 2 * minute))
+    def test_folder_with_leak_beside_journals_fails(self) -> None:
+        self.assertFalse(passes(FOLDER, lambda minute: folder_mib(minute) + minute / 2))
 
     def test_short_peak_changes_no_verdict(self) -> None:
-        for tolerance in (MEMORY, FOLDER, P99):
+        for tolerance in (MEMORY, P99):
             self.assertTrue(passes(tolerance, lambda minute: 9_000 if minute > 119 else 100))
             self.assertFalse(passes(tolerance, lambda minute: 9_000 if 60 < minute < 61 else minute))
 

@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from http.client import HTTPConnection, HTTPException, HTTPResponse
+from itertools import cycle
 from threading import Event
 from uuid import uuid4
 
@@ -63,9 +64,10 @@ def visit(ingress: str) -> dict[str, int]:
 def visit_until(stop: Event, ingresses: list[str], counted_from: float) -> Counter[str]:
     """Returns the sums of the visits that end after the monotonic time `counted_from`."""
     sums: Counter[str] = Counter()
+    in_turn = cycle(ingresses)
     while True:
         try:
-            counts = visit(random.choice(ingresses))
+            counts = visit(next(in_turn))
         except (OSError, HTTPException) as error:
             raise ComparisonError(f"a reader has failed: {error!r}") from error
         sums.update(counts if time.monotonic() > counted_from else dict.fromkeys(counts, 0))
