@@ -487,6 +487,7 @@ fn finish(replay: &mut Replay, instance: &dyn Instance, result: HandlerResult) -
         if result.is_ok() {
             replay.create_object();
         }
+        let _offer = replay.offer_seen();
         replay.stage_state(capture_write(replay.is_replaying(), || instance.fields()));
     } else if replay.is_exclusive() {
         replay.report_dropped(instance);

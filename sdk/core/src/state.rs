@@ -15,6 +15,7 @@ mod migration;
 pub(crate) mod nan;
 pub(crate) mod read_back;
 pub(crate) mod readers;
+pub(crate) mod reuse;
 pub(crate) mod rules;
 pub(crate) mod saving;
 pub(crate) mod upgrade;

@@ -119,3 +119,25 @@ fn removal_of_an_entry_with_an_unknown_member_warns_once() {
         assert_eq!(warnings_after("Voucher", || assert!(vouchers.remove(&key).is_some())), expected);
     }
 }
+
+#[object]
+struct Diary {
+    pages: Vec<String>,
+    entries: abide::Log<String>,
+}
+
+#[handlers]
+impl Diary {}
+
+#[test]
+fn large_field_warns_once_unless_it_is_a_collection() {
+    let service = Registry::builder().bind::<Diary>().build().get("Diary").unwrap();
+    for (field, bytes, expected) in
+        [("entries", 70_000, 0), ("pages", 60_000, 0), ("pages", 70_000, 1), ("pages", 80_000, 1)]
+    {
+        let before = Fields::from([(field.to_owned(), crate::machine::json(["x".repeat(bytes)]))]);
+        let instance = service.instantiate(&before).unwrap();
+        let save = || drop(Baseline::default().save(&*service, &*instance, &before, &mut None, Default::default));
+        assert_eq!(warnings_after("Diary", save), expected, "{field} {bytes}");
+    }
+}

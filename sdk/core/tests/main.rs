@@ -6,6 +6,7 @@ extern crate abide_sdk as abide;
 mod chaos;
 mod diagnostics;
 mod eager;
+mod encodings;
 mod flow;
 mod foreign;
 mod handlers;

@@ -38,6 +38,7 @@ impl Drop for Scope {
 pub fn at_await<T: Entity>(entity: &T) {
     let Some(replay) = CURRENT.with_borrow(Clone::clone) else { return };
     let replaying = replay.borrow().is_replaying();
+    let _offer = replay.borrow().offer_seen();
     let state = capture_write(replaying, || save(entity));
     let mut replay = replay.borrow_mut();
     replay.stage_state(state);
@@ -49,6 +50,7 @@ pub fn at_await<T: Entity>(entity: &T) {
 pub fn at_save<T: Entity>(entity: &T) {
     let Some(replay) = current().filter(|replay| replay.borrow().is_saving()) else { return at_await(entity) };
     let replaying = replay.borrow().is_replaying();
+    let _offer = replay.borrow().offer_seen();
     let state = capture_write(replaying, || save(entity));
     let mut replay = replay.borrow_mut();
     replay.stage_save(state);
@@ -112,6 +114,7 @@ pub fn after_await() {
 /// evaluated. Changes by the step's arguments precede the step, so an error must not undo them.
 pub fn after_streaming<T: Entity>(entity: &T) {
     let Some(replay) = CURRENT.with_borrow(Clone::clone) else { return };
+    let _offer = replay.borrow().offer_seen();
     let Ok((fields, report)) = capture(false, || save(entity)) else { return };
     let mut replay = replay.borrow_mut();
     if replay.has_seen(&fields) && !report.collections.iter().any(|collection| collection.lock().is_due()) {

@@ -30,6 +30,13 @@ impl Composition {
     pub(crate) fn extend(&mut self, other: &Self) {
         self.add(other.digest);
         self.is_irregular |= other.is_irregular;
+        if !other.variants.is_empty() || !other.skipped.is_empty() {
+            self.extend_lists(other);
+        }
+    }
+
+    #[inline(never)]
+    fn extend_lists(&mut self, other: &Self) {
         other.variants.iter().for_each(|variant| self.list(*variant));
         self.skipped.extend(&other.skipped);
     }

@@ -33,6 +33,7 @@ impl ConversionSearch {
         self.is_found || self.expected_name.is_some()
     }
 
+    #[cold]
     pub(super) fn expect_type(&mut self, rust_type: &'static str) {
         self.is_found = self.is_found() || rust_type.contains("__SerializeWith");
         self.expected_name = derived_name(rust_type);

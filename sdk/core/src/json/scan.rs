@@ -81,6 +81,13 @@ impl Scan {
         Container { scan: self, index: 0, members, is_named: false }
     }
 
+    #[cold]
+    fn add_struct(&mut self, members: StructMembers) {
+        if let Some(structs) = &mut self.structs {
+            structs.insert(members.written, members.skipped);
+        }
+    }
+
     /// Describes the first number that JSON cannot hold.
     pub(crate) fn lost_number(&self) -> Option<String> {
         let found = &self.non_finite;
@@ -95,9 +102,11 @@ impl Scan {
     }
 
     /// Scans a nested value. Paths are built on the way back, so values without findings allocate nothing.
+    #[inline]
     fn nested<T: Serialize + ?Sized>(&mut self, value: &T, segment: impl Fn() -> String) -> Result<()> {
+        self.enter::<T>();
         let before = [self.non_finite.count, self.null_somes.count];
-        value.serialize(self.enter::<T>())?;
+        value.serialize(&mut *self)?;
         if before != [self.non_finite.count, self.null_somes.count] {
             self.extend_paths(before, &segment);
         }
@@ -267,8 +276,8 @@ struct StructMembers {
 impl Container<'_> {
     #[inline]
     fn finish(self) -> Result<bool> {
-        if let (Some(members), Some(structs)) = (self.members, &mut self.scan.structs) {
-            structs.insert(members.written, members.skipped);
+        if let Some(members) = self.members {
+            self.scan.add_struct(*members);
         }
         Ok(false)
     }
@@ -293,9 +302,15 @@ impl Container<'_> {
         self.scan.nested(value, || format!("[{}]", self.index - 1))
     }
 
+    #[cold]
+    fn note_member(&mut self, name: &str) {
+        self.members.iter_mut().for_each(|members| members.written.push(name.to_owned()));
+    }
+
+    #[inline]
     fn field<T: Serialize + ?Sized>(&mut self, name: &str, value: &T) -> Result<()> {
-        if let Some(members) = &mut self.members {
-            members.written.push(name.to_owned());
+        if self.members.is_some() {
+            self.note_member(name);
         }
         if self.is_named {
             self.scan.conversions.receive_member(value);
@@ -310,6 +325,7 @@ macro_rules! members {
             type Ok = bool;
             type Error = Error;
 
+            #[inline]
             fn $method<T: Serialize + ?Sized>(&mut self, $($name: &'static str,)? value: &T) -> Result<()> {
                 self.$target($($name,)? value)
             }
@@ -318,6 +334,7 @@ macro_rules! members {
                 self.skip($name)
             })?
 
+            #[inline]
             fn end(self) -> Result<bool> {
                 self.finish()
             }

@@ -5,6 +5,7 @@ use abide_model::protocol::Failure;
 
 use super::StateError;
 use super::capture::{SavedState, admit_turn, capture, capture_write};
+use super::reuse::{JsonOffer, large_fields, warn_of_size};
 use super::rules::StateLevel;
 use super::upgrade::{LoadedStruct, WriterForm};
 use super::writer::StateWriter;
@@ -12,11 +13,16 @@ use crate::collection::source::EntrySource;
 use crate::observer::{self, DeployRule};
 use crate::service::{Executable, Fields, Instance};
 
+/// Turns in a row that change all large fields, after which the next one is expected to do so too.
+const REUSE_TRIES: u8 = 3;
+
 /// The record of a loaded object that its turns need to keep the data of other builds.
 #[derive(Default)]
 pub struct Baseline {
     is_taken: bool,
     needs_reload: bool,
+    /// The number of further saves that compare large fields before they encode them.
+    reuse_tries: u8,
     /// `None` in the usual case that the stored fields are exactly those of the struct.
     writer: Option<Box<StateWriter>>,
 }
@@ -43,6 +49,8 @@ impl Baseline {
         if stored.is_empty() && !has_records {
             return Ok(());
         }
+        let offer = JsonOffer::new(stored);
+        self.reuse_tries = if offer.is_some() { REUSE_TRIES } else { 0 };
         let (seen, _) = capture(false, || instance.fields())?;
         if seen != *stored || has_records {
             let upgrade =
@@ -67,7 +75,14 @@ impl Baseline {
         source: &mut Option<EntrySource>,
         create: impl FnMut() -> CollectionId,
     ) -> Result<Result<SavedState, Failure>, StateError> {
+        let earlier = self.writer.as_ref().map_or(stored, |writer| &writer.seen);
+        let _offer = if self.reuse_tries > 0 { JsonOffer::new(earlier) } else { None };
         let (fields, mut report) = capture_write(false, || instance.fields())?;
+        if report.has_large_field {
+            let has_unchanged = large_fields(&fields).any(|(name, json)| earlier.get(name) == Some(json));
+            self.reuse_tries = if has_unchanged { REUSE_TRIES } else { self.reuse_tries.saturating_sub(1) };
+            warn_of_size(service, &fields, &report);
+        }
         self.needs_reload |= report.may_hide_data();
         let saved = admit_turn(service, fields, &mut report, stored, source, create)?;
         Ok(saved.map(|saved| SavedState { fields: self.write(service, stored, saved.fields), ..saved }))

@@ -16,6 +16,7 @@ use super::StateError;
 use super::equality::UnequalFields;
 use super::loading::reload;
 use super::read_back::{ComparingReload, RefusedField, read_back};
+use super::reuse::REUSED_BYTES_MIN;
 use crate::Entity;
 use crate::collection::handle::{CollectionHandle, take_changes};
 use crate::collection::source::EntrySource;
@@ -32,6 +33,8 @@ thread_local! {
 pub(crate) struct StateReport {
     /// Whether the fields are about to be stored, so that they must be read back.
     pub(super) is_write: bool,
+    /// Whether the next save could reuse the JSON of a field.
+    pub(crate) has_large_field: bool,
     /// The proof of the struct in a write, if the macros generated its code.
     pub(super) proof: Option<Rc<TypeProof>>,
     /// The sum over all fields.
@@ -53,10 +56,10 @@ pub(crate) struct StateReport {
 
 impl StateReport {
     /// Assigns the collection that was just serialized to `field`, whose value is `json`.
-    fn place_collection(&mut self, field: &str, json: &str) -> Result<(), String> {
+    fn place_collection(&mut self, field: &str, json: &[u8]) -> Result<(), String> {
         let placed = std::mem::replace(&mut self.placed, self.collections.len());
         match &self.collections[placed..] {
-            [collection] if collection.lock().json() == json => {
+            [collection] if collection.lock().json().as_bytes() == json => {
                 collection.lock().field = Some(field.to_owned());
                 Ok(())
             }
@@ -184,7 +187,10 @@ pub(crate) fn found_collection(collection: &CollectionHandle) -> bool {
 }
 
 /// Adds an encoded field to the report. Outside [`capture`], a lost number is an error.
-pub(super) fn record<T: Serialize + ?Sized>(field: &str, value: &T, json: &str) -> Result<(), String> {
+pub(super) fn record<T: Serialize + ?Sized>(field: &str, value: &T, json: &[u8]) -> Result<(), String> {
+    if json.len() >= REUSED_BYTES_MIN {
+        with_report(|report| report.has_large_field = true);
+    }
     let with_sets = REPORT.with_borrow_mut(|report| match report {
         Some(report) if report.placed < report.collections.len() => {
             report.place_collection(field, json).map(|()| report.sets.is_some())

@@ -1,12 +1,11 @@
 //! A serde serializer that encodes each field of the outermost struct as separate JSON.
 
-use bytes::Bytes;
 use serde::Serialize;
 use serde::ser::{Impossible, SerializeMap, SerializeStruct, Serializer};
 
 use super::layout::is_record;
 use super::read_back::RefusedField;
-use super::{FieldError, capture};
+use super::{FieldError, capture, reuse};
 use crate::json::is_same;
 use crate::service::Fields;
 
@@ -21,7 +20,7 @@ pub(super) struct Collector {
 
 impl Collector {
     fn put<T: Serialize + ?Sized>(&mut self, name: String, value: &T) -> Result<(), FieldError> {
-        let json = serde_json::to_string(value).map_err(|error| error.to_string());
+        let json = reuse::encode(&name, value).map_err(|error| error.to_string());
         if let Err(reason) = &json
             && capture::with_report(|report| report.is_write) == Some(true)
         {
@@ -29,7 +28,7 @@ impl Collector {
         }
         match json.and_then(|json| capture::record(&name, value, &json).map(|()| json)) {
             Ok(json) => {
-                self.fields.insert(name, Bytes::from(json));
+                self.fields.insert(name, json);
                 Ok(())
             }
             Err(reason) => Err(FieldError { field: Some(name), found: None, reason }),

@@ -20,6 +20,7 @@ use crate::service::{Executable, Fields};
 use crate::warned::WarnedSubjects;
 
 /// The difference between the stored fields and the encoding of a loaded struct.
+#[derive(Clone)]
 pub(crate) struct StateWriter {
     layout: StateLayout,
     /// The encoding of the struct after the load or the last write.

@@ -23,6 +23,7 @@ use crate::service::{Executable, Fields, Instance, Kind, StateError};
 use crate::state::capture::{StateReport, capture};
 use crate::state::layout::StateLayout;
 use crate::state::read_back::is_same_state;
+use crate::state::reuse::{JsonOffer, warn_of_size};
 use crate::state::rules::StateLevel;
 use crate::state::upgrade::{LoadedStruct, StateUpgrade, WriterForm};
 use crate::state::writer::StateWriter;
@@ -58,6 +59,7 @@ pub(super) struct StateTracker {
     bytes_max: Option<u64>,
 }
 
+#[derive(Clone)]
 struct StateCode {
     service: Arc<dyn Executable>,
     layout: StateLayout,
@@ -169,6 +171,7 @@ impl Replay {
         service: &Arc<dyn Executable>,
         instance: &dyn Instance,
     ) -> Result<(), StateError> {
+        let _offer = JsonOffer::new(&self.state.stored);
         (self.state.seen, self.state.seen_report) = capture(false, || instance.fields())?;
         let layout = instance.layout();
         self.state.code = Some(StateCode { service: Arc::clone(service), layout });
@@ -241,6 +244,9 @@ impl Replay {
         }
         if !report.collections.is_empty() {
             self.write_entries(&report.collections, &mut fields);
+        }
+        if let Some(code) = self.state.code.as_ref().filter(|_| report.has_large_field) {
+            warn_of_size(code.service.as_ref(), &fields, &report);
         }
         self.journal.add_sets(report.sets.take());
         self.state.seen_report = report;
@@ -361,6 +367,12 @@ impl Replay {
         if !dropped.is_empty() {
             observer.dropped(self.facts.id, &dropped);
         }
+    }
+
+    /// Lets the next save reuse the JSON of unchanged fields.
+    #[inline]
+    pub(in crate::attempt) fn offer_seen(&self) -> Option<JsonOffer> {
+        if self.state.seen_report.has_large_field { JsonOffer::new(&self.state.seen) } else { None }
     }
 
     /// Returns whether the struct had these `fields` when it was last seen.
