@@ -174,3 +174,5 @@ pub const NO_EMPTY_OBJECTS: u8 = LEVEL_14;
 pub const GUARDED_RUN_COLLECTIONS: u8 = LEVEL_14;
 /// Nodes obey the access rules that other nodes report.
 pub const PEER_RULES: u8 = LEVEL_14;
+/// The state store compresses large rows. Each node checks the format of its own folder.
+pub const COMPRESSED_ROWS: u8 = LEVEL_14;

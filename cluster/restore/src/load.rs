@@ -67,6 +67,8 @@ pub(crate) async fn load(
         if manifest.meta.features > features {
             return Err(RestoreError::NewerFeatures { found: manifest.meta.features, known: features });
         }
+        // If these rows stay, the folder gets at least this level as its format.
+        store.set_level(manifest.meta.features);
         match load_one(repository, &manifest, split, store, spool_folder).await {
             Ok(LoadedSnapshot { applied, parent_rows }) => {
                 return Ok(LoadedPartition {

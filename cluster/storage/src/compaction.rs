@@ -13,18 +13,21 @@
 //! `tests/compaction.rs` when upgrading fjall.
 
 mod relocation;
+mod writeback;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::{fs, io, mem};
 
 use fjall::{AbstractTree as _, Keyspace, OwnedWriteBatch, PersistMode, SeqNo};
 
 use crate::database::Database;
+use crate::reclaim::Reclaimer;
 use crate::{StorageError, files, manifest};
 pub(crate) use relocation::Relocation;
+use relocation::RowRewrite;
 
 /// The key of the tombstones that fill a journal. No row has it, and readers skip tombstones.
 static PADDING_KEY: [u8; 4 << 10] = [0xff; 4 << 10];
@@ -60,6 +63,8 @@ pub struct Compaction {
     keyspace: Keyspace,
     db: fjall::Database,
     sync_turn: Arc<Mutex<()>>,
+    compresses: Arc<AtomicBool>,
+    reclaimer: Arc<Reclaimer>,
     stage: Stage,
 }
 
@@ -90,6 +95,8 @@ impl Compaction {
             keyspace: database.keyspace.clone(),
             db: database.db.clone(),
             sync_turn: Arc::clone(&database.sync_turn),
+            compresses: Arc::clone(&database.compresses),
+            reclaimer: Arc::clone(&database.reclaimer),
             stage: Stage::Start,
         }
     }
@@ -160,11 +167,13 @@ impl Compaction {
     /// Rewrites all tables and blob files, and returns the files that must disappear.
     fn merge(&self, stop: &Arc<AtomicBool>) -> Result<BTreeSet<PathBuf>, StorageError> {
         let mut old = self.live_files();
-        let merged = Relocation::run(stop, || self.keyspace.major_compact());
+        let rewrite =
+            if self.compresses.load(Ordering::Acquire) { RowRewrite::BlobsAndPlainRows } else { RowRewrite::Blobs };
+        let merged = Relocation::run(rewrite, stop, || self.keyspace.major_compact());
         merged.map_err(|error| self.error(error))?;
         if self.keyspace.fragmented_blob_bytes() > 0 {
             // A merge drops only the blob files that an earlier one has emptied.
-            let merged = Relocation::skip(stop, || self.keyspace.major_compact());
+            let merged = Relocation::run(RowRewrite::Nothing, stop, || self.keyspace.major_compact());
             merged.map_err(|error| self.error(error))?;
         }
         // Earlier merges may have left replaced files, which `old` does not list.
@@ -196,6 +205,7 @@ impl Compaction {
 
     /// Writes and syncs `rows` tombstones.
     fn pad(&self, rows: usize) -> Result<(), StorageError> {
+        self.reclaimer.advance(&self.keyspace);
         let mut batch = OwnedWriteBatch::with_capacity(self.db.clone(), rows);
         for _ in 0..rows {
             batch.remove(&self.keyspace, bytes::Bytes::from_static(&PADDING_KEY));

@@ -3,12 +3,12 @@
 use std::{
     fs::{self, File},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, atomic::AtomicBool},
 };
 
 use fjall::{CompressionType, Keyspace, KeyspaceCreateOptions, compaction::filter::Factory, config::CompressionPolicy};
 
-use crate::{StorageError, compaction::Relocation, files, large_rows, pins};
+use crate::{StorageError, compaction::Relocation, files, large_rows, reclaim::Reclaimer, tuning};
 
 /// The lowest journal size limit that fjall accepts.
 const JOURNAL_BYTES_MIN: u64 = 64 << 20;
@@ -39,8 +39,8 @@ pub(crate) struct DatabaseOptions {
     pub(crate) cache_bytes: u64,
     pub(crate) cached_files: usize,
     pub(crate) workers: usize,
-    /// Keeps filters and indexes in memory, for point lookups.
-    pub(crate) pinned: bool,
+    /// Applies the options of [`tuning`], for lookups and writes in random order.
+    pub(crate) tuned: bool,
 }
 
 /// An open database with its one keyspace.
@@ -52,12 +52,16 @@ pub(crate) struct Database {
     /// Held from a write of the log or of a compaction until its sync, because the log must never have two unsynced
     /// batches.
     pub(crate) sync_turn: Arc<Mutex<()>>,
+    /// Whether large rows may be stored compressed. Never set for the log.
+    pub(crate) compresses: Arc<AtomicBool>,
+    pub(crate) reclaimer: Arc<Reclaimer>,
     pub(crate) store_dir: StoreDir,
 }
 
 impl Database {
     /// Opens the database, or creates it if its directory is missing.
     pub(crate) fn open(store_dir: StoreDir, options: DatabaseOptions) -> Result<Self, StorageError> {
+        let filters: Arc<dyn Factory> = Arc::new(Relocation::new(&store_dir.dir));
         let db = fjall::Database::builder(&store_dir.dir)
             // Recovery of compressed journals depends on bit-identical output of the compressor.
             .journal_compression(CompressionType::None)
@@ -66,7 +70,7 @@ impl Database {
             .max_journaling_size(options.journal_bytes_max.max(JOURNAL_BYTES_MIN))
             .cache_size(options.cache_bytes)
             .max_cached_files(Some(options.cached_files))
-            .with_compaction_filter_factories(Arc::new(|_: &str| Some(Arc::new(Relocation) as Arc<dyn Factory>)))
+            .with_compaction_filter_factories(Arc::new(move |_: &str| Some(Arc::clone(&filters))))
             .open()
             .map_err(|error| store_dir.error("open", error))?;
         let keyspace = db
@@ -75,14 +79,21 @@ impl Database {
                     .max_memtable_size(options.memtable_bytes)
                     .data_block_compression_policy(CompressionPolicy::disabled());
                 let create = large_rows::separation(create);
-                if options.pinned { pins::pinned(create) } else { create }
+                if options.tuned { tuning::tuned(create) } else { create }
             })
             .map_err(|error| store_dir.error("open", error))?;
         if let Some(root) = store_dir.dir.parent() {
             // fjall syncs its own directory, but not the parent.
             files::sync_dir(root).map_err(|error| StorageError::io("sync", root, error))?;
         }
-        Ok(Self { keyspace, db, sync_turn: Arc::default(), store_dir })
+        Ok(Self {
+            keyspace,
+            db,
+            sync_turn: Arc::default(),
+            compresses: Arc::default(),
+            reclaimer: Arc::default(),
+            store_dir,
+        })
     }
 
     pub(crate) fn read_error(&self, error: fjall::Error) -> StorageError {

@@ -59,8 +59,6 @@ pub struct FjallLog {
     root: PathBuf,
     watermark: Watermark,
     manifest: JournalManifest,
-    /// Number of journals when the manifest was written.
-    journals: usize,
     tails: BTreeMap<u32, Tail>,
     poisoned: bool,
 }
@@ -137,7 +135,7 @@ impl FjallLog {
             cache_bytes: settings.cache_bytes,
             cached_files: LOG_CACHED_FILES,
             workers: settings.workers,
-            pinned: false,
+            tuned: false,
         };
         let database = Database::open(store_dir, options)?;
         let mut log = Self {
@@ -145,7 +143,6 @@ impl FjallLog {
             root: dir.to_path_buf(),
             watermark,
             manifest: JournalManifest::creating(),
-            journals: 0,
             tails: BTreeMap::new(),
             // Keeps `drop` from writing to a log that fails the checks below.
             poisoned: true,
@@ -180,7 +177,6 @@ impl FjallLog {
     /// Brings the manifest up to date with the journal files.
     fn update_manifest(&mut self) -> Result<(), StorageError> {
         let dir = &self.database.store_dir.dir;
-        self.journals = self.database.db.journal_count();
         let manifest = JournalManifest::of(&manifest::journals(dir)?)
             .ok_or_else(|| StorageError::JournalMissing { path: dir.clone(), reason: "no journal exists".into() })?;
         if manifest != self.manifest {
@@ -325,12 +321,13 @@ impl FjallLog {
             .and_then(|()| self.database.db.persist(PersistMode::SyncData))
             .map_err(|error| self.database.indeterminate(error))?;
         drop(turn);
+        self.database.reclaimer.advance(&self.database.keyspace);
         for (partition, tail) in tails {
             self.watermark.set(tail.mark(partition));
             self.tails.insert(partition, tail);
         }
         self.watermark.write().map_err(|error| self.database.indeterminate(format!("watermark: {error}")))?;
-        if self.database.db.journal_count() != self.journals {
+        if self.manifest.is_outdated(&self.database.store_dir.dir) {
             self.update_manifest().map_err(|error| self.database.indeterminate(error))?;
         }
         Ok(())

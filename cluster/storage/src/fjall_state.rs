@@ -6,14 +6,16 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 
+use abide_model::level;
 use bytes::Bytes;
 use fjall::{Guard, Keyspace, OwnedWriteBatch, PersistMode, Readable as _, Snapshot};
 use serde::{Deserialize, Serialize};
 
 use crate::{
     Compaction, StateSnapshot, StateStore, StateWrite, StorageError,
+    compression::{compress_row, plain_row},
     database::{Database, DatabaseOptions, STATE_CACHED_FILES, StoreDir, WORKERS},
-    pins, preflight,
+    preflight, tuning,
 };
 
 const STORE: &str = "state";
@@ -27,7 +29,7 @@ const ADVICE: &str = "replace a cluster member with an empty folder, or restore 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct FjallStateSettings {
-    /// Memtable size that triggers a flush. Fixed when the store is created.
+    /// Memtable size that triggers a flush.
     pub memtable_bytes: u64,
     /// Total journal size at which fjall flushes to evict journals; at least 64 MiB. Bounds the time to open the store.
     pub journal_bytes_max: u64,
@@ -39,7 +41,7 @@ pub struct FjallStateSettings {
 
 impl Default for FjallStateSettings {
     fn default() -> Self {
-        Self { memtable_bytes: 8 << 20, journal_bytes_max: 128 << 20, cache_bytes: 24 << 20, workers: WORKERS }
+        Self { memtable_bytes: 16 << 20, journal_bytes_max: 128 << 20, cache_bytes: 24 << 20, workers: WORKERS }
     }
 }
 
@@ -63,7 +65,7 @@ impl FjallState {
         let store_dir = StoreDir::lock(STORE, dir, ADVICE)?;
         if store_dir.is_created()? {
             preflight::check_state(&store_dir.dir)?;
-            pins::renew(&store_dir.dir, STORE);
+            tuning::renew(&store_dir.dir, STORE, settings.memtable_bytes);
         } else if store_dir.exists("keyspaces/1")? {
             return Err(StorageError::GuardDamaged {
                 path: store_dir.dir.join("version"),
@@ -79,7 +81,7 @@ impl FjallState {
             cache_bytes: settings.cache_bytes,
             cached_files: STATE_CACHED_FILES,
             workers: settings.workers,
-            pinned: true,
+            tuned: true,
         };
         Ok(Self { database: Database::open(store_dir, options)?, poisoned: AtomicBool::new(false) })
     }
@@ -101,8 +103,8 @@ impl FjallState {
 impl StateStore for FjallState {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         self.check_alive()?;
-        let value = self.database.keyspace.get(key).map_err(|error| self.database.read_error(error))?;
-        Ok(value.map(Into::into))
+        let value = self.database.keyspace.get(key).and_then(|value| value.map(plain_row).transpose());
+        value.map_err(|error| self.database.read_error(error))
     }
 
     fn scan(
@@ -127,11 +129,14 @@ impl StateStore for FjallState {
 
     fn write(&self, batch: Vec<StateWrite>) -> Result<(), StorageError> {
         self.check_alive()?;
-        let Database { keyspace, db, .. } = &self.database;
+        let Database { keyspace, db, compresses, reclaimer, .. } = &self.database;
+        reclaimer.advance(keyspace);
+        let compresses = compresses.load(Ordering::Acquire);
         let mut rows = OwnedWriteBatch::with_capacity(db.clone(), batch.len());
         for (key, value) in batch {
             let key = Bytes::from(key);
             match value {
+                Some(value) if compresses => rows.insert(keyspace, key, compress_row(&value).unwrap_or(value)),
                 Some(value) => rows.insert(keyspace, key, value),
                 None => rows.remove(keyspace, key),
             }
@@ -141,7 +146,17 @@ impl StateStore for FjallState {
 
     fn sync(&self) -> Result<(), StorageError> {
         self.check_alive()?;
-        self.database.db.persist(PersistMode::SyncAll).map_err(|error| self.poison(error))
+        self.database.db.persist(PersistMode::SyncAll).map_err(|error| self.poison(error))?;
+        if tuning::is_flush_due(&self.database.keyspace) {
+            self.database.keyspace.rotate_memtable().map_err(|error| self.poison(error))?;
+        }
+        // The last write may have ended a version, and the next one may be far off.
+        self.database.reclaimer.advance(&self.database.keyspace);
+        Ok(())
+    }
+
+    fn set_level(&self, level: u32) {
+        self.database.compresses.store(level >= u32::from(level::COMPRESSED_ROWS), Ordering::Release);
     }
 
     fn compaction(&self) -> Option<Compaction> {
@@ -170,7 +185,8 @@ impl FjallSnapshot {
 
 impl StateSnapshot for FjallSnapshot {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        Ok(self.snapshot.get(&self.keyspace, key).map_err(|error| self.read_error(error))?.map(Into::into))
+        let value = self.snapshot.get(&self.keyspace, key).and_then(|value| value.map(plain_row).transpose());
+        value.map_err(|error| self.read_error(error))
     }
 
     fn scan(
@@ -204,7 +220,7 @@ fn visit_rows(
 ) -> Result<(), fjall::Error> {
     for row in rows {
         let (key, value) = row.into_inner()?;
-        if visit(&key, &value.into()).is_break() {
+        if visit(&key, &plain_row(value)?).is_break() {
             break;
         }
     }

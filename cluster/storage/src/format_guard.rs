@@ -4,11 +4,18 @@
 //! level in the node's own meta replica cannot serve as the trigger, because that replica may lag behind the
 //! partitions.
 
-use std::{io, path::PathBuf};
+use std::{
+    io,
+    path::PathBuf,
+    sync::{Arc, Weak},
+};
 
 use abide_model::codec;
 
-use crate::{DataDir, EntryKind, LogBatch, LogEntry, LogStore, LogWrite, RecoveredLog, StorageError, raise_format};
+use crate::{
+    DataDir, EntryKind, FjallState, LogBatch, LogEntry, LogStore, LogWrite, RecoveredLog, StateStore as _,
+    StorageError, raise_format,
+};
 
 /// A log store that calls [`raise_format`] before the first write of a higher feature level.
 pub struct FormatGuard<L> {
@@ -17,6 +24,7 @@ pub struct FormatGuard<L> {
     /// The highest level that the format is known to cover.
     level: u32,
     snapshot_level: Box<dyn Fn() -> u32 + Send>,
+    state: Weak<FjallState>,
 }
 
 impl<L> FormatGuard<L> {
@@ -25,7 +33,14 @@ impl<L> FormatGuard<L> {
     pub fn new(log: L, data: &DataDir, snapshot_level: impl Fn() -> u32 + Send + 'static) -> Self {
         let path = data.path().to_path_buf();
         let level = data.identity().format;
-        Self { log, path, level, snapshot_level: Box::new(snapshot_level) }
+        Self { log, path, level, snapshot_level: Box::new(snapshot_level), state: Weak::new() }
+    }
+
+    /// Lets `state` use the encodings that the format covers, now and whenever it rises.
+    #[must_use]
+    pub fn with_state(self, state: &Arc<FjallState>) -> Self {
+        state.set_level(self.level);
+        Self { state: Arc::downgrade(state), ..self }
     }
 
     fn level_of(&self, write: &LogWrite) -> u32 {
@@ -62,6 +77,9 @@ impl<L: LogStore> LogStore for FormatGuard<L> {
             raise_format(&self.path, level)
                 .map_err(|error| StorageError::io("raise the format of", &self.path, io::Error::other(error)))?;
             self.level = level;
+            if let Some(state) = self.state.upgrade() {
+                state.set_level(level);
+            }
         }
         self.log.commit(batch)
     }
@@ -76,7 +94,7 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
-    use crate::{Expected, LogPosition, LogReset, MemLog};
+    use crate::{Expected, FjallStateSettings, LogPosition, LogReset, MemLog};
 
     fn guarded(snapshot_level: u32) -> (TempDir, FormatGuard<MemLog>) {
         let folder = tempfile::tempdir().unwrap();
@@ -122,6 +140,24 @@ mod tests {
             log.commit(&LogBatch { writes: vec![LogWrite { reset, ..LogWrite::default() }], sync: true }).unwrap();
             assert_eq!(format(&folder), expected);
         }
+    }
+
+    /// An older build may take over the directory until then.
+    #[test]
+    fn rows_before_the_format_rises_stay_plain() {
+        let (folder, mut log) = guarded(9);
+        let root = folder.path().join("state");
+        let row = vec![1; 2_000];
+        for level in [13, 14, 1] {
+            let state = Arc::new(FjallState::open(&root, FjallStateSettings::default()).unwrap());
+            log = log.with_state(&state);
+            let index = log.recover(0).unwrap().last().index + 1;
+            log.commit(&append(index, EntryKind::Normal, level)).unwrap();
+            state.write(vec![([level].into(), Some(row.clone().into()))]).unwrap();
+        }
+        let db = fjall::Database::builder(root.join("engine")).open().unwrap();
+        let stored = db.keyspace("state", Default::default).unwrap();
+        assert_eq!([13, 14, 1].map(|level| *stored.get([level]).unwrap().unwrap() == *row), [true, false, false]);
     }
 
     #[test]

@@ -8,9 +8,10 @@
 //!   documented behaviour for simulation and tests. One conformance suite runs over both.
 //! * [`DataDir`] makes sure that a directory belongs to this node, this cluster and one process.
 //!
-//! Nothing here reads a clock, draws a random number or starts a thread (the engine has its own workers). Every call
+//! Nothing here reads a clock or draws a random number, and only the production stores have threads. Every call
 //! may block on the disk, so callers run it on threads of their own.
 
+mod compression;
 mod error;
 mod large_rows;
 mod log;
@@ -29,9 +30,10 @@ mod database;
 mod files;
 mod journal;
 mod manifest;
-mod pins;
 mod preflight;
+mod reclaim;
 mod row;
+mod tuning;
 mod watermark;
 
 mod data_dir;
@@ -39,6 +41,7 @@ mod format_guard;
 mod lineage;
 
 pub use compaction::{Compaction, CompactionProgress};
+pub use compression::{COMPRESSED_BYTES_MIN, compress, decompress, decompress_embedded};
 pub use data_dir::{
     DataDir, DataDirError, Expected, IDENTITY_FORMAT, Identity, PendingDataDir, mark_second_cluster, raise_format,
 };

@@ -42,6 +42,14 @@ impl JournalManifest {
         Self { format: FORMAT, ready: true, lowest, highest }
     }
 
+    /// Returns whether fjall has added or deleted a journal.
+    ///
+    /// This checks the files, because fjall's own count blocks while it deletes a journal, which can take 100 ms.
+    pub(crate) fn is_outdated(&self, engine: &Path) -> bool {
+        let exists = |id: u64| engine.join(format!("{id}.jnl")).exists();
+        exists(self.highest + 1) || (self.lowest < self.highest && !exists(self.lowest))
+    }
+
     pub(crate) fn read(root: &Path) -> Result<Option<Self>, StorageError> {
         let path = root.join(NAME);
         let Some(content) = files::read_optional(&path).map_err(|error| StorageError::io("read", &path, error))? else {
@@ -117,6 +125,17 @@ mod tests {
         for (journals, manifest) in cases {
             assert_eq!(JournalManifest::of(journals), manifest, "{journals:?}");
         }
+    }
+
+    #[test]
+    fn manifest_after_rotation_or_eviction_is_outdated() {
+        let dir = tempfile::tempdir().unwrap();
+        for name in ["2.jnl", "3.jnl"] {
+            fs::write(dir.path().join(name), "").unwrap();
+        }
+        assert!(!JournalManifest::ready(2, 3).is_outdated(dir.path()));
+        assert!(JournalManifest::ready(2, 2).is_outdated(dir.path()));
+        assert!(JournalManifest::ready(1, 3).is_outdated(dir.path()));
     }
 
     #[test]

@@ -7,6 +7,8 @@ use bytes::Bytes;
 use crate::{Compaction, StorageError};
 
 /// A key with its partition prefix (at most 65,535 bytes in all), and its new value; `None` deletes it.
+///
+/// A value begins with its version byte, which distinguishes it from a compressed row.
 pub type StateWrite = (Box<[u8]>, Option<Bytes>);
 
 /// The state of all partitions of a node. Shared between threads; the first two bytes of a key are its partition, big
@@ -47,6 +49,11 @@ pub trait StateStore: Send + Sync + 'static {
     /// # Errors
     /// [`StorageError::Indeterminate`]: unsynced writes may be lost, and every later write fails.
     fn sync(&self) -> Result<(), StorageError>;
+
+    /// Selects the feature level whose encodings later writes may use. Builds below it must never open those rows.
+    ///
+    /// A store opens at the lowest level, and always reads all encodings.
+    fn set_level(&self, _level: u32) {}
 
     /// Returns a compaction that removes deleted rows from the files, or `None` for a store without files.
     fn compaction(&self) -> Option<Compaction> {

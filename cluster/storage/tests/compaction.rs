@@ -6,12 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use abide_model::level;
 use abide_storage::{
     Compaction, CompactionProgress, FjallState, LogBatch, LogStore as _, LogWrite, StateStore as _, StateWrite,
+    decompress_embedded,
 };
 use bytes::Bytes;
 
-use crate::common::{batch, entry, open_log, open_state};
+use crate::common::{batch, entry, open_log, open_state, order};
 
 const MARKER: &str = "d41f-marker-77c0";
 const LARGE_BYTES: usize = 8 << 10;
@@ -31,7 +33,8 @@ fn files_with_marker(folder: &Path) -> Vec<PathBuf> {
         // fjall may delete a file after the listing.
         let content = fs::read(&path).unwrap_or_default();
         let unused = content.rchunks(ZEROS.len()).take_while(|block| **block == ZEROS).count() * ZEROS.len();
-        if String::from_utf8_lossy(&content[..content.len() - unused]).contains(MARKER) {
+        let used = &content[..content.len() - unused];
+        if String::from_utf8_lossy(&[used, &decompress_embedded(used)].concat()).contains(MARKER) {
             found.push(path);
         }
     }
@@ -116,6 +119,28 @@ fn state_compacted_under_writes_loses_only_deleted_rows() {
     let state = open_state(dir.path()).unwrap();
     assert_keeps_rows(&state);
     assert_eq!(state.get(b"count").unwrap().unwrap(), written.to_string());
+}
+
+#[test]
+fn plain_rows_compacted_are_compressed_and_can_be_erased() {
+    let dir = tempfile::tempdir().unwrap();
+    let state = open_state(dir.path()).unwrap();
+    // These rows stay in a table, move from a blob file to a table, and stay in a blob file.
+    let row = |lines: u16| order(0, lines.into()) + MARKER;
+    let sizes = [20_u16, 100, 1_000];
+    state.write(sizes.map(|lines| put(&lines.to_be_bytes(), row(lines))).into()).unwrap();
+    state.set_level(level::COMPRESSED_ROWS.into());
+    compact(state.compaction());
+    assert!(has_marker_in(dir.path(), "tables") && has_marker_in(dir.path(), "blobs"));
+    for path in files_with_marker(dir.path()) {
+        assert!(!String::from_utf8_lossy(&fs::read(&path).unwrap()).contains(MARKER), "{path:?} has a plain row");
+    }
+    for lines in sizes {
+        assert_eq!(state.get(&lines.to_be_bytes()).unwrap().unwrap(), row(lines));
+        state.write(vec![(lines.to_be_bytes().into(), None)]).unwrap();
+    }
+    compact(state.compaction());
+    assert_eq!(files_with_marker(dir.path()), Vec::<PathBuf>::new());
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 mod common;
 mod compaction;
+mod compression;
 mod conformance;
 mod damage;
 mod data_dir;

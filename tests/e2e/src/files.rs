@@ -21,6 +21,16 @@ pub fn snapshot(folder: &Path) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
     found
 }
 
+/// Returns the bytes of a data file, followed by the content of its compressed rows and entries.
+#[must_use]
+pub fn searchable(content: &[u8]) -> Vec<u8> {
+    const ZEROS: [u8; 4096] = [0; 4096];
+    // Journals end in many megabytes of zeros.
+    let unused = content.rchunks(ZEROS.len()).take_while(|block| **block == ZEROS).count() * ZEROS.len();
+    let used = &content[..content.len() - unused];
+    [used, &abide_storage::decompress_embedded(used)].concat()
+}
+
 pub fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {

@@ -85,7 +85,7 @@ async fn assert_marker_is_everywhere(cluster: &Cluster, invocations: &[String]) 
             files.assert_has(&format!("{MARKER}{place}"), "state/engine/keyspaces/1/tables");
         }
         files.assert_has(&format!("{MARKER}large"), "state/engine/keyspaces/1/blobs");
-        files.assert_has(MARKER, "file log/");
+        files.assert_has(&format!("{MARKER}large"), "file log/");
     }
 }
 

@@ -6,6 +6,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use e2e::random::Random;
 use e2e::{Answer, Http, Program, wait};
 use serde_json::Value;
 
@@ -24,7 +25,7 @@ struct Told {
 
 fn add(http: &Http, client: usize, key: &str) -> e2e::Sent {
     // Headers are stored in the log.
-    let padding = "x".repeat(16_000);
+    let padding = Random::from_seed(client as u64).text(16_000);
     http.json(&format!("/Counter/full-{client}/add"), 1).header("x-padding", padding).key(key)
 }
 
@@ -132,7 +133,10 @@ async fn full_disk_refuses_writes_allows_purges_and_starts_again() {
 
     // Another program takes the rest, and a state edit is still allowed to write.
     std::fs::write(disk.0.join("rest"), vec![1; 8 << 20]).unwrap_err();
-    let edit = serde_json::json!({ "object_key": "probe", "new_state": { "value": ([vec![b' '; 64 << 10], vec![b'1']].concat()) } });
+    let mut random = Random::from_seed(1);
+    // Random white space still needs several blocks after compression.
+    let value: Vec<u8> = (0..64 << 10).map(|_| random.one_of(b" \t\r\n")).chain(*b"1").collect();
+    let edit = serde_json::json!({ "object_key": "probe", "new_state": { "value": value } });
     let _ = process.admin.json("/services/Counter/state", edit).answer().await;
     assert_eq!(process.ended().code, Some(EXIT_FATAL));
     let note = std::fs::read_to_string(data.join("DISK-SUSPECT")).unwrap();

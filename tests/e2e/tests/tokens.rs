@@ -59,7 +59,8 @@ async fn admin_token_file_gives_first_access_and_ends_a_lockout() {
     assert!(!process.said().contains(&ci) && !process.said().contains(&first));
     process.kill();
     for (path, bytes) in files::snapshot(&program.data()) {
-        assert!(!String::from_utf8_lossy(&bytes.unwrap_or_default()).contains(&ci), "{}", path.display());
+        let content = files::searchable(&bytes.unwrap_or_default());
+        assert!(!String::from_utf8_lossy(&content).contains(&ci), "{}", path.display());
     }
 
     // Neither a restart nor a forgotten setting opens the node.

@@ -1,45 +1,60 @@
-//! A compaction filter that moves large values to new blob files, and that can interrupt a merge.
+//! The compaction filter. It paces every merge, and lets a [`Compaction`](super::Compaction) rewrite rows and stop.
 //!
-//! fjall creates the filter on the thread that merges. Only a thread inside [`Relocation::run`] or
-//! [`Relocation::skip`] gets an active one, because an error in one of fjall's workers would poison the store.
+//! fjall creates the filter on the thread that merges. Only a merge inside [`Relocation::run`] can be stopped, because
+//! an error in one of fjall's workers would poison the store.
 
 use std::cell::RefCell;
 use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use fjall::compaction::filter::{CompactionFilter, CompactionFilterResult, Context, Factory, ItemAccessor, Verdict};
 
+use super::{TABLES, writeback::Writeback};
+use crate::compression::compress_row;
+
 thread_local! {
-    static FILTER: RefCell<RelocationFilter> = RefCell::default();
+    static REQUEST: RefCell<MergeRequest> = RefCell::default();
 }
 
 /// The factory of the filters.
-pub(crate) struct Relocation;
+pub(crate) struct Relocation {
+    tables: PathBuf,
+}
+
+/// The values that a merge replaces.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum RowRewrite {
+    #[default]
+    Nothing,
+    /// Copies every live blob, so that all older blob files become unused.
+    Blobs,
+    /// Also compresses the large rows that are still plain.
+    BlobsAndPlainRows,
+}
 
 #[derive(Clone, Default)]
-struct RelocationFilter {
-    moves_blobs: bool,
+struct MergeRequest {
+    rewrite: RowRewrite,
     stop: Option<Arc<AtomicBool>>,
 }
 
-impl Relocation {
-    /// Runs a merge that copies every live blob, so that all older blob files become unused.
-    pub(super) fn run<T>(stop: &Arc<AtomicBool>, merge: impl FnOnce() -> T) -> T {
-        RelocationFilter { moves_blobs: true, stop: Some(Arc::clone(stop)) }.apply_to(merge)
-    }
-
-    /// Runs a merge that leaves the blobs in place.
-    pub(super) fn skip<T>(stop: &Arc<AtomicBool>, merge: impl FnOnce() -> T) -> T {
-        RelocationFilter { moves_blobs: false, stop: Some(Arc::clone(stop)) }.apply_to(merge)
-    }
+struct RelocationFilter {
+    request: MergeRequest,
+    writeback: Writeback,
 }
 
-impl RelocationFilter {
-    fn apply_to<T>(self, merge: impl FnOnce() -> T) -> T {
-        FILTER.set(self);
+impl Relocation {
+    pub(crate) fn new(engine: &Path) -> Self {
+        Self { tables: engine.join("keyspaces/1").join(TABLES) }
+    }
+
+    /// Runs a merge that fails once `stop` is set.
+    pub(super) fn run<T>(rewrite: RowRewrite, stop: &Arc<AtomicBool>, merge: impl FnOnce() -> T) -> T {
+        REQUEST.set(MergeRequest { rewrite, stop: Some(Arc::clone(stop)) });
         let result = merge();
-        FILTER.set(Self::default());
+        REQUEST.set(MergeRequest::default());
         result
     }
 }
@@ -50,19 +65,29 @@ impl Factory for Relocation {
     }
 
     fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
-        Box::new(FILTER.with_borrow(RelocationFilter::clone))
+        let request = REQUEST.with_borrow(MergeRequest::clone);
+        Box::new(RelocationFilter { request, writeback: Writeback::new(self.tables.clone()) })
     }
 }
 
 impl CompactionFilter for RelocationFilter {
     fn filter_item(&mut self, item: ItemAccessor<'_>, _: &Context) -> CompactionFilterResult {
-        if self.stop.as_ref().is_some_and(|stop| stop.load(Ordering::Relaxed)) {
+        let MergeRequest { rewrite, stop } = &self.request;
+        if stop.as_ref().is_some_and(|stop| stop.load(Ordering::Relaxed)) {
             // The next start removes the unfinished files.
             return Err(io::Error::from(io::ErrorKind::Interrupted).into());
         }
-        if self.moves_blobs && item.is_indirection() {
-            return Ok(Verdict::ReplaceValue(item.value()?));
+        self.writeback.advance(item.key().len())?;
+        if item.is_indirection() && *rewrite == RowRewrite::Nothing {
+            return Ok(Verdict::Keep);
         }
-        Ok(Verdict::Keep)
+        let value = item.value()?;
+        self.writeback.advance(value.len())?;
+        if *rewrite == RowRewrite::BlobsAndPlainRows
+            && let Some(compressed) = compress_row(&value)
+        {
+            return Ok(Verdict::ReplaceValue(compressed.into()));
+        }
+        Ok(if item.is_indirection() { Verdict::ReplaceValue(value) } else { Verdict::Keep })
     }
 }

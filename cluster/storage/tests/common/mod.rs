@@ -29,6 +29,18 @@ pub(crate) fn batch(index: u64, bytes: usize) -> LogBatch {
     LogBatch { writes: vec![write], sync: true }
 }
 
+/// Returns the JSON of an order, with about 100 bytes per line.
+pub(crate) fn order(number: u64, lines: u64) -> String {
+    let line = |at: u64| {
+        let sku = at.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 40;
+        let price = sku % 9_000;
+        format!(
+            r#"{{"sku":"sku-{sku}","title":"Article {sku}","quantity":1,"price_cents":{price},"warehouse":"north"}}"#
+        )
+    };
+    format!("[{}]", (number..number + lines).map(line).collect::<Vec<_>>().join(","))
+}
+
 pub(crate) fn copy_dir(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for file in fs::read_dir(from).unwrap() {

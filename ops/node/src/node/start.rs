@@ -249,7 +249,7 @@ fn open(
     disk.publish(&cluster);
     cluster.set_own_address(&member.info.address, member.peers.boot_id());
     let known = cluster.clone();
-    let log = FormatGuard::new(log, &data, move || level_bound(&known));
+    let log = FormatGuard::new(log, &data, move || level_bound(&known)).with_state(&state);
     let handlers = host_settings(config, partitions);
     crashes::restore_holds(&handlers.containment, config, registry, *node);
     let witness = Witness::register(handlers.containment.clone(), config.handlers.quarantine_keys_max);

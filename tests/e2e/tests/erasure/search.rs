@@ -61,14 +61,11 @@ impl Texts {
     }
 
     fn add_files(&mut self, root: &Path, path: &Path) {
-        const ZEROS: [u8; 4096] = [0; 4096];
         if let Ok(entries) = fs::read_dir(path) {
             entries.for_each(|entry| self.add_files(root, &entry.unwrap().path()));
         } else if let Ok(content) = fs::read(path) {
-            // Journals end in many megabytes of zeros.
-            let unused = content.rchunks(ZEROS.len()).take_while(|block| **block == ZEROS).count() * ZEROS.len();
             let source = format!("file {}", path.strip_prefix(root).unwrap().display());
-            self.add(source, &content[..content.len() - unused]);
+            self.add(source, &e2e::files::searchable(&content));
         }
     }
 

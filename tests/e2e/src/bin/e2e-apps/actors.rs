@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
+use std::sync::LazyLock;
 
 use abide::prelude::*;
 use e2e::ledger;
+use e2e::random::Random;
 
 #[object]
 struct Counter {
@@ -189,7 +191,9 @@ impl Echo {
     fn nothing(&self, _cx: &mut Turn) {}
 
     fn large(&self, _cx: &mut Turn, bytes: usize) -> String {
-        "x".repeat(bytes)
+        // The text must take space on disk, and is too slow to draw for every call.
+        static TEXT: LazyLock<String> = LazyLock::new(|| Random::from_seed(1).text(64 << 10));
+        TEXT[..bytes].to_owned()
     }
 }
 

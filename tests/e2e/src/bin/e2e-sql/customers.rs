@@ -6,9 +6,10 @@ use std::process::ExitCode;
 
 use abide::prelude::*;
 use abide::{Log, Map};
+use e2e::random::Random;
 
-/// Repeats of a text that make a row large enough for a blob file.
-const LARGE_REPEATS: usize = 400;
+/// Random characters that make a compressed row large enough for a blob file.
+const PADDING_BYTES: usize = 7_000;
 
 #[object]
 struct Customer {
@@ -23,7 +24,7 @@ impl Customer {
     fn open(&mut self, cx: &mut Turn, text: String) -> String {
         self.name = format!("{text}state");
         self.notes.insert(format!("{text}entry"), 1);
-        self.files.extend([format!("{text}large").repeat(LARGE_REPEATS)]);
+        self.files.extend([format!("{text}large") + &Random::from_seed(1).text(PADDING_BYTES)]);
         cx.object::<Self>(cx.key()).refuse(format!("{text}letter")).send_after(Duration::ZERO);
         cx.object::<Self>(cx.key()).refuse(format!("{text}delayed")).send_after(Duration::from_secs(3600));
         format!("{text}result")

@@ -1,5 +1,9 @@
-//! Pins the filter and index of every table of the state store in memory.
+//! The options of the state store that differ from fjall's defaults. None of them changes the format.
 //!
+//! New tables span all keys, so each merge of them rewrites the whole first level, up to 256 MiB. The store therefore
+//! collects twice as many tables for one merge.
+//!
+//! The filter and index of every table stay in memory.
 //! By default fjall pins them only for the newest tables. On lower levels a filter is one block. Once it outgrows a
 //! cache shard, every `get` reads and verifies all of it. With 10 million small rows, pinning takes 15 MB and raises
 //! random reads from 1,000 to 55,000 per second. From about 3 GiB on, fjall splits filters and indexes into cached 4
@@ -10,10 +14,11 @@
 //! before fjall opens the store. It depends on how fjall 3 names and encodes them, so review the tests below and the
 //! `lsm-tree` version when upgrading fjall.
 
-use std::path::Path;
+use std::{path::Path, sync::Arc};
 
 use fjall::{
-    AbstractTree as _, AnyTree, KeyspaceCreateOptions, SeqNo,
+    AbstractTree as _, AnyTree, Keyspace, KeyspaceCreateOptions, SeqNo,
+    compaction::Leveled,
     config::{BloomConstructionPolicy, FilterPolicy, FilterPolicyEntry, PinningPolicy},
 };
 use lsm_tree::{Guard as _, SequenceNumberCounter};
@@ -21,40 +26,66 @@ use lsm_tree::{Guard as _, SequenceNumberCounter};
 /// Gives 1 % false positives.
 const FILTER_BITS_PER_ROW: f32 = 10.0;
 
-/// The options that [`pinned`] sets, in fjall's encoding: the number of levels, then a value for each.
-const STORED: [(&str, &[u8]); 3] = [
+/// Flushed tables that start a merge. Each one costs a lookup one more filter, and a scan one more seek.
+const FLUSHED_TABLES: u8 = 8;
+/// Target size of a merged table. Its product with [`FLUSHED_TABLES`] sets the sizes of all levels, and must not shrink:
+/// fjall may find no merge for an overfull level of larger tables, and then halts all writes.
+const TABLE_BYTES: u64 = 32 << 20;
+
+/// The smallest memtable that [`is_flush_due`] selects.
+const FLUSH_BYTES_MIN: u64 = 4 << 20;
+
+/// The options that [`tuned`] sets, by name and in fjall's encoding. A policy is the number of levels, then a value for
+/// each.
+const STORED: [(&str, &[u8]); 5] = [
     ("filter_block_pinning_policy", &[1, 1]),
     ("filter_policy", &[1, 1, 0, 0, 0, 0x20, 0x41]),
     ("index_block_pinning_policy", &[1, 1]),
+    ("leveled_l0_threshold", &[FLUSHED_TABLES]),
+    ("leveled_target_size", &TABLE_BYTES.to_le_bytes()),
 ];
 
-pub(crate) fn pinned(options: KeyspaceCreateOptions) -> KeyspaceCreateOptions {
+pub(crate) fn tuned(options: KeyspaceCreateOptions) -> KeyspaceCreateOptions {
     let filter = FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(FILTER_BITS_PER_ROW));
+    let merges = Leveled::default().with_l0_threshold(FLUSHED_TABLES).with_table_target_size(TABLE_BYTES);
     options
+        .compaction_strategy(Arc::new(merges))
         .filter_block_pinning_policy(PinningPolicy::all(true))
         .index_block_pinning_policy(PinningPolicy::all(true))
         .filter_policy(FilterPolicy::all(filter))
 }
 
-/// Rewrites the options of an older store, which must be closed. A failure only slows down reads, so it is merely
+/// Returns whether the memtable should be flushed before it is full.
+///
+/// Only merges free the space of deleted rows and blobs. They are cheap while the tables are small, so such a store
+/// flushes at a quarter of their size.
+pub(crate) fn is_flush_due(keyspace: &Keyspace) -> bool {
+    let table_bytes: u64 = keyspace.tree.current_version().iter_tables().map(|table| table.metadata.file_size).sum();
+    // Several waiting memtables would halt all writers.
+    keyspace.sealed_memtable_count() == 0
+        && keyspace.tree.active_memtable().size() > FLUSH_BYTES_MIN.max(table_bytes / 4)
+}
+
+/// Rewrites the options of an older store, which must be closed. A failure only slows it down, so it is merely
 /// logged.
-pub(crate) fn renew(dir: &Path, keyspace: &str) {
-    if let Err(error) = rewrite(dir, keyspace) {
+pub(crate) fn renew(dir: &Path, keyspace: &str, memtable_bytes: u64) {
+    if let Err(error) = rewrite(dir, keyspace, memtable_bytes) {
         let path = dir.display();
-        tracing::warn!(%path, %error, "the store keeps its old options: reads get slower as it grows");
+        tracing::warn!(%path, %error, "the store keeps its old options: it gets slower as it grows");
     }
 }
 
 /// Atomically replaces the stored options that differ.
-fn rewrite(engine: &Path, keyspace: &str) -> lsm_tree::Result<()> {
+fn rewrite(engine: &Path, keyspace: &str, memtable_bytes: u64) -> lsm_tree::Result<()> {
     let seqno = SequenceNumberCounter::default();
     let tree =
         lsm_tree::Config::new(engine.join("keyspaces/0"), seqno.clone(), SequenceNumberCounter::default()).open()?;
     let Some(id) = keyspace_id(&tree, keyspace)? else {
         return Ok(());
     };
+    let memtable_bytes = memtable_bytes.to_le_bytes();
     let mut outdated = Vec::new();
-    for (name, value) in STORED {
+    for (name, value) in STORED.into_iter().chain([("max_memtable_size", &memtable_bytes[..])]) {
         let key = [b"c", &id[..], name.as_bytes()].concat();
         if tree.get(&key, SeqNo::MAX)?.is_some_and(|stored| *stored != *value) {
             outdated.push((key, value));
@@ -84,9 +115,9 @@ fn keyspace_id(tree: &AnyTree, keyspace: &str) -> lsm_tree::Result<Option<Vec<u8
 
 #[cfg(test)]
 mod tests {
-    use std::{fs, sync::Arc};
+    use std::fs;
 
-    use fjall::{Database, Keyspace, compaction::Leveled};
+    use fjall::Database;
 
     use super::*;
     use crate::{FjallState, FjallStateSettings, StateStore as _};
@@ -104,13 +135,14 @@ mod tests {
         (db, keyspace)
     }
 
-    fn is_pinned(root: &Path) -> bool {
+    fn is_tuned(root: &Path) -> bool {
         let (_db, keyspace) = engine(root);
         let found = &keyspace.config;
-        let wanted = pinned(KeyspaceCreateOptions::default());
+        let wanted = tuned(KeyspaceCreateOptions::default());
         found.filter_block_pinning_policy == wanted.filter_block_pinning_policy
             && found.index_block_pinning_policy == wanted.index_block_pinning_policy
             && found.filter_policy == wanted.filter_policy
+            && found.compaction_strategy.get_config() == wanted.compaction_strategy.get_config()
     }
 
     /// The rows of the tree where the engine keeps options, old ones included.
@@ -121,24 +153,24 @@ mod tests {
     }
 
     #[test]
-    fn new_store_is_pinned_without_rewrite() {
+    fn new_store_is_tuned_without_rewrite() {
         let root = tempfile::tempdir().unwrap();
         drop(open(root.path()));
-        assert!(is_pinned(root.path()));
+        assert!(is_tuned(root.path()));
         let rows = option_rows(root.path());
         drop(open(root.path()));
         assert_eq!(option_rows(root.path()), rows);
     }
 
     #[test]
-    fn old_store_is_pinned_once_and_keeps_rows() {
+    fn old_store_is_tuned_once_and_keeps_rows() {
         let root = tempfile::tempdir().unwrap();
         let (db, keyspace) = engine(root.path());
         keyspace.insert([0], "in a table").unwrap();
         keyspace.rotate_memtable_and_wait().unwrap();
         keyspace.insert([1], "in the journal").unwrap();
         drop((keyspace, db));
-        assert!(!is_pinned(root.path()));
+        assert!(!is_tuned(root.path()));
         let before = option_rows(root.path());
 
         for round in 2..5 {
@@ -149,8 +181,8 @@ mod tests {
             state.write(vec![(vec![round].into(), Some("new".into()))]).unwrap();
             state.sync().unwrap();
             drop(state);
-            assert!(is_pinned(root.path()), "round {round}");
-            assert_eq!(option_rows(root.path()), before + STORED.len());
+            assert!(is_tuned(root.path()), "round {round}");
+            assert_eq!(option_rows(root.path()), before + STORED.len() + 1, "with the size of the memtable");
             engine(root.path()).1.rotate_memtable_and_wait().unwrap();
         }
     }
@@ -161,25 +193,38 @@ mod tests {
         engine(root.path()).1.insert([0], "a row").unwrap();
         let current = root.path().join("engine/keyspaces/0/current");
         let before = fs::read(&current).unwrap();
-        rewrite(&root.path().join("engine"), "state").unwrap();
+        rewrite(&root.path().join("engine"), "state", 1 << 20).unwrap();
         assert_ne!(fs::read(&current).unwrap(), before);
         fs::write(&current, before).unwrap();
 
         assert!(open(root.path()).get(&[0]).unwrap().is_some());
-        assert!(is_pinned(root.path()));
+        assert!(is_tuned(root.path()));
     }
 
     #[test]
     fn rewritten_options_survive_compaction() {
         let root = tempfile::tempdir().unwrap();
         drop(engine(root.path()));
-        assert!(!is_pinned(root.path()));
+        assert!(!is_tuned(root.path()));
         drop(open(root.path()));
         let (seqno, visible) = Default::default();
         let tree = lsm_tree::Config::new(root.path().join("engine/keyspaces/0"), seqno, visible).open().unwrap();
         tree.major_compact(u64::MAX, SeqNo::MAX >> 1).unwrap();
         drop(tree);
-        assert!(is_pinned(root.path()));
+        assert!(is_tuned(root.path()));
+    }
+
+    #[test]
+    fn flush_with_larger_tables_is_due_later() {
+        let root = tempfile::tempdir().unwrap();
+        let (_db, keyspace) = engine(root.path());
+        let is_due_after = |key: u8, mib: usize| {
+            keyspace.insert([key], vec![key; mib << 20]).unwrap();
+            is_flush_due(&keyspace)
+        };
+        assert_eq!([is_due_after(0, 3), is_due_after(1, 2), is_due_after(2, 19)], [false, true, true]);
+        keyspace.rotate_memtable_and_wait().unwrap();
+        assert_eq!([is_due_after(3, 5), is_due_after(4, 2)], [false, true]);
     }
 
     /// Writes many small rows and moves them below the first level.
