@@ -2,12 +2,9 @@
 
 use abide_model::command::FlowMessage;
 use abide_model::error::TOO_LARGE;
-use abide_model::limits::SizeLimits;
+use abide_model::limits::{APPEND_HEAD_BYTES_MAX, SizeLimits};
 use abide_model::protocol::{Code, Failure};
 use prost::Message as _;
-
-/// Bytes reserved for a command's fields other than its messages.
-const HEAD_BYTES_MAX: usize = 64 << 10;
 
 /// Splits the messages into parts if they exceed [`SizeLimits::turn`]. Messages that must apply atomically stay
 /// together: a state change and the following command, or a step and its result.
@@ -23,7 +20,7 @@ pub(super) fn parts(messages: Vec<FlowMessage>, sizes: &SizeLimits) -> Result<Ve
     let mut last_bytes = usize::MAX;
     for group in groups(messages) {
         let bytes: usize = group.iter().map(FlowMessage::encoded_len).sum();
-        if bytes > sizes.command - HEAD_BYTES_MAX {
+        if bytes > sizes.command - APPEND_HEAD_BYTES_MAX {
             return Err(too_large(bytes, sizes.command));
         }
         match parts.last_mut().filter(|_| last_bytes.saturating_add(bytes) <= sizes.turn) {

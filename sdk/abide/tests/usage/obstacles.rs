@@ -141,6 +141,45 @@ fn save_that_only_defaults_take_past_the_limit_is_refused() {
     });
 }
 
+#[object]
+struct Pantry {
+    text: String,
+    jars: abide::Map<u8, String>,
+}
+
+#[handlers]
+impl Pantry {
+    /// Adds a text and a jar of these sizes. Returns the code of the refusal, after it has reverted both.
+    async fn stock(&mut self, cx: &mut Flow, [text, jar]: [usize; 2]) -> Result<Option<u16>, Terminal> {
+        let earlier = std::mem::replace(&mut self.text, "x".repeat(text));
+        self.jars.insert(1, "x".repeat(jar));
+        let refusal = cx.save().await.err();
+        if refusal.is_some() {
+            self.text = earlier;
+            self.jars.remove(&1);
+        }
+        cx.sleep(5 * SECOND).await?;
+        Ok(refusal.map(|refusal| refusal.code))
+    }
+}
+
+#[test]
+fn save_with_a_collection_at_a_limit_never_ends_the_flow() {
+    Trio::run(Registry::builder().bind::<Pantry>().build(), async |trio| {
+        limit_state(&trio, 2_000).await;
+        let client = trio.client(0).await;
+        // The first case passes the limit only through the reference to the map.
+        let cases = [([1_980, 1], None), ([1_995, 1], Some(413)), ([1, 1 << 20], Some(413))];
+        for (number, (sizes, expected)) in cases.into_iter().enumerate() {
+            let stock = || client.object::<Pantry>(number.to_string()).stock(sizes).idempotency_key("k");
+            stock().send().await.unwrap();
+            trio.advance(SECOND).await;
+            trio.lead((number + 1) % NODES).await;
+            assert_eq!(stock().await.unwrap(), expected, "{sizes:?}");
+        }
+    });
+}
+
 #[test]
 fn held_handler_answers_only_the_retry_of_a_completed_call() {
     Trio::run(registry(), async |trio| {

@@ -43,7 +43,7 @@ pub(super) enum FieldEntries<'a> {
 #[derive(Clone)]
 pub(crate) struct CollectionHandle(Arc<Mutex<CollectionState>>);
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct CollectionState {
     pub(super) is_log: bool,
     /// `None` until the first save with entries.
@@ -166,6 +166,12 @@ impl CollectionHandle {
             field: initial.field.clone(),
             ..CollectionState::default()
         })))
+    }
+
+    /// Returns a copy for the trial of a save, if the collection has changes.
+    pub(crate) fn copy_if_due(&self) -> Option<Self> {
+        let state = Some(self.lock()).filter(|state| state.is_due())?;
+        Some(Self(Arc::new(Mutex::new(CollectionState { conversion: Conversion::Portion, ..state.clone() }))))
     }
 
     pub(crate) fn is(&self, other: &Self) -> bool {

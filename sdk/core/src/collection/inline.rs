@@ -42,6 +42,7 @@ pub(crate) enum Conversion {
 
 /// The stored field and its use since the last save. The entries themselves are among the pending ones of the
 /// collection.
+#[derive(Clone)]
 pub(super) struct InlineEntries {
     pub(super) json: String,
     /// The keys that the handler has set or removed.

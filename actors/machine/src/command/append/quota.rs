@@ -1,5 +1,6 @@
 //! The limits that a flow can reach: the size of its journal, and the size of its object's state.
 
+use abide_model::collection::CollectionId;
 use abide_model::command::{FieldChange, FlowMessage, Outcome, OutcomeKind, StateEdit};
 use abide_model::error::{CANCELLED, TOO_LARGE};
 use abide_model::level;
@@ -101,8 +102,17 @@ pub(super) fn state_excess(
     if state_size::has_room(txn, &row, messages.iter().map(|message| message.payload.len() as u64).sum()) {
         return Ok(None);
     }
-    let edit = as_edit(messages);
-    state_size::excess(txn, object, &row, &edit.changes, edit.replace)
+    let mut edit = as_edit(messages);
+    let failure = state_size::excess(txn, object, &row, &edit.changes, edit.replace)?;
+    let has_free_references = txn.has_level(level::FREE_REFERENCES)
+        && !accept::runs_on_deployment(&attempt.row)
+        && messages.iter().any(|message| message.code() == Code::WRITE_ENTRIES);
+    if failure.is_none() || !has_free_references {
+        return Ok(failure);
+    }
+    // A flow cannot take back the first entry of a log, so it could not recover. Its struct bounds the excess.
+    edit.changes.retain(|change| change.value.as_deref().and_then(CollectionId::referred_without_rest_by).is_none());
+    Ok(state_size::excess(txn, object, &row, &edit.changes, edit.replace)?.and(failure))
 }
 
 /// Returns the net effect of consecutive writes on the fields.

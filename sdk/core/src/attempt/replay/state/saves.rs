@@ -1,17 +1,19 @@
 //! Passes the refusal of a state to `cx.save()`, so that the flow can handle it.
 
+use abide_model::collection::{CollectionId, WriteEntries};
 use abide_model::error::TOO_LARGE;
-use abide_model::protocol::Failure;
+use abide_model::limits::{APPEND_HEAD_BYTES_MAX, COMMAND_BYTES_MAX, STATE_VALUE_BYTES_MAX};
+use abide_model::protocol::{Code, Failure, RawMessage};
 
-use super::{StateCode, StateTracker};
+use super::StateTracker;
 use crate::attempt::replay::Replay;
+use crate::collection::handle::{CollectionHandle, take_changes};
 use crate::service::{Fields, StateError};
 use crate::state::capture::StateReport;
-use crate::state::upgrade::{LoadedStruct, WriterForm};
 use crate::wire::Encoded;
 
-/// Most bytes that the field of a collection counts. A larger one holds entries, which the save may move to rows.
-const COLLECTION_FIELD_BYTES_MAX: usize = 256;
+/// Most bytes that a command needs for a message beside its payload.
+const MESSAGE_OVERHEAD_BYTES: usize = 9;
 
 /// The progress of the latest `cx.save()`.
 #[derive(Default)]
@@ -24,27 +26,67 @@ pub(super) enum SavePhase {
 }
 
 impl StateTracker {
-    /// Returns the size of the state after a write of `fields`. The partition checks the exact size again.
-    fn size_after(&self, code: &StateCode, fields: &Fields, report: &StateReport) -> u64 {
-        let collections: Vec<_> = report.collections.iter().filter_map(|it| it.lock().field.clone()).collect();
-        let size = |name: &String, len: usize| {
-            (name.len() + if collections.contains(name) { len.min(COLLECTION_FIELD_BYTES_MAX) } else { len }) as u64
+    /// Writes `fields` to a copy of the state, and describes the limit that the host or the partition would find exceeded.
+    fn excess(&self, key: &str, fields: &Fields, report: &StateReport) -> Option<String> {
+        let limit = self.bytes_max?;
+        let mut fields = fields.clone();
+        let collections: Vec<_> = report.collections.iter().filter_map(CollectionHandle::copy_if_due).collect();
+        let entries = match take_changes(&collections, &mut fields, &mut None, CollectionId::default) {
+            Ok(changes) => WriteEntries { changes },
+            Err(failure) => return (failure.code == 413).then_some(failure.message),
         };
-        // The first write also stores defaults, and migrates and removes fields.
-        let is_first_write = self.writer.is_none() && (*fields != self.seen || self.is_upgrade_due());
-        let object = LoadedStruct {
-            service: code.service.as_ref(),
-            layout: code.layout,
-            stored: &self.stored,
-            seen: &self.seen,
-        };
-        let upgrade = is_first_write.then(|| object.upgrade(WriterForm::Flow, self.rules));
-        let mut next = upgrade.and_then(Result::ok).map_or_else(|| self.stored.clone(), |upgrade| upgrade.fields);
-        next.retain(|name, _| fields.contains_key(name) || !self.seen.contains_key(name));
-        let changed = fields.iter().filter(|(name, value)| self.seen.get(*name) != Some(*value));
-        next.extend(changed.map(|(name, value)| (name.clone(), value.clone())));
-        next.iter().map(|(name, value)| size(name, value.len())).sum()
+        let mut trial = self.copy_for_write();
+        let mut messages = vec![RawMessage::new(Code::WRITE_ENTRIES, &entries)];
+        if fields != self.seen || self.is_upgrade_due() {
+            messages.extend(trial.write(&fields).ok()?);
+        }
+
+        if let Some((field, value)) = trial.stored.iter().find(|(_, value)| value.len() > STATE_VALUE_BYTES_MAX) {
+            let bytes = value.len();
+            return Some(format!(
+                "state field `{field}` has {bytes} bytes, more than the limit of {STATE_VALUE_BYTES_MAX}"
+            ));
+        }
+        let bytes: usize = messages.iter().map(|message| message.payload.len() + MESSAGE_OVERHEAD_BYTES).sum();
+        if bytes > COMMAND_BYTES_MAX - APPEND_HEAD_BYTES_MAX {
+            return Some(format!(
+                "a flow may record less than {COMMAND_BYTES_MAX} bytes of state at once, not {bytes}"
+            ));
+        }
+
+        let after = state_bytes(&trial.stored);
+        // The partition accepts an excess that only new references cause.
+        if !entries.changes.is_empty() {
+            let references = trial.stored.extract_if(.., |_, it| CollectionId::referred_without_rest_by(it).is_some());
+            let earlier: Fields =
+                references.filter_map(|(name, _)| self.stored.get(&name).map(|it| (name, it.clone()))).collect();
+            trial.stored.extend(earlier);
+        }
+        let service = &self.code.as_ref()?.service.descriptor().name;
+        (after.min(state_bytes(&trial.stored)) > limit.max(state_bytes(&self.stored))).then(|| {
+            format!(
+                "the state of {service}/{key} would grow to {after} bytes, and the limit is {limit}: spread it over more \
+                 keys, or raise the cluster setting `state_bytes_max`"
+            )
+        })
     }
+
+    fn copy_for_write(&self) -> Self {
+        Self {
+            stored: self.stored.clone(),
+            seen: self.seen.clone(),
+            code: self.code.clone(),
+            rules: self.rules,
+            writer: self.writer.clone(),
+            recorded: self.recorded.clone(),
+            unstorable: self.unstorable.clone(),
+            ..Self::default()
+        }
+    }
+}
+
+fn state_bytes(fields: &Fields) -> u64 {
+    fields.iter().map(|(name, value)| (name.len() + value.len()) as u64).sum()
 }
 
 impl Replay {
@@ -81,32 +123,20 @@ impl Replay {
     }
 
     /// The limit may change before a replay, so the journal records each refusal. The record names the completion id of
-    /// the save, which is the same in every build that can replay the flow. It also has the sizes, because the flow may
-    /// pass the text to a later operation.
+    /// the save, which is the same in every build that can replay the flow. It also has the text, because the flow may
+    /// pass it to a later operation.
     fn refuse_growth(&mut self, fields: &Fields, report: &StateReport) -> Option<Failure> {
         let gate = |completion: u32| format!("$abide.refused save {completion}: ");
         let completions = self.upcoming_completions();
-        let sizes = match completions.clone().find_map(|completion| self.recorded_gate(&gate(completion))) {
+        let text = match completions.clone().find_map(|completion| self.recorded_gate(&gate(completion))) {
             Some(recorded) => recorded.to_owned(),
             None if self.is_replaying() => return None,
             None => {
-                let limit = self.state.bytes_max?;
-                let before: u64 = self.state.stored.iter().map(|(name, value)| (name.len() + value.len()) as u64).sum();
-                let after = self.state.size_after(self.state.code.as_ref()?, fields, report);
-                if after <= limit.max(before) {
-                    return None;
-                }
-                let sizes = format!("{after} bytes, and the limit is {limit}");
-                self.record_gate(&(gate(*completions.end()) + &sizes));
-                sizes
+                let text = self.state.excess(self.facts.key.as_deref()?, fields, report)?;
+                self.record_gate(&(gate(*completions.end()) + &text));
+                text
             }
         };
-        let text = format!(
-            "the state of {}/{} would grow to {sizes}: spread it over more keys, or raise the cluster setting \
-             `state_bytes_max`",
-            self.state.code.as_ref()?.service.descriptor().name,
-            self.facts.key.as_deref().unwrap_or_default(),
-        );
         Some(Failure::coded(413, TOO_LARGE, text))
     }
 
