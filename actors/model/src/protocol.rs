@@ -44,12 +44,14 @@ codes! {
     END = 0x0003, "End";
     /// The result of a step, to become its notification.
     PROPOSE_RUN_COMPLETION = 0x0005, "ProposeRunCompletion";
-    /// Appends the output of a running step to a log. Like the next two, it is native and not journaled.
+    /// Appends the output of a running step to a log. Like the next three, it is native and not journaled.
     STEP_OUTPUT = 0x00F0, "StepOutput";
     /// Requests a permit for a step.
     STEP_PERMIT = 0x00F1, "StepPermit";
     /// Returns the permits of a step.
     STEP_RELEASE = 0x00F2, "StepRelease";
+    /// Stores the [`crate::retries::StepRetry`] of a step whose attempt continues.
+    STEP_FAILED = 0x00F3, "StepFailed";
     /// The request: always entry 0.
     INPUT = 0x0400, "Input";
     OUTPUT = 0x0401, "Output";

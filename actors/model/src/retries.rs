@@ -2,7 +2,11 @@
 
 use prost::Message;
 
+use crate::limits::FAILURE_MESSAGE_BYTES_MAX;
 use crate::table::Awaiting;
+
+/// Most steps whose counts are passed on. Later steps are counted once earlier ones have ended.
+pub const COUNTED_STEPS_MAX: usize = 1_000;
 
 /// A step that has failed and has no result yet.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -46,4 +50,16 @@ pub struct StepRetries {
     /// A row has it only while the flow backs off, or while its own failures have paused it.
     #[prost(message, optional, tag = "2")]
     pub wake: Option<RetryWake>,
+}
+
+impl StepRetries {
+    /// Adds or replaces a step, if the row has room for it. All texts share the room of one failure.
+    pub fn insert(&mut self, mut step: StepRetry) {
+        self.steps.retain(|other| other.completion != step.completion);
+        let used = self.steps.iter().map(|other| other.message.len()).sum();
+        step.message.truncate(step.message.floor_char_boundary(FAILURE_MESSAGE_BYTES_MAX.saturating_sub(used)));
+        if self.steps.len() < COUNTED_STEPS_MAX {
+            self.steps.push(step);
+        }
+    }
 }

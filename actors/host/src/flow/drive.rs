@@ -378,6 +378,8 @@ impl<P: Port> AttemptTask<P> {
         let service = is_checked.then(|| self.env.service(&self.service)).flatten();
         let mut unique = service.map(|service| service.unique.clone()).unwrap_or_default();
         unique.retain(|index| messages.iter().any(|message| is_chosen_value(message, index)));
+        // A later version may still repair a flow whose steps have only failed.
+        let has_only_failures = !messages.is_empty() && messages.iter().all(|it| it.code() == Code::STEP_FAILED);
         Append {
             unique,
             id: Bytes::copy_from_slice(&self.id.to_bytes()),
@@ -387,7 +389,7 @@ impl<P: Port> AttemptTask<P> {
             seen,
             owner: self.owner.as_ref().and_then(FlowOwner::for_append),
             incarnation: self.incarnation,
-            version: self.version.clone(),
+            version: if has_only_failures { String::new() } else { self.version.clone() },
         }
     }
 

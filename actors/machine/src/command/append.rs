@@ -187,6 +187,11 @@ fn step(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, message: FlowMessage)
     }
     match raw.code {
         Code::PROPOSE_RUN_COMPLETION => return plain::run_completion(txn, attempt, &raw),
+        Code::STEP_FAILED if txn.has_level(level::STEP_RETRIES) => {
+            let Ok(step) = raw.decode() else { return Ok(Err(Violation::new("a StepFailed does not decode"))) };
+            attempt.row.retries.get_or_insert_default().insert(step);
+            return Ok(Ok(AppendStep::Continue));
+        }
         code if code.needs_level_12() && txn.has_level(level::NATIVE_MESSAGES) => return native(txn, attempt, raw),
         code if !code.is_command() || code == Code::INPUT => {
             return Ok(Err(Violation::new(format!("a handler may not send {code}"))));

@@ -53,6 +53,16 @@ impl Caller {
         slow.and(quick)
     }
 
+    async fn beside_a_slow_step(&self, cx: &mut Flow) -> Result<(), Terminal> {
+        let failing = cx.run("a", || self.request('a', &["3600"; 3])).retry(RetryPolicy::attempts(2));
+        let slow = cx.run("b", || async {
+            tokio::time::sleep(20 * SECOND).await;
+            self.request('b', &[]).await
+        });
+        let (failing, slow) = cx.join(failing, slow).await;
+        failing.and(slow)
+    }
+
     async fn in_time(&self, cx: &mut Flow) -> Result<(), Terminal> {
         let step = cx.run("a", || self.request('a', &["40", "3600"]));
         cx.timeout(60 * SECOND, step).await?
@@ -92,6 +102,19 @@ fn requested_waits_count_against_both_kinds_of_policy() {
             assert_fails(world.client().service::<Caller>().always_busy(attempts).await, "step `a`: busy");
             assert_eq!(world.elapsed().as_secs(), waits * HOUR.as_secs());
         });
+    }
+}
+
+#[test]
+fn wait_and_count_survive_a_crash_beside_a_running_step() {
+    for (time, expected) in [(HOUR / 2, "ab"), (3 * HOUR, "aba")] {
+        let executions = run(async |world| {
+            world.client().service::<Caller>().beside_a_slow_step().send().await.unwrap();
+            world.advance(5 * SECOND).await;
+            world.crash().await;
+            world.advance(time).await;
+        });
+        assert_eq!(executions, expected);
     }
 }
 

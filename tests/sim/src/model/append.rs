@@ -82,6 +82,12 @@ impl PartitionModel {
                     }
                     continue;
                 }
+                Code::STEP_FAILED => {
+                    if let Some(inv) = self.invocations.get_mut(&id) {
+                        inv.retries.insert(decode(&raw)?);
+                    }
+                    continue;
+                }
                 Code::STEP_PERMIT => {
                     self.claim(id, decode(&raw)?, true);
                     continue;

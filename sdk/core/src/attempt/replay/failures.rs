@@ -12,13 +12,11 @@ use std::collections::BTreeMap;
 use abide_model::command::Next;
 use abide_model::id::Millis;
 use abide_model::protocol::{Failure, Metadata, NotificationId, Sleep};
+use abide_model::retries::COUNTED_STEPS_MAX;
 
 use super::{AttemptFailure, Replay};
 use crate::attempt::STEP_FAILURES_METADATA;
 use crate::retry_after::RetryAfter;
-
-/// Most steps whose counts are passed on. Later steps are counted once earlier ones have ended.
-pub(super) const COUNTED_STEPS_MAX: usize = 1_000;
 
 #[derive(Default)]
 pub(super) struct StepFailures {
@@ -151,6 +149,7 @@ impl Replay {
     /// Among several failures a pause wins, then the handler's policy, then the longest delay.
     pub(in crate::attempt) fn step_failure(&mut self) -> Option<AttemptFailure> {
         if self.failures.polled_running && self.steps.running() > 0 {
+            self.store_retries();
             return None;
         }
         if self.has_waiting_retry() && !self.has_failed_step() {

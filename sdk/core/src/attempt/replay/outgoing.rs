@@ -16,7 +16,8 @@ pub(super) struct Outgoing {
     emitted: Vec<RawMessage>,
     /// Late reads and open gates. They are needed only once the journal grows.
     deferred: Vec<RawMessage>,
-    /// Requests and releases of permits. They are apart from `emitted`, so that one request does not delay the next.
+    /// Requests and releases of permits, and failures of steps. They are apart from `emitted`, so that one request does
+    /// not delay the next.
     permits: Vec<RawMessage>,
     /// Whether `permits` withdraws a step's claims. The step may request them again only after the commit.
     has_withdrawal: bool,

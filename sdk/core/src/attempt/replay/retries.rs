@@ -8,11 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use abide_model::command::Next;
 use abide_model::limits::FAILURE_MESSAGE_BYTES_MAX;
-use abide_model::protocol::{Failure, NotificationId};
-use abide_model::retries::{RetryWake, StepRetries, StepRetry};
+use abide_model::protocol::{Code, Failure, NotificationId, RawMessage};
+use abide_model::retries::{COUNTED_STEPS_MAX, RetryWake, StepRetries, StepRetry};
 use abide_model::table::Awaiting;
 
-use super::failures::COUNTED_STEPS_MAX;
 use super::{AttemptFailure, OpId, Replay};
 use crate::retry::RetryPolicy;
 use crate::retry_after::RetryAfter;
@@ -20,8 +19,8 @@ use crate::retry_after::RetryAfter;
 /// Replaces a failure's text that the row had no room for.
 const OMITTED_MESSAGE: &str = "a step has failed in an earlier attempt";
 
-/// Time after a failure during which other steps still start, in ms. Only the end of the attempt stores the failure.
-const UNSTORED_MS_MAX: u64 = 60_000;
+/// Time after a failure during which other steps still start, in ms. Only the end of the attempt shows it to operators.
+const UNREPORTED_MS_MAX: u64 = 60_000;
 
 /// The retries that a failed attempt passes on.
 pub struct RetryReport {
@@ -42,6 +41,8 @@ pub(super) struct RetrySchedule {
     deferred: BTreeSet<(u64, u32)>,
     /// The times from which each of `failed` needs the next attempt, with its completion id.
     deadlines: BTreeSet<(u64, u32)>,
+    /// The completion ids of the failures that the partition does not have yet.
+    unstored: Vec<u32>,
     /// The completion ids of the timeouts that a panic has dropped.
     unwound: Vec<u32>,
     report: Option<RetryReport>,
@@ -76,9 +77,20 @@ impl Replay {
             last @ Next::Fail(_) => return self.fail_step(completion, failure, Some(last), None),
         };
         let schedule = self.retries.get_or_insert_default();
+        schedule.unstored.push(completion);
         schedule.failed.insert((due, completion));
-        schedule.deadlines.insert((due.min(now.plus(UNSTORED_MS_MAX).0), completion));
+        schedule.deadlines.insert((due.min(now.plus(UNREPORTED_MS_MAX).0), completion));
         schedule.steps.insert(completion, StepRetry { completion, failures, due, message: failure.message });
+    }
+
+    /// Sends the new failures of an attempt that continues, so that their delays and counts survive a crash.
+    #[inline]
+    pub(super) fn store_retries(&mut self) {
+        let Some(schedule) = &mut self.retries else { return };
+        let is_open = |completion: &u32| self.ops.pending_on(&NotificationId::Completion(*completion)).is_some();
+        for step in stored(schedule.unstored.drain(..).filter(is_open).filter_map(|it| schedule.steps.get(&it))) {
+            self.outgoing.emit_permit(RawMessage::new(Code::STEP_FAILED, &step));
+        }
     }
 
     /// Returns whether step `op` has to wait for its due time, and records that.
@@ -106,7 +118,7 @@ impl Replay {
         }
     }
 
-    /// Returns whether a retry is due, or a failure has to be stored. New steps would delay that.
+    /// Returns whether a retry is due, or a failure has to be reported. New steps would delay that.
     #[inline]
     pub(super) fn needs_next_attempt(&self) -> bool {
         let Some(schedule) = &self.retries else { return false };
