@@ -41,6 +41,10 @@ lacks requests.cpu plain --set settings.processors=16
 # `helm upgrade --reuse-values` passes none of the newer values.
 lacks requests.cpu plain --set sizeFromRequest=null,podMonitor=null
 
+lacks backup-key plain
+has 'ABIDE_SNAPSHOT__KEY: "/backup-key/backup.key"' plain --set snapshots.keySecret=backup
+has 'secretName: "backup"' plain --set snapshots.keySecret=backup
+
 lacks PodMonitor plain
 has 'credentials: { name: "scraper", key: token }' full
 has 'serverName: abide.prod.svc' full --namespace prod

@@ -40,12 +40,15 @@ pub struct Backups {
     pub saving_nodes: Vec<String>,
     /// The time of the newest cut that the store has for every partition. A restore returns to this time.
     pub consistent_at: Option<Time>,
+    /// Whether all saving nodes have `snapshot.key` set.
+    #[serde(default)]
+    pub encrypted: bool,
 }
 
 impl Backups {
     #[must_use]
     pub fn new(saving_nodes: Vec<String>, consistent_at: Option<Time>) -> Self {
-        Self { saving_nodes, consistent_at }
+        Self { saving_nodes, consistent_at, encrypted: false }
     }
 }
 

@@ -114,6 +114,8 @@ pub const DEPLOYED_TURNS: u8 = LEVEL_13;
 pub const FIRST_TURN_ATTEMPTS: u8 = LEVEL_13;
 /// After a restore, the numbers of new dead letters skip those of the lost period.
 pub const RESTORED_LETTER_NUMBERS: u8 = LEVEL_13;
+/// New snapshots avoid the names of parts that a collector has marked.
+pub const PART_MARKS: u8 = LEVEL_13;
 
 /// The meta group stores pauses and quarantines. Nodes check this level before they create such an order.
 pub const HOLDS: u8 = LEVEL_14;
@@ -148,6 +150,8 @@ pub const EARLY_AUDIT: u8 = LEVEL_14;
 pub const LARGER_DEPLOYMENTS: u8 = LEVEL_14;
 /// A deployment's flow that can change state pauses at the limit of its state or journal.
 pub const PAUSES_AT_LIMITS: u8 = LEVEL_14;
+/// The reference to a new collection never takes a native flow past the limit of its state.
+pub const FREE_REFERENCES: u8 = LEVEL_14;
 /// A schedule stores the offset of its zone at its due time.
 pub const ZONE_OFFSETS: u8 = LEVEL_14;
 /// The first command of a deployment's flow names its protocol version. Older builds would send that to the SDK.
@@ -158,6 +162,10 @@ pub const COUNTED_DEPLOYS: u8 = LEVEL_14;
 pub const PROJECTED_FEEDS: u8 = LEVEL_14;
 /// A schedule can queue its missed runs. Leaders check this level before they queue one.
 pub const QUEUED_RUNS: u8 = LEVEL_14;
+/// No dead letter is dropped before [`crate::limits::LETTER_RETENTION_MS`].
+pub const RETAINED_LETTERS: u8 = LEVEL_14;
+/// A lent shared flow receives the new versions of its object. Leaders check the level of the borrower.
+pub const LENT_VERSIONS: u8 = LEVEL_14;
 /// The cancellation or kill of a native flow spares the invocations that it only joined.
 pub const JOINED_CALLS: u8 = LEVEL_14;
 /// Results can belong to a life of their key. Nodes check this level before they request that.
@@ -174,5 +182,11 @@ pub const NO_EMPTY_OBJECTS: u8 = LEVEL_14;
 pub const GUARDED_RUN_COLLECTIONS: u8 = LEVEL_14;
 /// Nodes obey the access rules that other nodes report.
 pub const PEER_RULES: u8 = LEVEL_14;
+/// The cluster has the setting `snapshot_retention`.
+pub const SNAPSHOT_RETENTION: u8 = LEVEL_14;
 /// The state store compresses large rows. Each node checks the format of its own folder.
 pub const COMPRESSED_ROWS: u8 = LEVEL_14;
+/// Leaders compress large log entries.
+pub const COMPRESSED_ENTRIES: u8 = LEVEL_14;
+/// An object's row holds some kilobytes of state.
+pub const LARGER_INLINE_STATE: u8 = LEVEL_14;

@@ -1,5 +1,7 @@
 //! Cluster settings. They apply to all nodes, can change at run time, and are stored in [`crate::table::Settings`].
 
+use std::collections::BTreeMap;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Setting {
     pub name: &'static str,
@@ -38,7 +40,15 @@ pub const SNAPSHOT_KEEP: Setting = Setting {
     name: "snapshot_keep",
     default: "3",
     kind: Kind::Number { min: 1, max: 1_000 },
-    what: "snapshots of a partition that are kept",
+    what: "snapshots of a partition that are kept whatever their age",
+};
+
+/// Read it with [`snapshot_retention_ms`].
+pub const SNAPSHOT_RETENTION: Setting = Setting {
+    name: "snapshot_retention",
+    default: "86400000",
+    kind: Kind::Number { min: RETENTION_MS_MIN, max: 13 * MONTH_MS },
+    what: "ms for which snapshots are kept; 15 minutes if only `snapshot_keep` is set",
 };
 
 pub const REPLACE_AFTER: Setting = Setting {
@@ -91,6 +101,7 @@ pub const SETTINGS: &[Setting] = &[
     REPLICATION_FACTOR,
     SNAPSHOT_INTERVAL,
     SNAPSHOT_KEEP,
+    SNAPSHOT_RETENTION,
     REPLACE_AFTER,
     LOG_LEVEL,
     MAILBOX,
@@ -100,6 +111,16 @@ pub const SETTINGS: &[Setting] = &[
 ];
 
 const MONTH_MS: u64 = 30 * 24 * 60 * 60 * 1000;
+const RETENTION_MS_MIN: u64 = 15 * 60 * 1000;
+
+/// Returns the retention in force, given the `stored` settings. The default does not override an operator's count.
+#[must_use]
+pub fn snapshot_retention_ms(stored: &BTreeMap<String, String>) -> u64 {
+    match stored.get(SNAPSHOT_RETENTION.name) {
+        None if stored.contains_key(SNAPSHOT_KEEP.name) => RETENTION_MS_MIN,
+        value => SNAPSHOT_RETENTION.number(value.map(String::as_str)),
+    }
+}
 
 impl Setting {
     #[must_use]

@@ -188,6 +188,14 @@ pub enum Tls {
     Require,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum StartupRestore {
+    Never,
+    IfEmpty,
+}
+
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ClusterConfig {
@@ -212,12 +220,22 @@ pub struct ClusterConfig {
     pub sections: sections::Sections,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Snapshot {
     /// Destination of snapshots: `s3://bucket/prefix?region=...&endpoint=...` or a folder. Use the same value on all
     /// nodes. Empty turns snapshots off.
     pub to: String,
+    /// With `if-empty`, a single node with an empty data folder restores its newest backup before it serves. With
+    /// `never`, it starts empty and reports the backups.
+    pub restore: StartupRestore,
+    /// Maximum time that a stopping single node takes to save its last snapshots. 0 saves none.
+    #[serde(with = "units::duration")]
+    #[schemars(with = "String")]
+    pub stop_timeout: Duration,
+    /// File with the key that encrypts the snapshots, from `abide snapshot new-key`. Use the same key on all nodes, and
+    /// a location without unencrypted snapshots. Empty turns encryption off.
+    pub key: PathBuf,
     /// Access key for the bucket. If empty, credentials come from the environment (`AWS_ACCESS_KEY_ID`), a profile or
     /// the machine's role.
     pub access_key_id: String,
@@ -225,6 +243,14 @@ pub struct Snapshot {
     pub secret_access_key: Secret,
     /// Session token of temporary credentials.
     pub session_token: Secret,
+}
+
+impl Snapshot {
+    /// Returns `None` if encryption is off.
+    #[must_use]
+    pub fn key_file(&self) -> Option<abide_snapshot::BackupKeyFile> {
+        (!self.key.as_os_str().is_empty()).then(|| abide_snapshot::BackupKeyFile::new(&self.key))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -536,6 +562,20 @@ impl Default for Storage {
     }
 }
 
+impl Default for Snapshot {
+    fn default() -> Self {
+        Self {
+            to: String::new(),
+            restore: StartupRestore::Never,
+            stop_timeout: Duration::from_secs(20),
+            key: PathBuf::new(),
+            access_key_id: String::new(),
+            secret_access_key: Secret::default(),
+            session_token: Secret::default(),
+        }
+    }
+}
+
 impl Default for Retention {
     fn default() -> Self {
         let default = Duration::from_millis(limits::RETENTION_DEFAULT_MS);
@@ -706,10 +746,19 @@ impl Config {
             "cluster.join",
             "must list peer addresses, for example \"10.0.0.1:5122\"",
         );
+        check(
+            self.snapshot.restore == StartupRestore::Never
+                || (!self.snapshot.to.is_empty() && self.cluster.join.is_empty()),
+            "snapshot.restore",
+            "needs `snapshot.to`, and a single node without `cluster.join`",
+        );
         if !self.snapshot.to.is_empty()
             && let Err(error) = self.snapshot.to.parse::<abide_snapshot::Location>()
         {
             check(false, "snapshot.to", &format!("cannot be used: {error}"));
+        }
+        if let Some(Err(error)) = self.snapshot.key_file().map(|file| file.ids()) {
+            check(false, "snapshot.key", &format!("cannot be used: {error}"));
         }
         check(
             self.snapshot.access_key_id.is_empty() == self.snapshot.secret_access_key.is_empty(),

@@ -31,6 +31,8 @@ const SHORT: [(&str, &str); 6] = [
 
 /// Settings whose values are never printed.
 const SECRETS: &[&str] = &[
+    // It is a path, but an operator may put the key itself there.
+    "snapshot.key",
     "snapshot.secret_access_key",
     "snapshot.session_token",
     "tracing.headers",

@@ -42,8 +42,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use abide_model::id::PartitionId;
-use abide_snapshot::{Location, Repository, S3Credentials, SnapshotError, StoreRetryPolicy, open};
+use abide_model::id::{Millis, PartitionId};
+use abide_snapshot::{
+    BackupKeyFile, Location, ObjectStore, Repository, S3Credentials, SealedStore, SnapshotError, StoreRetryPolicy, open,
+};
 use tokio::sync::{OnceCell, mpsc, oneshot};
 
 use crate::clock;
@@ -94,11 +96,14 @@ struct ArchiveInner {
     /// States that the driver captured for cuts and that await upload.
     unsaved: Unsaved,
     repository: OnceCell<Repository>,
+    /// The id of this node's disk, if uploads must end once the cluster is restored to another one.
+    disk: Option<String>,
 }
 
 pub struct SnapshotLocation {
     location: Location,
     credentials: S3Credentials,
+    key_file: Option<BackupKeyFile>,
     cluster_id: String,
     partitions: u32,
 }
@@ -117,12 +122,17 @@ impl SnapshotLocation {
                 session_token: (!config.session_token.is_empty()).then(|| config.session_token.expose().to_owned()),
             }
         };
-        Some(Self { location, credentials, cluster_id: cluster_id.to_owned(), partitions })
+        Some(Self { location, credentials, key_file: config.key_file(), cluster_id: cluster_id.to_owned(), partitions })
+    }
+
+    /// Opens the store without changing it. Fails if the key, or its absence, does not fit the location.
+    pub async fn store(&self) -> Result<Arc<dyn ObjectStore>, SnapshotError> {
+        let store = open(&self.location, self.credentials.clone(), RETRY).await?;
+        Ok(SealedStore::open(store, self.key_file.clone()).await?)
     }
 
     async fn open(&self) -> Result<Repository, SnapshotError> {
-        let store = open(&self.location, self.credentials.clone(), RETRY).await?;
-        Repository::open_or_create(store, &self.cluster_id, self.partitions).await
+        Repository::open_or_create(self.store().await?, &self.cluster_id, self.partitions).await
     }
 }
 
@@ -135,11 +145,14 @@ impl Archive {
         cluster: Cluster,
         driver: DriverHandle,
         unsaved: Unsaved,
+        disk: Option<String>,
     ) -> (Self, SaveRequests) {
         let (requests, receiver) = mpsc::channel(SAVE_REQUESTS_MAX);
         let metrics = ArchiveMetrics::new(target.partitions);
+        cluster.backup().encrypts = target.key_file.is_some();
         cluster.backup().saves_since = Some(clock::wall().0);
-        let inner = ArchiveInner { target, cluster, driver, metrics, requests, unsaved, repository: OnceCell::new() };
+        let inner =
+            ArchiveInner { target, cluster, driver, metrics, requests, unsaved, repository: OnceCell::new(), disk };
         (Self(Arc::new(inner)), SaveRequests(receiver))
     }
 
@@ -160,6 +173,16 @@ impl Archive {
             mpsc::error::TrySendError::Closed(_) => SaveRefusal::Stopping,
         })?;
         made.await.map_err(|_| SaveRefusal::Stopping)
+    }
+
+    /// Returns whether the store has a state of every group from `time` or later.
+    pub fn has_saved_since(&self, time: Millis) -> bool {
+        self.groups().all(|id| self.0.cluster.saved(id).is_some_and(|saved| saved.created_at >= time))
+    }
+
+    /// Reports the description of abandoned clusters in the node's status, and returns the previous one.
+    pub fn report_abandoned(&self, clusters: Option<String>) -> Option<String> {
+        std::mem::replace(&mut self.0.cluster.backup().abandoned, clusters)
     }
 
     pub fn groups(&self) -> impl Iterator<Item = PartitionId> + use<> {

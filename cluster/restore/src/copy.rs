@@ -4,7 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use abide_model::id::{Millis, PartitionId};
-use abide_model::table::Applied;
+use abide_model::level;
+use abide_model::table::{Applied, Cluster};
 use abide_model::view::View as _;
 use abide_partition::{Input, Output, Partition, PartitionError, PartitionSettings};
 use abide_snapshot::{Created, ObjectStore, Repository, SnapshotId, SnapshotKind, SnapshotMeta};
@@ -27,8 +28,6 @@ pub struct CopyOrder {
     /// Whether the tables are copied alone if the log cannot be applied.
     pub allow_incomplete: bool,
     pub now: Millis,
-    /// The feature level that a reader needs.
-    pub features: u32,
 }
 
 #[derive(Clone, Debug)]
@@ -71,11 +70,13 @@ pub async fn copy(store: Arc<dyn ObjectStore>, order: &CopyOrder) -> Result<Copi
     let folder = DataDir::open_or_create(&order.data, &expected(&identity))?;
     let mut log = FjallLog::open(&folder.log_dir(), FjallLogSettings::default())?;
     let state = Arc::new(FjallState::open(&folder.state_dir(), FjallStateSettings::default())?);
+    let meta_tables = Overlay::open(PartitionId::META.0, log.recover(PartitionId::META.0)?.generation, state.clone());
+    let features = data_level(&identity, &meta_tables)?;
     let mut found = Vec::new();
     for partition in (0..identity.partitions).map(PartitionId).chain([PartitionId::META]) {
         let recovered = log.recover(partition.0)?;
         if !recovered.owner.is_some_and(|owner| owner.removed) {
-            found.extend(read_replica(partition, recovered, &state, &identity, order)?);
+            found.extend(read_replica(partition, recovered, &state, &identity, features, order)?);
         }
     }
     let repository = Repository::open_or_create(store, &identity.cluster_id, identity.partitions).await?;
@@ -94,12 +95,22 @@ pub async fn copy(store: Arc<dyn ObjectStore>, order: &CopyOrder) -> Result<Copi
     Ok(copied)
 }
 
+/// Returns the feature level of the folder's data, so that the release that wrote it can run on its restored copy.
+fn data_level(identity: &Identity, meta: &Overlay) -> Result<u32, RestoreError> {
+    if identity.format >= u32::from(level::REPORTED_LEVELS) {
+        return Ok(identity.format);
+    }
+    let cluster = meta.get::<Cluster>(&()).map_err(error::rows(PartitionId::META))?;
+    Ok(cluster.map_or(identity.format, |cluster| cluster.features))
+}
+
 /// Returns `None` if the node has no data of the partition.
 fn read_replica(
     partition: PartitionId,
     log: RecoveredLog,
     state: &Arc<FjallState>,
     identity: &Identity,
+    features: u32,
     order: &CopyOrder,
 ) -> Result<Option<ReplicaState>, RestoreError> {
     let mut tables = Overlay::open(partition.0, log.generation, state.clone());
@@ -115,7 +126,7 @@ fn read_replica(
         log_time: Millis(0),
         state_hash: 0,
         node_id: identity.node_id,
-        features: order.features,
+        features,
         created_at: order.now,
         // An offline copy belongs to no cut.
         cut: 0,

@@ -2,11 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use abide_model::id::PartitionId;
+use abide_model::id::{Millis, PartitionId};
 use abide_snapshot::Repository;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::candidates::Candidates;
 use crate::{FillOrder, PassedOver, RestoreError};
+
+/// Maximum number of partitions whose manifests are read at once.
+const READS_MAX: usize = 16;
 
 /// The cuts in a repository.
 #[derive(Debug)]
@@ -26,22 +30,42 @@ impl StoredCuts {
         let mut all = Vec::new();
         let mut newest = 0;
         let mut passed = BTreeMap::new();
-        for partition in (0..repository.cluster().partitions).map(PartitionId) {
-            let mut candidates = Candidates::of(repository, partition, None).await?;
-            let mut cuts = BTreeSet::new();
+        let reads = stream::iter(0..repository.cluster().partitions).map(|partition| async move {
+            let mut candidates = Candidates::of(repository, PartitionId(partition), None).await?;
+            let mut saved = Vec::new();
             while let Some((_, manifest)) = candidates.next().await? {
-                newest = newest.max(manifest.meta.cut);
-                if order.as_of.is_none_or(|as_of| manifest.meta.created_at <= as_of) {
-                    cuts.insert(manifest.meta.cut);
-                }
+                saved.push(manifest.meta);
             }
+            Ok::<_, RestoreError>((PartitionId(partition), saved, candidates.passed))
+        });
+        let mut reads = reads.buffered(READS_MAX);
+        while let Some((partition, mut saved, unreadable)) = reads.try_next().await? {
+            newest = saved.iter().map(|meta| meta.cut).fold(newest, u64::max);
+            saved.retain(|meta| order.as_of.is_none_or(|as_of| meta.created_at <= as_of));
             if !order.without.contains(&partition) {
-                all.push(cuts);
+                all.push(saved.iter().map(|meta| meta.cut).collect());
             }
-            passed.insert(partition, candidates.passed);
+            passed.insert(partition, unreadable);
         }
         Ok(Self { whole: in_common(&all), newest, passed })
     }
+}
+
+/// Fails with [`RestoreError::TooEarly`] if all snapshots of one of the `partitions` were made after `as_of`.
+pub(crate) async fn check_reach(
+    repository: &Repository,
+    partitions: &[PartitionId],
+    as_of: Millis,
+) -> Result<(), RestoreError> {
+    let cuts = repository.cuts().await?;
+    let earliest = partitions.iter().filter_map(|partition| cuts.oldest_time(*partition)).max();
+    let Some(earliest) = earliest.filter(|earliest| *earliest > as_of) else { return Ok(()) };
+    let mut times: Vec<_> = cuts.times().collect();
+    if times.is_empty() {
+        // Copies of stopped nodes belong to no cut.
+        times.push(earliest);
+    }
+    Err(RestoreError::TooEarly { as_of, times })
 }
 
 /// The cuts that all have, the newest first.

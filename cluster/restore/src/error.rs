@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use abide_model::id::PartitionId;
+use abide_model::id::{Millis, PartitionId};
 use abide_model::limits::PARTITIONS_MAX;
 use abide_model::view::ReadError;
 use abide_partition::PartitionError;
@@ -29,6 +29,11 @@ pub enum RestoreError {
          and add `--without-partition {partition}`"
     )]
     NothingSound { partition: PartitionId, reason: String, passed: Vec<PassedOver> },
+    /// `times` lists the values of `--as-of` that work, oldest first. Nothing was changed.
+    #[error("no backup is as old as {as_of}; `--as-of` can restore {}", describe_times(.times))]
+    TooEarly { as_of: Millis, times: Vec<Millis> },
+    #[error("cluster {cluster} is not restored automatically, because {reason}; use `abide cluster restore`")]
+    NeedsOperator { cluster: String, reason: &'static str },
     #[error("{reason}")]
     WhichCluster { reason: String },
     #[error("the snapshots need feature level {found}, but this program has {known}; use the newer version")]
@@ -71,7 +76,7 @@ impl RestoreError {
     pub fn code(&self) -> &'static str {
         match self {
             Self::NotEmpty { .. } => "RS001",
-            Self::NothingSound { .. } => "RS002",
+            Self::NothingSound { .. } | Self::TooEarly { .. } => "RS002",
             Self::WhichCluster { .. } => "RS003",
             Self::NewerFeatures { .. } => "RS004",
             Self::Rows { .. } => "RS005",
@@ -80,6 +85,7 @@ impl RestoreError {
             Self::InvalidLeftOut { .. } => "RS008",
             Self::InvalidPartitionCount { .. } | Self::SplitConflict { .. } => "RS009",
             Self::InconsistentSplit { .. } => "RS010",
+            Self::NeedsOperator { .. } => "RS011",
             Self::Snapshot(error) => error.code(),
             Self::Storage(error) => error.code(),
             Self::Folder(error) => error.code(),
@@ -90,6 +96,15 @@ impl RestoreError {
 impl From<StoreError> for RestoreError {
     fn from(error: StoreError) -> Self {
         Self::Snapshot(error.into())
+    }
+}
+
+fn describe_times(times: &[Millis]) -> String {
+    match times {
+        [first, second, between @ .., last] if between.len() > 1 => {
+            format!("{first}, {second}, {} more times, and {last}", between.len())
+        }
+        few => few.iter().map(Millis::to_string).collect::<Vec<_>>().join(", "),
     }
 }
 

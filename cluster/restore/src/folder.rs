@@ -6,14 +6,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use abide_model::id::{Millis, PartitionId};
-use abide_snapshot::Repository;
+use abide_snapshot::{Repository, Timeline};
 use abide_storage::{
     DataDir, DataDirError, Expected, FjallLog, FjallLogSettings, FjallState, FjallStateSettings, LogBatch,
     LogStore as _, StateStore as _,
 };
 
+use crate::cuts::check_reach;
 use crate::fill::{Filled, Report, fill};
 use crate::load::blocking;
+use crate::repository::next_timeline;
 use crate::split::PartitionSplit;
 use crate::{FillOrder, RestoreError};
 
@@ -50,6 +52,24 @@ pub struct RestoreOrder {
 /// [`RestoreError::NotEmpty`] and the errors of an invalid order before anything is written.
 /// Anything else may leave a folder on which no node starts.
 pub async fn restore(repository: &Repository, order: &RestoreOrder) -> Result<Report, RestoreError> {
+    build(repository, order).await?.complete(order)
+}
+
+/// A restored folder on which no node can start yet.
+pub(crate) struct UnfinishedFolder {
+    pub(crate) report: Report,
+    pub(crate) timeline: Timeline,
+    level: u32,
+}
+
+impl UnfinishedFolder {
+    pub(crate) fn complete(self, order: &RestoreOrder) -> Result<Report, RestoreError> {
+        DataDir::complete(&order.data, &identity(order, self.report.partition_count), self.level)?;
+        Ok(self.report)
+    }
+}
+
+pub(crate) async fn build(repository: &Repository, order: &RestoreOrder) -> Result<UnfinishedFolder, RestoreError> {
     let RestoreOrder { as_of, newest_of_each, features, cluster_id, without, without_deployments, .. } = order.clone();
     let nonce = RandomState::new().hash_one(&order.store_uuid);
     let order_of_rows = FillOrder {
@@ -63,12 +83,17 @@ pub async fn restore(repository: &Repository, order: &RestoreOrder) -> Result<Re
         spool_folder: order.data.clone(),
         nonce,
     };
-    order_of_rows.partitions(repository.cluster().partitions)?;
-    let split = PartitionSplit::of(repository, &order_of_rows)?;
+    let partitions = order_of_rows.partitions(repository.cluster().partitions)?;
+    PartitionSplit::of(repository, &order_of_rows)?;
+    if let Some(as_of) = as_of {
+        check_reach(repository, &partitions, as_of).await?;
+    }
+    let timeline = next_timeline(repository, order).await?;
     DataDir::prepare(&order.data).map_err(|error| match error {
         DataDirError::NotADataDir { path, reason } => RestoreError::NotEmpty { path, reason: reason.to_owned() },
         error => error.into(),
     })?;
+    DataDir::write_restore_note(&order.data, &timeline.to_stored())?;
     let store = Arc::new(FjallState::open(&order.data.join("state"), FjallStateSettings::default())?);
     let Filled { log: writes, report, level } = fill(repository, &order_of_rows, store.clone()).await?;
     let data = order.data.clone();
@@ -81,8 +106,7 @@ pub async fn restore(repository: &Repository, order: &RestoreOrder) -> Result<Re
         log.commit(&LogBatch { writes, sync: true })
     })
     .await?;
-    DataDir::complete(&order.data, &identity(order, split.restored), level)?;
-    Ok(report)
+    Ok(UnfinishedFolder { report, timeline, level })
 }
 
 fn identity(order: &RestoreOrder, partitions: u32) -> Expected {

@@ -2,6 +2,7 @@
 //!
 //! * [`restore`] founds a new cluster from the snapshots of a lost one and reports the losses. It fills an empty folder
 //!   with all partitions as node 1, which other nodes then join. It can multiply the number of partitions.
+//! * [`resume`] restores a single node under its own id, without an operator.
 //! * [`fill`] restores only the tables, into any store.
 //! * [`copy`] creates snapshots from the folder of a stopped node.
 //!
@@ -23,6 +24,7 @@ mod logs;
 mod meta;
 mod order;
 mod repository;
+mod resume;
 mod rewrite;
 mod schedules;
 mod split;
@@ -35,5 +37,6 @@ pub use fill::{Filled, Report, Restored, fill};
 pub use folder::{RestoreOrder, restore};
 pub use meta::SavedDeployment;
 pub use order::FillOrder;
-pub use repository::{clusters, open_cluster};
+pub use repository::{abandoned_clusters, clusters, open_cluster};
+pub use resume::resume;
 pub use transactions::{RestoredTurn, TransactionRisks};

@@ -155,7 +155,7 @@ async fn start_after_snapshots(repository: &Repository) -> Result<LogPosition, R
     Ok(LogPosition { index, term })
 }
 
-fn is_in<T: Table>(key: &[u8]) -> bool {
+pub(crate) fn is_in<T: Table>(key: &[u8]) -> bool {
     key.first() == Some(&T::TAG)
 }
 

@@ -4,10 +4,14 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use abide_model::id::{Millis, PartitionId};
-use abide_snapshot::{ObjectStore, Repository};
+use abide_snapshot::{ObjectStore, Repository, Timeline};
+use futures_util::future::BoxFuture;
 
-use crate::RestoreError;
 use crate::candidates::Candidates;
+use crate::{RestoreError, RestoreOrder};
+
+/// Most clusters that a node names in its log and status.
+const CLUSTERS_NAMED_MAX: usize = 5;
 
 /// Returns the ids of the clusters that have a readable descriptor in the store.
 pub async fn clusters(store: &dyn ObjectStore) -> Result<Vec<String>, RestoreError> {
@@ -34,25 +38,88 @@ async fn only_cluster(store: &Arc<dyn ObjectStore>) -> Result<String, RestoreErr
         [one] => return Ok(one.clone()),
         [] => format!("there are no snapshots in {place}; check the location"),
         several => {
-            let choices = describe_choices(store, several).await?;
+            let choices =
+                survey(store, several).await?.iter().map(SavedCluster::describe).collect::<Vec<_>>().join(", ");
             format!("{place} has snapshots of {} clusters; choose one with `--cluster`: {choices}", several.len())
         }
     };
     Err(RestoreError::WhichCluster { reason })
 }
 
-/// Lists the clusters with the times of their last snapshots, newest first.
-async fn describe_choices(store: &Arc<dyn ObjectStore>, ids: &[String]) -> Result<String, RestoreError> {
-    let mut dated = Vec::new();
-    for id in ids {
-        dated.push((id, last_saved(&Repository::open(Arc::clone(store), id).await?).await?));
+/// A cluster in a store.
+#[derive(Clone)]
+pub(crate) struct SavedCluster {
+    pub(crate) id: String,
+    saved_at: Option<Millis>,
+    timeline: Option<Timeline>,
+}
+
+impl SavedCluster {
+    /// Returns whether `child` was restored from this cluster, which has saved nothing since.
+    fn is_replaced_by(&self, child: &Self) -> bool {
+        child
+            .timeline
+            .as_ref()
+            .is_some_and(|of| of.parent == self.id && self.saved_at <= Some(Millis(of.parent_saved_at)))
     }
-    dated.sort_by_key(|(_, saved)| Reverse(*saved));
-    let choices = dated.into_iter().map(|(id, saved)| match saved {
-        Some(saved) => format!("{id} (last saved {saved})"),
-        None => format!("{id} (no snapshot)"),
-    });
-    Ok(choices.collect::<Vec<_>>().join(", "))
+
+    fn describe(&self) -> String {
+        let saved = self.saved_at.map_or_else(|| "no snapshot".to_owned(), |at| format!("last saved {at}"));
+        match self.timeline.as_ref().filter(|timeline| !timeline.parent.is_empty()) {
+            Some(timeline) => format!("{} ({saved}, restored from {})", self.id, timeline.parent),
+            None => format!("{} ({saved})", self.id),
+        }
+    }
+}
+
+/// Reads the clusters `ids`, and returns the one with the newest snapshot first.
+async fn survey(store: &Arc<dyn ObjectStore>, ids: &[String]) -> Result<Vec<SavedCluster>, RestoreError> {
+    let mut found = Vec::new();
+    for id in ids {
+        let repository = Repository::open(Arc::clone(store), id).await?;
+        let saved_at = last_saved(&repository).await?;
+        found.push(SavedCluster { id: id.clone(), saved_at, timeline: repository.timeline().await? });
+    }
+    found.sort_by_key(|cluster| Reverse(cluster.saved_at));
+    Ok(found)
+}
+
+/// Returns the clusters among `ids` that no restored cluster has replaced.
+pub(crate) async fn unreplaced(
+    store: &Arc<dyn ObjectStore>,
+    ids: &[String],
+) -> Result<Vec<SavedCluster>, RestoreError> {
+    let all = survey(store, ids).await?;
+    Ok(all.iter().filter(|cluster| !all.iter().any(|child| cluster.is_replaced_by(child))).cloned().collect())
+}
+
+/// Names the first [`CLUSTERS_NAMED_MAX`] clusters.
+pub(crate) fn describe_some(clusters: &[SavedCluster]) -> String {
+    let more = (clusters.len() > CLUSTERS_NAMED_MAX).then(|| "and more".to_owned());
+    clusters.iter().take(CLUSTERS_NAMED_MAX).map(SavedCluster::describe).chain(more).collect::<Vec<_>>().join(", ")
+}
+
+/// Describes the clusters beside `own` that have saved nothing since `founded_at` and were never restored. A node that
+/// has lost its disk leaves such a cluster behind. Returns `None` if there are none.
+pub fn abandoned_clusters(own: &Repository, founded_at: Millis) -> BoxFuture<'_, Result<Option<String>, RestoreError>> {
+    Box::pin(async move {
+        let mut ids = clusters(&**own.store()).await?;
+        ids.retain(|id| *id != own.cluster().cluster_id);
+        let mut others = unreplaced(own.store(), &ids).await?;
+        others.retain(|other| other.saved_at.is_some_and(|at| at < founded_at));
+        Ok((!others.is_empty()).then(|| describe_some(&others)))
+    })
+}
+
+/// Returns the timeline that a restore of `source` begins.
+pub(crate) async fn next_timeline(source: &Repository, order: &RestoreOrder) -> Result<Timeline, RestoreError> {
+    let last = source.timeline().await?.unwrap_or_default();
+    let mut next = Timeline { owner: order.store_uuid.clone(), number: last.number + 1, ..last };
+    if order.cluster_id != source.cluster().cluster_id {
+        next.parent.clone_from(&source.cluster().cluster_id);
+        next.parent_saved_at = last_saved(source).await?.unwrap_or_default().0;
+    }
+    Ok(next)
 }
 
 /// Returns the time of the newest snapshot of the first partition that has one. A cluster saves its partitions

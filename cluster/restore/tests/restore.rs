@@ -1,6 +1,7 @@
 //! Restores folders from synthetic snapshots and checks their content and the refusals.
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
+mod resume;
 mod split;
 
 use std::ops::ControlFlow;
@@ -245,7 +246,27 @@ async fn restore_as_of_selects_snapshots_or_fails() {
     let report = restore(&repository, &RestoreOrder { as_of, ..order(&second) }).await.unwrap();
     assert_eq!(report.partitions.iter().map(|restored| restored.id.index).collect::<Vec<_>>(), [50, 55]);
     let too_early = RestoreOrder { as_of: Some(Millis(1)), ..order(&folder.path().join("third")) };
-    assert_eq!(restore(&repository, &too_early).await.unwrap_err().code(), "RS002");
+    let error = restore(&repository, &too_early).await.unwrap_err();
+    assert_eq!(error.code(), "RS002");
+    assert!(error.to_string().ends_with("can restore 1970-01-01T00:00:55Z") && !too_early.data.exists(), "{error}");
+    for (id, index) in [(P0, 70), (P1, 71), (PartitionId::META, 72)] {
+        save_for(&repository, id, index, 1, codec::features(), vec![]).await;
+    }
+    let error = restore(&repository, &too_early).await.unwrap_err();
+    assert!(error.to_string().ends_with("00:01:12Z"), "the time of a cut includes the tokens: {error}");
+}
+
+#[tokio::test]
+async fn copy_of_an_older_folder_has_its_level() {
+    let repository = repository().await;
+    let folder = tempfile::tempdir().unwrap();
+    for id in [P0, P1] {
+        save(&repository, id, 70, 12, vec![]).await;
+    }
+    restore(&repository, &order(folder.path())).await.unwrap();
+    let order = CopyOrder { data: folder.path().into(), allow_incomplete: false, now: Millis(1) };
+    let copied = copy(Arc::new(MemoryStore::default()), &order).await.unwrap();
+    assert_eq!(copied.snapshots[0].created.manifest.meta.features, 12);
 }
 
 #[tokio::test]
@@ -441,7 +462,7 @@ async fn copy_applies_uncommitted_entries_or_reports_them() {
         Found::open(folder.path()).log.commit(&LogBatch { writes, sync: true }).unwrap();
     };
     let store: Arc<dyn ObjectStore> = Arc::new(MemoryStore::default());
-    let strict = CopyOrder { data: folder.path().into(), allow_incomplete: false, now: Millis(1), features: 1 };
+    let strict = CopyOrder { data: folder.path().into(), allow_incomplete: false, now: Millis(1) };
     append(71, b"");
     let copied = copy(Arc::clone(&store), &strict).await.unwrap();
     assert_eq!(copied.snapshots.iter().map(|copied| copied.created.id.index).collect::<Vec<_>>(), [71, 70]);
@@ -478,7 +499,7 @@ async fn save_survivor(store: &Arc<dyn ObjectStore>, end: LogEnd) -> bool {
         ..LogWrite::default()
     };
     Found::open(folder.path()).log.commit(&LogBatch { writes: vec![write], sync: true }).unwrap();
-    let order = CopyOrder { data: folder.path().into(), allow_incomplete: false, now: Millis(1), features: 1 };
+    let order = CopyOrder { data: folder.path().into(), allow_incomplete: false, now: Millis(1) };
     !copy(Arc::clone(store), &order).await.unwrap().superseded.contains(&P0)
 }
 

@@ -1,6 +1,6 @@
 //! Snapshot errors. Codes are stable, and the runbooks list each one.
 
-use crate::{PartHash, SnapshotId};
+use crate::{BackupKeyError, PartHash, SnapshotId, Tag};
 
 /// An object store operation failed. No variant carries credentials.
 ///
@@ -39,6 +39,13 @@ pub enum StoreError {
     /// The request can never succeed: a missing bucket, a wrong region, an impossible key.
     #[error("cannot {action} `{key}`: {reason}; correct the location of the snapshots in the configuration")]
     Rejected { action: &'static str, key: String, reason: String },
+
+    #[error(transparent)]
+    Key(#[from] BackupKeyError),
+
+    /// An object in an encrypted location does not decrypt. A writer can replace the version `tag`.
+    #[error("object `{key}` fails authentication: it is damaged, was moved, or was written without the key")]
+    Unauthentic { key: String, tag: Tag },
 }
 
 impl StoreError {
@@ -53,6 +60,8 @@ impl StoreError {
             Self::Unsupported { .. } => "SN005",
             Self::Corrupt { .. } => "SN006",
             Self::Rejected { .. } => "SN007",
+            Self::Key(error) => error.code(),
+            Self::Unauthentic { .. } => "SN035",
         }
     }
 
@@ -203,7 +212,10 @@ impl SnapshotError {
     #[must_use]
     pub fn is_about_snapshot(&self) -> bool {
         match self {
-            Self::Store(error) => matches!(error, StoreError::NotFound { .. } | StoreError::Corrupt { .. }),
+            Self::Store(error) => matches!(
+                error,
+                StoreError::NotFound { .. } | StoreError::Corrupt { .. } | StoreError::Unauthentic { .. }
+            ),
             Self::Part(_) | Self::Damaged { .. } | Self::UnknownFormat { .. } | Self::Foreign { .. } => true,
             _ => false,
         }

@@ -6,7 +6,8 @@
 //!   into content-addressed parts. This layer does no I/O, and peers exchange the same parts.
 //! * **Stores** ([`ObjectStore`]): S3 and compatible services ([`S3Store`]), a folder ([`FolderStore`]) and an
 //!   in-memory model ([`MemoryStore`]). [`RetryingStore`] adds retries. [`open`] opens the store at a [`Location`]. One
-//!   conformance suite covers them all.
+//!   conformance suite covers them all. Programs wrap every store in a [`SealedStore`], which encrypts it or
+//!   confirms that it needs no key.
 //! * **[`Repository`]**: all snapshots of a cluster in one store. [`create`](Repository::create) uploads missing parts,
 //!   [`latest`](Repository::latest) finds the newest sound snapshot, and [`read`](Repository::read) returns its parts.
 //!   [`verify`](Repository::verify) detects damage, and [`collect`](Repository::collect) removes obsolete objects.
@@ -75,11 +76,12 @@ pub use manifest::{Manifest, SnapshotKind, SnapshotMeta};
 pub use part::{PART_FORMAT, Part, PartBuilder, PartDescriptor, PartReader, PartSequence, PartSizes};
 pub use pointer::{ClusterDescriptor, REPOSITORY_FORMAT};
 pub use repository::{
-    Collected, Created, CutIndex, Latest, Listed, PointerMove, REUSE_AGE, Repository, Skipped, Verified, WholeCut,
+    Collected, Created, CutIndex, Latest, Listed, PointerMove, REUSE_AGE, Repository, Skipped, SnapshotRetention,
+    Timeline, Verified, WholeCut,
 };
 #[cfg(feature = "s3")]
 pub use store::S3Store;
 pub use store::{
-    Depth, FolderStore, Location, MemoryStore, ObjectInfo, ObjectPage, ObjectStore, RetryingStore, S3Credentials,
-    S3Settings, StoreRetryPolicy, StoredObject, Tag, open,
+    BackupKeyError, BackupKeyFile, Depth, FolderStore, Location, MemoryStore, ObjectInfo, ObjectPage, ObjectStore,
+    RetryingStore, S3Credentials, S3Settings, SealedStore, StoreRetryPolicy, StoredObject, Tag, open,
 };

@@ -9,6 +9,11 @@ use crate::{SnapshotError, SnapshotId, envelope};
 /// Layout of a repository that this build reads, and the one it writes.
 pub const REPOSITORY_FORMAT: u32 = 1;
 
+/// Returns the name of a cluster's descriptor.
+pub(crate) fn cluster_key(cluster_id: &str) -> String {
+    format!("{cluster_id}/cluster")
+}
+
 /// Identifies the cluster of a repository. Written once, before the first snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClusterDescriptor {

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! <cluster id>/cluster                     identifies the cluster, see [`ClusterDescriptor`]
+//! <cluster id>/head                        the last restore, see [`Timeline`]
 //! <cluster id>/probe                       shows that the store honours conditions
 //! <cluster id>/p0003/parts/<name>          parts, by content; shared by the snapshots of the partition
 //! <cluster id>/p0003/marks/<name>          a part that is being collected; `<name>.deleted` once it is gone
@@ -27,7 +28,7 @@ use crate::{
     ClusterDescriptor, Manifest, ObjectStore, PartDescriptor, PartError, PartHash, REPOSITORY_FORMAT, SnapshotError,
     SnapshotId, StoreError,
     limits::{MANIFEST_BYTES_MAX, SMALL_OBJECT_BYTES_MAX},
-    pointer::Pointer,
+    pointer::{Pointer, cluster_key},
     store::{Depth, Tag, is_segment, list_all, probe_conditions},
 };
 
@@ -37,11 +38,13 @@ mod create;
 mod cuts;
 mod marks;
 mod read;
+mod timeline;
 
-pub use collect::Collected;
+pub use collect::{Collected, SnapshotRetention};
 pub use create::{Created, PointerMove, REUSE_AGE};
 pub use cuts::{CutIndex, WholeCut};
 pub use read::{Latest, Skipped, Verified};
+pub use timeline::Timeline;
 
 /// Maximum concurrent requests per call.
 const REQUESTS_MAX: usize = 8;
@@ -139,6 +142,11 @@ impl Repository {
         &self.cluster
     }
 
+    #[must_use]
+    pub fn store(&self) -> &Arc<dyn ObjectStore> {
+        &self.store
+    }
+
     /// Describes the store for log messages.
     #[must_use]
     pub fn describe(&self) -> String {
@@ -203,6 +211,9 @@ impl Repository {
         let object = match self.store.get(&key, SMALL_OBJECT_BYTES_MAX).await {
             Err(StoreError::NotFound { .. }) => return Ok(None),
             Err(error @ StoreError::Corrupt { .. }) => return Ok(Some((Err(error.into()), None))),
+            Err(ref error @ StoreError::Unauthentic { ref tag, .. }) => {
+                return Ok(Some((Err(error.clone().into()), Some(tag.clone()))));
+            }
             result => result?,
         };
         let pointer = Pointer::decode(&key, object.bytes).and_then(|pointer| {
@@ -260,10 +271,6 @@ impl Repository {
     fn pointer_key(&self, partition: PartitionId) -> String {
         format!("{}/latest", self.folder(partition))
     }
-}
-
-fn cluster_key(cluster_id: &str) -> String {
-    format!("{cluster_id}/cluster")
 }
 
 async fn read_cluster(store: &dyn ObjectStore, cluster_id: &str) -> Result<ClusterDescriptor, SnapshotError> {

@@ -13,6 +13,7 @@ mod memory;
 mod retry;
 #[cfg(feature = "s3")]
 mod s3;
+mod sealed;
 
 pub use bucket::{S3Credentials, S3Settings};
 pub use folder::FolderStore;
@@ -21,6 +22,7 @@ pub use memory::MemoryStore;
 pub use retry::{RetryingStore, StoreRetryPolicy};
 #[cfg(feature = "s3")]
 pub use s3::S3Store;
+pub use sealed::{BackupKeyError, BackupKeyFile, REPOSITORY_KEY, SealedStore};
 
 /// Boxed, so that the store can be chosen at run time.
 pub type StoreFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + Send + 'a>>;

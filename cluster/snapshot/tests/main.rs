@@ -6,4 +6,6 @@ mod crashes;
 mod damage;
 mod parts;
 mod repository;
+mod retention;
+mod sealed;
 mod stores;

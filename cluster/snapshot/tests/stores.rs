@@ -3,8 +3,8 @@
 use std::{os::unix::fs::PermissionsExt, path::PathBuf, sync::Arc, time::Duration};
 
 use abide_snapshot::{
-    Depth, FolderStore, Location, MemoryStore, ObjectStore, RetryingStore, S3Credentials, StoreError, StoreRetryPolicy,
-    Tag,
+    Depth, FolderStore, Location, MemoryStore, ObjectStore, RetryingStore, S3Credentials, SealedStore, StoreError,
+    StoreRetryPolicy, Tag,
     store::{open, probe_conditions},
 };
 use bytes::Bytes;
@@ -57,6 +57,14 @@ async fn bucket_conforms() {
     let s3 = TestS3::start();
     conforms(s3_store(&s3, quick()).await).await;
     assert!(s3.keys().iter().all(|key| key.starts_with("a/prefix/")), "{:?}", s3.keys());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sealed_store_with_or_without_key_conforms() {
+    let key = crate::sealed::TestKey::new();
+    for key_file in [Some(key.file()), None] {
+        conforms(SealedStore::open(Arc::new(MemoryStore::new()), key_file).await.unwrap()).await;
+    }
 }
 
 /// Lost requests and lost responses are invisible to the caller.

@@ -8,6 +8,7 @@
 //! <data>/START      number of the node's last start
 //! <data>/LINEAGE    the processes that ran projections; see [`crate::FolderLineage`]
 //! <data>/FOUNDED-AT peer address at which the node founded a cluster from an empty directory
+//! <data>/RESTORED   the origin of a restored cluster, until it has saved a cut
 //! <data>/SECOND-CLUSTER  why the directory must not serve; see [`mark_second_cluster`]
 //! <data>/log/       the log store
 //! <data>/state/     the state store
@@ -39,6 +40,7 @@ pub const IDENTITY_FORMAT: u32 = 1;
 const RESERVATION: &str = "IDENTITY.tmp";
 const NEXT_IDENTITY: &str = "IDENTITY.new";
 const FOUNDED_AT: &str = "FOUNDED-AT";
+const RESTORED: &str = "RESTORED";
 const SECOND_CLUSTER: &str = "SECOND-CLUSTER";
 
 /// The owner and format of a data directory. Only the format ever changes.
@@ -216,6 +218,41 @@ impl DataDir {
             return Err(DataDirError::NotADataDir { path: path.to_path_buf(), reason: "it already belongs to a node" });
         }
         write_identity(path, expected, format_of(level))
+    }
+
+    /// Stores the origin of a restore, before its databases are created.
+    pub fn write_restore_note(path: &Path, note: &[u8]) -> Result<(), DataDirError> {
+        let file = path.join(RESTORED);
+        files::write_synced(&file, note).map_err(|error| io_error("write", &file, error))
+    }
+
+    pub fn restore_note(path: &Path) -> Result<Option<Vec<u8>>, DataDirError> {
+        let file = path.join(RESTORED);
+        files::read_optional(&file).map_err(|error| io_error("read", &file, error))
+    }
+
+    pub fn remove_restore_note(path: &Path) -> Result<(), DataDirError> {
+        let file = path.join(RESTORED);
+        files::remove_synced(&file).map_err(|error| io_error("remove", &file, error))
+    }
+
+    /// Removes the databases of an unfinished restore into a [`PendingDataDir`]. Any other directory stays as it is,
+    /// because a node removes its reservation before it serves.
+    pub fn discard_unfinished_restore(path: &Path) -> Result<(), DataDirError> {
+        let exists = |name| path.join(name).try_exists().ok();
+        let is_unfinished = || [RESERVATION, RESTORED, "IDENTITY"].map(exists) == [true, true, false].map(Some);
+        if !is_unfinished() {
+            return Ok(());
+        }
+        let _lock = lock(path)?;
+        // Another process may have finished the restore before this one took the lock.
+        if !is_unfinished() {
+            return Ok(());
+        }
+        for store in [path.join("state"), path.join("log")].iter().filter(|store| store.exists()) {
+            fs::remove_dir_all(store).map_err(|error| io_error("remove", store, error))?;
+        }
+        Self::remove_restore_note(path)
     }
 
     /// Durably records a start and returns its number, which exceeds all earlier ones. See

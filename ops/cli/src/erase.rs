@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use abide_api::{Compacted, Erasure, ErasureBody};
+use abide_api::{Compacted, Erasure, ErasureBody, Keys};
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use ureq::http::Method;
 
 use crate::api::{ParsedResponse, Path};
@@ -12,6 +13,8 @@ use crate::error::CliError;
 use crate::text::clean;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The number of keys that a preview names.
+const SAMPLE_KEYS: usize = 10;
 
 #[derive(Args)]
 pub(crate) struct EraseArgs {
@@ -21,13 +24,30 @@ pub(crate) struct EraseArgs {
     #[arg(required_unless_present = "prefix", conflicts_with = "prefix")]
     key: Option<String>,
     /// Erase every key with this prefix.
-    #[arg(long)]
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     prefix: Option<String>,
+    /// Show the keys with state that would be erased, and erase nothing.
+    #[arg(long)]
+    dry_run: bool,
 }
 
 /// Starts an erasure and waits for its end.
 pub(crate) fn run(context: &CliContext, args: EraseArgs) -> Result<(), CliError> {
-    let EraseArgs { service, key, prefix } = args;
+    if args.dry_run {
+        let keys = preview(context, &args)?;
+        return context.output.result(&keys, |_| format!("{}\nNothing was erased.\n", describe(&keys)));
+    }
+    if args.prefix.is_some() {
+        match preview(context, &args) {
+            Ok(keys) => context.output.note(&describe(&keys)),
+            // An erasure can begin while a partition has no leader.
+            Err(error @ CliError::Answered { status: 429 | 503 | 504, .. }) => {
+                context.output.note(&format!("The keys cannot be counted: {error}"));
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    let EraseArgs { service, key, prefix, .. } = args;
     let subject = match &prefix {
         Some(prefix) => format!("every key of {service} that begins with `{prefix}`"),
         None => format!("{service}/{}", key.as_deref().unwrap_or_default()),
@@ -57,6 +77,27 @@ pub(crate) fn run(context: &CliContext, args: EraseArgs) -> Result<(), CliError>
     }
     context.output.note("Run `abide cluster compact` to remove the bytes from the data folders.");
     Ok(())
+}
+
+/// Counts the selected keys that have state, and returns the first ones.
+fn preview(context: &CliContext, args: &EraseArgs) -> Result<Keys, CliError> {
+    let path = Path::of(["services", args.service.as_str(), "keys"])
+        .with("prefix", args.prefix.as_ref().or(args.key.as_ref()))
+        .with("count", Some(args.prefix.is_some()))
+        .with("limit", Some(SAMPLE_KEYS));
+    let page: ParsedResponse<Keys> = context.admin.get(&path)?;
+    let mut keys = page.keys.clone();
+    keys.retain(|found| args.key.as_ref().is_none_or(|key| key == found));
+    Ok(Keys { total: page.total.or(Some(keys.len() as u64)), total_cut: page.total_cut, keys, next: None })
+}
+
+fn describe(keys: &Keys) -> String {
+    let total = keys.total.unwrap_or_default();
+    let bound = if keys.total_cut { "at least " } else { "" };
+    let mut lines = vec![format!("Matching keys with state: {bound}{total}")];
+    lines.extend(keys.keys.iter().map(|key| clean(key)));
+    lines.extend((total > keys.keys.len() as u64).then(|| "…".to_owned()));
+    lines.join("\n  ")
 }
 
 /// Compacts all nodes. The error names each node that was not compacted.

@@ -5,6 +5,7 @@
 
 mod api;
 mod audit;
+mod backup_keys;
 mod call;
 mod cluster;
 mod context;

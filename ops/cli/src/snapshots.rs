@@ -4,15 +4,15 @@ use std::path::PathBuf;
 
 use abide_admin::snapshot_report;
 use abide_api::{Snapshot, SnapshotBody, SnapshotMade, Snapshots, SnapshotsMade, Time, Verified, VerifyBody};
-use abide_model::codec;
 use abide_model::id::PartitionId;
 use abide_restore::{CopyOrder, copy, open_cluster};
-use abide_snapshot::{Created, Location, Repository, SnapshotError, SnapshotId};
+use abide_snapshot::{Created, Location, Repository, SnapshotError, SnapshotId, StoreError};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use ureq::http::Method;
 
 use crate::api::Path;
+use crate::backup_keys::{self, BackupKeyCommand};
 use crate::context::CliContext;
 use crate::error::CliError;
 use crate::restore;
@@ -81,6 +81,8 @@ pub(crate) enum SnapshotCommand {
     },
     /// Restore snapshots into a data folder. The same as `abide cluster restore`.
     Restore(restore::Args),
+    #[command(flatten)]
+    Key(BackupKeyCommand),
 }
 
 /// How much of a snapshot `verify` reads.
@@ -118,7 +120,7 @@ pub(crate) struct SnapshotSource {
 pub(crate) fn run(context: &CliContext, command: SnapshotCommand) -> Result<(), CliError> {
     match command {
         SnapshotCommand::Create { data: Some(data), to: Some(to), allow_incomplete } => {
-            let order = CopyOrder { data, allow_incomplete, now: now(), features: codec::features() };
+            let order = CopyOrder { data, allow_incomplete, now: now() };
             create_offline(context, &to, &order)
         }
         SnapshotCommand::Create { .. } => online(context, Online::Create { partition: None }),
@@ -141,6 +143,7 @@ pub(crate) fn run(context: &CliContext, command: SnapshotCommand) -> Result<(), 
             verified(context, &document, &document)
         }
         SnapshotCommand::Restore(args) => restore::run(context, &args),
+        SnapshotCommand::Key(command) => backup_keys::run(context, command),
     }
 }
 
@@ -236,7 +239,9 @@ async fn verify_offline(repository: &Repository, id: SnapshotId, deep: bool) -> 
     let checked = repository.verify(id, deep).await;
     let is_damaged = match &checked {
         Ok(checked) => !checked.is_sound(),
-        Err(error) => matches!(error, SnapshotError::Damaged { .. }),
+        Err(error) => {
+            matches!(error, SnapshotError::Damaged { .. } | SnapshotError::Store(StoreError::Unauthentic { .. }))
+        }
     };
     if is_damaged {
         // A running cluster then finds, reports and repairs the damage.

@@ -5,7 +5,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use abide_model::id::Millis;
 use abide_restore::RestoreError;
-use abide_snapshot::{Location, LocationError, ObjectStore, S3Credentials, SnapshotError, StoreRetryPolicy};
+use abide_snapshot::{
+    BackupKeyFile, Location, LocationError, ObjectStore, S3Credentials, SealedStore, SnapshotError, StoreError,
+    StoreRetryPolicy,
+};
 
 use crate::error::CliError;
 
@@ -19,7 +22,13 @@ pub(crate) fn location(text: &str) -> Result<Location, LocationError> {
     text.parse()
 }
 
+/// Opens the store with the key file that the environment names.
 pub(crate) async fn open(location: &Location) -> Result<Arc<dyn ObjectStore>, CliError> {
+    Ok(SealedStore::open(connect(location).await?, BackupKeyFile::from_environment()).await?)
+}
+
+/// Opens the store without decryption.
+pub(crate) async fn connect(location: &Location) -> Result<Arc<dyn ObjectStore>, CliError> {
     let variable = abide_api::input::environment;
     let credentials = match (variable(KEY), variable(SECRET)) {
         (Some(access_key_id), Some(secret_access_key)) => {
@@ -27,8 +36,7 @@ pub(crate) async fn open(location: &Location) -> Result<Arc<dyn ObjectStore>, Cl
         }
         _ => S3Credentials::Chain,
     };
-    let opened = abide_snapshot::open(location, credentials, StoreRetryPolicy::default()).await;
-    opened.map_err(|error| SnapshotError::from(error).into())
+    Ok(abide_snapshot::open(location, credentials, StoreRetryPolicy::default()).await?)
 }
 
 /// Runs `work` to completion on a new runtime.
@@ -43,6 +51,12 @@ pub(crate) fn wait_for<T>(work: impl Future<Output = Result<T, CliError>>) -> Re
 pub(crate) fn now() -> Millis {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Millis(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+}
+
+impl From<StoreError> for CliError {
+    fn from(error: StoreError) -> Self {
+        SnapshotError::from(error).into()
+    }
 }
 
 impl From<SnapshotError> for CliError {

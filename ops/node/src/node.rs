@@ -3,6 +3,7 @@
 //! A node starts in this order: data directory, databases, handler threads, driver, listeners. It stops in reverse
 //! order, so accepted work is either finished or durable in the log.
 
+mod backups;
 mod certificates;
 pub(crate) mod crashes;
 mod disk;
@@ -154,6 +155,14 @@ pub enum StartError {
     /// The cluster could not be founded.
     #[error("the cluster cannot be founded: {0}")]
     Found(#[from] EngineError),
+    /// The restore that `snapshot.restore` requests has failed. The next start repeats it.
+    #[error("cannot restore the empty data folder: {reason} ({code})")]
+    Restore {
+        /// The stable code of the error.
+        code: &'static str,
+        /// The description of the error.
+        reason: String,
+    },
     /// The driver ended before it was ready.
     #[error("the driver ended during startup; see the log for the reason")]
     DriverGone,
@@ -167,6 +176,7 @@ pub fn start_failure_message(error: &StartError) -> String {
         StartError::Storage(_) | StartError::Driver(_) => "ops/manual/src/reference/errors.md#storage",
         StartError::Transport(_) => "ops/manual/src/reference/errors.md#peers",
         StartError::Join(_) => "ops/manual/src/operate/clusters.md#add-a-node",
+        StartError::Restore { .. } => "ops/manual/src/operate/backups.md#restore-at-startup",
         StartError::Access(_) => "ops/manual/src/operate/access.md",
         _ => return error.to_string(),
     };
@@ -186,8 +196,7 @@ pub struct Node {
     /// The listeners and background tasks.
     tasks: Vec<TaskHandle<()>>,
     runtimes: Runtimes,
-    /// A separate runtime, so that snapshots never delay requests.
-    _archive_runtime: Option<BackgroundRuntime>,
+    backups: Option<backups::NodeBackups>,
     /// A separate runtime, so that the encoding of rows never delays requests.
     projection_runtime: Option<BackgroundRuntime>,
     peers: Peers,
@@ -304,9 +313,10 @@ impl Node {
     /// Stops the node and blocks until its state is written.
     ///
     /// Health checks fail at once. The node keeps serving for `ingress.shutdown_delay` and transfers its leaderships
-    /// meanwhile. It then closes the listeners and drains the requests in flight.
+    /// meanwhile. It then closes the listeners and drains the requests in flight. A single node saves a last cut.
     pub fn stop(self) {
-        let delay = if self.health.phase() == Phase::Ready { self.shutdown_delay } else { Duration::ZERO };
+        let was_ready = self.health.phase() == Phase::Ready;
+        let delay = if was_ready { self.shutdown_delay } else { Duration::ZERO };
         let begun = Instant::now();
         self.health.enter(Phase::Stopping);
         let retired = self.driver.retire();
@@ -314,6 +324,9 @@ impl Node {
             // If the leadership transfer times out, the other replicas hold an election.
             let _ = tokio::join!(timeout(RETIRE_TIME, retired), sleep(delay));
             self.stop.request();
+            if let Some(backups) = &self.backups {
+                backups.begin_stop(was_ready);
+            }
             let ended = async {
                 for task in self.tasks {
                     // The panic hook has already reported a failed task.
@@ -325,6 +338,9 @@ impl Node {
             }
         });
         self.host.stop();
+        if let Some(backups) = self.backups {
+            backups.finish();
+        }
         self.driver.stop();
         if self.runtimes.peers.handle().block_on(async { timeout(ABANDON_TIME, self.peers.stop()).await }).is_err() {
             tracing::warn!("abandoning connections to other nodes that did not close in time");

@@ -19,6 +19,8 @@ snapshots:
   to: ""
   # A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Without it, nodes use the service account's role.
   credentialsSecret: ""
+  # A Secret with backup.key from `abide snapshot new-key`. Without it, snapshots are not encrypted.
+  keySecret: ""
 
 # A Secret with ca.pem, node.pem and node-key.pem, or with cert-manager's ca.crt, tls.crt and tls.key. Without it, traffic between
 # nodes is not encrypted.

@@ -1,7 +1,9 @@
 //! Snapshots and restores with folders and buckets, under load, and with unavailable or damaged stores.
 
 mod batches;
+mod encryption;
 mod recovery;
+mod single_node;
 
 use std::collections::BTreeSet;
 use std::fs;

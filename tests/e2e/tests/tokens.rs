@@ -108,7 +108,7 @@ async fn restored_cluster_keeps_its_tokens_and_stays_closed() {
     sign_out(&process.admin, &lost_sign_out).await;
     let open_session = sign_in(&process.admin, &ci).await;
     let query_token = with(&ci, process.ingress.post("/restate/live/token")).expect().await.field("token");
-    process.stop();
+    process.kill();
     fs::remove_dir_all(program.data()).unwrap();
     abide.ok(&format!("cluster restore --from {store} --data {}", program.data().display()));
     program.set_env(REQUIRED, "false");

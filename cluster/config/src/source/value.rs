@@ -11,6 +11,7 @@ pub(super) const PATHS: &[&str] = &[
     "data",
     "peer.certs",
     "snapshot.to",
+    "snapshot.key",
     "deployments.identity",
     "ingress.tls_cert",
     "ingress.tls_key",

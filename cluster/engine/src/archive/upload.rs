@@ -4,8 +4,10 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use abide_model::id::PartitionId;
-use abide_model::setting::SNAPSHOT_KEEP;
-use abide_snapshot::{Created, CutIndex, PointerMove, Repository, SnapshotError, SnapshotKind, SnapshotMeta};
+use abide_model::setting::{SNAPSHOT_KEEP, snapshot_retention_ms};
+use abide_snapshot::{
+    Created, CutIndex, PointerMove, Repository, SnapshotError, SnapshotKind, SnapshotMeta, SnapshotRetention,
+};
 use abide_storage::paged_rows;
 use tokio::time::Instant;
 
@@ -16,7 +18,7 @@ use crate::cluster::wire::SavedPartition;
 use crate::driver::FinishedExport;
 
 const PAGE_BYTES: usize = 1 << 20;
-/// Time from a part's last reference to its removal. It far exceeds the duration of an upload and
+/// Least time from a part's mark to its removal. It far exceeds the duration of an upload and
 /// [`abide_snapshot::REUSE_AGE`].
 const GRACE: Duration = Duration::from_hours(24);
 
@@ -102,6 +104,9 @@ impl Archive {
     async fn upload(&self, exported: &Arc<FinishedExport>) -> Result<Created, NotSaved> {
         let started = Instant::now();
         let repository = self.repository().await?;
+        if let Some(disk) = &self.0.disk {
+            repository.check_disk(disk).await?;
+        }
         let partition = exported.partition;
         let meta = self.meta(exported);
         let state = Arc::clone(exported);
@@ -147,8 +152,11 @@ impl Archive {
     }
 
     async fn collect(&self, repository: &Repository, cuts: &CutIndex, partition: PartitionId) {
-        let keep = self.0.cluster.wanted().number(&SNAPSHOT_KEEP);
-        let keep = usize::try_from(keep).unwrap_or(usize::MAX);
+        let wanted = self.0.cluster.wanted();
+        let keep = SnapshotRetention {
+            newest: usize::try_from(wanted.number(&SNAPSHOT_KEEP)).unwrap_or(usize::MAX),
+            age: Duration::from_millis(snapshot_retention_ms(&wanted.settings)),
+        };
         match repository.collect_with(cuts, partition, keep, GRACE, clock::wall().0).await {
             Ok(collected) => {
                 self.0.metrics.removed(collected.removed.len());

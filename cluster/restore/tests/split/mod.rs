@@ -102,7 +102,7 @@ fn order_everywhere(partitions: &mut [Partition], body: &Body) {
 }
 
 fn feed_order() -> Body {
-    Body::Feed(FeedOrder { service: "Customer".into(), drops: false, is_projected: false })
+    Body::Feed(FeedOrder { service: "Customer".into(), drops: false, ..FeedOrder::default() })
 }
 
 /// Returns the keys of a whole pass over the feed, which must report no removal.

@@ -1,4 +1,7 @@
 //! Garbage collection of snapshots and parts.
+//!
+//! A part is marked once the newest snapshots no longer name it. Snapshots that stay only for their age delay its
+//! deletion, but not its mark. A retention up to the grace period therefore keeps no erased byte longer.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -6,15 +9,28 @@ use std::{
 };
 
 use abide_model::id::{Millis, PartitionId};
+use abide_model::level;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
-use super::{CutIndex, REQUESTS_MAX, REUSE_AGE, Repository};
+use super::{CutIndex, REQUESTS_MAX, REUSE_AGE, Repository, cuts::CutEntry};
 use crate::{Depth, Listed, Manifest, ObjectInfo, PartHash, SnapshotError, SnapshotId, store::list_all};
+
+/// Tolerated difference between the clocks of the nodes and of the store.
+const CLOCK_SKEW_MAX: Duration = Duration::from_hours(1);
+
+/// The snapshots of a partition that a collection keeps.
+#[derive(Clone, Copy, Debug)]
+pub struct SnapshotRetention {
+    /// The number of sound snapshots that stay whatever their age.
+    pub newest: usize,
+    /// Younger snapshots stay too, but are thinned out if there are hundreds.
+    pub age: Duration,
+}
 
 /// The result of a garbage collection.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Collected {
-    /// Sound snapshots that are left, newest first: manifests that can be read, with all their parts in the right size.
+    /// Sound snapshots that stay whatever their age, newest first. All their parts have the right size.
     pub kept: Vec<SnapshotId>,
     /// Damaged snapshots newer than the oldest kept one. They stay but do not count. An unreadable manifest prevents
     /// the removal of any part.
@@ -47,15 +63,16 @@ impl Repository {
         grace: Duration,
         now_ms: u64,
     ) -> Result<Collected, SnapshotError> {
+        let keep = SnapshotRetention { newest: keep, age: Duration::ZERO };
         self.collect_with(&self.cuts().await?, partition, keep, grace, now_ms).await
     }
 
-    /// Like [`collect`](Self::collect), but lets several partitions share one listing of the cuts.
+    /// Like [`collect`](Self::collect), but also keeps snapshots by age. Partitions can share one listing of the cuts.
     pub async fn collect_with(
         &self,
         cuts: &CutIndex,
         partition: PartitionId,
-        keep: usize,
+        keep: SnapshotRetention,
         grace: Duration,
         now_ms: u64,
     ) -> Result<Collected, SnapshotError> {
@@ -74,12 +91,15 @@ impl Repository {
         let mut collection = Collection::default();
         let listed = self.list(partition).await?;
         collection.parts = self.list_parts(partition).await?;
+        let retained = cuts.retained(partition, keep.age, now_ms);
         for listed in listed {
-            let is_enough = collection.done.kept.len() >= keep.max(1);
-            if is_enough && pointed != Some(listed.id) && !may_be_pointed(&listed) && !cuts.needs(listed.id) {
-                collection.done.removed.push(listed.id);
-            } else {
+            let is_enough = collection.done.kept.len() >= keep.newest.max(1);
+            if !is_enough || pointed == Some(listed.id) || may_be_pointed(&listed) || cuts.needs(listed.id) {
                 self.keep(listed.id, &mut collection).await?;
+            } else if let Some(entry) = retained.get(&listed.id) {
+                collection.history.insert(listed.id, *entry);
+            } else {
+                collection.done.removed.push(listed.id);
             }
         }
         if pointed.is_some_and(|pointed| !collection.done.kept.contains(&pointed)) {
@@ -118,7 +138,10 @@ impl Repository {
         // A snapshot finished since the first listing may reference old parts.
         for listed in self.list(partition).await? {
             let Collected { kept, damaged, .. } = &collection.done;
-            if !kept.contains(&listed.id) && !damaged.contains(&listed.id) {
+            if !kept.contains(&listed.id)
+                && !damaged.contains(&listed.id)
+                && !collection.history.contains_key(&listed.id)
+            {
                 self.keep(listed.id, collection).await?;
             }
         }
@@ -127,6 +150,13 @@ impl Repository {
         }
         let marks = self.list_marks(partition).await?;
         let is_old = |time_ms: Option<u64>| time_ms.is_some_and(|time_ms| time_ms < ages.old_before_ms);
+        // The part's own age matters, because older builds ignore marks and upload a part again.
+        let is_due = |hash: &PartHash, part: &ObjectInfo| {
+            is_old(marks.get(hash).and_then(|mark| mark.marked_ms)) && is_old(Some(part.modified_ms))
+        };
+        let mut due: BTreeSet<_> =
+            collection.parts.iter().filter_map(|(hash, part)| is_due(hash, part).then_some(*hash)).collect();
+        self.spare_history(&collection.history, ages, &mut due).await?;
         let mut to_mark = Vec::new();
         let mut to_delete = Vec::new();
         let mut tombstones = Vec::new();
@@ -136,8 +166,7 @@ impl Repository {
             if marked_ms.is_none() && part.modified_ms < ages.young_since_ms {
                 to_mark.push(self.mark_key(partition, *hash));
             }
-            // The part's own age matters, because older builds ignore marks and upload a part again.
-            if is_old(marked_ms) && is_old(Some(part.modified_ms)) {
+            if due.contains(hash) {
                 to_delete.push(part.key.clone());
                 tombstones.push(self.tombstone_key(partition, *hash));
                 bytes += part.bytes;
@@ -158,6 +187,33 @@ impl Repository {
         self.delete(to_delete).await?;
         self.write_marks(tombstones).await?;
         self.delete(expired).await
+    }
+
+    /// Removes the parts that a snapshot of `history` names from `due`. Snapshots that began after a mark avoid its
+    /// part, so only the oldest manifests are read.
+    async fn spare_history(
+        &self,
+        history: &BTreeMap<SnapshotId, CutEntry>,
+        ages: AgeLimits,
+        due: &mut BTreeSet<PartHash>,
+    ) -> Result<(), SnapshotError> {
+        let marked_by_ms = ages.old_before_ms.saturating_add(Millis::of(CLOCK_SKEW_MAX));
+        for (id, entry) in history {
+            let avoids_due = entry.since_ms > marked_by_ms && entry.features >= u32::from(level::PART_MARKS);
+            if avoids_due || due.is_empty() {
+                continue;
+            }
+            match self.manifest(*id).await {
+                Ok(manifest) => {
+                    for part in &manifest.parts {
+                        due.remove(&part.hash);
+                    }
+                }
+                Err(error) if error.is_about_snapshot() => due.clear(),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
     }
 
     /// Ignores objects that are not parts.
@@ -186,7 +242,9 @@ struct AgeLimits {
 /// The working state of a collection.
 struct Collection {
     parts: BTreeMap<PartHash, ObjectInfo>,
-    /// Parts of snapshots that stay.
+    /// Snapshots that stay only for their age.
+    history: BTreeMap<SnapshotId, CutEntry>,
+    /// Parts of the other snapshots that stay.
     named: BTreeSet<PartHash>,
     /// Whether every retained manifest was readable.
     names_all: bool,
@@ -195,7 +253,13 @@ struct Collection {
 
 impl Default for Collection {
     fn default() -> Self {
-        Self { parts: BTreeMap::new(), named: BTreeSet::new(), names_all: true, done: Collected::default() }
+        Self {
+            parts: BTreeMap::new(),
+            history: BTreeMap::new(),
+            named: BTreeSet::new(),
+            names_all: true,
+            done: Collected::default(),
+        }
     }
 }
 

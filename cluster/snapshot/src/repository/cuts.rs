@@ -4,6 +4,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, PoisonError},
+    time::Duration,
 };
 
 use abide_model::id::{Millis, PartitionId};
@@ -14,15 +15,22 @@ use crate::{SnapshotError, SnapshotId};
 
 /// Most incomplete cuts that are kept for a slow partition: 21 hours at the default interval.
 const PENDING_CUTS_MAX: usize = 128;
+/// Most snapshots of a partition that are kept for their age alone. A day at the default interval has 144.
+const RECENT_SNAPSHOTS_MAX: usize = 200;
+/// Equal periods of the retention, each of which also keeps its first whole cut.
+const RETENTION_PERIODS: u64 = 24;
 
 /// The entries of the last index. Manifests are immutable, so each is read once.
 pub(super) type CutCache = Arc<Mutex<BTreeMap<SnapshotId, CutEntry>>>;
 
 /// The cut and time of one snapshot.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct CutEntry {
     cut: u64,
     created_at: Millis,
+    /// The earlier of the node's and the store's time, so that a wrong clock cannot keep erased data.
+    pub(super) since_ms: u64,
+    pub(super) features: u32,
 }
 
 /// A cut that every partition has.
@@ -37,27 +45,32 @@ pub struct WholeCut {
     pub snapshots: BTreeMap<PartitionId, SnapshotId>,
 }
 
-/// The cuts in the store, as of one listing. The meta group needs no cut and is left out.
+/// The cuts in the store, as of one listing. A cut can be whole without the meta group.
 #[derive(Clone, Debug)]
 pub struct CutIndex {
     partitions: u32,
     whole: Option<WholeCut>,
     /// Listed snapshots that belong neither to `whole` nor to a cut that may still become whole.
     unneeded: BTreeSet<SnapshotId>,
+    /// The readable snapshots, including those of the meta group.
+    entries: BTreeMap<SnapshotId, CutEntry>,
+    /// The last snapshot of each whole cut, by the cut's number.
+    ends: BTreeMap<u64, CutEntry>,
 }
 
 impl CutIndex {
     fn new(partitions: u32, listed: &BTreeMap<SnapshotId, Option<CutEntry>>) -> Self {
         let mut cuts: BTreeMap<u64, WholeCut> = BTreeMap::new();
         let mut newest: BTreeMap<PartitionId, u64> = BTreeMap::new();
-        for (id, entry) in listed {
-            let Some(CutEntry { cut: number @ 1.., created_at }) = *entry else { continue };
+        for (id, entry) in listed.iter().filter(|(id, _)| id.partition != PartitionId::META) {
+            let Some(CutEntry { cut: number @ 1.., created_at, .. }) = *entry else { continue };
             let cut = cuts.entry(number).or_insert(WholeCut { number, created_at, snapshots: BTreeMap::new() });
             cut.created_at = cut.created_at.min(created_at);
             cut.snapshots.insert(id.partition, *id);
             newest.entry(id.partition).and_modify(|newest| *newest = number.max(*newest)).or_insert(number);
         }
-        let whole = cuts.values().rev().find(|cut| cut.snapshots.len() == partitions as usize).cloned();
+        let is_whole = |cut: &WholeCut| cut.snapshots.len() == partitions as usize;
+        let whole = cuts.values().rev().find(|cut| is_whole(cut)).cloned();
         let whole_number = whole.as_ref().map_or(0, |cut| cut.number);
         // Another node may complete such a cut at any time, and then removes its part of `whole`.
         let may_become_whole = |cut: &&WholeCut| {
@@ -69,7 +82,44 @@ impl CutIndex {
         let pending = cuts.values().rev().filter(may_become_whole).take(PENDING_CUTS_MAX);
         let needed: BTreeSet<_> = pending.chain(&whole).flat_map(|cut| cut.snapshots.values()).collect();
         let unneeded = listed.keys().filter(|id| !needed.contains(id)).copied().collect();
-        Self { partitions, whole, unneeded }
+        let entries: BTreeMap<_, _> = listed.iter().filter_map(|(id, entry)| Some((*id, (*entry)?))).collect();
+        let mut ends: Vec<_> = entries.values().filter(|entry| cuts.get(&entry.cut).is_some_and(is_whole)).collect();
+        ends.sort_by_key(|entry| entry.created_at);
+        let ends = ends.into_iter().map(|entry| (entry.cut, *entry)).collect();
+        Self { partitions, whole, unneeded, entries, ends }
+    }
+
+    /// Returns the time by which each whole cut was taken, oldest first.
+    pub fn times(&self) -> impl Iterator<Item = Millis> {
+        self.ends.values().map(|end| end.created_at)
+    }
+
+    /// Returns the time of the oldest readable snapshot of `partition`.
+    #[must_use]
+    pub fn oldest_time(&self, partition: PartitionId) -> Option<Millis> {
+        self.entries.iter().filter(|(id, _)| id.partition == partition).map(|(_, entry)| entry.created_at).min()
+    }
+
+    /// Returns the snapshots of `partition` that stay because they are younger than `age`. The periods are aligned to
+    /// the epoch, so all nodes keep the same cuts.
+    pub(super) fn retained(
+        &self,
+        partition: PartitionId,
+        age: Duration,
+        now_ms: u64,
+    ) -> BTreeMap<SnapshotId, CutEntry> {
+        let age_ms = Millis::of(age);
+        let period_ms = (age_ms / RETENTION_PERIODS).max(1);
+        let mut periods = BTreeSet::new();
+        let firsts = self.ends.values().filter(|end| periods.insert(end.since_ms / period_ms));
+        let firsts: BTreeSet<_> = firsts.map(|end| end.cut).collect();
+        let newest_first = self.entries.iter().rev().filter(|(id, _)| id.partition == partition);
+        newest_first
+            .filter(|(_, entry)| now_ms.saturating_sub(entry.since_ms) < age_ms)
+            .enumerate()
+            .filter(|(newer, (_, entry))| *newer < RECENT_SNAPSHOTS_MAX || firsts.contains(&entry.cut))
+            .map(|(_, (id, entry))| (*id, *entry))
+            .collect()
     }
 
     /// Returns the newest cut that every partition has, however old it is.
@@ -90,11 +140,12 @@ impl Repository {
     /// # Errors
     /// Any failure of the store. A snapshot with a damaged manifest belongs to no cut.
     pub async fn cuts(&self) -> Result<CutIndex, SnapshotError> {
-        let lists = stream::iter(0..self.cluster.partitions).map(|partition| self.cut_entries(PartitionId(partition)));
+        let groups = (0..self.cluster.partitions).map(PartitionId).chain([PartitionId::META]);
+        let lists = stream::iter(groups).map(|partition| self.cut_entries(partition));
         let listed = BTreeMap::from_iter(lists.buffered(REQUESTS_MAX).try_concat().await?);
-        let readable = listed.iter().filter_map(|(id, entry)| Some((*id, (*entry)?))).collect();
-        *self.cut_cache.lock().unwrap_or_else(PoisonError::into_inner) = readable;
-        Ok(CutIndex::new(self.cluster.partitions, &listed))
+        let index = CutIndex::new(self.cluster.partitions, &listed);
+        self.cut_cache.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&index.entries);
+        Ok(index)
     }
 
     async fn cut_entries(&self, partition: PartitionId) -> Result<Vec<(SnapshotId, Option<CutEntry>)>, SnapshotError> {
@@ -103,7 +154,12 @@ impl Repository {
             let mut entry = self.cut_cache.lock().unwrap_or_else(PoisonError::into_inner).get(&listed.id).copied();
             if entry.is_none() {
                 entry = match self.manifest(listed.id).await {
-                    Ok(manifest) => Some(CutEntry { cut: manifest.meta.cut, created_at: manifest.meta.created_at }),
+                    Ok(manifest) => Some(CutEntry {
+                        cut: manifest.meta.cut,
+                        created_at: manifest.meta.created_at,
+                        since_ms: listed.modified_ms.min(manifest.meta.created_at.0),
+                        features: manifest.meta.features,
+                    }),
                     Err(error) if error.is_about_snapshot() => None,
                     Err(error) => return Err(error),
                 };
@@ -122,7 +178,7 @@ mod tests {
     fn needed(first: &[u64], second: &[u64]) -> Vec<u64> {
         let id = |partition, index| SnapshotId { partition: PartitionId(partition), index, tag: 0 };
         let ids = first.iter().map(|cut| id(0, *cut)).chain(second.iter().map(|cut| id(1, *cut)));
-        let listed = ids.map(|id| (id, Some(CutEntry { cut: id.index, created_at: Millis(0) }))).collect();
+        let listed = ids.map(|id| (id, Some(CutEntry { cut: id.index, ..CutEntry::default() }))).collect();
         let index = CutIndex::new(2, &listed);
         first.iter().copied().filter(|cut| index.needs(id(0, *cut))).collect()
     }
@@ -133,6 +189,24 @@ mod tests {
         assert_eq!(needed(&[1, 2, 3, 4], &[1, 2]), [2, 3, 4]);
         assert_eq!(needed(&[1, 2, 3, 5], &[1, 4]), [1, 5], "the second partition has skipped 2 and 3");
         assert!(needed(&[0], &[0]).is_empty(), "0 is no cut");
+    }
+
+    #[test]
+    fn retention_with_a_cut_each_minute_keeps_the_newest_and_one_whole_cut_per_hour() {
+        let mut listed = BTreeMap::new();
+        for partition in [PartitionId(0), PartitionId(1), PartitionId::META] {
+            // The second partition misses the first cut of each hour.
+            for cut in (1..=2880).filter(|cut| partition.0 != 1 || cut % 60 != 0) {
+                let entry = CutEntry { cut, since_ms: cut * 60_000, ..CutEntry::default() };
+                listed.insert(SnapshotId { partition, index: cut, tag: 0 }, Some(entry));
+            }
+        }
+        let index = CutIndex::new(2, &listed);
+        for partition in [PartitionId(0), PartitionId::META] {
+            let kept = index.retained(partition, Duration::from_hours(24), 2880 * 60_000);
+            let expected = Vec::from_iter((1441..2681).step_by(60).chain(2681..=2880));
+            assert_eq!(Vec::from_iter(kept.keys().map(|id| id.index)), expected);
+        }
     }
 
     #[test]

@@ -30,7 +30,14 @@ fn nodes(view: &ClusterView, saving: bool) -> Vec<String> {
 }
 
 pub(super) fn summary(view: &ClusterView) -> Backups {
-    Backups::new(nodes(view, true), whole_cut_at(view.reports.values()).map(Time))
+    let mut backups = Backups::new(nodes(view, true), whole_cut_at(view.reports.values()).map(Time));
+    backups.encrypted = !backups.saving_nodes.is_empty() && saving_without_key(view).is_empty();
+    backups
+}
+
+fn saving_without_key(view: &ClusterView) -> Vec<String> {
+    let matching = reports(view).filter(|(_, report)| report.saves_since.is_some() && !report.encrypts);
+    matching.map(|(node, _)| node.to_string()).collect()
 }
 
 /// Returns no problems for a cluster that has never had backups.
@@ -54,6 +61,15 @@ pub(super) fn problems(view: &ClusterView) -> Vec<Problem> {
     };
     let text = "`snapshot.to` is not set, so the partitions led there are not saved";
     report(Severity::Bad, nodes(view, false), text, Some("set it on every node"));
+    if reports(view).any(|(_, report)| report.encrypts) {
+        let text = "`snapshot.key` is not in use, but other nodes encrypt their snapshots";
+        report(
+            Severity::Bad,
+            saving_without_key(view),
+            text,
+            Some("use the same build, location and key on every node"),
+        );
+    }
     let damaged = reports(view).flat_map(|(_, report)| &report.damaged).map(|id| PartitionId(*id).to_string());
     let text = "a snapshot in the store is damaged";
     report(Severity::Bad, damaged.collect(), text, Some("the next snapshot uploads the damaged parts again"));
@@ -79,6 +95,11 @@ pub(super) fn problems(view: &ClusterView) -> Vec<Problem> {
         found.push(Problem::new(Severity::Bad, Vec::new(), state).with_action(action));
     }
     found.extend(failing(view));
+    if let Some(clusters) = reports(view).find_map(|(_, report)| report.abandoned.as_ref()) {
+        let cause = format!("this cluster started empty beside the backups of {clusters}");
+        let action = "if a disk was lost, run `abide cluster restore --cluster ID`; move obsolete backups away";
+        found.push(Problem::new(Severity::Warning, Vec::new(), cause).with_action(action));
+    }
     found
 }
 

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use abide_api::{SettingBody, Settings};
 use abide_model::command::{MetaAction, SetSetting};
-use abide_model::setting::{REPLACE_AFTER, SETTINGS, SNAPSHOT_INTERVAL, Setting};
+use abide_model::setting::{
+    REPLACE_AFTER, SETTINGS, SNAPSHOT_INTERVAL, SNAPSHOT_RETENTION, Setting, snapshot_retention_ms,
+};
 use abide_placement::Wanted;
 use axum::Router;
 use axum::body::Body;
@@ -53,7 +55,7 @@ async fn set<H: ClusterControl>(
 
 /// Converts a duration with units to milliseconds, for the settings that are durations.
 fn stored_form(setting: &Setting, value: String) -> Result<String, String> {
-    if [SNAPSHOT_INTERVAL, REPLACE_AFTER].contains(setting) && value.contains(char::is_alphabetic) {
+    if [SNAPSHOT_INTERVAL, SNAPSHOT_RETENTION, REPLACE_AFTER].contains(setting) && value.contains(char::is_alphabetic) {
         return Ok(abide_api::input::duration(&value)?.as_millis().to_string());
     }
     Ok(value)
@@ -83,6 +85,9 @@ fn named(name: &str) -> Result<&'static Setting, AdminError> {
 }
 
 fn value(setting: &Setting, wanted: &Wanted) -> Option<String> {
+    if *setting == SNAPSHOT_RETENTION {
+        return Some(snapshot_retention_ms(&wanted.settings).to_string());
+    }
     some(wanted.settings.get(setting.name).map_or(setting.default, String::as_str))
 }
 

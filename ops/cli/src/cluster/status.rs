@@ -56,7 +56,8 @@ fn releases(nodes: &[Node]) -> String {
 
 fn backup(backups: &Backups, style: &Style) -> String {
     match backups.consistent_at {
-        Some(at) => format!("all partitions as of {}", style.time(at)),
+        Some(at) if backups.encrypted => format!("all partitions as of {}, encrypted", style.time(at)),
+        Some(at) => format!("all partitions as of {}, not encrypted", style.time(at)),
         None if backups.saving_nodes.is_empty() => "off: `snapshot.to` is not set".to_owned(),
         None => "no consistent set of snapshots".to_owned(),
     }

@@ -108,6 +108,9 @@ fn status_shows_nodes_and_problems() {
     assert!(shown(&cluster).contains("\n  backup      off: "));
     cluster.backups = Some(abide_api::Backups::new(vec!["n1".into()], Some(abide_api::Time::default())));
     assert!(shown(&cluster).contains("\n  backup      all partitions as of "));
+    assert!(shown(&cluster).contains(", not encrypted\n"));
+    cluster.backups.as_mut().unwrap().encrypted = true;
+    assert!(shown(&cluster).contains(", encrypted\n"));
     for (node, release) in cluster.nodes.iter_mut().zip(["1.5", "1.4", "1.3"]) {
         node.release = Some(release.into());
     }

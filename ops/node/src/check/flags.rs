@@ -18,6 +18,7 @@ Options:
   --ca FILE           the certificate authorities to trust instead of the system's; the variable is ABIDE_CA
   --cluster ID        the cluster, if the location has the snapshots of several
 
+For encrypted snapshots, set ABIDE_SNAPSHOT__KEY to the path of the key file.
 On more than one node, the risks of the time in which both builds run are findings too.
 The exit code is 0 if the deploy is safe, 1 if there are findings, and 2 if the check could not read everything.";
 

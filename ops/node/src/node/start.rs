@@ -15,12 +15,12 @@ use std::time::{Duration, Instant};
 
 use abide_access::Authenticator;
 use abide_api::NodeBuild;
-use abide_engine::archive::{self, Archive, SnapshotLocation};
+use abide_engine::archive::{self, SnapshotLocation};
 use abide_engine::client::LocalTransport;
 use abide_engine::cluster;
 use abide_engine::cluster::Cluster;
 use abide_engine::cluster::wire::{Join, Joined};
-use abide_engine::config::{Config, HANDLER_THREADS_MAX, Tls};
+use abide_engine::config::{Config, HANDLER_THREADS_MAX, StartupRestore, Tls};
 use abide_engine::deployments::DeploymentPublisher;
 use abide_engine::driver::{Driver, DriverHandle, DriverSettings, Events, FOUNDER, Surroundings, Unsaved, Writers};
 use abide_engine::engine::{Engine, PeerAccess};
@@ -51,12 +51,13 @@ use abide_storage::{
     PendingDataDir, next_start,
 };
 
+use super::backups::{FolderOrigin, NodeBackups, restore_if_wanted};
 use super::disk::DataDisk;
 use super::drivers::{DriverThreads, exit_fatally};
 use super::last_words::{RunningNode, Witness};
 use super::memory::StorageMemory;
 use super::ports::{ListenAddresses, Ports, bind};
-use super::runtimes::{Runtimes, background};
+use super::runtimes::Runtimes;
 use super::{ABANDON_TIME, DRAIN_TIME, ExportThread, Exporter, Node, StartError, crashes, second_cluster};
 use crate::open_files::FileBudget;
 
@@ -140,6 +141,7 @@ struct NodeMembership {
     is_known: bool,
     /// The node founded its cluster from an empty folder, at its current address.
     founded_here: bool,
+    origin: FolderOrigin,
     /// The cluster's response, if the node joined during this start.
     joined: Option<Joined>,
     peers: Peers,
@@ -156,6 +158,9 @@ fn identify(
     let peer_settings = peer_settings(config, start.files);
     let advertised = &config.peer.advertise;
     let address = if advertised.is_empty() { addresses.peer.to_string() } else { advertised.clone() };
+    if config.snapshot.restore == StartupRestore::IfEmpty {
+        DataDir::discard_unfinished_restore(&config.data)?;
+    }
     let known = DataDir::peek_identity(&config.data)?;
     let service = PeerService::new(driver.clone(), health.clone(), known.is_none());
     let transport = Transport::default();
@@ -193,9 +198,13 @@ fn identify(
             let pending = PendingDataDir::reserve(&config.data, &info.store_uuid, &info.address)?;
             info.store_uuid = pending.store_uuid().to_owned();
             joined = join_or_found(config, runtimes, &peers, service.callers(), &info)?;
-            service.settle();
-            let data = pending.open(expected_data(config, joined.as_ref(), None, &info.store_uuid))?;
             if joined.is_none() {
+                restore_if_wanted(config, &info.store_uuid, runtimes.listeners.handle())?;
+            }
+            let restored = DataDir::peek_identity(&config.data)?;
+            service.settle();
+            let data = pending.open(expected_data(config, joined.as_ref(), restored.as_ref(), &info.store_uuid))?;
+            if joined.is_none() && restored.is_none() {
                 data.record_founding(&info.address)?;
             }
             data.begin_start(start)?;
@@ -207,10 +216,23 @@ fn identify(
     info.store_uuid.clone_from(&identity.store_uuid);
     peers.set_cluster(identity.cluster_id.clone());
     peers.set_node(node.0);
+    let origin = FolderOrigin::read(&data)?;
     let is_known = known.is_some();
     let founded_here = data.founded_at()?.is_some_and(|address| address == info.address);
     Ok((
-        NodeMembership { identity, node, start, info, is_known, founded_here, joined, peers, service, transport },
+        NodeMembership {
+            identity,
+            node,
+            start,
+            info,
+            is_known,
+            founded_here,
+            origin,
+            joined,
+            peers,
+            service,
+            transport,
+        },
         data,
     ))
 }
@@ -344,7 +366,7 @@ fn serve(
     router: Option<RouterFactory>,
 ) -> Result<Node, StartError> {
     let StartContext { config, runtimes, health, driver, .. } = start;
-    let NodeMembership { node, info, joined, peers, transport, identity, founded_here, .. } = member;
+    let NodeMembership { node, info, joined, peers, transport, identity, founded_here, origin, .. } = member;
     let OpenedNode { cluster, host, witness, driver_threads, archive, exporter } = opened;
     let runtime = runtimes.listeners.handle();
     let peer_runtime = runtimes.peers.handle();
@@ -375,16 +397,9 @@ fn serve(
     if founded_here {
         runtime.spawn(second_cluster::watch(cluster.clone(), health.clone(), config.data.clone()));
     }
-    let archive_runtime = match archive {
-        Some((location, unsaved)) => {
-            let archive_runtime = background("abide-archive", "the runtime of the archive", 1)?;
-            let (archive, orders) = Archive::new(location, cluster.clone(), driver.clone(), unsaved);
-            engine.snapshots().set_archive(archive.clone());
-            tasks.push(archive_runtime.handle().spawn(archive.keep(orders, stop.clone())));
-            Some(archive_runtime)
-        }
-        None => None,
-    };
+    let backups = archive
+        .map(|(location, unsaved)| NodeBackups::start(config, &engine, &driver, location, unsaved, origin))
+        .transpose()?;
 
     let recorder = metrics::recorder().clone();
     let access = Authenticator::new(&engine, config).map_err(|error| StartError::Access(error.to_string()))?;
@@ -432,7 +447,7 @@ fn serve(
         shutdown_delay: config.ingress.shutdown_delay,
         tasks,
         runtimes,
-        _archive_runtime: archive_runtime,
+        backups,
         projection_runtime: None,
         peers,
         host,

@@ -111,6 +111,9 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /data }
             - { name: tmp, mountPath: /tmp }
+            {{- if .Values.snapshots.keySecret }}
+            - { name: backup-key, mountPath: /backup-key, readOnly: true }
+            {{- end }}
             {{- if .Values.peerTlsSecret }}
             - { name: certs, mountPath: /certs, readOnly: true }
             {{- end }}
@@ -119,6 +122,12 @@ spec:
             {{- end }}
       volumes:
         - { name: tmp, emptyDir: {} }
+        {{- with .Values.snapshots.keySecret }}
+        - name: backup-key
+          secret:
+            secretName: {{ quote . }}
+            defaultMode: 0440
+        {{- end }}
         {{- with .Values.peerTlsSecret }}
         - name: certs
           secret:

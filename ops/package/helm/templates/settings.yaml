@@ -24,6 +24,9 @@
 {{- with .Values.snapshots.to }}
 {{- $env = set $env "SNAPSHOT__TO" . }}
 {{- end }}
+{{- if .Values.snapshots.keySecret }}
+{{- $env = set $env "SNAPSHOT__KEY" "/backup-key/backup.key" }}
+{{- end }}
 {{- if .Values.tlsSecret }}
 {{- range list "INGRESS" "ADMIN" }}
 {{- $env = merge $env (dict (print . "__TLS_CERT") "/tls/tls.crt" (print . "__TLS_KEY") "/tls/tls.key") }}

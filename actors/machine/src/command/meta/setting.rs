@@ -11,7 +11,7 @@ use abide_model::command::SetSetting;
 use abide_model::effect::Answer;
 use abide_model::level;
 use abide_model::quota;
-use abide_model::setting::{SETTINGS, Setting};
+use abide_model::setting::{SETTINGS, SNAPSHOT_RETENTION, Setting};
 use abide_model::table::{SettingRow, Settings};
 use abide_model::view::ReadError;
 
@@ -27,7 +27,9 @@ pub(super) fn carry_out(txn: &mut Txn<'_>, order: SetSetting) -> Result<Answer, 
         let shown: String = order.name.chars().take(64).collect();
         return Ok(refusal::invalid(format!("there is no setting `{shown}`, only {}", names.join(", "))));
     };
-    if !txn.has_quotas() && quota::SETTINGS.contains(setting) {
+    let is_too_new = (!txn.has_quotas() && quota::SETTINGS.contains(setting))
+        || (!txn.has_level(level::SNAPSHOT_RETENTION) && *setting == SNAPSHOT_RETENTION);
+    if is_too_new {
         return Ok(refusal::invalid(format!("`{}` can be set once all nodes are upgraded", setting.name)));
     }
     let before = txn.get::<Settings>(&order.name)?;
@@ -57,6 +59,14 @@ mod tests {
         assert_eq!(submit(&mut world, set("mailbox_max", Some("50"))), Answer::Done);
         world.machine.set_version(abide_model::codec::LEVEL_8);
         assert_eq!(code(unchanged(&mut world, set("mailbox_max", Some("60")))), 400);
+    }
+
+    #[test]
+    fn retention_in_older_entry_is_refused() {
+        let mut world = cluster(2);
+        assert_eq!(submit(&mut world, set("snapshot_retention", Some("900000"))), Answer::Done);
+        world.machine.set_version(abide_model::codec::LEVEL_13);
+        assert_eq!(code(unchanged(&mut world, set("snapshot_retention", None))), 400);
     }
 
     #[test]

@@ -17,4 +17,10 @@ pub struct BackupStatus {
     /// The time since which the node has failed to save snapshots or to read the store.
     #[prost(uint64, optional, tag = "4")]
     pub failing_since: Option<u64>,
+    /// Describes the earlier clusters in the store, beside which this node founded an empty one.
+    #[prost(string, optional, tag = "5")]
+    pub abandoned: Option<String>,
+    /// Whether `snapshot.key` is set.
+    #[prost(bool, tag = "10")]
+    pub encrypts: bool,
 }

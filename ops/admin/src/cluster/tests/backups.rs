@@ -44,6 +44,19 @@ async fn backups_node_without_location_and_damage_are_reported_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn backups_key_on_some_nodes_are_not_encrypted() {
+    let fake = saving(&[], Some(hours_ago(0)));
+    let set_key = |node| fake.report(node, |status| status.backup.as_mut().unwrap().encrypts = true);
+    set_key(1);
+    set_key(3);
+    assert_problems(&fake, &["n2: `snapshot.key` is not in use"]).await;
+    assert_eq!(fake.get("/cluster").await["backups"]["encrypted"], false);
+    set_key(2);
+    assert_problems(&fake, &[]).await;
+    assert_eq!(fake.get("/cluster").await["backups"]["encrypted"], true);
+}
+
+#[tokio::test(start_paused = true)]
 async fn backups_overdue_name_partitions_and_age_of_the_cut() {
     let fake = saving(&[0, 2], Some(hours_ago(2)));
     assert_problems(&fake, &["p0, p2: no snapshot in the last 30m", "the newest consistent backup is 2h"]).await;

@@ -1,0 +1,115 @@
+//! Restores a single node at its start. No operator reads the report, so every doubtful case is refused.
+//!
+//! The cluster keeps its id, so its snapshots keep sharing parts, and retention still removes the earlier ones.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use abide_model::codec;
+use abide_model::id::PartitionId;
+use abide_model::table::{NodeState, Nodes, Table as _};
+use abide_snapshot::{Listed, ObjectStore, Repository};
+use futures_util::TryStreamExt as _;
+use futures_util::future::LocalBoxFuture;
+
+use crate::repository::{describe_some, unreplaced};
+use crate::{Report, RestoreError, RestoreOrder, Restored, error, folder, meta};
+
+/// Restores the store's current cluster into the empty folder `data`, and claims it for the disk with the id `disk`.
+/// Returns `None` if the store has no backups.
+///
+/// # Errors
+/// [`RestoreError::NeedsOperator`] and [`RestoreError::WhichCluster`], besides those of [`restore`](crate::restore).
+pub fn resume<'a>(
+    store: Arc<dyn ObjectStore>,
+    data: &'a Path,
+    disk: &'a str,
+) -> LocalBoxFuture<'a, Result<Option<Report>, RestoreError>> {
+    Box::pin(async move {
+        let Some(repository) = current_cluster(store).await? else { return Ok(None) };
+        let order = RestoreOrder {
+            data: data.to_path_buf(),
+            as_of: None,
+            newest_of_each: false,
+            cluster_id: repository.cluster().cluster_id.clone(),
+            store_uuid: disk.to_owned(),
+            features: codec::features(),
+            without: [].into(),
+            without_deployments: false,
+            partition_count: None,
+        };
+        take_over(&repository, &order).await.map(Some)
+    })
+}
+
+async fn current_cluster(store: Arc<dyn ObjectStore>) -> Result<Option<Repository>, RestoreError> {
+    let mut ids = Vec::new();
+    // An unreadable cluster is an error, because the node would otherwise start empty beside it.
+    for (id, _) in Repository::clusters(&*store).await? {
+        let repository = Repository::open(Arc::clone(&store), &id).await?;
+        if !newest_snapshots(&repository).await?.is_empty() || repository.timeline().await?.is_some() {
+            ids.push(id);
+        }
+    }
+    match unreplaced(&store, &ids).await?.as_slice() {
+        [] => Ok(None),
+        [only] => Ok(Some(Repository::open(store, &only.id).await?)),
+        several => {
+            let found = describe_some(several);
+            let reason = format!("{} has several clusters; move all but one away: {found}", store.describe());
+            Err(RestoreError::WhichCluster { reason })
+        }
+    }
+}
+
+async fn take_over(repository: &Repository, order: &RestoreOrder) -> Result<Report, RestoreError> {
+    let refuse = |reason| Err(RestoreError::NeedsOperator { cluster: order.cluster_id.clone(), reason });
+    let before = newest_snapshots(repository).await?;
+    match member_count(repository).await? {
+        None => return refuse("its settings and tokens were never saved"),
+        // They would trust the restored node, which has forgotten its votes.
+        Some(2..) => return refuse("it has other nodes"),
+        Some(_) => {}
+    }
+    let folder = folder::build(repository, order).await?;
+    let report = &folder.report;
+    let fell_back = |restored: &Restored| restored.passed.iter().any(|passed| passed.id.index > restored.id.index);
+    if report.partitions.iter().any(fell_back) || !report.passed.is_empty() {
+        return refuse("its newest backup is damaged");
+    }
+    if !report.gaps.is_empty() {
+        return refuse("its snapshots disagree on messages");
+    }
+    // An interrupted cut lacks a partition, so later states of all partitions come from a saved folder.
+    if report.partitions.iter().all(|restored| restored.has_newer) {
+        return refuse("the store has later states than its last whole cut");
+    }
+    if newest_snapshots(repository).await? != before {
+        return refuse("another node is still saving it");
+    }
+    repository.claim(&folder.timeline).await?;
+    repository.check_disk(&order.store_uuid).await?;
+    folder.complete(order)
+}
+
+async fn newest_snapshots(repository: &Repository) -> Result<Vec<Listed>, RestoreError> {
+    let mut newest = Vec::new();
+    for partition in (0..repository.cluster().partitions).map(PartitionId) {
+        newest.extend(repository.list(partition).await?.into_iter().next());
+    }
+    Ok(newest)
+}
+
+/// Counts the nodes in the newest snapshot of the meta group, if there is one.
+async fn member_count(repository: &Repository) -> Result<Option<usize>, RestoreError> {
+    let Some(latest) = repository.latest(PartitionId::META).await? else { return Ok(None) };
+    let mut parts = std::pin::pin!(repository.read(&latest.manifest));
+    let mut count = 0;
+    while let Some(part) = parts.try_next().await? {
+        for (_, value) in part.filter(|(key, _)| meta::is_in::<Nodes>(key)) {
+            let node = Nodes::decode_value(&value).map_err(error::rows(PartitionId::META))?;
+            count += usize::from(node.state() != NodeState::Removed);
+        }
+    }
+    Ok(Some(count))
+}

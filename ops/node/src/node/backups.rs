@@ -1,0 +1,214 @@
+//! The backups of a node at its start and its stop.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use abide_engine::archive::{Archive, SnapshotLocation};
+use abide_engine::clock;
+use abide_engine::config::{Config, StartupRestore};
+use abide_engine::driver::{DriverHandle, FOUNDER, Unsaved};
+use abide_engine::engine::Engine;
+use abide_engine::shutdown::Stop;
+use abide_model::id::Millis;
+use abide_restore::{RestoreError, abandoned_clusters, resume};
+use abide_snapshot::{SnapshotError, Timeline};
+use abide_storage::DataDir;
+use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+
+use super::runtimes::{BackgroundRuntime, background};
+use super::{ABANDON_TIME, EXIT_FATAL, StartError};
+
+/// Time between two checks for other disks and clusters in the store.
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// The pause after the first cut of a restored cluster has failed. It doubles up to [`CHECK_INTERVAL`].
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// Restores the empty data folder if `snapshot.restore` requests it and the store has backups.
+pub(super) fn restore_if_wanted(config: &Config, disk: &str, runtime: &Handle) -> Result<(), StartError> {
+    let is_wanted = config.snapshot.restore == StartupRestore::IfEmpty;
+    // The cluster is unknown, and opening the store does not need it.
+    let Some(location) = SnapshotLocation::of(&config.snapshot, "", 0).filter(|_| is_wanted) else { return Ok(()) };
+    tracing::info!("the data folder is empty; searching for a backup");
+    let restored = runtime.block_on(async { resume(location.store().await?, &config.data, disk).await });
+    match restored.map_err(|error| StartError::Restore { code: error.code(), reason: error.to_string() })? {
+        Some(report) => tracing::warn!(cluster = report.from, as_of = %report.span().0, "restored the newest backup"),
+        None => tracing::warn!("the snapshot store has no backup; founding an empty cluster"),
+    }
+    Ok(())
+}
+
+/// The origin of a node's data folder.
+pub(super) struct FolderOrigin {
+    disk: String,
+    /// The node founded its cluster without data.
+    began_empty: bool,
+    /// Present from a restore until the first cut after it.
+    restored: Option<Timeline>,
+}
+
+impl FolderOrigin {
+    pub(super) fn read(data: &DataDir) -> Result<Self, StartError> {
+        Ok(Self {
+            disk: data.identity().store_uuid.clone(),
+            began_empty: data.founded_at()?.is_some(),
+            restored: DataDir::restore_note(data.path())?.and_then(|note| Timeline::from_stored(note.into())),
+        })
+    }
+}
+
+/// The running archive. It has its own runtime, so that snapshots never delay requests.
+pub(super) struct NodeBackups {
+    duties: BackupDuties,
+    stop: Stop,
+    stop_timeout: Duration,
+    keeper: JoinHandle<()>,
+    runtime: BackgroundRuntime,
+}
+
+impl NodeBackups {
+    pub(super) fn start(
+        config: &Config,
+        engine: &Engine,
+        driver: &DriverHandle,
+        location: SnapshotLocation,
+        unsaved: Unsaved,
+        origin: FolderOrigin,
+    ) -> Result<Self, StartError> {
+        let runtime = background("abide-archive", "the runtime of the archive", 1)?;
+        let is_replaceable = config.snapshot.restore == StartupRestore::IfEmpty && engine.cluster().node() == FOUNDER;
+        let disk = is_replaceable.then_some(origin.disk);
+        let (archive, requests) =
+            Archive::new(location, engine.cluster().clone(), driver.clone(), unsaved, disk.clone());
+        engine.snapshots().set_archive(archive.clone());
+        let stop = Stop::default();
+        let keeper = runtime.handle().spawn(archive.clone().keep(requests, stop.clone()));
+        let duties = BackupDuties { engine: engine.clone(), archive, restored: origin.restored };
+        if duties.restored.is_some() {
+            runtime.handle().spawn(duties.clone().save_first_cut(config.data.clone()));
+        }
+        if let Some(disk) = disk {
+            runtime.handle().spawn(duties.clone().exit_when_replaced(disk));
+        }
+        if origin.began_empty {
+            runtime.handle().spawn(duties.clone().report_abandoned());
+        }
+        Ok(Self { duties, stop, stop_timeout: config.snapshot.stop_timeout, keeper, runtime })
+    }
+
+    /// Stops the archive early, unless this node is the only one and must save a last cut.
+    pub(super) fn begin_stop(&self, was_ready: bool) {
+        if !was_ready || !self.duties.engine.cluster().is_alone() || self.stop_timeout.is_zero() {
+            self.stop.request();
+        }
+    }
+
+    /// Saves the last cut, if any. Call it after the handlers have stopped, and before the drivers stop.
+    pub(super) fn finish(self) {
+        self.runtime.handle().block_on(async {
+            if !self.stop.is_requested() {
+                self.duties.save_last_cut(self.stop_timeout).await;
+            }
+            self.stop.request();
+            // The end of the runtime drops a keeper that is late.
+            let _ = timeout(ABANDON_TIME, self.keeper).await;
+        });
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum CutFailure {
+    #[error(transparent)]
+    Store(#[from] SnapshotError),
+    #[error("{0}")]
+    Upload(String),
+    #[error("`snapshot.stop_timeout` has passed")]
+    Late,
+}
+
+#[derive(Clone)]
+struct BackupDuties {
+    engine: Engine,
+    archive: Archive,
+    restored: Option<Timeline>,
+}
+
+impl BackupDuties {
+    async fn record_restore(&self) -> Result<(), SnapshotError> {
+        let Some(timeline) = &self.restored else { return Ok(()) };
+        self.archive.repository().await?.claim(timeline).await
+    }
+
+    async fn save_cut(&self) -> Result<(), CutFailure> {
+        self.record_restore().await?;
+        let saved = self.engine.snapshots().save(&Vec::from_iter(self.archive.groups())).await;
+        let failed = saved.into_iter().find(|saved| !saved.failure.is_empty());
+        failed.map_or(Ok(()), |failed| Err(CutFailure::Upload(failed.failure)))
+    }
+
+    /// Until this cut, the newest backup holds the history that the restore abandoned.
+    async fn save_first_cut(self, data: PathBuf) {
+        let mut pause = RETRY_PAUSE;
+        while let Err(error) = self.save_cut().await {
+            tracing::warn!(%error, "the restored cluster has no backup yet");
+            sleep(pause).await;
+            pause = (pause * 2).min(CHECK_INTERVAL);
+        }
+        if let Err(error) = DataDir::remove_restore_note(&data) {
+            tracing::warn!(%error, "the next start repeats the first backup");
+        }
+    }
+
+    async fn save_last_cut(&self, limit: Duration) {
+        let begun = clock::wall();
+        let outcome = match timeout(limit, self.save_cut()).await {
+            Ok(outcome) => outcome,
+            // Only the removal of old snapshots is unfinished.
+            Err(_) if self.archive.has_saved_since(begun) => Ok(()),
+            Err(_) => Err(CutFailure::Late),
+        };
+        match outcome {
+            Ok(()) => tracing::info!("saved the last backup"),
+            Err(error) => {
+                tracing::error!(%error, "the last backup failed, so only the data folder has the newest changes")
+            }
+        }
+    }
+
+    async fn exit_when_replaced(self, disk: String) {
+        loop {
+            // The archive reports a store that is down.
+            if self.record_restore().await.is_ok()
+                && let Ok(repository) = self.archive.repository().await
+                && let Err(error @ SnapshotError::Foreign { .. }) = repository.check_disk(&disk).await
+            {
+                let manual = "ops/manual/src/operate/backups.md#restore-at-startup";
+                tracing::error!(%error, manual, "exiting, because another node has restored this cluster");
+                std::process::exit(EXIT_FATAL);
+            }
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Reports the backups of earlier clusters until they are restored, continued or removed.
+    async fn report_abandoned(self) {
+        loop {
+            if let Ok(found) = self.find_abandoned().await {
+                let is_new = self.archive.report_abandoned(found.clone()) != found;
+                let Some(clusters) = found else { return };
+                if is_new {
+                    tracing::warn!(clusters, "this cluster started empty beside earlier backups; see `abide status`");
+                }
+            }
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    async fn find_abandoned(&self) -> Result<Option<String>, RestoreError> {
+        let repository = self.archive.repository().await?;
+        // The founding order may not be visible yet.
+        let founded_at = Some(self.engine.cluster().wanted().cluster.created_at).filter(|at| *at > 0);
+        abandoned_clusters(repository, founded_at.map_or_else(clock::wall, Millis)).await
+    }
+}
