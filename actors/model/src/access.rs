@@ -25,7 +25,7 @@ pub const AUDIT_RETENTION_MS: u64 = 90 * 24 * 60 * 60 * 1000;
 /// Maximum number of entries in one [`AuditBatch`].
 pub const AUDIT_BATCH_MAX: usize = 256;
 /// Number of entries in [`AuditBoundsRow::unfinished`]. The end of an older request becomes a second entry.
-pub const AUDIT_UNFINISHED_MAX: usize = 256;
+pub const AUDIT_UNFINISHED_MAX: usize = 1_024;
 
 /// Returns the name of the token in a node's `admin-token` file.
 #[must_use]
@@ -186,7 +186,8 @@ pub struct AuditRow {
     pub status: u32,
     #[prost(uint32, tag = "12")]
     pub count: u32,
-    /// In a batch, a random number that links the start of a change to its end. It is not stored in the entry.
+    /// In a batch, a random number that links the start of a change to its end, or the repeats of another request to
+    /// each other. It is not stored in the entry.
     #[prost(fixed64, optional, tag = "13")]
     pub request: Option<u64>,
 }
@@ -201,7 +202,8 @@ pub struct AuditBoundsRow {
     /// The last [`AuditBatch::id`] of each node.
     #[prost(btree_map = "uint32, fixed64", tag = "3")]
     pub batches: BTreeMap<u32, u64>,
-    /// The numbers of the entries that await their status, by [`AuditRow::request`]. Since [`crate::level::EARLY_AUDIT`].
+    /// The numbers of the entries that await their status or more repeats, by [`AuditRow::request`].
+    /// Since [`crate::level::EARLY_AUDIT`].
     #[prost(btree_map = "fixed64, uint64", tag = "4")]
     pub unfinished: BTreeMap<u64, u64>,
 }

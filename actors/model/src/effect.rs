@@ -159,6 +159,8 @@ pub enum RuleWarning {
          version sent it, pause its handler"
     )]
     RaisedLimit { name: String, from: u32, to: u32 },
+    #[error("the audit log is full, and drops changes before their retention ends: see `abide audit` for the callers")]
+    DisplacedAudit,
 }
 
 impl RuleWarning {
@@ -169,6 +171,7 @@ impl RuleWarning {
             Self::ReusedKey { .. } => "reused key",
             Self::AbandonedStep { .. } => "abandoned step",
             Self::RaisedLimit { .. } => "raised limit",
+            Self::DisplacedAudit => "displaced audit",
         }
     }
 }

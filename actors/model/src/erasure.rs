@@ -209,6 +209,9 @@ pub struct ErasureMessage {
     /// Set for a handler's erasure. Since [`crate::level::COMPLETE_ERASURES`].
     #[prost(message, optional, tag = "3")]
     pub marker: Option<ErasureMarker>,
+    /// Whether it only reports that the keys in the sender's partition request no more permits. Since the same level.
+    #[prost(bool, tag = "4")]
+    pub is_echo: bool,
 }
 
 /// Divides the messages of a partition into those before and after the erasures of one invocation.
@@ -359,6 +362,9 @@ pub struct ErasureRow {
     /// Invocations that have had to wait for the end.
     #[prost(uint64, tag = "4")]
     pub held: u64,
+    /// Finds the crash records of a node that was down. Set in the partitions of the keys, since [`crate::level::HOLDS`].
+    #[prost(message, optional, tag = "5")]
+    pub facts: Option<UnauditedRow>,
 }
 
 /// An invocation that waits for the end of an erasure.

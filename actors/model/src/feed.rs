@@ -54,9 +54,12 @@ pub struct FeedOrder {
     pub service: String,
     #[prost(bool, tag = "2")]
     pub drops: bool,
-    /// Sets [`FeedRow::is_projected`], also for an existing feed.
-    #[prost(bool, tag = "3")]
-    pub is_projected: bool,
+    /// Additions to [`FeedRow::locations`], also for an existing feed.
+    #[prost(string, repeated, tag = "4")]
+    pub locations: Vec<String>,
+    /// Whether the earlier locations stay.
+    #[prost(bool, tag = "5")]
+    pub keeps_locations: bool,
 }
 
 /// The numbers are persisted.
@@ -96,9 +99,9 @@ pub struct FeedRow {
     pub cursor: Bytes,
     #[prost(uint64, tag = "7")]
     pub created_at: u64,
-    /// Whether a projection has read the feed. Since [`crate::level::PROJECTED_FEEDS`].
-    #[prost(bool, tag = "8")]
-    pub is_projected: bool,
+    /// The places into which projections have copied the feed. Since [`crate::level::PROJECTED_FEEDS`].
+    #[prost(string, repeated, tag = "9")]
+    pub locations: Vec<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

@@ -40,6 +40,8 @@ pub const INDEX_HITS_MAX: u32 = 1_000;
 pub const INDEX_COUNTED_ROWS_MAX: u32 = 128_000;
 /// Maximum feeds of a cluster.
 pub const FEEDS_MAX: usize = 64;
+/// Maximum locations of projections that a feed remembers.
+pub const FEED_LOCATIONS_MAX: usize = 16;
 /// Maximum changes in a page of a feed, or in a batch of a projection.
 pub const FEED_PAGE_CHANGES_MAX: usize = 1_000;
 /// The scan of a partition's feed ends after the change with which it reaches this many bytes.
@@ -58,6 +60,8 @@ pub const PARTS_MAX: usize = 16;
 pub const PART_BYTES_MAX: usize = 1 << 20;
 /// Time that a part waits for its key while earlier parts hold theirs, in ms.
 pub const PART_WAIT_MS: u64 = 5_000;
+/// Age of a flow from which a part stops waiting for its key, in ms, until others overtake the transaction.
+pub const PART_FLOW_WAIT_MS: u64 = 250;
 /// Maximum entries that one turn changes, or a flow between two awaits. Converting a stored field does not count.
 pub const ENTRY_CHANGES_MAX: usize = 10_000;
 /// Maximum collections of one object, including those that a running flow has replaced.
@@ -96,6 +100,8 @@ pub const RESULT_BYTES_MAX: usize = 32 << 20;
 /// Maximum size of one command, in bytes. Every message that carries commands between nodes has room for it
 /// (`abide-node` asserts this). The size is checked when a command is created, and again before it enters the log.
 pub const COMMAND_BYTES_MAX: usize = 35 << 20;
+/// Bytes that a flow's command reserves for the fields other than its messages.
+pub const APPEND_HEAD_BYTES_MAX: usize = 64 << 10;
 /// Maximum commands in one log entry. Larger batches did not improve throughput.
 pub const COMMANDS_PER_ENTRY_MAX: usize = 512;
 /// An entry is closed once its commands reach this many bytes.
@@ -124,9 +130,10 @@ pub const URL_BYTES_MAX: usize = 16 << 10;
 pub const RETENTION_DEFAULT_MS: u64 = 24 * 60 * 60 * 1000;
 /// Maximum failed attempts of an invocation that are kept for display.
 pub const FAILURES_KEPT: usize = 10;
-/// Number of newest dead letters that a partition keeps for a service. Older ones are dropped, unless a handler sent
-/// them.
+/// Number of newest dead letters that a partition keeps for a service. Older ones expire, unless a handler sent them.
 pub const LETTERS_MAX: u64 = 1_000;
+/// Time for which every dead letter is kept, in ms.
+pub const LETTER_RETENTION_MS: u64 = 14 * 24 * 60 * 60 * 1000;
 /// State versions and numbers of dead letters that a restore skips at least. No partition uses this many between two
 /// snapshots.
 pub const NUMBERS_SKIPPED_MIN: u64 = 1 << 32;
@@ -140,8 +147,10 @@ pub const EXPIRIES_PER_COMMAND_MAX: usize = 256;
 pub const EXPIRED_ROWS_PER_COMMAND_SOFT_MAX: usize = 4_096;
 /// Delay after which a scheduled run counts as missed and the catch-up policy applies, in ms.
 pub const SCHEDULE_LATE_MS: u64 = 10_000;
-/// Maximum missed times of a schedule that are run when it catches up.
+/// Maximum runs of one firing. A schedule that has missed more fires again.
 pub const SCHEDULE_CATCH_UP_MAX: usize = 100;
+/// Maximum queued runs of a schedule. The leader queues the next portion once it fits.
+pub const SCHEDULE_QUEUED_MAX: usize = 2 * SCHEDULE_CATCH_UP_MAX;
 /// Maximum tracked runs of a schedule. Older runs continue untracked.
 pub const SCHEDULE_ACTIVE_MAX: usize = 64;
 /// Longest schedule expression, in bytes.

@@ -102,7 +102,8 @@ fn limit_hash(name: &str, tenant: &str) -> PartitionKey {
 }
 
 impl LimitId {
-    pub(crate) fn partition_key(&self) -> PartitionKey {
+    #[must_use]
+    pub fn partition_key(&self) -> PartitionKey {
         let stored = self.tenant.split_once('.').filter(|_| self.is_alias()).and_then(|(key, _)| key.parse().ok());
         stored.map_or_else(|| limit_hash(&self.name, &self.tenant), PartitionKey)
     }
@@ -286,7 +287,7 @@ pub struct LimitRow {
     /// Whether [`LimitId::alias`] has a row. This and the next fields exist since [`crate::level::COMPLETE_ERASURES`].
     #[prost(bool, tag = "9")]
     pub has_alias: bool,
-    /// Whether the tenant equals an erased key.
+    /// Whether the tenant begins with an erased key.
     #[prost(bool, tag = "10")]
     pub is_erased: bool,
     /// In the row of an alias, the tenant whose row has the counts. Empty if this row has them.

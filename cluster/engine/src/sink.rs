@@ -41,6 +41,11 @@ pub trait Sink: Send + Sync + 'static {
     /// Names the destination for operators, without secrets.
     fn describe(&self) -> String;
 
+    /// Names the place in which this sink erases rows, including those of earlier sinks.
+    fn location(&self) -> String {
+        self.describe()
+    }
+
     /// Returns the columns that readers of the destination rely on. The check before a deploy compares them.
     fn columns(&self) -> SinkColumns {
         SinkColumns::new()

@@ -5,6 +5,7 @@ mod page;
 
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -18,6 +19,8 @@ pub use self::key_path::KeyPath;
 use crate::{Authenticator, secret};
 
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time for which the repeats of anonymous refusals collect, so that a flood cannot force a commit per request.
+const FLOOD_PAUSE: Duration = Duration::from_millis(10);
 /// Maximum number of entries of one class that wait for a quorum.
 const QUEUED_MAX: usize = 4_096;
 /// Time within which equal reads and refusals share an entry, in ms.
@@ -40,18 +43,47 @@ pub struct AuditEvent<'a> {
     pub status: u16,
 }
 
+impl AuditEvent<'_> {
+    /// The status of a request that still runs, or lost its client or its node. The request may have taken effect.
+    pub const NO_RESPONSE: u16 = 499;
+}
+
 #[derive(Default)]
 pub(crate) struct AuditQueue {
     classes: Mutex<[ClassQueue; AuditClass::ALL.len()]>,
     /// The batch in flight. It stays here after a failure or a cancellation, and is repeated under its id.
     unsent: tokio::sync::Mutex<Option<AuditBatch>>,
+    /// The number of events so far.
+    recorded: AtomicU64,
+    /// The number of events before the first one that may not be stored.
+    stored: AtomicU64,
 }
 
 #[derive(Default)]
 struct ClassQueue {
     rows: VecDeque<AuditRow>,
-    /// The time of each recent entry and the number of its repeats. The keys have no time.
-    windows: HashMap<AuditRow, (u64, u32)>,
+    /// The recent entries, without their times.
+    windows: HashMap<AuditRow, RepeatWindow>,
+}
+
+struct RepeatWindow {
+    since: u64,
+    /// The repeats that are not queued yet.
+    repeats: u32,
+    /// See [`AuditRow::request`].
+    request: u64,
+}
+
+impl RepeatWindow {
+    fn take_repeats(&mut self, first: &AuditRow) -> Option<AuditRow> {
+        let count = std::mem::take(&mut self.repeats);
+        (count > 0).then(|| {
+            // The first entry names the key. This one may be stored after an erasure has redacted that entry.
+            let path =
+                KeyPath::parse(&first.path).map_or_else(|| first.path.clone(), |path| path.with_key(KeyPath::REPEATED));
+            AuditRow { time: clock::wall().0, count, path, request: Some(self.request), ..first.clone() }
+        })
+    }
 }
 
 impl ClassQueue {
@@ -63,11 +95,12 @@ impl ClassQueue {
             if self.windows.len() >= 2 * DISTINCT_MAX && !self.windows.contains_key(&row) {
                 row = AuditRow { name: None, issuer: None, ..row };
             }
-            if let Some((_, repeats)) = self.windows.get_mut(&row) {
+            if let Some(RepeatWindow { repeats, .. }) = self.windows.get_mut(&row) {
                 *repeats = repeats.saturating_add(1);
                 return;
             }
-            self.windows.insert(row.clone(), (now, 0));
+            let request = u64::from_le_bytes(secret::random());
+            self.windows.insert(row.clone(), RepeatWindow { since: now, repeats: 0, request });
         }
         self.push(AuditRow { time: now, count: 1, ..row });
     }
@@ -91,12 +124,16 @@ impl ClassQueue {
     }
 
     fn close_windows(&mut self, now: u64) {
-        let closed: Vec<_> = self.windows.extract_if(|_, (since, _)| now.abs_diff(*since) >= WINDOW_MS).collect();
-        for (row, (_, count)) in closed.into_iter().filter(|(_, (_, repeats))| *repeats > 0) {
-            // The first entry names the key. This one may be stored after an erasure has redacted that entry.
-            let path =
-                KeyPath::parse(&row.path).map_or_else(|| row.path.clone(), |path| path.with_key(KeyPath::REPEATED));
-            self.push(AuditRow { time: clock::wall().0, count, path, ..row });
+        let is_over = |window: &RepeatWindow| now.abs_diff(window.since) >= WINDOW_MS;
+        self.queue_repeats(is_over);
+        self.windows.retain(|_, window| !is_over(window));
+    }
+
+    fn queue_repeats(&mut self, is_due: impl Fn(&RepeatWindow) -> bool) {
+        let due = self.windows.iter_mut().filter(|(_, window)| is_due(window));
+        let rows: Vec<_> = due.filter_map(|(first, window)| window.take_repeats(first)).collect();
+        for row in rows {
+            self.push(row);
         }
     }
 }
@@ -132,11 +169,33 @@ impl Authenticator {
     /// [`level::EARLY_AUDIT`], it queues nothing.
     #[must_use]
     pub fn record_early(&self, event: &AuditEvent<'_>) -> Option<u64> {
-        (self.0.engine.cluster().wanted().cluster.features >= u32::from(level::EARLY_AUDIT)).then(|| {
+        self.can_amend_entries().then(|| {
             let request = u64::from_le_bytes(secret::random());
             self.record_part(event, Some(request));
             request
         })
+    }
+
+    fn can_amend_entries(&self) -> bool {
+        self.0.engine.cluster().wanted().cluster.features >= u32::from(level::EARLY_AUDIT)
+    }
+
+    /// Applies an order of the node itself. Its entry is stored first, so that a crash cannot lose it.
+    pub(crate) async fn order_audited(
+        &self,
+        action: AccessAction,
+        method: &str,
+        path: &str,
+        detail: &str,
+    ) -> Result<(), EngineError> {
+        let class = AuditClass::Administration;
+        let event =
+            |status| AuditEvent { class, identity: None, address: None, method, path, detail: Some(detail), status };
+        let request = self.record_early(&event(AuditEvent::NO_RESPONSE));
+        self.store_audit().await?;
+        self.0.engine.access().order(action).await?;
+        self.record_part(&event(200), request);
+        Ok(())
     }
 
     /// Like [`Self::record`], but the second event of a `request` only sets the status of the first.
@@ -156,6 +215,7 @@ impl Authenticator {
             ..AuditRow::default()
         };
         self.0.audit.classes()[event.class as usize].add(row, clock::wall().0);
+        self.0.audit.recorded.fetch_add(1, Ordering::SeqCst);
     }
 
     /// Waits up to a second until the queued entries are stored. They stay queued after a failure.
@@ -170,27 +230,48 @@ impl Authenticator {
 
     /// Like [`Authenticator::flush_audit`], but returns at once without a quorum, so that an outage delays no diagnosis.
     pub async fn flush_audit_with_quorum(&self) {
-        if self.0.lease.is_valid() || self.is_alone() {
-            self.flush_audit().await;
+        if !self.0.lease.is_valid() && !self.is_alone() {
+            return;
         }
+        let events = self.0.audit.recorded.load(Ordering::SeqCst);
+        let has_repeats = |queue: &ClassQueue| queue.windows.values().any(|window| window.repeats > 0);
+        if self.can_amend_entries() && has_repeats(&self.0.audit.classes()[AuditClass::Anonymous as usize]) {
+            tokio::time::sleep(FLOOD_PAUSE).await;
+        }
+        let _ = tokio::time::timeout(FLUSH_TIMEOUT, self.store_events(events)).await;
     }
 
     /// Stores the queued entries. Cancelling the future loses none.
     pub(crate) async fn store_audit(&self) -> Result<(), EngineError> {
+        self.store_events(u64::MAX).await
+    }
+
+    /// Like [`Self::store_audit`], unless the first `events` are stored. Concurrent requests thus share a commit.
+    async fn store_events(&self, events: u64) -> Result<(), EngineError> {
         let mut unsent = self.0.audit.unsent.lock().await;
+        if self.0.audit.stored.load(Ordering::SeqCst) >= events {
+            return Ok(());
+        }
+        if let Some(batch) = unsent.clone() {
+            self.0.engine.access().order(AccessAction::Audit(batch)).await?;
+            *unsent = None;
+        }
+        let recorded = self.0.audit.recorded.load(Ordering::SeqCst);
+        if self.can_amend_entries() {
+            self.0.audit.classes().iter_mut().for_each(|queue| queue.queue_repeats(|_| true));
+        }
         let mut has_more = true;
-        loop {
-            if let Some(batch) = unsent.clone() {
+        while has_more {
+            let entries = self.0.audit.take();
+            has_more = entries.len() == AUDIT_BATCH_MAX;
+            if !entries.is_empty() {
+                let batch = unsent.insert(self.batch(entries)).clone();
                 self.0.engine.access().order(AccessAction::Audit(batch)).await?;
                 *unsent = None;
             }
-            let entries = if has_more { self.0.audit.take() } else { Vec::new() };
-            if entries.is_empty() {
-                return Ok(());
-            }
-            has_more = entries.len() == AUDIT_BATCH_MAX;
-            *unsent = Some(self.batch(entries));
         }
+        self.0.audit.stored.store(recorded, Ordering::SeqCst);
+        Ok(())
     }
 
     pub(crate) async fn expire_audit(&self) -> Result<(), EngineError> {

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use abide_engine::request::EngineError;
-use abide_model::access::{AccessAction, AccessRow, AuditClass, TokenRow, node_token_name};
+use abide_model::access::{AccessAction, AccessRow, TokenRow, node_token_name};
 use abide_model::id::NodeId;
 use abide_model::table::NodeState;
 
-use crate::{AuditEvent, Authenticator};
+use crate::Authenticator;
 
 impl Authenticator {
     /// Revokes the tokens of removed nodes, and of those that a restore left behind.
@@ -18,16 +18,8 @@ impl Authenticator {
         // This node's tables may lag, and another node may have revoked the tokens already.
         self.0.engine.access().confirm().await?;
         for (node, hash) in self.abandoned_tokens() {
-            self.0.engine.access().order(AccessAction::Revoke(hash)).await?;
-            self.record(&AuditEvent {
-                class: AuditClass::Administration,
-                identity: None,
-                address: None,
-                method: "DELETE",
-                path: &format!("/tokens/{}", node_token_name(node)),
-                detail: Some(&format!("{node} is not a member")),
-                status: 200,
-            });
+            let path = format!("/tokens/{}", node_token_name(node));
+            self.order_audited(AccessAction::Revoke(hash), "DELETE", &path, &format!("{node} is not a member")).await?;
         }
         Ok(())
     }

@@ -8,12 +8,12 @@ use abide_api::Role;
 use abide_engine::clock;
 use abide_engine::request::EngineError;
 use abide_engine::shutdown::Stop;
-use abide_model::access::{AccessAction, AuditClass, InstallToken, TokenRow, TokenUses, node_token_name};
+use abide_model::access::{AccessAction, InstallToken, TokenRow, TokenUses, node_token_name};
 use abide_model::table::NodeState;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::token_file::TokenFileError;
-use crate::{AuditEvent, Authenticator, secret, token_file};
+use crate::{Authenticator, secret, token_file};
 
 /// Maximum time that each step of the start waits for other nodes.
 const START_TIMEOUT: Duration = Duration::from_secs(2);
@@ -123,21 +123,14 @@ impl Authenticator {
         if lacks_token() {
             let session_key = secret::random::<32>().into();
             let order = InstallToken { node: cluster.node().0, row: row.clone(), session_key };
-            engine.access().order(AccessAction::Install(order)).await?;
             let path = format!("/tokens/{}", node_token_name(cluster.node()));
-            self.record_start(&path, "registered the file `admin-token`");
+            self.order_audited(AccessAction::Install(order), "START", &path, "registered the file `admin-token`")
+                .await?;
         }
         if lacks_setting() {
-            engine.access().order(AccessAction::Require(true)).await?;
-            self.record_start("/auth", "turned on `auth.required`");
+            self.order_audited(AccessAction::Require(true), "START", "/auth", "turned on `auth.required`").await?;
         }
         engine.access().confirm().await
-    }
-
-    fn record_start(&self, path: &str, detail: &str) {
-        let class = AuditClass::Administration;
-        let detail = Some(detail);
-        self.record(&AuditEvent { class, identity: None, address: None, method: "START", path, detail, status: 200 });
     }
 
     async fn store_uses(&self) -> Result<(), EngineError> {

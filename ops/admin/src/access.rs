@@ -33,7 +33,7 @@ pub(super) async fn check(State(access): State<Authenticator>, request: Request,
     };
     let identity = match verified {
         Ok(identity) => identity,
-        Err(denial) => return refuse(record, denial),
+        Err(denial) => return refuse(record, denial).await,
     };
     head.extensions.remove::<Arc<Identity>>();
     if let Some(identity) = &identity {
@@ -41,7 +41,7 @@ pub(super) async fn check(State(access): State<Authenticator>, request: Request,
         if !rule.allows_any_role()
             && let Err(message) = authorize(identity, role)
         {
-            return refuse(record, Denial::not_permitted(message));
+            return refuse(record, Denial::not_permitted(message)).await;
         }
         head.extensions.insert(Arc::clone(identity));
     }
@@ -89,8 +89,8 @@ pub(crate) fn authorize(
     Ok(())
 }
 
-fn refuse(record: RequestRecord<'_>, denial: Denial) -> Response {
-    record.refuse(&denial);
+async fn refuse(record: RequestRecord<'_>, denial: Denial) -> Response {
+    record.refuse(&denial).await;
     let mut response = AdminError::new(denial.status, denial.code, denial.message).into_response();
     if denial.status == StatusCode::UNAUTHORIZED {
         response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"abide\""));

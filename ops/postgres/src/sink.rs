@@ -191,7 +191,11 @@ impl PostgresSink {
 
 impl Sink for PostgresSink {
     fn describe(&self) -> String {
-        format!("postgres://{} {}.{}", self.pool.endpoint.label, self.layout.schema.unquoted(), self.layout.name)
+        format!("{}.{}", self.location(), self.layout.name)
+    }
+
+    fn location(&self) -> String {
+        format!("postgres://{} {}", self.pool.endpoint.label, self.layout.schema.unquoted())
     }
 
     fn columns(&self) -> SinkColumns {

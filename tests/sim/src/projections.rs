@@ -99,7 +99,7 @@ impl<'a> ProjectionLoad<'a> {
                 // The leader then creates the feed again, and needs a new pass.
                 let partition = PartitionId(rng.below(self.scenario.partition_count.into()) as u32);
                 let body =
-                    Body::Feed(FeedOrder { service: rng.pick(&SERVICES).into(), drops: true, is_projected: false });
+                    Body::Feed(FeedOrder { service: rng.pick(&SERVICES).into(), drops: true, ..FeedOrder::default() });
                 let order =
                     self.cluster.with_engine(place, |engine| async move { engine.order_in(partition, body).await });
                 let _ = timeout(REQUEST_TIMEOUT, order).await;

@@ -21,7 +21,7 @@ const EVENTS: &str = "turns, sends, flows, sends by objects, sends by services, 
     projected batches, fenced batches, late batches, lost sink responses, \
     transfers, sent transfers, transfers of flows, turns of wallets, reads of wallets, sums, failed transactions, \
     unknown operations, aborted turns, forwarded orders, granted values, \
-    refused values, erasures, erased invocations, restored prepared turns, divided cuts, \
+    refused values, erasures, erased invocations, erased tenants, restored prepared turns, divided cuts, \
     paused services, paused handlers, paused keys, pauses of everything, paused deployments, resumed holds, \
     held calls, held calls of wallets, starts beside pauses, \
     queries, second pages, live answers, unfinished indexes";

@@ -21,6 +21,7 @@ pub(crate) mod portion;
 pub(crate) mod remains;
 pub(crate) mod results;
 pub(crate) mod spread;
+mod tenants;
 
 use std::collections::BTreeSet;
 
@@ -93,9 +94,13 @@ pub(crate) fn start_for_handler(
 }
 
 fn record_for_audit(txn: &mut Txn<'_>, id: ErasureId, keys: &KeySelection, handler: String) {
-    let digest = txn.has_level(level::HOLDS).then(|| SelectionDigest::new(id, &keys.key));
-    let facts = UnauditedRow { service: keys.service.clone(), is_prefix: keys.is_prefix, handler, digest };
+    let facts = UnauditedRow { handler, ..facts(txn, id, keys) };
     txn.put::<UnauditedErasures>(&id, &facts);
+}
+
+fn facts(txn: &Txn<'_>, id: ErasureId, keys: &KeySelection) -> UnauditedRow {
+    let digest = txn.has_level(level::HOLDS).then(|| SelectionDigest::new(id, &keys.key));
+    UnauditedRow { service: keys.service.clone(), is_prefix: keys.is_prefix, handler: String::new(), digest }
 }
 
 /// Sends an erasure to all partitions. Even a single key concerns them all, because a schedule lives in the partition
@@ -103,7 +108,8 @@ fn record_for_audit(txn: &mut Txn<'_>, id: ErasureId, keys: &KeySelection, handl
 fn broadcast(txn: &mut Txn<'_>, erasure: &Erasure) -> Result<(), ReadError> {
     for partition in 0..txn.partitions() {
         let to = PartitionId(partition).first_key(txn.partitions()).0;
-        route::send(txn, OutboxBody::Erase(Box::new(ErasureMessage { to, erasure: erasure.clone(), marker: None })))?;
+        let message = ErasureMessage { to, erasure: erasure.clone(), marker: None, is_echo: false };
+        route::send(txn, OutboxBody::Erase(Box::new(message)))?;
     }
     Ok(())
 }
@@ -111,6 +117,7 @@ fn broadcast(txn: &mut Txn<'_>, erasure: &Erasure) -> Result<(), ReadError> {
 pub(crate) fn take(txn: &mut Txn<'_>, message: ErasureMessage) -> Result<(), ReadError> {
     match &message.marker {
         Some(marker) => spread::on_marker(txn, &message.erasure, marker),
+        None if message.is_echo => tenants::erase_late(txn, &message.erasure),
         None => begin(txn, message.erasure, Bytes::new()).map(drop),
     }
 }
@@ -128,6 +135,10 @@ fn begin(txn: &mut Txn<'_>, erasure: Erasure, spread: Bytes) -> Result<Option<u6
     let active = ActiveErasureRow { erasure, spread, ..ActiveErasureRow::default() };
     let keys = &active.erasure.keys;
     let mut record = ErasureRow { service: keys.service.clone(), ..ErasureRow::default() };
+    if txn.has_level(level::COMPLETE_ERASURES) && may_have_keys(txn.partition(), txn.partitions(), keys) {
+        record.facts = Some(facts(txn, id, keys));
+        tenants::echo(txn, id, &active)?;
+    }
     if !keys.is_prefix {
         // The caller of a handler that erases its own key must not read the old state afterwards.
         let object = ObjectId { service: keys.service.clone(), key: keys.key.clone() };

@@ -14,7 +14,7 @@ use std::ops::ControlFlow;
 use abide_model::effect::Answer;
 use abide_model::feed::{FeedOrder, FeedPhase, FeedRow};
 use abide_model::level;
-use abide_model::limits::{FEEDS_MAX, NAME_BYTES_MAX};
+use abide_model::limits::{FEED_LOCATIONS_MAX, FEEDS_MAX, NAME_BYTES_MAX};
 use abide_model::table::{FeedDefinitions, FeedSubjects, Table};
 use abide_model::view::{RawView, ReadError, RowKey, View as _};
 use bytes::Bytes;
@@ -90,18 +90,24 @@ impl FeedCatalog {
 }
 
 pub(crate) fn carry_out(txn: &mut Txn<'_>, order: FeedOrder) -> Result<Answer, ReadError> {
-    let FeedOrder { service, drops, is_projected } = order;
-    let is_projected = is_projected && txn.has_level(level::PROJECTED_FEEDS);
+    let FeedOrder { service, drops, mut locations, keeps_locations } = order;
+    locations.truncate(if txn.has_level(level::PROJECTED_FEEDS) { FEED_LOCATIONS_MAX } else { 0 });
     let feed = match txn.feeds.position(&service) {
         Ok(position) => &mut txn.feeds.feeds[position],
         Err(_) if drops => return Ok(Answer::Done),
-        Err(position) => return create(txn, position, FeedOrder { service, drops, is_projected }),
+        Err(position) => return create(txn, position, service, locations),
     };
     let phase = feed.row.phase();
     if !drops && phase == FeedPhase::Dropping {
         return Ok(refusal::conflict(format!("the feed of `{service}` is being dropped: create it again afterwards")));
     }
-    feed.is_changed |= std::mem::replace(&mut feed.row.is_projected, is_projected) != is_projected;
+    if keeps_locations {
+        let earlier: Vec<_> = feed.row.locations.iter().filter(|known| !locations.contains(known)).cloned().collect();
+        locations.extend(earlier);
+        locations.truncate(FEED_LOCATIONS_MAX);
+    }
+    feed.is_changed |= feed.row.locations != locations;
+    feed.row.locations = locations;
     if drops && phase.is_maintained() {
         feed.is_due = true;
         feed.row.set_phase(FeedPhase::Dropping);
@@ -109,8 +115,7 @@ pub(crate) fn carry_out(txn: &mut Txn<'_>, order: FeedOrder) -> Result<Answer, R
     Ok(Answer::Done)
 }
 
-fn create(txn: &mut Txn<'_>, position: usize, order: FeedOrder) -> Result<Answer, ReadError> {
-    let FeedOrder { service, is_projected, .. } = order;
+fn create(txn: &mut Txn<'_>, position: usize, service: String, locations: Vec<String>) -> Result<Answer, ReadError> {
     if service.is_empty() || service.len() > NAME_BYTES_MAX {
         return Ok(refusal::invalid(format!("the name of a service must have 1 to {NAME_BYTES_MAX} bytes")));
     }
@@ -127,7 +132,7 @@ fn create(txn: &mut Txn<'_>, position: usize, order: FeedOrder) -> Result<Answer
         forgotten_number: number,
         cursor: Bytes::new(),
         created_at: txn.now().0,
-        is_projected,
+        locations,
     };
     txn.feeds.feeds.insert(position, ActiveFeed { is_changed: true, ..ActiveFeed::new(row) });
     Ok(Answer::Done)

@@ -127,7 +127,7 @@ fn store(txn: &mut Txn<'_>, limit: &LimitId, row: &LimitRow) {
 /// Removes the tenant of a rate from the tables once the window has no claimant. Its used permits still count.
 pub(crate) fn erase_tenant(txn: &mut Txn<'_>, limit: &LimitId) -> Result<(), ReadError> {
     if limit.alias().is_some()
-        && let Some(row) = txn.get::<Limits>(limit)?
+        && let Some(row) = txn.get::<Limits>(limit)?.filter(|row| !row.is_erased)
     {
         store(txn, limit, &LimitRow { has_alias: true, is_erased: true, ..row });
     }

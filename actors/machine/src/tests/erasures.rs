@@ -93,8 +93,8 @@ proptest! {
             match choice {
                 3..6 => apply(&mut world, index("S")),
                 6..9 => apply(&mut world, index("W")),
-                9..12 => apply(&mut world, Body::Feed(FeedOrder { service: "S".into(), drops: false, is_projected: false })),
-                12..15 => apply(&mut world, Body::Feed(FeedOrder { service: "W".into(), drops: choice == 14, is_projected: false })),
+                9..12 => apply(&mut world, Body::Feed(FeedOrder { service: "S".into(), drops: false, ..FeedOrder::default() })),
+                12..15 => apply(&mut world, Body::Feed(FeedOrder { service: "W".into(), drops: choice == 14, ..FeedOrder::default() })),
                 _ => {}
             }
             let mut body = aim(&world, body);

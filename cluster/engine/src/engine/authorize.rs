@@ -15,11 +15,12 @@ use abide_host::{Completion, Refusal};
 use abide_model::authorization::{AccessOperation, ResultOwner};
 use abide_model::command::{Access, Form, Invoke, Outcome, OutcomeKind, Target};
 use abide_model::erasure::erased;
-use abide_model::error::{BUILD_TOO_OLD, HANDLER_PANIC, STATE_MISMATCH};
+use abide_model::error::BUILD_TOO_OLD;
 use abide_model::id::{InvocationId, PartitionId, PartitionKey};
+use abide_model::level;
 use abide_model::limits::CLAIMS_BYTES_MAX;
-use abide_model::protocol::{Failure, Header, caller};
-use abide_model::table::Objects;
+use abide_model::protocol::{CODE_METADATA, Failure, Header, caller};
+use abide_model::table::{Completions, Objects};
 use abide_model::transaction::{self, PartAddress};
 use abide_sdk::Registry;
 use abide_sdk::service::{Executable, Kind};
@@ -85,21 +86,6 @@ enum Permission {
     WorkflowResult,
 }
 
-impl Permission {
-    /// Removes the text of a failure that names no owner, and may quote the state of an earlier one.
-    fn conceal(self, mut completion: Completion) -> Completion {
-        let quotes_state =
-            |code: &String| [HANDLER_PANIC, STATE_MISMATCH].iter().any(|known| known.to_string() == *code);
-        if self == Self::OwnResults
-            && let Outcome { owner: None, kind: Some(OutcomeKind::Failure(failure)), .. } = &mut completion.outcome
-            && failure.metadata.iter().any(|fact| quotes_state(&fact.value))
-        {
-            failure.message = "the handler panicked or could not use its state; operators can read the cause".into();
-        }
-        completion
-    }
-}
-
 /// Runs the `authorize` functions for requests from outside. Clones share it.
 #[derive(Clone)]
 pub struct Authorizer {
@@ -141,7 +127,7 @@ impl Authorizer {
         if !self.may_receive(&completion.outcome, target, requester, permission).await? {
             return Err(foreign_result().into());
         }
-        Ok(permission.conceal(completion))
+        Ok(self.conceal(completion, requester, permission).await?)
     }
 
     /// Like [`Authorizer::attach`], but returns `None` instead of waiting.
@@ -154,13 +140,11 @@ impl Authorizer {
         let output = self.router.route_output(self.router.partition(id), id).await;
         // The probe comes second, so that it sees the state that this result left.
         let permission = self.probe(target, requester, AccessOperation::Attach).await?;
-        let completion = found(id, output)?;
-        if let Some(completion) = &completion
-            && !self.may_receive(&completion.outcome, target, requester, permission).await?
-        {
+        let Some(completion) = found(id, output)? else { return Ok(None) };
+        if !self.may_receive(&completion.outcome, target, requester, permission).await? {
             return Err(foreign_result().into());
         }
-        Ok(completion.map(|completion| permission.conceal(completion)))
+        Ok(Some(self.conceal(completion, requester, permission).await?))
     }
 
     /// Returns whether another node has a function that this node lacks, for any handler.
@@ -298,8 +282,40 @@ impl Authorizer {
         if outcome.refused_another_caller(&requester.headers) {
             return Err(id_held());
         }
-        let may_receive = self.may_receive(outcome, target, requester, permission).await?;
-        Ok(if may_receive { permission.conceal(completion) } else { withheld(*id) })
+        if !self.may_receive(outcome, target, requester, permission).await? {
+            return Ok(withheld(*id));
+        }
+        if is_own { Ok(completion) } else { self.conceal(completion, requester, permission).await }
+    }
+
+    /// Reduces a failure without an owner to its codes, unless its row names this caller. Its text may quote the state or
+    /// the request of an earlier owner.
+    async fn conceal(
+        &self,
+        mut completion: Completion,
+        requester: &Requester,
+        permission: Permission,
+    ) -> Result<Completion, Refusal> {
+        let outcome = &mut completion.outcome;
+        if permission != Permission::OwnResults || holds_no_data(outcome) || is_bare_order(outcome) {
+            return Ok(completion);
+        }
+        let Outcome { owner: None, kind: Some(OutcomeKind::Failure(failure)), .. } = outcome else {
+            return Ok(completion);
+        };
+        let code = failure.metadata.iter().find(|fact| fact.key == CODE_METADATA).cloned();
+        // Below this level, the errors that trusted handlers return have no owner either.
+        if code.is_none() && self.router.cluster().wanted().cluster.features < u32::from(level::KEY_LIVES) {
+            return Ok(completion);
+        }
+        let id = completion.invocation;
+        let row = Box::pin(self.reader.leader_row::<Completions>(self.router.partition(id), &id)).await?;
+        let own = row.filter(|row| row.caller == caller::name(&requester.headers).unwrap_or_default());
+        if !matches!(own.and_then(|row| row.outcome?.kind), Some(OutcomeKind::Failure(stored)) if stored == *failure) {
+            failure.message = "the invocation failed; operators can read the cause".into();
+            failure.metadata = Vec::from_iter(code);
+        }
+        Ok(completion)
     }
 
     /// Returns whether the function's permission covers a result. Call it after the probe, so that a life that still
@@ -510,6 +526,12 @@ fn needs_second_check(request: &GuardedRequest, outcome: &Outcome) -> bool {
     let target = &request.target;
     let is_shared_flow = target.form() == Form::Flow && target.access() == Access::Shared && target.key.is_some();
     !is_own_result(request, outcome) || (is_shared_flow && !holds_no_data(outcome))
+}
+
+/// Returns whether a failure has only the word by which clients recognize a cancellation or a kill.
+fn is_bare_order(outcome: &Outcome) -> bool {
+    outcome.is_cancellation()
+        || matches!(&outcome.kind, Some(OutcomeKind::Failure(failure)) if failure.message == "killed")
 }
 
 fn holds_no_data(outcome: &Outcome) -> bool {

@@ -36,7 +36,7 @@ use crate::request::EngineError;
 
 /// Requests for pages in flight on one node, including those that wait.
 const READERS_MAX: usize = 64;
-/// The partition whose [`FeedRow::is_projected`] counts.
+/// The partition whose [`FeedRow::locations`] count.
 const MARKED_PARTITION: PartitionId = PartitionId(0);
 
 /// The feeds of a cluster. Clones share them.
@@ -69,37 +69,54 @@ impl Feeds {
         }
     }
 
-    /// Creates the feed of a service. Repeating it completes the feed.
+    /// Creates the feed of a service. Repeating it completes the feed, and forgets former projections.
     ///
     /// # Errors
     /// Fails for a service that is unknown or has no state. [`Refusal::Invalid`] has the status 409 at the limit of
     /// feeds, and during a drop.
     #[boxed]
-    pub async fn create(&self, service: &str) -> Result<(), EngineError> {
-        self.create_in(service, self.partitions()).await
+    pub async fn create(&self, name: &str) -> Result<(), EngineError> {
+        let service = self.keyed_name(name)?;
+        let running = self.board.survey().await.into_iter().filter(|it| it.summary.service == service);
+        let locations = running.flat_map(|it| it.locations).collect();
+        self.order(FeedOrder { service, locations, ..FeedOrder::default() }, self.partitions()).await
     }
 
-    pub(super) async fn create_in(&self, name: &str, partitions: Vec<PartitionId>) -> Result<(), EngineError> {
+    /// Creates one partition's share of a feed for the projection into `location`.
+    pub(super) async fn create_in(
+        &self,
+        name: &str,
+        location: String,
+        partition: PartitionId,
+    ) -> Result<(), EngineError> {
+        let order = FeedOrder {
+            service: self.keyed_name(name)?,
+            drops: false,
+            locations: vec![location],
+            keeps_locations: true,
+        };
+        self.order(order, vec![partition]).await
+    }
+
+    fn keyed_name(&self, name: &str) -> Result<String, EngineError> {
         let service = self.registry.get(name).ok_or_else(|| EngineError::UnknownService { service: name.into() })?;
         if !service.descriptor().kind.is_keyed() {
             return Err(EngineError::invalid(format!("`{name}` is a service: it has no state")));
         }
-        let service = self.stored_name(name);
-        let is_projected = self.board.node_with(&service).await.is_some();
-        self.order(FeedOrder { service, drops: false, is_projected }, partitions).await
+        Ok(self.stored_name(name))
     }
 
-    /// Returns the services whose feeds have [`FeedRow::is_projected`].
-    pub(super) async fn projected(&self) -> Result<Vec<String>, EngineError> {
+    /// Returns [`FeedRow::locations`] by service.
+    pub(super) async fn locations(&self) -> Result<BTreeMap<String, Vec<String>>, EngineError> {
         let rows = self.reader.leader_table::<FeedDefinitions>(MARKED_PARTITION).await?.into_iter();
-        Ok(rows.filter(|row| row.is_projected && row.phase().is_maintained()).map(|row| row.service).collect())
+        Ok(rows.filter(|row| !row.locations.is_empty()).map(|row| (row.service, row.locations)).collect())
     }
 
-    /// Orders that mark for a service that this node projects. Returns whether the feed already had it.
-    pub(super) async fn mark_projected(&self, service: &str) -> Result<bool, EngineError> {
+    /// Adds the location of this node's projection. Returns whether the feed already had it.
+    pub(super) async fn mark_projected(&self, service: &str, location: String) -> Result<bool, EngineError> {
         let has_marks = self.router.cluster().wanted().cluster.features >= u32::from(level::PROJECTED_FEEDS);
-        if has_marks && !self.projected().await?.iter().any(|marked| marked == service) {
-            self.create_in(service, vec![MARKED_PARTITION]).await?;
+        if has_marks && !self.locations().await?.get(service).is_some_and(|known| known.contains(&location)) {
+            self.create_in(service, location, MARKED_PARTITION).await?;
             return Ok(false);
         }
         Ok(has_marks)
@@ -117,7 +134,7 @@ impl Feeds {
             let text = format!("a running node projects `{name}`: remove the projection first");
             return Err(refused(409, error::CONFLICT, text));
         }
-        self.order(FeedOrder { service, drops: true, is_projected: false }, self.partitions()).await
+        self.order(FeedOrder { service, drops: true, ..FeedOrder::default() }, self.partitions()).await
     }
 
     #[boxed]

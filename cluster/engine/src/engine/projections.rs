@@ -109,7 +109,7 @@ impl Projections {
             }
         };
         let views = self.update_views(&projection);
-        let mark = self.mark_feed(&projection.service);
+        let mark = self.mark_feed(&projection);
         tokio::join!(biased; join_all(tasks), measure, admit, views, mark, self.watch_activity(&projection));
     }
 
@@ -158,7 +158,10 @@ impl Projections {
     #[boxed]
     pub async fn erasure_warning(&self, service: &str) -> Result<Option<String>, EngineError> {
         let found = self.survey().await.into_iter().find(|it| it.summary.service == service);
-        if let Some(ProjectionHealth { summary: projection, leftover }) = found {
+        if let Some(health) = found {
+            let known = self.feeds.locations().await?.remove(service).unwrap_or_default();
+            let leftover = health.move_warning(known).or(health.leftover);
+            let projection = health.summary;
             if leftover.is_some() {
                 return Ok(leftover);
             }

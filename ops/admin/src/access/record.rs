@@ -12,9 +12,6 @@ use serde_json::value::RawValue;
 
 use super::rule::AccessRule;
 
-/// The status of a request that still runs, or lost its client or its node. The request may have taken effect.
-const NO_RESPONSE: u16 = 499;
-
 /// The fields of request bodies that name the subject of a change, by path prefix. None holds a payload or a secret.
 const SUBJECTS: &[(&str, &[&str])] = &[
     ("/tokens", &["name", "role", "expires", "claims", "services", "key_prefixes"]),
@@ -61,7 +58,7 @@ impl<'a> RequestRecord<'a> {
             path: abide_access::mask(head.uri.path()),
             query: given.collect::<Vec<_>>().join("&"),
             detail: None,
-            status: NO_RESPONSE,
+            status: AuditEvent::NO_RESPONSE,
             request: None,
         }
     }
@@ -70,13 +67,13 @@ impl<'a> RequestRecord<'a> {
         self.identity = Some(Arc::clone(identity));
     }
 
-    pub(super) fn refuse(mut self, denial: &Denial) {
+    pub(super) async fn refuse(mut self, denial: &Denial) {
         self.class = Some(if self.identity.is_some() { AuditClass::Access } else { AuditClass::Anonymous });
         self.detail = Some(denial.message.clone());
-        self.status = denial.status.as_u16();
+        self.finish(denial.status).await;
     }
 
-    /// Marks the start of the handler. The entry of a verified change is stored first, so that a crash cannot lose it.
+    /// Marks the start of the handler. The entry of a change is stored first, so that a crash cannot lose it.
     pub(super) async fn begin(&mut self, rule: &AccessRule, body: &[u8]) {
         let may_read = self.identity.as_ref().is_some_and(|identity| identity.role.includes(Role::Read));
         if rule.is_change() {
@@ -85,24 +82,22 @@ impl<'a> RequestRecord<'a> {
             self.detail = rule.route.and_then(|route| subject(route.path, body));
             let by = self.identity.as_ref().map(|identity| identity.name.as_str());
             tracing::info!(method = %self.method, path = self.path, by, "an order begins");
-            if by.is_some() {
-                self.request = self.event(&self.target()).and_then(|event| self.access.record_early(&event));
-                if self.request.is_some() && !self.access.try_flush_audit().await {
-                    tracing::warn!(method = %self.method, path = self.path, by, "an order begins before its audit entry is stored");
-                }
+            self.request = self.event(&self.target()).and_then(|event| self.access.record_early(&event));
+            if self.request.is_some() && !self.access.try_flush_audit().await {
+                tracing::warn!(method = %self.method, path = self.path, by, "an order begins before its audit entry is stored");
             }
         } else if may_read && rule.shows_payloads() {
             self.class = Some(AuditClass::Access);
         }
     }
 
-    /// Marks the end of the handler. A read waits for its entry before it reveals anything.
+    /// Marks the end of the handler. A read or a refusal waits for its entry before it reveals anything.
     pub(super) async fn finish(mut self, status: StatusCode) {
         self.status = status.as_u16();
         let access = self.access;
-        let is_read = self.class == Some(AuditClass::Access);
+        let waits = self.class >= Some(AuditClass::Access);
         drop(self);
-        if is_read {
+        if waits {
             access.flush_audit_with_quorum().await;
         }
     }

@@ -137,10 +137,7 @@ async fn start(
     let identity = identity.as_deref();
     let address = browser.address;
     sessions.authenticator.record(&AuditEvent { class, identity, address, method, path, detail, status });
-    // A refusal does not wait, so that strangers cannot force a commit per request.
-    if identity.is_some() {
-        sessions.authenticator.flush_audit_with_quorum().await;
-    }
+    sessions.authenticator.flush_audit_with_quorum().await;
     result
 }
 

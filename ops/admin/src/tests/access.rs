@@ -1,10 +1,13 @@
 //! Tokens, roles, redaction and the audit log.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use abide_api::{ClientAddr, InvocationDetails, ScheduleDetails};
 use abide_model::id::PartitionId;
+use abide_model::table::{Applied, AuditBounds, AuditEntries, Table as _};
+use abide_model::view::RawView;
 
 use super::*;
 
@@ -56,14 +59,21 @@ impl SecuredApi {
         created["token"].as_str().unwrap().to_owned()
     }
 
-    /// Returns the applied index of every partition and of meta.
-    fn log_positions(&self) -> Vec<u64> {
+    /// Returns the applied index of every partition, and the rows of meta outside of the audit log.
+    async fn contents(&self) -> (Vec<u64>, Vec<Vec<u8>>) {
         let headless = self.0.headless.as_ref().unwrap();
-        (0..self.0.engine.partitions())
-            .map(PartitionId)
-            .chain([PartitionId::META])
-            .map(|id| headless.applied(id))
-            .collect()
+        let read = |view: &dyn RawView| {
+            let mut rows = Vec::new();
+            view.scan_raw(&[0], &[u8::MAX], &mut |key, value| {
+                if ![Applied::TAG, AuditEntries::TAG, AuditBounds::TAG].contains(&key[0]) {
+                    rows.push([key, value].concat());
+                }
+                ControlFlow::Continue(())
+            })?;
+            Ok(rows)
+        };
+        let positions = (0..self.0.engine.partitions()).map(|id| headless.applied(PartitionId(id))).collect();
+        (positions, self.0.engine.access().read_meta(read).await.unwrap())
     }
 
     /// Returns the method, the path pattern and the role of every operation in the OpenAPI document.
@@ -136,7 +146,7 @@ async fn every_route_with_every_credential_gets_documented_status() {
     tokio::time::sleep(Duration::from_millis(2)).await;
     api.admin("GET /audit", Value::Null).await;
 
-    let before = api.log_positions();
+    let before = api.contents().await;
     let bodies_read = Arc::new(AtomicUsize::new(0));
     let mut allowed = Vec::new();
     for (method, pattern, role) in api.operations().await {
@@ -144,6 +154,7 @@ async fn every_route_with_every_credential_gets_documented_status() {
         let path = fill(&pattern, &UNKNOWN.to_string());
         let mut lines = ["", "/v2", "/v3", "/v4", "/v5"].map(|prefix| format!("{method} {prefix}{path}")).to_vec();
         lines.extend((method == "GET").then(|| format!("HEAD {path}")));
+        let mut refusals = Vec::new();
         for (name, token, grants) in &credentials {
             let expected = match (role.as_deref(), grants) {
                 (Some(_), None) => 401,
@@ -159,20 +170,24 @@ async fn every_route_with_every_credential_gets_documented_status() {
                     bodies_read.fetch_add(1, Ordering::Relaxed);
                     Ok::<_, std::io::Error>("{}")
                 }));
-                let response = api.0.router.clone().oneshot(build(token, line, body)).await.unwrap();
-                assert_eq!(response.status(), expected, "{line} with {name}");
-                assert_eq!(response.headers().contains_key("www-authenticate"), expected == 401);
+                let response = api.0.router.clone().oneshot(build(token, line, body));
+                refusals.push(async move {
+                    let response = response.await.unwrap();
+                    assert_eq!(response.status(), expected, "{line} with {name}");
+                    assert_eq!(response.headers().contains_key("www-authenticate"), expected == 401);
+                });
             }
         }
+        futures_util::future::join_all(refusals).await;
     }
-    assert_eq!((api.log_positions(), bodies_read.load(Ordering::Relaxed)), (before.clone(), 0));
+    assert_eq!((api.contents().await, bodies_read.load(Ordering::Relaxed)), (before.clone(), 0));
 
     for (name, token, line) in allowed {
         let (status, body) = api.send(token, &line, &Value::Null).await;
         let is_routed = !body["message"].to_string().contains("no such route");
         assert!(![401, 403, 405].contains(&status) && is_routed, "{line} with {name}: {status} {body}");
     }
-    assert_ne!(api.log_positions(), before);
+    assert_ne!(api.contents().await, before);
 }
 
 #[tokio::test]
@@ -308,7 +323,7 @@ async fn audit_has_changes_reads_and_refusals_without_secrets() {
     let ci = api.token("ci", "operate", "never").await;
     api.send(&ci, "DELETE /v2/services/Desk/state/a?password=hidden", &Value::Null).await;
     api.send(&ci, &format!("DELETE /tokens/{ci}"), &Value::Null).await;
-    for _ in 0..50 {
+    for _ in 0..5 {
         api.send("", "GET /cluster", &Value::Null).await;
     }
     api.send(&ci, "GET /schedules/none", &Value::Null).await;
@@ -328,6 +343,7 @@ async fn audit_has_changes_reads_and_refusals_without_secrets() {
     }
     lines.sort();
     let expected = [
+        " GET /cluster 401",
         " GET /cluster 401",
         "ada POST /tokens 201",
         "ci DELETE /tokens/abd_***** 403",
@@ -368,6 +384,24 @@ async fn audit_entry_is_stored_before_its_change_and_before_the_response_of_a_re
     tokio::join!(api.send(&ci, "DELETE /services/Desk/state/a", &Value::Null), observe);
     api.send(&ci, "GET /schedules/none", &Value::Null).await;
     assert_eq!(stored().await, [404, 200]);
+}
+
+#[tokio::test]
+async fn refusals_and_repeats_are_stored_before_their_responses_in_shared_commits() {
+    let api = SecuredApi::start().await;
+    let restarted = Authenticator::new(&api.0.engine, &Config::default()).unwrap();
+    let commits = || api.0.headless.as_ref().unwrap().applied(PartitionId::META);
+    for (token, status) in [("", 401), (LIMITED_JWT, 403), (ADMIN_JWT, 404)] {
+        for (requests, counts) in [(1, &[1][..]), (1, &[1, 1]), (100, &[101, 1])] {
+            let before = commits();
+            futures_util::future::join_all((0..requests).map(|_| api.send(token, "GET /schedules/none", &Value::Null)))
+                .await;
+            let stored = restarted.audit(None, 10, None).await.unwrap().entries;
+            let stored: Vec<_> = stored.iter().filter(|it| it.status == status).map(|it| it.count).collect();
+            assert_eq!(stored, counts, "{status}");
+            assert!(commits() - before < 50, "{status}");
+        }
+    }
 }
 
 #[tokio::test]

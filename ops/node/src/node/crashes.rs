@@ -9,6 +9,7 @@ use abide_engine::clock;
 use abide_engine::config::Config;
 use abide_engine::engine::Holds;
 use abide_host::containment::{Containment, NodeFacts};
+use abide_model::erasure::RECORD_RETENTION_MS;
 use abide_model::hold::{Hold, HoldAction, HoldCause, HoldScope, HoldsRow, QUARANTINE_WINDOW_MS};
 use abide_model::id::{InvocationId, NodeId};
 use abide_sdk::Registry;
@@ -29,8 +30,11 @@ pub(super) fn restore_holds(containment: &Containment, config: &Config, registry
     containment.holds().await_confirmation();
     let now = clock::system().0;
     let facts = NodeFacts { node, build: fingerprint().unwrap_or(0) };
-    let is_current =
-        |record: &Hold| record.cause() == HoldCause::Quarantined || record.since.abs_diff(now) <= QUARANTINE_WINDOW_MS;
+    let is_current = |record: &Hold| match record.cause() {
+        // The partitions no longer know whether an older key was erased.
+        HoldCause::Quarantined => record.scope.key.is_empty() || record.since.abs_diff(now) < RECORD_RETENTION_MS,
+        _ => record.since.abs_diff(now) <= QUARANTINE_WINDOW_MS,
+    };
     if let Err(error) = containment.crashes().open(&config.data.join(CRASH_FILE), facts, is_current) {
         tracing::warn!(%error, "cannot open `{CRASH_FILE}`, so code that ends this process will not be quarantined");
     }

@@ -1,8 +1,10 @@
 //! The holds that follow repeated deaths of one node.
 
+use abide_model::codec;
+use abide_model::hold::{Hold, HoldCause, HoldScope};
 use e2e::trap::{Bug, Place};
 use e2e::wait;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{arm, assert_held, assert_tally_becomes, holds, lone_node, resume_all, wait_for_hold};
 
@@ -67,4 +69,47 @@ async fn blocking_step_through_repeated_kills_is_not_held() {
     }
     trap.disarm();
     assert_tally_becomes(&process.ingress, "innocent", &[1]).await;
+}
+
+#[tokio::test]
+async fn crash_record_of_a_key_whose_erasure_the_node_missed_is_dropped() {
+    let program = lone_node();
+    let file = program.data().join("CRASHES");
+    let process = program.start();
+    let trap = arm(&program, Place::Read, "bad", Bug::AbortInThread);
+    process.ingress.json("/InRead/bad/read", "bad").ok::<String>().await;
+    trap.disarm();
+    assert_eq!(process.ended().code, None);
+    // A short record has its length in the byte where a stored value has its version.
+    let mut death = std::fs::read(&file).unwrap();
+    death[0] = codec::encode(&Hold::default())[0];
+    let death: Hold = codec::decode("hold", &death.into()).unwrap();
+    let record = |key| {
+        let scope = HoldScope::parse(&format!("InTurn/{key}/write")).unwrap();
+        let mut bytes = codec::encode(&Hold { scope, cause: HoldCause::Quarantined.into(), ..death.clone() }).to_vec();
+        bytes[0] = u8::try_from(bytes.len() - 1).unwrap();
+        bytes
+    };
+
+    let process = program.start();
+    wait::until("the erasure ends", || {
+        super::client::succeed(process.admin.json("/erasures", json!({ "service": "InTurn", "prefix": "ada" })))
+    })
+    .await;
+    wait::until("the erasure is audited", || async {
+        let audit = process.admin.get("/audit").expect().await.text();
+        if audit.contains("ERASE") { Ok(()) } else { Err(audit) }
+    })
+    .await;
+    process.stop();
+
+    // Like a node that catches up from a snapshot, this one never applies the erasure to these records.
+    std::fs::write(&file, ["ada1", "bob"].map(record).concat()).unwrap();
+    let process = program.start();
+    wait::until("only the other key stays", || async {
+        let is_reported = std::fs::read(&file).unwrap().is_empty();
+        let holds = holds(&process.admin).await;
+        if is_reported && holds == ["quarantined InTurn/bob/write"] { Ok(()) } else { Err(holds) }
+    })
+    .await;
 }

@@ -192,6 +192,14 @@ async fn unwritten_objects_follow_conversions_and_erasures_reach_former_tables_o
     }
     postgres.wait_for("SELECT id FROM abide.staff_state UNION SELECT id FROM abide.staff_state_entries", &[]).await;
     postgres.wait_for(REFUSED, &[]).await;
+    wait_for_problem(&node, "has moved", false).await;
+
+    program.set_env("ABIDE_POSTGRES__SCHEMA", "elsewhere");
+    let node = deploy(&mut program, node, "converted");
+    wait_for_problem(&node, "/postgres abide keep deleted and erased rows", true).await;
+    assert!(cli(&node).ok("erase Staff b --yes")["warning"].as_str().unwrap().contains("has moved"));
+    cli(&node).ok("feeds create Staff");
+    wait_for_problem(&node, "has moved", false).await;
 }
 
 #[tokio::test]

@@ -6,6 +6,7 @@ use abide::prelude::*;
 use abide::{Limit, StepError};
 use abide_model::id::InvocationId;
 
+use super::scripts::any_key;
 use crate::holders::{self, ObservedLimit, PermitHolder};
 use crate::rng::Rng;
 use crate::steps;
@@ -16,6 +17,8 @@ const SEATS: ObservedLimit = ObservedLimit { name: "seats", tenant: "", max: 2 }
 const LINES: [ObservedLimit; 2] =
     [ObservedLimit { name: "lines", tenant: "a", max: 1 }, ObservedLimit { name: "lines", tenant: "b", max: 2 }];
 const CALLS: Limit = Limit::rate("calls", 2, Duration::from_millis(300));
+/// Its tenants begin with the keys of members, which operators erase.
+const MAILS: Limit = Limit::rate("mails", 4, Duration::from_secs(1));
 
 #[service]
 #[derive(Default)]
@@ -32,6 +35,10 @@ impl Visit {
         let id = cx.id();
         let mut rng = Rng::stream(seed, "visit");
         let attempt = holders::begin_attempt(id);
+        let mut mails = Rng::stream(seed, "mails");
+        if mails.chance(3_000) {
+            cx.acquire(MAILS.tenant(any_key(&mut mails) + mails.pick(&["", "/eu", "x"]))).await?;
+        }
         let mut seat = None;
         if rng.chance(5_000) && take_seat(cx, &mut rng).await? {
             seat = Some(PermitHolder::new(SEATS, id, attempt));

@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use abide_model::id::{InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
-use abide_model::permit::{LimitId, LimitRow};
+use abide_model::permit::LimitId;
 use abide_model::table::{self, Expiry, ExpiryKey, Table};
 use abide_model::testing::MemoryView;
 use abide_model::view::RowKey;
@@ -121,7 +121,7 @@ impl DividedPartition {
     fn check_owners(&self) -> Check {
         let owns = |hash| PartitionId::of(hash, self.partition_count) == self.id;
         let owns_object = |object: &ObjectId| owns(PartitionKey::of(&object.key));
-        let owns_limit = |limit: &LimitId| owns(limit.spec(&LimitRow::default()).partition_key());
+        let owns_limit = |limit: &LimitId| owns(limit.partition_key());
         let owns_id = |id: &[u8]| InvocationId::from_bytes(id).is_some_and(|id| owns(id.partition_key));
         self.each::<table::Invocations>(|id, row| {
             owns(id.partition_key) && row.target.and_then(|target| target.object()).is_none_or(|it| owns_object(&it))

@@ -320,7 +320,7 @@ fn expiries(view: &dyn RawView, part: &PartitionModel, rows: &BTreeMap<ObjectId,
     }
     for (id, limit) in &part.limits {
         for (due, number) in &limit.cooling {
-            at(*due, Expiry::Permit(Box::new(id.clone()), *number));
+            at(*due, Expiry::Permit(Box::new(super::permit::expiry_id(id)), *number));
         }
     }
     for (due, first) in &part.wakes {
@@ -339,11 +339,18 @@ fn limits(view: &dyn RawView, part: &PartitionModel) -> Check {
     let mut queues = Vec::new();
     let mut permits = Vec::new();
     for (id, limit) in &part.limits {
-        counts.push((id.clone(), number(limit.holders.len()), number(limit.cooling.len()), limit.queue.len() as u64));
+        let mut stored = id.clone();
+        match id.alias() {
+            Some(alias) if limit.is_erased && limit.holders.is_empty() && limit.queue.is_empty() => stored = alias,
+            Some(alias) if limit.is_erased || limit.has_cooled => counts.push((alias, 0, 0, 0)),
+            _ => {}
+        }
+        counts.push((stored, number(limit.holders.len()), number(limit.cooling.len()), limit.queue.len() as u64));
         queues.extend(limit.queue.iter().map(|waiter| (id.clone(), waiter.clone())));
         permits.extend(limit.holders.iter().map(|holder| (id.clone(), false, holder.id(), holder.ticket)));
         permits.extend(limit.queue.iter().map(|waiter| (id.clone(), true, waiter.id(), waiter.ticket)));
     }
+    counts.sort_unstable();
     permits.sort_unstable();
     let found = all::<Limits>(view)?.into_iter().map(|(id, row)| (id, row.held, row.cooling, row.waiting));
     same(Invariant::I26Permits, part, "limits", &found.collect(), &counts)?;

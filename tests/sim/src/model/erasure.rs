@@ -35,6 +35,7 @@ struct ErasureModel {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum ErasureStage {
+    Tenants,
     Invocations,
     Results,
     /// The results of transactions in which the object is a later part.
@@ -103,7 +104,8 @@ impl PartitionModel {
         self.counts.count("erasures");
         for partition in (0..self.count).map(PartitionId) {
             let to = partition.first_key(self.count).0;
-            self.send(OutboxBody::Erase(Box::new(ErasureMessage { to, erasure: erasure.clone(), marker: None })));
+            let message = ErasureMessage { to, erasure: erasure.clone(), marker: None, is_echo: false };
+            self.send(OutboxBody::Erase(Box::new(message)));
         }
     }
 
@@ -121,7 +123,7 @@ impl PartitionModel {
         self.delete_object(&object);
         self.lives += 1;
         let number = self.lives;
-        let stage = ErasureStage::Invocations;
+        let stage = ErasureStage::Tenants;
         self.erasures.active.insert(number, ErasureModel { object, stage, due: 0, step: 0, held: Vec::new() });
         self.schedule_portion(number, stage, 0);
     }
@@ -245,6 +247,10 @@ impl PartitionModel {
         let number = found.number;
         let stage = self.erasures.active[&number].stage;
         let object = &self.erasures.active[&number].object.clone();
+        if stage == ErasureStage::Tenants {
+            self.erase_tenants(&object.key);
+        }
+        let stage = stage.max(ErasureStage::Invocations);
         let is_listed = self.is_listed(object);
         let is_home = PartitionId::of(PartitionKey::of(&object.key), self.count).0 == self.number;
         let next = if stage == ErasureStage::Invocations && !found.invocations.is_empty() {

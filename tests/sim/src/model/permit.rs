@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use abide_model::command::{OutboxBody, OutboxMessage};
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::permit::{
-    AcquireChange, Claimant, LimitSpec, PermitAction, PermitClaim, PermitMessage, PermitRequest, StepRelease,
+    AcquireChange, Claimant, LimitId, LimitSpec, PermitAction, PermitClaim, PermitMessage, PermitRequest, StepRelease,
 };
 use abide_model::protocol::{Code, Failure, NotificationId, NotificationResult, Void};
 
@@ -19,9 +19,26 @@ pub(super) struct LimitModel {
     pub(super) queue: VecDeque<Claimant>,
     /// The time at which each returned permit of a rate limit becomes free, and its number.
     pub(super) cooling: Vec<(u64, u64)>,
+    /// Whether a permit has cooled, so that the rate of a tenant also has a row under its alias.
+    pub(super) has_cooled: bool,
+    pub(super) is_erased: bool,
+}
+
+/// Returns the id under which the permits of a limit expire.
+pub(super) fn expiry_id(id: &LimitId) -> LimitId {
+    id.alias().unwrap_or_else(|| id.clone())
 }
 
 impl PartitionModel {
+    pub(super) fn erase_tenants(&mut self, key: &str) {
+        for (id, limit) in &mut self.limits {
+            if id.is_rate && id.tenant.split('/').next() == Some(key) {
+                limit.is_erased = true;
+                self.counts.count("erased tenants");
+            }
+        }
+    }
+
     pub(super) fn claim(&mut self, id: InvocationId, request: PermitRequest, for_step: bool) {
         let is_of_step = |claim: &PermitClaim| claim.for_step && claim.request.completion == request.completion;
         if for_step && self.follow(id, &request.limit, |it| is_of_step(it) && it.request.index == request.index) {
@@ -191,6 +208,7 @@ impl PartitionModel {
             limit.holders.remove(place);
             if limit.spec.per_ms > 0 && action == PermitAction::Release {
                 self.lives += 1;
+                limit.has_cooled = true;
                 limit.cooling.push((self.log_time + limit.spec.per_ms, self.lives));
             }
         } else {
@@ -213,7 +231,10 @@ impl PartitionModel {
                 .limits
                 .iter()
                 .flat_map(|(id, limit)| limit.cooling.iter().map(move |(due, number)| (*due, id.clone(), *number)));
-            let Some((due, id, number)) = expiries.filter(|(due, ..)| *due <= now).min() else { break };
+            let due = expiries.filter(|(due, ..)| *due <= now);
+            let Some((due, id, number)) = due.min_by_key(|(due, id, number)| (*due, expiry_id(id), *number)) else {
+                break;
+            };
             let Some(limit) = self.limits.get_mut(&id) else { break };
             limit.cooling.retain(|permit| *permit != (due, number));
             self.counts.count("cooled permits");

@@ -4,6 +4,7 @@ use abide_model::access::{
     AUDIT_BATCH_MAX, AUDIT_RETENTION_MS, AUDIT_UNFINISHED_MAX, AuditBatch, AuditBoundsRow, AuditClass, AuditRedactions,
     AuditRow,
 };
+use abide_model::effect::{Effect, RuleWarning};
 use abide_model::level;
 use abide_model::table::{AuditBounds, AuditEntries};
 use abide_model::view::ReadError;
@@ -32,6 +33,9 @@ pub(super) fn append(txn: &mut Txn<'_>, batch: &AuditBatch) -> Result<(), ReadEr
             if !is_expired && bounds.next - bounds.first <= class.capacity() {
                 break;
             }
+            if !is_expired && class <= AuditClass::Operation {
+                txn.emit(Effect::Warn(Box::new(RuleWarning::DisplacedAudit)));
+            }
             txn.delete::<AuditEntries>(&key);
             bounds.first += 1;
         }
@@ -42,15 +46,19 @@ pub(super) fn append(txn: &mut Txn<'_>, batch: &AuditBatch) -> Result<(), ReadEr
     Ok(())
 }
 
-/// Appends an entry, or completes the one from the start of its request.
+/// Appends an entry, completes the one from the start of its change, or adds repeats to their entry.
 fn store(txn: &mut Txn<'_>, bounds: &mut AuditBoundsRow, entry: &AuditRow) -> Result<(), ReadError> {
     if let Some(request) = entry.request.filter(|_| txn.has_level(level::EARLY_AUDIT)) {
-        if let Some(number) = bounds.unfinished.remove(&request) {
-            let key = (entry.class(), number);
-            // An erasure may have redacted the stored texts meanwhile.
-            if let Some(row) = txn.get::<AuditEntries>(&key)? {
-                txn.put::<AuditEntries>(&key, &AuditRow { status: entry.status, ..row });
+        // An erasure may have redacted the stored texts meanwhile.
+        if let Some(number) = bounds.unfinished.remove(&request)
+            && let Some(mut row) = txn.get::<AuditEntries>(&(entry.class(), number))?
+        {
+            row.status = entry.status;
+            if entry.class() >= AuditClass::Access {
+                row.count = row.count.saturating_add(entry.count);
+                bounds.unfinished.insert(request, number);
             }
+            txn.put::<AuditEntries>(&(entry.class(), number), &row);
             return Ok(());
         }
         if bounds.unfinished.len() >= AUDIT_UNFINISHED_MAX {
@@ -78,7 +86,7 @@ pub(super) fn redact(txn: &mut Txn<'_>, redactions: AuditRedactions) -> Result<(
 #[cfg(test)]
 mod tests {
     use abide_model::access::{AccessAction, AuditRedaction};
-    use abide_model::command::MetaAction;
+    use abide_model::command::{Body, MetaAction, MetaOrder};
 
     use super::*;
     use crate::command::meta::access::tests::order;
@@ -107,12 +115,29 @@ mod tests {
         let end = |request| AuditRow { status: 200, path: "/x".into(), ..start(request) };
         let last = AUDIT_UNFINISHED_MAX as u64;
         let mut world = cluster(1);
-        submit(&mut world, batch(1, (0..last).map(start).collect()));
+        for first in (0..last).step_by(AUDIT_BATCH_MAX) {
+            submit(&mut world, batch(first, (first..last).take(AUDIT_BATCH_MAX).map(start).collect()));
+        }
         submit(&mut world, batch(2, vec![start(last), end(last), end(1), end(0)]));
         let rows = world.rows.all::<AuditEntries>();
         let ended = rows.iter().filter(|(_, row)| row.status == 200);
         let ended: Vec<_> = ended.map(|((_, number), row)| (*number, row.path.as_str())).collect();
         assert_eq!(ended, [(1, ""), (last, ""), (last + 1, "/x")]);
+    }
+
+    #[test]
+    fn change_that_displaces_an_entry_warns() {
+        let class = AuditClass::Administration;
+        let mut world = cluster(1);
+        submit(&mut world, batch(0, 1, class, 1));
+        world
+            .rows
+            .put::<AuditBounds>(&class, &AuditBoundsRow { next: class.capacity() - 1, ..AuditBoundsRow::default() });
+        let warnings = [1, 2].map(|id| {
+            let effects = world.apply(Body::Meta(MetaOrder::new(batch(id, 2, class, 1))));
+            effects.iter().filter(|effect| matches!(effect, Effect::Warn(_))).count()
+        });
+        assert_eq!(warnings, [0, 1]);
     }
 
     #[test]

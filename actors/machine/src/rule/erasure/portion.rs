@@ -11,7 +11,6 @@ use abide_model::erasure::{
 };
 use abide_model::id::{InvocationId, Millis};
 use abide_model::level;
-use abide_model::permit::LimitId;
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{
     ActiveErasures, Completions, Entries, Erasures, Expiries, Expiry, ExpiryKey, FeedSubjects, HeldInvocations,
@@ -22,7 +21,7 @@ use abide_model::view::{ReadError, RowKey};
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::{remains, results, spread};
+use super::{remains, results, spread, tenants};
 use crate::rule::{self, accept, expiry, letter, removal, start};
 use crate::txn::Txn;
 
@@ -254,30 +253,16 @@ impl Portion {
         })
     }
 
-    /// Seeks the keys among the tenants of each limit, so that other tenants cost nothing.
     fn erase_tenants(&mut self, txn: &mut Txn<'_>) -> Result<(), ReadError> {
-        let (start, end) = Limits::whole();
         let cursor = std::mem::take(&mut self.cursor);
-        let mut from = if cursor.is_empty() { start } else { RowKey::from(&cursor[..]) };
-        while let Some(limit) = txn.first_keys::<Limits>(&from, &end, 1)?.pop() {
+        let mut from = if cursor.is_empty() { Limits::whole().0 } else { RowKey::from(&cursor[..]) };
+        while let Some(next) = tenants::erase_next(txn, &self.erasure.keys, &from)? {
+            from = next;
+            self.work += ITEM_WORK;
             if self.work >= WORK_SOFT_MAX {
                 self.cursor = Bytes::copy_from_slice(&from);
                 break;
             }
-            self.work += ITEM_WORK;
-            let tenants = KeySelection { service: limit.name.clone(), ..self.erasure.keys.clone() };
-            let (first, to) = tenants.bounds::<Limits>();
-            let found = Limits::encode_key(&limit);
-            from = if found < first {
-                first
-            } else if found < to {
-                rule::limit::erase_tenant(txn, &limit)?;
-                Limits::encode_key(&LimitId { window: limit.window + 1, ..limit })
-            } else {
-                let mut name = KeyWriter::new(Limits::TAG);
-                name.text(&limit.name);
-                name.prefix_bounds().1
-            };
         }
         Ok(())
     }

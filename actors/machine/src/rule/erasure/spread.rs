@@ -16,7 +16,7 @@ use abide_model::table::{
 };
 use abide_model::view::ReadError;
 
-use super::{portion, remains};
+use super::{portion, remains, tenants};
 use crate::rule::{notify, route};
 use crate::txn::Txn;
 
@@ -45,7 +45,8 @@ pub(crate) fn respond(txn: &mut Txn<'_>, callee: InvocationId, response: Respons
 
 fn send(txn: &mut Txn<'_>, to: u32, first: &Erasure, marker: ErasureMarker) -> Result<(), ReadError> {
     let to = PartitionId(to).first_key(txn.partitions()).0;
-    route::send(txn, OutboxBody::Erase(Box::new(ErasureMessage { to, erasure: first.clone(), marker: Some(marker) })))
+    let message = ErasureMessage { to, erasure: first.clone(), marker: Some(marker), is_echo: false };
+    route::send(txn, OutboxBody::Erase(Box::new(message)))
 }
 
 pub(super) fn on_marker(txn: &mut Txn<'_>, first: &Erasure, marker: &ErasureMarker) -> Result<(), ReadError> {
@@ -59,6 +60,9 @@ pub(super) fn on_marker(txn: &mut Txn<'_>, first: &Erasure, marker: &ErasureMark
         send(txn, marker.sender, first, own)?;
     }
     let Some(mut row) = txn.get::<ErasureSpreads>(&id)? else { return Ok(()) };
+    for erasure in std::iter::once(first).chain(&marker.further).filter(|erasure| erasure.keys.is_prefix) {
+        tenants::erase_late(txn, erasure)?;
+    }
     row.awaited.retain(|partition| *partition != marker.sender);
     if row.awaited.is_empty() {
         return end(txn, id, row);

@@ -141,7 +141,7 @@ fn schedule_for(key: &str) -> Body {
 
 /// Gives a key large state, a collection, results, a dead letter, a schedule and invocations in many statuses.
 fn fill(world: &mut World, key: &str) {
-    let mut large = turn(world, key, 1, vec![set("name", &key.repeat(2_000))]);
+    let mut large = turn(world, key, 1, vec![set("name", &key.repeat(abide_model::table::FIELDS_HERE_BYTES_MAX))]);
     large.accept.as_mut().unwrap().state_ttl_ms = 900_000;
     world.apply(Body::Turn(large));
     world.apply(Body::Turn(with_collection(world, key, 2)));
@@ -578,7 +578,8 @@ fn erasure_leaves_no_key_in_an_index_that_is_built_or_dropped() {
 fn erased_tenant_of_a_rate_leaves_no_key_and_keeps_its_used_permit() {
     let acquire = |world: &mut World, key: &str, unique, name: &str| {
         world.apply(invoked(request(unique, flow_on(key))));
-        let limit = LimitSpec { name: name.into(), tenant: key.into(), max: 1, per_ms: 60_000 };
+        let tenant = if name == "sms" { format!("{key}/eu") } else { key.into() };
+        let limit = LimitSpec { name: name.into(), tenant, max: 1, per_ms: 60_000 };
         let permit = message(Code::ACQUIRE, &PermitRequest { completion: 1, limit, ..PermitRequest::default() });
         world.append(id_of(key, unique), vec![permit]);
         let is_granted = world.codes(id_of(key, unique)).contains(&Code::ACQUIRED);
@@ -607,5 +608,41 @@ fn erased_tenant_of_a_rate_leaves_no_key_and_keeps_its_used_permit() {
         assert!(world.codes(id_of(ADA, 4)).contains(&Code::ACQUIRED));
         pass_period(&mut world);
         assert!(world.rows.all::<Limits>().is_empty());
+    }
+}
+
+#[test]
+fn rate_requested_after_its_partition_has_erased_leaves_no_key() {
+    let is_in = |partition, key| PartitionId::of(key, 2) == PartitionId(partition);
+    let numbered = |start: &'static str| (0..100).map(move |number| format!("{start}{number}"));
+    let key = &numbered(ADA).find(|key| is_in(1, PartitionKey::of(key))).unwrap();
+    let starter = &numbered("bob").find(|key| is_in(0, PartitionKey::of(key))).unwrap();
+    let mut limits = numbered("mail").map(|name| LimitSpec { name, tenant: key.clone(), max: 1, per_ms: 60_000 });
+    let limit = limits.find(|limit| is_in(0, limit.partition_key())).unwrap();
+    let deliver = |from: &World, to: &mut World| {
+        let messages = from.rows.all::<Outbox>().into_iter().map(|(_, message)| message).collect();
+        to.apply(Body::Deliver(Deliver { from: from.machine.partition.0, first: 1, messages, cut: 0 }));
+        to.apply(fire());
+    };
+    for keys in [KeySelection::key("S", key), KeySelection::prefix("S", ADA)] {
+        for is_handler in [false, true] {
+            let mut first = World::of(0, 2);
+            let mut second = World::of(1, 2);
+            if is_handler {
+                first.apply(invoked(request(1, flow_on(starter))));
+                first
+                    .append(id_of(starter, 1), ending(&Removal { erasures: vec![keys.clone()], ..Removal::default() }));
+            } else {
+                first.apply(erase(1, keys.clone()));
+            }
+            first.apply(fire());
+            second.apply(invoked(request(1, flow_on(key))));
+            let permit = PermitRequest { completion: 1, limit: limit.clone(), ..PermitRequest::default() };
+            second.append(id_of(key, 1), vec![message(Code::ACQUIRE, &permit)]);
+            deliver(&first, &mut second);
+            deliver(&second, &mut first);
+            let limits = first.rows.all::<Limits>();
+            assert!(matches!(&limits[..], [(id, row)] if id.is_alias() && row.cooling == 1), "{keys:?}: {limits:?}");
+        }
     }
 }

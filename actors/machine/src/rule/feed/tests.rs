@@ -17,7 +17,8 @@ const ID: CollectionId = CollectionId { created_at: 1, nonce: 2 };
 /// Returns the status of a refusal.
 fn create_feed(world: &mut World, service: &str) -> Option<u32> {
     refusal(
-        &world.apply_request(1, Body::Feed(FeedOrder { service: service.into(), drops: false, is_projected: false })),
+        &world
+            .apply_request(1, Body::Feed(FeedOrder { service: service.into(), drops: false, ..FeedOrder::default() })),
     )
 }
 
@@ -151,7 +152,7 @@ fn erasure_replaces_new_and_earlier_marks_with_digests() {
 fn with_older_data() -> World {
     let mut world = World::new();
     world.apply(write("a", "1"));
-    world.apply(write("b", &"1".repeat(600)));
+    world.apply(write("b", &"1".repeat(abide_model::table::FIELDS_HERE_BYTES_MAX)));
     change_entries(&mut world, CollectionHead::default(), 0..3, Some("1"));
     create_feed(&mut world, "S");
     world
@@ -250,7 +251,7 @@ fn drop_during_or_after_a_walk_removes_all_rows_and_ends_the_pass() {
         world.apply(clear("a"));
         change_entries(&mut world, CollectionHead::default(), 0..600, Some("2"));
         let position = read(&world, &START, limit).next;
-        world.apply(Body::Feed(FeedOrder { service: "S".into(), drops: true, is_projected: false }));
+        world.apply(Body::Feed(FeedOrder { service: "S".into(), drops: true, ..FeedOrder::default() }));
         assert_eq!(read_all(&world, &position).end(), FeedScanEnd::Missing);
         assert_eq!(create_feed(&mut world, "S"), Some(409));
         (0..2).for_each(|_| pass_time(&mut world, 1));

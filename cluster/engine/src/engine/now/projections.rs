@@ -17,18 +17,24 @@ const LAG_MAX: Duration = Duration::from_secs(60);
 
 impl Overview {
     pub(super) async fn projection_problems(&self) -> Vec<ProblemRow> {
-        let marked = timeout(READ_TIMEOUT, self.projections.feeds.projected());
+        let marked = timeout(READ_TIMEOUT, self.projections.feeds.locations());
         let (running, marked) = join(self.projections.survey(), marked).await;
         // Other rows report a partition that does not respond.
         let mut removed = marked.ok().and_then(Result::ok).unwrap_or_default();
         let mut rows = Vec::new();
-        for ProjectionHealth { summary, leftover } in running {
-            removed.retain(|service| *service != summary.service);
+        for health in running {
+            let moved = removed.remove(&health.summary.service).and_then(|known| health.move_warning(known));
+            let ProjectionHealth { summary, leftover, .. } = health;
+            let action = format!(
+                "drop them unless only the address has changed, and run `abide feeds create {}`",
+                quote(&summary.service)
+            );
+            rows.extend(moved.map(|cause| warning(&summary.service, cause, action)));
             rows.extend(problem(&summary, self.started.elapsed()));
             let action = format!("fix the cause, and run `abide projections reset {}`", quote(&summary.service));
             rows.extend(leftover.map(|cause| warning(&summary.service, cause, action)));
         }
-        for service in removed {
+        for service in removed.into_keys() {
             let cause = "no running node has its projection, so the tables keep deleted and erased rows".to_owned();
             let action = format!("declare it again, or drop its tables and run `abide feeds drop {}`", quote(&service));
             rows.push(warning(&service, cause, action));

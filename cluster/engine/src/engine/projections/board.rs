@@ -89,6 +89,7 @@ struct ProjectionReport {
     last_error: Option<TimedError>,
     active_at_ms: u64,
     leftover: Option<String>,
+    location: String,
 }
 
 impl LocalProjection {
@@ -239,6 +240,7 @@ impl LocalProjection {
             copied: partitions.values().map(|progress| progress.copied).sum(),
             last_error: refusals.chain(self.last_error.lock().clone()).max(),
             active_at_ms: self.active_at_ms.load(Ordering::Relaxed),
+            location: self.sink.location(),
             // Only a node that copies learns of a reset.
             leftover: self.sink.leftover().filter(|_| !partitions.is_empty()),
         }
@@ -250,6 +252,18 @@ pub(in crate::engine) struct ProjectionHealth {
     pub(in crate::engine) summary: ProjectionSummary,
     /// See [`Sink::leftover`].
     pub(in crate::engine) leftover: Option<String>,
+    /// See [`Sink::location`].
+    pub(in crate::engine) locations: BTreeSet<String>,
+}
+
+impl ProjectionHealth {
+    /// Describes the `known` locations to which no node writes any more.
+    pub(in crate::engine) fn move_warning(&self, mut known: Vec<String>) -> Option<String> {
+        known.retain(|location| !self.locations.contains(location));
+        (!known.is_empty()).then(|| {
+            format!("the projection has moved, so its tables in {} keep deleted and erased rows", known.join(", "))
+        })
+    }
 }
 
 /// Finds the running projections, on this node and on the others. Clones share it.
@@ -285,13 +299,14 @@ impl ProjectionBoard {
         others.find_map(|(node, reports)| reports.iter().any(|report| report.service == service).then_some(node))
     }
 
-    pub(super) async fn survey(&self) -> Vec<ProjectionHealth> {
+    pub(in crate::engine) async fn survey(&self) -> Vec<ProjectionHealth> {
         let mut by_service = BTreeMap::<_, Vec<_>>::new();
         for report in self.all_reports().await {
             by_service.entry(report.service.clone()).or_default().push(report);
         }
         let summarize = |(service, reports): (_, Vec<ProjectionReport>)| ProjectionHealth {
             summary: summary(service, &reports, self.router.partitions()),
+            locations: reports.iter().map(|report| report.location.clone()).collect(),
             leftover: reports.into_iter().find_map(|report| report.leftover),
         };
         by_service.into_iter().map(summarize).collect()

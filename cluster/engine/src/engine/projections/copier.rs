@@ -296,7 +296,9 @@ impl<'a> PartitionCopier<'a> {
                 FeedScan { partition: self.partition.0, service: service.clone(), after: position.in_feed(), limit };
             let slice = self.node.feeds.continue_scan(scan, &mut known.snapshot).await?;
             match slice.end() {
-                FeedScanEnd::Missing => self.node.feeds.create_in(service, vec![self.partition]).await?,
+                FeedScanEnd::Missing => {
+                    self.node.feeds.create_in(service, self.projection.sink.location(), self.partition).await?;
+                }
                 FeedScanEnd::Expired => position = PassPosition::new_pass(converter),
                 FeedScanEnd::Ahead => {
                     self.refused = stored.map(str::to_owned);

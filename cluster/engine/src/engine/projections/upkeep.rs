@@ -38,13 +38,12 @@ impl Projections {
         }
     }
 
-    /// Marks a feed that an operator or an earlier release has created, so that the status reports a later removal.
-    pub(super) async fn mark_feed(&self, service: &str) {
-        loop {
-            sleep(RECHECK_INTERVAL).await;
-            if self.feeds.mark_projected(service).await.unwrap_or(false) {
-                return;
-            }
+    /// Stores the sink's location in the feed, so that the status reports a later move or removal.
+    pub(super) async fn mark_feed(&self, projection: &LocalProjection) {
+        let mut pause = BATCH_INTERVAL;
+        while self.feeds.mark_projected(&projection.service, projection.sink.location()).await != Ok(true) {
+            sleep(pause).await;
+            pause = (pause * 2).min(RECHECK_INTERVAL);
         }
     }
 

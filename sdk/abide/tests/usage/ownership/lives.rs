@@ -241,7 +241,7 @@ async fn trusted_batch_and_attach_that_join_refused_requests_get_their_own_resul
 async fn stored_panic_shows_the_next_owner_no_text(world: World) {
     let crash = |client: Client| client.object::<Ticket>("1").crash().idempotency_key("k");
     let ada = open_for_ada(&world).await;
-    assert_fails(ada.crash().idempotency_key("k").await, "panicked");
+    assert_fails(ada.crash().idempotency_key("k").await, "a secret");
     ada.discard().await.unwrap();
     ticket(&world, "bob").open().await.unwrap();
     let bob = world.client_as("bob", &[]);
@@ -250,4 +250,24 @@ async fn stored_panic_shows_the_next_owner_no_text(world: World) {
     assert_fails(stored.output::<()>().await, "operators can read the cause");
     assert_fails(crash(bob).await, "operators can read the cause");
     assert_fails(crash(world.client()).await, "a secret");
+}
+
+#[object(authorize = is_agent)]
+struct Badge {}
+
+#[handlers]
+impl Badge {
+    #[handler(retry(max_attempts = 1, exhausted = "fail"))]
+    async fn issue(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
+        cx.run("print", || async { Err(std::io::Error::other("a secret").into()) }).await
+    }
+}
+
+#[abide::test(bind(Badge))]
+async fn failure_without_an_owner_shows_its_text_only_to_its_sender(world: World) {
+    let issue = |name| world.client_as(name, &["agent"]).object::<Badge>("1").issue().idempotency_key("k");
+    let own = issue("ada").await.unwrap_err();
+    assert!(own.to_string().contains("a secret"), "{own}");
+    let foreign = issue("bob").await.unwrap_err();
+    assert!(foreign.code() == own.code() && !foreign.to_string().contains("a secret"), "{foreign}");
 }
