@@ -180,6 +180,27 @@ async fn location_with_unfitting_key_is_refused() {
 }
 
 #[tokio::test]
+async fn access_limited_to_the_cluster_serves_only_plain_backups() {
+    let limited = |memory: &MemoryStore, key: Option<BackupKeyFile>| {
+        let faulty = Faulty::new(memory.clone());
+        faulty.set_rule(|_, name| if name.starts_with("c1/") { Fate::Done } else { Fate::Denied });
+        SealedStore::open(Arc::new(faulty), key)
+    };
+    let (plain, _) = saved(None).await;
+    let running = repository(&limited(&plain, None).await.unwrap()).await;
+    create(&running, 2, rows(60, 0)).await.unwrap();
+    assert_eq!(running.collect(P3, 1, Duration::ZERO, 1 << 40).await.unwrap().removed.len(), 1);
+
+    let key = TestKey::new();
+    let (sealed, _) = saved(Some(&key)).await;
+    let before = contents(&sealed);
+    assert_eq!(limited(&sealed, Some(key.file())).await.err().unwrap().code(), "SN004");
+    let keyless = limited(&sealed, None).await.unwrap();
+    assert_eq!(Repository::open_or_create(keyless, "c1", 8).await.err().unwrap().code(), "SN004");
+    assert_eq!(contents(&sealed), before);
+}
+
+#[tokio::test]
 async fn location_claimed_after_opening_refuses_the_other_kind() {
     let key = TestKey::new();
     for (first, second, code) in [(Some(&key), None, "SN031"), (None, Some(&key), "SN033")] {

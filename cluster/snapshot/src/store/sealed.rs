@@ -41,7 +41,7 @@ impl SealedStore {
         key_file: Option<BackupKeyFile>,
     ) -> Result<Arc<dyn ObjectStore>, StoreError> {
         let sealed = Self { store, key_file, secret: OnceLock::new() };
-        sealed.stored_secret(&read_keys(sealed.key_file.as_ref()).await?).await?;
+        sealed.check_location(&read_keys(sealed.key_file.as_ref()).await?).await?;
         Ok(Arc::new(sealed))
     }
 
@@ -69,6 +69,17 @@ impl SealedStore {
         let found = found?.ok_or(BackupKeyError::NothingToRotate)?;
         store.put_if_match(REPOSITORY_KEY, wrapped::encode(&found.secret, new_key)?, &found.tag).await?;
         Ok(new_key.id())
+    }
+
+    /// Like [`Self::stored_secret`], but plain backups need no access to the repository key.
+    ///
+    /// A policy may cover only the cluster's folder, and S3 denies reads of missing objects without the right to list.
+    /// An encrypted cluster is still refused, because its descriptor does not open.
+    async fn check_location(&self, keys: &[SealingKey]) -> Result<Option<SealingKey>, StoreError> {
+        match self.stored_secret(keys).await {
+            Err(StoreError::Denied { .. }) if keys.is_empty() => Ok(None),
+            result => result,
+        }
     }
 
     /// Reads the repository key. With `keys`, the result `None` means that the location may receive one.
@@ -110,7 +121,7 @@ impl SealedStore {
     /// Confirms that this process may change the location. Returns the repository key, or `None` without a key file.
     async fn prepare_change(&self) -> Result<Option<SealingKey>, StoreError> {
         let keys = read_keys(self.key_file.as_ref()).await?;
-        let stored = self.stored_secret(&keys).await?;
+        let stored = self.check_location(&keys).await?;
         let (None, Some(key)) = (&stored, keys.first()) else { return Ok(stored) };
         let secret = match self.secret.get() {
             Some(known) => {

@@ -69,6 +69,8 @@ pub(crate) enum Fate {
     AnswerLost,
     /// A write succeeds and is not carried out.
     Swallowed,
+    /// The store's policy forbids it.
+    Denied,
 }
 
 type Rule = Box<dyn FnMut(&'static str, &str) -> Fate + Send>;
@@ -100,6 +102,9 @@ impl Faulty {
             let failed = || StoreError::Unavailable { action, key: key.to_owned(), reason: "injected fault".into() };
             if fate == Fate::Lost {
                 return Err(failed());
+            }
+            if fate == Fate::Denied {
+                return Err(StoreError::Denied { action, key: key.to_owned(), reason: "injected fault".into() });
             }
             // Let other tasks interleave, as a network would.
             tokio::task::yield_now().await;
