@@ -47,7 +47,7 @@ impl JournalManifest {
     /// This checks the files, because fjall's own count blocks while it deletes a journal, which can take 100 ms.
     pub(crate) fn is_outdated(&self, engine: &Path) -> bool {
         let exists = |id: u64| engine.join(format!("{id}.jnl")).exists();
-        exists(self.highest + 1) || (self.lowest < self.highest && !exists(self.lowest))
+        exists(self.highest + 1) || !exists(self.lowest)
     }
 
     pub(crate) fn read(root: &Path) -> Result<Option<Self>, StorageError> {
@@ -136,6 +136,8 @@ mod tests {
         assert!(!JournalManifest::ready(2, 3).is_outdated(dir.path()));
         assert!(JournalManifest::ready(2, 2).is_outdated(dir.path()));
         assert!(JournalManifest::ready(1, 3).is_outdated(dir.path()));
+        // Compactions can replace several journals between two commits.
+        assert!(JournalManifest::ready(0, 0).is_outdated(dir.path()));
     }
 
     #[test]
