@@ -9,7 +9,10 @@ use std::sync::Arc;
 use abide_model::id::{Millis, PartitionId};
 use abide_model::table::{Deployments, NodeState, Nodes, Table as _};
 use abide_model::view::{RawView, ReadError, View as _};
-use abide_snapshot::{FolderStore, Location, Manifest, ObjectStore, Repository, S3Credentials, StoreRetryPolicy};
+use abide_snapshot::{
+    BackupKeyFile, FolderStore, Location, Manifest, ObjectStore, Repository, S3Credentials, SealedStore,
+    StoreRetryPolicy,
+};
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use tokio::runtime::Handle;
@@ -92,6 +95,7 @@ async fn repository(location: &str, cluster: Option<&str>) -> Result<Repository,
             abide_snapshot::open(&bucket, credentials(), StoreRetryPolicy::default()).await.map_err(unusable)?
         }
     };
+    let store = SealedStore::open(store, BackupKeyFile::from_environment()).await.map_err(unusable)?;
     if let Some(cluster) = cluster {
         return Repository::open(store, cluster).await.map_err(unusable);
     }
