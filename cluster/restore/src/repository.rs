@@ -117,7 +117,9 @@ pub(crate) async fn next_timeline(source: &Repository, order: &RestoreOrder) -> 
     let mut next = Timeline { owner: order.store_uuid.clone(), number: last.number + 1, ..last };
     if order.cluster_id != source.cluster().cluster_id {
         next.parent.clone_from(&source.cluster().cluster_id);
-        next.parent_saved_at = last_saved(source).await?.unwrap_or_default().0;
+        // A copy for tests never replaces its parent.
+        let replaced_at = if order.without_deployments { None } else { last_saved(source).await? };
+        next.parent_saved_at = replaced_at.unwrap_or_default().0;
     }
     Ok(next)
 }

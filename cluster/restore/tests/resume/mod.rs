@@ -5,11 +5,11 @@ use std::sync::Arc;
 use abide_model::codec;
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::table::{NodeRow, Nodes};
-use abide_restore::resume;
+use abide_restore::{RestoreOrder, restore, resume};
 use abide_snapshot::{Repository, Timeline};
 use abide_storage::{DataDir, PendingDataDir};
 
-use super::{P0, P1, repository, row, save, save_for};
+use super::{P0, P1, order, repository, row, save, save_for};
 
 async fn save_cut(repository: &Repository, cut: u64, nodes: u32) {
     let nodes = (1..=nodes).map(|node| row::<Nodes>(&NodeId(node), &NodeRow::default())).collect();
@@ -44,6 +44,19 @@ async fn resume_follows_restores_unless_the_parent_kept_running() {
     new.claim(&first).await.unwrap();
     assert_eq!(new.timeline().await.unwrap(), Some(Timeline { owner: "disk".into(), number: 2, ..first }));
     save_cut(&old, 6, 1).await;
+    assert!(start(&old).await.unwrap_err().contains("several clusters"));
+}
+
+#[tokio::test]
+async fn resume_beside_a_copy_for_tests_is_refused() {
+    let old = repository().await;
+    save_cut(&old, 5, 1).await;
+    let folder = tempfile::tempdir().unwrap();
+    restore(&old, &RestoreOrder { without_deployments: true, ..order(folder.path()) }).await.unwrap();
+    let note = DataDir::restore_note(folder.path()).unwrap().unwrap();
+    let copy = Repository::open_or_create(Arc::clone(old.store()), "new", 2).await.unwrap();
+    copy.claim(&Timeline::from_stored(note.into()).unwrap()).await.unwrap();
+    save_cut(&copy, 6, 1).await;
     assert!(start(&old).await.unwrap_err().contains("several clusters"));
 }
 

@@ -68,6 +68,8 @@ impl Repository {
     }
 
     /// Like [`collect`](Self::collect), but also keeps snapshots by age. Partitions can share one listing of the cuts.
+    ///
+    /// A snapshot that has stayed for longer than `grace` may lose its parts together with its manifest.
     pub async fn collect_with(
         &self,
         cuts: &CutIndex,

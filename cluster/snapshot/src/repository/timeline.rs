@@ -19,6 +19,7 @@ pub struct Timeline {
     #[prost(string, tag = "3")]
     pub parent: String,
     /// The time of the parent's newest snapshot at the restore. A later snapshot shows that the parent kept running.
+    /// It is 0 in a copy for tests.
     #[prost(uint64, tag = "4")]
     pub parent_saved_at: u64,
 }

@@ -10,6 +10,7 @@ use abide_engine::driver::{DriverHandle, FOUNDER, Unsaved};
 use abide_engine::engine::Engine;
 use abide_engine::shutdown::Stop;
 use abide_model::id::Millis;
+use abide_model::table::NodeState;
 use abide_restore::{RestoreError, abandoned_clusters, resume};
 use abide_snapshot::{SnapshotError, Timeline};
 use abide_storage::DataDir;
@@ -99,7 +100,11 @@ impl NodeBackups {
 
     /// Stops the archive early, unless this node is the only one and must save a last cut.
     pub(super) fn begin_stop(&self, was_ready: bool) {
-        if !was_ready || !self.duties.engine.cluster().is_alone() || self.stop_timeout.is_zero() {
+        let cluster = self.duties.engine.cluster();
+        let wanted = cluster.wanted();
+        let members = wanted.nodes.iter().filter(|(_, row)| row.state() != NodeState::Removed);
+        let is_only_member = members.map(|(node, _)| *node).eq([cluster.node()]);
+        if !was_ready || !is_only_member || self.stop_timeout.is_zero() {
             self.stop.request();
         }
     }

@@ -59,6 +59,25 @@ async fn empty_disk_continues_after_the_last_cut_and_displaces_the_earlier_disk(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn last_node_of_a_larger_cluster_saves_a_last_cut() {
+    let folder = tempfile::tempdir().unwrap();
+    let place = folder.path().display().to_string();
+    let program = small_vault(&place, "if-empty");
+    let process = program.start();
+    let joiner = small_vault(&place, "never").env("ABIDE_JOIN", process.peer.clone());
+    let second = joiner.start();
+    let cli = Cli::new(ABIDE, &process);
+    cli.ok("cluster nodes drain n2 --wait");
+    cli.ok("cluster nodes remove n2 -y");
+    drop(second);
+    deposit(&process, 100).await;
+    process.stop();
+
+    fs::remove_dir_all(program.data()).unwrap();
+    assert_eq!(deposit(&program.start(), 1).await, 101);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn rollback_of_an_erasure_survives_the_next_restore() {
     let folder = tempfile::tempdir().unwrap();
     let place = folder.path().display().to_string();
