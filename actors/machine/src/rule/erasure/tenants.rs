@@ -13,6 +13,9 @@ use abide_model::view::{ReadError, RowKey};
 use crate::rule::{limit, route};
 use crate::txn::Txn;
 
+/// Maximum rows that one repeated search reads. A late tenant beyond them expires after the period of its rate.
+pub(super) const LATE_ROWS_MAX: usize = 1_024;
+
 /// Erases the first tenant from `from` on, if it begins with one of `keys` as a word. Returns the place of the next
 /// candidate, so that other tenants cost nothing.
 pub(super) fn erase_next(txn: &mut Txn<'_>, keys: &KeySelection, from: &[u8]) -> Result<Option<RowKey>, ReadError> {
@@ -62,9 +65,11 @@ pub(super) fn erase_late(txn: &mut Txn<'_>, erasure: &Erasure) -> Result<(), Rea
             _ => {}
         }
     }
-    while from < to
-        && let Some(next) = erase_next(txn, keys, &from)?
-    {
+    for _ in 0..LATE_ROWS_MAX {
+        if from >= to {
+            break;
+        }
+        let Some(next) = erase_next(txn, keys, &from)? else { break };
         from = next;
     }
     Ok(())

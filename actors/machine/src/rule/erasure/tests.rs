@@ -11,7 +11,7 @@ use abide_model::effect::Effect;
 use abide_model::erasure::{RECORD_RETENTION_MS, Removal};
 use abide_model::id::{Millis, PartitionKey, ScheduleId};
 use abide_model::index::{IndexDefinition, IndexField, IndexOrder, IndexOrigin, ValueKind};
-use abide_model::permit::{LimitSpec, PermitRequest};
+use abide_model::permit::{LimitRow, LimitSpec, PermitRequest};
 use abide_model::protocol::{Code, NotificationResult};
 use abide_model::quota::Quotas;
 use abide_model::table::{
@@ -345,7 +345,7 @@ fn erasure_reaches_other_partitions_through_the_outbox() {
     let messages = first.rows.all::<Outbox>().into_iter().map(|(_, message)| message).collect();
     second.apply(Body::Deliver(Deliver { from: 0, first: 1, messages, cut: 0 }));
     finish(&mut second);
-    assert_eq!(tables_with(&second.rows, key), [0_u8; 0]);
+    assert_eq!(tables_with(&second.rows, key), [Outbox::TAG], "only the unacknowledged echo names the key");
     assert_eq!([&first, &second].map(|world| world.rows.all::<UnauditedErasures>().len()), [1, 0]);
 }
 
@@ -645,4 +645,21 @@ fn rate_requested_after_its_partition_has_erased_leaves_no_key() {
             assert!(matches!(&limits[..], [(id, row)] if id.is_alias() && row.cooling == 1), "{keys:?}: {limits:?}");
         }
     }
+}
+
+#[test]
+fn echo_with_many_tenants_does_bounded_work() {
+    let keys = KeySelection::prefix("S", ADA);
+    let mut world = World::of(0, 2);
+    world.apply(erase(1, keys.clone()));
+    finish(&mut world);
+    for number in 0..=tenants::LATE_ROWS_MAX {
+        let limit = LimitSpec { name: "mail".into(), tenant: format!("{ADA}{number}"), max: 1, per_ms: 60_000 };
+        world.rows.put::<Limits>(&limit.id(), &LimitRow { cooling: 1, ..LimitRow::default() });
+    }
+    let erasure = Erasure { id: erasure_id(1).to_bytes(), keys, started_by: Bytes::new() };
+    let echo = OutboxBody::Erase(Box::new(ErasureMessage { to: 0, erasure, marker: None, is_echo: true }));
+    let messages = vec![abide_model::command::OutboxMessage::new(echo)];
+    apply_unchecked(&mut world, Body::Deliver(Deliver { from: 1, first: 1, messages, cut: 0 }));
+    assert_eq!(world.rows.all::<Limits>().iter().filter(|(id, _)| !id.is_alias()).count(), 1);
 }
