@@ -88,7 +88,8 @@ impl LogFormat {
     }
 
     /// Returns whether every node ties results to a life of their key.
-    pub(crate) fn has_key_lives(&self) -> bool {
+    #[must_use]
+    pub fn has_key_lives(&self) -> bool {
         self.0.level.load(Ordering::Relaxed) >= level::KEY_LIVES
     }
 

@@ -17,7 +17,6 @@ use abide_model::command::{Access, Form, Invoke, Outcome, OutcomeKind, Target};
 use abide_model::erasure::erased;
 use abide_model::error::BUILD_TOO_OLD;
 use abide_model::id::{InvocationId, PartitionId, PartitionKey};
-use abide_model::level;
 use abide_model::limits::CLAIMS_BYTES_MAX;
 use abide_model::protocol::{CODE_METADATA, Failure, Header, caller};
 use abide_model::table::{Completions, Objects};
@@ -305,7 +304,7 @@ impl Authorizer {
         };
         let code = failure.metadata.iter().find(|fact| fact.key == CODE_METADATA).cloned();
         // Below this level, the errors that trusted handlers return have no owner either.
-        if code.is_none() && self.router.cluster().wanted().cluster.features < u32::from(level::KEY_LIVES) {
+        if code.is_none() && !self.router.host().format().has_key_lives() {
             return Ok(completion);
         }
         let id = completion.invocation;
