@@ -99,6 +99,11 @@ impl<'v> Txn<'v> {
         }
     }
 
+    /// Returns the feature level of the entry.
+    pub(crate) fn version(&self) -> u8 {
+        self.version
+    }
+
     /// Returns whether the entry follows the rules of a feature in [`level`].
     pub(crate) fn has_level(&self, level: u8) -> bool {
         self.version >= level

@@ -68,7 +68,7 @@ async fn tables_show_stored_data() {
     fill(&process.ingress, admin).await;
     process.ingress.json("/restate/scope/eu/call/Account/k1/deposit", 5).ok::<i64>().await;
     // State of this size has one stored row per field.
-    let note = "n".repeat(600);
+    let note = "n".repeat(abide_model::table::FIELDS_HERE_BYTES_MAX);
     assert_eq!(process.ingress.json("/Meter/m/fill", &note).expect().await.status, 200);
     cli.ok("schedules create daily Account/k1/balance --every 1d");
     admin.post("/cluster/snapshots").ok::<Value>().await;

@@ -63,7 +63,7 @@ pub(crate) fn write_of(
     if !row.collections.is_empty() {
         collection::bind(txn, &mut row.collections, changes);
     }
-    if let Some(place) = row.overwritten_here(changes)? {
+    if let Some(place) = row.overwritten_here(txn.version(), changes)? {
         row.fields = Some(place);
         return Ok(());
     }
@@ -89,7 +89,7 @@ pub(crate) fn write_of(
             None => fields.remove(field),
         };
     }
-    row.fields = Some(FieldsPlace::here(&fields).unwrap_or_else(|| {
+    row.fields = Some(FieldsPlace::here_at(txn.version(), &fields).unwrap_or_else(|| {
         for (field, value) in fields {
             if txn.has_quotas() {
                 row.state_bytes += state_size::of_field(&field, Some(&value));

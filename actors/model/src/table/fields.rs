@@ -15,17 +15,22 @@ use prost::Message;
 
 use super::key::KeyWriter;
 use super::{FieldsPlace, ObjectRow, States, Table};
-use crate::codec::CodecError;
+use crate::codec::{self, CodecError};
 use crate::collection::{CollectionHead, CollectionId};
 use crate::command::{FieldChange, StateVersion};
 use crate::id::ObjectId;
+use crate::level;
 use crate::raw::{RawView, ReadError, RowKey};
 
 /// The fields of an object, by name. The values of handlers in Rust are JSON.
 pub type Fields = BTreeMap<String, Bytes>;
 
 /// Maximum bytes of state in the object's row.
-pub const FIELDS_HERE_BYTES_MAX: usize = 512;
+pub const FIELDS_HERE_BYTES_MAX: usize = 4 << 10;
+/// The same before [`level::LARGER_INLINE_STATE`], and for a state with many fields.
+const SMALL_STATE_BYTES_MAX: usize = 512;
+/// Maximum fields of a larger state in the object's row, because each change decodes all of them.
+const LARGER_STATE_FIELDS_MAX: usize = 32;
 
 #[derive(Clone, PartialEq, Eq, Message)]
 struct FieldsHere {
@@ -49,8 +54,11 @@ impl FieldsHere {
         decoded.map_err(|error| CodecError::Malformed { what: "the state of an object", reason: error.to_string() })
     }
 
-    fn place(&self) -> Option<FieldsPlace> {
-        (self.encoded_len() <= FIELDS_HERE_BYTES_MAX).then(|| FieldsPlace::Here(self.encode_to_vec().into()))
+    fn place(&self, version: u8) -> Option<FieldsPlace> {
+        let bytes = self.encoded_len();
+        let may_be_larger = version >= level::LARGER_INLINE_STATE && self.fields.len() <= LARGER_STATE_FIELDS_MAX;
+        let fits = bytes <= SMALL_STATE_BYTES_MAX || (may_be_larger && bytes <= FIELDS_HERE_BYTES_MAX);
+        fits.then(|| FieldsPlace::Here(self.encode_to_vec().into()))
     }
 }
 
@@ -58,8 +66,14 @@ impl FieldsPlace {
     /// Encodes `fields` for the object's row, or returns `None` if they are too large.
     #[must_use]
     pub fn here(fields: &Fields) -> Option<Self> {
+        Self::here_at(codec::newest(), fields)
+    }
+
+    /// As [`FieldsPlace::here`], under the rules of the feature level `version`.
+    #[must_use]
+    pub fn here_at(version: u8, fields: &Fields) -> Option<Self> {
         let of = |(name, value): (&String, &Bytes)| FieldHere { name: name.clone(), value: value.clone() };
-        FieldsHere { fields: fields.iter().map(of).collect() }.place()
+        FieldsHere { fields: fields.iter().map(of).collect() }.place(version)
     }
 }
 
@@ -77,7 +91,7 @@ impl ObjectRow {
     ///
     /// # Errors
     /// [`ReadError`] when they do not decode.
-    pub fn overwritten_here(&self, changes: &[FieldChange]) -> Result<Option<FieldsPlace>, ReadError> {
+    pub fn overwritten_here(&self, version: u8, changes: &[FieldChange]) -> Result<Option<FieldsPlace>, ReadError> {
         let Some(mut here) = FieldsHere::of(self)? else { return Ok(None) };
         for change in changes {
             let (Ok(index), Some(value)) =
@@ -87,7 +101,7 @@ impl ObjectRow {
             };
             here.fields[index].value = value.clone();
         }
-        Ok(here.place())
+        Ok(here.place(version))
     }
 
     #[must_use]
@@ -189,7 +203,9 @@ mod tests {
         let place =
             |value: &'static str| FieldsPlace::here(&[("a".into(), "1".into()), ("b".into(), value.into())].into());
         let row = ObjectRow { fields: place("2"), ..ObjectRow::default() };
-        let after = |field: &str, value| row.overwritten_here(&[FieldChange { field: field.into(), value }]).unwrap();
+        let after = |field: &str, value| {
+            row.overwritten_here(codec::newest(), &[FieldChange { field: field.into(), value }]).unwrap()
+        };
         assert_eq!(after("b", Some("30".into())), place("30"));
         assert_eq!(after("b", Some(vec![0; FIELDS_HERE_BYTES_MAX].into())), None);
         assert_eq!(after("b", None), None);

@@ -79,7 +79,7 @@ fn drop_during_or_after_the_backfill_removes_everything_in_portions() {
 fn state_that_outgrows_its_row_stays_indexed() {
     let mut world = World::new();
     add(&mut world, by("x", "a"));
-    world.apply(write("k", "b", &"1".repeat(600)));
+    world.apply(write("k", "b", &"1".repeat(abide_model::table::FIELDS_HERE_BYTES_MAX)));
     assert_eq!(values(&world), ["[null]"]);
     world.apply(write("k", "a", "1"));
     world.apply(write("k", "a", "1.0"));

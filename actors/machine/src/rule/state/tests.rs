@@ -213,6 +213,20 @@ fn small_state_is_inline() {
     assert_eq!(places(&world), (1, 0));
 }
 
+#[test]
+fn state_of_kilobytes_is_inline_with_few_fields_at_the_new_level() {
+    for (level, fields, expected) in
+        [(codec::LEVEL_13, 2, (0, 2)), (codec::LEVEL_14, 32, (32, 0)), (codec::LEVEL_14, 33, (0, 33))]
+    {
+        let mut world = World::new();
+        world.machine.set_version(level);
+        let flow = world.start_flow(1, flow_on("k"));
+        world.append(flow, (0..fields).map(|field| set_state(&field.to_string(), "1")).collect());
+        world.append(flow, vec![set_state("0", &"v".repeat(2_000))]);
+        assert_eq!(places(&world), expected);
+    }
+}
+
 /// A new leader may write level 1 entries after newer ones, so only the row determines the layout.
 #[test]
 fn state_layout_follows_the_row() {
@@ -235,7 +249,7 @@ proptest! {
     /// State behaves like a map for any sequence of operations.
     #[test]
     fn fields_behave_like_a_map(
-        steps in vec((0..4usize, 0..5u8, prop_oneof![0..20usize, 100..200usize, 500..600usize], any::<bool>()), 1..60),
+        steps in vec((0..4usize, 0..5u8, prop_oneof![0..20usize, 100..200usize, 1_500..4_500usize], any::<bool>()), 1..60),
     ) {
         let mut world = World::new();
         let flow = world.start_flow(1, flow_on("k"));
