@@ -7,6 +7,7 @@
 use abide_model::limits::RAFT_MESSAGE_BYTES_MAX;
 use abide_storage::EntryKind;
 
+use crate::entry::plain_len;
 use crate::wire::{Kind, Message};
 
 /// Maximum size of a membership entry. A dozen replicas take under 200 bytes.
@@ -117,7 +118,7 @@ fn check_entries(message: &Message) -> Result<(), Dropped> {
             return Err(Dropped::Entries);
         }
         term = entry.term;
-        bytes += entry.data.len();
+        bytes += plain_len(&entry.data);
     }
     let fits = bytes <= RAFT_MESSAGE_BYTES_MAX || message.entries.len() == 1;
     let ends = message.index.checked_add(message.entries.len() as u64).is_some();

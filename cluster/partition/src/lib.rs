@@ -15,6 +15,7 @@
 //! Comments cite rules by number, such as rule P1. `ops/manual/src/develop/rules.md` lists them.
 
 mod conf_change;
+mod entry;
 mod failure;
 mod feed;
 mod finished;
@@ -29,6 +30,7 @@ mod settings;
 mod shipping;
 mod wire;
 
+pub use entry::decode_entry;
 pub use failure::PartitionError;
 pub use feed::{ChangedRows, FeedRequest};
 pub use guard::Dropped;

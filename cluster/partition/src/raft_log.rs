@@ -7,6 +7,7 @@ use abide_storage::{EntryKind, HardState, LogEntry, LogPosition, RecoveredLog};
 use raft::eraftpb::{ConfState, Entry, EntryType, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 
+use crate::entry::plain_len;
 use crate::wire::SnapshotPoint;
 
 /// The entries that raft may ask for.
@@ -21,7 +22,7 @@ pub(crate) struct RaftLog {
     cached_bytes: usize,
     /// All entries from `start` on, as runs: the first one is that of `start`.
     runs: VecDeque<EntryRun>,
-    /// Total bytes of all runs, including trimmed entries.
+    /// Total bytes of all runs, including trimmed entries. Entries that a start left on disk count as compressed.
     bytes: u64,
     /// Bytes of entries after which a run ends.
     run_bytes: u64,
@@ -103,7 +104,7 @@ impl RaftLog {
         while self.cached.back().is_some_and(|last| last.index >= first.index) {
             if let Some(entry) = self.cached.pop_back() {
                 self.cached_bytes -= entry.data.len();
-                self.bytes -= entry.data.len() as u64;
+                self.bytes -= plain_len(&entry.data) as u64;
             }
         }
         // The first run is that of `start`, which stays.
@@ -124,7 +125,7 @@ impl RaftLog {
     }
 
     fn push(&mut self, entry: Entry) {
-        self.note(entry.index, entry.term, entry.data.len() as u64);
+        self.note(entry.index, entry.term, plain_len(&entry.data) as u64);
         self.cached_bytes += entry.data.len();
         self.cached.push_back(entry);
     }
@@ -266,6 +267,13 @@ impl Storage for RaftLog {
             },
         };
         raft::util::limit_size(&mut entries, max_size);
+        // raft-rs sizes appends and applied batches with this limit, but it knows only the compressed lengths.
+        let mut bytes = 0;
+        let fitting = entries.iter().take_while(|entry| {
+            bytes += plain_len(&entry.data) as u64;
+            max_size.is_none_or(|max| bytes <= max)
+        });
+        entries.truncate(fitting.count().max(1));
         Ok(entries)
     }
 

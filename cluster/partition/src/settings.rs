@@ -10,6 +10,8 @@ const IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
 /// Bounds on a group's appends in flight to one replica.
 const IN_FLIGHT_APPENDS_MIN: usize = 8;
 const IN_FLIGHT_APPENDS_MAX: usize = 256;
+/// Bytes of uncommitted entries at which a leader stops proposing.
+pub(crate) const UNCOMMITTED_BYTES_SOFT_MAX: usize = 64 << 20;
 
 /// Default number of log bytes kept for a lagging follower.
 pub const TAIL_BYTES: u64 = 256 << 20;
@@ -97,7 +99,7 @@ impl PartitionSettings {
             pre_vote: true,
             // Leases count ticks, and a stopped process does not tick: reads go through the quorum.
             read_only_option: raft::ReadOnlyOption::Safe,
-            max_uncommitted_size: 64 << 20,
+            max_uncommitted_size: UNCOMMITTED_BYTES_SOFT_MAX as u64,
             max_committed_size_per_ready: 4 << 20,
             // Entries that are proposed together share one message. `max_size_per_msg` does not limit such a batch.
             batch_append: true,

@@ -7,6 +7,8 @@ use bytes::Bytes;
 use prost::Message as _;
 use raft::eraftpb as raft_wire;
 
+use crate::entry::plain_len;
+
 /// The type of a message. Nodes of different builds exchange these numbers, so they must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
@@ -281,7 +283,7 @@ impl Message {
         while self.entries.len() > 1 && self.data_bytes() > most {
             let mut bytes = 0;
             let mut fits = |entry: &WireEntry| {
-                bytes += entry.data.len();
+                bytes += plain_len(&entry.data);
                 bytes <= most
             };
             let count = self.entries.iter().take_while(|entry| fits(entry)).count().max(1);
@@ -300,9 +302,10 @@ impl Message {
         Self { entries: Vec::new(), context, snapshot, ..*self }
     }
 
+    /// Returns the bytes of its entries before their compression.
     #[must_use]
     pub fn data_bytes(&self) -> usize {
-        self.entries.iter().map(|entry| entry.data.len()).sum()
+        self.entries.iter().map(|entry| plain_len(&entry.data)).sum()
     }
 
     #[must_use]

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use abide_model::codec;
 use abide_model::command::Entry;
 use abide_model::effect::Effect;
 use abide_model::id::{Millis, PartitionId};
@@ -111,5 +110,5 @@ impl CommitHistory {
 /// Decodes an entry. Returns `None` for raft's own entries.
 pub(crate) fn commands(entry: &LogEntry) -> Option<Entry> {
     (entry.kind == EntryKind::Normal && !entry.data.is_empty())
-        .then(|| codec::decode("a log entry", &entry.data).expect("this build encoded the entry"))
+        .then(|| abide_partition::decode_entry(&entry.data).expect("this build encoded the entry"))
 }

@@ -7,8 +7,7 @@ use std::fmt::Write as _;
 use std::io::Write as _;
 use std::sync::{Mutex, PoisonError};
 
-use abide_model::codec;
-use abide_model::command::{Append, Body, Entry, Next, Outcome, OutcomeKind};
+use abide_model::command::{Append, Body, Next, Outcome, OutcomeKind};
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, Millis};
 use abide_model::protocol::{Code, Failure, PlainCommand};
@@ -56,7 +55,7 @@ impl Trace {
         for write in &batch.writes {
             for entry in write.entries.iter().filter(|entry| entry.kind == EntryKind::Normal && !entry.data.is_empty())
             {
-                let Ok(commands) = codec::decode::<Entry>("entry", &entry.data) else { continue };
+                let Ok(commands) = abide_partition::decode_entry(&entry.data) else { continue };
                 for command in commands.commands.into_iter().filter_map(|command| command.body) {
                     if let Some(text) = self.command(&command) {
                         self.line(&format!("{text}  [p{}]", write.partition));

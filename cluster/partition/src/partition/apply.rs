@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
 use super::Partition;
 use crate::recent::token_of;
 use crate::shipping::ResendWindow;
-use crate::{ChangedRows, ErasedShare, FeedRequest, Output, PartitionError, inputs};
+use crate::{ChangedRows, ErasedShare, FeedRequest, Output, PartitionError, decode_entry, inputs};
 
 /// Entries between recorded state hashes.
 const HASH_EVERY: u64 = 64;
@@ -219,10 +219,10 @@ impl Partition {
             return Ok(CommandEntry::default());
         }
         // Reuse this leader's own proposal: a different entry at the same index would have another term.
-        if leads && let Some(entry) = self.proposals.take_proposed(raft_entry.index) {
+        if leads && let Some(entry) = self.proposals.take_proposed(raft_entry) {
             return Ok(entry);
         }
-        codec::decode("a log entry", &raft_entry.data).map_err(|error| malformed(error.to_string()))
+        decode_entry(&raft_entry.data).map_err(|error| malformed(error.to_string()))
     }
 
     /// Handles shipping, timer and erasure effects, and outputs the others.

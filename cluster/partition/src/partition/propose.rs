@@ -18,6 +18,8 @@ use prost::Message as _;
 use raft::StateRole;
 
 use super::Partition;
+use crate::entry::{compress, plain_len};
+use crate::settings::UNCOMMITTED_BYTES_SOFT_MAX;
 use crate::{Output, PartitionError};
 
 /// Length of a mailbox from which further calls of flows are deferred.
@@ -40,6 +42,8 @@ pub(super) struct Proposals {
     deferrable: usize,
     /// Own entries by index, so that they need not be decoded again.
     proposed: VecDeque<(u64, CommandEntry)>,
+    /// The plain bytes of those entries. The limit of raft-rs counts only compressed bytes.
+    unapplied_bytes: usize,
     /// Number of commands queued during this leadership.
     queued: u64,
     /// Number of those commands that are applied.
@@ -56,6 +60,7 @@ impl Proposals {
             pending: VecDeque::new(),
             deferrable: 0,
             proposed: VecDeque::new(),
+            unapplied_bytes: 0,
             queued: 0,
             applied: 0,
             entry_version,
@@ -83,6 +88,7 @@ impl Proposals {
         self.pending.clear();
         self.end_deferral();
         self.proposed.clear();
+        self.unapplied_bytes = 0;
         self.queued = 0;
         self.applied = 0;
     }
@@ -92,9 +98,11 @@ impl Proposals {
         self.deferrable = 0;
     }
 
-    /// Takes the commands of the own entry at `index`.
-    pub(super) fn take_proposed(&mut self, index: u64) -> Option<CommandEntry> {
-        self.proposed.pop_front_if(|(own, _)| *own == index).map(|(_, entry)| entry)
+    /// Takes the commands of an own entry.
+    pub(super) fn take_proposed(&mut self, raft_entry: &raft::eraftpb::Entry) -> Option<CommandEntry> {
+        let (_, entry) = self.proposed.pop_front_if(|(own, _)| *own == raft_entry.index)?;
+        self.unapplied_bytes -= plain_len(&raft_entry.data);
+        Some(entry)
     }
 
     pub(super) fn count_applied(&mut self, commands: usize) {
@@ -196,14 +204,19 @@ impl Partition {
             && self.raft.raft.state == StateRole::Leader
             && (self.has_due_commands() || self.cuts.is_due(self.applied.cut))
             && proposed_bytes < WRITE_BYTES_SOFT_MAX
+            && self.proposals.unapplied_bytes < UNCOMMITTED_BYTES_SOFT_MAX
         {
             self.proposals.end_deferral();
             let cut = self.cuts.next(self.applied.cut);
             let (entry, lengths) = self.proposals.next_entry(self.now, cut);
-            proposed_bytes += lengths.iter().sum::<usize>();
-            let data = entry.encode_measured(self.proposals.entry_version, &lengths);
-            match self.raft.propose(Vec::new(), data) {
-                Ok(()) => self.proposals.proposed.push_back((self.raft.raft.raft_log.last_index(), entry)),
+            let plain = entry.encode_measured(self.proposals.entry_version, &lengths);
+            let bytes = plain.len();
+            proposed_bytes += bytes;
+            match self.raft.propose(Vec::new(), compress(&plain, &lengths).unwrap_or(plain)) {
+                Ok(()) => {
+                    self.proposals.unapplied_bytes += bytes;
+                    self.proposals.proposed.push_back((self.raft.raft.raft_log.last_index(), entry));
+                }
                 // A transfer is in progress or too much is uncommitted.
                 Err(raft::Error::ProposalDropped) => {
                     self.proposals.requeue(entry);

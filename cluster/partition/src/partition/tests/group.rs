@@ -9,6 +9,8 @@ use abide_storage::{Export, LogStore, LogWrite, drop_rows, load_rows};
 use super::*;
 use crate::{Dropped, Kind, Members, Message, SnapshotPoint, Stats};
 
+mod compression;
+
 struct Replica {
     log: MemLog,
     state: MemState,
