@@ -534,6 +534,7 @@ impl World {
                     row.journal.push(JournalRow::new(RawMessage::new(Code::RUN_DONE, &done), Millis(0)));
                     continue;
                 }
+                Code::STEP_FAILED => continue,
                 _ => row.journal.push(JournalRow::new(raw.clone(), Millis(0))),
             }
             row.work.failures = 0;

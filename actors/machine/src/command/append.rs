@@ -192,6 +192,8 @@ fn step(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, message: FlowMessage)
             attempt.row.retries.get_or_insert_default().insert(step);
             return Ok(Ok(AppendStep::Continue));
         }
+        // The attempt can learn of the level before this leader does. No earlier build sends the message.
+        Code::STEP_FAILED => return Ok(Ok(AppendStep::Continue)),
         code if code.needs_level_12() && txn.has_level(level::NATIVE_MESSAGES) => return native(txn, attempt, raw),
         code if !code.is_command() || code == Code::INPUT => {
             return Ok(Err(Violation::new(format!("a handler may not send {code}"))));

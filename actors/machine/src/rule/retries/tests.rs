@@ -1,6 +1,6 @@
 use abide_model::codec::LEVEL_13;
 use abide_model::command::{AttemptFailed, Body, Next, Verb};
-use abide_model::protocol::SIGNAL_CANCEL;
+use abide_model::protocol::{Code, SIGNAL_CANCEL};
 use abide_model::retries::{RetryWake, StepRetries, StepRetry};
 use abide_model::table::{Awaiting, Failures};
 
@@ -102,6 +102,7 @@ fn attempt_without_a_new_failure_leaves_no_history() {
 fn retries_before_level_14_are_ignored() {
     let mut world = sleeping();
     world.machine.set_version(LEVEL_13);
+    world.append(id(1), vec![message(Code::STEP_FAILED, &StepRetry::default())]);
     world.apply(Body::AttemptFailed(step_failure(RETRY)));
     world.at(2_000).apply(fire());
     assert_eq!(world.status(id(1)), "backing-off");
