@@ -144,19 +144,19 @@ fn save_that_only_defaults_take_past_the_limit_is_refused() {
 #[object]
 struct Pantry {
     text: String,
-    jars: abide::Map<u8, String>,
+    jars: abide::Map<String, String>,
 }
 
 #[handlers]
 impl Pantry {
-    /// Adds a text and a jar of these sizes. Returns the code of the refusal, after it has reverted both.
-    async fn stock(&mut self, cx: &mut Flow, [text, jar]: [usize; 2]) -> Result<Option<u16>, Terminal> {
+    /// Adds a text and a labelled jar of these sizes. Returns the code of the refusal, after it has reverted both.
+    async fn stock(&mut self, cx: &mut Flow, [text, label, jar]: [usize; 3]) -> Result<Option<u16>, Terminal> {
         let earlier = std::mem::replace(&mut self.text, "x".repeat(text));
-        self.jars.insert(1, "x".repeat(jar));
+        self.jars.insert("x".repeat(label), "x".repeat(jar));
         let refusal = cx.save().await.err();
         if refusal.is_some() {
             self.text = earlier;
-            self.jars.remove(&1);
+            self.jars.remove(&"x".repeat(label));
         }
         cx.sleep(5 * SECOND).await?;
         Ok(refusal.map(|refusal| refusal.code))
@@ -169,7 +169,12 @@ fn save_with_a_collection_at_a_limit_never_ends_the_flow() {
         limit_state(&trio, 2_000).await;
         let client = trio.client(0).await;
         // The first case passes the limit only through the reference to the map.
-        let cases = [([1_980, 1], None), ([1_995, 1], Some(413)), ([1, 1 << 20], Some(413))];
+        let cases = [
+            ([1_980, 1, 1], None),
+            ([1_995, 1, 1], Some(413)),
+            ([1, 1, 1 << 20], Some(413)),
+            ([1, 9_000, 1], Some(413)),
+        ];
         for (number, (sizes, expected)) in cases.into_iter().enumerate() {
             let stock = || client.object::<Pantry>(number.to_string()).stock(sizes).idempotency_key("k");
             stock().send().await.unwrap();

@@ -352,7 +352,12 @@ impl CollectionState {
         if let Some(inline) = &mut self.inline {
             inline.changed.insert(key.clone());
         }
-        self.pending.insert(key, value);
+        if value.is_none() && key.len() > ENTRY_KEY_BYTES_MAX {
+            // Such a key has no row, and a save would refuse its removal.
+            self.pending.remove(&key);
+        } else {
+            self.pending.insert(key, value);
+        }
         self.set_head(head);
     }
 
