@@ -30,6 +30,7 @@ mod locality;
 mod offers;
 mod peers;
 mod periodic;
+mod read_ahead;
 mod replicas;
 mod requests;
 mod room;
@@ -37,6 +38,7 @@ mod room;
 mod rule;
 mod settings;
 mod shared;
+mod store;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,6 +70,7 @@ use index::DriverIndex;
 pub use peers::Unsaved;
 pub(crate) use peers::{PeerInput, decode_frame};
 use peers::{Peers, StatusBoard};
+use read_ahead::ReadAhead;
 pub(crate) use replicas::{
     FinishedExport, Load, Loaded, RewriteError, Sending, SnapshotSender, TrimDelay, TrimRequest,
 };
@@ -79,6 +82,7 @@ use room::QueueRoom;
 pub use rule::Rule;
 pub use settings::{DriverSettings, FOUNDER, Writers};
 use shared::Shared;
+use store::DriverStore;
 
 /// Events that one pass takes from each queue, so that a flood cannot delay the fsync.
 const EVENTS_PER_PASS_MAX: usize = 4096;
@@ -120,6 +124,7 @@ struct DriverInputs {
     events: Receiver<Event>,
     room: Arc<QueueRoom>,
     peers: Receiver<PeerInput>,
+    read_ahead: ReadAhead,
     /// Set once [`Event::Stop`] has arrived or every handle is dropped.
     ended: bool,
 }
@@ -151,12 +156,16 @@ impl Driver {
         let budgets = AttemptBudgets::shared(&settings, registry, count, move |driver| queues.wake(driver));
         let shared = Shared { settings, cluster, metrics, siblings, board: StatusBoard::new(count), budgets };
         let Shared { settings, cluster, metrics, .. } = &shared;
+        let store = Arc::new(DriverStore::new(state));
+        let state: Arc<dyn StateStore> = store.clone();
         let mut drivers = Vec::with_capacity(count);
         for (number, ((events, peers), log)) in events.into_iter().zip(mail).zip(logs).enumerate() {
             let index = DriverIndex { number, count };
             let runner = Runner::new(registry.clone(), settings.retention).with_tracer(host.tracer());
+            let queues = shared.siblings.clone();
+            let read_ahead = ReadAhead::new(&store, move || queues.wake(number));
             let mut driver = Self {
-                inputs: DriverInputs { events, room: Arc::clone(&rooms[number]), peers, ended: false },
+                inputs: DriverInputs { events, room: Arc::clone(&rooms[number]), peers, read_ahead, ended: false },
                 host: HostQueue::new(host.clone()),
                 disk: Disk::new(log, index, cluster, metrics),
                 requests: Requests::new(Completions::new(registry, &activity)),
@@ -205,6 +214,7 @@ impl Driver {
     fn run_until_stopped(&mut self, ready: impl FnOnce()) -> Result<(), Fatal> {
         self.replay()?;
         ready();
+        self.inputs.read_ahead.enable();
         while !self.inputs.ended {
             self.wait()?;
             self.step()?;
@@ -295,6 +305,9 @@ impl Driver {
             let Ok(input) = self.inputs.peers.try_recv() else { break };
             self.on_peer_input(input)?;
         }
+        while let Some(events) = self.inputs.read_ahead.take_ready() {
+            events.into_iter().try_for_each(|event| self.execute(event))?;
+        }
         // One check serves the whole pass, because events neither apply entries nor begin writes.
         if !self.accepts_events() {
             return Ok(());
@@ -315,6 +328,7 @@ impl Driver {
         self.replicas.tick()?;
         self.replicas.retry_fetches(&mut self.disk)?;
         self.requests.drop_abandoned();
+        self.inputs.read_ahead.tick();
         self.replicas.check_disk(&mut self.disk)?;
         self.due.pace_senders(&self.host);
         self.replicas.poll_snapshots()?;
@@ -362,13 +376,21 @@ impl Driver {
         self.host.handle().behind(self.peers.driver().number).max(self.inputs.events.len())
     }
 
-    /// While checkpoints or the log lag, events stay in their bounded queue, which refuses further ones.
+    /// While checkpoints, reads or the log lag, events stay in their bounded queue, which refuses further ones.
     fn accepts_events(&self) -> bool {
-        !self.replicas.is_over_budget() && !self.replicas.is_stalled(&self.disk)
+        !self.replicas.is_over_budget() && !self.replicas.is_stalled(&self.disk) && !self.inputs.read_ahead.is_full()
     }
 
+    #[inline]
     fn on_event(&mut self, event: Event) -> Result<(), Fatal> {
         self.inputs.room.release(&event);
+        if self.inputs.read_ahead.is_active() {
+            return self.inputs.read_ahead.hold(event, &self.replicas).map_or(Ok(()), |event| self.execute(event));
+        }
+        self.execute(event)
+    }
+
+    fn execute(&mut self, event: Event) -> Result<(), Fatal> {
         #[cfg(feature = "testing")]
         let event = match &self.canary {
             Some(canary) => canary.alter_event(event, &self.replicas),
@@ -496,6 +518,9 @@ impl Driver {
         while let Some(output) = self.replicas.poll_output(id)? {
             if let Output::Persist { write, sync } = output {
                 self.replicas.assert_trim_is_covered(id, &write);
+                if self.inputs.read_ahead.is_active() {
+                    self.inputs.read_ahead.prepare(id, &write.entries, self.replicas.view(id));
+                }
                 self.disk.queue(write, sync);
                 break;
             }

@@ -142,6 +142,12 @@ impl Overlay {
         self.recent.bytes() + self.active.bytes
     }
 
+    /// Returns whether a read of `key` needs no access to the store.
+    #[must_use]
+    pub fn is_buffered(&self, key: &RowKey) -> bool {
+        self.recent.get(key).is_some() || self.layers().into_iter().flatten().any(|layer| layer.slots.contains_key(key))
+    }
+
     #[must_use]
     pub fn is_frozen(&self) -> bool {
         self.frozen.is_some()

@@ -16,6 +16,7 @@ use crate::headless::{Counter, Headless, Signup, settings};
 use crate::request::InvokeRequest;
 
 mod blocking;
+mod cold_reads;
 mod copies;
 mod forms;
 mod group;

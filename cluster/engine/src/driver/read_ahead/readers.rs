@@ -1,0 +1,145 @@
+//! The threads that read rows into the caches.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::thread::JoinHandle;
+
+use abide_model::command::{Body, Invoke, OutboxBody};
+use abide_model::id::{InvocationId, ObjectId, PartitionKey};
+use abide_model::table::{self, Completions, Invocations, Objects, Table as _};
+use abide_model::view::{RawView as _, ReadError, View as _};
+use abide_storage::Overlay;
+use bytes::Bytes;
+use crossbeam_channel::{Receiver, Sender};
+
+/// The threads of each driver, and so its reads in flight.
+const READERS: usize = 8;
+/// Queued jobs from which entries are skipped, because they would be applied before their read.
+const ENTRY_BACKLOG_MAX: usize = 64;
+/// Bytes above which an entry is skipped, because its job keeps it in memory.
+const QUEUED_ENTRY_BYTES_MAX: usize = 256 << 10;
+
+pub(super) struct WantedRows {
+    pub(super) object: ObjectId,
+    pub(super) invocation: Option<InvocationId>,
+}
+
+impl WantedRows {
+    pub(super) fn of(invoke: &Invoke) -> Option<Self> {
+        Some(Self { object: invoke.target.as_ref()?.object()?, invocation: invoke.id() })
+    }
+
+    fn read(&self, tables: &Overlay) -> Result<(), ReadError> {
+        if let Some(row) = tables.get::<Objects>(&self.object)? {
+            table::fields(tables, &self.object, &row)?;
+        }
+        if let Some(id) = &self.invocation {
+            tables.get_raw(&Completions::encode_key(id))?;
+            tables.get_raw(&Invocations::encode_key(id))?;
+        }
+        Ok(())
+    }
+}
+
+pub(super) enum ReadJob {
+    Request { key: PartitionKey, rows: WantedRows },
+    Entry(Bytes),
+}
+
+impl ReadJob {
+    fn run(&self, tables: &Overlay) -> Result<(), ReadError> {
+        let entry = match self {
+            Self::Request { rows, .. } => return rows.read(tables),
+            Self::Entry(data) => abide_partition::decode_entry(data)?,
+        };
+        let mut wanted = Vec::new();
+        for command in entry.commands {
+            match command.body {
+                Some(Body::Invoke(invoke)) => wanted.extend(WantedRows::of(&invoke)),
+                Some(Body::Turn(turn)) => wanted.extend(turn.accept.as_deref().and_then(WantedRows::of)),
+                Some(Body::Deliver(delivery)) => {
+                    wanted.extend(delivery.messages.iter().filter_map(|message| match &message.body {
+                        Some(OutboxBody::Invoke(invoke)) => WantedRows::of(invoke),
+                        _ => None,
+                    }));
+                }
+                _ => {}
+            }
+        }
+        wanted.iter().try_for_each(|rows| rows.read(tables))
+    }
+}
+
+enum ReaderInput {
+    Read { tables: Box<Overlay>, job: ReadJob },
+    Stop,
+}
+
+/// The ends of the channels that the readers use.
+#[derive(Clone)]
+struct RowReader {
+    inputs: Receiver<ReaderInput>,
+    finished: Sender<PartitionKey>,
+    wake: Arc<dyn Fn() + Send + Sync>,
+}
+
+impl RowReader {
+    fn run(&self) {
+        while let Ok(ReaderInput::Read { tables, job }) = self.inputs.recv() {
+            // The driver repeats the read, and reports its error or panic.
+            let _ = catch_unwind(AssertUnwindSafe(|| job.run(&tables)));
+            if let ReadJob::Request { key, .. } = job
+                && self.finished.send(key).is_ok()
+            {
+                (self.wake)();
+            }
+        }
+    }
+}
+
+pub(super) struct ReaderPool {
+    inputs: Sender<ReaderInput>,
+    finished: Receiver<PartitionKey>,
+    reader: RowReader,
+    threads: Vec<JoinHandle<()>>,
+}
+
+impl ReaderPool {
+    pub(super) fn new(wake: Arc<dyn Fn() + Send + Sync>) -> Self {
+        // The limits on waiting events and on entries bound both queues.
+        let (inputs, queue) = crossbeam_channel::unbounded();
+        let (report, finished) = crossbeam_channel::unbounded();
+        Self { inputs, finished, reader: RowReader { inputs: queue, finished: report, wake }, threads: Vec::new() }
+    }
+
+    /// Queues a read of the rows below `view`. Returns whether a reader will run it.
+    pub(super) fn submit(&mut self, view: &Overlay, job: ReadJob) -> bool {
+        if let ReadJob::Entry(data) = &job
+            && (self.inputs.len() >= ENTRY_BACKLOG_MAX || data.len() > QUEUED_ENTRY_BYTES_MAX)
+        {
+            return false;
+        }
+        if self.threads.len() < READERS {
+            let reader = self.reader.clone();
+            self.threads.extend(std::thread::Builder::new().name("abide-read".into()).spawn(move || reader.run()));
+        }
+        !self.threads.is_empty() && self.inputs.send(ReaderInput::Read { tables: Box::new(view.stored()), job }).is_ok()
+    }
+
+    pub(super) fn take_finished(&self) -> Option<PartitionKey> {
+        self.finished.try_recv().ok()
+    }
+}
+
+impl Drop for ReaderPool {
+    /// Waits for the reads in flight, because the store must be closed before the data folder is unlocked.
+    fn drop(&mut self) {
+        self.reader.inputs.try_iter().for_each(drop);
+        for _ in &self.threads {
+            let _ = self.inputs.send(ReaderInput::Stop);
+        }
+        for thread in self.threads.drain(..) {
+            let _ = thread.join();
+        }
+    }
+}

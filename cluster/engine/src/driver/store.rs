@@ -1,0 +1,141 @@
+//! The state store as the drivers use it: it keeps the latest large rows of objects, and notices slow reads.
+//!
+//! A call reads its object's row for the load, and again when its command is applied. Each read of a large row would
+//! search the tables and decompress it.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use abide_model::table::{Objects, States, Table as _};
+use abide_storage::{COMPRESSED_BYTES_MIN, Compaction, StateSnapshot, StateStore, StateWrite, StorageError};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The rows that a node keeps. Each needs to last for one commit only.
+const KEPT_ROWS_MAX: usize = 1024;
+const KEPT_ROW_BYTES_MAX: usize = 8 << 10;
+/// The position of the table's tag in a key, after the partition and generation.
+const TAG_OFFSET: usize = 2;
+
+/// Time from which a read has probably waited for the disk.
+pub(super) const SLOW_READ: Duration = Duration::from_micros(200);
+/// The points that a slow read adds. A fast read or a tick removes one.
+const SLOW_READ_POINTS: u32 = 32;
+/// The points above which the store is cold. One or two slow reads may only have lost their processor.
+const WARM_POINTS_MAX: u32 = 2 * SLOW_READ_POINTS;
+const POINTS_MAX: u32 = 16 * SLOW_READ_POINTS;
+
+pub(super) struct DriverStore {
+    store: Arc<dyn StateStore>,
+    /// By the hash of the key.
+    kept: Box<[Mutex<Option<KeptRow>>]>,
+    /// The number of finished writes. Each outdates all kept rows.
+    writes: AtomicU64,
+    points: AtomicU32,
+}
+
+struct KeptRow {
+    key: Box<[u8]>,
+    value: Bytes,
+    /// [`DriverStore::writes`] before the row was read.
+    writes: u64,
+}
+
+impl DriverStore {
+    pub(super) fn new(store: Arc<dyn StateStore>) -> Self {
+        let kept = (0..KEPT_ROWS_MAX).map(|_| Mutex::default()).collect();
+        Self { store, kept, writes: AtomicU64::new(0), points: AtomicU32::new(0) }
+    }
+
+    /// Returns whether recent reads of objects have waited for the disk.
+    #[inline]
+    pub(super) fn is_cold(&self) -> bool {
+        self.points.load(Ordering::Relaxed) > WARM_POINTS_MAX
+    }
+
+    pub(super) fn record_read(&self, elapsed: Duration) {
+        let update = |points: u32| {
+            if elapsed < SLOW_READ { points.checked_sub(1) } else { Some(POINTS_MAX.min(points + SLOW_READ_POINTS)) }
+        };
+        let _ = self.points.try_update(Ordering::Relaxed, Ordering::Relaxed, update);
+    }
+
+    fn get_object(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        let slot = &self.kept[(xxh3_64(key) % KEPT_ROWS_MAX as u64) as usize];
+        let writes = self.writes.load(Ordering::Acquire);
+        if let Some(row) = slot.lock().as_ref().filter(|row| row.writes == writes && *row.key == *key) {
+            return Ok(Some(row.value.clone()));
+        }
+        let started = Instant::now();
+        let value = self.store.get(key)?;
+        self.record_read(started.elapsed());
+        if let Some(value) = value.as_ref().filter(|it| (COMPRESSED_BYTES_MIN..=KEPT_ROW_BYTES_MAX).contains(&it.len()))
+        {
+            *slot.lock() = Some(KeptRow { key: key.into(), value: value.clone(), writes });
+        }
+        Ok(value)
+    }
+}
+
+impl StateStore for DriverStore {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        if key.get(TAG_OFFSET) == Some(&Objects::TAG) { self.get_object(key) } else { self.store.get(key) }
+    }
+
+    fn scan(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+    ) -> Result<(), StorageError> {
+        if from.get(TAG_OFFSET) != Some(&States::TAG) {
+            return self.store.scan(from, to, visit);
+        }
+        // Only the first row counts, because a long scan is slow on any disk.
+        let mut started = Some(Instant::now());
+        self.store.scan(from, to, &mut |key, value| {
+            if let Some(started) = started.take() {
+                self.record_read(started.elapsed());
+            }
+            visit(key, value)
+        })
+    }
+
+    fn snapshot(&self) -> Result<Box<dyn StateSnapshot>, StorageError> {
+        self.store.snapshot()
+    }
+
+    fn write(&self, batch: Vec<StateWrite>) -> Result<(), StorageError> {
+        let result = self.store.write(batch);
+        // This also outdates the rows that were read during the write. Until now, a frozen overlay has hidden them.
+        self.writes.fetch_add(1, Ordering::Release);
+        result
+    }
+
+    fn sync(&self) -> Result<(), StorageError> {
+        self.store.sync()
+    }
+
+    fn compaction(&self) -> Option<Compaction> {
+        self.store.compaction()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use abide_storage::MemState;
+
+    use super::*;
+
+    #[test]
+    fn store_is_cold_only_while_slow_reads_are_frequent() {
+        let store = DriverStore::new(Arc::new(MemState::new()));
+        for (period, is_cold) in [(100, false), (10, true), (100, false)] {
+            (1..=1_000).for_each(|n| store.record_read(if n % period == 0 { SLOW_READ } else { Duration::ZERO }));
+            assert_eq!(store.is_cold(), is_cold);
+        }
+    }
+}
