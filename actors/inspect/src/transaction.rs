@@ -4,8 +4,8 @@ use std::ops::ControlFlow;
 
 use abide_api::{Cause, Content, PartSummary, TransactionSummary};
 use abide_model::command::{Invoke, Target};
-use abide_model::id::{InvocationId, Millis, PartitionKey};
-use abide_model::table::{InvocationRow, Invocations, Prepared, Table};
+use abide_model::id::{InvocationId, Millis, ObjectId, PartitionKey};
+use abide_model::table::{InvocationRow, Invocations, Objects, Prepared, Table};
 use abide_model::transaction::PartAddress;
 use abide_model::view::{RawView, ReadError, RowKey, View};
 
@@ -108,4 +108,36 @@ pub fn prepared_turns(
         Ok(ControlFlow::Continue(()))
     })?;
     Ok((found, last))
+}
+
+/// A prepared part with changes for its object. Its transaction may have committed in another partition.
+#[derive(Clone, Debug)]
+pub struct UnappliedPart {
+    pub object: ObjectId,
+    /// The keys of this part and of the later ones. The decision travels from the last one to the first.
+    pub path: Vec<PartitionKey>,
+}
+
+/// Returns the parts whose changes the view may lack.
+///
+/// # Errors
+/// [`ReadError`] when the view cannot be read.
+pub fn unapplied_parts(view: &dyn RawView) -> Result<Vec<UnappliedPart>, ReadError> {
+    let (from, to) = Prepared::whole();
+    let mut ids = Vec::new();
+    view.scan_raw(&from, &to, &mut |key, _| {
+        ids.push(Prepared::decode_key(key));
+        ControlFlow::Continue(())
+    })?;
+    let mut parts = Vec::new();
+    for id in ids {
+        if let Some(target) = view.get::<Invocations>(&id?)?.and_then(|row| row.target)
+            && let Some(object) = target.object()
+            && view.get::<Objects>(&object)?.is_some_and(|row| row.holds_reads)
+        {
+            let keys = std::iter::once(&object.key).chain(target.later_parts().iter().map(|part| &part.key));
+            parts.push(UnappliedPart { path: keys.map(|key| PartitionKey::of(key)).collect(), object });
+        }
+    }
+    Ok(parts)
 }

@@ -63,7 +63,7 @@ pub struct PartLink {
     #[prost(message, optional, tag = "4")]
     pub refusal: Option<Failure>,
     /// Time that later parts wait for their keys, in ms. It is 0 in a first part until it grows, and in all parts
-    /// before [`crate::level::POSTPONED_TURNS`].
+    /// before [`crate::level::POSTPONED_TURNS`]. Less than [`crate::limits::PART_WAIT_MS`] applies only behind a flow.
     #[prost(uint64, tag = "5")]
     pub patience_ms: u64,
 }

@@ -10,8 +10,6 @@ use crate::spec::Spec;
 const _: () = assert!(SCHEDULE_LATE_MS / SCHEDULE_PERIOD_MS_MIN + 1 < SCHEDULE_CATCH_UP_MAX as u64);
 /// Missed times of a cron expression are counted up to this limit.
 const COUNTED_MAX: usize = 10_000;
-/// Maximum times to enumerate in one step of the search for the latest ones.
-const WINDOW_MAX: usize = 4 * SCHEDULE_CATCH_UP_MAX;
 /// The largest change of a zone's offset that moves a due time, in ms.
 const ZONE_SHIFT_MS_MAX: u64 = 26 * USUAL_SHIFT_MS;
 /// The usual change of an offset, in ms.
@@ -25,13 +23,13 @@ pub struct Plan {
     pub runs: Vec<Millis>,
     /// The number of missed times that do not run. A lower bound if a cron expression missed more than ten thousand.
     pub skipped: u64,
-    /// The next due time after the present, if any.
+    /// The next due time, if any. It has passed already if further missed times must run.
     pub next: Option<Millis>,
 }
 
 /// Plans the runs of a schedule that became due at `due`. Times up to [`SCHEDULE_LATE_MS`] before
 /// `now` are on time and always run. `catch_up` selects among the older ones: none, the latest, or
-/// the latest up to a total of [`SCHEDULE_CATCH_UP_MAX`] runs. The work is bounded for any delay. A
+/// all, in portions of [`SCHEDULE_CATCH_UP_MAX`] runs. The work is bounded for any delay. A
 /// `now` before `due` counts as `due`.
 #[must_use]
 pub fn plan(spec: &Spec, due: Millis, now: Millis, catch_up: CatchUp) -> Plan {
@@ -57,18 +55,14 @@ pub fn plan_with_offset(spec: &Spec, due: Millis, offset: Option<i32>, now: Mill
     let times = Times { spec, due };
     // The earliest time that is still on time.
     let late = Millis(now.0.saturating_sub(SCHEDULE_LATE_MS));
-    if due >= late {
-        let on_time = std::iter::once(due).chain(spec.upcoming(due)).take_while(|time| *time <= now);
-        return Plan { runs: on_time.collect(), skipped: 0, next: spec.next_after(now) };
+    if due >= late || catch_up == CatchUp::All {
+        let mut passed = std::iter::once(due).chain(spec.upcoming(due)).take_while(|time| *time <= now);
+        let runs = passed.by_ref().take(SCHEDULE_CATCH_UP_MAX).collect();
+        return Plan { runs, skipped: 0, next: passed.next().or_else(|| spec.next_after(now)) };
     }
     let last_missed = Millis(late.0 - 1);
     let on_time: Vec<Millis> = times.after(last_missed).take_while(|time| *time <= now).collect();
-    let wanted = match catch_up {
-        CatchUp::Skip => 0,
-        CatchUp::One => 1,
-        CatchUp::All => SCHEDULE_CATCH_UP_MAX - on_time.len(),
-    };
-    let mut runs = times.latest(last_missed, wanted);
+    let mut runs = Vec::from_iter((catch_up == CatchUp::One).then(|| times.latest(last_missed)));
     let skipped = times.count(last_missed).saturating_sub(runs.len() as u64);
     runs.extend(on_time);
     Plan { runs, skipped, next: spec.next_after(now) }
@@ -106,35 +100,18 @@ impl Times<'_> {
         }
     }
 
-    /// The latest `wanted` times up to `last`, ascending.
-    ///
-    /// Times can only be enumerated forwards, and there may be millions. A binary search finds a start that yields
-    /// enough of them, but not too many.
-    fn latest(&self, last: Millis, wanted: usize) -> Vec<Millis> {
-        if wanted == 0 {
-            return Vec::new();
-        }
-        let from = |start: Millis| -> Vec<Millis> {
-            self.after(start).take_while(|time| *time <= last).take(WINDOW_MAX + 1).collect()
-        };
-        // From `too_early` on there may be too many, from `too_late` on too few.
-        let mut too_early = self.due;
-        let mut too_late = last;
-        let mut start = self.due;
-        loop {
-            let mut times = from(start);
-            if times.len() > WINDOW_MAX {
-                too_early = start;
-            } else if start > self.due && times.len() < wanted {
-                too_late = start;
-            } else {
-                if start == self.due {
-                    times.insert(0, self.due);
-                }
-                return times.split_off(times.len().saturating_sub(wanted));
+    /// Returns the latest time up to `last`. Times can only be enumerated forwards, and there may be millions, so this
+    /// is a binary search.
+    fn latest(&self, mut last: Millis) -> Millis {
+        let mut latest = self.due;
+        while latest < last {
+            let middle = Millis(latest.0.midpoint(last.0));
+            match self.spec.next_after(middle).filter(|time| *time <= last) {
+                Some(time) => latest = time,
+                None => last = middle,
             }
-            start = Millis(too_early.0 + (too_late.0 - too_early.0) / 2);
         }
+        latest
     }
 }
 

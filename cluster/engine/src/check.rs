@@ -135,6 +135,14 @@ pub trait CheckSource: Sync {
     /// # Errors
     /// [`CheckError`] unless the last page was visited.
     fn read(&self, partition: PartitionId, visit: &mut dyn FnMut(ExportPage)) -> Result<(), CheckError>;
+
+    /// Returns the page at the cursor `from`, or `None` if the source cannot change during the check.
+    ///
+    /// # Errors
+    /// [`CheckError`] if the partition cannot be read.
+    fn live_page(&self, _partition: PartitionId, _from: &[u8]) -> Result<Option<ExportPage>, CheckError> {
+        Ok(None)
+    }
 }
 
 /// The progress of a check.
@@ -156,7 +164,17 @@ pub fn check_source(
     show: &(dyn Fn(CheckProgress) + Sync),
 ) -> Result<CheckReport, CheckError> {
     let index = source.index();
-    let checker = Checker::new(build, index)?;
+    let mut checker = Checker::new(build, index)?;
+    let mut total = Tally::default();
+    for partition in (0..index.partitions).map(PartitionId) {
+        let mut from = Some(Bytes::from_static(ExportPage::OUTBOX));
+        while let Some(cursor) = from
+            && let Some(page) = source.live_page(partition, &cursor)?.map(ExportPage::into_outbox)
+        {
+            from = page.next();
+            checker.check_outbox(page, &mut total);
+        }
+    }
     let next = AtomicU32::new(0);
     let has_failed = AtomicBool::new(false);
     let progress = Mutex::new(CheckProgress { partitions: index.partitions, ..CheckProgress::default() });
@@ -189,7 +207,6 @@ pub fn check_source(
         let panicked = |_| Err(CheckError::Source("a thread of the check panicked".to_owned()));
         threads.into_iter().map(|thread| thread.join().unwrap_or_else(panicked)).collect()
     });
-    let mut total = Tally::default();
     for tally in tallies {
         total.merge(tally?);
     }
@@ -217,8 +234,16 @@ pub(crate) async fn check_engine(
     index: &ExportIndex,
     build: &NewBuild,
 ) -> Result<CheckReport, CheckError> {
-    let checker = Checker::new(build, index)?;
+    let mut checker = Checker::new(build, index)?;
     let mut tally = Tally::default();
+    for partition in (0..index.partitions).map(PartitionId) {
+        let mut from = Some(Bytes::from_static(ExportPage::OUTBOX));
+        while let Some(cursor) = from {
+            let page = read_page(engine, partition, cursor, Reader::Caller).await?.into_outbox();
+            from = page.next();
+            checker.check_outbox(page, &mut tally);
+        }
+    }
     for partition in (0..index.partitions).map(PartitionId) {
         let mut from = Some(Bytes::new());
         while let Some(cursor) = from {

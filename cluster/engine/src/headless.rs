@@ -145,7 +145,7 @@ pub(crate) fn in_place_settings(partitions: u32, retention: Retention, start: u6
 /// Opens the driver and the engine of a node without peers.
 pub(crate) fn open_alone(
     log: impl LogStore,
-    state: &Arc<MemState>,
+    state: &Arc<impl abide_storage::StateStore>,
     settings: DriverSettings,
     host: &Host,
     (handle, events): (DriverHandle, Events),

@@ -85,6 +85,7 @@ fn every_error_code_is_documented() {
         "cluster/storage/src/data_dir.rs",
         "cluster/peer/src/error.rs",
         "cluster/snapshot/src/error.rs",
+        "cluster/snapshot/src/store/sealed/error.rs",
         "cluster/restore/src/error.rs",
     ];
     let is_code = |part: &str| {

@@ -17,15 +17,15 @@
 //! | redrive under an unusable id | 400 if it is malformed or of another partition, 409 if it is known; the letter stays | not found |
 //! | redrive into a full mailbox | refused, the letter stays | not found |
 //!
-//! A service keeps its newest [`LETTERS_MAX`] letters. Older letters of clients are dropped and counted. Older letters
-//! of handlers stay, because the sender has committed and no other copy exists.
+//! A service keeps its newest [`LETTERS_MAX`] letters. Older letters of clients are dropped and counted after
+//! [`LETTER_RETENTION_MS`]. Those of handlers stay, because the sender has committed and no other copy exists.
 
 use abide_model::command::{Access, Form, Invoke, LetterOrder, Outcome, OutcomeKind, Target};
 use abide_model::effect::Answer;
 use abide_model::error::CANCELLED;
-use abide_model::id::InvocationId;
+use abide_model::id::{InvocationId, Millis};
 use abide_model::level;
-use abide_model::limits::LETTERS_MAX;
+use abide_model::limits::{LETTER_RETENTION_MS, LETTERS_MAX};
 use abide_model::protocol::{Code, Failure, Header, Input, Notification, NotificationId, RawMessage, SIGNAL_CANCEL};
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{InvocationRow, Journals, LetterBounds, LetterBoundsRow, LetterRow, Letters, Table};
@@ -36,6 +36,9 @@ use super::accept::{self, First};
 use super::complete::EndCause;
 use super::{erasure, fresh, part, refusal};
 use crate::txn::Txn;
+
+/// Old letters that one new letter drops or skips at most. A flood expires all at once.
+const EXPIRED_PER_LETTER_MAX: u64 = 16;
 
 /// Stores a dead letter if the outcome requires one. The journal must still exist.
 pub(crate) fn leave(
@@ -167,10 +170,12 @@ fn add(txn: &mut Txn<'_>, letter: LetterRow) -> Result<(), ReadError> {
     Ok(())
 }
 
-/// Drops the oldest of the newest [`LETTERS_MAX`] letters, or skips it for good if a handler sent it.
+/// Drops expired letters before the newest [`LETTERS_MAX`], and skips those of handlers for good.
 fn make_room(txn: &mut Txn<'_>, service: &str, bounds: &mut LetterBoundsRow) -> Result<(), ReadError> {
     let key = |seq| Letters::encode_key(&(service.to_owned(), seq));
-    while bounds.count.saturating_sub(bounds.kept) >= LETTERS_MAX {
+    let retains = txn.has_level(level::RETAINED_LETTERS);
+    let floor = if retains { bounds.count.saturating_sub(bounds.kept + EXPIRED_PER_LETTER_MAX) } else { 0 };
+    while bounds.count.saturating_sub(bounds.kept) >= LETTERS_MAX.max(floor + 1) {
         let Some(letter) = txn.get_at::<Letters>(&key(bounds.oldest))? else {
             // An operator or an older build removed it.
             let Some((_, next)) = txn.first_keys::<Letters>(&key(bounds.oldest), &key(bounds.next), 1)?.pop() else {
@@ -180,6 +185,9 @@ fn make_room(txn: &mut Txn<'_>, service: &str, bounds: &mut LetterBoundsRow) -> 
             continue;
         };
         if letter.invoked_by.is_empty() {
+            if retains && txn.now() < Millis(letter.failed_at).plus(LETTER_RETENTION_MS) {
+                break;
+            }
             erasure::results::on_letter_removed(txn, &letter)?;
             txn.delete_at::<Letters>(key(bounds.oldest));
             bounds.count -= 1;

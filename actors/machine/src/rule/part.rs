@@ -9,7 +9,7 @@ use abide_model::effect::Work;
 use abide_model::error::{INVALID_REQUEST, KEY_BUSY, TOO_LARGE, UNSUPPORTED};
 use abide_model::id::{InvocationId, Millis};
 use abide_model::level;
-use abide_model::limits::{PART_BYTES_MAX, PART_WAIT_MS, PARTS_MAX};
+use abide_model::limits::{PART_BYTES_MAX, PART_FLOW_WAIT_MS, PART_WAIT_MS, PARTS_MAX};
 use abide_model::protocol::Failure;
 use abide_model::table::{InvocationRow, Invocations, LaterParts, Objects, TimerKey, TimerKind, Timers};
 use abide_model::trace::{TraceContext, set_traceparent};
@@ -85,7 +85,7 @@ pub(crate) fn invoke_successor(
         transaction: if own.is_first() { sink.caller.clone() } else { own.transaction.clone() },
         later: own.later[1..].to_vec(),
         refusal: None,
-        patience_ms: if txn.has_level(level::POSTPONED_TURNS) { patience_ms(own) } else { 0 },
+        patience_ms: if txn.has_level(level::POSTPONED_TURNS) { own.patience_ms.max(PART_FLOW_WAIT_MS) } else { 0 },
     }));
     next.sink = Some(sink);
     next.headers = start::work(txn, id, row)?.headers;
@@ -97,13 +97,17 @@ pub(crate) fn invoke_successor(
     Ok(true)
 }
 
-pub(crate) fn patience_ms(link: &PartLink) -> u64 {
+fn patience_ms(link: &PartLink) -> u64 {
     link.patience_ms.max(PART_WAIT_MS)
 }
 
-fn deadline(id: InvocationId, row: &InvocationRow) -> TimerKey {
-    let due = Millis(row.created_at.max(row.started_at)).plus(of(row).map_or(0, patience_ms));
-    TimerKey { due, kind: TimerKind::KeyWait, invocation: id, completion: 0 }
+/// Returns the times at which a waiting part checks its key. It gives up at the last one, or earlier behind a flow.
+fn deadlines(id: InvocationId, row: &InvocationRow) -> impl Iterator<Item = TimerKey> + use<> {
+    let since = Millis(row.created_at.max(row.started_at));
+    let total = of(row).map_or(PART_WAIT_MS, patience_ms);
+    let interval = postponable(row).map_or(total, |part| part.patience_ms);
+    let timer = move |due| TimerKey { due, kind: TimerKind::KeyWait, invocation: id, completion: 0 };
+    (1..=total / interval).map(move |number| timer(since.plus(number * interval)))
 }
 
 /// Returns the link of a later part whose transaction can be postponed.
@@ -130,7 +134,7 @@ pub(crate) fn admit(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow
     }
     accept::admit(txn, id, row, work)?;
     if blocks_keys(row) && holder(txn, row)? != Some(id) {
-        start::set_timer(txn, deadline(id, row));
+        deadlines(id, row).take(1).for_each(|first| start::set_timer(txn, first));
     }
     Ok(())
 }
@@ -147,15 +151,27 @@ fn lasting_holder(txn: &Txn<'_>, row: &InvocationRow) -> Result<Option<Invocatio
         return Ok(None);
     }
     let since = Millis(held.created_at.max(held.execute_at).max(held.started_at));
-    Ok((since.plus(part.patience_ms) <= txn.now()).then_some(holder))
+    let patience = if accept::can_listen(&held) { part.patience_ms } else { patience_ms(part) };
+    Ok((since.plus(patience) <= txn.now()).then_some(holder))
 }
 
 /// Fails a part that still lacks its key at its deadline. A prepared part has its key, so this never ends one.
 pub(crate) fn end_wait(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) -> Result<(), ReadError> {
-    match holder(txn, row)? {
-        Some(holder) if holder == id => Ok(()),
-        holder => give_up(txn, id, row, holder.filter(|_| row.mailbox_seq.is_some()), Obstacle::BusyKey),
+    let holder = holder(txn, row)?;
+    if holder == Some(id) {
+        return Ok(());
     }
+    let holder = holder.filter(|_| row.mailbox_seq.is_some());
+    let Some(next) = deadlines(id, row).skip(1).find(|next| next.due > txn.now()) else {
+        return give_up(txn, id, row, holder, Obstacle::BusyKey);
+    };
+    if let Some(lasting) = lasting_holder(txn, row)?
+        && txn.get::<Invocations>(&lasting)?.is_some_and(|held| accept::can_listen(&held))
+    {
+        return give_up(txn, id, row, holder, Obstacle::HeldKey);
+    }
+    start::set_timer(txn, next);
+    Ok(())
 }
 
 fn give_up(
@@ -221,9 +237,14 @@ pub(crate) fn forget(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) -
 }
 
 pub(crate) fn forget_deadline(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) -> Result<(), ReadError> {
-    // Most parts have no deadline, and a blind removal would leave a tombstone among the timers.
-    if blocks_keys(row) && txn.get::<Timers>(&deadline(id, row))?.is_some() {
-        txn.delete::<Timers>(&deadline(id, row));
+    for deadline in deadlines(id, row).take_while(|_| blocks_keys(row)) {
+        // Most parts have no deadline, and a blind removal would leave a tombstone among the timers.
+        if txn.get::<Timers>(&deadline)?.is_some() {
+            txn.delete::<Timers>(&deadline);
+        }
+        if deadline.due > txn.now() {
+            break;
+        }
     }
     Ok(())
 }

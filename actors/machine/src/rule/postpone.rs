@@ -58,11 +58,13 @@ pub(crate) fn or_complete(
     if let (Some(obstacle), Some(OutcomeKind::Failure(failure))) = (obstacle, &mut outcome.kind) {
         if part::of(row).is_some_and(|part| !part.is_first()) {
             *failure = obstacle.mark(std::mem::take(failure));
-        } else if let Some(due) = next_try(txn, id, row, obstacle)? {
+        } else if let Some(due) = next_try(txn, id, row, failure, obstacle)? {
             let mut row = row.clone();
             if is_sent(&row) && matches!(obstacle, Obstacle::BusyKey | Obstacle::HeldKey) {
                 explain_deadlock(&row, failure);
                 adjust_patience(txn, &mut row, failure, obstacle)?;
+            } else if is_first_overtaken(&row, failure, obstacle) {
+                row.target.get_or_insert_default().part.get_or_insert_default().patience_ms = PART_WAIT_MS;
             }
             return back_off(txn, id, row, failure, due);
         } else {
@@ -86,14 +88,26 @@ pub(crate) fn is_sent(row: &InvocationRow) -> bool {
     row.one_way || !row.schedule.is_empty()
 }
 
+/// Returns whether a transaction that has yielded to one holder now meets another. Its next try queues for the key.
+fn is_first_overtaken(row: &InvocationRow, failure: &Failure, obstacle: Obstacle) -> bool {
+    obstacle == Obstacle::HeldKey
+        && part::of(row).is_some_and(|link| link.patience_ms == 0)
+        // The stored failure may end with the explanation of a deadlock.
+        && row.last_failure.as_ref().is_some_and(|last| !last.message.starts_with(&failure.message))
+}
+
 /// Returns `None` if the caller receives the failure instead.
 fn next_try(
     txn: &Txn<'_>,
     id: InvocationId,
     row: &InvocationRow,
+    failure: &Failure,
     obstacle: Obstacle,
 ) -> Result<Option<Millis>, ReadError> {
     let now = txn.now();
+    if is_first_overtaken(row, failure, obstacle) {
+        return Ok(Some(now.plus(*AWAITED_PAUSES_MS.start())));
+    }
     let history = txn.get::<Failures>(&id)?;
     let tries = history.as_ref().map_or(0, |history| history.total);
     let pauses = if is_sent(row) && part::of(row).is_some() { SENT_PAUSES_MS } else { AWAITED_PAUSES_MS };
@@ -122,10 +136,11 @@ fn adjust_patience(
     let is_cycle = obstacle == Obstacle::BusyKey && blocks_later_holder(txn, target)?;
     let Some(link) = &mut target.part else { return Ok(()) };
     if is_cycle {
-        link.patience_ms = 0;
+        link.patience_ms = PART_WAIT_MS;
     } else if row.last_failure.as_ref().is_some_and(|last| last != failure) {
         let age = txn.now().0.saturating_sub(row.created_at.max(row.execute_at));
-        link.patience_ms = part::patience_ms(link).saturating_mul(2).min(age).min(PATIENCE_MS_MAX);
+        link.patience_ms =
+            link.patience_ms.max(PART_WAIT_MS).saturating_mul(2).min(age).clamp(PART_WAIT_MS, PATIENCE_MS_MAX);
     }
     Ok(())
 }

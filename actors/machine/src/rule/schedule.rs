@@ -94,12 +94,13 @@ fn change(
 /// Writes the row without the queued times that it may not keep, and requests the next queued run.
 fn store(txn: &mut Txn<'_>, id: ScheduleId, mut row: ScheduleRow) {
     let runs_all = row.definition.as_ref().is_some_and(|definition| definition.catch_up() == CatchUp::All);
-    let capacity = if runs_all && !row.paused { limits::SCHEDULE_CATCH_UP_MAX } else { 0 };
+    let capacity = if runs_all && !row.paused { limits::SCHEDULE_QUEUED_MAX } else { 0 };
     let surplus = row.queued.len().saturating_sub(capacity);
     row.queued.drain(..surplus);
     row.skipped = row.skipped.saturating_add(surplus as u64);
     txn.put::<Schedules>(&id, &row);
-    if row.next_queued().is_some() {
+    // A firing may have waited for room in the queue.
+    if row.next_queued().is_some() || (row.firing && surplus > 0) {
         txn.emit(Effect::ScheduleDue { schedule: id, row: Box::new(row) });
     }
 }
@@ -190,6 +191,7 @@ fn set_due(txn: &mut Txn<'_>, id: ScheduleId, row: &mut ScheduleRow, due: u64, z
         txn.delete::<Timers>(&timer(row.due));
     }
     row.firing = false;
+    row.missed_until = None;
     row.due = due;
     row.zone_offset = zone_offset;
     if due != 0 {
@@ -245,10 +247,11 @@ fn fire(
         let text = format!("schedule {id} is not due since {}: what was to run then is void", Millis(fire.due));
         return Ok(refusal::conflict(text));
     }
-    let next = fire.next;
+    let ScheduleFire { next, missed_until, .. } = fire;
     row.queued.extend(&fire.queued);
     start_runs(txn, id, row, fire)?;
     set_due(txn, id, row, next, zone_offset);
+    row.missed_until = missed_until;
     Ok(Answer::Done)
 }
 
@@ -270,7 +273,7 @@ fn start_runs(txn: &mut Txn<'_>, id: ScheduleId, row: &mut ScheduleRow, fire: Sc
         note_fault(txn, row, &fire.fault);
     }
     let overlap = row.definition.as_ref().map_or(Overlap::Allow, ScheduleDefinition::overlap);
-    // Drop the earliest runs, as the catch-up policy does.
+    // No leader sends more runs.
     let surplus = fire.runs.len().saturating_sub(limits::SCHEDULE_CATCH_UP_MAX);
     row.skipped = row.skipped.saturating_add(surplus as u64);
     let mut cancelled: Vec<Bytes> = Vec::new();

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use abide_model::command::{Form, Priority};
 use abide_model::id::{InvocationId, ScheduleId};
 use abide_model::journal;
-use abide_model::limits::{LETTERS_MAX, SCHEDULE_ACTIVE_MAX, SCHEDULE_FAULT_BYTES_MAX, SINKS_MAX};
+use abide_model::limits::{SCHEDULE_ACTIVE_MAX, SCHEDULE_FAULT_BYTES_MAX, SINKS_MAX};
 use abide_model::protocol::{Code, Input};
 use abide_model::quota::journal_entry_bytes;
 use abide_model::table::{
@@ -262,7 +262,7 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
     let failed = invocations.iter().filter(|(_, row)| row.has_failures).map(|(id, _)| *id);
     assert_eq!(failures, failed.collect(), "failed attempts and invocations do not match");
 
-    // Dead letters: counted, bounded, below the next number.
+    // Dead letters: counted, and below the next number.
     let mut letters: BTreeMap<String, u64> = BTreeMap::new();
     let bounds: BTreeMap<_, _> = rows.all::<LetterBounds>().into_iter().collect();
     for ((service, seq), letter) in rows.all::<Letters>() {
@@ -272,7 +272,6 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
     }
     for (service, bounds) in &bounds {
         assert_eq!(letters.get(service).copied().unwrap_or_default(), bounds.count, "letters of {service}");
-        assert!(bounds.count - bounds.kept <= LETTERS_MAX);
         let skipped = rows.all::<Letters>().into_iter().filter(|((of, seq), _)| of == service && *seq < bounds.oldest);
         assert_eq!(skipped.count() as u64, bounds.kept, "kept letters of {service}");
     }

@@ -269,8 +269,9 @@ fn schedule_orders() -> impl Strategy<Value = ScheduleOrder> {
         },
     );
     let due = prop_oneof![6 => Just(u64::from(KNOWN)), 1 => 900..1800u64];
-    let fire = (due, prop::collection::vec(invokes(), 0..4), times(), 0..3u64, "x?")
-        .prop_map(|(due, runs, next, skipped, fault)| ScheduleFire { due, runs, next, skipped, fault, queued: vec![] });
+    let fire = (due, prop::collection::vec(invokes(), 0..4), times(), 0..3u64, "x?").prop_map(
+        |(due, runs, next, skipped, fault)| ScheduleFire { due, runs, next, skipped, fault, ..Default::default() },
+    );
     let puts = (put, option::weighted(0.05, ids())).prop_map(|(definition, id)| {
         let id = id.unwrap_or_else(|| Bytes::copy_from_slice(&ScheduleId::of(&definition.name).to_bytes()));
         ScheduleOrder {

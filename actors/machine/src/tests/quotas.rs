@@ -6,7 +6,7 @@ use abide_model::command::{
     Verb,
 };
 use abide_model::effect::Effect;
-use abide_model::limits::LETTERS_MAX;
+use abide_model::limits::{LETTER_RETENTION_MS, LETTERS_MAX};
 use abide_model::protocol::{Code, Failure, Output, OutputResult, SignalId};
 use abide_model::quota::Quotas;
 use abide_model::table::{CrowdedMailboxes, Letters};
@@ -99,8 +99,20 @@ fn mailbox_is_indexed_while_half_full() {
 }
 
 #[test]
+fn flood_of_letters_stays_for_its_retention_and_expires_in_portions() {
+    let mut world = World::of(0, 2);
+    let flood = LETTERS_MAX + 20;
+    world.at(1_000).apply(delivery(1, (0..flood).map(|n| invalid(n, Bytes::new()))));
+    for (n, time, left) in [(1, 999, flood + 1), (2, 1_000, flood - 14), (3, 1_000, LETTERS_MAX)] {
+        world.at(time + LETTER_RETENTION_MS).apply(delivery(flood + n, [invalid(n, Bytes::new())]));
+        assert_eq!(world.rows.all::<Letters>().len() as u64, left);
+    }
+}
+
+#[test]
 fn letters_of_handlers_are_never_dropped() {
     let mut world = world();
+    world.machine.set_version(LEVEL_9);
     let oldest = |world: &World| world.rows.all::<Letters>()[..3].iter().map(|(key, _)| key.1).collect::<Vec<_>>();
     let sender = |n| if [0, 2].contains(&n) { bytes(far(1)) } else { Bytes::new() };
     world.apply(delivery(1, (0..LETTERS_MAX).map(|n| invalid(n, sender(n)))));

@@ -123,7 +123,7 @@ pub enum CatchUp {
     Skip = 0,
     /// Starts one run in place of all missed ones.
     One = 1,
-    /// Starts the latest missed runs, up to [`crate::limits::SCHEDULE_CATCH_UP_MAX`].
+    /// Starts all missed runs, the oldest first.
     All = 2,
 }
 
@@ -160,4 +160,7 @@ pub struct ScheduleFire {
     /// Times to add to [`crate::table::ScheduleRow::queued`]. Since [`crate::level::QUEUED_RUNS`].
     #[prost(uint64, repeated, tag = "6")]
     pub queued: Vec<u64>,
+    /// The next [`crate::table::ScheduleRow::missed_until`]. Since [`crate::level::QUEUED_RUNS`].
+    #[prost(uint64, optional, tag = "7")]
+    pub missed_until: Option<u64>,
 }

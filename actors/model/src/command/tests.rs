@@ -80,7 +80,8 @@ fn golden_bytes_of_orders() {
     let mut put = vec![0x12, 36, 0x0a, 1, b'n', 0x12, 1, b's', 0x1a, 1, b'S', 0x22, 1, b'h', 0x2a, 1, b'k'];
     put.extend([0x32, 1, b'i', 0x3a, 6, 0x0a, 1, b'a', 0x12, 1, b'b', 64, 2, 72, 2, 80, 1, 88, 1, 96, 1]);
     let run = Invoke { id: Bytes::from_static(&[7]), ..Invoke::default() };
-    let fire = ScheduleFire { due: 1, runs: vec![run.clone()], next: 2, skipped: 3, fault: "f".into(), queued: vec![] };
+    let fire =
+        ScheduleFire { due: 1, runs: vec![run.clone()], next: 2, skipped: 3, fault: "f".into(), ..Default::default() };
     for (action, expected) in [
         (ScheduleAction::Put(definition), put),
         (ScheduleAction::Pause(true), vec![24, 1]),

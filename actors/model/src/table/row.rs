@@ -557,12 +557,15 @@ pub struct ScheduleRow {
     #[prost(uint64, tag = "15")]
     pub failing_since: u64,
     /// The times of the missed runs that wait for earlier runs, oldest first; at most
-    /// [`crate::limits::SCHEDULE_CATCH_UP_MAX`]. Since [`crate::level::QUEUED_RUNS`].
+    /// [`crate::limits::SCHEDULE_QUEUED_MAX`]. Since [`crate::level::QUEUED_RUNS`].
     #[prost(uint64, repeated, tag = "16")]
     pub queued: Vec<u64>,
     /// The offset from UTC with which a cron expression gave `due`, in seconds. Since [`crate::level::ZONE_OFFSETS`].
     #[prost(sint32, optional, tag = "17")]
     pub zone_offset: Option<i32>,
+    /// The end of a downtime whose times from `due` on are not queued yet. Since [`crate::level::QUEUED_RUNS`].
+    #[prost(uint64, optional, tag = "18")]
+    pub missed_until: Option<u64>,
 }
 
 impl ScheduleRow {

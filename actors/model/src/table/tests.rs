@@ -190,6 +190,7 @@ fn golden_failures_letters_and_schedules() {
         incarnation: 8,
         failing_since: 0,
         queued: vec![],
+        missed_until: None,
         zone_offset: None,
     };
     assert_eq!(

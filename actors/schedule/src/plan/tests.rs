@@ -80,8 +80,7 @@ fn year_of_missed_seconds_yields_bounded_plan() {
         (Spec::cron("* * * 1 1 *", "Europe/Berlin").unwrap(), false),
     ] {
         let due = spec.next_after(Millis(now - YEAR)).unwrap();
-        let made = plan(&spec, due, Millis(now), CatchUp::All);
-        assert_eq!(made.runs.len(), SCHEDULE_CATCH_UP_MAX);
+        let made = plan(&spec, due, Millis(now), CatchUp::One);
         assert!(made.skipped >= COUNTED_MAX as u64 - 100);
         if exact {
             assert_eq!(made.skipped + made.runs.len() as u64, (now - due.0) / SECOND + 1);
@@ -106,7 +105,12 @@ proptest! {
         let made = plan(&spec, due, now, catch_up);
         prop_assert!(made.runs.is_sorted_by(|a, b| a < b), "not ascending: {:?}", made.runs);
         prop_assert!(made.runs.iter().all(|time| (due..=now).contains(time)));
-        prop_assert!(made.next.is_none_or(|next| next > now));
+        if catch_up == CatchUp::All {
+            let expected: Vec<_> = std::iter::once(due).chain(spec.upcoming(due)).take(made.runs.len() + 1).collect();
+            prop_assert!(made.runs.len() == SCHEDULE_CATCH_UP_MAX || made.next == spec.next_after(now));
+            prop_assert_eq!((made.skipped, Vec::from_iter(made.runs.into_iter().chain(made.next))), (0, expected));
+            return Ok(());
+        }
         prop_assert_eq!(made.next, spec.next_after(now));
         prop_assert!(made.runs.len() <= SCHEDULE_CATCH_UP_MAX);
 
@@ -117,11 +121,7 @@ proptest! {
             prop_assert_eq!(made.runs.len() as u64 + made.skipped, all.len() as u64);
             let (missed, on_time): (Vec<Millis>, Vec<Millis>) =
                 all.into_iter().partition(|time| now.0 - time.0 > SCHEDULE_LATE_MS);
-            let caught_up = match catch_up {
-                CatchUp::Skip => 0,
-                CatchUp::One => 1,
-                CatchUp::All => SCHEDULE_CATCH_UP_MAX - on_time.len(),
-            };
+            let caught_up = usize::from(catch_up == CatchUp::One);
             let expected: BTreeSet<Millis> =
                 missed.iter().rev().take(caught_up).chain(&on_time).copied().collect();
             prop_assert_eq!(made.runs, Vec::from_iter(expected));

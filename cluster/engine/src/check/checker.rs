@@ -1,8 +1,10 @@
 //! Passes the items of a page to their checks, and assembles the report.
 
+use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::code::{BuildCode, RunningBuild};
+use super::export::WorkKind;
 use super::indexes::IndexCheck;
 use super::rollback::{Risk, RiskPeriod};
 use super::tally::Tally;
@@ -15,6 +17,8 @@ pub(super) struct Checker<'a> {
     indexes: IndexCheck<'a>,
     new: BuildCode,
     running: RunningBuild<'a>,
+    /// The ids of the messages that were checked in an outbox.
+    in_flight: BTreeSet<String>,
 }
 
 impl<'a> Checker<'a> {
@@ -31,10 +35,22 @@ impl<'a> Checker<'a> {
         // One program may choose its bindings when it starts.
         let running = RunningBuild { code, is_identical: is_same_program && code == Some(&new) };
         let indexes = IndexCheck::new(&build.registry, &new, index);
-        Ok(Self { build, index, indexes, new, running })
+        Ok(Self { build, index, indexes, new, running, in_flight: BTreeSet::new() })
     }
 
-    pub(super) fn check(&self, page: ExportPage, tally: &mut Tally) {
+    /// Checks a page of an outbox. Call it for all outboxes first: a message leaves its outbox only after it has
+    /// arrived, so it cannot evade both reads.
+    pub(super) fn check_outbox(&mut self, page: ExportPage, tally: &mut Tally) {
+        self.in_flight.extend(page.work.iter().map(|item| item.name.clone()));
+        self.check_items(page, tally);
+    }
+
+    pub(super) fn check(&self, mut page: ExportPage, tally: &mut Tally) {
+        page.work.retain(|item| item.kind() != WorkKind::Message || !self.in_flight.contains(&item.name));
+        self.check_items(page, tally);
+    }
+
+    fn check_items(&self, page: ExportPage, tally: &mut Tally) {
         let registry = &self.build.registry;
         // A bound type takes precedence over a deployed service of the same name.
         let is_native = |service: &str| !self.index.deployed.contains(service) || registry.get(service).is_some();

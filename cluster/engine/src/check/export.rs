@@ -70,6 +70,16 @@ pub struct ExportPage {
 }
 
 impl ExportPage {
+    /// The cursor of the first message for another partition.
+    pub const OUTBOX: &[u8] = &[Outbox::TAG];
+
+    /// Reduces a page that starts in the outbox to the rows of that table.
+    #[must_use]
+    pub fn into_outbox(mut self) -> Self {
+        self.work.retain(|work| work.kind() == WorkKind::Message);
+        Self { work: self.work, is_last: !self.next.starts_with(Self::OUTBOX), next: self.next, ..Self::default() }
+    }
+
     /// Returns the cursor of the next page, or `None` after the last one.
     #[must_use]
     pub fn next(&self) -> Option<Bytes> {

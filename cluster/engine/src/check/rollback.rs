@@ -251,8 +251,8 @@ impl Comparison<'_> {
                     }
                 }
                 None => {
-                    let message = "the flows have the same steps, but their logic, the functions that they call and the \
-                        types of their results cannot be compared";
+                    let message = "only the steps of flows are compared, not their logic, the functions that they call \
+                        or the types of their results";
                     self.add(AfterRollback, Unknown, "flows", message, "test them with `deploy_at_every_commit`");
                 }
             }

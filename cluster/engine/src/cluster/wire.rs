@@ -25,7 +25,7 @@ pub use backup::BackupStatus;
 pub(crate) use compaction::{CompactRound, RoundOutcome};
 pub use full::FullStatus;
 pub(crate) use index::{DeclaredIndexes, PartitionScan};
-pub(crate) use loan::{AttemptCommands, AttemptEvents, CodeStatus, WireAttempt, WireAttemptEvent};
+pub(crate) use loan::{AttemptCommands, AttemptEvents, CodeStatus, LentVersion, WireAttempt, WireAttemptEvent};
 pub use quota::QuotaStatus;
 pub(crate) use watch::{ChangePoll, ChangePosition, ChangeReport};
 

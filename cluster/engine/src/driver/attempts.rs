@@ -257,7 +257,8 @@ impl Attempts {
             return Ok(());
         }
         let partition = replicas.partition_of(invocation.partition_key);
-        check_read(partition, self.shared_flows.refresh(invocation, replicas.view(partition)))
+        let applied = replicas.partition(partition).applied_index();
+        check_read(partition, self.shared_flows.refresh(invocation, replicas.view(partition), applied))
     }
 
     /// Sends an event to the thread or the node that runs the attempt.

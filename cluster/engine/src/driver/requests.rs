@@ -29,6 +29,7 @@ use copies::CallCopy;
 use erasing::{ErasureQueues, ErasureWaiter};
 use held::{HeldQueues, HeldRequest, HeldWork, QUERIES_PER_PASS_MAX};
 use in_flight::KeyTickets;
+pub(super) use in_flight::key_of;
 pub(crate) use query::{IndexView, Query, SendCopy};
 use waiters::{CallVariant, Waiters};
 
@@ -79,7 +80,7 @@ impl Requests {
                 let request = waiter.map_or(0, |waiter| {
                     self.waiters.call(partition, waiter.id, CallVariant::of_command(&body), waiter.responder)
                 });
-                let key = in_flight::key_of(&body);
+                let key = key_of(&body);
                 replicas.propose(partition, Command { request, body: Some(body) })?;
                 if let Some(key) = key {
                     self.in_flight.record(partition, key, replicas.partition(partition).ticket());
@@ -224,10 +225,16 @@ impl Requests {
                 let _ = responder.send(Ok(snapshot));
                 Ok(())
             }
-            Query::Indexes { partition, responder, .. } => {
+            Query::Indexes { partition, freshness, responder } => {
                 let rows = check_read(partition, replicas.view(partition).indexes())?;
                 let erased = replicas.partition(partition).erasures().hidden_prefixes();
-                let _ = responder.send(Ok(IndexView { rows, erased }));
+                let unapplied = match freshness {
+                    Freshness::Linear => {
+                        check_read(partition, abide_inspect::unapplied_parts(replicas.view(partition)))?
+                    }
+                    Freshness::Stale | Freshness::Bounded(_) => Vec::new(),
+                };
+                let _ = responder.send(Ok(IndexView { rows, erased, unapplied }));
                 Ok(())
             }
             Query::Read { partition, invoke, freshness, responder } => {

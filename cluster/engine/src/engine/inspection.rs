@@ -290,7 +290,10 @@ impl Inspection {
     #[boxed]
     pub async fn state(&self, object: ObjectId) -> Result<ObjectState, EngineError> {
         let partition = self.router.partition_of(PartitionKey::of(&object.key));
-        self.reader.inspect(partition, move |view| inspect::object_state(view, &object)).await
+        let id = object.clone();
+        self.reader
+            .inspect_state(partition, |other| *other == id, move |view| inspect::object_state(view, &object))
+            .await
     }
 
     /// Returns up to `limit` entries of a map or log from the encoded key `from` on, or `None` unless `field` is a
@@ -304,7 +307,14 @@ impl Inspection {
         limit: usize,
     ) -> Result<Option<EntryPage>, EngineError> {
         let partition = self.router.partition_of(PartitionKey::of(&object.key));
-        self.reader.inspect(partition, move |view| inspect::entries(view, &object, &field, &from, limit)).await
+        let id = object.clone();
+        self.reader
+            .inspect_state(
+                partition,
+                |other| *other == id,
+                move |view| inspect::entries(view, &object, &field, &from, limit),
+            )
+            .await
     }
 
     /// Returns up to `limit` keys of `service` that have state and start with `prefix`.

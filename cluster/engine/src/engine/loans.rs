@@ -16,8 +16,12 @@ const COMMANDS_MAX: usize = 4_096;
 pub(super) async fn serve_run(router: &RequestRouter, mut attempt: WireAttempt) -> Result<PeerResponse, Refusal> {
     let lender = NodeId(attempt.lender);
     let changes = std::mem::take(&mut attempt.collections);
-    let collections =
-        LentCollections { changes, in_replica: attempt.entries_in_replica, version_min: attempt.replica_version_min };
+    let collections = LentCollections {
+        changes,
+        in_replica: attempt.entries_in_replica,
+        version_min: attempt.replica_version_min,
+        ..LentCollections::default()
+    };
     let start = attempt.read().ok_or(Refusal::NotFound)?;
     let peers = router.peers().ok_or(Refusal::NotLeader)?;
     let id = start.work.id;
@@ -40,7 +44,7 @@ pub(super) async fn serve_attempt_events(
     };
     let events = batch.events.into_iter().map(read).collect();
     let (responder, noted) = oneshot::channel();
-    let event = LoanEvent::AttemptEvent { id, attempt: batch.attempt, events, responder };
+    let event = LoanEvent::AttemptEvent { id, attempt: batch.attempt, events, version: batch.version, responder };
     router.driver().loan(router.partition(id), event)?;
     noted.await.unwrap_or(Err(Refusal::NotFound))?;
     Ok(PeerResponse::Noted(true))

@@ -1,17 +1,18 @@
 //! Reads the tables of any partition: from the local replica if there is one, and otherwise through the leader.
 
+mod decisions;
 mod leader;
 
 use std::any::Any;
 use std::ops::ControlFlow;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use abide_host::Refusal;
 use abide_inspect as inspect;
 use abide_macros::boxed;
 use abide_model::id::{InvocationId, PartitionId};
-use abide_model::table::{Completions, Invocations, Table as _};
+use abide_model::table::{Completions, Invocations, Objects, Table as _};
 use abide_model::view::{RawView, ReadError};
 use abide_storage::TableSnapshot;
 use bytes::Bytes;
@@ -44,11 +45,12 @@ pub struct PartitionTables {
 #[derive(Clone)]
 pub struct PartitionReader {
     router: RequestRouter,
+    hops: Arc<decisions::HopWaits>,
 }
 
 impl PartitionReader {
     pub(super) fn new(router: RequestRouter) -> Self {
-        Self { router }
+        Self { router, hops: Arc::default() }
     }
 
     /// Opens the tables with these `tags` for a long scan outside of the driver. Drop the result soon, because it keeps
@@ -60,9 +62,12 @@ impl PartitionReader {
         tags: &'static [u8],
         freshness: Freshness,
     ) -> Result<PartitionTables, EngineError> {
+        if freshness == Freshness::Linear && tags.contains(&Objects::TAG) {
+            self.await_decisions(self.inspect(partition, inspect::unapplied_parts).await?).await?;
+        }
         let open = move || async move {
             if !self.reads_locally(partition) {
-                let view = RemoteView { reader: self.clone(), partition, runtime: Handle::current(), retries: true };
+                let view = RemoteView { retries: true, ..RemoteView::new(self, partition) };
                 return Ok(PartitionTables { view: Box::new(view), is_local: false });
             }
             Ok(PartitionTables { view: Box::new(self.local_tables(partition, tags, freshness).await?), is_local: true })
@@ -122,9 +127,10 @@ impl PartitionReader {
         if self.reads_locally(partition) {
             return self.read_local_any(partition, inspection).await;
         }
-        let view = RemoteView { reader: self.clone(), partition, runtime: Handle::current(), retries: false };
-        let seen = tokio::task::spawn_blocking(move || inspection(&view)).await.map_err(|_| Refusal::OutcomeUnknown)?;
-        seen.map_err(|_| Refusal::NotLeader)
+        let view = RemoteView::new(self, partition);
+        // Remote rows share no snapshot, so an inspection that fails without a refusal starts over.
+        let read = move || inspection(&view).map_err(|_| view.refusal.into_inner().unwrap_or(Refusal::NotLeader));
+        tokio::task::spawn_blocking(read).await.map_err(|_| Refusal::OutcomeUnknown)?
     }
 
     pub(super) fn reads_locally(&self, partition: PartitionId) -> bool {
@@ -177,8 +183,11 @@ impl PartitionReader {
         let rows =
             Rows { partition: partition.0, from: Bytes::copy_from_slice(from), to: Bytes::copy_from_slice(to), limit };
         match self.router.cluster().route(partition) {
-            // A read changes nothing, so it can be repeated after any refusal.
-            Route::There(node) => self.clone().at_node(partition, node, rows).await.map_err(|_| Refusal::NotLeader),
+            Route::There(node) => match self.clone().at_node(partition, node, rows).await {
+                // A read changes nothing, so the next leader can repeat it.
+                Err(Refusal::Interrupted | Refusal::ShuttingDown) => Err(Refusal::NotLeader),
+                found => found,
+            },
             Route::Here => self.local_rows(rows).await,
             Route::NoLeader => Err(Refusal::NotLeader),
         }
@@ -240,14 +249,20 @@ struct RemoteView {
     runtime: Handle,
     /// Whether each read waits out a failover. An inspection starts over instead, so it frees its thread meanwhile.
     retries: bool,
+    /// The cause of the first failed read.
+    refusal: OnceLock<Refusal>,
 }
 
 impl RemoteView {
+    fn new(reader: &PartitionReader, partition: PartitionId) -> Self {
+        Self { reader: reader.clone(), partition, runtime: Handle::current(), retries: false, refusal: OnceLock::new() }
+    }
+
     fn rows(&self, from: &[u8], to: &[u8], limit: u32) -> Result<RowsFound, ReadError> {
-        let Self { reader, partition, runtime, retries } = self;
+        let Self { reader, partition, runtime, retries, refusal } = self;
         let read = || reader.remote_rows(*partition, from, to, limit);
         let found = if *retries { runtime.block_on(reader.retrying(read)) } else { runtime.block_on(read()) };
-        found.map_err(|refusal| ReadError(format!("cannot read {partition}: {refusal}")))
+        found.map_err(|cause| ReadError(format!("cannot read {partition}: {}", refusal.get_or_init(|| cause))))
     }
 }
 
@@ -278,3 +293,6 @@ impl RawView for RemoteView {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

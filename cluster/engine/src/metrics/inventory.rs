@@ -113,7 +113,7 @@ pub const INVENTORY: &[MetricDoc] = &[
     doc("abide_flow_memory_bytes", Gauge, &[], "bytes", "Arguments, state and journals loaded for running native flows of 64 KiB or more."),
     doc("abide_flows_waiting_for_memory", Gauge, &[], "flows", "Native flows that wait because the cluster setting `flow_memory_bytes` is reached."),
     doc("abide_dead_letters", Gauge, PARTITION, "letters", "One-way invocations that failed and wait for an operator: `GET /deadletters` lists them."),
-    doc("abide_dead_letters_dropped", Gauge, PARTITION, "letters", "Dead letters of clients that newer ones have displaced so far. Their requests are lost."),
+    doc("abide_dead_letters_dropped", Gauge, PARTITION, "letters", "Dead letters of clients that were removed after their retention so far."),
     doc("abide_erasures_unfinished", Gauge, PARTITION, "erasures", "Erasures that the partition has begun and not finished, counted up to 2,000: `GET /now` names their services. Alarm: more than 0 for ten minutes."),
     doc("abide_partition_leader", Gauge, PARTITION, "", "1 where this node leads the partition."),
     doc("abide_partition_available", Gauge, PARTITION, "", "1 while this node reaches a leader with a quorum, and during the first 5 s of an election."),

@@ -23,6 +23,10 @@ use crate::request::{EngineError, Retention};
 
 /// Headers that carry each run's schedule name and due time.
 pub(super) const PLATFORM_HEADERS: [&str; 2] = ["x-abide-schedule", "x-abide-scheduled-at"];
+/// Longest wait of a catch-up for its previous portion, in ms. Runs that never end must not stop the schedule.
+const PORTION_WAIT_MS_MAX: u64 = 30_000;
+/// A catch-up that always waits still gains on the shortest period.
+const _: () = assert!(PORTION_WAIT_MS_MAX < limits::SCHEDULE_CATCH_UP_MAX as u64 * limits::SCHEDULE_PERIOD_MS_MIN);
 
 pub(crate) struct Runner {
     registry: Registry,
@@ -98,9 +102,9 @@ impl Runner {
                     tracing::warn!(schedule = definition.name, "other zone rules have set this run's time");
                 }
                 let plan = plan_with_offset(&spec, due, row.zone_offset, now, definition.catch_up());
-                if features >= level::QUEUED_RUNS.into() && needs_queue(&definition, &plan, now) {
-                    let queued = plan.runs.iter().map(|time| time.0).collect();
-                    ScheduleFire { queued, ..without_runs(due, &plan) }
+                let is_late = plan.runs.len() > 1 || has_missed(row, now);
+                if features >= level::QUEUED_RUNS.into() && is_late && is_serial(row) && has_room(row) {
+                    queue_portion(&spec, row, now)
                 } else {
                     self.build_runs(&definition, due, now, &plan)
                 }
@@ -112,10 +116,23 @@ impl Runner {
         };
         if !fire.fault.is_empty() {
             tracing::warn!(schedule = definition.name, fault = fire.fault, "a schedule is due and cannot be run");
-        } else if fire.skipped > 0 {
+        } else if fire.skipped > 0 && fire.queued.is_empty() {
             tracing::warn!(schedule = definition.name, runs = fire.skipped, "a schedule skips runs that it has missed");
         }
         fire
+    }
+
+    /// Returns whether a due schedule must wait for room in its queue. The end of each queued run offers it again.
+    pub(crate) fn awaits_room(row: &ScheduleRow, now: Millis) -> bool {
+        is_serial(row) && has_missed(row, now) && !has_room(row)
+    }
+
+    /// Returns whether a catch-up must wait for its previous portion. A long downtime would otherwise flood the target.
+    pub(crate) fn awaits_portion(row: &ScheduleRow, now: Millis) -> bool {
+        row.definition.as_ref().is_some_and(|it| it.catch_up() == CatchUp::All)
+            && has_missed(row, now)
+            && row.active.len() > limits::SCHEDULE_ACTIVE_MAX / 2
+            && now < Millis(row.last_run_at).plus(PORTION_WAIT_MS_MAX)
     }
 
     /// Builds the command that starts the next queued run, if one may start.
@@ -143,10 +160,32 @@ impl Runner {
     }
 }
 
-/// Returns whether the plan has late runs that must all start, but may not overlap.
-fn needs_queue(definition: &ScheduleDefinition, plan: &Plan, now: Millis) -> bool {
-    let is_late = plan.runs.len() > 1 || plan.runs.iter().any(|time| time.plus(limits::SCHEDULE_LATE_MS) < now);
-    is_late && definition.catch_up() == CatchUp::All && definition.overlap() == Overlap::Skip
+/// Returns whether missed runs must all start, but may not overlap.
+fn is_serial(row: &ScheduleRow) -> bool {
+    row.definition.as_ref().is_some_and(|it| it.catch_up() == CatchUp::All && it.overlap() == Overlap::Skip)
+}
+
+fn has_missed(row: &ScheduleRow, now: Millis) -> bool {
+    row.missed_until.is_some() || Millis(row.due).plus(limits::SCHEDULE_LATE_MS) < now
+}
+
+fn has_room(row: &ScheduleRow) -> bool {
+    row.queued.len() + limits::SCHEDULE_CATCH_UP_MAX <= limits::SCHEDULE_QUEUED_MAX
+}
+
+/// Queues the oldest missed times. The last portion skips the times since the downtime, because they have overlapped
+/// queued runs. Runs that take longer than the period would otherwise never catch up.
+fn queue_portion(spec: &Spec, row: &ScheduleRow, now: Millis) -> ScheduleFire {
+    let due = Millis(row.due);
+    let until = row.missed_until.map_or(now, Millis).min(now);
+    let mut plan = plan_with_offset(spec, due, row.zone_offset, until, CatchUp::All);
+    let missed_until = plan.next.is_some_and(|next| next <= until).then_some(until.0);
+    if let Some(next) = plan.next.filter(|next| until < *next && *next <= now) {
+        let overlapped = abide_schedule::plan(spec, next, now, CatchUp::Skip);
+        plan.skipped = overlapped.skipped + overlapped.runs.len() as u64;
+        plan.next = overlapped.next;
+    }
+    ScheduleFire { queued: plan.runs.iter().map(|time| time.0).collect(), missed_until, ..without_runs(due, &plan) }
 }
 
 fn without_runs(due: Millis, plan: &Plan) -> ScheduleFire {

@@ -88,7 +88,7 @@ fn missed_runs_have_their_own_ids_and_times() {
     let sweep = Schedule::every("sweep", "1m").call("Sweeper", "sweep").catch_up(CatchUp::All);
     let fire = fire(&row(&sweep, NOW), NOW.plus(24 * 3_600_000));
     assert_eq!(fire.runs.len(), SCHEDULE_CATCH_UP_MAX);
-    assert_eq!(fire.skipped, 24 * 60 + 1 - SCHEDULE_CATCH_UP_MAX as u64);
+    assert_eq!(fire.skipped, 0);
     let ids: std::collections::BTreeSet<_> = fire.runs.iter().map(|run| run.id.clone()).collect();
     assert_eq!(ids.len(), fire.runs.len());
     let places: std::collections::BTreeSet<_> = fire.runs.iter().map(|run| run.id().unwrap().partition_key).collect();

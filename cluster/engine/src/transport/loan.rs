@@ -14,10 +14,11 @@ use bytes::Bytes;
 use prost::Message as _;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use super::Transport;
 use crate::cluster::wire::{
-    AttemptCommands, AttemptEvents, PeerRequest, PeerResponse, Request, WireAttempt, WireAttemptEvent,
+    AttemptCommands, AttemptEvents, LentVersion, PeerRequest, PeerResponse, Request, WireAttempt, WireAttemptEvent,
 };
 use crate::cluster::{PeerRequester, RequestFailure};
 use crate::driver::{AttemptEvent, Lender, Loan};
@@ -58,7 +59,7 @@ pub(crate) fn lender(runtime: Tasks, requester: Arc<dyn PeerRequester>, node: No
                         tracing::warn!(invocation = %id, node = %to, %error, "lost a lent attempt");
                     }
                 }
-                () = forward_events(&*requester, to, id, attempt, &mut events) => {}
+                () = forward_events(&*requester, to, id, attempt, &mut events, || collections.unsent.lock().take()) => {}
             }
         });
     })
@@ -71,10 +72,17 @@ async fn forward_events(
     id: InvocationId,
     attempt: u32,
     events: &mut mpsc::Receiver<AttemptEvent>,
+    take_version: impl Fn() -> Option<LentVersion>,
 ) {
     let mut early = EARLY_RETRIES_MAX;
     while let Some(batch) = gather(events, wire_event).await {
-        let events = AttemptEvents { id: Bytes::copy_from_slice(&id.to_bytes()), attempt, events: batch };
+        let events = AttemptEvents {
+            id: Bytes::copy_from_slice(&id.to_bytes()),
+            attempt,
+            events: batch,
+            version: take_version(),
+        };
+        let deadline = Instant::now() + ACK_TIMEOUT;
         loop {
             match requester
                 .request(to, Request { ask: Some(PeerRequest::AttemptEvent(events.clone())) }, ACK_TIMEOUT)
@@ -85,8 +93,10 @@ async fn forward_events(
                     early -= 1;
                     tokio::time::sleep(PAUSE).await;
                 }
-                // The batch was not delivered, so retrying is safe.
-                Ok(PeerResponse::Refused(refusal)) if refusal.clone().read() == Refusal::Overloaded => {
+                // The batch was not delivered, so retrying is safe. A stalled replica would refuse it forever.
+                Ok(PeerResponse::Refused(refusal))
+                    if refusal.clone().read() == Refusal::Overloaded && Instant::now() < deadline =>
+                {
                     tokio::time::sleep(PAUSE).await;
                 }
                 _ => return,
@@ -224,7 +234,7 @@ mod tests {
         }
         drop(sender);
         let other = ScriptedPeer::answering([refused(Refusal::NotFound), refused(Refusal::Overloaded)]);
-        forward_events(&other, OTHER, ID, 1, &mut events).await;
+        forward_events(&other, OTHER, ID, 1, &mut events, || None).await;
         assert_eq!(other.events(), [vec![1, 2], vec![1, 2], vec![1, 2], vec![3]], "batches end by their bytes");
     }
 
@@ -240,7 +250,7 @@ mod tests {
         };
         tokio::join!(
             async {
-                forward_events(&other, OTHER, ID, 1, &mut events).await;
+                forward_events(&other, OTHER, ID, 1, &mut events, || None).await;
                 events.close();
             },
             later

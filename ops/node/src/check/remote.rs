@@ -99,6 +99,10 @@ impl CheckSource for ClusterSource {
         &self.index
     }
 
+    fn live_page(&self, partition: PartitionId, from: &[u8]) -> Result<Option<ExportPage>, CheckError> {
+        self.page(partition, from).map(Some)
+    }
+
     fn read(&self, partition: PartitionId, visit: &mut dyn FnMut(ExportPage)) -> Result<(), CheckError> {
         let mut from = Some(Bytes::new());
         while let Some(cursor) = from {

@@ -63,6 +63,19 @@ impl Jobs {
         Ok(false)
     }
 
+    async fn poll_beside_a_step(&self, cx: &mut Flow) -> Result<u64, Terminal> {
+        // The first entry pins the flow to its version.
+        cx.sleep(SECOND).await?;
+        cx.signal::<()>("go").await?;
+        let work = cx.run("work", || async {
+            tokio::time::sleep(4 * SECOND).await;
+            Ok(())
+        });
+        let poll = async { while self.states.get(&0) < Some(ROUNDS_MAX) && cx.sleep(SECOND).await.is_ok() {} };
+        let _ = cx.race(work, poll).await;
+        Ok(self.states.get(&0).unwrap())
+    }
+
     /// Returns the length and the number of entries after each of its own changes.
     async fn change_and_count(&self, cx: &mut Flow) -> Result<Vec<(u64, usize)>, Terminal> {
         let count = || (self.states.len(), self.states.iter().count());
@@ -178,5 +191,26 @@ fn polling_flow_on_a_node_with_its_version_sees_a_later_change() {
             jobs.set((1, 1)).await.unwrap();
         });
         assert!(seen.unwrap());
+    });
+}
+
+#[test]
+fn lent_flow_finishes_a_long_step_while_its_object_keeps_changing() {
+    Trio::run(Registry::builder().bind::<Jobs>().build(), async |trio| {
+        let client = trio.client(2).await;
+        let jobs = client.object::<Jobs>("a");
+        jobs.fill(1).await.unwrap();
+        let flow = client.invocation(jobs.poll_beside_a_step().send().await.unwrap().id);
+        trio.advance(SECOND).await;
+        trio.deploy(1, Registry::builder().bind::<next::Jobs>().build()).await;
+        trio.lead(1).await;
+        trio.advance(2 * SECOND).await;
+        flow.signal("go", &()).await.unwrap();
+        for state in 1..ROUNDS_MAX {
+            jobs.set((0, state)).await.unwrap();
+            trio.advance(SECOND / 2).await;
+        }
+        let seen = flow.output::<u64>().await.unwrap();
+        assert!(matches!(seen, Some(7..=9)), "{seen:?}");
     });
 }

@@ -7,6 +7,7 @@ mod flows;
 #[cfg(feature = "http")]
 mod http;
 mod nodes;
+mod readers;
 mod requests;
 mod unique;
 mod waits;
@@ -25,6 +26,8 @@ const MINUTE: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// The time for which [`prepare`] keeps a transaction waiting. It is below the limit of 5 s.
 const HOLD: Duration = Duration::from_secs(3);
+/// A part does not yield to a flow that ends within this time.
+const SHORT_FLOW: Duration = Duration::from_millis(150);
 /// The amount by which a purse may be overdrawn.
 const CREDIT: i64 = 100;
 const LEVEL_WITHOUT_TRANSACTIONS: u32 = 12;
@@ -144,9 +147,16 @@ async fn balances(client: &Client) -> (i64, i64) {
     client.transaction(reads).await.unwrap()
 }
 
-/// Sends a transaction whose first part stays prepared for [`HOLD`], because a flow holds the last purse.
+/// Keeps the last purse busy for [`HOLD`], with flows that a part waits for.
+async fn occupy_last(client: &Client) {
+    for _ in 0..HOLD.as_millis() / SHORT_FLOW.as_millis() {
+        client.object::<Purse>(last()).hold(SHORT_FLOW).send().await.unwrap();
+    }
+}
+
+/// Sends a transaction whose first part stays prepared for [`HOLD`].
 async fn prepare<T: 'static>(world: &World, transaction: TransactionCall<OutsideCaller, T>) -> InvocationId {
-    world.client().object::<Purse>(last()).hold(HOLD).send().await.unwrap();
+    occupy_last(&world.client()).await;
     let id = transaction.send().await.unwrap().id;
     world.settle().await;
     assert_eq!(world.invocation(id).unwrap().status, Status::Suspended);

@@ -11,8 +11,9 @@ async fn transaction_with_a_busy_key_shows_its_parts_and_its_wait() {
         let path = format!("/services/{service}/handlers/{handler}/invoke");
         admin.json(&path, body).ok::<Value>().await["invocation_id"].take()
     };
+    admin.json("/holds/pause", json!({ "service": "Meter", "handler": "trim" })).ok::<Value>().await;
+    invoke("Meter", "trim", json!({ "key": "k" })).await;
     // With equal keys, the parts run in the order of their services.
-    invoke("Meter", "hold", json!({ "key": "k" })).await;
     let mut parts = json!([
         { "service": "Meter", "key": "k", "handler": "fill", "input": "note" },
         { "service": "Account", "key": "k", "handler": "deposit", "input": 1 },

@@ -2,7 +2,7 @@
 
 use abide_model::command::{Access, Form, Invoke, LetterOrder, Outcome, OutcomeKind, Target};
 use abide_model::id::{InvocationId, PartitionId};
-use abide_model::limits::LETTERS_MAX;
+use abide_model::limits::{LETTER_RETENTION_MS, LETTERS_MAX};
 use abide_model::protocol::{Code, Failure, Input, Notification, NotificationId, SIGNAL_CANCEL};
 use abide_model::table::LetterRow;
 use prost::Message as _;
@@ -72,11 +72,15 @@ impl PartitionModel {
         let service = letter.target.as_ref().map(|target| target.service.clone()).unwrap_or_default();
         let counts = self.letter_counts.entry(service.clone()).or_default();
         let newest = self.letters.keys().filter(|key| key.0 == service && key.1 >= counts.2);
-        if newest.clone().count() as u64 >= LETTERS_MAX
-            && let Some(oldest) = newest.min().cloned()
-        {
-            counts.2 = oldest.1 + 1;
-            if self.letters[&oldest].invoked_by.is_empty() {
+        let surplus = (newest.clone().count() + 1).saturating_sub(LETTERS_MAX as usize);
+        for oldest in newest.take(surplus.min(16)).cloned().collect::<Vec<_>>() {
+            let is_of_client = self.letters[&oldest].invoked_by.is_empty();
+            counts.2 = oldest.1;
+            if is_of_client && self.log_time < self.letters[&oldest].failed_at + LETTER_RETENTION_MS {
+                break;
+            }
+            counts.2 += 1;
+            if is_of_client {
                 self.letters.remove(&oldest);
                 counts.1 += 1;
                 self.counts.count("evicted letters");

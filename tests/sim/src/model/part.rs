@@ -22,6 +22,7 @@ use super::{Model, ModelStatus, PartitionModel, binary};
 use crate::violation::{Check, Invariant, check};
 
 pub(super) const KEY_WAIT_MS: u64 = 5_000;
+const FLOW_WAIT_MS: u64 = 250;
 /// The status of an erased invocation.
 const GONE: u32 = 410;
 
@@ -95,7 +96,7 @@ impl PartitionModel {
             transaction: if link.is_first() { binary(id) } else { link.transaction.clone() },
             later: link.later[1..].to_vec(),
             refusal: None,
-            patience_ms: link.patience_ms.max(KEY_WAIT_MS),
+            patience_ms: link.patience_ms.max(FLOW_WAIT_MS),
         };
         let invoke = Invoke {
             target: next.target.clone().map(|target| Target { part: Some(Box::new(link)), ..target }),
@@ -200,21 +201,33 @@ impl PartitionModel {
         if let Some(holder) = self.key_holder(id).filter(|_| !link.is_first()) {
             let held = &self.invocations[&holder];
             let overtakes = held.target.form() != Form::Flow && inv.target.class().rank() < held.target.class().rank();
+            let patience = if held.target.form() == Form::Flow { link.patience_ms } else { patience };
             if !overtakes && held.times.0.max(held.times.1).max(held.terms.execute_at) + patience <= self.log_time {
                 return self.give_up(id, Some(holder), Obstacle::HeldKey);
             }
         }
         self.admit(id);
         if self.key_holder(id) != Some(id) {
-            self.timers.insert(Timer::key_wait(self.log_time + patience, id));
+            let wait = if link.is_first() { patience } else { link.patience_ms };
+            self.timers.insert(Timer::key_wait(self.log_time + wait, id));
         }
     }
 
     pub(super) fn end_wait(&mut self, id: InvocationId) {
         let holder = self.invocations[&id].seq.and(self.key_holder(id));
-        if holder != Some(id) {
-            self.give_up(id, holder, Obstacle::BusyKey);
+        if holder == Some(id) {
+            return;
         }
+        let inv = &self.invocations[&id];
+        let waited = self.log_time - inv.times.0;
+        if waited >= KEY_WAIT_MS || inv.target.part.as_ref().is_none_or(|link| link.patience_ms != FLOW_WAIT_MS) {
+            return self.give_up(id, holder, Obstacle::BusyKey);
+        }
+        let flow = self.key_holder(id).map(|held| &self.invocations[&held]).filter(|it| it.target.form() == Form::Flow);
+        if flow.is_some_and(|it| it.times.0.max(it.times.1).max(it.terms.execute_at) + FLOW_WAIT_MS <= self.log_time) {
+            return self.give_up(id, holder, Obstacle::HeldKey);
+        }
+        self.timers.insert(Timer::key_wait(self.log_time + FLOW_WAIT_MS - waited % FLOW_WAIT_MS, id));
     }
 
     fn give_up(&mut self, id: InvocationId, holder: Option<InvocationId>, obstacle: Obstacle) {

@@ -20,6 +20,13 @@ impl PartitionModel {
         if let Some(obstacle) = obstacle {
             if self.invocations[&id].target.part.as_ref().is_some_and(|link| !link.is_first()) {
                 failure = obstacle.mark(failure);
+            } else if obstacle == Obstacle::HeldKey
+                && let Some(inv) = self.invocations.get_mut(&id)
+                && inv.last_failure.as_ref().is_some_and(|last| !last.message.starts_with(&failure.message))
+                && let Some(link) = inv.target.part.as_mut().filter(|link| link.patience_ms == 0)
+            {
+                link.patience_ms = KEY_WAIT_MS;
+                return self.postpone(id, failure, obstacle, 50);
             } else if let Some(pause) = self.pause_after(id, obstacle) {
                 return self.postpone(id, failure, obstacle, pause);
             } else {
@@ -92,10 +99,10 @@ impl PartitionModel {
         if let Some(link) = &mut inv.target.part {
             inv.seq = None;
             if is_cycle {
-                link.patience_ms = 0;
+                link.patience_ms = KEY_WAIT_MS;
             } else if may_grow && inv.last_failure.as_ref().is_some_and(|last| *last != failure) {
                 let age = self.log_time.saturating_sub(inv.times.0.max(inv.terms.execute_at));
-                link.patience_ms = age.min(2 * link.patience_ms.max(KEY_WAIT_MS)).min(PATIENCE_MS_MAX);
+                link.patience_ms = age.min(2 * link.patience_ms.max(KEY_WAIT_MS)).clamp(KEY_WAIT_MS, PATIENCE_MS_MAX);
             }
             let inv = inv.clone();
             self.leave(id, &inv);

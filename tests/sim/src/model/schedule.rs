@@ -7,7 +7,7 @@ use abide_model::command::{
     ScheduleEdit, ScheduleFire, ScheduleOrder, Sink, Verb,
 };
 use abide_model::id::{InvocationId, ScheduleId};
-use abide_model::limits::{SCHEDULE_ACTIVE_MAX, SCHEDULE_CATCH_UP_MAX};
+use abide_model::limits::{SCHEDULE_ACTIVE_MAX, SCHEDULE_QUEUED_MAX};
 use abide_model::protocol::Code;
 use abide_model::table::ScheduleRow;
 use bytes::Bytes;
@@ -33,6 +33,7 @@ pub(crate) struct ScheduleModel {
     pub(super) failed: u64,
     pub(super) last_fault: String,
     failing_since: Option<u64>,
+    missed_until: Option<u64>,
     pub(super) life: u64,
     /// The number of due times and manual triggers so far.
     pub(crate) accounted: u64,
@@ -84,6 +85,7 @@ impl PartitionModel {
                     self.due_run(id, invoke, &mut stopped);
                 }
                 self.wait_for(id, fire.next);
+                self.schedules.entry(id).and_modify(|sched| sched.missed_until = fire.missed_until);
             }
             Some(ScheduleAction::Dequeue(fire)) if sched.may_dequeue(fire.due) => {
                 sched.queued.remove(0);
@@ -137,6 +139,7 @@ impl PartitionModel {
         if let Some(sched) = self.schedules.get_mut(&id) {
             sched.due = due;
             sched.firing = false;
+            sched.missed_until = None;
         }
         if due != 0 {
             self.timers.insert(Timer::schedule(due, id));
@@ -215,6 +218,7 @@ impl ScheduleModel {
             due: self.due,
             firing: self.firing,
             zone_offset: None,
+            missed_until: self.missed_until,
             paused: self.paused,
             created_at: self.created_at,
             modified_at: self.modified_at,
@@ -238,7 +242,7 @@ impl ScheduleModel {
 
     fn trim_queue(&mut self) {
         let is_wanted = !self.paused && self.definition.catch_up() == CatchUp::All;
-        let capacity = if is_wanted { SCHEDULE_CATCH_UP_MAX } else { 0 };
+        let capacity = if is_wanted { SCHEDULE_QUEUED_MAX } else { 0 };
         while self.queued.len() > capacity {
             self.queued.remove(0);
             self.skipped += 1;

@@ -4,7 +4,7 @@ use abide_model::command::{Access, Body, FlowMessage, Invoke, LetterOrder, Next,
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::InvocationId;
 use abide_model::level;
-use abide_model::limits::{LETTERS_MAX, MAILBOX_MAX, NUMBERS_SKIPPED_MIN};
+use abide_model::limits::{LETTER_RETENTION_MS, LETTERS_MAX, MAILBOX_MAX, NUMBERS_SKIPPED_MIN};
 use abide_model::protocol::{Code, Failure, Header, Output, OutputResult};
 use abide_model::restart::RestartOrigin;
 use abide_model::table::{LetterBounds, LetterBoundsRow, LetterRow, Letters, ObjectRow, Objects, Table};
@@ -227,6 +227,7 @@ fn letter_after_a_restore_has_no_number_of_the_lost_period() {
 #[test]
 fn oldest_letters_are_dropped() {
     let mut world = with_letter();
+    world.at(2 * LETTER_RETENTION_MS);
     let letter = letters(&world)[0].1.clone();
     // Fill up to the limit, starting at number 3.
     world.rows.0.remove(&Letters::encode_key(&("S".into(), 0)));

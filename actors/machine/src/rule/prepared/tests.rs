@@ -5,7 +5,7 @@ use abide_model::effect::Effect;
 use abide_model::erasure::{Erasure, ErasureId, ErasureOrder, KeySelection, Removal};
 use abide_model::id::{Millis, PartitionId, PartitionKey};
 use abide_model::index::{IndexDefinition, IndexField, IndexOrder, ValueKind};
-use abide_model::limits::{PART_BYTES_MAX, PART_WAIT_MS};
+use abide_model::limits::{PART_BYTES_MAX, PART_FLOW_WAIT_MS, PART_WAIT_MS};
 use abide_model::protocol::caller;
 use abide_model::table::{ActiveErasures, Claims, Duplicates, Invocations, Letters, Outbox, Table};
 use abide_model::transaction::{PartAddress, PartLink};
@@ -209,7 +209,7 @@ fn sent_part_behind_a_flow_frees_its_keys_and_leaves_one_hole_in_the_mailbox() {
     let mut pair = PartitionPair::prepared();
     pair.of(b).apply(invoked(request(2, flow_on(b))));
     pair.deliver();
-    pair.pass(PART_WAIT_MS - 1);
+    pair.pass(PART_FLOW_WAIT_MS - 1);
     assert_eq!(pair.count::<Invocations>(), 3);
     pair.pass(1);
     pair.deliver();

@@ -343,7 +343,8 @@ fn deleted_schedule_ignores_its_runs() {
 fn fire_fault_is_stored() {
     let mut world = firing(Overlap::Allow);
     let fault = "ä".repeat(SCHEDULE_FAULT_BYTES_MAX);
-    let fire = ScheduleFire { due: 2000, skipped: 4, fault, next: 3000, runs: vec![Invoke::default()], queued: vec![] };
+    let fire =
+        ScheduleFire { due: 2000, skipped: 4, fault, next: 3000, runs: vec![Invoke::default()], ..Default::default() };
     world.apply(to(ScheduleAction::Fire(fire)));
     let now = row(&world);
     assert_eq!((now.skipped, now.runs, now.last_fault.as_str()), (5, 0, "the invocation id is malformed"));
@@ -575,13 +576,21 @@ fn queued_run_starts_once_and_before_new_times() {
 
 #[test]
 fn queued_runs_that_are_dropped_count_as_skipped() {
-    let full = row(&catching_up(limits::SCHEDULE_CATCH_UP_MAX as u64 + 2));
+    let full = row(&catching_up(limits::SCHEDULE_QUEUED_MAX as u64 + 2));
     assert_eq!((full.skipped, full.queued[0]), (2, 3));
     for (order, skipped) in [(to(ScheduleAction::Pause(true)), 3), (put(definition()), 3), (put(serial()), 0)] {
         let mut world = catching_up(3);
         world.apply(order);
         assert_eq!((row(&world).skipped, row(&world).queued.len() as u64), (skipped, 3 - skipped));
     }
+}
+
+#[test]
+fn edit_that_empties_the_queue_offers_a_waiting_firing_again() {
+    let mut world = catching_up(3);
+    world.at(3000).apply(fire());
+    let effects = world.apply(edited("h", Some(row(&world).version()), None));
+    assert!(effects.iter().any(|effect| matches!(effect, Effect::ScheduleDue { row, .. } if row.queued.is_empty())));
 }
 
 #[test]

@@ -89,6 +89,20 @@ pub(crate) struct AttemptEvents {
     pub(crate) attempt: u32,
     #[prost(message, repeated, tag = "3")]
     pub(crate) events: Vec<WireAttemptEvent>,
+    #[prost(message, optional, tag = "4")]
+    pub(crate) version: Option<LentVersion>,
+}
+
+/// A new version of a shared flow's object. The flow must have it before it receives further events.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct LentVersion {
+    /// Replaces the other fields if the borrower has a replica: the log index which that replica must have applied.
+    #[prost(uint64, optional, tag = "1")]
+    pub(crate) applied: Option<u64>,
+    #[prost(btree_map = "string, bytes", tag = "2")]
+    pub(crate) fields: BTreeMap<String, Bytes>,
+    #[prost(message, repeated, tag = "3")]
+    pub(crate) collections: Vec<CollectionChange>,
 }
 
 /// A journal entry that the machine appended. Without an entry, it reports that the attempt's own entry is durable.

@@ -16,23 +16,25 @@ use std::sync::Arc;
 use abide_host::{HostEvent, Refusal, StartAttempt};
 use abide_model::command::{AttemptFailed, Body, Command, Form, Next};
 use abide_model::error::NO_CODE;
-use abide_model::id::{InvocationId, NodeId, PartitionId};
+use abide_model::id::{InvocationId, NodeId, ObjectId, PartitionId};
 use abide_model::level;
 use abide_model::protocol::Failure;
 use abide_model::table::JournalRow;
 use abide_sdk::Registry;
+use abide_sdk::attempt::{LatestState, ObjectVersion, StateSender};
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::Attempts;
+use super::shared::{BorrowerKind, shared_object};
 use crate::cluster::Cluster;
-use crate::cluster::wire::{CodeStatus, NodeStatus};
+use crate::cluster::wire::{CodeStatus, LentVersion, NodeStatus};
 use crate::driver::fatal::{Fatal, check_read};
 use crate::driver::host::HostQueue;
-use crate::driver::load::journal;
+use crate::driver::load::{self, journal};
 use crate::driver::replicas::Replicas;
-pub(crate) use entries::LentCollections;
+pub(crate) use entries::{LentCollections, UnsentVersion};
 
 /// Maximum number of queued messages to or from one attempt. Exceeding it ends the loan.
 const QUEUED_MAX: usize = 4_096;
@@ -75,6 +77,7 @@ pub(crate) enum LoanEvent {
         id: InvocationId,
         attempt: u32,
         events: Vec<AttemptEvent>,
+        version: Option<LentVersion>,
         responder: oneshot::Sender<Result<(), Refusal>>,
     },
     /// Commands from a lent attempt.
@@ -119,6 +122,13 @@ struct Borrowed {
     attempt: u32,
     /// `None` after the channel overflowed.
     commands: Option<mpsc::Sender<Body>>,
+    shared: Option<BorrowedObject>,
+}
+
+/// The object of a borrowed shared flow.
+struct BorrowedObject {
+    id: ObjectId,
+    versions: StateSender,
 }
 
 /// All loans of one driver, in both directions.
@@ -242,6 +252,33 @@ impl Loans {
         true
     }
 
+    /// Passes a version of its object to a borrowed flow. Returns a refusal if the replica is missing or lags.
+    fn receive(
+        &self,
+        id: InvocationId,
+        attempt: u32,
+        version: LentVersion,
+        replicas: &Replicas,
+    ) -> Result<Option<Refusal>, Fatal> {
+        let borrowed = self.borrowed.get(&id).filter(|borrowed| borrowed.attempt == attempt);
+        let Some(object) = borrowed.and_then(|borrowed| borrowed.shared.as_ref()) else { return Ok(None) };
+        let partition = replicas.partition_of(id.partition_key);
+        object.versions.send(match version.applied {
+            None => version.into_received(object.id.clone()),
+            Some(_) if !replicas.is_readable(partition) => return Ok(Some(Refusal::NotFound)),
+            // The lender repeats the batch.
+            Some(index) if replicas.partition(partition).applied_index() < index => {
+                return Ok(Some(Refusal::Overloaded));
+            }
+            Some(_) => {
+                let (fields, collections) =
+                    check_read(partition, load::state(replicas.view(partition), &object.id, false))?;
+                ObjectVersion { fields, collections }
+            }
+        });
+        Ok(None)
+    }
+
     /// Ends an attempt, and stops it on the borrower if it was lent.
     pub(super) fn end(&mut self, invocation: InvocationId) {
         self.lent.remove(&invocation);
@@ -319,13 +356,21 @@ impl Attempts {
         self.loans.end(invocation);
         let partition = start.partition;
         if let Some(node) = self.loans.choose_borrower(&self.cluster, &start) {
-            let has_replica = start.collections.is_some()
-                && self.cluster.statuses().get(&node).is_some_and(|report| has_replica(&report.status, partition));
+            let has_replica =
+                self.cluster.statuses().get(&node).is_some_and(|report| has_replica(&report.status, partition));
+            let borrower = match self.cluster.statuses().get(&node).map_or(0, |report| report.status.features) {
+                features if features < level::LENT_VERSIONS.into() => BorrowerKind::OlderBuild,
+                _ if has_replica => BorrowerKind::WithReplica,
+                _ => BorrowerKind::WithoutReplica,
+            };
             let collections = LentCollections::read(replicas.view(partition), &start, has_replica);
             if let Some(collections) = check_read(partition, collections)? {
                 tracing::debug!(%invocation, %node, version = start.version, "lending an attempt to a node with its code");
                 self.metrics.attempt_lent();
-                check_read(partition, self.shared_flows.add_lent(&start, replicas.view(partition), &collections))?;
+                check_read(
+                    partition,
+                    self.shared_flows.add_lent(&start, replicas.view(partition), &collections, borrower),
+                )?;
                 self.loans.lend(node, start, collections);
                 return Ok(());
             }
@@ -392,8 +437,9 @@ impl Attempts {
                     self.borrow(start, commands, replicas, host);
                 }
             }
-            LoanEvent::AttemptEvent { id, attempt, events, responder } => {
-                let _ = responder.send(self.notify_borrowed(id, attempt, events, host));
+            LoanEvent::AttemptEvent { id, attempt, events, version, responder } => {
+                let refusal = version.map_or(Ok(None), |version| self.loans.receive(id, attempt, version, replicas))?;
+                let _ = responder.send(refusal.map_or_else(|| self.notify_borrowed(id, attempt, events, host), Err));
             }
             LoanEvent::AttemptCommands { id, attempt, bodies, responder } => {
                 let partition = replicas.partition_of(id.partition_key);
@@ -418,7 +464,7 @@ impl Attempts {
     /// Runs an attempt for another node. A refusal drops the channel, which ends the loan.
     fn borrow(
         &mut self,
-        start: Box<StartAttempt>,
+        mut start: Box<StartAttempt>,
         commands: mpsc::Sender<Body>,
         replicas: &Replicas,
         host: &mut HostQueue,
@@ -428,7 +474,10 @@ impl Attempts {
             return;
         }
         let invocation = start.work.id;
-        self.loans.borrowed.insert(invocation, Borrowed { attempt: start.attempt, commands: Some(commands) });
+        let object = shared_object(&start).cloned();
+        let shared =
+            object.map(|id| BorrowedObject { id, versions: start.latest.insert(LatestState::default()).sender() });
+        self.loans.borrowed.insert(invocation, Borrowed { attempt: start.attempt, commands: Some(commands), shared });
         host.push(invocation.partition_key, HostEvent::Start(start));
     }
 

@@ -1,7 +1,7 @@
 //! Keeps the entries that shared flows read current.
 //!
-//! The driver sends a flow the newest version of its object before each event that can end a wait. It cannot send one
-//! to another node. A lent attempt therefore starts again, but only when it would use the old entries, because a
+//! The driver sends a flow the newest version of its object before each event that can end a wait. A borrower of an
+//! older build cannot receive one. Its attempt starts again, but only when it would use the old entries, because a
 //! restart aborts its running steps.
 
 use std::collections::BTreeMap;
@@ -15,7 +15,8 @@ use abide_model::view::{ReadError, View as _};
 use abide_sdk::attempt::{LatestState, ObjectVersion, StateSender};
 use abide_storage::Overlay;
 
-use super::loans::LentCollections;
+use super::loans::{LentCollections, UnsentVersion};
+use crate::cluster::wire::LentVersion;
 use crate::driver::load;
 
 /// The running attempts of shared flows.
@@ -34,12 +35,22 @@ enum AttemptPlace {
     Lent {
         journal_len: u32,
         had_collections: bool,
+        borrower: BorrowerKind,
+        unsent: UnsentVersion,
     },
     /// The attempt is lent, and has received an event since its object changed.
     Outdated,
 }
 
-fn shared_object(start: &StartAttempt) -> Option<&ObjectId> {
+/// Decides how a lent attempt learns of a change.
+#[derive(Clone, Copy)]
+pub(super) enum BorrowerKind {
+    WithReplica,
+    WithoutReplica,
+    OlderBuild,
+}
+
+pub(super) fn shared_object(start: &StartAttempt) -> Option<&ObjectId> {
     let target = &start.work.target;
     start.object.as_ref().filter(|_| target.form() == Form::Flow && target.access() == Access::Shared)
 }
@@ -60,13 +71,19 @@ impl SharedFlows {
         start: &StartAttempt,
         view: &Overlay,
         collections: &LentCollections,
+        borrower: BorrowerKind,
     ) -> Result<(), ReadError> {
         let Some(object) = shared_object(start).cloned() else { return Ok(()) };
         let current = view.get::<Objects>(&object)?.unwrap_or_default().version();
         let has_current = !collections.in_replica || collections.version_min >= current.version;
         let version = has_current.then_some(current);
         let journal_len = u32::try_from(start.journal.len()).unwrap_or(u32::MAX);
-        let place = AttemptPlace::Lent { journal_len, had_collections: start.collections.is_some() };
+        let place = AttemptPlace::Lent {
+            journal_len,
+            had_collections: start.collections.is_some(),
+            borrower,
+            unsent: collections.unsent.clone(),
+        };
         self.0.insert(start.work.id, SharedFlow { object, version, place });
         Ok(())
     }
@@ -76,7 +93,7 @@ impl SharedFlows {
     }
 
     /// Sends the attempt of `id` the applied version of its object, unless it has that version.
-    pub(super) fn refresh(&mut self, id: InvocationId, view: &Overlay) -> Result<(), ReadError> {
+    pub(super) fn refresh(&mut self, id: InvocationId, view: &Overlay, applied: u64) -> Result<(), ReadError> {
         let Some(flow) = self.0.get_mut(&id) else { return Ok(()) };
         if matches!(&flow.place, AttemptPlace::Local(sender) if sender.is_closed()) {
             self.0.remove(&id);
@@ -86,17 +103,26 @@ impl SharedFlows {
         if flow.version == Some(row.version()) {
             return Ok(());
         }
-        match &flow.place {
+        match &mut flow.place {
             AttemptPlace::Local(sender) => {
                 let (fields, collections) = load::state(view, &flow.object, false)?;
                 sender.send(ObjectVersion { fields, collections });
                 flow.version = Some(row.version());
             }
-            AttemptPlace::Lent { journal_len, had_collections } => {
-                // Each attempt must advance the journal, or a busy object would stop the flow.
-                let has_advanced = view.get::<Invocations>(&id)?.is_some_and(|row| row.journal_len > *journal_len);
-                let has_collections = *had_collections || !row.collections.is_empty();
-                if has_advanced && has_collections {
+            AttemptPlace::Lent { had_collections: false, .. } if row.collections.is_empty() => {}
+            AttemptPlace::Lent { journal_len, had_collections, borrower, unsent } => {
+                *had_collections = true;
+                let current = row.version();
+                let version = match borrower {
+                    BorrowerKind::WithReplica => Some(LentVersion { applied: Some(applied), ..LentVersion::default() }),
+                    BorrowerKind::WithoutReplica => LentVersion::read(view, &flow.object, row.collections)?,
+                    BorrowerKind::OlderBuild => None,
+                };
+                if version.is_some() {
+                    *unsent.lock() = version;
+                    flow.version = Some(current);
+                } else if view.get::<Invocations>(&id)?.is_some_and(|row| row.journal_len > *journal_len) {
+                    // Each attempt must advance the journal, or a busy object would stop the flow.
                     flow.place = AttemptPlace::Outdated;
                 }
             }
@@ -149,10 +175,15 @@ mod tests {
         let invocation = InvocationRow { journal_len: 4, ..InvocationRow::default() };
         let mut view = Overlay::new(0, Arc::new(MemState::new()));
         view.apply(vec![put::<Objects>(&object, &row), put::<Invocations>(&ID, &invocation)]);
-        let place = AttemptPlace::Lent { journal_len: 1, had_collections: true };
+        let place = AttemptPlace::Lent {
+            journal_len: 1,
+            had_collections: true,
+            borrower: BorrowerKind::OlderBuild,
+            unsent: Arc::default(),
+        };
         let flow = SharedFlow { object, version: Some(StateVersion { version: 1, writer: 0 }), place };
         let mut flows = SharedFlows([(ID, flow)].into());
-        flows.refresh(ID, &view).unwrap();
+        flows.refresh(ID, &view, 0).unwrap();
         flows
     }
 
@@ -162,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn lent_attempt_after_a_change_restarts_only_to_read_or_to_begin_a_step() {
+    fn attempt_on_older_build_after_a_change_restarts_only_to_read_or_to_begin_a_step() {
         let changed = after_result(2);
         let unchanged = after_result(1);
         for code in [Code::READ_ENTRIES, Code::RUN] {

@@ -18,6 +18,8 @@ use crate::schedule::{Runner, order, zone_offset};
 const FIRED_PER_PASS_MAX: usize = 16;
 /// Runs after which a pass fires no further schedule. Each run carries a copy of the input.
 const RUNS_PER_PASS_SOFT_MAX: usize = 100;
+/// Delay before a catch-up checks its previous portion again, in ms.
+const PORTION_POLL_MS: u64 = 250;
 
 /// A FIFO queue of the schedules that are due by log time.
 pub(super) struct DueSchedules {
@@ -91,9 +93,13 @@ impl DueSchedules {
                 runs += 1;
                 replicas.propose(partition, order(id, ScheduleAction::Dequeue(run), None))?;
             }
-            if row.firing {
+            if row.firing && !Runner::awaits_room(&row, now) {
                 if row.due > now.0 {
                     self.early.wait(id, Millis(row.due));
+                    continue;
+                }
+                if Runner::awaits_portion(&row, now) {
+                    self.early.wait(id, now.plus(PORTION_POLL_MS));
                     continue;
                 }
                 let fire = self.runner.fire(&row, now, replicas.features());

@@ -33,7 +33,7 @@ impl KeyTickets {
 }
 
 /// Returns the key of a command that an activation can propose.
-pub(super) fn key_of(body: &Body) -> Option<PartitionKey> {
+pub(crate) fn key_of(body: &Body) -> Option<PartitionKey> {
     let id = match body {
         Body::Turn(turn) => &turn.id,
         Body::Invoke(invoke) => &invoke.id,

@@ -22,6 +22,8 @@ pub(crate) struct IndexView {
     pub(crate) rows: IndexSnapshot,
     /// The keys whose rows only await their removal.
     pub(crate) erased: Vec<KeySelection>,
+    /// Empty unless the read is linear.
+    pub(crate) unapplied: Vec<abide_inspect::UnappliedPart>,
 }
 
 /// Which copy of a send the leader received. `since` is an index that was applied before the first copy left.
@@ -109,6 +111,17 @@ impl Query {
             Self::Indexes { responder, .. } => responder.is_closed(),
             Self::Inspect { caller, .. } => caller.strong_count() == 0,
             _ => false,
+        }
+    }
+
+    pub(crate) fn invoke(&self) -> Option<&Invoke> {
+        match self {
+            Self::Call { invoke, .. }
+            | Self::Send { invoke, .. }
+            | Self::Again { invoke, .. }
+            | Self::PassedOn { invoke, .. }
+            | Self::Read { invoke, .. } => Some(invoke),
+            _ => None,
         }
     }
 

@@ -101,7 +101,7 @@ fn missed_times_are_caught_up_by_the_policy() {
         (CatchUp::Skip, 30, 0),
         (CatchUp::One, 30, 1),
         (CatchUp::All, 30, 30),
-        (CatchUp::All, 500, SCHEDULE_CATCH_UP_MAX),
+        (CatchUp::All, 200, 2 * SCHEDULE_CATCH_UP_MAX),
     ] {
         let name = format!("{policy:?}-{missed}");
         // Half a minute from any time that is due, so that none is on time.

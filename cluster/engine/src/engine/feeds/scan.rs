@@ -59,6 +59,9 @@ impl Feeds {
     }
 
     pub(in crate::engine) async fn scan_here(&self, scan: FeedScan) -> Result<FeedSlice, Refusal> {
+        let mut parts = self.reader.read_local(PartitionId(scan.partition), abide_inspect::unapplied_parts).await?;
+        parts.retain(|part| part.object.service == scan.service);
+        self.reader.await_decisions(parts).await?;
         self.continue_scan(scan, &mut None).await
     }
 

@@ -109,7 +109,7 @@ impl Indexes {
     }
 
     async fn open(&self, scan: &Arc<IndexScan>, read: &PartitionRead) -> Result<OpenedPartition, Refusal> {
-        match self.open_replica(read).await {
+        match self.open_replica(&scan.definition.service, read).await {
             Err(Refusal::NotLeader) => {}
             opened => return opened.map(OpenedPartition::Local),
         }
@@ -121,14 +121,14 @@ impl Indexes {
     }
 
     /// Fails with [`Refusal::NotLeader`] if the local replica cannot answer, or may be older than an earlier result.
-    async fn open_replica(&self, read: &PartitionRead) -> Result<IndexView, Refusal> {
+    async fn open_replica(&self, service: &str, read: &PartitionRead) -> Result<IndexView, Refusal> {
         if !self.0.reader.reads_locally(read.partition) {
             return Err(Refusal::NotLeader);
         }
-        let Some(signal) = &read.signal else { return self.snapshot(read.partition, read.freshness).await };
+        let Some(signal) = &read.signal else { return self.snapshot(service, read.partition, read.freshness).await };
         let started = self.0.router.cluster().watched().tick();
         let freshness = if signal.is_replica_current() { read.freshness } else { Freshness::Linear };
-        let snapshot = self.snapshot(read.partition, freshness).await?;
+        let snapshot = self.snapshot(service, read.partition, freshness).await?;
         if freshness == Freshness::Linear {
             // The rounds of a query are serial, so a confirmed snapshot is newer than all of its earlier results.
             signal.confirm_replica(started);
@@ -139,19 +139,37 @@ impl Indexes {
 
     async fn open_leader(&self, scan: &Arc<IndexScan>, partition: PartitionId) -> Result<OpenedPartition, Refusal> {
         let indexes = self.clone();
-        let here =
-            move |_| async move { indexes.snapshot(partition, Freshness::Linear).await.map(OpenedPartition::Local) };
+        let service = scan.definition.service.clone();
+        let here = move |_| async move {
+            indexes.snapshot(&service, partition, Freshness::Linear).await.map(OpenedPartition::Local)
+        };
         let scan = PartitionScan { partition: partition.0, scan: IndexScan::clone(scan) };
         self.0.reader.at_leader(partition, scan, here).await
     }
 
     pub(in crate::engine) async fn serve_scan(&self, request: PartitionScan) -> Result<ScanResult, Refusal> {
-        let snapshot = self.snapshot(PartitionId(request.partition), Freshness::Linear).await?;
+        let snapshot =
+            self.snapshot(&request.scan.definition.service, PartitionId(request.partition), Freshness::Linear).await?;
         let mut results = self.run_scans(&Arc::new(request.scan), vec![OpenedPartition::Local(snapshot)]).await?;
         Ok(results.pop().expect("each partition has a result"))
     }
 
-    async fn snapshot(&self, partition: PartitionId, freshness: Freshness) -> Result<IndexView, Refusal> {
+    async fn snapshot(
+        &self,
+        service: &str,
+        partition: PartitionId,
+        freshness: Freshness,
+    ) -> Result<IndexView, Refusal> {
+        let mut view = self.applied_snapshot(partition, freshness).await?;
+        view.unapplied.retain(|part| part.object.service == service);
+        if view.unapplied.is_empty() {
+            return Ok(view);
+        }
+        self.0.reader.await_decisions(view.unapplied).await?;
+        self.applied_snapshot(partition, freshness).await
+    }
+
+    async fn applied_snapshot(&self, partition: PartitionId, freshness: Freshness) -> Result<IndexView, Refusal> {
         let (responder, snapshot) = oneshot::channel();
         self.0.router.driver().query(Query::Indexes { partition, freshness, responder })?;
         let received = match self.0.router.peers() {

@@ -118,10 +118,12 @@ impl Inspection {
         after: Option<String>,
         limit: usize,
     ) -> Result<Page<String, String>, EngineError> {
+        let is_read = |object: &abide_model::id::ObjectId| object.service == service && object.key.starts_with(prefix);
         let service = service.to_owned();
         let prefix = prefix.to_owned();
-        let read =
-            self.reader.inspect(partition, move |view| inspect::keys(view, &service, &prefix, after.as_deref(), limit));
+        let read = self.reader.inspect_state(partition, is_read, move |view| {
+            inspect::keys(view, &service, &prefix, after.as_deref(), limit)
+        });
         let (items, next) = read.await?;
         Ok(Page { items, next })
     }

@@ -197,3 +197,42 @@ fn missed_run_without_a_replacement_is_a_fault() {
         assert!(fault.contains("was missed"), "{fault}");
     });
 }
+
+#[test]
+fn long_catch_up_runs_every_missed_time_once_and_in_order() {
+    for overlap in [Overlap::Allow, Overlap::Skip] {
+        let schedule = hourly("note").overlap(overlap).catch_up(CatchUp::All);
+        World::builder().bind::<Report>().schedule(schedule).run(async |world| {
+            world.down_for(310 * HOUR + MINUTE).await;
+            world.advance(MINUTE).await;
+            assert_eq!(counts(&world), Counts { runs: 310, skipped: 0, failed: 0 });
+            assert!(world.state::<Report>(ODD_TEXT).times.is_sorted_by(|earlier, later| earlier < later));
+        });
+    }
+}
+
+#[test]
+fn long_catch_up_with_slow_runs_pauses_between_its_portions() {
+    let schedule = hourly("build").input(&Ending::Success).overlap(Overlap::Allow).catch_up(CatchUp::All);
+    World::builder().bind::<Report>().schedule(schedule).run(async |world| {
+        world.down_for(210 * HOUR + MINUTE).await;
+        for runs in [100, 200, 210] {
+            world.advance(25 * SECOND).await;
+            assert_eq!(counts(&world), Counts { runs, skipped: 0, failed: 0 });
+        }
+    });
+}
+
+#[test]
+fn long_serial_catch_up_with_slow_runs_skips_only_new_times() {
+    let schedule = Schedule::every(NAME, "50s").call("Report", "build").key("a").input(&Ending::Success);
+    let schedule = schedule.catch_up(CatchUp::All).overlap(Overlap::Skip);
+    World::builder().bind::<Report>().schedule(schedule).run(async |world| {
+        world.down_for(210 * 50 * SECOND + 20 * SECOND).await;
+        world.advance(MINUTE / 2).await;
+        world.crash().await;
+        world.advance(105 * MINUTE + 10 * SECOND).await;
+        let row = world.schedule(NAME).unwrap().row;
+        assert_eq!((row.runs + row.queued, row.skipped), (210, 127));
+    });
+}

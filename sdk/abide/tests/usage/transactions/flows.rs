@@ -5,7 +5,7 @@ use abide::prelude::*;
 use abide::testing::World;
 use futures_util::{StreamExt as _, stream};
 
-use super::{CREDIT, HOLD, MINUTE, OVERDRAWN, Overdrawn, Purse, assert_moved, bank, first, last};
+use super::{CREDIT, MINUTE, OVERDRAWN, Overdrawn, Purse, assert_moved, bank, first, last, occupy_last};
 use crate::{SECOND, assert_fails};
 
 fn transfer(cx: &Flow, amount: i64) -> TransactionCall<FlowCaller, (i64, i64)> {
@@ -107,7 +107,7 @@ async fn cancelled_flow_leaves_a_whole_transaction_or_none(world: World) {
 
 #[abide::test(world = bank(), bind(Teller))]
 async fn dropped_transaction_commits_only_if_it_had_started(world: World) {
-    world.client().object::<Purse>(last()).hold(HOLD).send().await.unwrap();
+    occupy_last(&world.client()).await;
     assert_eq!(world.client().service::<Teller>().abandon().await, Ok(true));
     assert_moved(&world, 6).await;
 }

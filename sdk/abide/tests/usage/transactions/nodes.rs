@@ -3,7 +3,7 @@
 use abide::Registry;
 
 use super::unique::{LaxMember, Member, claim};
-use super::{HOLD, Mirror, Purse, assert_domain_errors, balances, first, last, transfer};
+use super::{Mirror, Purse, assert_domain_errors, balances, first, last, occupy_last, transfer};
 use crate::SECOND;
 use crate::rolling::Trio;
 
@@ -17,10 +17,13 @@ fn prepared_part_and_claims_survive_a_failover_and_a_lost_disk() {
         let client = trio.client(2).await;
         assert_domain_errors(&client).await;
         assert!(claim(&client, "a", "x").await);
-        client.object::<Purse>(last()).hold(HOLD).send().await.unwrap();
+        occupy_last(&client).await;
         transfer(&client, 30).idempotency_key("t").send().await.unwrap();
-        trio.advance(SECOND).await;
+        trio.advance(SECOND / 2).await;
+        trio.cluster().lose_messages(true);
+        assert_eq!(client.object::<Purse>(last()).add(0).await, Ok(30));
         trio.cluster().replace_disks(0, false);
+        trio.cluster().lose_messages(false);
         assert_eq!(client.object::<Purse>(first()).balance().await, Ok(-30));
         assert_eq!(transfer(&client, 30).idempotency_key("t").await, Ok((-30, 30)));
         assert!(!claim(&client, "b", "x").await);
@@ -31,7 +34,7 @@ fn prepared_part_and_claims_survive_a_failover_and_a_lost_disk() {
 fn read_through_a_follower_runs_before_a_backlog_of_transactions() {
     Trio::run(registry(), async |trio| {
         let client = trio.client(2).await;
-        client.object::<Purse>(last()).hold(HOLD).send().await.unwrap();
+        occupy_last(&client).await;
         for _ in 0..10 {
             transfer(&client, 1).send().await.unwrap();
         }

@@ -64,7 +64,7 @@ async fn sends_behind_a_long_flow_free_their_first_key_and_commit_afterwards(wor
         transfer(&client, 1).send().await.unwrap();
     }
     assert_eq!(client.object::<Purse>(first()).add(0).await, Ok(0));
-    assert_eq!(world.elapsed().as_secs(), 5);
+    assert_eq!(world.elapsed().as_secs(), 0);
     world.crash().await;
     world.advance(MINUTE).await;
     let waiting = world.invocation(id).unwrap();
@@ -84,6 +84,29 @@ async fn calls_behind_an_old_flow_wait_side_by_side(world: World) {
     }
     assert_eq!(world.elapsed().as_secs(), 65);
     assert_eq!(transfer(&client, 1).await, Ok((-1, 1)));
+}
+
+#[abide::test(world = bank())]
+async fn part_yields_to_a_long_flow_that_takes_the_key_during_its_wait(world: World) {
+    let client = world.client();
+    super::occupy_last(&client).await;
+    client.object::<Purse>(last()).hold(MINUTE).send().await.unwrap();
+    transfer(&client, 1).send().await.unwrap();
+    assert_eq!(client.object::<Purse>(first()).add(0).await, Ok(0));
+    assert_eq!(world.elapsed().as_secs(), HOLD.as_secs());
+}
+
+#[abide::test(world = bank())]
+async fn call_that_flows_keep_overtaking_queues_and_commits(world: World) {
+    let client = world.client();
+    let hold_forever = async || loop {
+        client.object::<Purse>(last()).hold(2 * SECOND).await.unwrap();
+    };
+    tokio::select! {
+        biased;
+        _ = join(hold_forever(), hold_forever()) => unreachable!(),
+        result = transfer(&client, 1).into_future() => assert_eq!(result, Ok((-1, 1))),
+    }
 }
 
 #[abide::test(world = bank())]

@@ -36,10 +36,6 @@ impl Meter {
         self.rooms.insert(room, self.readings.end());
     }
 
-    async fn hold(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
-        cx.signal::<()>("release").await
-    }
-
     /// Fails, so that its journal keeps the request's credentials.
     #[handler(journal_retention = "1h")]
     async fn reject(&mut self, cx: &mut Flow, note: String) -> Result<(), Terminal> {

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
+use std::sync::Arc;
 
 use abide_host::StartAttempt;
 use abide_model::collection::{
@@ -15,10 +16,14 @@ use abide_model::id::ObjectId;
 use abide_model::protocol::Code;
 use abide_model::table::{Entries, Invocations, Objects, Table as _};
 use abide_model::view::{RawView, ReadError, View as _};
+use abide_sdk::attempt::ObjectVersion;
 use abide_storage::Overlay;
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::{LOAN_BYTES_MAX, bytes};
+use crate::cluster::wire::LentVersion;
+use crate::driver::load;
 
 /// Bytes of entries up to which they travel even to a node with a replica, which may lag.
 const ALWAYS_SENT_BYTES_MAX: u64 = 64 << 10;
@@ -34,6 +39,49 @@ pub(crate) struct LentCollections {
     pub(crate) in_replica: bool,
     /// The oldest version of the object that a shared flow accepts from that replica.
     pub(crate) version_min: u64,
+    pub(crate) unsent: UnsentVersion,
+}
+
+/// The version that travels with the next events. A newer one replaces it, so a slow borrower causes no backlog.
+pub(crate) type UnsentVersion = Arc<Mutex<Option<LentVersion>>>;
+
+impl LentVersion {
+    /// Copies an object for a borrower without a replica. Returns `None` if it is too large.
+    pub(crate) fn read(view: &Overlay, object: &ObjectId, rows: Vec<CollectionRow>) -> Result<Option<Self>, ReadError> {
+        let (fields, stored) = load::state(view, object, false)?;
+        if size(&rows) + fields.values().map(|value| value.len() as u64).sum::<u64>() > LOAN_BYTES_MAX as u64 {
+            return Ok(None);
+        }
+        Ok(Some(Self { applied: None, fields, collections: changes(rows, stored.as_ref())? }))
+    }
+
+    pub(super) fn into_received(self, object: ObjectId) -> ObjectVersion {
+        let lent = LentCollections { changes: self.collections, ..LentCollections::default() };
+        ObjectVersion { fields: self.fields, collections: (!lent.changes.is_empty()).then(|| lent.into_stored(object)) }
+    }
+}
+
+fn size(rows: &[CollectionRow]) -> u64 {
+    rows.iter().map(|row| row.bytes + row.head.len * ENTRY_OVERHEAD_BYTES).sum()
+}
+
+/// Returns the changes that would create the collections, with the entries of `stored`.
+fn changes(rows: Vec<CollectionRow>, stored: Option<&StoredCollections>) -> Result<Vec<CollectionChange>, ReadError> {
+    let mut changes = Vec::new();
+    for CollectionRow { id, head, .. } in rows {
+        let mut entries = Vec::new();
+        if let Some(stored) = stored {
+            // The trimmed rows of a log may linger, and are not part of `size`.
+            let first = index_key(head.first);
+            let from: &[u8] = if head.is_log { &first } else { &[] };
+            stored.scan(id, (from, KEY_END), false, &mut |key, value| {
+                entries.push(EntryChange { key: Bytes::copy_from_slice(key), value: Some(value.clone()) });
+                ControlFlow::Continue(())
+            })?;
+        }
+        changes.push(CollectionChange { id, head, entries, ..CollectionChange::default() });
+    }
+    Ok(changes)
 }
 
 impl LentCollections {
@@ -47,27 +95,14 @@ impl LentCollections {
         // object never has that version, so every other attempt accepts an older one.
         let version_min = if start.attempt % 2 == 1 { row.version().version } else { 0 };
         let rows = row.collections;
-        let size: u64 = rows.iter().map(|row| row.bytes + row.head.len * ENTRY_OVERHEAD_BYTES).sum();
+        let size = size(&rows);
         let fits = size + bytes(start) as u64 <= LOAN_BYTES_MAX as u64;
         let in_replica = has_replica && (size > ALWAYS_SENT_BYTES_MAX || !fits);
         if !in_replica && !fits {
             return Ok(None);
         }
-        let mut changes = Vec::new();
-        for CollectionRow { id, head, .. } in rows {
-            let mut entries = Vec::new();
-            if !in_replica {
-                // The trimmed rows of a log may linger, and are not part of `size`.
-                let first = index_key(head.first);
-                let from: &[u8] = if head.is_log { &first } else { &[] };
-                stored.scan(id, (from, KEY_END), false, &mut |key, value| {
-                    entries.push(EntryChange { key: Bytes::copy_from_slice(key), value: Some(value.clone()) });
-                    ControlFlow::Continue(())
-                })?;
-            }
-            changes.push(CollectionChange { id, head, entries, ..CollectionChange::default() });
-        }
-        Ok(Some(Self { changes, in_replica, version_min }))
+        let changes = changes(rows, (!in_replica).then_some(stored))?;
+        Ok(Some(Self { changes, in_replica, version_min, ..Self::default() }))
     }
 
     /// Connects a borrowed attempt to its entries. Returns `false` if it needs `replica`, and that is missing or lags.
@@ -140,5 +175,34 @@ impl EntryView for ReceivedRows {
         let next = || if backward { rows.next_back() } else { rows.next() };
         let _ = std::iter::from_fn(next).try_for_each(|(key, row)| visit(key, row));
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use abide_model::table::ObjectRow;
+    use abide_model::view::{Write, WriteOp};
+    use abide_storage::MemState;
+
+    use super::*;
+
+    #[test]
+    fn version_for_a_node_without_a_replica_has_the_entries_unless_too_large() {
+        let object = ObjectId { service: "Room".into(), key: "a".into() };
+        let mut map = CollectionRow::default();
+        map.head.len = 1;
+        let rows = vec![map];
+        let row = Objects::encode_value(&ObjectRow { collections: rows.clone(), ..ObjectRow::default() });
+        let entry = Entries::encode_value(&EntryRow { value: "7".into() });
+        let mut view = Overlay::new(0, Arc::new(MemState::new()));
+        view.apply(vec![
+            Write { key: Objects::encode_key(&object), op: WriteOp::Put(row) },
+            Write { key: row_key(&object, rows[0].id, b"k"), op: WriteOp::Put(entry) },
+        ]);
+        let large = CollectionRow { bytes: LOAN_BYTES_MAX as u64 + 1, ..CollectionRow::default() };
+        assert_eq!(LentVersion::read(&view, &object, vec![large]).unwrap(), None);
+        let received = LentVersion::read(&view, &object, rows.clone()).unwrap().unwrap().into_received(object);
+        let entries = changes(rows, received.collections.as_ref()).unwrap().remove(0).entries;
+        assert_eq!(entries, [EntryChange { key: "k".into(), value: Some("7".into()) }]);
     }
 }

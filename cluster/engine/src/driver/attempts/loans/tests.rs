@@ -215,7 +215,7 @@ fn failure_of_a_recalled_attempt_names_its_cause_and_remedy() {
 fn commands_of_a_borrowed_attempt_reach_its_lender() {
     let (mut loans, _) = loans();
     let (sender, mut commands) = mpsc::channel(1);
-    loans.borrowed.insert(id(7), Borrowed { attempt: 2, commands: Some(sender) });
+    loans.borrowed.insert(id(7), Borrowed { attempt: 2, commands: Some(sender), shared: None });
     let append = |unique, attempt| {
         let id = Bytes::copy_from_slice(&id(unique).to_bytes());
         Body::Append(Append { id, attempt, ..Append::default() })
@@ -229,7 +229,7 @@ fn commands_of_a_borrowed_attempt_reach_its_lender() {
     loans.send_to_lender(append(7, 2));
     assert_eq!(loans.take_broken().1, [id(7)], "the channel is full");
     let (sender, commands) = mpsc::channel(1);
-    loans.borrowed.insert(id(9), Borrowed { attempt: 1, commands: Some(sender) });
+    loans.borrowed.insert(id(9), Borrowed { attempt: 1, commands: Some(sender), shared: None });
     drop(commands);
     assert_eq!((loans.take_broken().1, loans.borrowed()), (vec![id(9)], 0));
 }
