@@ -7,7 +7,7 @@ use std::os::unix::fs::symlink;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
@@ -23,7 +23,7 @@ const TAIL_LINES: usize = 200;
 pub struct Program {
     exe: PathBuf,
     folder: PathBuf,
-    _temporary: Option<TempDir>,
+    temporary: Option<Arc<TempDir>>,
     environment: Vec<(String, String)>,
     prelude: Option<String>,
     wrapper: Vec<String>,
@@ -34,6 +34,8 @@ pub struct Program {
 pub struct Process {
     child: Child,
     stderr: PathBuf,
+    /// Keeps the folder of a dropped program, because a node exits when its log disappears.
+    _temporary: Option<Arc<TempDir>>,
     pub ingress: Http,
     pub admin: Http,
     pub peer: String,
@@ -54,7 +56,7 @@ impl Program {
     pub fn new(exe: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().to_path_buf();
-        Self { _temporary: Some(folder), ..Self::at(exe, path) }
+        Self { temporary: Some(Arc::new(folder)), ..Self::at(exe, path) }
     }
 
     /// Uses a folder that the caller owns.
@@ -63,7 +65,7 @@ impl Program {
         Self {
             exe: PathBuf::from(exe),
             folder,
-            _temporary: None,
+            temporary: None,
             environment: Vec::new(),
             prelude: None,
             wrapper: Vec::new(),
@@ -156,7 +158,15 @@ impl Program {
             }
         }
         let [ingress, admin, peer] = surfaces.map(|(_, address)| address.unwrap_or_default());
-        Process { child, stderr, ingress: Http::new(ingress), admin: Http::new(admin), peer, started }
+        Process {
+            child,
+            stderr,
+            _temporary: self.temporary.clone(),
+            ingress: Http::new(ingress),
+            admin: Http::new(admin),
+            peer,
+            started,
+        }
     }
 
     /// Starts a process without waiting for readiness. Its addresses remain unknown.
@@ -165,7 +175,15 @@ impl Program {
         let started = Instant::now();
         let (child, stderr) = self.spawn();
         let nowhere = || Http::new(String::new());
-        Process { child, stderr, ingress: nowhere(), admin: nowhere(), peer: String::new(), started }
+        Process {
+            child,
+            stderr,
+            _temporary: self.temporary.clone(),
+            ingress: nowhere(),
+            admin: nowhere(),
+            peer: String::new(),
+            started,
+        }
     }
 
     /// Starts a process and waits for it to exit by itself.
