@@ -50,6 +50,8 @@ pub enum HoldKind {
     Quarantined,
     /// A call has not returned within `handlers.stuck_after`.
     Stuck,
+    /// The cluster is a copy for tests. The hold covers restored work and schedules, but no new calls.
+    Restored,
     /// A cause of a later build.
     #[default]
     #[serde(other)]
@@ -118,13 +120,19 @@ pub struct Resumed {
 }
 
 impl HoldKind {
+    /// Returns whether an operator caused such a hold, rather than faulty code.
+    #[must_use]
+    pub const fn is_intended(self) -> bool {
+        matches!(self, Self::Paused | Self::Restored)
+    }
+
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
             Self::Paused => "paused",
             Self::Quarantined => "quarantined",
             Self::Stuck => "stuck",
-            Self::Unknown => "held",
+            Self::Restored | Self::Unknown => "held",
         }
     }
 }
@@ -135,6 +143,8 @@ impl Hold {
     pub fn subject(&self) -> String {
         match &self.invocation {
             Some(id) => format!("{id} of {}", self.scope),
+            None if self.cause == HoldKind::Restored && self.scope == "*" => "restored work".to_owned(),
+            None if self.cause == HoldKind::Restored => format!("restored work of {}", self.scope),
             None if self.scope == "*" => "every handler".to_owned(),
             None => self.scope.clone(),
         }
@@ -165,6 +175,7 @@ impl From<&stored::Hold> for Hold {
             stored::HoldCause::Paused | stored::HoldCause::Startup | stored::HoldCause::Unconfirmed => HoldKind::Paused,
             stored::HoldCause::Quarantined | stored::HoldCause::Suspected => HoldKind::Quarantined,
             stored::HoldCause::Stuck => HoldKind::Stuck,
+            stored::HoldCause::Restored => HoldKind::Restored,
         };
         Self {
             scope: hold.scope.to_string(),

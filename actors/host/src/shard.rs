@@ -339,7 +339,7 @@ impl<P: Port> Shard<P> {
     fn offer(&mut self, object: ObjectId, work: Work, input: impl FnOnce(Work) -> ActivationInput) {
         if let Some(active) = self.find(&object.service, &object.key) {
             active.send(input(work));
-        } else if self.env.holds().find(|| CodeSite::new(&work.target, work.id)).is_none() {
+        } else if !self.env.holds().stops_stored(|| CodeSite::new(&work.target, work.id), || work.incarnation) {
             self.loads.push(GroupId::of_handler(CodeSite::new(&work.target, work.id)), object);
             self.begin_loads();
         }

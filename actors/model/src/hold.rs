@@ -3,11 +3,13 @@
 //! A hold changes no rule of a partition: work is accepted and queued as usual, and nodes do not start it. Holds thus
 //! lose and reorder nothing.
 
+mod copy;
 mod list;
 mod site;
 
 use prost::Message;
 
+pub use self::copy::{COPY_ID_PREFIX, CopyMark, is_copy_id};
 pub use self::list::{ErasedKeys, HOLDS_MAX, HoldAction, HoldOrder, HoldsRow, QUARANTINE_WINDOW_MS, TooManyHolds};
 pub use self::site::{CodePhase, CodeSite, HoldScope, SlowCall};
 use crate::erasure::KeySelection;
@@ -32,6 +34,8 @@ pub enum HoldCause {
     Suspected = 4,
     /// The node has just started, and may not know the latest stored holds.
     Unconfirmed = 5,
+    /// The restored work of a copy for tests. Such a hold only describes a [`CopyMark`], and is never stored.
+    Restored = 6,
 }
 
 impl HoldCause {
@@ -49,6 +53,7 @@ impl HoldCause {
             Self::Stuck => "stuck",
             Self::Suspected => "suspected",
             Self::Unconfirmed => "waiting for its node to start",
+            Self::Restored => "held",
         }
     }
 }

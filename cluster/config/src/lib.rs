@@ -233,9 +233,19 @@ pub struct Snapshot {
     #[serde(with = "units::duration")]
     #[schemars(with = "String")]
     pub stop_timeout: Duration,
+    /// Time between two writes by which a single node shows the store that it runs, at most a minute. With `if-empty`,
+    /// an empty node replaces it only after three such times of silence. 0 turns this protection off.
+    #[serde(with = "units::duration")]
+    #[schemars(with = "String")]
+    pub heartbeat: Duration,
     /// File with the key that encrypts the snapshots, from `abide snapshot new-key`. Use the same key on all nodes, and
-    /// a location without unencrypted snapshots. Empty turns encryption off.
+    /// a location without unencrypted snapshots. Empty or `plain` turns encryption off.
     pub key: PathBuf,
+    /// Time for which every moment can be restored, such as `7d`. Nodes then upload their logs every 2 s, which needs
+    /// `snapshot.key`. 0 saves only snapshots. The cluster setting `snapshot_window` overrides it.
+    #[serde(with = "units::duration")]
+    #[schemars(with = "String")]
+    pub window: Duration,
     /// Access key for the bucket. If empty, credentials come from the environment (`AWS_ACCESS_KEY_ID`), a profile or
     /// the machine's role.
     pub access_key_id: String,
@@ -249,7 +259,7 @@ impl Snapshot {
     /// Returns `None` if encryption is off.
     #[must_use]
     pub fn key_file(&self) -> Option<abide_snapshot::BackupKeyFile> {
-        (!self.key.as_os_str().is_empty()).then(|| abide_snapshot::BackupKeyFile::new(&self.key))
+        abide_snapshot::BackupKeyFile::from_setting(&self.key)
     }
 }
 
@@ -568,7 +578,9 @@ impl Default for Snapshot {
             to: String::new(),
             restore: StartupRestore::Never,
             stop_timeout: Duration::from_secs(20),
+            heartbeat: Duration::from_secs(10),
             key: PathBuf::new(),
+            window: Duration::ZERO,
             access_key_id: String::new(),
             secret_access_key: Secret::default(),
             session_token: Secret::default(),
@@ -757,6 +769,18 @@ impl Config {
         {
             check(false, "snapshot.to", &format!("cannot be used: {error}"));
         }
+        let has_window = !self.snapshot.window.is_zero();
+        check(!has_window || !self.snapshot.to.is_empty(), "snapshot.window", "needs `snapshot.to`");
+        check(
+            !has_window || !self.snapshot.key.as_os_str().is_empty(),
+            "snapshot.window",
+            "uploads requests with their credentials, so it needs `snapshot.key`: a key file, or `plain` for none",
+        );
+        check(
+            self.snapshot.window <= Duration::from_millis(abide_model::setting::WINDOW_MS_MAX),
+            "snapshot.window",
+            "must be at most 390 days",
+        );
         if let Some(Err(error)) = self.snapshot.key_file().map(|file| file.ids()) {
             check(false, "snapshot.key", &format!("cannot be used: {error}"));
         }

@@ -72,7 +72,7 @@ pub(crate) use peers::{PeerInput, decode_frame};
 use peers::{Peers, StatusBoard};
 use read_ahead::ReadAhead;
 pub(crate) use replicas::{
-    FinishedExport, Load, Loaded, RewriteError, Sending, SnapshotSender, TrimDelay, TrimRequest,
+    FinishedExport, Load, Loaded, LogPage, RewriteError, Sending, SnapshotSender, TrimDelay, TrimRequest,
 };
 use replicas::{Presence, Replicas, Review};
 use requests::Requests;
@@ -248,7 +248,7 @@ impl Driver {
         }
         self.due.fire_timers(self.backlog(), &mut self.replicas)?;
         self.due.send_acks(&mut self.replicas, &mut self.peers)?;
-        self.due.fire_schedules(&mut self.replicas)?;
+        self.due.fire_schedules(&mut self.replicas, &self.host)?;
         if self.attempts.has_due_offers(&self.host) {
             self.attempts.offer_turns(&self.replicas, &mut self.host)?;
         }
@@ -402,6 +402,7 @@ impl Driver {
             Event::Query(query) => requests.on_query(*query, replicas, host)?,
             Event::Loan(event) => attempts.on_loan_event(*event, replicas, host)?,
             Event::Feed(id, request, responder) => drop(responder.send(replicas.feed(id, request))),
+            Event::ReadLog(id, after, responder) => drop(responder.send(replicas.read_log(id, after, &self.disk)?)),
             Event::TrimAll(request, responder) => {
                 // The caller may have stopped waiting.
                 let _ = responder.send(replicas.trim_all(*request)?);
@@ -539,7 +540,10 @@ impl Driver {
             Output::Persist { .. } => unreachable!("`drain` takes all writes"),
             Output::Send(message) => peers.send(id, *message),
             Output::Effect(effect) => self.on_effect(id, effect)?,
-            Output::Erased(keys) => self.requests.activity().forget_keys(&keys),
+            Output::Erased(share) => {
+                peers.on_erased(&share);
+                self.requests.activity().forget_keys(&share);
+            }
             Output::Deliver { to, delivery } => peers.propose(to, Body::Deliver(delivery), replicas)?,
             Output::Acknowledge { to, ack } => due.add_ack(to, ack),
             Output::Applied { index, commands } => replicas.on_applied(id, index, commands),

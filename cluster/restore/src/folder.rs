@@ -2,33 +2,37 @@
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, RandomState};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use abide_model::hold::is_copy_id;
 use abide_model::id::{Millis, PartitionId};
 use abide_snapshot::{Repository, Timeline};
 use abide_storage::{
     DataDir, DataDirError, Expected, FjallLog, FjallLogSettings, FjallState, FjallStateSettings, LogBatch,
-    LogStore as _, StateStore as _,
+    LogStore as _, StateStore as _, StorageError,
 };
 
 use crate::cuts::check_reach;
-use crate::fill::{Filled, Report, fill};
+use crate::fill::{Filled, Report, fill_from};
 use crate::load::blocking;
+use crate::moment::Moment;
 use crate::repository::next_timeline;
 use crate::split::PartitionSplit;
-use crate::{FillOrder, RestoreError};
+use crate::staging::mark_as_copy;
+use crate::{FillOrder, ReplayOptions, RestoreError, error};
 
 /// The parameters of a restore.
 #[derive(Clone, Debug)]
 pub struct RestoreOrder {
     /// An empty or missing folder.
     pub data: PathBuf,
-    /// Ignores snapshots created after this time.
+    /// As [`FillOrder::as_of`].
     pub as_of: Option<Millis>,
     /// As [`FillOrder::newest_of_each`].
     pub newest_of_each: bool,
-    /// The new cluster's id. Reuse the old id only if the old cluster will never run again.
+    /// The new cluster's id. Reuse the old id only if the old cluster will never run again. An id with
+    /// [`COPY_ID_PREFIX`](abide_model::hold::COPY_ID_PREFIX) makes the cluster a copy for tests.
     pub cluster_id: String,
     /// A fresh id for the new disk.
     pub store_uuid: String,
@@ -40,9 +44,10 @@ pub struct RestoreOrder {
     pub without_deployments: bool,
     /// As [`FillOrder::partition_count`].
     pub partition_count: Option<u32>,
+    pub replay: ReplayOptions,
 }
 
-/// Fills a folder with snapshots of all partitions ([`fill`]), as node 1 of a new cluster. The next start of a node on
+/// Fills a folder with snapshots of all partitions ([`fill`](crate::fill())), as node 1 of a new cluster. The next start of a node on
 /// it founds the cluster; others join as always.
 ///
 /// Membership is reset: each group has one replica, on node 1. Message numbers between partitions are reconciled
@@ -78,10 +83,11 @@ pub(crate) async fn build(repository: &Repository, order: &RestoreOrder) -> Resu
         cluster_id,
         features,
         without,
-        without_deployments,
+        without_deployments: without_deployments || is_copy_id(&order.cluster_id),
         partition_count: order.partition_count,
-        spool_folder: order.data.clone(),
+        spool_folder: DataDir::replay_dir(&order.data),
         nonce,
+        replay: order.replay.clone(),
     };
     let partitions = order_of_rows.partitions(repository.cluster().partitions)?;
     PartitionSplit::of(repository, &order_of_rows)?;
@@ -93,9 +99,17 @@ pub(crate) async fn build(repository: &Repository, order: &RestoreOrder) -> Resu
         DataDirError::NotADataDir { path, reason } => RestoreError::NotEmpty { path, reason: reason.to_owned() },
         error => error.into(),
     })?;
+    let temporary = TemporaryFolder::create(&order_of_rows.spool_folder)?;
+    // A refused moment leaves the folder empty, so that the operator can try another one.
+    let moment = Moment::reach(repository, &order_of_rows).await?;
     DataDir::write_restore_note(&order.data, &timeline.to_stored())?;
     let store = Arc::new(FjallState::open(&order.data.join("state"), FjallStateSettings::default())?);
-    let Filled { log: writes, report, level } = fill(repository, &order_of_rows, store.clone()).await?;
+    let mut filled = fill_from(repository, &order_of_rows, moment, store.clone()).await?;
+    if is_copy_id(&order.cluster_id) {
+        mark_as_copy(&(store.clone() as _), &mut filled)?;
+    }
+    let Filled { log: writes, report, level } = filled;
+    drop(temporary);
     let data = order.data.clone();
     // Sync the tables first: a log without its tables would be refused, while tables without a log belong to no
     // replica.
@@ -107,6 +121,23 @@ pub(crate) async fn build(repository: &Repository, order: &RestoreOrder) -> Resu
     })
     .await?;
     Ok(UnfinishedFolder { report, timeline, level })
+}
+
+/// Removes its folder when dropped.
+struct TemporaryFolder<'a>(&'a Path);
+
+impl<'a> TemporaryFolder<'a> {
+    fn create(path: &'a Path) -> Result<Self, StorageError> {
+        std::fs::create_dir(path).map(|()| Self(path)).map_err(|source| error::temporary_file(path, source))
+    }
+}
+
+impl Drop for TemporaryFolder<'_> {
+    fn drop(&mut self) {
+        if let Err(error) = std::fs::remove_dir_all(self.0) {
+            tracing::warn!(folder = %self.0.display(), %error, "cannot remove the temporary files of the restore");
+        }
+    }
 }
 
 fn identity(order: &RestoreOrder, partitions: u32) -> Expected {

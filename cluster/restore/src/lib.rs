@@ -4,6 +4,7 @@
 //!   with all partitions as node 1, which other nodes then join. It can multiply the number of partitions.
 //! * [`resume`] restores a single node under its own id, without an operator.
 //! * [`fill`] restores only the tables, into any store.
+//! * [`replay`] applies the continuous log to a cut, for restores and for the history of objects.
 //! * [`copy`] creates snapshots from the folder of a stopped node.
 //!
 //! Partitions are saved separately, so the restored states may date from different times. [`exchange`] reconciles their
@@ -15,6 +16,7 @@ mod applied;
 mod candidates;
 mod copy;
 mod cuts;
+mod erasures;
 mod error;
 pub mod exchange;
 mod fill;
@@ -22,21 +24,27 @@ mod folder;
 mod load;
 mod logs;
 mod meta;
+mod moment;
+mod offline;
 mod order;
+pub mod replay;
 mod repository;
 mod resume;
 mod rewrite;
 mod schedules;
 mod split;
+mod staging;
 mod transactions;
 
 pub use copy::{Copied, CopiedFolder, CopyOrder, copy};
+pub use erasures::{RepeatedErasures, SavedErasures, UndoneErasures};
 pub use error::{PassedOver, RestoreError};
 pub use exchange::Gap;
 pub use fill::{Filled, Report, Restored, fill};
 pub use folder::{RestoreOrder, restore};
 pub use meta::SavedDeployment;
-pub use order::FillOrder;
+pub use moment::Replayed;
+pub use order::{FillOrder, LogUse, ReplayOptions};
 pub use repository::{abandoned_clusters, clusters, open_cluster};
-pub use resume::resume;
+pub use resume::{HEARTBEAT_INTERVAL_MAX, resume};
 pub use transactions::{RestoredTurn, TransactionRisks};

@@ -17,10 +17,11 @@ use futures_util::TryStreamExt as _;
 
 use crate::candidates::Candidates;
 use crate::load::blocking;
+use crate::moment::Moment;
 use crate::{FillOrder, PassedOver, RestoreError, applied, error};
 
 /// The restored rows count as the first entry of the meta log.
-const START: LogPosition = LogPosition { index: 1, term: 1 };
+pub(crate) const START: LogPosition = LogPosition { index: 1, term: 1 };
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum TableDecision {
@@ -68,21 +69,26 @@ pub(crate) struct RestoredMeta {
     pub(crate) passed: Vec<PassedOver>,
 }
 
-/// Restores the newest sound snapshot of the meta group, if any. With `keeps_id`, the log starts above all saved
+/// Restores the `replayed` meta group, or else its newest sound snapshot, if any. With `keeps_id`, the log starts above all saved
 /// indexes, because the store refuses older snapshots.
 pub(crate) async fn carry_over(
     repository: &Repository,
     order: &FillOrder,
+    replayed: Option<SavedMeta>,
     keeps_id: bool,
     store: &Arc<dyn StateStore>,
 ) -> Result<RestoredMeta, RestoreError> {
-    let mut candidates = Candidates::of(repository, PartitionId::META, order.as_of).await?;
     let start = if keeps_id { start_after_snapshots(repository).await? } else { START };
-    let SavedMeta { mut rows, created_at } = first_sound(repository, &mut candidates).await?;
+    let SavedMeta { mut rows, created_at, passed } = match replayed {
+        Some(replayed) => replayed,
+        None => first_sound(repository, order.as_of).await?,
+    };
     // Going back in time must not revive a token whose revocation the store knows.
     if order.as_of.is_some() && rows.iter().any(|(key, _)| is_in::<AccessTokens>(key)) {
-        let mut all = Candidates::of(repository, PartitionId::META, None).await?;
-        let newest = first_sound(repository, &mut all).await?;
+        let newest = match Moment::newest_meta(repository, order).await? {
+            Some(replayed) => replayed,
+            None => first_sound(repository, None).await?,
+        };
         rows = without_revoked_tokens(rows, &newest.rows).map_err(error::rows(PartitionId::META))?;
     }
     let tokens = token_names(&rows).map_err(error::rows(PartitionId::META))?;
@@ -95,7 +101,7 @@ pub(crate) async fn carry_over(
     if order.without_deployments {
         rows.retain(|(key, _)| !is_in::<Deployments>(key));
     }
-    let mut carried = RestoredMeta { created_at, settings, deployments, tokens, log: None, passed: candidates.passed };
+    let mut carried = RestoredMeta { created_at, settings, deployments, tokens, log: None, passed };
     if !rows.is_empty() || start != START {
         let store = Arc::clone(store);
         let store = blocking(move || load_rows(&*store, PartitionId::META.0, 0, rows).map(|()| store)).await?;
@@ -105,22 +111,31 @@ pub(crate) async fn carry_over(
     Ok(carried)
 }
 
-/// The restorable rows of one snapshot, or none.
+/// The restorable rows of the meta group at one time, or none.
 #[derive(Default)]
-struct SavedMeta {
-    rows: Vec<(Bytes, Bytes)>,
-    created_at: Option<Millis>,
+pub(crate) struct SavedMeta {
+    pub(crate) rows: Vec<(Bytes, Bytes)>,
+    pub(crate) created_at: Option<Millis>,
+    pub(crate) passed: Vec<PassedOver>,
 }
 
-async fn first_sound(repository: &Repository, candidates: &mut Candidates<'_>) -> Result<SavedMeta, RestoreError> {
+impl SavedMeta {
+    pub(crate) fn add(&mut self, rows: impl Iterator<Item = (Bytes, Bytes)>) {
+        let is_restored = |key: &Bytes| key.first().is_some_and(|tag| TABLES.contains(&(*tag, TableDecision::Restore)));
+        self.rows.extend(rows.filter(|(key, _)| is_restored(key)));
+    }
+}
+
+async fn first_sound(repository: &Repository, as_of: Option<Millis>) -> Result<SavedMeta, RestoreError> {
+    let mut candidates = Candidates::of(repository, PartitionId::META, as_of).await?;
     while let Some((id, manifest)) = candidates.next().await? {
         match read(repository, &manifest).await {
-            Ok(rows) => return Ok(SavedMeta { rows, created_at: Some(manifest.meta.created_at) }),
+            Ok(saved) => return Ok(SavedMeta { passed: candidates.passed, ..saved }),
             Err(RestoreError::Snapshot(error)) if error.is_about_snapshot() => candidates.pass(id, &error),
             Err(error) => return Err(error),
         }
     }
-    Ok(SavedMeta::default())
+    Ok(SavedMeta { passed: candidates.passed, ..SavedMeta::default() })
 }
 
 /// Removes the tokens that `newest` lacks. It compares hashes, because a new token can take a revoked one's name.
@@ -173,18 +188,13 @@ fn deployments(rows: &[(Bytes, Bytes)], order: &FillOrder) -> Result<Vec<SavedDe
     Ok(found)
 }
 
-async fn read(
-    repository: &Repository,
-    manifest: &abide_snapshot::Manifest,
-) -> Result<Vec<(Bytes, Bytes)>, RestoreError> {
-    let mut rows = Vec::new();
+async fn read(repository: &Repository, manifest: &abide_snapshot::Manifest) -> Result<SavedMeta, RestoreError> {
+    let mut saved = SavedMeta { created_at: Some(manifest.meta.created_at), ..SavedMeta::default() };
     let mut parts = std::pin::pin!(repository.read(manifest));
     while let Some(part) = parts.try_next().await? {
-        rows.extend(
-            part.filter(|(key, _)| key.first().is_some_and(|tag| TABLES.contains(&(*tag, TableDecision::Restore)))),
-        );
+        saved.add(part);
     }
-    Ok(rows)
+    Ok(saved)
 }
 
 #[cfg(test)]

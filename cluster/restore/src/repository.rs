@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use abide_model::hold::is_copy_id;
 use abide_model::id::{Millis, PartitionId};
 use abide_snapshot::{ObjectStore, Repository, Timeline};
 use futures_util::future::BoxFuture;
@@ -19,7 +20,7 @@ pub async fn clusters(store: &dyn ObjectStore) -> Result<Vec<String>, RestoreErr
     Ok(found.into_iter().filter_map(|(id, described)| described.ok().map(|_| id)).collect())
 }
 
-/// The snapshots of `cluster`, or of the only cluster there is.
+/// The snapshots of `cluster`, or of the only cluster there is. A copy for tests does not count beside another cluster.
 ///
 /// # Errors
 /// [`RestoreError::WhichCluster`] if the store has no cluster, or has several and `cluster` is `None`. Also any store
@@ -34,7 +35,11 @@ pub async fn open_cluster(store: Arc<dyn ObjectStore>, cluster: Option<&str>) ->
 
 async fn only_cluster(store: &Arc<dyn ObjectStore>) -> Result<String, RestoreError> {
     let place = store.describe();
-    let reason = match clusters(&**store).await?.as_slice() {
+    let mut ids = clusters(&**store).await?;
+    if !ids.iter().all(|id| is_copy_id(id)) {
+        ids.retain(|id| !is_copy_id(id));
+    }
+    let reason = match ids.as_slice() {
         [one] => return Ok(one.clone()),
         [] => format!("there are no snapshots in {place}; check the location"),
         several => {
@@ -104,11 +109,27 @@ pub(crate) fn describe_some(clusters: &[SavedCluster]) -> String {
 pub fn abandoned_clusters(own: &Repository, founded_at: Millis) -> BoxFuture<'_, Result<Option<String>, RestoreError>> {
     Box::pin(async move {
         let mut ids = clusters(&**own.store()).await?;
-        ids.retain(|id| *id != own.cluster().cluster_id);
+        ids.retain(|id| *id != own.cluster().cluster_id && !is_copy_id(id));
         let mut others = unreplaced(own.store(), &ids).await?;
         others.retain(|other| other.saved_at.is_some_and(|at| at < founded_at));
         Ok((!others.is_empty()).then(|| describe_some(&others)))
     })
+}
+
+/// Returns the clusters that were restored from `source`, directly or not, to take its place.
+pub(crate) async fn successors(source: &Repository) -> Result<Vec<Repository>, RestoreError> {
+    let mut children = Vec::new();
+    for id in clusters(&**source.store()).await?.into_iter().filter(|id| *id != source.cluster().cluster_id) {
+        let child = Repository::open(Arc::clone(source.store()), &id).await?;
+        let replaced = child.timeline().await?.filter(|timeline| timeline.parent_saved_at > 0);
+        children.extend(replaced.map(|timeline| (timeline.parent, child)));
+    }
+    let mut found = vec![source.clone()];
+    let is_in = |found: &[Repository], id: &str| found.iter().any(|one| one.cluster().cluster_id == id);
+    while let Some(place) = children.iter().position(|(parent, _)| is_in(&found, parent)) {
+        found.push(children.swap_remove(place).1);
+    }
+    Ok(found.split_off(1))
 }
 
 /// Returns the timeline that a restore of `source` begins.

@@ -4,16 +4,26 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use abide_model::codec;
+use abide_model::hold::is_copy_id;
 use abide_model::id::PartitionId;
 use abide_model::table::{NodeState, Nodes, Table as _};
-use abide_snapshot::{Listed, ObjectStore, Repository};
+use abide_snapshot::{Heartbeat, Listed, ObjectStore, Repository};
 use futures_util::TryStreamExt as _;
 use futures_util::future::LocalBoxFuture;
+use tokio::time::sleep;
 
 use crate::repository::{describe_some, unreplaced};
 use crate::{Report, RestoreError, RestoreOrder, Restored, error, folder, meta};
+
+/// Longest time between two heartbeats.
+pub const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(60);
+/// Intervals without a heartbeat after which a node counts as dead.
+const SILENT_INTERVALS: u32 = 3;
+const READS_PER_INTERVAL: u32 = 4;
+const STILL_RUNNING: &str = "its node is still running. Stop that node, or make a copy for tests with `--copy`";
 
 /// Restores the store's current cluster into the empty folder `data`, and claims it for the disk with the id `disk`.
 /// Returns `None` if the store has no backups.
@@ -37,6 +47,7 @@ pub fn resume<'a>(
             without: [].into(),
             without_deployments: false,
             partition_count: None,
+            replay: crate::ReplayOptions::default(),
         };
         take_over(&repository, &order).await.map(Some)
     })
@@ -45,7 +56,7 @@ pub fn resume<'a>(
 async fn current_cluster(store: Arc<dyn ObjectStore>) -> Result<Option<Repository>, RestoreError> {
     let mut ids = Vec::new();
     // An unreadable cluster is an error, because the node would otherwise start empty beside it.
-    for (id, _) in Repository::clusters(&*store).await? {
+    for (id, _) in Repository::clusters(&*store).await?.into_iter().filter(|(id, _)| !is_copy_id(id)) {
         let repository = Repository::open(Arc::clone(&store), &id).await?;
         if !newest_snapshots(&repository).await?.is_empty() || repository.timeline().await?.is_some() {
             ids.push(id);
@@ -64,18 +75,27 @@ async fn current_cluster(store: Arc<dyn ObjectStore>) -> Result<Option<Repositor
 
 async fn take_over(repository: &Repository, order: &RestoreOrder) -> Result<Report, RestoreError> {
     let refuse = |reason| Err(RestoreError::NeedsOperator { cluster: order.cluster_id.clone(), reason });
-    let before = newest_snapshots(repository).await?;
     match member_count(repository).await? {
         None => return refuse("its settings and tokens were never saved"),
         // They would trust the restored node, which has forgotten its votes.
         Some(2..) => return refuse("it has other nodes"),
         Some(_) => {}
     }
+    let heartbeat = repository.heartbeat().await?;
+    if let Some(last) = &heartbeat
+        && is_renewed(repository, last).await?
+    {
+        return refuse(STILL_RUNNING);
+    }
+    let before = newest_snapshots(repository).await?;
     let folder = folder::build(repository, order).await?;
     let report = &folder.report;
     let fell_back = |restored: &Restored| restored.passed.iter().any(|passed| passed.id.index > restored.id.index);
     if report.partitions.iter().any(fell_back) || !report.passed.is_empty() {
         return refuse("its newest backup is damaged");
+    }
+    if report.replayed.as_ref().is_some_and(|replayed| replayed.hole.is_some()) {
+        return refuse("a part of its log is missing or damaged");
     }
     if !report.gaps.is_empty() {
         return refuse("its snapshots disagree on messages");
@@ -87,9 +107,27 @@ async fn take_over(repository: &Repository, order: &RestoreOrder) -> Result<Repo
     if newest_snapshots(repository).await? != before {
         return refuse("another node is still saving it");
     }
+    if repository.heartbeat().await?.is_some_and(|newest| Some(newest) != heartbeat) {
+        return refuse(STILL_RUNNING);
+    }
     repository.claim(&folder.timeline).await?;
     repository.check_disk(&order.store_uuid).await?;
     folder.complete(order)
+}
+
+/// Watches the heartbeat until it changes or ends, or its node counts as dead.
+async fn is_renewed(repository: &Repository, last: &Heartbeat) -> Result<bool, RestoreError> {
+    let interval = Duration::from_millis(last.interval_ms).min(HEARTBEAT_INTERVAL_MAX);
+    tracing::info!(limit = ?interval * SILENT_INTERVALS, "the previous node has not stopped cleanly; waiting for its heartbeat");
+    for _ in 0..SILENT_INTERVALS * READS_PER_INTERVAL {
+        sleep(interval / READS_PER_INTERVAL).await;
+        match repository.heartbeat().await? {
+            None => break,
+            Some(newest) if newest != *last => return Ok(true),
+            Some(_) => {}
+        }
+    }
+    Ok(false)
 }
 
 async fn newest_snapshots(repository: &Repository) -> Result<Vec<Listed>, RestoreError> {

@@ -3,6 +3,7 @@
 
 mod resume;
 mod split;
+mod staging;
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -91,6 +92,7 @@ async fn save_for(
         features,
         created_at: Millis(index * 1000),
         cut,
+        founded_at: 0,
     };
     let rows = rows.into_iter().map(Ok::<_, std::convert::Infallible>);
     repository.create(meta, rows).await.unwrap().id
@@ -112,6 +114,7 @@ fn order(data: &Path) -> RestoreOrder {
         without: [].into(),
         without_deployments: false,
         partition_count: None,
+        replay: abide_restore::ReplayOptions::default(),
     }
 }
 
@@ -684,6 +687,7 @@ async fn save_partition(repository: &Repository, id: PartitionId, all: &mut [Par
         features: codec::features(),
         created_at: NOW,
         cut: 0,
+        founded_at: 0,
     };
     rows.extend(exported.rows.page(None, usize::MAX).unwrap());
     rows.sort();

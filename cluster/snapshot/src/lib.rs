@@ -11,6 +11,7 @@
 //! * **[`Repository`]**: all snapshots of a cluster in one store. [`create`](Repository::create) uploads missing parts,
 //!   [`latest`](Repository::latest) finds the newest sound snapshot, and [`read`](Repository::read) returns its parts.
 //!   [`verify`](Repository::verify) detects damage, and [`collect`](Repository::collect) removes obsolete objects.
+//!   It also holds the continuous log ([`Segment`]) and the records of erasures ([`ErasureBatch`]).
 //!
 //! ```
 //! # use std::{convert::Infallible, sync::Arc, time::Duration};
@@ -37,6 +38,7 @@
 //!     features: 1,
 //!     created_at: Millis(1_700_000_000_100),
 //!     cut: 0,
+//!     founded_at: 0,
 //! };
 //! let rows = [("a", "1"), ("b", "2")].map(|(key, value)| Ok::<_, Infallible>((Bytes::from(key), Bytes::from(value))));
 //! let created = repository.create(meta, rows.into_iter()).await?;
@@ -65,6 +67,7 @@ mod part;
 mod envelope;
 mod manifest;
 mod pointer;
+mod segment;
 
 pub mod store;
 
@@ -76,9 +79,11 @@ pub use manifest::{Manifest, SnapshotKind, SnapshotMeta};
 pub use part::{PART_FORMAT, Part, PartBuilder, PartDescriptor, PartReader, PartSequence, PartSizes};
 pub use pointer::{ClusterDescriptor, REPOSITORY_FORMAT};
 pub use repository::{
-    Collected, Created, CutIndex, Latest, Listed, PointerMove, REUSE_AGE, Repository, Skipped, SnapshotRetention,
-    Timeline, Verified, WholeCut,
+    Collected, Created, CutIndex, ERASURE_SPREAD_MS, ErasureBatch, Heartbeat, LOG_SKEW_MS, Latest, Listed, LogEnd,
+    LogGap, LogRange, PointerMove, REUSE_AGE, Repository, SegmentName, Skipped, SnapshotRetention, Timeline, Verified,
+    WholeCut,
 };
+pub use segment::{LogRun, SavedEntry, Segment};
 #[cfg(feature = "s3")]
 pub use store::S3Store;
 pub use store::{

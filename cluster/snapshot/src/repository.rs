@@ -3,12 +3,16 @@
 //! ```text
 //! <cluster id>/cluster                     identifies the cluster, see [`ClusterDescriptor`]
 //! <cluster id>/head                        the last restore, see [`Timeline`]
+//! <cluster id>/heartbeat                   renewed by a running single node, see [`Heartbeat`]
 //! <cluster id>/probe                       shows that the store honours conditions
 //! <cluster id>/p0003/parts/<name>          parts, by content; shared by the snapshots of the partition
 //! <cluster id>/p0003/marks/<name>          a part that is being collected; `<name>.deleted` once it is gone
 //! <cluster id>/p0003/snapshots/<id>        manifests
 //! <cluster id>/p0003/latest                pointer to the newest snapshot that was verified after its upload
 //! <cluster id>/p0003/checked               time of the last full check, unless a later one found damage
+//! <cluster id>/log/<founding>/<hour>/<time>-<id>   segments of the continuous log
+//! <cluster id>/log/<founding>/gaps/<from>-<until>  periods that the log lacks
+//! <cluster id>/erasures/<time>-<id>                erased keys, which a restore erases again
 //! ```
 //!
 //! A snapshot exists once its manifest does, which is written after all its parts. The pointer is written last, after
@@ -36,13 +40,21 @@ mod check;
 mod collect;
 mod create;
 mod cuts;
+mod erasures;
+mod heartbeat;
+mod log;
 mod marks;
+mod ranges;
 mod read;
 mod timeline;
 
 pub use collect::{Collected, SnapshotRetention};
 pub use create::{Created, PointerMove, REUSE_AGE};
 pub use cuts::{CutIndex, WholeCut};
+pub use erasures::{ERASURE_SPREAD_MS, ErasureBatch};
+pub use heartbeat::Heartbeat;
+pub use log::{LOG_SKEW_MS, LogEnd, LogGap, SegmentName};
+pub use ranges::LogRange;
 pub use read::{Latest, Skipped, Verified};
 pub use timeline::Timeline;
 

@@ -4,7 +4,7 @@
 
 use abide_api::{BlockedCall, Hold, Holds, PauseBody, ResumeBody, Resumed};
 use abide_engine::engine::{self, Engine};
-use abide_model::hold::HoldScope;
+use abide_model::hold::{HoldCause, HoldScope};
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::State;
@@ -37,7 +37,10 @@ async fn resume(State(engine): State<Engine>, body: Bytes) -> Result<Response, A
     // A hold can outlive its handler.
     let service = engine.registry().stored_name(&scope.service).to_owned();
     let scope = engine::Holds::resolve(engine.registry(), scope.clone()).unwrap_or(HoldScope { service, ..scope });
-    let remaining = engine.holds().list().iter().filter(|hold| overlap(&hold.scope, &scope)).map(Hold::from).collect();
+    let mut remaining = engine.holds().list();
+    let is_released = engine.holds().copy_hold(&scope).is_none();
+    remaining.retain(|hold| overlap(&hold.scope, &scope) && !(is_released && hold.cause() == HoldCause::Restored));
+    let remaining = remaining.iter().map(Hold::from).collect();
     Ok(answer::json(&Resumed { ended, remaining }))
 }
 

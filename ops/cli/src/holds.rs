@@ -1,6 +1,6 @@
 //! `abide pause`, `abide resume` and `abide holds`.
 
-use abide_api::{BlockedCall, Hold, HoldKind, Holds, PauseBody, ResumeBody, Resumed};
+use abide_api::{BlockedCall, Hold, Holds, PauseBody, ResumeBody, Resumed};
 use abide_model::hold::HoldScope;
 use clap::Args;
 use ureq::http::Method;
@@ -91,7 +91,7 @@ pub(crate) fn list(context: &CliContext) -> Result<(), CliError> {
 }
 
 fn hold_row(hold: &Hold, style: &Style) -> Vec<TableCell> {
-    let tone = if hold.cause == HoldKind::Paused { Tone::Warning } else { Tone::Bad };
+    let tone = if hold.cause.is_intended() { Tone::Warning } else { Tone::Bad };
     vec![
         clean(&hold.subject()).into(),
         TableCell::toned(hold.cause.word(), tone),

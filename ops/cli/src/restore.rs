@@ -5,8 +5,13 @@ use std::time::Duration;
 
 use abide_api::{Time, span};
 use abide_model::codec;
+use abide_model::erasure::ErasureId;
+use abide_model::hold::{COPY_ID_PREFIX, is_copy_id};
 use abide_model::id::{Millis, PartitionId};
-use abide_restore::{Gap, PassedOver, Report, RestoreOrder, Restored, SavedDeployment, open_cluster, restore};
+use abide_restore::{
+    Gap, LogUse, PassedOver, RepeatedErasures, ReplayOptions, Replayed, Report, RestoreOrder, Restored,
+    SavedDeployment, UndoneErasures, open_cluster, restore,
+};
 use abide_snapshot::Location;
 use serde_json::{Value, json};
 
@@ -19,8 +24,17 @@ use crate::transaction::{risk_warnings, risks_document};
 
 /// Snapshots further apart than this are reported as taken at different times.
 const APART: Duration = Duration::from_secs(5);
+/// A smaller lead of some partitions' logs is the normal distance between the uploads of two nodes.
+const UNUSED_LOG_MIN: Duration = Duration::from_secs(10);
+const ERASURES_NAMED_MAX: usize = 10;
 /// The default time for which `abide_steps.results` keeps the rows of an ended flow.
 const POSTGRES_STEPS_KEPT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+
+const COPY_NOTICE: &str = "\
+This is a copy for tests. New calls run, and it saves no backups.
+  Restored work and all schedules wait for `abide resume SERVICE` or `abide resume '*'`.
+  Projections wait for `abide projections reset SERVICE`. Give the copy its own database first.
+  Deployments and tokens are left out. If tokens were required, the node writes a new `admin-token`.";
 
 /// The options of `restore`.
 #[derive(clap::Args)]
@@ -34,18 +48,31 @@ pub(crate) struct Args {
     /// The cluster id, if the store holds several clusters.
     #[arg(long, value_name = "ID")]
     cluster: Option<String>,
-    /// Use only snapshots taken by this time: a date, or an age such as `2h`.
+    /// The moment to restore: a date, or an age such as `2h`. Without a continuous backup, the last snapshots before it
+    /// are used.
     #[arg(long, value_name = "TIME", value_parser = time)]
     as_of: Option<Millis>,
     /// Use the newest snapshot of each partition, even if they were taken at different times. This restores newer data,
     /// but may lose messages between partitions.
     #[arg(long)]
     newest_of_each: bool,
+    /// Also apply the log of the partitions that reach further than others. They agree on all messages, but differ in age.
+    #[arg(long, conflicts_with_all = ["newest_of_each", "without_log"])]
+    everything: bool,
+    /// Restore only snapshots, without the continuous backup.
+    #[arg(long)]
+    without_log: bool,
+    #[command(flatten)]
+    undone: UndoArgs,
     /// Start this partition empty, for example `p3`, because none of its snapshots can be read. Its objects,
     /// invocations and schedules are lost. May be repeated.
     #[arg(long, value_name = "P", value_delimiter = ',')]
     without_partition: Vec<PartitionId>,
-    /// Leave out the registered deployments, so that a copy for tests cannot call the services of production.
+    /// Make a copy for tests. Its restored work, schedules and projections wait for an operator. It has no deployments
+    /// or tokens, and saves no backups.
+    #[arg(long, conflicts_with = "keep_cluster_id")]
+    copy: bool,
+    /// Leave out the registered deployments. The restored work of the program's own handlers still runs; see `--copy`.
     #[arg(long)]
     without_deployments: bool,
     /// The number of partitions of the new cluster: a multiple of the saved number, which is the default.
@@ -57,7 +84,52 @@ pub(crate) struct Args {
     keep_cluster_id: bool,
 }
 
-fn time(text: &str) -> Result<Millis, String> {
+/// The erasures that a command should not respect.
+#[derive(clap::Args, Default)]
+pub(crate) struct UndoArgs {
+    /// Let the data of this later erasure return, or that of `all` of them. May be repeated.
+    #[arg(long, value_name = "ID", value_delimiter = ',', value_parser = erasure)]
+    undo_erasure: Vec<ErasureChoice>,
+}
+
+#[derive(Clone, Copy)]
+enum ErasureChoice {
+    One(ErasureId),
+    All,
+}
+
+impl UndoArgs {
+    pub(crate) fn erasures(&self) -> UndoneErasures {
+        let mut undone = UndoneErasures::default();
+        for choice in &self.undo_erasure {
+            match choice {
+                ErasureChoice::One(id) => undone.ids.extend([*id]),
+                ErasureChoice::All => undone.all = true,
+            }
+        }
+        undone
+    }
+}
+
+fn erasure(text: &str) -> Result<ErasureChoice, &'static str> {
+    if text.trim().eq_ignore_ascii_case("all") {
+        return Ok(ErasureChoice::All);
+    }
+    text.trim().parse().map(ErasureChoice::One).map_err(|_| "expected an id that begins with `era_1`, or `all`")
+}
+
+impl Args {
+    fn replay(&self) -> ReplayOptions {
+        let log = if self.everything { LogUse::Everything } else { LogUse::Horizon };
+        ReplayOptions {
+            log: if self.without_log { LogUse::Ignore } else { log },
+            undone_erasures: self.undone.erasures(),
+        }
+    }
+}
+
+/// Parses a date, or an age before now.
+pub(crate) fn time(text: &str) -> Result<Millis, String> {
     if text.contains([':', '-', '/']) || text.parse::<u64>().is_ok_and(|number| number > 0) {
         return abide_api::input::time_or_utc(text).map_err(|error| format!("{error}, or a duration such as `2h`"));
     }
@@ -77,16 +149,18 @@ pub(crate) fn run(context: &CliContext, args: &Args) -> Result<(), CliError> {
     let report = wait_for(async {
         let repository = open_cluster(open(&args.from).await?, args.cluster.as_deref()).await?;
         let old = repository.cluster().cluster_id.clone();
+        let prefix = if args.copy || is_copy_id(&old) { COPY_ID_PREFIX } else { "cl_" };
         let order = RestoreOrder {
             data: args.data.clone(),
             as_of: args.as_of,
             newest_of_each: args.newest_of_each,
-            cluster_id: if args.keep_cluster_id { old } else { format!("cl_{:032x}", random()?) },
+            cluster_id: if args.keep_cluster_id { old } else { format!("{prefix}{:032x}", random()?) },
             store_uuid: format!("{:032x}", random()?),
             features: codec::features(),
             without: args.without_partition.iter().copied().collect(),
             without_deployments: args.without_deployments,
             partition_count: args.partitions,
+            replay: args.replay(),
         };
         Ok(restore(&repository, &order).await?)
     })?;
@@ -132,6 +206,7 @@ fn render(report: &Report, now: Millis) -> Value {
     json!({
         "from_cluster_id": report.from,
         "cluster_id": report.cluster_id,
+        "copy": is_copy_id(&report.cluster_id),
         "partitions": report.partitions.iter().map(partition).collect::<Vec<_>>(),
         "partition_count": report.partition_count,
         "left_out": report.left_out.iter().map(ToString::to_string).collect::<Vec<_>>(),
@@ -152,7 +227,56 @@ fn render(report: &Report, now: Millis) -> Value {
         "meta_created_at": report.meta_created_at.map(|at| date(Time(at))),
         "meta_passed_over": passed(&report.passed),
         "newer_outside_cut": newer_outside_cut(report),
+        "log": report.replayed.as_ref().map(|replayed| json!({
+            "until": date(Time(replayed.until)),
+            "entries": replayed.entries,
+            "hole": replayed.hole.as_ref().map(ToString::to_string),
+            "unused_until": replayed.unused_until.map(|at| date(Time(at))),
+        })),
+        "erasures": { "repeated": names(&report.erasures.repeated), "unsupported": names(&report.erasures.unsupported) },
     })
+}
+
+fn names(erasures: &[ErasureId]) -> Vec<String> {
+    erasures.iter().map(ToString::to_string).collect()
+}
+
+fn describe_replay(replayed: &Replayed, as_of: Option<Millis>, style: &Style) -> Vec<String> {
+    let mut lines = vec![format!("The log added {} entries to these snapshots.", replayed.entries)];
+    if let Some(hole) = &replayed.hole {
+        lines.push(style.paint(Tone::Bad, &clean(&format!("The restore ends early, because {hole}."))));
+    } else if as_of.is_some_and(|as_of| as_of > replayed.until) {
+        let text = "The log ends before `--as-of`: the cluster was idle or down since, or could not upload.";
+        lines.push(style.paint(Tone::Warning, text));
+    }
+    if let Some(unused) = replayed.unused_until.filter(|unused| replayed.until + UNUSED_LOG_MIN < *unused) {
+        let text = format!(
+            "The log of some partitions reaches {}. To use it, empty the folder and add --everything.",
+            date(Time(unused))
+        );
+        lines.push(style.paint(Tone::Warning, &text));
+    }
+    lines
+}
+
+fn describe_erasures(erasures: &RepeatedErasures, style: &Style) -> Vec<String> {
+    let list = |ids: &[ErasureId]| {
+        let more = if ids.len() > ERASURES_NAMED_MAX { ", and more in `--json`" } else { "" };
+        format!("{}{more}", names(&ids[..ids.len().min(ERASURES_NAMED_MAX)]).join(", "))
+    };
+    let mut lines = Vec::new();
+    if !erasures.repeated.is_empty() {
+        let repeated = list(&erasures.repeated);
+        lines.push(format!("These later erasures are repeated, unless you pass `--undo-erasure`: {repeated}."));
+    }
+    if !erasures.unsupported.is_empty() {
+        let text = format!(
+            "The data of these erasures has returned, because the snapshots predate that feature. Erase it again: {}.",
+            list(&erasures.unsupported)
+        );
+        lines.push(style.paint(Tone::Bad, &text));
+    }
+    lines
 }
 
 /// Returns the names of the services in a deployment's manifest.
@@ -203,6 +327,7 @@ fn describe(report: &Report, args: &Args, now: Millis, style: &Style) -> String 
     let mut out = table::render(COLUMNS, &rows, style);
     let mut line = |text: String| out.push_str(&format!("{text}\n"));
     line(String::new());
+    report.replayed.iter().flat_map(|replayed| describe_replay(replayed, args.as_of, style)).for_each(&mut line);
     let (first, last) = report.span();
     line(format!("Changes after {} ({} ago) are lost.", date(Time(first)), age(first)));
     if first.plus(Millis::of(POSTGRES_STEPS_KEPT)) < now {
@@ -215,7 +340,7 @@ fn describe(report: &Report, args: &Args, now: Millis, style: &Style) -> String 
         line(style.paint(Tone::Bad, &text));
     }
     let apart = Duration::from_millis(last.0 - first.0);
-    if report.cut.is_some() {
+    if report.cut.is_some() && !args.everything {
         line("All partitions are restored to the same point in time.".into());
     } else if apart > APART {
         let text = format!(
@@ -258,6 +383,7 @@ fn describe(report: &Report, args: &Args, now: Millis, style: &Style) -> String 
     for warning in report.transactions.iter().flat_map(risk_warnings) {
         line(style.paint(Tone::Warning, &warning));
     }
+    describe_erasures(&report.erasures, style).into_iter().for_each(&mut line);
     for passed in report.partitions.iter().flat_map(|restored| &restored.passed).chain(&report.passed) {
         let text = format!("Skipped {}: {} [{}]", passed.id, passed.reason, passed.code);
         line(style.paint(Tone::Warning, &text));
@@ -273,6 +399,9 @@ fn describe(report: &Report, args: &Args, now: Millis, style: &Style) -> String 
     }
     for deployment in &report.deployments {
         line(describe_deployment(deployment));
+    }
+    if is_copy_id(&report.cluster_id) {
+        line(COPY_NOTICE.to_owned());
     }
     let old = &report.from;
     let new = &report.cluster_id;
@@ -330,6 +459,8 @@ mod tests {
             }],
             tokens: vec!["ci".into(), "web".into()],
             meta_created_at: Some(Millis(1_700_000_000_000)),
+            replayed: None,
+            erasures: RepeatedErasures::default(),
             passed: Vec::new(),
         }
     }
@@ -343,7 +474,11 @@ mod tests {
             cluster: None,
             as_of: None,
             newest_of_each: false,
+            everything: false,
+            without_log: false,
+            undone: UndoArgs::default(),
             without_partition: Vec::new(),
+            copy: false,
             without_deployments: false,
             partitions: None,
             keep_cluster_id: false,

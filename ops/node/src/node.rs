@@ -55,6 +55,8 @@ use crate::log_level;
 pub const EXIT_FATAL: i32 = 70;
 /// Exit code of a node that was removed from its cluster. A restart on the same data folder fails again.
 pub const EXIT_REMOVED: u8 = 69;
+/// Exit code after [`StopOutcome::Unsaved`].
+pub const EXIT_UNSAVED: u8 = 74;
 /// Time that a stopping node allows for transferring its leaderships.
 const RETIRE_TIME: Duration = Duration::from_secs(3);
 /// Time that requests in flight have to finish once the listeners close.
@@ -66,6 +68,13 @@ const FLUSH_TIME: Duration = Duration::from_secs(3);
 
 // Docker kills a container 10 s after SIGTERM. One second remains for the last checkpoint.
 const _: () = assert!(RETIRE_TIME.as_millis() + DRAIN_TIME.as_millis() + 3 * ABANDON_TIME.as_millis() <= 9_000);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StopOutcome {
+    Complete,
+    /// The last cut of a single node failed, so only its data folder has the newest changes.
+    Unsaved,
+}
 
 /// The node was permanently removed from its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -314,7 +323,7 @@ impl Node {
     ///
     /// Health checks fail at once. The node keeps serving for `ingress.shutdown_delay` and transfers its leaderships
     /// meanwhile. It then closes the listeners and drains the requests in flight. A single node saves a last cut.
-    pub fn stop(self) {
+    pub fn stop(self) -> StopOutcome {
         let was_ready = self.health.phase() == Phase::Ready;
         let delay = if was_ready { self.shutdown_delay } else { Duration::ZERO };
         let begun = Instant::now();
@@ -338,9 +347,7 @@ impl Node {
             }
         });
         self.host.stop();
-        if let Some(backups) = self.backups {
-            backups.finish();
-        }
+        let outcome = self.backups.map_or(StopOutcome::Complete, backups::NodeBackups::finish);
         self.driver.stop();
         if self.runtimes.peers.handle().block_on(async { timeout(ABANDON_TIME, self.peers.stop()).await }).is_err() {
             tracing::warn!("abandoning connections to other nodes that did not close in time");
@@ -350,6 +357,7 @@ impl Node {
             let left = (RETIRE_TIME.max(delay) + DRAIN_TIME).saturating_sub(begun.elapsed());
             exporter.flush(left.clamp(ABANDON_TIME, FLUSH_TIME));
         }
+        outcome
     }
 }
 

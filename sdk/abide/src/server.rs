@@ -10,7 +10,9 @@ use abide_node::Node;
 use abide_node::check::{self, NewBuild};
 use abide_node::config::{Parsed, usage};
 use abide_node::ingress::{Router, RouterFactory};
-use abide_node::node::{EXIT_REMOVED, quarantine_crashes, removal_message, start_failure_message};
+use abide_node::node::{
+    EXIT_REMOVED, EXIT_UNSAVED, StopOutcome, quarantine_crashes, removal_message, start_failure_message,
+};
 use abide_node::schedule::Schedule;
 #[cfg(feature = "postgres")]
 use abide_postgres::PostgresProjections;
@@ -308,8 +310,9 @@ impl ServerBuilder {
                 }
             }
         });
-        running.0.stop();
+        let outcome = running.0.stop();
         match removed {
+            None if outcome == StopOutcome::Unsaved => ExitCode::from(EXIT_UNSAVED),
             None => ExitCode::SUCCESS,
             Some(Removed) => {
                 console.error(removal_message(&config.data));

@@ -1,9 +1,12 @@
 //! Snapshots and restores with folders and buckets, under load, and with unavailable or damaged stores.
 
 mod batches;
+mod continuous;
 mod encryption;
 mod recovery;
+mod repair;
 mod single_node;
+mod staging;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -137,7 +140,8 @@ async fn restore_into_more_partitions_keeps_pending_work() {
 async fn restore_pending_work(partitions: u32) {
     let s3 = TestS3::start();
     let place = s3.location("all");
-    let program = vault(&place);
+    // On a busy machine, the last cut of many partitions could miss its deadline and fail the stop.
+    let program = vault(&place).env("ABIDE_SNAPSHOT__STOP_TIMEOUT", "0s");
     let process = program.start();
     let http = &process.ingress;
     open_accounts(http).await;

@@ -468,7 +468,9 @@ impl<P: Port> Activation<P> {
                 Hold::Held | Hold::Unconfirmed | Hold::Flow => return,
             }
             let site = CodeSite::new(&head.work.target, head.work.id);
-            if self.env.holds().find(|| site).is_some() {
+            // An unconfirmed item is a new call that has no incarnation yet.
+            let incarnation = || if head.hold == Hold::Unconfirmed { u64::MAX } else { head.work.incarnation };
+            if self.env.holds().stops_stored(|| site, incarnation) {
                 self.is_held = true;
                 self.retry = None;
                 return;

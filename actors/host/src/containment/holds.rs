@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use abide_model::hold::{CodePhase, CodeSite, Hold, HoldAction, HoldCause};
+use abide_model::hold::{CodePhase, CodeSite, CopyMark, Hold, HoldAction, HoldCause};
 use abide_model::id::NodeId;
 use parking_lot::{Mutex, RwLock};
 
@@ -17,6 +17,7 @@ pub struct KnownHolds {
     revision: AtomicU64,
     /// In the order of their causes, so that a lasting hold hides a transient one.
     effective: RwLock<Vec<Arc<Hold>>>,
+    copy: RwLock<Option<Arc<CopyMark>>>,
     sources: Mutex<HoldSources>,
 }
 
@@ -39,6 +40,31 @@ impl KnownHolds {
     #[inline]
     pub fn find<'a>(&self, site: impl FnOnce() -> CodeSite<'a>) -> Option<Arc<Hold>> {
         if self.has_any.load(Ordering::Acquire) { self.search(site(), |_| true) } else { None }
+    }
+
+    /// Returns whether a stored invocation must wait. Without holds, this costs one atomic load.
+    #[inline]
+    pub fn stops_stored<'a>(&self, site: impl FnOnce() -> CodeSite<'a>, incarnation: impl FnOnce() -> u64) -> bool {
+        self.has_any.load(Ordering::Acquire) && self.search_stored(site(), incarnation())
+    }
+
+    #[cold]
+    fn search_stored(&self, site: CodeSite<'_>, incarnation: u64) -> bool {
+        self.search(site, |_| true).is_some()
+            || self.copy.read().as_ref().is_some_and(|copy| copy.holds_invocation(site, incarnation))
+    }
+
+    pub fn copy_mark(&self) -> Option<Arc<CopyMark>> {
+        self.copy.read().clone()
+    }
+
+    pub fn set_copy_mark(&self, mark: &CopyMark) {
+        let mut sources = self.sources.lock();
+        if self.copy_mark().as_deref() != Some(mark) {
+            *self.copy.write() = Some(Arc::new(mark.clone()));
+            self.publish(&mut sources);
+            self.add_scan(&mut sources, "");
+        }
     }
 
     /// Like [`Self::find`], but ignores transient holds.
@@ -64,7 +90,7 @@ impl KnownHolds {
         self.search(site, |cause| match cause {
             HoldCause::Paused | HoldCause::Startup => phase != CodePhase::Check,
             HoldCause::Quarantined | HoldCause::Stuck | HoldCause::Suspected => true,
-            HoldCause::Unconfirmed => false,
+            HoldCause::Unconfirmed | HoldCause::Restored => false,
         })
     }
 
@@ -169,7 +195,8 @@ impl KnownHolds {
         let mut holds: Vec<_> = all.flatten().cloned().map(Arc::new).collect();
         holds.sort_by_key(|hold| hold.cause);
         let before = std::mem::replace(&mut *self.effective.write(), holds.clone());
-        self.has_any.store(!holds.is_empty(), Ordering::Release);
+        let holds_restored = self.copy_mark().is_some_and(|copy| !copy.is_released(CodeSite::default()));
+        self.has_any.store(!holds.is_empty() || holds_restored, Ordering::Release);
         // The scans come last, so that the work which they offer finds no hold.
         for ended in before.iter().filter(|old| !holds.iter().any(|hold| hold.scope.includes(&old.scope))) {
             self.add_scan(sources, &ended.scope.service);

@@ -2,7 +2,7 @@
 
 use prost::Message;
 
-use super::{Hold, HoldCause, HoldScope};
+use super::{CopyMark, Hold, HoldCause, HoldScope};
 use crate::erasure::KeySelection;
 
 /// Maximum holds of a cluster. Beyond it, pauses are refused and a quarantine covers its whole handler.
@@ -23,12 +23,15 @@ pub struct HoldsRow {
     /// Grows with every change.
     #[prost(uint64, tag = "3")]
     pub version: u64,
+    /// Present in a copy for tests.
+    #[prost(message, optional, tag = "4")]
+    pub copy: Option<CopyMark>,
 }
 
 /// Changes the holds. Every order is idempotent.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct HoldOrder {
-    #[prost(oneof = "HoldAction", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "HoldAction", tags = "1, 2, 3, 4, 5")]
     pub action: Option<HoldAction>,
     /// The number of recent quarantines from which their whole handler is held; 0 means never.
     #[prost(uint32, tag = "10")]
@@ -39,7 +42,7 @@ pub struct HoldOrder {
 pub enum HoldAction {
     #[prost(message, tag = "1")]
     Put(Hold),
-    /// Removes all holds within the scope.
+    /// Removes all holds within the scope, and releases the restored work of a copy.
     #[prost(message, tag = "2")]
     Resume(HoldScope),
     /// Removes exactly this hold.
@@ -47,6 +50,9 @@ pub enum HoldAction {
     Lift(Hold),
     #[prost(message, tag = "4")]
     Erase(ErasedKeys),
+    /// Lets a copy project this service.
+    #[prost(string, tag = "5")]
+    Project(String),
 }
 
 /// Selects the holds that name an erased key.
@@ -64,7 +70,7 @@ impl HoldAction {
     #[must_use]
     pub fn removes(&self, scope: &HoldScope, since: u64) -> bool {
         match self {
-            Self::Put(_) => false,
+            Self::Put(_) | Self::Project(_) => false,
             Self::Resume(resumed) => resumed.includes(scope),
             Self::Lift(lifted) => lifted.scope == *scope && lifted.since == since,
             Self::Erase(ErasedKeys { keys, at }) => {
@@ -81,10 +87,16 @@ pub struct TooManyHolds;
 impl HoldsRow {
     /// Applies an action. See [`HoldOrder::widen_at`].
     pub fn apply(&mut self, action: HoldAction, widen_at: u32) -> Result<(), TooManyHolds> {
+        match (&mut self.copy, &action) {
+            (Some(copy), HoldAction::Resume(scope)) => copy.release(scope)?,
+            (Some(copy), HoldAction::Project(service)) => copy.project(service)?,
+            _ => {}
+        }
         match action {
             HoldAction::Put(hold) => match hold.cause() {
                 HoldCause::Quarantined => self.quarantine(hold, widen_at),
                 HoldCause::Suspected => self.suspect(hold, widen_at),
+                HoldCause::Restored => {}
                 HoldCause::Paused | HoldCause::Startup | HoldCause::Stuck | HoldCause::Unconfirmed => {
                     return self.pause(hold);
                 }

@@ -20,7 +20,7 @@ use abide_model::command::{Access, Target};
 use abide_model::hold::CodeSite;
 use abide_model::id::{InvocationId, ObjectId, PartitionId};
 use abide_model::quota::FLOW_MEMORY;
-use abide_model::table::{Invocations, Status};
+use abide_model::table::{InvocationRow, Invocations, Status};
 use abide_model::view::View as _;
 use abide_sdk::Registry;
 
@@ -144,9 +144,9 @@ impl Attempts {
     fn admit(&mut self, invocation: InvocationId, replicas: &Replicas, host: &mut HostQueue) -> Result<(), Fatal> {
         let partition = replicas.partition_of(invocation.partition_key);
         let containment = host.handle().containment();
-        let decide = |target: &Target| {
+        let decide = |target: &Target, row: &InvocationRow| {
             let site = CodeSite::new(target, invocation);
-            if containment.holds().find(|| site).is_some() {
+            if containment.holds().stops_stored(|| site, || row.incarnation) {
                 return Admission::Held { service: target.service.clone() };
             }
             let has_slot =

@@ -101,8 +101,8 @@ impl Due {
         self.schedules.push(schedule);
     }
 
-    pub(super) fn fire_schedules(&mut self, replicas: &mut Replicas) -> Result<(), Fatal> {
-        self.schedules.fire(replicas)
+    pub(super) fn fire_schedules(&mut self, replicas: &mut Replicas, host: &HostQueue) -> Result<(), Fatal> {
+        self.schedules.fire(replicas, host)
     }
 
     pub(super) fn add_ack(&mut self, to: PartitionId, ack: OutboxAck) {

@@ -81,16 +81,17 @@ pub(super) fn due_turn(
     (is_turn && is_due).then(|| work(view, id, &row)).transpose()
 }
 
-/// Applies `read` to the target of an invocation. The row of a new flow needs no decoding.
+/// Applies `read` to the target and the row of an invocation. The row of a new flow needs no decoding.
 pub(super) fn with_target<T>(
     replica: &Partition,
     id: InvocationId,
-    read: impl FnOnce(&Target) -> T,
+    read: impl FnOnce(&Target, &InvocationRow) -> T,
 ) -> Result<Option<T>, ReadError> {
     let Some(encoded) = replica.view().get_raw(&Invocations::encode_key(&id))? else { return Ok(None) };
+    let read_row = |row: &InvocationRow| row.target.as_ref().map(|target| read(target, row));
     Ok(match replica.decoded_flow(id, &encoded) {
-        Some(flow) => flow.row.target.as_ref().map(read),
-        None => Invocations::decode_value(&encoded)?.target.as_ref().map(read),
+        Some(flow) => read_row(&flow.row),
+        None => read_row(&Invocations::decode_value(&encoded)?),
     })
 }
 

@@ -13,7 +13,7 @@ use abide_macros::boxed;
 use abide_model::command::{Body, MetaAction, MetaOrder};
 use abide_model::effect::Answer;
 use abide_model::error::{BUILD_TOO_OLD, HANDLER_HELD};
-use abide_model::hold::{CodeSite, ErasedKeys, Hold, HoldAction, HoldCause, HoldOrder, HoldScope, SlowCall};
+use abide_model::hold::{CodeSite, CopyMark, ErasedKeys, Hold, HoldAction, HoldCause, HoldOrder, HoldScope, SlowCall};
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::protocol::Failure;
 use abide_model::table;
@@ -68,8 +68,29 @@ impl Holds {
                 all.push(hold);
             }
         }
+        all.extend(self.copy_hold(&HoldScope::default()));
         all.sort_by_key(|hold| hold.since);
         all
+    }
+
+    /// Returns `None` unless this cluster is a copy for tests.
+    #[must_use]
+    pub fn copy_mark(&self) -> Option<Arc<CopyMark>> {
+        self.containment().holds().copy_mark()
+    }
+
+    /// Returns the hold on the restored work within `scope`, if this cluster is a copy that has not released all of it.
+    #[must_use]
+    pub fn copy_hold(&self, scope: &HoldScope) -> Option<Hold> {
+        self.copy_mark()?.hold_on(scope)
+    }
+
+    /// Lets a copy run the projection of `service`.
+    pub(super) async fn release_projection(&self, service: String) -> Result<(), Refusal> {
+        if self.copy_mark().is_none() {
+            return Ok(());
+        }
+        self.change(HoldAction::Project(service), 0).await
     }
 
     /// Returns a hold of any node that covers `site`.
@@ -159,9 +180,11 @@ impl Holds {
             Err(_) if stored.fault().is_none() && !within(&stored).is_empty() => stored,
             resolved => resolved?,
         };
-        let before = self.list();
+        let mut before = self.list();
         let ended = within(&scope);
-        self.change(HoldAction::Resume(scope), 0).await?;
+        let restored = self.copy_hold(&scope).filter(|hold| !before.contains(hold));
+        self.change(HoldAction::Resume(scope.clone()), 0).await?;
+        before.extend(restored.filter(|_| self.copy_hold(&scope).is_none()));
         let deadline = Instant::now() + REPORT_TIMEOUT;
         while let Some(left) = self.list().into_iter().find(|hold| ended.contains(hold)) {
             if Instant::now() >= deadline {

@@ -1,6 +1,7 @@
 //! Runs the queries of [`abide_inspect`] for operators. They run in short steps, so inspection never blocks the driver
 //! for long.
 
+mod image;
 mod keys;
 mod obstacles;
 mod prepared;
@@ -169,7 +170,11 @@ impl Inspection {
             timeout(WHY_TIMEOUT, seen).await.ok()?.ok()
         };
         let Some(mut seen) = inspection(None).await? else { return Some(None) };
-        if let Some(cause) = self.hold_wait(holds, &seen.link) {
+        let held = match self.hold_wait(holds, &seen.link) {
+            None => self.copy_wait(&seen.link).await,
+            held => held,
+        };
+        if let Some(cause) = held {
             return Some(Some(Wait { link: WhyLink { cause, ..seen.link }, ..Wait::default() }));
         }
         // Only the node that runs the code knows what it awaits. Fall back to the tables if that node does not answer.

@@ -3,6 +3,7 @@
 //! | module | duty |
 //! |---|---|
 //! | `copier` | the task of one partition: reads, writes and retries |
+//! | `copy` | the wait of a copy for tests |
 //! | `batch` | turns a slice of a feed into a batch with its position |
 //! | `retry` | reads the rows that the sink has refused again |
 //! | `upkeep` | the tasks of a whole projection: its views, and its idle periods |
@@ -11,6 +12,7 @@
 mod batch;
 mod board;
 mod copier;
+mod copy;
 mod retry;
 #[cfg(test)]
 #[cfg(feature = "testing")]
@@ -92,6 +94,7 @@ impl Projections {
     }
 
     async fn run_one(self, projection: Arc<LocalProjection>) {
+        self.await_release(&projection).await;
         let attend = |partition| self.attend(&projection, partition);
         let tasks: Vec<_> = self.feeds.partitions().into_iter().map(attend).collect();
         // The lag must also grow while the tasks wait for the sink.
@@ -205,6 +208,7 @@ impl Projections {
         within(RESET_TIMEOUT, projection.sink.reset(&origin, &tokens)).await.map_err(|cause| {
             Refusal::Invalid(Failure::coded(503, error::FEED_UNAVAILABLE, format!("the reset failed: {cause}")))
         })?;
+        self.holds.release_projection(service).await?;
         projection.note_activity();
         projection.resets.notify_waiters();
         Ok(())

@@ -134,7 +134,7 @@ fn page(outbox: &dyn RawView, from: &[u8]) -> Result<Vec<(Bytes, Bytes)>, ReadEr
     Ok(rows)
 }
 
-fn quotas(meta: &dyn RawView) -> Result<Quotas, ReadError> {
+pub(crate) fn quotas(meta: &dyn RawView) -> Result<Quotas, ReadError> {
     let mut values = BTreeMap::new();
     let (from, to) = Settings::whole();
     meta.scan_bytes::<Settings>(&from, &to, &mut |name, row| {

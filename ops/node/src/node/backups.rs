@@ -3,41 +3,54 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use abide_engine::archive::{Archive, SnapshotLocation};
-use abide_engine::clock;
+use abide_engine::archive::{Archive, LAST_UPLOAD_TIMEOUT, SnapshotLocation};
 use abide_engine::config::{Config, StartupRestore};
 use abide_engine::driver::{DriverHandle, FOUNDER, Unsaved};
 use abide_engine::engine::Engine;
 use abide_engine::shutdown::Stop;
+use abide_engine::{clock, random};
 use abide_model::id::Millis;
 use abide_model::table::NodeState;
-use abide_restore::{RestoreError, abandoned_clusters, resume};
-use abide_snapshot::{SnapshotError, Timeline};
+use abide_restore::{HEARTBEAT_INTERVAL_MAX, RestoreError, abandoned_clusters, resume};
+use abide_snapshot::{Heartbeat, Location, SnapshotError, Timeline};
 use abide_storage::DataDir;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::runtimes::{BackgroundRuntime, background};
-use super::{ABANDON_TIME, EXIT_FATAL, StartError};
+use super::{ABANDON_TIME, EXIT_FATAL, StartError, StopOutcome};
 
 /// Time between two checks for other disks and clusters in the store.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause after the first cut of a restored cluster has failed. It doubles up to [`CHECK_INTERVAL`].
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// Time that a stopping node takes to remove its heartbeat. If that fails, its successor waits longer.
+const HEARTBEAT_END_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Restores the empty data folder if `snapshot.restore` requests it and the store has backups.
 pub(super) fn restore_if_wanted(config: &Config, disk: &str, runtime: &Handle) -> Result<(), StartError> {
     let is_wanted = config.snapshot.restore == StartupRestore::IfEmpty;
     // The cluster is unknown, and opening the store does not need it.
     let Some(location) = SnapshotLocation::of(&config.snapshot, "", 0).filter(|_| is_wanted) else { return Ok(()) };
+    // An unmounted volume must not pass for a location without backups.
+    if let Ok(Location::Folder(folder)) = config.snapshot.to.parse()
+        && matches!(folder.try_exists(), Ok(false))
+    {
+        let reason = format!("the folder `{}` is missing; mount it, or create it for a new cluster", folder.display());
+        return Err(restore_failed(&RestoreError::WhichCluster { reason }));
+    }
     tracing::info!("the data folder is empty; searching for a backup");
     let restored = runtime.block_on(async { resume(location.store().await?, &config.data, disk).await });
-    match restored.map_err(|error| StartError::Restore { code: error.code(), reason: error.to_string() })? {
+    match restored.map_err(|error| restore_failed(&error))? {
         Some(report) => tracing::warn!(cluster = report.from, as_of = %report.span().0, "restored the newest backup"),
         None => tracing::warn!("the snapshot store has no backup; founding an empty cluster"),
     }
     Ok(())
+}
+
+fn restore_failed(error: &RestoreError) -> StartError {
+    StartError::Restore { code: error.code(), reason: error.to_string() }
 }
 
 /// The origin of a node's data folder.
@@ -65,6 +78,7 @@ pub(super) struct NodeBackups {
     stop: Stop,
     stop_timeout: Duration,
     keeper: JoinHandle<()>,
+    heartbeat: Option<JoinHandle<()>>,
     runtime: BackgroundRuntime,
 }
 
@@ -79,46 +93,50 @@ impl NodeBackups {
     ) -> Result<Self, StartError> {
         let runtime = background("abide-archive", "the runtime of the archive", 1)?;
         let is_replaceable = config.snapshot.restore == StartupRestore::IfEmpty && engine.cluster().node() == FOUNDER;
-        let disk = is_replaceable.then_some(origin.disk);
-        let (archive, requests) =
-            Archive::new(location, engine.cluster().clone(), driver.clone(), unsaved, disk.clone());
+        let disk = is_replaceable.then(|| origin.disk.clone());
+        let (archive, requests) = Archive::new(location, engine.cluster().clone(), driver.clone(), unsaved, disk);
         engine.snapshots().set_archive(archive.clone());
         let stop = Stop::default();
         let keeper = runtime.handle().spawn(archive.clone().keep(requests, stop.clone()));
-        let duties = BackupDuties { engine: engine.clone(), archive, restored: origin.restored };
+        let duties = BackupDuties { engine: engine.clone(), archive, disk: origin.disk, restored: origin.restored };
         if duties.restored.is_some() {
             runtime.handle().spawn(duties.clone().save_first_cut(config.data.clone()));
         }
-        if let Some(disk) = disk {
-            runtime.handle().spawn(duties.clone().exit_when_replaced(disk));
+        let interval = Some(config.snapshot.heartbeat.min(HEARTBEAT_INTERVAL_MAX)).filter(|it| !it.is_zero());
+        let heartbeat = interval.map(|interval| runtime.handle().spawn(duties.clone().renew_heartbeat(interval)));
+        if is_replaceable {
+            runtime.handle().spawn(duties.clone().exit_when_replaced(interval.unwrap_or(CHECK_INTERVAL)));
         }
         if origin.began_empty {
             runtime.handle().spawn(duties.clone().report_abandoned());
         }
-        Ok(Self { duties, stop, stop_timeout: config.snapshot.stop_timeout, keeper, runtime })
+        Ok(Self { duties, stop, stop_timeout: config.snapshot.stop_timeout, keeper, heartbeat, runtime })
     }
 
     /// Stops the archive early, unless this node is the only one and must save a last cut.
     pub(super) fn begin_stop(&self, was_ready: bool) {
-        let cluster = self.duties.engine.cluster();
-        let wanted = cluster.wanted();
-        let members = wanted.nodes.iter().filter(|(_, row)| row.state() != NodeState::Removed);
-        let is_only_member = members.map(|(node, _)| *node).eq([cluster.node()]);
-        if !was_ready || !is_only_member || self.stop_timeout.is_zero() {
+        if !was_ready || !self.duties.is_only_member() || self.stop_timeout.is_zero() {
             self.stop.request();
         }
     }
 
     /// Saves the last cut, if any. Call it after the handlers have stopped, and before the drivers stop.
-    pub(super) fn finish(self) {
+    pub(super) fn finish(self) -> StopOutcome {
         self.runtime.handle().block_on(async {
-            if !self.stop.is_requested() {
-                self.duties.save_last_cut(self.stop_timeout).await;
-            }
+            let outcome = match self.stop.is_requested() {
+                true => StopOutcome::Complete,
+                false => self.duties.save_last_cut(self.stop_timeout).await,
+            };
             self.stop.request();
+            if let Some(heartbeat) = self.heartbeat.filter(|_| self.duties.is_only_member()) {
+                heartbeat.abort();
+                let end = async { self.duties.archive.repository().await?.end_heartbeat(&self.duties.disk).await };
+                let _ = timeout(HEARTBEAT_END_TIMEOUT, end).await;
+            }
             // The end of the runtime drops a keeper that is late.
-            let _ = timeout(ABANDON_TIME, self.keeper).await;
-        });
+            let _ = timeout(ABANDON_TIME + LAST_UPLOAD_TIMEOUT, self.keeper).await;
+            outcome
+        })
     }
 }
 
@@ -136,10 +154,33 @@ enum CutFailure {
 struct BackupDuties {
     engine: Engine,
     archive: Archive,
+    disk: String,
     restored: Option<Timeline>,
 }
 
 impl BackupDuties {
+    fn is_only_member(&self) -> bool {
+        let cluster = self.engine.cluster();
+        let wanted = cluster.wanted();
+        let members = wanted.nodes.iter().filter(|(_, row)| row.state() != NodeState::Removed);
+        members.map(|(node, _)| *node).eq([cluster.node()])
+    }
+
+    /// Runs without `if-empty` too, because the setting of the empty node decides. Larger clusters are never replaced.
+    async fn renew_heartbeat(self, interval: Duration) {
+        loop {
+            // The archive reports a store that is down.
+            if self.is_only_member()
+                && let Ok(repository) = self.archive.repository().await
+            {
+                let nonce = random::u128() as u64;
+                let heartbeat = Heartbeat { disk: self.disk.clone(), interval_ms: Millis::of(interval), nonce };
+                let _ = repository.renew_heartbeat(&heartbeat).await;
+            }
+            sleep(interval).await;
+        }
+    }
+
     async fn record_restore(&self) -> Result<(), SnapshotError> {
         let Some(timeline) = &self.restored else { return Ok(()) };
         self.archive.repository().await?.claim(timeline).await
@@ -165,7 +206,7 @@ impl BackupDuties {
         }
     }
 
-    async fn save_last_cut(&self, limit: Duration) {
+    async fn save_last_cut(&self, limit: Duration) -> StopOutcome {
         let begun = clock::wall();
         let outcome = match timeout(limit, self.save_cut()).await {
             Ok(outcome) => outcome,
@@ -174,25 +215,29 @@ impl BackupDuties {
             Err(_) => Err(CutFailure::Late),
         };
         match outcome {
-            Ok(()) => tracing::info!("saved the last backup"),
+            Ok(()) => {
+                tracing::info!("saved the last backup");
+                StopOutcome::Complete
+            }
             Err(error) => {
-                tracing::error!(%error, "the last backup failed, so only the data folder has the newest changes")
+                tracing::error!(%error, "the last backup failed, so only the data folder has the newest changes");
+                StopOutcome::Unsaved
             }
         }
     }
 
-    async fn exit_when_replaced(self, disk: String) {
+    async fn exit_when_replaced(self, interval: Duration) {
         loop {
             // The archive reports a store that is down.
             if self.record_restore().await.is_ok()
                 && let Ok(repository) = self.archive.repository().await
-                && let Err(error @ SnapshotError::Foreign { .. }) = repository.check_disk(&disk).await
+                && let Err(error @ SnapshotError::Foreign { .. }) = repository.check_disk(&self.disk).await
             {
                 let manual = "ops/manual/src/operate/backups.md#restore-at-startup";
                 tracing::error!(%error, manual, "exiting, because another node has restored this cluster");
                 std::process::exit(EXIT_FATAL);
             }
-            sleep(CHECK_INTERVAL).await;
+            sleep(interval).await;
         }
     }
 

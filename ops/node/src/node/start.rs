@@ -40,6 +40,7 @@ use abide_host::{Host, HostSettings};
 use abide_ingress::ingress::{self, Ingress, RouterContext, RouterFactory};
 use abide_model::codec;
 use abide_model::command::NodeInfo;
+use abide_model::hold::{CopyMark, is_copy_id};
 use abide_model::id::NodeId;
 use abide_model::level;
 use abide_partition::Bounds;
@@ -274,6 +275,11 @@ fn open(
     let log = FormatGuard::new(log, &data, move || level_bound(&known)).with_state(&state);
     let handlers = host_settings(config, partitions);
     crashes::restore_holds(&handlers.containment, config, registry, *node);
+    let is_copy = is_copy_id(&identity.cluster_id);
+    if is_copy {
+        tracing::warn!("this cluster is a copy for tests, so it saves no backups; see `abide status`");
+        handlers.containment.holds().set_copy_mark(&CopyMark::unread());
+    }
     let witness = Witness::register(handlers.containment.clone(), config.handlers.quarantine_keys_max);
     let started = exporter.map(|it| it.start(&identity.cluster_id, *node, start.version, handlers.format.clone()));
     let (tracer, exporter) = started.transpose().map_err(export_failed)?.unzip();
@@ -295,7 +301,13 @@ fn open(
         finished_bytes: config.retention.recent.bytes(),
     };
     let archive = SnapshotLocation::of(&config.snapshot, &identity.cluster_id, partitions)
+        .filter(|_| !is_copy)
         .map(|location| (location, Unsaved::default()));
+    if archive.is_some() {
+        let has_key = !config.snapshot.key.as_os_str().is_empty();
+        let folder = Some(data.path().to_owned());
+        cluster.enable_log_backup(cluster::LogBackupSettings { window: config.snapshot.window, has_key, folder })?;
+    }
     let surroundings = Surroundings {
         events,
         host: host.handle(),

@@ -57,7 +57,10 @@ pub(super) async fn panel(visit: &Visit, draft: &Draft) -> Result<Panel, ApiErro
     ending.retain(|hold| includes(&scope, hold));
     let fields = html! {
         (hidden("key", draft.get("key")))
-        @if ending.iter().any(|hold| hold.cause != HoldKind::Paused) {
+        @if ending.iter().any(|hold| hold.cause == HoldKind::Restored) {
+            (widget::notice("warn", "Restored work runs, and can reach the customers of the original cluster."))
+        }
+        @if ending.iter().any(|hold| !hold.cause.is_intended()) {
             (widget::notice("warn", "Stored work runs again. Unless the cause is gone, it can block a thread or end a node again."))
         }
         p { "This ends " (text::count(ending.len() as u64, "hold")) "." }

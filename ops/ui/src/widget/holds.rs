@@ -48,7 +48,7 @@ impl<'a> PageHolds<'a> {
         let row = |hold: &Hold| {
             html! {
                 tr {
-                    td { (super::badge(if hold.cause == HoldKind::Paused { "warn" } else { "bad" }, label(hold))) }
+                    td { (super::badge(if hold.cause.is_intended() { "warn" } else { "bad" }, label(hold))) }
                     td class="wide" { (sentence(hold)) }
                     td class="hint" { (text::ago(hold.since)) }
                     td class="end" { (hold::resume(self.visit, hold).opens("Resume")) }
@@ -69,6 +69,7 @@ pub(crate) fn label(hold: &Hold) -> &'static str {
         HoldKind::Paused => "Paused",
         HoldKind::Quarantined => "Quarantined",
         HoldKind::Stuck => "Stuck",
+        HoldKind::Restored => "Copy",
         HoldKind::Unknown => "Held",
     }
 }

@@ -171,3 +171,30 @@ async fn mixed_snapshots_in_as_many_or_more_partitions_replace_all_rows_after_a_
         postgres.wait_for("SELECT count(*) FROM abide.gift_card WHERE cents > 10", &["8"]).await;
     }
 }
+
+#[tokio::test]
+async fn copy_for_tests_touches_no_table_until_a_reset() {
+    let Some(postgres) = TestPostgres::start().await else { return };
+    let copied = program(&postgres.url());
+    let store = copied.path("snapshots").display().to_string();
+    let original = program(&postgres.url()).env("ABIDE_SNAPSHOT__TO", &store).start();
+    book(&original, "a", 1).await;
+    postgres.wait_for(CENTS, &["a|1"]).await;
+    let cli_of_original = cli(&original);
+    original.stop();
+    cli_of_original.ok(&format!("cluster restore --copy --from {store} --data {}", copied.data().display()));
+    // Any other cluster would create its tables in the empty database.
+    postgres.rows("DROP SCHEMA abide CASCADE").await;
+
+    let copy = copied.start();
+    cli(&copy).ok("resume *");
+    book(&copy, "z", 9).await;
+    wait_for_status(&copy, "stopped", "a copy for tests").await;
+    assert_eq!(postgres.rows("SELECT count(*) FROM pg_namespace WHERE nspname = 'abide'").await, ["0"]);
+    cli(&copy).ok("projections reset GiftCard --yes");
+    postgres.wait_for(CENTS, &["a|1", "z|9"]).await;
+    copy.kill();
+    let copy = copied.start();
+    book(&copy, "z", 1).await;
+    postgres.wait_for(CENTS, &["a|1", "z|10"]).await;
+}

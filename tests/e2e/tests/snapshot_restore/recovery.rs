@@ -64,6 +64,9 @@ async fn deployment_after_restore_keeps_its_options_and_finishes_its_work() {
     })
     .await;
     assert!(played.rests_for(Duration::from_millis(100)).await, "the copy called the deployment");
+    process.kill();
+    let report = restore(&program, &store, &["--cluster", source, "--copy"]);
+    assert_eq!(report["deployments"][0]["restored"], false, "{report}");
 }
 
 async fn append(http: &Http, numbers: &[u64]) {

@@ -28,7 +28,9 @@ async fn until_first_cut(program: &Program) {
 async fn empty_disk_continues_after_the_last_cut_and_displaces_the_earlier_disk() {
     let s3 = TestS3::start();
     let place = s3.location("single");
-    let [first, second, third] = [(); 3].map(|()| small_vault(&place, "if-empty"));
+    // Without a heartbeat, a running node looks dead.
+    let silent = |()| small_vault(&place, "if-empty").env("ABIDE_SNAPSHOT__HEARTBEAT", "0s");
+    let [first, second, third] = [(); 3].map(silent);
     let process = first.start();
     deposit(&process, 100).await;
     process.stop();
@@ -54,7 +56,7 @@ async fn empty_disk_continues_after_the_last_cut_and_displaces_the_earlier_disk(
     s3.set_fault(Some(Fault::Slow(Duration::from_hours(1))));
     process.terminate();
     let ended = process.ended();
-    assert!(ended.code == Some(0) && ended.stderr.contains("the last backup failed"), "{ended:?}");
+    assert!(ended.code == Some(74) && ended.stderr.contains("the last backup failed"), "{ended:?}");
     assert_eq!(deposit(&third.start(), 1).await, 103, "a node with data starts without its store");
 }
 
@@ -103,7 +105,7 @@ async fn rollback_of_an_erasure_survives_the_next_restore() {
     assert_eq!(retention().await, "172800000");
     process.stop();
 
-    restore(&program, &place, &["--as-of", &good, "--keep-cluster-id", "--yes"]);
+    restore(&program, &place, &["--as-of", &good, "--keep-cluster-id", "--undo-erasure", "all", "--yes"]);
     let process = program.start();
     until_first_cut(&program).await;
     process.kill();
@@ -119,4 +121,30 @@ async fn rollback_of_an_erasure_survives_the_next_restore() {
     };
     let is_reported = |cluster: &Cluster| names(cluster, "cluster_id") && !names(cluster, "from_cluster_id");
     until_cluster(&program.start(), "the empty node names the newest cluster", is_reported).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn empty_disk_replaces_a_dead_node_but_not_a_running_one() {
+    let folder = tempfile::tempdir().unwrap();
+    let place = folder.path().display().to_string();
+    let process = small_vault(&place, "never").env("ABIDE_SNAPSHOT__HEARTBEAT", "1s").start();
+    deposit(&process, 100).await;
+    Cli::new(ABIDE, &process).ok("snapshot create");
+
+    let empty = small_vault(&place, "if-empty");
+    let ended = empty.run();
+    assert!(ended.code == Some(1) && ended.stderr.contains("still running"), "{ended:?}");
+    process.kill();
+    assert_eq!(deposit(&empty.start(), 1).await, 101);
+}
+
+#[test]
+fn empty_disk_with_a_missing_backup_folder_founds_no_cluster() {
+    let folder = tempfile::tempdir().unwrap();
+    let place = folder.path().join("unmounted");
+    let program = small_vault(place.to_str().unwrap(), "if-empty");
+    let ended = program.run();
+    assert!(ended.code == Some(1) && ended.stderr.contains("is missing; mount it"), "{ended:?}");
+    fs::create_dir(place).unwrap();
+    program.start().stop();
 }

@@ -4,13 +4,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use abide_model::command::ScheduleAction;
+use abide_model::hold::{CodeSite, CopyMark};
 use abide_model::id::{Millis, ScheduleId};
-use abide_model::table::Schedules;
+use abide_model::table::{ScheduleRow, Schedules};
 use abide_model::view::View as _;
 
 use crate::clock;
 use crate::cluster::Cluster;
 use crate::driver::fatal::{Fatal, check_read};
+use crate::driver::host::HostQueue;
 use crate::driver::replicas::Replicas;
 use crate::schedule::{Runner, order, zone_offset};
 
@@ -20,6 +22,8 @@ const FIRED_PER_PASS_MAX: usize = 16;
 const RUNS_PER_PASS_SOFT_MAX: usize = 100;
 /// Delay before a catch-up checks its previous portion again, in ms.
 const PORTION_POLL_MS: u64 = 250;
+/// Delay before a copy for tests checks again whether a due schedule is released, in ms.
+const RELEASE_POLL_MS: u64 = 1_000;
 
 /// A FIFO queue of the schedules that are due by log time.
 pub(super) struct DueSchedules {
@@ -70,13 +74,14 @@ impl DueSchedules {
     }
 
     /// Proposes due and queued runs. Reads each row again, because the schedule may have changed.
-    pub(super) fn fire(&mut self, replicas: &mut Replicas) -> Result<(), Fatal> {
+    pub(super) fn fire(&mut self, replicas: &mut Replicas, host: &HostQueue) -> Result<(), Fatal> {
         let now = clock::wall();
         let due = self.early.take_due(now);
         self.due.extend(due);
         if !self.can_fire(replicas) {
             return Ok(());
         }
+        let copy = host.handle().containment().holds().copy_mark();
         let mut runs = 0;
         for _ in 0..FIRED_PER_PASS_MAX {
             if runs >= RUNS_PER_PASS_SOFT_MAX {
@@ -89,6 +94,10 @@ impl DueSchedules {
                 continue;
             }
             let Some(row) = check_read(partition, replicas.view(partition).get::<Schedules>(&id))? else { continue };
+            if copy.as_ref().is_some_and(|copy| !is_released(copy, &row)) {
+                self.early.wait(id, now.plus(RELEASE_POLL_MS));
+                continue;
+            }
             if let Some(run) = self.runner.dequeue(&row, now) {
                 runs += 1;
                 replicas.propose(partition, order(id, ScheduleAction::Dequeue(run), None))?;
@@ -115,6 +124,13 @@ impl DueSchedules {
     pub(super) fn can_fire(&self, replicas: &Replicas) -> bool {
         !self.due.is_empty() && !replicas.is_over_budget() && !self.cluster.space().is_low()
     }
+}
+
+/// New schedules wait too, because a program declares them by itself and they run on the restored data.
+fn is_released(copy: &CopyMark, row: &ScheduleRow) -> bool {
+    row.definition.as_ref().is_some_and(|definition| {
+        copy.is_released(CodeSite { service: &definition.service, handler: &definition.handler, ..CodeSite::default() })
+    })
 }
 
 #[cfg(test)]

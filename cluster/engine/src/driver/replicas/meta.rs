@@ -34,6 +34,9 @@ impl Replicas {
             deployments.publish(&wanted);
         }
         host.handle().containment().holds().set_stored(&wanted.holds.holds);
+        if let Some(copy) = &wanted.holds.copy {
+            host.handle().containment().holds().set_copy_mark(copy);
+        }
         self.cluster.set_wanted(wanted);
         self.follow_meta()?;
         host.handle().format().set_state_bytes_max(self.quotas().state_bytes);

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use abide_api::{Cause, WhyLink};
 use abide_host::Refusal;
-use abide_model::hold::{CodeSite, Hold, HoldCause};
+use abide_model::hold::{CodeSite, Hold, HoldCause, HoldScope};
 use abide_model::id::{InvocationId, NodeId, PartitionId};
-use abide_model::table::Awaiting;
+use abide_model::table::{Awaiting, Invocations};
+use abide_model::view::View as _;
 use tokio::time::{Instant, timeout};
 
 use super::{Inspection, WHY_TIMEOUT};
@@ -21,22 +22,47 @@ const THREAD_TIMEOUT: Duration = Duration::from_secs(2);
 /// The same while user code blocks a thread of this node. The report that names this code must not wait for it.
 const BLOCKED_THREAD_TIMEOUT: Duration = Duration::from_millis(100);
 
+/// Returns the code of an invocation that waits for no time or event.
+fn due_site(link: &WhyLink) -> Option<CodeSite<'_>> {
+    match link.cause {
+        Cause::Key { .. } | Cause::Code { .. } | Cause::Step { .. } => {}
+        Cause::Retry { at, .. } if at.0 <= clock::now() => {}
+        _ => return None,
+    }
+    let id = link.invocation_id.parse().ok()?;
+    let (service, rest) = link.target.split_once('/')?;
+    let (key, handler) = rest.rsplit_once('/').unwrap_or(("", rest));
+    Some(CodeSite { service, handler, key, invocation: Some(id) })
+}
+
 impl Inspection {
     /// Returns the hold among `holds` that keeps the invocation from running. One that sleeps or awaits an event has
     /// none yet.
     pub(super) fn hold_wait(&self, holds: &[Hold], link: &WhyLink) -> Option<Cause> {
-        match link.cause {
-            Cause::Key { .. } | Cause::Code { .. } | Cause::Step { .. } => {}
-            Cause::Retry { at, .. } if at.0 <= clock::now() => {}
-            _ => return None,
-        }
-        let id = link.invocation_id.parse().ok()?;
-        let (service, rest) = link.target.split_once('/')?;
-        let (key, handler) = rest.rsplit_once('/').unwrap_or(("", rest));
-        let site = CodeSite { service, handler, key, invocation: Some(id) };
-        let binds = |hold: &Hold| hold.cause() != HoldCause::Startup || self.leader(id) == Some(NodeId(hold.node));
+        let site = due_site(link)?;
+        let id = site.invocation?;
+        let binds = |hold: &Hold| match hold.cause() {
+            HoldCause::Startup => self.leader(id) == Some(NodeId(hold.node)),
+            HoldCause::Restored => false,
+            _ => true,
+        };
         let hold = holds.iter().filter(|hold| hold.scope.covers(site) && binds(hold)).min_by_key(|hold| hold.cause)?;
         Some(Cause::Hold { hold: Box::new(hold.into()) })
+    }
+
+    /// Returns the hold of a copy for tests, if the invocation was restored and could otherwise run.
+    pub(super) async fn copy_wait(&self, link: &WhyLink) -> Option<Cause> {
+        let copy = self.holds.copy_mark()?;
+        let site = due_site(link)?;
+        let id = site.invocation?;
+        let read = self.reader.inspect(self.router.partition(id), move |view| {
+            Ok(view.get::<Invocations>(&id)?.map(|row| row.incarnation))
+        });
+        let incarnation = timeout(WHY_TIMEOUT, read).await.ok()?.ok()??;
+        let code =
+            HoldScope { service: site.service.to_owned(), handler: site.handler.to_owned(), ..HoldScope::default() };
+        let hold = copy.hold_on(&code).filter(|_| copy.holds_invocation(site, incarnation))?;
+        Some(Cause::Hold { hold: Box::new((&hold).into()) })
     }
 
     fn leader(&self, id: InvocationId) -> Option<NodeId> {

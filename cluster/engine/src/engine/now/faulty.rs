@@ -2,7 +2,7 @@
 
 use abide_api::input::quote;
 use abide_api::{BlockedCall, Hold, HoldKind, Now, ProblemKind, ProblemRow, Severity};
-use abide_model::hold::{self as stored, CodePhase, HoldScope};
+use abide_model::hold::{self as stored, CodePhase, CopyMark, HoldScope};
 
 use super::{Overview, ROWS_MAX, quoted, truncated};
 use crate::engine::NodeCall;
@@ -10,6 +10,7 @@ use crate::engine::NodeCall;
 impl Overview {
     /// Adds the problems that [`Self::stored_work`] omits.
     pub fn add_faulty_code(&self, now: &mut Now) {
+        now.problems.extend(self.holds.copy_mark().as_deref().map(copy_row));
         let holds: Vec<_> = self.holds.list().iter().map(hold_row).collect();
         let calls = self.holds.slow_calls().iter().map(call_row).collect();
         for mut rows in [holds, calls] {
@@ -18,6 +19,16 @@ impl Overview {
             now.problems.extend(rows);
         }
     }
+}
+
+fn copy_row(copy: &CopyMark) -> ProblemRow {
+    let mut cause = format!("this cluster is a copy of {} for tests, and saves no backups", copy.source);
+    if !copy.released.is_empty() {
+        let released: Vec<_> = copy.released.iter().map(ToString::to_string).collect();
+        cause.push_str(&format!("; released: {}", released.join(", ")));
+    }
+    let name = "copy".to_owned();
+    ProblemRow { kind: ProblemKind::Cluster, severity: Severity::Note, name, cause, ..ProblemRow::default() }
 }
 
 fn hold_row(stored: &stored::Hold) -> ProblemRow {
@@ -39,11 +50,14 @@ fn hold_row(stored: &stored::Hold) -> ProblemRow {
         (HoldKind::Stuck, None) => {
             format!("wait for the call, deploy a fix, or remove the cause and run `{resume}`")
         }
+        (HoldKind::Restored, _) => format!(
+            "it can reach the original's customers, so it and all schedules wait for `abide resume SERVICE` or `{resume}`"
+        ),
         (HoldKind::Paused | HoldKind::Unknown, _) => format!("stored work waits until you run `{resume}`"),
     };
     ProblemRow {
         kind: ProblemKind::Hold,
-        severity: if hold.cause == HoldKind::Paused { Severity::Warning } else { Severity::Bad },
+        severity: if hold.cause.is_intended() { Severity::Warning } else { Severity::Bad },
         name: hold.subject(),
         cause: hold.condition(),
         since: Some(hold.since),
