@@ -9,11 +9,11 @@ use crate::{
     Hashes, Health, History, Hold, Holds, IndexBody, IndexList, IndexMatches, IndexSummary, IndexTotal,
     InvocationDetails, InvocationOrder, Invocations, InvokeBody, Invoked, Journal, Keys, LetterDetails, Letters,
     LimitReport, LimitUsages, Migrated, NodeBody, NodeDetails, Nodes, Now, Partition, PartitionMoved, Partitions,
-    PauseBody, PermitsReleased, PreviewBody, ProjectionList, QueryBody, Quota, QuotaBody, Quotas, Recording, Redriven,
-    Renewed, RestartBody, ResumeBody, Resumed, ScheduleBody, ScheduleDetails, Schedules, SearchResults, Service,
-    ServiceChange, Services, Setting, SettingBody, Settings, SnapshotBody, Snapshots, SnapshotsMade, State,
-    StateChange, StatePreviews, StateReplacement, TokenBody, TokenDetails, Tokens, Transfers, Verified, VerifyBody,
-    Version, Whoami,
+    PauseBody, PermitsReleased, PortionStaged, PreviewBody, ProjectionList, QueryBody, Quota, QuotaBody, Quotas,
+    Recording, Redriven, Renewed, RestartBody, RestorePortion, ResumeBody, Resumed, ScheduleBody, ScheduleDetails,
+    Schedules, SearchResults, Service, ServiceChange, Services, Setting, SettingBody, Settings, SnapshotBody,
+    Snapshots, SnapshotsMade, State, StateChange, StateDigest, StatePreviews, StateReplacement, StateRestore,
+    TokenBody, TokenDetails, Tokens, Transfers, Verified, VerifyBody, Version, Whoami,
 };
 
 #[derive(Clone, Copy, Debug)]
@@ -211,6 +211,17 @@ pub const ROUTES: &[Route] = &[
         .statuses(&[(202, "The edit is applied or queued")])
         .takes(of::<StateReplacement>)
         .answers(of::<Edited>),
+    get("/services/{name}/digest", Read, "Get the version of an object and a hash of its whole state")
+        .query(&[("key", "The key of the object")])
+        .answers(of::<StateDigest>),
+    post("/services/{name}/restore", Operate, "Restore an object to an earlier state")
+        .statuses(EDIT_STATUSES)
+        .takes(of::<StateRestore>)
+        .answers(of::<Edited>),
+    post("/services/{name}/restore/portions", Operate, "Stage entries of a large map or log for a restore")
+        .statuses(EDIT_STATUSES)
+        .takes(of::<RestorePortion>)
+        .answers(of::<PortionStaged>),
     post("/services/{name}/migrate", Operate, "Rewrite a page of stored objects with the running code")
         .query(&[LIMIT, AFTER])
         .answers(of::<Migrated>),

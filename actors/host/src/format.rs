@@ -87,6 +87,12 @@ impl LogFormat {
         self.0.level.load(Ordering::Relaxed) >= level::AUTHORIZATION
     }
 
+    /// Returns whether every node applies the restore of an object.
+    #[must_use]
+    pub fn has_state_restores(&self) -> bool {
+        self.0.level.load(Ordering::Relaxed) >= level::STATE_RESTORES
+    }
+
     /// Returns whether every node ties results to a life of their key.
     #[must_use]
     pub fn has_key_lives(&self) -> bool {

@@ -16,7 +16,7 @@ use crate::limits::{ENTRY_BYTES_MAX, ENTRY_KEY_BYTES_MAX};
 use crate::protocol::Failure;
 use crate::raw::{ReadError, RowKey};
 use crate::table::key::KeyWriter;
-use crate::table::{Entries, RestoredLogRow, RestoredLogs, Table};
+use crate::table::{Entries, LogRestore, RestoredLogRow, RestoredLogs, Table};
 
 /// The text around the id in a field that refers to a collection. The two members differ in type, so code that still
 /// declares the field as a plain map fails to load it, instead of overwriting it.
@@ -57,6 +57,18 @@ impl CollectionId {
     #[must_use]
     pub fn reference_with_rest(self, rest: &str) -> String {
         format!("{}{self}{REST}{rest}}}", REFERENCE.0)
+    }
+
+    /// Returns `value`, which refers to another collection, as a reference to this one. Its own entries stay.
+    #[must_use]
+    pub fn replacing(self, value: &[u8]) -> Bytes {
+        if Self::referred_with_rest_by(value).is_none() {
+            return self.reference();
+        }
+        let start = format!("{}{self}", REFERENCE.0);
+        let mut places = value.iter().enumerate().filter(|(_, byte)| !byte.is_ascii_whitespace());
+        let end = places.nth(start.len()).map_or(value.len(), |(place, _)| place);
+        [start.as_bytes(), &value[end..]].concat().into()
     }
 
     /// Returns the collection that a field value refers to, with or without entries of its own.
@@ -153,12 +165,29 @@ pub struct CollectionRow {
     pub id: CollectionId,
     #[prost(message, required, tag = "2")]
     pub head: CollectionHead,
-    /// The field that refers to it. `None` only while a flow holds it elsewhere or has dropped it.
+    /// The field that refers to it. `None` while a restore stages it, or a flow holds it elsewhere or has dropped it.
     #[prost(string, optional, tag = "3")]
     pub field: Option<String>,
     /// Bytes of the keys and values of its rows.
     #[prost(uint64, tag = "4")]
     pub bytes: u64,
+    /// The restores of a log up to the last restore of its object. Since [`crate::level::STATE_RESTORES`].
+    #[prost(message, repeated, tag = "5")]
+    pub restores: Vec<LogRestore>,
+    /// While a restore stages the collection, the log time at which it is dropped; otherwise 0. It then has no field,
+    /// and its head only counts its rows. Since [`crate::level::STATE_RESTORES`].
+    #[prost(uint64, tag = "6")]
+    pub staged_until: u64,
+}
+
+impl CollectionRow {
+    /// Returns all restores of a log, given its row in [`RestoredLogs`].
+    #[must_use]
+    pub fn history(&self, of_cluster: RestoredLogRow) -> RestoredLogRow {
+        let mut history = RestoredLogRow { restores: self.restores.clone() };
+        of_cluster.restores.into_iter().for_each(|restore| history.push(restore));
+        history
+    }
 }
 
 /// The changes of one collection. The first change of an id creates the collection.
@@ -382,7 +411,11 @@ impl StoredCollections {
     /// [`ReadError`] when the store fails.
     pub fn restores(&self, id: CollectionId) -> Result<RestoredLogRow, ReadError> {
         let row = self.0.view.get(&RestoredLogs::encode_key(&id))?;
-        Ok(row.as_ref().map(RestoredLogs::decode_value).transpose()?.unwrap_or_default())
+        let of_cluster = row.as_ref().map(RestoredLogs::decode_value).transpose()?.unwrap_or_default();
+        Ok(match self.0.rows.iter().find(|row| row.id == id) {
+            Some(log) => log.history(of_cluster),
+            None => of_cluster,
+        })
     }
 
     /// As [`EntryView::scan`], with the keys and values of one collection.
@@ -481,6 +514,8 @@ mod tests {
         assert_eq!(CollectionId::referred_by(value.as_bytes()), Some(ID));
         assert_eq!(CollectionId::referred_without_rest_by(value.as_bytes()), None);
         assert_eq!(CollectionId::referred_with_rest_by(&ID.reference()), None);
+        let other = CollectionId { nonce: 1, ..ID };
+        assert_eq!(other.replacing(ID.reference_with_rest("[1, 2]").as_bytes()), other.reference_with_rest("[1, 2]"));
     }
 
     #[test]

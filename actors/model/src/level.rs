@@ -184,8 +184,13 @@ pub const GUARDED_RUN_COLLECTIONS: u8 = LEVEL_14;
 pub const PEER_RULES: u8 = LEVEL_14;
 /// The cluster has the setting `snapshot_retention`.
 pub const SNAPSHOT_RETENTION: u8 = LEVEL_14;
+/// Nodes upload their logs and erasures, and the cluster has the setting `snapshot_window`. Older nodes would trim
+/// the entries and remove the cuts that a replay needs.
+pub const CONTINUOUS_BACKUP: u8 = LEVEL_14;
 /// The state store compresses large rows. Each node checks the format of its own folder.
 pub const COMPRESSED_ROWS: u8 = LEVEL_14;
+/// An edit can restore the whole state of an object.
+pub const STATE_RESTORES: u8 = LEVEL_14;
 /// Leaders compress large log entries.
 pub const COMPRESSED_ENTRIES: u8 = LEVEL_14;
 /// An object's row holds some kilobytes of state.

@@ -33,6 +33,7 @@ pub mod error;
 pub mod feed;
 pub mod hold;
 pub mod id;
+pub mod image;
 pub mod index;
 pub mod journal;
 pub mod level;

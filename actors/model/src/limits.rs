@@ -66,6 +66,8 @@ pub const PART_FLOW_WAIT_MS: u64 = 250;
 pub const ENTRY_CHANGES_MAX: usize = 10_000;
 /// Maximum collections of one object, including those that a running flow has replaced.
 pub const COLLECTIONS_PER_OBJECT_MAX: usize = 256;
+/// Time for which the staged entries of a restore are kept after the last portion, in ms.
+pub const STAGED_ENTRIES_RETENTION_MS: u64 = 60 * 60 * 1_000;
 /// Maximum bytes that one execution of a step streams to a log. Its attempt keeps them in memory.
 pub const STEP_OUTPUT_BYTES_MAX: usize = 16 << 20;
 /// Maximum permits of a cluster-wide limit.

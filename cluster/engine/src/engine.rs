@@ -46,6 +46,7 @@ mod read;
 mod released;
 pub(crate) mod replay;
 mod resolve;
+mod restore;
 mod route;
 mod schedules;
 mod search;

@@ -222,6 +222,21 @@ impl Headless {
         headless
     }
 
+    /// Stops a [`Headless::founded`] engine, and starts another one on its disks.
+    pub async fn restart(self, registry: Registry) -> Self {
+        let log = self.log.clone();
+        let state = Arc::clone(&self.state);
+        self.stop().unwrap();
+        let settings = DriverSettings { meta: true, ..settings(4, 1 << 20) };
+        let headless = Self::start_driver(registry, log, (*state).clone(), settings, |_| {});
+        let mut changes = headless.engine.cluster().changes();
+        while !headless.engine.cluster().is_alone() {
+            changes.changed().await.unwrap();
+        }
+        headless.host.handle().format().set_features(abide_model::codec::features());
+        headless
+    }
+
     fn start_with(registry: Registry, log: MemLog, state: MemState, overlay_bytes: usize) -> Self {
         Self::start_prepared(registry, log, state, overlay_bytes, |_| {})
     }

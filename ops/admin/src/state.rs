@@ -5,6 +5,7 @@ mod entries;
 mod entry_edit;
 mod migrate;
 mod previews;
+mod restore;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -39,9 +40,12 @@ const EDIT_WAIT: Duration = Duration::from_secs(5);
 
 pub(super) fn routes() -> Router<Engine> {
     Router::new()
+        .route("/services/{name}/digest", get(restore::digest))
         .route("/services/{name}/keys", get(keys))
         .route("/services/{name}/migrate", post(migrate::page))
         .route("/services/{name}/previews", post(previews::list))
+        .route("/services/{name}/restore", post(restore::switch))
+        .route("/services/{name}/restore/portions", post(restore::stage))
         .route("/services/{name}/state", post(replace))
         .route("/services/{name}/state/{key}", get(read).patch(change).delete(clear))
         .route("/services/{name}/state/", get(read).patch(change).delete(clear))
@@ -181,18 +185,16 @@ pub(super) async fn wait_for_edit(
     pending: Pending,
     applied: StatusCode,
 ) -> Result<Response, AdminError> {
-    let completion = match timeout(EDIT_WAIT, pending).await {
-        Ok(response) => response.unwrap_or(Err(Refusal::OutcomeUnknown)).map_err(EngineError::from)?,
-        Err(_) => {
-            let queued = Edited { invocation_id: id.to_string(), applied: false };
-            return Ok(answer::json_with(StatusCode::ACCEPTED, &queued));
-        }
-    };
-    match completion.outcome.kind {
+    let edited = Edited { invocation_id: id.to_string(), applied: is_applied(pending).await? };
+    Ok(answer::json_with(if edited.applied { applied } else { StatusCode::ACCEPTED }, &edited))
+}
+
+/// Returns `false` if the edit is still queued after [`EDIT_WAIT`].
+async fn is_applied(pending: Pending) -> Result<bool, AdminError> {
+    let Ok(response) = timeout(EDIT_WAIT, pending).await else { return Ok(false) };
+    match response.unwrap_or(Err(Refusal::OutcomeUnknown)).map_err(EngineError::from)?.outcome.kind {
         Some(OutcomeKind::Failure(failure)) => Err(AdminError::refused(&failure)),
-        Some(OutcomeKind::Success(_)) | None => {
-            Ok(answer::json_with(applied, &Edited { invocation_id: id.to_string(), applied: true }))
-        }
+        Some(OutcomeKind::Success(_)) | None => Ok(true),
     }
 }
 

@@ -17,6 +17,7 @@ mod node;
 mod orders;
 mod permits;
 mod released;
+mod restore;
 mod services;
 mod sessions;
 mod sorted;
@@ -61,7 +62,9 @@ impl Default for TestApi {
 
 impl Drop for TestApi {
     fn drop(&mut self) {
-        self.headless.take().unwrap().stop().unwrap();
+        if let Some(headless) = self.headless.take() {
+            headless.stop().unwrap();
+        }
     }
 }
 

@@ -19,6 +19,7 @@ use abide_model::table::{Entries, EntryRange, Expiry, ExpiryKey, ObjectRow, Obje
 use abide_model::view::ReadError;
 use bytes::Bytes;
 
+use super::edit::restore;
 use super::expiry;
 use crate::txn::Txn;
 
@@ -62,7 +63,7 @@ pub(crate) fn write(
             continue;
         }
         let place = found.unwrap_or_else(|| {
-            row.collections.push(CollectionRow { id: change.id, head: change.head, field: None, bytes: 0 });
+            row.collections.push(CollectionRow { id: change.id, head: change.head, ..CollectionRow::default() });
             row.collections.len() - 1
         });
         let collection = &mut row.collections[place];
@@ -157,6 +158,7 @@ pub(crate) fn remove_unbound(txn: &mut Txn<'_>, object: &ObjectId) -> Result<(),
 
 /// Removes the entries of a collection that has left the row of its object.
 pub(crate) fn remove(txn: &mut Txn<'_>, object: &ObjectId, collection: &CollectionRow) {
+    restore::forget_deadline(txn, object, collection.id, collection.staged_until);
     // Lower indices of a log are gone, or part of an earlier range.
     let from = match collection.head.is_log {
         true => Bytes::copy_from_slice(&index_key(collection.head.first)),
@@ -172,6 +174,9 @@ fn sweep_later(txn: &mut Txn<'_>, range: EntryRange) {
 /// Removes the first rows of `range`, and leaves the rest to a later command. Returns the number of rows removed.
 pub(crate) fn sweep(txn: &mut Txn<'_>, range: &EntryRange) -> Result<usize, ReadError> {
     let EntryRange { object, id, from, to } = range;
+    if to.is_empty() {
+        return restore::expire(txn, object, *id).map(|()| 1);
+    }
     let mut keys = Vec::new();
     let mut bytes = 0;
     let mut rest = None;

@@ -2,8 +2,8 @@
 //!
 //! An edit must not overtake accepted invocations or change the state under a running flow, so it queues as an
 //! exclusive invocation. Operators can list, cancel and await it like any other. An edit after a sleeping flow waits
-//! until that flow ends. The machine applies an edit as soon as it reaches the front of the mailbox, so no edit holds
-//! the key between commands.
+//! until that flow ends. The machine applies an edit as soon as it reaches the front of the mailbox, so only a
+//! [`restore`] holds the key between commands.
 //!
 //! | case | result |
 //! |---|---|
@@ -20,11 +20,13 @@
 //! | no field remains, and the object becomes idle | the object's row is removed too |
 
 mod entries;
+pub(crate) mod restore;
 
 use abide_model::collection::EntryEdit;
 use abide_model::command::{Form, MigrationMark, Outcome, Priority, StateEdit, Target};
 use abide_model::error::STATE_MISMATCH;
 use abide_model::id::{InvocationId, ObjectId};
+use abide_model::index::claim::Reservation;
 use abide_model::level;
 use abide_model::limits::SizeLimits;
 use abide_model::protocol::Failure;
@@ -91,6 +93,16 @@ fn has_queued_edit(txn: &Txn<'_>, object: &ObjectId, state: &ObjectRow) -> Resul
     Ok(false)
 }
 
+/// Returns the unique values that an edit must reserve while it holds the key.
+pub(crate) fn reservations(
+    txn: &Txn<'_>,
+    object: &ObjectId,
+    row: &InvocationRow,
+    input: &Bytes,
+) -> Result<Vec<Reservation>, ReadError> {
+    restore::StateRestore::read(object, input).map_or(Ok(Vec::new()), |restore| restore.reservations(txn, row))
+}
+
 /// Applies and completes an edit that need not queue.
 pub(crate) fn at_once(
     txn: &mut Txn<'_>,
@@ -113,6 +125,9 @@ pub(crate) fn carry_out(
     row: &InvocationRow,
     input: &Bytes,
 ) -> Result<EditResult, ReadError> {
+    if let Some(restore) = restore::StateRestore::read(object, input) {
+        return Ok(EditResult { outcome: restore.carry_out(txn, row, &[])?, emptied: false });
+    }
     // The entry that accepted the edit may have had a newer format than this one.
     let edit = read(input, &SizeLimits::NEWEST)
         .map_err(|error| ReadError(format!("an edit of {object} was accepted, but {error}")))?;

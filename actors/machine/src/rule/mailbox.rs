@@ -25,6 +25,7 @@ use bytes::Bytes;
 
 use super::complete::{self, EndCause, Record};
 use super::control::kept;
+use super::edit::restore::StateRestore;
 use super::{edit, start};
 use crate::txn::Txn;
 
@@ -92,7 +93,12 @@ pub(crate) fn enqueue(
     let idle = state.is_idle();
     let form = work.target.form();
     if form == Form::Edit && (idle || edit::is_repair(txn, &object, &state)?) {
-        return edit::at_once(txn, id, &object, row, &work.input);
+        let reservations = if idle { edit::reservations(txn, &object, row, &work.input)? } else { Vec::new() };
+        if reservations.is_empty() {
+            return edit::at_once(txn, id, &object, row, &work.input);
+        }
+        push(txn, object, state, row, work);
+        return StateRestore::prepare(txn, id, row.clone(), reservations);
     }
     push(txn, object, state, row, work);
     if idle && form == Form::Flow {
@@ -163,6 +169,10 @@ pub(crate) fn leave(
             Some(Form::Turn) | None => {}
             Some(Form::Edit) => {
                 let work = start::work(txn, id, &row)?;
+                let reservations = edit::reservations(txn, object, &row, &work.input)?;
+                if !reservations.is_empty() {
+                    return StateRestore::prepare(txn, id, row, reservations);
+                }
                 let edited = edit::carry_out(txn, object, &row, &work.input)?;
                 emptied = edited.emptied || (emptied && edited.outcome.is_failure());
                 complete::end(txn, id, &row, edited.outcome, EndCause::Edit, Record::Retained)?;

@@ -13,9 +13,11 @@
 //! | pause, resume | 409 | 409 |
 //!
 //! Nothing else may end a part that awaits its successor, because the successor may have committed.
+//!
+//! The restore of an object reserves its values like a turn. It has no successor, and fails at a rival's reservation.
 
 use abide_model::authorization::ResultOwner;
-use abide_model::command::{Control, OutboxBody, Outcome, OutcomeKind, Sink, Target, Turn, Verb};
+use abide_model::command::{Control, Form, OutboxBody, Outcome, OutcomeKind, Sink, Target, Turn, Verb};
 use abide_model::effect::Answer;
 use abide_model::erasure::erased;
 use abide_model::error::CONFLICT;
@@ -28,6 +30,7 @@ use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use super::complete::{self, EndCause, Record};
+use super::edit::restore::StateRestore;
 use super::index::unique;
 use super::{claim, part, postpone, record, refusal, removal, route, signal, start};
 use crate::txn::Txn;
@@ -181,6 +184,9 @@ impl<'a> PreparedTurn<'a> {
     }
 
     fn commit(self, txn: &mut Txn<'_>, of_successor: &Bytes) -> Result<(), ReadError> {
+        if self.is_restore() {
+            return self.commit_restore(txn);
+        }
         let Self { id, row, stored: PreparedRow { record, .. } } = self;
         let object = object_of(id, row)?;
         let mut state = txn.get::<Objects>(&object)?.unwrap_or_default();
@@ -195,8 +201,29 @@ impl<'a> PreparedTurn<'a> {
         complete::complete(txn, id, row, outcome, EndCause::Flow, Record::Retained)
     }
 
+    fn is_restore(&self) -> bool {
+        self.row.target.as_ref().is_some_and(|target| target.form() == Form::Edit)
+    }
+
+    fn commit_restore(self, txn: &mut Txn<'_>) -> Result<(), ReadError> {
+        let Self { id, row, stored } = self;
+        let object = object_of(id, row)?;
+        let restore = StateRestore::read(&object, &start::work(txn, id, row)?.input)
+            .ok_or_else(|| ReadError(format!("the prepared edit {id} is no restore")))?;
+        let outcome = restore.carry_out(txn, row, &stored.reservations)?;
+        complete::complete(txn, id, row, outcome, EndCause::Edit, Record::Retained)
+    }
+
     fn abort(self, txn: &mut Txn<'_>, mut failure: Failure) -> Result<(), ReadError> {
         let obstacle = Obstacle::take(&mut failure);
+        if self.is_restore() {
+            // An edit has no attempts that could back off, so it requests a released value again at once.
+            if obstacle == Some(Obstacle::Release) {
+                return self.proceed(txn);
+            }
+            let outcome = Outcome::failure(failure);
+            return complete::complete(txn, self.id, self.row, outcome, EndCause::Edit, Record::Retained);
+        }
         if self.stored.is_erased && obstacle.is_some() {
             // The next try would write its old argument to the erased key.
             failure = erased();

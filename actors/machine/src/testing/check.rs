@@ -105,7 +105,7 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
         assert!(!begun || holds, "{id} began behind another invocation of {object}");
         let form = row.target.as_ref().unwrap().form();
         assert!(begun || !holds || form != Form::Flow, "the flow {id} holds the key of {object}, but is not started");
-        assert!(!holds || form != Form::Edit, "the edit {id} rests at the front of {object}");
+        assert!(!holds || form != Form::Edit || row.is_prepared(), "the edit {id} rests at the front of {object}");
     }
     for (object, bounds) in &objects {
         for class in Priority::ORDER {
@@ -137,7 +137,7 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
             && matches!(row.status, Some(Status::BackingOff(_) | Status::Paused(_)));
         assert_eq!(queues, exclusive && !scheduled && !postponed, "{id} is where its kind does not belong");
         assert!(row.status.is_some());
-        let is_edit = row.target.as_ref().unwrap().form() == Form::Edit;
+        let is_edit = row.target.as_ref().unwrap().form() == Form::Edit && !row.is_prepared();
         assert!(
             !is_edit || matches!(row.status, Some(Status::Scheduled(_) | Status::Queued(_))),
             "the edit {id} began"

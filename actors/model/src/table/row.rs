@@ -248,12 +248,12 @@ impl InvocationRow {
         self.retries.as_ref()?.wake.as_ref()
     }
 
-    /// Returns whether it has a row in [`super::Prepared`]. No other turn is ever suspended.
+    /// Returns whether it has a row in [`super::Prepared`]. No other turn or edit is ever suspended.
     #[inline]
     #[must_use]
     pub fn is_prepared(&self) -> bool {
         matches!(self.status, Some(Status::Suspended(_)))
-            && self.target.as_ref().is_some_and(|target| target.form() == Form::Turn)
+            && self.target.as_ref().is_some_and(|target| target.form() != Form::Flow)
     }
 
     /// Returns whether `incarnation` is that of this row. Commands and sinks of older builds carry 0, which always

@@ -20,7 +20,7 @@ const SUBJECTS: &[(&str, &[&str])] = &[
     ("/holds/", &["service", "key", "handler", "invocation"]),
     ("/indexes/", &["fields", "counted", "public"]),
     ("/internal/", &["dry_run", "filter", "invocation_ids"]),
-    ("/services/", &["key", "object_key", "public"]),
+    ("/services/", &["key", "object_key", "public", "as_of"]),
     ("/schedules/", &["service", "key", "handler"]),
     ("/cluster/", &["value", "node", "partition"]),
     ("/quotas/", &["requests_per_second", "stored_bytes"]),
