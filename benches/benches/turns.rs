@@ -7,10 +7,11 @@
 //! ```
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use abide::prelude::*;
 use abide::{Config, Server};
+use abide_snapshot::BackupKeyFile;
 use clap::{Parser, ValueEnum};
 use tokio::task::JoinSet;
 
@@ -35,6 +36,9 @@ struct Args {
     /// Calls per kind.
     #[arg(long, default_value_t = 20_000)]
     operations: u64,
+    /// Upload a continuous backup to a temporary folder, with encryption.
+    #[arg(long)]
+    backup: bool,
     /// Passed by cargo.
     #[arg(long, hide = true)]
     bench: bool,
@@ -107,6 +111,13 @@ async fn main() -> anyhow::Result<()> {
     config.ingress.addr = any_port;
     config.admin.addr = any_port;
     config.peer.addr = any_port;
+    let store = tempfile::tempdir()?;
+    if args.backup {
+        config.snapshot.to = store.path().join("backup").display().to_string();
+        config.snapshot.key = store.path().join("key");
+        config.snapshot.window = Duration::from_hours(24);
+        BackupKeyFile::new(&config.snapshot.key).create()?;
+    }
     let node =
         Server::builder().bind::<Plain>().bind::<Owned>().bind::<SteppedCounter>().config(config).start().await?;
     let client = node.client().acting_as("ada", &[])?;

@@ -86,6 +86,7 @@ async fn save(folder: &Path, objects: u64) -> anyhow::Result<Repository> {
             features: codec::features(),
             created_at: Millis(1),
             cut: 1,
+            founded_at: 0,
         };
         let rows = tables.0.into_iter().map(|(key, value)| Ok::<_, Infallible>((Bytes::copy_from_slice(&key), value)));
         repository.create(meta, rows).await?;
@@ -105,6 +106,7 @@ async fn measure(repository: &Repository, data: &Path, partitions: u32, objects:
         without: [].into(),
         without_deployments: false,
         partition_count: Some(partitions),
+        replay: abide_restore::ReplayOptions::default(),
     };
     let start = Instant::now();
     restore(repository, &order).await?;

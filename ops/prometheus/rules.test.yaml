@@ -244,6 +244,28 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'abide_backup_lag_seconds{job="abide", instance="a"}', values: 2x9 62+60x20}
+      - {series: 'abide_backup_gaps_total{job="abide", instance="a"}', values: 0x19 1x10}
+    alert_rule_test:
+      - {alertname: AbideBackupLag, eval_time: 11m, exp_alerts: []}
+      - alertname: AbideBackupLag
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: abide}
+            exp_annotations:
+              summary: "The continuous backup lacks more than the last minute."
+              runbook: ops/manual/src/operate/alerts.md#abidebackuplag
+      - {alertname: AbideBackupGap, eval_time: 19m, exp_alerts: []}
+      - alertname: AbideBackupGap
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide}
+            exp_annotations:
+              summary: "The continuous backup has a gap."
+              runbook: ops/manual/src/operate/alerts.md#abidebackupgap
+
+  - interval: 1m
+    input_series:
       - {series: 'abide_snapshot_damaged_total{job="abide", instance="a"}', values: 0x9 2x80}
     alert_rule_test:
       - {alertname: AbideSnapshotDamaged, eval_time: 9m, exp_alerts: []}

@@ -143,6 +143,21 @@ groups:
           summary: "No consistent backup was saved in the last three intervals."
           runbook: ops/manual/src/operate/alerts.md#abidesnapshotold
 
+      - alert: AbideBackupLag
+        expr: max by (job) (abide_backup_lag_seconds) > 60
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The continuous backup lacks more than the last minute."
+          runbook: ops/manual/src/operate/alerts.md#abidebackuplag
+
+      - alert: AbideBackupGap
+        expr: sum by (job) (increase(abide_backup_gaps_total[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The continuous backup has a gap."
+          runbook: ops/manual/src/operate/alerts.md#abidebackupgap
+
       - alert: AbideSnapshotCheckOld
         expr: |-
           max by (job) (abide_snapshot_check_age_seconds)

@@ -38,17 +38,41 @@ pub struct Cluster {
 pub struct Backups {
     /// The live nodes that have `snapshot.to` set.
     pub saving_nodes: Vec<String>,
-    /// The time of the newest cut that the store has for every partition. A restore returns to this time.
+    /// The time of the newest cut that the store has for every partition. Without a continuous backup, a restore
+    /// returns to this time.
     pub consistent_at: Option<Time>,
     /// Whether all saving nodes have `snapshot.key` set.
     #[serde(default)]
     pub encrypted: bool,
+    /// The continuous backup; absent if it is off.
+    #[serde(default)]
+    pub continuous: Option<ContinuousBackup>,
+}
+
+/// The state of the continuous backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ContinuousBackup {
+    /// The time for which every moment should stay restorable.
+    pub window_ms: u64,
+    /// The age of the oldest change that the store may lack.
+    pub lag_ms: u64,
+    /// The newest periods in which every moment can be restored, oldest first.
+    pub ranges: Vec<RestorableRange>,
+}
+
+/// A period in which every moment can be restored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RestorableRange {
+    /// Its first moment.
+    pub from: Time,
+    /// Its last moment.
+    pub until: Time,
 }
 
 impl Backups {
     #[must_use]
     pub fn new(saving_nodes: Vec<String>, consistent_at: Option<Time>) -> Self {
-        Self { saving_nodes, consistent_at, encrypted: false }
+        Self { saving_nodes, consistent_at, encrypted: false, continuous: None }
     }
 }
 

@@ -45,6 +45,17 @@ pub fn without_session_key(key: &[u8], value: Bytes) -> Result<Bytes, ReadError>
     Ok(AccessPolicy::encode_value(&policy))
 }
 
+impl AccessOrder {
+    /// Removes the session key, as [`without_session_key`] does for a row. Returns whether the order had one.
+    pub fn remove_session_key(&mut self) -> bool {
+        match &mut self.action {
+            Some(AccessAction::Install(InstallToken { session_key: key, .. }))
+            | Some(AccessAction::RotateKey(SessionKeyRotation { key, .. })) => !std::mem::take(key).is_empty(),
+            _ => false,
+        }
+    }
+}
+
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct AccessRow {
     /// Whether every node requires tokens.

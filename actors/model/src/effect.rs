@@ -6,7 +6,7 @@
 use bytes::Bytes;
 
 use crate::command::{OutboxMessage, Outcome, Target};
-use crate::erasure::KeySelection;
+use crate::erasure::Erasure;
 use crate::id::{ActivationId, InvocationId, Millis, NodeId, ObjectId, PartitionId, ScheduleId};
 use crate::protocol::{Code, Failure, Header, Input};
 use crate::raw::ReadError;
@@ -140,7 +140,7 @@ pub enum Effect {
     /// The tables hold no more data of these keys. Unlike other effects, it concerns every replica, which must drop the
     /// copies in its memory.
     Erased {
-        keys: Box<KeySelection>,
+        erasure: Box<Erasure>,
     },
 }
 

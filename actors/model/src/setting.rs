@@ -51,6 +51,16 @@ pub const SNAPSHOT_RETENTION: Setting = Setting {
     what: "ms for which snapshots are kept; 15 minutes if only `snapshot_keep` is set",
 };
 
+pub const SNAPSHOT_WINDOW: Setting = Setting {
+    name: "snapshot_window",
+    default: "",
+    kind: Kind::Number { min: 0, max: WINDOW_MS_MAX },
+    what: "ms for which every moment can be restored; 0 uploads no log; if unset, each node uses `snapshot.window`",
+};
+
+/// The longest window of the continuous backup.
+pub const WINDOW_MS_MAX: u64 = 13 * MONTH_MS;
+
 pub const REPLACE_AFTER: Setting = Setting {
     name: "replace_after",
     default: "600000",
@@ -102,6 +112,7 @@ pub const SETTINGS: &[Setting] = &[
     SNAPSHOT_INTERVAL,
     SNAPSHOT_KEEP,
     SNAPSHOT_RETENTION,
+    SNAPSHOT_WINDOW,
     REPLACE_AFTER,
     LOG_LEVEL,
     MAILBOX,

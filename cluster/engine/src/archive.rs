@@ -21,8 +21,8 @@
 //! Retention never removes the newest whole cut (`abide_snapshot::CutIndex`). The `checker` module reads snapshots back
 //! periodically, and damaged parts are uploaded again.
 //!
-//! Log trimming does not depend on the store. A replica trims up to its own synced tables, because every follower can
-//! get a verified copy of those.
+//! With a window, the `log` module also uploads the committed entries. Replicas keep a bounded number of entries for it.
+//! Otherwise trimming does not depend on the store, because every follower can get a verified copy of the tables.
 //!
 //! # Restoring
 //!
@@ -36,6 +36,9 @@ mod backoff;
 mod checker;
 mod due;
 mod keeper;
+mod log;
+#[cfg(feature = "testing")]
+mod simulated;
 mod upload;
 
 use std::collections::BTreeMap;
@@ -55,7 +58,8 @@ use crate::config;
 use crate::driver::{DriverHandle, PeerInput, Unsaved};
 use crate::metrics::ArchiveMetrics;
 
-pub use ages::{export_ages, whole_cut_at};
+pub use ages::{LogCoverage, export_ages, whole_cut_at};
+pub use log::LAST_UPLOAD_TIMEOUT;
 
 /// Maximum number of queued save requests.
 const SAVE_REQUESTS_MAX: usize = 16;

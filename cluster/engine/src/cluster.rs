@@ -6,6 +6,7 @@
 
 mod access;
 mod addresses;
+mod backup_log;
 mod caught_up;
 mod connect;
 mod contacts;
@@ -18,13 +19,14 @@ mod reachability;
 mod ready;
 mod space;
 mod statuses;
+mod unsaved_erasures;
 mod watched;
 pub mod wire;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
 use abide_model::id::{Millis, NodeId, PartitionId, ReplicaId};
@@ -35,6 +37,7 @@ pub(crate) use self::watched::ObjectSignal;
 use self::watched::WatchedObjects;
 use crate::changes::{Changes, Watcher};
 use addresses::AddressBook;
+pub use backup_log::LogBackupSettings;
 pub use connect::{roster, until_known};
 pub use gauges::observe_cluster;
 pub use names::CodeName;
@@ -99,6 +102,8 @@ struct ClusterInner {
     wanted_revision: AtomicU64,
     saved: Mutex<BTreeMap<PartitionId, Saved>>,
     backup: Mutex<BackupStatus>,
+    /// Absent on a node that saves no backups.
+    log_backup: OnceLock<backup_log::LogBackup>,
     /// The latest known cut.
     cut: AtomicU64,
     access: access::AccessState,
@@ -165,6 +170,7 @@ impl Cluster {
             wanted_revision: AtomicU64::new(0),
             saved: Mutex::default(),
             backup: Mutex::default(),
+            log_backup: OnceLock::new(),
             cut: AtomicU64::new(0),
             access: access::AccessState::default(),
             statuses: Mutex::default(),

@@ -191,6 +191,8 @@ pub struct Stats {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ErasedShare {
     pub partition: PartitionId,
+    /// Binary [`abide_model::erasure::ErasureId`].
+    pub id: bytes::Bytes,
     pub keys: KeySelection,
     pub log_time: Millis,
 }

@@ -39,6 +39,7 @@ use reads::Reads;
 use snapshot::Generations;
 use trim::LogRetention;
 
+pub(crate) use apply::{copy_position, put_hashed};
 pub use changes::object_hash;
 pub use cut::Exported;
 
@@ -180,6 +181,18 @@ impl Partition {
     #[must_use]
     pub fn log_start(&self) -> u64 {
         self.raft.store().start().index
+    }
+
+    /// Returns the lowest index after which the log holds about `bytes` at most.
+    #[must_use]
+    pub fn log_tail(&self, bytes: u64) -> u64 {
+        self.raft.store().tail_of(bytes)
+    }
+
+    /// Returns the hash of all writes up to the applied index.
+    #[must_use]
+    pub fn state_hash(&self) -> u64 {
+        self.applied.state_hash
     }
 
     /// Returns the time at which a leader needs its next [`Input::Wake`].

@@ -130,6 +130,7 @@ fn read_replica(
         created_at: order.now,
         // An offline copy belongs to no cut.
         cut: 0,
+        founded_at: 0,
     };
     if missing > 0 {
         match apply_log(log, tables.stored(), identity.partitions, &template, committed) {

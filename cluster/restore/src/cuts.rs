@@ -65,7 +65,7 @@ pub(crate) async fn check_reach(
         // Copies of stopped nodes belong to no cut.
         times.push(earliest);
     }
-    Err(RestoreError::TooEarly { as_of, times })
+    Err(RestoreError::TooEarly { as_of, times, ranges: repository.log_ranges(&cuts).await? })
 }
 
 /// The cuts that all have, the newest first.

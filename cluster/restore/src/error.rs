@@ -1,13 +1,16 @@
 //! Errors of restores and copies.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use abide_model::erasure::ErasureId;
 use abide_model::id::{Millis, PartitionId};
 use abide_model::limits::PARTITIONS_MAX;
 use abide_model::view::ReadError;
 use abide_partition::PartitionError;
-use abide_snapshot::{SnapshotError, SnapshotId, StoreError};
+use abide_snapshot::{LogRange, SnapshotError, SnapshotId, StoreError};
 use abide_storage::{DataDirError, StorageError};
+
+use crate::replay::LogHole;
 
 /// A newer snapshot that was unusable.
 #[derive(Clone, Debug)]
@@ -30,8 +33,28 @@ pub enum RestoreError {
     )]
     NothingSound { partition: PartitionId, reason: String, passed: Vec<PassedOver> },
     /// `times` lists the values of `--as-of` that work, oldest first. Nothing was changed.
-    #[error("no backup is as old as {as_of}; `--as-of` can restore {}", describe_times(.times))]
-    TooEarly { as_of: Millis, times: Vec<Millis> },
+    #[error("no backup is as old as {as_of}; `--as-of` can restore {}", describe_times(.times, .ranges))]
+    TooEarly { as_of: Millis, times: Vec<Millis>, ranges: Vec<LogRange> },
+    /// `next` is the time of the next cut. Nothing was changed.
+    #[error(
+        "{as_of} cannot be restored, because {hole}. `--as-of` can restore the times up to {}{}, and `--without-log` \
+         restores the last snapshots before a time",
+        .hole.after,
+        .next.map(|next| format!(" and from {next}")).unwrap_or_default()
+    )]
+    Hole { as_of: Millis, hole: LogHole, next: Option<Millis> },
+    /// `earliest` is the time of the next cut, and `passed` has the damaged snapshots of the earlier ones.
+    #[error("{}", describe_no_cut(*.earliest, .passed))]
+    NoCut { earliest: Option<Millis>, passed: Vec<PassedOver> },
+    #[error(
+        "the replay of {partition} differs from the cluster's own result by entry {index}, at {time}. This is a bug; \
+         please report it. An earlier time or `--without-log` avoids the entry"
+    )]
+    Diverged { partition: PartitionId, index: u64, time: Millis },
+    #[error("a record of erasures is unusable, so erased data could return: {0}. `--undo-erasure all` accepts that")]
+    ErasureRecord(#[source] SnapshotError),
+    #[error("the backup has no record of the erasure {0} that concerns this time")]
+    UnknownErasure(ErasureId),
     #[error("cluster {cluster} is not restored automatically, because {reason}; use `abide cluster restore`")]
     NeedsOperator { cluster: String, reason: &'static str },
     #[error("{reason}")]
@@ -76,7 +99,7 @@ impl RestoreError {
     pub fn code(&self) -> &'static str {
         match self {
             Self::NotEmpty { .. } => "RS001",
-            Self::NothingSound { .. } | Self::TooEarly { .. } => "RS002",
+            Self::NothingSound { .. } | Self::TooEarly { .. } | Self::NoCut { .. } => "RS002",
             Self::WhichCluster { .. } => "RS003",
             Self::NewerFeatures { .. } => "RS004",
             Self::Rows { .. } => "RS005",
@@ -86,6 +109,9 @@ impl RestoreError {
             Self::InvalidPartitionCount { .. } | Self::SplitConflict { .. } => "RS009",
             Self::InconsistentSplit { .. } => "RS010",
             Self::NeedsOperator { .. } => "RS011",
+            Self::Hole { .. } => "RS012",
+            Self::Diverged { .. } => "RS013",
+            Self::ErasureRecord(_) | Self::UnknownErasure(_) => "RS014",
             Self::Snapshot(error) => error.code(),
             Self::Storage(error) => error.code(),
             Self::Folder(error) => error.code(),
@@ -99,16 +125,30 @@ impl From<StoreError> for RestoreError {
     }
 }
 
-fn describe_times(times: &[Millis]) -> String {
-    match times {
+fn describe_times(times: &[Millis], ranges: &[LogRange]) -> String {
+    let ranges = ranges.iter().map(|range| format!(", and every moment from {} to {}", range.from, range.until));
+    let cuts = match times {
         [first, second, between @ .., last] if between.len() > 1 => {
             format!("{first}, {second}, {} more times, and {last}", between.len())
         }
         few => few.iter().map(Millis::to_string).collect::<Vec<_>>().join(", "),
-    }
+    };
+    ranges.fold(cuts, |text, range| text + &range)
 }
 
 /// Returns a function that wraps a read error of `partition`.
 pub(crate) fn rows(partition: PartitionId) -> impl Fn(ReadError) -> RestoreError {
     move |source| RestoreError::Rows { partition, source }
+}
+
+fn describe_no_cut(earliest: Option<Millis>, passed: &[PassedOver]) -> String {
+    let cause = match passed.first() {
+        Some(first) => format!("no backup by that time is sound; `{}`: {}", first.id, first.reason),
+        None => "no backup of all partitions is that old".to_owned(),
+    };
+    earliest.map_or_else(|| cause.clone(), |earliest| format!("{cause}; the next one is from {earliest}"))
+}
+
+pub(crate) fn temporary_file(folder: &Path, source: std::io::Error) -> StorageError {
+    StorageError::Io { action: "use a temporary file in", path: folder.to_owned(), source }
 }

@@ -10,8 +10,11 @@ use abide_storage::{LogPosition, LogWrite, StateStore, load_rows};
 
 use crate::candidates::Candidates;
 use crate::cuts::StoredCuts;
+use crate::erasures::{self, RepeatedErasures};
 use crate::exchange::SequencePairs;
 use crate::load::{LoadedPartition, SnapshotFilter, blocking, load};
+use crate::moment::{Moment, Replayed};
+use crate::offline::OfflineTables;
 use crate::split::PartitionSplit;
 use crate::split::messages::OutboxDrain;
 use crate::transactions::{self, TransactionRisks};
@@ -57,6 +60,9 @@ pub struct Report {
     pub meta_created_at: Option<Millis>,
     /// Snapshots of the meta group that were passed over.
     pub passed: Vec<PassedOver>,
+    /// Present if the continuous log was applied to the snapshots.
+    pub replayed: Option<Replayed>,
+    pub erasures: RepeatedErasures,
 }
 
 /// A partition that was restored.
@@ -85,9 +91,12 @@ impl Report {
         self.gaps.iter().map(|gap| gap.unknown).sum()
     }
 
-    /// When the first and the last of the snapshots were made.
+    /// When the first and the last of the snapshots were made. After a replay, both are its end.
     #[must_use]
     pub fn span(&self) -> (Millis, Millis) {
+        if let Some(replayed) = &self.replayed {
+            return (replayed.until, replayed.until);
+        }
         let times = || self.partitions.iter().map(|restored| restored.created_at);
         (times().min().unwrap_or_default(), times().max().unwrap_or_default())
     }
@@ -95,6 +104,7 @@ impl Report {
 
 /// Fills an empty store with snapshots of all partitions, each with one replica on node 1. Uses the newest cut whose
 /// snapshots are all sound. Without one, uses the newest sound snapshot of each partition and reports the mismatches.
+/// It replays the continuous log of the cut, and repeats later erasures.
 ///
 /// # Errors
 /// Any error leaves the store unusable.
@@ -103,11 +113,31 @@ pub async fn fill(
     order: &FillOrder,
     store: Arc<dyn StateStore>,
 ) -> Result<Filled, RestoreError> {
+    fill_from(repository, order, Moment::reach(repository, order).await?, store).await
+}
+
+pub(crate) async fn fill_from(
+    repository: &Repository,
+    order: &FillOrder,
+    moment: Option<Moment>,
+    store: Arc<dyn StateStore>,
+) -> Result<Filled, RestoreError> {
     let store = &store;
     let split = PartitionSplit::of(repository, order)?;
     let cuts = StoredCuts::of(repository, order).await?;
     let newest_cut = cuts.newest;
-    let mut loaded = load_all(repository, order, cuts, split, store).await?;
+    let mut replayed = None;
+    let mut replayed_meta = None;
+    let mut loaded = match moment {
+        Some(mut moment) => {
+            replayed = Some(moment.summary.clone());
+            replayed_meta = Some(moment.meta()?);
+            moment.load(repository, order, split, store).await?
+        }
+        None => load_all(repository, order, cuts, split, store).await?,
+    };
+    // The log may have begun a cut that no partition has saved.
+    let newest_cut = loaded.iter().map(|one| one.applied.cut).fold(newest_cut, u64::max);
     for partition in &mut loaded {
         if let Some(parent_rows) = partition.parent_rows.take() {
             split.complete(store, partition.id.partition, parent_rows)?;
@@ -129,7 +159,7 @@ pub async fn fill(
         }
     }
     let keeps_id = order.cluster_id == repository.cluster().cluster_id;
-    let carried = meta::carry_over(repository, order, keeps_id, store).await?;
+    let carried = meta::carry_over(repository, order, replayed_meta, keeps_id, store).await?;
     let mut log = Vec::new();
     for partition in &loaded {
         for child in split.children(partition.id.partition) {
@@ -154,6 +184,8 @@ pub async fn fill(
         OutboxDrain { store, split, level, log_time: Millis(log_time) }.run()?;
         split.drop_scratch(&**store)?;
     }
+    let tables = OfflineTables::open(store, split.restored, level, Millis(log_time))?;
+    let erasures = erasures::repeat(repository, order, &loaded, &tables).await?;
     let cut = loaded.first().map(|one| one.manifest.meta.cut).filter(|cut| *cut > 0);
     let report = Report {
         cut: cut.filter(|cut| loaded.iter().all(|one| one.manifest.meta.cut == *cut)),
@@ -169,6 +201,8 @@ pub async fn fill(
         tokens: carried.tokens,
         meta_created_at: carried.created_at,
         passed: carried.passed,
+        replayed,
+        erasures,
     };
     Ok(Filled { log, report, level })
 }
@@ -276,7 +310,7 @@ impl From<LoadedPartition> for Restored {
     fn from(loaded: LoadedPartition) -> Self {
         let LoadedPartition { id, manifest, passed, of_other_cuts, .. } = loaded;
         let is_damaged = |other: &SnapshotId| passed.iter().any(|passed| passed.id == *other);
-        let has_newer = of_other_cuts.iter().any(|other| other.index > id.index && !is_damaged(other));
+        let has_newer = of_other_cuts.iter().any(|other| other.index > manifest.meta.index && !is_damaged(other));
         let rows = manifest.rows();
         let bytes = manifest.raw_bytes();
         let meta = manifest.meta;

@@ -7,7 +7,8 @@ use abide_model::id::{Millis, PartitionId};
 use abide_model::table::AppliedRow;
 use abide_snapshot::{Manifest, Repository, SnapshotId};
 use abide_storage::{StateStore, load_rows};
-use futures_util::TryStreamExt as _;
+use bytes::Bytes;
+use futures_util::{Stream, TryStreamExt as _};
 
 use crate::candidates::Candidates;
 use crate::split::PartitionSplit;
@@ -29,9 +30,9 @@ pub(crate) struct LoadedPartition {
     pub(crate) of_other_cuts: Vec<SnapshotId>,
 }
 
-struct LoadedSnapshot {
-    applied: AppliedRow,
-    parent_rows: Option<RowSpool>,
+pub(crate) struct LoadedSnapshot {
+    pub(crate) applied: AppliedRow,
+    pub(crate) parent_rows: Option<RowSpool>,
 }
 
 /// Which snapshots count.
@@ -69,7 +70,8 @@ pub(crate) async fn load(
         }
         // If these rows stay, the folder gets at least this level as its format.
         store.set_level(manifest.meta.features);
-        match load_one(repository, &manifest, split, store, spool_folder).await {
+        let parts = repository.read(&manifest).map_err(RestoreError::from);
+        match load_rows_of(parts, &manifest, split, store, spool_folder).await {
             Ok(LoadedSnapshot { applied, parent_rows }) => {
                 return Ok(LoadedPartition {
                     id,
@@ -92,15 +94,16 @@ pub(crate) async fn load(
     Err(candidates.exhausted(partition))
 }
 
-async fn load_one(
-    repository: &Repository,
+/// Loads the rows that `manifest` describes. The parts are in the order of their keys.
+pub(crate) async fn load_rows_of<P: Iterator<Item = (Bytes, Bytes)> + Send + 'static>(
+    parts: impl Stream<Item = Result<P, RestoreError>>,
     manifest: &Manifest,
     split: PartitionSplit,
     store: &Arc<dyn StateStore>,
     spool_folder: &Path,
 ) -> Result<LoadedSnapshot, RestoreError> {
     let partition = manifest.meta.partition;
-    let mut parts = std::pin::pin!(repository.read(manifest));
+    let mut parts = std::pin::pin!(parts);
     if split.divides() {
         let mut divider = RowDivider::new(split, partition, spool_folder);
         while let Some(part) = parts.try_next().await? {

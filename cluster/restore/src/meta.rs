@@ -84,7 +84,7 @@ pub(crate) async fn carry_over(
         None => first_sound(repository, order.as_of).await?,
     };
     // Going back in time must not revive a token whose revocation the store knows.
-    if order.as_of.is_some() && rows.iter().any(|(key, _)| is_in::<AccessTokens>(key)) {
+    if rows.iter().any(|(key, _)| is_in::<AccessTokens>(key)) {
         let newest = match Moment::newest_meta(repository, order).await? {
             Some(replayed) => replayed,
             None => first_sound(repository, None).await?,

@@ -5,12 +5,12 @@ use std::path::PathBuf;
 
 use abide_model::id::{Millis, PartitionId};
 
-use crate::RestoreError;
+use crate::{RestoreError, UndoneErasures};
 
 /// The parameters for filling a store from snapshots.
 #[derive(Clone, Debug)]
 pub struct FillOrder {
-    /// Ignores snapshots created after this time.
+    /// The moment to restore. Without a log, the snapshots created after it are ignored.
     pub as_of: Option<Millis>,
     /// Takes each partition's newest snapshot instead of a cut. This restores newer data, but may lose messages between
     /// partitions.
@@ -29,6 +29,25 @@ pub struct FillOrder {
     pub spool_folder: PathBuf,
     /// A random number that distinguishes this restore from others, also of the same snapshots.
     pub nonce: u64,
+    pub replay: ReplayOptions,
+}
+
+/// The use of the continuous log and of the recorded erasures.
+#[derive(Clone, Debug, Default)]
+pub struct ReplayOptions {
+    pub log: LogUse,
+    pub undone_erasures: UndoneErasures,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LogUse {
+    /// Stops at the last moment that the log has for every partition.
+    #[default]
+    Horizon,
+    /// Applies every entry whose causes are saved. The partitions agree on all messages, but differ in age.
+    Everything,
+    /// Restores only snapshots.
+    Ignore,
 }
 
 impl FillOrder {

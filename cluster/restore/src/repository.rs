@@ -116,8 +116,19 @@ pub fn abandoned_clusters(own: &Repository, founded_at: Millis) -> BoxFuture<'_,
     })
 }
 
-/// Returns the clusters that were restored from `source`, directly or not, to take its place.
+/// Returns the clusters that were restored from `source`, directly or not, to take its place. Credentials that cover
+/// only the folder of `source` find none.
 pub(crate) async fn successors(source: &Repository) -> Result<Vec<Repository>, RestoreError> {
+    match read_successors(source).await {
+        Err(RestoreError::Snapshot(error)) if !error.is_retryable() => {
+            tracing::warn!(%error, "cannot read the other clusters in the store, so their erasures are not repeated");
+            Ok(Vec::new())
+        }
+        result => result,
+    }
+}
+
+async fn read_successors(source: &Repository) -> Result<Vec<Repository>, RestoreError> {
     let mut children = Vec::new();
     for id in clusters(&**source.store()).await?.into_iter().filter(|id| *id != source.cluster().cluster_id) {
         let child = Repository::open(Arc::clone(source.store()), &id).await?;

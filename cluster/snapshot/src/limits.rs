@@ -25,6 +25,10 @@ pub const PARTS_MAX: usize = 100_000;
 /// Bytes of a manifest: that many parts whose first keys have some hundred bytes each.
 pub const MANIFEST_BYTES_MAX: u64 = 64 << 20;
 
+/// Bytes of a segment that a reader accepts, and of one run after decompression. A node closes a segment at 16 MiB,
+/// and its last entry has less than 64 MiB.
+pub const SEGMENT_BYTES_MAX: u64 = 128 << 20;
+
 /// Bytes of the pointer and of a cluster's description.
 pub const SMALL_OBJECT_BYTES_MAX: u64 = 4096;
 

@@ -41,6 +41,9 @@ pub struct SnapshotMeta {
     pub created_at: Millis,
     /// The snapshot's cut, or 0 for none. The snapshots of one cut are mutually consistent.
     pub cut: u64,
+    /// The log time at which the cluster was founded, or 0 if unknown. A restore founds it again, so this names the
+    /// continuous log that follows the snapshot.
+    pub founded_at: u64,
 }
 
 /// A snapshot's metadata and parts. Immutable once stored.
@@ -113,6 +116,7 @@ impl Manifest {
             features: self.meta.features,
             created_at: self.meta.created_at.0,
             cut: self.meta.cut,
+            founded_at: self.meta.founded_at,
             parts: self.parts.iter().map(PartMessage::of).collect(),
             rows: self.rows(),
             raw_bytes: self.raw_bytes(),
@@ -234,6 +238,8 @@ struct ManifestMessage {
     content_hash: Bytes,
     #[prost(uint64, tag = "17")]
     cut: u64,
+    #[prost(uint64, tag = "18")]
+    founded_at: u64,
 }
 
 impl ManifestMessage {
@@ -254,6 +260,7 @@ impl ManifestMessage {
             features: self.features,
             created_at: Millis(self.created_at),
             cut: self.cut,
+            founded_at: self.founded_at,
         };
         let parts = self.parts.iter().map(PartMessage::to_descriptor).collect::<Result<_, _>>()?;
         Ok(Manifest { cluster_id: self.cluster_id.clone(), partitions: self.partitions, meta, parts })
@@ -327,6 +334,7 @@ mod tests {
                 features: 1,
                 created_at: Millis(9),
                 cut: 0,
+                founded_at: 0,
             },
             parts: vec![part(1, "a"), part(2, "b")],
         }

@@ -4,6 +4,7 @@
 mod common;
 mod crashes;
 mod damage;
+mod log;
 mod parts;
 mod repository;
 mod retention;

@@ -30,7 +30,7 @@ async fn remains(age: Duration, clock_lead_ms: u64) -> Remains {
         let created_at = Millis(now_ms + clock_lead_ms);
         let meta = SnapshotMeta { partition: P0, cut, created_at, features: codec::features(), ..meta(cut) };
         repository.create(meta, rows(8, round).into_iter().map(Ok::<_, Infallible>)).await.unwrap();
-        let keep = SnapshotRetention { newest: 3, age };
+        let keep = SnapshotRetention { newest: 3, age, log_age: Duration::ZERO };
         repository.collect_with(&repository.cuts().await.unwrap(), P0, keep, DAY, now_ms).await.unwrap();
     }
     let listed = repository.list(P0).await.unwrap();

@@ -9,7 +9,9 @@
 //! <data>/LINEAGE    the processes that ran projections; see [`crate::FolderLineage`]
 //! <data>/FOUNDED-AT peer address at which the node founded a cluster from an empty directory
 //! <data>/RESTORED   the origin of a restored cluster, until it has saved a cut
+//! <data>/ERASED     finished erasures, until the backup has their records
 //! <data>/SECOND-CLUSTER  why the directory must not serve; see [`mark_second_cluster`]
+//! <data>/replay/    temporary files of a restore
 //! <data>/log/       the log store
 //! <data>/state/     the state store
 //! ```
@@ -30,7 +32,7 @@ use abide_model::codec;
 use abide_model::level;
 use abide_model::limits::PARTITIONS_MAX;
 
-use crate::{files, starts};
+use crate::{StorageError, files, starts};
 
 /// The format of a new data directory. Every build opens it.
 ///
@@ -40,6 +42,8 @@ pub const IDENTITY_FORMAT: u32 = 1;
 const RESERVATION: &str = "IDENTITY.tmp";
 const NEXT_IDENTITY: &str = "IDENTITY.new";
 const FOUNDED_AT: &str = "FOUNDED-AT";
+const ERASED: &str = "ERASED";
+const REPLAY: &str = "replay";
 const RESTORED: &str = "RESTORED";
 const SECOND_CLUSTER: &str = "SECOND-CLUSTER";
 
@@ -220,10 +224,28 @@ impl DataDir {
         write_identity(path, expected, format_of(level))
     }
 
+    /// Returns the folder for the temporary files of a restore.
+    #[must_use]
+    pub fn replay_dir(path: &Path) -> PathBuf {
+        path.join(REPLAY)
+    }
+
     /// Stores the origin of a restore, before its databases are created.
     pub fn write_restore_note(path: &Path, note: &[u8]) -> Result<(), DataDirError> {
         let file = path.join(RESTORED);
         files::write_synced(&file, note).map_err(|error| io_error("write", &file, error))
+    }
+
+    /// Replaces the list of erasures that the backup lacks. `None` removes it.
+    pub fn write_unsaved_erasures(path: &Path, list: Option<&[u8]>) -> Result<(), StorageError> {
+        let file = path.join(ERASED);
+        let written = list.map_or_else(|| files::remove_synced(&file), |list| files::write_atomic(&file, list));
+        written.map_err(|error| StorageError::io("write", &file, error))
+    }
+
+    pub fn unsaved_erasures(path: &Path) -> Result<Option<Vec<u8>>, StorageError> {
+        let file = path.join(ERASED);
+        files::read_optional(&file).map_err(|error| StorageError::io("read", &file, error))
     }
 
     pub fn restore_note(path: &Path) -> Result<Option<Vec<u8>>, DataDirError> {
@@ -240,7 +262,10 @@ impl DataDir {
     /// because a node removes its reservation before it serves.
     pub fn discard_unfinished_restore(path: &Path) -> Result<(), DataDirError> {
         let exists = |name| path.join(name).try_exists().ok();
-        let is_unfinished = || [RESERVATION, RESTORED, "IDENTITY"].map(exists) == [true, true, false].map(Some);
+        let is_unfinished = || {
+            let has_begun = exists(RESTORED) == Some(true) || exists(REPLAY) == Some(true);
+            has_begun && [RESERVATION, "IDENTITY"].map(exists) == [true, false].map(Some)
+        };
         if !is_unfinished() {
             return Ok(());
         }
@@ -249,7 +274,7 @@ impl DataDir {
         if !is_unfinished() {
             return Ok(());
         }
-        for store in [path.join("state"), path.join("log")].iter().filter(|store| store.exists()) {
+        for store in ["state", "log", REPLAY].map(|name| path.join(name)).iter().filter(|store| store.exists()) {
             fs::remove_dir_all(store).map_err(|error| io_error("remove", store, error))?;
         }
         Self::remove_restore_note(path)

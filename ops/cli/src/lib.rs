@@ -26,6 +26,7 @@ mod output;
 mod paging;
 mod projections;
 mod quotas;
+mod ranges;
 mod restore;
 mod schedules;
 mod services;

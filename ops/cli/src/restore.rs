@@ -299,7 +299,7 @@ fn describe_deployment(deployment: &SavedDeployment) -> String {
 
 fn describe_tokens(names: &[String]) -> String {
     let names = clean(&names.join(", "));
-    format!("These tokens are restored: {names}. Repeat any revocation that followed the newest snapshot of meta.")
+    format!("These tokens are restored: {names}. Repeat any revocation that followed the newest backup of meta.")
 }
 
 const COLUMNS: &[TableColumn] = &[
@@ -393,6 +393,11 @@ fn describe(report: &Report, args: &Args, now: Millis, style: &Style) -> String 
     } else {
         let text = "meta has no usable snapshot: the settings, deployments, tokens and audit log are lost.";
         line(style.paint(Tone::Bad, text));
+    }
+    if let Some(saved) = report.meta_created_at.filter(|at| report.replayed.is_some() && *at + UNUSED_LOG_MIN < first) {
+        let text =
+            format!("The log of meta ends early: settings, deployments and tokens are as of {}.", date(Time(saved)));
+        line(style.paint(Tone::Warning, &text));
     }
     if !report.tokens.is_empty() {
         line(style.paint(Tone::Warning, &describe_tokens(&report.tokens)));

@@ -15,10 +15,10 @@ use crate::api::Path;
 use crate::backup_keys::{self, BackupKeyCommand};
 use crate::context::CliContext;
 use crate::error::CliError;
-use crate::restore;
 use crate::store::{location, now, open, wait_for};
 use crate::table::{self, TableCell, TableColumn};
 use crate::text::{Style, Tone, clean, size};
+use crate::{ranges, restore};
 
 /// The subcommands that need a running node.
 #[derive(Subcommand)]
@@ -79,6 +79,8 @@ pub(crate) enum SnapshotCommand {
         #[command(flatten)]
         place: SnapshotSource,
     },
+    /// List the periods in which the continuous backup can restore every moment.
+    Ranges(ranges::Args),
     /// Restore snapshots into a data folder. The same as `abide cluster restore`.
     Restore(restore::Args),
     #[command(flatten)]
@@ -142,6 +144,7 @@ pub(crate) fn run(context: &CliContext, command: SnapshotCommand) -> Result<(), 
             })?;
             verified(context, &document, &document)
         }
+        SnapshotCommand::Ranges(args) => ranges::run(context, &args),
         SnapshotCommand::Restore(args) => restore::run(context, &args),
         SnapshotCommand::Key(command) => backup_keys::run(context, command),
     }

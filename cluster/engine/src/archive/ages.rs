@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
-use abide_model::id::Millis;
+use abide_model::id::{Millis, PartitionId};
 use tokio::time::Instant;
 
 use super::groups;
 use crate::clock;
+use crate::cluster::wire::RangeStatus;
 use crate::cluster::{Cluster, LastStatus};
 use crate::metrics::BackupAges;
 use crate::shutdown::Stop;
@@ -33,6 +34,8 @@ pub async fn export_ages(cluster: Cluster, partitions: u32, stop: Stop) {
             for id in groups(partitions) {
                 gauges.set_snapshot(id, age(cluster.saved(id).map_or(*since, |saved| saved.created_at)));
             }
+            let coverage = LogCoverage::of(statuses.values(), partitions).unwrap_or_default();
+            gauges.set_log(coverage.window, coverage.lag, coverage.reach());
             gauges.set_whole_cut(age(whole_cut_at(statuses.values()).unwrap_or(*since)));
         }
         tokio::select! {
@@ -50,6 +53,46 @@ pub fn whole_cut_at<'a>(statuses: impl Iterator<Item = &'a LastStatus>) -> Optio
         .filter_map(|report| report.status.backup.as_ref()?.whole_cut_at)
         .max()
         .map(Millis)
+}
+
+/// The moments that the continuous backup can restore.
+#[derive(Clone, Debug, Default)]
+pub struct LogCoverage {
+    /// The longest window of any node.
+    pub window: Duration,
+    /// The age of the oldest change that the store may lack.
+    pub lag: Duration,
+    /// The time for which nodes have had the window.
+    pub age: Duration,
+    /// Oldest first.
+    pub ranges: Vec<RangeStatus>,
+}
+
+impl LogCoverage {
+    /// Combines the reports of the live nodes. Returns `None` if none has a window.
+    pub fn of<'a>(statuses: impl Iterator<Item = &'a LastStatus>, partitions: u32) -> Option<Self> {
+        let now = Instant::now();
+        let alive = statuses.filter(|report| report.is_alive(now)).filter_map(|report| report.status.backup.as_ref());
+        let reports = Vec::from_iter(alive.filter(|report| report.window_ms > 0));
+        let window = Duration::from_millis(reports.iter().map(|report| report.window_ms).max()?);
+        let current_at = |id: PartitionId| {
+            let marks = reports.iter().filter_map(|report| report.log_marks.get(&id.0));
+            marks.map(|mark| mark.current_at).max().filter(|time| *time > 0)
+        };
+        let current_at = groups(partitions).map(current_at).min().flatten();
+        let mut ranges =
+            reports.iter().max_by_key(|report| (report.whole_cut_at, report.log_ranges.len()))?.log_ranges.clone();
+        if let Some(open) = ranges.last_mut().filter(|range| range.is_open) {
+            open.until = open.until.max(current_at.unwrap_or_default());
+        }
+        let since = reports.iter().filter_map(|report| report.window_since).min().map_or_else(clock::wall, Millis);
+        Some(Self { window, lag: age(current_at.map_or(since, Millis)), age: age(since), ranges })
+    }
+
+    /// Returns the age of the oldest moment from which the log is unbroken.
+    fn reach(&self) -> Duration {
+        self.ranges.last().filter(|range| range.is_open).map_or(Duration::ZERO, |range| age(Millis(range.from)))
+    }
 }
 
 pub(super) fn age(time: Millis) -> Duration {

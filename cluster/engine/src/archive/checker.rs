@@ -7,7 +7,7 @@ use std::time::Duration;
 use abide_macros::boxed;
 use abide_model::id::{Millis, PartitionId};
 use abide_model::setting::SNAPSHOT_INTERVAL;
-use abide_snapshot::{SnapshotError, SnapshotId, WholeCut};
+use abide_snapshot::{LogRange, SnapshotError, SnapshotId, WholeCut};
 use tokio::time::{Instant, sleep};
 
 use super::Archive;
@@ -15,6 +15,7 @@ use super::ages::{INTERVAL, age};
 use super::backoff::StoreBackoff;
 use crate::clock;
 use crate::cluster::Saved;
+use crate::cluster::wire::RangeStatus;
 
 /// Snapshot intervals between two full checks of a partition: six hours by default.
 const INTERVALS_PER_CHECK: u64 = 36;
@@ -22,6 +23,9 @@ const INTERVALS_PER_CHECK: u64 = 36;
 const CHECK_PERIOD_MAX: Duration = Duration::from_hours(24);
 /// The pause after listing the store, as a multiple of the listing's duration. Limits the cost with many partitions.
 const LISTING_PAUSE_FACTOR: u32 = 10;
+
+/// Maximum restorable periods in a status report. `abide snapshot ranges` lists all.
+const REPORTED_RANGES_MAX: usize = 16;
 
 #[derive(Default)]
 struct Findings {
@@ -74,16 +78,19 @@ impl Checker<'_> {
     /// Lists the store whenever any node has saved a snapshot.
     async fn track_whole_cut(&self) {
         let mut listed_for = Vec::new();
+        let mut had_log = false;
         let mut backoff = StoreBackoff::default();
         loop {
             let begun = Instant::now();
             let saved: Vec<_> = self.archive.groups().map(|id| self.archive.0.cluster.saved(id)).collect();
             let mut pause = INTERVAL;
-            if saved != listed_for && saved.iter().any(Option::is_some) && backoff.is_over(begun) {
-                match async { self.archive.repository().await?.cuts().await }.await {
-                    Ok(cuts) => {
-                        self.findings().whole = cuts.whole().cloned();
+            let has_log = self.archive.0.cluster.uploads_log();
+            let is_outdated = saved != listed_for || has_log != had_log;
+            if is_outdated && saved.iter().any(Option::is_some) && backoff.is_over(begun) {
+                match self.list().await {
+                    Ok(()) => {
                         listed_for = saved;
+                        had_log = has_log;
                         pause = pause.max(begun.elapsed() * LISTING_PAUSE_FACTOR);
                         backoff.succeeded();
                     }
@@ -92,6 +99,22 @@ impl Checker<'_> {
             }
             sleep(pause).await;
         }
+    }
+
+    async fn list(&self) -> Result<(), SnapshotError> {
+        let repository = self.archive.repository().await?;
+        let cuts = repository.cuts().await?;
+        self.findings().whole = cuts.whole().cloned();
+        let cluster = &self.archive.0.cluster;
+        let ranges = if cluster.uploads_log() { repository.log_ranges(&cuts).await? } else { Vec::new() };
+        let status = |range: &LogRange| RangeStatus {
+            from: range.from.0,
+            until: range.until.0,
+            is_open: range.is_open && cluster.log_name() == Some(range.founded_at),
+        };
+        let newest = ranges[ranges.len().saturating_sub(REPORTED_RANGES_MAX)..].iter().map(status).collect();
+        cluster.backup().log_ranges = newest;
+        Ok(())
     }
 
     async fn check_led(&self) {

@@ -1,8 +1,8 @@
 //! Decides when the next cut is due.
 
+use std::time::Duration;
+
 use abide_model::id::Millis;
-use abide_model::setting::SNAPSHOT_INTERVAL;
-use abide_placement::Wanted;
 
 use crate::cluster::Saved;
 
@@ -17,8 +17,8 @@ pub(super) struct DueRules {
 }
 
 impl DueRules {
-    pub(super) fn of(wanted: &Wanted) -> Self {
-        Self { interval_ms: wanted.number(&SNAPSHOT_INTERVAL) }
+    pub(super) fn new(interval: Duration) -> Self {
+        Self { interval_ms: Millis::of(interval) }
     }
 
     /// Returns whether a partition applied up to `applied` needs a snapshot. The snapshots of a cut have about the same

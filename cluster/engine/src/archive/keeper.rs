@@ -61,25 +61,30 @@ impl KeeperState {
 }
 
 impl Archive {
-    /// Saves the states of cuts until the node stops.
+    /// Saves the states of cuts and the log until the node stops.
     #[boxed]
     pub async fn keep(self, mut requests: SaveRequests, stop: Stop) {
         let mut keeper = KeeperState::default();
         let work = async {
             loop {
                 tokio::select! {
+                    biased;
                     Some(request) = requests.0.recv() => self.serve_request(request, &mut keeper).await,
                     () = self.0.unsaved.arrived() => self.save_waiting(&mut keeper).await,
                     () = tokio::time::sleep(INTERVAL) => self.tick(&mut keeper).await,
                 }
             }
         };
-        tokio::select! {
-            () = work => {}
-            () = self.check_store() => {}
-            // The next leader or the next start repeats an interrupted upload.
-            () = stop.requested() => {}
-        }
+        let snapshots = async {
+            tokio::select! {
+                biased;
+                () = work => {}
+                () = self.check_store() => {}
+                // The next leader or the next start repeats an interrupted upload.
+                () = stop.requested() => {}
+            }
+        };
+        tokio::join!(snapshots, self.clone().upload_log(stop.clone()));
     }
 
     async fn serve_request(&self, request: SaveRequest, keeper: &mut KeeperState) {
@@ -145,7 +150,7 @@ impl Archive {
             return;
         }
         self.save_waiting(keeper).await;
-        let rules = DueRules::of(&self.0.cluster.wanted());
+        let rules = DueRules::new(self.0.cluster.cut_interval());
         let cut = self.0.cluster.cut();
         let is_due = |id: &PartitionId| {
             let applied = self.0.cluster.applied(*id);

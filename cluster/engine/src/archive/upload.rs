@@ -3,7 +3,7 @@
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use abide_model::id::PartitionId;
+use abide_model::id::{Millis, PartitionId};
 use abide_model::setting::{SNAPSHOT_KEEP, snapshot_retention_ms};
 use abide_snapshot::{
     Created, CutIndex, PointerMove, Repository, SnapshotError, SnapshotKind, SnapshotMeta, SnapshotRetention,
@@ -135,6 +135,7 @@ impl Archive {
             // Use the time of day, because the store's clock and other nodes are compared with it.
             created_at: *taken_at,
             cut: *cut,
+            founded_at: self.0.cluster.log_name().unwrap_or_default(),
         }
     }
 
@@ -143,12 +144,27 @@ impl Archive {
         let Some(repository) = self.0.repository.get().filter(|_| !partitions.is_empty()) else { return };
         match repository.cuts().await {
             Ok(cuts) => {
-                for partition in partitions {
-                    self.collect(repository, &cuts, partition).await;
+                for partition in &partitions {
+                    self.collect(repository, &cuts, *partition).await;
+                }
+                if partitions.contains(&PartitionId::META)
+                    && let Err(error) = self.collect_log(repository, &cuts).await
+                {
+                    tracing::warn!(code = error.code(), %error, "the old log was not removed");
                 }
             }
             Err(error) => tracing::warn!(code = error.code(), %error, "old snapshots were not removed"),
         }
+    }
+
+    async fn collect_log(&self, repository: &Repository, cuts: &CutIndex) -> Result<(), SnapshotError> {
+        let cluster = &self.0.cluster;
+        if cluster.log_name().is_some() {
+            let retention = cluster.log_retention();
+            let since = Millis(clock::wall().0.saturating_sub(Millis::of(retention)));
+            repository.collect_log(cuts, since, !retention.is_zero()).await?;
+        }
+        repository.collect_erasures(cuts).await
     }
 
     async fn collect(&self, repository: &Repository, cuts: &CutIndex, partition: PartitionId) {
@@ -156,6 +172,7 @@ impl Archive {
         let keep = SnapshotRetention {
             newest: usize::try_from(wanted.number(&SNAPSHOT_KEEP)).unwrap_or(usize::MAX),
             age: Duration::from_millis(snapshot_retention_ms(&wanted.settings)),
+            log_age: self.0.cluster.log_retention(),
         };
         match repository.collect_with(cuts, partition, keep, GRACE, clock::wall().0).await {
             Ok(collected) => {

@@ -80,6 +80,9 @@ impl Cluster {
                 }
             }
         }
+        if let Some(backup) = status.backup.as_ref().filter(|_| node != self.0.node) {
+            self.note_log_marks(&backup.log_marks);
+        }
         let at = Instant::now();
         if connected {
             self.0.leader_reports.note(node, &status, at);

@@ -21,7 +21,7 @@ mod loan;
 mod quota;
 mod watch;
 
-pub use backup::BackupStatus;
+pub use backup::{BackupStatus, LogMark, RangeStatus};
 pub(crate) use compaction::{CompactRound, RoundOutcome};
 pub use full::FullStatus;
 pub(crate) use index::{DeclaredIndexes, PartitionScan};

@@ -135,12 +135,18 @@ impl Disk {
 
     /// Reads entries, of which a trimmed range has none. Defers the read and returns `None` while a batch is in flight.
     pub(super) fn fetch(&mut self, fetch: LogFetch) -> Result<Option<Vec<LogEntry>>, Fatal> {
+        let entries = self.try_fetch(fetch)?;
+        if entries.is_none() {
+            self.deferred.push(fetch);
+        }
+        Ok(entries)
+    }
+
+    /// Like [`Disk::fetch`], but leaves the retry to the caller.
+    pub(super) fn try_fetch(&self, fetch: LogFetch) -> Result<Option<Vec<LogEntry>>, Fatal> {
         // After one timeout, further reads would only wait for the same sync.
         let timeout = if self.deferred.is_empty() { FETCH_TIMEOUT } else { Duration::ZERO };
-        let Some(store) = self.log.try_store(timeout) else {
-            self.deferred.push(fetch);
-            return Ok(None);
-        };
+        let Some(store) = self.log.try_store(timeout) else { return Ok(None) };
         match store.entries(fetch.partition.0, fetch.low, fetch.high, fetch.max_bytes) {
             Err(StorageError::NotInLog { .. }) => Ok(Some(Vec::new())),
             entries => Ok(Some(entries?)),

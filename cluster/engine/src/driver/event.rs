@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use super::attempts::{LoanEvent, SlotLimit};
 use super::index::owner_of;
 use super::peers::{PeerInput, PeerQueues};
-use super::replicas::{RewriteError, RewriteResponder, TrimDelay, TrimRequest};
+use super::replicas::{LogPage, RewriteError, RewriteResponder, TrimDelay, TrimRequest};
 use super::requests::Query;
 use super::room::{QueueRoom, SHARES};
 use crate::activity::Activity;
@@ -26,6 +26,8 @@ pub(crate) enum Event {
     Loan(Box<LoanEvent>),
     /// Reads the change feed of a local replica.
     Feed(PartitionId, FeedRequest, oneshot::Sender<Option<ChangedRows>>),
+    /// Reads the applied entries after an index, for the continuous backup.
+    ReadLog(PartitionId, u64, oneshot::Sender<LogPage>),
     /// Advances the trim of a compaction.
     TrimAll(Box<TrimRequest>, oneshot::Sender<Option<TrimDelay>>),
     /// Rewrites the files of the node's stores.
@@ -108,6 +110,11 @@ impl DriverHandle {
     ) -> Result<oneshot::Receiver<Option<ChangedRows>>, Refusal> {
         let (responder, rows) = oneshot::channel();
         self.try_send(partition, Event::Feed(partition, request, responder)).map(|()| rows)
+    }
+
+    pub(crate) fn read_log(&self, partition: PartitionId, after: u64) -> Result<oneshot::Receiver<LogPage>, Refusal> {
+        let (responder, page) = oneshot::channel();
+        self.try_send(partition, Event::ReadLog(partition, after, responder)).map(|()| page)
     }
 
     /// The response is `None` once the request is finished.
@@ -203,6 +210,7 @@ impl Port for DriverHandle {
                 Event::Query(_)
                 | Event::Loan(_)
                 | Event::Feed(..)
+                | Event::ReadLog(..)
                 | Event::TrimAll(..)
                 | Event::Rewrite(_)
                 | Event::SlotWait(..)

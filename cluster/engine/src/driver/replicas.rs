@@ -3,6 +3,7 @@
 //! Other components read a [`Partition`] directly, but change it only through [`Replicas`], which tracks pending
 //! outputs.
 
+mod backup_log;
 mod changes;
 mod checkpoint;
 mod compaction;
@@ -37,6 +38,7 @@ use crate::clock;
 use crate::cluster::{Cluster, node_of};
 use crate::deployments::DeploymentPublisher;
 use crate::metrics::DriverMetrics;
+pub(crate) use backup_log::LogPage;
 use changes::ChangeReporter;
 use checkpoint::Checkpoints;
 use compaction::Rewrite;
@@ -141,7 +143,7 @@ impl Replicas {
             open: BTreeMap::new(),
             state: Arc::clone(state),
             driver,
-            checkpoints: Checkpoints::start(Arc::clone(state), settings.writers),
+            checkpoints: Checkpoints::start(Arc::clone(state), cluster.clone(), settings.writers),
             sweeper: Sweeper::start(Arc::clone(state), settings.writers),
             checkpointing: Vec::new(),
             rewrite: None,

@@ -58,7 +58,9 @@ impl QueueRoom {
                 Query::Control { .. } | Query::Inspect { .. } | Query::Tables { .. } => Some(&self.operators),
                 _ => None,
             },
-            Event::Feed(..) | Event::TrimAll(..) | Event::Rewrite(_) | Event::SlotWait(..) => Some(&self.operators),
+            Event::Feed(..) | Event::ReadLog(..) | Event::TrimAll(..) | Event::Rewrite(_) | Event::SlotWait(..) => {
+                Some(&self.operators)
+            }
             Event::Retire(_) | Event::Stop => None,
         }
     }

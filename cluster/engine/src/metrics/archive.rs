@@ -16,6 +16,8 @@ pub struct ArchiveMetrics {
     reused: Counter,
     removed: Counter,
     damaged: Counter,
+    log_bytes: Counter,
+    log_gaps: Counter,
     check_ages: BTreeMap<PartitionId, Gauge>,
 }
 
@@ -23,6 +25,9 @@ pub struct ArchiveMetrics {
 pub struct BackupAges {
     snapshots: BTreeMap<PartitionId, Gauge>,
     whole_cut: Gauge,
+    window: Gauge,
+    log_lag: Gauge,
+    log_reach: Gauge,
 }
 
 impl BackupAges {
@@ -32,6 +37,9 @@ impl BackupAges {
         Self {
             snapshots: per_group("abide_snapshot_age_seconds", partitions),
             whole_cut: gauge!("abide_snapshot_cut_age_seconds"),
+            window: gauge!("abide_backup_window_seconds"),
+            log_lag: gauge!("abide_backup_lag_seconds"),
+            log_reach: gauge!("abide_backup_restorable_seconds"),
         }
     }
 
@@ -40,6 +48,13 @@ impl BackupAges {
         if let Some(gauge) = self.snapshots.get(&partition) {
             gauge.set(age.as_secs_f64());
         }
+    }
+
+    /// Sets the gauges of the continuous backup.
+    pub fn set_log(&self, window: Duration, lag: Duration, reach: Duration) {
+        self.window.set(window);
+        self.log_lag.set(lag);
+        self.log_reach.set(reach);
     }
 
     /// Sets the age of the newest cut that every partition has.
@@ -65,6 +80,8 @@ impl ArchiveMetrics {
             reused: counter!("abide_snapshot_parts_total", "how" => "reused"),
             removed: counter!("abide_snapshots_removed_total"),
             damaged: counter!("abide_snapshot_damaged_total"),
+            log_bytes: counter!("abide_backup_uploaded_bytes_total"),
+            log_gaps: counter!("abide_backup_gaps_total"),
             check_ages: per_group("abide_snapshot_check_age_seconds", partitions),
         }
     }
@@ -80,6 +97,14 @@ impl ArchiveMetrics {
     /// Counts a failed snapshot or a failed read of the store.
     pub fn failed(&self) {
         self.failures.increment(1);
+    }
+
+    pub fn log_uploaded(&self, bytes: u64) {
+        self.log_bytes.increment(bytes);
+    }
+
+    pub fn log_gap(&self) {
+        self.log_gaps.increment(1);
     }
 
     pub fn removed(&self, count: usize) {

@@ -3,13 +3,14 @@
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
-use abide_machine::Transition;
+use abide_machine::{Machine, Transition};
 use abide_model::codec;
 use abide_model::command::{Body, Entry as CommandEntry, Verb};
 use abide_model::effect::Effect;
+use abide_model::erasure::Erasure;
 use abide_model::id::{Millis, PartitionId};
 use abide_model::quota::Quotas;
-use abide_model::table::{Applied, Outbox, Table};
+use abide_model::table::{Applied, AppliedRow, Outbox, Table};
 use abide_model::view::{View as _, Write, WriteOp};
 use raft::eraftpb::{Entry, EntryType};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
@@ -183,11 +184,7 @@ impl Partition {
         }
         self.applied.index = raft_entry.index;
         self.applied.term = raft_entry.term;
-        self.applied.log_time = self.machine.log_time().0;
-        self.applied.leader_term = self.machine.leader_term();
-        self.applied.last_incarnation = self.machine.last_incarnation();
-        self.applied.forgotten_version = self.machine.forgotten_version();
-        self.applied.listed = self.machine.listed();
+        copy_position(&self.machine, &mut self.applied);
         // The position is a row like any other, so a checkpoint stores it atomically with the changes (rule P4).
         self.overlay
             .apply([Write { key: Applied::encode_key(&()), op: WriteOp::Put(Applied::encode_value(&self.applied)) }]);
@@ -237,10 +234,11 @@ impl Partition {
                     leadership.next_timer = Some(leadership.next_timer.map_or(due, |next| next.min(due)));
                 }
             }
-            Effect::Erased { keys } => {
+            Effect::Erased { erasure } => {
+                let Erasure { id, keys, .. } = *erasure;
                 self.finished.erase(&keys);
                 let share =
-                    ErasedShare { partition: self.settings.partition, keys: *keys, log_time: self.machine.log_time() };
+                    ErasedShare { partition: self.settings.partition, id, keys, log_time: self.machine.log_time() };
                 self.outputs.push_back(Output::Erased(Box::new(share)));
             }
             other => self.outputs.push_back(Output::Effect(other)),
@@ -255,9 +253,19 @@ fn note(hashes: &mut VecDeque<(u64, u64)>, index: u64, hash: u64) {
     }
 }
 
+/// Copies the numbers that the machine keeps outside of the tables.
+#[inline]
+pub(crate) fn copy_position(machine: &Machine, applied: &mut AppliedRow) {
+    applied.log_time = machine.log_time().0;
+    applied.leader_term = machine.leader_term();
+    applied.last_incarnation = machine.last_incarnation();
+    applied.forgotten_version = machine.forgotten_version();
+    applied.listed = machine.listed();
+}
+
 /// Appends `write` to the input of the state hash.
 #[inline]
-fn put_hashed(hashed: &mut Vec<u8>, write: &Write) {
+pub(crate) fn put_hashed(hashed: &mut Vec<u8>, write: &Write) {
     hashed.extend_from_slice(&(write.key.len() as u64).to_be_bytes());
     hashed.extend_from_slice(&write.key);
     match &write.op {

@@ -16,7 +16,7 @@ use super::{CutIndex, REQUESTS_MAX, REUSE_AGE, Repository, cuts::CutEntry};
 use crate::{Depth, Listed, Manifest, ObjectInfo, PartHash, SnapshotError, SnapshotId, store::list_all};
 
 /// Tolerated difference between the clocks of the nodes and of the store.
-const CLOCK_SKEW_MAX: Duration = Duration::from_hours(1);
+pub(super) const CLOCK_SKEW_MAX: Duration = Duration::from_hours(1);
 
 /// The snapshots of a partition that a collection keeps.
 #[derive(Clone, Copy, Debug)]
@@ -25,6 +25,8 @@ pub struct SnapshotRetention {
     pub newest: usize,
     /// Younger snapshots stay too, but are thinned out if there are hundreds.
     pub age: Duration,
+    /// The age of the oldest continuous log. Its cuts stay in the same way, so that each moment has one shortly before it.
+    pub log_age: Duration,
 }
 
 /// The result of a garbage collection.
@@ -63,7 +65,7 @@ impl Repository {
         grace: Duration,
         now_ms: u64,
     ) -> Result<Collected, SnapshotError> {
-        let keep = SnapshotRetention { newest: keep, age: Duration::ZERO };
+        let keep = SnapshotRetention { newest: keep, age: Duration::ZERO, log_age: Duration::ZERO };
         self.collect_with(&self.cuts().await?, partition, keep, grace, now_ms).await
     }
 
@@ -93,7 +95,8 @@ impl Repository {
         let mut collection = Collection::default();
         let listed = self.list(partition).await?;
         collection.parts = self.list_parts(partition).await?;
-        let retained = cuts.retained(partition, keep.age, now_ms);
+        let mut retained = cuts.retained(partition, keep.age, now_ms);
+        retained.extend(cuts.retained(partition, keep.log_age, now_ms));
         for listed in listed {
             let is_enough = collection.done.kept.len() >= keep.newest.max(1);
             if !is_enough || pointed == Some(listed.id) || may_be_pointed(&listed) || cuts.needs(listed.id) {
@@ -226,7 +229,7 @@ impl Repository {
         Ok(named.collect())
     }
 
-    async fn delete(&self, keys: Vec<String>) -> Result<(), SnapshotError> {
+    pub(super) async fn delete(&self, keys: Vec<String>) -> Result<(), SnapshotError> {
         let deletions = stream::iter(keys).map(|key| async move { self.store.delete(&key).await });
         Ok(deletions.buffer_unordered(REQUESTS_MAX).try_collect().await?)
     }

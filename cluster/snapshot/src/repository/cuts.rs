@@ -31,16 +31,21 @@ pub(super) struct CutEntry {
     /// The earlier of the node's and the store's time, so that a wrong clock cannot keep erased data.
     pub(super) since_ms: u64,
     pub(super) features: u32,
+    founded_at: u64,
 }
 
 /// A cut that every partition has.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub struct WholeCut {
     /// The number of the cut.
     pub number: u64,
     /// The time of its oldest snapshot.
     pub created_at: Millis,
+    /// The time of its newest snapshot.
+    pub ended_at: Millis,
+    /// See [`crate::SnapshotMeta::founded_at`].
+    pub founded_at: u64,
     /// Its snapshot of each partition.
     pub snapshots: BTreeMap<PartitionId, SnapshotId>,
 }
@@ -49,8 +54,9 @@ pub struct WholeCut {
 #[derive(Clone, Debug)]
 pub struct CutIndex {
     partitions: u32,
-    whole: Option<WholeCut>,
-    /// Listed snapshots that belong neither to `whole` nor to a cut that may still become whole.
+    /// Oldest first.
+    whole: Vec<WholeCut>,
+    /// Listed snapshots that belong neither to the newest whole cut nor to a cut that may still become whole.
     unneeded: BTreeSet<SnapshotId>,
     /// The readable snapshots, including those of the meta group.
     entries: BTreeMap<SnapshotId, CutEntry>,
@@ -63,15 +69,17 @@ impl CutIndex {
         let mut cuts: BTreeMap<u64, WholeCut> = BTreeMap::new();
         let mut newest: BTreeMap<PartitionId, u64> = BTreeMap::new();
         for (id, entry) in listed.iter().filter(|(id, _)| id.partition != PartitionId::META) {
-            let Some(CutEntry { cut: number @ 1.., created_at, .. }) = *entry else { continue };
-            let cut = cuts.entry(number).or_insert(WholeCut { number, created_at, snapshots: BTreeMap::new() });
+            let Some(CutEntry { cut: number @ 1.., created_at, founded_at, .. }) = *entry else { continue };
+            let cut = cuts.entry(number).or_insert(WholeCut { number, created_at, founded_at, ..WholeCut::default() });
             cut.created_at = cut.created_at.min(created_at);
+            cut.ended_at = cut.ended_at.max(created_at);
+            cut.founded_at = cut.founded_at.min(founded_at);
             cut.snapshots.insert(id.partition, *id);
             newest.entry(id.partition).and_modify(|newest| *newest = number.max(*newest)).or_insert(number);
         }
         let is_whole = |cut: &WholeCut| cut.snapshots.len() == partitions as usize;
-        let whole = cuts.values().rev().find(|cut| is_whole(cut)).cloned();
-        let whole_number = whole.as_ref().map_or(0, |cut| cut.number);
+        let whole = Vec::from_iter(cuts.values().filter(|cut| is_whole(cut)).cloned());
+        let whole_number = whole.last().map_or(0, |cut| cut.number);
         // Another node may complete such a cut at any time, and then removes its part of `whole`.
         let may_become_whole = |cut: &&WholeCut| {
             cut.number > whole_number
@@ -80,7 +88,7 @@ impl CutIndex {
                     .all(|(partition, newest)| *newest < cut.number || cut.snapshots.contains_key(partition))
         };
         let pending = cuts.values().rev().filter(may_become_whole).take(PENDING_CUTS_MAX);
-        let needed: BTreeSet<_> = pending.chain(&whole).flat_map(|cut| cut.snapshots.values()).collect();
+        let needed: BTreeSet<_> = pending.chain(whole.last()).flat_map(|cut| cut.snapshots.values()).collect();
         let unneeded = listed.keys().filter(|id| !needed.contains(id)).copied().collect();
         let entries: BTreeMap<_, _> = listed.iter().filter_map(|(id, entry)| Some((*id, (*entry)?))).collect();
         let mut ends: Vec<_> = entries.values().filter(|entry| cuts.get(&entry.cut).is_some_and(is_whole)).collect();
@@ -125,7 +133,18 @@ impl CutIndex {
     /// Returns the newest cut that every partition has, however old it is.
     #[must_use]
     pub fn whole(&self) -> Option<&WholeCut> {
-        self.whole.as_ref()
+        self.whole.last()
+    }
+
+    /// Returns the cuts that every partition has, oldest first.
+    #[must_use]
+    pub fn all_whole(&self) -> &[WholeCut] {
+        &self.whole
+    }
+
+    /// Returns the time of the oldest readable snapshot of any partition.
+    pub(super) fn oldest_of_all(&self) -> Option<Millis> {
+        self.entries.values().map(|entry| entry.created_at).min()
     }
 
     /// Returns whether retention must keep `id`. Snapshots made after the listing are kept too.
@@ -159,6 +178,7 @@ impl Repository {
                         created_at: manifest.meta.created_at,
                         since_ms: listed.modified_ms.min(manifest.meta.created_at.0),
                         features: manifest.meta.features,
+                        founded_at: manifest.meta.founded_at,
                     }),
                     Err(error) if error.is_about_snapshot() => None,
                     Err(error) => return Err(error),

@@ -42,6 +42,7 @@ pub(crate) fn meta(index: u64) -> SnapshotMeta {
         features: 1,
         created_at: Millis(index * 1000),
         cut: 0,
+        founded_at: 0,
     }
 }
 

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use abide_api::{Backups, Problem, Severity, Time};
-use abide_engine::archive::whole_cut_at;
+use abide_api::{Backups, ContinuousBackup, Problem, RestorableRange, Severity, Time};
+use abide_engine::archive::{LogCoverage, whole_cut_at};
 use abide_engine::clock;
-use abide_engine::cluster::wire::BackupStatus;
+use abide_engine::cluster::wire::{BackupStatus, RangeStatus};
 use abide_model::id::{Millis, NodeId, PartitionId};
-use abide_model::setting::SNAPSHOT_INTERVAL;
+use abide_model::setting::{SNAPSHOT_INTERVAL, SNAPSHOT_WINDOW};
 
 use super::render::last_snapshot;
 use super::text::span;
@@ -17,6 +17,12 @@ use super::view::ClusterView;
 const INTERVALS_MAX: u64 = 3;
 /// Shorter intervals count as this many ms, because nodes pause between two cuts.
 const INTERVAL_MS_MIN: u64 = 4_000;
+
+/// A lag of the continuous backup that no failover or slow upload explains.
+const LOG_LAG_MAX: Duration = Duration::from_secs(30);
+
+/// Time after which a continuous backup should have its first cut.
+const FIRST_CUT_MAX: Duration = Duration::from_mins(5);
 
 /// Returns the reports of the live nodes. Older builds send none.
 fn reports(view: &ClusterView) -> impl Iterator<Item = (NodeId, &BackupStatus)> {
@@ -32,7 +38,60 @@ fn nodes(view: &ClusterView, saving: bool) -> Vec<String> {
 pub(super) fn summary(view: &ClusterView) -> Backups {
     let mut backups = Backups::new(nodes(view, true), whole_cut_at(view.reports.values()).map(Time));
     backups.encrypted = !backups.saving_nodes.is_empty() && saving_without_key(view).is_empty();
+    backups.continuous = coverage(view).map(|coverage| {
+        let range =
+            |range: &RangeStatus| RestorableRange { from: Time(Millis(range.from)), until: Time(Millis(range.until)) };
+        ContinuousBackup {
+            window_ms: Millis::of(coverage.window),
+            lag_ms: Millis::of(coverage.lag),
+            ranges: coverage.ranges.iter().map(range).collect(),
+        }
+    });
     backups
+}
+
+fn coverage(view: &ClusterView) -> Option<LogCoverage> {
+    LogCoverage::of(view.reports.values(), view.wanted.cluster.partitions)
+}
+
+fn log_problems(view: &ClusterView) -> Vec<Problem> {
+    let Some(coverage) = coverage(view) else { return Vec::new() };
+    let mut found = Vec::new();
+    let mut report = |is_affected: &dyn Fn(&BackupStatus) -> bool, cause: &str, action: &str| {
+        let affected = reports(view).filter(|(_, report)| report.saves_since.is_some() && is_affected(report));
+        let nodes = Vec::from_iter(affected.map(|(node, _)| node.to_string()));
+        if !nodes.is_empty() {
+            let cause = format!("{}: {cause}", nodes.join(", "));
+            found.push(Problem::new(Severity::Bad, nodes, cause).with_action(action));
+        }
+    };
+    let action = "set it to a key file, or to `plain` to upload requests with their credentials unencrypted";
+    report(&|report| report.lacks_key, "the continuous backup needs `snapshot.key`", action);
+    let is_shorter = |report: &BackupStatus| report.window_ms < Millis::of(coverage.window);
+    let action = "use the same value on every node, or the cluster setting `snapshot_window`";
+    // The reports follow a change of the cluster setting one after the other.
+    if !view.wanted.settings.contains_key(SNAPSHOT_WINDOW.name) {
+        report(&is_shorter, "`snapshot.window` is shorter than on other nodes", action);
+    }
+    if coverage.lag > LOG_LAG_MAX {
+        let cause = format!("the continuous backup lacks the last {}", span(coverage.lag));
+        let action = "check that every partition has a leader, and see the leaders' logs";
+        found.push(Problem::new(Severity::Bad, Vec::new(), cause).with_action(action));
+    }
+    if coverage.age > FIRST_CUT_MAX && coverage.ranges.last().is_none_or(|range| !range.is_open) {
+        let cause = "the continuous backup has no cut to start from".to_owned();
+        found.push(
+            Problem::new(Severity::Warning, Vec::new(), cause).with_action("run `abide cluster snapshots create`"),
+        );
+    }
+    let newest_gap = coverage.ranges.iter().rev().find(|range| !range.is_open);
+    if let Some(before) = newest_gap.filter(|range| Millis(range.until) + coverage.window > clock::wall()) {
+        let after = coverage.ranges.iter().find(|range| range.from > before.from);
+        let end = after.map_or_else(|| "the next cut".to_owned(), |range| Millis(range.from).to_string());
+        let cause = format!("the moments between {} and {end} cannot be restored", Millis(before.until));
+        found.push(Problem::new(Severity::Note, Vec::new(), cause));
+    }
+    found
 }
 
 fn saving_without_key(view: &ClusterView) -> Vec<String> {
@@ -95,6 +154,7 @@ pub(super) fn problems(view: &ClusterView) -> Vec<Problem> {
         found.push(Problem::new(Severity::Bad, Vec::new(), state).with_action(action));
     }
     found.extend(failing(view));
+    found.extend(log_problems(view));
     if let Some(clusters) = reports(view).find_map(|(_, report)| report.abandoned.as_ref()) {
         let cause = format!("this cluster started empty beside the backups of {clusters}");
         let action = "if a disk was lost, run `abide cluster restore --cluster ID`; move obsolete backups away";

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use abide_api::{SettingBody, Settings};
 use abide_model::command::{MetaAction, SetSetting};
 use abide_model::setting::{
-    REPLACE_AFTER, SETTINGS, SNAPSHOT_INTERVAL, SNAPSHOT_RETENTION, Setting, snapshot_retention_ms,
+    REPLACE_AFTER, SETTINGS, SNAPSHOT_INTERVAL, SNAPSHOT_RETENTION, SNAPSHOT_WINDOW, Setting, snapshot_retention_ms,
 };
 use abide_placement::Wanted;
 use axum::Router;
@@ -55,7 +55,8 @@ async fn set<H: ClusterControl>(
 
 /// Converts a duration with units to milliseconds, for the settings that are durations.
 fn stored_form(setting: &Setting, value: String) -> Result<String, String> {
-    if [SNAPSHOT_INTERVAL, SNAPSHOT_RETENTION, REPLACE_AFTER].contains(setting) && value.contains(char::is_alphabetic) {
+    let durations = [SNAPSHOT_INTERVAL, SNAPSHOT_RETENTION, SNAPSHOT_WINDOW, REPLACE_AFTER];
+    if durations.contains(setting) && value.contains(char::is_alphabetic) {
         return Ok(abide_api::input::duration(&value)?.as_millis().to_string());
     }
     Ok(value)

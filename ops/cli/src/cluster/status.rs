@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use abide_api::{Backups, Cluster, Node, NodeState, Partition, Problem, Severity};
+use std::time::Duration;
+
+use abide_api::{Backups, Cluster, ContinuousBackup, Node, NodeState, Partition, Problem, Severity, span};
 
 use super::nodes;
-use crate::text::{Style, Tone, clean, count};
+use crate::text::{Style, Tone, clean, count, date};
 
 /// The settings shown in the status. `config get` shows all.
 const SETTINGS: [&str; 2] = ["replication_factor", "log_level"];
@@ -14,6 +16,7 @@ const SETTINGS: [&str; 2] = ["replication_factor", "log_level"];
 pub(super) fn render(cluster: &Cluster, address: &str, style: &Style) -> String {
     let name = clean(cluster.cluster_id.as_deref().unwrap_or("unknown cluster"));
     let mut out = format!("{}\n", style.paint(Tone::Strong, &name));
+    let continuous = cluster.backups.as_ref().and_then(|backups| backups.continuous.as_ref());
     let value = |name: &str| cluster.settings.get(name)?.as_ref();
     let settings = SETTINGS.into_iter().filter_map(|name| Some(format!("{name} {}", value(name)?)));
     for (label, value) in [
@@ -24,6 +27,7 @@ pub(super) fn render(cluster: &Cluster, address: &str, style: &Style) -> String 
         ("releases", releases(&cluster.nodes)),
         ("features", format!("level {}", cluster.features)),
         ("backup", cluster.backups.as_ref().map(|backups| backup(backups, style)).unwrap_or_default()),
+        ("restorable", continuous.map(restorable).unwrap_or_default()),
         ("settings", settings.collect::<Vec<_>>().join(", ")),
     ] {
         if !value.is_empty() {
@@ -61,6 +65,15 @@ fn backup(backups: &Backups, style: &Style) -> String {
         None if backups.saving_nodes.is_empty() => "off: `snapshot.to` is not set".to_owned(),
         None => "no consistent set of snapshots".to_owned(),
     }
+}
+
+fn restorable(continuous: &ContinuousBackup) -> String {
+    let range = match continuous.ranges.last() {
+        Some(range) => format!("every moment from {} to {}", date(range.from), date(range.until)),
+        None => "waiting for the first cut".to_owned(),
+    };
+    let [lag, window] = [continuous.lag_ms, continuous.window_ms].map(|ms| span(Duration::from_millis(ms)));
+    format!("{range} (lag {lag}, window {window})")
 }
 
 /// `3 nodes, 1 not alive`.

@@ -1,6 +1,6 @@
 //! The cluster page: problems, nodes and partitions.
 
-use abide_api::{Cluster, Node, NodeState, Partition, Severity};
+use abide_api::{Cluster, ContinuousBackup, Node, NodeState, Partition, Severity};
 use maud::{Markup, html};
 
 use super::{PageContent, now};
@@ -41,10 +41,20 @@ pub(super) async fn page(visit: &Visit) -> Result<PageContent, ApiError> {
         (widget::heading("Cluster", now::cluster_line(&cluster), actions))
         div class="notices" { @for problem in &cluster.problems { (widget::notice(tone(problem.severity), text::sentence(&problem.text))) } }
         (widget::card("Nodes", "", widget::table(&NODE_COLUMNS, cluster.nodes.iter().map(|one| node(visit, &cluster, one)))))
+        @if let Some(continuous) = cluster.backups.as_ref().and_then(|backups| backups.continuous.as_ref()) { (restorable(continuous)) }
         (widget::card("Partitions", "", widget::table(&PARTITION_COLUMNS, cluster.partitions.iter().map(|one| partition(visit, one)))))
         (widget::command("abide cluster status"))
     };
     Ok(PageContent::new("Cluster", body))
+}
+
+fn restorable(continuous: &ContinuousBackup) -> Markup {
+    let state =
+        html! { small { "Lag " (text::span(continuous.lag_ms)) " · window " (text::span(continuous.window_ms)) } };
+    let ranges = continuous.ranges.iter().rev().map(|range| {
+        html! { tr { td { (text::moment(range.from)) } td { (text::moment(range.until)) } } }
+    });
+    widget::card("Continuous backup", state, widget::table(&[("Restorable from", ""), ("Until", "")], ranges))
 }
 
 pub(super) fn tone(severity: Severity) -> &'static str {

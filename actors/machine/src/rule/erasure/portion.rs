@@ -88,7 +88,7 @@ pub(crate) fn proceed(txn: &mut Txn<'_>, number: u64) -> Result<usize, ReadError
                 rule::index::pass_erased(txn, &active.erasure.keys)?;
             }
             txn.erasures.set(number, &active);
-            txn.emit(Effect::Erased { keys: Box::new(active.erasure.keys.clone()) });
+            txn.emit(Effect::Erased { erasure: Box::new(active.erasure.clone()) });
         }
         if portion.has_found {
             break;

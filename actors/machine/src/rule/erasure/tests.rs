@@ -176,7 +176,7 @@ fn erasure_leaves_the_key_in_no_table_and_keeps_other_keys() {
         assert_eq!(tables_with(&world.rows, ADA), [0_u8; 0]);
         assert_eq!(tables_with(&world.rows, "adam"), kept);
         assert_eq!(world.rows.all::<Limits>().len(), 1, "the permit is returned");
-        assert!(effects.contains(&Effect::Erased { keys: Box::new(keys) }));
+        assert!(effects.iter().any(|effect| matches!(effect, Effect::Erased { erasure } if erasure.keys == keys)));
         assert!(!effects.contains(&start_effect(ADA, 6)), "the queued flow must not run");
         let removed = world.rows.row::<Erasures>(&erasure_id(1)).unwrap().removed;
         assert_eq!(removed, ErasedCounts { objects: 1, invocations: 4, results: 4, letters: 1, schedules: 1 });

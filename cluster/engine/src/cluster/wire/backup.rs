@@ -1,5 +1,7 @@
 //! The part of a node's status that describes its backups.
 
+use std::collections::BTreeMap;
+
 use prost::Message;
 
 /// A node's view of the snapshot store. Times are in ms since the Unix epoch.
@@ -23,4 +25,51 @@ pub struct BackupStatus {
     /// Whether `snapshot.key` is set.
     #[prost(bool, tag = "10")]
     pub encrypts: bool,
+    /// The window of the continuous backup that applies to this node, in ms; 0 if it is off.
+    #[prost(uint64, tag = "11")]
+    pub window_ms: u64,
+    /// Whether the node uploads no log, because `snapshot.key` is empty.
+    #[prost(bool, tag = "12")]
+    pub lacks_key: bool,
+    /// The known end of each group's log in the store. Replicas keep the later entries.
+    #[prost(btree_map = "uint32, message", tag = "13")]
+    pub log_marks: BTreeMap<u32, LogMark>,
+    /// The restorable periods as of the last listing, oldest first.
+    #[prost(message, repeated, tag = "14")]
+    pub log_ranges: Vec<RangeStatus>,
+    /// The time since which this process has had a window.
+    #[prost(uint64, optional, tag = "15")]
+    pub window_since: Option<u64>,
+}
+
+/// The end of one group's log in the store.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct LogMark {
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    /// The time through which the segments show that they are complete.
+    #[prost(uint64, tag = "2")]
+    pub complete_at: u64,
+    /// The last time at which the store lacked nothing. It also advances while an idle cluster uploads no segments.
+    #[prost(uint64, tag = "3")]
+    pub current_at: u64,
+}
+
+impl LogMark {
+    pub(crate) fn merge(&mut self, other: Self) {
+        self.index = self.index.max(other.index);
+        self.complete_at = self.complete_at.max(other.complete_at);
+        self.current_at = self.current_at.max(other.current_at);
+    }
+}
+
+/// See [`abide_snapshot::LogRange`].
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct RangeStatus {
+    #[prost(uint64, tag = "1")]
+    pub from: u64,
+    #[prost(uint64, tag = "2")]
+    pub until: u64,
+    #[prost(bool, tag = "3")]
+    pub is_open: bool,
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use abide_model::id::PartitionId;
+use abide_partition::ErasedShare;
 use tokio::sync::Notify;
 
 use super::Peers;
@@ -59,6 +60,13 @@ impl Unsaved {
 }
 
 impl Peers {
+    /// Passes a finished erasure to the archive, if the node has one.
+    pub(crate) fn on_erased(&self, share: &ErasedShare) {
+        if let Some(erasures) = self.cluster.unsaved_erasures() {
+            erasures.add(share);
+        }
+    }
+
     /// Passes the state that a local leader captured to the archive.
     pub(crate) fn on_cut(&mut self, id: PartitionId, replicas: &mut Replicas) -> Result<(), Fatal> {
         let Some(state) = replicas.take_cut(id) else { return Ok(()) };

@@ -12,6 +12,7 @@ use crossbeam_channel::{Receiver, Sender, TryRecvError};
 use tokio::time::Instant;
 
 use super::{LocalReplica, Replicas};
+use crate::cluster::Cluster;
 use crate::driver::fatal::Fatal;
 use crate::driver::settings::Writers;
 
@@ -54,10 +55,12 @@ pub(crate) struct CheckpointReport {
 }
 
 impl Checkpoints {
-    pub(super) fn start(state: Arc<dyn StateStore>, writers: Writers) -> Self {
+    pub(super) fn start(state: Arc<dyn StateStore>, cluster: Cluster, writers: Writers) -> Self {
         // Each partition has at most one job in flight, which bounds both queues.
         let (report, done) = crossbeam_channel::unbounded::<CheckpointReport>();
         let write: WriteOut = Arc::new(move |checkpoints| {
+            // No restart reports the erasures of these checkpoints again.
+            cluster.unsaved_erasures().map_or(Ok(()), |erasures| erasures.persist())?;
             for checkpoint in checkpoints {
                 state.write(checkpoint.writes())?;
             }
@@ -238,6 +241,7 @@ impl Replicas {
         local.partition.end_checkpoint();
         local.durable = local.durable.max(through);
         let trimmed = local.partition.log_start();
+        let through = through.min(self.trim_limit(partition));
         self.metrics.trimmed(through.saturating_sub(trimmed));
         self.handle(partition, Input::Trim { through })
     }

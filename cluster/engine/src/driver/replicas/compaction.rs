@@ -29,7 +29,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 pub(crate) struct TrimRequest {
     pub(crate) partition: PartitionId,
     pub(crate) through: u64,
-    /// Whether a leader keeps entries that a live follower lacks. That follower would otherwise need a snapshot.
+    /// Whether the entries stay that a live follower or the continuous backup lacks. That follower would otherwise need a
+    /// snapshot, and the backup would have a gap.
     pub(crate) spares_followers: bool,
 }
 
@@ -46,6 +47,8 @@ pub(crate) enum TrimDelay {
     Checkpoint,
     #[error("keeps entries for a lagging follower")]
     Follower,
+    #[error("keeps entries for the continuous backup")]
+    Backup,
     #[error("has not trimmed its log")]
     Log,
 }
@@ -170,6 +173,9 @@ impl Replicas {
         };
         if spares_followers && local.partition.stats().progress.iter().any(lags) {
             return Ok(Some(TrimDelay::Follower));
+        }
+        if spares_followers && self.cluster.unsaved_after(id).is_some_and(|saved| saved < through) {
+            return Ok(Some(TrimDelay::Backup));
         }
         local.handle(Input::TrimAll { through })?;
         Ok(Some(TrimDelay::Log))

@@ -20,6 +20,9 @@ const FILE_BYTES_MAX: u64 = 64 << 10;
 pub struct BackupKeyFile(PathBuf);
 
 impl BackupKeyFile {
+    /// The value of `snapshot.key` with which an operator accepts an unencrypted continuous log.
+    pub const PLAIN: &str = "plain";
+
     #[must_use]
     pub fn new(path: impl Into<PathBuf>) -> Self {
         Self(path.into())
@@ -28,7 +31,15 @@ impl BackupKeyFile {
     /// Returns the file that `ABIDE_SNAPSHOT__KEY` names, for programs that do not read a node's settings.
     #[must_use]
     pub fn from_environment() -> Option<Self> {
-        text::variable(&std::env::var_os("ABIDE_SNAPSHOT__KEY")?.to_string_lossy()).map(Self::new)
+        text::variable(&std::env::var_os("ABIDE_SNAPSHOT__KEY")?.to_string_lossy()).and_then(Self::from_setting)
+    }
+
+    /// Returns the file that a value of `snapshot.key` names, or `None` if it turns encryption off.
+    #[must_use]
+    pub fn from_setting(value: impl Into<PathBuf>) -> Option<Self> {
+        let path = value.into();
+        let is_off = path.as_os_str().is_empty() || path.as_os_str().eq_ignore_ascii_case(Self::PLAIN);
+        (!is_off).then_some(Self(path))
     }
 
     /// Creates the file with a new key that only its owner can read, and returns the key's id.

@@ -1,0 +1,407 @@
+//! Uploads the committed entries of the groups that this node leads, and the records of erasures.
+//!
+//! Each round first lets a quorum confirm the leaders. The entries up to their applied indexes then include every change
+//! that was acknowledged before the round began.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use abide_host::Refusal;
+use abide_macros::boxed;
+use abide_model::codec;
+use abide_model::command::{Body, MetaAction};
+use abide_model::id::{Millis, PartitionId};
+use abide_model::view::RawView;
+use abide_partition::decode_entry;
+use abide_snapshot::{ErasureBatch, LogGap, LogRun, Repository, SavedEntry, Segment, SnapshotError};
+use abide_storage::{EntryKind, LogEntry};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::Archive;
+use crate::cluster::Route;
+use crate::cluster::wire::LogMark;
+use crate::driver::{LogPage, Query};
+use crate::shutdown::Stop;
+use crate::{clock, random};
+
+/// Time between two rounds. With one upload, it is the work that the loss of all disks costs.
+const INTERVAL: Duration = Duration::from_secs(2);
+/// Bytes of entries at which a segment is uploaded early.
+const SEGMENT_BYTES_SOFT_MAX: usize = 16 << 20;
+/// Lag after which the followers of a group upload it too.
+const OVERDUE_AFTER: Duration = Duration::from_secs(6);
+/// Time that a round waits for a quorum or a driver. It then continues with the other groups.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// The pause before a driver is asked again.
+const RETRY_PAUSE: Duration = Duration::from_millis(5);
+/// Time for the last round of a stopping node. The next start uploads the rest.
+pub const LAST_UPLOAD_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time after which a log without a cut requests another one. It doubles, because a large cut takes long.
+const CUT_PAUSE: Duration = Duration::from_secs(10);
+
+struct LogUploader<'a> {
+    archive: &'a Archive,
+    /// The sum of the applied indexes of all groups, and the time at which it last changed.
+    activity: Option<(u64, Instant)>,
+    /// A segment whose upload has failed.
+    unsent: Option<Segment>,
+    /// The groups whose end this node has searched in the store.
+    searched: BTreeSet<PartitionId>,
+    /// The groups whose entries after an index this node lacks, and since when.
+    missing: BTreeMap<(PartitionId, u64), Instant>,
+    cut_pause: Duration,
+    cut_due: Instant,
+    is_failing: bool,
+}
+
+/// The segment that a round fills.
+struct Round {
+    segment: Segment,
+    bytes: usize,
+    /// The time of day before the quorums were asked.
+    began_at: Millis,
+    /// The earliest time after which a group's entries were trimmed before their upload.
+    lost_after: Option<Millis>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Backlog {
+    Empty,
+    Remaining,
+}
+
+impl Archive {
+    /// Runs until `stop`, and then uploads once more.
+    #[boxed]
+    pub async fn upload_log(self, stop: Stop) {
+        let mut uploader = LogUploader {
+            archive: &self,
+            activity: None,
+            unsent: None,
+            searched: BTreeSet::new(),
+            missing: BTreeMap::new(),
+            cut_pause: CUT_PAUSE,
+            cut_due: Instant::now() + CUT_PAUSE,
+            is_failing: false,
+        };
+        let rounds = async {
+            loop {
+                let next = Instant::now() + INTERVAL;
+                if uploader.round().await == Backlog::Empty {
+                    sleep_until(next).await;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            () = stop.requested() => {}
+            () = rounds => {}
+        }
+        let last_rounds = async { while uploader.round().await == Backlog::Remaining {} };
+        let _ = timeout(LAST_UPLOAD_TIMEOUT, last_rounds).await;
+    }
+
+    /// Returns whether a quorum has confirmed that this node's replica is current.
+    async fn confirm(&self, partition: PartitionId) -> bool {
+        let (responder, confirmed) = oneshot::channel();
+        let caller = Arc::new(());
+        let inspection = Box::new(move |tables: Result<&dyn RawView, Refusal>| {
+            let _ = responder.send(tables.is_ok());
+            Ok(())
+        });
+        let query = Query::Inspect { partition, inspection, caller: Arc::downgrade(&caller) };
+        self.0.driver.query(query).is_ok() && matches!(timeout(REQUEST_TIMEOUT, confirmed).await, Ok(Ok(true)))
+    }
+
+    /// Returns [`LogPage::Later`] if the driver stays busy.
+    async fn read_log(&self, partition: PartitionId, after: u64) -> LogPage {
+        let read = async {
+            loop {
+                if let Ok(response) = self.0.driver.read_log(partition, after) {
+                    match response.await {
+                        Ok(LogPage::Later) => {}
+                        page => return page.unwrap_or(LogPage::Absent),
+                    }
+                }
+                sleep(RETRY_PAUSE).await;
+            }
+        };
+        timeout(REQUEST_TIMEOUT, read).await.unwrap_or(LogPage::Later)
+    }
+}
+
+impl LogUploader<'_> {
+    async fn round(&mut self) -> Backlog {
+        let result = self.upload().await;
+        let was_failing = std::mem::replace(&mut self.is_failing, result.is_err());
+        result.unwrap_or_else(|error| {
+            if !was_failing {
+                tracing::warn!(code = error.code(), %error, "cannot upload the log; it waits on this node");
+            }
+            self.archive.0.metrics.failed();
+            // The other replicas had no chance to upload either.
+            self.missing.clear();
+            Backlog::Empty
+        })
+    }
+
+    async fn upload(&mut self) -> Result<Backlog, SnapshotError> {
+        let cluster = &self.archive.0.cluster;
+        cluster.report_window();
+        if !cluster.uploads_log() {
+            cluster.backup().log_marks.clear();
+            self.unsent = None;
+            self.searched.clear();
+            return self.upload_erasures().await.map(|()| Backlog::Empty);
+        }
+        let repository = self.archive.repository().await?;
+        let founded_at = cluster.log_name().unwrap_or_default();
+        self.send(repository).await?;
+        let mut groups = self.archive.led();
+        self.search_ends(repository, founded_at, &groups).await?;
+        groups.extend(self.overdue(&groups));
+        self.missing.retain(|(id, saved), _| cluster.log_mark(*id).is_some_and(|mark| mark.index == *saved));
+        // During a backlog, the group that lags most goes first.
+        groups.sort_by_key(|id| cluster.log_mark(*id).unwrap_or_default().current_at);
+        let is_active = self.is_active();
+        let mut round =
+            Round { segment: Segment::new(founded_at), bytes: 0, began_at: clock::wall(), lost_after: None };
+        let confirmed = join_all(groups.iter().map(|id| self.archive.confirm(*id))).await;
+        for (partition, is_confirmed) in groups.iter().zip(confirmed) {
+            self.read(*partition, is_confirmed, &mut round).await?;
+        }
+        if let Some(from) = round.lost_after {
+            self.record_gap(repository, founded_at, from).await?;
+        }
+        let has_news = round.bytes > 0 || round.lost_after.is_some() || is_active;
+        if has_news && !round.segment.runs.is_empty() {
+            self.unsent = Some(round.segment);
+        } else {
+            cluster.note_log_marks(&marks(&round.segment, |run| LogMark { complete_at: 0, ..mark(run) }));
+        }
+        self.send(repository).await?;
+        self.request_cut(repository, founded_at).await?;
+        Ok(if round.bytes < SEGMENT_BYTES_SOFT_MAX { Backlog::Empty } else { Backlog::Remaining })
+    }
+
+    /// Uploads the erasures first, so that no moment after one is restorable without its record.
+    async fn send(&mut self, repository: &Repository) -> Result<(), SnapshotError> {
+        self.upload_erasures().await?;
+        let Some(segment) = &self.unsent else { return Ok(()) };
+        let bytes = repository.put_segment(segment, clock::wall(), random::u64()).await?;
+        self.archive.0.metrics.log_uploaded(bytes);
+        self.archive.0.cluster.note_log_marks(&marks(segment, mark));
+        self.unsent = None;
+        Ok(())
+    }
+
+    async fn upload_erasures(&self) -> Result<(), SnapshotError> {
+        let cluster = &self.archive.0.cluster;
+        let Some(unsaved) = cluster.unsaved_erasures() else { return Ok(()) };
+        let batch = ErasureBatch { founded_at: cluster.wanted().cluster.created_at, erasures: unsaved.all() };
+        if batch.erasures.is_empty() || batch.founded_at == 0 {
+            return Ok(());
+        }
+        self.archive.repository().await?.put_erasures(&batch, clock::wall(), random::u64()).await?;
+        unsaved.remove(&batch.erasures);
+        // The next checkpoint repeats a failed write, and reports its error.
+        let _ = unsaved.persist();
+        Ok(())
+    }
+
+    /// Returns whether any group has advanced lately. A restore reaches only as far as the least recent group, so idle
+    /// leaders must then upload too. They continue until their clocks have surely passed the time of the last entry.
+    fn is_active(&mut self) -> bool {
+        let applied = self.archive.groups().map(|id| self.archive.0.cluster.applied(id)).fold(0, u64::wrapping_add);
+        let (_, since) = self.activity.filter(|(known, _)| *known == applied).unwrap_or((applied, Instant::now()));
+        self.activity = Some((applied, since));
+        since.elapsed() < Duration::from_millis(clock::TOLERANCE_MS) + INTERVAL
+    }
+
+    /// Asks the store for the ends that no node has reported, as after a restart of the whole cluster.
+    async fn search_ends(
+        &mut self,
+        repository: &Repository,
+        founded_at: u64,
+        led: &[PartitionId],
+    ) -> Result<(), SnapshotError> {
+        let cluster = &self.archive.0.cluster;
+        let is_unknown = |id: &PartitionId| cluster.log_mark(*id).is_none() && !self.searched.contains(id);
+        let unknown = Vec::from_iter(led.iter().copied().filter(is_unknown));
+        if unknown.is_empty() {
+            return Ok(());
+        }
+        let ends = repository.log_ends(founded_at, &unknown, Duration::MAX).await?.into_iter().map(|(id, end)| {
+            (id.0, LogMark { index: end.index, complete_at: end.complete_at.0, current_at: end.complete_at.0 })
+        });
+        cluster.note_log_marks(&ends.collect());
+        self.searched.extend(unknown);
+        Ok(())
+    }
+
+    /// Returns the groups whose upload is overdue, and of which this node has a replica. Their leader may be cut off from
+    /// the store, or may have been built from a snapshot and lack the entries.
+    fn overdue(&self, led: &[PartitionId]) -> Vec<PartitionId> {
+        let cluster = &self.archive.0.cluster;
+        let is_overdue = |mark: LogMark| Millis(mark.current_at) + OVERDUE_AFTER < clock::wall();
+        let followed = self.archive.groups().filter(|id| cluster.hosts(*id) && !led.contains(id));
+        followed.filter(|id| cluster.log_mark(*id).is_some_and(is_overdue)).collect()
+    }
+
+    /// Returns whether the entries after the index `saved` count as lost, because no other replica has uploaded them.
+    fn is_lost(&mut self, partition: PartitionId, saved: u64) -> bool {
+        let cluster = &self.archive.0.cluster;
+        let since = *self.missing.entry((partition, saved)).or_insert_with(Instant::now);
+        cluster.route(partition) == Route::Here && (cluster.is_alone() || since.elapsed() > 2 * OVERDUE_AFTER)
+    }
+
+    /// Adds the group's next entries to the round, until the segment is full.
+    async fn read(
+        &mut self,
+        partition: PartitionId,
+        is_confirmed: bool,
+        round: &mut Round,
+    ) -> Result<(), SnapshotError> {
+        let known = self.archive.0.cluster.log_mark(partition);
+        // A new log begins now, because no cut precedes it.
+        let first = known.map_or_else(|| self.archive.0.cluster.applied(partition), |mark| mark.index);
+        let mut after = first;
+        let mut is_continuous = known.is_some();
+        while round.bytes < SEGMENT_BYTES_SOFT_MAX {
+            let (entries, state_hash) = match self.archive.read_log(partition, after).await {
+                LogPage::Entries { entries, state_hash } => (entries, state_hash),
+                // A gap within the round waits for the next one, which knows the time of the last uploaded entry.
+                LogPage::Trimmed { start } if after == first && (known.is_none() || self.is_lost(partition, first)) => {
+                    after = start;
+                    is_continuous = false;
+                    continue;
+                }
+                LogPage::Trimmed { .. } | LogPage::Later | LogPage::Absent => return Ok(()),
+            };
+            if !is_continuous {
+                // Without an earlier entry, the gap begins at 0 and marks the start of the log.
+                let from = Millis(known.unwrap_or_default().complete_at);
+                round.lost_after = Some(round.lost_after.map_or(from, |earlier| earlier.min(from)));
+            }
+            let is_last = state_hash.is_some() || entries.is_empty();
+            let last_proposal = entries.last().filter(|_| !is_last).and_then(proposed_at);
+            round.bytes += entries.iter().map(|entry| entry.data.len() + size_of::<SavedEntry>()).sum::<usize>();
+            let mut run = LogRun::new(partition, after, entries.into_iter().map(|it| saved(partition, it)).collect())?;
+            run.read_at = clock::wall().0;
+            run.lead_ms = clock::ahead();
+            // The replay of meta lacks the session key, so its writes differ.
+            run.state_hash = state_hash.filter(|_| partition != PartitionId::META);
+            run.complete_at = if state_hash.is_some() && is_confirmed {
+                round.began_at.0
+            } else {
+                last_proposal.map_or(0, |time| run.time_of(time).0.saturating_sub(1))
+            };
+            after = run.last;
+            round.segment.runs.push(run);
+            if is_last {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Records that the log begins now, or begins again, and gives it a cut to start from.
+    async fn record_gap(&self, repository: &Repository, founded_at: u64, from: Millis) -> Result<(), SnapshotError> {
+        repository.put_gap(founded_at, LogGap { from, until: clock::wall() }).await?;
+        if from.0 > 0 {
+            tracing::error!(%from, "the continuous backup has a gap, because entries were trimmed before their upload");
+            self.archive.0.metrics.log_gap();
+        }
+        self.archive.begin_cut(self.archive.0.cluster.cut() + 1);
+        Ok(())
+    }
+
+    /// Lets the leader of meta repeat the cut after a gap, if that did not become whole.
+    async fn request_cut(&mut self, repository: &Repository, founded_at: u64) -> Result<(), SnapshotError> {
+        let cluster = &self.archive.0.cluster;
+        let has_cut = cluster.backup().log_ranges.last().is_some_and(|range| range.is_open);
+        if has_cut || cluster.route(PartitionId::META) != Route::Here {
+            self.cut_pause = CUT_PAUSE;
+        } else if Instant::now() >= self.cut_due {
+            // The store may be new or emptied, while the nodes continue from the marks of the earlier one.
+            if repository.gaps(founded_at).await?.is_empty() {
+                repository.put_gap(founded_at, LogGap { from: Millis(0), until: clock::wall() }).await?;
+            }
+            self.archive.begin_cut(cluster.cut() + 1);
+            self.cut_pause = (self.cut_pause * 2).min(cluster.cut_interval());
+        } else {
+            return Ok(());
+        }
+        self.cut_due = Instant::now() + self.cut_pause;
+        Ok(())
+    }
+}
+
+fn mark(run: &LogRun) -> LogMark {
+    LogMark { index: run.last, complete_at: run.complete_at, current_at: run.complete_at }
+}
+
+fn marks(segment: &Segment, mark: impl Fn(&LogRun) -> LogMark) -> BTreeMap<u32, LogMark> {
+    let mut marks: BTreeMap<u32, LogMark> = BTreeMap::new();
+    for run in &segment.runs {
+        marks.entry(run.partition).or_default().merge(mark(run));
+    }
+    marks
+}
+
+fn proposed_at(entry: &LogEntry) -> Option<Millis> {
+    let decoded = decode_entry(&entry.data).ok().filter(|_| entry.kind == EntryKind::Normal)?;
+    Some(Millis(decoded.proposed_at))
+}
+
+fn saved(partition: PartitionId, entry: LogEntry) -> SavedEntry {
+    let data = match entry.kind {
+        EntryKind::Normal if partition == PartitionId::META => without_session_key(entry.data),
+        EntryKind::Normal => entry.data,
+        EntryKind::ConfChange | EntryKind::ConfChangeV2 => Bytes::new(),
+    };
+    SavedEntry { term: entry.term, data }
+}
+
+/// A backup must not open the cluster that it came from.
+fn without_session_key(data: Bytes) -> Bytes {
+    let Ok(mut entry) = decode_entry(&data) else { return data };
+    let mut had_key = false;
+    for command in &mut entry.commands {
+        if let Some(Body::Meta(order)) = &mut command.body
+            && let Some(MetaAction::Access(order)) = &mut order.action
+        {
+            had_key |= order.remove_session_key();
+        }
+    }
+    if had_key { codec::encode_as(data[0], &entry) } else { data }
+}
+
+#[cfg(test)]
+mod tests {
+    use abide_model::access::{AccessAction, AccessOrder, InstallToken, SessionKeyRotation};
+    use abide_model::command::{Command, Entry, MetaOrder};
+
+    use super::*;
+
+    #[test]
+    fn saved_entry_of_meta_lacks_the_session_keys() {
+        let key = b"the session key".to_vec();
+        let actions = [
+            AccessAction::Install(InstallToken { session_key: key.clone(), ..InstallToken::default() }),
+            AccessAction::RotateKey(SessionKeyRotation { replaces: 1, key: key.clone() }),
+        ];
+        let order = |action| MetaOrder::new(MetaAction::Access(AccessOrder { action: Some(action) }));
+        let commands = actions.map(|action| Command::new(Body::Meta(order(action)))).into();
+        let data = codec::encode_as(codec::LEVEL_14, &Entry { commands, ..Entry::default() });
+        let has_key = |data: &[u8]| data.windows(key.len()).any(|window| window == key);
+        assert!(has_key(&data));
+        let saved = saved(PartitionId::META, LogEntry { index: 1, term: 1, kind: EntryKind::Normal, data });
+        assert!(!has_key(&saved.data));
+        assert_eq!(decode_entry(&saved.data).unwrap().commands.len(), 2);
+    }
+}

@@ -1,0 +1,118 @@
+//! The state of the continuous backup that the drivers and the archive share.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use abide_model::id::{Millis, PartitionId};
+use abide_model::level;
+use abide_model::setting::{SNAPSHOT_INTERVAL, SNAPSHOT_WINDOW};
+use abide_storage::StorageError;
+use tokio::time::Instant;
+
+use super::Cluster;
+use super::unsaved_erasures::UnsavedErasures;
+use super::wire::LogMark;
+
+/// Cuts per window, at least. They bound the replay of a restore.
+const CUTS_PER_WINDOW: u32 = 24;
+/// A short window makes cuts at most this frequent.
+const CUT_INTERVAL_MIN: Duration = Duration::from_secs(60);
+
+/// The settings of a node that saves backups.
+#[derive(Clone, Debug, Default)]
+pub struct LogBackupSettings {
+    /// Applies while the cluster setting is unset.
+    pub window: Duration,
+    /// Whether the operator has chosen a key, or accepted a plain log.
+    pub has_key: bool,
+    /// The data folder, which keeps unsaved erasures across a restart.
+    pub folder: Option<PathBuf>,
+}
+
+pub(super) struct LogBackup {
+    settings: LogBackupSettings,
+    erasures: UnsavedErasures,
+}
+
+impl Cluster {
+    /// Call this before the drivers start, because they must keep the entries and erasures that the store lacks.
+    pub fn enable_log_backup(&self, settings: LogBackupSettings) -> Result<(), StorageError> {
+        let erasures = UnsavedErasures::load(settings.folder.clone())?;
+        self.backup().lacks_key = !settings.has_key;
+        self.0.log_backup.get_or_init(|| LogBackup { settings, erasures });
+        Ok(())
+    }
+
+    /// Returns `None` on a node that saves no backups.
+    pub(crate) fn unsaved_erasures(&self) -> Option<&UnsavedErasures> {
+        self.0.log_backup.get().map(|backup| &backup.erasures)
+    }
+
+    /// Returns the name of the cluster's continuous log, once all nodes know of such logs.
+    pub(crate) fn log_name(&self) -> Option<u64> {
+        let cluster = &self.wanted().cluster;
+        (cluster.features >= level::CONTINUOUS_BACKUP.into() && cluster.created_at > 0).then_some(cluster.created_at)
+    }
+
+    /// Returns the window that applies to this node; zero if it is off.
+    pub(crate) fn backup_window(&self) -> Duration {
+        let Some(backup) = self.0.log_backup.get().filter(|_| self.log_name().is_some()) else { return Duration::ZERO };
+        let wanted = self.wanted();
+        if wanted.settings.contains_key(SNAPSHOT_WINDOW.name) {
+            Duration::from_millis(wanted.number(&SNAPSHOT_WINDOW))
+        } else {
+            backup.settings.window
+        }
+    }
+
+    /// Copies the window to the node's status.
+    pub(crate) fn report_window(&self) {
+        let window_ms = Millis::of(self.backup_window());
+        let mut status = self.backup();
+        status.window_ms = window_ms;
+        status.window_since = (window_ms > 0).then(|| status.window_since.unwrap_or(crate::clock::wall().0));
+    }
+
+    pub(crate) fn uploads_log(&self) -> bool {
+        self.0.log_backup.get().is_some_and(|backup| backup.settings.has_key) && !self.backup_window().is_zero()
+    }
+
+    /// Returns the time between two cuts; zero if none are taken by time.
+    pub(crate) fn cut_interval(&self) -> Duration {
+        let interval = Duration::from_millis(self.wanted().number(&SNAPSHOT_INTERVAL));
+        let window = self.backup_window();
+        let for_window = (!window.is_zero()).then(|| (window / CUTS_PER_WINDOW).max(CUT_INTERVAL_MIN));
+        for_window.filter(|shorter| interval.is_zero() || *shorter < interval).unwrap_or(interval)
+    }
+
+    /// Returns the age up to which the log and its cuts stay. The start of the window needs a cut before it, which may be
+    /// older by one interval and by one period of the thinned cuts.
+    ///
+    /// The longest window of the live nodes counts, so a node that lacks the setting by mistake removes nothing.
+    pub(crate) fn log_retention(&self) -> Duration {
+        let now = Instant::now();
+        let alive = self.statuses().into_values().filter(|report| report.is_alive(now));
+        let windows = alive.filter_map(|report| Some(Duration::from_millis(report.status.backup.as_ref()?.window_ms)));
+        let window = windows.fold(self.backup_window(), Duration::max);
+        if window.is_zero() { window } else { window + 3 * (window / CUTS_PER_WINDOW).max(CUT_INTERVAL_MIN) }
+    }
+
+    pub(crate) fn log_mark(&self, partition: PartitionId) -> Option<LogMark> {
+        self.backup().log_marks.get(&partition.0).copied()
+    }
+
+    /// Returns the index after which a replica must keep its entries for the backup, if it must.
+    pub(crate) fn unsaved_after(&self, partition: PartitionId) -> Option<u64> {
+        self.uploads_log().then(|| self.log_mark(partition).unwrap_or_default().index)
+    }
+
+    pub(crate) fn note_log_marks(&self, marks: &BTreeMap<u32, LogMark>) {
+        if !marks.is_empty() && self.uploads_log() {
+            let mut status = self.backup();
+            for (partition, mark) in marks {
+                status.log_marks.entry(*partition).or_default().merge(*mark);
+            }
+        }
+    }
+}

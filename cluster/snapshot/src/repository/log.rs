@@ -1,0 +1,187 @@
+//! The continuous log: segments of committed entries, which a restore replays on a cut.
+//!
+//! A restore reuses indexes, so each founding of a cluster has a log of its own. Segments are immutable and may overlap,
+//! because committed entries are equal on all nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use abide_model::id::{Millis, PartitionId};
+use bytes::Bytes;
+
+use super::{CutIndex, Repository, same};
+use crate::limits::SEGMENT_BYTES_MAX;
+use crate::store::list_all;
+use crate::{Depth, Segment, SnapshotError, envelope};
+
+/// Tolerated difference between the times in the names of segments and those of cuts, in ms.
+pub const LOG_SKEW_MS: u64 = 30_000;
+/// Time in ms for which a deposed leader may still upload.
+const FAILOVER_MS: u64 = 5_000;
+const HOUR_MS: u64 = 60 * 60 * 1_000;
+
+/// A listed segment, not yet verified.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SegmentName {
+    /// The time of its upload.
+    pub time: Millis,
+    key: String,
+}
+
+/// A period that a log lacks. The gap from 0 marks the start of the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogGap {
+    pub from: Millis,
+    pub until: Millis,
+}
+
+/// The last entry of one partition in a log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LogEnd {
+    pub index: u64,
+    /// See [`crate::LogRun::complete_at`].
+    pub complete_at: Millis,
+}
+
+impl Repository {
+    /// Uploads a segment and returns its size in bytes. `unique` must differ between the uploads of one millisecond.
+    pub async fn put_segment(&self, segment: &Segment, now: Millis, unique: u64) -> Result<u64, SnapshotError> {
+        let (stored, _) = envelope::seal(&Segment { cluster_id: self.cluster.cluster_id.clone(), ..segment.clone() });
+        let bytes = stored.len() as u64;
+        let key = format!("{}{:013}-{unique:016x}", self.hour_folder(segment.founded_at, now.0 / HOUR_MS), now.0);
+        self.store.put(&key, stored).await?;
+        Ok(bytes)
+    }
+
+    /// Reads a segment, and verifies its content and its log.
+    pub async fn segment(&self, founded_at: u64, name: &SegmentName) -> Result<Segment, SnapshotError> {
+        let object = self.store.get(&name.key, SEGMENT_BYTES_MAX).await?;
+        let (segment, _): (Segment, _) = envelope::open(&name.key, object.bytes)?;
+        same(&name.key, "cluster", &segment.cluster_id, &self.cluster.cluster_id)?;
+        same(&name.key, "founding", &segment.founded_at, &founded_at)?;
+        Ok(segment)
+    }
+
+    /// Lists the hours since the epoch in which a log has segments, from the hour of `since` on.
+    pub async fn log_hours(&self, founded_at: u64, since: Millis) -> Result<Vec<u64>, SnapshotError> {
+        let hours = self.numbered_folders(&self.log_folder(founded_at)).await?;
+        Ok(hours.range(since.0 / HOUR_MS..).copied().collect())
+    }
+
+    /// Lists the segments of one hour, oldest first.
+    pub async fn segments(&self, founded_at: u64, hour: u64) -> Result<Vec<SegmentName>, SnapshotError> {
+        let prefix = self.hour_folder(founded_at, hour);
+        let objects = list_all(&*self.store, &prefix, Depth::Children).await?.objects;
+        let names = objects.into_iter().filter_map(|object| {
+            let time = object.key.strip_prefix(&prefix)?.split_once('-')?.0.parse().ok()?;
+            Some(SegmentName { time: Millis(time), key: object.key })
+        });
+        Ok(names.collect())
+    }
+
+    /// Reads the newest segments until it has found the ends of all `wanted` partitions, or has gone back by `depth`.
+    /// It skips damaged segments, so their entries count as missing.
+    pub async fn log_ends(
+        &self,
+        founded_at: u64,
+        wanted: &[PartitionId],
+        depth: Duration,
+    ) -> Result<BTreeMap<PartitionId, LogEnd>, SnapshotError> {
+        let mut ends: BTreeMap<PartitionId, LogEnd> = BTreeMap::new();
+        let mut found_at = None;
+        let mut newest = None;
+        for hour in self.log_hours(founded_at, Millis(0)).await?.into_iter().rev() {
+            for name in self.segments(founded_at, hour).await?.iter().rev() {
+                // The upload of a deposed leader may be slightly later than that of its successor.
+                if found_at.is_some_and(|found_at| name.time.plus(FAILOVER_MS) < found_at)
+                    || name.time + depth < *newest.get_or_insert(name.time)
+                {
+                    return Ok(ends);
+                }
+                let runs = match self.segment(founded_at, name).await {
+                    Err(error) if error.is_about_snapshot() => continue,
+                    result => result?.runs,
+                };
+                for run in runs.iter().filter(|run| wanted.contains(&PartitionId(run.partition))) {
+                    let end = ends.entry(PartitionId(run.partition)).or_default();
+                    end.index = end.index.max(run.last);
+                    end.complete_at = end.complete_at.max(Millis(run.complete_at));
+                }
+                if ends.len() == wanted.len() {
+                    found_at.get_or_insert(name.time);
+                }
+            }
+        }
+        Ok(ends)
+    }
+
+    /// Records a gap. The name of the object is its only content, so a listing reads all gaps.
+    pub async fn put_gap(&self, founded_at: u64, gap: LogGap) -> Result<(), SnapshotError> {
+        self.store.put(&self.gap_key(founded_at, gap), Bytes::from_static(b"gap")).await?;
+        Ok(())
+    }
+
+    pub async fn gaps(&self, founded_at: u64) -> Result<Vec<LogGap>, SnapshotError> {
+        let prefix = format!("{}gaps/", self.log_folder(founded_at));
+        let objects = list_all(&*self.store, &prefix, Depth::Children).await?.objects;
+        let gaps = objects.iter().filter_map(|object| {
+            let (from, until) = object.key.strip_prefix(&prefix)?.split_once('-')?;
+            Some(LogGap { from: Millis(from.parse().ok()?), until: Millis(until.parse().ok()?) })
+        });
+        Ok(gaps.collect())
+    }
+
+    /// Lists the foundings that have a log.
+    pub(super) async fn logs(&self) -> Result<BTreeSet<u64>, SnapshotError> {
+        self.numbered_folders(&format!("{}/log/", self.cluster.cluster_id)).await
+    }
+
+    /// Removes the segments before `since`, except those that follow the newest whole cut.
+    ///
+    /// With `is_on`, the newest log keeps its start mark even if it has no segments left.
+    pub async fn collect_log(&self, cuts: &CutIndex, since: Millis, is_on: bool) -> Result<(), SnapshotError> {
+        let Some(newest) = cuts.whole() else { return Ok(()) };
+        let since = since.min(newest.created_at);
+        for founded_at in self.logs().await? {
+            let mut outdated = Vec::new();
+            let mut has_segments = false;
+            for hour in self.log_hours(founded_at, Millis(0)).await? {
+                let names = self.segments(founded_at, hour).await?;
+                let count = names.partition_point(|name| name.time.plus(LOG_SKEW_MS) < since);
+                has_segments = count < names.len();
+                outdated.extend(names.into_iter().take(count).map(|name| name.key));
+                if has_segments {
+                    break;
+                }
+            }
+            if outdated.is_empty() {
+                continue;
+            }
+            let stays = has_segments || (is_on && founded_at >= newest.founded_at);
+            // The new start comes first, so that no listed range lacks a segment.
+            let start = LogGap { from: Millis(0), until: since };
+            self.put_gap(founded_at, start).await?;
+            self.delete(outdated).await?;
+            let gaps = self.gaps(founded_at).await?.into_iter().filter(|gap| !stays || gap.until < since);
+            self.delete(gaps.map(|gap| self.gap_key(founded_at, gap)).collect()).await?;
+        }
+        Ok(())
+    }
+
+    async fn numbered_folders(&self, prefix: &str) -> Result<BTreeSet<u64>, SnapshotError> {
+        let folders = list_all(&*self.store, prefix, Depth::Children).await?.folders;
+        Ok(folders.iter().filter_map(|name| name.parse().ok()).collect())
+    }
+
+    fn log_folder(&self, founded_at: u64) -> String {
+        format!("{}/log/{founded_at:013}/", self.cluster.cluster_id)
+    }
+
+    fn hour_folder(&self, founded_at: u64, hour: u64) -> String {
+        format!("{}{hour:07}/", self.log_folder(founded_at))
+    }
+
+    fn gap_key(&self, founded_at: u64, gap: LogGap) -> String {
+        format!("{}gaps/{:013}-{:013}", self.log_folder(founded_at), gap.from.0, gap.until.0)
+    }
+}

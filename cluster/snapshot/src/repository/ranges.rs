@@ -1,0 +1,98 @@
+//! The periods in which every moment can be restored.
+
+use std::time::Duration;
+
+use abide_model::id::{Millis, PartitionId};
+
+use super::{CutIndex, LogGap, Repository, WholeCut};
+use crate::SnapshotError;
+
+/// The search for a partition's last segment goes back this far. A partition that lags more ends the range at its start.
+const HORIZON_DEPTH: Duration = Duration::from_mins(10);
+
+/// A period that begins with a whole cut and has an unbroken log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogRange {
+    /// Names the log; see [`crate::SnapshotMeta::founded_at`].
+    pub founded_at: u64,
+    pub from: Millis,
+    pub until: Millis,
+    /// Whether the range reaches the end of its log, so that further uploads extend it.
+    pub is_open: bool,
+}
+
+impl WholeCut {
+    /// Returns whether the log with these `gaps` had started when the cut was taken, and has kept that part.
+    #[must_use]
+    pub fn is_logged(&self, gaps: &[LogGap]) -> bool {
+        let is_earlier = |gap: &LogGap| gap.until <= self.created_at;
+        gaps.iter().any(is_earlier) && gaps.iter().all(|gap| gap.from.0 > 0 || is_earlier(gap))
+    }
+}
+
+impl Repository {
+    /// Returns the restorable periods, oldest first. It reads only the last segments, so it finds no damage.
+    pub async fn log_ranges(&self, cuts: &CutIndex) -> Result<Vec<LogRange>, SnapshotError> {
+        let mut all = Vec::new();
+        for founded_at in self.logs().await? {
+            let own = cuts.all_whole().iter().filter(|cut| cut.founded_at == founded_at);
+            let mut ranges = ranges(own, &self.gaps(founded_at).await?);
+            if let Some(open) = ranges.last_mut().filter(|range| range.is_open) {
+                open.until = open.from.max(self.horizon(founded_at).await?);
+            }
+            all.extend(ranges);
+        }
+        Ok(all)
+    }
+
+    /// Returns the time through which the log has all partitions.
+    async fn horizon(&self, founded_at: u64) -> Result<Millis, SnapshotError> {
+        let partitions = Vec::from_iter((0..self.cluster.partitions).map(PartitionId));
+        let ends = self.log_ends(founded_at, &partitions, HORIZON_DEPTH).await?;
+        let times = partitions.iter().map(|id| ends.get(id).map_or(Millis(0), |end| end.complete_at));
+        Ok(times.min().unwrap_or_default())
+    }
+}
+
+/// Returns the ranges of one log. An open range ends at its start.
+fn ranges<'a>(cuts: impl Iterator<Item = &'a WholeCut>, gaps: &[LogGap]) -> Vec<LogRange> {
+    let mut ranges: Vec<LogRange> = Vec::new();
+    for cut in cuts.filter(|cut| cut.is_logged(gaps)) {
+        let from = cut.ended_at;
+        let end = gaps.iter().filter(|gap| gap.until > cut.created_at).map(|gap| gap.from).min();
+        let is_covered = ranges.last().is_some_and(|last| last.is_open || last.until >= from);
+        if !is_covered && end.is_none_or(|end| end > from) {
+            let until = end.unwrap_or(from);
+            ranges.push(LogRange { founded_at: cut.founded_at, from, until, is_open: end.is_none() });
+        }
+    }
+    ranges
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Takes a cut at every tenth millisecond up to 100, and returns each range's start and its end unless it is open.
+    fn listed(gaps: &[(u64, u64)]) -> Vec<(u64, Option<u64>)> {
+        let cut = |time| WholeCut { created_at: Millis(time), ended_at: Millis(time + 1), ..WholeCut::default() };
+        let cuts = Vec::from_iter((10..=100).step_by(10).map(cut));
+        let gaps = Vec::from_iter(gaps.iter().map(|gap| LogGap { from: Millis(gap.0), until: Millis(gap.1) }));
+        let ranges = ranges(cuts.iter(), &gaps);
+        ranges.iter().map(|range| (range.from.0, (!range.is_open).then_some(range.until.0))).collect()
+    }
+
+    #[test]
+    fn range_begins_at_the_first_cut_after_the_last_start() {
+        assert_eq!(listed(&[]), []);
+        assert_eq!(listed(&[(0, 15)]), [(21, None)]);
+        assert_eq!(listed(&[(0, 15), (0, 42)]), [(51, None)]);
+        assert_eq!(listed(&[(0, 101)]), []);
+    }
+
+    #[test]
+    fn gap_ends_a_range_until_the_next_cut() {
+        assert_eq!(listed(&[(0, 5), (33, 65)]), [(11, Some(33)), (71, None)]);
+        assert_eq!(listed(&[(0, 5), (33, 65), (25, 45), (85, 200)]), [(11, Some(25)), (71, Some(85))]);
+    }
+}

@@ -1,0 +1,236 @@
+//! The continuous backup across failovers, lost disks, outages of the store, damage and erasures.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
+use std::time::{Duration, SystemTime};
+
+use abide_api::{Cluster, RestorableRange};
+use abide_model::id::Millis;
+use e2e::cluster::Plan;
+use e2e::{Cli, Http, Program, files, wait};
+use serde_json::{Value, json};
+use test_s3::{Fault, TestS3};
+
+use super::{ABIDE, ACCOUNTS, Load, OPENING, flip, offline, open_accounts, restore, until_metric, vault};
+use super::{wait_for_transactions, wait_sum};
+use crate::app;
+
+fn logging_vault(place: &str) -> Program {
+    let program = vault(place).env("ABIDE_PARTITIONS", "2").env("ABIDE_SNAPSHOT__HEARTBEAT", "0s");
+    program.env("ABIDE_SNAPSHOT__WINDOW", "1d").env("ABIDE_SNAPSHOT__KEY", "plain")
+}
+
+/// Returns a moment after all acknowledged requests and before all later ones.
+async fn moment() -> Millis {
+    const MARGIN: Duration = Duration::from_millis(10);
+    tokio::time::sleep(MARGIN).await;
+    let now = Millis(Millis::of(SystemTime::UNIX_EPOCH.elapsed().unwrap()));
+    tokio::time::sleep(MARGIN).await;
+    now
+}
+
+/// Waits until the present is restorable, and returns all ranges.
+async fn until_restorable(admin: &Http) -> Vec<RestorableRange> {
+    let now = moment().await;
+    wait::until("the log is uploaded", || async {
+        let continuous = admin.get("/cluster").ok::<Cluster>().await.backups.unwrap().continuous;
+        let ranges = continuous.clone().unwrap_or_default().ranges;
+        if ranges.last().is_some_and(|range| range.until.0 >= now) { Ok(ranges) } else { Err(continuous) }
+    })
+    .await
+}
+
+/// Returns the new balance.
+async fn deposit(ingress: &Http, key: &str, amount: i64) -> i64 {
+    ingress.json(&format!("/Account/{key}/deposit"), amount).ok().await
+}
+
+/// Restores the backup at `place`, and returns the report with the balance of `key`. The copy saves nothing.
+async fn balance_after_restore(place: &str, flags: &[&str], key: &str) -> (Value, i64) {
+    let program = Program::new(app("vault"));
+    fs::create_dir_all(program.data()).unwrap();
+    let report = restore(&program, place, flags);
+    let process = program.env("ABIDE_PARTITIONS", report["partition_count"].to_string());
+    let process = process.start();
+    (report, process.ingress.get(&format!("/Account/{key}/balance")).ok().await)
+}
+
+fn segments(place: &Path) -> Vec<PathBuf> {
+    let files = files::snapshot(place).into_iter().filter_map(|(path, content)| content.map(|_| place.join(path)));
+    files.filter(|path| path.iter().any(|part| part == "log") && !path.iter().any(|part| part == "gaps")).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_that_loses_all_disks_after_a_failover_returns_to_any_moment() {
+    let folder = tempfile::tempdir().unwrap();
+    let place = folder.path().display().to_string();
+    let plan = Plan::new(app("vault")).env("ABIDE_SNAPSHOT__TO", &place).env("ABIDE_SNAPSHOT__KEY", "plain");
+    let mut cluster = plan.env("ABIDE_STORAGE__CHECKPOINT_INTERVAL", "1s").start(3).await;
+    let ingress = cluster.node(0).ingress.clone();
+    let admin = cluster.node(0).admin.clone();
+    Cli::at(ABIDE, &admin, &ingress).ok("cluster config set snapshot_window 1d");
+    until_restorable(&admin).await;
+    open_accounts(&ingress).await;
+    deposit(&ingress, "ada", 1).await;
+    let load = Load::start(&ingress);
+    load.advance().await;
+    let under_load = moment().await;
+    deposit(&ingress, "ada", 10).await;
+    load.advance().await;
+    load.stop.store(true, Ordering::Relaxed);
+    load.ended().await;
+    cluster.kill(1);
+    wait::until("the survivors serve", || async {
+        let answer = ingress.json("/Account/ada/deposit", 100).header("idempotency-key", "last").expect().await;
+        if answer.status == 200 { Ok(()) } else { Err(answer) }
+    })
+    .await;
+    assert_eq!(until_restorable(&admin).await.len(), 1, "the new leaders continue the log");
+    cluster.kill(0);
+    cluster.kill(2);
+
+    let (report, balance) = balance_after_restore(&place, &[], "ada").await;
+    assert_eq!((balance, &report["log"]["hole"]), (111, &Value::Null), "{report}");
+    let program = Program::new(app("vault")).env("ABIDE_PARTITIONS", "16");
+    fs::create_dir_all(program.data()).unwrap();
+    let report = restore(&program, &place, &["--as-of", &under_load.to_string(), "--partitions", "16"]);
+    assert_eq!(report["messages"]["between"], json!([]));
+    let process = program.start();
+    assert_eq!(deposit(&process.ingress, "ada", 2).await, 3);
+    wait_for_transactions(&process.ingress).await;
+    wait_sum(&process.ingress, OPENING * ACCOUNTS as i64).await;
+    let (code, document, _) = offline(&["snapshot", "ranges", "--from", &place, "--verify"]);
+    assert_eq!((code, &document["ranges"][0]["is_verified"]), (0, &json!(true)), "{document}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn outage_with_a_kill_loses_neither_entries_nor_erasures() {
+    let s3 = TestS3::start();
+    let place = s3.location("outage");
+    let program = logging_vault(&place).env("ABIDE_STORAGE__CHECKPOINT_INTERVAL", "100ms");
+    let process = program.start();
+    until_restorable(&process.admin).await;
+    s3.set_fault(Some(Fault::Refused));
+    deposit(&process.ingress, "ada", 1).await;
+    deposit(&process.ingress, "bob", 5).await;
+    let before_erasure = moment().await.to_string();
+    Cli::new(ABIDE, &process).ok("erase Account bob --yes");
+    let list = program.data().join("ERASED");
+    wait::until("a checkpoint covers the erasure", || async { list.exists().then_some(()).ok_or(()) }).await;
+    deposit(&process.ingress, "ada", 10).await;
+    until_metric(&process, "abide_backup_lag_seconds", |lag| lag > 3.0).await;
+    process.kill();
+
+    s3.set_fault(None);
+    let process = program.start();
+    assert_eq!(until_restorable(&process.admin).await.len(), 1);
+    assert!(!list.exists());
+    deposit(&process.ingress, "bob", 7).await;
+    until_restorable(&process.admin).await;
+    process.kill();
+
+    assert_eq!(balance_after_restore(&place, &["--as-of", &before_erasure], "ada").await.1, 1);
+    let (report, balance) = balance_after_restore(&place, &["--as-of", &before_erasure], "bob").await;
+    assert_eq!(balance, 0, "{report}");
+    let erasure = report["erasures"]["repeated"][0].as_str().unwrap();
+    assert_eq!(
+        balance_after_restore(&place, &["--as-of", &before_erasure, "--undo-erasure", erasure], "bob").await.1,
+        5
+    );
+    assert_eq!(balance_after_restore(&place, &[], "bob").await.1, 7, "a finished erasure is not repeated");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damaged_segment_refuses_later_moments_until_the_next_cut() {
+    let folder = tempfile::tempdir().unwrap();
+    let place = folder.path().display().to_string();
+    let program = logging_vault(&place);
+    let process = program.start();
+    until_restorable(&process.admin).await;
+    deposit(&process.ingress, "ada", 1).await;
+    until_restorable(&process.admin).await;
+    let sound = segments(folder.path());
+    deposit(&process.ingress, "ada", 10).await;
+    let later = moment().await.to_string();
+    until_restorable(&process.admin).await;
+    process.kill();
+    segments(folder.path()).iter().filter(|path| !sound.contains(path)).for_each(|path| flip(path));
+
+    let empty = tempfile::tempdir().unwrap();
+    let data = empty.path().display().to_string();
+    let (_, refusal, _) = offline(&["cluster", "restore", "--from", &place, "--data", &data, "--as-of", &later]);
+    assert_eq!(refusal["error"]["code"], "RS012", "{refusal}");
+    assert_eq!(empty.path().read_dir().unwrap().count(), 0);
+    let (report, balance) = balance_after_restore(&place, &[], "ada").await;
+    assert!(balance == 1 && report["log"]["hole"].as_str().unwrap().contains("checksum"), "{report}");
+    assert_eq!(balance_after_restore(&place, &["--as-of", &later, "--without-log"], "ada").await.1, 0);
+    let ended = logging_vault(&place).env("ABIDE_SNAPSHOT__RESTORE", "if-empty").run();
+    assert!(ended.stderr.contains("a part of its log is missing or damaged"), "{ended:?}");
+    assert_ne!(offline(&["snapshot", "ranges", "--from", &place, "--verify"]).0, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn compaction_during_an_outage_leaves_a_reported_gap() {
+    let s3 = TestS3::start();
+    let place = s3.location("gap");
+    let program = logging_vault(&place).env("ABIDE_PARTITIONS", "1");
+    let process = program.start();
+    until_restorable(&process.admin).await;
+    until_restorable(&process.admin).await;
+    s3.set_fault(Some(Fault::Denied));
+    // The first deposit may enter a segment that waits in memory.
+    deposit(&process.ingress, "ada", 1).await;
+    wait::until("the upload fails", || async { process.said().find("cannot upload the log").ok_or(()) }).await;
+    deposit(&process.ingress, "ada", 10).await;
+    let lost = moment().await.to_string();
+    Cli::new(ABIDE, &process).ok("cluster compact");
+    s3.set_fault(None);
+    until_metric(&process, "abide_backup_gaps_total", |gaps| gaps > 0.0).await;
+    wait::until("the status names the gap", || async {
+        let cluster: Cluster = process.admin.get("/cluster").ok().await;
+        let ranges = cluster.backups.unwrap().continuous.unwrap().ranges;
+        let is_named = cluster.problems.iter().any(|problem| problem.text.contains("cannot be restored"));
+        if is_named && ranges.len() == 2 { Ok(()) } else { Err(ranges) }
+    })
+    .await;
+    deposit(&process.ingress, "ada", 100).await;
+    until_restorable(&process.admin).await;
+    process.kill();
+
+    let data = program.path("other").display().to_string();
+    let (_, refusal, _) = offline(&["cluster", "restore", "--from", &place, "--data", &data, "--as-of", &lost]);
+    assert!(refusal["error"]["message"].as_str().unwrap().contains(" and from "), "{refusal}");
+    // A node that replaces the lost one needs no operator.
+    fs::remove_dir_all(program.data()).unwrap();
+    let process = program.env("ABIDE_SNAPSHOT__RESTORE", "if-empty");
+    assert_eq!(deposit(&process.start().ingress, "ada", 1000).await, 1111);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn emptied_store_gets_a_new_range() {
+    let folder = tempfile::tempdir().unwrap();
+    let place = folder.path().display().to_string();
+    let program = logging_vault(&place);
+    let process = program.start();
+    let before = until_restorable(&process.admin).await;
+    let log = segments(folder.path())[0].ancestors().find(|path| path.ends_with("log")).unwrap().to_owned();
+    fs::rename(log, program.path("old-log")).unwrap();
+    Cli::new(ABIDE, &process).ok("cluster snapshots create");
+    wait::until("a new range begins", || async {
+        let ranges = until_restorable(&process.admin).await;
+        if ranges[0].from > before[0].from { Ok(()) } else { Err(ranges) }
+    })
+    .await;
+    deposit(&process.ingress, "ada", 1).await;
+    until_restorable(&process.admin).await;
+    process.kill();
+    assert_eq!(balance_after_restore(&place, &[], "ada").await.1, 1);
+}
+
+#[test]
+fn window_without_a_choice_of_key_is_refused() {
+    let folder = tempfile::tempdir().unwrap();
+    let ended = logging_vault(&folder.path().display().to_string()).env("ABIDE_SNAPSHOT__KEY", "").run();
+    assert!(ended.code != Some(0) && ended.stderr.contains("needs `snapshot.key`"), "{ended:?}");
+}
