@@ -125,6 +125,17 @@ impl KeySelection {
         prefix.prefix_bounds()
     }
 
+    /// Returns the first place in `text` that has one of these keys as a word.
+    #[must_use]
+    pub fn find_word(&self, text: &str) -> Option<usize> {
+        let is_word = |start: &usize| {
+            let rest = text[*start..].strip_prefix(&self.key).filter(|_| !self.key.is_empty());
+            !text[..*start].ends_with(char::is_alphanumeric)
+                && rest.is_some_and(|rest| self.is_prefix || !rest.starts_with(char::is_alphanumeric))
+        };
+        text.char_indices().map(|(start, _)| start).find(is_word)
+    }
+
     /// Returns the reason why these keys cannot be erased, if there is one.
     #[must_use]
     pub fn fault(&self) -> Option<Failure> {

@@ -96,11 +96,7 @@ impl Hold {
     /// Returns the reason of a pause up to the first of `keys`, or `None` if no word of it is such a key.
     #[must_use]
     pub fn reason_before(&self, keys: &KeySelection) -> Option<&str> {
-        let mut places = self.reason.match_indices(&keys.key).filter(|(_, key)| !key.is_empty());
-        let (start, _) = places.find(|(start, key)| {
-            !self.reason[..*start].ends_with(char::is_alphanumeric)
-                && (keys.is_prefix || !self.reason[start + key.len()..].starts_with(char::is_alphanumeric))
-        })?;
+        let start = keys.find_word(&self.reason)?;
         (self.cause() == HoldCause::Paused).then(|| self.reason[..start].trim_end())
     }
 

@@ -15,6 +15,8 @@ use crate::protocol::Failure;
 
 /// Maximum periods that rate limits with one name and tenant count separately. Further ones share the last window.
 pub const RATE_WINDOWS_MAX: u8 = 8;
+/// Maximum rows of one rate in [`crate::table::TenantWords`].
+const TENANT_WORDS_MAX: usize = 16;
 /// The base-62 digits of the hash in an alias, which has 128 bits.
 const ALIAS_DIGITS: usize = 22;
 
@@ -117,6 +119,16 @@ impl LimitId {
         let mut tenant = format!("{}.", self.partition_key().0);
         base62::encode(u128::from_be_bytes(*key_digest(&self.tenant).first_chunk()?), ALIAS_DIGITS, &mut tenant);
         Some(Self { name: self.name.clone(), tenant, is_rate: true, window: self.window + RATE_WINDOWS_MAX })
+    }
+
+    /// Returns the tenant from each place on where a key can begin. A tenant with too many such places has only the
+    /// empty text, which every erasure reads.
+    #[must_use]
+    pub fn words(&self) -> Vec<&str> {
+        let tenant = &self.tenant;
+        let starts = tenant.char_indices().filter(|(start, _)| !tenant[..*start].ends_with(char::is_alphanumeric));
+        let words: Vec<_> = starts.map(|(start, _)| &tenant[start..]).take(TENANT_WORDS_MAX + 1).collect();
+        if words.len() > TENANT_WORDS_MAX { vec![""] } else { words }
     }
 
     #[must_use]
@@ -287,12 +299,15 @@ pub struct LimitRow {
     /// Whether [`LimitId::alias`] has a row. This and the next fields exist since [`crate::level::COMPLETE_ERASURES`].
     #[prost(bool, tag = "9")]
     pub has_alias: bool,
-    /// Whether the tenant begins with an erased key.
+    /// Whether the tenant has an erased key as a word.
     #[prost(bool, tag = "10")]
     pub is_erased: bool,
     /// In the row of an alias, the tenant whose row has the counts. Empty if this row has them.
     #[prost(string, tag = "11")]
     pub alias_of: String,
+    /// Whether the limit has rows in [`crate::table::TenantWords`].
+    #[prost(bool, tag = "12")]
+    pub has_words: bool,
 }
 
 /// The permits that a backlog had used when its period changed. They count as cooling, and one expiry frees them all.

@@ -56,6 +56,7 @@
 //! | 34 | [`ErasedRequests`] | invocation | the time until which the id stays taken |
 //! | 35 | [`UnauditedErasures`] | erasure | the facts for its audit entry |
 //! | 36 | [`NamedTimers`] | alias | the invocation that was last set under the name |
+//! | 37 | [`TenantWords`] | the tenant from one of its words on, limit | – (an erasure of such a key hides the tenant) |
 //! | 38 | [`IndexDefinitions`] | index u64 | its definition and progress |
 //! | 39 | [`IndexRows`] | index u64, scope, values, key | the indexed values of an object |
 //! | 3A | [`IndexCounts`] | index u64, scope, first value | the number of those rows |
@@ -515,6 +516,12 @@ table! {
     Limits, 0x2A, "limits", LimitId => LimitRow,
     |key, out| { write_limit(key, out); }, |parts| { read_limit(parts) },
     |key, _value| RowOwner::Hash(key.partition_key())
+}
+table! {
+    /// The rates that an erasure finds under each of [`LimitId::words`]. Since [`crate::level::COMPLETE_ERASURES`].
+    TenantWords, 0x37, "tenant words", (String, LimitId) => Empty,
+    |key, out| { out.text(&key.0); write_limit(&key.1, out); }, |parts| { Some((parts.text()?, read_limit(parts)?)) },
+    |key, _value| RowOwner::Hash(key.1.partition_key())
 }
 table! {
     LimitQueues, 0x2B, "limit queues", (LimitId, u64) => Claimant,

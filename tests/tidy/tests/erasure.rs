@@ -53,6 +53,7 @@ const DECISIONS: &[(&str, Decision)] = &[
     ("Receipts", Stays("ids of erased invocations")),
     ("Entries", Scanned),
     ("Limits", Stays("tenant of a limit")),
+    ("TenantWords", Scanned),
     ("LimitQueues", Follows(&["Invocations"])),
     ("Permits", Follows(&["Invocations"])),
     ("RestoredLogs", NoData),

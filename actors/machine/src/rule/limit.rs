@@ -12,6 +12,7 @@
 //!
 //! A tenant may be a key, and its used permits outlast an erasure. Expiries therefore name the window's alias, whose
 //! row points to the window. After an erasure, that row has the counts itself while the window has no claimant.
+//! Until then, [`TenantWords`] lists the window under each word of its tenant.
 
 use abide_model::effect::{Effect, RuleWarning};
 use abide_model::level;
@@ -19,7 +20,7 @@ use abide_model::permit::{
     Claimant, InheritedPermits, LimitId, LimitRow, LimitSpec, PermitAction, PermitKey, PermitRow, RATE_WINDOWS_MAX,
 };
 use abide_model::protocol::Failure;
-use abide_model::table::{Expiry, ExpiryKey, LimitQueues, Limits, Permits, Table as _};
+use abide_model::table::{Empty, Expiry, ExpiryKey, LimitQueues, Limits, Permits, Table as _, TenantWords};
 use abide_model::view::ReadError;
 
 use super::{expiry, permit};
@@ -106,18 +107,26 @@ fn load(txn: &Txn<'_>, limit: &LimitId) -> Result<Option<LimitRow>, ReadError> {
     }
 }
 
-fn store(txn: &mut Txn<'_>, limit: &LimitId, row: &LimitRow) {
+fn store(txn: &mut Txn<'_>, limit: &LimitId, mut row: LimitRow) {
     let is_unclaimed = row.held == 0 && row.waiting == 0;
+    let is_unused = is_unclaimed && row.cooling == 0;
     let alias = if row.has_alias { limit.alias() } else { None };
-    if is_unclaimed && row.cooling == 0 {
+    let needs_words = limit.is_rate && !is_unused && !row.is_erased && txn.has_level(level::COMPLETE_ERASURES);
+    if std::mem::replace(&mut row.has_words, needs_words) != needs_words {
+        for word in limit.words() {
+            let key = (word.to_owned(), limit.clone());
+            if needs_words { txn.insert::<TenantWords>(&key, &Empty {}) } else { txn.delete::<TenantWords>(&key) }
+        }
+    }
+    if is_unused {
         for id in alias.iter().chain([limit]) {
             txn.delete::<Limits>(id);
         }
     } else if let Some(alias) = alias.as_ref().filter(|_| is_unclaimed && row.is_erased) {
         txn.delete::<Limits>(limit);
-        txn.put::<Limits>(alias, row);
+        txn.put::<Limits>(alias, &row);
     } else {
-        txn.put::<Limits>(limit, row);
+        txn.put::<Limits>(limit, &row);
         if let Some(alias) = alias {
             txn.put::<Limits>(&alias, &LimitRow { alias_of: limit.tenant.clone(), ..LimitRow::default() });
         }
@@ -126,10 +135,8 @@ fn store(txn: &mut Txn<'_>, limit: &LimitId, row: &LimitRow) {
 
 /// Removes the tenant of a rate from the tables once the window has no claimant. Its used permits still count.
 pub(crate) fn erase_tenant(txn: &mut Txn<'_>, limit: &LimitId) -> Result<(), ReadError> {
-    if limit.alias().is_some()
-        && let Some(row) = txn.get::<Limits>(limit)?.filter(|row| !row.is_erased)
-    {
-        store(txn, limit, &LimitRow { has_alias: true, is_erased: true, ..row });
+    if let Some(row) = txn.get::<Limits>(limit)? {
+        store(txn, limit, LimitRow { has_alias: true, is_erased: true, ..row });
     }
     Ok(())
 }
@@ -302,7 +309,7 @@ fn grant(txn: &mut Txn<'_>, limit: &LimitId, mut row: LimitRow) -> Result<(), Re
         permit::send(txn, PermitAction::Grant, limit.spec(&row), claimant);
         granted += 1;
     }
-    store(txn, limit, &row);
+    store(txn, limit, row);
     Ok(())
 }
 

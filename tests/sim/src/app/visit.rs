@@ -17,7 +17,7 @@ const SEATS: ObservedLimit = ObservedLimit { name: "seats", tenant: "", max: 2 }
 const LINES: [ObservedLimit; 2] =
     [ObservedLimit { name: "lines", tenant: "a", max: 1 }, ObservedLimit { name: "lines", tenant: "b", max: 2 }];
 const CALLS: Limit = Limit::rate("calls", 2, Duration::from_millis(300));
-/// Its tenants begin with the keys of members, which operators erase.
+/// Its tenants contain the keys of members, which operators erase.
 const MAILS: Limit = Limit::rate("mails", 4, Duration::from_secs(1));
 
 #[service]
@@ -37,7 +37,8 @@ impl Visit {
         let attempt = holders::begin_attempt(id);
         let mut mails = Rng::stream(seed, "mails");
         if mails.chance(3_000) {
-            cx.acquire(MAILS.tenant(any_key(&mut mails) + mails.pick(&["", "/eu", "x"]))).await?;
+            let key = any_key(&mut mails);
+            cx.acquire(MAILS.tenant(mails.pick(&["*", "eu/*/1", "*x"]).replace('*', &key))).await?;
         }
         let mut seat = None;
         if rng.chance(5_000) && take_seat(cx, &mut rng).await? {

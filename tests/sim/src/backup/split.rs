@@ -147,6 +147,7 @@ impl DividedPartition {
         self.each::<table::Lanes>(|_, slot| owns_id(&slot.invocation))?;
         self.each::<table::Letters>(|_, letter| owns_id(&letter.invocation))?;
         self.each::<table::Limits>(|limit, _| owns_limit(limit))?;
+        self.each::<table::TenantWords>(|(_, limit), _| self.has::<table::Limits>(limit))?;
         self.each::<table::LimitQueues>(|(limit, _), _| owns_limit(limit))?;
         self.each::<table::Permits>(|key, _| owns_limit(&key.limit))?;
         self.each::<table::Claims>(|(value, _), _| owns(value.partition_key()))?;

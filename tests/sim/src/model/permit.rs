@@ -32,7 +32,7 @@ pub(super) fn expiry_id(id: &LimitId) -> LimitId {
 impl PartitionModel {
     pub(super) fn erase_tenants(&mut self, key: &str) {
         for (id, limit) in &mut self.limits {
-            if id.is_rate && id.tenant.split('/').next() == Some(key) {
+            if id.is_rate && id.tenant.split('/').any(|word| word == key) {
                 limit.is_erased = true;
                 self.counts.count("erased tenants");
             }

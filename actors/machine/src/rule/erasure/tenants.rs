@@ -7,7 +7,8 @@ use abide_model::command::OutboxBody;
 use abide_model::erasure::{ActiveErasureRow, Erasure, ErasureId, ErasureMessage, ErasurePhase, KeySelection};
 use abide_model::id::PartitionId;
 use abide_model::permit::LimitId;
-use abide_model::table::{ActiveErasures, Erasures, Limits, Table as _, UnauditedErasures};
+use abide_model::table::key::KeyWriter;
+use abide_model::table::{ActiveErasures, Erasures, Table as _, TenantWords, UnauditedErasures};
 use abide_model::view::{ReadError, RowKey};
 
 use crate::rule::{limit, route};
@@ -16,20 +17,32 @@ use crate::txn::Txn;
 /// Maximum rows that one repeated search reads. A late tenant beyond them expires after the period of its rate.
 pub(super) const LATE_ROWS_MAX: usize = 1_024;
 
-/// Erases the first tenant from `from` on, if it begins with one of `keys` as a word. Returns the place of the next
+/// Erases the tenant of the first row from `from` on, if it has one of `keys` as a word. Returns the place of the next
 /// candidate, so that other tenants cost nothing.
 pub(super) fn erase_next(txn: &mut Txn<'_>, keys: &KeySelection, from: &[u8]) -> Result<Option<RowKey>, ReadError> {
-    let Some(limit) = txn.first_keys::<Limits>(from, &Limits::whole().1, 1)?.pop() else { return Ok(None) };
-    let tenants = |start: &str| KeySelection::prefix(&limit.name, start).bounds::<Limits>();
-    Ok(Some(match limit.tenant.strip_prefix(&keys.key).map(|rest| rest.chars().next()) {
-        None if limit.tenant < keys.key => tenants(&keys.key).0,
-        None => tenants("").1,
-        Some(Some(next)) if !keys.is_prefix && next.is_alphanumeric() => tenants(&format!("{}{next}", keys.key)).1,
-        Some(_) => {
-            limit::erase_tenant(txn, &limit)?;
-            Limits::encode_key(&LimitId { window: limit.window + 1, ..limit })
+    let (first, end) = words_starting_with(&keys.key);
+    if from >= &end[..] {
+        return Ok(None);
+    }
+    let Some((word, limit)) = txn.first_keys::<TenantWords>(from, &end, 1)?.pop() else { return Ok(None) };
+    Ok(Some(match word.strip_prefix(&keys.key).map(|rest| rest.chars().next()) {
+        None if !word.is_empty() => first,
+        Some(Some(next)) if !keys.is_prefix && next.is_alphanumeric() => {
+            words_starting_with(&format!("{}{next}", keys.key)).1
+        }
+        _ => {
+            if keys.find_word(&limit.tenant).is_some() {
+                limit::erase_tenant(txn, &limit)?;
+            }
+            TenantWords::encode_key(&(word, LimitId { window: limit.window + 1, ..limit }))
         }
     }))
+}
+
+fn words_starting_with(start: &str) -> (RowKey, RowKey) {
+    let mut prefix = KeyWriter::new(TenantWords::TAG);
+    prefix.text_start(start);
+    prefix.prefix_bounds()
 }
 
 /// Sends that message to the other partitions, unless this one sends them the erasure itself or a marker.
@@ -47,14 +60,14 @@ pub(super) fn echo(txn: &mut Txn<'_>, id: ErasureId, active: &ActiveErasureRow) 
     Ok(())
 }
 
-/// Repeats the search as far as the portions have come. They have left only the tenants that are late or have claimants.
+/// Repeats the search as far as the portions have come. They have left only the tenants that are late.
 pub(super) fn erase_late(txn: &mut Txn<'_>, erasure: &Erasure) -> Result<(), ReadError> {
     let Some(id) = ErasureId::from_bytes(&erasure.id) else { return Ok(()) };
     if txn.get::<Erasures>(&id)?.is_none() {
         return Ok(());
     }
     let keys = &erasure.keys;
-    let (mut from, mut to) = Limits::whole();
+    let (mut from, mut to) = TenantWords::whole();
     let fence = txn.erasures.of_key(&keys.service, &keys.key).find(|fence| fence.id == id);
     if let Some(fence) = fence
         && let Some(active) = txn.get::<ActiveErasures>(&fence.number)?

@@ -578,7 +578,12 @@ fn erasure_leaves_no_key_in_an_index_that_is_built_or_dropped() {
 fn erased_tenant_of_a_rate_leaves_no_key_and_keeps_its_used_permit() {
     let acquire = |world: &mut World, key: &str, unique, name: &str| {
         world.apply(invoked(request(unique, flow_on(key))));
-        let tenant = if name == "sms" { format!("{key}/eu") } else { key.into() };
+        let tenant = match name {
+            "sms" => format!("{key}/eu"),
+            "fax" => format!("eu/{key}"),
+            "post" => format!("{}{key}:1", "a-".repeat(100)),
+            _ => key.into(),
+        };
         let limit = LimitSpec { name: name.into(), tenant, max: 1, per_ms: 60_000 };
         let permit = message(Code::ACQUIRE, &PermitRequest { completion: 1, limit, ..PermitRequest::default() });
         world.append(id_of(key, unique), vec![permit]);
@@ -596,18 +601,20 @@ fn erased_tenant_of_a_rate_leaves_no_key_and_keeps_its_used_permit() {
         let mut world = World::new();
         for key in ["ab", ADA, "adam"] {
             assert!(acquire(&mut world, key, 1, "mail") && acquire(&mut world, key, 2, "sms"));
+            assert!(acquire(&mut world, key, 5, "fax") && acquire(&mut world, key, 6, "post"));
         }
         assert!(!acquire(&mut world, ADA, 3, "sms"));
         world.apply(erase(1, keys));
         finish(&mut world);
         assert_eq!(tables_with(&world.rows, ADA), [0; 0]);
-        assert!(tables_with(&world.rows, "adam").contains(&Limits::TAG));
+        assert_eq!(world.rows.all::<Limits>().iter().filter(|(id, _)| !id.is_alias()).count(), 8);
 
         assert!(!acquire(&mut world, ADA, 4, "mail"));
         pass_period(&mut world);
         assert!(world.codes(id_of(ADA, 4)).contains(&Code::ACQUIRED));
         pass_period(&mut world);
         assert!(world.rows.all::<Limits>().is_empty());
+        assert!(world.rows.all::<abide_model::table::TenantWords>().is_empty());
     }
 }
 
@@ -655,7 +662,10 @@ fn echo_with_many_tenants_does_bounded_work() {
     finish(&mut world);
     for number in 0..=tenants::LATE_ROWS_MAX {
         let limit = LimitSpec { name: "mail".into(), tenant: format!("{ADA}{number}"), max: 1, per_ms: 60_000 };
-        world.rows.put::<Limits>(&limit.id(), &LimitRow { cooling: 1, ..LimitRow::default() });
+        world.rows.put::<Limits>(&limit.id(), &LimitRow { cooling: 1, has_words: true, ..LimitRow::default() });
+        for word in limit.id().words() {
+            world.rows.put::<abide_model::table::TenantWords>(&(word.to_owned(), limit.id()), &Default::default());
+        }
     }
     let erasure = Erasure { id: erasure_id(1).to_bytes(), keys, started_by: Bytes::new() };
     let echo = OutboxBody::Erase(Box::new(ErasureMessage { to: 0, erasure, marker: None, is_echo: true }));
