@@ -8,6 +8,7 @@ use abide_model::error::DEADLOCK;
 use abide_model::id::InvocationId;
 use abide_model::protocol::Failure;
 use abide_model::table::Invocations;
+use abide_model::transaction::Obstacle;
 use abide_model::view::ReadError;
 
 use super::accept;
@@ -21,7 +22,12 @@ pub(crate) fn accept_unless_cyclic(txn: &mut Txn<'_>, mut invoke: Box<Invoke>) -
         && let Some(place) = holder_of_key(&invoke.chain, target)
     {
         if is_unfinished(txn, &invoke.chain[place])? {
-            return accept::refuse(txn, 0, &invoke, failure(&invoke.chain[place..], target));
+            let mut failure = failure(&invoke.chain[place..], target);
+            if target.part.as_ref().is_some_and(|part| !part.is_first() && part.patience_ms > 0) {
+                // A send that has joined the transaction does not wait for itself, so it must still run.
+                failure = Obstacle::BusyKey.mark(failure);
+            }
+            return accept::refuse(txn, 0, &invoke, failure);
         }
         // The callers of the ended holder have its result, so they do not wait for this call either.
         invoke.chain.drain(..=place);
@@ -29,7 +35,17 @@ pub(crate) fn accept_unless_cyclic(txn: &mut Txn<'_>, mut invoke: Box<Invoke>) -
     accept::accept_committed(txn, *invoke)
 }
 
-fn is_unfinished(txn: &Txn<'_>, holder: &Holder) -> Result<bool, ReadError> {
+/// Gives each later part of a transaction the callers from the holder of its key on, so that its partition can decide.
+pub(crate) fn pass_to_parts(chain: &[Holder], callee: &mut Invoke) {
+    let addresses = callee.target.iter().flat_map(|target| target.later_parts());
+    for (address, part) in addresses.zip(&mut callee.parts) {
+        if let Some(place) = holder_of_key(chain, &address.target()) {
+            part.chain = chain[place..].to_vec();
+        }
+    }
+}
+
+pub(crate) fn is_unfinished(txn: &Txn<'_>, holder: &Holder) -> Result<bool, ReadError> {
     let Some(id) = InvocationId::from_bytes(&holder.invocation) else { return Ok(false) };
     Ok(txn.get::<Invocations>(&id)?.is_some())
 }

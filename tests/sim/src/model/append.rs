@@ -1,7 +1,7 @@
 //! The commands of flows.
 
 use abide_model::collection::WriteEntries;
-use abide_model::command::{Append, Control, Holder, Invoke, OutboxBody, Outcome, Signal, Sink, Verb};
+use abide_model::command::{Append, Control, Holder, Invoke, OutboxBody, Outcome, Signal, Sink, Target, Verb};
 use abide_model::id::{AwakeableId, InvocationId, ObjectId};
 use abide_model::limits::CALL_CHAIN_MAX;
 use abide_model::protocol::{
@@ -243,25 +243,34 @@ impl PartitionModel {
             return Ok(());
         };
         let chain = waiting(id, inv);
-        let is_call_back = called_holder(&chain, &callee).is_some_and(|place| chain[place].invocation != invoked_by);
-        if let Some(failure) = cycle(&chain, &callee).filter(|_| !is_call_back || chain.len() > CALL_CHAIN_MAX) {
+        if let Some(failure) = own_cycle(&chain, &invoked_by, &callee) {
             self.counts.count("deadlocks");
             self.write(id, Code::CALL_DONE, &note(completion, NotificationResult::Failure(failure)));
             return Ok(());
         }
         let sink = Some(Sink::new(id, incarnation, completion, Code::CALL_DONE));
+        let mut callee = callee;
+        for (target, part) in targets(&callee).iter().skip(1).zip(&mut callee.parts) {
+            part.chain = called_holder(&chain, target).map_or_else(Vec::new, |place| chain[place..].to_vec());
+        }
         self.send(OutboxBody::Invoke(Box::new(Invoke { sink, invoked_by, chain, one_way: false, ..callee })));
         Ok(())
     }
 
     pub(super) fn accept_unless_cyclic(&mut self, mut invoke: Invoke) {
-        if let Some(place) = called_holder(&invoke.chain, &invoke) {
+        if let Some(target) = &invoke.target
+            && let Some(place) = called_holder(&invoke.chain, target)
+        {
             let holder = InvocationId::from_bytes(&invoke.chain[place].invocation);
             if holder.is_some_and(|holder| self.invocations.contains_key(&holder))
                 && let (Some(id), Some(sink)) = (invoke.id(), &invoke.sink)
             {
                 self.counts.count("deadlocks");
-                return self.respond(id, sink, cycle(&invoke.chain, &invoke).map(Outcome::failure));
+                let mut failure = cycle(&invoke.chain[place..], target);
+                if target.part.as_ref().is_some_and(|link| !link.is_first()) {
+                    failure = abide_model::transaction::Obstacle::BusyKey.mark(failure);
+                }
+                return self.respond(id, sink, Some(Outcome::failure(failure)));
             }
             invoke.chain.drain(..=place);
         }
@@ -373,26 +382,36 @@ fn waiting(id: InvocationId, inv: &InvocationModel) -> Vec<Holder> {
     chain
 }
 
-/// Returns the position in `chain` of the key that `callee` needs, unless `callee` is a transaction.
-fn called_holder(chain: &[Holder], callee: &Invoke) -> Option<usize> {
-    let wanted = callee.target.as_ref().filter(|target| target.part.is_none())?.exclusive_object()?;
+/// Returns the position in `chain` of the key that `target` needs.
+fn called_holder(chain: &[Holder], target: &Target) -> Option<usize> {
+    let wanted = target.exclusive_object()?;
     chain.iter().position(|holder| holder.service == wanted.service && holder.key == wanted.key)
 }
 
-/// Returns the failure for a call that would deadlock.
-fn cycle(chain: &[Holder], callee: &Invoke) -> Option<Failure> {
-    let metadata = vec![Metadata { key: "abide-code".into(), value: "AB0508".into() }];
-    let failure = |text: String| Failure { metadata: metadata.clone(), ..Failure::new(508, text) };
+/// Returns the target of a call, or those of all parts of a transaction.
+fn targets(callee: &Invoke) -> Vec<Target> {
+    let later = callee.target.iter().flat_map(|first| first.later_parts()).map(|part| part.target());
+    callee.target.iter().cloned().chain(later).collect()
+}
+
+/// Returns the failure for a call whose chain is too long, or that needs the key of its direct caller.
+fn own_cycle(chain: &[Holder], caller: &[u8], callee: &Invoke) -> Option<Failure> {
     if chain.len() > CALL_CHAIN_MAX {
-        return Some(failure(format!("{} calls wait for one another, more than {CALL_CHAIN_MAX}", chain.len())));
+        return Some(deadlock(format!("{} calls wait for one another, more than {CALL_CHAIN_MAX}", chain.len())));
     }
-    let first = callee.target.as_ref()?;
-    let keys: Vec<_> = chain.iter().map(|holder| format!("{}/{}", holder.service, holder.key)).collect();
-    let mut targets = std::iter::once(first.clone()).chain(first.later_parts().iter().map(|part| part.target()));
-    targets.find_map(|target| {
-        let wanted = target.exclusive_object()?;
-        let from = keys.iter().position(|key| *key == wanted.to_string())?;
-        let text = format!("the call would wait for itself: {} → {wanted}", keys[from..].join(" → "));
-        Some(failure(text).in_part_of(&target))
+    targets(callee).iter().find_map(|target| {
+        let place = called_holder(chain, target).filter(|place| chain[*place].invocation == caller)?;
+        Some(cycle(&chain[place..], target))
     })
+}
+
+/// Returns the failure for a call to the key of the first holder.
+fn cycle(holders: &[Holder], target: &Target) -> Failure {
+    let keys: Vec<_> = holders.iter().map(|holder| format!("{}/{}", holder.service, holder.key)).collect();
+    deadlock(format!("the call would wait for itself: {} → {}", keys.join(" → "), keys[0])).in_part_of(target)
+}
+
+fn deadlock(text: String) -> Failure {
+    let metadata = vec![Metadata { key: "abide-code".into(), value: "AB0508".into() }];
+    Failure { metadata, ..Failure::new(508, text) }
 }

@@ -60,6 +60,9 @@ pub(super) fn call(
         notify::append_and_notify(txn, attempt.id, &mut attempt.row, Code::CALL_DONE, &notification);
         return Ok(Ok(AppendStep::Continue));
     }
+    if is_transaction {
+        cycle::pass_to_parts(&chain, &mut callee);
+    }
     let invoke = Invoke {
         chain,
         one_way: !awaited,
@@ -90,14 +93,12 @@ fn deadlock(txn: &Txn<'_>, caller: InvocationId, chain: &[Holder], callee: &Invo
         return Some(Failure::coded(508, DEADLOCK, text));
     }
     let target = callee.target.as_ref()?;
-    let failure_for = |target: &Target| Some(cycle::failure(&chain[cycle::holder_of_key(chain, target)?..], target));
-    if target.part.is_none() && txn.has_level(level::LATE_CALLS_BACK) {
-        let holder = &chain[cycle::holder_of_key(chain, target)?];
-        if holder.invocation != caller.to_bytes()[..] {
-            // That caller may have ended, so the partition of its key decides.
-            return None;
-        }
-    }
+    let failure_for = |target: &Target| {
+        let holders = &chain[cycle::holder_of_key(chain, target)?..];
+        // An earlier caller may have ended, so the partition of its key decides.
+        let is_earlier = txn.has_level(level::LATE_CALLS_BACK) && holders[0].invocation != caller.to_bytes()[..];
+        (!is_earlier).then(|| cycle::failure(holders, target))
+    };
     failure_for(target).or_else(|| target.later_parts().iter().find_map(|part| failure_for(&part.target())))
 }
 

@@ -21,7 +21,7 @@ use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use crate::rule::complete::{self, EndCause, Record};
-use crate::rule::{mailbox, signal, start};
+use crate::rule::{cycle, mailbox, signal, start};
 use crate::txn::Txn;
 
 /// Returns whether the journal has only the input, and signals that arrived before the start.
@@ -70,13 +70,14 @@ pub(super) fn change(
     let held = old.exclusive_object().zip(mailbox::place(&row));
     let target = Target { access: new.access().into(), form: new.form().into(), ..old };
     let wanted = target.exclusive_object();
-    if let Some(object) = wanted.as_ref().filter(|_| held.is_none())
-        && row.chain.iter().any(|holder| holder.service == object.service && holder.key == object.key)
-    {
-        let text =
-            format!("the call would wait for itself: {target} has become exclusive, and its caller holds the key");
-        let outcome = Outcome::failure(Failure::coded(508, DEADLOCK, text));
-        return complete::complete(txn, id, &row, outcome, EndCause::Exhaustion, Record::Retained);
+    if let Some(place) = cycle::holder_of_key(&row.chain, &target).filter(|_| held.is_none()) {
+        if !txn.has_level(level::LATE_CALLS_BACK) || cycle::is_unfinished(txn, &row.chain[place])? {
+            let text =
+                format!("the call would wait for itself: {target} has become exclusive, and its caller holds the key");
+            let outcome = Outcome::failure(Failure::coded(508, DEADLOCK, text));
+            return complete::complete(txn, id, &row, outcome, EndCause::Exhaustion, Record::Retained);
+        }
+        row.chain.drain(..=place);
     }
     row.target = Some(target);
     if new.form() == Form::Flow {
@@ -187,6 +188,19 @@ mod tests {
         world.append(id(1), vec![call(invoke(2, reader()), 1)]);
         report(&mut world, id(2), &turn_on("k"));
         assert!(format!("{:?}", world.last_notification(id(1))).contains("would wait for itself"));
+    }
+
+    #[test]
+    fn callee_that_now_needs_the_key_of_an_ended_caller_runs_from_level_14() {
+        use crate::testing::{end, output};
+
+        for (level, status) in [(codec::LEVEL_13, "unknown"), (codec::LEVEL_14, "running")] {
+            let mut world = world(level, flow_on("k"));
+            world.append(id(1), vec![call(invoke(2, reader()), 1), output("timed out"), end()]);
+            report(&mut world, id(2), &flow_on("k"));
+            assert_eq!(world.status(id(2)), status);
+            assert!(level == codec::LEVEL_13 || world.row(id(2)).chain.is_empty());
+        }
     }
 
     #[test]

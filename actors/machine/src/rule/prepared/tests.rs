@@ -378,6 +378,44 @@ fn send_that_joins_the_call_of_an_exclusive_flow_outlasts_a_busy_first_key() {
 }
 
 #[test]
+fn transaction_on_the_key_of_an_earlier_caller_fails_only_while_that_caller_runs() {
+    use abide_model::protocol::NotificationResult;
+
+    use crate::testing::{call, end, output};
+
+    let [a, b] = keys();
+    for (held, position) in [(a, 1), (b, 0)] {
+        for has_ended in [false, true] {
+            let mut pair = PartitionPair::new();
+            let holder = id_on(held, 2);
+            let caller = id_on("z", 3);
+            pair.of(held).apply(invoked(request(2, flow_on(held))));
+            pair.of(held).append(holder, vec![call(request(3, flow_on("z")), 1)]);
+            if has_ended {
+                pair.of(held).append(holder, vec![output("timed out"), end()]);
+            }
+            pair.deliver();
+            pair.of("z").append(caller, vec![call(sent_transaction(keys()), 1)]);
+            pair.deliver();
+            for key in keys() {
+                if pair.of(key).rows.row::<Invocations>(&id_on(key, 1)).is_some() {
+                    pair.run(key, 1, "1", |_| {});
+                    pair.deliver();
+                }
+            }
+            assert_eq!(pair.stored(), [has_ended; 2], "{held}");
+            match pair.of("z").last_notification(caller).result.unwrap() {
+                NotificationResult::Failure(failure) => {
+                    assert_eq!((failure.code, failure.part()), (508, Some(position)));
+                    assert!(failure.message.ends_with(&format!("S/{held} → S/z → S/{held}")), "{failure:?}");
+                }
+                result => assert!(has_ended, "{result:?}"),
+            }
+        }
+    }
+}
+
+#[test]
 fn failed_call_that_a_send_has_joined_leaves_no_letter() {
     let [a, b] = keys();
     let mut pair = PartitionPair::prepared_by(Invoke { one_way: false, ..sent_transaction(keys()) });
