@@ -5,7 +5,7 @@ use prost::Message;
 use crate::limits::FAILURE_MESSAGE_BYTES_MAX;
 use crate::table::Awaiting;
 
-/// Most steps whose counts are passed on. Later steps are counted once earlier ones have ended.
+/// Most entries that an attempt passes on. The last one stands for all further steps.
 pub const COUNTED_STEPS_MAX: usize = 1_000;
 
 /// A step that has failed and has no result yet.
@@ -22,6 +22,10 @@ pub struct StepRetry {
     /// The text of its last failure. It is empty if the texts of other steps have taken the room.
     #[prost(string, tag = "4")]
     pub message: String,
+    /// If not 0, the entry also stands for the open steps from this completion id on. It has their highest count and
+    /// their latest due time.
+    #[prost(uint32, tag = "5")]
+    pub shared_from: u32,
 }
 
 impl StepRetry {

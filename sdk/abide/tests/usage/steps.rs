@@ -231,7 +231,15 @@ fn step_beyond_the_stored_ones_keeps_its_delay() {
         world.client().service::<Worker>().crowded().send().await.unwrap();
         world.advance(5 * SECOND).await;
     });
-    assert_eq!(started.matches('h').count(), 1_000);
+    assert_eq!([started.matches('a').count(), started.matches('h').count()], [3, 1_000]);
+}
+
+#[test]
+fn steps_beyond_the_stored_ones_keep_their_counts() {
+    let chain: &[Plan] = &[('a', 0, usize::MAX, Some(3))];
+    let (started, result) = join(&[chain; 1_010]);
+    assert_eq!(started.len(), 3 * 1_010);
+    assert_fails(result, "step `a`: down");
 }
 
 #[test]

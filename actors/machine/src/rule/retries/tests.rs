@@ -20,7 +20,7 @@ fn sleeping() -> World {
 /// Returns the failure of steps 3 and 4, in a flow that awaits only its second sleep.
 fn step_failure(next: Next) -> AttemptFailed {
     let Body::AttemptFailed(command) = failed(id(1), 1, 1, next) else { unreachable!() };
-    let step = |completion, due| StepRetry { completion, due, failures: 2, message: String::new() };
+    let step = |completion, due| StepRetry { completion, due, failures: 2, ..StepRetry::default() };
     let awaiting = Awaiting { completions: vec![2], signals: vec![SIGNAL_CANCEL], names: Vec::new() };
     let wake = Some(RetryWake { awaiting, seen: 3, due: 7_000 });
     let retries = StepRetries { steps: vec![step(3, 7_000), step(4, 9_000)], wake };

@@ -52,9 +52,9 @@ impl Replay {
     pub(in crate::attempt) fn schedule_retries(&mut self, policy: RetryPolicy, earlier: Option<Box<StepRetries>>) {
         self.retry_policy = Some(policy);
         let Some(earlier) = earlier else { return };
-        self.failures.restore(earlier.steps.iter().map(|step| (step.completion, step.failures)).collect());
-        let steps = earlier.steps.into_iter().map(|step| (step.completion, step));
-        self.retries.get_or_insert_default().steps = steps.collect();
+        let steps = restored(earlier.steps);
+        self.failures.restore(steps.values().map(|step| (step.completion, step.failures)).collect());
+        self.retries.get_or_insert_default().steps = steps;
     }
 
     /// Sets the due time of a step that has failed for the `failures`th time. `next` is the decision of its own policy.
@@ -80,7 +80,8 @@ impl Replay {
         schedule.unstored.push(completion);
         schedule.failed.insert((due, completion));
         schedule.deadlines.insert((due.min(now.plus(UNREPORTED_MS_MAX).0), completion));
-        schedule.steps.insert(completion, StepRetry { completion, failures, due, message: failure.message });
+        let step = StepRetry { completion, failures, due, message: failure.message, shared_from: 0 };
+        schedule.steps.insert(completion, step);
     }
 
     /// Sends the new failures of an attempt that continues, so that their delays and counts survive a crash.
@@ -149,13 +150,7 @@ impl Replay {
         let steps = stored(schedule.steps.values().filter(|step| self.is_open(step.completion)));
         let waiting: BTreeSet<u32> = schedule.failed.union(&schedule.deferred).map(|(_, step)| *step).collect();
         let earliest = schedule.failed.union(&schedule.deferred).find_map(open)?;
-        let due = if steps.len() == COUNTED_STEPS_MAX {
-            // Further steps run in every attempt, so all share the longest delay. They also lose their counts, so only
-            // the stored steps can pause the flow.
-            let has_retry = steps.iter().any(|step| step.due != StepRetry::NEVER);
-            let due_times = schedule.failed.union(&schedule.deferred).filter_map(open).map(|step| step.due);
-            due_times.filter(|due| has_retry && *due != StepRetry::NEVER).max().unwrap_or(StepRetry::NEVER)
-        } else if self.steps.is_start_requested() && self.needs_next_attempt() {
+        let due = if self.steps.is_start_requested() && self.needs_next_attempt() {
             earliest.due.min(self.now().0)
         } else {
             earliest.due
@@ -206,12 +201,37 @@ impl Replay {
 }
 
 /// Copies the steps that fit an invocation's row. Their texts share the room of one failure.
-fn stored<'a>(steps: impl Iterator<Item = &'a StepRetry>) -> Vec<StepRetry> {
+///
+/// The last entry stands for all further steps, so that none of them runs earlier or more often than its policy allows.
+fn stored<'a>(mut steps: impl Iterator<Item = &'a StepRetry>) -> Vec<StepRetry> {
     let mut room = FAILURE_MESSAGE_BYTES_MAX;
     let shorten = |step: &StepRetry| {
         let end = step.message.floor_char_boundary(room);
         room -= end;
         StepRetry { message: step.message[..end].to_owned(), ..*step }
     };
-    steps.take(COUNTED_STEPS_MAX).map(shorten).collect()
+    let mut entries: Vec<_> = steps.by_ref().take(COUNTED_STEPS_MAX).map(shorten).collect();
+    if let Some(last) = entries.last_mut() {
+        for step in steps {
+            let first = if last.shared_from == 0 { last.completion } else { last.shared_from };
+            last.shared_from = first.min(step.completion);
+            last.completion = last.completion.max(step.completion);
+            last.failures = last.failures.max(step.failures);
+            last.due = last.due.max(step.due);
+        }
+    }
+    entries
+}
+
+/// Returns the entries by completion id, with a copy of a shared entry for each step that has none of its own.
+fn restored(entries: Vec<StepRetry>) -> BTreeMap<u32, StepRetry> {
+    let mut steps = BTreeMap::new();
+    for entry in entries {
+        for completion in (entry.shared_from..entry.completion).take_while(|_| entry.shared_from > 0) {
+            let copy = StepRetry { completion, message: String::new(), shared_from: 0, ..entry };
+            steps.entry(completion).or_insert(copy);
+        }
+        steps.insert(entry.completion, StepRetry { shared_from: 0, ..entry });
+    }
+    steps
 }
