@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 use abide_api::Cause;
 use abide_model::command::Form;
 use abide_model::id::{InvocationId, Millis, ObjectId, PartitionKey};
-use abide_model::permit::{LimitSpec, PermitClaim};
+use abide_model::permit::{LimitId, LimitSpec, PermitClaim};
 use abide_model::table::{Awaiting, Counts, InvocationRow, Invocations, Limits, Listings, Status, StatusKind, Table};
 use abide_model::view::{RawView, ReadError, View};
 
@@ -17,7 +17,7 @@ use crate::waits::{SEARCHED_MAX, SIGNAL_CANCEL, awaited_causes, holder, queue};
 use crate::{Budget, limits, permits, visit};
 
 /// A limit with more holders is not searched.
-const HOLDERS_MAX: usize = 1_000;
+pub const HOLDERS_MAX: usize = 1_000;
 /// The number of suspended invocations of each handler from which a search starts.
 const OLDEST_SUSPENDED_MAX: usize = 4;
 
@@ -203,6 +203,14 @@ fn limit_edges(view: &dyn RawView, spec: &LimitSpec, settled: Millis) -> Result<
         return Ok(edges.collect());
     }
     Ok(Vec::new())
+}
+
+/// Returns the time of the latest grant among the first [`HOLDERS_MAX`] holders of a limit.
+///
+/// # Errors
+/// [`ReadError`] when the view cannot be read.
+pub fn latest_grant(view: &dyn RawView, id: &LimitId) -> Result<Option<Millis>, ReadError> {
+    Ok(limits::holders(view, id, HOLDERS_MAX)?.iter().map(|(_, permit)| Millis(permit.since)).max())
 }
 
 /// Returns the invocations of each handler that have been suspended longest. They lead to cycles that pass no key and

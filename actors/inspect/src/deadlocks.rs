@@ -62,6 +62,12 @@ impl WaitGraph {
         self.open.split_off(self.open.len().saturating_sub(count))
     }
 
+    /// Returns whether waiters remain to be read.
+    #[must_use]
+    pub fn has_open(&self) -> bool {
+        !self.open.is_empty()
+    }
+
     pub fn record(&mut self, waiter: Waiter, blocked: Blocked) {
         for edge in &blocked.edges {
             self.add(edge.to.clone());

@@ -37,7 +37,7 @@ use std::ops::ControlFlow;
 use abide_model::table::Table;
 use abide_model::view::{RawView, ReadError, RowKey};
 
-pub use blocked::{Blocked, Reading, Waiter, long_suspended, read_waiter};
+pub use blocked::{Blocked, HOLDERS_MAX, Reading, Waiter, latest_grant, long_suspended, read_waiter};
 pub use deadlocks::{Deadlock, WaitGraph};
 pub use duplicates::{SharedValues, shared_values};
 pub use entries::{EntryPage, collection, entries, entry_range, unconverted_entries};

@@ -131,7 +131,9 @@ impl Overview {
             self.add_held_keys(&mut now, queues.clone()),
         )
         .await;
-        for rows in [stuck.deadlocks, stuck.closed_limits, prepared, duplicates.unwrap_or_default()] {
+        for rows in
+            [stuck.deadlocks, stuck.stalled_limits, stuck.closed_limits, prepared, duplicates.unwrap_or_default()]
+        {
             let rows = truncated(&mut now, rows, ROWS_MAX);
             now.problems.extend(rows);
         }

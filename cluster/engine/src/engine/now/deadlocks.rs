@@ -1,10 +1,11 @@
-//! Reports the waits that cannot end by themselves: deadlocks, and requests for a limit of 0.
+//! Reports the waits that cannot end by themselves: deadlocks, stalled limits that may be one, and requests for a limit of 0.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use abide_api::input::quote;
-use abide_api::{ProblemKind, ProblemRow, Severity, Why};
+use abide_api::{ProblemKind, ProblemRow, Severity, Time, Why};
 use abide_inspect::{self as inspect, Blocked, Deadlock, Reading, WaitGraph, Waiter};
 use abide_macros::boxed;
 use abide_model::id::{Millis, ObjectId, PartitionId};
@@ -27,6 +28,10 @@ const SETTLED_MS: u64 = 1_000;
 const WAITERS_PER_ROUND: usize = 100;
 /// Pages of limits that one search reads in each partition.
 const LIMIT_PAGES_MAX: usize = 25;
+/// The time without a grant after which a limit that was not searched counts as stalled, in ms.
+const STALLED_MS: u64 = 60_000;
+/// Maximum limits that one search checks for a stall. It takes those with the most waiters.
+const STALL_CHECKS_MAX: usize = 32;
 /// Maximum links in the `why` of a deadlock.
 const LINKS_MAX: usize = 32;
 /// The bounds of a search for `/now`, which a client awaits.
@@ -46,6 +51,7 @@ struct SearchBounds {
 
 pub(super) struct StuckWaits {
     pub(super) deadlocks: Vec<ProblemRow>,
+    pub(super) stalled_limits: Vec<ProblemRow>,
     pub(super) closed_limits: Vec<ProblemRow>,
 }
 
@@ -146,10 +152,37 @@ impl Overview {
                 graph.record(waiter, blocked);
             }
         }
+        let is_cut_short = graph.has_open();
+        let is_undecided = |row: &LimitRow| row.max > 0 && (is_cut_short || row.held as usize > inspect::HOLDERS_MAX);
+        let mut undecided: Vec<_> = limits.iter().filter(|(id, row)| !id.is_rate && is_undecided(row)).collect();
+        undecided.sort_by_key(|(_, row)| Reverse(row.waiting));
+        let checks = undecided.into_iter().take(STALL_CHECKS_MAX).map(|(id, row)| self.stalled_row(id, row));
         StuckWaits {
             deadlocks: graph.deadlocks().into_iter().map(deadlock_row).collect(),
+            stalled_limits: join_all(checks).await.into_iter().flatten().collect(),
             closed_limits: closed_rows(&limits),
         }
+    }
+
+    /// Reports a full limit whose holders have stopped changing.
+    async fn stalled_row(&self, id: &LimitId, row: &LimitRow) -> Option<ProblemRow> {
+        let limit = id.clone();
+        let read = move |view: &dyn RawView| inspect::latest_grant(view, &limit);
+        let granted = self.inspect_briefly(self.router.partition_of(id.partition_key()), read).await??;
+        let tenant = if id.tenant.is_empty() { String::new() } else { format!(" --tenant {}", quote(&id.tenant)) };
+        (granted.plus(STALLED_MS) <= clock::now()).then(|| ProblemRow {
+            kind: ProblemKind::Deadlock,
+            severity: Severity::Warning,
+            name: id.name.clone(),
+            cause:
+                "the limit is full, and its holders have not changed for a minute; they are too many to search for a \
+                    cycle, so check whether they wait for this limit"
+                    .to_owned(),
+            count: row.waiting,
+            since: Some(Time(granted)),
+            action: Some(format!("abide limits describe {}{tenant}", quote(&id.name))),
+            ..ProblemRow::default()
+        })
     }
 
     /// Returns the limits whose waiters depend on the holders, or on a release of the code.
