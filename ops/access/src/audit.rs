@@ -14,11 +14,14 @@ use abide_engine::clock;
 use abide_engine::request::EngineError;
 use abide_model::access::{AUDIT_BATCH_MAX, AccessAction, AuditBatch, AuditClass, AuditRow};
 use abide_model::level;
+use tokio::time::{Instant, sleep};
 
 pub use self::key_path::KeyPath;
+use crate::authenticator::{QUORUM_TIMEOUT, QUORUM_WAIT_MIN};
 use crate::{Authenticator, secret};
 
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time between two tries to store the entries that a request waits for.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Time for which the repeats of anonymous refusals collect, so that a flood cannot force a commit per request.
 const FLOOD_PAUSE: Duration = Duration::from_millis(10);
 /// Maximum number of entries of one class that wait for a quorum.
@@ -57,6 +60,8 @@ pub(crate) struct AuditQueue {
     recorded: AtomicU64,
     /// The number of events before the first one that may not be stored.
     stored: AtomicU64,
+    /// The first try to store `unsent`.
+    unsent_since: Mutex<Option<Instant>>,
 }
 
 #[derive(Default)]
@@ -154,6 +159,10 @@ impl AuditQueue {
             .collect()
     }
 
+    fn unsent_since(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.unsent_since.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn classes(&self) -> MutexGuard<'_, [ClassQueue; AuditClass::ALL.len()]> {
         self.classes.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -218,27 +227,43 @@ impl Authenticator {
         self.0.audit.recorded.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Waits up to a second until the queued entries are stored. They stay queued after a failure.
+    /// Waits until the queued entries are stored, or until the node assumes an outage. They then stay queued.
     pub async fn flush_audit(&self) {
         self.try_flush_audit().await;
     }
 
     /// Like [`Authenticator::flush_audit`], and returns whether the entries are stored.
     pub async fn try_flush_audit(&self) -> bool {
-        matches!(tokio::time::timeout(FLUSH_TIMEOUT, self.store_audit()).await, Ok(Ok(())))
-    }
-
-    /// Like [`Authenticator::flush_audit`], but returns at once without a quorum, so that an outage delays no diagnosis.
-    pub async fn flush_audit_with_quorum(&self) {
-        if !self.0.lease.is_valid() && !self.is_alone() {
-            return;
-        }
         let events = self.0.audit.recorded.load(Ordering::SeqCst);
         let has_repeats = |queue: &ClassQueue| queue.windows.values().any(|window| window.repeats > 0);
         if self.can_amend_entries() && has_repeats(&self.0.audit.classes()[AuditClass::Anonymous as usize]) {
-            tokio::time::sleep(FLOOD_PAUSE).await;
+            sleep(FLOOD_PAUSE).await;
         }
-        let _ = tokio::time::timeout(FLUSH_TIMEOUT, self.store_events(events)).await;
+        let store = async {
+            while self.store_events(events).await.is_err() {
+                if !self.0.engine.access().has_tables() {
+                    return false;
+                }
+                sleep(RETRY_PAUSE).await;
+            }
+            true
+        };
+        tokio::select! {
+            biased;
+            is_stored = store => is_stored,
+            () = self.await_outage() => false,
+        }
+    }
+
+    /// Returns once a write of the audit log or a renewal of the lease has waited too long for a quorum. The time counts
+    /// from the start of the outage, so later requests are barely delayed.
+    async fn await_outage(&self) {
+        let mut patience = QUORUM_WAIT_MIN;
+        while !patience.is_zero() {
+            sleep(patience).await;
+            let overdue = self.0.audit.unsent_since().map_or(Duration::ZERO, |since| since.elapsed());
+            patience = QUORUM_TIMEOUT.saturating_sub(overdue.max(self.0.lease.overdue()));
+        }
     }
 
     /// Stores the queued entries. Cancelling the future loses none.
@@ -252,10 +277,7 @@ impl Authenticator {
         if self.0.audit.stored.load(Ordering::SeqCst) >= events {
             return Ok(());
         }
-        if let Some(batch) = unsent.clone() {
-            self.0.engine.access().order(AccessAction::Audit(batch)).await?;
-            *unsent = None;
-        }
+        self.send_batch(&mut unsent).await?;
         let recorded = self.0.audit.recorded.load(Ordering::SeqCst);
         if self.can_amend_entries() {
             self.0.audit.classes().iter_mut().for_each(|queue| queue.queue_repeats(|_| true));
@@ -265,12 +287,20 @@ impl Authenticator {
             let entries = self.0.audit.take();
             has_more = entries.len() == AUDIT_BATCH_MAX;
             if !entries.is_empty() {
-                let batch = unsent.insert(self.batch(entries)).clone();
-                self.0.engine.access().order(AccessAction::Audit(batch)).await?;
-                *unsent = None;
+                *unsent = Some(self.batch(entries));
+                self.send_batch(&mut unsent).await?;
             }
         }
         self.0.audit.stored.store(recorded, Ordering::SeqCst);
+        Ok(())
+    }
+
+    async fn send_batch(&self, unsent: &mut Option<AuditBatch>) -> Result<(), EngineError> {
+        let Some(batch) = unsent.clone() else { return Ok(()) };
+        self.0.audit.unsent_since().get_or_insert_with(Instant::now);
+        self.0.engine.access().order(AccessAction::Audit(batch)).await?;
+        *self.0.audit.unsent_since() = None;
+        *unsent = None;
         Ok(())
     }
 

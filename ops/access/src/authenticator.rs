@@ -22,9 +22,9 @@ use crate::session::LocalSignOuts;
 /// Time that a request waits for the lease. It spans several elections.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time without a confirmation after which the node assumes a lost quorum instead of a failover.
-const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
 /// Minimum wait for a quorum. A process that was paused has an overdue lease, but renews it quickly.
-const QUORUM_WAIT_MIN: Duration = Duration::from_millis(250);
+pub(crate) const QUORUM_WAIT_MIN: Duration = Duration::from_millis(250);
 
 /// The access control of a node. Clones share it.
 ///

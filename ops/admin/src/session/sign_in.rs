@@ -137,7 +137,11 @@ async fn start(
     let identity = identity.as_deref();
     let address = browser.address;
     sessions.authenticator.record(&AuditEvent { class, identity, address, method, path, detail, status });
-    sessions.authenticator.flush_audit_with_quorum().await;
+    if !sessions.authenticator.try_flush_audit().await
+        && let Some(identity) = identity
+    {
+        tracing::warn!(method, path, status, by = identity.name, "the audit entry is not stored yet");
+    }
     result
 }
 

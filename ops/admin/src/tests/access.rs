@@ -404,6 +404,46 @@ async fn refusals_and_repeats_are_stored_before_their_responses_in_shared_commit
     }
 }
 
+/// Blocks the driver until the sender is dropped.
+async fn stall(engine: &Engine) -> std::sync::mpsc::Sender<()> {
+    let (release, released) = std::sync::mpsc::channel();
+    let (enter, entered) = tokio::sync::oneshot::channel();
+    let engine = engine.clone();
+    let block = move |_: &dyn RawView| {
+        enter.send(()).unwrap();
+        Ok(released.recv().ok())
+    };
+    tokio::spawn(async move { engine.access().read_meta(block).await });
+    entered.await.unwrap();
+    release
+}
+
+#[tokio::test]
+async fn refusal_on_a_slow_node_waits_for_its_entry_until_an_outage() {
+    let api = SecuredApi::start().await;
+    let restarted = Authenticator::new(&api.0.engine, &Config::default()).unwrap();
+    let refuse = || Box::pin(api.send("", "GET /cluster", &Value::Null));
+
+    let release = stall(&api.0.engine).await;
+    tokio::time::pause();
+    let mut slow = refuse();
+    assert!(tokio::time::timeout(Duration::from_secs(2), &mut slow).await.is_err());
+    drop(release);
+    // Time stands still while a blocking task runs.
+    let (done, is_done) = std::sync::mpsc::channel::<()>();
+    let standstill = tokio::task::spawn_blocking(move || is_done.recv());
+    assert_eq!(slow.await.0, 401);
+    assert_eq!(restarted.audit(None, 10, None).await.unwrap().entries[0].status, 401);
+    drop(done);
+    standstill.await.unwrap().unwrap_err();
+
+    tokio::time::resume();
+    let _release = stall(&api.0.engine).await;
+    tokio::time::pause();
+    assert_eq!(refuse().await.0, 401);
+    assert!(tokio::time::timeout(Duration::from_secs(1), refuse()).await.is_ok());
+}
+
 #[tokio::test]
 async fn token_with_invalid_field_is_refused_with_cause() {
     let api = SecuredApi::start().await;
