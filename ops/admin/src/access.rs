@@ -1,5 +1,6 @@
 //! Checks each request against the role of its route, and records it in the audit log.
 
+mod job;
 mod record;
 mod redact;
 mod rule;
@@ -13,6 +14,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
+pub(super) use self::job::JobRecorder;
 use self::record::RequestRecord;
 use self::rule::AccessRule;
 use super::{AdminError, BODY_BYTES_MAX};

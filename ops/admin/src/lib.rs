@@ -101,7 +101,8 @@ pub fn router(
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX));
     // The UI sends its requests through the API, so this layer checks and records them too.
     let api = versioned(api).layer(middleware::from_fn_with_state(access.clone(), access::check));
-    api.clone().merge(session::protect(abide_ui::router(api), access.clone(), config.admin.has_tls()))
+    let ui = abide_ui::router(api.clone(), access::JobRecorder(access.clone()));
+    api.merge(session::protect(ui, access.clone(), config.admin.has_tls()))
 }
 
 /// Serves `api` at the root and under each version prefix.

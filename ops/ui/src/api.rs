@@ -1,6 +1,7 @@
 //! An in-process client of the admin API. It acts as the user of one request.
 
 use std::fmt::Display;
+use std::net::IpAddr;
 
 use abide_api::{ClientAddr, JwtSession, QueryBody, QueryTable, Refused, UnknownWord};
 use axum::Router;
@@ -60,6 +61,10 @@ impl AdminClient {
             session: request.extensions.get().cloned(),
             client: request.extensions.get().copied(),
         }
+    }
+
+    pub(crate) fn client_address(&self) -> Option<IpAddr> {
+        self.client.map(|client| client.0)
     }
 
     pub(crate) async fn get<T: DeserializeOwned>(&self, path: impl Display) -> Result<T, ApiError> {

@@ -1,16 +1,20 @@
 //! Runs batch orders as background jobs, each with a progress page.
 //!
-//! Jobs live in the memory of the node that served the form. An interrupted job is partly applied, and its filter finds
-//! the remaining invocations.
+//! Jobs live in the memory of the node that served the form. An interrupted job is partly applied. Its entry in the audit
+//! log stays unfinished, and the address of its page describes it, so every node can report it.
 
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use abide_api::{Batch, BatchDone, Failed, InvocationOrder};
-use axum::http::Method;
+use abide_api::{Batch, BatchDone, Failed, Identity, InvocationOrder};
+use axum::http::{Method, StatusCode};
+use futures_util::future::BoxFuture;
 
+use crate::address::Address;
 use crate::api::{AdminClient, ApiError, parse};
 use crate::selection::PendingOrder;
+use crate::visit::Visit;
 
 /// The number of invocations per batch request.
 const STEP: usize = 500;
@@ -21,13 +25,33 @@ const RUNNING_MAX: usize = 8;
 /// The maximum number of refusals that a job lists.
 const FAILED_MAX: usize = 20;
 
-/// The jobs of a node. Clones share them.
-#[derive(Clone, Default)]
-pub(crate) struct Jobs(Arc<Mutex<BTreeMap<u64, BatchJob>>>);
+/// Records the batch orders of the UI, each of which spans many requests to the API.
+pub trait JobAudit: Send + Sync + 'static {
+    /// Stores an unfinished entry, runs `job`, and completes the entry with the job's status.
+    fn record<'a>(&'a self, entry: JobEntry, job: BoxFuture<'a, StatusCode>) -> BoxFuture<'a, ()>;
+}
+
+/// The description of a job in the audit log. It has no filter, which could name a key.
+pub struct JobEntry {
+    pub identity: Option<Identity>,
+    pub address: Option<IpAddr>,
+    /// The path of the job's page.
+    pub path: String,
+    pub detail: String,
+}
+
+/// The jobs of a node, oldest first. Clones share them.
+#[derive(Clone)]
+pub(crate) struct Jobs {
+    known: Arc<Mutex<VecDeque<BatchJob>>>,
+    audit: Arc<dyn JobAudit>,
+}
 
 /// An order for the invocations that the user confirmed.
 #[derive(Clone, Debug)]
 pub(crate) struct BatchJob {
+    /// Random, so that a page never shows a job of another process.
+    id: String,
     pub(crate) order: InvocationOrder,
     pub(crate) filter: String,
     /// The number of selected invocations.
@@ -47,66 +71,83 @@ pub(crate) enum JobState {
 }
 
 impl Jobs {
-    fn all(&self) -> MutexGuard<'_, BTreeMap<u64, BatchJob>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn new(audit: impl JobAudit) -> Self {
+        Self { known: Arc::default(), audit: Arc::new(audit) }
     }
 
-    pub(crate) fn get(&self, number: u64) -> Option<BatchJob> {
-        self.all().get(&number).cloned()
+    fn all(&self) -> MutexGuard<'_, VecDeque<BatchJob>> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Starts a job and returns its number, or `None` if too many jobs are running.
-    pub(crate) fn begin(&self, api: &AdminClient, selection: PendingOrder) -> Option<u64> {
+    pub(crate) fn get(&self, id: &str) -> Option<BatchJob> {
+        self.all().iter().find(|job| job.id == id).cloned()
+    }
+
+    fn update(&self, id: &str, change: impl FnOnce(&mut BatchJob)) {
+        if let Some(job) = self.all().iter_mut().find(|job| job.id == id) {
+            change(job);
+        }
+    }
+
+    /// Starts a job under the token of its selection. Returns its page, or `None` if too many jobs are running.
+    pub(crate) fn begin(&self, visit: &Visit, id: &str, selection: PendingOrder) -> Option<Address> {
         let PendingOrder { order, filter, ids } = selection;
-        let path = format!("/internal/invocations_batch_operations/{order}");
-        let number = {
+        let wanted = ids.len();
+        let page = Address::new("/ui/jobs").join(id);
+        let entry = JobEntry {
+            identity: visit.user.identity.clone(),
+            address: visit.api.client_address(),
+            path: page.to_string(),
+            detail: format!("order={order} invocations={wanted}"),
+        };
+        let page = page.with("order", order).with("invocations", wanted).with("filter", &filter);
+        let id = id.to_owned();
+        {
             let mut all = self.all();
-            if all.values().filter(|job| matches!(job.state, JobState::Running)).count() >= RUNNING_MAX {
+            let is_running = |job: &BatchJob| matches!(job.state, JobState::Running);
+            if all.iter().filter(|job| is_running(job)).count() >= RUNNING_MAX {
                 return None;
             }
-            let number = all.last_key_value().map_or(1, |(last, _)| last + 1);
-            all.insert(
-                number,
-                BatchJob {
-                    order,
-                    filter,
-                    wanted: ids.len(),
-                    succeeded: 0,
-                    refused: (0, Vec::new()),
-                    state: JobState::Running,
-                },
-            );
-            let old = all.iter().find(|(_, job)| !matches!(job.state, JobState::Running)).map(|(number, _)| *number);
-            if let Some(old) = old.filter(|_| all.len() > KEPT_MAX) {
-                all.remove(&old);
+            if let Some(old) = all.iter().position(|job| !is_running(job)).filter(|_| all.len() >= KEPT_MAX) {
+                all.remove(old);
             }
-            number
-        };
+            let state = JobState::Running;
+            all.push_back(BatchJob {
+                id: id.clone(),
+                order,
+                filter,
+                wanted,
+                succeeded: 0,
+                refused: (0, Vec::new()),
+                state,
+            });
+        }
         let jobs = self.clone();
-        let api = api.clone();
+        let api = visit.api.clone();
         tokio::spawn(async move {
-            let state = jobs.run(&api, number, &path, &ids).await;
-            if let Some(job) = jobs.all().get_mut(&number) {
-                job.state = state;
-            }
+            let job = async {
+                let result = jobs.run(&api, &id, order, &ids).await;
+                let status = result.as_ref().err().map_or(StatusCode::OK, |error| error.status);
+                jobs.update(&id, |job| job.state = result.map_or_else(JobState::Stopped, |()| JobState::Done));
+                status
+            };
+            jobs.audit.record(entry, Box::pin(job)).await;
         });
-        Some(number)
+        Some(page)
     }
 
-    async fn run(&self, api: &AdminClient, number: u64, path: &str, ids: &[String]) -> JobState {
+    async fn run(&self, api: &AdminClient, id: &str, order: InvocationOrder, ids: &[String]) -> Result<(), ApiError> {
+        let path = format!("/internal/invocations_batch_operations/{order}");
         for ids in ids.chunks(STEP) {
             let batch = Batch { invocation_ids: Some(ids.to_vec()), ..Batch::default() };
-            let done: BatchDone = match api.send(Method::POST, path, &batch).await.and_then(|reply| parse(&reply)) {
-                Ok(done) => done,
-                Err(fault) => return JobState::Stopped(fault),
-            };
-            if let Some(job) = self.all().get_mut(&number) {
+            let done: BatchDone = parse(&api.send(Method::POST, &path, &batch).await?)?;
+            self.update(id, |job| {
                 job.succeeded += done.succeeded.len();
                 job.refused.0 += done.failed.len();
                 let room = FAILED_MAX.saturating_sub(job.refused.1.len());
                 job.refused.1.extend(done.failed.into_iter().take(room));
-            }
+            });
         }
-        JobState::Done
+        Ok(())
     }
 }

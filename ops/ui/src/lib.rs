@@ -45,13 +45,14 @@ use axum::routing::get;
 
 use self::address::Address;
 pub use self::delivery::deliver;
+pub use self::job::{JobAudit, JobEntry};
 pub use self::sign_in::sign_in_page;
 use self::visit::{UiState, Visit};
 
 /// Returns the router of the UI, for `/` and `/ui`.
 ///
 /// `admin` is this node's admin API with its access checks. Wrap the result in the middleware [`deliver`].
-pub fn router(admin: Router) -> Router {
+pub fn router(admin: Router, audit: impl JobAudit) -> Router {
     Router::new()
         .route("/", get(|| async { Redirect::temporary("/ui") }))
         .route("/ui", get(show))
@@ -59,7 +60,7 @@ pub fn router(admin: Router) -> Router {
         .route("/ui/find", get(find))
         .route("/ui/{*rest}", get(show))
         .route("/ui/do", get(act::ask).post(act::submit))
-        .with_state(UiState::new(admin))
+        .with_state(UiState::new(admin, audit))
         .merge(asset::routes())
 }
 

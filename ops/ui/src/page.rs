@@ -47,7 +47,7 @@ pub(crate) async fn render(visit: &Visit) -> PageContent {
         [] => Ok(now::page(visit).await),
         ["invocations"] => Ok(invocations::page(visit).await),
         ["invocations", id] => invocation::page(visit, id).await,
-        ["jobs", number] => job::page(visit, number),
+        ["jobs", id] => job::page(visit, id),
         ["deadletters"] => letters::list(visit).await,
         ["deadletters", service, partition, seq] => letters::one(visit, service, partition, seq).await,
         ["objects"] => objects::list(visit).await,

@@ -6,6 +6,8 @@ use abide_api::{Batch, BatchDone, Health, Identity, Invocation, Invocations, Now
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::StatusCode;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use http_body_util::BodyExt as _;
 use serde::Serialize;
 use tower::ServiceExt as _;
@@ -14,6 +16,14 @@ use super::*;
 
 /// The requests that the API received: method, URL and body.
 type RequestLog = Arc<Mutex<Vec<(String, String, String)>>>;
+
+struct NoAudit;
+
+impl JobAudit for NoAudit {
+    fn record<'a>(&'a self, _: JobEntry, job: BoxFuture<'a, StatusCode>) -> BoxFuture<'a, ()> {
+        Box::pin(job.map(drop))
+    }
+}
 
 fn json(document: &impl Serialize) -> String {
     serde_json::to_string(document).unwrap()
@@ -65,7 +75,7 @@ fn ui() -> (Router, RequestLog) {
         .route("/whoami", get(whoami))
         .route("/query", axum::routing::post(query))
         .fallback(order);
-    (router(api).layer(axum::middleware::from_fn(deliver)), requests)
+    (router(api, NoAudit).layer(axum::middleware::from_fn(deliver)), requests)
 }
 
 async fn call(ui: &Router, request: Request<Body>) -> (StatusCode, HeaderMap, String) {
@@ -206,6 +216,7 @@ fn batch_ui() -> (Router, tokio::sync::mpsc::UnboundedReceiver<Batch>) {
             Router::new()
                 .route("/whoami", get(whoami))
                 .route("/internal/invocations_batch_operations/cancel", axum::routing::post(batch)),
+            NoAudit,
         ),
         orders,
     )

@@ -9,7 +9,7 @@ use tokio::sync::OnceCell;
 
 use crate::address::Address;
 use crate::api::{AdminClient, ApiError};
-use crate::job::Jobs;
+use crate::job::{JobAudit, Jobs};
 use crate::selection::PendingOrders;
 use crate::{frame, page};
 
@@ -21,8 +21,8 @@ pub(crate) struct UiState {
 }
 
 impl UiState {
-    pub(crate) fn new(admin: Router) -> Self {
-        Self { admin, jobs: Jobs::default(), selections: PendingOrders::default() }
+    pub(crate) fn new(admin: Router, audit: impl JobAudit) -> Self {
+        Self { admin, jobs: Jobs::new(audit), selections: PendingOrders::default() }
     }
 }
 

@@ -25,6 +25,54 @@ async fn batch_of_ids_reports_each_result() {
     assert_eq!(api.get(&format!("/invocations/{new}")).await["restarted_from"], ids[2]);
 }
 
+async fn ui(api: &TestApi, method: Method, path: &str, form: String) -> Response {
+    let request = Request::builder().method(method).uri(path).header("host", "localhost");
+    let request = request.header("origin", "http://localhost").header("sec-fetch-site", "same-origin");
+    let request = request.header("content-type", "application/x-www-form-urlencoded");
+    api.router.clone().oneshot(request.body(Body::from(form)).unwrap()).await.unwrap()
+}
+
+async fn html(response: Response) -> String {
+    String::from_utf8(response.into_body().collect().await.unwrap().to_bytes().to_vec()).unwrap()
+}
+
+/// Cancels a new invocation in the UI, and returns the address of the job's page.
+async fn begin_job(api: &TestApi) -> String {
+    api.send(Method::POST, "/services/Desk/handlers/wait/invoke", r#"{"key": "a"}"#).await;
+    let form = "of=invocations&order=cancel&filter=service%3DDesk";
+    let question = html(ui(api, Method::POST, "/ui/do", form.to_owned()).await).await;
+    let token = question.split_once(r#"name="sure" value=""#).expect(&question).1.split('"').next().unwrap();
+    let begun = ui(api, Method::POST, "/ui/do", format!("{form}&sure={token}")).await;
+    begun.headers()["location"].to_str().unwrap().to_owned()
+}
+
+#[tokio::test]
+async fn job_of_the_ui_is_unfinished_in_the_audit_log_until_it_ends() {
+    let api = TestApi::new(Headless::founded(fixtures::registry()).await);
+    let page = begin_job(&api).await;
+    let path = page.split('?').next().unwrap();
+    let entry = async || {
+        let entries = api.get("/audit").await["entries"].take();
+        entries.as_array().unwrap().iter().find(|entry| entry["path"] == path).cloned().unwrap_or_default()
+    };
+    // The job's task runs first, and then waits for its entry.
+    tokio::task::yield_now().await;
+    assert_fields(&entry().await, &json!({ "status": 499, "detail": "order=cancel invocations=1" }));
+    while entry().await["status"] != 200 {}
+    assert!(html(ui(&api, Method::GET, &page, String::new()).await).await.contains("1 of 1 accepted"));
+}
+
+#[tokio::test]
+async fn job_of_a_stopped_node_is_reported_and_never_shown_as_another_job() {
+    let page = begin_job(&TestApi::with_desk()).await;
+    let restarted = TestApi::with_desk();
+    begin_job(&restarted).await;
+    let report = html(ui(&restarted, Method::GET, &page, String::new()).await).await;
+    for part in ["Cancel 1 invocation", "Outcome unknown", "service=Desk"] {
+        assert!(report.contains(part), "{part}: {report}");
+    }
+}
+
 #[tokio::test]
 async fn batch_with_a_filter_supports_dry_runs_and_cursors() {
     let api = TestApi::default();

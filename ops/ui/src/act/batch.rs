@@ -7,7 +7,6 @@ use maud::html;
 
 use super::panel::hidden;
 use super::{Action, Draft, Panel, Reply, Subject};
-use crate::address::Address;
 use crate::api::{ApiError, parse};
 use crate::selection::{PendingOrder, SELECTED_MAX};
 use crate::visit::Visit;
@@ -53,10 +52,8 @@ pub(super) async fn execute(visit: &Visit, draft: &Draft) -> Result<Reply, ApiEr
             "This confirmation was already used, has expired or is from another node. Select the invocations again.",
         )
     })?;
-    let number = visit.jobs.begin(&visit.api, selection);
-    let number =
-        number.ok_or_else(|| ApiError::invalid("Too many batch orders are running. Wait for one to finish."))?;
-    Ok(Reply::Open(Address::new("/ui/jobs").join(&number.to_string())))
+    let page = visit.jobs.begin(visit, token, selection);
+    page.map(Reply::Open).ok_or_else(|| ApiError::invalid("Too many batch orders are running. Wait for one to finish."))
 }
 
 async fn question(visit: &Visit, draft: &Draft) -> Result<Panel, ApiError> {
