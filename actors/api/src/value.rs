@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use abide_model::protocol::VALUES_METADATA;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -34,8 +35,17 @@ pub struct Failure {
     pub metadata: BTreeMap<String, String>,
 }
 
+impl Failure {
+    /// Returns the values that the message omits. The role `view` does not receive them.
+    #[must_use]
+    pub fn values(&self) -> Option<&str> {
+        self.metadata.get(VALUES_METADATA).map(String::as_str)
+    }
+}
+
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "[{}] {}", self.code, self.message)
+        write!(f, "[{}] {}", self.code, self.message)?;
+        self.values().map_or(Ok(()), |values| write!(f, " Details: {values}"))
     }
 }

@@ -231,6 +231,8 @@ pub struct Value {
 pub const CODE_METADATA: &str = "abide-code";
 /// Metadata key for the journal command at which a deployment's attempt failed. Set only on failed attempts.
 pub const PLACE_METADATA: &str = "at";
+/// Metadata key for the values that the message of a platform's failure omits, because the role `view` reads messages.
+pub const VALUES_METADATA: &str = "abide.values";
 /// Metadata key for the stack trace of a deployment's attempt. Set only on failed attempts.
 pub const STACK_METADATA: &str = "stacktrace";
 /// The key in the metadata of a deployment's handler or service that declares turns. Its value is `true` or `false`.

@@ -1,4 +1,6 @@
-//! Removes values from decoding errors, because the role `view` can read and search the messages of failures.
+//! Keeps values out of the messages of failures, because the role `view` can read and search those.
+
+use abide_model::protocol::{Failure, Metadata, VALUES_METADATA};
 
 use crate::outline::is_checking;
 
@@ -25,4 +27,14 @@ pub(crate) fn returned_error(message: &mut String) {
     if RECEIVED_ERRORS.iter().any(|text| message.contains(text)) {
         *message = without_value(message);
     }
+}
+
+/// Adds a sentence that quotes values to the metadata. A check before a deploy adds it to the message instead.
+pub(crate) fn with_values(mut failure: Failure, values: String) -> Failure {
+    if is_checking() {
+        failure.message = format!("{} Details: {values}", failure.message);
+    } else {
+        failure.metadata.push(Metadata { key: VALUES_METADATA.to_owned(), value: values });
+    }
+    failure
 }

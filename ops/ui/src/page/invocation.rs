@@ -135,7 +135,7 @@ fn attempts(found: &InvocationDetails) -> Markup {
                 td { (text::moment(attempt.failed_at)) }
                 @match &attempt.failure {
                     Some(failure) if newer.is_some_and(|newer| newer.message == failure.message) => { td class="hint" { "Same error" } }
-                    Some(failure) => { td class="wide" { (text::prose(&failure.message)) } }
+                    Some(failure) => { td class="wide" { (text::prose(&failure.message)) (value::details(failure)) } }
                     None => { td {} }
                 }
                 td class="hint" {

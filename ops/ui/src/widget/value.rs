@@ -58,6 +58,11 @@ pub(crate) fn failure(failure: &Failure) -> Markup {
     html! { div class="block bad" { pre tabindex="0" { (failure) } (super::copy("error")) } }
 }
 
+/// Shows the values that the message of a failure omits.
+pub(crate) fn details(failure: &Failure) -> Markup {
+    html! { @if let Some(values) = failure.values() { small { (crate::text::prose(values)) } } }
+}
+
 pub(crate) fn outcome(outcome: &Outcome) -> Markup {
     match outcome {
         Outcome::Success { value, .. } => block_content(value, "result"),

@@ -212,9 +212,9 @@ async fn value_of_an_old_type_is_overwritten_removed_and_migrated(world: World) 
 async fn lookup_beside_keys_of_an_old_type_fails_until_they_are_migrated(world: World) {
     fill_and_retype(&world, 1_200).await;
     let store = world.client().object::<retyped::Store>("a");
-    assert_fails(store.earn("7".to_owned()).await, "a map has the key `0`");
+    assert_fails(store.earn("7".to_owned()).await, "a map has a key that a `");
     assert_fails(store.members_from("1".to_owned()).await, "`Map::migrate`");
-    assert_fails(store.merge_points().await, "another entry has that key");
+    assert_fails(store.merge_points().await, "an entry cannot move, because another entry has its new key");
 
     let mut from = store.migrate_points(None).await.unwrap();
     assert_fails(store.earn("1100".to_owned()).await, "only partly migrated");

@@ -16,7 +16,6 @@ use bytes::Bytes;
 use crate::collection::key;
 use crate::json::{Difference, Sets, ValueTypes, equivalent};
 pub(crate) use mismatch::other_type;
-use mismatch::shortened;
 
 /// Returns a failure that describes how `issued` differs from journal entry `index`, or `None` if they match.
 pub(super) fn typed_difference(
@@ -150,8 +149,7 @@ pub(super) fn entries_difference(
         let name = || field_of(new.id).map_or("a collection".to_owned(), |field| format!("`{field}`"));
         if let Some((changed, difference)) = changed_entry(&old.entries, &new.entries, types) {
             let changed = key::decode(changed).unwrap_or_default().to_string();
-            let subject = format!("the written entry {} of {}", shortened(&changed), name());
-            return Some(mismatch::changed_value(index, &subject, &difference));
+            return Some(mismatch::changed_entry(index, &name(), &changed, &difference));
         }
         // `bytes_added` is not compared, because it follows the encoding of the values.
         let counters = |change: &CollectionChange| {
@@ -215,6 +213,7 @@ pub(super) fn completion_ids(message: &RawMessage) -> Vec<u32> {
     message.completion_ids().unwrap_or_default()
 }
 
+/// Names a command without its values.
 fn describe(message: &RawMessage) -> String {
     let known = match message.code {
         Code::PROPOSE_RUN_COMPLETION => Some("the result of a new step".to_owned()),
@@ -236,10 +235,7 @@ fn describe_command(command: DecodedEntry) -> Option<String> {
         DecodedEntry::OneWayCall(send) => {
             format!("send to {}", target(&send.service_name, &send.key, &send.handler_name))
         }
-        DecodedEntry::SetState(set) => {
-            let value = set.value.map(|value| value.content).unwrap_or_default();
-            format!("field `{}` set to {}", text(&set.key), shortened(&text(&value)))
-        }
+        DecodedEntry::SetState(set) => format!("field `{}` set", text(&set.key)),
         DecodedEntry::ClearState(clear) => format!("field `{}` cleared", text(&clear.key)),
         DecodedEntry::GetEagerState(read) => format!("field `{}` about to be changed", text(&read.key)),
         DecodedEntry::SendSignal(signal) => match signal.signal_id {
@@ -247,7 +243,7 @@ fn describe_command(command: DecodedEntry) -> Option<String> {
             Some(SignalId::Index(index)) => format!("signal {index} to {}", signal.target_invocation_id),
             None => format!("a signal to {}", signal.target_invocation_id),
         },
-        DecodedEntry::CompleteAwakeable(complete) => format!("completion of awakeable {}", complete.awakeable_id),
+        DecodedEntry::CompleteAwakeable(_) => "completion of an awakeable".to_owned(),
         DecodedEntry::GetPromise(get) => format!("wait for promise `{}`", get.key),
         DecodedEntry::PeekPromise(peek) => format!("look at promise `{}`", peek.key),
         DecodedEntry::CompletePromise(complete) => {
@@ -258,8 +254,8 @@ fn describe_command(command: DecodedEntry) -> Option<String> {
         DecodedEntry::GetInvocationOutput(target) => format!("look at the output of {}", target.invocation_id),
         DecodedEntry::Acquire(request) => format!("wait for limit `{}`", request.limit.name),
         DecodedEntry::Output(output) => match output.result {
-            Some(OutputResult::Failure(failure)) => format!("the failure {}", shortened(&failure.message)),
-            Some(OutputResult::Value(value)) => format!("the result {}", shortened(&text(&value.content))),
+            Some(OutputResult::Failure(_)) => "a failure".to_owned(),
+            Some(OutputResult::Value(_)) => "a result".to_owned(),
             None => "an empty result".to_owned(),
         },
         _ => return None,

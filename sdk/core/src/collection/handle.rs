@@ -75,6 +75,19 @@ pub(crate) struct CollectionState {
     pub(crate) field: Option<String>,
     /// Whether it belongs to the struct of a shared flow, which reads [`CollectionHandle::current`] in its place.
     pub(crate) is_followed: bool,
+    /// Present while the collection has changes.
+    saved: Option<SavedContents>,
+}
+
+/// The fields of [`CollectionState`] as of the last save. Only a conversion has entries here.
+#[derive(Clone)]
+struct SavedContents {
+    id: Option<CollectionId>,
+    head: Option<CollectionHead>,
+    pending: PendingEntries,
+    bytes_added: i64,
+    inline: Option<InlineEntries>,
+    has_unchecked_keys: bool,
 }
 
 impl CollectionHandle {
@@ -227,12 +240,15 @@ pub(super) fn shown_key(key: &[u8]) -> String {
     format!("`{:.SHOWN_KEY_CHARS_MAX$}`", key::to_json(key).unwrap_or_default())
 }
 
+/// Names a key in a panic, which has no metadata. Only a check before a deploy quotes it.
+pub(super) fn some_key(key: &[u8]) -> String {
+    if crate::outline::is_checking() { format!("the key {}", shown_key(key)) } else { "a key".to_owned() }
+}
+
 fn hidden_key<K>(stored: &[u8]) -> ! {
-    let key = shown_key(stored);
+    let key = some_key(stored);
     let name = std::any::type_name::<K>();
-    panic!(
-        "{STATE_MISMATCH}: a map has the key {key}, which a `{name}` cannot find; convert its keys with `Map::migrate`"
-    )
+    panic!("{STATE_MISMATCH}: a map has {key} that a `{name}` cannot find; convert its keys with `Map::migrate`")
 }
 
 impl CollectionState {
@@ -347,6 +363,7 @@ impl CollectionState {
     /// Changes the entry at `key` from `old` to `value`.
     pub(super) fn write(&mut self, key: Bytes, old: Option<&Bytes>, value: Option<Bytes>) {
         let mut head = self.head();
+        self.begin_change();
         head.len = (head.len + u64::from(value.is_some())).saturating_sub(u64::from(old.is_some()));
         self.bytes_added += size(&key, value.as_ref()) - size(&key, old);
         if let Some(inline) = &mut self.inline {
@@ -362,12 +379,14 @@ impl CollectionState {
     }
 
     pub(super) fn set_head(&mut self, head: CollectionHead) {
+        self.begin_change();
         self.head = Some(head);
         self.is_changed = true;
     }
 
     /// Drops the unsaved entries below `key`.
     pub(super) fn discard_below(&mut self, key: &[u8]) {
+        self.begin_change();
         let kept = self.pending.split_off(key);
         let dropped = std::mem::replace(&mut self.pending, kept);
         self.bytes_added -= total_size(&dropped);
@@ -378,12 +397,41 @@ impl CollectionState {
 
     /// Starts over under a new id, so that the cost does not depend on the number of entries.
     pub(super) fn clear(&mut self) {
+        self.begin_change();
         self.replaced = self.replaced.or(self.id.take());
         self.pending.clear();
         self.bytes_added = 0;
         self.inline = None;
         self.has_unchecked_keys = false;
         self.set_head(CollectionHead { is_log: self.is_log, ..CollectionHead::default() });
+    }
+
+    /// Remembers the saved contents before their first change.
+    fn begin_change(&mut self) {
+        if self.saved.is_none() {
+            self.saved = Some(SavedContents {
+                id: self.id,
+                head: self.head,
+                pending: self.pending.clone(),
+                bytes_added: self.bytes_added,
+                inline: self.inline.clone(),
+                has_unchecked_keys: self.has_unchecked_keys,
+            });
+        }
+    }
+
+    /// Drops the changes since the last save, including the refused ones.
+    pub(super) fn revert(&mut self) {
+        self.fault = None;
+        let Some(saved) = self.saved.take() else { return };
+        self.id = saved.id;
+        self.head = saved.head;
+        self.pending = saved.pending;
+        self.bytes_added = saved.bytes_added;
+        self.inline = saved.inline;
+        self.has_unchecked_keys = saved.has_unchecked_keys;
+        self.replaced = None;
+        self.is_changed = false;
     }
 
     pub(super) fn refuse(&mut self, failure: Failure) {
@@ -432,6 +480,7 @@ impl CollectionState {
         fields.insert(field, json.clone().into());
         self.inline = Some(InlineEntries::new(json, &self.pending));
         self.is_changed = false;
+        self.saved = None;
     }
 
     /// Takes the entries that become rows, and leaves the others in the field. Moving inline entries uses up `budget`.
@@ -505,6 +554,7 @@ pub(crate) fn take_changes(
             removed: false,
         }));
         state.is_changed = false;
+        state.saved = None;
         state.needs_id = false;
         fields.insert(field, state.json().into());
     }

@@ -11,6 +11,7 @@ use super::cursor::EntryCursor;
 use super::fit::{EntryFit, check_key};
 use super::handle::{decode, misfit, shown_key};
 use super::{Log, Map, key};
+use crate::redact::with_values;
 
 /// Maximum entries that one call reads. Each can cause two changes.
 const PORTION_ENTRIES_MAX: usize = 1_000;
@@ -106,8 +107,9 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
             if state.replace(key.clone(), Some(value)).is_some() {
                 let old = shown_key(&old_key);
                 let new = shown_key(&key);
-                let text = format!("the entry at {old} cannot move to {new}, because another entry has that key");
-                state.refuse(Failure::coded(409, CONFLICT, text));
+                let failure =
+                    Failure::coded(409, CONFLICT, "an entry cannot move, because another entry has its new key.");
+                state.refuse(with_values(failure, format!("the entry at {old} would move to {new}")));
             }
         }
         let mut state = self.handle.lock();

@@ -163,9 +163,9 @@ pub(super) fn warn_of_whole_sort<K>() {
 /// Reports that stored keys contradict the order of the samples.
 pub(super) fn disorder<K>(stored: &[u8]) -> ! {
     panic!(
-        "{STATE_MISMATCH}: the `Ord` of `{}` does not sort like its JSON at the key {}; derive `Ord`, or use `Map::stored_order`",
+        "{STATE_MISMATCH}: the `Ord` of `{}` does not sort like its JSON at {}; derive `Ord`, or use `Map::stored_order`",
         std::any::type_name::<K>(),
-        super::handle::shown_key(stored)
+        super::handle::some_key(stored)
     )
 }
 

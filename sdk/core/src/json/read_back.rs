@@ -5,6 +5,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::{Difference, Scan, Sets, is_same};
+use crate::redact::without_value;
 
 /// Everything that serde shows of one value.
 pub(crate) struct Encoding {
@@ -42,7 +43,7 @@ impl Encoding {
 pub(crate) fn read_back<T: Serialize + DeserializeOwned>(value: &T, json: &str) -> Option<String> {
     let read = match serde_json::from_str::<T>(json).and_then(|read| Encoding::with_variant(&read)) {
         Ok(read) => read,
-        Err(error) => return Some(format!("the value cannot be read back: {error}")),
+        Err(error) => return Some(format!("the value cannot be read back: {}", without_value(&error.to_string()))),
     };
     let written = Encoding::with_variant(value).ok()?;
     // An encoding with a random part, such as an encrypted one, cannot be compared.
@@ -68,4 +69,13 @@ fn folded(value: &Value) -> String {
     };
     parts.sort_unstable();
     format!("[{}]", parts.join(","))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn value_that_cannot_be_read_back_is_not_quoted() {
+        let reason = super::read_back(&1_u8, r#""secret""#).unwrap();
+        assert!(reason.contains("expected u8") && !reason.contains("secret"), "{reason}");
+    }
 }

@@ -97,7 +97,7 @@ async fn lookup_of_a_key_under_its_old_variant_fails_until_it_is_migrated(world:
     world.deploy(World::builder().bind::<new::Stock>()).await;
     let stock = world.client().object::<new::Stock>("a");
     assert_eq!(stock.count_little(21).await.unwrap(), None);
-    assert_fails(stock.count_little(20).await, r#"a map has the key `[20,"Small"]`"#);
+    assert_fails(stock.count_little(20).await, "a map has a key that a `");
     assert_eq!(stock.migrate().await.unwrap(), None);
     assert_eq!(stock.count_little(20).await.unwrap(), Some(7));
 }

@@ -106,6 +106,8 @@ build! {
 const PLACES: [&str; 7] = ["entry", "log", "send", "call", "signal", "awakeable", "promise"];
 
 /// Starts a flow for each of [`PLACES`] on one build, and returns their outcomes on the other.
+///
+/// An error has the message, and then the values that only the role `read` sees.
 fn across(from: WorldBuilder, to: WorldBuilder) -> Vec<Result<(), String>> {
     from.run(async |world| {
         let mut ids = Vec::new();
@@ -119,7 +121,14 @@ fn across(from: WorldBuilder, to: WorldBuilder) -> Vec<Result<(), String>> {
         for id in ids {
             // A flow with a mismatch has ended already.
             let _ = world.client().invocation(id).signal("go", &()).await;
-            outcomes.push(outcome(&world, id).await);
+            outcomes.push(outcome(&world, id).await.map_err(|message| {
+                assert!(["`5`", "`6`", "qty", "tea\""].iter().all(|value| !message.contains(value)), "{message}");
+                let details = serde_json::to_value(world.invocation(id).unwrap()).unwrap();
+                format!(
+                    "{message} {}",
+                    details["outcome"]["failure"]["metadata"]["abide.values"].as_str().unwrap_or("")
+                )
+            }));
         }
         outcomes
     })
@@ -139,9 +148,7 @@ fn changed_value_is_a_mismatch_with_path_values_and_remedy() {
     assert_fails(outcomes[0].clone(), "in the written entry `\"tea\"` of `items`, `qty` is");
     assert_fails(outcomes[2].clone(), "in the argument of the send to Store/take, `qty` is");
     for outcome in outcomes {
-        assert_fails(
-            outcome,
-            "`qty` is `5` in the journal, but `6` in this code. To let this invocation finish, deploy",
-        );
+        assert_fails(outcome.clone(), "differs from the journal. To let this invocation finish, deploy");
+        assert_fails(outcome, "`qty` is `5` in the journal, but `6` in this code");
     }
 }

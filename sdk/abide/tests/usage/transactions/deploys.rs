@@ -148,7 +148,7 @@ async fn replay_with_another_value_or_key_names_the_part(world: World) {
         world.advance(SECOND).await;
         world.deploy(code).await;
         world.advance(MINUTE).await;
-        let cause = world.invocation(id).unwrap().summary.last_failure.unwrap().message;
+        let cause = world.invocation(id).unwrap().summary.last_failure.unwrap().to_string();
         assert!(cause.contains(finding), "{cause}");
         world.deploy(old_code(0, "")).await;
     }

@@ -1,10 +1,11 @@
-//! The texts of journal mismatches.
+//! The texts of journal mismatches. Values and the paths within them appear only through [`with_values`].
 
 use abide_model::error::JOURNAL_MISMATCH;
 use abide_model::protocol::{Failure, RawMessage};
 
 use super::describe;
 use crate::json::{Difference, Sets};
+use crate::redact::with_values;
 
 const REMEDY: &str = "To let this invocation finish, deploy the previous code again. To release the change, put it inside \
                       `if cx.changed(\"name\")`, or raise `version` and keep the previous handlers in \
@@ -53,15 +54,26 @@ pub(super) fn changed_field(
     let nested = recorded.zip(issued).and_then(|(recorded, issued)| Difference::exact(recorded, issued, sets));
     let difference = nested.unwrap_or_else(|| Difference::whole(recorded, issued));
     let place = shortened(&format!("{field}{}", difference.path));
-    mismatch(index, &format!("field {place} {}", both_values(&difference)))
+    let failure = mismatch(index, &format!("field {} differs from the journal", shortened(field)));
+    with_values(failure, format!("field {place} {}", both_values(&difference)))
 }
 
 /// Describes a changed value. `subject` names the whole value, for example "the result".
 pub(super) fn changed_value(index: u32, subject: &str, difference: &Difference) -> Failure {
+    with_values(mismatch(index, &format!("{subject} differs from the journal")), located(subject, difference))
+}
+
+/// Describes a changed entry of `collection`. `key` is its JSON.
+pub(super) fn changed_entry(index: u32, collection: &str, key: &str, difference: &Difference) -> Failure {
+    let failure = mismatch(index, &format!("a written entry of {collection} differs from the journal"));
+    with_values(failure, located(&format!("the written entry {} of {collection}", shortened(key)), difference))
+}
+
+fn located(subject: &str, difference: &Difference) -> String {
     let values = both_values(difference);
     match difference.path.trim_start_matches('.') {
-        "" => mismatch(index, &format!("{subject} {values}")),
-        path => mismatch(index, &format!("in {subject}, {} {values}", shortened(path))),
+        "" => format!("{subject} {values}"),
+        path => format!("in {subject}, {} {values}", shortened(path)),
     }
 }
 
@@ -97,7 +109,7 @@ fn failure(text: String) -> Failure {
 }
 
 /// Quotes the beginning of `text`.
-pub(super) fn shortened(text: &str) -> String {
+fn shortened(text: &str) -> String {
     let mut shown: String = text.chars().take(SHOWN_CHARS_MAX).collect();
     if shown.len() < text.len() {
         shown.push('…');
