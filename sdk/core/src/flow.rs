@@ -276,7 +276,7 @@ impl Flow {
     /// [`Terminal`] with code 500 if a field or an entry would not load as it was written. Nothing is saved then, and the
     /// flow can correct the value. Any other `.await` ends the flow with that error.
     /// The same holds, with code 413, if the state would grow past the cluster setting `state_bytes_max`, or the
-    /// change exceeds a fixed size.
+    /// change exceeds a fixed size. [`crate::Map::revert`] and [`crate::Log::revert`] drop the changes of a collection.
     pub fn save(&self) -> impl Future<Output = Result<(), Terminal>> + use<> {
         let replay = Rc::clone(&self.replay);
         replay.borrow_mut().begin_save();

@@ -185,6 +185,54 @@ fn save_with_a_collection_at_a_limit_never_ends_the_flow() {
     });
 }
 
+#[object]
+struct Diary {
+    pages: abide::Log<String>,
+    marks: abide::Map<usize, u8>,
+}
+
+#[handlers]
+impl Diary {
+    /// Replaces the contents after a first save, and reverts that. Returns the code of the refusal.
+    async fn rewrite(&mut self, cx: &mut Flow, [page_bytes, marks]: [usize; 2]) -> Result<u16, Terminal> {
+        self.pages.push("first".into());
+        self.marks.insert(0, 1);
+        cx.save().await?;
+        self.pages.trim(1);
+        self.pages.push("x".repeat(page_bytes));
+        self.pages.close();
+        self.marks.clear();
+        for mark in 0..marks {
+            self.marks.insert(mark, 2);
+        }
+        let refusal = cx.save().await.unwrap_err();
+        self.pages.revert();
+        self.marks.revert();
+        self.pages.push("undone".into());
+        cx.sleep(5 * SECOND).await?;
+        Ok(refusal.code)
+    }
+
+    fn contents(&self, _cx: &Read) -> (Vec<String>, Vec<(usize, u8)>) {
+        (self.pages.iter().collect(), self.marks.iter().collect())
+    }
+}
+
+#[test]
+fn refused_changes_of_collections_are_reverted_alike_in_every_replay() {
+    Trio::run(Registry::builder().bind::<Diary>().build(), async |trio| {
+        let client = trio.client(0).await;
+        for (number, sizes) in [[1 << 20, 1], [1, 10_001]].into_iter().enumerate() {
+            let diary = client.object::<Diary>(number.to_string());
+            diary.rewrite(sizes).idempotency_key("k").send().await.unwrap();
+            trio.advance(SECOND).await;
+            trio.lead((number + 1) % NODES).await;
+            assert_eq!(diary.rewrite(sizes).idempotency_key("k").await.unwrap(), 413);
+            assert_eq!(diary.contents().await.unwrap(), (vec!["first".into(), "undone".into()], vec![(0, 1)]));
+        }
+    });
+}
+
 #[test]
 fn held_handler_answers_only_the_retry_of_a_completed_call() {
     Trio::run(registry(), async |trio| {
@@ -221,4 +269,31 @@ async fn request_that_reopens_a_limit_warns(world: World) {
     world.settle().await;
     attic.climb(2).await.unwrap();
     assert!(warnings(&world).concat().contains("from 0 to 2"));
+}
+
+#[service]
+struct Ferry;
+
+/// More permits than the search for deadlocks follows.
+const SEATS: u32 = 1_001;
+
+#[handlers]
+impl Ferry {
+    async fn board(&self, cx: &mut Flow) -> Result<(), Terminal> {
+        cx.acquire(Limit::concurrency("seats", SEATS)).await?;
+        cx.signal::<()>("go").await
+    }
+}
+
+#[test]
+fn stalled_limit_that_is_too_large_to_search_is_reported() {
+    Trio::run(Registry::builder().bind::<Ferry>().build(), async |trio| {
+        let ferry = trio.client(0).await.service::<Ferry>();
+        futures_util::future::try_join_all((0..SEATS + 2).map(|_| async { ferry.board().send().await })).await.unwrap();
+        for (seconds, expected) in [(5, vec![]), (60, vec![("seats".to_owned(), 2)])] {
+            trio.advance(seconds * SECOND).await;
+            let problems = trio.engine(0).await.overview().now().await.problems;
+            assert_eq!(Vec::from_iter(problems.into_iter().map(|row| (row.name, row.count))), expected);
+        }
+    });
 }

@@ -104,6 +104,12 @@ impl<T> Log<T> {
         }
     }
 
+    /// Drops the unsaved changes of this log, like [`crate::Map::revert`]. The next entry gets the index of the first
+    /// dropped one.
+    pub fn revert(&mut self) {
+        self.handle.lock().revert();
+    }
+
     /// Returns whether [`Log::close`] was called.
     #[must_use]
     pub fn is_closed(&self) -> bool {

@@ -116,6 +116,13 @@ impl<K, V> Map<K, V> {
     pub fn clear(&mut self) {
         self.handle.lock().clear();
     }
+
+    /// Drops the unsaved changes of this map: those of the turn, or those since the flow last saved its state.
+    ///
+    /// A flow calls it after [`crate::Flow::save`] has refused the changes, and can then compensate.
+    pub fn revert(&mut self) {
+        self.handle.lock().revert();
+    }
 }
 
 impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V> {
