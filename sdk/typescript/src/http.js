@@ -21,6 +21,9 @@ export const RESPONSE_TIMEOUT_MS = 10_000;
 /** A turn includes the time to upload its body at this speed. */
 const UPLOAD_CHARS_PER_MS = 10;
 const NO_RESULT_YET = 470;
+/** Earlier retries do not name their age, because a node refuses all such retries under a retention of a minute. */
+const RETRY_AGE_MIN_MS = 10_000;
+const RETRY_TOO_LATE = "AB0546";
 /** The reason of an attempt whose turn is over. */
 const YIELDED = new Error("another request needs the connection");
 /** Makes a node take the numbers of a query as stored values, and name the fields in its answer. */
@@ -174,6 +177,7 @@ export class Transport {
         await this.#slots.acquire(connection.signal, { isRepeat: hasYielded, isPinned: request.isPinned });
         const node = this.node;
         const startedAt = performance.now();
+        const age = stopwatch();
         try {
           const result = await this.#attempt(node, request, connection);
           request.onResult?.(result, mayHaveRun);
@@ -196,6 +200,11 @@ export class Transport {
               throw afterLostAttempt(failure, request);
             });
           }
+          if (error instanceof RefusedError && error.code === RETRY_TOO_LATE && request.resultPath) {
+            // The invocation may still be running, or its result may still exist.
+            request = asAttach(request);
+            continue;
+          }
           const wasLongWait = error instanceof OutcomeUnknownError && performance.now() - startedAt > LONG_WAIT_MS;
           if (wasLongWait) attempt = 1;
           if (isTransient(error) && error.status !== 429) this.avoid(node);
@@ -203,6 +212,7 @@ export class Transport {
             throw mayHaveRun ? afterLostAttempt(error, request) : error;
           }
           mayHaveRun ||= request.method === "POST" && error instanceof OutcomeUnknownError;
+          if (mayHaveRun && request.method === "POST") request.retryAge ??= age;
           await sleep(backoff(attempt, error), operation.signal);
         }
       }
@@ -301,6 +311,8 @@ export class Transport {
       if (token) headers.set("authorization", `Bearer ${token}`);
       if (request.body !== undefined) headers.set("content-type", "application/json");
       if (request.idempotencyKey !== undefined) headers.set("idempotency-key", asBytes(request.idempotencyKey));
+      const age = request.retryAge?.() ?? 0;
+      if (age > RETRY_AGE_MIN_MS) headers.set("x-abide-retry-age", String(age));
       /** @type {RequestInit} */
       const init = { method: request.method, body: request.body ?? null, headers, signal, redirect: "manual" };
       // Next.js would otherwise render the page once, with the result at build time.
@@ -324,6 +336,13 @@ export class Transport {
     }
     return this.#token;
   }
+}
+
+/** Returns a function that measures the ms since now. Only the wall clock runs while the computer sleeps. */
+function stopwatch() {
+  const wall = Date.now();
+  const steady = performance.now();
+  return () => Math.ceil(Math.max(Date.now() - wall, performance.now() - steady));
 }
 
 /**

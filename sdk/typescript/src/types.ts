@@ -325,6 +325,8 @@ export interface IngressRequest extends CallOptions {
   isPinned?: boolean;
   /** Returns the path below which `output` and `attach` find the invocation of a call. */
   resultPath?: () => string;
+  /** Returns the ms since the first attempt that may have run. */
+  retryAge?: () => number;
   /** Supplies the result if a retry fails with 409 after an attempt that may have run. */
   onConflict?: () => Promise<unknown>;
   /** Receives each successful response. It can change `body` and throw a transient error to cause a retry. */

@@ -182,6 +182,34 @@ test("failed_token_function_fails_one_call", async (t) => {
   assert.equal(await result, 1);
 });
 
+test("late_retry_names_its_age_and_attaches_if_it_is_refused", async (t) => {
+  const { ingress, account } = await connect(t);
+  const tooLate = JSON.stringify({ code: 412, message: "too late", source: "ingress", abide_code: "AB0546" });
+  let now = Date.now();
+  t.mock.method(Date, "now", () => now);
+  /** Loses the first response, and wakes up a day later. */
+  const sleepThrough = async () => {
+    const lost = await ingress.next();
+    assert.equal(lost.headers["x-abide-retry-age"], undefined);
+    now += 86_400_000;
+    lost.drop();
+    const retry = await ingress.next();
+    retry.respond(412, tooLate);
+    assert.equal(retry.headers["x-abide-retry-age"], "86400000");
+  };
+
+  const call = account.call("deposit", 5);
+  await sleepThrough();
+  const attach = await ingress.next();
+  attach.respond(200, "105");
+  assert.match(attach.line, /^GET .*\/attach$/);
+  assert.equal(await call, 105);
+
+  const send = assert.rejects(account.send("deposit", 5), { name: "OutcomeUnknownError" });
+  await sleepThrough();
+  await send;
+});
+
 test("workflow_run_after_a_lost_response_attaches", async (t) => {
   const { ingress, client } = await connect(t);
   const signup = client.workflow("Signup", "ada");

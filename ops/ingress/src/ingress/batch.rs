@@ -43,6 +43,7 @@ impl IngressState {
             routed,
             path,
             execute_at: self.start_time(routed.head.uri.query().unwrap_or_default(), path.send)?,
+            retry_age: request::retry_age(&routed.head.headers)?,
             slots: self.request_slots.reservation(body.client),
             admitted: 0,
             headers: Vec::new(),
@@ -87,6 +88,8 @@ struct BatchAdmission<'a> {
     routed: &'a RoutedRequest<'a>,
     path: ListPath<'a>,
     execute_at: Option<Millis>,
+    /// The default for items without `retryAgeMs`.
+    retry_age: Option<Duration>,
     /// The share of `ingress.requests_max` that the items hold.
     slots: Reservation,
     admitted: usize,
@@ -132,7 +135,7 @@ impl<'a> BatchAdmission<'a> {
             idempotency_key: item.idempotency_key,
             execute_at: self.execute_at,
         };
-        let retry_age = item.retry_age_ms.map(Duration::from_millis);
+        let retry_age = item.retry_age_ms.map(Duration::from_millis).or(self.retry_age);
         ResolvedItem { request: ItemRequest { invoke, retry_age }, handler }
     }
 

@@ -1,9 +1,10 @@
 //! Serves the paths that invoke a handler: calls, sends, watches and streams.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use abide_api::Time;
 use abide_engine::delay;
+use abide_engine::engine::{Delivery, ItemAnswer, ItemError, ItemRequest};
 use abide_engine::request::{Accepted, InvokeRequest};
 use abide_host::port::{Completion, Refusal};
 use abide_model::command::Outcome;
@@ -19,7 +20,7 @@ use super::error::IngressError;
 use super::path::InvokePath;
 use super::route::{Observation, RoutedRequest};
 use super::watch::{self, ResponseMode};
-use super::{IngressState, headers, query_token, request};
+use super::{IngressState, headers, query_token, request, visitor};
 use crate::origin;
 
 /// The failure code for a second run of a workflow.
@@ -47,7 +48,9 @@ impl IngressState {
 
         // Open responses and sends are boxed, so that the future of a call stays small.
         match mode {
-            ResponseMode::Watch => Box::pin(self.watch(self.live_client(client, head, caller)?, head, invoke)).await,
+            ResponseMode::Watch => {
+                Box::pin(self.watch(self.live_client(client, head, caller)?, caller, head, invoke)).await
+            }
             ResponseMode::Stream => Box::pin(self.read_stream(client, caller, head, invoke)).await,
             ResponseMode::Single => {
                 if handler.reads && head.method != Method::POST {
@@ -56,7 +59,12 @@ impl IngressState {
                     watch::warn_of_ignored_argument(head, handler, &invoke);
                 }
                 observed.span.begin(&self.engine, &head.method, &mut invoke, send);
-                if send { Box::pin(self.send(invoke)).await } else { self.call(invoke, handler).await }
+                if (invoke.idempotency_key.is_some() || handler.run)
+                    && let Some(age) = request::retry_age(&head.headers)?
+                {
+                    return Box::pin(self.retry(invoke, age, send, Some(handler))).await;
+                }
+                if send { Box::pin(self.send(invoke)).await } else { self.call(invoke, handler, caller).await }
             }
         }
     }
@@ -136,16 +144,63 @@ impl IngressState {
         Ok((at > now).then_some(at))
     }
 
-    async fn call(&self, invoke: InvokeRequest, handler: &PublicHandler) -> Result<BufferedResponse, IngressError> {
+    async fn call(
+        &self,
+        invoke: InvokeRequest,
+        handler: &PublicHandler,
+        caller: &IngressCaller,
+    ) -> Result<BufferedResponse, IngressError> {
         let begun = Instant::now();
         let (invocation, result) = self.engine.call(invoke)?;
         let result = result.await.unwrap_or(Err(Refusal::OutcomeUnknown));
-        Ok(answer::completion(completion_of(handler, invocation, result, begun)?, handler.output_type.as_ref()))
+        let mut completion = completion_of(handler, invocation, result, begun)?;
+        if caller.is_visitor() {
+            visitor::conceal(&mut completion.outcome);
+        }
+        Ok(answer::completion(completion, handler.output_type.as_ref()))
     }
 
     pub(super) async fn send(&self, invoke: InvokeRequest) -> Result<BufferedResponse, IngressError> {
-        let accepted = self.engine.send(invoke).await?;
-        Ok(answer::with_id(answer::json(StatusCode::ACCEPTED, accepted_json(accepted)), accepted.invocation))
+        Ok(acceptance(self.engine.send(invoke).await?))
+    }
+
+    /// Runs a request `age` after an attempt that may have run, unless that attempt's result may have expired.
+    /// `handler` is `None` for a transaction.
+    pub(super) async fn retry(
+        &self,
+        invoke: InvokeRequest,
+        age: Duration,
+        send: bool,
+        handler: Option<&PublicHandler>,
+    ) -> Result<BufferedResponse, IngressError> {
+        let begun = Instant::now();
+        let delivery = if send { Delivery::OneWay } else { Delivery::Call };
+        let mut outcome = Err(ItemError::Engine(Refusal::OutcomeUnknown.into()));
+        self.engine.batch(vec![ItemRequest { invoke, retry_age: Some(age) }], delivery, |_, it| outcome = it).await;
+        let completion = match (outcome, handler) {
+            (Ok(ItemAnswer::Accepted(accepted)), _) => return Ok(acceptance(accepted)),
+            (Ok(ItemAnswer::Completed(completion)), _) => completion,
+            (Err(ItemError::Refused { refusal, invocation }), Some(handler)) => {
+                completion_of(handler, invocation, Err(refusal), begun)?
+            }
+            (Err(error), _) => return Err(error.into()),
+        };
+        Ok(answer::completion(completion, handler.and_then(|handler| handler.output_type.as_ref())))
+    }
+}
+
+fn acceptance(accepted: Accepted) -> BufferedResponse {
+    answer::with_id(answer::json(StatusCode::ACCEPTED, accepted_json(accepted)), accepted.invocation)
+}
+
+impl From<ItemError> for IngressError {
+    fn from(error: ItemError) -> Self {
+        match error {
+            ItemError::Refused { refusal, invocation } => Self::Refused { refusal, invocation },
+            ItemError::Engine(error) => error.into(),
+            ItemError::HeldBack => Self::HeldBack,
+            ItemError::RetryTooLate => Self::RetryTooLate,
+        }
     }
 }
 

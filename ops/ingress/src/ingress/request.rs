@@ -1,5 +1,7 @@
 //! Parses a request's head (service protocol §4.2) and enforces its limits.
 
+use std::time::Duration;
+
 use abide_engine::request::EngineError;
 use abide_model::limits;
 use abide_sdk::service::Media;
@@ -10,6 +12,7 @@ use http::request::Parts;
 use super::error::IngressError;
 
 pub(super) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+const RETRY_AGE: HeaderName = HeaderName::from_static("x-abide-retry-age");
 
 /// Refuses an oversized head before any other processing.
 pub(super) fn check_head(head: &Parts) -> Result<(), IngressError> {
@@ -30,6 +33,14 @@ pub(super) fn idempotency_key(headers: &HeaderMap) -> Result<Option<String>, Ing
     check_idempotency_key(value.len())?;
     let text = std::str::from_utf8(value.as_bytes()).map_err(|_| IngressError::IdempotencyKeyEncoding)?;
     Ok(Some(text.to_owned()))
+}
+
+/// Returns the time since an attempt of this request that may have run.
+pub(super) fn retry_age(headers: &HeaderMap) -> Result<Option<Duration>, IngressError> {
+    let Some(value) = headers.get(RETRY_AGE) else { return Ok(None) };
+    let ms = value.to_str().ok().and_then(|text| text.parse().ok());
+    let invalid = || EngineError::Invalid { reason: format!("`{RETRY_AGE}` must be a whole number of milliseconds") };
+    Ok(Some(Duration::from_millis(ms.ok_or_else(invalid)?)))
 }
 
 pub(super) fn check_idempotency_key(bytes: usize) -> Result<(), IngressError> {

@@ -11,7 +11,6 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use abide_engine::delay;
-use abide_engine::engine::Subscription;
 use abide_engine::request::{EngineError, InvokeRequest};
 use abide_model::command::OutcomeKind;
 use abide_model::id::Millis;
@@ -29,6 +28,7 @@ use super::access::IngressCaller;
 use super::answer::{self, BufferedResponse};
 use super::error::IngressError;
 use super::live::{self, BufferedOnly, KEEP_ALIVE, KEEP_ALIVE_INTERVAL, LiveClient, Waited};
+use super::watch::CallerWatch;
 
 /// Time for which a long poll waits. It is below the usual timeouts of proxies.
 const LONG_POLL_TIME: Duration = Duration::from_secs(20);
@@ -136,7 +136,7 @@ impl ReadError {
 }
 
 pub(super) struct LogReader {
-    pub(super) subscription: Subscription,
+    pub(super) watch: CallerWatch,
     position: Position,
 }
 
@@ -144,7 +144,7 @@ impl LogReader {
     /// Returns the batch at the position. It is empty only at the tail.
     pub(super) async fn read(&mut self) -> Result<Batch, ReadError> {
         let outcome =
-            self.subscription.next().await.map_err(|refusal| ReadError::Ingress(EngineError::from(refusal).into()))?;
+            self.watch.next().await.map_err(|refusal| ReadError::Ingress(EngineError::from(refusal).into()))?;
         let json = match outcome.kind {
             Some(OutcomeKind::Failure(failure)) => return Err(ReadError::Handler(failure)),
             Some(OutcomeKind::Success(json)) => json,
@@ -158,7 +158,7 @@ impl LogReader {
         let index = page.start + page.entries.len() as u64;
         let next = Offset { created_at: page.created_at, index, epoch: page.epoch_at(index) };
         self.position = Position::At(next);
-        self.subscription.set_input(self.position.input());
+        self.watch.subscription.set_input(self.position.input());
         let entries = serde_json::to_vec(&page.entries).map_err(malformed)?;
         let is_at_tail = next.index == page.end;
         Ok(Batch { entries, start: page.start, next, is_at_tail, is_last: is_at_tail && page.closed })
@@ -191,12 +191,13 @@ fn check_offset(offset: Offset, page: &LogPage<&RawValue>) -> Result<(), Ingress
 impl IngressState {
     pub(super) fn log_reader(
         &self,
+        caller: &IngressCaller,
         head: &Parts,
         invoke: InvokeRequest,
         position: Position,
     ) -> Result<LogReader, IngressError> {
-        let subscription = self.subscribe(head, InvokeRequest { input: position.input(), ..invoke })?;
-        Ok(LogReader { subscription, position })
+        let watch = self.subscribe(caller, head, InvokeRequest { input: position.input(), ..invoke })?;
+        Ok(LogReader { watch, position })
     }
 
     pub(super) async fn read_stream(
@@ -208,7 +209,7 @@ impl IngressState {
     ) -> Result<BufferedResponse, IngressError> {
         let (mode, position) = parse(head)?;
         let live = (mode != ReadMode::CatchUp).then(|| self.live_client(client, head, caller)).transpose()?;
-        let mut reader = self.log_reader(head, invoke, position)?;
+        let mut reader = self.log_reader(caller, head, invoke, position)?;
         let mut batch = match reader.read().await {
             Ok(batch) => batch,
             Err(error) => return error.respond(),

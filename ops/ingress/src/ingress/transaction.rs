@@ -39,6 +39,9 @@ impl IngressState {
     ) -> Result<BufferedResponse, IngressError> {
         let mut invoke = self.admit_transaction(routed, path, body).await?;
         observed.span.begin(&self.engine, &routed.head.method, &mut invoke, path.send);
+        if let Some(age) = request::retry_age(&routed.head.headers)?.filter(|_| invoke.idempotency_key.is_some()) {
+            return Box::pin(self.retry(invoke, age, path.send, None)).await;
+        }
         if path.send {
             return self.send(invoke).await;
         }

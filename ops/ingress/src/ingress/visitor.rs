@@ -9,6 +9,9 @@ use abide_access::Denial;
 use abide_engine::cluster::AnonymousQuota;
 use abide_engine::engine::Engine;
 use abide_engine::request::anonymous;
+use abide_model::command::{Outcome, OutcomeKind};
+use abide_model::error::{HANDLER_PANIC, STATE_MISMATCH};
+use abide_model::protocol::CODE_METADATA;
 use abide_sdk::__private::IndexDeclaration;
 use http::request::Parts;
 
@@ -50,6 +53,16 @@ fn is_anonymous_call(directory: &HandlerDirectory, path: &InvokePath<'_>) -> boo
     let InvokePath { mut service, mut handler, send, .. } = path.clone();
     directory.use_stored_names(&mut service, Some(&mut handler));
     !send && directory.get(&service).and_then(|found| found.handler(&handler)).is_some_and(|found| found.is_anonymous)
+}
+
+/// Removes the text of a panic or of an unreadable state, because it can quote that state.
+pub(super) fn conceal(outcome: &mut Outcome) {
+    let Some(OutcomeKind::Failure(failure)) = &mut outcome.kind else { return };
+    let quotes_state = |code: &str| [HANDLER_PANIC, STATE_MISMATCH].iter().any(|known| known.to_string() == code);
+    if failure.metadata.iter().any(|fact| fact.key == CODE_METADATA && quotes_state(&fact.value)) {
+        failure.message = "the handler has failed; callers with a token receive the cause".into();
+        failure.metadata.retain(|fact| fact.key == CODE_METADATA);
+    }
 }
 
 fn needs_token(message: impl Into<String>) -> IngressError {

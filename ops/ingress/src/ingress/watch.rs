@@ -3,6 +3,7 @@
 use abide_engine::delay;
 use abide_engine::engine::Subscription;
 use abide_engine::request::{EngineError, InvokeRequest};
+use abide_host::port::Refusal;
 use abide_model::command::{Outcome, OutcomeKind};
 use abide_model::protocol::{Header, sharing};
 use bytes::{Bytes, BytesMut};
@@ -10,11 +11,12 @@ use futures_util::{StreamExt as _, stream};
 use http::request::Parts;
 use http::{Method, header};
 
+use super::access::IngressCaller;
 use super::answer::{self, BufferedResponse};
 use super::directory::PublicHandler;
 use super::error::IngressError;
 use super::live::{self, BufferedOnly, EVENT_STREAM, KEEP_ALIVE, KEEP_ALIVE_INTERVAL, LiveClient, Waited};
-use super::{IngressState, headers, query_token, request};
+use super::{IngressState, headers, query_token, request, visitor};
 
 /// The query parameter for the argument, because a browser's `EventSource` sends no body.
 const ARGUMENT: &str = "argument";
@@ -122,36 +124,56 @@ fn remove_ignored(headers: &mut Vec<Header>) {
     });
 }
 
+/// The results of a watch, as its caller may see them.
+pub(super) struct CallerWatch {
+    pub(super) subscription: Subscription,
+    is_visitor: bool,
+}
+
+impl CallerWatch {
+    pub(super) async fn next(&mut self) -> Result<Outcome, Refusal> {
+        let mut outcome = self.subscription.next().await?;
+        if self.is_visitor {
+            visitor::conceal(&mut outcome);
+        }
+        Ok(outcome)
+    }
+}
+
 impl IngressState {
     /// Starts the watch behind any kind of open response. The handler receives neither the query nor its token.
-    pub(super) fn subscribe(&self, head: &Parts, mut invoke: InvokeRequest) -> Result<Subscription, IngressError> {
+    pub(super) fn subscribe(
+        &self,
+        caller: &IngressCaller,
+        head: &Parts,
+        mut invoke: InvokeRequest,
+    ) -> Result<CallerWatch, IngressError> {
         remove_ignored(&mut invoke.headers);
         headers::remove_query(&mut invoke.headers);
         if let Some(token) = query_token::find(head) {
             // Some proxies copy the URL into a header. Reserved headers stay, because they identify the caller.
             invoke.headers.retain(|header| sharing::is_reserved(&header.key) || !header.value.contains(&*token));
         }
-        Ok(self.engine.watch(invoke)?)
+        Ok(CallerWatch { subscription: self.engine.watch(invoke)?, is_visitor: caller.is_visitor() })
     }
 
     pub(super) async fn watch(
         &self,
         client: LiveClient,
+        caller: &IngressCaller,
         head: &Parts,
         mut invoke: InvokeRequest,
     ) -> Result<BufferedResponse, IngressError> {
         check_parameters(head)?;
         apply_argument(head, &mut invoke)?;
-        let mut subscription = self.subscribe(head, invoke)?;
+        let mut subscription = self.subscribe(caller, head, invoke)?;
         // A refusal of the first evaluation can still get its own status.
         let first = event(&subscription.next().await.map_err(EngineError::from)?);
         Ok(self.respond_live(client.account, stream::iter([first]).chain(stream::unfold((client, subscription), next))))
     }
 }
 
-async fn next(
-    (mut client, mut subscription): (LiveClient, Subscription),
-) -> Option<(Bytes, (LiveClient, Subscription))> {
+async fn next((mut client, mut subscription): (LiveClient, CallerWatch)) -> Option<(Bytes, (LiveClient, CallerWatch))> {
     let bytes = match client.wait(KEEP_ALIVE_INTERVAL, subscription.next()).await {
         Waited::Ready(outcome) => event(&outcome.ok()?),
         Waited::TimedOut => KEEP_ALIVE,

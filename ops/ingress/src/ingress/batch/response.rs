@@ -48,9 +48,7 @@ impl<'a> BatchResponse<'a> {
             Err(ItemError::Refused { refusal, invocation }) => {
                 completion_of(handler, invocation, Err(refusal), self.begun)
             }
-            Err(ItemError::Engine(error)) => Err(error.into()),
-            Err(ItemError::HeldBack) => Err(IngressError::HeldBack),
-            Err(ItemError::RetryTooLate) => Err(IngressError::RetryTooLate),
+            Err(error) => Err(error.into()),
         };
         match completion {
             Ok(completion) => self.complete(origin, completion),

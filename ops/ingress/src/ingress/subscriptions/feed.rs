@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use abide_engine::engine::{EvaluationWindow, LiveQuery, Subscription};
+use abide_engine::engine::{EvaluationWindow, LiveQuery};
 use abide_engine::request::{EngineError, InvokeRequest};
 use abide_model::command::{Outcome, OutcomeKind};
 use abide_model::protocol::Failure;
@@ -31,6 +31,7 @@ use crate::ingress::path::{self, IndexPath, IngressRoute, PathError};
 use crate::ingress::route::{Observation, RoutedRequest};
 use crate::ingress::stream::{Batch, LogReader, ReadError};
 use crate::ingress::trace::RequestSpan;
+use crate::ingress::watch::CallerWatch;
 use crate::ingress::{IngressState, answer, query_token, request};
 
 /// Size of the hash in the tag of a result, in bytes.
@@ -56,7 +57,7 @@ struct Feed {
 enum FeedSource {
     /// `known` is the tag of the result that the client had before the first event.
     Watch {
-        subscription: Subscription,
+        watch: CallerWatch,
         known: Option<String>,
     },
     Query {
@@ -161,11 +162,13 @@ impl Subscriber {
         let AdmittedRequest { handler, invoke, .. } = state.admit(routed, path, body, observed).await?;
         match kind {
             SubscriptionKind::Watch { argument, known } => {
-                let subscription = state.subscribe(routed.head, InvokeRequest { input: argument, ..invoke })?;
-                Ok(FeedSource::Watch { subscription, known })
+                let watch =
+                    state.subscribe(&routed.caller, routed.head, InvokeRequest { input: argument, ..invoke })?;
+                Ok(FeedSource::Watch { watch, known })
             }
             SubscriptionKind::Stream(position) if handler.is_stream => {
-                Ok(FeedSource::Stream { reader: state.log_reader(routed.head, invoke, position)?, has_read: false })
+                let reader = state.log_reader(&routed.caller, routed.head, invoke, position)?;
+                Ok(FeedSource::Stream { reader, has_read: false })
             }
             SubscriptionKind::Stream(_) => Err(invalid("the handler returns no log; use `watch` instead of `stream`")),
         }
@@ -192,9 +195,9 @@ impl Subscriber {
 impl FeedSource {
     fn set_window(&mut self, window: EvaluationWindow) {
         match self {
-            Self::Watch { subscription, .. } => subscription.set_window(window),
+            Self::Watch { watch, .. } => watch.subscription.set_window(window),
             Self::Query { query, .. } => query.set_window(window),
-            Self::Stream { reader, .. } => reader.subscription.set_window(window),
+            Self::Stream { reader, .. } => reader.watch.subscription.set_window(window),
         }
     }
 }
@@ -202,8 +205,8 @@ impl FeedSource {
 impl Feed {
     async fn read(mut self) -> Result<FeedOutput, ReadError> {
         match &mut self.source {
-            FeedSource::Watch { subscription, known } => {
-                let outcome = subscription.next().await.map_err(|it| IngressError::from(EngineError::from(it)))?;
+            FeedSource::Watch { watch, known } => {
+                let outcome = watch.next().await.map_err(|it| IngressError::from(EngineError::from(it)))?;
                 let events = result_event(&self.id, &outcome, known.take().as_deref())?;
                 Ok(FeedOutput { events, rest: Some(self) })
             }

@@ -2,6 +2,8 @@
 
 use abide_model::limits::{BATCH_ITEMS_MAX, BATCH_RESULTS_BYTES_MAX, KEY_BYTES_MAX};
 use abide_model::quota::QuotaSubject;
+use abide_sdk::Registry;
+use abide_sdk::prelude::*;
 use serde_json::Value as Json;
 
 use super::client::{Reply, post, request};
@@ -129,4 +131,47 @@ async fn headers_follow_each_handler_and_leaders_are_reported_on_request() {
     let received = ingress.log.lock().unwrap().headers.concat();
     let counts = headers.map(|(name, _)| received.iter().filter(|header| header.key == name).count());
     assert_eq!(counts, [2, 1, 0, 2]);
+}
+
+#[tokio::test]
+async fn late_retry_is_refused_on_every_path() {
+    let ingress = TestIngress::open(settings());
+    let late = ("x-abide-retry-age", "3600000");
+    let items = json!([with(add("a"), "idempotencyKey", "k")]).to_string();
+    let parts = json!([add("a"), add("b")]).to_string();
+    for (path, body) in [("/Counter/a/add", ""), ("/Counter/a/add/send", ""), ("/abide.transaction/run", &parts)] {
+        let reply = request(ingress.addr, &format!("POST {path}"), &[JSON, late, ("idempotency-key", "k")], body).await;
+        assert_eq!((reply.status, &reply.json()["abide_code"]), (412, &json!("AB0546")), "{path}");
+    }
+    assert!(request(ingress.addr, &format!("POST {CALL}"), &[JSON, late], &items).await.body.contains("AB0546"));
+    let malformed = [("x-abide-retry-age", "soon"), ("idempotency-key", "k")];
+    assert_eq!(request(ingress.addr, "POST /Counter/a/add", &malformed, "").await.status, 400);
+    assert_eq!(ingress.batch(CALL, &[add("a")]).await, json!([1]));
+}
+
+#[object(retention = "1h")]
+struct Ticket {
+    punches: u32,
+}
+
+#[handlers]
+impl Ticket {
+    fn punch(&mut self, _cx: &mut Turn) -> u32 {
+        self.punches += 1;
+        self.punches
+    }
+}
+
+#[tokio::test]
+async fn retry_within_the_retention_runs_once() {
+    let node = Headless::with(Registry::builder().bind::<Ticket>().build());
+    let ingress = TestIngress::serve(node, Arc::default(), &Default::default(), settings(), Duration::from_secs(60));
+    let retry = [("x-abide-retry-age", "600000"), ("idempotency-key", "k")];
+    for _ in 0..2 {
+        assert_eq!(request(ingress.addr, "POST /Ticket/a/punch", &retry, "").await.body, "1");
+    }
+    assert_eq!(
+        request(ingress.addr, "POST /Ticket/a/punch/send", &retry, "").await.json()["status"],
+        "PreviouslyAccepted"
+    );
 }

@@ -51,6 +51,11 @@ impl Ware {
         "x".repeat(100_000)
     }
 
+    #[handler(anonymous)]
+    fn margins(&self, _cx: &Read) -> &Log<u32> {
+        panic!("the secret is {}", self.price)
+    }
+
     fn seller(&self, _cx: &Read) -> String {
         self.seller.clone()
     }
@@ -160,6 +165,26 @@ async fn visitor_follows_changes_with_watches_and_live_queries() {
             assert_eq!(events.data().await.pointer(pointer), Some(&json!(price)), "{pointer}");
         }
         site.offer(4).await;
+    }
+}
+
+#[tokio::test]
+async fn text_of_a_panic_reaches_only_callers_with_a_token() {
+    let site = Site::shop(settings().with_anonymous_rate(1_000)).await;
+    let path = "/Ware/tea/margins";
+    let bearer = format!("Bearer {}", site.admin);
+    for headers in [&[("authorization", bearer.as_str())][..], &[]] {
+        let subscribe = async |entry: Json| site.subscribe(headers, json!([entry])).await.data().await.to_string();
+        let texts = [
+            site.get(&format!("{path}?argument=0"), headers).await.body,
+            site.get(&format!("{path}?offset=-1"), headers).await.body,
+            site.watch(&format!("{path}?argument=0"), headers).await.data().await.to_string(),
+            subscribe(json!({ "id": "1", "watch": path, "argument": 0 })).await,
+            subscribe(json!({ "id": "1", "stream": path })).await,
+        ];
+        for text in texts {
+            assert!(text.contains("AB0501") && text.contains("secret") != headers.is_empty(), "{text}");
+        }
     }
 }
 
