@@ -25,6 +25,14 @@ impl PageArgs {
         self.after.is_none()
     }
 
+    pub(crate) fn limit(&self) -> usize {
+        self.limit as usize
+    }
+
+    pub(crate) fn after(&self) -> Option<&str> {
+        self.after.as_deref()
+    }
+
     pub(crate) fn of(&self, path: api::Path) -> api::Path {
         path.with("limit", Some(self.limit)).with("after", self.after.as_deref())
     }

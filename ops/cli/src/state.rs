@@ -1,11 +1,18 @@
 //! `abide state`: the state of objects, key by key.
 
+mod earlier;
+mod history;
 mod migrate;
+mod past;
+mod progress;
+mod repair;
+mod source;
 
 use std::collections::BTreeMap;
 use std::io::Read;
 
 use abide_api::{CollectionPage, Edited, EntriesChange, EntryValue, Keys, State, StateChange, input};
+use abide_model::view::RawView;
 use clap::{Args, Subcommand};
 use serde_json::value::RawValue;
 use ureq::http::Method;
@@ -34,8 +41,16 @@ pub(crate) enum StateCommand {
     Get {
         #[command(flatten)]
         object: ObjectArgs,
+        #[command(flatten)]
+        moment: earlier::MomentArgs,
     },
+    /// List the changes of one key with their causes, from the continuous backup. `--json` prints one line for each.
+    History(history::HistoryArgs),
+    /// Return objects to an earlier state from the continuous backup, while the cluster serves. Shows its plan first.
+    Restore(repair::RepairArgs),
     /// List the entries of a map or log, in the order of their keys.
+    // `--from` is the first entry here.
+    #[command(mut_arg("store", |arg| arg.long("store")), mut_arg("as_of", |arg| arg.conflicts_with("watch")))]
     Entries {
         #[command(flatten)]
         object: ObjectArgs,
@@ -46,6 +61,8 @@ pub(crate) enum StateCommand {
         from: Option<String>,
         #[command(flatten)]
         page: PageArgs,
+        #[command(flatten)]
+        moment: earlier::MomentArgs,
     },
     /// Set one entry of a map, or overwrite one of a log.
     SetEntry {
@@ -141,11 +158,20 @@ pub(crate) fn run(context: &CliContext, command: StateCommand) -> Result<(), Cli
             let fetch = || context.admin.get::<Keys>(&path());
             context.output.watch(page.watch.watch, fetch, |page, style| keys(page, style))
         }
-        StateCommand::Get { object } => {
+        StateCommand::Get { object, moment } => {
+            if let Some(state) = moment.read(context, &object, earlier::state)? {
+                return context.output.result(&state, |style| describe(&object.shown(), &state, style));
+            }
             let state = context.admin.get::<State>(&object.path())?;
             context.output.result(&state, |style| describe(&object.shown(), &state, style))
         }
-        StateCommand::Entries { object, field, from, page } => {
+        StateCommand::History(args) => history::run(context, &args),
+        StateCommand::Restore(args) => repair::run(context, &args),
+        StateCommand::Entries { object, field, from, page, moment } => {
+            let read = |view: &dyn RawView, id| earlier::entries(view, &id, &field, from.as_deref(), &page);
+            if let Some(page) = moment.read(context, &object, read)? {
+                return context.output.result(&page, |style| entries(&page, style));
+            }
             let path = || Path::of(["services", &object.service, "state", &object.key, "entries", &field]);
             let fetch = || context.admin.get::<CollectionPage>(&page.of(path().with("from", from.as_deref())));
             context.output.watch(page.watch.watch, fetch, |page, style| entries(page, style))

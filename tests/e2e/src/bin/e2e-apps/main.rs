@@ -10,6 +10,7 @@ mod faulty;
 mod large;
 mod life;
 mod live;
+mod members;
 mod players;
 mod projected;
 mod register;
@@ -37,6 +38,7 @@ fn main() -> ExitCode {
         "large" => large::serve(),
         "life" => life::serve(),
         "live" => live::serve(),
+        "members" => members::serve(),
         "players" => players::serve(),
         "register" => register::serve(),
         "register-next" => {

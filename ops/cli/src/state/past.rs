@@ -1,0 +1,66 @@
+//! Reads the past of objects from the continuous backup. Nothing here writes to the terminal.
+
+pub(super) mod backup;
+pub(super) mod cause;
+pub(super) mod change;
+pub(super) mod crossing;
+pub(super) mod difference;
+pub(super) mod plan;
+pub(super) mod spool;
+
+use abide_model::id::{ObjectId, PartitionId, PartitionKey};
+use abide_model::view::{RawView, ReadError};
+use abide_restore::replay::Replay;
+
+use crate::error::CliError;
+
+/// The objects that a command concerns.
+#[derive(Clone, Debug)]
+pub(crate) struct ObjectSelection {
+    /// The stored name.
+    pub(super) service: String,
+    pub(super) key: String,
+    pub(super) is_prefix: bool,
+}
+
+impl ObjectSelection {
+    fn contains(&self, object: &ObjectId) -> bool {
+        object.service == self.service
+            && if self.is_prefix { object.key.starts_with(&self.key) } else { object.key == self.key }
+    }
+
+    pub(super) fn object(&self, key: &str) -> ObjectId {
+        ObjectId { service: self.service.clone(), key: key.to_owned() }
+    }
+
+    fn partitions(&self, count: u32) -> Vec<PartitionId> {
+        if self.is_prefix { (0..count).map(PartitionId).collect() } else { vec![partition_of(&self.key, count)] }
+    }
+}
+
+/// The partitions of a selection at one moment.
+pub(crate) struct PastTables {
+    replay: Replay,
+    partition_count: u32,
+}
+
+impl PastTables {
+    /// Returns the tables that hold a selected key.
+    pub(super) fn of(&self, key: &str) -> &dyn RawView {
+        self.partition(partition_of(key, self.partition_count))
+    }
+
+    fn partition(&self, partition: PartitionId) -> &dyn RawView {
+        self.replay.tables(partition).expect("the replay has every partition of its selection")
+    }
+}
+
+fn partition_of(key: &str, count: u32) -> PartitionId {
+    PartitionId::of(PartitionKey::of(key), count)
+}
+
+impl From<ReadError> for CliError {
+    fn from(error: ReadError) -> Self {
+        Self::Offline { message: error.to_string(), code: "RS005" }
+    }
+}
