@@ -6,6 +6,7 @@
 //! | `app` | the object that the nodes run |
 //! | `mix`, `draw` | the features of a round, and their random requests |
 //! | `round` | the clients, their retries and the final read |
+//! | `restore` | the history that a cluster must know after a restore |
 //! | `wire` | the interface to a cluster |
 //! | `history` | the recorded requests and responses |
 //! | `check` | the promises; it uses only `history` |
@@ -15,11 +16,13 @@ mod check;
 mod draw;
 pub mod history;
 mod mix;
+mod restore;
 mod round;
 mod wire;
 
 pub use app::Binder;
 pub use check::{Breach, ClientPromise, check};
 pub use mix::{FeatureMix, MixedFeature, UnknownFeature};
+pub use restore::RestoredMoment;
 pub use round::{RoundPlan, RoundReport};
 pub use wire::{BinderSelection, SERVICE, TestedCluster, WireRequests};

@@ -14,6 +14,7 @@ use crate::history::{
     BinderAction, BinderUser, ClientOperation, ClientReply, Eraser, KEYS, KeyedAction, RequestMode, RoundTrip,
 };
 use crate::mix::FeatureMix;
+use crate::restore::RestoredMoment;
 use crate::wire::{self, BinderSelection, TestedCluster, WireRequests};
 
 const CLIENTS: usize = 6;
@@ -60,6 +61,7 @@ impl RoundPlan {
             plan: self,
             cluster,
             start: Instant::now(),
+            earlier: Duration::ZERO,
             latest: Cell::default(),
             nodes: RefCell::new(rng.fork()),
             history: RefCell::default(),
@@ -71,12 +73,35 @@ impl RoundPlan {
         let breaches = round.audit().await;
         RoundReport { history: round.history.into_inner(), used, breaches }
     }
+
+    /// Audits a `cluster` that has just started from a backup of this round, and checks it against the round's
+    /// `history` up to `moment`.
+    pub async fn audit_restore(
+        self,
+        cluster: &impl TestedCluster,
+        history: &[ClientOperation],
+        moment: RestoredMoment,
+    ) -> RoundReport {
+        let round = RunningRound {
+            plan: self,
+            cluster,
+            start: Instant::now(),
+            earlier: moment.restored_at,
+            latest: Cell::default(),
+            nodes: RefCell::new(Rng::with_seed(self.seed)),
+            history: RefCell::new(moment.rewind(history)),
+        };
+        let breaches = round.audit().await;
+        RoundReport { history: round.history.into_inner(), used: FeatureMix::default(), breaches }
+    }
 }
 
 struct RunningRound<'a, C> {
     plan: RoundPlan,
     cluster: &'a C,
     start: Instant,
+    /// The time of the round that passed before `start`.
+    earlier: Duration,
     latest: Cell<Duration>,
     nodes: RefCell<Rng>,
     history: RefCell<Vec<ClientOperation>>,
@@ -85,7 +110,7 @@ struct RunningRound<'a, C> {
 impl<C: TestedCluster> RunningRound<'_, C> {
     /// Returns a later time at each call, because virtual time stands still between most events.
     fn now(&self) -> Duration {
-        self.latest.set(self.start.elapsed().max(self.latest.get() + Duration::from_nanos(1)));
+        self.latest.set((self.earlier + self.start.elapsed()).max(self.latest.get() + Duration::from_nanos(1)));
         self.latest.get()
     }
 

@@ -29,10 +29,12 @@ use crate::history::CommitHistory;
 use crate::rng::Rng;
 use crate::scenario::Scenario;
 use crate::violation::{Check, Invariant};
+pub(crate) use bucket::at_once;
 use bucket::{CLUSTER, CheckedBucket};
+pub(crate) use restore::fill_order;
 use store::{DELAY_MS_MAX, FaultyStore, TIME_SCALE};
 
-const RETRY: StoreRetryPolicy = StoreRetryPolicy {
+pub(crate) const RETRY: StoreRetryPolicy = StoreRetryPolicy {
     attempts: 3,
     attempt_timeout: Duration::from_hours(1),
     pause: Duration::ZERO,

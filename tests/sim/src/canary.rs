@@ -84,6 +84,11 @@ pub enum Canary {
     PartialSave,
     OmitPrepared,
     WrongOwner,
+
+    // In `mixed`.
+    RestoreEarly,
+    RestoreLate,
+    LoseErasures,
 }
 
 const NAMES: &[(&str, Canary)] = &[
@@ -151,6 +156,9 @@ const NAMES: &[(&str, Canary)] = &[
     ("expire-parts", Canary::ExpireParts),
     ("wrong-owner", Canary::WrongOwner),
     ("partial-save", Canary::PartialSave),
+    ("restore-early", Canary::RestoreEarly),
+    ("restore-late", Canary::RestoreLate),
+    ("lose-erasures", Canary::LoseErasures),
 ];
 
 impl Canary {

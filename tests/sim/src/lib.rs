@@ -18,7 +18,7 @@
 //! | `monitor` | hooks that observe the nodes and inject faults into disks and frames |
 //! | `history`, `consensus`, `steps`, `holders` | checks of committed entries, of raft messages, of running steps and of limits |
 //! | `model` | the reference interpreter of committed entries |
-//! | `mixed` | runs the workload and the checker of the crate `promises`, without the model |
+//! | `mixed` | runs the workload and the checker of the crate `promises` without the model, and restores a random moment |
 //! | `audit` | the final checks |
 //! | `backup` | uploads the run's cuts to a faulty object store and restores them |
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use abide::testing::cluster::{ClusterPlan, SimulatedCluster, now};
+use promises::FeatureMix;
 use tokio::time::{Instant, sleep};
 
 use crate::app::basket::Build;
@@ -26,7 +27,7 @@ use crate::storm::Storm;
 use crate::violation::{Check, Invariant, Violation, check, panicked};
 use crate::watchers::Watchers;
 use crate::workload::Workload;
-use crate::{app, audit, backup, books, holders, membership, steps};
+use crate::{app, audit, backup, books, holders, membership, mixed, steps};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The time by which timers and expiries may be overdue at the end of a run.
@@ -69,7 +70,7 @@ pub fn run_with_drivers(seed: u64, drivers: u8) -> SeedReport {
 pub fn aim(seed: u64, canary: Canary, is_active: bool) -> SeedReport {
     let mut scenario = Scenario::aim(seed, canary);
     scenario.canary = is_active.then_some(canary);
-    play(scenario)
+    if scenario.is_mixed { mixed::play(scenario, FeatureMix::ALL) } else { play(scenario) }
 }
 
 pub(crate) fn play(scenario: Scenario) -> SeedReport {

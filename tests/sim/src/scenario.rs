@@ -282,7 +282,7 @@ impl Scenario {
     pub(crate) fn draw_mixed(seed: u64) -> Self {
         let drawn = Self::draw(seed);
         let skew_ms = if drawn.clocks_agree() { drawn.skew_ms } else { 0 };
-        Self { is_mixed: true, skew_ms, indexes: None, backs_up: false, late_record: 0, deploy: 0, ..drawn }
+        Self { is_mixed: true, skew_ms, indexes: None, late_record: 0, deploy: 0, ..drawn }
     }
 
     /// Returns a scenario that exposes `canary` quickly. The canary is not active yet.
@@ -373,6 +373,9 @@ impl Scenario {
             Canary::RepeatMessages => Self { activities: &[Pay], transfer: ALWAYS, ..cluster },
             Canary::SilentCuts => {
                 Self { activities: &[Pay], think_ms: 100, transfer: ALWAYS, backs_up: true, ..cluster }
+            }
+            Canary::RestoreEarly | Canary::RestoreLate | Canary::LoseErasures => {
+                Self { node_count: 1, storm_ms: 6_000, kill: 0, skew_ms: 0, ..Self::draw_mixed(seed) }
             }
             Canary::AmnesiacVote => Self { activities: &[Count], disk_loss: ALWAYS, ..cluster },
             Canary::StaleRead => Self { activities: &[Count, Read, Read], cut: ALWAYS, ..cluster },

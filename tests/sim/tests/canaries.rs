@@ -123,6 +123,11 @@ canaries! {
         "wrong-owner" => I24Restored,
         "silent-cuts" => I24Restored,
     }
+    wrong_restores_of_moments_are_detected {
+        "restore-early" => I24Restored,
+        "restore-late" => I24Restored,
+        "lose-erasures" => I24Restored,
+    }
     #[ignore = "takes minutes in a debug build"]
     stalls_on_large_data_are_detected {
         "states-are-new",

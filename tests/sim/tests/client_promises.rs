@@ -19,11 +19,12 @@ const MINUTE: Duration = Duration::from_secs(60);
 const SEEDS_MIN: u64 = 4;
 /// Further seeds run only until all features and events have occurred, because each change of the product shifts them.
 const SEEDS_MAX: u64 = 40;
-const EVENTS: [&str; 6] = ["results", "accepted sends", "refusals", "withheld results", "erased results", "crashes"];
+const EVENTS: &str = "results, accepted sends, refusals, withheld results, erased results, crashes, store failures, \
+    restored moments, restored moments of storms, restored ends, divided moments, replayed entries, repeated erasures";
 
 #[test]
 fn all_features_under_faults_keep_all_promises() {
-    let mut missing: Vec<_> = FeatureMix::ALL.names().chain(EVENTS).collect();
+    let mut missing: Vec<_> = FeatureMix::ALL.names().chain(EVENTS.split(", ")).collect();
     for seed in 0..SEEDS_MAX {
         if seed >= SEEDS_MIN && missing.is_empty() {
             break;
@@ -45,7 +46,10 @@ fn denied_retry_with_a_late_first_copy_gets_no_false_refusal() {
 
 #[test]
 fn equal_mixed_seeds_give_equal_runs() {
-    let run = || sim::run_mixed(1, FeatureMix::ALL, Some(1)).trace_hash;
+    let run = || {
+        let report = sim::run_mixed(1, FeatureMix::ALL, Some(1));
+        (report.trace_hash, report.counts.to_string())
+    };
     assert_eq!(run(), run());
 }
 

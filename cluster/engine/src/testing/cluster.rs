@@ -23,6 +23,7 @@ mod process;
 
 use std::cell::RefCell;
 use std::fmt;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -33,6 +34,7 @@ use abide_model::id::{InvocationId, Millis, NodeId, PartitionId};
 use abide_model::limits::TURN_BYTES_MAX;
 use abide_partition::{Bounds, Dropped};
 use abide_sdk::{Client, Registry};
+use abide_snapshot::ObjectStore;
 use futures_util::FutureExt as _;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
@@ -60,6 +62,8 @@ use node::ClusterMachine;
 
 /// The replication factor.
 pub const REPLICAS: u32 = 3;
+/// The id of every simulated cluster.
+pub const CLUSTER_ID: &str = "cl_simulated";
 
 const META_VOTERS_MAX: usize = 5;
 /// The size limit of a turn, chosen so that it fits in a simulated frame.
@@ -110,6 +114,20 @@ pub struct ClusterPlan {
     pub drivers: usize,
     #[doc(hidden)]
     pub hooks: Arc<dyn ClusterHooks>,
+    /// Lets the nodes upload their cuts and logs. The hooks then receive no cuts.
+    #[doc(hidden)]
+    pub backups: Option<BackupPlan>,
+}
+
+/// The continuous backup of a simulated cluster.
+#[doc(hidden)]
+#[derive(Clone)]
+pub struct BackupPlan {
+    /// Connects the machine at a place to the store.
+    pub connect: Arc<dyn Fn(usize) -> Arc<dyn ObjectStore> + Send + Sync>,
+    pub window: Duration,
+    /// A real folder, in which each disk keeps its unsaved erasures.
+    pub folder: PathBuf,
 }
 
 impl ClusterPlan {
@@ -134,6 +152,7 @@ impl ClusterPlan {
             idle: abide_host::HostSettings::default().idle,
             drivers: 1,
             hooks: Arc::new(NoHooks),
+            backups: None,
         }
     }
 

@@ -61,7 +61,7 @@ impl ObjectRole {
     }
 }
 
-pub(super) fn at_once<T>(answer: impl Future<Output = T>) -> T {
+pub(crate) fn at_once<T>(answer: impl Future<Output = T>) -> T {
     tokio::task::unconstrained(answer).now_or_never().expect("an in-memory store answers immediately")
 }
 

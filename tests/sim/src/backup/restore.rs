@@ -54,7 +54,7 @@ pub(super) async fn save_cut(cut: &[&Capture], omitted_tables: &[u8]) -> Check<R
 }
 
 /// Returns the order to restore the newest cut.
-pub(super) fn fill_order(cluster_id: &str) -> FillOrder {
+pub(crate) fn fill_order(cluster_id: &str) -> FillOrder {
     FillOrder {
         as_of: None,
         newest_of_each: false,
@@ -63,6 +63,7 @@ pub(super) fn fill_order(cluster_id: &str) -> FillOrder {
         without: [].into(),
         without_deployments: false,
         partition_count: None,
+        replay: abide_restore::ReplayOptions::default(),
         spool_folder: std::env::temp_dir(),
         nonce: 1,
     }

@@ -23,6 +23,7 @@ fn capture(cut: u64, rng: &mut Rng) -> Capture {
         features: 1,
         created_at: Millis(0),
         cut,
+        founded_at: 0,
     };
     Capture { meta, rows: (1..=2_u8).map(|key| (Bytes::from(vec![key]), value.clone())).collect() }
 }

@@ -120,6 +120,7 @@ impl MachineHooks {
                 features: codec::features(),
                 created_at: state.taken_at,
                 cut: state.cut,
+                founded_at: 0,
             };
             let rows = state.rows.lock().unwrap_or_else(PoisonError::into_inner).page(None, usize::MAX);
             self.hooks.captured(meta, rows.expect("an export of an in-memory store is readable"));

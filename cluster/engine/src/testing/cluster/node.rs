@@ -23,10 +23,11 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::hooks::{HookedLog, HookedState, MachineHooks};
 use super::network::{Network, NetworkSender};
 use super::process::{ProcessTasks, follow};
-use super::{ClusterPlan, FaultProbe, Inner, REPLICAS};
+use super::{CLUSTER_ID, ClusterPlan, FaultProbe, Inner, REPLICAS};
+use crate::archive::Archive;
 use crate::clock::{self, NodeClocks};
 use crate::cluster::wire::{Join, NodeAddress, PeerRequest, PeerResponse, Request};
-use crate::cluster::{Cluster, FrameSender, PeerRequester};
+use crate::cluster::{Cluster, FrameSender, LogBackupSettings, PeerRequester};
 use crate::driver::{
     Driver, DriverHandle, DriverSettings, FOUNDER, Fatal, Sending, SnapshotSender, Surroundings, Unsaved,
 };
@@ -42,7 +43,6 @@ use crate::transport::{loan, transfer};
 
 /// The interval at which a driver polls its queues.
 const STEP: Duration = Duration::from_millis(1);
-const CLUSTER: &str = "cl_simulated";
 /// The longest time between two periods in which handlers block.
 const BETWEEN_BLOCKS: Duration = Duration::from_secs(4);
 /// The pause between attempts to found or join the cluster.
@@ -156,6 +156,12 @@ async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<No
     };
     let cluster = Cluster::new(node);
     cluster.set_own_address(&info.address, boot);
+    if let Some(backups) = &world.plan.backups {
+        let folder = backups.folder.join(&info.store_uuid);
+        std::fs::create_dir_all(&folder).expect("the plan's folder is writable");
+        let settings = LogBackupSettings { window: backups.window, has_key: true, folder: Some(folder) };
+        cluster.enable_log_backup(settings).expect("the plan's folder is readable");
+    }
     let service = PeerService::new(handle.clone(), Health::default(), false);
     world.network.open(node, boot, service.clone(), tasks.clone());
     let settings = DriverSettings {
@@ -189,7 +195,9 @@ async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<No
     let report = |driver: &Driver| {
         hooks.hooks.after_pass(place, &log, &driver.inspect().partitions().collect::<Vec<_>>());
         hooks.hooks.holds(place, containment.holds());
-        hooks.report_cuts(node, &unsaved);
+        if world.plan.backups.is_none() {
+            hooks.report_cuts(node, &unsaved);
+        }
     };
     for driver in &mut drivers {
         driver.watch(Arc::new(FaultProbe { machine: Some(hooks.clone()), ..world.probe.clone() }));
@@ -215,6 +223,10 @@ async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<No
     tasks.spawn(announce(engine.clone(), node, info, seeds, *partitions));
     tasks.spawn(controller::run(engine.clone(), peers, Stop::default()));
     tasks.spawn(engine.indexes().clone().declare(Stop::default()));
+    if let Some(backups) = &world.plan.backups {
+        let store = (backups.connect)(place);
+        tasks.spawn(Archive::simulate(store, CLUSTER_ID, *partitions, engine.clone(), unsaved.clone()));
+    }
     let (blocks, blocked) = watch::channel(Instant::now());
     // The machine's clock may have been set while the process was joining.
     clocks.set_ahead(world.machines.borrow()[place].ahead_ms);
@@ -288,7 +300,7 @@ async fn drive(mut driver: Driver, world: &Inner, place: usize, report: impl Fn(
 async fn announce(engine: Engine, node: NodeId, info: NodeInfo, seeds: Vec<NodeAddress>, partitions: u32) {
     let cluster = engine.cluster().clone();
     if node == FOUNDER && cluster.wanted().nodes.len() <= 1 {
-        while join::found(&engine, CLUSTER, partitions, info.clone(), REPLICAS).await.is_err() {
+        while join::found(&engine, CLUSTER_ID, partitions, info.clone(), REPLICAS).await.is_err() {
             sleep(RETRY_INTERVAL).await;
         }
     }
