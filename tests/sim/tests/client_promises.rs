@@ -20,7 +20,8 @@ const SEEDS_MIN: u64 = 4;
 /// Further seeds run only until all features and events have occurred, because each change of the product shifts them.
 const SEEDS_MAX: u64 = 40;
 const EVENTS: &str = "results, accepted sends, refusals, withheld results, erased results, crashes, store failures, \
-    restored moments, restored moments of storms, restored ends, divided moments, replayed entries, repeated erasures";
+    restored moments, restored moments of storms, restored ends, divided moments, replayed entries, repeated erasures, \
+    backdated logs";
 
 #[test]
 fn all_features_under_faults_keep_all_promises() {

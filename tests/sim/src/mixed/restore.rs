@@ -25,9 +25,12 @@ use crate::violation::{Check, Invariant, Violation, check, stopped};
 const CLOCK_ERROR_MS: u64 = 2;
 /// The error in ms of a canary's restore.
 const WRONG_TIME_MS: u64 = 1_500;
+/// The time in ms by which the entries of one partition may be backdated.
+const BACKDATING_MS: u64 = 1_000;
 
 /// The contents of the store at one time.
 pub(super) struct SavedLog {
+    memory: MemoryStore,
     repository: Repository,
     ranges: Vec<LogRange>,
     /// The time of the last snapshot of the newest whole cut.
@@ -42,11 +45,33 @@ impl SavedLog {
         }
         let broken = |error: SnapshotError| Invariant::I23Bucket.violation(error);
         let repository =
-            Repository::open(Arc::new(memory), CLUSTER_ID).await.map_err(broken)?.on_calling_thread();
+            Repository::open(Arc::new(memory.clone()), CLUSTER_ID).await.map_err(broken)?.on_calling_thread();
         let cuts = repository.cuts().await.map_err(broken)?;
         let ranges = repository.log_ranges(&cuts).await.map_err(broken)?;
         let last_cut_at = cuts.whole().map(|cut| cut.ended_at).filter(|_| !ranges.is_empty());
-        Ok(last_cut_at.map(|last_cut_at| Self { repository, ranges, last_cut_at }))
+        Ok(last_cut_at.map(|last_cut_at| Self { memory, repository, ranges, last_cut_at }))
+    }
+
+    /// Lets the entries of `partition` seem older, as if its leader's clock had been behind. Only the replay's rules
+    /// for messages then keep it from running ahead of the others.
+    async fn backdate(&self, partition: u32) -> Result<(), SnapshotError> {
+        let founded_at = self.ranges[0].founded_at;
+        let mut segments = Vec::new();
+        for hour in self.repository.log_hours(founded_at, Millis(0)).await? {
+            for name in self.repository.segments(founded_at, hour).await? {
+                segments.push((name.time, self.repository.segment(founded_at, &name).await?));
+            }
+        }
+        for key in self.memory.keys().iter().filter(|key| key.contains("/log/") && !key.contains("/gaps/")) {
+            self.memory.remove(key);
+        }
+        for (unique, (time, mut segment)) in (0..).zip(segments) {
+            for run in segment.runs.iter_mut().filter(|run| run.partition == partition) {
+                run.lead_ms += BACKDATING_MS;
+            }
+            self.repository.put_segment(&segment, time, unique).await?;
+        }
+        Ok(())
     }
 
     /// Returns the time through which the uploads have every change, or 0 if no range is open.
@@ -96,11 +121,17 @@ impl FinishedRound {
             order.as_of = Some(time);
             order.replay.undone_erasures.all = false;
         }
+        // One node often leads all partitions, so the nodes' own clocks rarely test the rules for messages.
+        let is_backdated = scenario.partition_count > 1 && rng.chance(4_000);
         let hooks = Arc::new(DiskHooks::default());
         let mut plan = ClusterPlan::new(registry(), !scenario.seed);
         plan.partitions = partitions;
         plan.hooks = hooks.clone();
         let verdict = SimulatedCluster::run(plan, async |cluster| {
+            if is_backdated {
+                monitor.count("backdated logs");
+                self.log.backdate(rng.below(scenario.partition_count.into()) as u32).await.map_err(wrong_restore)?;
+            }
             let restored_at = self.ended_at.plus(scenario.skew_ms);
             let place = cluster.add(Duration::from_millis(restored_at.0 - now().0));
             // The process has not run yet, so the hook receives empty disks.
@@ -112,7 +143,10 @@ impl FinishedRound {
             log.commit(&LogBatch { writes: filled.log, sync: true }).map_err(stopped)?;
             cluster.start(place);
             let until = self.check_report(&order, &filled.report, monitor)?;
-            let moment = self.moment(scenario, &order, until, restored_at);
+            let mut moment = self.moment(scenario, &order, until, restored_at);
+            if is_backdated {
+                moment.empty_after += Duration::from_millis(BACKDATING_MS);
+            }
             tracing::info!(?moment, report = ?filled.report, "restored");
             let restored = MixedRun { scenario, cluster: &cluster, monitor };
             super::check_history(&self.plan.audit_restore(&restored, &self.history, moment).await)
