@@ -5,8 +5,10 @@ use prost::Message;
 use crate::limits::FAILURE_MESSAGE_BYTES_MAX;
 use crate::table::Awaiting;
 
-/// Most entries that an attempt passes on. The last one stands for all further steps.
+/// Most steps that have an entry of their own.
 pub const COUNTED_STEPS_MAX: usize = 1_000;
+/// Most entries that further steps share. Steps beyond them are counted once earlier ones have ended.
+pub const SHARED_RETRIES_MAX: usize = 1_000;
 
 /// A step that has failed and has no result yet.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -22,8 +24,8 @@ pub struct StepRetry {
     /// The text of its last failure. It is empty if the texts of other steps have taken the room.
     #[prost(string, tag = "4")]
     pub message: String,
-    /// If not 0, the entry also stands for the open steps from this completion id on. It has their highest count and
-    /// their latest due time.
+    /// If not 0, the entry stands for all open steps from this completion id to `completion`. They have failed equally
+    /// often, and `due` is their latest due time. A step's own entry overrules it.
     #[prost(uint32, tag = "5")]
     pub shared_from: u32,
 }
@@ -31,6 +33,11 @@ pub struct StepRetry {
 impl StepRetry {
     /// The due time of a step that has used up its attempts and waits for an operator.
     pub const NEVER: u64 = u64::MAX;
+
+    #[must_use]
+    pub fn is_shared(&self) -> bool {
+        self.shared_from > 0
+    }
 }
 
 /// The events that start a flow which a failure has stopped.
@@ -59,11 +66,16 @@ pub struct StepRetries {
 impl StepRetries {
     /// Adds or replaces a step, if the row has room for it. All texts share the room of one failure.
     pub fn insert(&mut self, mut step: StepRetry) {
-        self.steps.retain(|other| other.completion != step.completion);
+        self.remove(step.completion);
         let used = self.steps.iter().map(|other| other.message.len()).sum();
         step.message.truncate(step.message.floor_char_boundary(FAILURE_MESSAGE_BYTES_MAX.saturating_sub(used)));
-        if self.steps.len() < COUNTED_STEPS_MAX {
+        if self.steps.iter().filter(|other| !other.is_shared()).count() < COUNTED_STEPS_MAX && !step.is_shared() {
             self.steps.push(step);
         }
+    }
+
+    /// Removes a step's own entry. Shared entries stay until the end of the attempt replaces them.
+    pub fn remove(&mut self, completion: u32) {
+        self.steps.retain(|step| step.completion != completion || step.is_shared());
     }
 }

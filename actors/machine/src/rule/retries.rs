@@ -64,7 +64,7 @@ pub(crate) fn mark_due(row: &mut InvocationRow) {
 #[inline]
 pub(crate) fn end_step(row: &mut InvocationRow, completion: u32) {
     let Some(retries) = &mut row.retries else { return };
-    retries.steps.retain(|step| step.completion != completion);
+    retries.remove(completion);
     if retries.steps.is_empty() {
         row.retries = None;
     }

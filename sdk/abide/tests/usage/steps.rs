@@ -243,6 +243,16 @@ fn steps_beyond_the_stored_ones_keep_their_counts() {
 }
 
 #[test]
+fn step_beyond_the_stored_ones_inherits_no_failure() {
+    let mut chains: Vec<&[Plan]> = vec![&[('a', 0, usize::MAX, Some(9))]; 1_001];
+    // Step `c` begins one attempt later than its neighbours.
+    chains.push(&[('b', 0, 1, None), ('c', 0, 2, Some(3))]);
+    let (started, result) = join(&chains);
+    assert_eq!(started.matches('c').count(), 3);
+    assert_fails(result, "step `a`: down");
+}
+
+#[test]
 fn pause_by_an_operator_holds_a_timeout_until_the_resume() {
     let started = started_during(async |world| {
         let id = world.client().service::<Worker>().timed(1).send().await.unwrap().id;

@@ -32,7 +32,7 @@ impl PartitionModel {
 
     pub(super) fn forget_retry(&mut self, id: InvocationId, completion: u32) {
         if let Some(inv) = self.invocations.get_mut(&id) {
-            inv.retries.steps.retain(|step| step.completion != completion);
+            inv.retries.steps.retain(|step| step.completion != completion || step.is_shared());
         }
     }
 

@@ -108,3 +108,15 @@ fn retries_before_level_14_are_ignored() {
     assert_eq!(world.status(id(1)), "backing-off");
     assert_eq!(world.row(id(1)).retries, None);
 }
+
+#[test]
+fn shared_entry_outlasts_its_last_step() {
+    let shared = StepRetry { completion: 9, shared_from: 5, failures: 2, ..StepRetry::default() };
+    let mut retries = StepRetries { steps: vec![shared.clone()], wake: None };
+    retries.insert(StepRetry { completion: 9, failures: 3, ..StepRetry::default() });
+    assert_eq!(retries.steps.len(), 2);
+    let mut row = sleeping().row(id(1));
+    row.retries = Some(Box::new(retries));
+    super::end_step(&mut row, 9);
+    assert_eq!(row.retries.unwrap().steps, [shared]);
+}

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use abide_model::command::Next;
 use abide_model::limits::FAILURE_MESSAGE_BYTES_MAX;
 use abide_model::protocol::{Code, Failure, NotificationId, RawMessage};
-use abide_model::retries::{COUNTED_STEPS_MAX, RetryWake, StepRetries, StepRetry};
+use abide_model::retries::{COUNTED_STEPS_MAX, RetryWake, SHARED_RETRIES_MAX, StepRetries, StepRetry};
 use abide_model::table::Awaiting;
 
 use super::{AttemptFailure, OpId, Replay};
@@ -89,7 +89,8 @@ impl Replay {
     pub(super) fn store_retries(&mut self) {
         let Some(schedule) = &mut self.retries else { return };
         let is_open = |completion: &u32| self.ops.pending_on(&NotificationId::Completion(*completion)).is_some();
-        for step in stored(schedule.unstored.drain(..).filter(is_open).filter_map(|it| schedule.steps.get(&it))) {
+        let unstored = schedule.unstored.drain(..).filter(is_open).filter_map(|it| schedule.steps.get(&it));
+        for step in own_entries(unstored) {
             self.outgoing.emit_permit(RawMessage::new(Code::STEP_FAILED, &step));
         }
     }
@@ -147,10 +148,17 @@ impl Replay {
             return None;
         }
 
-        let steps = stored(schedule.steps.values().filter(|step| self.is_open(step.completion)));
+        let is_open = |completion| self.is_open(completion);
+        let steps = stored(schedule.steps.values().filter(|step| is_open(step.completion)), is_open);
         let waiting: BTreeSet<u32> = schedule.failed.union(&schedule.deferred).map(|(_, step)| *step).collect();
         let earliest = schedule.failed.union(&schedule.deferred).find_map(open)?;
-        let due = if self.steps.is_start_requested() && self.needs_next_attempt() {
+        let due = if steps.len() == COUNTED_STEPS_MAX + SHARED_RETRIES_MAX {
+            // Further steps run in every attempt, so all share the longest delay. They also lose their counts, so only
+            // the stored steps can pause the flow.
+            let has_retry = steps.iter().any(|step| step.due != StepRetry::NEVER);
+            let due_times = schedule.failed.union(&schedule.deferred).filter_map(open).map(|step| step.due);
+            due_times.filter(|due| has_retry && *due != StepRetry::NEVER).max().unwrap_or(StepRetry::NEVER)
+        } else if self.steps.is_start_requested() && self.needs_next_attempt() {
             earliest.due.min(self.now().0)
         } else {
             earliest.due
@@ -191,7 +199,8 @@ impl Replay {
         let Some(schedule) = &mut self.retries else { return };
         let awaiting = Awaiting { completions: std::mem::take(&mut schedule.unwound), ..Awaiting::default() };
         let wake = (!awaiting.completions.is_empty()).then_some(RetryWake { awaiting, seen: 0, due: 0 });
-        let retries = Box::new(StepRetries { steps: stored(schedule.steps.values()), wake });
+        // The panic has dropped the operations, so any of them may be open.
+        let retries = Box::new(StepRetries { steps: stored(schedule.steps.values(), |_| true), wake });
         schedule.report = Some(RetryReport { retries, is_repeated: false });
     }
 
@@ -200,26 +209,38 @@ impl Replay {
     }
 }
 
-/// Copies the steps that fit an invocation's row. Their texts share the room of one failure.
-///
-/// The last entry stands for all further steps, so that none of them runs earlier or more often than its policy allows.
-fn stored<'a>(mut steps: impl Iterator<Item = &'a StepRetry>) -> Vec<StepRetry> {
+/// Copies the steps that get an entry of their own. Their texts share the room of one failure.
+fn own_entries<'a>(steps: impl Iterator<Item = &'a StepRetry>) -> Vec<StepRetry> {
     let mut room = FAILURE_MESSAGE_BYTES_MAX;
     let shorten = |step: &StepRetry| {
         let end = step.message.floor_char_boundary(room);
         room -= end;
         StepRetry { message: step.message[..end].to_owned(), ..*step }
     };
-    let mut entries: Vec<_> = steps.by_ref().take(COUNTED_STEPS_MAX).map(shorten).collect();
-    if let Some(last) = entries.last_mut() {
-        for step in steps {
-            let first = if last.shared_from == 0 { last.completion } else { last.shared_from };
-            last.shared_from = first.min(step.completion);
-            last.completion = last.completion.max(step.completion);
-            last.failures = last.failures.max(step.failures);
+    steps.take(COUNTED_STEPS_MAX).map(shorten).collect()
+}
+
+/// Returns the entries for an invocation's row. `steps` ascend by completion id.
+///
+/// Further steps share an entry only with neighbours in the same state, so that no step inherits a failure.
+fn stored<'a>(mut steps: impl Iterator<Item = &'a StepRetry>, is_open: impl Fn(u32) -> bool) -> Vec<StepRetry> {
+    let mut entries = own_entries(steps.by_ref());
+    let mut shared: Vec<StepRetry> = Vec::new();
+    for step in steps {
+        if let Some(last) = shared.last_mut()
+            && last.failures == step.failures
+            && (last.due == StepRetry::NEVER) == (step.due == StepRetry::NEVER)
+            && !(last.completion + 1..step.completion).any(&is_open)
+        {
+            last.completion = step.completion;
             last.due = last.due.max(step.due);
+        } else if shared.len() < SHARED_RETRIES_MAX {
+            shared.push(StepRetry { message: String::new(), shared_from: step.completion, ..*step });
+        } else {
+            break;
         }
     }
+    entries.append(&mut shared);
     entries
 }
 
@@ -227,11 +248,14 @@ fn stored<'a>(mut steps: impl Iterator<Item = &'a StepRetry>) -> Vec<StepRetry> 
 fn restored(entries: Vec<StepRetry>) -> BTreeMap<u32, StepRetry> {
     let mut steps = BTreeMap::new();
     for entry in entries {
-        for completion in (entry.shared_from..entry.completion).take_while(|_| entry.shared_from > 0) {
+        if !entry.is_shared() {
+            steps.insert(entry.completion, entry);
+            continue;
+        }
+        for completion in entry.shared_from..=entry.completion {
             let copy = StepRetry { completion, message: String::new(), shared_from: 0, ..entry };
             steps.entry(completion).or_insert(copy);
         }
-        steps.insert(entry.completion, StepRetry { shared_from: 0, ..entry });
     }
     steps
 }
