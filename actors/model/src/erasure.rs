@@ -223,6 +223,9 @@ pub struct ErasureMessage {
     /// Whether it only reports that the keys in the sender's partition request no more permits. Since the same level.
     #[prost(bool, tag = "4")]
     pub is_echo: bool,
+    /// In an echo that a partition sends to itself, the row from which it continues to search the tenants.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub cursor: Bytes,
 }
 
 /// Divides the messages of a partition into those before and after the erasures of one invocation.

@@ -299,7 +299,7 @@ pub struct LimitRow {
     /// Whether [`LimitId::alias`] has a row. This and the next fields exist since [`crate::level::COMPLETE_ERASURES`].
     #[prost(bool, tag = "9")]
     pub has_alias: bool,
-    /// Whether the tenant has an erased key as a word.
+    /// Whether the tenant has an erased key as a word, and no request has followed the erasure.
     #[prost(bool, tag = "10")]
     pub is_erased: bool,
     /// In the row of an alias, the tenant whose row has the counts. Empty if this row has them.

@@ -108,7 +108,7 @@ fn facts(txn: &Txn<'_>, id: ErasureId, keys: &KeySelection) -> UnauditedRow {
 fn broadcast(txn: &mut Txn<'_>, erasure: &Erasure) -> Result<(), ReadError> {
     for partition in 0..txn.partitions() {
         let to = PartitionId(partition).first_key(txn.partitions()).0;
-        let message = ErasureMessage { to, erasure: erasure.clone(), marker: None, is_echo: false };
+        let message = ErasureMessage { to, erasure: erasure.clone(), ..ErasureMessage::default() };
         route::send(txn, OutboxBody::Erase(Box::new(message)))?;
     }
     Ok(())
@@ -117,7 +117,7 @@ fn broadcast(txn: &mut Txn<'_>, erasure: &Erasure) -> Result<(), ReadError> {
 pub(crate) fn take(txn: &mut Txn<'_>, message: ErasureMessage) -> Result<(), ReadError> {
     match &message.marker {
         Some(marker) => spread::on_marker(txn, &message.erasure, marker),
-        None if message.is_echo => tenants::erase_late(txn, &message.erasure),
+        None if message.is_echo => tenants::erase_late(txn, &message.erasure, &message.cursor),
         None => begin(txn, message.erasure, Bytes::new()).map(drop),
     }
 }

@@ -73,7 +73,9 @@ pub(crate) fn request(txn: &mut Txn<'_>, spec: &LimitSpec, claimant: &Claimant) 
         let is_outdated = row.per_ms != spec.per_ms || row.max == 0 && spec.max > 0;
         return if is_outdated { follow(txn, spec, claimant, seat, open) } else { Ok(()) };
     }
-    let window = choose_window(txn, spec, open);
+    let mut window = choose_window(txn, spec, open);
+    // The tenant is in use again. If the request comes from an erased key, a repeated search follows it.
+    window.row.is_erased = false;
     let permit = PermitRow { position: window.row.tail, since: txn.now().0 };
     enqueue(txn, window, claimant, permit)
 }
@@ -135,7 +137,9 @@ fn store(txn: &mut Txn<'_>, limit: &LimitId, mut row: LimitRow) {
 
 /// Removes the tenant of a rate from the tables once the window has no claimant. Its used permits still count.
 pub(crate) fn erase_tenant(txn: &mut Txn<'_>, limit: &LimitId) -> Result<(), ReadError> {
-    if let Some(row) = txn.get::<Limits>(limit)? {
+    if limit.alias().is_some()
+        && let Some(row) = txn.get::<Limits>(limit)?.filter(|row| !row.is_erased)
+    {
         store(txn, limit, LimitRow { has_alias: true, is_erased: true, ..row });
     }
     Ok(())

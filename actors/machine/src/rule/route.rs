@@ -32,6 +32,11 @@ pub(crate) fn send(txn: &mut Txn<'_>, mut body: OutboxBody) -> Result<(), ReadEr
     store(txn, to, message)
 }
 
+/// Sends `body` to this partition through the outbox, so that a later command continues the work of this one.
+pub(crate) fn send_later(txn: &mut Txn<'_>, body: OutboxBody) -> Result<(), ReadError> {
+    store(txn, txn.partition(), OutboxMessage::new(body))
+}
+
 /// Puts `message` into the outbox.
 fn store(txn: &mut Txn<'_>, to: PartitionId, message: OutboxMessage) -> Result<(), ReadError> {
     let sequence = (Direction::Sent, to);
@@ -54,7 +59,7 @@ pub(crate) fn take(txn: &mut Txn<'_>, message: OutboxMessage) -> Result<(), Read
                 && txn.killed_entries >= KILLED_ENTRIES_SOFT_MAX
                 && txn.has_level(level::PORTIONED_KILLS) =>
         {
-            store(txn, txn.partition(), OutboxMessage::new(OutboxBody::Control(it)))
+            send_later(txn, OutboxBody::Control(it))
         }
         Some(OutboxBody::Control(it)) => control::carry_out(txn, &it).map(drop),
         Some(OutboxBody::Attach(it)) => notify::attach(txn, it),

@@ -342,7 +342,7 @@ fn limits(view: &dyn RawView, part: &PartitionModel) -> Check {
         let mut stored = id.clone();
         match id.alias() {
             Some(alias) if limit.is_erased && limit.holders.is_empty() && limit.queue.is_empty() => stored = alias,
-            Some(alias) if limit.is_erased || limit.has_cooled => counts.push((alias, 0, 0, 0)),
+            Some(alias) if limit.has_alias => counts.push((alias, 0, 0, 0)),
             _ => {}
         }
         counts.push((stored, number(limit.holders.len()), number(limit.cooling.len()), limit.queue.len() as u64));

@@ -104,7 +104,7 @@ impl PartitionModel {
         self.counts.count("erasures");
         for partition in (0..self.count).map(PartitionId) {
             let to = partition.first_key(self.count).0;
-            let message = ErasureMessage { to, erasure: erasure.clone(), marker: None, is_echo: false };
+            let message = ErasureMessage { to, erasure: erasure.clone(), ..ErasureMessage::default() };
             self.send(OutboxBody::Erase(Box::new(message)));
         }
     }

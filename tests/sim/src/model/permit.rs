@@ -19,8 +19,8 @@ pub(super) struct LimitModel {
     pub(super) queue: VecDeque<Claimant>,
     /// The time at which each returned permit of a rate limit becomes free, and its number.
     pub(super) cooling: Vec<(u64, u64)>,
-    /// Whether a permit has cooled, so that the rate of a tenant also has a row under its alias.
-    pub(super) has_cooled: bool,
+    /// Whether a permit has cooled or the tenant was erased, so that the rate also has a row under its alias.
+    pub(super) has_alias: bool,
     pub(super) is_erased: bool,
 }
 
@@ -34,6 +34,7 @@ impl PartitionModel {
         for (id, limit) in &mut self.limits {
             if id.is_rate && id.tenant.split('/').any(|word| word == key) {
                 limit.is_erased = true;
+                limit.has_alias = true;
                 self.counts.count("erased tenants");
             }
         }
@@ -202,13 +203,14 @@ impl PartitionModel {
         let limit = self.limits.entry(message.limit.id()).or_default();
         if action == PermitAction::Request {
             limit.spec = message.limit;
+            limit.is_erased = false;
             limit.queue.push_back(message.claimant);
             self.counts.add("waits for permits", u64::from(limit.queue.len() > 1));
         } else if let Some(place) = limit.holders.iter().position(|holder| *holder == message.claimant) {
             limit.holders.remove(place);
             if limit.spec.per_ms > 0 && action == PermitAction::Release {
                 self.lives += 1;
-                limit.has_cooled = true;
+                limit.has_alias = true;
                 limit.cooling.push((self.log_time + limit.spec.per_ms, self.lives));
             }
         } else {

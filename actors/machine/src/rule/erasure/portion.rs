@@ -14,7 +14,7 @@ use abide_model::level;
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{
     ActiveErasures, Completions, Entries, Erasures, Expiries, Expiry, ExpiryKey, FeedSubjects, HeldInvocations,
-    Invocations, Letters, Objects, Promises, ResultKeys, Schedules, Table, TenantWords, TrackedServices,
+    Invocations, Letters, Limits, Objects, Promises, ResultKeys, Schedules, Table, TrackedServices,
 };
 use abide_model::transaction;
 use abide_model::view::{ReadError, RowKey};
@@ -255,7 +255,7 @@ impl Portion {
 
     fn erase_tenants(&mut self, txn: &mut Txn<'_>) -> Result<(), ReadError> {
         let cursor = std::mem::take(&mut self.cursor);
-        let mut from = if cursor.is_empty() { TenantWords::whole().0 } else { RowKey::from(&cursor[..]) };
+        let mut from = if cursor.is_empty() { Limits::whole().0 } else { RowKey::from(&cursor[..]) };
         while let Some(next) = tenants::erase_next(txn, &self.erasure.keys, &from)? {
             from = next;
             self.work += ITEM_WORK;

@@ -45,7 +45,7 @@ pub(crate) fn respond(txn: &mut Txn<'_>, callee: InvocationId, response: Respons
 
 fn send(txn: &mut Txn<'_>, to: u32, first: &Erasure, marker: ErasureMarker) -> Result<(), ReadError> {
     let to = PartitionId(to).first_key(txn.partitions()).0;
-    let message = ErasureMessage { to, erasure: first.clone(), marker: Some(marker), is_echo: false };
+    let message = ErasureMessage { to, erasure: first.clone(), marker: Some(marker), ..ErasureMessage::default() };
     route::send(txn, OutboxBody::Erase(Box::new(message)))
 }
 
@@ -61,7 +61,7 @@ pub(super) fn on_marker(txn: &mut Txn<'_>, first: &Erasure, marker: &ErasureMark
     }
     let Some(mut row) = txn.get::<ErasureSpreads>(&id)? else { return Ok(()) };
     for erasure in std::iter::once(first).chain(&marker.further).filter(|erasure| erasure.keys.is_prefix) {
-        tenants::erase_late(txn, erasure)?;
+        tenants::erase_late(txn, erasure, &[])?;
     }
     row.awaited.retain(|partition| *partition != marker.sender);
     if row.awaited.is_empty() {

@@ -8,18 +8,22 @@ use abide_model::erasure::{ActiveErasureRow, Erasure, ErasureId, ErasureMessage,
 use abide_model::id::PartitionId;
 use abide_model::permit::LimitId;
 use abide_model::table::key::KeyWriter;
-use abide_model::table::{ActiveErasures, Erasures, Table as _, TenantWords, UnauditedErasures};
+use abide_model::table::{ActiveErasures, Erasures, Limits, Table as _, TenantWords, UnauditedErasures};
 use abide_model::view::{ReadError, RowKey};
+use bytes::Bytes;
 
 use crate::rule::{limit, route};
 use crate::txn::Txn;
 
-/// Maximum rows that one repeated search reads. A late tenant beyond them expires after the period of its rate.
+/// Maximum rows that one command reads for a repeated search.
 pub(super) const LATE_ROWS_MAX: usize = 1_024;
 
 /// Erases the tenant of the first row from `from` on, if it has one of `keys` as a word. Returns the place of the next
 /// candidate, so that other tenants cost nothing.
 pub(super) fn erase_next(txn: &mut Txn<'_>, keys: &KeySelection, from: &[u8]) -> Result<Option<RowKey>, ReadError> {
+    if from < &TenantWords::whole().0[..] {
+        return erase_unindexed(txn, keys, from).map(Some);
+    }
     let (first, end) = words_starting_with(&keys.key);
     if from >= &end[..] {
         return Ok(None);
@@ -39,6 +43,24 @@ pub(super) fn erase_next(txn: &mut Txn<'_>, keys: &KeySelection, from: &[u8]) ->
     }))
 }
 
+/// Like [`erase_next`], for the tenants in [`Limits`] that begin with one of `keys`. A rate that was last written before
+/// feature level 14 has no words. The words follow the last limit.
+fn erase_unindexed(txn: &mut Txn<'_>, keys: &KeySelection, from: &[u8]) -> Result<RowKey, ReadError> {
+    let Some(limit) = txn.first_keys::<Limits>(from, &Limits::whole().1, 1)?.pop() else {
+        return Ok(TenantWords::whole().0);
+    };
+    let tenants = |start: &str| KeySelection::prefix(&limit.name, start).bounds::<Limits>();
+    Ok(match limit.tenant.strip_prefix(&keys.key).map(|rest| rest.chars().next()) {
+        None if limit.tenant < keys.key => tenants(&keys.key).0,
+        None => tenants("").1,
+        Some(Some(next)) if !keys.is_prefix && next.is_alphanumeric() => tenants(&format!("{}{next}", keys.key)).1,
+        Some(_) => {
+            limit::erase_tenant(txn, &limit)?;
+            Limits::encode_key(&LimitId { window: limit.window + 1, ..limit })
+        }
+    })
+}
+
 fn words_starting_with(start: &str) -> (RowKey, RowKey) {
     let mut prefix = KeyWriter::new(TenantWords::TAG);
     prefix.text_start(start);
@@ -53,21 +75,26 @@ pub(super) fn echo(txn: &mut Txn<'_>, id: ErasureId, active: &ActiveErasureRow) 
     }
     let own = txn.partition();
     for partition in (0..txn.partitions()).map(PartitionId).filter(|partition| *partition != own) {
-        let to = partition.first_key(txn.partitions()).0;
-        let message = ErasureMessage { to, erasure: active.erasure.clone(), marker: None, is_echo: true };
-        route::send(txn, OutboxBody::Erase(Box::new(message)))?;
+        let message = echo_to(txn, partition, &active.erasure, Bytes::new());
+        route::send(txn, message)?;
     }
     Ok(())
 }
 
-/// Repeats the search as far as the portions have come. They have left only the tenants that are late.
-pub(super) fn erase_late(txn: &mut Txn<'_>, erasure: &Erasure) -> Result<(), ReadError> {
+fn echo_to(txn: &Txn<'_>, partition: PartitionId, erasure: &Erasure, cursor: Bytes) -> OutboxBody {
+    let to = partition.first_key(txn.partitions()).0;
+    OutboxBody::Erase(Box::new(ErasureMessage { to, erasure: erasure.clone(), marker: None, is_echo: true, cursor }))
+}
+
+/// Repeats the search of the words, from `cursor` on and as far as the portions have come.
+pub(super) fn erase_late(txn: &mut Txn<'_>, erasure: &Erasure, cursor: &[u8]) -> Result<(), ReadError> {
     let Some(id) = ErasureId::from_bytes(&erasure.id) else { return Ok(()) };
     if txn.get::<Erasures>(&id)?.is_none() {
         return Ok(());
     }
     let keys = &erasure.keys;
-    let (mut from, mut to) = TenantWords::whole();
+    let (first, mut to) = TenantWords::whole();
+    let mut from = first.max(RowKey::from(cursor));
     let fence = txn.erasures.of_key(&keys.service, &keys.key).find(|fence| fence.id == id);
     if let Some(fence) = fence
         && let Some(active) = txn.get::<ActiveErasures>(&fence.number)?
@@ -80,10 +107,11 @@ pub(super) fn erase_late(txn: &mut Txn<'_>, erasure: &Erasure) -> Result<(), Rea
     }
     for _ in 0..LATE_ROWS_MAX {
         if from >= to {
-            break;
+            return Ok(());
         }
-        let Some(next) = erase_next(txn, keys, &from)? else { break };
+        let Some(next) = erase_next(txn, keys, &from)? else { return Ok(()) };
         from = next;
     }
-    Ok(())
+    let rest = echo_to(txn, txn.partition(), erasure, Bytes::copy_from_slice(&from));
+    route::send_later(txn, rest)
 }

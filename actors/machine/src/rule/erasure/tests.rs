@@ -655,7 +655,7 @@ fn rate_requested_after_its_partition_has_erased_leaves_no_key() {
 }
 
 #[test]
-fn echo_with_many_tenants_does_bounded_work() {
+fn echo_with_many_tenants_continues_in_a_later_command() {
     let keys = KeySelection::prefix("S", ADA);
     let mut world = World::of(0, 2);
     world.apply(erase(1, keys.clone()));
@@ -668,8 +668,51 @@ fn echo_with_many_tenants_does_bounded_work() {
         }
     }
     let erasure = Erasure { id: erasure_id(1).to_bytes(), keys, started_by: Bytes::new() };
-    let echo = OutboxBody::Erase(Box::new(ErasureMessage { to: 0, erasure, marker: None, is_echo: true }));
+    let echo =
+        OutboxBody::Erase(Box::new(ErasureMessage { to: 0, erasure, is_echo: true, ..ErasureMessage::default() }));
     let messages = vec![abide_model::command::OutboxMessage::new(echo)];
     apply_unchecked(&mut world, Body::Deliver(Deliver { from: 1, first: 1, messages, cut: 0 }));
-    assert_eq!(world.rows.all::<Limits>().iter().filter(|(id, _)| !id.is_alias()).count(), 1);
+    assert_eq!(visible_limits(&world), 1);
+
+    let own = world.rows.all::<Outbox>().into_iter().filter(|((to, _), _)| *to == PartitionId(0));
+    let messages = own.map(|(_, message)| message).collect();
+    apply_unchecked(&mut world, Body::Deliver(Deliver { from: 0, first: 1, messages, cut: 0 }));
+    assert_eq!(visible_limits(&world), 0);
+}
+
+fn visible_limits(world: &World) -> usize {
+    world.rows.all::<Limits>().iter().filter(|(id, _)| !id.is_alias()).count()
+}
+
+/// Lets a flow of another key use a permit of a rate with `tenant`.
+fn use_rate(world: &mut World, unique: u128, tenant: &str) {
+    world.apply(invoked(request(unique, flow_on("bob"))));
+    let limit = LimitSpec { name: "mail".into(), tenant: tenant.into(), max: 9, per_ms: 60_000 };
+    let permit = message(Code::ACQUIRE, &PermitRequest { completion: 1, limit, ..PermitRequest::default() });
+    world.append(id_of("bob", unique), vec![permit]);
+    world.append(id_of("bob", unique), vec![output("null"), end()]);
+}
+
+#[test]
+fn rate_from_before_level_14_is_hidden_by_an_erasure() {
+    let mut world = World::new();
+    world.machine.set_version(abide_model::codec::LEVEL_13);
+    use_rate(&mut world, 1, ADA);
+    world.machine.set_version(abide_model::codec::LEVEL_14);
+    assert_eq!(visible_limits(&world), 1);
+    world.apply(erase(1, KeySelection::key("S", ADA)));
+    finish(&mut world);
+    assert_eq!(visible_limits(&world), 0);
+}
+
+#[test]
+fn rate_that_is_used_after_an_erasure_is_visible_again() {
+    let mut world = World::new();
+    let tenant = format!("{ADA}/bob");
+    use_rate(&mut world, 1, &tenant);
+    world.apply(erase(1, KeySelection::key("S", ADA)));
+    finish(&mut world);
+    assert_eq!(visible_limits(&world), 0);
+    use_rate(&mut world, 2, &tenant);
+    assert!(world.rows.all::<Limits>().iter().any(|(id, row)| id.tenant == tenant && row.cooling == 2));
 }
