@@ -155,6 +155,8 @@ pub const SCHEDULE_CATCH_UP_MAX: usize = 100;
 pub const SCHEDULE_QUEUED_MAX: usize = 2 * SCHEDULE_CATCH_UP_MAX;
 /// Maximum tracked runs of a schedule. Older runs continue untracked.
 pub const SCHEDULE_ACTIVE_MAX: usize = 64;
+/// Cancelled runs in a row at which a schedule that cancels its earlier runs reports a fault.
+pub const SCHEDULE_CANCELLED_MAX: u32 = 3;
 /// Longest schedule expression, in bytes.
 pub const SCHEDULE_SPEC_BYTES_MAX: usize = 256;
 /// Shortest period of a schedule, in ms: each run is an invocation in the log.

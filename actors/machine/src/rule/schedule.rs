@@ -332,8 +332,15 @@ pub(crate) fn run_ended(
 ) -> Result<(), ReadError> {
     let Some(mut row) = txn.get::<Schedules>(&id)?.filter(|row| row.incarnation == incarnation) else { return Ok(()) };
     row.active.retain(|active| active != run);
+    let is_cancelled = outcome.is_cancellation() && txn.has_level(level::CANCELLED_RUNS);
+    let cancels_others = row.definition.as_ref().is_some_and(|it| it.overlap() == Overlap::CancelOther);
+    row.cancelled = if is_cancelled && cancels_others { row.cancelled.saturating_add(1) } else { 0 };
     match &outcome.kind {
-        _ if outcome.is_cancellation() && txn.has_level(level::CANCELLED_RUNS) => {}
+        _ if row.cancelled >= limits::SCHEDULE_CANCELLED_MAX => {
+            let fault = format!("{} runs in a row were cancelled before they had finished", row.cancelled);
+            note_fault(txn, &mut row, &fault);
+        }
+        _ if is_cancelled => {}
         Some(OutcomeKind::Failure(failure)) => {
             row.failed = row.failed.saturating_add(1);
             let name = InvocationId::from_bytes(run).map_or_else(String::new, |run| format!("{run}: "));

@@ -566,6 +566,9 @@ pub struct ScheduleRow {
     /// The end of a downtime whose times from `due` on are not queued yet. Since [`crate::level::QUEUED_RUNS`].
     #[prost(uint64, optional, tag = "18")]
     pub missed_until: Option<u64>,
+    /// The latest runs in a row that ended as cancelled under `CancelOther`. Since [`crate::level::CANCELLED_RUNS`].
+    #[prost(uint32, tag = "19")]
+    pub cancelled: u32,
 }
 
 impl ScheduleRow {

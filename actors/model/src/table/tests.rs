@@ -192,6 +192,7 @@ fn golden_failures_letters_and_schedules() {
         queued: vec![],
         missed_until: None,
         zone_offset: None,
+        cancelled: 0,
     };
     assert_eq!(
         Schedules::encode_value(&schedule).as_ref(),

@@ -33,6 +33,7 @@ pub(crate) struct ScheduleModel {
     pub(super) failed: u64,
     pub(super) last_fault: String,
     failing_since: Option<u64>,
+    cancelled: u32,
     missed_until: Option<u64>,
     pub(super) life: u64,
     /// The number of due times and manual triggers so far.
@@ -197,7 +198,15 @@ impl PartitionModel {
             return;
         };
         sched.active.retain(|active| active != run);
+        let earlier = std::mem::take(&mut sched.cancelled);
         if outcome.is_cancellation() {
+            if sched.definition.overlap() == Overlap::CancelOther {
+                sched.cancelled = earlier + 1;
+            }
+            if sched.cancelled >= abide_model::limits::SCHEDULE_CANCELLED_MAX {
+                sched.last_fault = format!("{} runs in a row were cancelled before they had finished", sched.cancelled);
+                sched.failing_since.get_or_insert(self.log_time);
+            }
             return;
         }
         if let Some(OutcomeKind::Failure(failure)) = outcome.kind {
@@ -232,6 +241,7 @@ impl ScheduleModel {
             last_fault: self.last_fault.clone(),
             incarnation: self.life,
             failing_since: self.failing_since.unwrap_or(0),
+            cancelled: self.cancelled,
         }
     }
 

@@ -8,7 +8,7 @@ use abide_model::command::{
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::ScheduleId;
 use abide_model::limits::{self, SCHEDULE_ACTIVE_MAX, SCHEDULE_CATCH_UP_MAX, SCHEDULE_FAULT_BYTES_MAX};
-use abide_model::protocol::{Code, Header};
+use abide_model::protocol::{Code, Failure, Header, Output, OutputResult};
 use abide_model::table::{Outbox, ScheduleRow, Schedules};
 use bytes::Bytes;
 
@@ -269,6 +269,21 @@ fn other_run_is_cancelled() {
     finish(&mut world, 10);
     finish(&mut world, 11);
     assert_eq!(row(&world).active, [bytes(id(12))]);
+}
+
+#[test]
+fn third_cancelled_run_in_a_row_is_a_fault_until_a_run_succeeds() {
+    let mut world = firing(Overlap::CancelOther);
+    world.apply(fired(2000, &[10, 11, 12, 13], 3000));
+    for run in [10, 11, 12] {
+        assert_eq!(row(&world).failing_since, 0);
+        let result = Some(OutputResult::Failure(Failure::new(409, "canceled")));
+        world.append(id(run), vec![message(Code::OUTPUT, &Output { result, ..Output::default() }), end()]);
+    }
+    assert_eq!(row(&world).last_fault, "3 runs in a row were cancelled before they had finished");
+    assert!(row(&world).failing_since > 0 && row(&world).failed == 0);
+    finish(&mut world, 13);
+    assert_eq!((row(&world).failing_since, row(&world).cancelled), (0, 0));
 }
 
 #[test]
