@@ -5,6 +5,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::{Difference, Scan, Sets, is_same};
+use crate::outline::is_checking;
 use crate::redact::without_value;
 
 /// Everything that serde shows of one value.
@@ -29,8 +30,9 @@ impl Encoding {
         if !is_same(&self.json, &read.json) {
             let path = Difference::exact(&self.json, &read.json, &Sets::ALL).map(|it| it.path).unwrap_or_default();
             return Some(match path.trim_start_matches('.') {
-                "" => "another value is read back".to_owned(),
-                path => format!("another value is read back for `{path}`"),
+                // The keys of a plain map look like the names of fields.
+                path if !path.is_empty() && is_checking() => format!("another value is read back for `{path}`"),
+                _ => "another value is read back".to_owned(),
             });
         }
         let other_type = || "it is read back as another variant or type with the same JSON".to_owned();
@@ -77,5 +79,13 @@ mod tests {
     fn value_that_cannot_be_read_back_is_not_quoted() {
         let reason = super::read_back(&1_u8, r#""secret""#).unwrap();
         assert!(reason.contains("expected u8") && !reason.contains("secret"), "{reason}");
+    }
+
+    #[test]
+    fn key_of_a_plain_map_is_not_quoted() {
+        let encoding =
+            |value: f64| super::Encoding::of(&std::collections::BTreeMap::from([("secret", value)]), false).unwrap();
+        assert_eq!(encoding(1.0).difference(&encoding(2.0)).unwrap(), "another value is read back");
+        assert!(encoding(f64::NAN).scan.lost_number().unwrap().starts_with("`[…]` is NaN"));
     }
 }

@@ -371,7 +371,9 @@ impl ser::SerializeMap for Container<'_> {
             members.written.push(name);
         }
         key.serialize(self.scan.enter::<K>())?;
-        self.scan.nested(value, || format!("[{}]", serde_json::to_string(key).unwrap_or_default()))
+        // The role `view` reads the path, so only a check before a deploy quotes the key.
+        let quoted = || crate::outline::is_checking().then(|| serde_json::to_string(key).unwrap_or_default());
+        self.scan.nested(value, || format!("[{}]", quoted().as_deref().unwrap_or("…")))
     }
 
     fn end(self) -> Result<bool> {
