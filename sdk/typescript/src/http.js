@@ -21,8 +21,6 @@ export const RESPONSE_TIMEOUT_MS = 10_000;
 /** A turn includes the time to upload its body at this speed. */
 const UPLOAD_CHARS_PER_MS = 10;
 const NO_RESULT_YET = 470;
-/** Earlier retries do not name their age, because a node refuses all such retries under a retention of a minute. */
-const RETRY_AGE_MIN_MS = 10_000;
 const RETRY_TOO_LATE = "AB0546";
 /** The reason of an attempt whose turn is over. */
 const YIELDED = new Error("another request needs the connection");
@@ -311,8 +309,7 @@ export class Transport {
       if (token) headers.set("authorization", `Bearer ${token}`);
       if (request.body !== undefined) headers.set("content-type", "application/json");
       if (request.idempotencyKey !== undefined) headers.set("idempotency-key", asBytes(request.idempotencyKey));
-      const age = request.retryAge?.() ?? 0;
-      if (age > RETRY_AGE_MIN_MS) headers.set("x-abide-retry-age", String(age));
+      if (request.retryAge) headers.set("x-abide-retry-age", String(request.retryAge()));
       /** @type {RequestInit} */
       const init = { method: request.method, body: request.body ?? null, headers, signal, redirect: "manual" };
       // Next.js would otherwise render the page once, with the result at build time.

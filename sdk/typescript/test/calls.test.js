@@ -182,6 +182,16 @@ test("failed_token_function_fails_one_call", async (t) => {
   assert.equal(await result, 1);
 });
 
+test("immediate_retry_names_its_age", async (t) => {
+  const { ingress, account } = await connect(t);
+  const call = account.call("deposit", 5);
+  (await ingress.next()).drop();
+  const retry = await ingress.next();
+  retry.respond(200, "105");
+  assert.match(String(retry.headers["x-abide-retry-age"]), /^\d+$/);
+  assert.equal(await call, 105);
+});
+
 test("late_retry_names_its_age_and_attaches_if_it_is_refused", async (t) => {
   const { ingress, account } = await connect(t);
   const tooLate = JSON.stringify({ code: 412, message: "too late", source: "ingress", abide_code: "AB0546" });

@@ -16,7 +16,8 @@ use futures_util::{FutureExt as _, StreamExt as _};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::route::TurnSubmission;
-use super::{Delivery, Engine, freshness_of};
+use super::{Delivery, Engine, Freshness, Prepared, freshness_of};
+use crate::clock;
 use crate::request::{Accepted, EngineError, InvokeRequest, Pending};
 
 /// Time for which a batch awaits its turns one at a time. It then polls them all, because only a polled call retries.
@@ -24,7 +25,8 @@ const QUIET_WAIT: Duration = Duration::from_millis(100);
 /// First and longest pause between two checks whether an unfinished call is in the log.
 const LOOKUP_PAUSE_MIN: Duration = Duration::from_millis(10);
 const LOOKUP_PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Retention that must remain for a retry. It covers a failover and differences between clocks.
+/// Retention that must remain for a retry. It covers a failover and differences between clocks. Half of a shorter
+/// retention must remain.
 const RETRY_MARGIN: Duration = Duration::from_secs(60);
 
 /// One call or send of a batch.
@@ -89,6 +91,14 @@ impl Engine {
         outcomes.await.unwrap_or_else(|_| unknown())
     }
 
+    /// Refuses a retry unless its invocation is unfinished, or has a result that outlasts the retry.
+    async fn check_retained(&self, id: InvocationId, retention_ms: u64) -> Result<(), ItemError> {
+        let found = self.inspection().describe(id).await.map_err(|_| EngineError::Unknown { invocation: id })?;
+        let details = found.ok_or(ItemError::RetryTooLate)?;
+        let age_ms = details.completed_at.map_or(0, |time| clock::now().0.saturating_sub(time.0.0));
+        if may_expire(age_ms, retention_ms) { Err(ItemError::RetryTooLate) } else { Ok(()) }
+    }
+
     fn is_workflow_run(&self, request: &InvokeRequest) -> bool {
         self.handler_matches(request, |handler| handler.access == Access::Workflow)
     }
@@ -103,10 +113,22 @@ impl Engine {
     }
 }
 
+/// Returns whether a result of this age may expire before a retry reaches it.
+fn may_expire(age_ms: u64, retention_ms: u64) -> bool {
+    age_ms.saturating_add(Millis::of(RETRY_MARGIN).min(retention_ms / 2)) >= retention_ms
+}
+
+/// A retry that waits for the lookup of its invocation.
+struct LateRetry {
+    prepared: Prepared,
+    freshness: Option<Freshness>,
+}
+
 #[derive(Default)]
 struct ItemSlot {
     /// `None` once the item has started.
     request: Option<ItemRequest>,
+    late: Option<Box<LateRetry>>,
     /// The next item for the same object, until it may start.
     successor: Option<usize>,
     /// Whether a later item for the object is a shared flow. This call may wait for that one, as a workflow does for a
@@ -123,6 +145,8 @@ struct StartedCall {
 enum ItemEvent {
     /// The call is in the log, and has not ended.
     Logged(StartedCall),
+    /// The late retry at this position will find its earlier attempt.
+    Retained(usize),
     Ended {
         position: usize,
         outcome: ItemOutcome,
@@ -245,6 +269,9 @@ impl<'a, Report: FnMut(usize, ItemOutcome)> BatchRun<'a, Report> {
     }
 
     fn start(&mut self, position: usize, submission: &mut TurnSubmission) -> Result<(), ItemError> {
+        if let Some(late) = self.slots[position].late.take() {
+            return self.submit(position, late.prepared, late.freshness, submission);
+        }
         let engine = self.engine;
         let ItemRequest { mut invoke, retry_age } = self.slots[position].request.take().expect("an item starts once");
         // A workflow runs once per key anyway. A client can thus give every item a key without knowing its handler.
@@ -253,11 +280,27 @@ impl<'a, Report: FnMut(usize, ItemOutcome)> BatchRun<'a, Report> {
         }
         let freshness = freshness_of(&invoke)?;
         let prepared = engine.prepare(invoke, self.delivery)?;
-        if let Some(age) = retry_age
-            && Millis::of(age.saturating_add(self.begun.elapsed() + RETRY_MARGIN)) >= prepared.invoke.retention_ms
-        {
-            return Err(ItemError::RetryTooLate);
+        let retention_ms = prepared.invoke.retention_ms;
+        if retry_age.is_some_and(|age| may_expire(Millis::of(age.saturating_add(self.begun.elapsed())), retention_ms)) {
+            let checked = engine.check_retained(prepared.id, retention_ms).map(move |result| match result {
+                Ok(()) => ItemEvent::Retained(position),
+                Err(error) => ItemEvent::Ended { position, outcome: Err(error) },
+            });
+            self.polled.push(checked.boxed());
+            self.slots[position].late = Some(Box::new(LateRetry { prepared, freshness }));
+            return Ok(());
         }
+        self.submit(position, prepared, freshness, submission)
+    }
+
+    fn submit(
+        &mut self,
+        position: usize,
+        prepared: Prepared,
+        freshness: Option<Freshness>,
+        submission: &mut TurnSubmission,
+    ) -> Result<(), ItemError> {
+        let engine = self.engine;
         if self.delivery == Delivery::OneWay {
             let sent = engine.submit_send(prepared, super::DecodingThread::Side).map(move |accepted| {
                 ItemEvent::Ended { position, outcome: accepted.map(ItemAnswer::Accepted).map_err(ItemError::Engine) }
@@ -290,6 +333,7 @@ impl<'a, Report: FnMut(usize, ItemOutcome)> BatchRun<'a, Report> {
                 self.ready.extend(self.slots[call.position].successor.take());
                 self.keep_polling(call);
             }
+            ItemEvent::Retained(position) => self.ready.push(position),
             ItemEvent::Ended { position, outcome } => self.end(position, outcome),
         }
     }

@@ -23,7 +23,7 @@ impl Till {
         if amount < 0 { Err(Terminal::new(422, "negative\u{1b}")) } else { Ok(()) }
     }
 
-    #[handler(retention = "1s")]
+    #[handler(retention = "1ms")]
     fn add_briefly(&mut self, _cx: &mut Turn, amount: i64) {
         self.amounts.push(amount);
     }

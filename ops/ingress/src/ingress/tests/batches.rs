@@ -80,10 +80,10 @@ async fn malformed_or_oversized_batch_runs_no_item() {
 async fn idempotency_key_holds_within_its_scope_and_retention() {
     let ingress = TestIngress::open(settings());
     let once = || with(add("a"), "idempotencyKey", "once");
-    // This node keeps results for a minute, which leaves no margin for a retry.
-    let items = [add("a"), once(), once(), with(once(), "retryAgeMs", 1), with(once(), "retryAgeMs", u64::MAX)];
+    let late = |item| with(item, "retryAgeMs", u64::MAX);
+    let items = [add("a"), once(), once(), late(once()), late(with(add("a"), "idempotencyKey", "expired"))];
     for path in [CALL, "/restate/scope/s/batch/call"] {
-        assert_eq!(ingress.batch(path, &items).await, json!([1, 2, 2, "AB0546", "AB0546"]));
+        assert_eq!(ingress.batch(path, &items).await, json!([1, 2, 2, 2, "AB0546"]));
     }
     let run = json!({ "service": "Signup", "key": "a", "handler": "run", "input": 1, "idempotencyKey": "ignored" });
     let sent = ingress.batch("/restate/batch/send?delay=1h", &[once(), add("a"), run]).await;
@@ -160,6 +160,27 @@ impl Ticket {
         self.punches += 1;
         self.punches
     }
+
+    #[handler(retention = "60s")]
+    fn stamp(&mut self, _cx: &mut Turn) -> u32 {
+        self.punches += 1;
+        self.punches
+    }
+}
+
+#[tokio::test]
+async fn retry_under_a_short_retention_is_refused_only_if_its_result_may_be_gone() {
+    let node = Headless::with(Registry::builder().bind::<Ticket>().build());
+    let ingress = TestIngress::serve(node, Arc::default(), &Default::default(), settings(), Duration::from_secs(60));
+    let retry = async |path: &str, key, age| {
+        let headers = [("x-abide-retry-age", age), ("idempotency-key", key)];
+        request(ingress.addr, &format!("POST /Ticket/a/{path}"), &headers, "").await
+    };
+    assert_eq!(retry("stamp", "k", "11000").await.body, "1");
+    // The invocation has ended just now, however long ago its first attempt was.
+    assert_eq!(retry("stamp", "k", "3600000").await.body, "1");
+    assert_eq!(retry("stamp/send", "k", "3600000").await.json()["status"], "PreviouslyAccepted");
+    assert_eq!(retry("stamp", "other", "31000").await.status, 412);
 }
 
 #[tokio::test]
