@@ -162,7 +162,10 @@ fn render_problem(row: &ProblemRow, now: &Now, style: &Style) -> String {
     };
     let name = clean(&row.name);
     let sentence = match &row.why {
-        _ if row.kind == ProblemKind::Deadlock => format!("Deadlock: {}", clean(&row.cause)),
+        Some(_) if row.kind == ProblemKind::Deadlock => format!("Deadlock: {}", clean(&row.cause)),
+        None if row.kind == ProblemKind::Deadlock => {
+            format!("Possible deadlock at the limit {name}: {}", clean(&row.cause))
+        }
         Some(why) if row.kind == ProblemKind::Held => format!("{name} holds its key and {}", style.why(why)),
         Some(why) => format!("{name} {}", style.why(why)),
         None if row.kind == ProblemKind::Cluster && row.cause.contains(&row.name) => clean(&row.cause),
@@ -306,6 +309,13 @@ mod tests {
         assert!(text.starts_with("x is ready, but has problems\n"), "{text}");
         assert!(text.contains("! Mail: no\\u{1b}[2J\n  3 dead letters; redrive\n… and 2 more\n"), "{text}");
         assert!(text.ends_with("\nManual: ops/manual/src/guides/errors.md#redrive-a-dead-letter\n"), "{text}");
+    }
+
+    #[test]
+    fn stalled_limit_is_named_as_a_possible_deadlock() {
+        let row = ProblemRow { kind: ProblemKind::Deadlock, name: "db".into(), ..ProblemRow::default() };
+        let text = shown(Now { problems: vec![row], ..Now::default() });
+        assert!(text.contains("Possible deadlock at the limit db:"), "{text}");
     }
 
     #[test]

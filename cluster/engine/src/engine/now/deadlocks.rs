@@ -1,4 +1,4 @@
-//! Reports the waits that cannot end by themselves: deadlocks, stalled limits that may be one, and requests for a limit of 0.
+//! Reports the waits that cannot end by themselves: certain and possible deadlocks, and requests for a limit of 0.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -174,10 +174,9 @@ impl Overview {
             kind: ProblemKind::Deadlock,
             severity: Severity::Warning,
             name: id.name.clone(),
-            cause:
-                "the limit is full, and its holders have not changed for a minute; they are too many to search for a \
-                    cycle, so check whether they wait for this limit"
-                    .to_owned(),
+            cause: "the limit is full, and its holders have not changed for a minute; the search for a cycle did not \
+                    cover them, so check whether they wait for this limit"
+                .to_owned(),
             count: row.waiting,
             since: Some(Time(granted)),
             action: Some(format!("abide limits describe {}{tenant}", quote(&id.name))),

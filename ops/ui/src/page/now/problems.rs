@@ -37,12 +37,17 @@ fn example(problem: &ProblemRow) -> Option<&WhyLink> {
     problem.why.as_ref()?.links.first()
 }
 
+fn is_stalled_limit(problem: &ProblemRow) -> bool {
+    problem.kind == ProblemKind::Deadlock && problem.why.is_none()
+}
+
 fn row(visit: &Visit, problem: &ProblemRow) -> Markup {
     let kind = match problem.kind {
         ProblemKind::Cluster => "Cluster",
         ProblemKind::Hold => problem.hold.as_deref().map_or("Held", widget::holds::label),
         ProblemKind::SlowCall => "Slow call",
         ProblemKind::Silent => "Silent",
+        ProblemKind::Deadlock if is_stalled_limit(problem) => "Possible deadlock",
         ProblemKind::Deadlock => "Deadlock",
         ProblemKind::Paused => "Paused",
         ProblemKind::ClosedLimit => "Limit of 0",
@@ -77,6 +82,10 @@ fn row(visit: &Visit, problem: &ProblemRow) -> Markup {
 
 /// A single blocked key leads to its object, because the cause already links to the holder.
 fn name(problem: &ProblemRow) -> Markup {
+    // A limit has no page.
+    if is_stalled_limit(problem) {
+        return html! { "Limit " (problem.name) };
+    }
     if (problem.kind, problem.count) == (ProblemKind::Held, 1)
         && let Some((object, _)) = problem.name.rsplit_once('/')
         && let Some((service, key)) = object.split_once('/')
@@ -102,6 +111,10 @@ fn explanation(problem: &ProblemRow) -> Markup {
             @if let Some(advice) = &problem.action { small { (text::prose(advice)) } }
         },
         (Some(why), Some(_)) if problem.kind != ProblemKind::Mailbox => cause::summary(why),
+        _ if is_stalled_limit(problem) => html! {
+            (text::sentence(&problem.cause))
+            @if let Some(command) = &problem.action { small { code { (command) } } }
+        },
         _ if has_advice(problem.kind) => html! {
             (text::sentence(&problem.cause))
             @if let Some(advice) = problem.action.as_ref().filter(|_| problem.severity < Severity::Note) { small { (text::prose(advice)) } }
