@@ -90,7 +90,9 @@ impl Jobs {
     }
 
     /// Starts a job under the token of its selection. Returns its page, or `None` if too many jobs are running.
-    pub(crate) fn begin(&self, visit: &Visit, id: &str, selection: PendingOrder) -> Option<Address> {
+    ///
+    /// It returns once the audit log has the job, so that a crash leaves a trace of each acknowledged order.
+    pub(crate) async fn begin(&self, visit: &Visit, id: &str, selection: PendingOrder) -> Option<Address> {
         let PendingOrder { order, filter, ids } = selection;
         let wanted = ids.len();
         let page = Address::new("/ui/jobs").join(id);
@@ -124,8 +126,10 @@ impl Jobs {
         }
         let jobs = self.clone();
         let api = visit.api.clone();
+        let (recorded, is_recorded) = tokio::sync::oneshot::channel();
         tokio::spawn(async move {
             let job = async {
+                let _ = recorded.send(());
                 let result = jobs.run(&api, &id, order, &ids).await;
                 let status = result.as_ref().err().map_or(StatusCode::OK, |error| error.status);
                 jobs.update(&id, |job| job.state = result.map_or_else(JobState::Stopped, |()| JobState::Done));
@@ -133,6 +137,7 @@ impl Jobs {
             };
             jobs.audit.record(entry, Box::pin(job)).await;
         });
+        let _ = is_recorded.await;
         Some(page)
     }
 

@@ -47,7 +47,7 @@ async fn begin_job(api: &TestApi) -> String {
 }
 
 #[tokio::test]
-async fn job_of_the_ui_is_unfinished_in_the_audit_log_until_it_ends() {
+async fn job_of_the_ui_is_in_the_audit_log_before_its_response() {
     let api = TestApi::new(Headless::founded(fixtures::registry()).await);
     let page = begin_job(&api).await;
     let path = page.split('?').next().unwrap();
@@ -55,10 +55,11 @@ async fn job_of_the_ui_is_unfinished_in_the_audit_log_until_it_ends() {
         let entries = api.get("/audit").await["entries"].take();
         entries.as_array().unwrap().iter().find(|entry| entry["path"] == path).cloned().unwrap_or_default()
     };
-    // The job's task runs first, and then waits for its entry.
-    tokio::task::yield_now().await;
-    assert_fields(&entry().await, &json!({ "status": 499, "detail": "order=cancel invocations=1" }));
-    while entry().await["status"] != 200 {}
+    // The entry precedes the response, and the job may have ended since.
+    assert_fields(&entry().await, &json!({ "detail": "order=cancel invocations=1" }));
+    let ended = async { while entry().await["status"] == 499 {} };
+    tokio::time::timeout(std::time::Duration::from_secs(60), ended).await.unwrap();
+    assert_eq!(entry().await["status"], 200);
     assert!(html(ui(&api, Method::GET, &page, String::new()).await).await.contains("1 of 1 accepted"));
 }
 

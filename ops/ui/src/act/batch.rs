@@ -52,7 +52,7 @@ pub(super) async fn execute(visit: &Visit, draft: &Draft) -> Result<Reply, ApiEr
             "This confirmation was already used, has expired or is from another node. Select the invocations again.",
         )
     })?;
-    let page = visit.jobs.begin(visit, token, selection);
+    let page = visit.jobs.begin(visit, token, selection).await;
     page.map(Reply::Open).ok_or_else(|| ApiError::invalid("Too many batch orders are running. Wait for one to finish."))
 }
 
