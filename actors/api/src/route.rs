@@ -263,6 +263,9 @@ pub const ROUTES: &[Route] = &[
         .statuses(&[(200, "The erasure has finished"), (202, "The erasure is still running")])
         .takes(of::<ErasureBody>)
         .answers(of::<Erasure>),
+    post("/erasures/preview", View, "Count the keys with state that an erasure would remove, and list the first ones")
+        .takes(of::<ErasureBody>)
+        .answers(of::<Keys>),
     get("/erasures/{id}", View, "Get the progress of an erasure").answers(of::<Erasure>),
     post("/cluster/compact", Admin, "Remove erased and deleted data from the files of all nodes")
         .statuses(&[(200, "Every node is compacted")])

@@ -7,7 +7,7 @@ mod audit;
 use std::time::Duration;
 
 use abide_access::Authenticator;
-use abide_api::{Compacted, ErasedCounts, Erasure, ErasureBody, NodeFailure, Refused, Time};
+use abide_api::{Compacted, ErasedCounts, Erasure, ErasureBody, Keys, NodeFailure, Refused, Time};
 use abide_engine::engine::{CompactionReport, Engine, ErasureProgress};
 use abide_model::erasure::{ErasureId, KeySelection};
 use abide_model::error;
@@ -24,6 +24,8 @@ use super::answer::{self, AdminError};
 use super::request;
 use super::state::stored_object;
 
+/// The number of keys that a preview names.
+const SAMPLE_KEYS: usize = 10;
 /// Time that a request waits for its erasure.
 const ERASURE_WAIT: Duration = Duration::from_secs(5);
 /// Time that a compaction waits for the erasures that were running at its start.
@@ -49,21 +51,39 @@ struct PartlyCompacted {
 pub(super) fn router(engine: Engine, access: Authenticator) -> Router {
     Router::new()
         .route("/erasures", post(start))
+        .route("/erasures/preview", post(preview))
         .route("/erasures/{id}", get(describe))
         .route("/cluster/compact", post(compact))
         .with_state(ErasureControl { engine, access })
 }
 
+/// Returns the keys that a request selects, and the name under which their type is stored.
+async fn selection(engine: &Engine, body: &Bytes) -> Result<(KeySelection, String), AdminError> {
+    let ErasureBody { service, key, prefix } = request::json(body)?;
+    // A misspelt name would otherwise erase nothing and succeed.
+    let object = stored_object(engine, service.clone(), String::new()).await?;
+    match (key, prefix) {
+        (Some(key), None) => Ok((KeySelection::key(service, key), object.service)),
+        (None, Some(prefix)) => Ok((KeySelection::prefix(service, prefix), object.service)),
+        _ => Err(AdminError::invalid("pass exactly one of `key` and `prefix`")),
+    }
+}
+
+async fn preview(State(control): State<ErasureControl>, body: Bytes) -> Result<Response, AdminError> {
+    let (selected, service) = selection(&control.engine, &body).await?;
+    let inspection = control.engine.inspection();
+    let mut keys = inspection.sorted_keys(&service, &selected.key, SAMPLE_KEYS, None).await?.items;
+    if !selected.is_prefix {
+        keys.retain(|key| *key == selected.key);
+        return Ok(answer::json(&Keys { total: Some(keys.len() as u64), total_cut: false, keys, next: None }));
+    }
+    let count = inspection.count_keys(&service, &selected.key).await?;
+    Ok(answer::json(&Keys { total: Some(count.keys), total_cut: count.is_lower_bound, keys, next: None }))
+}
+
 async fn start(State(control): State<ErasureControl>, body: Bytes) -> Result<Response, AdminError> {
     let ErasureControl { engine, access } = control;
-    let ErasureBody { service, key, prefix } = request::json(&body)?;
-    // A misspelt name would otherwise erase nothing and succeed.
-    stored_object(&engine, service.clone(), String::new()).await?;
-    let keys = match (key, prefix) {
-        (Some(key), None) => KeySelection::key(service, key),
-        (None, Some(prefix)) => KeySelection::prefix(service, prefix),
-        _ => return Err(AdminError::invalid("pass exactly one of `key` and `prefix`")),
-    };
+    let (keys, _) = selection(&engine, &body).await?;
     let id = engine.erasures().start(keys.clone()).await?;
     access.flush_audit().await;
     audit::redact_selection(&engine, &keys).await?;

@@ -13,8 +13,6 @@ use crate::error::CliError;
 use crate::text::clean;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The number of keys that a preview names.
-const SAMPLE_KEYS: usize = 10;
 
 #[derive(Args)]
 pub(crate) struct EraseArgs {
@@ -40,8 +38,8 @@ pub(crate) fn run(context: &CliContext, args: EraseArgs) -> Result<(), CliError>
     if args.prefix.is_some() {
         match preview(context, &args) {
             Ok(keys) => context.output.note(&describe(&keys)),
-            // An erasure can begin while a partition has no leader.
-            Err(error @ CliError::Answered { status: 429 | 503 | 504, .. }) => {
+            // An erasure can begin while a partition has no leader. Nodes of earlier releases answer with 405.
+            Err(error @ CliError::Answered { status: 405 | 429 | 503 | 504, .. }) => {
                 context.output.note(&format!("The keys cannot be counted: {error}"));
             }
             Err(error) => return Err(error),
@@ -81,14 +79,10 @@ pub(crate) fn run(context: &CliContext, args: EraseArgs) -> Result<(), CliError>
 
 /// Counts the selected keys that have state, and returns the first ones.
 fn preview(context: &CliContext, args: &EraseArgs) -> Result<Keys, CliError> {
-    let path = Path::of(["services", args.service.as_str(), "keys"])
-        .with("prefix", args.prefix.as_ref().or(args.key.as_ref()))
-        .with("count", Some(args.prefix.is_some()))
-        .with("limit", Some(SAMPLE_KEYS));
-    let page: ParsedResponse<Keys> = context.admin.get(&path)?;
-    let mut keys = page.keys.clone();
-    keys.retain(|found| args.key.as_ref().is_none_or(|key| key == found));
-    Ok(Keys { total: page.total.or(Some(keys.len() as u64)), total_cut: page.total_cut, keys, next: None })
+    let body = ErasureBody { service: args.service.clone(), key: args.key.clone(), prefix: args.prefix.clone() };
+    let keys: ParsedResponse<Keys> =
+        context.admin.request_with(&Method::POST, &Path::of(["erasures", "preview"]), &body)?;
+    Ok(Keys { keys: keys.keys.clone(), total: keys.total, total_cut: keys.total_cut, next: None })
 }
 
 fn describe(keys: &Keys) -> String {

@@ -38,6 +38,20 @@ async fn erasure_of_a_prefix_removes_its_keys_from_state_and_audit_log() {
 }
 
 #[tokio::test]
+async fn preview_takes_its_keys_from_the_body_and_erases_nothing() {
+    let api = founded().await;
+    for key in ["ada", "adam", "bob"] {
+        store(&api, key).await;
+    }
+    for (field, expected) in [("prefix", vec!["ada", "adam"]), ("key", vec!["ada"])] {
+        let body = json!({ "service": "Desk", field: "ada" }).to_string();
+        let (_, preview) = api.send(Method::POST, "/erasures/preview", &body).await;
+        assert_eq!(preview, json!({ "keys": expected, "total": expected.len() }));
+    }
+    assert_eq!(keys(&api).await.len(), 3);
+}
+
+#[tokio::test]
 async fn erasure_with_invalid_selection_changes_nothing() {
     let api = founded().await;
     store(&api, "ada").await;
