@@ -142,6 +142,8 @@ impl<'a> BatchAdmission<'a> {
     /// Checks the limits and quotas, and then adds the headers and the scope.
     fn admit(&mut self, handler: &'a PublicHandler, item: &mut ItemRequest) -> Result<(), IngressError> {
         let RoutedRequest { head, caller, .. } = self.routed;
+        // A repeated read is harmless, however old it is.
+        item.retry_age = item.retry_age.filter(|_| !handler.reads);
         let invoke = &mut item.invoke;
         request::check_key(invoke.key.as_deref())?;
         request::check_idempotency_key(invoke.idempotency_key.as_ref().map_or(0, String::len))?;

@@ -59,7 +59,9 @@ impl IngressState {
                     watch::warn_of_ignored_argument(head, handler, &invoke);
                 }
                 observed.span.begin(&self.engine, &head.method, &mut invoke, send);
+                // A repeated read is harmless, however old it is.
                 if (invoke.idempotency_key.is_some() || handler.run)
+                    && !handler.reads
                     && let Some(age) = request::retry_age(&head.headers)?
                 {
                     return Box::pin(self.retry(invoke, age, send, Some(handler))).await;
