@@ -1,12 +1,13 @@
 //! Keeps erased data from returning through a backup.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 
 use abide_model::command::{Body, Command};
 use abide_model::erasure::{Erasure, ErasureId, ErasureOrder, KeySelection};
 use abide_model::id::{Millis, PartitionId};
 use abide_model::level;
-use abide_model::table::Erasures;
+use abide_model::table::{ActiveErasures, Erasures, Table as _};
 use abide_model::view::{RawView, ReadError, View as _};
 use abide_snapshot::{ERASURE_SPREAD_MS, Repository};
 
@@ -38,6 +39,7 @@ pub struct SavedErasures {
     /// The erasures of single keys, by key.
     by_key: BTreeMap<String, Vec<ErasureId>>,
     prefixes: Vec<ErasureId>,
+    undone: UndoneErasures,
 }
 
 impl SavedErasures {
@@ -52,7 +54,7 @@ impl SavedErasures {
         since: Millis,
         undone: &UndoneErasures,
     ) -> Result<Self, RestoreError> {
-        let mut saved = Self::default();
+        let mut saved = Self { undone: undone.clone(), ..Self::default() };
         if undone.all {
             return Ok(saved);
         }
@@ -70,11 +72,33 @@ impl SavedErasures {
         for id in &undone.ids {
             saved.by_id.remove(id).ok_or(RestoreError::UnknownErasure(*id))?;
         }
-        for (id, keys) in &saved.by_id {
-            if keys.is_prefix { &mut saved.prefixes } else { saved.by_key.entry(keys.key.clone()).or_default() }
-                .push(*id);
+        for (id, keys) in std::mem::take(&mut saved.by_id) {
+            saved.insert(id, keys);
         }
         Ok(saved)
+    }
+
+    /// Adds the unfinished erasures of a partition. The store records an erasure only after a partition has finished it.
+    ///
+    /// # Errors
+    /// [`ReadError`] when the tables cannot be read.
+    pub fn add_active(&mut self, tables: &dyn RawView) -> Result<(), ReadError> {
+        let (from, to) = ActiveErasures::whole();
+        tables.scan_bytes::<ActiveErasures>(&from, &to, &mut |_, row| {
+            if let Some(id) = ErasureId::from_bytes(&row.erasure.id) {
+                self.insert(id, row.erasure.keys);
+            }
+            ControlFlow::Continue(())
+        })
+    }
+
+    fn insert(&mut self, id: ErasureId, keys: KeySelection) {
+        if self.undone.all || self.undone.ids.contains(&id) || self.by_id.contains_key(&id) {
+            return;
+        }
+        let index = if keys.is_prefix { &mut self.prefixes } else { self.by_key.entry(keys.key.clone()).or_default() };
+        index.push(id);
+        self.by_id.insert(id, keys);
     }
 
     /// Returns an erasure of the key that the tables of its partition had not finished at `time`. Their data of that
@@ -87,10 +111,14 @@ impl SavedErasures {
         time: Millis,
     ) -> Result<Option<ErasureId>, ReadError> {
         for id in self.by_key.get(key).into_iter().flatten().chain(&self.prefixes) {
-            if self.by_id[id].contains(service, key)
-                && may_follow(*id, time)
-                && tables.get::<Erasures>(id)?.is_none_or(|row| row.finished_at == 0)
-            {
+            if !self.by_id[id].contains(service, key) {
+                continue;
+            }
+            let is_unfinished = match tables.get::<Erasures>(id)? {
+                Some(row) => row.finished_at == 0,
+                None => may_follow(*id, time),
+            };
+            if is_unfinished {
                 return Ok(Some(*id));
             }
         }

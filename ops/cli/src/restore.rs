@@ -128,9 +128,14 @@ impl Args {
     }
 }
 
+/// Returns whether [`time`] reads `text` as a date, and not as an age.
+pub(crate) fn is_date(text: &str) -> bool {
+    text.contains([':', '-', '/']) || text.parse::<u64>().is_ok_and(|number| number > 0)
+}
+
 /// Parses a date, or an age before now.
 pub(crate) fn time(text: &str) -> Result<Millis, String> {
-    if text.contains([':', '-', '/']) || text.parse::<u64>().is_ok_and(|number| number > 0) {
+    if is_date(text) {
         return abide_api::input::time_or_utc(text).map_err(|error| format!("{error}, or a duration such as `2h`"));
     }
     let ago = abide_api::input::duration(text)

@@ -70,6 +70,7 @@ pub(super) async fn switch(
     for collection in &collections {
         step.collections.push(bind(collection, &mut edit.changes)?);
     }
+    refuse_omitted_collections(&edit.changes, &step.collections)?;
     let (id, pending) = engine.restore_state(super::object(&engine, named.service, named.key)?, &edit, step)?;
     super::wait_for_edit(id, pending, StatusCode::OK).await
 }
@@ -102,6 +103,19 @@ fn bind(collection: &RestoredCollection, changes: &mut [FieldChange]) -> Result<
     let head = CollectionHead { is_log, len: length, first, closed, ..CollectionHead::default() };
     let restores = collection.epochs.iter().map(|&LogEpoch { from, epoch }| LogRestore { end: from, epoch }).collect();
     Ok(CollectionLoad { rows, head, restores, ..load })
+}
+
+/// A restore drops all earlier collections, so a reference to an omitted one would lose its entries.
+fn refuse_omitted_collections(changes: &[FieldChange], loads: &[CollectionLoad]) -> Result<(), AdminError> {
+    for FieldChange { field, value } in changes {
+        if let Some(id) = value.as_deref().and_then(CollectionId::referred_by)
+            && !loads.iter().any(|load| load.id == id)
+        {
+            let text = format!("field `{field}` refers to the collection {id}, which `collections` omits");
+            return Err(AdminError::invalid(text));
+        }
+    }
+    Ok(())
 }
 
 /// The new id keeps the time of `earlier`, because the offsets of streams contain it.

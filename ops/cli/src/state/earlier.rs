@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::ObjectArgs;
 use super::past::ObjectSelection;
 use super::progress::ProgressBar;
-use super::source::{PastSource, SourceArgs};
+use super::source::{PastSource, SourceArgs, SourcePurpose};
 use crate::context::CliContext;
 use crate::error::CliError;
 use crate::paging::PageArgs;
@@ -38,12 +38,14 @@ impl MomentArgs {
     ) -> Result<Option<T>, CliError> {
         let Some(as_of) = self.as_of else { return self.source.refuse().map(|()| None) };
         wait_for(async {
-            let PastSource { log, service, .. } = self.source.open(context, &object.service).await?;
+            let PastSource { log, service, .. } =
+                self.source.open(context, &object.service, SourcePurpose::Read).await?;
             let selection = ObjectSelection { service, key: object.key.clone(), is_prefix: false };
             let bar = ProgressBar::new();
             let tables = log.at(&selection, as_of, &|progress| bar.show_replay(progress)).await?;
             let view = tables.of(&object.key);
-            if let Some(id) = log.erasures(as_of).await?.covering(&selection.service, &object.key, view, as_of)? {
+            let erasures = log.erasures_of(&selection, as_of, &|progress| bar.show_replay(progress)).await?;
+            if let Some(id) = erasures.covering(&selection.service, &object.key, view, as_of)? {
                 let message = format!("{} was erased later; `--undo-erasure {id}` shows its data", object.shown());
                 return Err(CliError::Offline { message, code: "RS014" });
             }

@@ -13,7 +13,7 @@ use super::past::cause::ChangeCause;
 use super::past::change::{StateChangeRecord, changes};
 use super::past::difference::VALUE_COLUMNS_MAX;
 use super::progress::ProgressBar;
-use super::source::{PastSource, SourceArgs};
+use super::source::{PastSource, SourceArgs, SourcePurpose};
 use crate::context::CliContext;
 use crate::error::{CliError, Exit};
 use crate::output::Console;
@@ -62,7 +62,8 @@ pub(super) fn run(context: &CliContext, args: &HistoryArgs) -> Result<(), CliErr
         return Err(CliError::Usage("`--since` is later than `--until`".to_owned()));
     }
     wait_for(async {
-        let PastSource { log, service, now } = args.source.open(context, &args.object.service).await?;
+        let PastSource { log, service, now } =
+            args.source.open(context, &args.object.service, SourcePurpose::Read).await?;
         let until = args.until.unwrap_or(now);
         let since = args.since.unwrap_or_else(|| if until < log.start() { Millis(0) } else { log.start() });
         let selection = ObjectSelection { service, key: args.object.key.clone(), is_prefix: false };
@@ -71,7 +72,7 @@ pub(super) fn run(context: &CliContext, args: &HistoryArgs) -> Result<(), CliErr
             output: &context.output,
             bar: &bar,
             selection: &selection,
-            erasures: log.erasures(since).await?,
+            erasures: log.erasures_of(&selection, since, &|progress| bar.show_replay(progress)).await?,
             last_erasure: None,
             has_changes: false,
             has_fault: false,

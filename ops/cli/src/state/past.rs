@@ -10,6 +10,7 @@ pub(super) mod spool;
 
 use abide_model::id::{ObjectId, PartitionId, PartitionKey};
 use abide_model::view::{RawView, ReadError};
+use abide_restore::SavedErasures;
 use abide_restore::replay::Replay;
 
 use crate::error::CliError;
@@ -48,6 +49,11 @@ impl PastTables {
     /// Returns the tables that hold a selected key.
     pub(super) fn of(&self, key: &str) -> &dyn RawView {
         self.partition(partition_of(key, self.partition_count))
+    }
+
+    fn add_active_erasures(&self, selection: &ObjectSelection, erasures: &mut SavedErasures) -> Result<(), ReadError> {
+        let partitions = selection.partitions(self.partition_count);
+        partitions.into_iter().try_for_each(|partition| erasures.add_active(self.partition(partition)))
     }
 
     fn partition(&self, partition: PartitionId) -> &dyn RawView {

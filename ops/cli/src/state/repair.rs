@@ -12,10 +12,10 @@ use super::past::cause::RESTORE;
 use super::past::crossing::{LinkKind, ObjectLink};
 use super::past::plan::{CountedList, LISTED_MAX, RepairOrder, RepairPlan, RepairPlanner};
 use super::progress::ProgressBar;
-use super::source::{PastSource, SourceArgs, wait_for_upload};
+use super::source::{PastSource, SourceArgs, SourcePurpose, wait_for_upload};
 use crate::context::CliContext;
 use crate::error::{CliError, Exit};
-use crate::restore::time;
+use crate::restore::{is_date, time};
 use crate::store::{now, wait_for};
 use crate::text::{clean, count, date};
 
@@ -36,19 +36,29 @@ pub(crate) struct RepairArgs {
     #[arg(long, value_name = "HANDLER")]
     changed_by: Option<String>,
     /// Count the handler's changes after this date or age as other changes.
-    #[arg(long, value_name = "TIME", value_parser = time, requires = "changed_by")]
-    until: Option<Millis>,
+    #[arg(long, value_name = "TIME", value_parser = given_time, requires = "changed_by")]
+    until: Option<GivenTime>,
     /// Also restore the objects with other changes, which are then lost.
-    #[arg(long, requires = "changed_by")]
+    #[arg(long)]
     overwrite: bool,
     /// The moment to return to: a date, or an age such as `2h`.
-    #[arg(long, value_name = "TIME", value_parser = time)]
-    as_of: Millis,
+    #[arg(long, value_name = "TIME", value_parser = given_time)]
+    as_of: GivenTime,
     /// Show the plan, and change nothing.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
     source: SourceArgs,
+}
+
+#[derive(Clone, Copy)]
+struct GivenTime {
+    at: Millis,
+    is_age: bool,
+}
+
+fn given_time(text: &str) -> Result<GivenTime, String> {
+    Ok(GivenTime { at: time(text)?, is_age: !is_date(text) })
 }
 
 #[derive(Serialize)]
@@ -63,8 +73,11 @@ struct RepairReport {
 }
 
 pub(super) fn run(context: &CliContext, args: &RepairArgs) -> Result<(), CliError> {
-    if args.until.is_some_and(|until| until <= args.as_of) {
+    if args.until.is_some_and(|until| until.at <= args.as_of.at) {
         return Err(CliError::Usage("`--until` must be later than `--as-of`".to_owned()));
+    }
+    if !args.dry_run {
+        refuse_ages(args)?;
     }
     // A repair needs the node, so a wrong address or name should not cost a replay.
     context.admin.get::<serde_json::Value>(&crate::api::Path::of(["services", &args.service]))?;
@@ -75,22 +88,44 @@ pub(super) fn run(context: &CliContext, args: &RepairArgs) -> Result<(), CliErro
     })?;
     let may_miss_objects = args.changed_by.is_some() && report.plan.unknown_periods.iter().any(|it| it.is_fault);
     let message = match report.remaining {
+        _ if report.plan.log_ends_early && (args.dry_run || report.remaining == 0) => {
+            "the log ends before the present, so further objects may have changed".to_owned()
+        }
         _ if args.dry_run => return Ok(()),
         0 if may_miss_objects => "the log has a gap, so the handler may have changed further objects".to_owned(),
         0 => return Ok(()),
         remaining => format!("the repair has left out {}; repeat it to continue", count(remaining, "object")),
     };
+    if report.outcome.is_partial() {
+        context.output.note(
+            "Messages and transactions between restored and remaining objects may now be undone on one side only.",
+        );
+    }
     Err(CliError::Shown { message, exit: Exit::Failed })
 }
 
+/// An age names a later moment in each run, so a repeated repair would damage the repaired objects again.
+fn refuse_ages(args: &RepairArgs) -> Result<(), CliError> {
+    let mut dates = Vec::new();
+    for (flag, given) in [("--as-of", Some(args.as_of)), ("--until", args.until)] {
+        dates.extend(given.filter(|it| it.is_age).map(|it| format!("{flag} {}", date(Time(it.at)))));
+    }
+    if dates.is_empty() {
+        return Ok(());
+    }
+    let dates = dates.join(" ");
+    Err(CliError::Usage(format!("a repair needs a date, because an age changes when you repeat it; use `{dates}`")))
+}
+
 async fn repair(context: &CliContext, args: &RepairArgs) -> Result<RepairReport, CliError> {
-    let PastSource { log, service, now: log_end } = args.source.open(context, &args.service).await?;
+    let PastSource { log, service, now: log_end } =
+        args.source.open(context, &args.service, SourcePurpose::Repair).await?;
     let key = args.key.clone().or_else(|| args.prefix.clone()).unwrap_or_default();
     let order = RepairOrder {
         selection: ObjectSelection { service, key, is_prefix: args.key.is_none() },
-        as_of: args.as_of,
+        as_of: args.as_of.at,
         changed_by: args.changed_by.clone(),
-        until: args.until,
+        until: args.until.map(|until| until.at),
         overwrites: args.overwrite,
     };
     let bar = ProgressBar::new();
@@ -107,7 +142,7 @@ async fn repair(context: &CliContext, args: &RepairArgs) -> Result<RepairReport,
     })?;
     // A node refuses a restore after an erasure that follows the digest. Only the store knows the earlier ones.
     let uploaded_until = if candidates.len() > 0 { wait_for_upload(context)? } else { None };
-    let (plan, planned) = planner.finish(candidates, &log.erasures(order.as_of).await?)?;
+    let (plan, planned) = planner.finish(candidates, log.erasures(order.as_of).await?)?;
     bar.clear();
     let remaining = plan.restore.count + plan.skipped.count + plan.changing.count;
     let mut report = RepairReport { plan, outcome: RepairOutcome::default(), remaining, undo_as_of: None };
@@ -146,11 +181,15 @@ fn describe(plan: &RepairPlan) -> String {
         lines.extend(section(title, keys, String::clone));
     }
     lines.extend(section("Omitted, because they were erased", &plan.erased, |it| {
-        format!("{} ({})", it.key, it.erasure)
+        let objects = it.key.clone().unwrap_or_else(|| count(it.count, "object"));
+        format!("{objects} ({})", it.erasure)
     }));
     lines.extend(section("Messages and transactions that are undone on one side only", &plan.crossings, describe_link));
     lines.extend(plan.crossings_cut.then(|| "The period has further messages, which were not checked.".to_owned()));
     lines.extend(plan.unknown_periods.iter().map(ToString::to_string));
+    if plan.overflows_audit_log {
+        lines.push("The repair will displace earlier entries of the audit log. Copy `GET /audit` first.".to_owned());
+    }
     lines.iter().map(|line| clean(line) + "\n").collect()
 }
 

@@ -14,6 +14,7 @@ use crate::context::CliContext;
 use crate::error::CliError;
 use crate::restore::UndoArgs;
 use crate::store::{location, now, open};
+use crate::text::clean;
 
 const STORE_VARIABLE: &str = "ABIDE_SNAPSHOT__TO";
 /// The longest wait for the upload of the latest changes. Nodes upload every 2 s.
@@ -41,6 +42,13 @@ pub(super) struct PastSource {
     pub(super) now: Millis,
 }
 
+/// A read accepts a backup that lags or belongs to another cluster. A repair would write a wrong state from it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum SourcePurpose {
+    Read,
+    Repair,
+}
+
 impl SourceArgs {
     /// Refuses flags of the past in a command that reads the present.
     pub(super) fn refuse(&self) -> Result<(), CliError> {
@@ -52,7 +60,12 @@ impl SourceArgs {
     }
 
     /// Opens the backup. If a node of its cluster responds, it first waits for the upload of the latest changes.
-    pub(super) async fn open(&self, context: &CliContext, service: &str) -> Result<PastSource, CliError> {
+    pub(super) async fn open(
+        &self,
+        context: &CliContext,
+        service: &str,
+        purpose: SourcePurpose,
+    ) -> Result<PastSource, CliError> {
         let store = open(&self.location()?).await?;
         let saved = clusters(&*store).await?;
         let live = context.admin.get::<Cluster>(&Path::of(["cluster"])).ok().and_then(|it| it.read().cluster_id);
@@ -63,8 +76,15 @@ impl SourceArgs {
         if live.as_ref() == Some(&repository.cluster().cluster_id) {
             let described = context.admin.get::<Value>(&Path::of(["services", &service])).ok();
             service = described.and_then(|it| Some(it["name"].as_str()?.to_owned())).unwrap_or(service);
-            uploaded_until =
-                wait_for_upload(context).inspect_err(|error| context.output.note(&error.to_string())).ok().flatten();
+            match wait_for_upload(context) {
+                Ok(until) => uploaded_until = until,
+                Err(error) if purpose == SourcePurpose::Repair => return Err(error),
+                Err(error) => context.output.note(&error.to_string()),
+            }
+        } else if purpose == SourcePurpose::Repair && self.cluster.is_none() {
+            let id = clean(&repository.cluster().cluster_id);
+            let text = format!("the backup is not of the node's cluster; pass `--cluster {id}` to restore from it");
+            return Err(CliError::Usage(text));
         }
         let log = ContinuousLog::list(repository, self.undone.erasures(), uploaded_until).await?;
         Ok(PastSource { log, service, now: uploaded_until.unwrap_or_else(now) })

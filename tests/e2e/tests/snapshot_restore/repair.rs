@@ -197,6 +197,9 @@ async fn erased_key_returns_only_if_its_erasure_is_undone() {
     let report = cli.ok(&repair);
     assert_eq!((&report["restored"], &report["plan"]["erased"]["first"][0]["erasure"]), (&json!(0), &json!(id)));
     assert!(!report.to_string().contains("private"));
+    assert_eq!(report["plan"]["erased"], json!({ "count": 1, "first": [{ "erasure": id, "count": 1 }] }));
+    let named = cli.ok(&format!("state restore Member ada --as-of {joined} --dry-run"));
+    assert_eq!(named["plan"]["erased"]["first"][0]["key"], "ada");
     for line in ["history Member ada".to_owned(), format!("get Member ada --as-of {joined}")] {
         let (_, text) = offline(&program, &line);
         assert!(text.contains(&id) && !text.contains("private"), "{text}");
@@ -205,6 +208,81 @@ async fn erased_key_returns_only_if_its_erasure_is_undone() {
     }
     assert_eq!(cli.ok(&format!("{repair} --undo-erasure {id}"))["restored"], 1);
     assert_eq!(show(&node, "ada").await, before);
+    node.stop();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn repeated_repair_keeps_later_changes_and_refuses_ages() {
+    let program = program("members");
+    let node = start(&program).await;
+    let cli = cli(&program, &node);
+    call(&node, "/Member/ada/add", json!(1)).await;
+    let good = moment().await;
+    call(&node, "/Member/ada/add", json!(2)).await;
+    let until = format!("--as-of {good} --changed-by add --until 0s");
+    for (flags, advice) in [("--as-of 1s", "use `--as-of 2"), (until.as_str(), "use `--until 2")] {
+        let told = cli.run(&format!("--yes state restore Member ada {flags}"));
+        assert!(told.code == 2 && format!("{told:?}").contains(advice), "{told:?}");
+    }
+    let repair = format!("--yes state restore Member ada --as-of {good}");
+    assert_eq!(cli.ok(&repair)["restored"], 1);
+    call(&node, "/Member/ada/add", json!(4)).await;
+    let repeated = cli.run(&repair);
+    assert_eq!((repeated.code, keys(&repeated.document["plan"]["skipped"])), (1, vec!["ada"]), "{repeated:?}");
+    assert_eq!(cli.ok("state get Member ada")["fields"]["points"], 5);
+    assert_eq!(cli.ok(&format!("{repair} --overwrite"))["restored"], 1);
+    node.stop();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn plan_lists_a_message_that_has_not_run_on_its_restored_receiver() {
+    let program = program("members");
+    let node = start(&program).await;
+    let cli = cli(&program, &node);
+    call(&node, "/Account/x1/deposit", json!(100)).await;
+    let good = moment().await;
+    call(&node, "/Account/x2/deposit", json!(1)).await;
+    cli.ok("--yes pause Account/deposit --reason test");
+    call(&node, "/Account/x1/transfer", json!({ "to": "x2", "amount": 10 })).await;
+    let plan = &cli.ok(&format!("state restore Account --prefix x --as-of {good} --dry-run"))["plan"];
+    assert_eq!(keys(&plan["restore"]), ["x1", "x2"]);
+    assert_eq!(json!([plan["crossings"]["count"], plan["crossings"]["first"][0]["kind"]]), json!([1, "sent"]));
+    node.stop();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn repair_from_another_cluster_needs_its_id_and_reports_the_end_of_its_log() {
+    let (saved, other) = (program("members"), program("members"));
+    let node = start(&saved).await;
+    let id = node.admin.get("/cluster").ok::<Cluster>().await.cluster_id.unwrap();
+    let good = moment().await;
+    call(&node, "/Member/ada/add", json!(1)).await;
+    until_uploaded(&node).await;
+    node.kill();
+
+    let node = other.start();
+    let cli = cli(&saved, &node);
+    let repair = format!("--yes state restore Member ada --as-of {good}");
+    let refused = cli.run(&repair);
+    assert!(refused.code == 2 && format!("{refused:?}").contains(&format!("--cluster {id}")), "{refused:?}");
+    let named = cli.run(&format!("{repair} --cluster {id}"));
+    assert_eq!(
+        json!([named.code, named.document["remaining"], named.document["plan"]["log_ends_early"]]),
+        json!([1, 0, true]),
+        "{named:?}"
+    );
+    node.stop();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restore_that_omits_a_referred_collection_is_refused() {
+    let program = program("members");
+    let node = program.start();
+    // The base64 of a reference to the collection 0.
+    let reference = "eyIkY29sbGVjdGlvbiI6IjAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwIiwiZm9ybWF0IjoxfQ==";
+    let body = json!({ "key": "ada", "version": "absent.1", "as_of": clock(), "fields": { "orders": reference }, "collections": [] });
+    let answer = node.admin.json("/services/Member/restore", body).expect().await;
+    assert!(answer.status == 400 && format!("{answer:?}").contains("omits"), "{answer:?}");
     node.stop();
 }
 

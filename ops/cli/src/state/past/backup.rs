@@ -109,6 +109,19 @@ impl ContinuousLog {
         Ok(SavedErasures::read(&self.repository, founded_at, since, &self.undone).await?)
     }
 
+    /// As [`Self::erasures`], with the erasures that the selection's partitions have not finished at the end of the log.
+    pub(crate) async fn erasures_of(
+        &self,
+        selection: &ObjectSelection,
+        since: Millis,
+        progress: ProgressSink<'_>,
+    ) -> Result<SavedErasures, CliError> {
+        let mut erasures = self.erasures(since).await?;
+        let end = self.ranges.last().map_or(since, |range| range.until);
+        self.open(selection, end, end, progress).await?.add_active_erasures(selection, &mut erasures)?;
+        Ok(erasures)
+    }
+
     /// Returns the selection's partitions at `time`.
     ///
     /// # Errors

@@ -70,24 +70,24 @@ impl ObjectLinks {
     }
 
     /// Returns one link for each message and transaction that has both a restored end and another one.
-    pub(super) fn crossing(mut self, service: &str, is_restored: impl Fn(&str) -> bool) -> Vec<ObjectLink> {
+    pub(super) fn crossing(mut self, is_restored: impl Fn(&str) -> bool) -> Vec<ObjectLink> {
         self.links.retain(|link| is_restored(&link.key));
         let mut sent = BTreeSet::new();
+        let mut received = BTreeSet::new();
         let mut missing_parts = BTreeMap::<String, isize>::new();
         for link in &self.links {
             let id = link.invocation_id.clone();
             match link.kind {
                 LinkKind::Sent => drop(sent.insert(id)),
                 LinkKind::Transaction => *missing_parts.entry(id).or_default() += link.parts.cast_signed() - 1,
-                LinkKind::Received => {}
+                LinkKind::Received => drop(received.insert(id)),
             }
         }
         let mut listed = BTreeSet::new();
         self.links.retain(|link| {
             let is_inside = match link.kind {
-                LinkKind::Sent => {
-                    link.receiver.as_ref().is_some_and(|to| to.service == service && is_restored(&to.key))
-                }
+                // A message that has not run yet will still change its receiver after the repair.
+                LinkKind::Sent => received.contains(&link.invocation_id),
                 LinkKind::Received => sent.contains(&link.invocation_id),
                 LinkKind::Transaction => missing_parts[&link.invocation_id] == 0,
             };

@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 
 use abide_api::{StateDigest, Time};
+use abide_model::access::AuditClass;
+use abide_model::erasure::ErasureId;
 use abide_model::id::{Millis, ObjectId};
 use abide_model::image::StateImage;
 use abide_restore::SavedErasures;
@@ -14,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::backup::{ContinuousLog, PastObserver, ProgressSink, UnknownPeriod};
-use super::cause::{ERASURE, steps};
+use super::cause::{ERASURE, RESTORE, steps};
 use super::change::changes;
 use super::crossing::{ObjectLink, ObjectLinks};
 use super::difference::{StateComparison, StateDifferences};
@@ -75,18 +77,38 @@ pub(crate) struct RepairPlan {
     pub(crate) skipped: CountedList<String>,
     /// The objects with changes that the backup lacked.
     pub(crate) changing: CountedList<String>,
-    pub(crate) erased: CountedList<ErasedKey>,
+    /// Counts objects, and lists erasures.
+    pub(crate) erased: CountedList<ErasedObjects>,
     pub(crate) samples: Vec<SampleDifferences>,
     pub(crate) crossings: CountedList<ObjectLink>,
     /// Whether the period had too many messages to check them all.
     pub(crate) crossings_cut: bool,
     pub(crate) unknown_periods: Vec<UnknownPeriod>,
+    /// Whether an unknown period reaches the present, so the plan may lack objects.
+    pub(crate) log_ends_early: bool,
+    /// Whether the repair has more objects than the audit log keeps entries of their class.
+    pub(crate) overflows_audit_log: bool,
+}
+
+impl RepairPlan {
+    fn add_erased(&mut self, id: ErasureId, key: Option<String>) {
+        let erasure = id.to_string();
+        if let Some(listed) = self.erased.first.iter_mut().find(|listed| listed.erasure == erasure) {
+            listed.count += 1;
+            self.erased.count += 1;
+        } else {
+            self.erased.push(ErasedObjects { erasure, count: 1, key });
+        }
+    }
 }
 
 #[derive(Debug, Serialize)]
-pub(crate) struct ErasedKey {
-    pub(crate) key: String,
+pub(crate) struct ErasedObjects {
     pub(crate) erasure: String,
+    pub(crate) count: u64,
+    /// Set only if the operator gave the key, because a key is erased data, too.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) key: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -109,6 +131,8 @@ struct ChangeMarks {
     is_selected: bool,
     has_other_changes: bool,
     is_restored: bool,
+    /// Whether an earlier repair has restored the object.
+    was_repaired: bool,
 }
 
 /// The changes after the restored time.
@@ -136,8 +160,12 @@ impl PastObserver for LaterChanges<'_> {
                 let is_selected = changed_by.as_ref().is_none_or(|name| *name == cause.handler)
                     && until.is_none_or(|end| time <= end);
                 marks.is_selected |= is_selected;
+                // A repeated repair must keep the work that followed its first run.
+                let is_restore = cause.handler == RESTORE;
+                let follows_repair = marks.was_repaired && !is_restore;
+                marks.was_repaired |= is_restore;
                 // An erased key is omitted, unless the operator undoes that erasure.
-                marks.has_other_changes |= !is_selected && cause.handler != ERASURE;
+                marks.has_other_changes |= (!is_selected || follows_repair) && cause.handler != ERASURE;
             }
         }
         if self.marks.len() > CHANGED_OBJECTS_MAX {
@@ -175,7 +203,8 @@ impl<'a> RepairPlanner<'a> {
             LaterChanges { order, marks: BTreeMap::new(), links: ObjectLinks::default(), unknown: Vec::new() };
         let latest = log.walk(&order.selection, order.as_of, now.max(order.as_of), &mut later, progress).await?;
         let latest = latest.ok_or_else(|| CliError::Usage("the backup has no log after `--as-of`".to_owned()))?;
-        let plan = RepairPlan { as_of: Time(order.as_of), ..RepairPlan::default() };
+        let log_ends_early = later.unknown.iter().any(|period| period.until.0 >= now);
+        let plan = RepairPlan { as_of: Time(order.as_of), log_ends_early, ..RepairPlan::default() };
         Ok(Self { order, earlier, latest, later, plan })
     }
 
@@ -248,13 +277,14 @@ impl<'a> RepairPlanner<'a> {
         Ok(())
     }
 
-    /// Returns the plan and its objects. `erasures` must include all that began before the candidates were read.
+    /// Returns the plan and its objects. `erasures` must include all that the store recorded before the candidates were read.
     pub(crate) fn finish(
         mut self,
         candidates: RecordSpool<RepairCandidate>,
-        erasures: &SavedErasures,
+        mut erasures: SavedErasures,
     ) -> Result<(RepairPlan, RecordSpool<RepairCandidate>), CliError> {
         let RepairOrder { selection, as_of, changed_by, overwrites, .. } = self.order;
+        self.latest.add_active_erasures(selection, &mut erasures)?;
         let mut planned = RecordSpool::new()?;
         let may_miss_changes = changed_by.is_some() && self.later.unknown.iter().any(|period| period.is_fault);
         for candidate in candidates.read()? {
@@ -262,7 +292,7 @@ impl<'a> RepairPlanner<'a> {
             let key = candidate.key.clone();
             let has_other_changes = may_miss_changes || self.later.marks(&key).has_other_changes;
             if let Some(erasure) = erasures.covering(&selection.service, &key, self.earlier.of(&key), *as_of)? {
-                self.plan.erased.push(ErasedKey { key, erasure: erasure.to_string() });
+                self.plan.add_erased(erasure, (!selection.is_prefix).then_some(key));
             } else if has_other_changes && !overwrites {
                 self.plan.skipped.push(key);
             } else if candidate.version.is_none() {
@@ -277,7 +307,7 @@ impl<'a> RepairPlanner<'a> {
         }
         let links = std::mem::take(&mut self.later.links);
         self.plan.crossings_cut = links.is_cut;
-        for mut link in links.crossing(&selection.service, |key| self.later.marks(key).is_restored) {
+        for mut link in links.crossing(|key| self.later.marks(key).is_restored) {
             if let Some(to) = &link.receiver
                 && erasures.covering(&to.service, &to.key, self.earlier.of(&link.key), *as_of)?.is_some()
             {
@@ -285,6 +315,7 @@ impl<'a> RepairPlanner<'a> {
             }
             self.plan.crossings.push(link);
         }
+        self.plan.overflows_audit_log = self.plan.restore.count > AuditClass::Operation.capacity();
         self.plan.unknown_periods = self.later.unknown;
         Ok((self.plan, planned))
     }

@@ -33,6 +33,13 @@ pub(super) struct RepairOutcome {
     conflicts: CountedList<RepairConflict>,
 }
 
+impl RepairOutcome {
+    /// Returns whether only some of the planned objects were restored.
+    pub(super) fn is_partial(&self) -> bool {
+        self.restored > 0 && self.conflicts.count > 0
+    }
+}
+
 #[derive(Serialize)]
 struct RepairConflict {
     key: String,
