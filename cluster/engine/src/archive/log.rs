@@ -22,11 +22,12 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::Archive;
+use crate::clock;
 use crate::cluster::Route;
 use crate::cluster::wire::LogMark;
 use crate::driver::{LogPage, Query};
+use crate::random;
 use crate::shutdown::Stop;
-use crate::{clock, random};
 
 /// Time between two rounds. With one upload, it is the work that the loss of all disks costs.
 const INTERVAL: Duration = Duration::from_secs(2);

@@ -1,5 +1,6 @@
 //! The archive of a simulated node.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,8 +8,8 @@ use abide_snapshot::{Location, ObjectStore, Repository, S3Credentials};
 use tokio::time::sleep;
 
 use super::{Archive, SnapshotLocation};
-use crate::driver::Unsaved;
-use crate::engine::Engine;
+use crate::cluster::Cluster;
+use crate::driver::{DriverHandle, Unsaved};
 use crate::shutdown::Stop;
 
 const OPEN_PAUSE: Duration = Duration::from_secs(1);
@@ -19,7 +20,8 @@ impl Archive {
         store: Arc<dyn ObjectStore>,
         cluster_id: &str,
         partitions: u32,
-        engine: Engine,
+        cluster: Cluster,
+        driver: DriverHandle,
         unsaved: Unsaved,
     ) {
         let repository = loop {
@@ -30,13 +32,13 @@ impl Archive {
         };
         // The location stays unused, because the repository is already open.
         let target = SnapshotLocation {
-            location: Location::Folder(Default::default()),
+            location: Location::Folder(PathBuf::new()),
             credentials: S3Credentials::Chain,
             key_file: None,
             cluster_id: cluster_id.to_owned(),
             partitions,
         };
-        let (archive, requests) = Self::new(target, engine.cluster().clone(), engine.driver().clone(), unsaved, None);
+        let (archive, requests) = Self::new(target, cluster, driver, unsaved, None);
         archive.0.repository.get_or_init(|| std::future::ready(repository)).await;
         archive.keep(requests, Stop::default()).await;
     }

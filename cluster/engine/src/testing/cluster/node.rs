@@ -225,7 +225,15 @@ async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<No
     tasks.spawn(engine.indexes().clone().declare(Stop::default()));
     if let Some(backups) = &world.plan.backups {
         let store = (backups.connect)(place);
-        tasks.spawn(Archive::simulate(store, CLUSTER_ID, *partitions, engine.clone(), unsaved.clone()));
+        let archive = Archive::simulate(
+            store,
+            CLUSTER_ID,
+            *partitions,
+            engine.cluster().clone(),
+            engine.driver().clone(),
+            unsaved.clone(),
+        );
+        tasks.spawn(archive);
     }
     let (blocks, blocked) = watch::channel(Instant::now());
     // The machine's clock may have been set while the process was joining.
