@@ -196,7 +196,7 @@ async fn metrics_match_their_documentation() {
         }
     }
     // These metrics require peers, certificates, a snapshot location or a limit that is in use.
-    let elsewhere = ["abide_peer_", "abide_certificate_", "abide_snapshot", "abide_limit_permits_"];
+    let elsewhere = ["abide_peer_", "abide_certificate_", "abide_snapshot", "abide_backup_", "abide_limit_permits_"];
     let is_elsewhere = |name: &String| elsewhere.iter().any(|prefix| name.starts_with(prefix));
     let missing: Vec<_> =
         documented.keys().filter(|name| !shown.contains_key(name.as_str()) && !is_elsewhere(name)).collect();
