@@ -86,6 +86,8 @@ impl LogCoverage {
             open.until = open.until.max(current_at.unwrap_or_default());
         }
         let since = reports.iter().filter_map(|report| report.window_since).min().map_or_else(clock::wall, Millis);
+        // After a restart, the listing may precede the first marks.
+        let current_at = current_at.or(ranges.last().map(|range| range.until));
         Some(Self { window, lag: age(current_at.map_or(since, Millis)), age: age(since), ranges })
     }
 

@@ -152,7 +152,6 @@ impl LogUploader<'_> {
 
     async fn upload(&mut self) -> Result<Backlog, SnapshotError> {
         let cluster = &self.archive.0.cluster;
-        cluster.report_window();
         if !cluster.uploads_log() {
             cluster.backup().log_marks.clear();
             self.unsent = None;

@@ -162,6 +162,7 @@ impl Peers {
             return Ok(());
         };
         clock::follow(&self.cluster.clocks(), all.leads_any);
+        self.cluster.report_window();
         let locality = host.locality();
         let containment = host.containment();
         let status = NodeStatus {
