@@ -104,6 +104,17 @@ impl Worker {
         cx.race(self.perform(cx, vec![('a', 0, 2, None)]), hourly).await;
     }
 
+    /// Gives each of `count` failing steps a timeout of its own. Those that come later have fewer attempts.
+    async fn each_timed(&self, cx: &mut Flow, count: u32) {
+        let cx = &*cx;
+        // Each timeout begins at the first poll, directly before its step.
+        let timed = async |number| {
+            let plan = if number < 2_000 { ('a', 0, usize::MAX, Some(3)) } else { ('b', 0, usize::MAX, Some(2)) };
+            cx.timeout(600 * SECOND, self.perform(cx, vec![plan])).await
+        };
+        cx.join_all((0..count).map(timed)).await;
+    }
+
     async fn unordered(&self, cx: &mut Flow, steps: Vec<Plan>) -> Result<(), Terminal> {
         let all: FuturesUnordered<_> = steps.into_iter().map(|step| self.perform(cx, vec![step])).collect();
         cx.timeout(600 * SECOND, all.collect::<Vec<_>>()).await?.into_iter().collect()
@@ -240,6 +251,12 @@ fn steps_beyond_the_stored_ones_keep_their_counts() {
     let (started, result) = join(&[chain; 1_010]);
     assert_eq!(started.len(), 3 * 1_010);
     assert_fails(result, "step `a`: down");
+}
+
+#[test]
+fn steps_with_timeouts_between_them_keep_their_counts() {
+    let started = started_during(async |world| world.client().service::<Worker>().each_timed(2_010).await.unwrap());
+    assert_eq!([started.matches('a').count(), started.matches('b').count()], [3 * 2_000, 2 * 10]);
 }
 
 #[test]

@@ -183,6 +183,10 @@ impl Operations {
         self.ops.get(&self.pending_on(on)?)
     }
 
+    pub(super) fn is_open_step(&self, completion: u32) -> bool {
+        self.op_on(&NotificationId::Completion(completion)).is_some_and(|op| op.kind == OpKind::Step)
+    }
+
     pub(super) fn notification_of(&self, id: OpId) -> Option<&NotificationId> {
         self.ops.get(&id).map(|op| &op.on)
     }

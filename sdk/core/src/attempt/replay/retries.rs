@@ -148,7 +148,7 @@ impl Replay {
             return None;
         }
 
-        let is_open = |completion| self.is_open(completion);
+        let is_open = |completion| self.ops.is_open_step(completion);
         let steps = stored(schedule.steps.values().filter(|step| is_open(step.completion)), is_open);
         let waiting: BTreeSet<u32> = schedule.failed.union(&schedule.deferred).map(|(_, step)| *step).collect();
         let earliest = schedule.failed.union(&schedule.deferred).find_map(open)?;
