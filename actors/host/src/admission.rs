@@ -37,6 +37,15 @@ pub struct Retention {
     pub workflow_ms: u64,
 }
 
+impl Retention {
+    /// Returns how long a handler keeps a result that can be fetched again, in ms.
+    #[must_use]
+    pub fn result_ms(&self, access: Access, options: &Options) -> u64 {
+        let default_ms = if access == Access::Workflow { self.workflow_ms } else { self.completed_ms };
+        options.retention.map_or(default_ms, Millis::of)
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Inadmissible {
     #[error("{0}")]
@@ -87,9 +96,8 @@ pub fn admit(
     };
     let requested = Priority::of_headers(&request.headers).map_err(|error| Inadmissible::Invalid(error.to_string()))?;
     let has_id_of_its_own = !runs_once && request.idempotency_key.is_none();
-    let default_ms = if runs_once { kept.workflow_ms } else { kept.completed_ms };
     let keeps_result = request.attachable || !has_id_of_its_own;
-    let retention_ms = if keeps_result { options.retention.map_or(default_ms, Millis::of) } else { 0 };
+    let retention_ms = if keeps_result { kept.result_ms(handler.access, options) } else { 0 };
     let journal_ms = options.journal_retention.map_or(kept.journal_ms, Millis::of);
     set_traceparent(id, &mut request.headers);
     let invoke = Invoke {

@@ -16,6 +16,9 @@ use crate::protocol::Failure;
 pub const LEADS_HEADER: &str = "x-abide-leads";
 /// The header of a health check with the time at which the cluster was founded or restored, in ms since 1970.
 pub const FOUNDED_HEADER: &str = "x-abide-founded";
+/// Retention that must remain for a retry, in ms. It covers a failover and differences between clocks. Half of a
+/// shorter retention must remain.
+const RETRY_MARGIN_MS: u64 = 60_000;
 /// Bytes of a decoding error that are reported. It can quote the whole body.
 const CAUSE_BYTES_MAX: usize = 512;
 
@@ -72,6 +75,19 @@ impl ErrorDocument {
     pub fn has_code(&self, code: ErrorCode) -> bool {
         self.abide_code == Some(code.to_string())
     }
+}
+
+/// The time for which a node would keep the result of a new invocation of one handler.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RetentionDocument {
+    pub retention_ms: u64,
+}
+
+/// Returns whether a result of this age may expire before a retry reaches it.
+#[must_use]
+pub fn may_expire(age_ms: u64, retention_ms: u64) -> bool {
+    age_ms.saturating_add(RETRY_MARGIN_MS.min(retention_ms / 2)) >= retention_ms
 }
 
 /// Keeps `null` distinct from a missing value.

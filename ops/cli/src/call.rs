@@ -7,6 +7,7 @@
 //! | `progress` | the file that records the state of each line |
 //! | `import` | selects the lines that still have to run |
 //! | `sender` | sends them in batches, and retries |
+//! | `retention` | asks how long the handlers keep their results |
 //! | `report` | prints the progress and the failed lines |
 
 mod array;
@@ -15,6 +16,7 @@ mod import;
 mod lines;
 mod progress;
 mod report;
+mod retention;
 mod sender;
 
 use std::path::PathBuf;

@@ -28,6 +28,7 @@ mod path;
 mod query_token;
 mod request;
 mod result;
+mod retention;
 mod route;
 mod router;
 mod signal;

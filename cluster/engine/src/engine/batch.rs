@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use abide_host::{Completion, Refusal};
+use abide_model::batch::may_expire;
 use abide_model::command::{Access, Form};
 use abide_model::id::{InvocationId, Millis};
 use abide_sdk::service::HandlerDescriptor;
@@ -25,9 +26,6 @@ const QUIET_WAIT: Duration = Duration::from_millis(100);
 /// First and longest pause between two checks whether an unfinished call is in the log.
 const LOOKUP_PAUSE_MIN: Duration = Duration::from_millis(10);
 const LOOKUP_PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Retention that must remain for a retry. It covers a failover and differences between clocks. Half of a shorter
-/// retention must remain.
-const RETRY_MARGIN: Duration = Duration::from_secs(60);
 
 /// One call or send of a batch.
 pub struct ItemRequest {
@@ -91,11 +89,25 @@ impl Engine {
         outcomes.await.unwrap_or_else(|_| unknown())
     }
 
+    /// Returns how long a new invocation of a handler with an idempotency key would keep its result, in ms.
+    ///
+    /// # Errors
+    /// The handler is unknown.
+    pub fn retention_ms(&self, service: &str, handler: &str) -> Result<u64, EngineError> {
+        let found = self.0.registry.handler(service, handler);
+        let (executable, index) = found.map_err(|unknown| self.unknown_target(unknown))?;
+        let descriptor = executable.descriptor();
+        Ok(self.0.retention.result_ms(descriptor.handlers[index].access, &descriptor.options_of(index)))
+    }
+
     /// Refuses a retry unless its invocation is unfinished, or has a result that outlasts the retry.
-    async fn check_retained(&self, id: InvocationId, retention_ms: u64) -> Result<(), ItemError> {
+    async fn check_retained(&self, id: InvocationId) -> Result<(), ItemError> {
         let found = self.inspection().describe(id).await.map_err(|_| EngineError::Unknown { invocation: id })?;
         let details = found.ok_or(ItemError::RetryTooLate)?;
-        let age_ms = details.completed_at.map_or(0, |time| clock::now().0.saturating_sub(time.0.0));
+        let Some(completed_at) = details.completed_at else { return Ok(()) };
+        let age_ms = clock::now().0.saturating_sub(completed_at.0.0);
+        // The handler's retention may have changed since.
+        let retention_ms = details.expires_at.map_or(0, |end| end.0.0.saturating_sub(completed_at.0.0));
         if may_expire(age_ms, retention_ms) { Err(ItemError::RetryTooLate) } else { Ok(()) }
     }
 
@@ -111,11 +123,6 @@ impl Engine {
         let found = self.0.registry.handler(&request.service, &request.handler);
         found.is_ok_and(|(service, handler)| test(&service.descriptor().handlers[handler]))
     }
-}
-
-/// Returns whether a result of this age may expire before a retry reaches it.
-fn may_expire(age_ms: u64, retention_ms: u64) -> bool {
-    age_ms.saturating_add(Millis::of(RETRY_MARGIN).min(retention_ms / 2)) >= retention_ms
 }
 
 /// A retry that waits for the lookup of its invocation.
@@ -282,7 +289,7 @@ impl<'a, Report: FnMut(usize, ItemOutcome)> BatchRun<'a, Report> {
         let prepared = engine.prepare(invoke, self.delivery)?;
         let retention_ms = prepared.invoke.retention_ms;
         if retry_age.is_some_and(|age| may_expire(Millis::of(age.saturating_add(self.begun.elapsed())), retention_ms)) {
-            let checked = engine.check_retained(prepared.id, retention_ms).map(move |result| match result {
+            let checked = engine.check_retained(prepared.id).map(move |result| match result {
                 Ok(()) => ItemEvent::Retained(position),
                 Err(error) => ItemEvent::Ended { position, outcome: Err(error) },
             });

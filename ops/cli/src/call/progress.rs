@@ -7,12 +7,16 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
+use abide_model::batch::may_expire;
+
 use crate::error::CliError;
 
 /// Bytes of the header and of each record. It divides the size of a sector, so a crash tears no record.
 const RECORD_BYTES: usize = 32;
 /// The header has this mark, the cluster, and the id of the import.
 const MARK: [u8; 8] = *b"abide-p1";
+/// The first field of a record has the state in these low bits. The others hold the retention in seconds plus one, or 0.
+const STATE_BITS: u32 = 2;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum LineState {
@@ -32,12 +36,25 @@ pub(super) struct LineRecord {
     pub(super) round: u32,
     /// The time of the first attempt that may have run, in ms since 1970.
     pub(super) sent_at: u64,
+    /// The handler's retention at that time, if the node has reported it. The file keeps whole seconds.
+    pub(super) retention_ms: Option<u64>,
     pub(super) fingerprint: u128,
 }
 
 impl LineRecord {
+    /// Returns the age to state in a retry at `now`, in ms. The node compares it with today's retention, so a line that
+    /// has outlived its own retention is stated as older than any.
+    pub(super) fn retry_age_ms(&self, now: u64) -> Option<u64> {
+        let age_ms = now.abs_diff(self.sent_at);
+        let has_expired = self.retention_ms.is_some_and(|retention_ms| may_expire(age_ms, retention_ms));
+        (self.state == LineState::Sent).then_some(if has_expired { u64::MAX } else { age_ms })
+    }
+
     fn encode(&self, bytes: &mut Vec<u8>) {
-        bytes.extend((self.state as u32).to_le_bytes());
+        let retention_ms = self.retention_ms.filter(|_| self.state == LineState::Sent);
+        let retention = retention_ms.map_or(0, |ms| u32::try_from(ms / 1_000 + 1).unwrap_or(u32::MAX));
+        let retention = retention.min(u32::MAX >> STATE_BITS);
+        bytes.extend(((retention << STATE_BITS) | self.state as u32).to_le_bytes());
         bytes.extend(self.round.to_le_bytes());
         bytes.extend(self.sent_at.to_le_bytes());
         bytes.extend(self.fingerprint.to_le_bytes());
@@ -45,8 +62,16 @@ impl LineRecord {
 
     fn decode(mut bytes: &[u8]) -> Option<Self> {
         let states = [LineState::Open, LineState::Sent, LineState::Succeeded, LineState::Failed];
+        let packed = u32::from_le_bytes(take(&mut bytes));
+        let state = states[packed as usize % states.len()];
+        let retention = packed >> STATE_BITS;
+        // Only a line in flight has a retention.
+        if retention > 0 && state != LineState::Sent {
+            return None;
+        }
         Some(Self {
-            state: *states.get(u32::from_le_bytes(take(&mut bytes)) as usize)?,
+            state,
+            retention_ms: retention.checked_sub(1).map(|seconds| u64::from(seconds) * 1_000),
             round: u32::from_le_bytes(take(&mut bytes)),
             sent_at: u64::from_le_bytes(take(&mut bytes)),
             fingerprint: u128::from_le_bytes(take(&mut bytes)),

@@ -10,6 +10,7 @@ use ureq::http::Method;
 
 use super::progress::{LineRecord, LineState, ProgressFile};
 use super::report::ImportReport;
+use super::retention::RetentionCache;
 use super::{CallArgs, OwnedItem, UnknownLines, error_of, post};
 use crate::api::{HttpClient, Path};
 use crate::context::CliContext;
@@ -60,6 +61,7 @@ pub(super) struct LineSender<'a> {
     args: &'a CallArgs,
     progress: &'a ProgressFile,
     ingress: HttpClient,
+    retentions: RetentionCache,
     queue: Vec<QueuedLine>,
     queued_bytes: usize,
     pub(super) report: ImportReport<'a>,
@@ -73,7 +75,8 @@ impl<'a> LineSender<'a> {
         ingress: HttpClient,
     ) -> Self {
         let report = ImportReport::new(&context.output);
-        Self { context, args, progress, ingress, queue: Vec::new(), queued_bytes: 0, report }
+        let retentions = RetentionCache::default();
+        Self { context, args, progress, ingress, retentions, queue: Vec::new(), queued_bytes: 0, report }
     }
 
     pub(super) fn push(&mut self, number: u64, mut item: OwnedItem, record: LineRecord) -> Result<(), CliError> {
@@ -107,6 +110,8 @@ impl<'a> LineSender<'a> {
             };
             self.report.show_progress();
             let Some(RetryCause { error, pause }) = cause else { break };
+            // The cause may be a deploy.
+            self.retentions.clear();
             if lines.iter().any(|line| line.has_ended) {
                 lines.retain(|line| !line.has_ended);
                 futile_attempts = 0;
@@ -151,12 +156,15 @@ impl<'a> LineSender<'a> {
 
     /// Sends the lines once. They are recorded first, because the process may end at any time.
     fn attempt(&mut self, lines: &mut [QueuedLine]) -> Result<Option<RetryCause>, CliError> {
+        if let Err(error) = self.note_retentions(lines) {
+            return self.reconnect_after(error).map(Some);
+        }
         let now = Millis::of(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
         for QueuedLine { item, record, .. } in lines.iter_mut() {
             if record.state == LineState::Open {
                 record.sent_at = now;
             }
-            item.retry_age_ms = (record.state == LineState::Sent).then(|| now.abs_diff(record.sent_at));
+            item.retry_age_ms = record.retry_age_ms(now);
         }
         self.progress
             .write(lines.iter().map(|line| (line.number, LineRecord { state: LineState::Sent, ..line.record })))?;
@@ -173,12 +181,23 @@ impl<'a> LineSender<'a> {
         cause
     }
 
+    fn note_retentions(&mut self, lines: &mut [QueuedLine]) -> Result<(), CliError> {
+        for line in lines.iter_mut().filter(|line| line.record.state == LineState::Open) {
+            line.record.retention_ms = self.retentions.get(&self.ingress, &line.item)?;
+        }
+        Ok(())
+    }
+
     fn on_failed_request(&mut self, lines: &mut [QueuedLine], error: CliError) -> Result<RetryCause, CliError> {
         match AttemptFault::of(&error) {
             AttemptFault::Refused => return Err(error),
             AttemptFault::RefusedForNow => {}
             AttemptFault::MayHaveRun => lines.iter_mut().for_each(|line| line.record.state = LineState::Sent),
         }
+        self.reconnect_after(error)
+    }
+
+    fn reconnect_after(&mut self, error: CliError) -> Result<RetryCause, CliError> {
         // A new client probes the addresses again.
         self.ingress = self.context.ingress(Some(self.context.timeout))?;
         Ok(RetryCause { error, pause: Duration::ZERO })

@@ -152,7 +152,7 @@ fn description_names_the_flows_that_inherit_eager_steps() {
 fn line_with_a_withheld_result_never_runs_again() {
     let node = TillNode::start();
     let withheld = r#"[{"error":{"code":410,"message":"","source":"invocation","abide_code":"AB0435"}}]"#;
-    let proxy = FakeServer::scripted(&[("GET", 404, ""), ("POST", 200, withheld)]);
+    let proxy = FakeServer::scripted(&[("GET", 404, ""), ("GET", 404, ""), ("POST", 200, withheld)]);
     assert_reports(&node.import(&format!("Till/a/add --ingress {}", proxy.addr), "1\n"), 0, &["line 1: it ran"]);
     assert_eq!(node.import("Till/a/add --retry-failed --yes", "1\n").json()["skipped"], 1);
 }
@@ -247,6 +247,17 @@ fn line_whose_result_may_have_expired_needs_a_decision() {
     assert_eq!(node.import(&format!("{args} --unknown skip"), "1").json()["skipped"], 1);
     assert_eq!(node.amounts("a"), json!([1]));
     assert_eq!(node.import(&format!("{args} --unknown run --progress copy"), "1").json()["succeeded"], 1);
+}
+
+#[test]
+fn line_that_expired_before_its_retention_was_raised_needs_a_decision() {
+    let node = TillNode::start();
+    let earlier =
+        FakeServer::start(&[("GET /restate/retention/Till/add", 200, r#"{"retentionMs":1}"#), ("POST", 502, "")]);
+    let lost = node.import(&format!("Till/a/add --ingress {} --request-timeout 5s", earlier.addr), "1");
+    assert_reports(&lost, 1, &["502"]);
+    assert_reports(&node.import("Till/a/add --yes", "1"), 1, &["line 1: it may have run"]);
+    assert_eq!(node.amounts("a"), json!([]));
 }
 
 #[test]

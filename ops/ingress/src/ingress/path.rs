@@ -29,6 +29,8 @@ pub(super) enum IngressRoute<'a> {
     ResultByBody { wait: ResultMode },
     /// `/restate/lookup` with a target in the body.
     Lookup,
+    /// `/restate/retention/{service}/{handler}`, which Restate does not have.
+    Retention { service: Cow<'a, str>, handler: Cow<'a, str> },
     /// `/restate/awakeables/{id}/resolve|reject`, `/restate/a/…`.
     Awakeable { id: Cow<'a, str>, verb: AwakeableVerb },
     /// `/restate/invocation/{id}/signal/{name}`, which Restate does not have.
@@ -108,7 +110,7 @@ const UNKEYED: &str = "the service has no keys: expected /{service}/{handler}[/s
 const TRANSACTION: &str = "expected /abide.transaction/run[/send], with the parts in the body";
 const BATCH: &str = "expected /restate/batch/call or /restate/batch/send, with the items in the body";
 const INDEX: &str = "expected /restate/index/{object}/{index}[/count]";
-const RESERVED: &str = "expected /restate/{call,send,batch,scope,invocation,workflow,attach,output,lookup,awakeables,a,index,live,health,ready}/…";
+const RESERVED: &str = "expected /restate/{call,send,batch,scope,invocation,workflow,attach,output,lookup,retention,awakeables,a,index,live,health,ready}/…";
 
 /// Exceeds the number of segments of every route.
 const SEGMENTS_MAX: usize = 8;
@@ -218,6 +220,9 @@ fn reserved<'a>(segments: &[&'a str], kind: impl Fn(&str) -> Option<Kind>) -> Re
         }
         ["index", ..] => return Err(PathError::Shape(INDEX)),
         ["lookup"] => Some(IngressRoute::Lookup),
+        ["retention", service, handler] => {
+            Some(IngressRoute::Retention { service: decode(service)?, handler: decode(handler)? })
+        }
         [verb] => wait(verb).map(|wait| IngressRoute::ResultByBody { wait }),
         [verb, id] if wait(verb).is_some() => {
             let of = ResultTarget::Id(decode(id)?);

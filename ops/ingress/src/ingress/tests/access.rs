@@ -24,7 +24,7 @@ const PARTS: &str =
 const BY_ID: &str = r#"{"target":"invocation","invocationId":"$id"}"#;
 
 /// Requests about the workflow `Invoice`, with their status for a permitted caller. `$id` is the completed run `a-1`.
-const REQUESTS: [(&str, &str, u16); 29] = [
+const REQUESTS: [(&str, &str, u16); 30] = [
     ("POST /Invoice/a-1/run", "", 409),
     ("POST /Invoice/a-2/run/send", "", 202),
     ("POST /restate/call/Invoice/a-1/run", "", 409),
@@ -45,6 +45,7 @@ const REQUESTS: [(&str, &str, u16); 29] = [
     ("POST /restate/output", IDEMPOTENT, 404),
     ("POST /restate/lookup", WORKFLOW, 200),
     ("POST /restate/lookup", IDEMPOTENT, 200),
+    ("GET /restate/retention/Invoice/run", "", 200),
     ("POST /restate/invocation/$id/signal/go", "1", 409),
     ("POST /restate/awakeables/$awakeable/resolve", "1", 202),
     ("POST /restate/a/$awakeable/reject", "no", 202),
@@ -167,6 +168,7 @@ async fn ingress_routes_refuse_callers_without_permission_and_change_nothing() {
                 ("Health" | "Ready", _) | ("Awakeable", "no claim") => permitted,
                 // These routes check the target later, for each subscription or item.
                 ("Live" | "LiveToken" | "Batch", "no claim" | "other service" | "other keys") => permitted,
+                ("Retention", "other keys") => permitted,
                 // A query could return keys without the token's prefix.
                 ("Index", "limited") => 403,
                 _ => refusal.unwrap_or(permitted),

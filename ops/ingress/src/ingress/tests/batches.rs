@@ -92,6 +92,22 @@ async fn idempotency_key_holds_within_its_scope_and_retention() {
 }
 
 #[tokio::test]
+async fn late_retry_of_a_read_runs() {
+    let ingress = TestIngress::open(settings());
+    let read = with(with(add("a"), "handler", "get"), "idempotencyKey", "expired");
+    assert_eq!(ingress.batch(CALL, &[add("a"), with(read, "retryAgeMs", u64::MAX)]).await, json!([1, 1]));
+}
+
+#[tokio::test]
+async fn retention_is_reported_only_for_public_handlers() {
+    let ingress = TestIngress::open(settings());
+    let ask = async |target: &str| request(ingress.addr, &format!("GET /restate/retention/{target}"), &[], "").await;
+    assert_eq!(ask("Counter/add").await.json(), json!({ "retentionMs": 60_000 }));
+    assert_eq!(ask("Greeter/hidden").await.status, 400);
+    assert_eq!(ask("Counter/missing").await.status, 404);
+}
+
+#[tokio::test]
 async fn result_beyond_the_response_limit_is_omitted_with_its_code() {
     let ingress = TestIngress::open(settings());
     let large = with(greeter("repeat"), "input", BATCH_RESULTS_BYTES_MAX / 2);

@@ -36,11 +36,12 @@ fn form(route: &IngressRoute<'_>) -> usize {
         IngressRoute::Index(IndexPath { is_count: true, .. }) => 13,
         IngressRoute::Transaction(_) => 14,
         IngressRoute::Batch(_) => 15,
+        IngressRoute::Retention { .. } => 16,
         IngressRoute::Ready => FORMS - 1,
     }
 }
 
-const FORMS: usize = 17;
+const FORMS: usize = 18;
 
 #[test]
 fn documented_routes_exist_and_cover_every_form() {

@@ -109,7 +109,11 @@ fn is_protected(route: &IngressRoute<'_>) -> bool {
         | IngressRoute::Awakeable { .. }
         | IngressRoute::Signal { .. } => true,
         // A lookup computes an id from the request alone.
-        IngressRoute::Lookup | IngressRoute::LiveToken | IngressRoute::Health | IngressRoute::Ready => false,
+        IngressRoute::Lookup
+        | IngressRoute::Retention { .. }
+        | IngressRoute::LiveToken
+        | IngressRoute::Health
+        | IngressRoute::Ready => false,
     }
 }
 

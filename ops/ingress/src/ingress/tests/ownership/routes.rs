@@ -85,6 +85,7 @@ pub(crate) const ROUTE_REQUESTS: &[RouteRequest] = &[
     protected("POST /restate/output", "", BY_KEY),
     protected("POST /restate/output", "", BY_WORKFLOW),
     unprotected("POST /restate/lookup", BY_KEY),
+    unprotected("GET /restate/retention/$service/$turn", ""),
     unprotected("POST /restate/live/token", ""),
     unprotected("GET /restate/health", ""),
     unprotected("GET /restate/ready", ""),
