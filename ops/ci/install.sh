@@ -4,6 +4,7 @@
 set -euo pipefail
 
 packages=(prometheus curl iproute2 iptables chromium chromium-driver buildah jq procps shellcheck systemd postgresql pgbouncer)
+python3 -c 'import ensurepip, venv' 2>/dev/null || packages+=(python3-venv)
 
 # Debian 12 packages none of Helm, Compose 2, mdBook, lychee and cargo-deny.
 tools=$(cd "$(dirname "$0")/../.." && pwd)/target/tools
@@ -21,6 +22,13 @@ as_root() {
     if [ "$(id -u)" -eq 0 ]; then "$@"; else sudo --non-interactive "$@"; fi
 }
 
+# The tests of the packages build a wheel and start it with uvx.
+install_python_tools() {
+    local environment=${tools%/*}/python-tools
+    [ -x "$environment/bin/pip" ] || python3 -m venv "$environment"
+    "$environment/bin/pip" install --quiet --disable-pip-version-check uv==0.14.0 wheel==0.48.0
+}
+
 missing=()
 for package in "${packages[@]}"; do
     if ! dpkg-query --show --showformat='${db:Status-Status}' "$package" 2>/dev/null | grep -qx installed; then
@@ -29,6 +37,7 @@ for package in "${packages[@]}"; do
 done
 if [ "${#missing[@]}" -eq 0 ]; then
     echo "installed already: ${packages[*]}"
+    install_python_tools
     exit 0
 fi
 
@@ -48,3 +57,4 @@ if command -v systemctl >/dev/null; then
         case $package in prometheus | postgresql | pgbouncer) as_root systemctl disable "$package" || true ;; esac
     done
 fi
+install_python_tools

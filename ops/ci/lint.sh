@@ -6,7 +6,7 @@ cd "$(dirname "$0")/../.."
 tools=$PWD/target/lint
 
 [ -x "$tools/bin/pip" ] || python3 -m venv "$tools"
-"$tools/bin/pip" install --quiet --disable-pip-version-check ruff==0.17.8 mypy==2.5.0
+"$tools/bin/pip" install --quiet --disable-pip-version-check ruff==0.17.8 mypy==2.5.0 wheel==0.48.0
 npm install --prefix "$tools" --silent --no-audit --no-fund --no-package-lock \
     eslint@9.39.1 @eslint/js@9.39.1 globals@17.15.1 typescript@5.9.3 @types/node@26.6.12 playwright-core@1.64.1
 export PATH=$tools/bin:$tools/node_modules/.bin:$PATH NODE_PATH=$tools/node_modules

@@ -1,15 +1,20 @@
 #!/usr/bin/env bash
-# Builds the static `abide` binary, the Debian package and the OCI image.
+# Builds the static `abide` binary, the Debian package, the OCI image, the npm package and the wheel.
 set -euo pipefail
 umask 022
 here=$(cd "$(dirname "$0")" && pwd)
 repository=$(cd "$here/../.." && pwd)
 target=$(realpath -m "${CARGO_TARGET_DIR:-$repository/target}")
+# shellcheck source=ops/package/platform.sh
+source "$here/platform.sh"
+# A fixed date keeps the npm package and the wheel reproducible. Zip files have no dates before 1980.
+archive_time=${SOURCE_DATE_EPOCH:-315532800}
 
 usage() {
-    echo "usage: $0 [--binary FILE] [--out DIR] [binary] [deb] [image]"
+    echo "usage: $0 [--binary FILE] [--out DIR] [--fast] [binary] [deb] [image] [npm] [wheel]"
     echo "  --binary FILE  pack this build of abide instead of compiling one"
     echo "  --out DIR      default: target/packages"
+    echo "  --fast         make a larger npm package and wheel in less time"
 }
 
 fail() {
@@ -71,25 +76,86 @@ build_image() {
     fi
 }
 
-binary='' out=$target/packages formats=()
+# `npm pack` always compresses at level 9, which takes a minute for a debug build, so tar writes the same layout.
+build_npm() {
+    local root=$stage/npm/package level=9 libc
+    [ -z "$fast" ] || level=1
+    libc=$(needed_libc "$out/abide")
+    install -D "$out/abide" "$root/libexec/abide"
+    install -D "$here/npm/launcher.sh" "$root/bin/abide"
+    install -m 644 -t "$root" "$repository"/LICENSE-*
+    install -m 644 "$here/description.md" "$root/README.md"
+    # A static binary runs with any C library, so its package names none.
+    sed "s/@VERSION@/$version/; s/@CPU@/$(npm_cpu)/; s/@LIBC@/$libc/; /\[\"\"\]/d" \
+        "$here/npm/package.json.in" >"$root/package.json"
+    (cd "$stage/npm" && find package -type f) | LC_ALL=C sort |
+        tar --create --directory "$stage/npm" --files-from - --format ustar --mtime "@$archive_time" \
+            --owner 0 --group 0 --numeric-owner |
+        gzip --no-name "-$level" >"$out/abide-cli-$version-linux-$(npm_cpu).tgz"
+}
+
+has_wheel_tool() {
+    python3 -c 'import wheel.wheelfile' 2>/dev/null
+}
+
+# Installers copy the binary to their folder of scripts, so no Python process stands between the caller and the node.
+build_wheel() {
+    # Python writes 1.0.0-rc.1 without the hyphen.
+    local root=$stage/wheel release=${version/-/} platforms platform
+    local name=abide_cli-$release
+    local information=$root/$name.dist-info
+    platforms=$(wheel_platforms "$out/abide")
+    install -D "$out/abide" "$root/$name.data/scripts/abide"
+    install -D -m 644 -t "$information/licenses" "$repository"/LICENSE-*
+    sed "s/@VERSION@/$release/" "$here/wheel/METADATA.in" | cat - "$here/description.md" >"$information/METADATA"
+    printf '%s\n' 'Wheel-Version: 1.0' 'Generator: abide' 'Root-Is-Purelib: false' >"$information/WHEEL"
+    for platform in ${platforms//./ }; do
+        echo "Tag: py3-none-$platform" >>"$information/WHEEL"
+    done
+    # An earlier wheel with other tags would still match the pattern in the manual's commands.
+    rm -f "$out/$name"-*.whl
+    SOURCE_DATE_EPOCH=$archive_time python3 "$here/wheel/pack.py" ${fast:+--fast} "$root" "$out/$name-py3-none-$platforms.whl"
+}
+
+# Prints the reason why this machine cannot build the format $1, or nothing.
+obstacle() {
+    case $1 in
+        deb) command -v dpkg-deb >/dev/null || echo "the Debian package needs dpkg-deb" ;;
+        image) command -v buildah >/dev/null || command -v docker >/dev/null || echo "the image needs buildah or docker" ;;
+        npm | wheel)
+            if [ "$(uname -s)" != Linux ] || [ -z "$(npm_cpu)" ]; then
+                echo "the format $1 needs Linux on x86-64 or ARM64"
+            elif [ "$1" = wheel ] && ! has_wheel_tool; then
+                echo "the wheel needs python3 with the package 'wheel'"
+            fi
+            ;;
+    esac
+}
+
+binary='' out=$target/packages fast='' formats=()
 while [ $# -gt 0 ]; do
     case $1 in
         --binary) binary=${2:?--binary needs a file} && shift ;;
         --out) out=${2:?--out needs a folder} && shift ;;
-        binary | deb | image) formats+=("$1") ;;
+        --fast) fast=yes ;;
+        binary | deb | image | npm | wheel) formats+=("$1") ;;
         -h | --help) usage && exit ;;
         *) usage >&2 && fail "unknown argument $1" ;;
     esac
     shift
 done
-[ ${#formats[@]} -gt 0 ] || formats=(deb image)
+if [ ${#formats[@]} = 0 ]; then
+    formats=(deb image)
+    for format in npm wheel; do
+        reason=$(obstacle "$format")
+        if [ -z "$reason" ]; then formats+=("$format"); else echo "warning: skipped, because $reason" >&2; fi
+    done
+fi
 
 # Report missing tools before the long build.
 for format in "${formats[@]}"; do
-    case $format in
-        deb) command -v dpkg-deb >/dev/null || fail "the Debian package needs dpkg-deb" ;;
-        image) command -v buildah >/dev/null || command -v docker >/dev/null || fail "the image needs buildah or docker" ;;
-    esac
+    reason=$(obstacle "$format")
+    [ -z "$reason" ] || fail "$reason"
 done
 
 [ -n "$binary" ] || compile
@@ -102,6 +168,8 @@ for format in "${formats[@]}"; do
     case $format in
         deb) build_deb ;;
         image) build_image ;;
+        npm) build_npm ;;
+        wheel) build_wheel ;;
     esac
 done
 ls -lh "$out"

@@ -41,6 +41,12 @@ eventually() {
     done
 }
 
+# Keeps npm and uv offline, and away from the user's settings and caches.
+isolate_installers() {
+    export HOME=$work TMPDIR=$work npm_config_cache=$work/npm-cache npm_config_offline=true npm_config_update_notifier=false
+    export UV_CACHE_DIR=$work/uv-cache UV_TOOL_DIR=$work/uv-tools UV_OFFLINE=1 UV_NO_CONFIG=1
+}
+
 # Starts the Python sample on the address $1 and registers it at the admin address $2.
 deploy_sample() {
     (cd "$repository/samples/services/python" && exec .venv/bin/hypercorn --bind "$1" service:app) >service.log 2>&1 &
