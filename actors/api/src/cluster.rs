@@ -58,6 +58,18 @@ pub struct ContinuousBackup {
     pub lag_ms: u64,
     /// The newest periods in which every moment can be restored, oldest first.
     pub ranges: Vec<RestorableRange>,
+    /// The end of the uploaded log of each partition, from partition 0 on. A copy of the store may end earlier.
+    #[serde(default)]
+    pub uploaded: Vec<UploadedLog>,
+}
+
+/// The end of one partition's log in the store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct UploadedLog {
+    /// The index of the last uploaded entry.
+    pub index: u64,
+    /// The time through which the segments are complete. It does not advance while the cluster is idle.
+    pub complete_at: Time,
 }
 
 /// A period in which every moment can be restored.

@@ -37,6 +37,9 @@ pub struct StateRestore {
     /// The maps and logs that these fields refer to.
     #[serde(default)]
     pub collections: Vec<RestoredCollection>,
+    /// The number that ties stored results to the earlier state. With 0, the key begins a new life.
+    #[serde(default)]
+    pub life: u64,
 }
 
 impl StateRestore {
@@ -44,7 +47,8 @@ impl StateRestore {
     #[must_use]
     pub fn new(key: String, version: String, as_of: Time, image: &StateImage) -> Self {
         let fields = image.fields.iter().map(|(name, value)| (name.clone(), STANDARD.encode(value))).collect();
-        Self { key, version, as_of, fields, collections: image.collections.iter().map(Into::into).collect() }
+        let collections = image.collections.iter().map(Into::into).collect();
+        Self { key, version, as_of, fields, collections, life: image.life }
     }
 }
 
@@ -139,6 +143,6 @@ pub struct PortionStaged {
     pub staged: String,
     /// The invocation that stages the portion.
     pub invocation_id: String,
-    /// Whether the portion is staged. If not, it is still queued.
+    /// Whether the portion is staged. If not, its commit is still pending.
     pub applied: bool,
 }

@@ -180,10 +180,10 @@ pub struct Target {
 }
 
 impl Target {
-    /// Returns the priority class in the mailbox. Edits always have normal priority.
+    /// Returns the priority class in the mailbox. The mailbox sets that of an edit.
     #[must_use]
     pub fn class(&self) -> Priority {
-        if self.form() == Form::Edit { Priority::Normal } else { self.priority() }
+        self.priority()
     }
 
     /// Returns the object whose mailbox an exclusive invocation queues in; `None` for shared handlers, workflows and

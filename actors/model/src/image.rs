@@ -24,6 +24,8 @@ const PORTION_BYTES_SOFT_MAX: usize = 1 << 20;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StateImage {
     pub version: StateVersion,
+    /// See [`table::ObjectRow::life`].
+    pub life: u64,
     /// Includes the records of the SDK and the references to collections.
     pub fields: Fields,
     /// The collections that a field refers to, in the order of those fields. Each log has all its restores.
@@ -43,7 +45,7 @@ impl StateImage {
         for log in collections.iter_mut().filter(|collection| collection.head.is_log) {
             log.restores = log.history(view.get::<RestoredLogs>(&log.id)?.unwrap_or_default()).restores;
         }
-        Ok(Self { version, fields, collections })
+        Ok(Self { version, life: row.life, fields, collections })
     }
 
     #[must_use]
@@ -78,6 +80,12 @@ pub struct EntryPortion {
 }
 
 impl EntryPortion {
+    /// Estimates the number of full portions in a collection.
+    #[must_use]
+    pub fn count(collection: &CollectionRow) -> u64 {
+        (collection.head.len / PORTION_ENTRIES_MAX as u64).max(collection.bytes / PORTION_BYTES_SOFT_MAX as u64)
+    }
+
     /// Reads up to 2,000 entries or about 1 MiB from the key `from` on. An empty key selects the first portion.
     ///
     /// # Errors
@@ -167,6 +175,9 @@ pub struct RestoreStep {
     pub absent_at: u64,
     #[prost(message, repeated, tag = "3")]
     pub collections: Vec<CollectionLoad>,
+    /// The [`StateImage::life`] of the earlier state.
+    #[prost(fixed64, tag = "4")]
+    pub life: u64,
 }
 
 /// Entries for a collection under its new id. A portion sets only the first three fields.

@@ -2,7 +2,7 @@
 //!
 //! Keys arrive only in the body, because paths reach the audit log and the logs of nodes and proxies.
 
-mod audit;
+pub(crate) mod audit;
 
 use std::time::Duration;
 

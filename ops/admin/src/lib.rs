@@ -56,6 +56,7 @@ use metrics_exporter_prometheus::PrometheusHandle;
 
 pub use self::answer::AdminError;
 pub use self::cluster::problems::serious;
+pub use self::erasures::audit::without_erased_key;
 pub use self::query::install_sql;
 pub use self::request::json as parse_json;
 

@@ -2,6 +2,7 @@
 
 use abide_api::{SnapshotBody, SnapshotFailed, SnapshotMade, SnapshotsMade, Time, VerifyBody};
 use abide_model::error;
+use abide_model::hold::is_copy_id;
 use abide_model::id::{Millis, PartitionId};
 use abide_snapshot::{SnapshotError, SnapshotId};
 use axum::Router;
@@ -72,7 +73,10 @@ async fn verify(State(engine): State<Engine>, body: Bytes) -> Result<Response, A
 
 fn archive(engine: &Engine) -> Result<&Archive, AdminError> {
     engine.snapshots().archive().ok_or_else(|| {
-        let message = "`snapshot.to` is not set on this node, so it cannot create or read snapshots";
+        let message = match is_copy_id(&engine.cluster().wanted().cluster.cluster_id) {
+            true => "a copy for tests ignores `snapshot.to`, so it cannot create or read snapshots",
+            false => "`snapshot.to` is not set on this node, so it cannot create or read snapshots",
+        };
         AdminError::new(StatusCode::CONFLICT, error::CONFLICT, message)
     })
 }

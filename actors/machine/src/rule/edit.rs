@@ -2,8 +2,8 @@
 //!
 //! An edit must not overtake accepted invocations or change the state under a running flow, so it queues as an
 //! exclusive invocation. Operators can list, cancel and await it like any other. An edit after a sleeping flow waits
-//! until that flow ends. The machine applies an edit as soon as it reaches the front of the mailbox, so only a
-//! [`restore`] holds the key between commands.
+//! until that flow ends. The machine applies an edit as soon as it reaches the front of the mailbox. Only a
+//! [`restore`] overtakes the mailbox, and can hold the key between commands.
 //!
 //! | case | result |
 //! |---|---|
@@ -26,7 +26,6 @@ use abide_model::collection::EntryEdit;
 use abide_model::command::{Form, MigrationMark, Outcome, Priority, StateEdit, Target};
 use abide_model::error::STATE_MISMATCH;
 use abide_model::id::{InvocationId, ObjectId};
-use abide_model::index::claim::Reservation;
 use abide_model::level;
 use abide_model::limits::SizeLimits;
 use abide_model::protocol::Failure;
@@ -37,6 +36,7 @@ use prost::Message;
 
 use super::complete::{self, EndCause, Record};
 use super::index::unique;
+use super::mailbox::KeyHolder;
 use super::{collection, mailbox, state, state_size};
 use crate::txn::Txn;
 
@@ -65,13 +65,11 @@ pub(crate) fn read(input: &Bytes, sizes: &SizeLimits) -> Result<StateEdit, Strin
 
 /// Returns whether the mailbox cannot advance without an edit. The waiting turn has committed nothing.
 pub(crate) fn is_repair(txn: &Txn<'_>, object: &ObjectId, state: &ObjectRow) -> Result<bool, ReadError> {
-    let Some(place) = state.holder().filter(|_| txn.has_level(level::STATE_READERS)) else { return Ok(false) };
-    let Some(holder) = mailbox::at(txn, object, place)? else { return Ok(false) };
-    let is_waiting_turn = txn.get::<Invocations>(&holder)?.is_some_and(|row| {
-        let is_turn = row.target.is_some_and(|target| target.form() == Form::Turn);
-        is_turn && matches!(row.status, Some(Status::BackingOff(_) | Status::Paused(_)))
-    });
-    let last_failure = txn.get::<Failures>(&holder)?.and_then(|mut failures| failures.attempts.pop()?.failure);
+    let holder = mailbox::holder(txn, object, state)?.filter(|_| txn.has_level(level::STATE_READERS));
+    let Some(KeyHolder { id, row }) = holder else { return Ok(false) };
+    let is_turn = row.target.is_some_and(|target| target.form() == Form::Turn);
+    let is_waiting_turn = is_turn && matches!(row.status, Some(Status::BackingOff(_) | Status::Paused(_)));
+    let last_failure = txn.get::<Failures>(&id)?.and_then(|mut failures| failures.attempts.pop()?.failure);
     // An unreadable entry is a panic, so only its text has the code.
     let is_mismatch = |failure: Failure| failure.message.contains(&STATE_MISMATCH.to_string());
     Ok(is_waiting_turn && last_failure.is_some_and(is_mismatch) && !has_queued_edit(txn, object, state)?)
@@ -91,16 +89,6 @@ fn has_queued_edit(txn: &Txn<'_>, object: &ObjectId, state: &ObjectRow) -> Resul
         }
     }
     Ok(false)
-}
-
-/// Returns the unique values that an edit must reserve while it holds the key.
-pub(crate) fn reservations(
-    txn: &Txn<'_>,
-    object: &ObjectId,
-    row: &InvocationRow,
-    input: &Bytes,
-) -> Result<Vec<Reservation>, ReadError> {
-    restore::StateRestore::read(object, input).map_or(Ok(Vec::new()), |restore| restore.reservations(txn, row))
 }
 
 /// Applies and completes an edit that need not queue.

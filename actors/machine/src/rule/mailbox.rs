@@ -9,6 +9,7 @@
 //! |---|---|
 //! | an invocation enters an empty mailbox | that invocation |
 //! | an invocation of any priority enters another mailbox | unchanged |
+//! | a restore must reserve unique values, and the holder is a turn that has not started | the restore |
 //! | a waiting invocation leaves | unchanged; the empty slot is skipped later |
 //! | the holder leaves | the oldest invocation of the highest priority, or none |
 
@@ -47,6 +48,19 @@ pub(crate) fn at(txn: &Txn<'_>, object: &ObjectId, place: MailboxPosition) -> Re
         class => txn.get::<Lanes>(&(object.clone(), class, place.seq))?,
     };
     slot.map(|slot| read(object, &slot)).transpose()
+}
+
+/// The invocation that holds the key of an object.
+pub(crate) struct KeyHolder {
+    pub(crate) id: InvocationId,
+    pub(crate) row: InvocationRow,
+}
+
+/// Returns the holder of `object`, whose row is `state`.
+pub(crate) fn holder(txn: &Txn<'_>, object: &ObjectId, state: &ObjectRow) -> Result<Option<KeyHolder>, ReadError> {
+    let Some(place) = state.holder() else { return Ok(None) };
+    let Some(id) = at(txn, object, place)? else { return Ok(None) };
+    Ok(txn.get::<Invocations>(&id)?.map(|row| KeyHolder { id, row }))
 }
 
 /// Decodes the invocation id in a mailbox slot of `object`.
@@ -92,13 +106,8 @@ pub(crate) fn enqueue(
     let state = txn.get::<Objects>(&object)?.unwrap_or_default();
     let idle = state.is_idle();
     let form = work.target.form();
-    if form == Form::Edit && (idle || edit::is_repair(txn, &object, &state)?) {
-        let reservations = if idle { edit::reservations(txn, &object, row, &work.input)? } else { Vec::new() };
-        if reservations.is_empty() {
-            return edit::at_once(txn, id, &object, row, &work.input);
-        }
-        push(txn, object, state, row, work);
-        return StateRestore::prepare(txn, id, row.clone(), reservations);
+    if form == Form::Edit {
+        return enqueue_edit(txn, object, state, row, work);
     }
     push(txn, object, state, row, work);
     if idle && form == Form::Flow {
@@ -107,6 +116,37 @@ pub(crate) fn enqueue(
         txn.put::<Invocations>(&id, row);
     }
     Ok(())
+}
+
+/// An edit queues with normal priority. A restore never waits: it applies at once, or takes the key in an empty lane.
+fn enqueue_edit(
+    txn: &mut Txn<'_>,
+    object: ObjectId,
+    mut state: ObjectRow,
+    row: &mut InvocationRow,
+    mut work: Work,
+) -> Result<(), ReadError> {
+    let id = work.id;
+    let mut reservations = Vec::new();
+    let class = match StateRestore::read(&object, &work.input) {
+        Some(restore) => {
+            reservations = restore.reservations(txn, row)?;
+            if reservations.is_empty() { None } else { restore.lane_for_key(txn, &state)? }
+        }
+        None if state.is_idle() || edit::is_repair(txn, &object, &state)? => None,
+        None => Some(Priority::Normal),
+    };
+    let Some(class) = class else { return edit::at_once(txn, id, &object, row, &work.input) };
+    work.target.set_priority(class);
+    row.target.get_or_insert_default().set_priority(class);
+    if reservations.is_empty() {
+        push(txn, object, state, row, work);
+        txn.put::<Invocations>(&id, row);
+        return Ok(());
+    }
+    state.set_holding(class);
+    push(txn, object, state, row, work);
+    StateRestore::prepare(txn, id, row.clone(), reservations)
 }
 
 /// Gives `work` the last place of its class, and the key if that is free. The caller writes `row`.
@@ -169,10 +209,6 @@ pub(crate) fn leave(
             Some(Form::Turn) | None => {}
             Some(Form::Edit) => {
                 let work = start::work(txn, id, &row)?;
-                let reservations = edit::reservations(txn, object, &row, &work.input)?;
-                if !reservations.is_empty() {
-                    return StateRestore::prepare(txn, id, row, reservations);
-                }
                 let edited = edit::carry_out(txn, object, &row, &work.input)?;
                 emptied = edited.emptied || (emptied && edited.outcome.is_failure());
                 complete::end(txn, id, &row, edited.outcome, EndCause::Edit, Record::Retained)?;

@@ -256,6 +256,12 @@ impl InvocationRow {
             && self.target.as_ref().is_some_and(|target| target.form() != Form::Flow)
     }
 
+    /// Returns whether it has committed more than its input, so a restore of its object must not overtake it.
+    #[must_use]
+    pub fn has_committed_work(&self) -> bool {
+        self.journal_len > 1 || self.is_prepared()
+    }
+
     /// Returns whether `incarnation` is that of this row. Commands and sinks of older builds carry 0, which always
     /// matches.
     #[must_use]

@@ -27,6 +27,7 @@ use abide_api::{ProjectionList, ProjectionStatus};
 use abide_host::Refusal;
 use abide_macros::boxed;
 use abide_model::error;
+use abide_model::hold::is_copy_id;
 use abide_model::id::PartitionId;
 use abide_model::protocol::Failure;
 use bytes::Bytes;
@@ -169,6 +170,12 @@ impl Projections {
                 return Ok(leftover);
             }
             let is_behind = projection.status != ProjectionStatus::Current || projection.lag_ms > ERASURE_LAG_MS_MAX;
+            if is_behind && is_copy_id(&self.router.cluster().wanted().cluster.cluster_id) {
+                let sink = projection.sink;
+                return Ok(Some(format!(
+                    "this copy for tests has not erased rows in {sink}, which may be production's"
+                )));
+            }
             return Ok(is_behind.then(|| {
                 format!(
                     "{} may hold the erased rows until it catches up; see `abide projections list`",

@@ -12,7 +12,7 @@ use super::{EditKind, Engine};
 use crate::request::{EngineError, Pending};
 
 impl Engine {
-    /// Queues a step of a restore like [`Engine::edit`].
+    /// Submits a step of a restore. Unlike [`Engine::edit`], it overtakes the waiting invocations.
     ///
     /// # Errors
     /// As for [`Engine::edit`]; [`EngineError::Refused`] below feature level 14.

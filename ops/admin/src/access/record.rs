@@ -20,7 +20,8 @@ const SUBJECTS: &[(&str, &[&str])] = &[
     ("/holds/", &["service", "key", "handler", "invocation"]),
     ("/indexes/", &["fields", "counted", "public"]),
     ("/internal/", &["dry_run", "filter", "invocation_ids"]),
-    ("/services/", &["key", "object_key", "public", "as_of"]),
+    // A long key would push later fields out of the entry.
+    ("/services/", &["as_of", "key", "object_key", "public"]),
     ("/schedules/", &["service", "key", "handler"]),
     ("/cluster/", &["value", "node", "partition"]),
     ("/quotas/", &["requests_per_second", "stored_bytes"]),

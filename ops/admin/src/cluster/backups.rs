@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use abide_api::{Backups, ContinuousBackup, Problem, RestorableRange, Severity, Time};
+use abide_api::{Backups, ContinuousBackup, Problem, RestorableRange, Severity, Time, UploadedLog};
 use abide_engine::archive::{LogCoverage, whole_cut_at};
 use abide_engine::clock;
 use abide_engine::cluster::wire::{BackupStatus, RangeStatus};
@@ -45,9 +45,18 @@ pub(super) fn summary(view: &ClusterView) -> Backups {
             window_ms: Millis::of(coverage.window),
             lag_ms: Millis::of(coverage.lag),
             ranges: coverage.ranges.iter().map(range).collect(),
+            uploaded: (0..view.wanted.cluster.partitions).map(|partition| uploaded(view, partition)).collect(),
         }
     });
     backups
+}
+
+fn uploaded(view: &ClusterView, partition: u32) -> UploadedLog {
+    let marks = || reports(view).filter_map(|(_, report)| report.log_marks.get(&partition));
+    UploadedLog {
+        index: marks().map(|mark| mark.index).max().unwrap_or_default(),
+        complete_at: Time(Millis(marks().map(|mark| mark.complete_at).max().unwrap_or_default())),
+    }
 }
 
 fn coverage(view: &ClusterView) -> Option<LogCoverage> {
@@ -75,7 +84,8 @@ fn log_problems(view: &ClusterView) -> Vec<Problem> {
     }
     if coverage.lag > LOG_LAG_MAX {
         let cause = format!("the continuous backup lacks the last {}", span(coverage.lag));
-        let action = "check that every partition has a leader, and see the leaders' logs";
+        let action = "check that the nodes can write to the store at `snapshot.to` with their `snapshot.key`, and that \
+                      every partition has a leader; see their logs and operate/continuous-backup.md";
         found.push(Problem::new(Severity::Bad, Vec::new(), cause).with_action(action));
     }
     if coverage.age > FIRST_CUT_MAX && coverage.ranges.last().is_none_or(|range| !range.is_open) {

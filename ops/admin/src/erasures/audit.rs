@@ -104,6 +104,14 @@ async fn survey(engine: &Engine) -> Result<AuditSurvey, EngineError> {
     Ok(survey)
 }
 
+/// Returns the entry without its key, if `is_erased` accepts its service and key. A restore calls this, because it
+/// repeats erasures without a node.
+#[doc(hidden)]
+pub fn without_erased_key(row: &AuditRow, is_erased: &dyn Fn(Option<&str>, &str) -> bool) -> Option<AuditRow> {
+    let found = mention(0, row).filter(|found| is_erased(found.service.as_deref(), &found.key))?;
+    Some(AuditRow { path: found.redaction.path, detail: found.redaction.detail, ..row.clone() })
+}
+
 fn step(view: &dyn RawView, class: AuditClass, from: u64) -> Result<Vec<(u64, AuditRow)>, ReadError> {
     let mut rows = Vec::new();
     view.scan::<AuditEntries>(&(class, from), &(class, u64::MAX), &mut |(_, number), row| {

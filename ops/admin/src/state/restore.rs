@@ -32,7 +32,9 @@ pub(super) async fn digest(
     let object = super::stored_object(&engine, named.service, named.key).await?;
     let read_at = clock::now();
     let Some((image, digest)) = engine.inspection().digest(object).await? else {
-        return Err(AdminError::conflict("the state changed while its entries were read; read it again"));
+        return Err(AdminError::conflict(
+            "the key is being erased, or its state changed during the read; read it again",
+        ));
     };
     let exists = image.exists();
     let version = if exists { super::version_text(image.version) } else { format!("{ABSENT}{}", read_at.0) };
@@ -61,9 +63,10 @@ pub(super) async fn switch(
     Path(name): Path<String>,
     body: Body,
 ) -> Result<Response, AdminError> {
-    let StateRestore { key, version, fields, collections, as_of: _ } = request::json(&body)?;
+    let StateRestore { key, version, fields, collections, life, as_of: _ } = request::json(&body)?;
     let named = StatePath { name, key }.checked(&engine)?;
     let (mut edit, mut step) = condition(&version)?;
+    step.life = life;
     for (field, value) in fields {
         edit.changes.push(FieldChange { field, value: Some(decode(&value)?) });
     }

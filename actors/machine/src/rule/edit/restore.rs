@@ -3,19 +3,25 @@
 //! Each collection gets a new id. *Portions* stage its entries in a collection without a field, so feeds list them in
 //! bounded steps, and any write or removal of the object drops them. The last step switches all fields in one commit.
 //!
+//! A step overtakes all waiting invocations, which then run on the restored state. It could not wait for them, because
+//! their handler may be paused, and their first change would outdate its expected version.
+//!
 //! | case | result |
 //! |---|---|
 //! | the state is not the expected one, or its key is being erased | fails with 409 |
 //! | the key of an absent object was erased since it was read | fails with 409 |
+//! | the holder of the key has committed work | fails with 409 |
+//! | the holder has only a running attempt | a new attempt starts, because the old one has the old state |
 //! | staged entries are gone or incomplete | fails with 409 |
 //! | a unique field gets a new value | keeps the key while it reserves the value, see [`prepared`] |
-//! | the same, but it has overtaken the holder of the key | fails with 409 |
+//! | the same, but the holder cannot lend it the key | fails with 409 |
 //! | the state has no fields | deletes the object |
 
 use std::collections::BTreeSet;
 
 use abide_model::collection::{CollectionChange, CollectionHead, CollectionId, KEY_END, row_key};
-use abide_model::command::{Outcome, StateEdit, Target, Turn};
+use abide_model::command::{Form, Outcome, Priority, StateEdit, Turn};
+use abide_model::effect::Effect;
 use abide_model::erasure::ErasureId;
 use abide_model::error::{BUILD_TOO_OLD, TOO_LARGE, UNSUPPORTED};
 use abide_model::id::{InvocationId, Millis, ObjectId};
@@ -26,7 +32,7 @@ use abide_model::limits::{ENTRY_CHANGES_MAX, STAGED_ENTRIES_RETENTION_MS, SizeLi
 use abide_model::protocol::Failure;
 use abide_model::table::{
     Entries, EntryRange, Erasures, Expiries, Expiry, ExpiryKey, InvocationRow, LogRestore, ObjectRow, Objects,
-    RestoredLogRow, Table as _,
+    RestoredLogRow, Status, Table as _,
 };
 use abide_model::view::ReadError;
 use bytes::Bytes;
@@ -34,7 +40,8 @@ use prost::Message as _;
 
 use super::CONFLICT;
 use crate::rule::index::unique;
-use crate::rule::{collection, erasure, expiry, prepared, removal, state, state_size};
+use crate::rule::mailbox::{self, KeyHolder};
+use crate::rule::{collection, erasure, expiry, prepared, removal, start, state, state_size};
 use crate::txn::Txn;
 
 /// Time by which the start of an erasure may precede its arrival in this partition, in ms.
@@ -64,6 +71,17 @@ impl<'a> StateRestore<'a> {
         Ok(if may_begin { reservations } else { Vec::new() })
     }
 
+    /// Returns an empty lane in which the step can hold the key. A holder must be able to wait for the key again, which
+    /// excludes a started attempt, and a part with its deadline.
+    pub(crate) fn lane_for_key(&self, txn: &Txn<'_>, stored: &ObjectRow) -> Result<Option<Priority>, ReadError> {
+        let can_wait = mailbox::holder(txn, self.object, stored)?.is_none_or(|KeyHolder { row, .. }| {
+            let is_plain_turn = row.target.is_some_and(|target| target.form() == Form::Turn && target.part.is_none());
+            is_plain_turn && matches!(row.status, Some(Status::Queued(_)))
+        });
+        let classes = [Priority::Normal, Priority::High, Priority::Low];
+        Ok(classes.into_iter().find(|class| can_wait && stored.lane(*class).is_empty()))
+    }
+
     /// Makes a step that holds its key wait for its values.
     pub(crate) fn prepare(
         txn: &mut Txn<'_>,
@@ -89,20 +107,35 @@ impl<'a> StateRestore<'a> {
         let needed = self.new_values(txn)?;
         if let Some(Reservation { field, .. }) = needed.iter().find(|value| !reserved.contains(value)) {
             let text = format!(
-                "the unique field `{field}` cannot be reserved while its index changes, or while a turn that cannot \
-                 read the state holds the key; try again, or first edit the state or cancel that turn"
+                "the unique field `{field}` cannot be reserved while its index changes, or while a started \
+                 invocation holds the key; try again, or kill that invocation"
             );
             return Ok(Outcome::failure(Failure::new(CONFLICT, text)));
         }
         if self.step.is_portion {
             self.stage(txn, &changes)?;
-        } else if self.edit.changes.is_empty() {
+            return Ok(Outcome::success(Bytes::new()));
+        }
+        self.restart_holder(txn)?;
+        if self.edit.changes.is_empty() {
             removal::delete(txn, self.object)?;
         } else {
             self.switch(txn, &changes)?;
             state::publish(txn, self.object, row.state_ttl_ms, "")?;
         }
         Ok(Outcome::success(Bytes::new()))
+    }
+
+    /// The new attempt has another number, so late messages of the old one are dropped.
+    fn restart_holder(&self, txn: &mut Txn<'_>) -> Result<(), ReadError> {
+        let stored = txn.get::<Objects>(self.object)?.unwrap_or_default();
+        if let Some(KeyHolder { id, mut row }) = mailbox::holder(txn, self.object, &stored)?
+            && matches!(row.status, Some(Status::Running(_)))
+        {
+            txn.emit(Effect::Abort { invocation: id, object: None });
+            start::start(txn, id, &mut row);
+        }
+        Ok(())
     }
 
     fn new_values(&self, txn: &Txn<'_>) -> Result<Vec<Reservation>, ReadError> {
@@ -113,7 +146,7 @@ impl<'a> StateRestore<'a> {
     /// Returns the entries to write, or the reason why the step fails.
     fn check(&self, txn: &Txn<'_>, row: &InvocationRow) -> Result<Result<Vec<CollectionChange>, Failure>, ReadError> {
         let stored = txn.get::<Objects>(self.object)?.unwrap_or_default();
-        if let Some(failure) = self.refusal(txn, &row.target.clone().unwrap_or_default(), &stored)? {
+        if let Some(failure) = self.refusal(txn, row, &stored)? {
             return Ok(Err(failure));
         }
         let loads = &self.step.collections;
@@ -137,8 +170,9 @@ impl<'a> StateRestore<'a> {
         Ok(excess.or_else(|| collection::excess(kept, &changes)).map_or(Ok(changes), Err))
     }
 
-    fn refusal(&self, txn: &Txn<'_>, target: &Target, stored: &ObjectRow) -> Result<Option<Failure>, ReadError> {
+    fn refusal(&self, txn: &Txn<'_>, row: &InvocationRow, stored: &ObjectRow) -> Result<Option<Failure>, ReadError> {
         let object = self.object;
+        let target = &row.target.clone().unwrap_or_default();
         let conflict = |reason: &str| Some(Failure::new(CONFLICT, format!("{object} is not restored: {reason}")));
         let is_expected = match self.edit.expected {
             Some(expected) => expected == stored.version(),
@@ -155,6 +189,11 @@ impl<'a> StateRestore<'a> {
             conflict("its state has changed since it was read")
         } else if self.edit.expected.is_none() && self.may_be_erased(txn)? {
             conflict("an erasure has ended since it was read")
+        } else if let Some(holder) = mailbox::holder(txn, object, stored)?
+            && holder.row.has_committed_work()
+            && !mailbox::holds(stored, row)
+        {
+            conflict(&format!("invocation {} holds its key; let it end, or kill it", holder.id))
         } else {
             None
         })
@@ -235,6 +274,8 @@ impl<'a> StateRestore<'a> {
         let object = self.object;
         state::clear(txn, object)?;
         let mut row = txn.get::<Objects>(object)?.unwrap_or_default();
+        // The results of the earlier life belong to this state. Even numbers name no life.
+        row.life = if self.step.life % 2 == 1 { self.step.life } else { 0 };
         collection::write(txn, object, &mut row, changes)?;
         for mut restored in std::mem::take(&mut row.collections) {
             let Some(load) = self.step.collections.iter().find(|load| load.id == restored.id) else {

@@ -35,7 +35,12 @@ fn load(indexes: std::ops::Range<u64>) -> CollectionLoad {
 }
 
 fn portion(number: u128, indexes: std::ops::Range<u64>) -> Body {
-    step(number, None, Vec::new(), RestoreStep { is_portion: true, collections: vec![load(indexes)], absent_at: 0 })
+    step(
+        number,
+        None,
+        Vec::new(),
+        RestoreStep { is_portion: true, collections: vec![load(indexes)], ..RestoreStep::default() },
+    )
 }
 
 /// Completes a log of six entries with its last two.
@@ -123,6 +128,41 @@ fn changed_or_created_state_is_not_overwritten() {
 }
 
 #[test]
+fn waiting_turn_is_overtaken_and_runs_on_the_restored_state() {
+    let mut world = World::new();
+    world.apply(Body::Turn(direct(50, version(0, 0), vec![set("a", "500")])));
+    let damaged = world.object().version();
+    world.apply(invoked(invoke(51, turn_on("k"))));
+    world.apply(fields(1, Some(damaged), vec![set("a", "1000")]));
+    world.apply(Body::Turn(from_mailbox(51, damaged, vec![set("a", "495")])));
+    assert_eq!((status(&world, 1), world.field("a")), (200, Some("1000".into())));
+    world.apply(Body::Turn(from_mailbox(51, world.object().version(), vec![set("a", "995")])));
+    assert_eq!(world.field("a"), Some("995".into()));
+}
+
+#[test]
+fn flow_is_overtaken_only_before_its_first_command() {
+    let mut world = World::new();
+    let flow = world.start_flow(50, flow_on("k"));
+    let attempt = world.row(flow).attempt;
+    world.apply(fields(1, None, vec![set("a", "1")]));
+    world.apply(appended(flow, world.machine.leader_term(), attempt, 1, vec![set_state("a", "late")]));
+    assert_eq!((status(&world, 1), world.field("a")), (200, Some("1".into())));
+    world.append(flow, vec![set_state("a", "2")]);
+    world.apply(fields(2, Some(world.object().version()), vec![set("a", "1")]));
+    assert_eq!((status(&world, 2), world.field("a")), (409, Some("2".into())));
+}
+
+#[test]
+fn restored_state_has_its_earlier_life() {
+    let mut world = World::new();
+    world.apply(step(1, None, vec![set("a", "1")], RestoreStep { life: 7, ..RestoreStep::default() }));
+    assert_eq!(StateImage::read(&world.rows, &object("k")).unwrap().life, 7);
+    world.apply(fields(2, Some(world.object().version()), vec![set("a", "2")]));
+    assert_eq!(world.object().life, 0);
+}
+
+#[test]
 fn step_below_its_level_is_refused() {
     let mut world = World::new();
     world.machine.set_version(level::STATE_RESTORES - 1);
@@ -152,10 +192,9 @@ fn unique_value_keeps_the_key_until_its_grant_or_a_cancellation() {
             world.apply(Body::Index(Box::new(IndexOrder { definition: definition.clone(), ..IndexOrder::default() })));
             world.apply(Body::Index(Box::new(IndexOrder::confirming(definition.clone()))));
         }
-        // The step receives the key from an earlier invocation.
+        // The step takes the key from a turn of a paused handler.
         worlds[0].apply(invoked(Invoke { id: bytes(id_of_k(9)), ..invoke(9, turn_on("k")) }));
         worlds[0].apply(fields(1, None, vec![set("x", &value)]));
-        worlds[0].apply(order(id_of_k(9), Verb::Kill));
         assert!(worlds[0].row(id_of_k(1)).is_prepared() && worlds[0].field("x").is_none());
         if is_cancelled {
             worlds[0].apply(order(id_of_k(1), Verb::Cancel));
@@ -167,5 +206,6 @@ fn unique_value_keeps_the_key_until_its_grant_or_a_cancellation() {
         }
         assert_eq!(worlds[0].field("x").is_none(), is_cancelled);
         assert_eq!(worlds[1].rows.all::<Claims>().is_empty(), is_cancelled);
+        assert!(mailbox::holds(&worlds[0].object(), &worlds[0].row(id_of_k(9))));
     }
 }
