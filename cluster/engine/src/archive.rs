@@ -49,7 +49,7 @@ use abide_model::id::{Millis, PartitionId};
 use abide_snapshot::{
     BackupKeyFile, Location, ObjectStore, Repository, S3Credentials, SealedStore, SnapshotError, StoreRetryPolicy, open,
 };
-use tokio::sync::{OnceCell, mpsc, oneshot};
+use tokio::sync::{Notify, OnceCell, mpsc, oneshot};
 
 use crate::clock;
 use crate::cluster::wire::SavedPartition;
@@ -100,6 +100,8 @@ struct ArchiveInner {
     /// States that the driver captured for cuts and that await upload.
     unsaved: Unsaved,
     repository: OnceCell<Repository>,
+    /// Wakes the removal of the old log.
+    meta_saved: Notify,
     /// The id of this node's disk, if uploads must end once the cluster is restored to another one.
     disk: Option<String>,
 }
@@ -155,8 +157,17 @@ impl Archive {
         let metrics = ArchiveMetrics::new(target.partitions);
         cluster.backup().encrypts = target.key_file.is_some();
         cluster.backup().saves_since = Some(clock::wall().0);
-        let inner =
-            ArchiveInner { target, cluster, driver, metrics, requests, unsaved, repository: OnceCell::new(), disk };
+        let inner = ArchiveInner {
+            target,
+            cluster,
+            driver,
+            metrics,
+            requests,
+            unsaved,
+            repository: OnceCell::new(),
+            meta_saved: Notify::new(),
+            disk,
+        };
         (Self(Arc::new(inner)), SaveRequests(receiver))
     }
 

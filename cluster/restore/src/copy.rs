@@ -6,7 +6,7 @@ use std::sync::Arc;
 use abide_model::id::{Millis, PartitionId};
 use abide_model::level;
 use abide_model::table::{Applied, Cluster};
-use abide_model::view::View as _;
+use abide_model::view::{ReadError, View as _};
 use abide_partition::{Input, Output, Partition, PartitionError, PartitionSettings};
 use abide_snapshot::{Created, ObjectStore, Repository, SnapshotId, SnapshotKind, SnapshotMeta};
 use abide_storage::{
@@ -79,6 +79,8 @@ pub async fn copy(store: Arc<dyn ObjectStore>, order: &CopyOrder) -> Result<Copi
             found.extend(read_replica(partition, recovered, &state, &identity, features, order)?);
         }
     }
+    // Only meta has the row of the cluster.
+    let founded_at = found.iter().map(|replica| replica.meta.founded_at).max().unwrap_or_default();
     let repository = Repository::open_or_create(store, &identity.cluster_id, identity.partitions).await?;
     let mut copied = CopiedFolder::default();
     for ReplicaState { meta, rows, missing, committed } in found {
@@ -89,7 +91,7 @@ pub async fn copy(store: Arc<dyn ObjectStore>, order: &CopyOrder) -> Result<Copi
             continue;
         }
         let rows = paged_rows(move |after| rows.page(after, PAGE_BYTES));
-        let created = repository.create_replacing(meta, rows, &replaced).await?;
+        let created = repository.create_replacing(SnapshotMeta { founded_at, ..meta }, rows, &replaced).await?;
         copied.snapshots.push(Copied { created, missing, replaced });
     }
     Ok(copied)
@@ -102,6 +104,12 @@ fn data_level(identity: &Identity, meta: &Overlay) -> Result<u32, RestoreError> 
     }
     let cluster = meta.get::<Cluster>(&()).map_err(error::rows(PartitionId::META))?;
     Ok(cluster.map_or(identity.format, |cluster| cluster.features))
+}
+
+/// Returns [`SnapshotMeta::founded_at`] as a running node would save it.
+fn founded_at(tables: &Overlay) -> Result<u64, ReadError> {
+    let cluster = tables.get::<Cluster>(&())?.filter(|cluster| cluster.features >= level::CONTINUOUS_BACKUP.into());
+    Ok(cluster.map_or(0, |cluster| cluster.created_at))
 }
 
 /// Returns `None` if the node has no data of the partition.
@@ -130,7 +138,7 @@ fn read_replica(
         created_at: order.now,
         // An offline copy belongs to no cut.
         cut: 0,
-        founded_at: 0,
+        founded_at: founded_at(&tables).map_err(error::rows(partition))?,
     };
     if missing > 0 {
         match apply_log(log, tables.stored(), identity.partitions, &template, committed) {
@@ -182,6 +190,8 @@ fn apply_log(
         term: exported.point.term,
         log_time: exported.log_time,
         state_hash: exported.state_hash,
+        // The founding may be among the entries.
+        founded_at: founded_at(replica.view()).unwrap_or(template.founded_at),
         ..template.clone()
     };
     Ok(ReplicaState { meta, rows: exported.rows, missing: 0, committed })

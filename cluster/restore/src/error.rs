@@ -53,8 +53,10 @@ pub enum RestoreError {
     Diverged { partition: PartitionId, index: u64, time: Millis },
     #[error("a record of erasures is unusable, so erased data could return: {0}. `--undo-erasure all` accepts that")]
     ErasureRecord(#[source] SnapshotError),
-    #[error("the backup has no record of the erasure {0} that concerns this time")]
+    #[error("the backup has no record of the erasure {0}")]
     UnknownErasure(ErasureId),
+    #[error("too many erasures follow that time; choose a later time or fewer keys")]
+    TooManyErasures,
     #[error("cluster {cluster} is not restored automatically, because {reason}; use `abide cluster restore`")]
     NeedsOperator { cluster: String, reason: &'static str },
     #[error("{reason}")]
@@ -111,7 +113,7 @@ impl RestoreError {
             Self::NeedsOperator { .. } => "RS011",
             Self::Hole { .. } => "RS012",
             Self::Diverged { .. } => "RS013",
-            Self::ErasureRecord(_) | Self::UnknownErasure(_) => "RS014",
+            Self::ErasureRecord(_) | Self::UnknownErasure(_) | Self::TooManyErasures => "RS014",
             Self::Snapshot(error) => error.code(),
             Self::Storage(error) => error.code(),
             Self::Folder(error) => error.code(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use abide_model::id::{Millis, PartitionId};
 use abide_model::table::{AppliedRow, SequenceRow, Sequences, Table};
-use abide_snapshot::{Repository, SnapshotId};
+use abide_snapshot::{LOG_SEARCH_DEPTH, Repository, SnapshotId, SnapshotMeta};
 use abide_storage::{LogPosition, LogWrite, StateStore, load_rows};
 
 use crate::candidates::Candidates;
@@ -18,7 +18,7 @@ use crate::offline::OfflineTables;
 use crate::split::PartitionSplit;
 use crate::split::messages::OutboxDrain;
 use crate::transactions::{self, TransactionRisks};
-use crate::{FillOrder, Gap, PassedOver, RestoreError, SavedDeployment, applied, error, logs, meta, schedules};
+use crate::{FillOrder, Gap, LogUse, PassedOver, RestoreError, SavedDeployment, applied, error, logs, meta, schedules};
 
 /// The result of filling a store.
 #[derive(Clone, Debug)]
@@ -78,6 +78,8 @@ pub struct Restored {
     pub passed: Vec<PassedOver>,
     /// Whether the store has a later state outside of the restored cut, such as the copy of a surviving node.
     pub has_newer: bool,
+    /// Whether the continuous log has later entries, although the order asked for the newest state.
+    pub is_behind_log: bool,
 }
 
 impl Report {
@@ -97,7 +99,9 @@ impl Report {
         if let Some(replayed) = &self.replayed {
             return (replayed.until, replayed.until);
         }
-        let times = || self.partitions.iter().map(|restored| restored.created_at);
+        // The copy of a lagging folder was made long after its last change.
+        let time = |restored: &Restored| if restored.is_behind_log { restored.log_time } else { restored.created_at };
+        let times = || self.partitions.iter().map(time);
         (times().min().unwrap_or_default(), times().max().unwrap_or_default())
     }
 }
@@ -187,11 +191,17 @@ pub(crate) async fn fill_from(
     let tables = OfflineTables::open(store, split.restored, level, Millis(log_time))?;
     let erasures = erasures::repeat(repository, order, &loaded, &tables).await?;
     let cut = loaded.first().map(|one| one.manifest.meta.cut).filter(|cut| *cut > 0);
+    let wants_log = replayed.is_none() && order.as_of.is_none() && order.replay.log != LogUse::Ignore;
+    let founded_at = loaded.iter().map(|one| one.manifest.meta.founded_at).max().filter(|_| wants_log);
+    let mut partitions = Vec::from_iter(loaded.iter().map(Restored::from));
+    if let Some(founded_at) = founded_at {
+        compare_with_log(repository, founded_at, &mut partitions).await?;
+    }
     let report = Report {
         cut: cut.filter(|cut| loaded.iter().all(|one| one.manifest.meta.cut == *cut)),
         from: repository.cluster().cluster_id.clone(),
         cluster_id: order.cluster_id.clone(),
-        partitions: loaded.into_iter().map(Restored::from).collect(),
+        partitions,
         partition_count: split.restored,
         left_out: order.without.iter().copied().collect(),
         gaps,
@@ -205,6 +215,20 @@ pub(crate) async fn fill_from(
         erasures,
     };
     Ok(Filled { log, report, level })
+}
+
+/// Sets [`Restored::is_behind_log`].
+async fn compare_with_log(
+    repository: &Repository,
+    founded_at: u64,
+    partitions: &mut [Restored],
+) -> Result<(), RestoreError> {
+    let ids = Vec::from_iter(partitions.iter().map(|restored| restored.id.partition));
+    let ends = repository.log_ends(founded_at, &ids, LOG_SEARCH_DEPTH).await?;
+    for restored in partitions {
+        restored.is_behind_log = ends.get(&restored.id.partition).is_some_and(|end| end.index > restored.id.index);
+    }
+    Ok(())
 }
 
 /// Loads the newest snapshots that belong together.
@@ -306,14 +330,14 @@ fn found(
     Ok(applied::log(partition, start))
 }
 
-impl From<LoadedPartition> for Restored {
-    fn from(loaded: LoadedPartition) -> Self {
+impl From<&LoadedPartition> for Restored {
+    fn from(loaded: &LoadedPartition) -> Self {
         let LoadedPartition { id, manifest, passed, of_other_cuts, .. } = loaded;
         let is_damaged = |other: &SnapshotId| passed.iter().any(|passed| passed.id == *other);
         let has_newer = of_other_cuts.iter().any(|other| other.index > manifest.meta.index && !is_damaged(other));
         let rows = manifest.rows();
         let bytes = manifest.raw_bytes();
-        let meta = manifest.meta;
-        Self { id, log_time: meta.log_time, created_at: meta.created_at, rows, bytes, passed, has_newer }
+        let SnapshotMeta { log_time, created_at, .. } = manifest.meta;
+        Self { id: *id, log_time, created_at, rows, bytes, passed: passed.clone(), has_newer, is_behind_log: false }
     }
 }

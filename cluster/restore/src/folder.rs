@@ -14,6 +14,7 @@ use abide_storage::{
 };
 
 use crate::cuts::check_reach;
+use crate::erasures::check_undone;
 use crate::fill::{Filled, Report, fill_from};
 use crate::load::blocking;
 use crate::moment::Moment;
@@ -94,6 +95,7 @@ pub(crate) async fn build(repository: &Repository, order: &RestoreOrder) -> Resu
     if let Some(as_of) = as_of {
         check_reach(repository, &partitions, as_of).await?;
     }
+    check_undone(repository, &order.replay.undone_erasures).await?;
     let timeline = next_timeline(repository, order).await?;
     DataDir::prepare(&order.data).map_err(|error| match error {
         DataDirError::NotADataDir { path, reason } => RestoreError::NotEmpty { path, reason: reason.to_owned() },

@@ -5,6 +5,7 @@
 //! * [`resume`] restores a single node under its own id, without an operator.
 //! * [`fill`] restores only the tables, into any store.
 //! * [`replay`] applies the continuous log to a cut, for restores and for the history of objects.
+//! * [`verify`] replays a restorable range, and reports its damage.
 //! * [`copy`] creates snapshots from the folder of a stopped node.
 //!
 //! Partitions are saved separately, so the restored states may date from different times. [`exchange`] reconciles their
@@ -35,6 +36,7 @@ mod schedules;
 mod split;
 mod staging;
 mod transactions;
+mod verify;
 
 pub use copy::{Copied, CopiedFolder, CopyOrder, copy};
 pub use erasures::{RepeatedErasures, SavedErasures, UndoneErasures};
@@ -44,7 +46,8 @@ pub use fill::{Filled, Report, Restored, fill};
 pub use folder::{RestoreOrder, restore};
 pub use meta::SavedDeployment;
 pub use moment::Replayed;
-pub use order::{FillOrder, LogUse, ReplayOptions};
+pub use order::{AuditRedactor, FillOrder, LogUse, ReplayOptions};
 pub use repository::{abandoned_clusters, clusters, open_cluster};
 pub use resume::{HEARTBEAT_INTERVAL_MAX, resume};
 pub use transactions::{RestoredTurn, TransactionRisks};
+pub use verify::{CheckedPeriod, verify};

@@ -79,16 +79,16 @@ pub(crate) async fn carry_over(
     store: &Arc<dyn StateStore>,
 ) -> Result<RestoredMeta, RestoreError> {
     let start = if keeps_id { start_after_snapshots(repository).await? } else { START };
-    let SavedMeta { mut rows, created_at, passed } = match replayed {
+    let SavedMeta { mut rows, created_at, passed, .. } = match replayed {
         Some(replayed) => replayed,
         None => first_sound(repository, order.as_of).await?,
     };
     // Going back in time must not revive a token whose revocation the store knows.
     if rows.iter().any(|(key, _)| is_in::<AccessTokens>(key)) {
-        let newest = match Moment::newest_meta(repository, order).await? {
-            Some(replayed) => replayed,
-            None => first_sound(repository, None).await?,
-        };
+        // The copy of a surviving folder may be ahead of the log, or behind it.
+        let saved = first_sound(repository, None).await?;
+        let newest = Moment::newest_meta(repository, order).await?.filter(|replayed| replayed.index >= saved.index);
+        let newest = newest.unwrap_or(saved);
         rows = without_revoked_tokens(rows, &newest.rows).map_err(error::rows(PartitionId::META))?;
     }
     let tokens = token_names(&rows).map_err(error::rows(PartitionId::META))?;
@@ -115,6 +115,7 @@ pub(crate) async fn carry_over(
 #[derive(Default)]
 pub(crate) struct SavedMeta {
     pub(crate) rows: Vec<(Bytes, Bytes)>,
+    pub(crate) index: u64,
     pub(crate) created_at: Option<Millis>,
     pub(crate) passed: Vec<PassedOver>,
 }
@@ -189,7 +190,8 @@ fn deployments(rows: &[(Bytes, Bytes)], order: &FillOrder) -> Result<Vec<SavedDe
 }
 
 async fn read(repository: &Repository, manifest: &abide_snapshot::Manifest) -> Result<SavedMeta, RestoreError> {
-    let mut saved = SavedMeta { created_at: Some(manifest.meta.created_at), ..SavedMeta::default() };
+    let mut saved =
+        SavedMeta { index: manifest.meta.index, created_at: Some(manifest.meta.created_at), ..SavedMeta::default() };
     let mut parts = std::pin::pin!(repository.read(manifest));
     while let Some(part) = parts.try_next().await? {
         saved.add(part);

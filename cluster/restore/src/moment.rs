@@ -147,6 +147,7 @@ fn meta_of(replay: &mut Replay, until: Millis) -> Result<SavedMeta, RestoreError
     let reach = replay.reach_of(PartitionId::META).map(|reach| reach.min(until));
     let mut meta = SavedMeta { passed, ..SavedMeta::default() };
     if let Some(group) = replay.groups().get_mut(&PartitionId::META) {
+        meta.index = group.replayer.applied().index;
         meta.created_at = reach.max(Some(group.base.meta.created_at));
         for page in pages(group)? {
             meta.add(page?.into_iter());

@@ -24,7 +24,7 @@ const BATCH_BYTES_SOFT_MAX: usize = 4 << 20;
 
 /// The partitions of a filled store.
 pub(crate) struct OfflineTables<'a> {
-    store: &'a Arc<dyn StateStore>,
+    pub(crate) store: &'a Arc<dyn StateStore>,
     count: u32,
     /// The feature level of the snapshots. With newer rules, the build that saved them could not open the folder.
     pub(crate) level: u32,

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use abide_model::access::AuditRow;
 use abide_model::id::{Millis, PartitionId};
 
 use crate::{RestoreError, UndoneErasures};
@@ -37,7 +38,12 @@ pub struct FillOrder {
 pub struct ReplayOptions {
     pub log: LogUse,
     pub undone_erasures: UndoneErasures,
+    /// Removes the keys of repeated erasures from the audit log. The admin API owns the format of its entries.
+    pub redactor: Option<AuditRedactor>,
 }
+
+/// Returns an entry without its key, if the second argument accepts the entry's service and key.
+pub type AuditRedactor = fn(&AuditRow, &dyn Fn(Option<&str>, &str) -> bool) -> Option<AuditRow>;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LogUse {

@@ -6,6 +6,7 @@
 
 mod base;
 mod group;
+mod scratch;
 mod spool;
 
 use std::collections::BTreeMap;
@@ -20,8 +21,9 @@ use abide_snapshot::{Repository, WholeCut};
 use abide_storage::Overlay;
 
 use crate::{PassedOver, RestoreError, error};
-use base::ScratchStore;
 pub(crate) use group::ReplayedGroup;
+use scratch::ScratchStore;
+pub use scratch::remove_scratch_folders;
 pub use spool::LogHole;
 use spool::LogSpool;
 
@@ -193,6 +195,11 @@ impl Replay {
 
     pub(crate) fn applied_entries(&self) -> u64 {
         self.applied_entries
+    }
+
+    /// Returns the missing or damaged part of the log of `partition`, even if that does not end the reach.
+    pub(crate) fn hole_of(&self, partition: PartitionId) -> Option<&LogHole> {
+        self.spool.hole_of(partition)
     }
 
     /// Returns the time through which the download has `partition`.

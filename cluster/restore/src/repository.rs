@@ -60,6 +60,11 @@ pub(crate) struct SavedCluster {
 }
 
 impl SavedCluster {
+    /// Returns whether an operator must decide if this cluster has taken its parent's place.
+    fn may_be_trial(&self) -> bool {
+        self.timeline.as_ref().is_some_and(|timeline| timeline.lacks_deployments)
+    }
+
     /// Returns whether `child` was restored from this cluster, which has saved nothing since.
     fn is_replaced_by(&self, child: &Self) -> bool {
         child
@@ -77,7 +82,7 @@ impl SavedCluster {
     }
 }
 
-/// Reads the clusters `ids`, and returns the one with the newest snapshot first.
+/// Reads the clusters `ids`, and returns the one that has saved last first.
 async fn survey(store: &Arc<dyn ObjectStore>, ids: &[String]) -> Result<Vec<SavedCluster>, RestoreError> {
     let mut found = Vec::new();
     for id in ids {
@@ -95,7 +100,8 @@ pub(crate) async fn unreplaced(
     ids: &[String],
 ) -> Result<Vec<SavedCluster>, RestoreError> {
     let all = survey(store, ids).await?;
-    Ok(all.iter().filter(|cluster| !all.iter().any(|child| cluster.is_replaced_by(child))).cloned().collect())
+    let children = || all.iter().filter(|child| !child.may_be_trial());
+    Ok(all.iter().filter(|cluster| !children().any(|child| cluster.is_replaced_by(child))).cloned().collect())
 }
 
 /// Names the first [`CLUSTERS_NAMED_MAX`] clusters.
@@ -116,8 +122,8 @@ pub fn abandoned_clusters(own: &Repository, founded_at: Millis) -> BoxFuture<'_,
     })
 }
 
-/// Returns the clusters that were restored from `source`, directly or not, to take its place. Credentials that cover
-/// only the folder of `source` find none.
+/// Returns the clusters that have replaced `source`, directly or not. Credentials that cover only the folder of
+/// `source` find none.
 pub(crate) async fn successors(source: &Repository) -> Result<Vec<Repository>, RestoreError> {
     match read_successors(source).await {
         Err(RestoreError::Snapshot(error)) if !error.is_retryable() => {
@@ -129,18 +135,21 @@ pub(crate) async fn successors(source: &Repository) -> Result<Vec<Repository>, R
 }
 
 async fn read_successors(source: &Repository) -> Result<Vec<Repository>, RestoreError> {
-    let mut children = Vec::new();
-    for id in clusters(&**source.store()).await?.into_iter().filter(|id| *id != source.cluster().cluster_id) {
-        let child = Repository::open(Arc::clone(source.store()), &id).await?;
-        let replaced = child.timeline().await?.filter(|timeline| timeline.parent_saved_at > 0);
-        children.extend(replaced.map(|timeline| (timeline.parent, child)));
+    let own = &source.cluster().cluster_id;
+    let mut ids = clusters(&**source.store()).await?;
+    ids.retain(|id| id != own && !is_copy_id(id));
+    let mut others = survey(source.store(), &ids).await?;
+    if others.is_empty() {
+        return Ok(Vec::new());
     }
-    let mut found = vec![source.clone()];
-    let is_in = |found: &[Repository], id: &str| found.iter().any(|one| one.cluster().cluster_id == id);
-    while let Some(place) = children.iter().position(|(parent, _)| is_in(&found, parent)) {
-        found.push(children.swap_remove(place).1);
+    let mut lineage = survey(source.store(), std::slice::from_ref(own)).await?;
+    let mut found = Vec::new();
+    while let Some(place) = others.iter().position(|child| lineage.iter().any(|parent| parent.is_replaced_by(child))) {
+        let child = others.swap_remove(place);
+        found.push(Repository::open(Arc::clone(source.store()), &child.id).await?);
+        lineage.push(child);
     }
-    Ok(found.split_off(1))
+    Ok(found)
 }
 
 /// Returns the timeline that a restore of `source` begins.
@@ -149,19 +158,18 @@ pub(crate) async fn next_timeline(source: &Repository, order: &RestoreOrder) -> 
     let mut next = Timeline { owner: order.store_uuid.clone(), number: last.number + 1, ..last };
     if order.cluster_id != source.cluster().cluster_id {
         next.parent.clone_from(&source.cluster().cluster_id);
-        // A copy for tests never replaces its parent.
-        let replaced_at = if order.without_deployments { None } else { last_saved(source).await? };
-        next.parent_saved_at = replaced_at.unwrap_or_default().0;
+        next.parent_saved_at = last_saved(source).await?.unwrap_or_default().0;
+        next.lacks_deployments = order.without_deployments;
     }
     Ok(next)
 }
 
-/// Returns the time of the newest snapshot of the first partition that has one. A cluster saves its partitions
-/// together.
+/// Returns the time of the last segment, or of the newest snapshot of the first partition that has one. A cluster
+/// saves its partitions together.
 async fn last_saved(repository: &Repository) -> Result<Option<Millis>, RestoreError> {
     for partition in (0..repository.cluster().partitions).map(PartitionId) {
         if let Some((_, manifest)) = Candidates::of(repository, partition, None).await?.next().await? {
-            return Ok(Some(manifest.meta.created_at));
+            return Ok(Some(manifest.meta.created_at).max(repository.last_upload().await?));
         }
     }
     Ok(None)

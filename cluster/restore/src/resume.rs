@@ -16,7 +16,7 @@ use futures_util::future::LocalBoxFuture;
 use tokio::time::sleep;
 
 use crate::repository::{describe_some, unreplaced};
-use crate::{Report, RestoreError, RestoreOrder, Restored, error, folder, meta};
+use crate::{ReplayOptions, Report, RestoreError, RestoreOrder, Restored, error, folder, meta};
 
 /// Longest time between two heartbeats.
 pub const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(60);
@@ -34,6 +34,7 @@ pub fn resume<'a>(
     store: Arc<dyn ObjectStore>,
     data: &'a Path,
     disk: &'a str,
+    replay: ReplayOptions,
 ) -> LocalBoxFuture<'a, Result<Option<Report>, RestoreError>> {
     Box::pin(async move {
         let Some(repository) = current_cluster(store).await? else { return Ok(None) };
@@ -47,7 +48,7 @@ pub fn resume<'a>(
             without: [].into(),
             without_deployments: false,
             partition_count: None,
-            replay: crate::ReplayOptions::default(),
+            replay,
         };
         take_over(&repository, &order).await.map(Some)
     })
@@ -118,7 +119,7 @@ async fn take_over(repository: &Repository, order: &RestoreOrder) -> Result<Repo
 /// Watches the heartbeat until it changes or ends, or its node counts as dead.
 async fn is_renewed(repository: &Repository, last: &Heartbeat) -> Result<bool, RestoreError> {
     let interval = Duration::from_millis(last.interval_ms).min(HEARTBEAT_INTERVAL_MAX);
-    tracing::info!(limit = ?interval * SILENT_INTERVALS, "the previous node has not stopped cleanly; waiting for its heartbeat");
+    tracing::warn!(limit = ?interval * SILENT_INTERVALS, "the previous node has not stopped cleanly; waiting for its heartbeat");
     for _ in 0..SILENT_INTERVALS * READS_PER_INTERVAL {
         sleep(interval / READS_PER_INTERVAL).await;
         match repository.heartbeat().await? {

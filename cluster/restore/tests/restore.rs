@@ -1,6 +1,7 @@
 //! Restores folders from synthetic snapshots and checks their content and the refusals.
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
+mod log;
 mod resume;
 mod split;
 mod staging;
@@ -77,11 +78,13 @@ async fn save_for(
     index: u64,
     cut: u64,
     features: u32,
-    mut rows: Rows,
+    rows: Rows,
 ) -> SnapshotId {
-    rows.push(row::<Applied>(&(), &applied(index)));
-    rows.sort();
-    let meta = SnapshotMeta {
+    save_as(repository, snapshot_meta(id, index, cut, features), rows).await
+}
+
+fn snapshot_meta(id: PartitionId, index: u64, cut: u64, features: u32) -> SnapshotMeta {
+    SnapshotMeta {
         kind: if id == PartitionId::META { SnapshotKind::Meta } else { SnapshotKind::Partition },
         partition: id,
         index,
@@ -93,7 +96,12 @@ async fn save_for(
         created_at: Millis(index * 1000),
         cut,
         founded_at: 0,
-    };
+    }
+}
+
+async fn save_as(repository: &Repository, meta: SnapshotMeta, mut rows: Rows) -> SnapshotId {
+    rows.push(row::<Applied>(&(), &applied(meta.index)));
+    rows.sort();
     let rows = rows.into_iter().map(Ok::<_, std::convert::Infallible>);
     repository.create(meta, rows).await.unwrap().id
 }

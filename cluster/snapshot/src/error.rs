@@ -147,8 +147,8 @@ pub enum SnapshotError {
     #[error(transparent)]
     Part(#[from] PartError),
 
-    /// A manifest, a pointer or a cluster's description does not decode, or contradicts itself.
-    #[error("`{object}` is damaged: {reason}; an older snapshot is used if there is one")]
+    /// An object other than a part does not decode, or contradicts itself.
+    #[error("`{object}` is damaged: {reason}")]
     Damaged { object: String, reason: String },
 
     #[error(
@@ -175,7 +175,7 @@ pub enum SnapshotError {
     #[error("the snapshot has {found} {what}, but the limit is {max}; use more partitions")]
     LimitExceeded { what: &'static str, found: u64, max: u64 },
 
-    #[error("invalid {what}: {reason}; this is a bug, please report it")]
+    #[error("invalid {what}: {reason}")]
     Invalid { what: &'static str, reason: String },
 
     /// A worker thread panicked, or the runtime is shutting down.

@@ -167,7 +167,10 @@ impl Manifest {
             let max = PARTS_MAX as u64;
             return Err(SnapshotError::LimitExceeded { what: "parts", found, max });
         }
-        self.check().map_err(|reason| SnapshotError::Invalid { what: "snapshot", reason })
+        self.check().map_err(|reason| SnapshotError::Invalid {
+            what: "snapshot",
+            reason: format!("{reason}; this is a bug, please report it"),
+        })
     }
 
     /// The stored form, if it is within the limits.

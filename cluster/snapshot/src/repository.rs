@@ -53,7 +53,7 @@ pub use create::{Created, PointerMove, REUSE_AGE};
 pub use cuts::{CutIndex, WholeCut};
 pub use erasures::{ERASURE_SPREAD_MS, ErasureBatch};
 pub use heartbeat::Heartbeat;
-pub use log::{LOG_SKEW_MS, LogEnd, LogGap, SegmentName};
+pub use log::{LOG_SEARCH_DEPTH, LOG_SKEW_MS, LogEnd, LogGap, SegmentName};
 pub use ranges::LogRange;
 pub use read::{Latest, Skipped, Verified};
 pub use timeline::Timeline;

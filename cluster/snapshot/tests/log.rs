@@ -5,7 +5,8 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 use abide_model::erasure::Erasure;
 use abide_model::id::{Millis, PartitionId};
 use abide_snapshot::{
-    ErasureBatch, LogGap, LogRun, MemoryStore, Repository, SavedEntry, Segment, SnapshotMeta, SnapshotRetention,
+    ErasureBatch, LogGap, LogRun, MemoryStore, Repository, SavedEntry, Segment, SnapshotError, SnapshotMeta,
+    SnapshotRetention,
 };
 
 use crate::common::{meta, rows};
@@ -24,7 +25,7 @@ impl Backup {
     async fn start() -> Self {
         let memory = MemoryStore::new();
         let repository = Repository::open_or_create(Arc::new(memory.clone()), "c1", 1).await.unwrap();
-        repository.put_gap(FOUNDED_AT, LogGap { from: Millis(0), until: Millis(1) }).await.unwrap();
+        repository.put_gap(FOUNDED_AT, LogGap::start(Millis(1))).await.unwrap();
         Self { memory, repository: repository.on_calling_thread(), minute: 0 }
     }
 
@@ -41,18 +42,21 @@ impl Backup {
             let meta = SnapshotMeta { partition: P0, cut, created_at: now, founded_at: FOUNDED_AT, ..meta(cut) };
             self.repository.create(meta, rows(1, 0).into_iter().map(Ok::<_, Infallible>)).await.unwrap();
             if !log_age.is_zero() {
-                let mut segment = Segment::new(FOUNDED_AT);
-                segment.runs.push(LogRun::new(P0, cut, vec![SavedEntry::default()]).unwrap());
-                segment.runs[0].complete_at = now.0 + 1;
-                self.repository.put_segment(&segment, now.plus(1), 0).await.unwrap();
+                self.upload(now.plus(1), now.plus(1)).await;
             }
             let cuts = self.repository.cuts().await.unwrap();
             let keep = SnapshotRetention { newest: 1, age: Duration::ZERO, log_age };
             self.repository.collect_with(&cuts, P0, keep, Duration::from_hours(24), now.0).await.unwrap();
-            let since = Millis(now.0.saturating_sub(Millis::of(log_age)));
-            self.repository.collect_log(&cuts, since, !log_age.is_zero()).await.unwrap();
+            self.repository.collect_log(&cuts, log_age, now).await.unwrap();
             self.repository.collect_erasures(&cuts).await.unwrap();
         }
+    }
+
+    async fn upload(&self, time: Millis, complete_at: Millis) {
+        let mut segment = Segment::new(FOUNDED_AT);
+        segment.runs.push(LogRun::new(P0, self.minute, vec![SavedEntry::default()]).unwrap());
+        segment.runs[0].complete_at = complete_at.0;
+        self.repository.put_segment(&segment, time, 0).await.unwrap();
     }
 
     fn count(&self, folder: &str) -> usize {
@@ -77,8 +81,56 @@ async fn log_older_than_its_age_leaves_the_store_with_its_erasures() {
     backup.run(60, Duration::from_mins(20)).await;
     assert_eq!(backup.ranges().await, [(51, 70)]);
     assert_eq!((backup.count("/log/"), backup.count("/gaps/")), (22, 1));
-    assert_eq!(backup.repository.erasures(Millis(0)).await.unwrap(), [batch]);
+    let mut kept = Vec::new();
+    let keep = |batch| {
+        kept.push(batch);
+        Ok::<_, SnapshotError>(())
+    };
+    backup.repository.visit_erasures(Millis(0), keep).await.unwrap();
+    assert_eq!(kept, [batch]);
 
     backup.run(3, Duration::ZERO).await;
     assert_eq!((backup.ranges().await, backup.count("/log/"), backup.count("/erasures/")), (vec![], 0, 0));
+}
+
+#[tokio::test]
+async fn uploads_without_a_quorum_keep_the_end_of_the_range() {
+    let mut backup = Backup::start().await;
+    backup.run(3, Duration::from_hours(1)).await;
+    let confirmed = backup.now() + Duration::from_mins(1);
+    backup.upload(confirmed, confirmed).await;
+    for seconds in [2, 4, 6, 8, 10] {
+        backup.upload(confirmed + Duration::from_secs(seconds), Millis(0)).await;
+    }
+    let ends = backup.repository.log_ends(FOUNDED_AT, &[P0], Duration::MAX).await.unwrap();
+    assert_eq!(ends[&P0].complete_at, confirmed);
+    assert_eq!(backup.ranges().await, [(1, 4)]);
+
+    backup.upload(confirmed + Duration::from_mins(20), Millis(0)).await;
+    assert_eq!(backup.ranges().await, [(1, 3)], "the range includes its newest cut");
+}
+
+#[tokio::test]
+async fn gap_from_an_unknown_time_leaves_earlier_cuts_their_log() {
+    let mut backup = Backup::start().await;
+    backup.run(1, Duration::from_hours(1)).await;
+    backup.repository.put_gap(FOUNDED_AT, LogGap::lost(Millis(0), backup.now().plus(9))).await.unwrap();
+    let gaps = backup.repository.gaps(FOUNDED_AT).await.unwrap();
+    assert!(backup.repository.cuts().await.unwrap().whole().unwrap().is_logged(&gaps));
+}
+
+#[tokio::test]
+async fn log_that_is_off_leaves_the_store_with_all_hours_and_marks() {
+    let mut backup = Backup::start().await;
+    for hour in 0..3 {
+        backup.upload(Millis(hour * 60 * MINUTE_MS), Millis(1)).await;
+    }
+    backup.minute = 180;
+    backup.run(1, Duration::ZERO).await;
+    assert_eq!(backup.count("/log/"), 0);
+
+    // An interrupted removal may leave only a mark.
+    backup.repository.put_gap(FOUNDED_AT, LogGap::start(Millis(1))).await.unwrap();
+    backup.run(1, Duration::ZERO).await;
+    assert_eq!(backup.count("/log/"), 0);
 }

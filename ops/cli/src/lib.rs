@@ -227,6 +227,10 @@ fn run(global: Global, command: CliCommand) -> Result<(), CliError> {
         clap_complete::generate(shell, &mut Cli::command(), "abide", &mut script);
         return output.write(&String::from_utf8_lossy(&script));
     }
+    // These commands replay backups in `TMPDIR`.
+    if matches!(command, CliCommand::State(_) | CliCommand::Snapshot(_)) {
+        output::clean_up_on_signals()?;
+    }
     let credentials = Credentials::load(global.credentials)?;
     let admin =
         HttpClient::new(ListenerKind::Admin, &addresses(&global.admin), Some(global.request_timeout), &credentials)?;

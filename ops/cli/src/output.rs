@@ -1,15 +1,16 @@
 //! Standard output and confirmation prompts.
 
+mod exit;
+
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::time::{Duration, SystemTime};
 
 use comfy_table::Table;
 use serde::Serialize;
-use signal_hook::consts::{SIGINT, SIGTERM};
-use signal_hook::iterator::Signals;
 
 use crate::error::CliError;
 use crate::text::{Style, Tone, printable, printable_in_color};
+pub(crate) use exit::clean_up_on_signals;
 
 /// Clears the terminal, and hides the cursor.
 const BEGIN: &str = "\u{1b}[2J\u{1b}[?25l";
@@ -130,7 +131,7 @@ impl Console {
         let mut stdout = io::stdout().lock();
         match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
             Ok(()) => Ok(()),
-            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => exit::quietly(),
             Err(error) => Err(CliError::Local(format!("cannot write to standard output: {error}"))),
         }
     }
@@ -207,14 +208,7 @@ struct Screen {
 impl Screen {
     /// Handles termination signals from now on: they restore the terminal and exit with success.
     fn begin(in_place: bool) -> Result<Self, CliError> {
-        let lost = |error: io::Error| CliError::Local(format!("cannot watch on this terminal: {error}"));
-        let mut signals = Signals::new([SIGINT, SIGTERM]).map_err(lost)?;
-        std::thread::spawn(move || {
-            if signals.forever().next().is_some() {
-                drop(Self { in_place });
-                std::process::exit(0);
-            }
-        });
+        exit::quietly_on_signals(move || drop(Self { in_place }))?;
         let screen = Self { in_place };
         screen.put(BEGIN);
         Ok(screen)

@@ -1,12 +1,10 @@
 //! `abide snapshot ranges`: lists the periods that the continuous backup can restore, and verifies them.
 
-use std::path::PathBuf;
+use std::sync::Arc;
 
 use abide_api::Time;
-use abide_model::id::{Millis, PartitionId};
-use abide_restore::replay::{Replay, ReplayOrder};
-use abide_restore::{RestoreError, open_cluster};
-use abide_snapshot::{Location, LogRange, Repository};
+use abide_restore::{CheckedPeriod, clusters, open_cluster, verify};
+use abide_snapshot::{Location, Repository};
 use serde::Serialize;
 
 use crate::context::CliContext;
@@ -15,7 +13,8 @@ use crate::store::{location, open, wait_for};
 use crate::table::{self, TableCell, TableColumn};
 use crate::text::{Style, clean, date};
 
-const COLUMNS: &[TableColumn] = &[TableColumn::new("FROM"), TableColumn::new("UNTIL"), TableColumn::new("CHECK")];
+const COLUMNS: &[TableColumn] =
+    &[TableColumn::new("CLUSTER"), TableColumn::new("FROM"), TableColumn::new("UNTIL"), TableColumn::new("CHECK")];
 
 /// The options of `ranges`.
 #[derive(clap::Args)]
@@ -23,16 +22,18 @@ pub(crate) struct Args {
     /// The snapshot store: a folder, or s3://bucket/prefix?region=…
     #[arg(long, value_name = "URL", value_parser = location)]
     from: Location,
-    /// The cluster id, if the store holds several clusters.
+    /// List only this cluster.
     #[arg(long, value_name = "ID")]
     cluster: Option<String>,
-    /// Replay each period, and compare the result with the cluster's own. It needs room for all data in `TMPDIR`.
+    /// Replay the log from each cut to the next, and compare the result with the cluster's own. It needs room for one
+    /// cut and its log in `TMPDIR`.
     #[arg(long)]
     verify: bool,
 }
 
 #[derive(Serialize)]
 struct CheckedRange {
+    cluster_id: String,
     from: Time,
     until: Time,
     is_verified: bool,
@@ -48,13 +49,17 @@ struct CheckedRanges {
 /// Fails if the store returns an error, or if a verification finds a fault.
 pub(crate) fn run(context: &CliContext, args: &Args) -> Result<(), CliError> {
     let ranges = wait_for(async {
-        let repository = open_cluster(open(&args.from).await?, args.cluster.as_deref()).await?;
-        let mut ranges = Vec::new();
-        for range in repository.log_ranges(&repository.cuts().await?).await? {
-            let fault = if args.verify { first_fault(&repository, range, std::env::temp_dir()).await? } else { None };
-            let is_verified = args.verify && fault.is_none();
-            ranges.push(CheckedRange { from: Time(range.from), until: Time(range.until), is_verified, fault });
+        let store = open(&args.from).await?;
+        let mut ids = Vec::from_iter(clusters(&*store).await?.into_iter().map(Some));
+        // Opening reports an unknown id, or a store without clusters.
+        if args.cluster.is_some() || ids.is_empty() {
+            ids = vec![args.cluster.clone()];
         }
+        let mut ranges = Vec::new();
+        for id in ids {
+            ranges.extend(check(&open_cluster(Arc::clone(&store), id.as_deref()).await?, args).await?);
+        }
+        ranges.sort_by_key(|range| range.from.0);
         Ok(CheckedRanges { ranges })
     })?;
     context.output.result(&ranges, |style| describe(&ranges.ranges, style))?;
@@ -65,23 +70,21 @@ pub(crate) fn run(context: &CliContext, args: &Args) -> Result<(), CliError> {
     Ok(())
 }
 
-async fn first_fault(repository: &Repository, range: LogRange, folder: PathBuf) -> Result<Option<String>, CliError> {
-    let partitions = Vec::from_iter((0..repository.cluster().partitions).map(PartitionId));
-    // The listed end ignores the damaged segments after it.
-    let until = if range.is_open { Millis(u64::MAX) } else { range.until };
-    let order = ReplayOrder { partitions: &partitions, from: range.from, until, folder: &folder };
-    let check = async {
-        let mut replay = Replay::open(repository, order, &mut ()).await?;
-        replay.advance(Millis(u64::MAX), &mut ())?;
-        let damaged = replay.passed().first().map(|passed| passed.reason.clone());
-        let short = (replay.reach() < range.until && range.from < range.until)
-            .then(|| format!("the log ends at {}", replay.reach()));
-        Ok(damaged.or(replay.hole().map(ToString::to_string)).or(short))
-    };
-    match check.await {
-        Err(error @ (RestoreError::Diverged { .. } | RestoreError::NoCut { .. })) => Ok(Some(error.to_string())),
-        result => Ok(result?),
+async fn check(repository: &Repository, args: &Args) -> Result<Vec<CheckedRange>, CliError> {
+    let cuts = repository.cuts().await?;
+    let mut ranges = Vec::new();
+    for range in repository.log_ranges(&cuts).await? {
+        let periods = match args.verify {
+            true => verify(repository, &cuts, range, &std::env::temp_dir()).await?,
+            false => vec![CheckedPeriod { from: range.from, until: range.until, fault: None }],
+        };
+        for CheckedPeriod { from, until, fault } in periods {
+            let cluster_id = repository.cluster().cluster_id.clone();
+            let is_verified = args.verify && fault.is_none();
+            ranges.push(CheckedRange { cluster_id, from: Time(from), until: Time(until), is_verified, fault });
+        }
     }
+    Ok(ranges)
 }
 
 fn describe(ranges: &[CheckedRange], style: &Style) -> String {
@@ -96,7 +99,12 @@ fn describe(ranges: &[CheckedRange], style: &Style) -> String {
         } else {
             "not read"
         };
-        vec![date(range.from).into(), date(range.until).into(), check.to_owned().into()]
+        vec![
+            clean(&range.cluster_id).into(),
+            date(range.from).into(),
+            date(range.until).into(),
+            check.to_owned().into(),
+        ]
     };
     let table = table::render(COLUMNS, &Vec::from_iter(ranges.iter().map(row)), style);
     let faults = ranges.iter().filter_map(|range| range.fault.as_deref());

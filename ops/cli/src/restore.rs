@@ -26,6 +26,8 @@ use crate::transaction::{risk_warnings, risks_document};
 const APART: Duration = Duration::from_secs(5);
 /// A smaller lead of some partitions' logs is the normal distance between the uploads of two nodes.
 const UNUSED_LOG_MIN: Duration = Duration::from_secs(10);
+/// `--as-of` may be this far ahead, because the clock of this machine may lag behind the cluster's.
+const CLOCK_LAG_MAX: Duration = Duration::from_secs(60);
 const ERASURES_NAMED_MAX: usize = 10;
 /// The default time for which `abide_steps.results` keeps the rows of an ended flow.
 const POSTGRES_STEPS_KEPT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
@@ -124,6 +126,7 @@ impl Args {
         ReplayOptions {
             log: if self.without_log { LogUse::Ignore } else { log },
             undone_erasures: self.undone.erasures(),
+            redactor: Some(abide_admin::without_erased_key),
         }
     }
 }
@@ -148,6 +151,7 @@ pub(crate) fn time(text: &str) -> Result<Millis, String> {
 /// # Errors
 /// Fails if the store returns an error or the folder is not empty.
 pub(crate) fn run(context: &CliContext, args: &Args) -> Result<(), CliError> {
+    refuse_future(args.as_of, now())?;
     if args.keep_cluster_id {
         context.output.confirm("Keep the cluster id? No node of the old cluster may ever start again.")?;
     }
@@ -171,6 +175,13 @@ pub(crate) fn run(context: &CliContext, args: &Args) -> Result<(), CliError> {
     })?;
     let document = render(&report, now());
     context.output.result(&document, |style| describe(&report, args, now(), style))
+}
+
+/// A local time east of UTC would otherwise restore the newest state, including the mistake that it should precede.
+fn refuse_future(as_of: Option<Millis>, now: Millis) -> Result<(), CliError> {
+    let Some(as_of) = as_of.filter(|as_of| *as_of > now + CLOCK_LAG_MAX) else { return Ok(()) };
+    let (as_of, now) = (date(Time(as_of)), date(Time(now)));
+    Err(CliError::Usage(format!("`--as-of` is {as_of}, but it is only {now}; a date without an offset is in UTC")))
 }
 
 fn random() -> Result<u128, CliError> {
@@ -231,7 +242,8 @@ fn render(report: &Report, now: Millis) -> Value {
         "tokens": report.tokens,
         "meta_created_at": report.meta_created_at.map(|at| date(Time(at))),
         "meta_passed_over": passed(&report.passed),
-        "newer_outside_cut": newer_outside_cut(report),
+        "newer_outside_cut": partitions_with(report, |restored| restored.has_newer),
+        "behind_log": partitions_with(report, |restored| restored.is_behind_log),
         "log": report.replayed.as_ref().map(|replayed| json!({
             "until": date(Time(replayed.until)),
             "entries": replayed.entries,
@@ -250,9 +262,10 @@ fn describe_replay(replayed: &Replayed, as_of: Option<Millis>, style: &Style) ->
     let mut lines = vec![format!("The log added {} entries to these snapshots.", replayed.entries)];
     if let Some(hole) = &replayed.hole {
         lines.push(style.paint(Tone::Bad, &clean(&format!("The restore ends early, because {hole}."))));
-    } else if as_of.is_some_and(|as_of| as_of > replayed.until) {
-        let text = "The log ends before `--as-of`: the cluster was idle or down since, or could not upload.";
-        lines.push(style.paint(Tone::Warning, text));
+    } else if let Some(as_of) = as_of.filter(|as_of| *as_of > replayed.until) {
+        let as_of = date(Time(as_of));
+        let text = format!("The log ends before {as_of}: the cluster was idle or down since, or could not upload.");
+        lines.push(style.paint(Tone::Warning, &text));
     }
     if let Some(unused) = replayed.unused_until.filter(|unused| replayed.until + UNUSED_LOG_MIN < *unused) {
         let text = format!(
@@ -264,7 +277,7 @@ fn describe_replay(replayed: &Replayed, as_of: Option<Millis>, style: &Style) ->
     lines
 }
 
-fn describe_erasures(erasures: &RepeatedErasures, style: &Style) -> Vec<String> {
+fn describe_erasures(erasures: &RepeatedErasures, undone: &UndoneErasures, style: &Style) -> Vec<String> {
     let list = |ids: &[ErasureId]| {
         let more = if ids.len() > ERASURES_NAMED_MAX { ", and more in `--json`" } else { "" };
         format!("{}{more}", names(&ids[..ids.len().min(ERASURES_NAMED_MAX)]).join(", "))
@@ -273,6 +286,13 @@ fn describe_erasures(erasures: &RepeatedErasures, style: &Style) -> Vec<String> 
     if !erasures.repeated.is_empty() {
         let repeated = list(&erasures.repeated);
         lines.push(format!("These later erasures are repeated, unless you pass `--undo-erasure`: {repeated}."));
+        lines.push("Their bytes stay in the folder until you run `abide cluster compact`.".to_owned());
+    }
+    if undone.all || !undone.ids.is_empty() {
+        let which =
+            if undone.all { "all".to_owned() } else { names(&Vec::from_iter(undone.ids.iter().copied())).join(", ") };
+        let text = format!("These erasures are undone, if they began after the restored moment: {which}.");
+        lines.push(style.paint(Tone::Warning, &text));
     }
     if !erasures.unsupported.is_empty() {
         let text = format!(
@@ -291,9 +311,9 @@ fn services(deployment: &SavedDeployment) -> Vec<String> {
     services.filter_map(|service| service["name"].as_str().map(str::to_owned)).collect()
 }
 
-fn newer_outside_cut(report: &Report) -> Vec<String> {
-    let outdated = report.partitions.iter().filter(|restored| restored.has_newer);
-    outdated.map(|restored| restored.id.partition.to_string()).collect()
+fn partitions_with(report: &Report, condition: impl Fn(&Restored) -> bool) -> Vec<String> {
+    let found = report.partitions.iter().filter(|restored| condition(restored));
+    found.map(|restored| restored.id.partition.to_string()).collect()
 }
 
 fn describe_deployment(deployment: &SavedDeployment) -> String {
@@ -355,7 +375,20 @@ fn describe(report: &Report, args: &Args, now: Millis, style: &Style) -> String 
         );
         line(style.paint(Tone::Warning, &text));
     }
-    let outdated = newer_outside_cut(report);
+    let behind = partitions_with(report, |restored| restored.is_behind_log);
+    if !behind.is_empty() {
+        let advice = if args.newest_of_each {
+            " To use them, empty the folder and replace --newest-of-each with --everything."
+        } else {
+            ""
+        };
+        let text = format!(
+            "The continuous backup has later changes of {}, which this restore lacks.{advice}",
+            behind.join(", ")
+        );
+        line(style.paint(Tone::Bad, &text));
+    }
+    let outdated = partitions_with(report, |restored| restored.has_newer);
     if !outdated.is_empty() {
         let text = format!(
             "The store has later states of {}, which belong to no whole cut. To use them, empty the folder and add \
@@ -388,7 +421,7 @@ fn describe(report: &Report, args: &Args, now: Millis, style: &Style) -> String 
     for warning in report.transactions.iter().flat_map(risk_warnings) {
         line(style.paint(Tone::Warning, &warning));
     }
-    describe_erasures(&report.erasures, style).into_iter().for_each(&mut line);
+    describe_erasures(&report.erasures, &args.undone.erasures(), style).into_iter().for_each(&mut line);
     for passed in report.partitions.iter().flat_map(|restored| &restored.passed).chain(&report.passed) {
         let text = format!("Skipped {}: {} [{}]", passed.id, passed.reason, passed.code);
         line(style.paint(Tone::Warning, &text));
@@ -412,6 +445,8 @@ fn describe(report: &Report, args: &Args, now: Millis, style: &Style) -> String 
     }
     if is_copy_id(&report.cluster_id) {
         line(COPY_NOTICE.to_owned());
+    } else {
+        line("Projections, if the program has any, wait for `abide projections reset SERVICE`.".to_owned());
     }
     let old = &report.from;
     let new = &report.cluster_id;
@@ -443,6 +478,7 @@ mod tests {
             bytes: 100,
             passed: Vec::new(),
             has_newer: partition.0 == 1,
+            is_behind_log: false,
         }
     }
 
@@ -486,7 +522,7 @@ mod tests {
             newest_of_each: false,
             everything: false,
             without_log: false,
-            undone: UndoArgs::default(),
+            undone: UndoArgs { undo_erasure: vec![ErasureChoice::All] },
             without_partition: Vec::new(),
             copy: false,
             without_deployments: false,
@@ -505,6 +541,8 @@ mod tests {
             "2 cluster settings were restored.",
             "These tokens are restored: ci, web. Repeat any revocation",
             "p2 starts empty",
+            "These erasures are undone",
+            "`abide projections reset SERVICE`",
             "may be half applied",
             " Account/a\\n/withdraw",
             "The unique field User.email",
@@ -518,11 +556,21 @@ mod tests {
         assert!(describe(&report, &args, later, &style).contains("cx.transact") && !text.contains("cx.transact"));
         let without_meta = Report { meta_created_at: None, ..report.clone() };
         assert!(describe(&without_meta, &args, now, &style).contains("tokens and audit log are lost"));
+        let behind = Report { partitions: vec![Restored { is_behind_log: true, ..restored(1, 99) }], ..report.clone() };
+        assert!(describe(&behind, &args, now, &style).contains("The continuous backup has later changes of p1,"));
         let document = render(&report, now);
         assert_eq!((&document["loss_window_ms"], &document["messages"]["lost"]), (&json!(120_000), &json!(2)));
         assert!(
             describe(&self::report(vec![]), &args, now, &style).contains("No messages between partitions are lost")
         );
+    }
+
+    #[test]
+    fn as_of_in_the_future_is_refused_as_it_was_read() {
+        let now = Millis(1_700_000_000_000);
+        assert!(refuse_future(Some(now + CLOCK_LAG_MAX), now).is_ok());
+        let refusal = refuse_future(time("2023-11-14 23:00:00").ok(), now).unwrap_err().to_string();
+        assert!(refusal.contains("is 2023-11-14T23:00:00.000Z"), "{refusal}");
     }
 
     #[test]

@@ -297,7 +297,7 @@ fn list_made(made: &SnapshotsMade, style: &Style) -> String {
         ]
     };
     if made.snapshots.is_empty() {
-        return "There are no snapshots.\n".to_owned();
+        return "No snapshot was saved.\n".to_owned();
     }
     table::render(MADE, &made.snapshots.iter().map(row).collect::<Vec<_>>(), style)
 }

@@ -80,6 +80,7 @@ impl Archive {
                 biased;
                 () = work => {}
                 () = self.check_store() => {}
+                () = self.remove_old_log() => {}
                 // The next leader or the next start repeats an interrupted upload.
                 () = stop.requested() => {}
             }

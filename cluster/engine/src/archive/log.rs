@@ -46,25 +46,42 @@ const CUT_PAUSE: Duration = Duration::from_secs(10);
 
 struct LogUploader<'a> {
     archive: &'a Archive,
-    /// The sum of the applied indexes of all groups, and the time at which it last changed.
-    activity: Option<(u64, Instant)>,
+    /// The sum of the applied indexes of all groups.
+    activity: Option<UnchangedIndex>,
     /// A segment whose upload has failed.
     unsent: Option<Segment>,
     /// The groups whose end this node has searched in the store.
     searched: BTreeSet<PartitionId>,
-    /// The groups whose entries after an index this node lacks, and since when.
-    missing: BTreeMap<(PartitionId, u64), Instant>,
+    /// The last uploaded index of each group whose next entries this node lacks.
+    missing: BTreeMap<PartitionId, UnchangedIndex>,
     cut_pause: Duration,
     cut_due: Instant,
     is_failing: bool,
 }
 
+#[derive(Clone, Copy)]
+struct UnchangedIndex {
+    index: u64,
+    since: Instant,
+}
+
+impl UnchangedIndex {
+    fn new(index: u64) -> Self {
+        Self { index, since: Instant::now() }
+    }
+}
+
 /// The segment that a round fills.
+#[derive(Default)]
 struct Round {
     segment: Segment,
     bytes: usize,
     /// The time of day before the quorums were asked.
     began_at: Millis,
+    /// The groups whose replica a quorum has confirmed as current.
+    confirmed: BTreeSet<PartitionId>,
+    /// Whether the round has the first run of a group.
+    starts_log: bool,
     /// The earliest time after which a group's entries were trimmed before their upload.
     lost_after: Option<Millis>,
 }
@@ -164,20 +181,23 @@ impl LogUploader<'_> {
         let mut groups = self.archive.led();
         self.search_ends(repository, founded_at, &groups).await?;
         groups.extend(self.overdue(&groups));
-        self.missing.retain(|(id, saved), _| cluster.log_mark(*id).is_some_and(|mark| mark.index == *saved));
+        self.missing.retain(|id, saved| cluster.log_mark(*id).is_some_and(|mark| mark.index == saved.index));
         // During a backlog, the group that lags most goes first.
         groups.sort_by_key(|id| cluster.log_mark(*id).unwrap_or_default().current_at);
         let is_active = self.is_active();
-        let mut round =
-            Round { segment: Segment::new(founded_at), bytes: 0, began_at: clock::wall(), lost_after: None };
+        let mut round = Round { segment: Segment::new(founded_at), began_at: clock::wall(), ..Round::default() };
         let confirmed = join_all(groups.iter().map(|id| self.archive.confirm(*id))).await;
-        for (partition, is_confirmed) in groups.iter().zip(confirmed) {
-            self.read(*partition, is_confirmed, &mut round).await?;
+        round
+            .confirmed
+            .extend(groups.iter().zip(confirmed).filter_map(|(id, is_confirmed)| is_confirmed.then_some(*id)));
+        for partition in &groups {
+            self.read(*partition, &mut round).await?;
         }
-        if let Some(from) = round.lost_after {
-            self.record_gap(repository, founded_at, from).await?;
+        let needs_cut = round.starts_log || round.lost_after.is_some();
+        if needs_cut {
+            self.record_gaps(repository, &round).await?;
         }
-        let has_news = round.bytes > 0 || round.lost_after.is_some() || is_active;
+        let has_news = round.bytes > 0 || needs_cut || is_active;
         if has_news && !round.segment.runs.is_empty() {
             self.unsent = Some(round.segment);
         } else {
@@ -217,8 +237,8 @@ impl LogUploader<'_> {
     /// leaders must then upload too. They continue until their clocks have surely passed the time of the last entry.
     fn is_active(&mut self) -> bool {
         let applied = self.archive.groups().map(|id| self.archive.0.cluster.applied(id)).fold(0, u64::wrapping_add);
-        let (_, since) = self.activity.filter(|(known, _)| *known == applied).unwrap_or((applied, Instant::now()));
-        self.activity = Some((applied, since));
+        self.activity.take_if(|known| known.index != applied);
+        let since = self.activity.get_or_insert(UnchangedIndex::new(applied)).since;
         since.elapsed() < Duration::from_millis(clock::TOLERANCE_MS) + INTERVAL
     }
 
@@ -255,22 +275,17 @@ impl LogUploader<'_> {
     /// Returns whether the entries after the index `saved` count as lost, because no other replica has uploaded them.
     fn is_lost(&mut self, partition: PartitionId, saved: u64) -> bool {
         let cluster = &self.archive.0.cluster;
-        let since = *self.missing.entry((partition, saved)).or_insert_with(Instant::now);
+        let since = self.missing.entry(partition).or_insert(UnchangedIndex::new(saved)).since;
         cluster.route(partition) == Route::Here && (cluster.is_alone() || since.elapsed() > 2 * OVERDUE_AFTER)
     }
 
     /// Adds the group's next entries to the round, until the segment is full.
-    async fn read(
-        &mut self,
-        partition: PartitionId,
-        is_confirmed: bool,
-        round: &mut Round,
-    ) -> Result<(), SnapshotError> {
+    async fn read(&mut self, partition: PartitionId, round: &mut Round) -> Result<(), SnapshotError> {
         let known = self.archive.0.cluster.log_mark(partition);
         // A new log begins now, because no cut precedes it.
         let first = known.map_or_else(|| self.archive.0.cluster.applied(partition), |mark| mark.index);
         let mut after = first;
-        let mut is_continuous = known.is_some();
+        let mut is_continuous = true;
         while round.bytes < SEGMENT_BYTES_SOFT_MAX {
             let (entries, state_hash) = match self.archive.read_log(partition, after).await {
                 LogPage::Entries { entries, state_hash } => (entries, state_hash),
@@ -282,9 +297,9 @@ impl LogUploader<'_> {
                 }
                 LogPage::Trimmed { .. } | LogPage::Later | LogPage::Absent => return Ok(()),
             };
-            if !is_continuous {
-                // Without an earlier entry, the gap begins at 0 and marks the start of the log.
-                let from = Millis(known.unwrap_or_default().complete_at);
+            round.starts_log |= known.is_none();
+            if let Some(mark) = known.filter(|_| !is_continuous) {
+                let from = Millis(mark.complete_at);
                 round.lost_after = Some(round.lost_after.map_or(from, |earlier| earlier.min(from)));
             }
             let is_last = state_hash.is_some() || entries.is_empty();
@@ -295,7 +310,7 @@ impl LogUploader<'_> {
             run.lead_ms = clock::ahead();
             // The replay of meta lacks the session key, so its writes differ.
             run.state_hash = state_hash.filter(|_| partition != PartitionId::META);
-            run.complete_at = if state_hash.is_some() && is_confirmed {
+            run.complete_at = if state_hash.is_some() && round.confirmed.contains(&partition) {
                 round.began_at.0
             } else {
                 last_proposal.map_or(0, |time| run.time_of(time).0.saturating_sub(1))
@@ -310,9 +325,13 @@ impl LogUploader<'_> {
     }
 
     /// Records that the log begins now, or begins again, and gives it a cut to start from.
-    async fn record_gap(&self, repository: &Repository, founded_at: u64, from: Millis) -> Result<(), SnapshotError> {
-        repository.put_gap(founded_at, LogGap { from, until: clock::wall() }).await?;
-        if from.0 > 0 {
+    async fn record_gaps(&self, repository: &Repository, round: &Round) -> Result<(), SnapshotError> {
+        let founded_at = round.segment.founded_at;
+        if round.starts_log {
+            repository.put_gap(founded_at, LogGap::start(clock::wall())).await?;
+        }
+        if let Some(from) = round.lost_after {
+            repository.put_gap(founded_at, LogGap::lost(from, clock::wall())).await?;
             tracing::error!(%from, "the continuous backup has a gap, because entries were trimmed before their upload");
             self.archive.0.metrics.log_gap();
         }
@@ -329,7 +348,7 @@ impl LogUploader<'_> {
         } else if Instant::now() >= self.cut_due {
             // The store may be new or emptied, while the nodes continue from the marks of the earlier one.
             if repository.gaps(founded_at).await?.is_empty() {
-                repository.put_gap(founded_at, LogGap { from: Millis(0), until: clock::wall() }).await?;
+                repository.put_gap(founded_at, LogGap::start(clock::wall())).await?;
             }
             self.archive.begin_cut(cluster.cut() + 1);
             self.cut_pause = (self.cut_pause * 2).min(cluster.cut_interval());

@@ -3,7 +3,7 @@
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use abide_model::id::{Millis, PartitionId};
+use abide_model::id::PartitionId;
 use abide_model::setting::{SNAPSHOT_KEEP, snapshot_retention_ms};
 use abide_snapshot::{
     Created, CutIndex, PointerMove, Repository, SnapshotError, SnapshotKind, SnapshotMeta, SnapshotRetention,
@@ -147,24 +147,32 @@ impl Archive {
                 for partition in &partitions {
                     self.collect(repository, &cuts, *partition).await;
                 }
-                if partitions.contains(&PartitionId::META)
-                    && let Err(error) = self.collect_log(repository, &cuts).await
-                {
-                    tracing::warn!(code = error.code(), %error, "the old log was not removed");
+                if partitions.contains(&PartitionId::META) {
+                    self.0.meta_saved.notify_one();
                 }
             }
             Err(error) => tracing::warn!(code = error.code(), %error, "old snapshots were not removed"),
         }
     }
 
-    async fn collect_log(&self, repository: &Repository, cuts: &CutIndex) -> Result<(), SnapshotError> {
-        let cluster = &self.0.cluster;
-        if cluster.log_name().is_some() {
-            let retention = cluster.log_retention();
-            let since = Millis(clock::wall().0.saturating_sub(Millis::of(retention)));
-            repository.collect_log(cuts, since, !retention.is_zero()).await?;
+    /// Removes the old segments and records of erasures after each cut. It runs beside the uploads, because a shorter
+    /// window may leave a million objects to delete.
+    pub(super) async fn remove_old_log(&self) {
+        loop {
+            self.0.meta_saved.notified().await;
+            if let Err(error) = self.collect_log().await {
+                tracing::warn!(code = error.code(), %error, "the old log was not removed");
+            }
         }
-        repository.collect_erasures(cuts).await
+    }
+
+    async fn collect_log(&self) -> Result<(), SnapshotError> {
+        let repository = self.repository().await?;
+        let cuts = repository.cuts().await?;
+        if self.0.cluster.log_name().is_some() {
+            repository.collect_log(&cuts, self.0.cluster.log_retention(), clock::wall()).await?;
+        }
+        repository.collect_erasures(&cuts).await
     }
 
     async fn collect(&self, repository: &Repository, cuts: &CutIndex, partition: PartitionId) {

@@ -1,39 +1,19 @@
 //! Loads the cut on which a replay begins.
 
-use std::collections::BTreeMap;
-use std::path::Path;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use abide_model::codec;
 use abide_model::id::PartitionId;
 use abide_partition::Replayer;
-use abide_snapshot::{Manifest, Repository, WholeCut};
-use abide_storage::{FjallState, FjallStateSettings, Overlay, StateStore, StorageError, drop_rows, load_rows};
+use abide_snapshot::{Manifest, Repository, SnapshotMeta, WholeCut};
+use abide_storage::{Overlay, StateStore, drop_rows, load_rows};
 use futures_util::TryStreamExt as _;
-use tempfile::TempDir;
 
+use super::scratch::ScratchStore;
 use super::{ReplayObserver, ReplayOrder, ReplayProgress, ReplayStage, ReplayedGroup};
 use crate::candidates::Candidates;
 use crate::{PassedOver, RestoreError, applied, error};
-
-/// A state store in a folder that only its owner can read, and that disappears with it.
-pub(super) struct ScratchStore {
-    store: Arc<dyn StateStore>,
-    _folder: TempDir,
-}
-
-impl ScratchStore {
-    fn create(parent: &Path) -> Result<Self, StorageError> {
-        let create = || {
-            std::fs::create_dir_all(parent)?;
-            let permissions = std::os::unix::fs::PermissionsExt::from_mode(0o700);
-            tempfile::Builder::new().prefix("abide-replay-").permissions(permissions).tempdir_in(parent)
-        };
-        let folder = create().map_err(|source| error::temporary_file(parent, source))?;
-        let store = Arc::new(FjallState::open(&folder.path().join("state"), FjallStateSettings::default())?);
-        Ok(Self { store, _folder: folder })
-    }
-}
 
 pub(super) struct LoadedCut {
     pub(super) groups: BTreeMap<PartitionId, ReplayedGroup>,
@@ -63,13 +43,19 @@ pub(super) async fn load(
     for cut in cuts.all_whole().iter().rev().filter(|cut| cut.ended_at <= order.from) {
         let Some(mut groups) = loader.load_cut(cut, order.partitions).await? else { continue };
         if order.partitions.contains(&PartitionId::META) {
-            groups.extend(loader.load_meta(order).await?.map(|meta| (PartitionId::META, meta)));
+            groups.extend(loader.load_meta(cut, order).await?.map(|meta| (PartitionId::META, meta)));
         }
         let passed = loader.passed;
         return Ok(LoadedCut { groups, cut: cut.clone(), passed, scratch });
     }
     let earliest = cuts.all_whole().iter().map(|cut| cut.ended_at).find(|time| *time > order.from);
     Err(RestoreError::NoCut { earliest, passed: loader.passed })
+}
+
+/// Returns whether the log of `cut` can continue `snapshot`. The copy of a folder cannot, because its time is not that
+/// of its state.
+pub(super) fn shares_log(snapshot: &SnapshotMeta, cut: &WholeCut) -> bool {
+    snapshot.founded_at == cut.founded_at && snapshot.cut > 0
 }
 
 impl CutLoader<'_> {
@@ -97,13 +83,25 @@ impl CutLoader<'_> {
         Ok(Some(groups))
     }
 
-    /// The meta group exchanges no messages, so its snapshot need not belong to the cut.
-    async fn load_meta(&mut self, order: ReplayOrder<'_>) -> Result<Option<ReplayedGroup>, RestoreError> {
+    /// The meta group exchanges no messages, so its snapshot need not belong to the cut. One without the cut's log is
+    /// the last choice.
+    async fn load_meta(
+        &mut self,
+        cut: &WholeCut,
+        order: ReplayOrder<'_>,
+    ) -> Result<Option<ReplayedGroup>, RestoreError> {
         let mut candidates = Candidates::of(self.repository, PartitionId::META, Some(order.from)).await?;
+        let mut without_log = VecDeque::new();
         let mut group = None;
-        while group.is_none()
-            && let Some((_, manifest)) = candidates.next().await?
-        {
+        while group.is_none() {
+            let manifest = match candidates.next().await? {
+                Some((_, manifest)) if !shares_log(&manifest.meta, cut) => {
+                    without_log.push_back(manifest);
+                    continue;
+                }
+                next => next.map(|(_, manifest)| manifest).or_else(|| without_log.pop_front()),
+            };
+            let Some(manifest) = manifest else { break };
             self.progress.total += manifest.rows();
             group = self.load_snapshot(manifest).await?;
         }

@@ -3,17 +3,19 @@
 //! The download precedes the replay for two reasons. The replay must know how far all partitions reach. And a node that
 //! lost the store for an hour uploads that hour later than the others, whose entries would meanwhile wait in memory.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::File;
+use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 
 use abide_model::id::{Millis, PartitionId};
 use abide_snapshot::{LOG_SKEW_MS, LogRun, Repository};
+use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 
-use super::base::LoadedCut;
+use super::base::{LoadedCut, shares_log};
 use super::{ReplayObserver, ReplayOrder, ReplayProgress, ReplayStage};
 use crate::{RestoreError, error};
 
@@ -39,18 +41,48 @@ impl fmt::Display for LogHole {
 
 pub(super) struct LogSpool {
     folder: PathBuf,
-    /// The file has no name, so it disappears even after a crash.
-    file: File,
-    file_bytes: u64,
+    file: RunFile,
     chains: BTreeMap<PartitionId, RunChain>,
-    /// The latest damaged segment.
-    damage: Option<DamagedSegment>,
-    hole: Option<LogHole>,
+    holes: BTreeMap<PartitionId, LogHole>,
 }
 
-struct DamagedSegment {
-    uploaded_at: Millis,
-    error: String,
+/// Linked lists of runs. Each record has the offset of its successor, its own length and its run, so memory does not
+/// grow with the log.
+struct RunFile {
+    /// The file has no name, so it disappears even after a crash.
+    file: File,
+    bytes: u64,
+}
+
+impl RunFile {
+    const NUMBER_BYTES: u64 = 8;
+
+    /// Returns the offset of the new record.
+    fn append(&mut self, stored: &[u8]) -> io::Result<u64> {
+        let offset = self.bytes;
+        let record = [&0_u64.to_le_bytes()[..], &(stored.len() as u64).to_le_bytes(), stored].concat();
+        self.file.write_all_at(&record, offset)?;
+        self.bytes += record.len() as u64;
+        Ok(offset)
+    }
+
+    fn link(&self, offset: u64, successor: u64) -> io::Result<()> {
+        self.file.write_all_at(&successor.to_le_bytes(), offset)
+    }
+
+    /// Moves `offset` to the next record of its list, and returns that one's run.
+    fn read_successor(&self, offset: &mut u64) -> io::Result<Bytes> {
+        *offset = self.number_at(*offset)?;
+        let mut stored = vec![0; self.number_at(*offset + Self::NUMBER_BYTES)? as usize];
+        self.file.read_exact_at(&mut stored, *offset + 2 * Self::NUMBER_BYTES)?;
+        Ok(stored.into())
+    }
+
+    fn number_at(&self, offset: u64) -> io::Result<u64> {
+        let mut number = [0; Self::NUMBER_BYTES as usize];
+        self.file.read_exact_at(&mut number, offset)?;
+        Ok(u64::from_le_bytes(number))
+    }
 }
 
 /// The runs that continue one snapshot.
@@ -60,12 +92,14 @@ struct RunChain {
     /// The last index without a missing one before it.
     end: u64,
     complete_at: Millis,
-    /// The time of the latest upload that has linked.
-    uploaded_at: Millis,
-    linked: VecDeque<SpooledRun>,
+    /// The offsets of two records in the chain's list, which begins with an empty one.
+    last_taken: u64,
+    last_linked: u64,
     /// Runs that begin after `end`, sorted by their start. The missing ones may follow, because nodes upload
-    /// independently.
+    /// independently. The list grows for [`LOG_SKEW_MS`] at most.
     unlinked: Vec<SpooledRun>,
+    /// The error of the first damaged segment since the chain was last whole.
+    damage: Option<String>,
 }
 
 #[derive(Clone, Copy)]
@@ -75,35 +109,52 @@ struct SpooledRun {
     complete_at: Millis,
     uploaded_at: Millis,
     offset: u64,
-    bytes: usize,
 }
 
 impl RunChain {
-    fn new(index: u64, complete_at: Millis) -> Self {
-        Self {
+    fn new(index: u64, complete_at: Millis, file: &mut RunFile) -> io::Result<Self> {
+        let head = file.append(&[])?;
+        Ok(Self {
             start: index,
             end: index,
             complete_at,
-            uploaded_at: complete_at,
-            linked: VecDeque::new(),
+            last_taken: head,
+            last_linked: head,
             unlinked: Vec::new(),
-        }
+            damage: None,
+        })
     }
 
-    fn add(&mut self, run: SpooledRun) {
+    fn add(&mut self, run: &LogRun, uploaded_at: Millis, file: &mut RunFile) -> io::Result<()> {
+        // A run without new entries is never linked, so it needs no record.
+        let has_news = run.last > self.end.max(run.after);
+        let offset = if has_news { file.append(&run.to_stored())? } else { 0 };
+        let complete_at = Millis(run.complete_at);
         let place = self.unlinked.partition_point(|other| other.after <= run.after);
-        self.unlinked.insert(place, run);
+        self.unlinked.insert(place, SpooledRun { after: run.after, last: run.last, complete_at, uploaded_at, offset });
         let mut count = 0;
         while let Some(run) = self.unlinked.get(count).filter(|run| run.after <= self.end) {
             self.complete_at = self.complete_at.max(run.complete_at);
-            self.uploaded_at = self.uploaded_at.max(run.uploaded_at);
             if run.last > self.end {
                 self.end = run.last;
-                self.linked.push_back(*run);
+                file.link(self.last_linked, run.offset)?;
+                self.last_linked = run.offset;
             }
             count += 1;
         }
         self.unlinked.drain(..count);
+        if self.unlinked.is_empty() {
+            self.damage = None;
+        }
+        Ok(())
+    }
+
+    fn take(&mut self, file: &RunFile) -> io::Result<Option<LogRun>> {
+        if self.last_taken == self.last_linked {
+            return Ok(None);
+        }
+        let run = LogRun::from_stored(file.read_successor(&mut self.last_taken)?);
+        Ok(Some(run.ok_or(io::ErrorKind::InvalidData)?))
     }
 
     /// Returns whether the missing runs would have been uploaded by `now`.
@@ -119,15 +170,17 @@ impl LogSpool {
         order: ReplayOrder<'_>,
         observer: &mut dyn ReplayObserver,
     ) -> Result<Self, RestoreError> {
-        let folder = order.folder.to_owned();
-        let file = tempfile::tempfile_in(&folder).map_err(|source| error::temporary_file(&folder, source))?;
-        let mut spool = Self { folder, file, file_bytes: 0, chains: BTreeMap::new(), damage: None, hole: None };
+        let unusable = |source| error::temporary_file(order.folder, source);
+        let file = RunFile { file: tempfile::tempfile_in(order.folder).map_err(unusable)?, bytes: 0 };
+        let mut spool = Self { folder: order.folder.to_owned(), file, chains: BTreeMap::new(), holes: BTreeMap::new() };
         let founded_at = base.cut.founded_at;
         if !base.cut.is_logged(&repository.gaps(founded_at).await?) {
             return Ok(spool);
         }
-        let snapshots = base.groups.values().map(|group| &group.base.meta).filter(|meta| meta.founded_at == founded_at);
-        spool.chains = snapshots.map(|meta| (meta.partition, RunChain::new(meta.index, meta.created_at))).collect();
+        for meta in base.groups.values().map(|group| &group.base.meta).filter(|meta| shares_log(meta, &base.cut)) {
+            let chain = RunChain::new(meta.index, meta.created_at, &mut spool.file).map_err(unusable)?;
+            spool.chains.insert(meta.partition, chain);
+        }
         let oldest = spool.chains.values().map(|chain| chain.complete_at).min().unwrap_or(order.until);
         let since = Millis(oldest.0.saturating_sub(LOG_SKEW_MS));
         let mut progress = ReplayProgress { stage: ReplayStage::Downloading, done: 0, total: 0 };
@@ -144,7 +197,9 @@ impl LogSpool {
                 match segment {
                     Ok(segment) => segment.runs.iter().try_for_each(|run| spool.add(run, time, order.until))?,
                     Err(error) if error.is_about_snapshot() => {
-                        spool.damage = Some(DamagedSegment { uploaded_at: time, error: error.to_string() });
+                        for chain in spool.chains.values_mut().filter(|chain| chain.complete_at <= time) {
+                            chain.damage.get_or_insert_with(|| error.to_string());
+                        }
                     }
                     Err(error) => return Err(error.into()),
                 }
@@ -155,27 +210,20 @@ impl LogSpool {
                 }
             }
         }
-        spool.hole = spool.find_hole(order.until);
+        for (partition, chain) in &spool.chains {
+            // A damaged segment at the end of the log leaves no unlinked run.
+            if chain.complete_at < order.until && (!chain.unlinked.is_empty() || chain.damage.is_some()) {
+                let hole = LogHole { partition: *partition, after: chain.complete_at, damage: chain.damage.clone() };
+                spool.holes.insert(*partition, hole);
+            }
+        }
         Ok(spool)
     }
 
     fn add(&mut self, run: &LogRun, uploaded_at: Millis, until: Millis) -> Result<(), RestoreError> {
         let is_open = |chain: &&mut RunChain| chain.complete_at <= until && !chain.is_broken(uploaded_at);
         let Some(chain) = self.chains.get_mut(&PartitionId(run.partition)).filter(is_open) else { return Ok(()) };
-        let stored = if run.last > chain.end.max(run.after) { run.to_stored() } else { Vec::new() };
-        let offset = self.file_bytes;
-        self.file.write_all_at(&stored, offset).map_err(|source| error::temporary_file(&self.folder, source))?;
-        self.file_bytes += stored.len() as u64;
-        let complete_at = Millis(run.complete_at);
-        chain.add(SpooledRun {
-            after: run.after,
-            last: run.last,
-            complete_at,
-            uploaded_at,
-            offset,
-            bytes: stored.len(),
-        });
-        Ok(())
+        chain.add(run, uploaded_at, &mut self.file).map_err(|source| error::temporary_file(&self.folder, source).into())
     }
 
     /// Returns the chains that limit the reach. The meta group counts only if it is alone, because no message ties the
@@ -184,18 +232,12 @@ impl LogSpool {
         self.chains.iter().filter(|(partition, _)| **partition != PartitionId::META || self.chains.len() == 1)
     }
 
-    fn find_hole(&self, until: Millis) -> Option<LogHole> {
-        let damage_after = |chain: &RunChain| self.damage.as_ref().filter(|it| it.uploaded_at >= chain.uploaded_at);
-        // A damaged segment at the end of the log leaves no unlinked run.
-        let has_hole = |chain: &RunChain| !chain.unlinked.is_empty() || damage_after(chain).is_some();
-        let broken = self.limiting().filter(|(_, chain)| chain.complete_at < until && has_hole(chain));
-        let (partition, chain) = broken.min_by_key(|(_, chain)| chain.complete_at)?;
-        let damage = damage_after(chain).map(|damage| damage.error.clone());
-        Some(LogHole { partition: *partition, after: chain.complete_at, damage })
+    pub(super) fn hole(&self) -> Option<&LogHole> {
+        self.limiting().filter_map(|(partition, _)| self.hole_of(*partition)).min_by_key(|hole| hole.after)
     }
 
-    pub(super) fn hole(&self) -> Option<&LogHole> {
-        self.hole.as_ref()
+    pub(super) fn hole_of(&self, partition: PartitionId) -> Option<&LogHole> {
+        self.holes.get(&partition)
     }
 
     /// Returns `None` if the cut has no log.
@@ -213,32 +255,35 @@ impl LogSpool {
 
     /// Reads the partition's next run. It ends after the previous one, and begins no later than that one's end.
     pub(super) fn take(&mut self, partition: PartitionId) -> Result<Option<LogRun>, RestoreError> {
-        let Some(run) = self.chains.get_mut(&partition).and_then(|chain| chain.linked.pop_front()) else {
-            return Ok(None);
-        };
-        let mut stored = vec![0; run.bytes];
-        let read = self.file.read_exact_at(&mut stored, run.offset);
-        let run = read.and_then(|()| LogRun::from_stored(stored.into()).ok_or(std::io::ErrorKind::InvalidData.into()));
-        Ok(Some(run.map_err(|source| error::temporary_file(&self.folder, source))?))
+        let Some(chain) = self.chains.get_mut(&partition) else { return Ok(None) };
+        chain.take(&self.file).map_err(|source| error::temporary_file(&self.folder, source).into())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use abide_snapshot::SavedEntry;
+
     use super::*;
 
-    fn run(after: u64, last: u64) -> SpooledRun {
-        SpooledRun { after, last, complete_at: Millis(last), uploaded_at: Millis(last), offset: 0, bytes: 0 }
+    fn add(chain: &mut RunChain, after: u64, last: u64, file: &mut RunFile) {
+        let mut run = LogRun::new(PartitionId(0), after, vec![SavedEntry::default(); (last - after) as usize]).unwrap();
+        run.complete_at = last;
+        chain.add(&run, Millis(last), file).unwrap();
     }
 
     #[test]
-    fn chain_with_late_and_overlapping_runs_links_each_entry() {
-        let mut chain = RunChain::new(10, Millis(0));
-        [run(2, 8), run(30, 40), run(20, 32), run(8, 15)].into_iter().for_each(|run| chain.add(run));
+    fn chain_with_late_and_overlapping_runs_links_each_entry_in_the_file() {
+        let mut file = RunFile { file: tempfile::tempfile().unwrap(), bytes: 0 };
+        let mut chain = RunChain::new(10, Millis(0), &mut file).unwrap();
+        for (after, last) in [(2, 8), (30, 40), (20, 32), (32, 32), (8, 15)] {
+            add(&mut chain, after, last, &mut file);
+        }
         assert_eq!((chain.end, chain.complete_at), (15, Millis(15)));
         assert!(!chain.is_broken(Millis(32 + LOG_SKEW_MS)) && chain.is_broken(Millis(33 + LOG_SKEW_MS)));
-        chain.add(run(12, 20));
-        assert_eq!(Vec::from_iter(chain.linked.iter().map(|run| run.last)), [15, 20, 32, 40]);
+        add(&mut chain, 12, 20, &mut file);
         assert!(chain.unlinked.is_empty() && chain.complete_at == Millis(40));
+        let runs = std::iter::from_fn(|| chain.take(&file).unwrap());
+        assert_eq!(Vec::from_iter(runs.map(|run| run.last)), [15, 20, 32, 40]);
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use abide_model::codec;
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::table::{NodeRow, Nodes};
-use abide_restore::{RestoreOrder, restore, resume};
+use abide_restore::{ReplayOptions, RestoreOrder, restore, resume};
 use abide_snapshot::{Repository, Timeline};
 use abide_storage::{DataDir, PendingDataDir};
 
@@ -22,7 +22,7 @@ async fn save_cut(repository: &Repository, cut: u64, nodes: u32) {
 async fn start(repository: &Repository) -> Result<Option<String>, String> {
     let folder = tempfile::tempdir().unwrap();
     drop(PendingDataDir::reserve(folder.path(), "disk", "address").unwrap());
-    let outcome = resume(Arc::clone(repository.store()), folder.path(), "disk").await;
+    let outcome = resume(Arc::clone(repository.store()), folder.path(), "disk", ReplayOptions::default()).await;
     DataDir::discard_unfinished_restore(folder.path()).unwrap();
     let identity = DataDir::peek_identity(folder.path()).unwrap();
     let is_restored = matches!(outcome, Ok(Some(_)));
@@ -36,7 +36,13 @@ async fn resume_follows_restores_unless_the_parent_kept_running() {
     assert_eq!(start(&old).await, Ok(None));
     save_cut(&old, 5, 1).await;
     let new = Repository::open_or_create(Arc::clone(old.store()), "new", 2).await.unwrap();
-    let first = Timeline { owner: "first".into(), number: 1, parent: "old".into(), parent_saved_at: 50_000 };
+    let first = Timeline {
+        owner: "first".into(),
+        number: 1,
+        parent: "old".into(),
+        parent_saved_at: 50_000,
+        lacks_deployments: false,
+    };
     new.claim(&first).await.unwrap();
     assert!(start(&old).await.unwrap_err().contains("never saved"), "the parent would undo a rollback");
     save_cut(&new, 2, 1).await;

@@ -9,7 +9,6 @@ use prost::Message;
 use super::collect::CLOCK_SKEW_MAX;
 use super::{CutIndex, REQUESTS_MAX, Repository};
 use crate::limits::SEGMENT_BYTES_MAX;
-use crate::store::list_all;
 use crate::{Depth, SnapshotError, StoreError, envelope, pointer::cluster_key};
 
 /// Time in ms after its start within which an erasure reaches all partitions. A state that is older than that may lack
@@ -41,6 +40,13 @@ impl ErasureBatch {
     }
 }
 
+/// The position in a listing of the batches.
+#[derive(Default)]
+struct ErasureCursor {
+    token: Option<String>,
+    is_finished: bool,
+}
+
 impl Repository {
     /// `unique` must differ between the uploads of one millisecond.
     pub async fn put_erasures(&self, batch: &ErasureBatch, now: Millis, unique: u64) -> Result<(), SnapshotError> {
@@ -48,41 +54,66 @@ impl Repository {
         Ok(())
     }
 
-    /// Reads the batches that a state from `time` may lack.
+    /// Passes the batches that a state from `time` may lack to `visit`, oldest first.
     ///
     /// # Errors
     /// A damaged batch is an error, because erased data would otherwise return unnoticed.
-    pub async fn erasures(&self, time: Millis) -> Result<Vec<ErasureBatch>, SnapshotError> {
-        let keys = self.erasure_keys(|uploaded| uploaded.plus(ERASURE_SPREAD_MS) >= time).await?;
-        let reads = stream::iter(keys).map(|key| async move {
-            ErasureBatch::from_stored(&key, self.store.get(&key, SEGMENT_BYTES_MAX).await?.bytes)
-        });
-        reads.buffered(REQUESTS_MAX).try_collect().await
+    pub async fn visit_erasures<E: From<SnapshotError>>(
+        &self,
+        time: Millis,
+        mut visit: impl FnMut(ErasureBatch) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut cursor = ErasureCursor::default();
+        while !cursor.is_finished {
+            let keys = self.next_erasure_keys(&mut cursor, |uploaded| uploaded.plus(ERASURE_SPREAD_MS) >= time).await?;
+            let reads = stream::iter(keys).map(|key| async move {
+                ErasureBatch::from_stored(&key, self.store.get(&key, SEGMENT_BYTES_MAX).await?.bytes)
+            });
+            let mut reads = reads.buffered(REQUESTS_MAX);
+            while let Some(batch) = reads.try_next().await? {
+                visit(batch)?;
+            }
+        }
+        Ok(())
     }
 
     /// Removes the batches that no snapshot precedes. They all stay while the store has the cluster from which this one
     /// was restored, because its snapshots may hold the data.
     pub async fn collect_erasures(&self, cuts: &CutIndex) -> Result<(), SnapshotError> {
         let Some(oldest) = cuts.oldest_of_all() else { return Ok(()) };
-        let outdated = self.erasure_keys(|uploaded| uploaded.plus(Millis::of(CLOCK_SKEW_MAX)) < oldest).await?;
-        if outdated.is_empty() {
-            return Ok(());
-        }
-        if let Some(head) = self.timeline().await?.filter(|head| !head.parent.is_empty()) {
-            match self.store.head(&cluster_key(&head.parent)).await {
-                Ok(_) => return Ok(()),
-                Err(StoreError::NotFound { .. }) => {}
-                Err(error) => return Err(error.into()),
+        let mut cursor = ErasureCursor::default();
+        while !cursor.is_finished {
+            let outdated = self.next_erasure_keys(&mut cursor, |uploaded| uploaded + CLOCK_SKEW_MAX < oldest).await?;
+            if outdated.is_empty() || self.has_parent().await? {
+                break;
             }
+            self.delete(outdated).await?;
         }
-        self.delete(outdated).await
+        Ok(())
     }
 
-    async fn erasure_keys(&self, is_wanted: impl Fn(Millis) -> bool) -> Result<Vec<String>, SnapshotError> {
+    async fn has_parent(&self) -> Result<bool, SnapshotError> {
+        let Some(head) = self.timeline().await?.filter(|head| !head.parent.is_empty()) else { return Ok(false) };
+        match self.store.head(&cluster_key(&head.parent)).await {
+            Ok(_) => Ok(true),
+            Err(StoreError::NotFound { .. }) => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Lists one page, and keeps the batches whose time of upload is wanted.
+    async fn next_erasure_keys(
+        &self,
+        cursor: &mut ErasureCursor,
+        is_wanted: impl Fn(Millis) -> bool,
+    ) -> Result<Vec<String>, SnapshotError> {
         let prefix = self.erasure_folder();
+        let page = self.store.list(&prefix, Depth::Children, cursor.token.as_deref()).await?;
+        // A repeated token would loop forever.
+        cursor.is_finished = page.next.is_none() || page.next == cursor.token;
+        cursor.token = page.next;
         let time = |key: &str| Some(Millis(key.strip_prefix(&prefix)?.split_once('-')?.0.parse().ok()?));
-        let objects = list_all(&*self.store, &prefix, Depth::Children).await?.objects;
-        Ok(objects.into_iter().map(|object| object.key).filter(|key| time(key).is_some_and(&is_wanted)).collect())
+        Ok(page.objects.into_iter().map(|object| object.key).filter(|key| time(key).is_some_and(&is_wanted)).collect())
     }
 
     fn erasure_folder(&self) -> String {

@@ -18,6 +18,8 @@ use crate::{Depth, Segment, SnapshotError, envelope};
 pub const LOG_SKEW_MS: u64 = 30_000;
 /// Time in ms for which a deposed leader may still upload.
 const FAILOVER_MS: u64 = 5_000;
+/// The search for a partition's last segment goes back this far, unless it must find one.
+pub const LOG_SEARCH_DEPTH: Duration = Duration::from_mins(10);
 const HOUR_MS: u64 = 60 * 60 * 1_000;
 
 /// A listed segment, not yet verified.
@@ -28,11 +30,26 @@ pub struct SegmentName {
     key: String,
 }
 
-/// A period that a log lacks. The gap from 0 marks the start of the log.
+/// A period that a log lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogGap {
-    pub from: Millis,
-    pub until: Millis,
+    /// Only the mark of the log's start has 0.
+    pub(super) from: Millis,
+    pub(super) until: Millis,
+}
+
+impl LogGap {
+    /// Marks the start of the log. Earlier cuts then have no log.
+    #[must_use]
+    pub fn start(time: Millis) -> Self {
+        Self { from: Millis(0), until: time }
+    }
+
+    /// Records lost entries. Earlier cuts keep their log, even if `from` is unknown.
+    #[must_use]
+    pub fn lost(from: Millis, until: Millis) -> Self {
+        Self { from: from.max(Millis(1)), until }
+    }
 }
 
 /// The last entry of one partition in a log.
@@ -79,6 +96,13 @@ impl Repository {
         Ok(names.collect())
     }
 
+    /// Returns the time of the newest segment of any founding.
+    pub async fn last_upload(&self) -> Result<Option<Millis>, SnapshotError> {
+        let Some(founded_at) = self.logs().await?.pop_last() else { return Ok(None) };
+        let Some(hour) = self.log_hours(founded_at, Millis(0)).await?.pop() else { return Ok(None) };
+        Ok(self.segments(founded_at, hour).await?.last().map(|name| name.time))
+    }
+
     /// Reads the newest segments until it has found the ends of all `wanted` partitions, or has gone back by `depth`.
     /// It skips damaged segments, so their entries count as missing.
     pub async fn log_ends(
@@ -107,7 +131,8 @@ impl Repository {
                     end.index = end.index.max(run.last);
                     end.complete_at = end.complete_at.max(Millis(run.complete_at));
                 }
-                if ends.len() == wanted.len() {
+                // The uploads of a node without a quorum state no time.
+                if ends.len() == wanted.len() && ends.values().all(|end| end.complete_at.0 > 0) {
                     found_at.get_or_insert(name.time);
                 }
             }
@@ -136,34 +161,37 @@ impl Repository {
         self.numbered_folders(&format!("{}/log/", self.cluster.cluster_id)).await
     }
 
-    /// Removes the segments before `since`, except those that follow the newest whole cut.
+    /// Removes the segments that are older than `age`, except those that follow the newest whole cut. It lists one hour
+    /// at a time, and a later call continues an interrupted one.
     ///
-    /// With `is_on`, the newest log keeps its start mark even if it has no segments left.
-    pub async fn collect_log(&self, cuts: &CutIndex, since: Millis, is_on: bool) -> Result<(), SnapshotError> {
+    /// Unless `age` is zero, the newest log keeps its start mark even if it has no segments left.
+    pub async fn collect_log(&self, cuts: &CutIndex, age: Duration, now: Millis) -> Result<(), SnapshotError> {
         let Some(newest) = cuts.whole() else { return Ok(()) };
-        let since = since.min(newest.created_at);
+        let since = (now - age).min(newest.created_at);
+        let start = LogGap::start(since);
         for founded_at in self.logs().await? {
-            let mut outdated = Vec::new();
+            // The removal may take long, and must spare the marks that nodes write meanwhile.
+            let mut gaps = self.gaps(founded_at).await?;
             let mut has_segments = false;
             for hour in self.log_hours(founded_at, Millis(0)).await? {
                 let names = self.segments(founded_at, hour).await?;
                 let count = names.partition_point(|name| name.time.plus(LOG_SKEW_MS) < since);
                 has_segments = count < names.len();
-                outdated.extend(names.into_iter().take(count).map(|name| name.key));
+                // The new start comes first, so that no listed range lacks a segment.
+                if count > 0 && !gaps.contains(&start) {
+                    self.put_gap(founded_at, start).await?;
+                    gaps.push(start);
+                }
+                self.delete(names.into_iter().take(count).map(|name| name.key).collect()).await?;
                 if has_segments {
                     break;
                 }
             }
-            if outdated.is_empty() {
-                continue;
+            if has_segments || (!age.is_zero() && founded_at >= newest.founded_at) {
+                let has_moved = gaps.contains(&start);
+                gaps.retain(|gap| has_moved && gap.until < since);
             }
-            let stays = has_segments || (is_on && founded_at >= newest.founded_at);
-            // The new start comes first, so that no listed range lacks a segment.
-            let start = LogGap { from: Millis(0), until: since };
-            self.put_gap(founded_at, start).await?;
-            self.delete(outdated).await?;
-            let gaps = self.gaps(founded_at).await?.into_iter().filter(|gap| !stays || gap.until < since);
-            self.delete(gaps.map(|gap| self.gap_key(founded_at, gap)).collect()).await?;
+            self.delete(gaps.into_iter().map(|gap| self.gap_key(founded_at, gap)).collect()).await?;
         }
         Ok(())
     }

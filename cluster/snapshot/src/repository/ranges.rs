@@ -1,14 +1,9 @@
 //! The periods in which every moment can be restored.
 
-use std::time::Duration;
-
 use abide_model::id::{Millis, PartitionId};
 
-use super::{CutIndex, LogGap, Repository, WholeCut};
+use super::{CutIndex, LOG_SEARCH_DEPTH, LogGap, Repository, WholeCut};
 use crate::SnapshotError;
-
-/// The search for a partition's last segment goes back this far. A partition that lags more ends the range at its start.
-const HORIZON_DEPTH: Duration = Duration::from_mins(10);
 
 /// A period that begins with a whole cut and has an unbroken log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,21 +31,22 @@ impl Repository {
         let mut all = Vec::new();
         for founded_at in self.logs().await? {
             let own = cuts.all_whole().iter().filter(|cut| cut.founded_at == founded_at);
+            let last_cut_at = own.clone().map(|cut| cut.ended_at).max().unwrap_or_default();
             let mut ranges = ranges(own, &self.gaps(founded_at).await?);
             if let Some(open) = ranges.last_mut().filter(|range| range.is_open) {
-                open.until = open.from.max(self.horizon(founded_at).await?);
+                open.until = open.from.max(self.horizon(founded_at).await?.unwrap_or(last_cut_at));
             }
             all.extend(ranges);
         }
         Ok(all)
     }
 
-    /// Returns the time through which the log has all partitions.
-    async fn horizon(&self, founded_at: u64) -> Result<Millis, SnapshotError> {
+    /// Returns the time through which the log has all partitions, or `None` if one has not stated a time lately.
+    async fn horizon(&self, founded_at: u64) -> Result<Option<Millis>, SnapshotError> {
         let partitions = Vec::from_iter((0..self.cluster.partitions).map(PartitionId));
-        let ends = self.log_ends(founded_at, &partitions, HORIZON_DEPTH).await?;
+        let ends = self.log_ends(founded_at, &partitions, LOG_SEARCH_DEPTH).await?;
         let times = partitions.iter().map(|id| ends.get(id).map_or(Millis(0), |end| end.complete_at));
-        Ok(times.min().unwrap_or_default())
+        Ok(times.min().filter(|time| time.0 > 0))
     }
 }
 

@@ -18,10 +18,14 @@ pub struct Timeline {
     /// The cluster's previous id; empty if all restores kept the id.
     #[prost(string, tag = "3")]
     pub parent: String,
-    /// The time of the parent's newest snapshot at the restore. A later snapshot shows that the parent kept running.
-    /// It is 0 in a copy for tests.
+    /// The time of the parent's newest snapshot or segment at the restore. A later one shows that the parent kept
+    /// running.
     #[prost(uint64, tag = "4")]
     pub parent_saved_at: u64,
+    /// Whether the restore left out the parent's deployments. The cluster may then be a trial, so a node does not
+    /// prefer it to the parent on its own.
+    #[prost(bool, tag = "5")]
+    pub lacks_deployments: bool,
 }
 
 impl Timeline {

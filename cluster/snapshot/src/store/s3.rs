@@ -8,7 +8,7 @@ use std::{error::Error, time::Duration};
 use aws_sdk_s3::{
     Client,
     config::{RequestChecksumCalculation, ResponseChecksumValidation, retry::RetryConfig, timeout::TimeoutConfig},
-    error::{DisplayErrorContext, ProvideErrorMetadata, SdkError},
+    error::{ProvideErrorMetadata, SdkError},
     operation::put_object::builders::PutObjectFluentBuilder,
     primitives::ByteStream,
 };
@@ -118,7 +118,7 @@ impl S3Store {
         check_size(key, declared.unwrap_or(0), bytes_max)?;
         let mut bytes = BytesMut::new();
         while let Some(chunk) = answer.body.next().await {
-            let chunk = chunk.map_err(|error| broken(shorten(&DisplayErrorContext(error).to_string())))?;
+            let chunk = chunk.map_err(|error| broken(shorten(&causes(&error))))?;
             bytes.extend_from_slice(&chunk);
             check_size(key, bytes.len() as u64, bytes_max)?;
         }
@@ -236,7 +236,7 @@ where
 {
     let key = key.to_owned();
     let Some(answer) = error.raw_response() else {
-        let reason = shorten(&DisplayErrorContext(error).to_string());
+        let reason = shorten(&causes(error));
         // The SDK has no typed error for missing credentials.
         return if reason.contains("credential") {
             StoreError::Denied { action, key, reason }
@@ -268,6 +268,12 @@ where
     }
 }
 
+/// Joins the messages of an error and its sources.
+fn causes(error: &(dyn Error + 'static)) -> String {
+    let chain = std::iter::successors(Some(error), |&error| error.source());
+    Vec::from_iter(chain.map(ToString::to_string)).join(": ")
+}
+
 fn shorten(reason: &str) -> String {
     reason.chars().filter(|char| !char.is_control()).take(REASON_CHARS_MAX).collect()
 }
@@ -275,6 +281,13 @@ fn shorten(reason: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn error_without_a_response_lists_its_causes_without_a_dump() {
+        let error = SdkError::<aws_sdk_s3::operation::get_object::GetObjectError>::timeout_error("too slow");
+        let text = failed("read", "key", &error).to_string();
+        assert!(text.contains(": too slow; ") && !text.contains('{'), "{text}");
+    }
 
     #[test]
     fn credentials_are_never_printed() {

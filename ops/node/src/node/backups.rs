@@ -11,7 +11,7 @@ use abide_engine::shutdown::Stop;
 use abide_engine::{clock, random};
 use abide_model::id::Millis;
 use abide_model::table::NodeState;
-use abide_restore::{HEARTBEAT_INTERVAL_MAX, RestoreError, abandoned_clusters, resume};
+use abide_restore::{HEARTBEAT_INTERVAL_MAX, ReplayOptions, RestoreError, abandoned_clusters, resume};
 use abide_snapshot::{Heartbeat, Location, SnapshotError, Timeline};
 use abide_storage::DataDir;
 use tokio::runtime::Handle;
@@ -41,7 +41,8 @@ pub(super) fn restore_if_wanted(config: &Config, disk: &str, runtime: &Handle) -
         return Err(restore_failed(&RestoreError::WhichCluster { reason }));
     }
     tracing::info!("the data folder is empty; searching for a backup");
-    let restored = runtime.block_on(async { resume(location.store().await?, &config.data, disk).await });
+    let replay = ReplayOptions { redactor: Some(abide_admin::without_erased_key), ..ReplayOptions::default() };
+    let restored = runtime.block_on(async { resume(location.store().await?, &config.data, disk, replay).await });
     match restored.map_err(|error| restore_failed(&error))? {
         Some(report) => tracing::warn!(cluster = report.from, as_of = %report.span().0, "restored the newest backup"),
         None => tracing::warn!("the snapshot store has no backup; founding an empty cluster"),

@@ -1,7 +1,12 @@
 //! The continuous backup across failovers, lost disks, outages of the store, damage and erasures.
 
 use std::fs;
+use std::io::Write as _;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
@@ -226,6 +231,84 @@ async fn emptied_store_gets_a_new_range() {
     until_restorable(&process.admin).await;
     process.kill();
     assert_eq!(balance_after_restore(&place, &[], "ada").await.1, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn repeated_erasure_leaves_no_key_in_the_restored_audit_log() {
+    let folder = tempfile::tempdir().unwrap();
+    let place = folder.path().display().to_string();
+    let program = logging_vault(&place);
+    let process = program.start();
+    let cli = Cli::new(ABIDE, &process);
+    deposit(&process.ingress, "secret", 1).await;
+    cli.ok("state set Account secret balance=2 --yes");
+    wait::until("the audit log names the key", || async {
+        process.admin.get("/audit").expect().await.text().find("secret").ok_or(())
+    })
+    .await;
+    cli.ok("snapshot create");
+    let before = moment().await.to_string();
+    cli.ok("erase Account secret --yes");
+    until_restorable(&process.admin).await;
+    process.kill();
+
+    let restored = Program::new(app("vault")).env("ABIDE_PARTITIONS", "2");
+    fs::create_dir_all(restored.data()).unwrap();
+    restore(&restored, &place, &["--as-of", &before]);
+    let process = restored.start();
+    let audit = process.admin.get("/audit").expect().await.text();
+    assert!(audit.contains("(erased)") && !audit.contains("secret"), "{audit}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ranges_of_a_store_with_two_clusters_list_both() {
+    let folder = tempfile::tempdir().unwrap();
+    let place = folder.path().display().to_string();
+    for _ in 0..2 {
+        let program = logging_vault(&place);
+        let process = program.start();
+        until_restorable(&process.admin).await;
+        process.stop();
+    }
+    let (code, document, _) = offline(&["snapshot", "ranges", "--from", &place, "--verify"]);
+    let [first, second] = [0, 1].map(|row| document["ranges"][row]["cluster_id"].as_str().unwrap());
+    assert!(code == 0 && first != second, "{document}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn history_ended_by_a_closed_pipe_or_a_signal_leaves_no_files() {
+    const SIGTERM: i32 = 15;
+    let folder = tempfile::tempdir().unwrap();
+    let place = folder.path().display().to_string();
+    let program = logging_vault(&place);
+    let process = program.start();
+    until_restorable(&process.admin).await;
+    let since = moment().await.to_string();
+    deposit(&process.ingress, "ada", 1).await;
+    until_restorable(&process.admin).await;
+    let admin = process.admin.base();
+    let scratch = tempfile::tempdir().unwrap();
+    let history = |output: Stdio| {
+        let mut command = Command::new(ABIDE);
+        command.args(["state", "history", "Account", "ada", "--since", &since, "--from", &place, "--admin", admin]);
+        command.env("TMPDIR", scratch.path()).stdout(output).spawn().unwrap()
+    };
+    let file_count = || scratch.path().read_dir().unwrap().count();
+
+    let (_, closed) = std::io::pipe().unwrap();
+    assert!(history(closed.into()).wait().unwrap().success());
+    assert_eq!(file_count(), 0);
+
+    // A full socket blocks the first line, so the command cannot end before the signal.
+    let (_reader, mut full) = UnixStream::pair().unwrap();
+    full.set_nonblocking(true).unwrap();
+    while full.write(&[0; 4096]).is_ok() {}
+    full.set_nonblocking(false).unwrap();
+    let mut blocked = history(OwnedFd::from(full).into());
+    wait::until("the replay has a folder", || async { (file_count() > 0).then_some(()).ok_or(()) }).await;
+    Command::new("sh").args(["-c", &format!("kill {}", blocked.id())]).status().unwrap();
+    assert_eq!(blocked.wait().unwrap().signal(), Some(SIGTERM));
+    assert_eq!(file_count(), 0);
 }
 
 #[test]

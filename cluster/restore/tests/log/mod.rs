@@ -1,0 +1,216 @@
+//! The continuous log beside saved folders, damage and erasures. Entry `n` of each group is from second `n`.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use abide_model::access::{AuditClass, AuditRow, TokenRow};
+use abide_model::codec;
+use abide_model::erasure::{Erasure, ErasureId, KeySelection};
+use abide_model::id::{Millis, PartitionId};
+use abide_model::table::{AccessTokens, AuditEntries, Cluster, ClusterRow, Erasures};
+use abide_model::view::View as _;
+use abide_restore::{
+    CheckedPeriod, CopyOrder, Report, RestoreOrder, SavedErasures, UndoneErasures, copy, restore, verify,
+};
+use abide_snapshot::{
+    Depth, ErasureBatch, LogGap, LogRun, MemoryStore, Repository, SavedEntry, Segment, SnapshotMeta, Timeline,
+};
+use abide_storage::{DataDir, StateStore as _, load_rows};
+use bytes::Bytes;
+
+use super::{ErasureStage, Found, NOW, P0, P1, Rows, order, partitions_at, repository, row, save_as, snapshot_meta};
+
+const FOUNDED_AT: u64 = 7;
+const GROUPS: [PartitionId; 3] = [P0, P1, PartitionId::META];
+
+/// Saves all groups at `index`. The cut 0 stands for the copy of a folder, which is made much later.
+async fn save_all(repository: &Repository, index: u64, cut: u64, meta_rows: Rows) {
+    for (id, rows) in GROUPS.into_iter().zip([Vec::new(), Vec::new(), meta_rows]) {
+        let meta = snapshot_meta(id, index, cut, codec::features());
+        let created_at = if cut == 0 { Millis(900_000) } else { meta.created_at };
+        save_as(repository, SnapshotMeta { founded_at: FOUNDED_AT, created_at, ..meta }, rows).await;
+    }
+}
+
+/// Returns a log that begins with a cut at entry 10.
+async fn logged(meta_rows: Rows) -> Repository {
+    let repository = repository().await;
+    repository.put_gap(FOUNDED_AT, LogGap::start(Millis(1))).await.unwrap();
+    save_all(&repository, 10, 1, meta_rows).await;
+    repository
+}
+
+async fn upload(repository: &Repository, indexes: RangeInclusive<u64>) {
+    for index in indexes {
+        let mut segment = Segment::new(FOUNDED_AT);
+        for id in GROUPS {
+            let mut run = LogRun::new(id, index - 1, vec![SavedEntry { term: 4, data: Bytes::new() }]).unwrap();
+            run.complete_at = index * 1000;
+            segment.runs.push(run);
+        }
+        repository.put_segment(&segment, Millis(index * 1000), 0).await.unwrap();
+    }
+}
+
+/// Damages a segment, and returns its key.
+async fn damage(repository: &Repository, index: u64) -> String {
+    let key = format!("old/log/{FOUNDED_AT:013}/0000000/{:013}-{:016x}", index * 1000, 0);
+    repository.store().put(&key, "junk".into()).await.unwrap();
+    key
+}
+
+async fn record_erasure(repository: &Repository, founded_at: u64, unique: u64, key: &str) -> ErasureId {
+    let id = ErasureId::new(NOW, unique.into());
+    let erasure = Erasure { id: id.to_bytes(), keys: KeySelection::key("Account", key), ..Erasure::default() };
+    repository.put_erasures(&ErasureBatch { founded_at, erasures: vec![erasure] }, NOW, unique).await.unwrap();
+    id
+}
+
+async fn report(repository: &Repository, change: impl FnOnce(&mut RestoreOrder)) -> Report {
+    let folder = tempfile::tempdir().unwrap();
+    let mut order = order(folder.path());
+    change(&mut order);
+    restore(repository, &order).await.unwrap()
+}
+
+async fn checked(repository: &Repository) -> Vec<CheckedPeriod> {
+    let cuts = repository.cuts().await.unwrap();
+    let range = repository.log_ranges(&cuts).await.unwrap()[0];
+    verify(repository, &cuts, range, tempfile::tempdir().unwrap().path()).await.unwrap()
+}
+
+fn token(name: &str) -> (Bytes, Bytes) {
+    row::<AccessTokens>(&name.to_owned(), &TokenRow { hash: name.into(), ..TokenRow::default() })
+}
+
+#[tokio::test]
+async fn saved_folder_behind_the_log_neither_replaces_nor_hides_it() {
+    let repository = logged(vec![token("kept")]).await;
+    upload(&repository, 11..=15).await;
+    save_all(&repository, 12, 0, vec![token("revoked")]).await;
+    let default = report(&repository, |_| {}).await;
+    assert_eq!(default.tokens, ["kept"]);
+    assert_eq!(default.meta_created_at, Some(Millis(15_000)));
+
+    let newest = report(&repository, |order| order.newest_of_each = true).await;
+    assert!(newest.partitions.iter().all(|restored| restored.is_behind_log) && newest.tokens.is_empty());
+    assert_eq!(newest.span().0, newest.partitions[0].log_time);
+}
+
+#[tokio::test]
+async fn saved_folder_ahead_of_the_log_supplies_its_revocations() {
+    let repository = logged(vec![token("kept"), token("revoked")]).await;
+    upload(&repository, 11..=15).await;
+    save_all(&repository, 20, 0, vec![token("kept")]).await;
+    assert_eq!(report(&repository, |_| {}).await.tokens, ["kept"]);
+    assert!(!report(&repository, |order| order.newest_of_each = true).await.partitions[0].is_behind_log);
+}
+
+#[tokio::test]
+async fn saved_folder_is_spared_the_erasures_of_earlier_foundings() {
+    let folder = tempfile::tempdir().unwrap();
+    restore(&logged(vec![token("any")]).await, &order(folder.path())).await.unwrap();
+    let found = Found::open(folder.path());
+    let cluster = ClusterRow { features: codec::features(), created_at: FOUNDED_AT + 1, ..ClusterRow::default() };
+    load_rows(&*found.state, PartitionId::META.0, 0, [row::<Cluster>(&(), &cluster)]).unwrap();
+    found.state.sync().unwrap();
+    drop(found);
+    let store = Arc::new(MemoryStore::default());
+    copy(store.clone(), &CopyOrder { data: folder.path().into(), allow_incomplete: false, now: NOW }).await.unwrap();
+
+    let saved = Repository::open(store, "new").await.unwrap();
+    record_erasure(&saved, FOUNDED_AT, 1, "undone").await;
+    let later = record_erasure(&saved, FOUNDED_AT + 1, 2, "erased").await;
+    assert_eq!(report(&saved, |_| {}).await.erasures.repeated, [later]);
+}
+
+#[tokio::test]
+async fn erasure_in_a_restored_cluster_counts_until_its_parent_saves_again() {
+    let old = logged(Vec::new()).await;
+    let folder = tempfile::tempdir().unwrap();
+    restore(&old, &RestoreOrder { without_deployments: true, ..order(folder.path()) }).await.unwrap();
+    let note = DataDir::restore_note(folder.path()).unwrap().unwrap();
+    let child = Repository::open_or_create(Arc::clone(old.store()), "new", 2).await.unwrap();
+    child.claim(&Timeline::from_stored(note.into()).unwrap()).await.unwrap();
+    let id = record_erasure(&child, FOUNDED_AT + 1, 1, "ada").await;
+    assert_eq!(report(&old, |_| {}).await.erasures.repeated, [id]);
+    upload(&old, 11..=11).await;
+    assert!(report(&old, |_| {}).await.erasures.repeated.is_empty());
+}
+
+#[tokio::test]
+async fn repeated_erasure_removes_its_key_from_the_audit_log() {
+    fn redact(entry: &AuditRow, is_erased: &dyn Fn(Option<&str>, &str) -> bool) -> Option<AuditRow> {
+        is_erased(Some("Account"), &entry.path).then(AuditRow::default)
+    }
+    let entry = |number: u64, key: &str| {
+        row::<AuditEntries>(&(AuditClass::Operation, number), &AuditRow { path: key.into(), ..AuditRow::default() })
+    };
+    let repository = logged(vec![entry(0, "ada"), entry(1, "bob")]).await;
+    let id = record_erasure(&repository, FOUNDED_AT, 1, "ada").await;
+    let folder = tempfile::tempdir().unwrap();
+    let mut order = order(folder.path());
+    order.replay.redactor = Some(redact);
+    restore(&repository, &order).await.unwrap();
+    let found = Found::open(folder.path());
+    let meta = found.view(PartitionId::META);
+    let path = |number: u64| meta.get::<AuditEntries>(&(AuditClass::Operation, number)).unwrap().unwrap().path;
+    assert_eq!([path(0), path(1)], ["", "bob"]);
+    assert!(found.view(P1).get::<Erasures>(&id).unwrap().is_some());
+}
+
+#[tokio::test]
+async fn unknown_undone_erasure_is_refused_before_the_folder_exists() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut order = order(&folder.path().join("data"));
+    order.replay.undone_erasures.ids.insert(ErasureId::new(NOW, 1));
+    assert_eq!(restore(&logged(Vec::new()).await, &order).await.unwrap_err().code(), "RS014");
+    assert!(!order.data.exists());
+}
+
+#[tokio::test]
+async fn selected_erasures_omit_other_keys_and_accept_an_unfinished_undone_one() {
+    let repository = logged(Vec::new()).await;
+    let wanted = record_erasure(&repository, FOUNDED_AT, 2, "ada").await;
+    record_erasure(&repository, FOUNDED_AT, 3, "bob").await;
+    let undone = UndoneErasures { ids: [ErasureId::new(NOW, 1)].into(), all: false };
+    let read = SavedErasures::read_selected(&repository, FOUNDED_AT, Millis(0), &undone, |keys| keys.key == "ada");
+    let mut saved = read.await.unwrap();
+    assert!(saved.check_undone().is_err());
+    let [erasing, _] = partitions_at(ErasureStage::During);
+    saved.add_active(erasing.view()).unwrap();
+    saved.check_undone().unwrap();
+    let covering = |key| saved.covering("Account", key, erasing.view(), Millis(0)).unwrap();
+    assert_eq!([covering("ada"), covering("bob")], [Some(wanted), None]);
+}
+
+#[tokio::test]
+async fn verify_names_each_damaged_segment_and_resumes_at_the_next_cut() {
+    let repository = logged(Vec::new()).await;
+    upload(&repository, 11..=30).await;
+    save_all(&repository, 20, 2, Vec::new()).await;
+    assert_eq!(
+        checked(&repository).await,
+        [CheckedPeriod { from: Millis(10_000), until: Millis(30_000), fault: None }]
+    );
+
+    let keys = [damage(&repository, 13).await, damage(&repository, 25).await];
+    let periods = checked(&repository).await;
+    let seconds = periods.iter().map(|period| (period.from.0 / 1000, period.until.0 / 1000, period.fault.is_some()));
+    assert_eq!(Vec::from_iter(seconds), [(10, 12, false), (12, 20, true), (20, 24, false), (24, 30, true)]);
+    for (key, fault) in keys.iter().zip(periods.iter().filter_map(|period| period.fault.as_ref())) {
+        assert!(fault.contains(key), "{fault}");
+    }
+}
+
+#[tokio::test]
+async fn verify_reports_a_damaged_snapshot_of_meta() {
+    let repository = logged(Vec::new()).await;
+    upload(&repository, 11..=12).await;
+    for object in repository.store().list("old/", Depth::All, None).await.unwrap().objects {
+        if object.key.contains("/parts/") && !object.key.contains("/p000") {
+            repository.store().put(&object.key, "junk".into()).await.unwrap();
+        }
+    }
+    assert!(checked(&repository).await[0].fault.is_some());
+}
