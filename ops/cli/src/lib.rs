@@ -45,7 +45,8 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{Args, CommandFactory, Parser, Subcommand};
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args, CommandFactory, FromArgMatches as _, Parser, Subcommand};
 use clap_complete::Shell;
 
 use crate::api::{HttpClient, ListenerKind};
@@ -195,9 +196,10 @@ enum CliCommand {
 ///
 /// Exits the process directly on a usage error (2), and after printing the help or the version (0).
 pub fn main() -> ExitCode {
-    let Cli { global, command } = Cli::parse();
+    let matches = Cli::command().get_matches();
+    let Cli { global, command } = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     if let CliCommand::Serve { settings } = command {
-        return serve(settings);
+        return serve([listener_flags(&matches), settings].concat());
     }
     let output = Console::new(global.json, global.yes, global.absolute);
     let Err(error) = run(global, command) else { return ExitCode::SUCCESS };
@@ -265,6 +267,18 @@ fn run(global: Global, command: CliCommand) -> Result<(), CliError> {
     }
 }
 
+/// Returns the `--admin` and `--ingress` that precede the other settings of `serve`. Clap takes those for the command's
+/// global options.
+fn listener_flags(matches: &ArgMatches) -> Vec<OsString> {
+    let given =
+        ["admin", "ingress"].into_iter().filter(|id| matches.value_source(id) == Some(ValueSource::CommandLine));
+    let flags = given.flat_map(|id| {
+        let parts = Vec::from_iter(matches.get_many::<String>(id).into_iter().flatten().map(String::as_str));
+        [format!("--{id}"), parts.join(",")]
+    });
+    flags.map(OsString::from).collect()
+}
+
 /// Runs a node that gets all its services from deployments.
 fn serve(settings: Vec<OsString>) -> ExitCode {
     let hint = |node: &abide::Running| {
@@ -283,5 +297,15 @@ mod tests {
     #[test]
     fn clap_definition_is_valid() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn serve_with_leading_addresses_passes_them_to_the_node() {
+        let flags = |line: &str| listener_flags(&Cli::command().get_matches_from(line.split(' ')));
+        assert_eq!(
+            flags("abide serve --ingress a:1 --json --admin b:2 --data d"),
+            ["--admin", "b:2", "--ingress", "a:1"]
+        );
+        assert!(flags("abide serve --data d --admin b:2").is_empty(), "the settings have that flag");
     }
 }
