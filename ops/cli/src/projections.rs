@@ -35,7 +35,19 @@ pub(crate) fn run(context: &CliContext, command: ProjectionsCommand) -> Result<(
         }
         ProjectionsCommand::Reset { service } => {
             let name = clean(&service);
-            output.confirm(&format!("Replace the projected rows of {name} with the objects of this cluster?"))?;
+            let listed = admin
+                .get::<ProjectionList>(&Path::of(["projections"]))
+                .map(|all| all.read().projections)
+                .unwrap_or_default();
+            let sink = listed.iter().find(|it| it.service == service).map(|it| format!(" in {}", clean(&it.sink)));
+            let cluster_id =
+                admin.get::<abide_api::Cluster>(&Path::of(["cluster"])).ok().and_then(|it| it.read().cluster_id);
+            let source = match cluster_id.as_deref().is_some_and(abide_model::hold::is_copy_id) {
+                true => "this copy for tests",
+                false => "this cluster",
+            };
+            let sink = sink.unwrap_or_default();
+            output.confirm(&format!("Replace the projected rows of {name}{sink} with the objects of {source}?"))?;
             admin.send(&Method::POST, &Path::of(["projections", &service, "reset"]))?.success()?;
             output.result(&json!({ "service": service }), |_| format!("Copying {name} again\n"))
         }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use abide_api::{Backups, Cluster, ContinuousBackup, Node, NodeState, Partition, Problem, Severity, span};
+use abide_model::hold::is_copy_id;
 
 use super::nodes;
 use crate::text::{Style, Tone, clean, count, date};
@@ -26,7 +27,7 @@ pub(super) fn render(cluster: &Cluster, address: &str, style: &Style) -> String 
         ("builds", builds(&cluster.nodes)),
         ("releases", releases(&cluster.nodes)),
         ("features", format!("level {}", cluster.features)),
-        ("backup", cluster.backups.as_ref().map(|backups| backup(backups, style)).unwrap_or_default()),
+        ("backup", cluster.backups.as_ref().map(|backups| backup(backups, &name, style)).unwrap_or_default()),
         ("restorable", continuous.map(restorable).unwrap_or_default()),
         ("settings", settings.collect::<Vec<_>>().join(", ")),
     ] {
@@ -58,10 +59,11 @@ fn releases(nodes: &[Node]) -> String {
     by_release.iter().map(|(release, ids)| format!("{release} on {}", ids.join(" "))).collect::<Vec<_>>().join(", ")
 }
 
-fn backup(backups: &Backups, style: &Style) -> String {
+fn backup(backups: &Backups, cluster_id: &str, style: &Style) -> String {
     match backups.consistent_at {
         Some(at) if backups.encrypted => format!("all partitions as of {}, encrypted", style.time(at)),
         Some(at) => format!("all partitions as of {}, not encrypted", style.time(at)),
+        None if is_copy_id(cluster_id) => "off: a copy for tests ignores `snapshot.to`".to_owned(),
         None if backups.saving_nodes.is_empty() => "off: `snapshot.to` is not set".to_owned(),
         None => "no consistent set of snapshots".to_owned(),
     }

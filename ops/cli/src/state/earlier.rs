@@ -3,6 +3,7 @@
 use abide::__private::{decode_entry_key, encode_entry_key};
 use abide_api::{CollectionEntry, CollectionPage, State, Time};
 use abide_model::id::{Millis, ObjectId};
+use abide_model::image::StateImage;
 use abide_model::view::RawView;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
@@ -38,7 +39,7 @@ impl MomentArgs {
     ) -> Result<Option<T>, CliError> {
         let Some(as_of) = self.as_of else { return self.source.refuse().map(|()| None) };
         wait_for(async {
-            let PastSource { log, service, .. } =
+            let PastSource { log, service, unknown_service, .. } =
                 self.source.open(context, &object.service, SourcePurpose::Read).await?;
             let selection = ObjectSelection { service, key: object.key.clone(), is_prefix: false };
             let bar = ProgressBar::new();
@@ -49,7 +50,11 @@ impl MomentArgs {
                 let message = format!("{} was erased later; `--undo-erasure {id}` shows its data", object.shown());
                 return Err(CliError::Offline { message, code: "RS014" });
             }
-            read(view, selection.object(&object.key)).map(Some)
+            let id = selection.object(&object.key);
+            match unknown_service {
+                Some(error) if !StateImage::read(view, &id)?.exists() => Err(error),
+                _ => read(view, id).map(Some),
+            }
         })
     }
 }

@@ -54,6 +54,7 @@ struct HistoryPrinter<'a> {
     erasures: SavedErasures,
     last_erasure: Option<ErasureId>,
     has_changes: bool,
+    has_unknown: bool,
     has_fault: bool,
 }
 
@@ -62,10 +63,13 @@ pub(super) fn run(context: &CliContext, args: &HistoryArgs) -> Result<(), CliErr
         return Err(CliError::Usage("`--since` is later than `--until`".to_owned()));
     }
     wait_for(async {
-        let PastSource { log, service, now } =
+        let PastSource { log, service, now, unknown_service } =
             args.source.open(context, &args.object.service, SourcePurpose::Read).await?;
         let until = args.until.unwrap_or(now);
-        let since = args.since.unwrap_or_else(|| if until < log.start() { Millis(0) } else { log.start() });
+        let since = args.since.unwrap_or(log.start());
+        if until < log.start() || since > now {
+            return Err(log.refusal(if since > now { since } else { until }));
+        }
         let selection = ObjectSelection { service, key: args.object.key.clone(), is_prefix: false };
         let bar = ProgressBar::new();
         let mut printer = HistoryPrinter {
@@ -75,15 +79,18 @@ pub(super) fn run(context: &CliContext, args: &HistoryArgs) -> Result<(), CliErr
             erasures: log.erasures_of(&selection, since, &|progress| bar.show_replay(progress)).await?,
             last_erasure: None,
             has_changes: false,
+            has_unknown: false,
             has_fault: false,
         };
         log.walk(&selection, since, until, &mut printer, &|progress| bar.show_replay(progress)).await?;
         bar.clear();
         if !printer.has_changes {
-            let (since, until) = (date(abide_api::Time(since)), date(abide_api::Time(until)));
-            context
-                .output
-                .note(&format!("The backup has no change of {} from {since} to {until}.", args.object.shown()));
+            unknown_service.map_or(Ok(()), Err)?;
+            let period = match printer.has_unknown {
+                true => "in the rest of the period".to_owned(),
+                false => format!("from {} to {}", date(abide_api::Time(since)), date(abide_api::Time(until))),
+            };
+            context.output.note(&format!("The backup has no change of {} {period}.", args.object.shown()));
         }
         if printer.has_fault {
             return Err(CliError::Shown { message: "the history is incomplete".to_owned(), exit: Exit::Failed });
@@ -108,6 +115,7 @@ impl PastObserver for HistoryPrinter<'_> {
     }
 
     fn unknown(&mut self, period: UnknownPeriod) -> Result<(), CliError> {
+        self.has_unknown = true;
         self.has_fault |= period.is_fault;
         self.print(&HistoryLine::Unknown(period))
     }
@@ -125,7 +133,9 @@ impl HistoryPrinter<'_> {
                 format!("{}  {causes}  {}", date(change.time), change.differences)
             }
             HistoryLine::Unknown(period) => period.to_string(),
-            HistoryLine::Erased(id) => format!("The changes before the erasure {id} are omitted."),
+            HistoryLine::Erased(id) => {
+                format!("The changes before an erasure are omitted; `--undo-erasure {id}` shows them.")
+            }
         };
         self.output.write(&format!("{}\n", clean(&text)))
     }

@@ -9,11 +9,14 @@ pub(super) mod plan;
 pub(super) mod spool;
 
 use abide_model::id::{ObjectId, PartitionId, PartitionKey};
+use abide_model::image::StateImage;
 use abide_model::view::{RawView, ReadError};
 use abide_restore::SavedErasures;
 use abide_restore::replay::Replay;
 
 use crate::error::CliError;
+
+const KEYS_PER_PAGE: usize = 256;
 
 /// The objects that a command concerns.
 #[derive(Clone, Debug)]
@@ -32,6 +35,47 @@ impl ObjectSelection {
 
     pub(super) fn object(&self, key: &str) -> ObjectId {
         ObjectId { service: self.service.clone(), key: key.to_owned() }
+    }
+
+    /// Visits pages of the selected keys that have state at either time. A single key needs no state.
+    fn visit_keys(
+        &self,
+        earlier: &PastTables,
+        later: &PastTables,
+        mut visit: impl FnMut(Vec<String>) -> Result<(), CliError>,
+    ) -> Result<(), CliError> {
+        if !self.is_prefix {
+            return visit(vec![self.key.clone()]);
+        }
+        for partition in self.partitions(earlier.partition_count) {
+            let earlier = earlier.partition(partition);
+            self.visit_pages(earlier, &mut visit)?;
+            self.visit_pages(later.partition(partition), |keys| {
+                let mut created = Vec::new();
+                for key in keys {
+                    let existed = StateImage::read(earlier, &self.object(&key))?.exists();
+                    created.extend((!existed).then_some(key));
+                }
+                visit(created)
+            })?;
+        }
+        Ok(())
+    }
+
+    fn visit_pages(
+        &self,
+        view: &dyn RawView,
+        mut visit: impl FnMut(Vec<String>) -> Result<(), CliError>,
+    ) -> Result<(), CliError> {
+        let mut after = None::<String>;
+        loop {
+            let (keys, next) = abide_inspect::keys(view, &self.service, &self.key, after.as_deref(), KEYS_PER_PAGE)?;
+            visit(keys)?;
+            after = next;
+            if after.is_none() {
+                return Ok(());
+            }
+        }
     }
 
     fn partitions(&self, count: u32) -> Vec<PartitionId> {
@@ -59,6 +103,10 @@ impl PastTables {
     fn partition(&self, partition: PartitionId) -> &dyn RawView {
         self.replay.tables(partition).expect("the replay has every partition of its selection")
     }
+}
+
+fn digest(view: &dyn RawView, object: &ObjectId) -> Result<String, ReadError> {
+    StateImage::read(view, object)?.digest(view, object)
 }
 
 fn partition_of(key: &str, count: u32) -> PartitionId {

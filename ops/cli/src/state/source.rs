@@ -2,16 +2,15 @@
 
 use std::time::{Duration, Instant};
 
-use abide_api::Cluster;
+use abide_api::{Cluster, Service};
 use abide_model::id::Millis;
 use abide_restore::{clusters, open_cluster};
 use abide_snapshot::Location;
-use serde_json::Value;
 
-use super::past::backup::ContinuousLog;
+use super::past::backup::{ContinuousLog, UploadReport};
 use crate::api::Path;
 use crate::context::CliContext;
-use crate::error::CliError;
+use crate::error::{CliError, Exit};
 use crate::restore::UndoArgs;
 use crate::store::{location, now, open};
 use crate::text::clean;
@@ -27,7 +26,7 @@ pub(crate) struct SourceArgs {
     /// The snapshot store: a folder, or s3://bucket/prefix?region=… The default is ABIDE_SNAPSHOT__TO.
     #[arg(long = "from", value_name = "URL", value_parser = location)]
     store: Option<Location>,
-    /// The cluster id, if the store holds several clusters. The default is the cluster of `--admin`.
+    /// Read the backup of this cluster id, even from an outdated copy of the store. The default is the cluster of `--admin`.
     #[arg(long, value_name = "ID")]
     cluster: Option<String>,
     #[command(flatten)]
@@ -40,6 +39,8 @@ pub(super) struct PastSource {
     pub(super) service: String,
     /// The end of the period that a command should read by default.
     pub(super) now: Millis,
+    /// The node's refusal of the service. It applies unless the backup has data of a type that is gone.
+    pub(super) unknown_service: Option<CliError>,
 }
 
 /// A read accepts a backup that lags or belongs to another cluster. A repair would write a wrong state from it.
@@ -68,26 +69,45 @@ impl SourceArgs {
     ) -> Result<PastSource, CliError> {
         let store = open(&self.location()?).await?;
         let saved = clusters(&*store).await?;
-        let live = context.admin.get::<Cluster>(&Path::of(["cluster"])).ok().and_then(|it| it.read().cluster_id);
-        let live = live.filter(|id| saved.contains(id));
-        let repository = open_cluster(store, self.cluster.as_deref().or(live.as_deref())).await?;
-        let mut service = service.to_owned();
-        let mut uploaded_until = None;
-        if live.as_ref() == Some(&repository.cluster().cluster_id) {
-            let described = context.admin.get::<Value>(&Path::of(["services", &service])).ok();
-            service = described.and_then(|it| Some(it["name"].as_str()?.to_owned())).unwrap_or(service);
-            match wait_for_upload(context) {
-                Ok(until) => uploaded_until = until,
-                Err(error) if purpose == SourcePurpose::Repair => return Err(error),
-                Err(error) => context.output.note(&error.to_string()),
-            }
-        } else if purpose == SourcePurpose::Repair && self.cluster.is_none() {
-            let id = clean(&repository.cluster().cluster_id);
-            let text = format!("the backup is not of the node's cluster; pass `--cluster {id}` to restore from it");
+        let is_read = purpose == SourcePurpose::Read;
+        let live = match context.admin.get::<Cluster>(&Path::of(["cluster"])) {
+            Err(_) if is_read => None,
+            cluster => cluster?.read().cluster_id,
+        };
+        let wanted = self.cluster.as_deref().or(live.as_deref());
+        if !is_read && wanted != live.as_deref() {
+            let text = "a repair needs the backup of the node's own cluster, because only that log shows the changes \
+                        that it would overwrite; read another cluster with `abide state get --as-of`";
+            return Err(CliError::Usage(text.to_owned()));
+        }
+        if self.cluster.is_none() && !saved.is_empty() && live.as_ref().is_some_and(|id| !saved.contains(id)) {
+            let others = clean(&saved.join(", "));
+            let text = format!("the store has no backup of the node's cluster; `--cluster` can read that of {others}");
             return Err(CliError::Usage(text));
         }
-        let log = ContinuousLog::list(repository, self.undone.erasures(), uploaded_until).await?;
-        Ok(PastSource { log, service, now: uploaded_until.unwrap_or_else(now) })
+        let repository = open_cluster(store, wanted).await?;
+        let mut service = service.to_owned();
+        let mut unknown_service = None;
+        let mut report = None;
+        if live.as_ref() == Some(&repository.cluster().cluster_id) {
+            match context.admin.get::<Service>(&Path::of(["services", &service])) {
+                Ok(described) => service = described.read().name,
+                Err(error) => unknown_service = Some(error).filter(|error| error.exit() == Exit::NotFound),
+            }
+            match wait_for_upload(context) {
+                Err(error) if is_read => context.output.note(&error.to_string()),
+                result => report = result?,
+            }
+        }
+        let mut log = ContinuousLog::list(repository, self.undone.erasures(), &saved).await?;
+        if let Some(report) = &report {
+            match log.extend_to(report).await {
+                Err(error) if is_read && self.cluster.is_some() => context.output.note(&error.to_string()),
+                result => result?,
+            }
+        }
+        let now = log.uploaded_until().unwrap_or_else(now);
+        Ok(PastSource { log, service, now, unknown_service })
     }
 
     fn location(&self) -> Result<Location, CliError> {
@@ -101,12 +121,12 @@ impl SourceArgs {
     }
 }
 
-/// Waits until the store has every change and erasure from before this call. Returns the time through which it is
-/// complete by the cluster's clock, or `None` if the cluster has no continuous backup.
+/// Waits until the nodes have uploaded every change and erasure from before this call. Returns `None` if the cluster has
+/// no continuous backup.
 ///
 /// # Errors
 /// [`CliError::NotYet`] after [`UPLOAD_WAIT`].
-pub(super) fn wait_for_upload(context: &CliContext) -> Result<Option<Millis>, CliError> {
+pub(super) fn wait_for_upload(context: &CliContext) -> Result<Option<UploadReport>, CliError> {
     let begun = Instant::now();
     let mut wanted = None;
     while begun.elapsed() < UPLOAD_WAIT {
@@ -115,7 +135,8 @@ pub(super) fn wait_for_upload(context: &CliContext) -> Result<Option<Millis>, Cl
         if let Some(until) = backup.ranges.last().map(|range| range.until.0)
             && until >= *wanted.get_or_insert(until.plus(backup.lag_ms))
         {
-            return Ok(Some(until));
+            let cluster_time = until.plus(backup.lag_ms);
+            return Ok(Some(UploadReport { until, cluster_time, ends: backup.uploaded }));
         }
         std::thread::sleep(POLL_INTERVAL);
     }

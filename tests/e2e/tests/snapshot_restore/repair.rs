@@ -220,7 +220,10 @@ async fn repeated_repair_keeps_later_changes_and_refuses_ages() {
     let good = moment().await;
     call(&node, "/Member/ada/add", json!(2)).await;
     let until = format!("--as-of {good} --changed-by add --until 0s");
-    for (flags, advice) in [("--as-of 1s", "use `--as-of 2"), (until.as_str(), "use `--until 2")] {
+    let open = format!("--as-of {good} --changed-by add");
+    for (flags, advice) in
+        [("--as-of 1s", "use `--as-of 2"), (until.as_str(), "use `--until 2"), (open.as_str(), "needs `--until`")]
+    {
         let told = cli.run(&format!("--yes state restore Member ada {flags}"));
         assert!(told.code == 2 && format!("{told:?}").contains(advice), "{told:?}");
     }
@@ -228,7 +231,7 @@ async fn repeated_repair_keeps_later_changes_and_refuses_ages() {
     assert_eq!(cli.ok(&repair)["restored"], 1);
     call(&node, "/Member/ada/add", json!(4)).await;
     let repeated = cli.run(&repair);
-    assert_eq!((repeated.code, keys(&repeated.document["plan"]["skipped"])), (1, vec!["ada"]), "{repeated:?}");
+    assert_eq!((repeated.code, keys(&repeated.document["plan"]["repaired"])), (0, vec!["ada"]), "{repeated:?}");
     assert_eq!(cli.ok("state get Member ada")["fields"]["points"], 5);
     assert_eq!(cli.ok(&format!("{repair} --overwrite"))["restored"], 1);
     node.stop();
@@ -251,27 +254,133 @@ async fn plan_lists_a_message_that_has_not_run_on_its_restored_receiver() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn repair_from_another_cluster_needs_its_id_and_reports_the_end_of_its_log() {
+async fn backup_of_another_cluster_is_read_only_by_its_id_and_never_repairs() {
     let (saved, other) = (program("members"), program("members"));
     let node = start(&saved).await;
     let id = node.admin.get("/cluster").ok::<Cluster>().await.cluster_id.unwrap();
-    let good = moment().await;
     call(&node, "/Member/ada/add", json!(1)).await;
+    let good = moment().await;
     until_uploaded(&node).await;
     node.kill();
 
     let node = other.start();
     let cli = cli(&saved, &node);
+    let get = format!("state get Member ada --as-of {good}");
     let repair = format!("--yes state restore Member ada --as-of {good}");
-    let refused = cli.run(&repair);
-    assert!(refused.code == 2 && format!("{refused:?}").contains(&format!("--cluster {id}")), "{refused:?}");
-    let named = cli.run(&format!("{repair} --cluster {id}"));
-    assert_eq!(
-        json!([named.code, named.document["remaining"], named.document["plan"]["log_ends_early"]]),
-        json!([1, 0, true]),
-        "{named:?}"
-    );
+    for line in [&get, &repair, &format!("{repair} --cluster {id} --overwrite")] {
+        let refused = cli.run(line);
+        assert_eq!(refused.code, 2, "{refused:?}");
+    }
+    assert_eq!(cli.ok(&format!("{get} --cluster {id}"))["fields"]["points"], 1);
     node.stop();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn store_without_the_newest_segments_is_refused() {
+    let program = program("members");
+    let node = start(&program).await;
+    let cli = cli(&program, &node);
+    call(&node, "/Member/ada/add", json!(1)).await;
+    let good = moment().await;
+    until_uploaded(&node).await;
+    let copy = program.path("copy");
+    for (path, content) in files::snapshot(&program.path("backups")) {
+        let target = copy.join(path.strip_prefix(program.path("backups")).unwrap());
+        if let Some(content) = content {
+            fs::create_dir_all(target.parent().unwrap()).unwrap();
+            fs::write(target, content).unwrap();
+        }
+    }
+    cli.ok("--yes erase Member ada");
+    for verb in ["get", "restore"] {
+        let told = cli.run(&format!("--yes state {verb} Member ada --as-of {good} --from {}", copy.display()));
+        assert!(told.code == 1 && told.stderr.contains("outdated copy"), "{told:?}");
+    }
+    node.stop();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn repair_overtakes_a_paused_turn_and_lists_a_begun_flow() {
+    let program = program("members");
+    let node = start(&program).await;
+    let cli = cli(&program, &node);
+    for key in ["turn", "flow", "begun"] {
+        call(&node, &format!("/Member/{key}/join"), json!([format!("{key}@x"), 1])).await;
+    }
+    let good = moment().await;
+    call(&node, "/Member/early/add", json!(1)).await;
+    moment().await;
+    // The restore of `turn` must reserve its earlier address.
+    for (key, email) in [("turn", "spoiled@x"), ("flow", "flow@x"), ("begun", "begun@x"), ("early", "early@x")] {
+        call(&node, &format!("/Member/{key}/spoil"), json!(email)).await;
+    }
+    let repair = format!("--yes state restore Member --changed-by Member/spoil --until {}", moment().await);
+    cli.ok("--yes pause Member/add --reason test");
+    cli.ok("--yes pause Member/order --reason test");
+    for path in ["/Member/turn/add/send", "/Member/flow/order/send", "/Member/begun/hold/send"] {
+        assert_eq!(node.ingress.json(path, 5).expect().await.status, 202);
+    }
+    wait::until("the flow has begun", || async {
+        let shown = show(&node, "held").await;
+        if shown[0] == "held@x" { Ok(()) } else { Err(shown) }
+    })
+    .await;
+
+    let told = cli.run(&format!("{repair} --as-of {good}"));
+    let plan = &told.document["plan"];
+    assert_eq!((told.code, &told.document["restored"]), (1, &json!(2)), "{told:?}");
+    assert_eq!((keys(&plan["waiting"]), &plan["held"]["first"][0]["key"]), (vec!["flow", "turn"], &json!("begun")));
+    let later = plan["later_times"]["first"][0]["as_of"].as_str().unwrap();
+    assert_eq!(cli.ok(&format!("{repair} early --as-of {later}"))["restored"], 1);
+    assert_eq!(show(&node, "early").await, json!([null, 1, 0, []]));
+    cli.ok("--yes resume Member/add");
+    cli.ok("--yes resume Member/order");
+    for (key, expected) in
+        [("turn", json!(["turn@x", 5, 7, ["joined"]])), ("flow", json!(["flow@x", 0, 16, ["joined"]]))]
+    {
+        wait::until("the message has run on the restored state", || async {
+            let shown = show(&node, key).await;
+            if shown == expected { Ok(()) } else { Err(shown) }
+        })
+        .await;
+    }
+    node.stop();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unknown_service_or_handler_is_refused() {
+    let program = program("members");
+    let node = start(&program).await;
+    let cli = cli(&program, &node);
+    let time = moment().await;
+    for line in [
+        format!("state get Membr ada --as-of {time}"),
+        "state history Membr ada".to_owned(),
+        format!("state restore Member --changed-by spiol --as-of {time} --dry-run"),
+    ] {
+        let told = cli.run(&line);
+        assert_eq!(told.code, 3, "{told:?}");
+    }
+    node.stop();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clean_restart_on_an_empty_disk_leaves_no_gap() {
+    let mut program = program("members").env("ABIDE_SNAPSHOT__RESTORE", "if-empty");
+    fs::create_dir(program.path("backups")).unwrap();
+    let node = start(&program).await;
+    call(&node, "/Member/ada/join", json!(["ada@x", 1])).await;
+    let good = moment().await;
+    node.stop();
+    program.set_env("ABIDE_DATA", program.path("second").display().to_string());
+    let node = start(&program).await;
+    let cli = cli(&program, &node);
+    call(&node, "/Member/ada/spoil", json!("spoiled@x")).await;
+    let repair = format!("--yes state restore Member --changed-by spoil --as-of {good} --until {}", moment().await);
+    assert_eq!(cli.ok(&repair)["restored"], 1);
+    node.stop();
+    let (code, text) = offline(&program, &format!("history Member ada --since {good}"));
+    assert!(code == 0 && !text.contains("gap"), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -345,7 +454,7 @@ async fn repair_under_concurrent_writes_restores_only_its_plan_once() {
     call(&node, "/Member/later/add", json!(5)).await;
     let spoiled = show(&node, "b").await;
 
-    let repair = format!("--yes state restore Member --changed-by spoil --as-of {good}");
+    let repair = format!("--yes state restore Member --changed-by spoil --as-of {good} --until {}", moment().await);
     let is_done = AtomicBool::new(false);
     let mut added = 0;
     let writes = async {
@@ -372,15 +481,20 @@ async fn repair_under_concurrent_writes_restores_only_its_plan_once() {
     assert_eq!(show(&node, "busy").await[1], added);
 
     let version = cli.ok("state get Member b")["version"].take();
-    let second = cli.run(&repair).document;
+    let second = cli.run(&repair);
+    assert!(!second.stderr.contains("repeat"), "{second:?}");
+    let second = second.document;
     assert_eq!((&second["restored"], &second["remaining"]), (&json!(0), &json!(2)), "{second}");
     assert_eq!(cli.ok("state get Member b")["version"], version);
     assert_eq!(cli.ok(&format!("{repair} --prefix l --overwrite"))["plan"]["overwrite"]["first"], json!(["later"]));
     assert_eq!(show(&node, "later").await, json!(["later@x", 0, 7, ["joined"]]));
 
-    let undo = first.document["undo_as_of"].as_str().unwrap();
-    assert_eq!(cli.ok(&format!("--yes state restore Member --changed-by abide:restore --as-of {undo}"))["restored"], 4);
+    let [as_of, until] = ["as_of", "until"].map(|name| first.document["undo"][name].as_str().unwrap());
+    let undo = format!("--yes state restore Member --changed-by abide:restore --as-of {as_of} --until {until}");
+    assert_eq!(cli.ok(&undo)["restored"], 3);
     assert_eq!(show(&node, "b").await, spoiled);
+    let undone = cli.ok(&format!("{repair} --dry-run"));
+    assert_eq!(undone["plan"]["repaired"]["count"], 0, "{undone}");
     node.stop();
 }
 
@@ -416,7 +530,7 @@ async fn guide_runs_as_written() {
             let (line, expected) = line.split_once("  # ").unwrap_or((line, "…"));
             let line = line.replace("curl localhost:8080", &format!("curl --fail {}", node.ingress.base()));
             let script = format!(
-                "set -ae; abide() {{ '{ABIDE}' \"$@\"; }}; . ./variables\n{line}\nexport -p | grep -E ' (released|ABIDE_SNAPSHOT__TO)=' > variables"
+                "set -ae; abide() {{ '{ABIDE}' \"$@\"; }}; . ./variables\n{line}\nexport -p | grep -E ' (released|stopped|ABIDE_SNAPSHOT__TO)=' > variables"
             );
             let mut shell = Command::new("bash");
             shell.args(["-c", &script]).current_dir(program.path("")).env("ABIDE_ADMIN", node.admin.base());

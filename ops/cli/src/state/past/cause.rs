@@ -20,6 +20,12 @@ const STATE_WRITES: [Code; 5] =
     [Code::SET_STATE, Code::CLEAR_STATE, Code::CLEAR_ALL_STATE, Code::WRITE_ENTRIES, Code::STEP_OUTPUT];
 pub(crate) const RESTORE: &str = "abide:restore";
 pub(super) const ERASURE: &str = "abide:erasure";
+const EDIT: &str = "abide:edit";
+const MIGRATION: &str = "abide:migration";
+const EXPIRY: &str = "abide:expiry";
+const DELETION: &str = "abide:deletion";
+/// The causes of changes that have no handler.
+pub(crate) const OPERATIONS: [&str; 6] = [RESTORE, ERASURE, EDIT, MIGRATION, EXPIRY, DELETION];
 
 /// The origin of a change. It never has headers, because they may hold credentials.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -104,8 +110,8 @@ pub(super) fn causes(applied: &AppliedCommand<'_>, steps: &[InvocationStep], obj
     let is_voided = |effect: &Effect| matches!(effect, Effect::StateVoided { object: voided } if voided == object);
     let operation = match applied.command.body {
         _ if applied.transition.effects.iter().any(is_voided) => ERASURE,
-        Some(Body::FireTimers(_)) => "abide:expiry",
-        _ => "abide:deletion",
+        Some(Body::FireTimers(_)) => EXPIRY,
+        _ => DELETION,
     };
     vec![ChangeCause { handler: operation.to_owned(), ..ChangeCause::default() }]
 }
@@ -163,5 +169,5 @@ fn edit_operation(input: &Bytes) -> Option<&'static str> {
         return (!step.is_portion).then_some(RESTORE);
     }
     let is_migration = MigrationMark::decode(input.clone()).is_ok_and(|mark| mark.is_migration);
-    Some(if is_migration { "abide:migration" } else { "abide:edit" })
+    Some(if is_migration { MIGRATION } else { EDIT })
 }

@@ -72,13 +72,13 @@ fn written_objects(
 }
 
 /// The tables with the writes of a command.
-struct WrittenTables<'a> {
+pub(super) struct WrittenTables<'a> {
     before: &'a dyn RawView,
     writes: BTreeMap<&'a [u8], Option<Bytes>>,
 }
 
 impl<'a> WrittenTables<'a> {
-    fn new(applied: &AppliedCommand<'a>) -> Self {
+    pub(super) fn new(applied: &AppliedCommand<'a>) -> Self {
         let writes = applied.transition.writes.iter().map(|write| match &write.op {
             WriteOp::Put(value) | WriteOp::Insert(value) => (&write.key[..], Some(value.clone())),
             WriteOp::Delete => (&write.key[..], None),

@@ -48,7 +48,7 @@ pub(crate) struct StateDifferences {
 /// The text is not escaped for a terminal.
 impl fmt::Display for StateDifferences {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let side = |value: Option<&RawValue>| shorten(value.map_or("(none)", RawValue::get), VALUE_COLUMNS_MAX);
+        let side = |value: Option<&RawValue>| value.map_or_else(|| "(none)".to_owned(), describe_value);
         let describe = |it: &ValueDifference| {
             let entry = it.entry.as_ref().map(|key| format!("[{key}]")).unwrap_or_default();
             format!("{}{entry}: {} → {}", it.field, side(it.old.as_deref()), side(it.new.as_deref()))
@@ -56,6 +56,18 @@ impl fmt::Display for StateDifferences {
         let deleted = if self.deleted { "deleted; " } else { "" };
         let more = if self.differences_cut { ", and more" } else { "" };
         write!(f, "{deleted}{}{more}", Vec::from_iter(self.differences.iter().map(describe)).join(", "))
+    }
+}
+
+/// Puts the description of a collection from [`comparable`] into words.
+fn describe_value(value: &RawValue) -> String {
+    let description = Some(value.get()).filter(|text| text.contains("\"$collection\""));
+    let description = description.and_then(|text| serde_json::from_str::<Value>(text).ok()).unwrap_or_default();
+    match description["$collection"].as_str() {
+        Some("map") => "(map)".to_owned(),
+        Some("log") if description["closed"] == true => format!("(closed log from {})", description["first"]),
+        Some("log") => format!("(log from {})", description["first"]),
+        _ => shorten(value.get(), VALUE_COLUMNS_MAX),
     }
 }
 

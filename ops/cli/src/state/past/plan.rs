@@ -7,30 +7,33 @@ use std::collections::BTreeMap;
 
 use abide_api::{StateDigest, Time};
 use abide_model::access::AuditClass;
+use abide_model::command::Priority;
 use abide_model::erasure::ErasureId;
-use abide_model::id::{Millis, ObjectId};
-use abide_model::image::StateImage;
+use abide_model::id::{InvocationId, Millis, ObjectId};
+use abide_model::image::{EntryPortion, StateImage};
+use abide_model::limits::BODY_BYTES_MAX;
+use abide_model::table::{InvocationRow, Invocations, Lanes, Mailboxes, ObjectRow, Objects};
+use abide_model::view::{RawView, ReadError, View as _};
 use abide_restore::SavedErasures;
 use abide_restore::replay::AppliedCommand;
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::xxh3_128;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use super::backup::{ContinuousLog, PastObserver, ProgressSink, UnknownPeriod};
 use super::cause::{ERASURE, RESTORE, steps};
-use super::change::changes;
-use super::crossing::{ObjectLink, ObjectLinks};
+use super::change::{WrittenTables, changes};
+use super::crossing::{LinkRecord, ObjectLink, ObjectLinks};
 use super::difference::{StateComparison, StateDifferences};
 use super::spool::RecordSpool;
-use super::{ObjectSelection, PastTables};
+use super::{ObjectSelection, PastTables, digest};
 use crate::error::CliError;
 
-/// Objects that may have changed after the restored time. Each takes about 40 bytes of memory.
+/// Objects that may have changed after the restored time. Each takes about 80 bytes of memory.
 const CHANGED_OBJECTS_MAX: usize = 5_000_000;
 /// Items of each list in a plan.
 pub(crate) const LISTED_MAX: usize = 1_000;
 const SAMPLES_MAX: usize = 10;
 const SAMPLE_DIFFERENCES_MAX: usize = 8;
-const KEYS_PER_PAGE: usize = 256;
 
 pub(crate) struct RepairOrder {
     pub(crate) selection: ObjectSelection,
@@ -71,10 +74,20 @@ pub(crate) struct RepairPlan {
     pub(crate) delete: CountedList<String>,
     /// The objects of `restore` that lose other changes.
     pub(crate) overwrite: CountedList<String>,
+    /// The objects of `restore` whose waiting messages will run on the restored state.
+    pub(crate) waiting: CountedList<String>,
     /// The selected objects that already have the earlier state.
     pub(crate) unchanged: u64,
+    /// The objects that an earlier repair has returned to that state, and that have changed since.
+    pub(crate) repaired: CountedList<String>,
     /// The objects with other changes.
     pub(crate) skipped: CountedList<String>,
+    /// The objects of `skipped` whose other changes all precede the selected ones.
+    pub(crate) later_times: CountedList<LaterTime>,
+    /// The objects whose key is held by an invocation that has begun.
+    pub(crate) held: CountedList<HeldObject>,
+    /// The objects whose fields exceed one request.
+    pub(crate) too_large: CountedList<String>,
     /// The objects with changes that the backup lacked.
     pub(crate) changing: CountedList<String>,
     /// Counts objects, and lists erasures.
@@ -84,13 +97,26 @@ pub(crate) struct RepairPlan {
     /// Whether the period had too many messages to check them all.
     pub(crate) crossings_cut: bool,
     pub(crate) unknown_periods: Vec<UnknownPeriod>,
-    /// Whether an unknown period reaches the present, so the plan may lack objects.
-    pub(crate) log_ends_early: bool,
-    /// Whether the repair has more objects than the audit log keeps entries of their class.
+    /// Whether the repair needs more requests than the audit log keeps entries of their class.
     pub(crate) overflows_audit_log: bool,
 }
 
 impl RepairPlan {
+    /// Returns the number of damaged objects that the plan does not restore.
+    pub(crate) fn left_out(&self) -> u64 {
+        self.skipped.count + self.changing.count + self.held.count + self.too_large.count
+    }
+
+    fn sort(&mut self) {
+        let Self { restore, delete, overwrite, waiting, repaired, skipped, too_large, changing, .. } = self;
+        for keys in [restore, delete, overwrite, waiting, repaired, skipped, too_large, changing] {
+            keys.first.sort();
+        }
+        self.later_times.first.sort_by(|a, b| a.key.cmp(&b.key));
+        self.held.first.sort_by(|a, b| a.key.cmp(&b.key));
+        self.samples.sort_by(|a, b| a.key.cmp(&b.key));
+    }
+
     fn add_erased(&mut self, id: ErasureId, key: Option<String>) {
         let erasure = id.to_string();
         if let Some(listed) = self.erased.first.iter_mut().find(|listed| listed.erasure == erasure) {
@@ -112,6 +138,19 @@ pub(crate) struct ErasedObjects {
 }
 
 #[derive(Debug, Serialize)]
+pub(crate) struct LaterTime {
+    pub(crate) key: String,
+    /// The last moment before its first selected change.
+    pub(crate) as_of: Time,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct HeldObject {
+    pub(crate) key: String,
+    pub(crate) invocation_id: String,
+}
+
+#[derive(Debug, Serialize)]
 pub(crate) struct SampleDifferences {
     pub(crate) key: String,
     #[serde(flatten)]
@@ -126,13 +165,26 @@ pub(crate) struct RepairCandidate {
     pub(crate) version: Option<String>,
 }
 
+/// The numbers are 0 without such a change, because options would add half to the memory of a plan.
 #[derive(Clone, Copy, Default)]
 struct ChangeMarks {
-    is_selected: bool,
-    has_other_changes: bool,
+    first_selected_at: Millis,
+    last_other_at: Millis,
+    /// The [`fingerprint`] of the state that the last repair wrote, unless `changed_by` has changed it since.
+    repaired_to: u64,
+    /// Whether a repair or an erasure has replaced the state.
+    was_replaced: bool,
     is_restored: bool,
-    /// Whether an earlier repair has restored the object.
-    was_repaired: bool,
+}
+
+impl ChangeMarks {
+    fn is_selected(&self) -> bool {
+        self.first_selected_at.0 > 0
+    }
+
+    fn has_other_changes(&self) -> bool {
+        self.last_other_at.0 > 0
+    }
 }
 
 /// The changes after the restored time.
@@ -148,35 +200,55 @@ impl LaterChanges<'_> {
     fn marks(&self, key: &str) -> ChangeMarks {
         self.marks.get(&xxh3_128(key.as_bytes())).copied().unwrap_or_default()
     }
+
+    fn marks_mut(&mut self, key: &str) -> Result<&mut ChangeMarks, CliError> {
+        if self.marks.len() > CHANGED_OBJECTS_MAX {
+            let text = format!("more than {CHANGED_OBJECTS_MAX} objects have changed; repair them by `--prefix`");
+            return Err(CliError::Usage(text));
+        }
+        Ok(self.marks.entry(xxh3_128(key.as_bytes())).or_default())
+    }
 }
 
 impl PastObserver for LaterChanges<'_> {
     fn command(&mut self, time: Millis, applied: &AppliedCommand<'_>) -> Result<(), CliError> {
         let RepairOrder { selection, changed_by, until, .. } = self.order;
-        steps(applied, selection)?.iter().for_each(|step| self.links.add(step));
+        steps(applied, selection)?.iter().try_for_each(|step| self.links.add(step))?;
         for change in changes(time, applied, selection, 1)? {
-            let marks = self.marks.entry(xxh3_128(change.key.as_bytes())).or_default();
+            let marks = self.marks_mut(&change.key)?;
             for cause in &change.causes {
                 let is_selected = changed_by.as_ref().is_none_or(|name| *name == cause.handler)
                     && until.is_none_or(|end| time <= end);
-                marks.is_selected |= is_selected;
-                // A repeated repair must keep the work that followed its first run.
-                let is_restore = cause.handler == RESTORE;
-                let follows_repair = marks.was_repaired && !is_restore;
-                marks.was_repaired |= is_restore;
+                if is_selected && !marks.is_selected() {
+                    marks.first_selected_at = time;
+                }
+                // Work after a repair or an erasure has built on the new state, so a repair must keep it.
+                let replaces = [RESTORE, ERASURE].contains(&cause.handler.as_str());
+                let follows_replacement = marks.was_replaced && !replaces;
+                marks.was_replaced |= replaces;
                 // An erased key is omitted, unless the operator undoes that erasure.
-                marks.has_other_changes |= (!is_selected || follows_repair) && cause.handler != ERASURE;
+                if (!is_selected || follows_replacement) && cause.handler != ERASURE {
+                    marks.last_other_at = time;
+                }
+                if cause.handler == RESTORE {
+                    marks.repaired_to = fingerprint(&WrittenTables::new(applied), &selection.object(&change.key))?;
+                } else if (is_selected && changed_by.is_some()) || cause.handler == ERASURE {
+                    marks.repaired_to = 0;
+                }
             }
-        }
-        if self.marks.len() > CHANGED_OBJECTS_MAX {
-            let text = format!("more than {CHANGED_OBJECTS_MAX} objects have changed; repair them by `--prefix`");
-            return Err(CliError::Usage(text));
         }
         Ok(())
     }
 
     fn unknown(&mut self, period: UnknownPeriod) -> Result<(), CliError> {
         self.unknown.push(period);
+        Ok(())
+    }
+
+    fn changed_in_gap(&mut self, time: Millis, key: &str) -> Result<(), CliError> {
+        if self.order.changed_by.is_some() || self.marks(key).was_replaced {
+            self.marks_mut(key)?.last_other_at = time;
+        }
         Ok(())
     }
 }
@@ -188,10 +260,15 @@ pub(crate) struct RepairPlanner<'a> {
     latest: PastTables,
     later: LaterChanges<'a>,
     plan: RepairPlan,
+    /// The estimated requests of the repair.
+    requests: u64,
 }
 
 impl<'a> RepairPlanner<'a> {
     /// Replays the log from the restored time, at which `earlier` is, through `now`.
+    ///
+    /// # Errors
+    /// Fails if the log ends before `now`, because the live objects could differ from its end in unknown ways.
     pub(crate) async fn replay(
         log: &ContinuousLog,
         order: &'a RepairOrder,
@@ -199,35 +276,47 @@ impl<'a> RepairPlanner<'a> {
         now: Millis,
         progress: ProgressSink<'_>,
     ) -> Result<Self, CliError> {
-        let mut later =
-            LaterChanges { order, marks: BTreeMap::new(), links: ObjectLinks::default(), unknown: Vec::new() };
+        let mut later = LaterChanges { order, marks: BTreeMap::new(), links: ObjectLinks::new()?, unknown: Vec::new() };
         let latest = log.walk(&order.selection, order.as_of, now.max(order.as_of), &mut later, progress).await?;
         let latest = latest.ok_or_else(|| CliError::Usage("the backup has no log after `--as-of`".to_owned()))?;
-        let log_ends_early = later.unknown.iter().any(|period| period.until.0 >= now);
-        let plan = RepairPlan { as_of: Time(order.as_of), log_ends_early, ..RepairPlan::default() };
-        Ok(Self { order, earlier, latest, later, plan })
+        if let Some(period) = later.unknown.iter().find(|period| period.until.0 >= now) {
+            let message = format!(
+                "a repair needs a log that reaches the present. {period} Check `snapshot.window`, and run `abide \
+                 cluster snapshots create`"
+            );
+            return Err(CliError::Offline { message, code: "RS012" });
+        }
+        let plan = RepairPlan { as_of: Time(order.as_of), ..RepairPlan::default() };
+        Ok(Self { order, earlier, latest, later, plan, requests: 0 })
     }
 
     pub(crate) fn changed_objects(&self) -> u64 {
         self.later.marks.len() as u64
     }
 
+    pub(crate) fn has_selected_change(&self) -> bool {
+        self.later.marks.values().any(ChangeMarks::is_selected)
+    }
+
     /// Returns the objects that differ from their earlier state. `live` reads the digests of a page of keys, and has
-    /// `None` for an object that changed meanwhile.
+    /// `None` for an object that is changing.
     pub(crate) fn candidates(
         &mut self,
         mut live: impl FnMut(&[String]) -> Result<Vec<Option<StateDigest>>, CliError>,
     ) -> Result<RecordSpool<RepairCandidate>, CliError> {
+        let selection = &self.order.selection;
         let mut candidates = RecordSpool::new()?;
         let mut unchanged = 0;
-        self.visit_keys(|mut keys| {
-            keys.retain(|key| self.order.changed_by.is_none() || self.later.marks(key).is_selected);
+        selection.visit_keys(self.earlier, &self.latest, |mut keys| {
+            keys.retain(|key| self.order.changed_by.is_none() || self.later.marks(key).is_selected());
             let mut differing = Vec::new();
             let mut digests = Vec::new();
             for key in keys {
-                let object = self.order.selection.object(&key);
-                let (earlier, latest) = (digest(self.earlier, &object)?, digest(&self.latest, &object)?);
-                if earlier == latest {
+                let object = selection.object(&key);
+                let earlier = digest(self.earlier.of(&key), &object)?;
+                let latest = digest(self.latest.of(&key), &object)?;
+                // The log reaches the start of the command, so it spares a request for each undamaged key of a prefix.
+                if earlier == latest && selection.is_prefix {
                     unchanged += 1;
                 } else {
                     differing.push(key);
@@ -248,83 +337,84 @@ impl<'a> RepairPlanner<'a> {
         Ok(candidates)
     }
 
-    /// Visits pages of the selected keys that have state at either time.
-    fn visit_keys(&self, mut visit: impl FnMut(Vec<String>) -> Result<(), CliError>) -> Result<(), CliError> {
-        let selection = &self.order.selection;
-        if !selection.is_prefix {
-            return visit(vec![selection.key.clone()]);
-        }
-        for partition in selection.partitions(self.earlier.partition_count) {
-            let earlier = self.earlier.partition(partition);
-            for (view, visited) in [(earlier, None), (self.latest.partition(partition), Some(earlier))] {
-                let mut after = None::<String>;
-                loop {
-                    let (keys, next) =
-                        abide_inspect::keys(view, &selection.service, &selection.key, after.as_deref(), KEYS_PER_PAGE)?;
-                    let mut page = Vec::new();
-                    for key in keys {
-                        let image = visited.map(|view| StateImage::read(view, &selection.object(&key))).transpose()?;
-                        page.extend(image.is_none_or(|image| !image.exists()).then_some(key));
-                    }
-                    visit(page)?;
-                    after = next;
-                    if after.is_none() {
-                        break;
-                    }
-                }
-            }
-        }
-        Ok(())
-    }
-
     /// Returns the plan and its objects. `erasures` must include all that the store recorded before the candidates were read.
     pub(crate) fn finish(
         mut self,
         candidates: RecordSpool<RepairCandidate>,
         mut erasures: SavedErasures,
     ) -> Result<(RepairPlan, RecordSpool<RepairCandidate>), CliError> {
-        let RepairOrder { selection, as_of, changed_by, overwrites, .. } = self.order;
+        let RepairOrder { selection, as_of, .. } = self.order;
         self.latest.add_active_erasures(selection, &mut erasures)?;
+        erasures.check_undone()?;
         let mut planned = RecordSpool::new()?;
-        let may_miss_changes = changed_by.is_some() && self.later.unknown.iter().any(|period| period.is_fault);
         for candidate in candidates.read()? {
             let candidate = candidate?;
-            let key = candidate.key.clone();
-            let has_other_changes = may_miss_changes || self.later.marks(&key).has_other_changes;
-            if let Some(erasure) = erasures.covering(&selection.service, &key, self.earlier.of(&key), *as_of)? {
-                self.plan.add_erased(erasure, (!selection.is_prefix).then_some(key));
-            } else if has_other_changes && !overwrites {
-                self.plan.skipped.push(key);
-            } else if candidate.version.is_none() {
-                self.plan.changing.push(key);
-            } else {
-                if has_other_changes {
-                    self.plan.overwrite.push(key.clone());
-                }
-                self.add_restored(key)?;
+            let key = &candidate.key;
+            if let Some(erasure) = erasures.covering(&selection.service, key, self.earlier.of(key), *as_of)? {
+                self.plan.add_erased(erasure, (!selection.is_prefix).then(|| key.clone()));
+            } else if !self.leave_out(&candidate)? {
+                self.add_restored(key.clone())?;
                 planned.push(&candidate)?;
             }
         }
-        let links = std::mem::take(&mut self.later.links);
-        self.plan.crossings_cut = links.is_cut;
-        for mut link in links.crossing(|key| self.later.marks(key).is_restored) {
-            if let Some(to) = &link.receiver
+        let links = std::mem::replace(&mut self.later.links, ObjectLinks::new()?);
+        let crossing = links.crossing(|key| self.later.marks(key).is_restored)?;
+        self.plan.crossings_cut = crossing.is_cut;
+        for LinkRecord { mut link, receiver, .. } in crossing.records {
+            if let Some(to) = receiver
                 && erasures.covering(&to.service, &to.key, self.earlier.of(&link.key), *as_of)?.is_some()
             {
                 link.other = Some(format!("an erased key of {}", to.service));
             }
             self.plan.crossings.push(link);
         }
-        self.plan.overflows_audit_log = self.plan.restore.count > AuditClass::Operation.capacity();
+        self.plan.overflows_audit_log = self.requests > AuditClass::Operation.capacity();
         self.plan.unknown_periods = self.later.unknown;
+        self.plan.sort();
         Ok((self.plan, planned))
+    }
+
+    /// Lists an object that must not or cannot be restored, and returns whether it has done so.
+    fn leave_out(&mut self, candidate: &RepairCandidate) -> Result<bool, CliError> {
+        let key = candidate.key.clone();
+        let object = self.order.selection.object(&key);
+        let earlier = self.earlier.of(&key);
+        let marks = self.later.marks(&key);
+        let keeps_changes = !self.order.overwrites;
+        if keeps_changes && marks.repaired_to != 0 && marks.repaired_to == fingerprint(earlier, &object)? {
+            self.plan.repaired.push(key);
+        } else if keeps_changes && marks.has_other_changes() {
+            if marks.last_other_at < marks.first_selected_at {
+                let as_of = Time(Millis(marks.first_selected_at.0 - 1));
+                self.plan.later_times.push(LaterTime { key: key.clone(), as_of });
+            }
+            self.plan.skipped.push(key);
+        } else if candidate.version.is_none() {
+            self.plan.changing.push(key);
+        } else if let Some(id) = begun_holder(self.latest.of(&key), &object)? {
+            self.plan.held.push(HeldObject { key, invocation_id: id.to_string() });
+        } else if request_bytes(&StateImage::read(earlier, &object)?) > BODY_BYTES_MAX {
+            self.plan.too_large.push(key);
+        } else {
+            return Ok(false);
+        }
+        Ok(true)
     }
 
     fn add_restored(&mut self, key: String) -> Result<(), CliError> {
         let object = self.order.selection.object(&key);
-        let (old, new) = (self.latest.of(&key), self.earlier.of(&key));
-        if !StateImage::read(new, &object)?.exists() {
+        let old = self.latest.of(&key);
+        let new = self.earlier.of(&key);
+        let image = StateImage::read(new, &object)?;
+        self.requests += 1 + image.collections.iter().map(EntryPortion::count).sum::<u64>();
+        if !image.exists() {
             self.plan.delete.push(key.clone());
+        }
+        if self.later.marks(&key).has_other_changes() {
+            self.plan.overwrite.push(key.clone());
+        }
+        if old.get::<Objects>(&object)?.is_some_and(|row| !row.is_idle()) {
+            self.plan.waiting.push(key.clone());
         }
         if self.plan.samples.len() < SAMPLES_MAX {
             let differences =
@@ -337,7 +427,24 @@ impl<'a> RepairPlanner<'a> {
     }
 }
 
-fn digest(tables: &PastTables, object: &ObjectId) -> Result<String, CliError> {
-    let view = tables.of(&object.key);
-    Ok(StateImage::read(view, object)?.digest(view, object)?)
+/// Returns the bytes that the fields take in a request.
+pub(crate) fn request_bytes(image: &StateImage) -> usize {
+    // Base64 needs four bytes for three, and each member of a JSON object has six marks.
+    image.fields.iter().map(|(name, value)| name.len() + value.len().div_ceil(3) * 4 + 6).sum()
+}
+
+/// Returns a short digest of an object's content, which is never 0.
+fn fingerprint(view: &dyn RawView, object: &ObjectId) -> Result<u64, ReadError> {
+    Ok(xxh3_64(digest(view, object)?.as_bytes()).max(1))
+}
+
+/// Returns the holder of the key, if a restore cannot overtake it.
+fn begun_holder(view: &dyn RawView, object: &ObjectId) -> Result<Option<InvocationId>, ReadError> {
+    let Some(place) = view.get::<Objects>(object)?.as_ref().and_then(ObjectRow::holder) else { return Ok(None) };
+    let slot = match place.class {
+        Priority::Normal => view.get::<Mailboxes>(&(object.clone(), place.seq))?,
+        class => view.get::<Lanes>(&(object.clone(), class, place.seq))?,
+    };
+    let Some(id) = slot.and_then(|slot| InvocationId::from_bytes(&slot.invocation)) else { return Ok(None) };
+    Ok(view.get::<Invocations>(&id)?.filter(InvocationRow::has_committed_work).map(|_| id))
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use abide_api::{Edited, PortionStaged, RawEntry, RestorePortion, RestoredCollection, StateDigest, StateRestore, Time};
 use abide_model::image::{EntryPortion, StateImage};
 use abide_model::index::claim::taken_field;
+use abide_model::limits::BODY_BYTES_MAX;
 use bytes::Bytes;
 use serde::Serialize;
 use ureq::http::Method;
@@ -13,7 +14,7 @@ use crate::api::{HttpClient, Path};
 use crate::context::CliContext;
 use crate::error::CliError;
 use crate::state::past::PastTables;
-use crate::state::past::plan::{CountedList, RepairCandidate, RepairOrder};
+use crate::state::past::plan::{CountedList, RepairCandidate, RepairOrder, request_bytes};
 use crate::state::past::spool::RecordSpool;
 use crate::state::progress::ProgressBar;
 use crate::text::clean;
@@ -31,6 +32,9 @@ const ROUND_PAUSE: Duration = Duration::from_millis(250);
 pub(super) struct RepairOutcome {
     pub(super) restored: u64,
     conflicts: CountedList<RepairConflict>,
+    /// The conflicts that may end by themselves.
+    #[serde(skip)]
+    pub(super) transient: u64,
 }
 
 impl RepairOutcome {
@@ -61,7 +65,7 @@ struct RepairRound {
 }
 
 impl RepairSender<'_> {
-    /// Returns `None` for an object that changed during the read.
+    /// Returns `None` for an object that is changing or being erased.
     pub(super) fn digests(&self, keys: &[String]) -> Result<Vec<Option<StateDigest>>, CliError> {
         let service = self.order.selection.service.as_str();
         let read = |admin: &HttpClient, key: &String| match admin
@@ -133,22 +137,23 @@ impl RepairSender<'_> {
         answer: Result<Edited, CliError>,
         round: &mut RepairRound,
     ) -> Result<(), CliError> {
+        let is_too_large = matches!(answer, Err(CliError::Answered { status: 413, .. }));
         let message = match answer {
             Ok(Edited { applied: true, .. }) => {
                 round.outcome.restored += 1;
                 return Ok(());
             }
             Ok(Edited { invocation_id, .. }) => {
-                format!(
-                    "its restore {invocation_id} is queued, and applies unless an earlier invocation changes the state"
-                )
+                format!("its restore {invocation_id} has not ended, and may still apply")
             }
             Err(CliError::Answered { status: 409 | 413 | 429 | 500.., message, .. }) => message,
             Err(error) => return Err(error),
         };
-        if let Some(taken) = round.taken.as_mut().filter(|_| taken_field(&message).is_some()) {
+        let is_taken = taken_field(&message).is_some();
+        if let Some(taken) = round.taken.as_mut().filter(|_| is_taken) {
             return taken.push(&candidate);
         }
+        round.outcome.transient += u64::from(!is_taken && !is_too_large);
         self.bar.clear();
         self.context.output.note(&clean(&format!("{}: {message}", candidate.key)));
         round.outcome.conflicts.push(RepairConflict { key: candidate.key, message });
@@ -163,6 +168,7 @@ impl RepairSender<'_> {
         let image = StateImage::read(view, &object)?;
         let version = version.clone().expect("a planned object has a version");
         let mut request = StateRestore::new(key.clone(), version, Time(self.order.as_of), &image);
+        let inline_max = if request_bytes(&image) <= BODY_BYTES_MAX / 2 { INLINE_COLLECTIONS_MAX } else { 0 };
         let mut collections = std::mem::take(&mut request.collections);
         for (number, (row, collection)) in image.collections.iter().zip(&mut collections).enumerate() {
             let mut next = Some(Bytes::new());
@@ -171,7 +177,7 @@ impl RepairSender<'_> {
                 let entries = Vec::from_iter(portion.entries.iter().map(RawEntry::from));
                 collection.rows += entries.len() as u64;
                 next = portion.next;
-                if next.is_none() && (number < INLINE_COLLECTIONS_MAX || entries.is_empty()) {
+                if next.is_none() && (number < inline_max || entries.is_empty()) {
                     collection.entries = entries;
                 } else {
                     collection.staged = Some(self.stage(&request, collection, entries)?);
@@ -181,7 +187,6 @@ impl RepairSender<'_> {
         Ok(StateRestore { collections, ..request })
     }
 
-    /// A queued portion needs no wait, because the later requests queue behind it.
     fn stage(
         &self,
         request: &StateRestore,

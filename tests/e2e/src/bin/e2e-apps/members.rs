@@ -33,6 +33,12 @@ impl Member {
         Ok(())
     }
 
+    /// Reports its start to the key `held`, and then keeps the key.
+    async fn hold(&mut self, cx: &mut Flow, orders: u64) -> Result<(), Terminal> {
+        cx.object::<Self>("held").join(("held@x".to_owned(), orders)).send();
+        cx.signal::<()>("go").await
+    }
+
     /// The bug of a bad release.
     fn spoil(&mut self, _cx: &mut Turn, email: String) {
         self.email = Some(email);
