@@ -54,17 +54,6 @@ pub struct SavedErasures {
 }
 
 impl SavedErasures {
-    /// As [`Self::read_selected`] for all keys, followed by [`Self::check_undone`].
-    pub async fn read(
-        repository: &Repository,
-        founded_at: u64,
-        since: Millis,
-        undone: &UndoneErasures,
-    ) -> Result<Self, RestoreError> {
-        let saved = Self::read_selected(repository, founded_at, since, undone, |_| true).await?;
-        saved.check_undone().map(|()| saved)
-    }
-
     /// Reads the wanted erasures that may follow `since`, also those of the clusters that have replaced this one. It
     /// omits the foundings before `founded_at`, because the restore that followed them has dealt with their erasures.
     ///
