@@ -40,8 +40,8 @@ fn parse_command(line: &str) -> Option<Result<Cli, clap::Error>> {
         Some((_, arguments)) => arguments,
         None => line.strip_prefix("abide ")?,
     };
-    // The guide on repairs keeps a time in this variable.
-    let arguments = arguments.replace("$released", "2026-05-01T12:00:00Z");
+    // The guide on repairs keeps times in these variables.
+    let arguments = arguments.replace("$released", "2026-05-01T12:00:00Z").replace("$stopped", "2026-05-01T12:10:00Z");
     Some(Cli::try_parse_from(iter::once("abide".to_owned()).chain(split_arguments(&arguments))))
 }
 
