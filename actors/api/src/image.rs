@@ -37,7 +37,7 @@ pub struct StateRestore {
     /// The maps and logs that these fields refer to.
     #[serde(default)]
     pub collections: Vec<RestoredCollection>,
-    /// The number that ties stored results to the earlier state. With 0, the key begins a new life.
+    /// The number that ties stored results to the earlier state. Unless the key still has it, a new life begins.
     #[serde(default)]
     pub life: u64,
 }

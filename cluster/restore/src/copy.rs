@@ -84,6 +84,7 @@ pub async fn copy(store: Arc<dyn ObjectStore>, order: &CopyOrder) -> Result<Copi
     let repository = Repository::open_or_create(store, &identity.cluster_id, identity.partitions).await?;
     let mut copied = CopiedFolder::default();
     for ReplicaState { meta, rows, missing, committed } in found {
+        let meta = SnapshotMeta { founded_at, ..meta };
         let replaced = deposed_copies(&repository, &meta).await?;
         let stored = newest_except(&repository, meta.partition, &replaced).await?;
         if stored.is_some_and(|stored| supersedes(&stored, &meta, committed)) {
@@ -91,7 +92,7 @@ pub async fn copy(store: Arc<dyn ObjectStore>, order: &CopyOrder) -> Result<Copi
             continue;
         }
         let rows = paged_rows(move |after| rows.page(after, PAGE_BYTES));
-        let created = repository.create_replacing(SnapshotMeta { founded_at, ..meta }, rows, &replaced).await?;
+        let created = repository.create_replacing(meta, rows, &replaced).await?;
         copied.snapshots.push(Copied { created, missing, replaced });
     }
     Ok(copied)
@@ -236,8 +237,10 @@ async fn newest_except(
 fn supersedes(stored: &SnapshotMeta, copy: &SnapshotMeta, committed: u64) -> bool {
     // Terms can fall when a restore keeps the cluster id, so committed entries count before them.
     let continues_stored = committed >= stored.index && copy.index > stored.index;
+    // A restore reuses indexes, so they cannot order two foundings.
+    let is_replaced = copy.founded_at > 0 && stored.founded_at > copy.founded_at;
     // As in an election, a later term wins against the longer log of a deposed leader.
-    stored.index > copy.index || (stored.term > copy.term && !continues_stored)
+    is_replaced || stored.index > copy.index || (stored.term > copy.term && !continues_stored)
 }
 
 fn expected(identity: &Identity) -> Expected {

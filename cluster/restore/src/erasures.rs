@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use abide_model::command::{Body, Command};
-use abide_model::erasure::{Erasure, ErasureId, ErasureOrder, KeySelection};
+use abide_model::erasure::{Erasure, ErasureId, ErasureOrder, ErasureRow, KeySelection, UnauditedRow};
 use abide_model::id::{Millis, PartitionId};
 use abide_model::level;
 use abide_model::table::{ActiveErasures, AuditEntries, Erasures, Table as _};
 use abide_model::view::{RawView, ReadError, View as _};
-use abide_snapshot::{ERASURE_SPREAD_MS, ErasureBatch, Repository};
+use abide_snapshot::{ERASURE_SPREAD_MS, ErasureBatch, Repository, SnapshotError};
 
 use crate::load::LoadedPartition;
 use crate::offline::OfflineTables;
-use crate::repository::successors;
+use crate::repository::descendants;
 use crate::rewrite::{put, update};
 use crate::{AuditRedactor, FillOrder, RestoreError, error};
 
@@ -38,6 +38,10 @@ pub struct RepeatedErasures {
     pub repeated: Vec<ErasureId>,
     /// The data of these has returned, because its feature level has no erasures.
     pub unsupported: Vec<ErasureId>,
+    /// The restored clusters whose erasures count too, if they have any.
+    pub successors: Vec<String>,
+    /// The restored clusters whose erasures are left out, if they have any.
+    pub drills: Vec<String>,
 }
 
 /// The recorded erasures that a past state may lack.
@@ -47,6 +51,9 @@ pub struct SavedErasures {
     /// The erasures by their key or prefix.
     by_key: BTreeMap<String, Vec<ErasureId>>,
     prefix_lengths: BTreeSet<usize>,
+    /// The erasures that only the tables have named. Those keep a digest instead of the key.
+    unrecorded: BTreeMap<ErasureId, UnauditedRow>,
+    since: Millis,
     bytes: usize,
     undone: UndoneErasures,
     /// The undone erasures that no record or table has named.
@@ -66,7 +73,7 @@ impl SavedErasures {
         undone: &UndoneErasures,
         is_wanted: impl Fn(&KeySelection) -> bool,
     ) -> Result<Self, RestoreError> {
-        let mut saved = Self { undone: undone.clone(), ..Self::default() };
+        let mut saved = Self { undone: undone.clone(), since, ..Self::default() };
         if undone.all {
             return Ok(saved);
         }
@@ -102,9 +109,38 @@ impl SavedErasures {
         })
     }
 
-    fn insert(&mut self, id: ErasureId, keys: KeySelection) {
+    /// Adds the wanted erasures that a partition has finished, but whose records are missing. A copy of a store may
+    /// receive a segment before those. Call it after [`Self::add_active`].
+    ///
+    /// # Errors
+    /// [`RestoreError::TooManyErasures`], or the tables cannot be read.
+    pub fn add_unrecorded(
+        &mut self,
+        partition: PartitionId,
+        tables: &dyn RawView,
+        is_wanted: impl Fn(ErasureId, &UnauditedRow) -> bool,
+    ) -> Result<(), RestoreError> {
+        let first = ErasureId::new(Millis(self.since.0.saturating_sub(ERASURE_SPREAD_MS)), 0);
+        let mut visit = |id: ErasureId, row: ErasureRow| {
+            if let Some(facts) = row.facts.filter(|facts| self.admit(id) && is_wanted(id, facts)) {
+                self.bytes += ERASURE_OVERHEAD_BYTES + facts.service.len() + facts.handler.len();
+                self.unrecorded.insert(id, facts);
+            }
+            if self.bytes > SAVED_BYTES_MAX { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        };
+        let scanned = tables.scan_bytes::<Erasures>(&Erasures::encode_key(&first), &Erasures::whole().1, &mut visit);
+        scanned.map_err(error::rows(partition))?;
+        if self.bytes > SAVED_BYTES_MAX { Err(RestoreError::TooManyErasures) } else { Ok(()) }
+    }
+
+    /// Notes that an erasure exists. Returns whether it still has to be added.
+    fn admit(&mut self, id: ErasureId) -> bool {
         self.unknown.remove(&id);
-        if self.undone.all || self.undone.ids.contains(&id) || self.by_id.contains_key(&id) {
+        !(self.undone.all || self.undone.ids.contains(&id) || self.by_id.contains_key(&id))
+    }
+
+    fn insert(&mut self, id: ErasureId, keys: KeySelection) {
+        if !self.admit(id) {
             return;
         }
         self.bytes += ERASURE_OVERHEAD_BYTES + keys.service.len() + 2 * keys.key.len();
@@ -132,7 +168,8 @@ impl SavedErasures {
         tables: &dyn RawView,
         time: Millis,
     ) -> Result<Option<ErasureId>, ReadError> {
-        for id in self.of_key(Some(service), key) {
+        let unrecorded = self.unrecorded.iter().filter(|(id, facts)| facts.covers(**id, service, key));
+        for id in self.of_key(Some(service), key).chain(unrecorded.map(|(id, _)| id)) {
             let is_unfinished = match tables.get::<Erasures>(id)? {
                 Some(row) => row.finished_at == 0,
                 None => may_follow(*id, time),
@@ -165,7 +202,7 @@ async fn visit_records(
         }
         Ok(())
     };
-    for cluster in successors(repository).await?.iter().chain([repository]) {
+    for cluster in descendants(repository).await?.successors.iter().chain([repository]) {
         cluster.visit_erasures(since, &mut visit_batch).await.map_err(|error| match error {
             RestoreError::Snapshot(error) if error.is_about_snapshot() => RestoreError::ErasureRecord(error),
             error => error,
@@ -209,11 +246,25 @@ pub(crate) async fn repeat(
     };
     visit_records(repository, founded_at, since, add).await?;
     begin(portion, order.replay.redactor, tables)?;
-    let ids = Vec::from_iter(ids);
-    Ok(match is_supported {
-        true => RepeatedErasures { repeated: ids, ..RepeatedErasures::default() },
-        false => RepeatedErasures { unsupported: ids, ..RepeatedErasures::default() },
-    })
+    let others = descendants(repository).await?;
+    let mut report = RepeatedErasures {
+        successors: with_erasures(&others.successors, since).await,
+        drills: with_erasures(&others.drills, since).await,
+        ..RepeatedErasures::default()
+    };
+    if is_supported { &mut report.repeated } else { &mut report.unsupported }.extend(ids);
+    Ok(report)
+}
+
+/// Returns the ids of the clusters that may have erased keys after `since`.
+async fn with_erasures(clusters: &[Repository], since: Millis) -> Vec<String> {
+    let mut ids = Vec::new();
+    for cluster in clusters {
+        // The first record ends the visit. An unreadable one counts too.
+        let visited = cluster.visit_erasures(since, |_| Err(None::<SnapshotError>)).await;
+        ids.extend(visited.is_err().then(|| cluster.cluster().cluster_id.clone()));
+    }
+    ids
 }
 
 /// Returns a partition that has not begun the erasure. The others would ignore its order.

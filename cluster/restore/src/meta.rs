@@ -87,7 +87,7 @@ pub(crate) async fn carry_over(
     if rows.iter().any(|(key, _)| is_in::<AccessTokens>(key)) {
         // The copy of a surviving folder may be ahead of the log, or behind it.
         let saved = first_sound(repository, None).await?;
-        let newest = Moment::newest_meta(repository, order).await?.filter(|replayed| replayed.index >= saved.index);
+        let newest = Moment::newest_meta(repository, order).await?.filter(|replayed| !saved.follows(replayed));
         let newest = newest.unwrap_or(saved);
         rows = without_revoked_tokens(rows, &newest.rows).map_err(error::rows(PartitionId::META))?;
     }
@@ -115,12 +115,18 @@ pub(crate) async fn carry_over(
 #[derive(Default)]
 pub(crate) struct SavedMeta {
     pub(crate) rows: Vec<(Bytes, Bytes)>,
+    pub(crate) founded_at: u64,
     pub(crate) index: u64,
     pub(crate) created_at: Option<Millis>,
     pub(crate) passed: Vec<PassedOver>,
 }
 
 impl SavedMeta {
+    /// A restore reuses indexes, so the founding counts first.
+    fn follows(&self, other: &Self) -> bool {
+        self.founded_at.cmp(&other.founded_at).then(self.index.cmp(&other.index)).is_gt()
+    }
+
     pub(crate) fn add(&mut self, rows: impl Iterator<Item = (Bytes, Bytes)>) {
         let is_restored = |key: &Bytes| key.first().is_some_and(|tag| TABLES.contains(&(*tag, TableDecision::Restore)));
         self.rows.extend(rows.filter(|(key, _)| is_restored(key)));
@@ -190,8 +196,12 @@ fn deployments(rows: &[(Bytes, Bytes)], order: &FillOrder) -> Result<Vec<SavedDe
 }
 
 async fn read(repository: &Repository, manifest: &abide_snapshot::Manifest) -> Result<SavedMeta, RestoreError> {
-    let mut saved =
-        SavedMeta { index: manifest.meta.index, created_at: Some(manifest.meta.created_at), ..SavedMeta::default() };
+    let mut saved = SavedMeta {
+        founded_at: manifest.meta.founded_at,
+        index: manifest.meta.index,
+        created_at: Some(manifest.meta.created_at),
+        ..SavedMeta::default()
+    };
     let mut parts = std::pin::pin!(repository.read(manifest));
     while let Some(part) = parts.try_next().await? {
         saved.add(part);

@@ -73,6 +73,15 @@ impl SavedCluster {
             .is_some_and(|of| of.parent == self.id && self.saved_at <= Some(Millis(of.parent_saved_at)))
     }
 
+    /// Returns whether `child` has taken this cluster's place, even if both ran for a while. A drill ends first.
+    fn is_succeeded_by(&self, child: &Self) -> bool {
+        self.is_replaced_by(child) || (self.is_parent_of(child) && self.saved_at < child.saved_at)
+    }
+
+    fn is_parent_of(&self, child: &Self) -> bool {
+        child.timeline.as_ref().is_some_and(|of| of.parent == self.id)
+    }
+
     fn describe(&self) -> String {
         let saved = self.saved_at.map_or_else(|| "no snapshot".to_owned(), |at| format!("last saved {at}"));
         match self.timeline.as_ref().filter(|timeline| !timeline.parent.is_empty()) {
@@ -122,32 +131,42 @@ pub fn abandoned_clusters(own: &Repository, founded_at: Millis) -> BoxFuture<'_,
     })
 }
 
-/// Returns the clusters that have replaced `source`, directly or not. Credentials that cover only the folder of
-/// `source` find none.
-pub(crate) async fn successors(source: &Repository) -> Result<Vec<Repository>, RestoreError> {
-    match read_successors(source).await {
+/// The clusters that were restored from one, directly or not. Copies for tests do not count.
+#[derive(Default)]
+pub(crate) struct Descendants {
+    pub(crate) successors: Vec<Repository>,
+    /// Their parents have saved later than they did.
+    pub(crate) drills: Vec<Repository>,
+}
+
+/// Credentials that cover only the folder of `source` find none.
+pub(crate) async fn descendants(source: &Repository) -> Result<Descendants, RestoreError> {
+    match read_descendants(source).await {
         Err(RestoreError::Snapshot(error)) if !error.is_retryable() => {
             tracing::warn!(%error, "cannot read the other clusters in the store, so their erasures are not repeated");
-            Ok(Vec::new())
+            Ok(Descendants::default())
         }
         result => result,
     }
 }
 
-async fn read_successors(source: &Repository) -> Result<Vec<Repository>, RestoreError> {
+async fn read_descendants(source: &Repository) -> Result<Descendants, RestoreError> {
     let own = &source.cluster().cluster_id;
     let mut ids = clusters(&**source.store()).await?;
     ids.retain(|id| id != own && !is_copy_id(id));
     let mut others = survey(source.store(), &ids).await?;
+    let mut found = Descendants::default();
     if others.is_empty() {
-        return Ok(Vec::new());
+        return Ok(found);
     }
     let mut lineage = survey(source.store(), std::slice::from_ref(own)).await?;
-    let mut found = Vec::new();
-    while let Some(place) = others.iter().position(|child| lineage.iter().any(|parent| parent.is_replaced_by(child))) {
+    while let Some(place) = others.iter().position(|child| lineage.iter().any(|parent| parent.is_succeeded_by(child))) {
         let child = others.swap_remove(place);
-        found.push(Repository::open(Arc::clone(source.store()), &child.id).await?);
+        found.successors.push(Repository::open(Arc::clone(source.store()), &child.id).await?);
         lineage.push(child);
+    }
+    for child in others.iter().filter(|child| lineage.iter().any(|parent| parent.is_parent_of(child))) {
+        found.drills.push(Repository::open(Arc::clone(source.store()), &child.id).await?);
     }
     Ok(found)
 }
@@ -165,11 +184,21 @@ pub(crate) async fn next_timeline(source: &Repository, order: &RestoreOrder) -> 
 }
 
 /// Returns the time of the last segment, or of the newest snapshot of the first partition that has one. A cluster
-/// saves its partitions together.
+/// saves its partitions together. The copy of a folder counts only without other snapshots, because it does not show
+/// that its cluster was running.
 async fn last_saved(repository: &Repository) -> Result<Option<Millis>, RestoreError> {
     for partition in (0..repository.cluster().partitions).map(PartitionId) {
-        if let Some((_, manifest)) = Candidates::of(repository, partition, None).await?.next().await? {
-            return Ok(Some(manifest.meta.created_at).max(repository.last_upload().await?));
+        let mut candidates = Candidates::of(repository, partition, None).await?;
+        let mut saved_at = None;
+        while let Some((_, manifest)) = candidates.next().await? {
+            if manifest.meta.cut > 0 {
+                saved_at = Some(manifest.meta.created_at);
+                break;
+            }
+            saved_at.get_or_insert(manifest.meta.created_at);
+        }
+        if saved_at.is_some() {
+            return Ok(saved_at.max(repository.last_upload().await?));
         }
     }
     Ok(None)

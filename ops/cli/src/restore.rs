@@ -250,7 +250,12 @@ fn render(report: &Report, now: Millis) -> Value {
             "hole": replayed.hole.as_ref().map(ToString::to_string),
             "unused_until": replayed.unused_until.map(|at| date(Time(at))),
         })),
-        "erasures": { "repeated": names(&report.erasures.repeated), "unsupported": names(&report.erasures.unsupported) },
+        "erasures": {
+            "repeated": names(&report.erasures.repeated),
+            "unsupported": names(&report.erasures.unsupported),
+            "successors": report.erasures.successors,
+            "drills": report.erasures.drills,
+        },
     })
 }
 
@@ -287,6 +292,16 @@ fn describe_erasures(erasures: &RepeatedErasures, undone: &UndoneErasures, style
         let repeated = list(&erasures.repeated);
         lines.push(format!("These later erasures are repeated, unless you pass `--undo-erasure`: {repeated}."));
         lines.push("Their bytes stay in the folder until you run `abide cluster compact`.".to_owned());
+    }
+    for id in &erasures.successors {
+        let text = format!("The erasures of {id} count too, because that cluster seems to have replaced this one.");
+        lines.push(style.paint(Tone::Warning, &clean(&text)));
+    }
+    for id in &erasures.drills {
+        let text = format!(
+            "The erasures of {id} are not repeated, because it seems to be a drill. If not, erase its keys again."
+        );
+        lines.push(style.paint(Tone::Warning, &clean(&text)));
     }
     if undone.all || !undone.ids.is_empty() {
         let which =

@@ -82,7 +82,7 @@ mod tests {
         let target = Target { priority: Priority::Low as i32, ..Target::default() };
         assert_eq!(target.encode_to_vec(), [56, 2]);
         let edit = Target { form: Form::Edit as i32, ..target.clone() };
-        assert_eq!((target.class(), edit.class()), (Priority::Low, Priority::Normal));
+        assert_eq!((target.class(), edit.class()), (Priority::Low, Priority::Low));
         // An unknown class from a newer build queues as normal.
         assert_eq!(Target { priority: 9, ..target }.class(), Priority::Normal);
 

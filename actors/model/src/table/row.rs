@@ -256,10 +256,12 @@ impl InvocationRow {
             && self.target.as_ref().is_some_and(|target| target.form() != Form::Flow)
     }
 
-    /// Returns whether it has committed more than its input, so a restore of its object must not overtake it.
+    /// Returns whether it may have done work, so a restore of its object must not overtake it. Any started flow may
+    /// have, because a step enters the journal only when it ends.
     #[must_use]
-    pub fn has_committed_work(&self) -> bool {
-        self.journal_len > 1 || self.is_prepared()
+    pub fn may_have_worked(&self) -> bool {
+        let is_flow = self.target.as_ref().is_some_and(|target| target.form() == Form::Flow);
+        self.journal_len > 1 || self.is_prepared() || (is_flow && self.attempt > 0)
     }
 
     /// Returns whether `incarnation` is that of this row. Commands and sinks of older builds carry 0, which always

@@ -125,7 +125,7 @@ async fn saved_folder_is_spared_the_erasures_of_earlier_foundings() {
 }
 
 #[tokio::test]
-async fn erasure_in_a_restored_cluster_counts_until_its_parent_saves_again() {
+async fn erasure_in_a_restored_cluster_counts_unless_its_parent_has_saved_last() {
     let old = logged(Vec::new()).await;
     let folder = tempfile::tempdir().unwrap();
     restore(&old, &RestoreOrder { without_deployments: true, ..order(folder.path()) }).await.unwrap();
@@ -133,9 +133,23 @@ async fn erasure_in_a_restored_cluster_counts_until_its_parent_saves_again() {
     let child = Repository::open_or_create(Arc::clone(old.store()), "new", 2).await.unwrap();
     child.claim(&Timeline::from_stored(note.into()).unwrap()).await.unwrap();
     let id = record_erasure(&child, FOUNDED_AT + 1, 1, "ada").await;
-    assert_eq!(report(&old, |_| {}).await.erasures.repeated, [id]);
+    save_all(&old, 20, 0, Vec::new()).await;
+    let replaced = report(&old, |_| {}).await.erasures;
+    assert!(replaced.repeated == [id] && replaced.successors == ["new"], "{replaced:?}");
     upload(&old, 11..=11).await;
-    assert!(report(&old, |_| {}).await.erasures.repeated.is_empty());
+    let drilled = report(&old, |_| {}).await.erasures;
+    assert!(drilled.repeated.is_empty() && drilled.drills == ["new"], "{drilled:?}");
+    save_all(&child, 12, 1, Vec::new()).await;
+    assert_eq!(report(&old, |_| {}).await.erasures.repeated, [id]);
+}
+
+#[tokio::test]
+async fn saved_folder_of_an_earlier_founding_decides_no_revocation() {
+    let repository = logged(vec![token("new")]).await;
+    upload(&repository, 11..=15).await;
+    let earlier = snapshot_meta(PartitionId::META, 83, 0, codec::features());
+    save_as(&repository, SnapshotMeta { founded_at: FOUNDED_AT - 1, ..earlier }, vec![token("leaked")]).await;
+    assert_eq!(report(&repository, |_| {}).await.tokens, ["new"]);
 }
 
 #[tokio::test]

@@ -95,9 +95,16 @@ impl PastTables {
         self.partition(partition_of(key, self.partition_count))
     }
 
-    fn add_active_erasures(&self, selection: &ObjectSelection, erasures: &mut SavedErasures) -> Result<(), ReadError> {
-        let partitions = selection.partitions(self.partition_count);
-        partitions.into_iter().try_for_each(|partition| erasures.add_active(self.partition(partition)))
+    fn add_logged_erasures(&self, selection: &ObjectSelection, erasures: &mut SavedErasures) -> Result<(), CliError> {
+        for partition in selection.partitions(self.partition_count) {
+            let tables = self.partition(partition);
+            erasures.add_active(tables)?;
+            erasures.add_unrecorded(partition, tables, |id, facts| match selection.is_prefix {
+                true => facts.service == selection.service,
+                false => facts.covers(id, &selection.service, &selection.key),
+            })?;
+        }
+        Ok(())
     }
 
     fn partition(&self, partition: PartitionId) -> &dyn RawView {

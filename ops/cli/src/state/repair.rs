@@ -233,7 +233,7 @@ fn describe(plan: &RepairPlan) -> String {
         ("Deleted, because they did not exist then", &plan.delete),
         ("Restored, although they lose other changes", &plan.overwrite),
         ("Their waiting messages will run on the restored state", &plan.waiting),
-        ("Repaired earlier, and changed since", &plan.repaired),
+        ("Repaired earlier", &plan.repaired),
         ("Skipped, because their fields exceed the limit of a request", &plan.too_large),
         ("Skipped, because they changed after the last upload (see `abide pause`)", &plan.changing),
         ("Skipped, because they have other changes (see `--overwrite`)", &plan.skipped),

@@ -26,7 +26,8 @@ pub(crate) struct SourceArgs {
     /// The snapshot store: a folder, or s3://bucket/prefix?region=… The default is ABIDE_SNAPSHOT__TO.
     #[arg(long = "from", value_name = "URL", value_parser = location)]
     store: Option<Location>,
-    /// Read the backup of this cluster id, even from an outdated copy of the store. The default is the cluster of `--admin`.
+    /// Read the backup of this cluster id, even from an outdated copy of the store. The default is the cluster of `--admin`,
+    /// and a repair accepts no other.
     #[arg(long, value_name = "ID")]
     cluster: Option<String>,
     #[command(flatten)]

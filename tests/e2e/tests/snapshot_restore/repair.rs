@@ -206,6 +206,16 @@ async fn erased_key_returns_only_if_its_erasure_is_undone() {
         let (code, text) = offline(&program, &format!("{line} --undo-erasure {id}"));
         assert!(code == 0 && text.contains("private@x"), "{text}");
     }
+    // A copy of the store may receive a segment before the record of its erasure.
+    for cluster in fs::read_dir(program.path("backups")).unwrap() {
+        let records = cluster.unwrap().path().join("erasures");
+        if records.exists() {
+            fs::remove_dir_all(records).unwrap();
+        }
+    }
+    assert_eq!(cli.ok(&repair)["plan"]["erased"], report["plan"]["erased"]);
+    let (_, text) = offline(&program, &format!("get Member ada --as-of {joined}"));
+    assert!(text.contains(&id) && !text.contains("private"), "{text}");
     assert_eq!(cli.ok(&format!("{repair} --undo-erasure {id}"))["restored"], 1);
     assert_eq!(show(&node, "ada").await, before);
     node.stop();
@@ -328,22 +338,22 @@ async fn repair_overtakes_a_paused_turn_and_lists_a_begun_flow() {
 
     let told = cli.run(&format!("{repair} --as-of {good}"));
     let plan = &told.document["plan"];
-    assert_eq!((told.code, &told.document["restored"]), (1, &json!(2)), "{told:?}");
-    assert_eq!((keys(&plan["waiting"]), &plan["held"]["first"][0]["key"]), (vec!["flow", "turn"], &json!("begun")));
+    assert_eq!((told.code, &told.document["restored"]), (1, &json!(1)), "{told:?}");
+    assert_eq!(keys(&plan["waiting"]), ["turn"]);
+    let held = &plan["held"]["first"];
+    assert_eq!([&held[0]["key"], &held[1]["key"]], ["begun", "flow"]);
     let later = plan["later_times"]["first"][0]["as_of"].as_str().unwrap();
     assert_eq!(cli.ok(&format!("{repair} early --as-of {later}"))["restored"], 1);
     assert_eq!(show(&node, "early").await, json!([null, 1, 0, []]));
+    cli.ok(&format!("--yes invocations kill {}", held[1]["invocation_id"].as_str().unwrap()));
+    let repeated = cli.run(&format!("{repair} --as-of {good}")).document;
+    assert_eq!((&repeated["restored"], keys(&repeated["plan"]["repaired"])), (&json!(1), vec!["early"]), "{repeated}");
     cli.ok("--yes resume Member/add");
-    cli.ok("--yes resume Member/order");
-    for (key, expected) in
-        [("turn", json!(["turn@x", 5, 7, ["joined"]])), ("flow", json!(["flow@x", 0, 16, ["joined"]]))]
-    {
-        wait::until("the message has run on the restored state", || async {
-            let shown = show(&node, key).await;
-            if shown == expected { Ok(()) } else { Err(shown) }
-        })
-        .await;
-    }
+    wait::until("the message has run on the restored state", || async {
+        let shown = show(&node, "turn").await;
+        if shown == json!(["turn@x", 5, 7, ["joined"]]) { Ok(()) } else { Err(shown) }
+    })
+    .await;
     node.stop();
 }
 

@@ -10,8 +10,8 @@
 //! |---|---|
 //! | the state is not the expected one, or its key is being erased | fails with 409 |
 //! | the key of an absent object was erased since it was read | fails with 409 |
-//! | the holder of the key has committed work | fails with 409 |
-//! | the holder has only a running attempt | a new attempt starts, because the old one has the old state |
+//! | the holder of the key is a started flow, or has committed work | fails with 409 |
+//! | the holder is a running turn | a new attempt starts, because the old one has the old state |
 //! | staged entries are gone or incomplete | fails with 409 |
 //! | a unique field gets a new value | keeps the key while it reserves the value, see [`prepared`] |
 //! | the same, but the holder cannot lend it the key | fails with 409 |
@@ -106,9 +106,12 @@ impl<'a> StateRestore<'a> {
         };
         let needed = self.new_values(txn)?;
         if let Some(Reservation { field, .. }) = needed.iter().find(|value| !reserved.contains(value)) {
+            let stored = txn.get::<Objects>(self.object)?.unwrap_or_default();
+            let holder = mailbox::holder(txn, self.object, &stored)?.filter(|_| !mailbox::holds(&stored, row));
+            let advice = holder.map(|holder| format!(", or kill {}", holder.id)).unwrap_or_default();
             let text = format!(
                 "the unique field `{field}` cannot be reserved while its index changes, or while a started \
-                 invocation holds the key; try again, or kill that invocation"
+                 invocation holds the key; try again{advice}"
             );
             return Ok(Outcome::failure(Failure::new(CONFLICT, text)));
         }
@@ -190,7 +193,7 @@ impl<'a> StateRestore<'a> {
         } else if self.edit.expected.is_none() && self.may_be_erased(txn)? {
             conflict("an erasure has ended since it was read")
         } else if let Some(holder) = mailbox::holder(txn, object, stored)?
-            && holder.row.has_committed_work()
+            && holder.row.may_have_worked()
             && !mailbox::holds(stored, row)
         {
             conflict(&format!("invocation {} holds its key; let it end, or kill it", holder.id))
@@ -272,10 +275,11 @@ impl<'a> StateRestore<'a> {
 
     fn switch(&self, txn: &mut Txn<'_>, changes: &[CollectionChange]) -> Result<(), ReadError> {
         let object = self.object;
+        let life = txn.get::<Objects>(object)?.map_or(0, |row| row.life);
         state::clear(txn, object)?;
         let mut row = txn.get::<Objects>(object)?.unwrap_or_default();
-        // The results of the earlier life belong to this state. Even numbers name no life.
-        row.life = if self.step.life % 2 == 1 { self.step.life } else { 0 };
+        // An ended life never returns, because its results may have data of a later one.
+        row.life = if life == self.step.life { life } else { 0 };
         collection::write(txn, object, &mut row, changes)?;
         for mut restored in std::mem::take(&mut row.collections) {
             let Some(load) = self.step.collections.iter().find(|load| load.id == restored.id) else {

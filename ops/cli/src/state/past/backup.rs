@@ -171,7 +171,7 @@ impl ContinuousLog {
     ) -> Result<SavedErasures, CliError> {
         let mut erasures = self.erasures(since, |keys| keys.contains(&selection.service, &selection.key)).await?;
         let end = self.ranges.last().map_or(since, |range| range.until);
-        self.open(selection, end, end, progress).await?.add_active_erasures(selection, &mut erasures)?;
+        self.open(selection, end, end, progress).await?.add_logged_erasures(selection, &mut erasures)?;
         erasures.check_undone()?;
         Ok(erasures)
     }

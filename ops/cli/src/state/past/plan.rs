@@ -78,7 +78,7 @@ pub(crate) struct RepairPlan {
     pub(crate) waiting: CountedList<String>,
     /// The selected objects that already have the earlier state.
     pub(crate) unchanged: u64,
-    /// The objects that an earlier repair has returned to that state, and that have changed since.
+    /// The objects that an earlier repair has returned to an undamaged state, and that differ from the planned one.
     pub(crate) repaired: CountedList<String>,
     /// The objects with other changes.
     pub(crate) skipped: CountedList<String>,
@@ -172,6 +172,8 @@ struct ChangeMarks {
     last_other_at: Millis,
     /// The [`fingerprint`] of the state that the last repair wrote, unless `changed_by` has changed it since.
     repaired_to: u64,
+    /// The [`fingerprint`] of the state before the first selected change, if another change precedes that.
+    undamaged: u64,
     /// Whether a repair or an erasure has replaced the state.
     was_replaced: bool,
     is_restored: bool,
@@ -221,6 +223,9 @@ impl PastObserver for LaterChanges<'_> {
                     && until.is_none_or(|end| time <= end);
                 if is_selected && !marks.is_selected() {
                     marks.first_selected_at = time;
+                    if marks.has_other_changes() {
+                        marks.undamaged = fingerprint(applied.before, &selection.object(&change.key))?;
+                    }
                 }
                 // Work after a repair or an erasure has built on the new state, so a repair must keep it.
                 let replaces = [RESTORE, ERASURE].contains(&cause.handler.as_str());
@@ -344,7 +349,7 @@ impl<'a> RepairPlanner<'a> {
         mut erasures: SavedErasures,
     ) -> Result<(RepairPlan, RecordSpool<RepairCandidate>), CliError> {
         let RepairOrder { selection, as_of, .. } = self.order;
-        self.latest.add_active_erasures(selection, &mut erasures)?;
+        self.latest.add_logged_erasures(selection, &mut erasures)?;
         erasures.check_undone()?;
         let mut planned = RecordSpool::new()?;
         for candidate in candidates.read()? {
@@ -381,7 +386,10 @@ impl<'a> RepairPlanner<'a> {
         let earlier = self.earlier.of(&key);
         let marks = self.later.marks(&key);
         let keeps_changes = !self.order.overwrites;
-        if keeps_changes && marks.repaired_to != 0 && marks.repaired_to == fingerprint(earlier, &object)? {
+        if keeps_changes
+            && marks.repaired_to != 0
+            && [marks.undamaged, fingerprint(earlier, &object)?].contains(&marks.repaired_to)
+        {
             self.plan.repaired.push(key);
         } else if keeps_changes && marks.has_other_changes() {
             if marks.last_other_at < marks.first_selected_at {
@@ -446,5 +454,5 @@ fn begun_holder(view: &dyn RawView, object: &ObjectId) -> Result<Option<Invocati
         class => view.get::<Lanes>(&(object.clone(), class, place.seq))?,
     };
     let Some(id) = slot.and_then(|slot| InvocationId::from_bytes(&slot.invocation)) else { return Ok(None) };
-    Ok(view.get::<Invocations>(&id)?.filter(InvocationRow::has_committed_work).map(|_| id))
+    Ok(view.get::<Invocations>(&id)?.filter(InvocationRow::may_have_worked).map(|_| id))
 }

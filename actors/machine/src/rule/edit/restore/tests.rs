@@ -141,25 +141,25 @@ fn waiting_turn_is_overtaken_and_runs_on_the_restored_state() {
 }
 
 #[test]
-fn flow_is_overtaken_only_before_its_first_command() {
+fn started_flow_is_not_overtaken() {
     let mut world = World::new();
-    let flow = world.start_flow(50, flow_on("k"));
-    let attempt = world.row(flow).attempt;
+    world.start_flow(50, flow_on("k"));
     world.apply(fields(1, None, vec![set("a", "1")]));
-    world.apply(appended(flow, world.machine.leader_term(), attempt, 1, vec![set_state("a", "late")]));
-    assert_eq!((status(&world, 1), world.field("a")), (200, Some("1".into())));
-    world.append(flow, vec![set_state("a", "2")]);
-    world.apply(fields(2, Some(world.object().version()), vec![set("a", "1")]));
-    assert_eq!((status(&world, 2), world.field("a")), (409, Some("2".into())));
+    assert_eq!((status(&world, 1), world.field("a")), (409, None));
 }
 
 #[test]
-fn restored_state_has_its_earlier_life() {
+fn restored_state_keeps_only_a_life_that_still_lasts() {
     let mut world = World::new();
-    world.apply(step(1, None, vec![set("a", "1")], RestoreStep { life: 7, ..RestoreStep::default() }));
-    assert_eq!(StateImage::read(&world.rows, &object("k")).unwrap().life, 7);
-    world.apply(fields(2, Some(world.object().version()), vec![set("a", "2")]));
+    let of_life = |life| RestoreStep { life, ..RestoreStep::default() };
+    world.apply(step(1, None, vec![set("a", "1")], of_life(7)));
     assert_eq!(world.object().life, 0);
+    let numbered = ObjectRow { life: 7, ..world.object() };
+    world.rows.put::<Objects>(&object("k"), &numbered);
+    world.apply(step(2, Some(world.object().version()), vec![set("a", "2")], of_life(7)));
+    assert_eq!(StateImage::read(&world.rows, &object("k")).unwrap().life, 7);
+    world.apply(step(3, Some(world.object().version()), vec![set("a", "3")], of_life(9)));
+    assert_eq!((world.object().life, world.field("a")), (0, Some("3".into())));
 }
 
 #[test]
