@@ -5,14 +5,10 @@
 use std::collections::HashMap;
 
 use abide_model::batch::RetentionDocument;
-use abide_model::limits::BATCH_ITEMS_MAX;
 
 use super::OwnedItem;
 use crate::api::{HttpClient, Path};
 use crate::error::CliError;
-
-/// Most handlers whose retention is remembered.
-const HANDLERS_MAX: usize = BATCH_ITEMS_MAX;
 
 #[derive(PartialEq, Eq, Hash)]
 struct HandlerName {
@@ -20,6 +16,7 @@ struct HandlerName {
     handler: String,
 }
 
+/// The answers for the handlers of one batch.
 #[derive(Default)]
 pub(super) struct RetentionCache(HashMap<HandlerName, Option<u64>>);
 
@@ -40,14 +37,7 @@ impl RetentionCache {
             Err(CliError::Answered { status: status @ 400..500, .. }) if !matches!(status, 408 | 429) => None,
             Err(error) => return Err(error),
         };
-        if self.0.len() == HANDLERS_MAX {
-            self.clear();
-        }
         self.0.insert(name, retention_ms);
         Ok(retention_ms)
-    }
-
-    pub(super) fn clear(&mut self) {
-        self.0.clear();
     }
 }

@@ -61,7 +61,6 @@ pub(super) struct LineSender<'a> {
     args: &'a CallArgs,
     progress: &'a ProgressFile,
     ingress: HttpClient,
-    retentions: RetentionCache,
     queue: Vec<QueuedLine>,
     queued_bytes: usize,
     pub(super) report: ImportReport<'a>,
@@ -75,8 +74,7 @@ impl<'a> LineSender<'a> {
         ingress: HttpClient,
     ) -> Self {
         let report = ImportReport::new(&context.output);
-        let retentions = RetentionCache::default();
-        Self { context, args, progress, ingress, retentions, queue: Vec::new(), queued_bytes: 0, report }
+        Self { context, args, progress, ingress, queue: Vec::new(), queued_bytes: 0, report }
     }
 
     pub(super) fn push(&mut self, number: u64, mut item: OwnedItem, record: LineRecord) -> Result<(), CliError> {
@@ -110,8 +108,6 @@ impl<'a> LineSender<'a> {
             };
             self.report.show_progress();
             let Some(RetryCause { error, pause }) = cause else { break };
-            // The cause may be a deploy.
-            self.retentions.clear();
             if lines.iter().any(|line| line.has_ended) {
                 lines.retain(|line| !line.has_ended);
                 futile_attempts = 0;
@@ -181,9 +177,11 @@ impl<'a> LineSender<'a> {
         cause
     }
 
-    fn note_retentions(&mut self, lines: &mut [QueuedLine]) -> Result<(), CliError> {
+    /// Asks before each batch, because a deploy can change a retention.
+    fn note_retentions(&self, lines: &mut [QueuedLine]) -> Result<(), CliError> {
+        let mut retentions = RetentionCache::default();
         for line in lines.iter_mut().filter(|line| line.record.state == LineState::Open) {
-            line.record.retention_ms = self.retentions.get(&self.ingress, &line.item)?;
+            line.record.retention_ms = retentions.get(&self.ingress, &line.item)?;
         }
         Ok(())
     }
