@@ -268,15 +268,15 @@ fn run(global: Global, command: CliCommand) -> Result<(), CliError> {
 }
 
 /// Returns the `--admin` and `--ingress` that precede the other settings of `serve`. Clap takes those for the command's
-/// global options.
+/// global options. A URL is meant for a client, as in an alias of the command.
 fn listener_flags(matches: &ArgMatches) -> Vec<OsString> {
     let given =
         ["admin", "ingress"].into_iter().filter(|id| matches.value_source(id) == Some(ValueSource::CommandLine));
-    let flags = given.flat_map(|id| {
-        let parts = Vec::from_iter(matches.get_many::<String>(id).into_iter().flatten().map(String::as_str));
-        [format!("--{id}"), parts.join(",")]
+    let flags = given.filter_map(|id| {
+        let address = Vec::from_iter(matches.get_many::<String>(id)?.map(String::as_str)).join(",");
+        (!address.contains("://")).then(|| [format!("--{id}"), address])
     });
-    flags.map(OsString::from).collect()
+    flags.flatten().map(OsString::from).collect()
 }
 
 /// Runs a node that gets all its services from deployments.
@@ -307,5 +307,6 @@ mod tests {
             ["--admin", "b:2", "--ingress", "a:1"]
         );
         assert!(flags("abide serve --data d --admin b:2").is_empty(), "the settings have that flag");
+        assert!(flags("abide --admin http://b:2 serve").is_empty());
     }
 }

@@ -169,10 +169,12 @@ impl Archive {
     async fn collect_log(&self) -> Result<(), SnapshotError> {
         let repository = self.repository().await?;
         let cuts = repository.cuts().await?;
+        // The records name erased keys, and a long log takes hours to remove.
+        let erasures = repository.collect_erasures(&cuts).await;
         if self.0.cluster.log_name().is_some() {
             repository.collect_log(&cuts, self.0.cluster.log_retention(), clock::wall()).await?;
         }
-        repository.collect_erasures(&cuts).await
+        erasures
     }
 
     async fn collect(&self, repository: &Repository, cuts: &CutIndex, partition: PartitionId) {

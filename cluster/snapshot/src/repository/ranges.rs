@@ -34,7 +34,10 @@ impl Repository {
             let last_cut_at = own.clone().map(|cut| cut.ended_at).max().unwrap_or_default();
             let mut ranges = ranges(own, &self.gaps(founded_at).await?);
             if let Some(open) = ranges.last_mut().filter(|range| range.is_open) {
-                open.until = open.from.max(self.horizon(founded_at).await?.unwrap_or(last_cut_at));
+                // In a young range, a partition without a time has not begun its log.
+                let is_young = last_cut_at <= open.from + LOG_SEARCH_DEPTH;
+                let fallback = if is_young { open.from } else { last_cut_at };
+                open.until = open.from.max(self.horizon(founded_at).await?.unwrap_or(fallback));
             }
             all.extend(ranges);
         }
