@@ -243,6 +243,20 @@ async fn released_cluster_partly_upgraded_allows_rollback() {
     }
 }
 
+/// Those of `80b251e5` have more content, so [`level_13`] tests them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn snapshots_of_earlier_releases_restored_keep_their_content() {
+    for commit in [RELEASES[0], RELEASES[1], RELEASES[5]] {
+        let program = unpack(&format!("{commit}-snapshots"), app("bank"));
+        let data = program.data().display().to_string();
+        let store = program.path("snapshots").display().to_string();
+        abide(&["cluster", "restore", "--from", &store, "--data", &data]);
+        let process = program.start();
+        check_content(&process).await;
+        check_transactions(&process).await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn released_folder_saved_and_restored_keeps_its_content() {
     for (commit, partitions) in [(RELEASES[0], "8"), (RELEASES[5], "8"), (RELEASES[0], "32"), (RELEASES[5], "24")] {
