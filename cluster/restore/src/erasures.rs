@@ -44,6 +44,14 @@ pub struct RepeatedErasures {
     pub drills: Vec<String>,
 }
 
+/// The clusters whose erasures count for a past state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ErasureScope {
+    /// For a cluster that still serves. Any cluster that was restored from it is a drill.
+    Own,
+    WithSuccessors,
+}
+
 /// The recorded erasures that a past state may lack.
 #[derive(Debug, Default)]
 pub struct SavedErasures {
@@ -61,13 +69,14 @@ pub struct SavedErasures {
 }
 
 impl SavedErasures {
-    /// Reads the wanted erasures that may follow `since`, also those of the clusters that have replaced this one. It
-    /// omits the foundings before `founded_at`, because the restore that followed them has dealt with their erasures.
+    /// Reads the wanted erasures that may follow `since`. It omits the foundings before `founded_at`, because the
+    /// restore that followed them has dealt with their erasures.
     ///
     /// # Errors
     /// [`RestoreError::ErasureRecord`], [`RestoreError::TooManyErasures`], or any error of the store.
     pub async fn read_selected(
         repository: &Repository,
+        scope: ErasureScope,
         founded_at: u64,
         since: Millis,
         undone: &UndoneErasures,
@@ -85,7 +94,11 @@ impl SavedErasures {
             }
             if saved.bytes > SAVED_BYTES_MAX { Err(RestoreError::TooManyErasures) } else { Ok(()) }
         };
-        visit_records(repository, founded_at, since, add).await?;
+        let successors = match scope {
+            ErasureScope::Own => Vec::new(),
+            ErasureScope::WithSuccessors => descendants(repository).await?.successors,
+        };
+        visit_records(repository, &successors, founded_at, since, add).await?;
         Ok(saved)
     }
 
@@ -190,6 +203,7 @@ fn may_follow(id: ErasureId, time: Millis) -> bool {
 /// Passes each record to `visit`. Nodes record an erasure independently, so most arrive several times.
 async fn visit_records(
     repository: &Repository,
+    successors: &[Repository],
     founded_at: u64,
     since: Millis,
     mut visit: impl FnMut(ErasureId, KeySelection) -> Result<(), RestoreError>,
@@ -202,7 +216,7 @@ async fn visit_records(
         }
         Ok(())
     };
-    for cluster in descendants(repository).await?.successors.iter().chain([repository]) {
+    for cluster in successors.iter().chain([repository]) {
         cluster.visit_erasures(since, &mut visit_batch).await.map_err(|error| match error {
             RestoreError::Snapshot(error) if error.is_about_snapshot() => RestoreError::ErasureRecord(error),
             error => error,
@@ -214,7 +228,8 @@ async fn visit_records(
 /// Fails unless the store has a record of each undone erasure.
 pub(crate) async fn check_undone(repository: &Repository, undone: &UndoneErasures) -> Result<(), RestoreError> {
     let Some(oldest) = undone.ids.first() else { return Ok(()) };
-    SavedErasures::read_selected(repository, 0, oldest.started_at(), undone, |_| false).await?.check_undone()
+    let scope = ErasureScope::WithSuccessors;
+    SavedErasures::read_selected(repository, scope, 0, oldest.started_at(), undone, |_| false).await?.check_undone()
 }
 
 /// Begins the erasures that followed the snapshots or the replay. The first node finishes them.
@@ -244,9 +259,9 @@ pub(crate) async fn repeat(
         }
         Ok(())
     };
-    visit_records(repository, founded_at, since, add).await?;
-    begin(portion, order.replay.redactor, tables)?;
     let others = descendants(repository).await?;
+    visit_records(repository, &others.successors, founded_at, since, add).await?;
+    begin(portion, order.replay.redactor, tables)?;
     let mut report = RepeatedErasures {
         successors: with_erasures(&others.successors, since).await,
         drills: with_erasures(&others.drills, since).await,

@@ -39,7 +39,7 @@ mod transactions;
 mod verify;
 
 pub use copy::{Copied, CopiedFolder, CopyOrder, copy};
-pub use erasures::{RepeatedErasures, SavedErasures, UndoneErasures};
+pub use erasures::{ErasureScope, RepeatedErasures, SavedErasures, UndoneErasures};
 pub use error::{PassedOver, RestoreError};
 pub use exchange::Gap;
 pub use fill::{Filled, Report, Restored, fill};

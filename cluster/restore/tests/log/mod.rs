@@ -10,7 +10,7 @@ use abide_model::id::{Millis, PartitionId};
 use abide_model::table::{AccessTokens, AuditEntries, Cluster, ClusterRow, Erasures};
 use abide_model::view::View as _;
 use abide_restore::{
-    CheckedPeriod, CopyOrder, Report, RestoreOrder, SavedErasures, UndoneErasures, copy, restore, verify,
+    CheckedPeriod, CopyOrder, ErasureScope, Report, RestoreOrder, SavedErasures, UndoneErasures, copy, restore, verify,
 };
 use abide_snapshot::{
     Depth, ErasureBatch, LogGap, LogRun, MemoryStore, Repository, SavedEntry, Segment, SnapshotMeta, Timeline,
@@ -141,6 +141,13 @@ async fn erasure_in_a_restored_cluster_counts_unless_its_parent_has_saved_last()
     assert!(drilled.repeated.is_empty() && drilled.drills == ["new"], "{drilled:?}");
     save_all(&child, 12, 1, Vec::new()).await;
     assert_eq!(report(&old, |_| {}).await.erasures.repeated, [id]);
+
+    let undone = UndoneErasures::default();
+    let [tables, _] = partitions_at(ErasureStage::Before);
+    for (scope, expected) in [(ErasureScope::Own, None), (ErasureScope::WithSuccessors, Some(id))] {
+        let saved = SavedErasures::read_selected(&old, scope, FOUNDED_AT, Millis(0), &undone, |_| true).await.unwrap();
+        assert_eq!(saved.covering("Account", "ada", tables.view(), Millis(0)).unwrap(), expected);
+    }
 }
 
 #[tokio::test]
@@ -188,7 +195,9 @@ async fn selected_erasures_omit_other_keys_and_accept_an_unfinished_undone_one()
     let wanted = record_erasure(&repository, FOUNDED_AT, 2, "ada").await;
     record_erasure(&repository, FOUNDED_AT, 3, "bob").await;
     let undone = UndoneErasures { ids: [ErasureId::new(NOW, 1)].into(), all: false };
-    let read = SavedErasures::read_selected(&repository, FOUNDED_AT, Millis(0), &undone, |keys| keys.key == "ada");
+    let read = SavedErasures::read_selected(&repository, ErasureScope::Own, FOUNDED_AT, Millis(0), &undone, |keys| {
+        keys.key == "ada"
+    });
     let mut saved = read.await.unwrap();
     assert!(saved.check_undone().is_err());
     let [erasing, _] = partitions_at(ErasureStage::During);

@@ -7,7 +7,7 @@ use abide_model::erasure::KeySelection;
 use abide_model::id::{Millis, PartitionId};
 use abide_model::image::StateImage;
 use abide_restore::replay::{AppliedCommand, Replay, ReplayObserver, ReplayOrder, ReplayProgress};
-use abide_restore::{RestoreError, SavedErasures, UndoneErasures};
+use abide_restore::{ErasureScope, RestoreError, SavedErasures, UndoneErasures};
 use abide_snapshot::{LOG_SEARCH_DEPTH, LogRange, Repository};
 use serde::Serialize;
 
@@ -159,7 +159,8 @@ impl ContinuousLog {
         is_wanted: impl Fn(&KeySelection) -> bool,
     ) -> Result<SavedErasures, CliError> {
         let founded_at = self.ranges.iter().rfind(|range| range.from <= since).unwrap_or(&self.ranges[0]).founded_at;
-        Ok(SavedErasures::read_selected(&self.repository, founded_at, since, &self.undone, is_wanted).await?)
+        let scope = if self.uploaded_until.is_some() { ErasureScope::Own } else { ErasureScope::WithSuccessors };
+        Ok(SavedErasures::read_selected(&self.repository, scope, founded_at, since, &self.undone, is_wanted).await?)
     }
 
     /// As [`Self::erasures`], for one key, with the erasures that its partition has not finished at the end of the log.
