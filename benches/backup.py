@@ -186,7 +186,7 @@ class Acknowledgement:
 
 
 def deposit_until_failure(node: BankNode, keys: list[str], is_killed: threading.Event) -> list[Acknowledgement]:
-    acknowledged = []
+    acknowledged: list[Acknowledgement] = []
     while True:
         try:
             balances = node.batch("deposit", keys, 1)
