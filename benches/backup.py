@@ -165,7 +165,7 @@ def measure_past(site: Site, objects: int) -> None:
         history = node.abide("state", "history", "Account", "k0", "--since", released)
         expect("withdraw(1)" in history.output, f"the history lacks the change: {history.output}")
         show(objects, "history of one", history)
-        repair = ("state", "restore", "Account", "--changed-by", "withdraw", "--as-of", released)
+        repair = ("state", "restore", "Account", "--changed-by", "withdraw", "--as-of", released, "--until", damaged)
         plan = node.abide(*repair, "--dry-run")
         expect(f"Restore {len(changed)} objects" in plan.output.replace(",", ""), f"wrong plan: {plan.output}")
         show(objects, f"plan for {len(changed)}", plan)
