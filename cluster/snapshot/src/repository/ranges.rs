@@ -1,9 +1,14 @@
 //! The periods in which every moment can be restored.
 
+use std::time::Duration;
+
 use abide_model::id::{Millis, PartitionId};
 
 use super::{CutIndex, LOG_SEARCH_DEPTH, LogGap, Repository, WholeCut};
 use crate::SnapshotError;
+
+/// The time within which all leaders begin a new log.
+const LOG_START_SPREAD: Duration = Duration::from_secs(30);
 
 /// A period that begins with a whole cut and has an unbroken log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +40,7 @@ impl Repository {
             let mut ranges = ranges(own, &self.gaps(founded_at).await?);
             if let Some(open) = ranges.last_mut().filter(|range| range.is_open) {
                 // In a young range, a partition without a time has not begun its log.
-                let is_young = last_cut_at <= open.from + LOG_SEARCH_DEPTH;
+                let is_young = last_cut_at <= open.from + LOG_START_SPREAD;
                 let fallback = if is_young { open.from } else { last_cut_at };
                 open.until = open.from.max(self.horizon(founded_at).await?.unwrap_or(fallback));
             }
