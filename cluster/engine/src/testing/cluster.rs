@@ -117,6 +117,9 @@ pub struct ClusterPlan {
     /// Lets the nodes upload their cuts and logs. The hooks then receive no cuts.
     #[doc(hidden)]
     pub backups: Option<BackupPlan>,
+    /// The feature level of the founder's disks, if a restore has filled them.
+    #[doc(hidden)]
+    pub restored_level: Option<u32>,
 }
 
 /// The continuous backup of a simulated cluster.
@@ -153,6 +156,7 @@ impl ClusterPlan {
             drivers: 1,
             hooks: Arc::new(NoHooks),
             backups: None,
+            restored_level: None,
         }
     }
 

@@ -127,6 +127,7 @@ impl FinishedRound {
         let mut plan = ClusterPlan::new(registry(), !scenario.seed);
         plan.partitions = partitions;
         plan.hooks = hooks.clone();
+        plan.restored_level = Some(abide_model::codec::features());
         let verdict = SimulatedCluster::run(plan, async |cluster| {
             if is_backdated {
                 monitor.count("backdated logs");

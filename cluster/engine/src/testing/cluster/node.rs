@@ -191,6 +191,11 @@ async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<No
         Ok(drivers) => drivers,
         Err(fatal) => return fatal,
     };
+    if let Some(level) = world.plan.restored_level
+        && let Err(fatal) = Driver::adopt_restored_level(&mut drivers, &cluster, level)
+    {
+        return fatal;
+    }
     let containment = host.handle().containment().clone();
     let report = |driver: &Driver| {
         hooks.hooks.after_pass(place, &log, &driver.inspect().partitions().collect::<Vec<_>>());
