@@ -42,7 +42,7 @@ pub(crate) async fn disturb(scenario: Scenario, cluster: &SimulatedCluster, moni
 impl MemberChanges<'_> {
     async fn round(&mut self) {
         let place = self.rng.index(self.cluster.len());
-        if self.rng.chance(self.scenario.disk_loss) && self.monitor.lock().tolerates_loss() {
+        if self.rng.chance(self.scenario.disk_loss) && self.tolerates_loss() {
             self.lose_disks(place).await;
         } else if self.rng.chance(self.scenario.member_change) {
             match self.rng.below(3) {
@@ -51,6 +51,18 @@ impl MemberChanges<'_> {
                 _ => self.change_replication().await,
             }
         }
+    }
+
+    /// A group that has yet to rebuild a voter on the same node will have only two voters meanwhile. The end of a drain
+    /// causes such a rebuild if the placement has already moved away.
+    fn tolerates_loss(&self) -> bool {
+        let monitor = self.monitor.lock();
+        let mut views = (0..self.cluster.len()).filter_map(|place| self.cluster.known(place));
+        let awaits_rebuild = views.any(|view| {
+            let wanted = view.wanted();
+            wanted.placements.iter().any(|(id, row)| row.wanted().any(|replica| monitor.displaces_voter(*id, replica)))
+        });
+        monitor.tolerates_loss() && !awaits_rebuild
     }
 
     /// The machine returns as a new node, which replaces the old one. In half of the seeds, the operator removes the

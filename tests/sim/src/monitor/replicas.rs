@@ -175,6 +175,12 @@ impl Observations {
         })
     }
 
+    /// Returns whether an earlier incarnation of `wanted` votes in the group.
+    pub(crate) fn displaces_voter(&self, id: PartitionId, wanted: ReplicaId) -> bool {
+        let voters = self.groups.get(&id).into_iter().flat_map(|group| &group.members.voters);
+        voters.map(|voter| ReplicaId::from_u64(*voter)).any(|voter| voter.node == wanted.node && voter < wanted)
+    }
+
     /// Returns whether `node` is a member of any group other than meta.
     pub(crate) fn holds_data(&self, node: NodeId) -> bool {
         let groups = self.groups.iter().filter(|(id, _)| **id != PartitionId::META);
