@@ -46,6 +46,12 @@ fn denied_retry_with_a_late_first_copy_gets_no_false_refusal() {
 }
 
 #[test]
+fn transaction_after_an_acknowledged_erasure_keeps_its_result() {
+    let report = sim::run_mixed(5685, FeatureMix::ALL, Some(1));
+    assert!(report.violation.is_none(), "{report:?}");
+}
+
+#[test]
 fn equal_mixed_seeds_give_equal_runs() {
     let run = || {
         let report = sim::run_mixed(1, FeatureMix::ALL, Some(1));

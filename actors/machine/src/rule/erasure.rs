@@ -14,6 +14,7 @@
 //! | a request repeats the id of an earlier invocation | that one is erased at once, and [`remains`] decides |
 //! | an earlier message arrives from another partition | see [`spread`] |
 //! | any other invocation becomes due | it is pending, outside of the mailbox |
+//! | a transaction with a later part on the key becomes due | likewise, because its result and its letter stay here |
 //! | a restart or a redrive | refused with 409, because it would copy old data |
 
 mod index;
@@ -164,9 +165,24 @@ pub(crate) fn hides_result(txn: &Txn<'_>, row: &CompletionRow) -> bool {
     txn.has_level(level::COMPLETE_ERASURES) && row.target.as_ref().is_some_and(|target| txn.erasures.hides(target))
 }
 
-/// Returns whether an erasure of the target's key is unfinished in this partition.
+/// Returns whether an erasure of the target's key, or of a later part's key, is unfinished in this partition.
 pub(crate) fn is_active(txn: &Txn<'_>, target: &Target) -> bool {
-    txn.erasures.latest(target, |_| true).is_some()
+    holding(txn, target, |_| true).is_some()
+}
+
+/// Returns the latest erasure that `accepts`, of those for which a new invocation of `target` must wait.
+///
+/// The portions remove results and letters of any age, also by the keys of later parts. The partition of such a key may
+/// have finished already, so a transaction must wait here.
+#[inline]
+fn holding(txn: &Txn<'_>, target: &Target, accepts: impl Fn(&Fence) -> bool) -> Option<Fence> {
+    if txn.erasures.is_empty() {
+        return None;
+    }
+    let own = txn.erasures.latest(target, &accepts);
+    let later = if txn.has_level(level::COMPLETE_ERASURES) { target.later_parts() } else { &[] };
+    let of_later = later.iter().flat_map(|part| txn.erasures.of_key(&part.service, &part.key));
+    of_later.filter(accepts).chain(own).max_by_key(|fence| fence.number)
 }
 
 /// Returns the refusal of an order that would repeat an invocation of `target` with its old input.
@@ -265,9 +281,9 @@ fn erase_invocation(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) ->
     Ok(true)
 }
 
-/// Holds a due invocation back if its key is being erased, and writes its row. Returns whether it did.
+/// Holds a due invocation back if one of its keys is being erased, and writes its row. Returns whether it did.
 pub(crate) fn hold(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow) -> Result<bool, ReadError> {
-    let fence = row.target.as_ref().and_then(|target| txn.erasures.latest(target, |_| true));
+    let fence = row.target.as_ref().and_then(|target| holding(txn, target, |_| true));
     if let Some(fence) = fence {
         hold_at(txn, fence, id, row)?;
     }
@@ -276,7 +292,7 @@ pub(crate) fn hold(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow)
 
 /// Returns the refusal for a further invocation of `target`, if its erasure holds as many as a mailbox may.
 pub(crate) fn hold_full(txn: &Txn<'_>, target: &Target) -> Result<Option<Failure>, ReadError> {
-    let Some(fence) = txn.erasures.latest(target, |_| true) else { return Ok(None) };
+    let Some(fence) = holding(txn, target, |_| true) else { return Ok(None) };
     let limit = txn.quotas.mailbox;
     if txn.get::<Erasures>(&fence.id)?.is_none_or(|record| record.held < limit) {
         return Ok(None);

@@ -63,7 +63,7 @@ impl ErasuresModel {
     }
 
     pub(super) fn hides(&self, target: &Target) -> bool {
-        self.active.values().any(|it| it.concerns(target) || has_later_part(target, &it.object))
+        self.active.values().any(|it| it.holds(target))
     }
 
     pub(super) fn has_remains(&self, id: InvocationId) -> bool {
@@ -86,6 +86,10 @@ impl ErasuresModel {
 impl ErasureModel {
     fn concerns(&self, target: &Target) -> bool {
         target.service == self.object.service && target.key.as_ref() == Some(&self.object.key)
+    }
+
+    fn holds(&self, target: &Target) -> bool {
+        self.concerns(target) || has_later_part(target, &self.object)
     }
 }
 
@@ -145,10 +149,10 @@ impl PartitionModel {
         self.objects.entry(object.clone()).and_modify(|obj| obj.is_deleted = true);
     }
 
-    /// Makes a due invocation wait if its object is being erased. Returns whether it waits.
+    /// Makes a due invocation wait if one of its objects is being erased. Returns whether it waits.
     pub(super) fn hold(&mut self, id: InvocationId) -> bool {
         let Some(inv) = self.invocations.get_mut(&id) else { return false };
-        let Some(erasure) = self.erasures.active.values_mut().rfind(|it| it.concerns(&inv.target)) else {
+        let Some(erasure) = self.erasures.active.values_mut().rfind(|it| it.holds(&inv.target)) else {
             return false;
         };
         self.lives += 1;

@@ -95,7 +95,7 @@ impl PartitionModel {
         let Some(letter) = self.letters.get(&key).cloned() else { return };
         if !order.redrive_as.is_empty() {
             let runs = letter.target.as_ref().is_some_and(|target| target.access() == Access::Workflow);
-            let is_erased = letter.target.as_ref().is_some_and(|target| self.erasures.latest(target).is_some());
+            let is_erased = letter.target.as_ref().is_some_and(|target| self.erasures.hides(target));
             if runs || is_erased || !self.is_free(&order.redrive_as) {
                 return;
             }

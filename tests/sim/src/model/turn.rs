@@ -66,7 +66,7 @@ impl PartitionModel {
         if let Some(object) = target.exclusive_object() {
             let (version, idle) =
                 self.objects.get(&object).map_or(((0, 0), true), |obj| (obj.version, obj.queue.is_empty()));
-            if !idle || base != Some(version) || self.erasures.latest(&target).is_some() {
+            if !idle || base != Some(version) || self.erasures.hides(&target) {
                 self.accept(invoke);
                 return Ok(());
             }

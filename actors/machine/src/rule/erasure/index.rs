@@ -51,7 +51,7 @@ pub struct SavedSender {
 }
 
 impl ErasureIndex {
-    /// Returns whether new invocations of `target` wait for an erasure.
+    /// Returns whether an erasure of the target's own key holds new invocations.
     #[must_use]
     pub fn holds(&self, target: &Target) -> bool {
         self.latest(target, |_| true).is_some()

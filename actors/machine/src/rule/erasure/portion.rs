@@ -378,7 +378,7 @@ impl Portion {
             let other = row
                 .target
                 .as_ref()
-                .and_then(|target| txn.erasures.latest(target, |fence| fence.is_removing || fence.number < number));
+                .and_then(|target| super::holding(txn, target, |fence| fence.is_removing || fence.number < number));
             if let Some(fence) = other {
                 super::hold_at(txn, fence, id, &mut row)?;
             } else {

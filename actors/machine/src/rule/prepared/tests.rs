@@ -7,7 +7,8 @@ use abide_model::id::{Millis, PartitionId, PartitionKey};
 use abide_model::index::{IndexDefinition, IndexField, IndexOrder, ValueKind};
 use abide_model::limits::{PART_BYTES_MAX, PART_FLOW_WAIT_MS, PART_WAIT_MS};
 use abide_model::protocol::caller;
-use abide_model::table::{ActiveErasures, Claims, Duplicates, Invocations, Letters, Outbox, Table};
+use abide_model::quota::Quotas;
+use abide_model::table::{ActiveErasures, Claims, Duplicates, HeldInvocations, Invocations, Letters, Outbox, Table};
 use abide_model::transaction::{PartAddress, PartLink};
 
 use super::*;
@@ -634,4 +635,54 @@ fn erasure_of_a_later_key_removes_waiting_and_dead_transactions() {
         (0..10).for_each(|_| pair.pass(1));
         assert_eq!((pair.count::<Invocations>(), pair.count::<Letters>(), pair.count::<ActiveErasures>()), (0, 0, 0));
     }
+}
+
+/// Erases the later key, and keeps the erasure unfinished in the partition of the first key.
+fn erasing_later_key() -> PartitionPair {
+    let [_, b] = keys();
+    let mut pair = PartitionPair::new();
+    pair.erase(b);
+    pair.deliver();
+    pair.of(b).apply(fire());
+    assert_eq!(pair.0.each_ref().map(|world| world.rows.all::<ActiveErasures>().len()), [1, 0]);
+    pair
+}
+
+#[test]
+fn transaction_during_the_erasure_of_a_later_key_keeps_its_result_or_letter() {
+    let [a, b] = keys();
+    for outcome in [ok("2"), Outcome::failure(Failure::new(400, "no"))] {
+        let fails = outcome.is_failure();
+        let mut pair = erasing_later_key();
+        let run_second = |pair: &mut PartitionPair| {
+            pair.deliver();
+            pair.run(b, 1, "2", |turn| {
+                turn.changes.retain(|_| !fails);
+                turn.outcome = Some(outcome.clone());
+            });
+            pair.deliver();
+        };
+        pair.run(a, 1, "1", |turn| turn.accept = Some(Box::new(sent_transaction(keys()))));
+        run_second(&mut pair);
+        (0..10).for_each(|_| pair.pass(1));
+        assert_eq!(pair.count::<ActiveErasures>(), 0);
+        assert_ne!(pair.of(a).status(id_on(a, 1)), "unknown");
+
+        pair.run(a, 1, "1", |_| {});
+        run_second(&mut pair);
+        assert_eq!(pair.stored(), [!fails, !fails]);
+        assert_eq!(pair.result(a, 1).is_err(), fails);
+        assert_eq!(pair.count::<Letters>(), usize::from(fails));
+    }
+}
+
+#[test]
+fn transactions_beyond_the_mailbox_quota_are_refused_during_the_erasure_of_a_later_key() {
+    let [a, _] = keys();
+    let mut pair = erasing_later_key();
+    pair.of(a).machine.set_quotas(Quotas { mailbox: 1, state_bytes: 10_000, journal_bytes: 10_000 });
+    for unique in [1, 2] {
+        pair.of(a).apply(invoked(Invoke { id: bytes(id_on(a, unique)), ..sent_transaction(keys()) }));
+    }
+    assert_eq!((pair.count::<HeldInvocations>(), pair.count::<Invocations>()), (1, 1));
 }
