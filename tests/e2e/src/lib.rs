@@ -24,6 +24,7 @@ pub mod look;
 pub mod nemesis;
 pub mod netns;
 pub mod played;
+pub mod port;
 pub mod postgres;
 pub mod program;
 pub mod provider;
@@ -45,6 +46,7 @@ pub use browser::Browser;
 pub use cli::{Cli, Told};
 pub use cluster::Cluster;
 pub use http::{Answer, Http, Lost, Sent};
+pub use port::free_port;
 pub use program::{Ended, Process, Program};
 
 /// Prints a line even if the test passes, for measurements and skip notices.

@@ -5,12 +5,11 @@ mod restate_command;
 mod rust_client;
 mod traces;
 
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use abide_model::id::{InvocationId, PartitionId};
-use e2e::{Cluster, Http, Process, Program, in_ci, report, wait};
+use e2e::{Cluster, Http, Process, Program, free_port, in_ci, report, wait};
 use serde_json::{Value, json};
 
 use crate::app;
@@ -26,10 +25,6 @@ impl Drop for Service {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
-}
-
-fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
 
 /// Returns `None` unless `ops/ci/sdks.sh` has installed the sample.
@@ -146,6 +141,7 @@ async fn rust_python_and_typescript_call_each_other() {
     let process = program.start();
     let Process { ingress, admin, .. } = &process;
     let deployment = register(admin, &basket).await;
+    assert_eq!(deployment["services"][0]["name"], "Basket", "{deployment}");
     assert!(!deployment["info"].to_string().contains("Warning"), "{deployment}");
     for count in [1, 2] {
         assert_eq!(ingress.json("/Basket//add", "tea").ok::<u32>().await, count, "the empty key has state");
