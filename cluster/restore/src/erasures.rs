@@ -1,5 +1,7 @@
 //! Keeps erased data from returning through a backup.
 
+mod traces;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
@@ -16,11 +18,14 @@ use crate::offline::OfflineTables;
 use crate::repository::descendants;
 use crate::rewrite::{put, update};
 use crate::{AuditRedactor, FillOrder, RestoreError, error};
+use traces::TraceSearch;
 
 /// Bytes of memory for the erasures that a command reads to hide their keys.
 const SAVED_BYTES_MAX: usize = 256 << 20;
 /// Bytes of memory for the erasures that a restore repeats at once.
 const PORTION_BYTES_SOFT_MAX: usize = 8 << 20;
+/// Most erasures without a record whose keys a restore searches. Their ids take about 100 MiB.
+const KEYLESS_MAX: usize = 4 << 20;
 /// Estimated bytes of memory per erasure, without its texts.
 const ERASURE_OVERHEAD_BYTES: usize = 256;
 
@@ -42,6 +47,8 @@ pub struct RepeatedErasures {
     pub successors: Vec<String>,
     /// The restored clusters whose erasures are left out, if they have any.
     pub drills: Vec<String>,
+    /// The error of the first later snapshot or segment that could not be searched for erasures without a record.
+    pub damage: Option<String>,
 }
 
 /// The clusters whose erasures count for a past state.
@@ -225,49 +232,133 @@ async fn visit_records(
     Ok(())
 }
 
-/// Fails unless the store has a record of each undone erasure.
+/// Fails unless the store names each undone erasure.
 pub(crate) async fn check_undone(repository: &Repository, undone: &UndoneErasures) -> Result<(), RestoreError> {
     let Some(oldest) = undone.ids.first() else { return Ok(()) };
+    let since = Millis(oldest.started_at().0.saturating_sub(ERASURE_SPREAD_MS));
     let scope = ErasureScope::WithSuccessors;
-    SavedErasures::read_selected(repository, scope, 0, oldest.started_at(), undone, |_| false).await?.check_undone()
+    let mut saved = SavedErasures::read_selected(repository, scope, 0, oldest.started_at(), undone, |_| false).await?;
+    if !saved.unknown.is_empty() {
+        let visit = |id, _| {
+            saved.unknown.remove(&id);
+            Ok(())
+        };
+        let mut search = TraceSearch { founded_at: 0, since, visit, damage: None };
+        for cluster in descendants(repository).await?.successors.iter().chain([repository]) {
+            search.find_all(cluster).await?;
+        }
+    }
+    saved.check_undone()
+}
+
+/// The erasures that a restore has found so far.
+struct Repetition<'a> {
+    order: &'a FillOrder,
+    tables: &'a OfflineTables<'a>,
+    is_supported: bool,
+    ids: BTreeSet<ErasureId>,
+    /// Those of `ids` that have yet to begin.
+    portion: SavedErasures,
+    /// The erasures that the tables lack, and whose keys are unknown.
+    keyless: BTreeSet<ErasureId>,
+}
+
+impl Repetition<'_> {
+    fn add(&mut self, id: ErasureId, keys: Option<KeySelection>) -> Result<(), RestoreError> {
+        let is_later = may_follow(id, self.tables.log_time) && !self.order.replay.undone_erasures.ids.contains(&id);
+        if !is_later || self.ids.contains(&id) || partition_without(id, self.tables)?.is_none() {
+            return Ok(());
+        }
+        if keys.is_none() && self.is_supported {
+            self.keyless.insert(id);
+            return if self.keyless.len() > KEYLESS_MAX { Err(RestoreError::TooManyErasures) } else { Ok(()) };
+        }
+        self.ids.insert(id);
+        self.keyless.remove(&id);
+        if let Some(keys) = keys.filter(|_| self.is_supported) {
+            self.portion.insert(id, keys);
+        }
+        if self.portion.bytes >= PORTION_BYTES_SOFT_MAX { self.begin_portion() } else { Ok(()) }
+    }
+
+    fn begin_portion(&mut self) -> Result<(), RestoreError> {
+        begin(std::mem::take(&mut self.portion), self.order.replay.redactor, self.tables)
+    }
+
+    /// Forgets the keyless erasures that need no repetition, because their messages were in flight.
+    fn settle_keyless(&mut self) -> Result<(), RestoreError> {
+        if self.keyless.is_empty() {
+            return Ok(());
+        }
+        self.tables.deliver_all()?;
+        let mut lacking = BTreeSet::new();
+        for partition in self.tables.partitions().filter(|partition| !self.order.without.contains(partition)) {
+            let view = self.tables.view(partition);
+            for id in &self.keyless {
+                lacking.extend(view.get::<Erasures>(id).map_err(error::rows(partition))?.is_none().then_some(*id));
+            }
+        }
+        self.keyless = lacking;
+        Ok(())
+    }
 }
 
 /// Begins the erasures that followed the snapshots or the replay. The first node finishes them.
+///
+/// An erasure counts if a record, a snapshot or the log names it. The restore fails if none of them has its keys.
 pub(crate) async fn repeat(
     repository: &Repository,
     order: &FillOrder,
     loaded: &[LoadedPartition],
+    replayed_until: Option<Millis>,
     tables: &OfflineTables<'_>,
 ) -> Result<RepeatedErasures, RestoreError> {
-    let undone = &order.replay.undone_erasures;
-    if undone.all {
+    if order.replay.undone_erasures.all {
         return Ok(RepeatedErasures::default());
     }
     let metas = || loaded.iter().map(|one| &one.manifest.meta);
     let founded_at = metas().map(|meta| meta.founded_at).filter(|time| *time > 0).min().unwrap_or_default();
-    let since = metas().map(|meta| meta.created_at).min().unwrap_or_default();
-    let is_supported = tables.level >= level::ERASURE.into();
-    let mut ids = BTreeSet::new();
-    let mut portion = SavedErasures::default();
-    let add = |id: ErasureId, keys: KeySelection| -> Result<(), RestoreError> {
-        let is_later = may_follow(id, tables.log_time) && !undone.ids.contains(&id);
-        if is_later && partition_without(id, tables)?.is_some() && ids.insert(id) && is_supported {
-            portion.insert(id, keys);
-        }
-        if portion.bytes >= PORTION_BYTES_SOFT_MAX {
-            begin(std::mem::take(&mut portion), order.replay.redactor, tables)?;
-        }
-        Ok(())
+    // The copy of a folder may have been made long after its last change.
+    let times = metas().map(|meta| if meta.cut > 0 { meta.created_at } else { meta.created_at.min(meta.log_time) });
+    let since = times.min().unwrap_or_default();
+    let mut found = Repetition {
+        order,
+        tables,
+        is_supported: tables.level >= level::ERASURE.into(),
+        ids: BTreeSet::new(),
+        portion: SavedErasures::default(),
+        keyless: BTreeSet::new(),
     };
     let others = descendants(repository).await?;
-    visit_records(repository, &others.successors, founded_at, since, add).await?;
-    begin(portion, order.replay.redactor, tables)?;
+    let clusters = Vec::from_iter(others.successors.iter().chain([repository]));
+    visit_records(repository, &others.successors, founded_at, since, |id, keys| found.add(id, Some(keys))).await?;
+    let moment = replayed_until.unwrap_or(since);
+    let mut search = TraceSearch { founded_at, since: moment, visit: |id, keys| found.add(id, keys), damage: None };
+    for cluster in &clusters {
+        search.find_all(cluster).await?;
+    }
+    let mut damage = search.damage;
+    found.settle_keyless()?;
+    if !found.keyless.is_empty() {
+        // Only a store that lacks records pays for the download of the whole log.
+        let mut search = TraceSearch { founded_at, since, visit: |id, keys| found.add(id, keys), damage };
+        for cluster in &clusters {
+            search.read_logs(cluster, &BTreeMap::new()).await?;
+        }
+        damage = search.damage;
+        found.settle_keyless()?;
+    }
+    if let Some(first) = found.keyless.first() {
+        return Err(RestoreError::UnrecordedErasure { first: *first, count: found.keyless.len() });
+    }
+    found.begin_portion()?;
     let mut report = RepeatedErasures {
         successors: with_erasures(&others.successors, since).await,
         drills: with_erasures(&others.drills, since).await,
+        damage,
         ..RepeatedErasures::default()
     };
-    if is_supported { &mut report.repeated } else { &mut report.unsupported }.extend(ids);
+    if found.is_supported { &mut report.repeated } else { &mut report.unsupported }.extend(found.ids);
     Ok(report)
 }
 

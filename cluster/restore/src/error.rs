@@ -53,6 +53,12 @@ pub enum RestoreError {
     Diverged { partition: PartitionId, index: u64, time: Millis },
     #[error("a record of erasures is unusable, so erased data could return: {0}. `--undo-erasure all` accepts that")]
     ErasureRecord(#[source] SnapshotError),
+    #[error(
+        "the backup names later erasures but lacks their keys, so erased data would return: {count} in all, the first \
+         is {first}. Copy the cluster's folder `erasures/` from the original store, or accept the data with \
+         `--undo-erasure {first}` or `--undo-erasure all`. Then restore into an empty folder"
+    )]
+    UnrecordedErasure { first: ErasureId, count: usize },
     #[error("the backup has no record of the erasure {0}")]
     UnknownErasure(ErasureId),
     #[error("too many erasures follow that time; choose a later time or fewer keys")]
@@ -113,7 +119,10 @@ impl RestoreError {
             Self::NeedsOperator { .. } => "RS011",
             Self::Hole { .. } => "RS012",
             Self::Diverged { .. } => "RS013",
-            Self::ErasureRecord(_) | Self::UnknownErasure(_) | Self::TooManyErasures => "RS014",
+            Self::ErasureRecord(_)
+            | Self::UnrecordedErasure { .. }
+            | Self::UnknownErasure(_)
+            | Self::TooManyErasures => "RS014",
             Self::Snapshot(error) => error.code(),
             Self::Storage(error) => error.code(),
             Self::Folder(error) => error.code(),

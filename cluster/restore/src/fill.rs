@@ -189,7 +189,8 @@ pub(crate) async fn fill_from(
         split.drop_scratch(&**store)?;
     }
     let tables = OfflineTables::open(store, split.restored, level, Millis(log_time))?;
-    let erasures = erasures::repeat(repository, order, &loaded, &tables).await?;
+    let replayed_until = replayed.as_ref().map(|replayed| replayed.until);
+    let erasures = erasures::repeat(repository, order, &loaded, replayed_until, &tables).await?;
     let cut = loaded.first().map(|one| one.manifest.meta.cut).filter(|cut| *cut > 0);
     let wants_log = replayed.is_none() && order.as_of.is_none() && order.replay.log != LogUse::Ignore;
     let founded_at = loaded.iter().map(|one| one.manifest.meta.founded_at).max().filter(|_| wants_log);

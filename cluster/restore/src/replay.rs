@@ -24,6 +24,7 @@ use crate::{PassedOver, RestoreError, error};
 pub(crate) use group::ReplayedGroup;
 use scratch::ScratchStore;
 pub use scratch::remove_scratch_folders;
+pub(crate) use spool::DOWNLOADS_MAX;
 pub use spool::LogHole;
 use spool::LogSpool;
 

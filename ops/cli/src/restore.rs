@@ -255,6 +255,7 @@ fn render(report: &Report, now: Millis) -> Value {
             "unsupported": names(&report.erasures.unsupported),
             "successors": report.erasures.successors,
             "drills": report.erasures.drills,
+            "damage": report.erasures.damage,
         },
     })
 }
@@ -300,6 +301,13 @@ fn describe_erasures(erasures: &RepeatedErasures, undone: &UndoneErasures, style
     for id in &erasures.drills {
         let text = format!(
             "The erasures of {id} are not repeated, because it seems to be a drill. If not, erase its keys again."
+        );
+        lines.push(style.paint(Tone::Warning, &clean(&text)));
+    }
+    if let Some(damage) = &erasures.damage {
+        let text = format!(
+            "A later part of the backup is unreadable: {damage}. If `erasures/` is incomplete too, erased data may have \
+             returned."
         );
         lines.push(style.paint(Tone::Warning, &clean(&text)));
     }

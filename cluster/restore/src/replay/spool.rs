@@ -20,7 +20,7 @@ use super::{ReplayObserver, ReplayOrder, ReplayProgress, ReplayStage};
 use crate::{RestoreError, error};
 
 /// Segments in flight. Each has about 16 MiB at most.
-const DOWNLOADS_MAX: usize = 8;
+pub(crate) const DOWNLOADS_MAX: usize = 8;
 
 /// A part of the log that is missing or damaged.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use abide_model::access::{AuditClass, AuditRow, TokenRow};
 use abide_model::codec;
-use abide_model::erasure::{Erasure, ErasureId, KeySelection};
+use abide_model::command::{Body, Command, Deliver, Entry, OutboxBody, OutboxMessage};
+use abide_model::erasure::{Erasure, ErasureId, ErasureMessage, ErasureOrder, ErasureRow, KeySelection};
 use abide_model::id::{Millis, PartitionId};
 use abide_model::table::{AccessTokens, AuditEntries, Cluster, ClusterRow, Erasures};
 use abide_model::view::View as _;
@@ -64,6 +65,71 @@ async fn record_erasure(repository: &Repository, founded_at: u64, unique: u64, k
     let erasure = Erasure { id: id.to_bytes(), keys: KeySelection::key("Account", key), ..Erasure::default() };
     repository.put_erasures(&ErasureBatch { founded_at, erasures: vec![erasure] }, NOW, unique).await.unwrap();
     id
+}
+
+/// Replaces the segment of entry `index` with one in which `P1` applies `body`.
+async fn log_command(repository: &Repository, index: u64, body: Body) {
+    let entry = Entry { proposed_at: index * 1000, commands: vec![Command::new(body)], ..Entry::default() };
+    let mut segment = Segment::new(FOUNDED_AT);
+    segment.runs.push(LogRun::new(P1, index - 1, vec![SavedEntry { term: 4, data: codec::encode(&entry) }]).unwrap());
+    repository.put_segment(&segment, Millis(index * 1000), 0).await.unwrap();
+}
+
+fn erasure_of(id: ErasureId) -> Erasure {
+    Erasure { id: id.to_bytes(), keys: KeySelection::key("Account", "ada"), ..Erasure::default() }
+}
+
+/// Saves a cut whose tables have finished an erasure, without a record.
+async fn save_erased(repository: &Repository, index: u64, cut: u64, id: ErasureId) {
+    for partition in [P0, P1] {
+        let meta = SnapshotMeta { founded_at: FOUNDED_AT, ..snapshot_meta(partition, index, cut, codec::features()) };
+        let finished = ErasureRow { finished_at: 1, ..ErasureRow::default() };
+        save_as(repository, meta, vec![row::<Erasures>(&id, &finished)]).await;
+    }
+}
+
+#[tokio::test]
+async fn unrecorded_erasure_in_the_log_is_repeated_beyond_a_damaged_segment() {
+    let id = ErasureId::new(Millis(18_000), 1);
+    let by_operator = Body::Erasure(Box::new(ErasureOrder { start: Some(erasure_of(id)), ..ErasureOrder::default() }));
+    let message = ErasureMessage { erasure: erasure_of(id), ..ErasureMessage::default() };
+    let messages = vec![OutboxMessage::new(OutboxBody::Erase(Box::new(message)))];
+    let by_handler = Body::Deliver(Deliver { from: P0.0, first: 1, messages, cut: 0 });
+    for body in [by_operator, by_handler] {
+        let repository = logged(Vec::new()).await;
+        upload(&repository, 11..=20).await;
+        log_command(&repository, 18, body).await;
+        let damaged = damage(&repository, 16).await;
+        let early = |order: &mut RestoreOrder| order.as_of = Some(Millis(12_000));
+        let erasures = report(&repository, early).await.erasures;
+        assert_eq!(erasures.repeated, [id]);
+        assert!(erasures.damage.unwrap().contains(&damaged));
+
+        // The search for the keys goes back beyond the newest cut.
+        save_erased(&repository, 90, 2, id).await;
+        assert_eq!(report(&repository, early).await.erasures.repeated, [id]);
+    }
+}
+
+#[tokio::test]
+async fn unrecorded_erasure_only_in_a_cut_is_refused_unless_undone() {
+    const DAY_SECONDS: u64 = 24 * 60 * 60;
+    let repository = logged(Vec::new()).await;
+    let id = ErasureId::new(Millis(18_000), 1);
+    save_erased(&repository, 20, 2, id).await;
+    // The newest cut has forgotten the erasure.
+    save_all(&repository, 8 * DAY_SECONDS, 3, Vec::new()).await;
+    let folder = tempfile::tempdir().unwrap();
+    let early = RestoreOrder { as_of: Some(Millis(10_000)), ..order(folder.path()) };
+    let error = restore(&repository, &early).await.unwrap_err();
+    assert!(error.code() == "RS014" && error.to_string().contains(&format!("--undo-erasure {id}")), "{error}");
+
+    let undone = report(&repository, |order| {
+        order.as_of = early.as_of;
+        order.replay.undone_erasures.ids.insert(id);
+    });
+    assert!(undone.await.erasures.repeated.is_empty());
+    assert!(report(&repository, |order| order.as_of = Some(Millis(20_000))).await.erasures.repeated.is_empty());
 }
 
 async fn report(repository: &Repository, change: impl FnOnce(&mut RestoreOrder)) -> Report {

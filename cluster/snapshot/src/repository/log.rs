@@ -157,7 +157,7 @@ impl Repository {
     }
 
     /// Lists the foundings that have a log.
-    pub(super) async fn logs(&self) -> Result<BTreeSet<u64>, SnapshotError> {
+    pub async fn logs(&self) -> Result<BTreeSet<u64>, SnapshotError> {
         self.numbered_folders(&format!("{}/log/", self.cluster.cluster_id)).await
     }
 
