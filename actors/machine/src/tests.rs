@@ -2,6 +2,7 @@
 
 mod arbitrary;
 mod edges;
+mod erasure_gaps;
 mod erasures;
 mod formats;
 mod incarnations;

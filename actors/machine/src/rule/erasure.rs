@@ -5,12 +5,21 @@
 //! never see the old data and lose none of their own. [`portion`] removes the rows, driven by the expiry index. A new
 //! leader therefore continues without further help.
 //!
+//! A partition that has finished would keep the old data in the result of a transaction. Its transactions therefore
+//! reach a key only after that key's partition has begun:
+//!
+//! | erasure | reason |
+//! |---|---|
+//! | an operator's, of one key | it starts in the key's partition |
+//! | an operator's, of a prefix | each partition sends an echo before any further part, and an echo begins the erasure |
+//! | a handler's | each partition waits for the markers of the keys' partitions, see [`spread`] |
+//!
 //! | event during an erasure of the key | result |
 //! |---|---|
 //! | an earlier invocation would start | it gets no attempt |
 //! | an earlier invocation reports a turn or appends | it is erased at once, so it sends nothing more |
 //! | an earlier part awaits its successor | the transaction is cancelled, and the erasure waits for its outcome |
-//! | an earlier transaction with a later part on the key waits, or would try again | it is erased |
+//! | an earlier transaction with a later part on the key waits, reports a turn or would try again | it is erased |
 //! | a request repeats the id of an earlier invocation | that one is erased at once, and [`remains`] decides |
 //! | an earlier message arrives from another partition | see [`spread`] |
 //! | any other invocation becomes due | it is pending, outside of the mailbox |
@@ -30,7 +39,7 @@ use abide_model::command::{OutboxBody, Outcome, Target, Verb};
 use abide_model::effect::{Answer, Effect};
 use abide_model::erasure::{
     ActiveErasureRow, ErasedCounts, Erasure, ErasureId, ErasureMessage, ErasureOrder, ErasureRow, HeldRow,
-    KeySelection, SelectionDigest, UnauditedRow, erased,
+    KeySelection, RECORD_RETENTION_MS, SelectionDigest, UnauditedRow, erased,
 };
 use abide_model::error::MAILBOX_FULL;
 use abide_model::id::{InvocationId, ObjectId, PartitionId};
@@ -44,7 +53,7 @@ use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use super::complete::{self, EndCause, Record};
-use super::{prepared, refusal, removal, route};
+use super::{part, prepared, refusal, removal, route};
 use crate::txn::Txn;
 use index::Fence;
 pub use index::{ErasureIndex, SavedSender};
@@ -118,9 +127,23 @@ fn broadcast(txn: &mut Txn<'_>, erasure: &Erasure) -> Result<(), ReadError> {
 pub(crate) fn take(txn: &mut Txn<'_>, message: ErasureMessage) -> Result<(), ReadError> {
     match &message.marker {
         Some(marker) => spread::on_marker(txn, &message.erasure, marker),
-        None if message.is_echo => tenants::erase_late(txn, &message.erasure, &message.cursor),
+        None if message.is_echo => on_echo(txn, &message),
         None => begin(txn, message.erasure, Bytes::new()).map(drop),
     }
+}
+
+/// Begins an operator's erasure if the echo has overtaken it. A handler's erasure begins only with a marker.
+fn on_echo(txn: &mut Txn<'_>, echo: &ErasureMessage) -> Result<(), ReadError> {
+    let is_recent = ErasureId::from_bytes(&echo.erasure.id).is_some_and(|id| !may_be_forgotten(txn, id));
+    if is_recent && echo.erasure.started_by.is_empty() {
+        begin(txn, echo.erasure.clone(), Bytes::new())?;
+    }
+    tenants::erase_late(txn, &echo.erasure, &echo.cursor)
+}
+
+/// Returns whether the record of an erasure may have expired. Without it, a finished erasure looks like a new one.
+fn may_be_forgotten(txn: &Txn<'_>, id: ErasureId) -> bool {
+    id.started_at().plus(RECORD_RETENTION_MS) <= txn.now()
 }
 
 /// Begins this partition's share of an erasure. Returns its number, unless it has begun before.
@@ -200,10 +223,14 @@ fn covering(txn: &Txn<'_>, row: &InvocationRow) -> Option<Fence> {
     txn.erasures.latest(row.target.as_ref()?, |fence| row.incarnation < fence.number)
 }
 
-/// Returns the erasure of a later part's key that will remove a postponed transaction.
+/// Returns the erasure of a later part's key that will remove a transaction. A prepared first try may finish.
 #[inline]
 fn covering_later_part(txn: &Txn<'_>, row: &InvocationRow) -> Option<Fence> {
-    let target = row.target.as_ref().filter(|_| row.has_failures && txn.has_level(level::POSTPONED_TURNS))?;
+    if txn.erasures.is_empty() || !txn.has_level(level::COMPLETE_ERASURES) {
+        return None;
+    }
+    let is_waiting = part::of(row).is_some_and(|part| part.is_first()) && !row.is_prepared();
+    let target = row.target.as_ref().filter(|_| row.has_failures || is_waiting)?;
     let mut fences = target.later_parts().iter().flat_map(|part| txn.erasures.of_key(&part.service, &part.key));
     fences.find(|fence| row.incarnation < fence.number)
 }

@@ -166,14 +166,18 @@ impl PartitionModel {
         self.invocations.get(&id).is_some_and(|inv| self.erasures.latest(&inv.target) > Some(inv.incarnation))
     }
 
-    pub(super) fn retries_erased_part(&self, id: InvocationId) -> bool {
-        let Some(inv) = self.invocations.get(&id).filter(|inv| inv.history.total > 0) else { return false };
-        self.erasures.active.range(inv.incarnation + 1..).any(|(_, it)| has_later_part(&inv.target, &it.object))
+    /// Returns whether a transaction precedes the erasure of a later part's key. A prepared first try does not count.
+    pub(super) fn has_erased_part(&self, id: InvocationId) -> bool {
+        let Some(inv) = self.invocations.get(&id) else { return false };
+        let is_first = inv.target.part.as_ref().is_some_and(|part| part.is_first());
+        let is_waiting = is_first && !self.prepared.contains_key(&id);
+        let mut later = self.erasures.active.range(inv.incarnation + 1..);
+        (inv.history.total > 0 || is_waiting) && later.any(|(_, it)| has_later_part(&inv.target, &it.object))
     }
 
     /// Ends an invocation that an erasure covers, unless it awaits its successor.
     pub(super) fn erase_if_covered(&mut self, id: InvocationId) {
-        if self.is_covered(id) || self.retries_erased_part(id) {
+        if self.is_covered(id) || self.has_erased_part(id) {
             self.erase_invocation(id);
         }
     }

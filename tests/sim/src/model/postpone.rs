@@ -37,7 +37,7 @@ impl PartitionModel {
     }
 
     fn end_obstructed(&mut self, id: InvocationId, failure: Failure) {
-        let is_erased = self.is_covered(id) || self.retries_erased_part(id);
+        let is_erased = self.is_covered(id) || self.has_erased_part(id);
         let standby = self.invocations[&id].standby.clone().filter(|_| !is_erased);
         self.complete(id, &Outcome::failure(failure), EndCause::Itself, standby.is_none());
         self.kept.entry(id).and_modify(|kept| kept.was_obstructed = true);

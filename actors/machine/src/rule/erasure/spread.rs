@@ -1,15 +1,17 @@
 //! Makes the erasures of one invocation take effect at a consistent cut of all partitions.
 //!
-//! A partition that begins them sends a marker to the *listeners*: the invocation's partition, and those that can have
-//! the keys. Messages arrive in order, so an invocation that precedes its sender's marker is erased on arrival.
+//! The *listeners* are the invocation's partition, and those that can have the keys. Each listener exchanges markers
+//! with every other partition, and a partition sends its own when it begins the erasures. Messages arrive in order, so
+//! an invocation that precedes its sender's marker is erased on arrival.
 //!
 //! A listener holds new requests for the keys until it has all markers, and the invocation's callers wait as long. A
 //! message that results from their answer therefore follows the marker of its partition.
+//!
+//! Any other partition holds new transactions with the keys until it has the listeners' markers. Their parts could
+//! otherwise overtake its marker through a third partition, and read the old data.
 
 use abide_model::command::{Invoke, OutboxBody, OutboxMessage, Outcome, Response, Target};
-use abide_model::erasure::{
-    ErasedCounts, Erasure, ErasureId, ErasureMarker, ErasureMessage, ErasureSpreadRow, RECORD_RETENTION_MS, erased,
-};
+use abide_model::erasure::{ErasedCounts, Erasure, ErasureId, ErasureMarker, ErasureMessage, ErasureSpreadRow, erased};
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::table::{
     Completions, Direction, ErasureSpreads, Erasures, InvocationRow, Invocations, Outbox, Sequences,
@@ -52,8 +54,7 @@ fn send(txn: &mut Txn<'_>, to: u32, first: &Erasure, marker: ErasureMarker) -> R
 pub(super) fn on_marker(txn: &mut Txn<'_>, first: &Erasure, marker: &ErasureMarker) -> Result<(), ReadError> {
     let Some(id) = ErasureId::from_bytes(&first.id) else { return Ok(()) };
     let own = ErasureMarker { sender: txn.partition().0, is_reminder: false, ..marker.clone() };
-    // Without its record, a finished erasure looks like a new one.
-    let may_have_finished = marker.is_reminder && id.started_at().plus(RECORD_RETENTION_MS) <= txn.now();
+    let may_have_finished = marker.is_reminder && super::may_be_forgotten(txn, id);
     if !may_have_finished && txn.get::<Erasures>(&id)?.is_none() {
         begin(txn, id, first, own)?;
     } else if marker.is_reminder && marker.partitions == txn.partitions() {
@@ -94,16 +95,15 @@ fn begin(txn: &mut Txn<'_>, id: ErasureId, first: &Erasure, marker: ErasureMarke
             || erasures().any(|erasure| super::may_have_keys(PartitionId(partition), partitions, &erasure.keys))
     };
     let own = marker.sender;
-    let others: Vec<_> = (0..partitions).filter(|partition| *partition != own).collect();
-    for to in others.iter().filter(|to| own == marker.origin || listens(**to)) {
+    let is_listener = listens(own);
+    let peers: Vec<_> = (0..partitions).filter(|other| *other != own && (is_listener || listens(*other))).collect();
+    for to in &peers {
         send(txn, *to, first, marker.clone())?;
     }
-    if listens(own)
-        && let Some(starter) = InvocationId::from_bytes(&first.started_by)
-    {
+    if let Some(starter) = InvocationId::from_bytes(&first.started_by) {
         let responses = txn.erasures.starting.remove(&starter).unwrap_or_default();
         txn.erasures.spreading.insert((starter, id));
-        let row = ErasureSpreadRow { first: first.clone(), marker, awaited: others, numbers, responses };
+        let row = ErasureSpreadRow { first: first.clone(), marker, awaited: peers, numbers, responses };
         txn.insert::<ErasureSpreads>(&id, &row);
     }
     Ok(())
