@@ -14,7 +14,7 @@ use abide_model::command::{Body, MetaAction};
 use abide_model::id::{Millis, PartitionId};
 use abide_model::view::RawView;
 use abide_partition::decode_entry;
-use abide_snapshot::{ErasureBatch, LogGap, LogRun, Repository, SavedEntry, Segment, SnapshotError};
+use abide_snapshot::{LogGap, LogRun, Repository, SavedEntry, Segment, SnapshotError};
 use abide_storage::{EntryKind, LogEntry};
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -173,7 +173,7 @@ impl LogUploader<'_> {
             cluster.backup().log_marks.clear();
             self.unsent = None;
             self.searched.clear();
-            return self.upload_erasures().await.map(|()| Backlog::Empty);
+            return self.archive.upload_erasures().await.map(|()| Backlog::Empty);
         }
         let repository = self.archive.repository().await?;
         let founded_at = cluster.log_name().unwrap_or_default();
@@ -210,26 +210,12 @@ impl LogUploader<'_> {
 
     /// Uploads the erasures first, so that no moment after one is restorable without its record.
     async fn send(&mut self, repository: &Repository) -> Result<(), SnapshotError> {
-        self.upload_erasures().await?;
+        self.archive.upload_erasures().await?;
         let Some(segment) = &self.unsent else { return Ok(()) };
         let bytes = repository.put_segment(segment, clock::wall(), random::u64()).await?;
         self.archive.0.metrics.log_uploaded(bytes);
         self.archive.0.cluster.note_log_marks(&marks(segment, mark));
         self.unsent = None;
-        Ok(())
-    }
-
-    async fn upload_erasures(&self) -> Result<(), SnapshotError> {
-        let cluster = &self.archive.0.cluster;
-        let Some(unsaved) = cluster.unsaved_erasures() else { return Ok(()) };
-        let batch = ErasureBatch { founded_at: cluster.wanted().cluster.created_at, erasures: unsaved.all() };
-        if batch.erasures.is_empty() || batch.founded_at == 0 {
-            return Ok(());
-        }
-        self.archive.repository().await?.put_erasures(&batch, clock::wall(), random::u64()).await?;
-        unsaved.remove(&batch.erasures);
-        // The next checkpoint repeats a failed write, and reports its error.
-        let _ = unsaved.persist();
         Ok(())
     }
 

@@ -1,4 +1,4 @@
-//! Uploads captured states to the store, one at a time.
+//! Uploads captured states to the store, one at a time, and the records of the erasures in them.
 
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -6,7 +6,8 @@ use std::time::Duration;
 use abide_model::id::PartitionId;
 use abide_model::setting::{SNAPSHOT_KEEP, snapshot_retention_ms};
 use abide_snapshot::{
-    Created, CutIndex, PointerMove, Repository, SnapshotError, SnapshotKind, SnapshotMeta, SnapshotRetention,
+    Created, CutIndex, ErasureBatch, PointerMove, Repository, SnapshotError, SnapshotKind, SnapshotMeta,
+    SnapshotRetention,
 };
 use abide_storage::paged_rows;
 use tokio::time::Instant;
@@ -16,6 +17,7 @@ use crate::clock;
 use crate::cluster::Saved;
 use crate::cluster::wire::SavedPartition;
 use crate::driver::FinishedExport;
+use crate::random;
 
 const PAGE_BYTES: usize = 1 << 20;
 /// Least time from a part's mark to its removal. It far exceeds the duration of an upload and
@@ -107,6 +109,7 @@ impl Archive {
         if let Some(disk) = &self.0.disk {
             repository.check_disk(disk).await?;
         }
+        self.upload_erasures().await?;
         let partition = exported.partition;
         let meta = self.meta(exported);
         let state = Arc::clone(exported);
@@ -119,6 +122,22 @@ impl Archive {
         self.0.metrics.made(started.elapsed(), &created);
         tracing::info!(snapshot = %created.id, bytes, uploaded = created.uploaded_bytes, "snapshot saved");
         Ok(created)
+    }
+
+    /// Uploads the records of the finished erasures. Segments and snapshots wait for this, because a restore refuses a
+    /// store that names an erasure without its keys.
+    pub(super) async fn upload_erasures(&self) -> Result<(), SnapshotError> {
+        let cluster = &self.0.cluster;
+        let Some(unsaved) = cluster.unsaved_erasures() else { return Ok(()) };
+        let batch = ErasureBatch { founded_at: cluster.wanted().cluster.created_at, erasures: unsaved.all() };
+        if batch.erasures.is_empty() || batch.founded_at == 0 {
+            return Ok(());
+        }
+        self.repository().await?.put_erasures(&batch, clock::wall(), random::u64()).await?;
+        unsaved.remove(&batch.erasures);
+        // The next checkpoint repeats a failed write, and reports its error.
+        let _ = unsaved.persist();
+        Ok(())
     }
 
     fn meta(&self, exported: &FinishedExport) -> SnapshotMeta {
