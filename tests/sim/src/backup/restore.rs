@@ -95,7 +95,9 @@ pub(super) async fn rehearse(
     let cut = bucket.newest_whole_cut(history.partition_count).filter(|_| !newest_of_each);
     let expected: Vec<_> = (0..history.partition_count).map(|p| bucket.newest_sound(p, cut)).collect();
     let store = Arc::new(MemState::new());
-    let order = FillOrder { newest_of_each, ..fill_order(cluster_id) };
+    let mut order = FillOrder { newest_of_each, ..fill_order(cluster_id) };
+    // The rows must equal those of the snapshots. The mixed workload checks the repetition of later erasures.
+    order.replay.undone_erasures.all = true;
     let Filled { log, report, .. } = match fill(&repository, &order, store.clone()).await {
         Ok(filled) => filled,
         Err(RestoreError::NothingSound { partition, .. }) if expected[partition.0 as usize].is_none() => {

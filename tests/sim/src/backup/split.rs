@@ -73,7 +73,9 @@ pub(super) async fn check_cuts(
 
 async fn divide(cut: &[&Capture], omitted_tables: &[u8], partition_count: u32) -> Check<Vec<DividedPartition>> {
     let store = Arc::new(MemState::new());
-    let order = FillOrder { partition_count: Some(partition_count), ..fill_order("divided") };
+    let mut order = FillOrder { partition_count: Some(partition_count), ..fill_order("divided") };
+    // The omitted messages may include those of an erasure, which the restore would report as lost.
+    order.replay.undone_erasures.all = !omitted_tables.is_empty();
     let filled = fill(&save_cut(cut, omitted_tables).await?, &order, store.clone()).await;
     filled.map_err(|error| Invariant::I24Restored.violation(error))?;
     let read = |number| {
