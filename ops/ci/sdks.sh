@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Installs what the services in `samples/services` need, with which the tests speak, and builds the one in Rust. Needs Python 3 with `venv`, and npm; installs them on
-# Debian and Ubuntu where they are missing.
+# Installs Restate's SDKs, and builds the services in `samples/services` and `tests/e2e/services`. Needs Python 3 with
+# `venv`, npm, a JDK and Maven, and installs missing ones on Debian and Ubuntu. A missing Go needs micromamba.
 set -euo pipefail
 cd "$(dirname "$0")/../../samples/services"
 
@@ -10,6 +10,8 @@ as_root() {
 missing=()
 python3 -c 'import ensurepip, venv' 2>/dev/null || missing+=(python3-venv)
 command -v npm >/dev/null || missing+=(npm)
+command -v javac >/dev/null || missing+=(default-jdk-headless)
+command -v mvn >/dev/null || missing+=(maven)
 if [ "${#missing[@]}" -gt 0 ]; then
     as_root apt-get update
     as_root env DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends "${missing[@]}"
@@ -26,3 +28,19 @@ typescript/node_modules/.bin/node --version
 for package in rust ../../tests/e2e/services/rust; do
     CARGO_PROFILE_DEV_DEBUG=false cargo build --quiet --manifest-path "$package/Cargo.toml" --target-dir rust/target
 done
+
+# Debian 12's Go is too old for the SDK. `lint.sh` uses the same toolchain and settings, so it shares the build cache.
+toolchain=$(realpath -m ../../target/go)
+export PATH=$toolchain/bin:$PATH CGO_ENABLED=0
+if ! go list -C go -m >/dev/null 2>&1; then
+    micromamba create --quiet --yes --prefix "$toolchain" --channel conda-forge 'go>=1.25'
+fi
+for module in go ../../tests/e2e/services/go; do
+    go build -C "$module" -o "$PWD/go/target/" ./...
+done
+
+# Maven keeps the libraries of earlier versions, which would shadow the current ones.
+rm -rf java/target
+mvn --batch-mode --quiet --strict-checksums --file java compile
+javac -proc:full --release 17 -Xlint:none --class-path 'java/target/dependency/*' -d java/target/classes \
+    ../../tests/e2e/services/java/probe/*.java

@@ -60,10 +60,49 @@ fn typescript(port: u16, inactivity_ms: u64) -> Option<Service> {
 }
 
 fn rust(port: u16) -> Option<Service> {
-    let (folder, program) = installed("rust", "target/debug/cashback")?;
-    let mut command = Command::new(program);
-    command.env("BIND_IP", "127.0.0.1").env("PORT", port.to_string()).current_dir(folder);
-    Some(start(command, port))
+    let (_, program) = installed("rust", "target/debug/cashback")?;
+    Some(start_on_loopback(Command::new(program), port))
+}
+
+fn go_command(program: &str) -> Option<Command> {
+    let (_, program) = installed("go", &format!("target/{program}"))?;
+    Some(Command::new(program))
+}
+
+fn java_command(class: &str) -> Option<Command> {
+    let (folder, _) = installed("java", &format!("target/classes/{}.class", class.replace('.', "/")))?;
+    let mut command = Command::new("java");
+    // These programs are short-lived, so the optimizing compiler and a parallel collector only cost processor time.
+    command.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "--class-path"]);
+    command.arg(format!("{0}/target/classes:{0}/target/dependency/*", folder.display())).arg(class);
+    Some(command)
+}
+
+/// Starts a service with `Cashback`, `Points` and `Parcel`.
+fn cashback(sdk: Sdk) -> Option<Service> {
+    let port = free_port();
+    let mut command;
+    match sdk {
+        Sdk::Rust => return rust(port),
+        Sdk::Go => command = go_command("cashback")?,
+        Sdk::Java => command = java_command("cashback.Main")?,
+        Sdk::TypeScript => {
+            let (folder, program) = installed("typescript", "node_modules/.bin/node")?;
+            command = Command::new(program);
+            command.arg("cashback.cjs").env("NODE_PATH", folder.join("node_modules"));
+        }
+        Sdk::Python => {
+            command = Command::new(installed("python", ".venv/bin/hypercorn")?.1);
+            command.args(hypercorn_args("cashback:app", port)).env("PYTHONDONTWRITEBYTECODE", "1");
+        }
+    }
+    command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("services"));
+    Some(start_on_loopback(command, port))
+}
+
+fn start_on_loopback(mut command: Command, port: u16) -> Service {
+    command.env("BIND_IP", "127.0.0.1").env("PORT", port.to_string());
+    start(command, port)
 }
 
 fn start(mut command: Command, port: u16) -> Service {
@@ -76,26 +115,34 @@ enum Sdk {
     TypeScript,
     Python,
     Rust,
+    Go,
+    Java,
 }
 
 /// Starts a service that exercises every SDK operation and requires requests signed by `identity`. Also returns its
 /// name.
 fn probe(sdk: Sdk, mode: &Mode, identity: &str) -> Option<(String, Service)> {
-    let (sample, program) = match sdk {
-        Sdk::TypeScript => ("typescript", "node_modules/.bin/node"),
-        Sdk::Python => ("python", ".venv/bin/hypercorn"),
-        Sdk::Rust => ("rust", "target/debug/probe"),
+    let name = match sdk {
+        // These SDKs fix service names at compile time.
+        Sdk::Rust | Sdk::Java => format!("{sdk:?}Probe"),
+        Sdk::TypeScript | Sdk::Python | Sdk::Go => format!("{sdk:?}{}", mode.name),
     };
-    let (folder, program) = installed(sample, program)?;
-    // Rust service names are fixed at compile time.
-    let name = if sdk == Sdk::Rust { "RustProbe".to_owned() } else { format!("{sdk:?}{}", mode.name) };
     let port = free_port();
-    let mut command = Command::new(program);
+    let mut command;
     match sdk {
-        Sdk::TypeScript => command.arg("probe.cjs").env("NODE_PATH", folder.join("node_modules")),
-        Sdk::Python => command.args(hypercorn_args("probe:app", port)),
-        Sdk::Rust => &mut command,
-    };
+        Sdk::TypeScript => {
+            let (folder, program) = installed("typescript", "node_modules/.bin/node")?;
+            command = Command::new(program);
+            command.arg("probe.cjs").env("NODE_PATH", folder.join("node_modules"));
+        }
+        Sdk::Python => {
+            command = Command::new(installed("python", ".venv/bin/hypercorn")?.1);
+            command.args(hypercorn_args("probe:app", port));
+        }
+        Sdk::Rust => command = Command::new(installed("rust", "target/debug/probe")?.1),
+        Sdk::Go => command = go_command("probe")?,
+        Sdk::Java => command = java_command("probe.JavaProbe")?,
+    }
     command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("services"));
     let (inactivity, lazy) = (mode.inactivity_ms.to_string(), if mode.lazy_state { "1" } else { "0" });
     command.envs([("NAME", &name), ("INACTIVITY_MS", &inactivity), ("IDENTITY", &identity.to_owned())]);
@@ -196,26 +243,46 @@ async fn clients_in_other_languages_call_the_node() {
     let created = cli.ok("tokens create --name app --role invoke");
     let clients = Path::new(env!("CARGO_MANIFEST_DIR")).join("services");
     let url = process.ingress.base().to_owned();
+    let run = async |mut command: Command, key: &str| {
+        command.args([&url, key]).env("TOKEN", created["token"].as_str().unwrap());
+        command.envs([("NODE_EXTRA_CA_CERTS", &ca), ("SSL_CERT_FILE", &ca)]);
+        let ended = tokio::task::spawn_blocking(move || command.output()).await.unwrap().unwrap();
+        assert!(ended.status.success(), "{key}: {}", String::from_utf8_lossy(&ended.stderr));
+    };
     for (sample, program, client) in
         [("typescript", "node_modules/.bin/node", "client.cjs"), ("python", ".venv/bin/python", "client.py")]
     {
         let Some((folder, program)) = installed(sample, program) else { return };
         let mut command = Command::new(program);
-        command.args([clients.join(client).as_os_str(), url.as_ref(), sample.as_ref()]);
-        command
-            .env("NODE_PATH", folder.join("node_modules"))
-            .env("TOKEN", created["token"].as_str().unwrap())
-            .envs([("NODE_EXTRA_CA_CERTS", &ca), ("SSL_CERT_FILE", &ca)])
-            .env("PYTHONPATH", &folder)
-            .env("PYTHONDONTWRITEBYTECODE", "1");
-        let ended = tokio::task::spawn_blocking(move || command.output()).await.unwrap().unwrap();
-        assert!(ended.status.success(), "{client}: {}", String::from_utf8_lossy(&ended.stderr));
+        command.arg(clients.join(client)).env("NODE_PATH", folder.join("node_modules"));
+        command.env("PYTHONPATH", &folder).env("PYTHONDONTWRITEBYTECODE", "1");
+        run(command, sample).await;
+    }
+    if let Some(command) = go_command("client") {
+        run(command, "go").await;
+    }
+    if let Some(command) = java_command("probe.Caller") {
+        run(command, "java").await;
     }
 }
 
 #[tokio::test]
 async fn service_with_rust_sdk_pays_into_bank() {
-    let Some(cashback) = rust(free_port()) else { return };
+    pay_into_bank(Sdk::Rust).await;
+}
+
+#[tokio::test]
+async fn service_with_go_sdk_pays_into_bank() {
+    pay_into_bank(Sdk::Go).await;
+}
+
+#[tokio::test]
+async fn service_with_java_sdk_pays_into_bank() {
+    pay_into_bank(Sdk::Java).await;
+}
+
+async fn pay_into_bank(sdk: Sdk) {
+    let Some(cashback) = cashback(sdk) else { return };
     let program = Program::new(app("bank"));
     let process = program.start();
     let Process { ingress, admin, .. } = &process;
@@ -325,8 +392,23 @@ async fn remote_flow_survives_leader_loss() {
 
 #[tokio::test]
 async fn every_operation_works_in_every_mode_and_version() {
-    let mut checked = Vec::new();
-    for version in 5..=7 {
+    check_operations(&[Sdk::TypeScript, Sdk::Python, Sdk::Rust], &[5, 6, 7]).await;
+}
+
+#[tokio::test]
+async fn every_operation_works_with_go_sdk() {
+    check_operations(&[Sdk::Go], &[5, 6, 7]).await;
+}
+
+/// The SDK's highest version is 6, which a node with a maximum of 7 negotiates.
+#[tokio::test]
+async fn every_operation_works_with_java_sdk() {
+    check_operations(&[Sdk::Java], &[5, 7]).await;
+}
+
+/// Runs each SDK in every mode, against a node with each of the highest protocol `versions`.
+async fn check_operations(sdks: &[Sdk], versions: &[u8]) {
+    for version in versions {
         let program = Program::new(app("bank"))
             .env("ABIDE_DEPLOYMENTS__IDENTITY", "identity.pem")
             .env("ABIDE_DEPLOYMENTS__PROTOCOL_MAX", version.to_string());
@@ -334,19 +416,17 @@ async fn every_operation_works_in_every_mode_and_version() {
         let process = program.start();
         let identity = process.admin.get("/deployments").ok::<Value>().await["identity"].as_str().unwrap().to_owned();
         for mode in &MODES {
-            for sdk in [Sdk::TypeScript, Sdk::Python, Sdk::Rust] {
+            for &sdk in sdks {
                 let Some((name, service)) = probe(sdk, mode, &identity) else { return };
                 register(&process.admin, &service).await;
-                operations(&process, &name, &format!("{sdk:?}{}", mode.name)).await;
-                checked.push(format!("{sdk:?} {} {version}", mode.name));
+                operations(&process, sdk, &name, &format!("{sdk:?}{}", mode.name)).await;
             }
         }
     }
-    assert_eq!(checked.len(), 27, "{checked:?}");
 }
 
 /// `name` is the service name, and `own` is an unused key.
-async fn operations(process: &Process, name: &str, own: &str) {
+async fn operations(process: &Process, sdk: Sdk, name: &str, own: &str) {
     let Process { ingress, admin, .. } = process;
     // The key also names the bank account.
     let at = |handler: &str| format!("/{name}/{own}/{handler}");
@@ -359,9 +439,12 @@ async fn operations(process: &Process, name: &str, own: &str) {
     assert_eq!(call("awakeable").await, "woken", "{name}");
     assert_eq!(call("calls").await, json!([[6, 6], 13]), "{name}");
 
-    let id = sent("signal").await;
-    ingress.json(&format!("/restate/invocation/{id}/signal/go"), "went").expect().await;
-    assert_eq!(ingress.get(&format!("/restate/invocation/{id}/attach")).ok::<String>().await, "went", "{name}");
+    // The Java SDK has no named signals.
+    if sdk != Sdk::Java {
+        let id = sent("signal").await;
+        ingress.json(&format!("/restate/invocation/{id}/signal/go"), "went").expect().await;
+        assert_eq!(ingress.get(&format!("/restate/invocation/{id}/attach")).ok::<String>().await, "went", "{name}");
+    }
 
     let key = format!("/{name}/{own}-cancelled");
     let id = ingress.post(&format!("{key}/cancelled/send")).expect().await.invocation();

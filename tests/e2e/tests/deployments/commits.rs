@@ -7,25 +7,6 @@ use super::*;
 /// Maximum calls per count. The node's own commands count too, such as those after its start.
 const CALLS_MAX: usize = 50;
 
-fn cashback(sdk: Sdk) -> Option<Service> {
-    let port = free_port();
-    let mut command;
-    match sdk {
-        Sdk::Rust => return rust(port),
-        Sdk::TypeScript => {
-            let (folder, program) = installed("typescript", "node_modules/.bin/node")?;
-            command = Command::new(program);
-            command.arg("cashback.cjs").env("NODE_PATH", folder.join("node_modules")).env("PORT", port.to_string());
-        }
-        Sdk::Python => {
-            command = Command::new(installed("python", ".venv/bin/hypercorn")?.1);
-            command.args(hypercorn_args("cashback:app", port)).env("PYTHONDONTWRITEBYTECODE", "1");
-        }
-    }
-    command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("services"));
-    Some(start(command, port))
-}
-
 /// Checks that three calls in a row propose `expected` commands each. A lone call needs at most one sync per command.
 async fn assert_commits(process: &Process, path: &str, argument: Option<Value>, expected: f64) {
     let proposed = async || counted(&process.admin, "abide_commands_proposed_total").await.values().sum::<f64>();
@@ -77,4 +58,14 @@ async fn python_sdk_commits_only_when_it_waits() {
 #[tokio::test]
 async fn rust_sdk_commits_only_when_it_waits() {
     check(Sdk::Rust).await;
+}
+
+#[tokio::test]
+async fn go_sdk_commits_only_when_it_waits() {
+    check(Sdk::Go).await;
+}
+
+#[tokio::test]
+async fn java_sdk_commits_only_when_it_waits() {
+    check(Sdk::Java).await;
 }
