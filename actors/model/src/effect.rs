@@ -137,8 +137,12 @@ pub enum Effect {
     Warn(Box<RuleWarning>),
     /// A span of a sampled invocation ended. A new leader does not repeat it.
     SpanEnded(Box<Span>),
-    /// The tables hold no more data of these keys. Unlike other effects, it concerns every replica, which must drop the
-    /// copies in its memory.
+    /// This partition has begun its share of an erasure, which may now be acknowledged. Every replica reports it to
+    /// the backup.
+    ErasureBegan {
+        erasure: Box<Erasure>,
+    },
+    /// The tables hold no more data of these keys. Every replica must drop the copies in its memory.
     Erased {
         erasure: Box<Erasure>,
     },

@@ -540,8 +540,10 @@ impl Driver {
             Output::Persist { .. } => unreachable!("`drain` takes all writes"),
             Output::Send(message) => peers.send(id, *message),
             Output::Effect(effect) => self.on_effect(id, effect)?,
+            Output::ErasureBegan(erasure) => peers.record_erasure(&erasure.id, &erasure.keys),
             Output::Erased(share) => {
-                peers.on_erased(&share);
+                // A replica that was built from a snapshot may have missed the beginning.
+                peers.record_erasure(&share.id, &share.keys);
                 self.requests.activity().forget_keys(&share);
             }
             Output::Deliver { to, delivery } => peers.propose(to, Body::Deliver(delivery), replicas)?,
@@ -633,6 +635,7 @@ impl Driver {
             | Effect::ShipStored { .. }
             | Effect::Acknowledge { .. }
             | Effect::TimerSet { .. }
+            | Effect::ErasureBegan { .. }
             | Effect::Erased { .. } => {
                 unreachable!("the partition handles these effects")
             }

@@ -2,7 +2,7 @@
 
 use abide_model::command::{Command, Deliver, OutboxAck};
 use abide_model::effect::Effect;
-use abide_model::erasure::KeySelection;
+use abide_model::erasure::{Erasure, KeySelection};
 use abide_model::id::{Millis, PartitionId};
 use abide_storage::{LogEntry, LogWrite};
 
@@ -108,6 +108,8 @@ pub enum Output {
     },
     /// Emitted only by a leader, for entries of its own term.
     Effect(Effect),
+    /// The backup must record this erasure before any later entry. Emitted by every replica.
+    ErasureBegan(Box<Erasure>),
     /// The tables hold no more data of these keys, so the node must drop its copies. Emitted by every replica.
     Erased(Box<ErasedShare>),
     /// Propose this in another partition.

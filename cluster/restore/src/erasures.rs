@@ -115,7 +115,7 @@ impl SavedErasures {
         self.unknown.first().map_or(Ok(()), |id| Err(RestoreError::UnknownErasure(*id)))
     }
 
-    /// Adds the unfinished erasures of a partition. The store records an erasure only after a partition has finished it.
+    /// Adds the unfinished erasures of a partition. A copy of a store may lack their records.
     ///
     /// # Errors
     /// [`ReadError`] when the tables cannot be read.

@@ -9,7 +9,7 @@
 //! <data>/LINEAGE    the processes that ran projections; see [`crate::FolderLineage`]
 //! <data>/FOUNDED-AT peer address at which the node founded a cluster from an empty directory
 //! <data>/RESTORED   the origin of a restored cluster, until it has saved a cut
-//! <data>/ERASED     finished erasures, until the backup has their records
+//! <data>/ERASED     erasures, until the backup has their records
 //! <data>/SECOND-CLUSTER  why the directory must not serve; see [`mark_second_cluster`]
 //! <data>/replay/    temporary files of a restore
 //! <data>/log/       the log store

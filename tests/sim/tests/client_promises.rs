@@ -52,6 +52,12 @@ fn transaction_after_an_acknowledged_erasure_keeps_its_result() {
 }
 
 #[test]
+fn restore_before_an_unfinished_erasure_repeats_it() {
+    let report = sim::run_mixed(1056, FeatureMix::ALL, None);
+    assert!(report.violation.is_none(), "{report:?}");
+}
+
+#[test]
 fn equal_mixed_seeds_give_equal_runs() {
     let run = || {
         let report = sim::run_mixed(1, FeatureMix::ALL, Some(1));

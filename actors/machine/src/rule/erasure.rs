@@ -176,6 +176,7 @@ fn begin(txn: &mut Txn<'_>, erasure: Erasure, spread: Bytes) -> Result<Option<u6
     txn.insert::<ActiveErasures>(&number, &active);
     txn.erasures.set(number, &active);
     portion::schedule(txn, number, 0);
+    txn.emit(Effect::ErasureBegan { erasure: Box::new(active.erasure) });
     Ok(Some(number))
 }
 

@@ -124,7 +124,7 @@ impl Archive {
         Ok(created)
     }
 
-    /// Uploads the records of the finished erasures. Segments and snapshots wait for this, because a restore refuses a
+    /// Uploads the records of erasures. Segments and snapshots wait for this, because a restore refuses a
     /// store that names an erasure without its keys.
     pub(super) async fn upload_erasures(&self) -> Result<(), SnapshotError> {
         let cluster = &self.0.cluster;

@@ -1,4 +1,4 @@
-//! Finished erasures whose records the snapshot store lacks.
+//! Erasures whose records the snapshot store lacks.
 //!
 //! Every replica reports an erasure, and reports it again when it replays its log after a restart. A checkpoint ends
 //! that, so the list goes into the data folder first.
@@ -6,8 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use abide_model::erasure::Erasure;
-use abide_partition::ErasedShare;
+use abide_model::erasure::{Erasure, KeySelection};
 use abide_snapshot::ErasureBatch;
 use abide_storage::{DataDir, StorageError};
 use bytes::Bytes;
@@ -63,10 +62,10 @@ impl UnsavedErasures {
         Ok(Self { list: Mutex::new(list), folder: Mutex::new(folder) })
     }
 
-    pub(crate) fn add(&self, share: &ErasedShare) {
+    pub(crate) fn add(&self, id: &[u8], keys: &KeySelection) {
         // The id would otherwise keep the whole entry in memory.
-        let id = Bytes::copy_from_slice(&share.id);
-        self.list.lock().add(Erasure { id, keys: share.keys.clone(), ..Erasure::default() });
+        let id = Bytes::copy_from_slice(id);
+        self.list.lock().add(Erasure { id, keys: keys.clone(), ..Erasure::default() });
     }
 
     pub(crate) fn all(&self) -> Vec<Erasure> {
@@ -95,8 +94,7 @@ impl UnsavedErasures {
 
 #[cfg(test)]
 mod tests {
-    use abide_model::erasure::{ErasureId, KeySelection};
-    use abide_model::id::{Millis, PartitionId};
+    use abide_model::erasure::ErasureId;
 
     use super::*;
 
@@ -105,13 +103,12 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let load = || UnsavedErasures::load(Some(folder.path().to_owned())).unwrap();
         let keys = KeySelection::key("User", "ada");
-        let share = ErasedShare { partition: PartitionId(0), id: ErasureId(7).to_bytes(), keys, log_time: Millis(1) };
         let before = load();
-        before.add(&share);
-        before.add(&ErasedShare { partition: PartitionId(1), ..share.clone() });
+        before.add(&ErasureId(7).to_bytes(), &keys);
+        before.add(&ErasureId(7).to_bytes(), &keys);
         before.persist().unwrap();
         let after = load();
-        assert_eq!(Vec::from_iter(after.all().into_iter().map(|erasure| erasure.keys)), [share.keys]);
+        assert_eq!(Vec::from_iter(after.all().into_iter().map(|erasure| erasure.keys)), [keys]);
         after.remove(&after.all());
         after.persist().unwrap();
         assert_eq!(folder.path().read_dir().unwrap().count(), 0, "no file may name the key");

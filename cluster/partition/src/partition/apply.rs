@@ -164,7 +164,9 @@ impl Partition {
                 recent.observe(raft_entry.index, token, &transition.effects);
             }
             if !leads {
-                transition.effects.retain(|effect| matches!(effect, Effect::Erased { .. }));
+                transition
+                    .effects
+                    .retain(|effect| matches!(effect, Effect::ErasureBegan { .. } | Effect::Erased { .. }));
             }
             transition.effects.drain(..).for_each(|effect| self.emit(effect));
         }
@@ -234,6 +236,7 @@ impl Partition {
                     leadership.next_timer = Some(leadership.next_timer.map_or(due, |next| next.min(due)));
                 }
             }
+            Effect::ErasureBegan { erasure } => self.outputs.push_back(Output::ErasureBegan(erasure)),
             Effect::Erased { erasure } => {
                 let Erasure { id, keys, .. } = *erasure;
                 self.finished.erase(&keys);

@@ -171,7 +171,8 @@ fn erasure_leaves_the_key_in_no_table_and_keeps_other_keys() {
         kept.extend(keys.is_prefix.then_some(ResultKeys::TAG));
         kept.sort_unstable();
         assert!(tables_with(&world.rows, ADA).len() >= 12, "{:?}", tables_with(&world.rows, ADA));
-        world.apply(erase(1, keys.clone()));
+        let began = world.apply(erase(1, keys.clone()));
+        assert!(began.iter().any(|effect| matches!(effect, Effect::ErasureBegan { erasure } if erasure.keys == keys)));
         let effects = finish(&mut world);
         assert_eq!(tables_with(&world.rows, ADA), [0_u8; 0]);
         assert_eq!(tables_with(&world.rows, "adam"), kept);

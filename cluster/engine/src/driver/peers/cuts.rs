@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use abide_model::erasure::KeySelection;
 use abide_model::id::PartitionId;
-use abide_partition::ErasedShare;
 use tokio::sync::Notify;
 
 use super::Peers;
@@ -60,10 +60,10 @@ impl Unsaved {
 }
 
 impl Peers {
-    /// Passes a finished erasure to the archive, if the node has one.
-    pub(crate) fn on_erased(&self, share: &ErasedShare) {
+    /// Passes an erasure to the archive, if the node has one.
+    pub(crate) fn record_erasure(&self, id: &[u8], keys: &KeySelection) {
         if let Some(erasures) = self.cluster.unsaved_erasures() {
-            erasures.add(share);
+            erasures.add(id, keys);
         }
     }
 

@@ -130,7 +130,7 @@ impl Group {
                     drop_rows(&replica.state, 0, generation).unwrap();
                 }
                 Output::Dropped(dropped) => replica.dropped.push(dropped),
-                Output::Erased(_) => {}
+                Output::ErasureBegan(_) | Output::Erased(_) => {}
                 Output::Cut => drop(replica.partition.take_cut()),
                 Output::Leading { .. }
                 | Output::Following { .. }
