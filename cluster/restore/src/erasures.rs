@@ -24,8 +24,10 @@ use traces::TraceSearch;
 const SAVED_BYTES_MAX: usize = 256 << 20;
 /// Bytes of memory for the erasures that a restore repeats at once.
 const PORTION_BYTES_SOFT_MAX: usize = 8 << 20;
-/// Most erasures without a record whose keys a restore searches. Their ids take about 100 MiB.
+/// Most ids in each set of erasures whose keys a restore lacks or does not need. They take about 100 MiB.
 const KEYLESS_MAX: usize = 4 << 20;
+/// Most ids that the refusal of a restore names.
+const NAMED_IDS_MAX: usize = 100;
 /// Estimated bytes of memory per erasure, without its texts.
 const ERASURE_OVERHEAD_BYTES: usize = 256;
 
@@ -41,7 +43,7 @@ pub struct UndoneErasures {
 pub struct RepeatedErasures {
     /// These have begun again. Their keys serve no request until they end.
     pub repeated: Vec<ErasureId>,
-    /// The data of these has returned, because its feature level has no erasures.
+    /// The data of these has returned, because the snapshots predate erasures or their records.
     pub unsupported: Vec<ErasureId>,
     /// The restored clusters whose erasures count too, if they have any.
     pub successors: Vec<String>,
@@ -261,12 +263,18 @@ struct Repetition<'a> {
     portion: SavedErasures,
     /// The erasures that the tables lack, and whose keys are unknown.
     keyless: BTreeSet<ErasureId>,
+    /// Erasures that all partitions have. Each snapshot names them again, and a check reads every partition.
+    begun: BTreeSet<ErasureId>,
 }
 
 impl Repetition<'_> {
     fn add(&mut self, id: ErasureId, keys: Option<KeySelection>) -> Result<(), RestoreError> {
         let is_later = may_follow(id, self.tables.log_time) && !self.order.replay.undone_erasures.ids.contains(&id);
-        if !is_later || self.ids.contains(&id) || partition_without(id, self.tables)?.is_none() {
+        if !is_later || self.ids.contains(&id) || self.begun.contains(&id) {
+            return Ok(());
+        }
+        if partition_without(id, self.tables)?.is_none() {
+            self.begun.extend((self.begun.len() < KEYLESS_MAX).then_some(id));
             return Ok(());
         }
         if keys.is_none() && self.is_supported {
@@ -306,6 +314,7 @@ impl Repetition<'_> {
 /// Begins the erasures that followed the snapshots or the replay. The first node finishes them.
 ///
 /// An erasure counts if a record, a snapshot or the log names it. The restore fails if none of them has its keys.
+/// Earlier releases saved no records, so the restore of their newest state only reports such erasures.
 pub(crate) async fn repeat(
     repository: &Repository,
     order: &FillOrder,
@@ -328,6 +337,7 @@ pub(crate) async fn repeat(
         ids: BTreeSet::new(),
         portion: SavedErasures::default(),
         keyless: BTreeSet::new(),
+        begun: BTreeSet::new(),
     };
     let others = descendants(repository).await?;
     let clusters = Vec::from_iter(others.successors.iter().chain([repository]));
@@ -348,14 +358,17 @@ pub(crate) async fn repeat(
         damage = search.damage;
         found.settle_keyless()?;
     }
-    if let Some(first) = found.keyless.first() {
-        return Err(RestoreError::UnrecordedErasure { first: *first, count: found.keyless.len() });
+    let recovers_earlier_release = founded_at == 0 && order.as_of.is_none();
+    if !found.keyless.is_empty() && !recovers_earlier_release {
+        let named = Vec::from_iter(found.keyless.iter().take(NAMED_IDS_MAX).map(ToString::to_string));
+        return Err(RestoreError::UnrecordedErasure { named: named.join(","), count: found.keyless.len() });
     }
     found.begin_portion()?;
     let mut report = RepeatedErasures {
         successors: with_erasures(&others.successors, since).await,
         drills: with_erasures(&others.drills, since).await,
         damage,
+        unsupported: Vec::from_iter(found.keyless),
         ..RepeatedErasures::default()
     };
     if found.is_supported { &mut report.repeated } else { &mut report.unsupported }.extend(found.ids);

@@ -54,11 +54,11 @@ pub enum RestoreError {
     #[error("a record of erasures is unusable, so erased data could return: {0}. `--undo-erasure all` accepts that")]
     ErasureRecord(#[source] SnapshotError),
     #[error(
-        "the backup names later erasures but lacks their keys, so erased data would return: {count} in all, the first \
-         is {first}. Copy the cluster's folder `erasures/` from the original store, or accept the data with \
-         `--undo-erasure {first}` or `--undo-erasure all`. Then restore into an empty folder"
+        "the backup names later erasures ({count}) but lacks their keys, so erased data would return. If this store is a \
+         copy, add the cluster's folder `erasures/` from the original. Otherwise pass `--undo-erasure {named}`, and \
+         erase the keys again. Restore into an empty folder"
     )]
-    UnrecordedErasure { first: ErasureId, count: usize },
+    UnrecordedErasure { named: String, count: usize },
     #[error("the backup has no record of the erasure {0}")]
     UnknownErasure(ErasureId),
     #[error("too many erasures follow that time; choose a later time or fewer keys")]

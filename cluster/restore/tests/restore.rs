@@ -719,13 +719,8 @@ async fn restore_undoes_a_later_erasure_and_finishes_a_running_one() {
         let folder = tempfile::tempdir().unwrap();
         save_at(&repository, P0, stages[0]).await;
         save_at(&repository, P1, stages[1]).await;
-        let mut wanted = order(folder.path());
-        if lost_messages > 0 {
-            let refused = restore(&repository, &order(tempfile::tempdir().unwrap().path())).await;
-            assert_eq!(refused.unwrap_err().code(), "RS014");
-            wanted.replay.undone_erasures.ids.insert(ErasureId::new(NOW, 1));
-        }
-        let report = restore(&repository, &wanted).await.unwrap();
+        let report = restore(&repository, &order(folder.path())).await.unwrap();
+        assert_eq!(report.erasures.unsupported.is_empty(), lost_messages == 0, "{stages:?}");
         assert_eq!(report.lost(), lost_messages, "{stages:?}");
         let mut found = Found::open(folder.path());
         let mut partitions = [P0, P1].map(|id| found.partition(id));

@@ -319,7 +319,7 @@ fn describe_erasures(erasures: &RepeatedErasures, undone: &UndoneErasures, style
     }
     if !erasures.unsupported.is_empty() {
         let text = format!(
-            "The data of these erasures has returned, because the snapshots predate that feature. Erase it again: {}.",
+            "The data of these erasures has returned, because the snapshots are from an earlier release. Erase it again: {}.",
             list(&erasures.unsupported)
         );
         lines.push(style.paint(Tone::Bad, &text));

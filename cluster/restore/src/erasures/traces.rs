@@ -77,6 +77,15 @@ impl<V: FnMut(ErasureId, Option<KeySelection>) -> Result<(), RestoreError>> Trac
         cluster: &Repository,
         starts: &BTreeMap<u64, Millis>,
     ) -> Result<(), RestoreError> {
+        let result = self.read_segments(cluster, starts).await;
+        self.tolerate(result).map(drop)
+    }
+
+    async fn read_segments(
+        &mut self,
+        cluster: &Repository,
+        starts: &BTreeMap<u64, Millis>,
+    ) -> Result<(), RestoreError> {
         for founded_at in cluster.logs().await?.split_off(&self.founded_at) {
             let start = Millis(starts.get(&founded_at).unwrap_or(&self.since).0.saturating_sub(LOG_SKEW_MS));
             for hour in cluster.log_hours(founded_at, start).await? {
@@ -127,10 +136,11 @@ impl<V: FnMut(ErasureId, Option<KeySelection>) -> Result<(), RestoreError>> Trac
         ErasureId::from_bytes(&erasure.id).map_or(Ok(()), |id| (self.visit)(id, keys))
     }
 
-    /// Returns whether the object was sound. Later damage must not prevent the restore of an earlier moment.
+    /// Returns whether the object was sound. A later object that is damaged or forbidden must not prevent the restore
+    /// of an earlier moment.
     fn tolerate(&mut self, result: Result<(), RestoreError>) -> Result<bool, RestoreError> {
         match result {
-            Err(RestoreError::Snapshot(error)) if error.is_about_snapshot() => {
+            Err(RestoreError::Snapshot(error)) if !error.is_retryable() => {
                 self.damage.get_or_insert_with(|| error.to_string());
                 Ok(false)
             }

@@ -44,7 +44,15 @@ pub(super) fn restore_if_wanted(config: &Config, disk: &str, runtime: &Handle) -
     let replay = ReplayOptions { redactor: Some(abide_admin::without_erased_key), ..ReplayOptions::default() };
     let restored = runtime.block_on(async { resume(location.store().await?, &config.data, disk, replay).await });
     match restored.map_err(|error| restore_failed(&error))? {
-        Some(report) => tracing::warn!(cluster = report.from, as_of = %report.span().0, "restored the newest backup"),
+        Some(report) => {
+            tracing::warn!(cluster = report.from, as_of = %report.span().0, "restored the newest backup");
+            for erasure in &report.erasures.unsupported {
+                tracing::error!(%erasure, "the data of an erasure has returned with the backup; erase it again");
+            }
+            if let Some(error) = &report.erasures.damage {
+                tracing::warn!(error, "a later part of the backup is unreadable, and may name an erasure");
+            }
+        }
         None => tracing::warn!("the snapshot store has no backup; founding an empty cluster"),
     }
     Ok(())
