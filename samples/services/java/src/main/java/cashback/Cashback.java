@@ -17,8 +17,8 @@ public class Cashback {
 
     /** Records a purchase and returns the total spent. */
     @Handler
-    public long spend(ObjectContext ctx, long amount) {
-        long spent = ctx.get(SPENT).orElse(0L) + amount;
+    public long spend(ObjectContext ctx, Long amount) {
+        long spent = ctx.get(SPENT).orElse(0L) + Inputs.required(amount);
         ctx.set(SPENT, spent);
         return spent;
     }

@@ -14,8 +14,8 @@ public class Points {
 
     /** Returns the new total. */
     @Handler
-    public long add(ObjectContext ctx, long points) {
-        long total = ctx.get(TOTAL).orElse(0L) + points;
+    public long add(ObjectContext ctx, Long points) {
+        long total = ctx.get(TOTAL).orElse(0L) + Inputs.required(points);
         ctx.set(TOTAL, total);
         return total;
     }
