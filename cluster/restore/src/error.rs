@@ -56,7 +56,7 @@ pub enum RestoreError {
     #[error(
         "the backup names later erasures ({count}) but lacks their keys, so erased data would return. If this store is a \
          copy, add the cluster's folder `erasures/` from the original. Otherwise pass `--undo-erasure {named}`, and \
-         erase the keys again. Restore into an empty folder"
+         erase the keys again. Empty the data folder before the next restore"
     )]
     UnrecordedErasure { named: String, count: usize },
     #[error("the backup has no record of the erasure {0}")]
