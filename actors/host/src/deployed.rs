@@ -11,13 +11,14 @@ use std::time::Duration;
 use abide_model::command::{Invoke, Next};
 use abide_model::effect::Work;
 use abide_model::hold::CodeSite;
+use abide_model::id::InvocationId;
 use abide_model::protocol::{Code, Failure, Input, PLACE_METADATA, RawMessage, STACK_METADATA, Value};
 use abide_model::table::JournalRow;
 use abide_model::trace::{Span, SpanId, SpanKind, SpanOutcome, TraceContext, TraceParent};
 use abide_sdk::__private::RemoteFailure;
 use abide_sdk::attempt::{AttemptStart, Weight};
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::env::{BoundService, Env};
 use crate::event::Fields;
@@ -75,6 +76,29 @@ impl<P: Port> DeployedTurn<P> {
             self.env.metrics.calls_failed.increment(1);
         }
         result
+    }
+
+    /// Runs the evaluation of a watch. Returns `None` if it has no result, and logs the cause.
+    pub(crate) async fn run_watched(&self, id: InvocationId, invoke: &Invoke) -> Option<TurnResult> {
+        let request = TurnRequest::of_invoke(id, invoke);
+        let run = async {
+            let _permits = self.admit(&request).await.map_err(|deferred| deferred.failure)?;
+            self.run(&request, 0).await.map_err(|failed| failed.failure)
+        };
+        let failure = match timeout(DIRECT_TIME, run).await {
+            Ok(Ok(result)) => return Some(result),
+            Ok(Err(failure)) => failure.message,
+            Err(_) => format!("no result within {} s", DIRECT_TIME.as_secs()),
+        };
+        self.env.metrics.calls_failed.increment(1);
+        let service = self.service.executable.descriptor();
+        let target = format!("{}/{}", service.name, service.handlers[self.handler].name);
+        let warnings = self.env.settings.containment.warnings();
+        if let Some(omitted) = warnings.admit(format!("watch of {target}"), self.env.now()) {
+            let omitted = (omitted > 0).then_some(omitted);
+            tracing::warn!(%target, failure, omitted, "a watched handler has no result; its watches report that and retry");
+        }
+        None
     }
 
     /// Runs an invocation from the log, which has failed `failures` times.

@@ -62,6 +62,7 @@ mod throttle;
 pub mod trace;
 pub mod transaction;
 mod turn;
+pub mod watched;
 
 #[cfg(test)]
 mod testing;

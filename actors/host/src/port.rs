@@ -188,7 +188,8 @@ impl Refusal {
     }
 }
 
-/// Returns the code of a failure from an `authorize` function, from its preconditions, an index or a hold.
+/// Returns the code of a failure from an `authorize` function, from its preconditions, an index, a hold or a
+/// watched deployment.
 fn code_of_check(failure: &Failure) -> Option<ErrorCode> {
     let codes = [
         error::HANDLER_HELD,
@@ -197,6 +198,7 @@ fn code_of_check(failure: &Failure) -> Option<ErrorCode> {
         error::STATE_MISMATCH,
         error::BUILD_TOO_OLD,
         error::INDEX_NOT_READY,
+        error::NO_DEPLOYMENT,
         error::NOT_PERMITTED,
         error::NOT_FOUND,
         error::CONFLICT,

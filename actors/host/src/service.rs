@@ -22,7 +22,7 @@ use crate::event::{AttemptRef, Fields, StartAttempt};
 use crate::fault::{AttemptFault, FailedTurn};
 use crate::port::{Completion, DirectCall, HostRequest, Job, OwnedCall, Port, Refusal, Waiter};
 use crate::turn::{self, LoadedInstance, Messages, TurnError, TurnRequest};
-use crate::{flow, throttle};
+use crate::{flow, throttle, watched};
 use deployed::DeployedAttempts;
 use queue::StatelessTurn;
 use tickets::AttemptTickets;
@@ -115,6 +115,10 @@ fn read<P: Port>(
 ) {
     let mut state = AppliedState { fields: &fields, entries: collections.map(EntrySource::new), instance: None };
     let Some(call) = screen(env, service, id, call, &mut state) else { return };
+    if service.is_deployed() && watched::deployment(&call.invoke).is_some() {
+        drop(state);
+        return deployed::evaluate(env, service, id, call, fields);
+    }
     let handler = match resolve(service, &call.invoke) {
         Ok(handler) => handler,
         // An operator has made the handler a flow since the call was admitted. The log changes its form.

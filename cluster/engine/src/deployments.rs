@@ -64,14 +64,14 @@ impl DeploymentPublisher {
     }
 
     /// Updates the registry from `wanted`. If two deployments offer a service, the later registration is current. Flows
-    /// that started on the earlier one finish there.
-    pub(crate) fn publish(&self, wanted: &Wanted) {
+    /// that started on the earlier one finish there. Returns whether the registry has changed.
+    pub(crate) fn publish(&self, wanted: &Wanted) -> bool {
         let mut known = self.0.known.lock().unwrap_or_else(PoisonError::into_inner);
         let features = wanted.cluster.features;
         let edition = |row: &DeploymentRow| Edition { revision: row.revision, changes: row.changes, features };
         let now = wanted.deployments.iter().map(|(id, row)| (id, edition(row)));
         if known.iter().map(|(id, known)| (id, known.edition)).eq(now) {
-            return;
+            return false;
         }
         self.0.endpoints.lock().unwrap_or_else(PoisonError::into_inner).retain(|it| it.strong_count() > 0);
         known.retain(|id, known| wanted.deployments.get(id).is_some_and(|row| edition(row) == known.edition));
@@ -88,6 +88,7 @@ impl DeploymentPublisher {
         let (current, older): (Vec<_>, Vec<_>) =
             services.partition(|service| names.insert(service.descriptor().name.clone()));
         self.0.registry.deploy(current, older);
+        true
     }
 
     fn services(&self, id: &str, row: &DeploymentRow, edition: Edition) -> Vec<Arc<dyn Executable>> {

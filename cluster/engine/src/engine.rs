@@ -104,7 +104,7 @@ pub use self::snapshots::Snapshots;
 pub use self::usage::QuotaUsage;
 pub use self::validate::Validator;
 use self::watch::Watches;
-pub use self::watch::{EvaluationWindow, Subscription};
+pub use self::watch::{EvaluationWindow, Subscription, is_watchable_turn};
 use crate::clock;
 use crate::cluster::{Cluster, PeerRequester, Route};
 use crate::driver::DriverHandle;
@@ -459,20 +459,22 @@ impl Engine {
         Ok(accepted)
     }
 
-    /// Subscribes to the results of a read handler. The request counts once towards rate limits.
+    /// Subscribes to the results of a read handler, or of a deployment's shared turn. The request counts once towards
+    /// rate limits.
     ///
     /// # Errors
     /// Fails like [`Engine::call`], and with [`EngineError::Invalid`] for any other kind of handler.
     pub fn watch(&self, request: InvokeRequest) -> Result<Subscription, EngineError> {
-        let Prepared { partition, invoke, handler: (code, _), held, .. } = self.prepare(request, Delivery::Call)?;
+        let Prepared { partition, invoke, handler, held, .. } = self.prepare(request, Delivery::Call)?;
         if let Some(refusal) = held {
             return Err((*refusal).into());
         }
-        if code.remote().is_some() {
-            return Err(EngineError::invalid("only a read handler of a native object can be watched"));
-        }
         if let Some(target) = invoke.target.as_ref().filter(|_| caller::is_outside(&invoke.headers)) {
             self.0.authorizer.check_code(target)?;
+        }
+        let (code, _) = &handler;
+        if code.remote().is_some() {
+            return self.0.watches.subscribe_to_deployment(partition, invoke, handler, self.0.registry.clone());
         }
         self.0.watches.subscribe(partition, invoke)
     }

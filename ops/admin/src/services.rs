@@ -3,7 +3,7 @@
 use abide_api::openapi::{self, ReadKind};
 use abide_api::{Handlers, Service, ServiceChange, Services};
 use abide_engine::delay;
-use abide_engine::engine::Engine;
+use abide_engine::engine::{Engine, is_watchable_turn};
 use abide_model::command::{Access, Form};
 use abide_model::table::{ServiceOverrides, TurnHandlers};
 use abide_sdk::__private::STREAM_METADATA;
@@ -73,7 +73,8 @@ async fn service_openapi(State(admin): State<ServicesState>, Path(name): Path<St
     let descriptor = request::service(&admin.engine, &name)?;
     let service = admin.metadata(&descriptor, ClientKind::Other);
     let is_native = admin.engine.registry().get(&name).is_some_and(|code| code.remote().is_none());
-    let read_kind = |handler: &str| read_kind(&descriptor, handler).filter(|_| is_native);
+    let read_kind =
+        |handler: &str| if is_native { read_kind(&descriptor, handler) } else { turn_kind(&descriptor, handler) };
     let document = openapi::service(&service, &admin.ingress_url, read_kind);
     Ok(answer::json(&openapi::with_indexes(document, &admin.engine.indexes().public(&name).await?)))
 }
@@ -84,6 +85,11 @@ fn read_kind(service: &ServiceDescriptor, name: &str) -> Option<ReadKind> {
     let is_read = service.kind.is_keyed() && handler.access == Access::Shared && handler.form == Form::Turn;
     let is_stream = handler.options.metadata.contains_key(STREAM_METADATA);
     is_read.then_some(if is_stream { ReadKind::Stream } else { ReadKind::Value })
+}
+
+/// Like [`read_kind`], for a handler of a deployment.
+fn turn_kind(service: &ServiceDescriptor, name: &str) -> Option<ReadKind> {
+    is_watchable_turn(service, &service.handlers[service.handler_index(name)?]).then_some(ReadKind::Value)
 }
 
 async fn handlers(

@@ -4,6 +4,7 @@ mod commits;
 mod restate_command;
 mod rust_client;
 mod traces;
+mod watches;
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};

@@ -9,13 +9,13 @@ use abide_model::id::InvocationId;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::{ServiceTurnEnd, end_attempt, end_call, end_read, place};
+use super::{ServiceTurnEnd, end_attempt, end_call, end_read, place, resolve};
 use crate::deployed::{DIRECT_TIME, DeployedTurn, TurnResult};
-use crate::env::Env;
-use crate::event::StartAttempt;
+use crate::env::{BoundService, Env};
+use crate::event::{Fields, StartAttempt};
 use crate::port::{DirectCall, Port};
-use crate::throttle;
 use crate::turn::Messages;
+use crate::{throttle, watched};
 
 impl From<TurnResult> for ServiceTurnEnd {
     fn from(result: TurnResult) -> Self {
@@ -49,6 +49,28 @@ pub(super) fn call<P: Port>(turn: DeployedTurn<P>, id: InvocationId, call: Direc
             Some(end) => end_call(env, id, call, leadership, end),
             None if is_read && call.responder.is_closed() => {}
             None => place(env, id, call, leadership),
+        }
+    });
+}
+
+/// Runs a read for a watch. It never enters the log.
+pub(super) fn evaluate<P: Port>(
+    env: &Rc<Env<P>>,
+    service: &Rc<BoundService>,
+    id: InvocationId,
+    call: DirectCall,
+    fields: Fields,
+) {
+    // The watching node may learn of a registration before or after this one.
+    let is_same_code = watched::deployment(&call.invoke) == Some(service.version());
+    let Some(handler) = resolve(service, &call.invoke).ok().filter(|_| is_same_code) else {
+        return call.refuse(watched::replaced(&service.executable.descriptor().name));
+    };
+    let turn = DeployedTurn { env: Rc::clone(env), service: Rc::clone(service), handler, fields };
+    actix::spawn(async move {
+        match turn.run_watched(id, &call.invoke).await.map(ServiceTurnEnd::from) {
+            Some(end) => end_read(&turn.env, id, call, end.outcome),
+            None => call.refuse(watched::unanswered()),
         }
     });
 }

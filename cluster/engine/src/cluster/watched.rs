@@ -31,6 +31,8 @@ pub(crate) struct WatchedObjects {
     is_active: AtomicBool,
     is_closed: AtomicBool,
     partitions: Mutex<BTreeMap<PartitionId, WatchedPartition>>,
+    /// Changes with the services of deployments.
+    deployments: ObjectSignal,
 }
 
 #[derive(Default)]
@@ -191,6 +193,15 @@ impl WatchedObjects {
             signal.doubt_replica(time);
             signal.change(time);
         }
+    }
+
+    pub(crate) fn deployments(&self) -> &ObjectSignal {
+        &self.deployments
+    }
+
+    /// Reports that the registry has other services of deployments.
+    pub(crate) fn report_deployments(&self) {
+        self.deployments.change(self.tick());
     }
 
     /// Ends all watches, because the node has stopped.

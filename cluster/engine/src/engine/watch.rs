@@ -5,6 +5,7 @@
 //! back in time. Subscribers drive the evaluations, so a watch that is not read costs nothing.
 //! [`abide_model::protocol::sharing`] decides which headers keep watches apart.
 
+mod deployed;
 mod evaluate;
 mod follow;
 mod memory;
@@ -26,6 +27,8 @@ use metrics::{Counter, Gauge, counter, gauge};
 use parking_lot::Mutex;
 use prost::Message as _;
 
+pub use self::deployed::is_watchable_turn;
+use self::deployed::{DeployedWatch, EvaluationSlots};
 pub(super) use self::evaluate::BUSY_PAUSE;
 use self::evaluate::WatchResult;
 pub use self::memory::EvaluationWindow;
@@ -46,6 +49,7 @@ pub(super) struct Watches {
     /// The watches, by their encoded target, argument and compared headers.
     all: Arc<Mutex<HashMap<Bytes, Weak<SharedWatch>>>>,
     pub(super) results: ResultCache,
+    slots: EvaluationSlots,
     subscribers: Gauge,
     evaluations: Counter,
 }
@@ -83,6 +87,8 @@ pub struct Subscription {
     /// The hash of the last result for the current argument.
     last: Option<u128>,
     window: Option<EvaluationWindow>,
+    /// `None` for a native handler.
+    deployed: Option<Box<DeployedWatch>>,
 }
 
 impl Watches {
@@ -92,6 +98,7 @@ impl Watches {
             reader,
             all: Arc::default(),
             results: ResultCache::default(),
+            slots: EvaluationSlots::default(),
             subscribers: gauge!("abide_watchers"),
             evaluations: counter!("abide_watch_evaluations_total"),
         }
@@ -99,6 +106,15 @@ impl Watches {
 
     /// Returns [`EngineError::Invalid`] unless `invoke` calls a read handler.
     pub(super) fn subscribe(&self, partition: PartitionId, invoke: Invoke) -> Result<Subscription, EngineError> {
+        self.open(partition, invoke, None)
+    }
+
+    fn open(
+        &self,
+        partition: PartitionId,
+        invoke: Invoke,
+        deployed: Option<Box<DeployedWatch>>,
+    ) -> Result<Subscription, EngineError> {
         let Some(object) = invoke.target.as_ref().and_then(Target::object).filter(|_| is_read(&invoke)) else {
             let reason = "only a read handler (`&self` with `&Read`) can be watched, and without an idempotency key";
             return Err(EngineError::invalid(reason));
@@ -106,7 +122,8 @@ impl Watches {
         let watched = self.router.cluster().watched();
         let object = self.follow(partition, object_hash(&object));
         self.subscribers.increment(1);
-        let can_report = self.router.host().format().reports_header_reads();
+        // A deployment receives all headers, and does not tell which of them it reads.
+        let can_report = deployed.is_none() && self.router.host().format().reports_header_reads();
         let compared = if can_report { ComparedHeaders::Named(Vec::new()) } else { ComparedHeaders::All };
         let headers = invoke.headers.clone();
         let watch = self.share_watch(invoke, &compared, object);
@@ -119,6 +136,7 @@ impl Watches {
             received: None,
             last: None,
             window: None,
+            deployed,
         })
     }
 
@@ -190,13 +208,16 @@ impl Subscription {
     ///
     /// # Errors
     /// Fails if the node stops, or the partition has no leader for `leader_patience`. While the leader lacks the
-    /// object's code, the first result fails and later ones wait.
+    /// object's code, the first result fails and later ones wait. The watch of a deployment also fails when its
+    /// service is registered again, configured or removed.
     pub async fn next(&mut self) -> Result<Outcome, Refusal> {
         loop {
-            let time =
-                if self.is_due { self.after } else { self.watch.object().signal.changed_after(self.after).await };
+            let time = if self.is_due { self.after } else { self.next_due().await? };
             let evaluation = self.watch.evaluation(time, self.received.is_none());
             let Evaluated { result, started, received } = within(self.window.as_ref(), evaluation).await;
+            if let Some(deployed) = &self.deployed {
+                deployed.check_code()?;
+            }
             let result = self.check_peer_rules().and(result);
             if self.received.is_some() && result.as_ref().is_err_and(Refusal::is_code_elsewhere) {
                 self.is_due = true;
@@ -217,10 +238,25 @@ impl Subscription {
             }
             self.is_due = false;
             self.after = started;
-            self.received = Some(received);
+            // An unanswered evaluation shows no state, so the first one with a result must still be linearizable.
+            if !result.is_unanswered {
+                self.received = Some(received);
+            }
+            if let Some(deployed) = &mut self.deployed {
+                deployed.note_evaluation(result.is_unanswered);
+            }
             if self.last.replace(result.hash) != Some(result.hash) {
                 return Ok(Arc::unwrap_or_clone(outcome));
             }
+        }
+    }
+
+    /// Waits until an evaluation is due, and returns the time after which it must start.
+    async fn next_due(&self) -> Result<u64, Refusal> {
+        let signal = &self.watch.object().signal;
+        match &self.deployed {
+            Some(deployed) => Box::pin(deployed.next_due(&self.watch.watches, signal, self.after)).await,
+            None => Ok(signal.changed_after(self.after).await),
         }
     }
 

@@ -17,6 +17,7 @@ use abide_sdk::service::{Kind, Media, Payload, ServiceDescriptor};
 use http::HeaderValue;
 
 use abide_engine::activity::{Activity, Recent};
+use abide_engine::engine::is_watchable_turn;
 use abide_engine::metrics::{HandlerMetrics, UNKNOWN};
 use abide_engine::request::anonymous;
 use abide_engine::request::permission::Requirement;
@@ -99,6 +100,8 @@ pub(super) struct ServiceEntry {
 pub(super) struct PublicHandler {
     /// Whether the handler only reads state, without writes or messages.
     pub(super) reads: bool,
+    /// Whether this is a shared turn of a deployment that clients can watch.
+    pub(super) is_watchable_turn: bool,
     /// Whether the handler returns a log.
     pub(super) is_stream: bool,
     /// Whether this is a shared handler of an object or workflow, which cannot change its state.
@@ -226,6 +229,7 @@ impl ServiceEntry {
             let is_native_turn = handler.form == Form::Turn && !is_deployed;
             let entry = PublicHandler {
                 reads: descriptor.kind.is_keyed() && handler.access == Access::Shared && is_native_turn,
+                is_watchable_turn: is_watchable_turn(descriptor, handler),
                 is_stream: is_native_turn && options.metadata.contains_key(STREAM_METADATA),
                 is_shared: descriptor.kind.is_keyed() && handler.access == Access::Shared,
                 requirement: Requirement::of(descriptor, number),

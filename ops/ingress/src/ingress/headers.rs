@@ -138,6 +138,7 @@ mod tests {
         let is_deployed = false;
         let handler = PublicHandler {
             reads,
+            is_watchable_turn: false,
             is_shared: false,
             is_stream: false,
             requirement: None,

@@ -49,11 +49,13 @@ impl IngressState {
         // Open responses and sends are boxed, so that the future of a call stays small.
         match mode {
             ResponseMode::Watch => {
-                Box::pin(self.watch(self.live_client(client, head, caller)?, caller, head, invoke)).await
+                Box::pin(self.watch(self.live_client(client, head, caller)?, routed, handler, invoke)).await
             }
             ResponseMode::Stream => Box::pin(self.read_stream(client, caller, head, invoke)).await,
             ResponseMode::Single => {
-                if handler.reads && head.method != Method::POST {
+                if (handler.reads && head.method != Method::POST)
+                    || (!send && watch::has_argument_of_turn(head, handler))
+                {
                     watch::apply_argument(head, &mut invoke)?;
                 } else if handler.is_deployed && head.method == Method::GET {
                     watch::warn_of_ignored_argument(head, handler, &invoke);
@@ -104,6 +106,9 @@ impl IngressState {
         headers::warn_of_ignored_priority(head, handler, &path.service, &path.handler);
 
         let send = path.send;
+        // The input of these requests may come from elsewhere, so the handler's media type does not apply to the body.
+        let is_read_of_deployment =
+            handler.is_deployed && !send && (mode == ResponseMode::Watch || watch::has_argument_of_turn(head, handler));
         let mut invoke = InvokeRequest {
             service: path.service.into_owned(),
             handler: path.handler.into_owned(),
@@ -112,7 +117,11 @@ impl IngressState {
             execute_at: self.start_time(head.uri.query().unwrap_or_default(), send)?,
             headers: headers::for_handlers(head, &[handler], credentials, caller.identity()),
             // The body is read last, so that an invalid head is refused first.
-            input: self.input(handler, head, body).await?,
+            input: if is_read_of_deployment {
+                Box::pin(self.read_json(head, body)).await?
+            } else {
+                self.input(handler, head, body).await?
+            },
         };
         self.authenticator.mask_secrets(&head.headers, &mut invoke.headers);
         if let Some(scope) = path.scope {
@@ -288,7 +297,7 @@ fn check_method(
     if handler.is_stream && !path.send {
         return routed.allow(&[Method::GET, Method::HEAD, Method::POST], "GET, HEAD, POST");
     }
-    let is_read = handler.reads && !path.send;
+    let is_read = (handler.reads || handler.is_watchable_turn) && !path.send;
     // Restate's clients may call a deployment with GET, but a link on another site must not.
     let is_client_of_deployment = handler.is_deployed && !origin::may_be_cross_site(&routed.head.headers);
     if is_read || is_client_of_deployment {

@@ -1,25 +1,31 @@
 //! Serves the results of a read handler as server-sent events.
 
+use std::borrow::Cow;
+
 use abide_engine::delay;
 use abide_engine::engine::Subscription;
 use abide_engine::request::{EngineError, InvokeRequest};
 use abide_host::port::Refusal;
+use abide_host::watched;
 use abide_model::command::{Outcome, OutcomeKind};
 use abide_model::protocol::{Header, sharing};
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt as _, stream};
 use http::request::Parts;
-use http::{Method, header};
+use http::{HeaderMap, HeaderValue, Method, header};
 
 use super::access::IngressCaller;
 use super::answer::{self, BufferedResponse};
 use super::directory::PublicHandler;
 use super::error::IngressError;
 use super::live::{self, BufferedOnly, EVENT_STREAM, KEEP_ALIVE, KEEP_ALIVE_INTERVAL, LiveClient, Waited};
+use super::route::RoutedRequest;
 use super::{IngressState, headers, query_token, request, visitor};
 
 /// The query parameter for the argument, because a browser's `EventSource` sends no body.
 const ARGUMENT: &str = "argument";
+
+const JSON: &str = "application/json";
 
 /// Number of characters of an unknown parameter that its refusal quotes.
 const NAME_CHARS_SHOWN: usize = 20;
@@ -57,13 +63,14 @@ pub(super) enum ResponseMode {
 impl ResponseMode {
     /// A client of a handler that cannot be watched gets JSON.
     pub(super) fn of(head: &Parts, handler: &PublicHandler, send: bool) -> Self {
-        if send || !(handler.reads || head.method == Method::GET) {
+        let is_watchable = handler.reads || handler.is_watchable_turn;
+        if send || !(is_watchable || head.method == Method::GET) {
             return Self::Single;
         }
         let has_argument = delay::parameter(head.uri.query().unwrap_or_default(), ARGUMENT).is_some();
         if handler.is_stream && head.method != Method::POST && !has_argument {
             Self::Stream
-        } else if wants_events(head) && (has_argument || handler.reads) {
+        } else if wants_events(head) && (has_argument || is_watchable) {
             Self::Watch
         } else {
             Self::Single
@@ -79,7 +86,7 @@ pub(super) fn wants_events(head: &Parts) -> bool {
         let mut types = ranges.filter_map(|range| range.split(|byte| *byte == b';').next());
         types.any(|media_type| media_type.trim_ascii().eq_ignore_ascii_case(wanted.as_bytes()))
     };
-    accepts(EVENT_STREAM) && !accepts("application/json") && head.extensions.get::<BufferedOnly>().is_none()
+    accepts(EVENT_STREAM) && !accepts(JSON) && head.extensions.get::<BufferedOnly>().is_none()
 }
 
 /// Takes the handler's argument from the query, if that has one.
@@ -92,6 +99,26 @@ pub(super) fn apply_argument(head: &Parts, invoke: &mut InvokeRequest) -> Result
     }
     invoke.input = request::json(argument.into_owned().into())?;
     Ok(())
+}
+
+/// Returns whether a GET of a deployment's shared turn has its input in the query. Such a handler may also read its own
+/// parameter of that name, so any value that cannot be its input is left to it.
+pub(super) fn has_argument_of_turn(head: &Parts, handler: &PublicHandler) -> bool {
+    let is_json = |argument: Cow<'_, str>| request::json(argument.into_owned().into()).is_ok();
+    handler.is_watchable_turn
+        && head.method == Method::GET
+        && handler.takes.as_ref().is_some_and(|takes| takes.takes(Some(JSON), false))
+        && delay::parameter(head.uri.query().unwrap_or_default(), ARGUMENT).is_some_and(is_json)
+}
+
+/// Refuses an argument that a deployment's handler does not take, and a missing one that it requires.
+fn check_argument(handler: &PublicHandler, argument: &Bytes) -> Result<(), IngressError> {
+    let Some(takes) = handler.takes.as_ref().filter(|_| handler.is_watchable_turn) else { return Ok(()) };
+    let mut headers = HeaderMap::new();
+    if !argument.is_empty() {
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
+    }
+    request::check_media(&headers, argument, takes)
 }
 
 /// A deployment may read the parameter from its path header, so the request is not refused.
@@ -157,16 +184,35 @@ impl IngressState {
         Ok(CallerWatch { subscription: self.engine.watch(invoke)?, is_visitor: caller.is_visitor() })
     }
 
+    /// Like [`Self::subscribe`], for a handler that may belong to a deployment.
+    pub(super) fn subscribe_to_handler(
+        &self,
+        routed: &RoutedRequest<'_>,
+        handler: &PublicHandler,
+        invoke: InvokeRequest,
+    ) -> Result<CallerWatch, IngressError> {
+        check_argument(handler, &invoke.input)?;
+        let deployed_service = handler.is_deployed.then(|| invoke.service.clone());
+        let watch = self.subscribe(&routed.caller, routed.head, invoke)?;
+        // The watch ends with later changes, but the checks of this request may precede an earlier one.
+        match deployed_service {
+            Some(service) if !std::ptr::eq(routed.directory, &*self.directories.now()) => {
+                Err(EngineError::from(watched::replaced(&service)).into())
+            }
+            _ => Ok(watch),
+        }
+    }
+
     pub(super) async fn watch(
         &self,
         client: LiveClient,
-        caller: &IngressCaller,
-        head: &Parts,
+        routed: &RoutedRequest<'_>,
+        handler: &PublicHandler,
         mut invoke: InvokeRequest,
     ) -> Result<BufferedResponse, IngressError> {
-        check_parameters(head)?;
-        apply_argument(head, &mut invoke)?;
-        let mut subscription = self.subscribe(caller, head, invoke)?;
+        check_parameters(routed.head)?;
+        apply_argument(routed.head, &mut invoke)?;
+        let mut subscription = self.subscribe_to_handler(routed, handler, invoke)?;
         // A refusal of the first evaluation can still get its own status.
         let first = event(&subscription.next().await.map_err(EngineError::from)?);
         Ok(self.respond_live(client.account, stream::iter([first]).chain(stream::unfold((client, subscription), next))))

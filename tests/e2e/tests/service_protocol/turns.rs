@@ -336,8 +336,8 @@ async fn backlog_above_the_budget_of_requests_runs_completely() {
 }
 
 #[tokio::test]
-async fn shared_turn_cannot_be_watched() {
+async fn exclusive_turn_cannot_be_watched() {
     let (process, _played) = play(6, cart()).await;
-    let watch = process.ingress.get("/Cart/k/show?argument=1").header("accept", "text/event-stream").expect().await;
+    let watch = process.ingress.get("/Cart/k/add?argument=1").header("accept", "text/event-stream").expect().await;
     assert!(watch.status == 400 && watch.text().contains("can be watched"), "{}", watch.text());
 }

@@ -30,8 +30,10 @@ impl Replicas {
             return Ok(());
         };
         // Publish the services first, so that readers of the tables find every service named there.
-        if let Some(deployments) = &self.deployments {
-            deployments.publish(&wanted);
+        if let Some(deployments) = &self.deployments
+            && deployments.publish(&wanted)
+        {
+            self.cluster.watched().report_deployments();
         }
         host.handle().containment().holds().set_stored(&wanted.holds.holds);
         if let Some(copy) = &wanted.holds.copy {

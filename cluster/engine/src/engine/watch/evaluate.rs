@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use abide_host::{Completion, Refusal};
+use abide_host::{Completion, Refusal, watched};
 use abide_model::command::{Form, Invoke, Outcome};
-use abide_model::error::TOO_LARGE;
+use abide_model::error::{NO_DEPLOYMENT, TOO_LARGE};
 use abide_model::limits::WATCHED_BYTES_MAX;
 use abide_model::protocol::Failure;
 use prost::Message as _;
@@ -27,6 +27,8 @@ const CODE_PAUSE: Duration = Duration::from_secs(1);
 pub(super) struct WatchResult {
     pub(super) hash: u128,
     pub(super) outcome: CachedResult<Outcome>,
+    /// Whether `outcome` only reports that a deployment gave no result.
+    pub(super) is_unanswered: bool,
 }
 
 impl Watches {
@@ -45,7 +47,16 @@ impl Watches {
         is_linear: bool,
     ) -> Result<Arc<WatchResult>, Refusal> {
         let router = self.router.clone();
-        router.on_runtime(async move { self.evaluate_with_retries(&object, &invoke, is_linear).await }).await
+        let evaluation = async move {
+            match self.evaluate_with_retries(&object, &invoke, is_linear).await {
+                Ok(outcome) => Ok(Arc::new(self.cache(bounded(outcome)))),
+                Err(ref refusal @ Refusal::Invalid(ref failure)) if refusal.code() == NO_DEPLOYMENT => {
+                    Ok(Arc::new(WatchResult { is_unanswered: true, ..self.cache(Outcome::failure(failure.clone())) }))
+                }
+                Err(refusal) => Err(refusal),
+            }
+        };
+        router.on_runtime(evaluation).await
     }
 
     async fn evaluate_with_retries(
@@ -53,7 +64,11 @@ impl Watches {
         object: &WatchedObject,
         invoke: &Invoke,
         is_linear: bool,
-    ) -> Result<Arc<WatchResult>, Refusal> {
+    ) -> Result<Outcome, Refusal> {
+        let _slot = match invoke.target.as_ref().filter(|_| watched::deployment(invoke).is_some()) {
+            Some(target) => Some(Box::pin(self.slots.acquire(&target.service)).await?),
+            None => None,
+        };
         while !self.router.cluster().watched().is_closed() {
             let result = match self.read_replica(object, invoke, is_linear).await {
                 Some(result) => result,
@@ -61,15 +76,16 @@ impl Watches {
             };
             match result {
                 Err(Refusal::Overloaded) => sleep(BUSY_PAUSE).await,
-                result => return result.map(|completion| self.cache(bounded(completion.outcome))),
+                result => return result.map(|completion| completion.outcome),
             }
         }
         Err(Refusal::ShuttingDown)
     }
 
-    fn cache(&self, outcome: Outcome) -> Arc<WatchResult> {
+    fn cache(&self, outcome: Outcome) -> WatchResult {
         let encoded = outcome.encode_to_vec();
-        Arc::new(WatchResult { hash: xxh3_128(&encoded), outcome: self.results.insert(outcome, encoded.len()) })
+        let outcome = self.results.insert(outcome, encoded.len());
+        WatchResult { hash: xxh3_128(&encoded), outcome, is_unanswered: false }
     }
 
     /// Returns `None` if the replica cannot answer, or may be older than an earlier result.
@@ -88,10 +104,11 @@ impl Watches {
         let freshness = if is_linear { Freshness::Linear } else { Freshness::Stale };
         let (responder, result) = oneshot::channel();
         let query = Query::Read { partition: *partition, invoke: invoke.clone(), freshness, responder };
+        let patience = LOCAL_TIMEOUT + watched::deployment(invoke).map_or(Duration::ZERO, |_| watched::EVALUATION_TIME);
         let result = match self.router.driver().query(query) {
             // A node without peers always answers, and the clock of a test world must not jump to a timeout.
             Ok(()) if self.router.peers().is_none() => result.await.ok()?,
-            Ok(()) => timeout(LOCAL_TIMEOUT, result).await.ok()?.ok()?,
+            Ok(()) => timeout(patience, result).await.ok()?.ok()?,
             Err(refusal) => Err(refusal),
         };
         match result {

@@ -14,7 +14,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use http::request::Parts;
-use http::{Method, StatusCode, header};
+use http::{HeaderValue, Method, StatusCode, header};
 use http_body_util::Empty;
 use serde_json::value::RawValue;
 use sha2::{Digest as _, Sha256};
@@ -26,7 +26,7 @@ use crate::ingress::access::IngressCaller;
 use crate::ingress::body::UnreadBody;
 use crate::ingress::error::IngressError;
 use crate::ingress::invoke::AdmittedRequest;
-use crate::ingress::live::WatcherSlot;
+use crate::ingress::live::{EVENT_STREAM, WatcherSlot};
 use crate::ingress::path::{self, IndexPath, IngressRoute, PathError};
 use crate::ingress::route::{Observation, RoutedRequest};
 use crate::ingress::stream::{Batch, LogReader, ReadError};
@@ -42,7 +42,7 @@ pub(super) struct Subscriber {
     state: Arc<IngressState>,
     address: IpAddr,
     caller: IngressCaller,
-    /// The head of a GET with the request's headers.
+    /// The head of a GET for events, with the request's other headers.
     head: Parts,
     window: EvaluationWindow,
 }
@@ -95,6 +95,7 @@ impl Subscriber {
         let mut head = routed.head.clone();
         head.method = Method::GET;
         head.headers.remove(header::CONTENT_ENCODING);
+        head.headers.insert(header::ACCEPT, HeaderValue::from_static(EVENT_STREAM));
         Self { state, address, caller: routed.caller.clone(), head, window: EvaluationWindow::default() }
     }
 
@@ -162,8 +163,7 @@ impl Subscriber {
         let AdmittedRequest { handler, invoke, .. } = state.admit(routed, path, body, observed).await?;
         match kind {
             SubscriptionKind::Watch { argument, known } => {
-                let watch =
-                    state.subscribe(&routed.caller, routed.head, InvokeRequest { input: argument, ..invoke })?;
+                let watch = state.subscribe_to_handler(routed, handler, InvokeRequest { input: argument, ..invoke })?;
                 Ok(FeedSource::Watch { watch, known })
             }
             SubscriptionKind::Stream(position) if handler.is_stream => {

@@ -1,0 +1,164 @@
+//! Watches of a deployment's shared turns.
+//!
+//! Unlike native code, a deployment can be absent or replaced while a watch is open. An evaluation without a result
+//! becomes a failure for the subscribers, and is repeated. A change of the registration ends the watch, so that its
+//! client passes the access checks of the new one.
+
+use std::collections::HashMap;
+use std::future::pending;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use abide_host::{Refusal, watched};
+use abide_model::command::{Access, Form, Invoke};
+use abide_model::error::BUILD_TOO_OLD;
+use abide_model::id::PartitionId;
+use abide_model::protocol::Failure;
+use abide_sdk::Registry;
+use abide_sdk::service::{Executable, HandlerDescriptor, Payload, ServiceDescriptor};
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::{Subscription, Watches};
+use crate::cluster::ObjectSignal;
+use crate::engine::authorize::ResolvedHandler;
+use crate::request::EngineError;
+
+/// Maximum concurrent evaluations of one service on a node. It leaves most of the service's requests to its calls.
+const EVALUATIONS_MAX: usize = 64;
+/// Time after which an evaluation that has not started counts as unanswered.
+const QUEUE_TIME: Duration = Duration::from_secs(5);
+/// Delay after the first unanswered evaluation. It doubles with each further one.
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(250);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
+
+/// Returns whether `handler` is a deployment's shared turn whose results fit into events.
+#[must_use]
+pub fn is_watchable_turn(service: &ServiceDescriptor, handler: &HandlerDescriptor) -> bool {
+    let is_deployed = matches!(handler.input, Payload::Media(_));
+    let is_read = service.kind.is_keyed() && handler.access == Access::Shared && handler.form == Form::Turn;
+    let returns_json = match &handler.output {
+        Payload::Media(output) => output.content_type.as_deref().is_none_or(|name| name.contains("json")),
+        Payload::Nothing | Payload::Json | Payload::Described(_) => true,
+    };
+    is_deployed && is_read && returns_json
+}
+
+/// Bounds the evaluations of each service. Clones share the bounds.
+#[derive(Clone, Default)]
+pub(super) struct EvaluationSlots(Arc<Mutex<HashMap<String, Weak<Semaphore>>>>);
+
+impl EvaluationSlots {
+    pub(super) async fn acquire(&self, service: &str) -> Result<OwnedSemaphorePermit, Refusal> {
+        let slot = timeout(QUEUE_TIME, self.of(service).acquire_owned()).await;
+        slot.ok().and_then(Result::ok).ok_or_else(watched::unanswered)
+    }
+
+    fn of(&self, service: &str) -> Arc<Semaphore> {
+        let mut all = self.0.lock();
+        all.get(service).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let slots = Arc::new(Semaphore::new(EVALUATIONS_MAX));
+            all.retain(|_, slots| slots.strong_count() > 0);
+            all.insert(service.to_owned(), Arc::downgrade(&slots));
+            slots
+        })
+    }
+}
+
+/// The state that a subscription to a deployment needs in addition.
+pub(super) struct DeployedWatch {
+    registry: Registry,
+    /// The code that admitted the subscription.
+    code: Arc<dyn Executable>,
+    /// Present while the last evaluation is unanswered.
+    retry: Option<EvaluationRetry>,
+}
+
+#[derive(Clone, Copy)]
+struct EvaluationRetry {
+    pause: Duration,
+    due_at: Instant,
+}
+
+impl Watches {
+    /// Like [`Self::subscribe`], for a handler of a deployment.
+    pub(in crate::engine) fn subscribe_to_deployment(
+        &self,
+        partition: PartitionId,
+        mut invoke: Invoke,
+        (code, handler): ResolvedHandler,
+        registry: Registry,
+    ) -> Result<Subscription, EngineError> {
+        let service = code.descriptor();
+        if !is_watchable_turn(service, &service.handlers[handler]) {
+            let reason = "a handler of a deployment can be watched only if it is shared, returns JSON and is declared as \
+                          a turn with the metadata `abide.turn`";
+            return Err(EngineError::invalid(reason));
+        }
+        if !self.router.host().format().has_deployed_watches() {
+            let text = "some nodes run a build without watches of deployments: upgrade them first";
+            return Err(Refusal::Invalid(Failure::coded(503, BUILD_TOO_OLD, text)).into());
+        }
+        watched::mark(&mut invoke, &service.version);
+        self.open(partition, invoke, Some(Box::new(DeployedWatch { registry, code, retry: None })))
+    }
+}
+
+impl DeployedWatch {
+    /// Fails once the service has been registered again, configured or removed.
+    pub(super) fn check_code(&self) -> Result<(), Refusal> {
+        let service = &self.code.descriptor().name;
+        match self.registry.get(service) {
+            Some(current) if Arc::ptr_eq(&current, &self.code) => Ok(()),
+            _ => Err(watched::replaced(service)),
+        }
+    }
+
+    pub(super) fn note_evaluation(&mut self, is_unanswered: bool) {
+        let pause = self.retry.map_or(RETRY_PAUSE_MIN, |retry| (2 * retry.pause).min(RETRY_PAUSE_MAX));
+        self.retry = is_unanswered.then(|| EvaluationRetry { pause, due_at: Instant::now() + pause });
+    }
+
+    /// Waits until an evaluation is due, and returns the time after which it must start.
+    pub(super) async fn next_due(&self, watches: &Watches, object: &ObjectSignal, after: u64) -> Result<u64, Refusal> {
+        let watched = watches.router.cluster().watched();
+        loop {
+            let checked_at = watched.tick();
+            self.check_code()?;
+            tokio::select! {
+                biased;
+                time = object.changed_after(after) => return Ok(time),
+                ended = self.wait_for_retry(watches) => return ended.map(|()| after),
+                _ = watched.deployments().changed_after(checked_at) => {}
+            }
+        }
+    }
+
+    async fn wait_for_retry(&self, watches: &Watches) -> Result<(), Refusal> {
+        let Some(EvaluationRetry { due_at, .. }) = self.retry else { return pending().await };
+        let pause = async move {
+            sleep_until(due_at).await;
+            Ok(())
+        };
+        watches.router.on_runtime(pause).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn evaluation_without_a_slot_is_unanswered_and_spares_other_services() {
+        let slots = EvaluationSlots::default();
+        let mut running = Vec::new();
+        for _ in 0..EVALUATIONS_MAX {
+            running.push(slots.acquire("Slow").await.unwrap());
+        }
+        assert_eq!(slots.acquire("Slow").await.unwrap_err(), watched::unanswered());
+        assert!(slots.acquire("Other").await.is_ok());
+        running.pop();
+        assert!(slots.acquire("Slow").await.is_ok());
+    }
+}
