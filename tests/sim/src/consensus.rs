@@ -24,6 +24,8 @@ pub(crate) struct ConsensusChecker {
 struct SyncedLog {
     /// The highest index so far. It ignores truncations, because an acknowledgement may precede them.
     index: u64,
+    /// The highest term of an entry so far.
+    entry_term: u64,
     /// Terms with the candidates chosen in them.
     votes: BTreeSet<(u64, u64)>,
 }
@@ -34,6 +36,7 @@ impl ConsensusChecker {
             let log = self.synced.entry((place, write.partition)).or_default();
             let last = write.entries.last().map(|entry| entry.index).or(write.reset.map(|reset| reset.start.index));
             log.index = log.index.max(last.unwrap_or(0));
+            log.entry_term = log.entry_term.max(write.entries.last().map_or(0, |entry| entry.term));
             log.votes.extend(write.hard_state.map(|state| (state.term, state.vote)));
         }
     }
@@ -67,7 +70,10 @@ impl ConsensusChecker {
         let candidate = match message.kind() {
             Kind::Append | Kind::Heartbeat => return self.leads(partition, term, message.from),
             Kind::AppendResponse if !message.reject => {
-                return check(message.index <= log.index, Invariant::I1NoLostWork, || {
+                // A replica that hears two leaders before one write syncs only the entries that the second has left.
+                // Its disk is then the same as if it had synced and acknowledged those of the first.
+                let is_superseded = log.entry_term > term;
+                return check(message.index <= log.index || is_superseded, Invariant::I1NoLostWork, || {
                     format!("p{partition}: {sender} acknowledged entry {} but synced {}", message.index, log.index)
                 });
             }
