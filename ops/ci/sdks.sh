@@ -19,7 +19,16 @@ fi
 
 [ -x python/.venv/bin/hypercorn ] || python3 -m venv python/.venv
 python/.venv/bin/pip install --quiet --disable-pip-version-check -r python/requirements.txt 'restate-sdk[client]==1.3.0' \
-    opentelemetry-proto==1.46.2
+    opentelemetry-proto==1.46.2 awslambdaric==4.2.3
+# AWS ships its Lambda emulator inside the wheel of the SAM command, whose other files and dependencies are not needed.
+emulator=python/.venv/bin/aws-lambda-rie
+if [ ! -x "$emulator" ]; then
+    wheels=$(mktemp -d)
+    python/.venv/bin/pip download --quiet --disable-pip-version-check --no-deps --dest "$wheels" aws-sam-cli==1.170.0
+    python3 -m zipfile --extract "$wheels"/*.whl "$wheels"
+    install "$wheels/samcli/local/rapid/aws-lambda-rie-${HOSTTYPE/aarch64/arm64}" "$emulator"
+    rm -r "$wheels"
+fi
 npm install --prefix typescript --silent --no-audit --no-fund --no-package-lock
 # The tests also use axe-core, the clients and the `restate` command. Its install script only reports telemetry, so scripts are off.
 SCARF_ANALYTICS=false npm install --prefix typescript --silent --no-audit --no-fund --no-package-lock --no-save --ignore-scripts \

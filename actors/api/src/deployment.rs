@@ -10,8 +10,15 @@ use crate::{Service, Time};
 /// A request to register a deployment. Other fields, which Restate's clients may send, are ignored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DeploymentBody {
-    /// The address, such as `http://host:9080`.
+    /// The address, such as `http://host:9080`. Required without `arn`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub uri: String,
+    /// The ARN of an AWS Lambda function, with its version or alias.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub arn: Option<String>,
+    /// The role that nodes assume to invoke the function.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub assume_role_arn: Option<String>,
     /// Headers to send with every request to the deployment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub additional_headers: Option<BTreeMap<String, String>>,
@@ -43,6 +50,12 @@ pub struct DeploymentChange {
     /// The new address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub uri: Option<String>,
+    /// The new ARN of an AWS Lambda function.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub arn: Option<String>,
+    /// The role that nodes assume to invoke the function. An empty text removes it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub assume_role_arn: Option<String>,
     /// Headers to send with every request to the deployment. They replace all existing headers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub additional_headers: Option<BTreeMap<String, String>>,
@@ -66,11 +79,20 @@ pub struct DeploymentChange {
 pub struct Deployment {
     /// Its id, `dp_1…`.
     pub id: String,
-    /// The transport: `http`.
+    /// The transport: `http` or `lambda`.
     #[serde(rename = "type")]
     pub kind: String,
-    /// The address.
+    /// The address: a URL or an ARN.
     pub uri: String,
+    /// The ARN of its AWS Lambda function.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub arn: Option<String>,
+    /// The role that nodes assume to invoke the function.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub assume_role_arn: Option<String>,
+    /// `Zstd` if the function supports compression.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub compression: Option<String>,
     /// `BidiStream` when requests stay open while the code runs, `RequestResponse` otherwise.
     pub protocol_type: String,
     /// The HTTP version of requests to the deployment.

@@ -38,6 +38,11 @@ const REQUEST_BYTES: usize = 128 << 10;
 /// The result of a turn. A failure goes to the caller, and changes nothing.
 pub(crate) type TurnResult = Result<TurnOutput, Failure>;
 
+/// Returns [`DIRECT_TIME`], extended so that a cold start of the deployment does not run a turn twice.
+pub(crate) fn direct_time(service: &BoundService) -> Duration {
+    DIRECT_TIME + service.executable.remote().map_or(Duration::ZERO, |remote| remote.cold_start_time())
+}
+
 /// Bounds the connections and the memory that a slow deployment can take.
 pub(crate) struct RequestBudget(Semaphore);
 

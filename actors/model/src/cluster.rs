@@ -170,6 +170,7 @@ pub struct Incarnation {
 /// A deployment: services that run elsewhere.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct DeploymentRow {
+    /// A URL, or the ARN of a Lambda function.
     #[prost(string, tag = "1")]
     pub uri: String,
     /// The JSON manifest, exactly as the deployment sent it.
@@ -205,6 +206,10 @@ pub struct DeploymentRow {
     /// Whether its handlers receive no credential headers. Proposed only from [`crate::level::CREDENTIAL_REMOVAL`] on.
     #[prost(bool, tag = "12")]
     pub withholds_credentials: bool,
+    /// The role with which nodes invoke a Lambda function, or empty. Proposed only from
+    /// [`crate::level::LAMBDA_DEPLOYMENTS`] on.
+    #[prost(string, tag = "13")]
+    pub assume_role_arn: String,
 }
 
 impl DeploymentRow {

@@ -156,6 +156,8 @@ pub const FREE_REFERENCES: u8 = LEVEL_14;
 pub const ZONE_OFFSETS: u8 = LEVEL_14;
 /// The first command of a deployment's flow names its protocol version. Older builds would send that to the SDK.
 pub const KEPT_PROTOCOLS: u8 = LEVEL_14;
+/// A deployment can be an AWS Lambda function. Nodes check this level before they register one.
+pub const LAMBDA_DEPLOYMENTS: u8 = LEVEL_14;
 /// The cluster counts the changes of its deployments.
 pub const COUNTED_DEPLOYS: u8 = LEVEL_14;
 /// A feed records whether it belongs to a projection.

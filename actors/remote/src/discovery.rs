@@ -1,15 +1,18 @@
 //! Fetches the manifest of a deployment (service protocol §1.1).
 
+use std::error::Error;
 use std::time::Duration;
 
 use abide_model::causes::with_causes;
 use abide_model::limits;
 use bytes::Bytes;
-use http::{StatusCode, header};
-use http_body_util::{BodyExt as _, LengthLimitError, Limited};
+use http::{HeaderValue, Method, Response, StatusCode, header};
+use http_body::Body;
+use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use tokio::time::{sleep, timeout};
 
-use crate::endpoint::{ConnectError, Endpoint};
+use crate::endpoint::{Address, ConnectError, Endpoint, HttpAddress};
+use crate::function::{COLD_START_TIME, FunctionLink, FunctionRequest, InvokeError};
 use crate::manifest::{Manifest, ManifestError};
 use crate::outbox::RequestQueue;
 
@@ -17,6 +20,7 @@ use crate::outbox::RequestQueue;
 const ACCEPT: &str = "application/vnd.restate.endpointmanifest.v1+json, application/vnd.restate.endpointmanifest.v2+json, \
                       application/vnd.restate.endpointmanifest.v3+json, application/vnd.restate.endpointmanifest.v4+json, \
                       application/vnd.restate.endpointmanifest.v5+json";
+const PATH: &str = "/discover";
 /// Time limit of a discovery, including retries.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Delays between retries, for a deployment that is still starting.
@@ -45,8 +49,9 @@ pub enum DiscoveryError {
 }
 
 pub async fn discover(endpoint: &Endpoint) -> Result<Discovered, DiscoveryError> {
-    let silent = |_| DiscoveryError::Answer(format!("the deployment did not answer within {TIMEOUT:?}"));
-    timeout(TIMEOUT, fetch_with_retries(endpoint)).await.map_err(silent)?
+    let limit = if endpoint.is_function() { TIMEOUT + COLD_START_TIME } else { TIMEOUT };
+    let silent = |_| DiscoveryError::Answer(format!("the deployment did not answer within {limit:?}"));
+    timeout(limit, fetch_with_retries(endpoint)).await.map_err(silent)?
 }
 
 async fn fetch_with_retries(endpoint: &Endpoint) -> Result<Discovered, DiscoveryError> {
@@ -75,20 +80,53 @@ fn is_transient(status: StatusCode) -> bool {
     matches!(status.as_u16(), 408 | 429 | 500 | 502 | 503 | 504)
 }
 
+fn answer(text: String) -> DiscoveryError {
+    DiscoveryError::Answer(text)
+}
+
+fn broken(text: String) -> FetchError {
+    FetchError { error: answer(text), is_transient: true }
+}
+
 async fn fetch(endpoint: &Endpoint) -> Result<Discovered, FetchError> {
-    let answer = |text: String| DiscoveryError::Answer(text);
-    let broken = |text: String| FetchError { error: answer(text), is_transient: true };
-    let mut channel =
-        endpoint.channel(true).await.map_err(|error| FetchError { error: error.into(), is_transient: true })?;
+    match &endpoint.address {
+        Address::Http(address) => fetch_over_http(endpoint, address).await,
+        Address::Function(function) => fetch_from_function(endpoint, function).await,
+    }
+}
+
+async fn fetch_from_function(endpoint: &Endpoint, function: &FunctionLink) -> Result<Discovered, FetchError> {
+    let mut headers = endpoint.signed_headers(PATH, None);
+    headers.insert(header::ACCEPT, HeaderValue::from_static(ACCEPT));
+    let request = FunctionRequest { method: Method::GET, path: PATH.to_owned(), headers, body: Vec::new() };
+    let response = function.invoke(request).await.map_err(|error| FetchError {
+        error: answer(error.to_string()),
+        is_transient: matches!(error, InvokeError::Throttled { .. }),
+    })?;
+    read_manifest(response.map(Full::new)).await
+}
+
+async fn fetch_over_http(endpoint: &Endpoint, address: &HttpAddress) -> Result<Discovered, FetchError> {
+    let mut channel = endpoint
+        .channel(address, true)
+        .await
+        .map_err(|error| FetchError { error: error.into(), is_transient: true })?;
     let nothing = RequestQueue::default();
     nothing.close();
-    let request = endpoint.request(&channel, "/discover", None).header(header::ACCEPT, ACCEPT).body(nothing.body());
+    let request = endpoint.request(address, &channel, PATH, None).header(header::ACCEPT, ACCEPT).body(nothing.body());
     let request = request.map_err(|error| answer(error.to_string()))?;
     let response = channel.send(request).await.map_err(|error| {
         // An HTTP/1.1 server rejects the HTTP/2 preface as a bad request.
         let text = with_causes(&error);
         if text.contains("frame") || text.contains("http2") { DiscoveryError::Http1.into() } else { broken(text) }
     })?;
+    read_manifest(response).await
+}
+
+async fn read_manifest<B>(response: Response<B>) -> Result<Discovered, FetchError>
+where
+    B: Body<Error: Into<Box<dyn Error + Send + Sync>>>,
+{
     let (parts, body) = response.into_parts();
     if parts.status != StatusCode::OK {
         let text = format!("discovery returned {}: is it a Restate service?", parts.status);

@@ -19,6 +19,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use crate::connect::connect;
+use crate::function::{FunctionInvoker, FunctionLink, FunctionTarget};
 use crate::http1::{Http1Lease, Http1Pool};
 use crate::http2::{Http2Link, PING_TIMEOUT_MIN};
 use crate::identity::SigningIdentity;
@@ -38,6 +39,12 @@ pub struct InvalidUri {
     reason: String,
 }
 
+impl InvalidUri {
+    fn new(uri: &str, reason: &str) -> Self {
+        Self { uri: uri.chars().take(200).collect(), reason: reason.to_owned() }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("cannot connect to {authority}: {reason}")]
 pub struct ConnectError {
@@ -51,9 +58,16 @@ pub struct CallerSettings {
     pub reach: Reach,
     /// The key that signs requests, if any.
     pub identity: Option<Arc<SigningIdentity>>,
+    /// The client for AWS Lambda, if the node has one.
+    pub functions: Option<Arc<dyn FunctionInvoker>>,
 }
 
-pub struct Endpoint {
+pub(crate) enum Address {
+    Http(HttpAddress),
+    Function(FunctionLink),
+}
+
+pub(crate) struct HttpAddress {
     scheme: Scheme,
     authority: Authority,
     host: String,
@@ -62,6 +76,10 @@ pub struct Endpoint {
     path: String,
     /// Whether to use HTTP/1.1 instead of HTTP/2.
     http1: bool,
+}
+
+pub struct Endpoint {
+    pub(crate) address: Address,
     headers: HeaderMap,
     caller: CallerSettings,
     /// Created for the first connection, because most registered deployments are no longer used.
@@ -115,7 +133,7 @@ impl Endpoint {
     /// [`InvalidUri`] unless `uri` is an `http` or `https` URL without user, query and fragment, and the headers can be
     /// sent.
     pub fn new(uri: &str, http1: bool, headers: &[Header], caller: CallerSettings) -> Result<Self, InvalidUri> {
-        let invalid = |reason: &str| InvalidUri { uri: uri.chars().take(200).collect(), reason: reason.to_owned() };
+        let invalid = |reason| InvalidUri::new(uri, reason);
         let parsed: Uri = uri.parse().map_err(|_| invalid("it is not a URL"))?;
         let scheme = parsed.scheme().filter(|scheme| [Scheme::HTTP, Scheme::HTTPS].contains(scheme));
         let scheme = scheme.ok_or_else(|| invalid("it needs `http://` or `https://`"))?.clone();
@@ -129,6 +147,21 @@ impl Endpoint {
         let is_tls = scheme == Scheme::HTTPS;
         let port = authority.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
         let host = authority.host().trim_start_matches('[').trim_end_matches(']').to_owned();
+        let path = parsed.path().trim_end_matches('/').to_owned();
+        Self::at(uri, Address::Http(HttpAddress { scheme, authority, host, port, path, http1 }), headers, caller)
+    }
+
+    /// Creates an endpoint that invokes a Lambda function.
+    ///
+    /// # Errors
+    /// [`InvalidUri`] unless the headers can be sent.
+    pub fn function(target: FunctionTarget, headers: &[Header], caller: CallerSettings) -> Result<Self, InvalidUri> {
+        let arn = target.arn.clone();
+        Self::at(&arn, Address::Function(FunctionLink::new(target, caller.functions.clone())), headers, caller)
+    }
+
+    fn at(uri: &str, address: Address, headers: &[Header], caller: CallerSettings) -> Result<Self, InvalidUri> {
+        let invalid = |reason| InvalidUri::new(uri, reason);
         let mut map = HeaderMap::new();
         for Header { key, value } in headers {
             let name = HeaderName::try_from(key).map_err(|_| invalid("a header name is invalid"))?;
@@ -136,14 +169,9 @@ impl Endpoint {
             value.set_sensitive(true);
             map.append(name, value);
         }
-        let path = parsed.path().trim_end_matches('/').to_owned();
+        let expects_http2 = matches!(address, Address::Http(HttpAddress { http1: false, .. }));
         Ok(Self {
-            scheme,
-            authority,
-            host,
-            port,
-            path,
-            http1,
+            address,
             headers: map,
             caller,
             tls: OnceLock::new(),
@@ -152,7 +180,7 @@ impl Endpoint {
             inactivity_max: OnceLock::new(),
             silent: SilentRequests::default(),
             seems_frozen: AtomicBool::new(false),
-            expects_http2: AtomicBool::new(!http1),
+            expects_http2: AtomicBool::new(expects_http2),
         })
     }
 
@@ -167,31 +195,47 @@ impl Endpoint {
         self.inactivity_max.get().copied().unwrap_or_default().max(PING_TIMEOUT_MIN)
     }
 
+    pub(crate) fn is_function(&self) -> bool {
+        matches!(self.address, Address::Function(_))
+    }
+
+    /// Returns the fixed headers and the request identity for a request to `path`.
+    pub(crate) fn signed_headers(&self, path: &str, key: Option<&str>) -> HeaderMap {
+        let mut headers = self.headers.clone();
+        if let Some(identity) = &self.caller.identity {
+            identity.sign(path, key, &mut headers);
+        }
+        headers
+    }
+
     /// Builds a signed request to `path`, which is relative to the deployment's address.
-    pub(crate) fn request(&self, channel: &RequestChannel, path: &str, key: Option<&str>) -> http::request::Builder {
+    pub(crate) fn request(
+        &self,
+        address: &HttpAddress,
+        channel: &RequestChannel,
+        path: &str,
+        key: Option<&str>,
+    ) -> http::request::Builder {
         let mut builder = Request::builder();
         if let Some(headers) = builder.headers_mut() {
-            headers.clone_from(&self.headers);
-            if let Some(identity) = &self.caller.identity {
-                identity.sign(path, key, headers);
-            }
+            *headers = self.signed_headers(path, key);
         }
-        let path = format!("{}{path}", self.path);
+        let path = format!("{}{path}", address.path);
         if matches!(channel.sender, HttpSender::Http1(_)) {
-            return builder.uri(path).header(header::HOST, self.authority.as_str());
+            return builder.uri(path).header(header::HOST, address.authority.as_str());
         }
-        builder.uri(format!("{}://{}{path}", self.scheme, self.authority))
+        builder.uri(format!("{}://{}{path}", address.scheme, address.authority))
     }
 
     /// Returns a connection for one request. `fresh` excludes connections that are open already.
-    pub(crate) async fn channel(&self, fresh: bool) -> Result<RequestChannel, ConnectError> {
-        let failed = |reason: String| ConnectError { authority: self.authority.to_string(), reason };
+    pub(crate) async fn channel(&self, address: &HttpAddress, fresh: bool) -> Result<RequestChannel, ConnectError> {
+        let failed = |reason: String| ConnectError { authority: address.authority.to_string(), reason };
         let mut unshared = None;
         while self.expects_http2.load(Ordering::Relaxed) {
             let permit = self.pool.reserve(fresh);
             let is_reused = !fresh && permit.connection().initialized();
             let open = async {
-                match self.open().await {
+                match self.open(address).await {
                     Ok(OpenedLink::Http2(link)) => {
                         self.pool.close_when_idle(&permit);
                         Negotiated::Http2(link)
@@ -217,7 +261,7 @@ impl Endpoint {
         let is_reused = idle.is_some();
         let sender = match unshared.or(idle) {
             Some(lease) => HttpSender::Http1(lease),
-            None => match self.open().await.map_err(failed)? {
+            None => match self.open(address).await.map_err(failed)? {
                 OpenedLink::Http1(lease) => HttpSender::Http1(lease),
                 OpenedLink::Http2(link) => HttpSender::Http2(link.sender),
             },
@@ -225,23 +269,23 @@ impl Endpoint {
         Ok(RequestChannel { sender, _stream: None, is_reused })
     }
 
-    async fn open(&self) -> Result<OpenedLink, String> {
+    async fn open(&self, address: &HttpAddress) -> Result<OpenedLink, String> {
         // Boxed, so that attempts on an open connection do not carry the state of a handshake.
-        let opened = timeout(CONNECT_TIME, Box::pin(self.handshake())).await;
+        let opened = timeout(CONNECT_TIME, Box::pin(self.handshake(address))).await;
         let link = opened.map_err(|_| format!("timed out after {CONNECT_TIME:?}"))??;
         self.expects_http2.store(matches!(link, OpenedLink::Http2(_)), Ordering::Relaxed);
         Ok(link)
     }
 
-    async fn handshake(&self) -> Result<OpenedLink, String> {
-        let tcp = QuickAcks(connect(&self.host, self.port, self.caller.reach).await?);
-        let (io, http1): (Box<dyn Io>, bool) = if self.scheme == Scheme::HTTPS {
-            let name = ServerName::try_from(self.host.clone()).map_err(|error| error.to_string())?;
-            let stream = self.connector()?.connect(name, tcp).await.map_err(|error| error.to_string())?;
+    async fn handshake(&self, address: &HttpAddress) -> Result<OpenedLink, String> {
+        let tcp = QuickAcks(connect(&address.host, address.port, self.caller.reach).await?);
+        let (io, http1): (Box<dyn Io>, bool) = if address.scheme == Scheme::HTTPS {
+            let name = ServerName::try_from(address.host.clone()).map_err(|error| error.to_string())?;
+            let stream = self.connector(address)?.connect(name, tcp).await.map_err(|error| error.to_string())?;
             let http1 = stream.get_ref().1.alpn_protocol() != Some(b"h2");
             (Box::new(stream), http1)
         } else {
-            (Box::new(tcp), self.http1)
+            (Box::new(tcp), address.http1)
         };
         if http1 {
             return self.http1_pool.open(io).await.map(OpenedLink::Http1).map_err(|error| with_causes(&error));
@@ -249,11 +293,11 @@ impl Endpoint {
         Http2Link::open(io, self.ping_timeout()).await.map(OpenedLink::Http2).map_err(|error| with_causes(&error))
     }
 
-    fn connector(&self) -> Result<&TlsConnector, String> {
+    fn connector(&self, address: &HttpAddress) -> Result<&TlsConnector, String> {
         if let Some(connector) = self.tls.get() {
             return Ok(connector);
         }
-        let connector = tls(self.http1)?;
+        let connector = tls(address.http1)?;
         Ok(self.tls.get_or_init(|| connector))
     }
 }

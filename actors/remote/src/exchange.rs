@@ -4,6 +4,7 @@
 //! ends the request, which asks the deployment to suspend. A deployment that does not suspend is disconnected. After a
 //! suspension, the next attempt starts when an awaited result arrives.
 
+use std::error::Error;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Once};
 use std::time::Duration;
@@ -14,14 +15,16 @@ use abide_model::error::TOO_LARGE;
 use abide_model::id::InvocationId;
 use abide_model::protocol::{Code, Failure};
 use abide_sdk::__private::RemoteFailure;
+use bytes::Bytes;
 use futures_util::FutureExt as _;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
-use http_body_util::BodyExt as _;
+use http_body_util::{BodyExt as _, Either, Full};
 use hyper::body::Incoming;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::endpoint::{Endpoint, RequestChannel};
+use crate::endpoint::{Address, Endpoint, HttpAddress, RequestChannel};
 use crate::frame::{Decoder, OversizedMessage, ProtocolFrame};
+use crate::function::FunctionLink;
 use crate::inbox::{ExchangeEvent, InboxSender};
 use crate::manifest::{AttemptSettings, Defaults};
 use crate::message::has_limit_key;
@@ -36,6 +39,7 @@ const RUNNING_HINT: &str = "the handler may still be running";
 const FROZEN_HINT: &str = "an earlier connection ended in silence, so the process may be frozen";
 /// The TypeScript SDK 1.17 registers on Node.js 20. It then sends the headers of each response, but no message.
 const NO_MESSAGE_HINT: &str = "the handler may still be running, or the TypeScript SDK needs Node.js 22";
+const FUNCTION_HINT: &str = "the function may still be running, or Lambda throttles it";
 
 /// The data that all requests to one handler share.
 pub(crate) struct HandlerRoute {
@@ -58,11 +62,12 @@ pub(crate) struct Exchange {
 
 /// The body of a successful response.
 pub(crate) struct MessageStream {
-    body: Incoming,
+    /// A function returns its whole body at once.
+    body: Either<Incoming, Full<Bytes>>,
     decoder: Decoder,
     /// Explains a silence at this point of the response.
     hint: &'static str,
-    _channel: RequestChannel,
+    _channel: Option<RequestChannel>,
 }
 
 impl MessageStream {
@@ -111,7 +116,14 @@ impl Exchange {
 
     /// Sends the request, and checks the head of the response.
     pub(crate) async fn open(&self) -> Result<MessageStream, RemoteFailure> {
-        let (response, channel) = self.send().await?;
+        let (response, channel) = match &self.endpoint.address {
+            Address::Http(address) => {
+                let (response, channel) = self.send(address).await?;
+                (response.map(Either::Left), Some(channel))
+            }
+            // Boxed, so that attempts over HTTP do not carry its state.
+            Address::Function(function) => (Box::pin(self.invoke(function)).await?.map(Either::Right), None),
+        };
         if self.endpoint.seems_frozen.load(Ordering::Relaxed) {
             self.endpoint.seems_frozen.store(false, Ordering::Relaxed);
         }
@@ -135,13 +147,27 @@ impl Exchange {
         })
     }
 
+    /// Invokes a function and waits for its whole response.
+    async fn invoke(&self, function: &FunctionLink) -> Result<Response<Full<Bytes>>, RemoteFailure> {
+        tokio::select! {
+            biased;
+            response = function.exchange(self) => Ok(response?.map(Full::new)),
+            () = self.silence(FUNCTION_HINT) => {
+                let abort = self.settings.abort;
+                Err(failed(format!("the function did not answer within the abort timeout of {abort:?}: {FUNCTION_HINT}")))
+            }
+        }
+    }
+
     /// Sends the request and waits for the response headers.
-    async fn send(&self) -> Result<(Response<Incoming>, RequestChannel), RemoteFailure> {
+    async fn send(&self, address: &HttpAddress) -> Result<(Response<Incoming>, RequestChannel), RemoteFailure> {
         let mut fresh = false;
         loop {
-            let mut channel = self.endpoint.channel(fresh).await.map_err(|error| failed(error.to_string()))?;
-            let request =
-                self.endpoint.request(&channel, &self.route.path, self.key.as_deref()).method(http::Method::POST);
+            let mut channel = self.endpoint.channel(address, fresh).await.map_err(|error| failed(error.to_string()))?;
+            let request = self
+                .endpoint
+                .request(address, &channel, &self.route.path, self.key.as_deref())
+                .method(http::Method::POST);
             let mut request = request
                 .body(self.outbox.body())
                 .map_err(|error| failed(format!("cannot build the request: {error}")))?;
@@ -189,8 +215,8 @@ impl Exchange {
             match frame {
                 None if decoder.is_partial() => return Err(failed("the response ended within a message")),
                 None => return Err(failed("the response ended before the handler did")),
-                Some(Err(error)) if since.elapsed() >= self.endpoint.ping_timeout() => return Err(self.frozen(&error)),
-                Some(Err(error)) => return Err(failed(format!("the response broke off: {}", with_causes(&error)))),
+                Some(Err(error)) if since.elapsed() >= self.endpoint.ping_timeout() => return Err(self.frozen(&*error)),
+                Some(Err(error)) => return Err(failed(format!("the response broke off: {}", with_causes(&*error)))),
                 Some(Ok(frame)) => decoder.push(&frame.into_data().unwrap_or_default()),
             }
         }
@@ -228,7 +254,7 @@ impl Exchange {
     }
 
     /// Explains a connection that failed after a long silence. hyper does not name an unanswered ping in a body's error.
-    fn frozen(&self, error: &hyper::Error) -> RemoteFailure {
+    fn frozen(&self, error: &dyn Error) -> RemoteFailure {
         self.endpoint.seems_frozen.store(true, Ordering::Relaxed);
         failed(format!(
             "the connection ended after more than {:?} of silence ({}): the process may be frozen, or a handler blocks it \
@@ -246,7 +272,7 @@ impl Exchange {
     }
 }
 
-fn failed(text: impl Into<String>) -> RemoteFailure {
+pub(crate) fn failed(text: impl Into<String>) -> RemoteFailure {
     Failure::new(500, text).into()
 }
 

@@ -19,6 +19,16 @@ pub(crate) struct ProtocolFrame {
     pub(crate) wants_ack: bool,
 }
 
+/// Returns the payload size of each message in `encoded`, which holds whole messages.
+pub(crate) fn sizes(mut encoded: &[u8]) -> impl Iterator<Item = usize> {
+    std::iter::from_fn(move || {
+        let ([.., a, b, c, d], rest) = encoded.split_first_chunk::<HEAD>()?;
+        let length = u32::from_be_bytes([*a, *b, *c, *d]) as usize;
+        encoded = rest.get(length..)?;
+        Some(length)
+    })
+}
+
 /// A message that is larger than [`MESSAGE_BYTES_MAX`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(

@@ -21,6 +21,7 @@
 //! | `exchange` | the request and the response of an attempt |
 //! | `outbox`, `inbox` | the request body; received messages that wait for the host |
 //! | `endpoint`, `pool`, `http1`, `http2`, `connect` | connections, and their sharing between attempts |
+//! | [`function`], `throttle` | requests to AWS Lambda functions, and their concurrency |
 //! | `silent` | the requests that operators see as silent |
 //! | `identity`, `trace` | request signatures; trace context headers |
 //! | [`reach`] | the allowed addresses |
@@ -32,6 +33,7 @@ pub mod discovery;
 mod endpoint;
 mod exchange;
 mod frame;
+pub mod function;
 mod held;
 mod http1;
 mod http2;
@@ -48,6 +50,7 @@ mod service;
 mod silent;
 #[cfg(test)]
 mod tests;
+mod throttle;
 mod trace;
 mod turn;
 

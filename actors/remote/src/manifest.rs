@@ -57,6 +57,8 @@ pub struct Manifest {
     pub min_protocol_version: u32,
     pub max_protocol_version: u32,
     pub(crate) services: Vec<ManifestService>,
+    #[serde(default)]
+    lambda_compression: Value,
     /// Grows with each registration and change. Without it, flows do not record their protocol version.
     #[serde(skip)]
     pub edition: Option<u64>,
@@ -212,6 +214,12 @@ pub enum ManifestError {
 }
 
 impl Manifest {
+    /// Returns whether a Lambda function with this manifest supports zstd.
+    #[must_use]
+    pub fn offers_compression(&self) -> bool {
+        self.lambda_compression == "zstd"
+    }
+
     /// Parses and validates a manifest.
     pub fn parse(json: &[u8]) -> Result<Self, ManifestError> {
         let manifest: Self =

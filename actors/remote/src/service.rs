@@ -20,6 +20,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use crate::attempt::{FUTURES, HandlerRights, RemoteAttempt};
 use crate::endpoint::Endpoint;
 use crate::exchange::{Exchange, HandlerRoute};
+use crate::function::COLD_START_TIME;
 use crate::inbox::InboxSender;
 use crate::manifest::{AttemptSettings, Defaults, EagerState, Manifest, PROTOCOL_MAX, ProtocolMode};
 use crate::message::{START, StartMessage, StateEntry, for_protocol};
@@ -57,7 +58,7 @@ pub fn services(
             protocol,
             hold_time: defaults.hold_time,
             content_type: header_value(format!("application/vnd.restate.invocation.v{protocol}")),
-            is_open: manifest.protocol_mode == ProtocolMode::BidiStream,
+            is_open: manifest.protocol_mode == ProtocolMode::BidiStream && !endpoint.is_function(),
             endpoint: Arc::clone(endpoint),
             edition: manifest.edition,
             is_supported: (manifest.min_protocol_version..=manifest.max_protocol_version).contains(&protocol),
@@ -110,6 +111,10 @@ impl Executable for RemoteService {
 impl Remote for RemoteService {
     fn begin(&self, start: AttemptStart, handler: usize) -> Box<dyn Execution> {
         self.begin_loaded(start, handler, None)
+    }
+
+    fn cold_start_time(&self) -> Duration {
+        if self.endpoint.is_function() { COLD_START_TIME } else { Duration::ZERO }
     }
 
     fn begin_stored(

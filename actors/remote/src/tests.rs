@@ -116,8 +116,10 @@ impl MockDeployment {
             "protocolMode": "BIDI_STREAM", "minProtocolVersion": 5, "maxProtocolVersion": 6,
             "services": [{ "name": "Cart", "ty": "VIRTUAL_OBJECT", "handlers": [{ "name": "add" }] }],
         });
-        let manifest = Manifest { edition: Some(10), ..Manifest::parse(manifest.to_string().as_bytes()).unwrap() };
-        let caller = CallerSettings { reach: Reach { loopback: true, private: false }, identity: None };
+        let mut manifest = Manifest::parse(manifest.to_string().as_bytes()).unwrap();
+        manifest.edition = Some(10);
+        let caller =
+            CallerSettings { reach: Reach { loopback: true, private: false }, identity: None, functions: None };
         let endpoint = Arc::new(Endpoint::new(&uri, protocol == MockProtocol::Http1, &[], caller).unwrap());
         let service = services("dp_1", &manifest, None, defaults, &endpoint).remove(0);
         Self { frozen, endpoint, service, requests, connections }

@@ -9,8 +9,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Admin, Auth, ClusterConfig, Config, Deployments, Drivers, Handlers, Ingress, Limits, Log, Peer, PostgresConfig,
-    Processors, Retention, Retry, Snapshot, Sql, Storage, Tracing,
+    Admin, Auth, ClusterConfig, Config, Deployments, Drivers, Handlers, Ingress, LambdaConfig, Limits, Log, Peer,
+    PostgresConfig, Processors, Retention, Retry, Snapshot, Sql, Storage, Tracing,
 };
 
 /// Records a fault for the key, with the message, unless the condition holds.
@@ -94,6 +94,7 @@ sections! {
         tracing, tracing_mut: Tracing,
         sql, sql_mut: Sql,
         postgres, postgres_mut: PostgresConfig,
+        lambda, lambda_mut: LambdaConfig,
     }
 }
 

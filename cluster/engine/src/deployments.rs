@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use abide_model::level;
 use abide_model::table::DeploymentRow;
 use abide_placement::Wanted;
-use abide_remote::{CallerSettings, Defaults, Endpoint, Manifest, SilentHandler};
+use abide_remote::function::{FunctionTarget, is_arn};
+use abide_remote::{CallerSettings, Defaults, Endpoint, InvalidUri, Manifest, SilentHandler};
 use abide_sdk::Registry;
 use abide_sdk::service::Executable;
 
@@ -58,6 +59,14 @@ impl DeploymentPublisher {
         self.0.caller.clone()
     }
 
+    /// Creates the endpoint of `row`. Discovery has no `manifest` yet.
+    pub(crate) fn endpoint(&self, row: &DeploymentRow, manifest: Option<&Manifest>) -> Result<Endpoint, InvalidUri> {
+        match function_target(row, manifest) {
+            Some(target) => Endpoint::function(target, &row.headers, self.caller()),
+            None => Endpoint::new(&row.uri, row.http1, &row.headers, self.caller()),
+        }
+    }
+
     pub(crate) fn silent_handlers(&self) -> Vec<SilentHandler> {
         let endpoints = self.0.endpoints.lock().unwrap_or_else(PoisonError::into_inner).clone();
         SilentHandler::merge_all(endpoints.iter().filter_map(Weak::upgrade).flat_map(|it| it.silent_handlers()))
@@ -100,7 +109,7 @@ impl DeploymentPublisher {
             if edition.features < u32::from(level::DEPLOYED_TURNS) {
                 manifest.disable_turns();
             }
-            let endpoint = Endpoint::new(&row.uri, row.http1, &row.headers, self.caller());
+            let endpoint = self.endpoint(row, Some(&manifest));
             let endpoint = Arc::new(endpoint.map_err(|error| error.to_string())?);
             self.0.endpoints.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::downgrade(&endpoint));
             let credentials = row.credentials_choice();
@@ -112,4 +121,13 @@ impl DeploymentPublisher {
             Vec::new()
         })
     }
+}
+
+/// Returns the Lambda function of `row`, unless it has a URL.
+pub(crate) fn function_target(row: &DeploymentRow, manifest: Option<&Manifest>) -> Option<FunctionTarget> {
+    is_arn(&row.uri).then(|| FunctionTarget {
+        arn: row.uri.clone(),
+        role: Some(row.assume_role_arn.clone()).filter(|role| !role.is_empty()),
+        compresses: manifest.is_some_and(Manifest::offers_compression),
+    })
 }

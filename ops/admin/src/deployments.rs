@@ -1,6 +1,7 @@
 //! The `/deployments` routes.
 
 mod ignored;
+mod lambda;
 mod removed;
 mod replaced;
 
@@ -14,6 +15,7 @@ use abide_model::id::Millis;
 use abide_model::protocol::Header;
 use abide_model::protocol::credentials::MASK;
 use abide_model::table::DeploymentRow;
+use abide_remote::function::is_arn;
 use abide_remote::{Manifest, PROTOCOL_MAX, PROTOCOL_MIN, ProtocolMode};
 use axum::Router;
 use axum::extract::{OriginalUri, Path, RawQuery, State};
@@ -80,8 +82,10 @@ async fn register(
 ) -> Result<Response, AdminError> {
     let ignored::RegistrationBody { body, unknown } = request::json(&body)?;
     let is_v2 = uri.path().starts_with("/v2/");
+    let address = lambda::address(Some(body.uri).filter(|uri| !uri.is_empty()), body.arn)?;
     let new = NewDeployment {
-        uri: body.uri,
+        uri: address.ok_or_else(|| AdminError::invalid("a deployment needs `uri` or `arn`"))?,
+        assume_role_arn: body.assume_role_arn,
         headers: headers(body.additional_headers.unwrap_or_default()),
         http1: body.use_http_11,
         force: body.force.unwrap_or(is_v2),
@@ -105,6 +109,7 @@ async fn register(
         document.info.push(DeploymentNotice { message: CREDENTIALS_NOTICE.to_owned() });
     }
     document.info.extend(ignored::notices(&row, &unknown));
+    document.info.extend(lambda::notice(&row));
     if is_forced || !known {
         document.info.extend(removed::notices(&before, &document));
         for notice in replaced::overrides(&rows, &row).into_iter().chain(replaced::protocol(&rows, &id, &row)) {
@@ -134,7 +139,8 @@ async fn change(
     refuse_native(&id)?;
     let body: DeploymentChange = request::json(&body)?;
     let change = Change {
-        uri: body.uri,
+        uri: lambda::address(body.uri, body.arn)?,
+        assume_role_arn: body.assume_role_arn,
         headers: body.additional_headers.map(headers),
         http1: body.use_http_11,
         credentials: body.credentials,
@@ -148,6 +154,7 @@ async fn change(
     document.info = removed::notices(&before, &document);
     document.info.extend(replaced::protocol(&rows, &id, &row));
     document.info.extend(ignored::notices(&row, &BTreeMap::new()));
+    document.info.extend(lambda::notice(&row));
     Ok(answer::json(&document))
 }
 
@@ -230,14 +237,19 @@ impl Registrar {
             service: metadata::service(&service, &self.defaults, client, |_| Some(row.revision)),
             current: self.engine.registry().get(&service.name).map(|current| current.descriptor().version.clone()),
         });
-        let is_open = manifest.as_ref().is_none_or(|manifest| manifest.protocol_mode == ProtocolMode::BidiStream);
+        let is_function = is_arn(&row.uri);
+        let is_open = !is_function && manifest.as_ref().is_none_or(|it| it.protocol_mode == ProtocolMode::BidiStream);
+        let compresses = is_function && manifest.as_ref().is_some_and(Manifest::offers_compression);
         let hidden = |header: &Header| (header.key.clone(), MASK.to_owned());
         Deployment {
             id: id.to_owned(),
-            kind: "http".to_owned(),
+            kind: if is_function { "lambda" } else { "http" }.to_owned(),
             uri: row.uri.clone(),
+            arn: is_function.then(|| row.uri.clone()),
+            assume_role_arn: Some(row.assume_role_arn.clone()).filter(|role| !role.is_empty()),
+            compression: compresses.then(|| "Zstd".to_owned()),
             protocol_type: if is_open { "BidiStream" } else { "RequestResponse" }.to_owned(),
-            http_version: if row.http1 { "HTTP/1.1" } else { "HTTP/2.0" }.to_owned(),
+            http_version: if row.http1 || is_function { "HTTP/1.1" } else { "HTTP/2.0" }.to_owned(),
             additional_headers: row.headers.iter().map(hidden).collect::<BTreeMap<_, _>>(),
             metadata: row.metadata.clone(),
             credentials: self.defaults.credentials && !row.withholds_credentials,

@@ -48,8 +48,11 @@ pub(crate) enum DeploymentsCommand {
 /// The options of `deployments register`.
 #[derive(Args)]
 pub(crate) struct Register {
-    /// The address: http://HOST:PORT.
+    /// The address: http://HOST:PORT, or the ARN of a version of an AWS Lambda function.
     uri: String,
+    /// The role that nodes assume to invoke the Lambda function.
+    #[arg(long, value_name = "ARN")]
+    assume_role_arn: Option<String>,
     /// A header to send with every request to the deployment. May be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
     header: Vec<(String, String)>,
@@ -76,9 +79,12 @@ pub(crate) struct Register {
 pub(crate) struct Update {
     /// The deployment id.
     id: String,
-    /// The new address.
+    /// The new address or ARN.
     #[arg(long)]
     uri: Option<String>,
+    /// The role that nodes assume to invoke the Lambda function. An empty value removes it.
+    #[arg(long, value_name = "ARN")]
+    assume_role_arn: Option<String>,
     /// A header to send with every request to the deployment. Replaces all existing headers. May be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
     header: Vec<(String, String)>,
@@ -104,6 +110,8 @@ pub(crate) fn run(context: &CliContext, command: DeploymentsCommand) -> Result<(
             let path = Path::of(["deployments"]);
             let body = DeploymentBody {
                 uri: register.uri,
+                arn: None,
+                assume_role_arn: register.assume_role_arn,
                 additional_headers: Some(register.header.into_iter().collect()),
                 metadata: None,
                 use_http_11: register.use_http_11,
@@ -132,10 +140,27 @@ pub(crate) fn run(context: &CliContext, command: DeploymentsCommand) -> Result<(
             let found = context.admin.get::<Deployment>(&Path::of(["deployments", &id]))?;
             context.output.result(&found, |style| describe(&found, style))
         }
-        DeploymentsCommand::Update(Update { id, uri, header, use_http_11, credentials, overwrite }) => {
+        DeploymentsCommand::Update(Update {
+            id,
+            uri,
+            assume_role_arn,
+            header,
+            use_http_11,
+            credentials,
+            overwrite,
+        }) => {
             let path = Path::of(["deployments", &id]);
             let additional_headers = (!header.is_empty()).then(|| header.into_iter().collect());
-            let body = DeploymentChange { uri, additional_headers, use_http_11, credentials, overwrite, dry_run: true };
+            let body = DeploymentChange {
+                uri,
+                arn: None,
+                assume_role_arn,
+                additional_headers,
+                use_http_11,
+                credentials,
+                overwrite,
+                dry_run: true,
+            };
             let found = context.admin.request_with::<Deployment>(&Method::PATCH, &path, &body)?;
             context.output.note(preview(&found, &context.output.style()).trim_end());
             context.output.confirm("Apply this change?")?;
@@ -239,6 +264,8 @@ fn describe(found: &Deployment, style: &Style) -> String {
     let protocol = format!("{} to {}, {}", found.min_protocol_version, found.max_protocol_version, found.protocol_type);
     for (title, value) in [
         ("address", Some(clean(&found.uri))),
+        ("role", found.assume_role_arn.as_deref().map(clean)),
+        ("compression", found.compression.as_deref().map(clean)),
         ("HTTP", Some(clean(&found.http_version))),
         ("service protocol", Some(clean(&protocol))),
         ("SDK", found.sdk_version.as_deref().map(clean)),

@@ -238,6 +238,12 @@ pub trait Remote {
     /// Begins an attempt of handler number `handler`.
     fn begin(&self, start: AttemptStart, handler: usize) -> Box<dyn Execution>;
 
+    /// Returns the time that the code may need to start before it reads a request.
+    #[doc(hidden)]
+    fn cold_start_time(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// Like [`Remote::begin`]. The entries after those in `start` are read from `stored`; by default all at once.
     ///
     /// # Errors

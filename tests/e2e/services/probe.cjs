@@ -87,4 +87,5 @@ const gate = restate.workflow({
 });
 
 const identityKeys = process.env.IDENTITY ? [process.env.IDENTITY] : undefined;
-restate.serve({ services: [probe, gate], port: Number(process.env.PORT), identityKeys });
+if (process.env.AWS_LAMBDA_RUNTIME_API) require("./lambda.cjs").serve([probe, gate], identityKeys);
+else restate.serve({ services: [probe, gate], port: Number(process.env.PORT), identityKeys });

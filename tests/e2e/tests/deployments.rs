@@ -1,6 +1,7 @@
 //! Runs the sample services with the published SDKs alongside native handlers.
 
 mod commits;
+mod lambda;
 mod restate_command;
 mod rust_client;
 mod traces;

@@ -5,7 +5,7 @@
 //!
 //! | event | the running direct call and those after it |
 //! |---|---|
-//! | the request fails, or the call is older than [`DIRECT_TIME`] | enter the mailbox, in order |
+//! | the request fails, or the call is older than [`direct_time`] | enter the mailbox, in order |
 //! | the mailbox gets an entry, or a call arrives that cannot wait in memory | enter the mailbox, in order |
 //! | the state is loaded again | run after the load |
 //! | the node loses the partition | are refused, so their callers retry at the next leader |
@@ -23,7 +23,7 @@ use futures_util::future::LocalBoxFuture;
 use tokio::time::Instant;
 
 use super::{Activation, ActivationPhase};
-use crate::deployed::{DIRECT_TIME, DeployedTurn, TurnResult};
+use crate::deployed::{DeployedTurn, TurnResult, direct_time};
 use crate::event::Fields;
 use crate::fault::{AttemptFault, FailedTurn};
 use crate::port::{DirectCall, Port, Refusal};
@@ -84,7 +84,7 @@ impl<P: Port> Activation<P> {
             self.log_direct_calls(now);
             return self.enqueue(id, call, now);
         }
-        self.deployment.calls.push_back(UnloggedCall { id, call, deadline: now + DIRECT_TIME });
+        self.deployment.calls.push_back(UnloggedCall { id, call, deadline: now + direct_time(&self.service) });
         if !self.awaits_deployment() {
             self.start_direct_turn(now);
         }

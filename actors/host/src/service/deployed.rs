@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::{ServiceTurnEnd, end_attempt, end_call, end_read, place, resolve};
-use crate::deployed::{DIRECT_TIME, DeployedTurn, TurnResult};
+use crate::deployed::{DeployedTurn, TurnResult, direct_time};
 use crate::env::{BoundService, Env};
 use crate::event::{Fields, StartAttempt};
 use crate::port::{DirectCall, Port};
@@ -41,7 +41,8 @@ pub(super) fn call<P: Port>(turn: DeployedTurn<P>, id: InvocationId, call: Direc
     actix::spawn(async move {
         let env = &turn.env;
         let is_read = turn.service.is_keyed();
-        match turn.run_direct(&call.invoke, Instant::now() + DIRECT_TIME).await.map(ServiceTurnEnd::from) {
+        match turn.run_direct(&call.invoke, Instant::now() + direct_time(&turn.service)).await.map(ServiceTurnEnd::from)
+        {
             Some(end) if is_read => {
                 env.count_read(&turn.service, turn.handler, &end.outcome);
                 end_read(env, id, call, end.outcome);

@@ -365,6 +365,7 @@ fn golden_cluster() {
         changes: 2,
         credentials: true,
         withholds_credentials: false,
+        assume_role_arn: String::new(),
         overrides: vec![changed],
         metadata: [("m".to_owned(), "x".to_owned())].into(),
     };

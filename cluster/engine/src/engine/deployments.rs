@@ -17,7 +17,8 @@ use abide_model::level;
 use abide_model::protocol::{Failure, Header};
 use abide_model::table::{DeploymentRow, ServiceOverrides};
 use abide_remote::discovery::{Discovered, DiscoveryError, discover};
-use abide_remote::{Endpoint, InvalidUri, Manifest, ManifestError, SilentHandler};
+use abide_remote::function::{InvokeError, is_arn};
+use abide_remote::{InvalidUri, Manifest, ManifestError, SilentHandler};
 use abide_sdk::Registry;
 use abide_sdk::service::{Kind, ServiceDescriptor};
 use tokio::time::{Instant, timeout};
@@ -25,7 +26,7 @@ use tokio::time::{Instant, timeout};
 use self::confirmations::{CONFIRM_TIME, Confirmations};
 use super::read::PartitionReader;
 use super::route::RequestRouter;
-use crate::deployments::DeploymentPublisher;
+use crate::deployments::{DeploymentPublisher, function_target};
 use crate::request::EngineError;
 
 /// Maximum time a registration waits for this node to publish the new services, and then again for the other nodes.
@@ -33,8 +34,10 @@ const PUBLISH_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewDeployment {
-    /// For example `http://host:9080`.
+    /// For example `http://host:9080`, or the ARN of a Lambda function.
     pub uri: String,
+    /// The role with which nodes invoke a Lambda function.
+    pub assume_role_arn: Option<String>,
     /// Sent with every request to the deployment.
     pub headers: Vec<Header>,
     /// Whether it supports only HTTP/1.1.
@@ -54,6 +57,8 @@ pub struct NewDeployment {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeploymentChange {
     pub uri: Option<String>,
+    /// An empty text removes the role.
+    pub assume_role_arn: Option<String>,
     pub headers: Option<Vec<Header>>,
     pub http1: Option<bool>,
     /// See [`NewDeployment::credentials`].
@@ -168,26 +173,30 @@ impl Deployments {
             self.until_in_effect_elsewhere().await;
             return Ok(Registered { id, row, known: true });
         }
-        let Discovered { manifest, json, sdk } = self.discover(&uri, new.http1, &new.headers).await?;
+        let address = DeploymentRow {
+            uri,
+            http1: new.http1,
+            headers: new.headers,
+            assume_role_arn: new.assume_role_arn.unwrap_or_default(),
+            ..DeploymentRow::default()
+        };
+        let Discovered { manifest, json, sdk } = self.discover(&address).await?;
         self.check_registration(&manifest, new.breaking)?;
         let (id, known) = match known {
             Some((id, row)) => (id, Some(row)),
-            None => (new_id(&uri, &wanted.deployments), None),
+            None => (new_id(&address.uri, &wanted.deployments), None),
         };
         // An operator's choice survives `force`, because Restate's tools cannot repeat it.
         let credentials = new.credentials.or_else(|| known.as_ref()?.credentials_choice());
         let row = DeploymentRow {
-            uri,
             manifest: json,
-            http1: new.http1,
-            headers: new.headers,
             sdk: sdk.unwrap_or_default(),
             credentials: credentials == Some(true),
             withholds_credentials: credentials == Some(false),
             // Only a dry run shows this number; the machine assigns the real one.
             revision: wanted.deployments.values().map(|row| row.revision).max().unwrap_or(0) + 1,
             metadata: new.metadata,
-            ..DeploymentRow::default()
+            ..address
         };
         if new.dry_run {
             return Ok(Registered { id, row, known: known.is_some() });
@@ -205,22 +214,25 @@ impl Deployments {
         })?;
         let before = self.deployment(id)?;
         let uri = change.uri.map_or_else(|| before.uri.clone(), |uri| uri.trim_end_matches('/').to_owned());
-        let headers = change.headers.unwrap_or_else(|| before.headers.clone());
-        let http1 = change.http1.unwrap_or(before.http1);
-        let Discovered { manifest, json, sdk } = self.discover(&uri, http1, &headers).await?;
+        let kept_role = is_arn(&uri).then(|| before.assume_role_arn.clone());
+        let address = DeploymentRow {
+            uri,
+            http1: change.http1.unwrap_or(before.http1),
+            headers: change.headers.unwrap_or_else(|| before.headers.clone()),
+            assume_role_arn: change.assume_role_arn.or(kept_role).unwrap_or_default(),
+            ..before.clone()
+        };
+        let Discovered { manifest, json, sdk } = self.discover(&address).await?;
         self.check_registration(&manifest, change.overwrite)?;
         if let (Ok(old), false) = (Manifest::parse(&before.manifest), change.overwrite) {
             manifest.replaces(&old).map_err(DeploymentError::Incomplete)?;
         }
         let row = DeploymentRow {
-            uri,
             manifest: json,
-            http1,
-            headers,
             sdk: sdk.unwrap_or_default(),
             credentials: change.credentials.unwrap_or(before.credentials),
             withholds_credentials: change.credentials.map_or(before.withholds_credentials, |pass| !pass),
-            ..before.clone()
+            ..address
         };
         if change.dry_run {
             return Ok(Registered { id: id.to_owned(), row, known: true });
@@ -284,12 +296,26 @@ impl Deployments {
         Ok(())
     }
 
-    async fn discover(&self, uri: &str, http1: bool, headers: &[Header]) -> Result<Discovered, DeploymentError> {
+    async fn discover(&self, address: &DeploymentRow) -> Result<Discovered, DeploymentError> {
         let Some(publisher) = self.publisher.get() else {
             return Err(refused(UNSUPPORTED.0, "this node does not support deployments").into());
         };
-        let endpoint = Endpoint::new(uri, http1, headers, publisher.caller())?;
-        Ok(discover(&endpoint).await?)
+        self.check_function(publisher, address)?;
+        Ok(discover(&publisher.endpoint(address, None)?).await?)
+    }
+
+    /// Checks the ARN and the role of a deployment, if it has any.
+    fn check_function(&self, publisher: &DeploymentPublisher, address: &DeploymentRow) -> Result<(), EngineError> {
+        let Some(target) = function_target(address, None) else {
+            if address.assume_role_arn.is_empty() {
+                return Ok(());
+            }
+            return Err(EngineError::invalid("`assume_role_arn` needs the ARN of a Lambda function, not a URL"));
+        };
+        self.check_features(level::LAMBDA_DEPLOYMENTS)?;
+        let invoker = publisher.caller().functions;
+        let invoker = invoker.ok_or_else(|| refused(UNSUPPORTED.0, InvokeError::Unsupported.to_string()))?;
+        invoker.check(&target).map_err(|error| EngineError::invalid(error.to_string()))
     }
 
     /// Stores the deployment in the meta group and waits until all live nodes have applied it.

@@ -45,6 +45,7 @@ use abide_model::id::NodeId;
 use abide_model::level;
 use abide_partition::Bounds;
 use abide_peer::{PeerSettings, Peers, ProtocolRange, TlsFiles, TlsMode, TlsSettings};
+use abide_remote::function::FunctionInvoker;
 use abide_remote::{CallerSettings, SigningIdentity};
 use abide_sdk::{Client, Registry};
 use abide_storage::{
@@ -94,7 +95,11 @@ pub(super) fn start(
     driver.activity().set_call_bytes(config.retention.recent_calls.bytes());
     let runtimes = Runtimes::new(config.sized_drivers().workers())?;
     let health = Health::default();
-    let caller = CallerSettings { reach: config.reach(), identity: identity(&config.deployments.identity)? };
+    let caller = CallerSettings {
+        reach: config.reach(),
+        identity: identity(&config.deployments.identity)?,
+        functions: function_invoker(config, &runtimes),
+    };
     let deployments = DeploymentPublisher::new(registry.clone(), caller, config.deployment_defaults());
     let start = StartContext { config, registry, runtimes, health, driver, deployments, files, version, build };
     let (ports, at_peer) = bind(config, start.runtimes.listeners.handle(), files)?;
@@ -117,6 +122,19 @@ fn identity(path: &Path) -> Result<Option<Arc<SigningIdentity>>, StartError> {
     let pem = std::fs::read(path).map_err(|error| refused(error.to_string()))?;
     let identity = SigningIdentity::from_pem(&pem).map_err(|error| refused(error.to_string()))?;
     Ok(Some(Arc::new(identity)))
+}
+
+#[cfg(feature = "lambda")]
+fn function_invoker(config: &Config, runtimes: &Runtimes) -> Option<Arc<dyn FunctionInvoker>> {
+    let lambda = config.lambda();
+    let settings =
+        abide_lambda::LambdaSettings { roles: lambda.roles.clone(), external_id: lambda.external_id.clone() };
+    Some(Arc::new(abide_lambda::LambdaInvoker::new(settings, runtimes.listeners.handle().clone())))
+}
+
+#[cfg(not(feature = "lambda"))]
+fn function_invoker(_: &Config, _: &Runtimes) -> Option<Arc<dyn FunctionInvoker>> {
+    None
 }
 
 /// Inputs shared by all startup steps.
