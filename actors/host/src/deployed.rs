@@ -17,6 +17,7 @@ use abide_model::table::JournalRow;
 use abide_model::trace::{Span, SpanId, SpanKind, SpanOutcome, TraceContext, TraceParent};
 use abide_sdk::__private::RemoteFailure;
 use abide_sdk::attempt::{AttemptStart, Weight};
+use abide_sdk::service::Executable;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -29,7 +30,7 @@ use crate::turn::{self, TurnOutput, TurnRequest};
 use output::TurnDraft;
 
 /// Maximum time that a direct call spends outside of the log, including its wait for earlier calls of its key.
-pub(crate) const DIRECT_TIME: Duration = Duration::from_secs(3);
+const DIRECT_TIME: Duration = Duration::from_secs(3);
 /// Maximum concurrent turns of one service on one thread.
 const REQUESTS_MAX: u32 = 1_024;
 /// A request counts once more for each this many bytes of its state and argument.
@@ -40,7 +41,13 @@ pub(crate) type TurnResult = Result<TurnOutput, Failure>;
 
 /// Returns [`DIRECT_TIME`], extended so that a cold start of the deployment does not run a turn twice.
 pub(crate) fn direct_time(service: &BoundService) -> Duration {
-    DIRECT_TIME + service.executable.remote().map_or(Duration::ZERO, |remote| remote.cold_start_time())
+    direct_time_of(&*service.executable)
+}
+
+/// Returns the time that a deployment has for a direct call, or for the evaluation of a watch.
+#[must_use]
+pub fn direct_time_of(code: &dyn Executable) -> Duration {
+    DIRECT_TIME + code.remote().map_or(Duration::ZERO, |remote| remote.cold_start_time())
 }
 
 /// Bounds the connections and the memory that a slow deployment can take.
@@ -90,10 +97,11 @@ impl<P: Port> DeployedTurn<P> {
             let _permits = self.admit(&request).await.map_err(|deferred| deferred.failure)?;
             self.run(&request, 0).await.map_err(|failed| failed.failure)
         };
-        let failure = match timeout(DIRECT_TIME, run).await {
+        let time = direct_time(&self.service);
+        let failure = match timeout(time, run).await {
             Ok(Ok(result)) => return Some(result),
             Ok(Err(failure)) => failure.message,
-            Err(_) => format!("no result within {} s", DIRECT_TIME.as_secs()),
+            Err(_) => format!("no result within {} s", time.as_secs()),
         };
         self.env.metrics.calls_failed.increment(1);
         let service = self.service.executable.descriptor();

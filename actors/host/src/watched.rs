@@ -2,27 +2,29 @@
 //!
 //! A call without a result enters the log. An evaluation is refused instead, because its watch repeats it anyway.
 
-use std::time::Duration;
-
 use abide_model::command::Invoke;
 use abide_model::error::{NO_CODE, NO_DEPLOYMENT};
 use abide_model::protocol::{Failure, Header};
+use abide_sdk::service::Executable;
 
-use crate::deployed::DIRECT_TIME;
+pub use crate::deployed::direct_time_of;
 use crate::port::Refusal;
 
-/// Maximum time that a deployment has for an evaluation.
-pub const EVALUATION_TIME: Duration = DIRECT_TIME;
-
-/// Names the deployment that the watch began on. The prefix is reserved, so no client of the ingress can set it.
+/// Names the registration that the watch began on. The prefix is reserved, so no client of the ingress can set it.
 const HEADER: &str = "x-abide-watch";
 
-/// Marks `invoke` as an evaluation that only `deployment` may run.
-pub fn mark(invoke: &mut Invoke, deployment: &str) {
-    invoke.headers.push(Header { key: HEADER.to_owned(), value: deployment.to_owned() });
+/// Marks `invoke` as an evaluation that only `code` may run.
+pub fn mark(invoke: &mut Invoke, code: &dyn Executable) {
+    invoke.headers.push(Header { key: HEADER.to_owned(), value: registration(code) });
 }
 
-/// Returns the deployment of an evaluation, or `None` for any other request.
+/// Names the registration of `code`. The deployment's id alone would not do, because an update keeps it.
+pub(crate) fn registration(code: &dyn Executable) -> String {
+    let edition = code.remote().and_then(|remote| remote.edition()).unwrap_or_default();
+    format!("{}/{edition}", code.descriptor().version)
+}
+
+/// Returns the registration that an evaluation needs, or `None` for any other request.
 #[must_use]
 pub fn deployment(invoke: &Invoke) -> Option<&str> {
     invoke.headers.iter().rfind(|header| header.key == HEADER).map(|header| header.value.as_str())

@@ -59,3 +59,6 @@ pub use identity::{InvalidKey, SigningIdentity};
 pub use manifest::{Defaults, Manifest, ManifestError, PROTOCOL_MAX, PROTOCOL_MIN, ProtocolMode};
 pub use service::services;
 pub use silent::SilentHandler;
+
+/// The key in the metadata of a handler or service that lets clients watch shared turns. Only `true` does that.
+pub const WATCH_METADATA: &str = "abide.watch";

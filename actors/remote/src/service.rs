@@ -113,6 +113,10 @@ impl Remote for RemoteService {
         self.begin_loaded(start, handler, None)
     }
 
+    fn edition(&self) -> Option<u64> {
+        self.edition
+    }
+
     fn cold_start_time(&self) -> Duration {
         if self.endpoint.is_function() { COLD_START_TIME } else { Duration::ZERO }
     }

@@ -184,7 +184,7 @@ impl Engine {
         let deployments = Arc::new(Deployments::new(router.clone(), reader.clone(), registry.clone()));
         let inspection = Inspection::new(router.clone(), reader.clone(), holds.clone(), Arc::clone(&deployments));
         let search = Search::new(router.clone(), reader.clone(), inspection.clone());
-        let watches = Watches::new(router.clone(), reader.clone());
+        let watches = Watches::new(router.clone(), reader.clone(), registry.clone());
         let schedules = Schedules::new(router.clone(), reader.clone(), registry.clone(), retention);
         let access = Access::new(router.clone(), reader.clone());
         let authorizer = Authorizer::new(router.clone(), reader.clone(), registry.clone());
@@ -474,7 +474,7 @@ impl Engine {
         }
         let (code, _) = &handler;
         if code.remote().is_some() {
-            return self.0.watches.subscribe_to_deployment(partition, invoke, handler, self.0.registry.clone());
+            return self.0.watches.subscribe_to_deployment(partition, invoke, handler);
         }
         self.0.watches.subscribe(partition, invoke)
     }

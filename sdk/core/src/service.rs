@@ -244,6 +244,12 @@ pub trait Remote {
         Duration::ZERO
     }
 
+    /// Returns a number that changes when the deployment is registered again or configured.
+    #[doc(hidden)]
+    fn edition(&self) -> Option<u64> {
+        None
+    }
+
     /// Like [`Remote::begin`]. The entries after those in `start` are read from `stored`; by default all at once.
     ///
     /// # Errors

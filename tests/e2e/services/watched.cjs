@@ -10,7 +10,7 @@ let mood = "fine";
 
 const board = restate.object({
   name: "Board",
-  metadata: { "abide.turn": "true" },
+  metadata: { "abide.turn": "true", "abide.watch": "true" },
   handlers: {
     add: async (ctx, amount) => ctx.set("points", (await points(ctx)) + amount),
     points: shared(points),
@@ -23,6 +23,7 @@ const board = restate.object({
     step: shared(async (ctx) => ((await points(ctx)) === 0 ? await ctx.run("step", () => 0) : await points(ctx))),
     send: shared(async (ctx) => void ctx.objectSendClient({ name: "Board" }, ctx.key).add(1)),
     flow: shared({ metadata: { "abide.turn": "false" } }, points),
+    plain: shared({ metadata: { "abide.watch": "false" } }, async (_ctx, input) => input ?? "no input"),
     bytes: shared({ output: restate.serde.binary }, async () => new Uint8Array([255])),
     size: shared({ input: restate.serde.binary }, async (_ctx, bytes) => bytes.length),
     setMood: shared(async (_ctx, next) => void (mood = next)),
@@ -33,4 +34,10 @@ const board = restate.object({
     }),
   },
 });
-http2.createServer(restate.createEndpointHandler({ services: [board] })).listen(Number(process.env.PORT), "127.0.0.1");
+const undeclared = restate.object({
+  name: "Undeclared",
+  metadata: { "abide.turn": "true" },
+  handlers: { plain: shared(async (_ctx, input) => input ?? "no input") },
+});
+const services = [board, undeclared];
+http2.createServer(restate.createEndpointHandler({ services })).listen(Number(process.env.PORT), "127.0.0.1");

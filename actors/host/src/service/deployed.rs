@@ -62,10 +62,11 @@ pub(super) fn evaluate<P: Port>(
     call: DirectCall,
     fields: Fields,
 ) {
-    // The watching node may learn of a registration before or after this one.
-    let is_same_code = watched::deployment(&call.invoke) == Some(service.version());
+    // The watching node may learn of a registration before or after this one. Its watch retries until both agree, or
+    // ends because its own code has changed.
+    let is_same_code = watched::deployment(&call.invoke) == Some(watched::registration(&*service.executable).as_str());
     let Some(handler) = resolve(service, &call.invoke).ok().filter(|_| is_same_code) else {
-        return call.refuse(watched::replaced(&service.executable.descriptor().name));
+        return call.refuse(watched::unanswered());
     };
     let turn = DeployedTurn { env: Rc::clone(env), service: Rc::clone(service), handler, fields };
     actix::spawn(async move {

@@ -5,9 +5,10 @@ use abide_model::protocol::TURN_METADATA;
 use abide_model::protocol::caller::REQUIRE_METADATA;
 
 use super::{Manifest, ManifestOptions};
+use crate::WATCH_METADATA;
 
 /// The metadata with which a deployment sets options of Abide.
-const OPTIONS: &[&str] = &[REQUIRE_METADATA, TURN_METADATA];
+const OPTIONS: &[&str] = &[REQUIRE_METADATA, TURN_METADATA, WATCH_METADATA];
 
 impl Manifest {
     /// Describes each setting that has no effect.

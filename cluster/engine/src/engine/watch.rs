@@ -21,6 +21,7 @@ use abide_model::protocol::Header;
 use abide_model::protocol::caller::is_outside;
 use abide_model::protocol::sharing::{ComparedHeaders, HeaderRead};
 use abide_partition::object_hash;
+use abide_sdk::Registry;
 use bytes::Bytes;
 use futures_util::future::FutureExt as _;
 use metrics::{Counter, Gauge, counter, gauge};
@@ -46,6 +47,7 @@ use crate::request::EngineError;
 pub(super) struct Watches {
     router: RequestRouter,
     reader: PartitionReader,
+    registry: Registry,
     /// The watches, by their encoded target, argument and compared headers.
     all: Arc<Mutex<HashMap<Bytes, Weak<SharedWatch>>>>,
     pub(super) results: ResultCache,
@@ -92,10 +94,11 @@ pub struct Subscription {
 }
 
 impl Watches {
-    pub(super) fn new(router: RequestRouter, reader: PartitionReader) -> Self {
+    pub(super) fn new(router: RequestRouter, reader: PartitionReader, registry: Registry) -> Self {
         Self {
             router,
             reader,
+            registry,
             all: Arc::default(),
             results: ResultCache::default(),
             slots: EvaluationSlots::default(),

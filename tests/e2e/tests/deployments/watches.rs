@@ -99,6 +99,30 @@ async fn watch_of_anything_but_a_pure_shared_turn_reports_the_cause() {
 }
 
 #[tokio::test]
+async fn shared_turn_that_allows_no_watches_is_called_like_any_handler_of_a_deployment() {
+    let Some(service) = board(free_port(), "first") else { return };
+    let program = Program::new(app("bank"));
+    let Process { ingress, admin, .. } = &program.start();
+    register(admin, &service).await;
+
+    for path in ["/Undeclared/k/plain", "/Board/k/plain"] {
+        let with_argument = format!("{path}?argument=1");
+        for request in [ingress.get(path), ingress.post(path)] {
+            assert_eq!(request.header("accept", "text/event-stream").ok::<Value>().await, "no input");
+        }
+        assert_eq!(ingress.get(&with_argument).ok::<Value>().await, "no input");
+        // A browser that sends no `sec-fetch-site` may be following a link on another site.
+        assert_eq!(ingress.get(path).header("user-agent", "Mozilla/5.0").expect().await.status, 405);
+        let watch = ingress.get(&with_argument).header("accept", "text/event-stream").expect().await;
+        assert!(watch.status == 400 && watch.text().contains("abide.watch"), "{}", watch.text());
+    }
+    for (handler, status) in [("points", 200), ("add", 405), ("flow", 405), ("points/send", 405)] {
+        let request = ingress.get(&format!("/Board/k/{handler}")).header("user-agent", "Mozilla/5.0");
+        assert_eq!(request.expect().await.status, status, "{handler}");
+    }
+}
+
+#[tokio::test]
 async fn watch_of_a_broken_slow_or_absent_service_reports_that_and_recovers_without_a_commit() {
     let port = free_port();
     let Some(service) = board(port, "first") else { return };

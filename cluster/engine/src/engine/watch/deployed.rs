@@ -14,6 +14,7 @@ use abide_model::command::{Access, Form, Invoke};
 use abide_model::error::BUILD_TOO_OLD;
 use abide_model::id::PartitionId;
 use abide_model::protocol::Failure;
+use abide_remote::WATCH_METADATA;
 use abide_sdk::Registry;
 use abide_sdk::service::{Executable, HandlerDescriptor, Payload, ServiceDescriptor};
 use parking_lot::Mutex;
@@ -33,7 +34,10 @@ const QUEUE_TIME: Duration = Duration::from_secs(5);
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(250);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// Returns whether `handler` is a deployment's shared turn whose results fit into events.
+/// Returns whether `handler` is a deployment's shared turn that allows watches, and whose results fit into events.
+///
+/// The handler must opt in, because the ingress treats its requests like those of a native read. Other handlers rely on
+/// JSON responses, on an uninterpreted query, and on the refusal of a GET from another site.
 #[must_use]
 pub fn is_watchable_turn(service: &ServiceDescriptor, handler: &HandlerDescriptor) -> bool {
     let is_deployed = matches!(handler.input, Payload::Media(_));
@@ -42,7 +46,9 @@ pub fn is_watchable_turn(service: &ServiceDescriptor, handler: &HandlerDescripto
         Payload::Media(output) => output.content_type.as_deref().is_none_or(|name| name.contains("json")),
         Payload::Nothing | Payload::Json | Payload::Described(_) => true,
     };
-    is_deployed && is_read && returns_json
+    let declared =
+        handler.options.metadata.get(WATCH_METADATA).or_else(|| service.options.metadata.get(WATCH_METADATA));
+    is_deployed && is_read && returns_json && declared.is_some_and(|value| value == "true")
 }
 
 /// Bounds the evaluations of each service. Clones share the bounds.
@@ -88,20 +94,27 @@ impl Watches {
         partition: PartitionId,
         mut invoke: Invoke,
         (code, handler): ResolvedHandler,
-        registry: Registry,
     ) -> Result<Subscription, EngineError> {
         let service = code.descriptor();
         if !is_watchable_turn(service, &service.handlers[handler]) {
-            let reason = "a handler of a deployment can be watched only if it is shared, returns JSON and is declared as \
-                          a turn with the metadata `abide.turn`";
+            let reason = "a handler of a deployment can be watched only if it is shared, returns JSON, is declared as a \
+                          turn and has the metadata `abide.watch` set to `true`";
             return Err(EngineError::invalid(reason));
         }
         if !self.router.host().format().has_deployed_watches() {
             let text = "some nodes run a build without watches of deployments: upgrade them first";
             return Err(Refusal::Invalid(Failure::coded(503, BUILD_TOO_OLD, text)).into());
         }
-        watched::mark(&mut invoke, &service.version);
+        watched::mark(&mut invoke, &*code);
+        let registry = self.registry.clone();
         self.open(partition, invoke, Some(Box::new(DeployedWatch { registry, code, retry: None })))
+    }
+
+    /// Returns the time that a deployment has for `invoke`, or zero for a native handler.
+    pub(super) fn time_of_deployment(&self, invoke: &Invoke) -> Duration {
+        let target = invoke.target.as_ref().filter(|_| watched::deployment(invoke).is_some());
+        let code = target.and_then(|target| self.registry.get(&target.service));
+        code.map_or(Duration::ZERO, |code| watched::direct_time_of(&*code))
     }
 }
 

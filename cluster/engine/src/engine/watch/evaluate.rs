@@ -104,7 +104,7 @@ impl Watches {
         let freshness = if is_linear { Freshness::Linear } else { Freshness::Stale };
         let (responder, result) = oneshot::channel();
         let query = Query::Read { partition: *partition, invoke: invoke.clone(), freshness, responder };
-        let patience = LOCAL_TIMEOUT + watched::deployment(invoke).map_or(Duration::ZERO, |_| watched::EVALUATION_TIME);
+        let patience = LOCAL_TIMEOUT + self.time_of_deployment(invoke);
         let result = match self.router.driver().query(query) {
             // A node without peers always answers, and the clock of a test world must not jump to a timeout.
             Ok(()) if self.router.peers().is_none() => result.await.ok()?,
