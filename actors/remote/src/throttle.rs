@@ -1,10 +1,11 @@
 //! Adapts the number of concurrent requests to a function that Lambda throttles.
 
+use std::pin::pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 /// Maximum concurrent requests of one node to one function.
 const REQUESTS_MAX: usize = 10_000;
@@ -12,7 +13,8 @@ const REQUESTS_MAX: usize = 10_000;
 const DEFAULT_WAIT: Duration = Duration::from_millis(500);
 /// A longer `Retry-After` is shortened, so that a request is repeated within the default abort timeout.
 const WAIT_MAX: Duration = Duration::from_secs(300);
-/// The limit stays low for this time after a wait. Each successful request then raises it by one.
+/// The limit stays low for this time after a wait. Each successful request then raises it by one, and so does each
+/// request that has waited this long for a slot.
 const RECOVERY_TIME: Duration = Duration::from_secs(5);
 /// Minimum time between two warnings about one function.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -52,9 +54,24 @@ impl Throttle {
         self.state().resume_at.filter(|at| *at > Instant::now())
     }
 
+    fn raise_if_recovered(&self) {
+        let mut state = self.state();
+        if state.limit < REQUESTS_MAX && state.resume_at.is_none_or(|at| at.elapsed() >= RECOVERY_TIME) {
+            state.limit += 1;
+            self.slots.add_permits(1);
+        }
+    }
+
     /// Waits for a slot, in order of arrival, and for the end of the latest `Retry-After`.
     pub(crate) async fn admit(&self) -> RequestSlot<'_> {
-        let permit = self.slots.acquire().await.expect("the semaphore is never closed");
+        let mut acquire = pin!(self.slots.acquire());
+        let permit = loop {
+            match timeout(RECOVERY_TIME, &mut acquire).await {
+                Ok(permit) => break permit.expect("the semaphore is never closed"),
+                // The running requests may take minutes or fail, and would then keep the limit low.
+                Err(_) => self.raise_if_recovered(),
+            }
+        };
         while let Some(at) = self.waits_until() {
             sleep_until(at).await;
         }
@@ -64,11 +81,7 @@ impl Throttle {
 
 impl RequestSlot<'_> {
     pub(crate) fn succeeded(self) {
-        let mut state = self.throttle.state();
-        if state.limit < REQUESTS_MAX && state.resume_at.is_none_or(|at| at.elapsed() >= RECOVERY_TIME) {
-            state.limit += 1;
-            self.throttle.slots.add_permits(1);
-        }
+        self.throttle.raise_if_recovered();
     }
 
     /// Lowers the limit to the number of other running requests, or to one.
@@ -112,5 +125,13 @@ mod tests {
         sleep(RECOVERY_TIME).await;
         last.succeeded();
         assert_eq!(throttle.slots.available_permits(), 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn long_request_after_throttling_blocks_others_only_until_recovery() {
+        let throttle = Throttle::default();
+        throttle.admit().await.throttled("f", None);
+        let _long = throttle.admit().await;
+        assert!(timeout(2 * RECOVERY_TIME, throttle.admit()).await.is_ok());
     }
 }
