@@ -7,6 +7,8 @@ use abide_model::protocol::credentials::MASK;
 use abide_model::text;
 use abide_remote::function::InvokeError;
 use abide_tls::Authorities;
+use aws_config::meta::region::RegionProviderChain;
+use aws_config::profile::ProfileFileRegionProvider;
 use aws_config::{BehaviorVersion, Region, SdkConfig};
 use aws_credential_types::Credentials;
 use aws_sigv4::http_request::{SignableBody, SignableRequest, SigningSettings, sign};
@@ -48,12 +50,12 @@ pub(crate) struct LambdaClient {
 }
 
 impl LambdaClient {
-    /// Reads the AWS variables and profile. `region` spares the SDK a request to the instance metadata.
+    /// Reads the AWS variables and profile. `region` applies if they name none.
     pub(crate) async fn from_environment(region: &str, external_id: &str) -> Result<Self, InvokeError> {
         let sdk_http = aws_smithy_http_client::Builder::new().tls_provider(tls::Provider::Rustls(CryptoMode::Ring));
         let mut loader = aws_config::defaults(BehaviorVersion::latest())
             .http_client(sdk_http.build_https())
-            .region(Region::new(region.to_owned()));
+            .region(own_region(region));
         if let Some(credentials) = credentials_of_variables() {
             loader = loader.credentials_provider(credentials);
         }
@@ -138,11 +140,25 @@ impl UnsignedCall {
     }
 }
 
-/// Returns the credentials of the variables without quotes and comments, which the SDK would take for part of a key.
+/// Returns a variable without quotes and comments, which the SDK would take for part of the value.
+fn variable(name: &str) -> Option<String> {
+    text::variable(&std::env::var(name).ok()?)
+}
+
+/// Returns the region whose STS issues the node's own credentials, for example for a web identity.
+///
+/// The client keeps it until the node stops, so a mistyped ARN must not override the operator's choice. The `fallback`
+/// spares the SDK a request to the instance metadata.
+fn own_region(fallback: &str) -> RegionProviderChain {
+    let of_variables = variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION"));
+    RegionProviderChain::first_try(of_variables.map(Region::new))
+        .or_else(ProfileFileRegionProvider::new())
+        .or_else(Region::new(fallback.to_owned()))
+}
+
 fn credentials_of_variables() -> Option<Credentials> {
-    let read = |name| text::variable(&std::env::var(name).ok()?);
-    let token = read("AWS_SESSION_TOKEN");
-    Some(Credentials::new(read("AWS_ACCESS_KEY_ID")?, read("AWS_SECRET_ACCESS_KEY")?, token, None, "abide"))
+    let token = variable("AWS_SESSION_TOKEN");
+    Some(Credentials::new(variable("AWS_ACCESS_KEY_ID")?, variable("AWS_SECRET_ACCESS_KEY")?, token, None, "abide"))
 }
 
 /// Returns the URL that the environment sets for Lambda, or else for all services.
