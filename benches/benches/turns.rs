@@ -39,6 +39,9 @@ struct Args {
     /// Upload a continuous backup to a temporary folder, with encryption.
     #[arg(long)]
     backup: bool,
+    /// Set `snapshot.compress_all`.
+    #[arg(long, requires = "backup")]
+    compress_all: bool,
     /// Passed by cargo.
     #[arg(long, hide = true)]
     bench: bool,
@@ -116,6 +119,7 @@ async fn main() -> anyhow::Result<()> {
         config.snapshot.to = store.path().join("backup").display().to_string();
         config.snapshot.key = store.path().join("key");
         config.snapshot.window = Duration::from_hours(24);
+        config.snapshot.compress_all = args.compress_all;
         BackupKeyFile::new(&config.snapshot.key).create()?;
     }
     let node =

@@ -248,6 +248,8 @@ pub struct Snapshot {
     #[serde(with = "units::duration")]
     #[schemars(with = "String")]
     pub window: Duration,
+    /// Also compress the uploaded log of commands under 256 bytes. That takes more CPU time and less storage.
+    pub compress_all: bool,
     /// Access key for the bucket. If empty, credentials come from the environment (`AWS_ACCESS_KEY_ID`), a profile or
     /// the machine's role.
     pub access_key_id: String,
@@ -583,6 +585,7 @@ impl Default for Snapshot {
             heartbeat: Duration::from_secs(10),
             key: PathBuf::new(),
             window: Duration::ZERO,
+            compress_all: false,
             access_key_id: String::new(),
             secret_access_key: Secret::default(),
             session_token: Secret::default(),

@@ -102,8 +102,17 @@ struct ArchiveInner {
     repository: OnceCell<Repository>,
     /// Wakes the removal of the old log.
     meta_saved: Notify,
+    options: ArchiveOptions,
+}
+
+#[derive(Default)]
+pub struct ArchiveOptions {
     /// The id of this node's disk, if uploads must end once the cluster is restored to another one.
-    disk: Option<String>,
+    pub disk: Option<String>,
+    /// See [`config::Snapshot::compress_all`].
+    pub compresses_all: bool,
+    /// See [`abide_snapshot::ErasureBatch::stored_names`].
+    pub stored_names: BTreeMap<String, String>,
 }
 
 pub struct SnapshotLocation {
@@ -151,7 +160,7 @@ impl Archive {
         cluster: Cluster,
         driver: DriverHandle,
         unsaved: Unsaved,
-        disk: Option<String>,
+        options: ArchiveOptions,
     ) -> (Self, SaveRequests) {
         let (requests, receiver) = mpsc::channel(SAVE_REQUESTS_MAX);
         let metrics = ArchiveMetrics::new(target.partitions);
@@ -166,7 +175,7 @@ impl Archive {
             unsaved,
             repository: OnceCell::new(),
             meta_saved: Notify::new(),
-            disk,
+            options,
         };
         (Self(Arc::new(inner)), SaveRequests(receiver))
     }

@@ -14,6 +14,7 @@ use abide_model::codec::{self, CodecError};
 use abide_model::command::Entry;
 use abide_model::level;
 use bytes::Bytes;
+use prost::encoding::{DecodeContext, decode_key, skip_field};
 
 /// No protobuf message begins with this byte.
 const MARKER: u8 = 0;
@@ -21,6 +22,8 @@ const MARKER: u8 = 0;
 const LARGE_COMMAND_BYTES_MIN: usize = 1 << 10;
 /// Bytes above which an entry stays plain, because its compression would delay the driver's other work.
 const PLAIN_BYTES_MAX: usize = 1 << 20;
+/// The field number of [`Entry::commands`].
+const COMMANDS_TAG: u32 = 2;
 const WHAT: &str = "a log entry";
 
 struct CompressedEntry<'a> {
@@ -54,6 +57,19 @@ pub(crate) fn compress(plain: &[u8], lengths: &[usize]) -> Option<Vec<u8>> {
 #[inline]
 pub(crate) fn plain_len(data: &[u8]) -> usize {
     CompressedEntry::parse(data).map_or(data.len(), |entry| entry.plain_len.max(data.len()))
+}
+
+/// Counts the commands of an entry without decoding them. Returns `None` if it is compressed, empty or damaged.
+#[must_use]
+pub fn count_commands(data: &[u8]) -> Option<usize> {
+    let mut fields = data.get(1..).filter(|_| CompressedEntry::parse(data).is_none())?;
+    let mut count = 0;
+    while !fields.is_empty() {
+        let (tag, wire_type) = decode_key(&mut fields).ok()?;
+        skip_field(wire_type, tag, &mut fields, DecodeContext::default()).ok()?;
+        count += usize::from(tag == COMMANDS_TAG);
+    }
+    Some(count)
 }
 
 /// Decodes the data of a normal log entry, whether it is compressed or plain.

@@ -31,7 +31,7 @@ mod settings;
 mod shipping;
 mod wire;
 
-pub use entry::decode_entry;
+pub use entry::{count_commands, decode_entry};
 pub use failure::PartitionError;
 pub use feed::{ChangedRows, FeedRequest};
 pub use guard::Dropped;

@@ -4,6 +4,7 @@ mod traces;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use abide_model::command::{Body, Command};
 use abide_model::erasure::{Erasure, ErasureId, ErasureOrder, ErasureRow, KeySelection, UnauditedRow};
@@ -11,13 +12,13 @@ use abide_model::id::{Millis, PartitionId};
 use abide_model::level;
 use abide_model::table::{ActiveErasures, AuditEntries, Erasures, Table as _};
 use abide_model::view::{RawView, ReadError, View as _};
-use abide_snapshot::{ERASURE_SPREAD_MS, ErasureBatch, Repository, SnapshotError};
+use abide_snapshot::{ERASURE_SPREAD_MS, ErasureBatch, Repository};
 
 use crate::load::LoadedPartition;
 use crate::offline::OfflineTables;
-use crate::repository::descendants;
+use crate::repository::Relatives;
 use crate::rewrite::{put, update};
-use crate::{AuditRedactor, FillOrder, RestoreError, error};
+use crate::{ErasureDecision, FillOrder, RestoreError, error};
 use traces::TraceSearch;
 
 /// Bytes of memory for the erasures that a command reads to hide their keys.
@@ -28,8 +29,13 @@ const PORTION_BYTES_SOFT_MAX: usize = 8 << 20;
 const KEYLESS_MAX: usize = 4 << 20;
 /// Most ids that the refusal of a restore names.
 const NAMED_IDS_MAX: usize = 100;
+/// Most ids that the refusal of a restore names for each related cluster.
+const UNDECIDED_IDS_MAX: usize = 5;
 /// Estimated bytes of memory per erasure, without its texts.
 const ERASURE_OVERHEAD_BYTES: usize = 256;
+
+/// See [`ErasureBatch::stored_names`].
+type StoredNames = BTreeMap<String, String>;
 
 /// The erasures whose data an operator wants back.
 #[derive(Clone, Debug, Default)]
@@ -45,20 +51,17 @@ pub struct RepeatedErasures {
     pub repeated: Vec<ErasureId>,
     /// The data of these has returned, because the snapshots predate erasures or their records.
     pub unsupported: Vec<ErasureId>,
-    /// The restored clusters whose erasures count too, if they have any.
-    pub successors: Vec<String>,
-    /// The restored clusters whose erasures are left out, if they have any.
-    pub drills: Vec<String>,
-    /// The error of the first later snapshot or segment that could not be searched for erasures without a record.
+    /// The error of the first object that could not be searched for erasures.
     pub damage: Option<String>,
 }
 
 /// The clusters whose erasures count for a past state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErasureScope {
-    /// For a cluster that still serves. Any cluster that was restored from it is a drill.
+    /// For a cluster that still serves, and so has the data of its relatives' erasures anyway.
     Own,
-    WithSuccessors,
+    /// With all clusters that stem from the same original, because any of them may have replaced this one.
+    WithRelatives,
 }
 
 /// The recorded erasures that a past state may lack.
@@ -96,18 +99,20 @@ impl SavedErasures {
             return Ok(saved);
         }
         saved.unknown.clone_from(&undone.ids);
-        let add = |id: ErasureId, keys: KeySelection| {
-            saved.unknown.remove(&id);
-            if is_wanted(&keys) {
-                saved.insert(id, keys);
-            }
-            if saved.bytes > SAVED_BYTES_MAX { Err(RestoreError::TooManyErasures) } else { Ok(()) }
-        };
-        let successors = match scope {
+        let relatives = match scope {
             ErasureScope::Own => Vec::new(),
-            ErasureScope::WithSuccessors => descendants(repository).await?.successors,
+            ErasureScope::WithRelatives => Relatives::of(repository).await?.clusters,
         };
-        visit_records(repository, &successors, founded_at, since, add).await?;
+        for cluster in relatives.iter().chain([repository]) {
+            let add = |id: ErasureId, keys: KeySelection, _: &StoredNames| {
+                saved.unknown.remove(&id);
+                if is_wanted(&keys) {
+                    saved.insert(id, keys);
+                }
+                if saved.bytes > SAVED_BYTES_MAX { Err(RestoreError::TooManyErasures) } else { Ok(()) }
+            };
+            visit_records(cluster, founded_at, since, add).await?;
+        }
         Ok(saved)
     }
 
@@ -211,34 +216,30 @@ fn may_follow(id: ErasureId, time: Millis) -> bool {
 
 /// Passes each record to `visit`. Nodes record an erasure independently, so most arrive several times.
 async fn visit_records(
-    repository: &Repository,
-    successors: &[Repository],
+    cluster: &Repository,
     founded_at: u64,
     since: Millis,
-    mut visit: impl FnMut(ErasureId, KeySelection) -> Result<(), RestoreError>,
+    mut visit: impl FnMut(ErasureId, KeySelection, &StoredNames) -> Result<(), RestoreError>,
 ) -> Result<(), RestoreError> {
-    let mut visit_batch = |batch: ErasureBatch| -> Result<(), RestoreError> {
+    let visit_batch = |batch: ErasureBatch| -> Result<(), RestoreError> {
         for erasure in batch.erasures {
             if let Some(id) = ErasureId::from_bytes(&erasure.id).filter(|_| batch.founded_at >= founded_at) {
-                visit(id, erasure.keys)?;
+                visit(id, erasure.keys, &batch.stored_names)?;
             }
         }
         Ok(())
     };
-    for cluster in successors.iter().chain([repository]) {
-        cluster.visit_erasures(since, &mut visit_batch).await.map_err(|error| match error {
-            RestoreError::Snapshot(error) if error.is_about_snapshot() => RestoreError::ErasureRecord(error),
-            error => error,
-        })?;
-    }
-    Ok(())
+    cluster.visit_erasures(since, visit_batch).await.map_err(|error| match error {
+        RestoreError::Snapshot(error) if error.is_about_snapshot() => RestoreError::ErasureRecord(error),
+        error => error,
+    })
 }
 
 /// Fails unless the store names each undone erasure.
 pub(crate) async fn check_undone(repository: &Repository, undone: &UndoneErasures) -> Result<(), RestoreError> {
     let Some(oldest) = undone.ids.first() else { return Ok(()) };
     let since = Millis(oldest.started_at().0.saturating_sub(ERASURE_SPREAD_MS));
-    let scope = ErasureScope::WithSuccessors;
+    let scope = ErasureScope::WithRelatives;
     let mut saved = SavedErasures::read_selected(repository, scope, 0, oldest.started_at(), undone, |_| false).await?;
     if !saved.unknown.is_empty() {
         let visit = |id, _| {
@@ -246,11 +247,37 @@ pub(crate) async fn check_undone(repository: &Repository, undone: &UndoneErasure
             Ok(())
         };
         let mut search = TraceSearch { founded_at: 0, since, visit, damage: None };
-        for cluster in descendants(repository).await?.successors.iter().chain([repository]) {
+        for cluster in Relatives::of(repository).await?.clusters.iter().chain([repository]) {
             search.find_all(cluster).await?;
         }
     }
     saved.check_undone()
+}
+
+/// A cluster whose erasures a restore searches.
+struct ErasureSource {
+    cluster: Repository,
+    /// Earlier foundings do not count.
+    founded_at: u64,
+    /// The time from which its records count.
+    since: Millis,
+    /// The time from which its cuts and its log are searched at first.
+    moment: Millis,
+    /// The earliest start of an erasure that counts.
+    earliest: Millis,
+}
+
+impl ErasureSource {
+    /// The restored cluster never had the erasures of another, so their age does not matter. The restore that founded
+    /// it at `founded_at` has dealt with the earlier ones.
+    fn other(cluster: Repository, founded_at: u64) -> Self {
+        let since = Millis(founded_at);
+        Self { cluster, founded_at: 0, since, moment: since, earliest: since }
+    }
+
+    fn search<V>(&self, since: Millis, visit: V) -> TraceSearch<V> {
+        TraceSearch { founded_at: self.founded_at, since, visit, damage: None }
+    }
 }
 
 /// The erasures that a restore has found so far.
@@ -265,16 +292,87 @@ struct Repetition<'a> {
     keyless: BTreeSet<ErasureId>,
     /// Erasures that all partitions have. Each snapshot names them again, and a check reads every partition.
     begun: BTreeSet<ErasureId>,
+    stored_names: StoredNames,
+    damage: Option<String>,
 }
 
 impl Repetition<'_> {
-    fn add(&mut self, id: ErasureId, keys: Option<KeySelection>) -> Result<(), RestoreError> {
-        let is_later = may_follow(id, self.tables.log_time) && !self.order.replay.undone_erasures.ids.contains(&id);
-        if !is_later || self.ids.contains(&id) || self.begun.contains(&id) {
-            return Ok(());
+    /// Returns whether the erasure counts, and has neither reached the tables nor been added.
+    fn is_missing(&mut self, source: &ErasureSource, id: ErasureId) -> Result<bool, RestoreError> {
+        let counts = id.started_at() >= source.earliest && !self.order.replay.undone_erasures.ids.contains(&id);
+        if !counts || self.ids.contains(&id) || self.begun.contains(&id) {
+            return Ok(false);
         }
-        if partition_without(id, self.tables)?.is_none() {
-            self.begun.extend((self.begun.len() < KEYLESS_MAX).then_some(id));
+        let is_begun = partition_without(id, self.tables)?.is_none();
+        self.begun.extend((is_begun && self.begun.len() < KEYLESS_MAX).then_some(id));
+        Ok(!is_begun)
+    }
+
+    /// Adds the erasures that the records, the snapshots or the logs of `sources` name.
+    async fn add_all(&mut self, sources: &[ErasureSource]) -> Result<(), RestoreError> {
+        for source in sources {
+            let add = |id, keys, names: &StoredNames| {
+                self.stored_names.extend(names.clone());
+                self.add(source, id, Some(keys))
+            };
+            visit_records(&source.cluster, source.founded_at, source.since, add).await?;
+        }
+        for source in sources {
+            let mut search = source.search(source.moment, |id, keys| self.add(source, id, keys));
+            search.find_all(&source.cluster).await?;
+            let damage = search.damage;
+            self.damage = self.damage.take().or(damage);
+        }
+        self.settle_keyless()?;
+        for source in sources {
+            // Only a store that lacks records pays for the download of the whole log.
+            if !self.keyless.is_empty() {
+                let mut search = source.search(source.since, |id, keys| self.add(source, id, keys));
+                search.read_logs(&source.cluster, &BTreeMap::new()).await?;
+                let damage = search.damage;
+                self.damage = self.damage.take().or(damage);
+            }
+        }
+        self.settle_keyless()
+    }
+
+    /// Fails if one of `relatives` has an erasure that the restore would lack, or cannot be searched for one.
+    async fn refuse_undecided(&mut self, relatives: &[ErasureSource]) -> Result<(), RestoreError> {
+        let mut undecided = Vec::new();
+        for source in relatives {
+            let found = match self.first_missing(source).await {
+                Ok(ids) => Vec::from_iter(ids.iter().map(ToString::to_string)).join(", "),
+                Err(RestoreError::ErasureRecord(error) | RestoreError::Snapshot(error)) if !error.is_retryable() => {
+                    format!("unknown ones, because {error}")
+                }
+                Err(error) => return Err(error),
+            };
+            undecided.extend((!found.is_empty()).then(|| format!("{} ({found})", source.cluster.cluster().cluster_id)));
+        }
+        if undecided.is_empty() {
+            Ok(())
+        } else {
+            Err(RestoreError::UndecidedErasures { clusters: undecided.join(", ") })
+        }
+    }
+
+    async fn first_missing(&mut self, source: &ErasureSource) -> Result<BTreeSet<ErasureId>, RestoreError> {
+        let mut ids = BTreeSet::new();
+        let mut note = |id: ErasureId| -> Result<(), RestoreError> {
+            let is_wanted = ids.len() < UNDECIDED_IDS_MAX && self.is_missing(source, id)?;
+            ids.extend(is_wanted.then_some(id));
+            Ok(())
+        };
+        visit_records(&source.cluster, source.founded_at, source.since, |id, _, _| note(id)).await?;
+        let mut search = source.search(source.moment, |id, _: Option<KeySelection>| note(id));
+        search.find_all(&source.cluster).await?;
+        let damage = search.damage;
+        self.damage = self.damage.take().or(damage);
+        Ok(ids)
+    }
+
+    fn add(&mut self, source: &ErasureSource, id: ErasureId, keys: Option<KeySelection>) -> Result<(), RestoreError> {
+        if !self.is_missing(source, id)? {
             return Ok(());
         }
         if keys.is_none() && self.is_supported {
@@ -289,8 +387,22 @@ impl Repetition<'_> {
         if self.portion.bytes >= PORTION_BYTES_SOFT_MAX { self.begin_portion() } else { Ok(()) }
     }
 
+    /// Removes the keys of the portion from the audit log, and begins its erasures.
     fn begin_portion(&mut self) -> Result<(), RestoreError> {
-        begin(std::mem::take(&mut self.portion), self.order.replay.redactor, self.tables)
+        let portion = std::mem::take(&mut self.portion);
+        if portion.by_id.is_empty() {
+            return Ok(());
+        }
+        if let Some(redact) = self.order.replay.redactor {
+            let is_erased = |service: Option<&str>, key: &str| {
+                let stored = service.map(|name| self.stored_names.get(name).map_or(name, String::as_str));
+                portion.of_key(stored, key).next().is_some()
+            };
+            update::<AuditEntries>(self.tables.store, PartitionId::META, |_, place, entry| {
+                Ok(Vec::from_iter(redact(&entry, &is_erased).map(|redacted| put::<AuditEntries>(&place, &redacted))))
+            })?;
+        }
+        begin(portion, self.tables)
     }
 
     /// Forgets the keyless erasures that need no repetition, because their messages were in flight.
@@ -315,6 +427,7 @@ impl Repetition<'_> {
 ///
 /// An erasure counts if a record, a snapshot or the log names it. The restore fails if none of them has its keys.
 /// Earlier releases saved no records, so the restore of their newest state only reports such erasures.
+/// It also fails if a related cluster has erasures on which the operator has not decided.
 pub(crate) async fn repeat(
     repository: &Repository,
     order: &FillOrder,
@@ -330,6 +443,19 @@ pub(crate) async fn repeat(
     // The copy of a folder may have been made long after its last change.
     let times = metas().map(|meta| if meta.cut > 0 { meta.created_at } else { meta.created_at.min(meta.log_time) });
     let since = times.min().unwrap_or_default();
+    let moment = replayed_until.unwrap_or(since);
+    // The tables decide for a recent erasure, as in `may_follow`.
+    let earliest = Millis(tables.log_time.plus(1).0.saturating_sub(ERASURE_SPREAD_MS));
+    let mut sources = vec![ErasureSource { cluster: repository.clone(), founded_at, since, moment, earliest }];
+    let decisions = &order.replay.other_clusters;
+    for (id, decision) in decisions {
+        if *decision == ErasureDecision::Repeat && *id != repository.cluster().cluster_id {
+            sources.push(ErasureSource::other(Repository::open(Arc::clone(repository.store()), id).await?, founded_at));
+        }
+    }
+    let Relatives { clusters, damage } = Relatives::of(repository).await?;
+    let undecided = clusters.into_iter().filter(|other| !decisions.contains_key(&other.cluster().cluster_id));
+    let undecided = Vec::from_iter(undecided.map(|other| ErasureSource::other(other, founded_at)));
     let mut found = Repetition {
         order,
         tables,
@@ -338,52 +464,21 @@ pub(crate) async fn repeat(
         portion: SavedErasures::default(),
         keyless: BTreeSet::new(),
         begun: BTreeSet::new(),
+        stored_names: StoredNames::new(),
+        damage,
     };
-    let others = descendants(repository).await?;
-    let clusters = Vec::from_iter(others.successors.iter().chain([repository]));
-    visit_records(repository, &others.successors, founded_at, since, |id, keys| found.add(id, Some(keys))).await?;
-    let moment = replayed_until.unwrap_or(since);
-    let mut search = TraceSearch { founded_at, since: moment, visit: |id, keys| found.add(id, keys), damage: None };
-    for cluster in &clusters {
-        search.find_all(cluster).await?;
-    }
-    let mut damage = search.damage;
-    found.settle_keyless()?;
-    if !found.keyless.is_empty() {
-        // Only a store that lacks records pays for the download of the whole log.
-        let mut search = TraceSearch { founded_at, since, visit: |id, keys| found.add(id, keys), damage };
-        for cluster in &clusters {
-            search.read_logs(cluster, &BTreeMap::new()).await?;
-        }
-        damage = search.damage;
-        found.settle_keyless()?;
-    }
+    found.add_all(&sources).await?;
     let recovers_earlier_release = founded_at == 0 && order.as_of.is_none();
     if !found.keyless.is_empty() && !recovers_earlier_release {
         let named = Vec::from_iter(found.keyless.iter().take(NAMED_IDS_MAX).map(ToString::to_string));
         return Err(RestoreError::UnrecordedErasure { named: named.join(","), count: found.keyless.len() });
     }
+    found.refuse_undecided(&undecided).await?;
     found.begin_portion()?;
-    let mut report = RepeatedErasures {
-        successors: with_erasures(&others.successors, since).await,
-        drills: with_erasures(&others.drills, since).await,
-        damage,
-        unsupported: Vec::from_iter(found.keyless),
-        ..RepeatedErasures::default()
-    };
+    let mut report =
+        RepeatedErasures { repeated: Vec::new(), unsupported: Vec::from_iter(found.keyless), damage: found.damage };
     if found.is_supported { &mut report.repeated } else { &mut report.unsupported }.extend(found.ids);
     Ok(report)
-}
-
-/// Returns the ids of the clusters that may have erased keys after `since`.
-async fn with_erasures(clusters: &[Repository], since: Millis) -> Vec<String> {
-    let mut ids = Vec::new();
-    for cluster in clusters {
-        // The first record ends the visit. An unreadable one counts too.
-        let visited = cluster.visit_erasures(since, |_| Err(None::<SnapshotError>)).await;
-        ids.extend(visited.is_err().then(|| cluster.cluster().cluster_id.clone()));
-    }
-    ids
 }
 
 /// Returns a partition that has not begun the erasure. The others would ignore its order.
@@ -396,21 +491,8 @@ fn partition_without(id: ErasureId, tables: &OfflineTables<'_>) -> Result<Option
     Ok(None)
 }
 
-/// Begins `erasures` in all partitions, and removes their keys from the audit log.
-fn begin(
-    erasures: SavedErasures,
-    redactor: Option<AuditRedactor>,
-    tables: &OfflineTables<'_>,
-) -> Result<(), RestoreError> {
-    if erasures.by_id.is_empty() {
-        return Ok(());
-    }
-    if let Some(redact) = redactor {
-        let is_erased = |service: Option<&str>, key: &str| erasures.of_key(service, key).next().is_some();
-        update::<AuditEntries>(tables.store, PartitionId::META, |_, place, entry| {
-            Ok(Vec::from_iter(redact(&entry, &is_erased).map(|redacted| put::<AuditEntries>(&place, &redacted))))
-        })?;
-    }
+/// Begins `erasures` in all partitions.
+fn begin(erasures: SavedErasures, tables: &OfflineTables<'_>) -> Result<(), RestoreError> {
     // Messages in flight would otherwise arrive after the erasures, and create the keys again.
     tables.deliver_all()?;
     let mut orders: BTreeMap<PartitionId, Vec<Command>> = BTreeMap::new();

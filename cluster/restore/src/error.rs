@@ -20,7 +20,7 @@ pub struct PassedOver {
     pub reason: String,
 }
 
-/// A restore or copy failed. No node starts on a partly restored folder, so it is safe to delete.
+/// A restore or copy failed. A failed restore removes its files.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RestoreError {
@@ -28,8 +28,8 @@ pub enum RestoreError {
     #[error("`{}` is not empty: {reason}; restore into an empty or a new folder", path.display())]
     NotEmpty { path: PathBuf, reason: String },
     #[error(
-        "{partition} has no snapshot that can be restored: {reason}. To restore the other partitions, empty the folder \
-         and add `--without-partition {partition}`"
+        "{partition} has no snapshot that can be restored: {reason}. To restore the other partitions, add \
+         `--without-partition {partition}`"
     )]
     NothingSound { partition: PartitionId, reason: String, passed: Vec<PassedOver> },
     /// `times` lists the values of `--as-of` that work, oldest first. Nothing was changed.
@@ -56,9 +56,15 @@ pub enum RestoreError {
     #[error(
         "the backup names later erasures ({count}) but lacks their keys, so erased data would return. If this store is a \
          copy, add the cluster's folder `erasures/` from the original. Otherwise pass `--undo-erasure {named}`, and \
-         erase the keys again. Empty the data folder before the next restore"
+         erase the keys again"
     )]
     UnrecordedErasure { named: String, count: usize },
+    /// `clusters` names each cluster with its first erasures.
+    #[error(
+        "related clusters have erasures that this restore lacks: {clusters}. Pass `--repeat-erasures-of CLUSTER` for each \
+         one that served your users, and `--ignore-erasures-of CLUSTER` for each drill"
+    )]
+    UndecidedErasures { clusters: String },
     #[error("the backup has no record of the erasure {0}")]
     UnknownErasure(ErasureId),
     #[error("too many erasures follow that time; choose a later time or fewer keys")]
@@ -89,8 +95,8 @@ pub enum RestoreError {
     #[error("`{flag}` cannot be combined with more partitions")]
     SplitConflict { flag: &'static str },
     #[error(
-        "more partitions need snapshots of one moment, but these disagree on {messages} messages. Empty the folder, \
-         restore without `--partitions`, and then restore a snapshot of the new cluster with it"
+        "more partitions need snapshots of one moment, but these disagree on {messages} messages. Restore \
+         without `--partitions`, and then restore a snapshot of the new cluster with it"
     )]
     InconsistentSplit { messages: u64 },
     #[error(transparent)]
@@ -121,6 +127,7 @@ impl RestoreError {
             Self::Diverged { .. } => "RS013",
             Self::ErasureRecord(_)
             | Self::UnrecordedErasure { .. }
+            | Self::UndecidedErasures { .. }
             | Self::UnknownErasure(_)
             | Self::TooManyErasures => "RS014",
             Self::Snapshot(error) => error.code(),

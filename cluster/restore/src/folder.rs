@@ -1,7 +1,9 @@
 //! Builds a data folder from snapshots.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::hash::{BuildHasher as _, RandomState};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -10,7 +12,7 @@ use abide_model::id::{Millis, PartitionId};
 use abide_snapshot::{Repository, Timeline};
 use abide_storage::{
     DataDir, DataDirError, Expected, FjallLog, FjallLogSettings, FjallState, FjallStateSettings, LogBatch,
-    LogStore as _, StateStore as _, StorageError,
+    LogStore as _, StateStore as _,
 };
 
 use crate::cuts::check_reach;
@@ -56,7 +58,7 @@ pub struct RestoreOrder {
 ///
 /// # Errors
 /// [`RestoreError::NotEmpty`] and the errors of an invalid order before anything is written.
-/// Anything else may leave a folder on which no node starts.
+/// After any other error, the restore removes its files.
 pub async fn restore(repository: &Repository, order: &RestoreOrder) -> Result<Report, RestoreError> {
     build(repository, order).await?.complete(order)
 }
@@ -66,6 +68,7 @@ pub(crate) struct UnfinishedFolder {
     pub(crate) report: Report,
     pub(crate) timeline: Timeline,
     level: u32,
+    _files: RestoreFiles,
 }
 
 impl UnfinishedFolder {
@@ -97,12 +100,7 @@ pub(crate) async fn build(repository: &Repository, order: &RestoreOrder) -> Resu
     }
     check_undone(repository, &order.replay.undone_erasures).await?;
     let timeline = next_timeline(repository, order).await?;
-    DataDir::prepare(&order.data).map_err(|error| match error {
-        DataDirError::NotADataDir { path, reason } => RestoreError::NotEmpty { path, reason: reason.to_owned() },
-        error => error.into(),
-    })?;
-    let temporary = TemporaryFolder::create(&order_of_rows.spool_folder)?;
-    // A refused moment leaves the folder empty, so that the operator can try another one.
+    let files = RestoreFiles::begin(&order.data)?;
     let moment = Moment::reach(repository, &order_of_rows).await?;
     DataDir::write_restore_note(&order.data, &timeline.to_stored())?;
     let store = Arc::new(FjallState::open(&order.data.join("state"), FjallStateSettings::default())?);
@@ -111,7 +109,7 @@ pub(crate) async fn build(repository: &Repository, order: &RestoreOrder) -> Resu
         mark_as_copy(&(store.clone() as _), &mut filled)?;
     }
     let Filled { log: writes, report, level } = filled;
-    drop(temporary);
+    remove(&order_of_rows.spool_folder);
     let data = order.data.clone();
     // Sync the tables first: a log without its tables would be refused, while tables without a log belong to no
     // replica.
@@ -122,23 +120,49 @@ pub(crate) async fn build(repository: &Repository, order: &RestoreOrder) -> Resu
         log.commit(&LogBatch { writes, sync: true })
     })
     .await?;
-    Ok(UnfinishedFolder { report, timeline, level })
+    Ok(UnfinishedFolder { report, timeline, level, _files: files })
 }
 
-/// Removes its folder when dropped.
-struct TemporaryFolder<'a>(&'a Path);
+/// Leaves the data folder as it was when dropped, unless that has an identity by then.
+struct RestoreFiles {
+    data: PathBuf,
+    is_new_folder: bool,
+}
 
-impl<'a> TemporaryFolder<'a> {
-    fn create(path: &'a Path) -> Result<Self, StorageError> {
-        std::fs::create_dir(path).map(|()| Self(path)).map_err(|source| error::temporary_file(path, source))
+impl RestoreFiles {
+    fn begin(data: &Path) -> Result<Self, RestoreError> {
+        let is_new_folder = !data.exists();
+        DataDir::prepare(data).map_err(|error| match error {
+            DataDirError::NotADataDir { path, reason } => RestoreError::NotEmpty { path, reason: reason.to_owned() },
+            error => error.into(),
+        })?;
+        // Only one of two concurrent restores can create this folder, so neither removes the other's files.
+        let temporary = DataDir::replay_dir(data);
+        fs::create_dir(&temporary).map_err(|source| error::temporary_file(&temporary, source))?;
+        Ok(Self { data: data.to_owned(), is_new_folder })
     }
 }
 
-impl Drop for TemporaryFolder<'_> {
+impl Drop for RestoreFiles {
     fn drop(&mut self) {
-        if let Err(error) = std::fs::remove_dir_all(self.0) {
-            tracing::warn!(folder = %self.0.display(), %error, "cannot remove the temporary files of the restore");
+        if !matches!(DataDir::peek_identity(&self.data), Ok(None) | Err(DataDirError::NotADataDir { .. })) {
+            return;
         }
+        let folders = [self.data.join("state"), self.data.join("log"), DataDir::replay_dir(&self.data)];
+        for folder in &folders {
+            remove(folder);
+        }
+        // The note lets the next start discard any rest.
+        let is_gone = |folder: &PathBuf| !folder.exists();
+        if folders.iter().all(is_gone) && DataDir::remove_restore_note(&self.data).is_ok() && self.is_new_folder {
+            let _ = fs::remove_dir(&self.data);
+        }
+    }
+}
+
+fn remove(folder: &Path) {
+    if let Some(error) = fs::remove_dir_all(folder).err().filter(|error| error.kind() != ErrorKind::NotFound) {
+        tracing::warn!(folder = %folder.display(), %error, "cannot remove the files of the restore");
     }
 }
 

@@ -46,7 +46,7 @@ pub use fill::{Filled, Report, Restored, fill};
 pub use folder::{RestoreOrder, restore};
 pub use meta::SavedDeployment;
 pub use moment::Replayed;
-pub use order::{AuditRedactor, FillOrder, LogUse, ReplayOptions};
+pub use order::{AuditRedactor, ErasureDecision, FillOrder, LogUse, ReplayOptions};
 pub use repository::{abandoned_clusters, clusters, open_cluster};
 pub use resume::{HEARTBEAT_INTERVAL_MAX, resume};
 pub use transactions::{RestoredTurn, TransactionRisks};

@@ -1,6 +1,6 @@
 //! Selects the snapshots and partitions to restore.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use abide_model::access::AuditRow;
@@ -38,8 +38,17 @@ pub struct FillOrder {
 pub struct ReplayOptions {
     pub log: LogUse,
     pub undone_erasures: UndoneErasures,
+    /// The operator's decisions on the erasures of other clusters, by their ids.
+    pub other_clusters: BTreeMap<String, ErasureDecision>,
     /// Removes the keys of repeated erasures from the audit log. The admin API owns the format of its entries.
     pub redactor: Option<AuditRedactor>,
+}
+
+/// The fate of another cluster's erasures. The store cannot show whether that cluster served users or was a drill.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ErasureDecision {
+    Repeat,
+    Ignore,
 }
 
 /// Returns an entry without its key, if the second argument accepts the entry's service and key.

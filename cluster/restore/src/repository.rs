@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use abide_model::hold::is_copy_id;
 use abide_model::id::{Millis, PartitionId};
-use abide_snapshot::{ObjectStore, Repository, Timeline};
+use abide_snapshot::{ObjectStore, Repository, SnapshotError, Timeline};
 use futures_util::future::BoxFuture;
 
 use crate::candidates::Candidates;
@@ -73,15 +73,6 @@ impl SavedCluster {
             .is_some_and(|of| of.parent == self.id && self.saved_at <= Some(Millis(of.parent_saved_at)))
     }
 
-    /// Returns whether `child` has taken this cluster's place, even if both ran for a while. A drill ends first.
-    fn is_succeeded_by(&self, child: &Self) -> bool {
-        self.is_replaced_by(child) || (self.is_parent_of(child) && self.saved_at < child.saved_at)
-    }
-
-    fn is_parent_of(&self, child: &Self) -> bool {
-        child.timeline.as_ref().is_some_and(|of| of.parent == self.id)
-    }
-
     fn describe(&self) -> String {
         let saved = self.saved_at.map_or_else(|| "no snapshot".to_owned(), |at| format!("last saved {at}"));
         match self.timeline.as_ref().filter(|timeline| !timeline.parent.is_empty()) {
@@ -131,44 +122,40 @@ pub fn abandoned_clusters(own: &Repository, founded_at: Millis) -> BoxFuture<'_,
     })
 }
 
-/// The clusters that were restored from one, directly or not. Copies for tests do not count.
+/// The other clusters that restores have made from the same original, and that original. Copies for tests do not count.
 #[derive(Default)]
-pub(crate) struct Descendants {
-    pub(crate) successors: Vec<Repository>,
-    /// Their parents have saved later than they did.
-    pub(crate) drills: Vec<Repository>,
+pub(crate) struct Relatives {
+    pub(crate) clusters: Vec<Repository>,
+    /// The first error that may hide one. Credentials may cover only the folder of one cluster.
+    pub(crate) damage: Option<String>,
 }
 
-/// Credentials that cover only the folder of `source` find none.
-pub(crate) async fn descendants(source: &Repository) -> Result<Descendants, RestoreError> {
-    match read_descendants(source).await {
-        Err(RestoreError::Snapshot(error)) if !error.is_retryable() => {
-            tracing::warn!(%error, "cannot read the other clusters in the store, so their erasures are not repeated");
-            Ok(Descendants::default())
+impl Relatives {
+    pub(crate) async fn of(source: &Repository) -> Result<Self, SnapshotError> {
+        let mut found = Self::default();
+        let own = &source.cluster().cluster_id;
+        let origin = found.tolerate(source.origin().await)?.unwrap_or_else(|| own.clone());
+        let listed = found.tolerate(Repository::clusters(&**source.store()).await)?.unwrap_or_default();
+        for (id, _) in listed.into_iter().filter(|(id, _)| id != own && !is_copy_id(id)) {
+            let Some(other) = found.tolerate(Repository::open(Arc::clone(source.store()), &id).await)? else {
+                continue;
+            };
+            if found.tolerate(other.origin().await)?.as_ref() == Some(&origin) {
+                found.clusters.push(other);
+            }
         }
-        result => result,
+        Ok(found)
     }
-}
 
-async fn read_descendants(source: &Repository) -> Result<Descendants, RestoreError> {
-    let own = &source.cluster().cluster_id;
-    let mut ids = clusters(&**source.store()).await?;
-    ids.retain(|id| id != own && !is_copy_id(id));
-    let mut others = survey(source.store(), &ids).await?;
-    let mut found = Descendants::default();
-    if others.is_empty() {
-        return Ok(found);
+    fn tolerate<T>(&mut self, result: Result<T, SnapshotError>) -> Result<Option<T>, SnapshotError> {
+        match result {
+            Err(error) if error.is_about_snapshot() || !error.is_retryable() => {
+                self.damage.get_or_insert_with(|| error.to_string());
+                Ok(None)
+            }
+            result => result.map(Some),
+        }
     }
-    let mut lineage = survey(source.store(), std::slice::from_ref(own)).await?;
-    while let Some(place) = others.iter().position(|child| lineage.iter().any(|parent| parent.is_succeeded_by(child))) {
-        let child = others.swap_remove(place);
-        found.successors.push(Repository::open(Arc::clone(source.store()), &child.id).await?);
-        lineage.push(child);
-    }
-    for child in others.iter().filter(|child| lineage.iter().any(|parent| parent.is_parent_of(child))) {
-        found.drills.push(Repository::open(Arc::clone(source.store()), &child.id).await?);
-    }
-    Ok(found)
 }
 
 /// Returns the timeline that a restore of `source` begins.
@@ -176,6 +163,9 @@ pub(crate) async fn next_timeline(source: &Repository, order: &RestoreOrder) -> 
     let last = source.timeline().await?.unwrap_or_default();
     let mut next = Timeline { owner: order.store_uuid.clone(), number: last.number + 1, ..last };
     if order.cluster_id != source.cluster().cluster_id {
+        if next.origin.is_empty() {
+            next.origin.clone_from(&source.cluster().cluster_id);
+        }
         next.parent.clone_from(&source.cluster().cluster_id);
         next.parent_saved_at = last_saved(source).await?.unwrap_or_default().0;
         next.lacks_deployments = order.without_deployments;

@@ -249,8 +249,7 @@ async fn restore_as_of_selects_snapshots_or_fails() {
     let error = restore(&repository, &order(&first)).await.unwrap_err();
     assert_eq!(error.code(), "RS002", "{error}");
     assert!(error.to_string().contains("p1"), "{error}");
-    // No node can start on the partly restored folder.
-    assert_eq!(DataDir::peek_identity(&first).unwrap_err().code(), "DD007");
+    assert!(!first.exists());
     save(&repository, P1, 55, codec::features(), vec![]).await;
     let as_of = Some(Millis(55_000));
     let second = folder.path().join("second");

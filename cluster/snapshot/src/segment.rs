@@ -7,7 +7,7 @@ use prost::Message;
 use crate::SnapshotError;
 use crate::limits::SEGMENT_BYTES_MAX;
 
-/// The fastest level that still uses entropy coding. Every logged byte passes through it.
+/// The fastest level that still uses entropy coding.
 const COMPRESSION_LEVEL: i32 = 1;
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -52,9 +52,11 @@ pub struct LogRun {
     /// The lead of log time over the time of day at `read_at`, in ms.
     #[prost(uint64, tag = "7")]
     pub lead_ms: u64,
-    /// A zstd frame of [`EntryList`].
+    /// A zstd frame of [`EntryList`]; empty if the entries are in `plain`.
     #[prost(bytes = "bytes", tag = "8")]
     compressed: Bytes,
+    #[prost(message, repeated, tag = "9")]
+    plain: Vec<SavedEntry>,
 }
 
 /// A committed entry. Changes of members have no data, because a restore replaces the members.
@@ -73,33 +75,40 @@ struct EntryList {
 }
 
 impl LogRun {
-    /// Compresses the `entries` that follow the index `after`.
-    pub fn new(partition: PartitionId, after: u64, entries: Vec<SavedEntry>) -> Result<Self, SnapshotError> {
-        let mut run = Self { partition: partition.0, after, last: after + entries.len() as u64, ..Self::default() };
-        if !entries.is_empty() {
-            let frame = zstd::bulk::compress(&EntryList { entries }.encode_to_vec(), COMPRESSION_LEVEL);
-            run.compressed = frame.map_err(|error| SnapshotError::Interrupted { reason: error.to_string() })?.into();
-        }
-        Ok(run)
+    /// Creates an uncompressed run of the `entries` that follow the index `after`.
+    #[must_use]
+    pub fn new(partition: PartitionId, after: u64, entries: Vec<SavedEntry>) -> Self {
+        Self { partition: partition.0, after, last: after + entries.len() as u64, plain: entries, ..Self::default() }
     }
 
-    /// Decompresses the entries.
-    pub fn entries(&self) -> Result<Vec<SavedEntry>, SnapshotError> {
-        if self.last == self.after {
-            return Ok(Vec::new());
+    pub fn compress(mut self) -> Result<Self, SnapshotError> {
+        if !self.plain.is_empty() {
+            let list = EntryList { entries: std::mem::take(&mut self.plain) };
+            let frame = zstd::bulk::compress(&list.encode_to_vec(), COMPRESSION_LEVEL);
+            self.compressed = frame.map_err(|error| SnapshotError::Interrupted { reason: error.to_string() })?.into();
         }
-        let object = format!("the log of {} after entry {}", PartitionId(self.partition), self.after);
-        let damaged = |reason: String| SnapshotError::Damaged { object: object.clone(), reason };
-        let stated = zstd::zstd_safe::get_frame_content_size(&self.compressed).ok().flatten();
-        let size =
-            stated.filter(|size| *size <= SEGMENT_BYTES_MAX).ok_or_else(|| damaged("its size is invalid".into()))?;
-        let plain =
-            zstd::bulk::decompress(&self.compressed, size as usize).map_err(|error| damaged(error.to_string()))?;
-        let list = EntryList::decode(Bytes::from(plain)).map_err(|error| damaged(error.to_string()))?;
-        if self.after.checked_add(list.entries.len() as u64) != Some(self.last) {
+        Ok(self)
+    }
+
+    pub fn entries(&self) -> Result<Vec<SavedEntry>, SnapshotError> {
+        let damaged = |reason: String| {
+            let object = format!("the log of {} after entry {}", PartitionId(self.partition), self.after);
+            SnapshotError::Damaged { object, reason }
+        };
+        let entries =
+            if self.compressed.is_empty() { self.plain.clone() } else { self.decompress().map_err(damaged)? };
+        if self.after.checked_add(entries.len() as u64) != Some(self.last) {
             return Err(damaged("it has the wrong number of entries".into()));
         }
-        Ok(list.entries)
+        Ok(entries)
+    }
+
+    /// The error describes the damage.
+    fn decompress(&self) -> Result<Vec<SavedEntry>, String> {
+        let stated = zstd::zstd_safe::get_frame_content_size(&self.compressed).ok().flatten();
+        let size = stated.filter(|size| *size <= SEGMENT_BYTES_MAX).ok_or("its size is invalid")?;
+        let plain = zstd::bulk::decompress(&self.compressed, size as usize).map_err(|error| error.to_string())?;
+        Ok(EntryList::decode(Bytes::from(plain)).map_err(|error| error.to_string())?.entries)
     }
 
     /// Converts the log time of one of its entries to the time of day.
@@ -117,5 +126,22 @@ impl LogRun {
     #[must_use]
     pub fn from_stored(stored: Bytes) -> Option<Self> {
         Self::decode(stored).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn run_plain_or_compressed_returns_exactly_its_entries() {
+        let entries = vec![SavedEntry { term: 3, data: vec![7; 1_000].into() }, SavedEntry::default()];
+        let plain = LogRun::new(PartitionId(1), 5, entries.clone());
+        let compressed = plain.clone().compress().unwrap();
+        assert!(compressed.to_stored().len() < 100);
+        for run in [plain, compressed] {
+            assert_eq!(LogRun::from_stored(run.to_stored().into()).unwrap().entries().unwrap(), entries);
+            assert!(LogRun { last: 8, ..run }.entries().is_err());
+        }
     }
 }

@@ -54,7 +54,7 @@ impl Backup {
 
     async fn upload(&self, time: Millis, complete_at: Millis) {
         let mut segment = Segment::new(FOUNDED_AT);
-        segment.runs.push(LogRun::new(P0, self.minute, vec![SavedEntry::default()]).unwrap());
+        segment.runs.push(LogRun::new(P0, self.minute, vec![SavedEntry::default()]));
         segment.runs[0].complete_at = complete_at.0;
         self.repository.put_segment(&segment, time, 0).await.unwrap();
     }
@@ -74,7 +74,7 @@ impl Backup {
 async fn log_older_than_its_age_leaves_the_store_with_its_erasures() {
     let mut backup = Backup::start().await;
     backup.run(10, Duration::from_mins(20)).await;
-    let batch = ErasureBatch { founded_at: FOUNDED_AT, erasures: vec![Erasure::default()] };
+    let batch = ErasureBatch { founded_at: FOUNDED_AT, erasures: vec![Erasure::default()], ..ErasureBatch::default() };
     backup.repository.put_erasures(&batch, backup.now(), 0).await.unwrap();
     assert_eq!(backup.ranges().await, [(1, 10)]);
 

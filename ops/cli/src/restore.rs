@@ -9,8 +9,8 @@ use abide_model::erasure::ErasureId;
 use abide_model::hold::{COPY_ID_PREFIX, is_copy_id};
 use abide_model::id::{Millis, PartitionId};
 use abide_restore::{
-    Gap, LogUse, PassedOver, RepeatedErasures, ReplayOptions, Replayed, Report, RestoreOrder, Restored,
-    SavedDeployment, UndoneErasures, open_cluster, restore,
+    ErasureDecision, Gap, LogUse, PassedOver, RepeatedErasures, ReplayOptions, Replayed, Report, RestoreOrder,
+    Restored, SavedDeployment, UndoneErasures, open_cluster, restore,
 };
 use abide_snapshot::Location;
 use serde_json::{Value, json};
@@ -66,6 +66,12 @@ pub(crate) struct Args {
     without_log: bool,
     #[command(flatten)]
     undone: UndoArgs,
+    /// Also repeat the erasures of this other cluster in the store, because it served your users. May be repeated.
+    #[arg(long, value_name = "CLUSTER", value_delimiter = ',')]
+    repeat_erasures_of: Vec<String>,
+    /// Leave out the erasures of this other cluster in the store, because it was a drill. May be repeated.
+    #[arg(long, value_name = "CLUSTER", value_delimiter = ',')]
+    ignore_erasures_of: Vec<String>,
     /// Start this partition empty, for example `p3`, because none of its snapshots can be read. Its objects,
     /// invocations and schedules are lost. May be repeated.
     #[arg(long, value_name = "P", value_delimiter = ',')]
@@ -123,9 +129,12 @@ fn erasure(text: &str) -> Result<ErasureChoice, &'static str> {
 impl Args {
     fn replay(&self) -> ReplayOptions {
         let log = if self.everything { LogUse::Everything } else { LogUse::Horizon };
+        let repeated = self.repeat_erasures_of.iter().map(|id| (id.clone(), ErasureDecision::Repeat));
+        let ignored = self.ignore_erasures_of.iter().map(|id| (id.clone(), ErasureDecision::Ignore));
         ReplayOptions {
             log: if self.without_log { LogUse::Ignore } else { log },
             undone_erasures: self.undone.erasures(),
+            other_clusters: repeated.chain(ignored).collect(),
             redactor: Some(abide_admin::without_erased_key),
         }
     }
@@ -152,6 +161,11 @@ pub(crate) fn time(text: &str) -> Result<Millis, String> {
 /// Fails if the store returns an error or the folder is not empty.
 pub(crate) fn run(context: &CliContext, args: &Args) -> Result<(), CliError> {
     refuse_future(args.as_of, now())?;
+    if let Some(id) = args.repeat_erasures_of.iter().find(|id| args.ignore_erasures_of.contains(id)) {
+        return Err(CliError::Usage(format!(
+            "pass {id} to only one of `--repeat-erasures-of` and `--ignore-erasures-of`"
+        )));
+    }
     if args.keep_cluster_id {
         context.output.confirm("Keep the cluster id? No node of the old cluster may ever start again.")?;
     }
@@ -253,8 +267,6 @@ fn render(report: &Report, now: Millis) -> Value {
         "erasures": {
             "repeated": names(&report.erasures.repeated),
             "unsupported": names(&report.erasures.unsupported),
-            "successors": report.erasures.successors,
-            "drills": report.erasures.drills,
             "damage": report.erasures.damage,
         },
     })
@@ -294,21 +306,8 @@ fn describe_erasures(erasures: &RepeatedErasures, undone: &UndoneErasures, style
         lines.push(format!("These later erasures are repeated, unless you pass `--undo-erasure`: {repeated}."));
         lines.push("Their bytes stay in the folder until you run `abide cluster compact`.".to_owned());
     }
-    for id in &erasures.successors {
-        let text = format!("The erasures of {id} count too, because that cluster seems to have replaced this one.");
-        lines.push(style.paint(Tone::Warning, &clean(&text)));
-    }
-    for id in &erasures.drills {
-        let text = format!(
-            "The erasures of {id} are not repeated, because it seems to be a drill. If not, erase its keys again."
-        );
-        lines.push(style.paint(Tone::Warning, &clean(&text)));
-    }
     if let Some(damage) = &erasures.damage {
-        let text = format!(
-            "A later part of the backup is unreadable: {damage}. If `erasures/` is incomplete too, erased data may have \
-             returned."
-        );
+        let text = format!("A part of the store is unreadable, so the restore may have missed an erasure: {damage}.");
         lines.push(style.paint(Tone::Warning, &clean(&text)));
     }
     if undone.all || !undone.ids.is_empty() {
@@ -546,6 +545,8 @@ mod tests {
             everything: false,
             without_log: false,
             undone: UndoArgs { undo_erasure: vec![ErasureChoice::All] },
+            repeat_erasures_of: Vec::new(),
+            ignore_erasures_of: Vec::new(),
             without_partition: Vec::new(),
             copy: false,
             without_deployments: false,

@@ -13,7 +13,7 @@ use abide_model::codec;
 use abide_model::command::{Body, MetaAction};
 use abide_model::id::{Millis, PartitionId};
 use abide_model::view::RawView;
-use abide_partition::decode_entry;
+use abide_partition::{count_commands, decode_entry};
 use abide_snapshot::{LogGap, LogRun, Repository, SavedEntry, Segment, SnapshotError};
 use abide_storage::{EntryKind, LogEntry};
 use bytes::Bytes;
@@ -33,6 +33,9 @@ use crate::shutdown::Stop;
 const INTERVAL: Duration = Duration::from_secs(2);
 /// Bytes of entries at which a segment is uploaded early.
 const SEGMENT_BYTES_SOFT_MAX: usize = 16 << 20;
+/// Average bytes per command from which an entry is worth compressing. For a small turn, zstd would add 5 % to the
+/// node's work.
+const COMPRESSED_COMMAND_BYTES_MIN: usize = 256;
 /// Lag after which the followers of a group upload it too.
 const OVERDUE_AFTER: Duration = Duration::from_secs(6);
 /// Time that a round waits for a quorum or a driver. It then continues with the other groups.
@@ -291,7 +294,10 @@ impl LogUploader<'_> {
             let is_last = state_hash.is_some() || entries.is_empty();
             let last_proposal = entries.last().filter(|_| !is_last).and_then(proposed_at);
             round.bytes += entries.iter().map(|entry| entry.data.len() + size_of::<SavedEntry>()).sum::<usize>();
-            let mut run = LogRun::new(partition, after, entries.into_iter().map(|it| saved(partition, it)).collect())?;
+            let entries = Vec::from_iter(entries.into_iter().map(|entry| saved(partition, entry)));
+            let compresses = self.archive.0.options.compresses_all || is_worth_compressing(&entries);
+            let run = LogRun::new(partition, after, entries);
+            let mut run = if compresses { run.compress()? } else { run };
             run.read_at = clock::wall().0;
             run.lead_ms = clock::ahead();
             // The replay of meta lacks the session key, so its writes differ.
@@ -346,6 +352,15 @@ impl LogUploader<'_> {
     }
 }
 
+/// Returns whether most bytes are in entries of larger commands that their leader has not compressed.
+fn is_worth_compressing(entries: &[SavedEntry]) -> bool {
+    let data = || entries.iter().map(|entry| &entry.data);
+    let has_large_commands =
+        |data: &&Bytes| count_commands(data).is_some_and(|count| data.len() >= count * COMPRESSED_COMMAND_BYTES_MIN);
+    let large_bytes: usize = data().filter(has_large_commands).map(Bytes::len).sum();
+    large_bytes > data().map(Bytes::len).sum::<usize>() / 2
+}
+
 fn mark(run: &LogRun) -> LogMark {
     LogMark { index: run.last, complete_at: run.complete_at, current_at: run.complete_at }
 }
@@ -389,9 +404,24 @@ fn without_session_key(data: Bytes) -> Bytes {
 #[cfg(test)]
 mod tests {
     use abide_model::access::{AccessAction, AccessOrder, InstallToken, SessionKeyRotation};
-    use abide_model::command::{Command, Entry, MetaOrder};
+    use abide_model::command::{Command, Entry, Invoke, MetaOrder};
 
     use super::*;
+
+    #[test]
+    fn run_mostly_of_small_commands_or_compressed_entries_stays_plain() {
+        let entry = |input_bytes: usize, count: usize| {
+            let invoke = Box::new(Invoke { input: vec![b'x'; input_bytes].into(), ..Invoke::default() });
+            let commands = vec![Command::new(Body::Invoke(invoke)); count];
+            let data = codec::encode_as(codec::LEVEL_14, &Entry { commands, proposed_at: 1, ..Entry::default() });
+            SavedEntry { term: 1, data }
+        };
+        let compressed = SavedEntry { term: 1, data: [&[codec::LEVEL_14][..], &[0; 5_000]].concat().into() };
+        assert!(is_worth_compressing(&[entry(300, 1)]));
+        assert!(is_worth_compressing(&[entry(300, 64), entry(100, 64), SavedEntry::default(), compressed.clone()]));
+        assert!(!is_worth_compressing(&[entry(150, 64), entry(300, 2)]));
+        assert!(!is_worth_compressing(&[compressed, entry(300, 2)]));
+    }
 
     #[test]
     fn saved_entry_of_meta_lacks_the_session_keys() {

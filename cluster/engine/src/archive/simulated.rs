@@ -7,7 +7,7 @@ use std::time::Duration;
 use abide_snapshot::{Location, ObjectStore, Repository, S3Credentials};
 use tokio::time::sleep;
 
-use super::{Archive, SnapshotLocation};
+use super::{Archive, ArchiveOptions, SnapshotLocation};
 use crate::cluster::Cluster;
 use crate::driver::{DriverHandle, Unsaved};
 use crate::shutdown::Stop;
@@ -38,7 +38,7 @@ impl Archive {
             cluster_id: cluster_id.to_owned(),
             partitions,
         };
-        let (archive, requests) = Self::new(target, cluster, driver, unsaved, None);
+        let (archive, requests) = Self::new(target, cluster, driver, unsaved, ArchiveOptions::default());
         archive.0.repository.get_or_init(|| std::future::ready(repository)).await;
         archive.keep(requests, Stop::default()).await;
     }

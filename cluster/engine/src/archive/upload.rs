@@ -106,7 +106,7 @@ impl Archive {
     async fn upload(&self, exported: &Arc<FinishedExport>) -> Result<Created, NotSaved> {
         let started = Instant::now();
         let repository = self.repository().await?;
-        if let Some(disk) = &self.0.disk {
+        if let Some(disk) = &self.0.options.disk {
             repository.check_disk(disk).await?;
         }
         self.upload_erasures().await?;
@@ -129,7 +129,11 @@ impl Archive {
     pub(super) async fn upload_erasures(&self) -> Result<(), SnapshotError> {
         let cluster = &self.0.cluster;
         let Some(unsaved) = cluster.unsaved_erasures() else { return Ok(()) };
-        let batch = ErasureBatch { founded_at: cluster.wanted().cluster.created_at, erasures: unsaved.all() };
+        let batch = ErasureBatch {
+            founded_at: cluster.wanted().cluster.created_at,
+            erasures: unsaved.all(),
+            stored_names: self.0.options.stored_names.clone(),
+        };
         if batch.erasures.is_empty() || batch.founded_at == 0 {
             return Ok(());
         }

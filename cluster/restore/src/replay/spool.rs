@@ -267,7 +267,7 @@ mod tests {
     use super::*;
 
     fn add(chain: &mut RunChain, after: u64, last: u64, file: &mut RunFile) {
-        let mut run = LogRun::new(PartitionId(0), after, vec![SavedEntry::default(); (last - after) as usize]).unwrap();
+        let mut run = LogRun::new(PartitionId(0), after, vec![SavedEntry::default(); (last - after) as usize]);
         run.complete_at = last;
         chain.add(&run, Millis(last), file).unwrap();
     }

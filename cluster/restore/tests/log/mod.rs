@@ -11,7 +11,8 @@ use abide_model::id::{Millis, PartitionId};
 use abide_model::table::{AccessTokens, AuditEntries, Cluster, ClusterRow, Erasures};
 use abide_model::view::View as _;
 use abide_restore::{
-    CheckedPeriod, CopyOrder, ErasureScope, Report, RestoreOrder, SavedErasures, UndoneErasures, copy, restore, verify,
+    CheckedPeriod, CopyOrder, ErasureDecision, ErasureScope, Report, RestoreOrder, SavedErasures, UndoneErasures, copy,
+    restore, verify,
 };
 use abide_snapshot::{
     Depth, ErasureBatch, LogGap, LogRun, MemoryStore, Repository, SavedEntry, Segment, SnapshotMeta, Timeline,
@@ -45,7 +46,7 @@ async fn upload(repository: &Repository, indexes: RangeInclusive<u64>) {
     for index in indexes {
         let mut segment = Segment::new(FOUNDED_AT);
         for id in GROUPS {
-            let mut run = LogRun::new(id, index - 1, vec![SavedEntry { term: 4, data: Bytes::new() }]).unwrap();
+            let mut run = LogRun::new(id, index - 1, vec![SavedEntry { term: 4, data: Bytes::new() }]);
             run.complete_at = index * 1000;
             segment.runs.push(run);
         }
@@ -63,7 +64,11 @@ async fn damage(repository: &Repository, index: u64) -> String {
 async fn record_erasure(repository: &Repository, founded_at: u64, unique: u64, key: &str) -> ErasureId {
     let id = ErasureId::new(NOW, unique.into());
     let erasure = Erasure { id: id.to_bytes(), keys: KeySelection::key("Account", key), ..Erasure::default() };
-    repository.put_erasures(&ErasureBatch { founded_at, erasures: vec![erasure] }, NOW, unique).await.unwrap();
+    let stored_names = [("Wallet".to_owned(), "Account".to_owned())].into();
+    repository
+        .put_erasures(&ErasureBatch { founded_at, erasures: vec![erasure], stored_names }, NOW, unique)
+        .await
+        .unwrap();
     id
 }
 
@@ -71,7 +76,9 @@ async fn record_erasure(repository: &Repository, founded_at: u64, unique: u64, k
 async fn log_command(repository: &Repository, index: u64, body: Body) {
     let entry = Entry { proposed_at: index * 1000, commands: vec![Command::new(body)], ..Entry::default() };
     let mut segment = Segment::new(FOUNDED_AT);
-    segment.runs.push(LogRun::new(P1, index - 1, vec![SavedEntry { term: 4, data: codec::encode(&entry) }]).unwrap());
+    segment.runs.push(
+        LogRun::new(P1, index - 1, vec![SavedEntry { term: 4, data: codec::encode(&entry) }]).compress().unwrap(),
+    );
     repository.put_segment(&segment, Millis(index * 1000), 0).await.unwrap();
 }
 
@@ -123,6 +130,7 @@ async fn unrecorded_erasure_only_in_a_cut_is_refused_unless_undone() {
     let early = RestoreOrder { as_of: Some(Millis(10_000)), ..order(folder.path()) };
     let error = restore(&repository, &early).await.unwrap_err();
     assert!(error.code() == "RS014" && error.to_string().contains(&format!("--undo-erasure {id}")), "{error}");
+    assert_eq!(folder.path().read_dir().unwrap().count(), 0);
 
     let undone = report(&repository, |order| {
         order.as_of = early.as_of;
@@ -190,30 +198,83 @@ async fn saved_folder_is_spared_the_erasures_of_earlier_foundings() {
     assert_eq!(report(&saved, |_| {}).await.erasures.repeated, [later]);
 }
 
-#[tokio::test]
-async fn erasure_in_a_restored_cluster_counts_unless_its_parent_has_saved_last() {
-    let old = logged(Vec::new()).await;
+/// Restores `parent` as `id`, and records that in the store as its first node would.
+async fn restore_as(parent: &Repository, id: &str) -> Repository {
     let folder = tempfile::tempdir().unwrap();
-    restore(&old, &RestoreOrder { without_deployments: true, ..order(folder.path()) }).await.unwrap();
+    restore(parent, &RestoreOrder { cluster_id: id.into(), ..order(folder.path()) }).await.unwrap();
     let note = DataDir::restore_note(folder.path()).unwrap().unwrap();
-    let child = Repository::open_or_create(Arc::clone(old.store()), "new", 2).await.unwrap();
+    let child = Repository::open_or_create(Arc::clone(parent.store()), id, 2).await.unwrap();
     child.claim(&Timeline::from_stored(note.into()).unwrap()).await.unwrap();
+    child
+}
+
+async fn refusal(repository: &Repository) -> String {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().join("data");
+    let error = restore(repository, &order(&data)).await.unwrap_err();
+    assert!(error.code() == "RS014" && !data.exists(), "{error}");
+    error.to_string()
+}
+
+async fn repeated_after(repository: &Repository, other: &str, decision: ErasureDecision) -> Vec<ErasureId> {
+    report(repository, |order| order.replay.other_clusters = [(other.to_owned(), decision)].into())
+        .await
+        .erasures
+        .repeated
+}
+
+#[tokio::test]
+async fn erasure_in_a_restored_cluster_needs_a_decision_whoever_has_saved_last() {
+    let old = logged(Vec::new()).await;
+    let child = restore_as(&old, "child").await;
     let id = record_erasure(&child, FOUNDED_AT + 1, 1, "ada").await;
-    save_all(&old, 20, 0, Vec::new()).await;
-    let replaced = report(&old, |_| {}).await.erasures;
-    assert!(replaced.repeated == [id] && replaced.successors == ["new"], "{replaced:?}");
-    upload(&old, 11..=11).await;
-    let drilled = report(&old, |_| {}).await.erasures;
-    assert!(drilled.repeated.is_empty() && drilled.drills == ["new"], "{drilled:?}");
-    save_all(&child, 12, 1, Vec::new()).await;
-    assert_eq!(report(&old, |_| {}).await.erasures.repeated, [id]);
+    // The last save of the parent is more than a week after the erasure.
+    let much_later = NOW.0 / 1000 + 8 * 24 * 60 * 60;
+    for (saver, index, cut) in [(&child, 12, 2), (&old, 20, 2), (&old, much_later, 3)] {
+        save_all(saver, index, cut, Vec::new()).await;
+        let text = refusal(&old).await;
+        assert!(text.contains(&format!("child ({id})")) && text.contains("--repeat-erasures-of"), "{text}");
+        assert_eq!(repeated_after(&old, "child", ErasureDecision::Repeat).await, [id]);
+        assert_eq!(repeated_after(&old, "child", ErasureDecision::Ignore).await, []);
+    }
 
     let undone = UndoneErasures::default();
     let [tables, _] = partitions_at(ErasureStage::Before);
-    for (scope, expected) in [(ErasureScope::Own, None), (ErasureScope::WithSuccessors, Some(id))] {
+    for (scope, expected) in [(ErasureScope::Own, None), (ErasureScope::WithRelatives, Some(id))] {
         let saved = SavedErasures::read_selected(&old, scope, FOUNDED_AT, Millis(0), &undone, |_| true).await.unwrap();
         assert_eq!(saved.covering("Account", "ada", tables.view(), Millis(0)).unwrap(), expected);
     }
+}
+
+#[tokio::test]
+async fn inherited_erasure_or_that_of_a_stranger_needs_no_decision() {
+    let old = logged(Vec::new()).await;
+    let own = record_erasure(&old, FOUNDED_AT, 1, "ada").await;
+    record_erasure(&restore_as(&old, "child").await, FOUNDED_AT + 1, 1, "ada").await;
+    let stranger = Repository::open_or_create(Arc::clone(old.store()), "stranger", 2).await.unwrap();
+    record_erasure(&stranger, FOUNDED_AT + 1, 2, "bob").await;
+    let erasures = report(&old, |_| {}).await.erasures;
+    assert!(erasures.repeated == [own] && erasures.damage.is_none(), "{erasures:?}");
+
+    old.store().put("stranger/head", "junk".into()).await.unwrap();
+    assert!(report(&old, |_| {}).await.erasures.damage.unwrap().contains("stranger/head"));
+}
+
+#[tokio::test]
+async fn unrecorded_erasure_of_a_relative_needs_a_decision_without_their_link() {
+    let old = logged(Vec::new()).await;
+    let link = restore_as(&old, "link").await;
+    save_all(&link, 12, 2, Vec::new()).await;
+    let grandchild = restore_as(&link, "grandchild").await;
+    for object in old.store().list("link/", Depth::All, None).await.unwrap().objects {
+        old.store().delete(&object.key).await.unwrap();
+    }
+    let id = ErasureId::new(Millis(18_000), 1);
+    save_erased(&grandchild, 20, 3, id).await;
+    assert!(refusal(&old).await.contains(&format!("grandchild ({id})")));
+
+    let later = record_erasure(&old, FOUNDED_AT, 2, "bob").await;
+    assert!(refusal(&grandchild).await.contains(&format!("old ({later})")));
 }
 
 #[tokio::test]
@@ -226,14 +287,17 @@ async fn saved_folder_of_an_earlier_founding_decides_no_revocation() {
 }
 
 #[tokio::test]
-async fn repeated_erasure_removes_its_key_from_the_audit_log() {
+async fn repeated_erasure_removes_its_key_from_the_audit_log_under_each_name_of_its_type() {
     fn redact(entry: &AuditRow, is_erased: &dyn Fn(Option<&str>, &str) -> bool) -> Option<AuditRow> {
-        is_erased(Some("Account"), &entry.path).then(AuditRow::default)
+        let (service, key) = entry.path.split_once('/')?;
+        is_erased(Some(service), key).then(AuditRow::default)
     }
     let entry = |number: u64, key: &str| {
         row::<AuditEntries>(&(AuditClass::Operation, number), &AuditRow { path: key.into(), ..AuditRow::default() })
     };
-    let repository = logged(vec![entry(0, "ada"), entry(1, "bob")]).await;
+    let repository =
+        logged(vec![entry(0, "Account/ada"), entry(1, "Wallet/ada"), entry(2, "Wallet/bob"), entry(3, "Cart/ada")])
+            .await;
     let id = record_erasure(&repository, FOUNDED_AT, 1, "ada").await;
     let folder = tempfile::tempdir().unwrap();
     let mut order = order(folder.path());
@@ -242,7 +306,7 @@ async fn repeated_erasure_removes_its_key_from_the_audit_log() {
     let found = Found::open(folder.path());
     let meta = found.view(PartitionId::META);
     let path = |number: u64| meta.get::<AuditEntries>(&(AuditClass::Operation, number)).unwrap().unwrap().path;
-    assert_eq!([path(0), path(1)], ["", "bob"]);
+    assert_eq!([0, 1, 2, 3].map(path), ["", "", "Wallet/bob", "Cart/ada"]);
     assert!(found.view(P1).get::<Erasures>(&id).unwrap().is_some());
 }
 

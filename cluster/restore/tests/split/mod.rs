@@ -133,7 +133,7 @@ async fn invalid_order_is_refused_before_the_folder_exists() {
 }
 
 #[tokio::test]
-async fn lost_message_or_row_without_owner_leaves_a_folder_that_nodes_refuse() {
+async fn lost_message_or_row_without_owner_leaves_the_folder_empty() {
     for (code, row) in [
         ("RS010", sequences(Direction::Sent, P0, 1)),
         ("RS005", row::<Objects>(&customer(&key_of_child(0)), &ObjectRow::default())),
@@ -144,7 +144,7 @@ async fn lost_message_or_row_without_owner_leaves_a_folder_that_nodes_refuse() {
         save(&repository, P0, 70, codec::features(), Vec::new()).await;
         save(&repository, P1, 70, codec::features(), vec![row]).await;
         assert_eq!(restore(&repository, &dividing(folder.path())).await.unwrap_err().code(), code);
-        assert_eq!(DataDir::peek_identity(folder.path()).unwrap_err().code(), "DD007");
+        assert_eq!(folder.path().read_dir().unwrap().count(), 0);
     }
 }
 

@@ -1,5 +1,7 @@
 //! The records of erasures, with which a restore erases the same keys again.
 
+use std::collections::BTreeMap;
+
 use abide_model::erasure::{Erasure, RECORD_RETENTION_MS};
 use abide_model::id::Millis;
 use bytes::Bytes;
@@ -26,6 +28,9 @@ pub struct ErasureBatch {
     pub founded_at: u64,
     #[prost(message, repeated, tag = "2")]
     pub erasures: Vec<Erasure>,
+    /// The stored name for each later name of a renamed type. The audit log has either, and a restore has no code.
+    #[prost(btree_map = "string, string", tag = "3")]
+    pub stored_names: BTreeMap<String, String>,
 }
 
 impl ErasureBatch {

@@ -63,7 +63,8 @@ pub struct LogEnd {
 impl Repository {
     /// Uploads a segment and returns its size in bytes. `unique` must differ between the uploads of one millisecond.
     pub async fn put_segment(&self, segment: &Segment, now: Millis, unique: u64) -> Result<u64, SnapshotError> {
-        let (stored, _) = envelope::seal(&Segment { cluster_id: self.cluster.cluster_id.clone(), ..segment.clone() });
+        let named = Segment { cluster_id: self.cluster.cluster_id.clone(), ..segment.clone() };
+        let (stored, _) = envelope::seal_with(&named, envelope::fast_checksum);
         let bytes = stored.len() as u64;
         let key = format!("{}{:013}-{unique:016x}", self.hour_folder(segment.founded_at, now.0 / HOUR_MS), now.0);
         self.store.put(&key, stored).await?;
@@ -73,7 +74,7 @@ impl Repository {
     /// Reads a segment, and verifies its content and its log.
     pub async fn segment(&self, founded_at: u64, name: &SegmentName) -> Result<Segment, SnapshotError> {
         let object = self.store.get(&name.key, SEGMENT_BYTES_MAX).await?;
-        let (segment, _): (Segment, _) = envelope::open(&name.key, object.bytes)?;
+        let (segment, _): (Segment, _) = envelope::open_with(&name.key, object.bytes, envelope::fast_checksum)?;
         same(&name.key, "cluster", &segment.cluster_id, &self.cluster.cluster_id)?;
         same(&name.key, "founding", &segment.founded_at, &founded_at)?;
         Ok(segment)

@@ -26,6 +26,9 @@ pub struct Timeline {
     /// prefer it to the parent on its own.
     #[prost(bool, tag = "5")]
     pub lacks_deployments: bool,
+    /// The id of the first ancestor. It links relatives even after their parents have left the store.
+    #[prost(string, tag = "6")]
+    pub origin: String,
 }
 
 impl Timeline {
@@ -50,6 +53,16 @@ impl Repository {
             Err(StoreError::NotFound { .. } | StoreError::Corrupt { .. } | StoreError::Unauthentic { .. }) => Ok(None),
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// Returns [`Timeline::origin`], or the cluster's own id if it has no ancestor. A damaged head is an error here.
+    pub async fn origin(&self) -> Result<String, SnapshotError> {
+        let head: Timeline = match self.store.get(&self.head_key(), SMALL_OBJECT_BYTES_MAX).await {
+            Ok(object) => envelope::open(&self.head_key(), object.bytes)?.0,
+            Err(StoreError::NotFound { .. }) => Timeline::default(),
+            Err(error) => return Err(error.into()),
+        };
+        Ok(if head.origin.is_empty() { self.cluster.cluster_id.clone() } else { head.origin })
     }
 
     /// Makes `timeline` the head, unless the head has reached its number. [`Self::check_disk`] reveals the outcome.

@@ -199,5 +199,5 @@ pub(super) fn check_size(key: &str, bytes: u64, bytes_max: u64) -> Result<(), St
 }
 
 pub(super) fn tag(bytes: &[u8]) -> Tag {
-    Tag(blake3::hash(bytes).to_hex()[..32].to_owned())
+    Tag(format!("{:032x}", xxhash_rust::xxh3::xxh3_128(bytes)))
 }

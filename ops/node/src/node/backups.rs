@@ -1,9 +1,10 @@
 //! The backups of a node at its start and its stop.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use abide_engine::archive::{Archive, LAST_UPLOAD_TIMEOUT, SnapshotLocation};
+use abide_engine::archive::{Archive, ArchiveOptions, LAST_UPLOAD_TIMEOUT, SnapshotLocation};
 use abide_engine::config::{Config, StartupRestore};
 use abide_engine::driver::{DriverHandle, FOUNDER, Unsaved};
 use abide_engine::engine::Engine;
@@ -50,7 +51,7 @@ pub(super) fn restore_if_wanted(config: &Config, disk: &str, runtime: &Handle) -
                 tracing::error!(%erasure, "the data of an erasure has returned with the backup; erase it again");
             }
             if let Some(error) = &report.erasures.damage {
-                tracing::warn!(error, "a later part of the backup is unreadable, and may name an erasure");
+                tracing::warn!(error, "a part of the store is unreadable, and may name an erasure");
             }
         }
         None => tracing::warn!("the snapshot store has no backup; founding an empty cluster"),
@@ -60,6 +61,15 @@ pub(super) fn restore_if_wanted(config: &Config, disk: &str, runtime: &Handle) -
 
 fn restore_failed(error: &RestoreError) -> StartError {
     StartError::Restore { code: error.code(), reason: error.to_string() }
+}
+
+/// Returns the stored name for each later name of a renamed type.
+fn stored_names(engine: &Engine) -> BTreeMap<String, String> {
+    let mut names = BTreeMap::new();
+    for service in engine.registry().bound().map(|service| service.descriptor()) {
+        names.extend(service.names().skip(1).map(|later| (later.to_owned(), service.name.clone())));
+    }
+    names
 }
 
 /// The origin of a node's data folder.
@@ -102,8 +112,12 @@ impl NodeBackups {
     ) -> Result<Self, StartError> {
         let runtime = background("abide-archive", "the runtime of the archive", 1)?;
         let is_replaceable = config.snapshot.restore == StartupRestore::IfEmpty && engine.cluster().node() == FOUNDER;
-        let disk = is_replaceable.then(|| origin.disk.clone());
-        let (archive, requests) = Archive::new(location, engine.cluster().clone(), driver.clone(), unsaved, disk);
+        let options = ArchiveOptions {
+            disk: is_replaceable.then(|| origin.disk.clone()),
+            compresses_all: config.snapshot.compress_all,
+            stored_names: stored_names(engine),
+        };
+        let (archive, requests) = Archive::new(location, engine.cluster().clone(), driver.clone(), unsaved, options);
         engine.snapshots().set_archive(archive.clone());
         let stop = Stop::default();
         let keeper = runtime.handle().spawn(archive.clone().keep(requests, stop.clone()));

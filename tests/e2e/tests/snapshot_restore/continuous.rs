@@ -234,21 +234,21 @@ async fn emptied_store_gets_a_new_range() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn repeated_erasure_leaves_no_key_in_the_restored_audit_log() {
+async fn repeated_erasure_of_a_renamed_type_leaves_no_key_in_the_restored_audit_log() {
     let folder = tempfile::tempdir().unwrap();
     let place = folder.path().display().to_string();
     let program = logging_vault(&place);
     let process = program.start();
     let cli = Cli::new(ABIDE, &process);
-    deposit(&process.ingress, "secret", 1).await;
-    cli.ok("state set Account secret balance=2 --yes");
+    assert_eq!(process.ingress.json("/Wallet/secret/fill", 1).expect().await.status, 200);
+    cli.ok("state set Wallet secret coins=2 --yes");
     wait::until("the audit log names the key", || async {
         process.admin.get("/audit").expect().await.text().find("secret").ok_or(())
     })
     .await;
     cli.ok("snapshot create");
     let before = moment().await.to_string();
-    cli.ok("erase Account secret --yes");
+    cli.ok("erase Wallet secret --yes");
     until_restorable(&process.admin).await;
     process.kill();
 
@@ -258,6 +258,32 @@ async fn repeated_erasure_leaves_no_key_in_the_restored_audit_log() {
     let process = restored.start();
     let audit = process.admin.get("/audit").expect().await.text();
     assert!(audit.contains("(erased)") && !audit.contains("secret"), "{audit}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn erasure_in_a_successor_stops_the_restore_of_its_parent_until_a_flag_decides() {
+    let folder = tempfile::tempdir().unwrap();
+    let place = folder.path().display().to_string();
+    let program = logging_vault(&place).env("ABIDE_SNAPSHOT__COMPRESS_ALL", "true");
+    let process = program.start();
+    until_restorable(&process.admin).await;
+    deposit(&process.ingress, "bob", 5).await;
+    until_restorable(&process.admin).await;
+    process.kill();
+    let report = restore(&program, &place, &[]);
+    let [old, new] = ["from_cluster_id", "cluster_id"].map(|field| report[field].as_str().unwrap());
+    let process = program.start();
+    Cli::new(ABIDE, &process).ok("erase Account bob --yes");
+    process.stop();
+
+    let data = program.path("other");
+    let order = ["cluster", "restore", "--from", &place, "--cluster", old, "--data", data.to_str().unwrap()];
+    let (_, refusal, _) = offline(&order);
+    assert!(refusal["error"]["message"].as_str().unwrap().contains(new) && !data.exists(), "{refusal}");
+    for (flag, balance) in [("--repeat-erasures-of", 0), ("--ignore-erasures-of", 5)] {
+        assert_eq!(balance_after_restore(&place, &["--cluster", old, flag, new], "bob").await.1, balance);
+    }
+    assert_eq!(balance_after_restore(&place, &["--cluster", new], "bob").await.1, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]

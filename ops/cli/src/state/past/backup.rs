@@ -159,7 +159,7 @@ impl ContinuousLog {
         is_wanted: impl Fn(&KeySelection) -> bool,
     ) -> Result<SavedErasures, CliError> {
         let founded_at = self.ranges.iter().rfind(|range| range.from <= since).unwrap_or(&self.ranges[0]).founded_at;
-        let scope = if self.uploaded_until.is_some() { ErasureScope::Own } else { ErasureScope::WithSuccessors };
+        let scope = if self.uploaded_until.is_some() { ErasureScope::Own } else { ErasureScope::WithRelatives };
         Ok(SavedErasures::read_selected(&self.repository, scope, founded_at, since, &self.undone, is_wanted).await?)
     }
 

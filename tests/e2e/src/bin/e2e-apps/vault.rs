@@ -31,6 +31,18 @@ impl Gate {
     }
 }
 
+#[object(was = "Purse")]
+struct Wallet {
+    coins: u64,
+}
+
+#[handlers]
+impl Wallet {
+    fn fill(&mut self, _cx: &mut Turn, coins: u64) {
+        self.coins += coins;
+    }
+}
+
 /// The target of timers and schedules.
 #[service]
 struct Clock;
@@ -43,5 +55,5 @@ impl Clock {
 }
 
 pub(crate) fn serve() -> ExitCode {
-    abide::Server::builder().bind::<Account>().bind::<Gate>().bind::<Clock>().serve()
+    abide::Server::builder().bind::<Account>().bind::<Gate>().bind::<Wallet>().bind::<Clock>().serve()
 }
