@@ -103,15 +103,17 @@ impl SavedErasures {
             ErasureScope::Own => Vec::new(),
             ErasureScope::WithRelatives => Relatives::of(repository).await?.clusters,
         };
-        for cluster in relatives.iter().chain([repository]) {
+        let others = relatives.into_iter().map(|cluster| ErasureSource::other(cluster, founded_at));
+        let own = ErasureSource { cluster: repository.clone(), founded_at, since, moment: since, earliest: Millis(0) };
+        for source in others.chain([own]) {
             let add = |id: ErasureId, keys: KeySelection, _: &StoredNames| {
                 saved.unknown.remove(&id);
-                if is_wanted(&keys) {
+                if id.started_at() >= source.earliest && is_wanted(&keys) {
                     saved.insert(id, keys);
                 }
                 if saved.bytes > SAVED_BYTES_MAX { Err(RestoreError::TooManyErasures) } else { Ok(()) }
             };
-            visit_records(cluster, founded_at, since, add).await?;
+            visit_records(&source.cluster, source.founded_at, since, add).await?;
         }
         Ok(saved)
     }
@@ -254,7 +256,7 @@ pub(crate) async fn check_undone(repository: &Repository, undone: &UndoneErasure
     saved.check_undone()
 }
 
-/// A cluster whose erasures a restore searches.
+/// A cluster whose erasures count for a past state.
 struct ErasureSource {
     cluster: Repository,
     /// Earlier foundings do not count.

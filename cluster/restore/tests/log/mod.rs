@@ -208,6 +208,12 @@ async fn restore_as(parent: &Repository, id: &str) -> Repository {
     child
 }
 
+async fn remove_folder(repository: &Repository, folder: &str) {
+    for object in repository.store().list(folder, Depth::All, None).await.unwrap().objects {
+        repository.store().delete(&object.key).await.unwrap();
+    }
+}
+
 async fn refusal(repository: &Repository) -> String {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
@@ -247,6 +253,42 @@ async fn erasure_in_a_restored_cluster_needs_a_decision_whoever_has_saved_last()
 }
 
 #[tokio::test]
+async fn later_erasure_of_a_parent_hides_its_key_in_the_past_of_the_child() {
+    let old = logged(Vec::new()).await;
+    let child = restore_as(&old, "child").await;
+    let id = record_erasure(&old, FOUNDED_AT, 1, "ada").await;
+    let undone = UndoneErasures::default();
+    let [tables, _] = partitions_at(ErasureStage::Before);
+    for (founded_at, expected) in [(NOW.0 - 1, Some(id)), (NOW.0 + 1, None)] {
+        let scope = ErasureScope::WithRelatives;
+        let saved = SavedErasures::read_selected(&child, scope, founded_at, NOW, &undone, |_| true).await.unwrap();
+        assert_eq!(saved.covering("Account", "ada", tables.view(), Millis(0)).unwrap(), expected);
+    }
+}
+
+#[tokio::test]
+async fn record_before_all_own_snapshots_stays_while_a_relative_has_the_data() {
+    let old = logged(Vec::new()).await;
+    let child = restore_as(&old, "child").await;
+    save_all(&child, 12, 2, Vec::new()).await;
+    Repository::open_or_create(Arc::clone(old.store()), "stranger", 2).await.unwrap();
+    let id = record_erasure(&old, FOUNDED_AT, 1, "ada").await;
+    for object in old.store().list("old/", Depth::All, None).await.unwrap().objects {
+        if object.key.contains("/snapshots/") {
+            old.store().delete(&object.key).await.unwrap();
+        }
+    }
+    save_all(&old, NOW.0 / 1000 + 8 * 24 * 60 * 60, 3, Vec::new()).await;
+    let cuts = old.cuts().await.unwrap();
+    old.collect_erasures(&cuts).await.unwrap();
+    assert!(refusal(&child).await.contains(&format!("old ({id})")));
+
+    remove_folder(&old, "child/").await;
+    old.collect_erasures(&cuts).await.unwrap();
+    assert!(old.store().list("old/erasures/", Depth::All, None).await.unwrap().objects.is_empty());
+}
+
+#[tokio::test]
 async fn inherited_erasure_or_that_of_a_stranger_needs_no_decision() {
     let old = logged(Vec::new()).await;
     let own = record_erasure(&old, FOUNDED_AT, 1, "ada").await;
@@ -266,9 +308,7 @@ async fn unrecorded_erasure_of_a_relative_needs_a_decision_without_their_link() 
     let link = restore_as(&old, "link").await;
     save_all(&link, 12, 2, Vec::new()).await;
     let grandchild = restore_as(&link, "grandchild").await;
-    for object in old.store().list("link/", Depth::All, None).await.unwrap().objects {
-        old.store().delete(&object.key).await.unwrap();
-    }
+    remove_folder(&old, "link/").await;
     let id = ErasureId::new(Millis(18_000), 1);
     save_erased(&grandchild, 20, 3, id).await;
     assert!(refusal(&old).await.contains(&format!("grandchild ({id})")));

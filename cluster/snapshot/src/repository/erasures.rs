@@ -1,6 +1,7 @@
 //! The records of erasures, with which a restore erases the same keys again.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use abide_model::erasure::{Erasure, RECORD_RETENTION_MS};
 use abide_model::id::Millis;
@@ -82,14 +83,14 @@ impl Repository {
         Ok(())
     }
 
-    /// Removes the batches that no snapshot precedes. They all stay while the store has the cluster from which this one
-    /// was restored, because its snapshots may hold the data.
+    /// Removes the batches that no snapshot precedes. They all stay while the store has another cluster that stems from
+    /// the same original, because its snapshots may hold the data.
     pub async fn collect_erasures(&self, cuts: &CutIndex) -> Result<(), SnapshotError> {
         let Some(oldest) = cuts.oldest_of_all() else { return Ok(()) };
         let mut cursor = ErasureCursor::default();
         while !cursor.is_finished {
             let outdated = self.next_erasure_keys(&mut cursor, |uploaded| uploaded + CLOCK_SKEW_MAX < oldest).await?;
-            if outdated.is_empty() || self.has_parent().await? {
+            if outdated.is_empty() || self.has_parent().await? || self.has_relative().await? {
                 break;
             }
             self.delete(outdated).await?;
@@ -104,6 +105,19 @@ impl Repository {
             Err(StoreError::NotFound { .. }) => Ok(false),
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// An unreadable cluster does not count, because credentials may cover only the folder of this one.
+    async fn has_relative(&self) -> Result<bool, SnapshotError> {
+        let Some(origin) = if_readable(self.origin().await)? else { return Ok(false) };
+        let clusters = if_readable(Self::clusters(&*self.store).await)?.unwrap_or_default();
+        for (id, _) in clusters.into_iter().filter(|(id, _)| *id != self.cluster.cluster_id) {
+            let Some(other) = if_readable(Self::open(Arc::clone(&self.store), &id).await)? else { continue };
+            if if_readable(other.origin().await)?.as_ref() == Some(&origin) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Lists one page, and keeps the batches whose time of upload is wanted.
@@ -123,5 +137,12 @@ impl Repository {
 
     fn erasure_folder(&self) -> String {
         format!("{}/erasures/", self.cluster.cluster_id)
+    }
+}
+
+fn if_readable<T>(result: Result<T, SnapshotError>) -> Result<Option<T>, SnapshotError> {
+    match result {
+        Err(error) if !error.is_retryable() => Ok(None),
+        result => result.map(Some),
     }
 }
