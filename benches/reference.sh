@@ -10,4 +10,11 @@ if [ "${1:-}" = orders ]; then
     source "$here/reference/long.sh"
     exec "$PYTHON" -B "$here/reference/orders.py" service "${@:2}"
 fi
+if [ "${1:-}" = kafka ]; then
+    bash "$here/../ops/ci/kafka.sh"
+    producer=$here/../target/kafka-producer
+    [ -x "$producer/bin/pip" ] || python3 -m venv "$producer"
+    "$producer/bin/pip" install --quiet --disable-pip-version-check confluent-kafka==2.16.0
+    exec "$producer/bin/python" -B "$here/reference/subscriptions.py" "${@:2}"
+fi
 exec python3 -B "$here/reference/compare.py" "$@"

@@ -3,6 +3,7 @@
 Without hosts, all nodes run on this machine. With three, the programs are copied there over ssh, and this machine
 generates the load. The nodes use neither tokens nor TLS, so the hosts need a private network. The variable SSH
 replaces the command `ssh`. For long loads on larger objects, see `reference.sh orders --help`.
+For Kafka subscriptions, see `reference.sh kafka --help`.
 """
 
 import argparse

@@ -26,8 +26,8 @@ for archive in "$stage"/package/*.crate; do
     tar -xzmf "$archive" --strip-components 1 -C "$project/vendor/$name"
     # Cargo warns about unused patches, so the crates that a program may not need are found by path.
     manifest=$project/vendor/$name/Cargo.toml
-    awk -F '[].]' '1; /^.dependencies.abide-(lambda|otlp|postgres|restore|sql|tables).$/ { print "path = \"../" $2 "\"" }' "$manifest" >"$stage/manifest"
+    awk -F '[].]' '1; /^.dependencies.abide-(kafka|lambda|otlp|postgres|restore|sql|tables).$/ { print "path = \"../" $2 "\"" }' "$manifest" >"$stage/manifest"
     mv "$stage/manifest" "$manifest"
-    case $name in abide-cli | abide-lambda | abide-otlp | abide-postgres | abide-restore | abide-sql | abide-tables) continue ;; esac
+    case $name in abide-cli | abide-kafka | abide-lambda | abide-otlp | abide-postgres | abide-restore | abide-sql | abide-tables) continue ;; esac
     echo "$name = { path = \"vendor/$name\" }" >>"$config"
 done

@@ -437,6 +437,29 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'abide_subscription_halted_partitions{job="abide", instance="a", subscription="sub_1"}', values: 0x9 2x80}
+      - {series: 'abide_subscription_lag_records{job="abide", instance="a", subscription="sub_1"}', values: 0x9 6000x80}
+      - {series: 'abide_subscription_lag_records{job="abide", instance="b", subscription="sub_1"}', values: 6000x90}
+    alert_rule_test:
+      - {alertname: AbideSubscriptionHalted, eval_time: 11m, exp_alerts: []}
+      - alertname: AbideSubscriptionHalted
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide, subscription: sub_1}
+            exp_annotations:
+              summary: "Topic partitions that sub_1 does not read: 2."
+              runbook: ops/manual/src/operate/alerts.md#abidesubscriptionhalted
+      - {alertname: AbideSubscriptionBehind, eval_time: 24m, exp_alerts: []}
+      - alertname: AbideSubscriptionBehind
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide, subscription: sub_1}
+            exp_annotations:
+              summary: "sub_1 is 12000 records behind."
+              runbook: ops/manual/src/operate/alerts.md#abidesubscriptionbehind
+
+  - interval: 1m
+    input_series:
       - {series: 'abide_host_blocked_threads{job="abide", instance="a", service="Mail", handler="send"}', values: 0x9 1x80}
       - {series: 'abide_host_blocked_threads{job="abide", instance="b", service="Mail", handler="send"}', values: 0x9 1x80}
     alert_rule_test:

@@ -265,6 +265,22 @@ groups:
           summary: "Partitions in which no node projects {{ $labels.service }}: {{ $value }}."
           runbook: ops/manual/src/operate/alerts.md#abideprojectionunattended
 
+      - alert: AbideSubscriptionHalted
+        expr: sum by (job, subscription) (abide_subscription_halted_partitions) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Topic partitions that {{ $labels.subscription }} does not read: {{ $value }}."
+          runbook: ops/manual/src/operate/alerts.md#abidesubscriptionhalted
+
+      - alert: AbideSubscriptionBehind
+        expr: sum by (job, subscription) (abide_subscription_lag_records) > 10000
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.subscription }} is {{ $value }} records behind."
+          runbook: ops/manual/src/operate/alerts.md#abidesubscriptionbehind
+
       - alert: AbideThreadBlocked
         expr: sum by (job, service, handler) (abide_host_blocked_threads) > 0
         for: 1m

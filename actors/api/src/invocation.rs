@@ -106,6 +106,8 @@ pub enum InvokedBy {
     Schedule,
     /// An operator restarted another invocation.
     RestartAsNew,
+    /// A record of a Kafka topic.
+    Subscription,
     /// A source of a later build.
     #[serde(other)]
     Unknown,
@@ -119,6 +121,7 @@ impl InvokedBy {
             Self::Service => "service",
             Self::Schedule => "schedule",
             Self::RestartAsNew => "restart_as_new",
+            Self::Subscription => "subscription",
             Self::Unknown => "unknown",
         }
     }

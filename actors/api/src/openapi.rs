@@ -120,7 +120,9 @@ mod tests {
                 }
                 let mut variants = ["anyOf", "oneOf"].iter().filter_map(|union| part[union].as_array()).flatten();
                 assert!(!variants.any(|variant| variant["const"].is_string()), "{part}");
-                let properties = part["properties"].as_object().into_iter().flat_map(Map::values);
+                // A Kafka cluster has a field with the name of this keyword.
+                let keyword = part["properties"].as_object().filter(|_| !part["properties"]["type"].is_string());
+                let properties = keyword.into_iter().flat_map(Map::values);
                 assert!(
                     properties.chain(fields.get("items")).chain(fields.get("schema")).all(Value::is_object),
                     "{part}"

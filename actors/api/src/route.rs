@@ -5,15 +5,17 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use crate::Role::{self, Admin, Operate, Read, View};
 use crate::{
     AnswerBody, Audit, Batch, BatchDone, Cluster, CollectionPage, Compacted, CreatedToken, Deployment, DeploymentBody,
-    DeploymentChange, Deployments, Edited, EntriesChange, Erasure, ErasureBody, FeedList, FeedPage, Handler, Handlers,
-    Hashes, Health, History, Hold, Holds, IndexBody, IndexList, IndexMatches, IndexSummary, IndexTotal,
-    InvocationDetails, InvocationOrder, Invocations, InvokeBody, Invoked, Journal, Keys, LetterDetails, Letters,
-    LimitReport, LimitUsages, Migrated, NodeBody, NodeDetails, Nodes, Now, Partition, PartitionMoved, Partitions,
-    PauseBody, PermitsReleased, PortionStaged, PreviewBody, ProjectionList, QueryBody, Quota, QuotaBody, Quotas,
-    Recording, Redriven, Renewed, RestartBody, RestorePortion, ResumeBody, Resumed, ScheduleBody, ScheduleDetails,
-    Schedules, SearchResults, Service, ServiceChange, Services, Setting, SettingBody, Settings, SnapshotBody,
-    Snapshots, SnapshotsMade, State, StateChange, StateDigest, StatePreviews, StateReplacement, StateRestore,
-    TokenBody, TokenDetails, Tokens, Transfers, Verified, VerifyBody, Version, Whoami,
+    DeploymentChange, DeploymentRemoval, Deployments, DeploymentsRemoved, Edited, EntriesChange, Erasure, ErasureBody,
+    FeedList, FeedPage, Handler, Handlers, Hashes, Health, History, Hold, Holds, IndexBody, IndexList, IndexMatches,
+    IndexSummary, IndexTotal, InvocationDetails, InvocationOrder, Invocations, InvokeBody, Invoked, Journal,
+    KafkaCluster, KafkaClusterBody, KafkaClusterChange, KafkaClusters, KafkaSubscription, KafkaSubscriptions, Keys,
+    LetterDetails, Letters, LimitReport, LimitUsages, Migrated, NodeBody, NodeDetails, Nodes, Now, Partition,
+    PartitionMoved, Partitions, PauseBody, PermitsReleased, PortionStaged, PreviewBody, ProjectionList, QueryBody,
+    Quota, QuotaBody, Quotas, Recording, Redriven, Renewed, RestartBody, RestorePortion, ResumeBody, Resumed, Rule,
+    RuleBody, RuleRemoval, Rules, ScheduleBody, ScheduleDetails, Schedules, SearchResults, SeekBody, Service,
+    ServiceChange, Services, Setting, SettingBody, Settings, SnapshotBody, Snapshots, SnapshotsMade, State,
+    StateChange, StateDigest, StatePreviews, StateReplacement, StateRestore, SubscriptionBody, TokenBody, TokenDetails,
+    Tokens, Transfers, Verified, VerifyBody, Version, Whoami,
 };
 
 #[derive(Clone, Copy, Debug)]
@@ -145,14 +147,46 @@ pub const ROUTES: &[Route] = &[
     delete("/deployments/{id}", Admin, "Remove a deployment")
         .statuses(&[(202, "Removed")])
         .query(&[("force", "`true` removes it even if invocations need it")]),
+    post("/deployments/bulk-delete", Admin, "Remove several deployments")
+        .takes(of::<DeploymentRemoval>)
+        .answers(of::<DeploymentsRemoved>),
+    get("/imports", Admin, "List the unfinished work of an import as protobuf, for `abide import`").query(&[AFTER]),
+    post("/imports", Admin, "Store data from Restate as protobuf, for `abide import`").statuses(&[(204, "Stored")]),
     post("/query", View, "Run a read-only SQL statement; payload columns need the role `read`")
         .query(&[
             ("format", "`arrow`, `json` or `table`; overrides `Accept`"),
             ("read", "`linear` (default), `bounded=500ms` or `stale`"),
         ])
         .takes(of::<QueryBody>),
-    get("/subscriptions", View, "An empty list for Restate's tools: Abide has no Kafka subscriptions"),
-    get("/kafka-clusters", View, "An empty list for Restate's tools: Abide connects to no Kafka cluster"),
+    // Kafka.
+    get("/kafka-clusters", View, "List Kafka clusters").answers(of::<KafkaClusters>),
+    post("/kafka-clusters", Admin, "Add a Kafka cluster")
+        .statuses(&[(201, "Added")])
+        .takes(of::<KafkaClusterBody>)
+        .answers(of::<KafkaCluster>),
+    get("/kafka-clusters/{name}", View, "Get a Kafka cluster")
+        .query(&[("include_subscriptions", "`true` adds its subscriptions")])
+        .answers(of::<KafkaCluster>),
+    patch("/kafka-clusters/{name}", Admin, "Replace the properties of a Kafka cluster")
+        .takes(of::<KafkaClusterChange>)
+        .answers(of::<KafkaCluster>),
+    delete("/kafka-clusters/{name}", Admin, "Delete a Kafka cluster")
+        .statuses(&[(202, "Deleted")])
+        .query(&[("force", "`true` deletes its subscriptions too")]),
+    get("/subscriptions", View, "List Kafka subscriptions, with their lag and last error")
+        .query(&[("source", "List only those with this source"), ("sink", "List only those with this sink")])
+        .answers(of::<KafkaSubscriptions>),
+    post("/subscriptions", Admin, "Subscribe a handler to a Kafka topic")
+        .statuses(&[(200, "Already subscribed"), (201, "Subscribed")])
+        .takes(of::<SubscriptionBody>)
+        .answers(of::<KafkaSubscription>),
+    get("/subscriptions/{id}", View, "Get a subscription").answers(of::<KafkaSubscription>),
+    delete("/subscriptions/{id}", Admin, "Delete a subscription").statuses(&[(202, "Deleted")]),
+    patch("/subscriptions/{id}/pause", Operate, "Stop reading a topic").answers(of::<KafkaSubscription>),
+    patch("/subscriptions/{id}/resume", Operate, "Continue reading a topic").answers(of::<KafkaSubscription>),
+    patch("/subscriptions/{id}/seek", Operate, "Continue at other offsets")
+        .takes(of::<SeekBody>)
+        .answers(of::<KafkaSubscription>),
     // Invocations.
     get("/invocations", View, "List matching invocations")
         .query(&[FILTER, SORT, LIMIT, AFTER])
@@ -301,6 +335,16 @@ pub const ROUTES: &[Route] = &[
     delete("/limits/{name}/holders/{id}", Operate, "Release an invocation's permits; it continues without them")
         .query(&[TENANT])
         .answers(of::<PermitsReleased>),
+    get("/rules", View, "List the concurrency rules of scopes").answers(of::<Rules>),
+    put("/limits/rules", Admin, "Create or replace concurrency rules, either all or none")
+        .takes(of::<Vec<RuleBody>>)
+        .answers(of::<Vec<Rule>>),
+    post("/limits/rules/bulk-delete", Admin, "Remove concurrency rules, and list the patterns that existed")
+        .takes(of::<Vec<RuleRemoval>>)
+        .answers(of::<Vec<String>>),
+    get("/limits/rules", View, "Get the limit that native handlers have named `rules`")
+        .query(&[TENANT, LIMIT])
+        .answers(of::<LimitReport>),
     // Schedules.
     get("/schedules", View, "List schedules")
         .query(&[("limit", "The page size, 1 to 100"), AFTER])

@@ -3,6 +3,7 @@
 use abide_api::{Attempt, Finish, Holder, InvocationDetails, InvokedBy, NATIVE_DEPLOYMENT, Next, Status, Time};
 use abide_model::command::{self, Outcome, OutcomeKind, Priority, Target};
 use abide_model::id::{InvocationId, Millis};
+use abide_model::subscription;
 use abide_model::table::{
     Awaiting, CompletionRow, Completions, FailedAttempt, Failures, InvocationRow, Invocations, LaterParts,
     Status as MailboxPosition, StatusKind,
@@ -25,7 +26,7 @@ macro_rules! common {
             target: target.to_string(),
             created_at: time($row.created_at),
             started_at: moment($row.started_at),
-            invoked_by: source(repeats.is_some(), &$row.schedule, made_by.is_some()),
+            invoked_by: source(repeats.is_some(), &$row.schedule, &$row.invoked_by),
             invoked_by_id: made_by,
             caller: text(Some($row.caller)),
             attempt: $row.attempt,
@@ -57,11 +58,12 @@ pub(crate) fn deployment(version: Option<&str>) -> &str {
     version.filter(|version| version.starts_with("dp_")).unwrap_or(NATIVE_DEPLOYMENT)
 }
 
-pub(crate) fn source(is_restart: bool, schedule: &str, has_caller: bool) -> InvokedBy {
+pub(crate) fn source(is_restart: bool, schedule: &str, invoked_by: &[u8]) -> InvokedBy {
     match () {
         () if is_restart => InvokedBy::RestartAsNew,
         () if !schedule.is_empty() => InvokedBy::Schedule,
-        () if has_caller => InvokedBy::Service,
+        () if subscription::as_id(invoked_by).is_some() => InvokedBy::Subscription,
+        () if !invoked_by.is_empty() => InvokedBy::Service,
         () => InvokedBy::Ingress,
     }
 }

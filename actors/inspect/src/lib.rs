@@ -5,6 +5,7 @@
 //!
 //! Results use the document types of the admin API ([`abide_api`]) where one exists.
 
+mod backlog;
 mod blocked;
 mod deadlocks;
 mod duplicates;
@@ -12,6 +13,7 @@ mod entries;
 mod erasures;
 mod faults;
 mod filter;
+mod imports;
 mod invocation;
 mod journal;
 mod letters;
@@ -37,6 +39,7 @@ use std::ops::ControlFlow;
 use abide_model::table::Table;
 use abide_model::view::{RawView, ReadError, RowKey};
 
+pub use backlog::due_invocations;
 pub use blocked::{Blocked, HOLDERS_MAX, Reading, Waiter, latest_grant, long_suspended, read_waiter};
 pub use deadlocks::{Deadlock, WaitGraph};
 pub use duplicates::{SharedValues, shared_values};
@@ -44,6 +47,7 @@ pub use entries::{EntryPage, collection, entries, entry_range, unconverted_entri
 pub use erasures::{UnfinishedErasure, unfinished_erasures};
 pub use faults::{Fault, FaultPage, letter_faults, schedule_faults};
 pub use filter::{Filter, FilterError};
+pub use imports::{import_backlog, import_page};
 pub use invocation::{active, completed, describe, outcome, target};
 pub use journal::{entry, page as journal, recording};
 pub use letters::{Letter, LetterAddress, LetterCursor, LetterPage, letter, letters};

@@ -7,7 +7,9 @@ mod deliver;
 mod erasure;
 mod feed;
 mod fire_timers;
+mod import;
 mod index;
+mod ingest;
 mod invoke;
 mod leader_start;
 mod letter;
@@ -44,7 +46,9 @@ pub(crate) fn apply(txn: &mut Txn<'_>, command: Command) -> Result<(), ReadError
         Some(Body::Letter(order)) => letter::apply(txn, request, &order),
         Some(Body::Schedule(order)) => schedule::apply(txn, request, *order),
         Some(Body::Erasure(order)) => erasure::apply(txn, request, *order),
+        Some(Body::Import(order)) => import::apply(txn, request, order),
         Some(Body::Feed(order)) => feed::apply(txn, request, order),
+        Some(Body::Ingest(batch)) => ingest::apply(txn, request, *batch),
         Some(Body::Index(order)) => {
             index::apply(txn, request, *order);
             Ok(())

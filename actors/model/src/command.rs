@@ -16,11 +16,13 @@ use crate::erasure::{ErasureMessage, ErasureOrder, Removal};
 use crate::error::CANCELLED;
 use crate::feed::FeedOrder;
 use crate::id::{ActivationId, AwakeableId, InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
+use crate::import::ImportOrder;
 use crate::index::claim::ClaimMessage;
 use crate::index::{IndexDefinition, IndexOrder};
 use crate::permit::PermitMessage;
 use crate::protocol::{Code, Failure, Header, RawMessage, SignalId, SignalResult};
 use crate::quota::Quotas;
+use crate::subscription::Ingest;
 use crate::transaction::PartLink;
 pub use meta::{
     AnnounceNode, Deploy, FoundCluster, JoinNode, MetaAction, MetaOrder, PinLeader, PlaceReplicas, RaiseFeatures,
@@ -56,7 +58,7 @@ pub struct Command {
     /// The number that the proposing node uses to find the waiting caller; 0 if there is none.
     #[prost(uint64, tag = "1")]
     pub request: u64,
-    #[prost(oneof = "Body", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20")]
+    #[prost(oneof = "Body", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21, 25")]
     pub body: Option<Body>,
 }
 
@@ -111,6 +113,12 @@ pub enum Body {
     /// Since [`crate::level::FEEDS`].
     #[prost(message, tag = "20")]
     Feed(FeedOrder),
+    /// Since [`crate::level::SUBSCRIPTIONS`].
+    #[prost(message, boxed, tag = "21")]
+    Ingest(Box<Ingest>),
+    /// Since [`crate::level::IMPORTS`].
+    #[prost(message, tag = "25")]
+    Import(ImportOrder),
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -292,7 +300,8 @@ pub struct Invoke {
     /// The recipient of the result inside the cluster. Only the ingress node tracks waiting clients.
     #[prost(message, optional, tag = "8")]
     pub sink: Option<Sink>,
-    /// Binary id of the invoking invocation; empty for the ingress.
+    /// Binary id of the invoking invocation, or the [id of a subscription](crate::subscription::as_id); empty for the
+    /// ingress.
     #[prost(bytes = "bytes", tag = "9")]
     pub invoked_by: Bytes,
     /// The callers that hold a key while they wait for this invocation, outermost first. Calling one of these keys

@@ -48,6 +48,7 @@ pub const CODES: &[(ErrorCode, &str)] = &[
     (NO_LEADER, "no leader"),
     (SNAPSHOT_STORE, "store of snapshots failed"),
     (NO_DEPLOYMENT, "deployment does not answer"),
+    (NO_BROKER, "Kafka cluster failed"),
     (NOT_COMPACTED, "some nodes were not compacted"),
     (INDEX_NOT_READY, "index not ready"),
     (KEY_BUSY, "key busy"),
@@ -60,6 +61,7 @@ pub const CODES: &[(ErrorCode, &str)] = &[
     (RETRY_TOO_LATE, "retry too late"),
     (HELD_BACK, "item held back"),
     (HANDLER_HELD, "handler paused, quarantined or stuck"),
+    (ON_SOURCE, "still on Restate"),
     (NODE_REMOVED, "node removed"),
     (BUILD_TOO_OLD, "build too old for the cluster"),
 ];
@@ -131,6 +133,8 @@ pub const NOT_READY: ErrorCode = ErrorCode(470);
 pub const SNAPSHOT_STORE: ErrorCode = ErrorCode(522);
 /// The address of a deployment is unreachable, or its server does not respond as a deployment.
 pub const NO_DEPLOYMENT: ErrorCode = ErrorCode(523);
+/// A Kafka cluster is unreachable, or refuses the node. The HTTP status is 502.
+pub const NO_BROKER: ErrorCode = ErrorCode(549);
 /// A compaction failed on some nodes, which may still hold erased bytes.
 pub const NOT_COMPACTED: ErrorCode = ErrorCode(525);
 /// Some partitions are still building the index, or lack it. The HTTP status is 503.
@@ -153,6 +157,8 @@ pub const RETRY_TOO_LATE: ErrorCode = ErrorCode(546);
 pub const HELD_BACK: ErrorCode = ErrorCode(547);
 /// A hold covers the handler or its key. Nothing was accepted. The HTTP status is 503.
 pub const HANDLER_HELD: ErrorCode = ErrorCode(548);
+/// An import has not moved the key or the invocation yet. Nothing was accepted. The HTTP status is 503.
+pub const ON_SOURCE: ErrorCode = ErrorCode(560);
 /// A deployment's handler is declared as a turn, but used an operation of flows. The HTTP status is 500.
 pub const NOT_A_TURN: ErrorCode = ErrorCode(541);
 /// The node or its data directory was permanently removed from the cluster.

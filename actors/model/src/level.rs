@@ -158,6 +158,8 @@ pub const ZONE_OFFSETS: u8 = LEVEL_14;
 pub const KEPT_PROTOCOLS: u8 = LEVEL_14;
 /// A deployment can be an AWS Lambda function. Nodes check this level before they register one.
 pub const LAMBDA_DEPLOYMENTS: u8 = LEVEL_14;
+/// Handlers can subscribe to Kafka topics. Nodes check this level before they store a definition.
+pub const SUBSCRIPTIONS: u8 = LEVEL_14;
 /// The cluster counts the changes of its deployments.
 pub const COUNTED_DEPLOYS: u8 = LEVEL_14;
 /// A feed records whether it belongs to a projection.
@@ -197,3 +199,9 @@ pub const STATE_RESTORES: u8 = LEVEL_14;
 pub const COMPRESSED_ENTRIES: u8 = LEVEL_14;
 /// An object's row holds some kilobytes of state.
 pub const LARGER_INLINE_STATE: u8 = LEVEL_14;
+/// No node moves the evaluation of a deployment's watch into the log.
+pub const DEPLOYED_WATCHES: u8 = LEVEL_14;
+/// Scopes and limit keys have concurrency rules. Nodes check this level before they store one.
+pub const SCOPE_RULES: u8 = LEVEL_14;
+/// Data can be imported from Restate. Nodes check this level before they create such a command.
+pub const IMPORTS: u8 = LEVEL_14;

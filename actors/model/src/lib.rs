@@ -8,6 +8,8 @@
 //! - [`index`]: definitions, rows and queries of indexes
 //! - [`batch`]: the JSON of the batch route
 //! - [`feed`]: the changes of a service, in order
+//! - [`import`], [`scope_rule`]: the data of an import from Restate; the concurrency rules of scopes
+//! - [`subscription`]: Kafka subscriptions and their offsets
 //! - [`erasure`]: the deletion of objects and the erasure of keys
 //! - [`journal`]: the two stored forms of a journal
 //! - [`restart`]: the origin of a restarted or redriven flow
@@ -34,6 +36,7 @@ pub mod feed;
 pub mod hold;
 pub mod id;
 pub mod image;
+pub mod import;
 pub mod index;
 pub mod journal;
 pub mod level;
@@ -43,7 +46,9 @@ pub mod protocol;
 pub mod quota;
 pub mod restart;
 pub mod retries;
+pub mod scope_rule;
 pub mod setting;
+pub mod subscription;
 pub mod table;
 pub mod testing;
 pub mod text;

@@ -64,6 +64,11 @@
 //! | 3C | [`Prepared`] | invocation | a turn that waits for its commit |
 //! | 3D | [`Claims`] | index u64, hash of a value, key | whether the object has only reserved this unique value |
 //! | 3E | [`Duplicates`] | index u64, hash of a value | – (several objects have it) |
+//! | 3F | [`Subscriptions`] | – | Kafka clusters and subscriptions; in [`PartitionId::META`] only |
+//! | 40 | [`Sources`] | subscription, topic, partition u32 | the offset of a topic partition |
+//! | 44 | [`ScopeRules`] | – | the concurrency rules of scopes; in [`PartitionId::META`] only |
+//! | 45 | [`ImportLinks`] | invocation | its counterpart on the source of an import |
+//! | 46 | [`AwayKeys`] | service, key, position u64 | the mark of a key that is still there, or an invocation that waits for it |
 
 mod encoding;
 mod fields;
@@ -92,10 +97,13 @@ use crate::erasure::{
 use crate::feed::{FeedChangeRow, FeedRow, FeedSubjectRow};
 use crate::hold::HoldsRow;
 use crate::id::{InvocationId, Millis, NodeId, ObjectId, PartitionId, ScheduleId};
+use crate::import::{AwayKeyRow, ImportLinkRow};
 use crate::index::claim::{ClaimRow, UniqueValue};
 use crate::index::{IndexDefinitionRow, IndexId, IndexRow};
 use crate::permit::{Claimant, LimitId, LimitRow, PermitKey, PermitRow};
 use crate::raw::{ReadError, RowKey};
+use crate::scope_rule::ScopeRulesRow;
+use crate::subscription::{SourceId, SourceRow, SubscriptionsRow};
 use crate::timer::NamedTimerRow;
 use crate::transaction::{LaterPartsRow, PreparedRow};
 pub use fields::*;
@@ -658,6 +666,39 @@ table! {
     Duplicates, 0x3E, "duplicates", UniqueValue => Empty,
     |key, out| { key.write_key(out); }, |parts| { UniqueValue::read_key(parts) },
     |key, _value| RowOwner::Hash(key.partition_key())
+}
+
+table! {
+    /// This table and the next exist since [`crate::level::SUBSCRIPTIONS`].
+    Subscriptions, 0x3F, "subscriptions", () => SubscriptionsRow,
+    |_key, _out| {}, |_parts| { Some(()) },
+    |_key, _value| RowOwner::Meta
+}
+table! {
+    /// The rows outlive their subscription, so that it continues there if it is created again.
+    Sources, 0x40, "sources", SourceId => SourceRow,
+    |key, out| { out.text(&key.subscription); out.text(&key.topic); out.u32(key.partition); },
+    |parts| { Some(SourceId { subscription: parts.text()?, topic: parts.text()?, partition: parts.u32()? }) },
+    |key, _value| RowOwner::Hash(key.partition_key())
+}
+
+table! {
+    /// Since [`crate::level::SCOPE_RULES`].
+    ScopeRules, 0x44, "scope rules", () => ScopeRulesRow,
+    |_key, _out| {}, |_parts| { Some(()) },
+    |_key, _value| RowOwner::Meta
+}
+
+table! {
+    /// This table and the next exist since [`crate::level::IMPORTS`].
+    ImportLinks, 0x45, "import links", InvocationId => ImportLinkRow,
+    |key, out| { out.invocation(*key); }, |parts| { parts.invocation() },
+    |key, _value| RowOwner::invocation(*key)
+}
+table! {
+    AwayKeys, 0x46, "away keys", (ObjectId, u64) => AwayKeyRow,
+    |key, out| { Mailboxes::write_key(key, out); }, |parts| { Mailboxes::read_key(parts) },
+    |key, _value| RowOwner::object(&key.0)
 }
 
 fn read_collection(parts: &mut key::KeyReader<'_>) -> Option<(ObjectId, CollectionId)> {

@@ -15,6 +15,8 @@
 //! | [`Indexes`] | finds objects by their fields; adds and drops indexes |
 //! | [`Feeds`], [`Projections`] | list the changes of a service, and copy them into sinks |
 //! | [`Schedules`], [`Deployments`], [`Access`], [`ClusterLimits`], [`Snapshots`], [`Erasures`] | the operations on each of these |
+//! | [`SubscriptionSources`] | stores the definitions and offsets of Kafka subscriptions |
+//! | [`Imports`] | stores the data that `abide import` moves from Restate |
 //! | [`Holds`] | pauses, resumes and quarantines handlers |
 //! | [`Authorizer`] | runs `authorize` functions for sends, flows, results and signals |
 //! | [`Validator`] | checks outside values against the types of the handlers |
@@ -32,6 +34,7 @@ mod erasures;
 mod feeds;
 mod flow_queries;
 mod holds;
+mod imports;
 mod indexes;
 mod inspection;
 mod limiter;
@@ -52,6 +55,7 @@ mod schedules;
 mod search;
 mod serve;
 mod snapshots;
+mod sources;
 mod transaction;
 mod usage;
 mod validate;
@@ -86,6 +90,7 @@ pub use self::deployments::{DeploymentChange, DeploymentError, Deployments, NewD
 pub use self::erasures::{ErasureProgress, Erasures};
 pub use self::feeds::Feeds;
 pub use self::holds::{Holds, NodeCall};
+pub use self::imports::Imports;
 pub use self::indexes::{Indexes, LiveQuery, QueryCaller, StoredIndex};
 pub use self::inspection::{Inspection, KeyCount};
 use self::limiter::Limiter;
@@ -101,6 +106,7 @@ pub use self::schedules::{Declared, SCHEDULES_PER_PAGE_MAX, Schedules};
 pub use self::search::Search;
 use self::serve::Serving;
 pub use self::snapshots::Snapshots;
+pub use self::sources::{BrokerError, Brokers, RecordHandler, SeekTarget, StoredSources, SubscriptionSources};
 pub use self::usage::QuotaUsage;
 pub use self::validate::Validator;
 use self::watch::Watches;
@@ -141,6 +147,7 @@ struct EngineInner {
     feeds: Feeds,
     holds: Holds,
     projections: Projections,
+    sources: SubscriptionSources,
     /// Forwarded invocations in flight on this node.
     serving: Serving,
 }
@@ -208,6 +215,7 @@ impl Engine {
         );
         let usage = QuotaUsage::new(router.clone(), reader.clone());
         let erasures = Erasures::new(router.clone(), reader.clone(), holds.clone(), registry.clone());
+        let sources = SubscriptionSources::new(router.clone(), reader.clone(), registry.clone(), retention);
         let inner = Arc::new(EngineInner {
             registry,
             retention,
@@ -232,6 +240,7 @@ impl Engine {
             feeds,
             holds,
             projections,
+            sources,
             serving: Serving::default(),
         });
         inner.router.host().queries().connect(&inner);
@@ -359,6 +368,12 @@ impl Engine {
         &self.0.indexes
     }
 
+    #[doc(hidden)]
+    #[must_use]
+    pub fn imports(&self) -> Imports {
+        Imports { router: self.0.router.clone(), reader: self.0.reader.clone() }
+    }
+
     #[must_use]
     pub fn holds(&self) -> &Holds {
         &self.0.holds
@@ -372,6 +387,11 @@ impl Engine {
     #[must_use]
     pub fn projections(&self) -> &Projections {
         &self.0.projections
+    }
+
+    #[must_use]
+    pub fn sources(&self) -> &SubscriptionSources {
+        &self.0.sources
     }
 
     /// Submits a call and returns its id and the receiver of its durable result. An error means that nothing was

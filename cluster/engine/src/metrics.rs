@@ -11,6 +11,7 @@ mod flows;
 mod inventory;
 mod listener;
 mod process;
+mod subscription;
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -26,6 +27,7 @@ pub use driver::{Completions, DriverMetrics};
 pub(crate) use flows::FlowTimes;
 pub use inventory::{INVENTORY, MetricDoc, MetricKind, inventory_table};
 pub use listener::{HandlerMetrics, InFlight, ListenerMetrics, Rejection, Rejections, UNKNOWN};
+pub use subscription::SubscriptionMetrics;
 
 /// Bounds of the batch size histograms, in commands.
 pub const COMMANDS_BUCKETS: &[f64] = &[1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 512.0, 1024.0, 4096.0];

@@ -7,10 +7,12 @@ use abide_model::access::{AccessRow, TokenRow};
 use abide_model::hold::HoldsRow;
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::level;
+use abide_model::scope_rule::ScopeRulesRow;
 use abide_model::setting::Setting;
+use abide_model::subscription::SubscriptionsRow;
 use abide_model::table::{
     AccessPolicy, AccessTokens, Cluster, ClusterRow, DeploymentRow, Deployments, Holds, NodeRow, Nodes, PlacementRow,
-    Placements, Settings, Table,
+    Placements, ScopeRules, Settings, Subscriptions, Table,
 };
 use abide_model::view::{RawView, ReadError, View as _};
 
@@ -30,6 +32,8 @@ pub struct Wanted {
     /// Tokens by name.
     pub tokens: BTreeMap<String, TokenRow>,
     pub holds: HoldsRow,
+    pub scope_rules: ScopeRulesRow,
+    pub subscriptions: SubscriptionsRow,
 }
 
 impl Wanted {
@@ -54,6 +58,8 @@ impl Wanted {
             access: view.get::<AccessPolicy>(&())?.unwrap_or_default(),
             tokens: all::<AccessTokens>(view)?,
             holds: view.get::<Holds>(&())?.unwrap_or_default(),
+            scope_rules: view.get::<ScopeRules>(&())?.unwrap_or_default(),
+            subscriptions: view.get::<Subscriptions>(&())?.unwrap_or_default(),
         }))
     }
 

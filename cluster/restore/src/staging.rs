@@ -5,7 +5,7 @@ use std::sync::Arc;
 use abide_model::hold::CopyMark;
 use abide_model::id::PartitionId;
 use abide_model::level;
-use abide_model::table::{AccessTokens, Applied, AppliedRow, Holds, Table};
+use abide_model::table::{AccessTokens, Applied, AppliedRow, Holds, Subscriptions, Table};
 use abide_model::view::{View as _, Write, WriteOp};
 use abide_storage::StateStore;
 
@@ -13,7 +13,8 @@ use crate::offline::OfflineTables;
 use crate::rewrite::{checkpoint, put, update};
 use crate::{Filled, RestoreError, applied, error, meta};
 
-/// Holds all stored work, and removes the tokens. The access policy stays, so a protected cluster remains closed.
+/// Holds all stored work, pauses the subscriptions, and removes the tokens. The access policy stays, so a protected
+/// cluster remains closed.
 pub(crate) fn mark_as_copy(store: &Arc<dyn StateStore>, filled: &mut Filled) -> Result<(), RestoreError> {
     let log_time = filled.report.partitions.iter().map(|restored| restored.log_time).max().unwrap_or_default();
     let tables = OfflineTables::open(store, filled.report.partition_count, filled.level, log_time)?;
@@ -30,6 +31,10 @@ pub(crate) fn mark_as_copy(store: &Arc<dyn StateStore>, filled: &mut Filled) -> 
     checkpoint(&mut meta_view)?;
     update::<AccessTokens>(store, PartitionId::META, |_, name, _| {
         Ok(vec![Write { key: AccessTokens::encode_key(&name), op: WriteOp::Delete }])
+    })?;
+    update::<Subscriptions>(store, PartitionId::META, |_, (), mut row| {
+        row.subscriptions.values_mut().for_each(|subscription| subscription.paused = true);
+        Ok(vec![put::<Subscriptions>(&(), &row)])
     })?;
     filled.report.tokens.clear();
     // A meta group without restored rows has no log yet.

@@ -56,6 +56,10 @@ impl AdminError {
         Self::new(StatusCode::CONFLICT, error::CONFLICT, message)
     }
 
+    pub(super) fn with_restate_code(self, code: &'static str) -> Self {
+        Self { restate_code: Some(code), ..self }
+    }
+
     pub(super) fn method() -> Self {
         Self::new(StatusCode::METHOD_NOT_ALLOWED, error::INVALID_REQUEST, "method not allowed")
     }
@@ -98,7 +102,11 @@ impl AdminError {
         // Refused cluster orders carry their stable code in the metadata.
         let stated = failure.metadata.iter().find(|fact| fact.key == CODE_METADATA).map(|fact| fact.value.as_str());
         let known = error::CODES.iter().map(|(code, _)| *code).find(|code| stated == Some(code.to_string().as_str()));
-        let status = if known == Some(error::HANDLER_HELD) { StatusCode::SERVICE_UNAVAILABLE } else { status };
+        let status = if matches!(known, Some(error::HANDLER_HELD | error::ON_SOURCE)) {
+            StatusCode::SERVICE_UNAVAILABLE
+        } else {
+            status
+        };
         Self::new(status, known.unwrap_or(code), failure.message.clone())
     }
 }

@@ -21,6 +21,7 @@ mod feeds;
 mod history;
 mod holds;
 mod idempotency;
+mod imports;
 mod indexes;
 mod invocations;
 mod invoke;
@@ -30,6 +31,7 @@ mod node;
 mod orders;
 mod query;
 mod request;
+mod rules;
 mod schedules;
 mod search;
 mod services;
@@ -37,8 +39,8 @@ mod session;
 pub mod snapshot_report;
 mod snapshots;
 mod state;
+mod subscriptions;
 mod tokens;
-mod unsupported;
 
 use std::net::SocketAddr;
 
@@ -50,7 +52,6 @@ use abide_engine::transport::Transport;
 use abide_model::limits;
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Request};
-use axum::http::Uri;
 use axum::middleware;
 use metrics_exporter_prometheus::PrometheusHandle;
 
@@ -85,11 +86,14 @@ pub fn router(
         .merge(invoke::routes())
         .merge(letters::routes())
         .merge(cluster_limits::routes())
+        .merge(rules::routes())
+        .merge(imports::routes())
         .merge(orders::routes())
         .merge(schedules::routes())
         .merge(search::routes())
         .merge(snapshots::routes())
         .merge(state::routes())
+        .merge(subscriptions::routes())
         .with_state(engine.clone())
         .merge(cluster::router(cluster::NodeControl { engine: engine.clone(), transport }))
         .merge(erasures::router(engine.clone(), access.clone()))
@@ -116,10 +120,8 @@ fn versioned(api: Router) -> Router {
         .nest("/v4", api.clone())
         .nest("/v5", api)
         .route("/v1/{*rest}", axum::routing::any(removed))
-        .fallback(async |uri: Uri| {
-            unsupported::explain(&uri, AdminError::not_found("there is no such route; `GET /openapi` lists them"))
-        })
-        .method_not_allowed_fallback(async |uri: Uri| unsupported::explain(&uri, AdminError::method()))
+        .fallback(async || AdminError::not_found("there is no such route; `GET /openapi` lists them"))
+        .method_not_allowed_fallback(async || AdminError::method())
 }
 
 #[cfg(test)]

@@ -22,6 +22,7 @@ use tokio::time::Instant;
 
 use super::answer::{self, AdminError};
 use super::cluster::problems;
+use super::subscriptions;
 
 /// The time for which the `/now` response is cached.
 const NOW_TIME: Duration = Duration::from_secs(1);
@@ -117,7 +118,8 @@ async fn now(State(node): State<Arc<LocalNode>>) -> Response {
 }
 
 async fn refresh(node: Arc<LocalNode>, mut last: OwnedMutexGuard<Option<(Instant, Now)>>) -> Response {
-    let mut now = node.engine.overview().stored_work().await;
+    let (mut now, unread) = tokio::join!(node.engine.overview().stored_work(), subscriptions::problems(&node.engine));
+    now.problems.extend(unread);
     now.not_ready = node.not_ready();
     now.problems.splice(..0, problems::rows(node.engine.cluster()));
     if let Some((_, before)) = last.as_ref().filter(|(counted, _)| counted.elapsed() < CONTINUITY_MAX) {

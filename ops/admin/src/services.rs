@@ -13,7 +13,6 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use axum::routing::get;
 use bytes::Bytes;
-use serde_json::json;
 
 use super::answer::{self, AdminError};
 use super::metadata::{self, ClientKind, ServiceDefaults};
@@ -39,9 +38,6 @@ pub(super) fn router(engine: Engine, defaults: ServiceDefaults, ingress_url: Str
         .route("/services/{name}/openapi", get(service_openapi))
         .route("/services/{name}/handlers", get(handlers))
         .route("/services/{name}/handlers/{handler}", get(handler))
-        // Restate's tools list both. Abide has no Kafka integration, so there are none.
-        .route("/subscriptions", get(async || answer::json(&json!({ "subscriptions": [] }))))
-        .route("/kafka-clusters", get(async || answer::json(&json!({ "clusters": [] }))))
         .with_state(ServicesState { engine, defaults, ingress_url })
 }
 

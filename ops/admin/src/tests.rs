@@ -22,6 +22,7 @@ mod services;
 mod sessions;
 mod sorted;
 mod state;
+mod subscriptions;
 mod transactions;
 
 use std::time::Duration;

@@ -17,8 +17,10 @@ mod erase;
 mod error;
 mod feeds;
 mod holds;
+mod import;
 mod indexes;
 mod invocations;
+mod kafka_clusters;
 mod limits;
 #[cfg(test)]
 mod manual;
@@ -35,6 +37,7 @@ mod sql;
 mod state;
 mod status;
 mod store;
+mod subscriptions;
 mod table;
 mod target;
 mod text;
@@ -134,6 +137,12 @@ enum CliCommand {
     /// Manage schedules.
     #[command(subcommand, visible_alias = "sched")]
     Schedules(schedules::SchedulesCommand),
+    /// Manage the Kafka clusters that subscriptions read from.
+    #[command(subcommand)]
+    KafkaClusters(kafka_clusters::KafkaClustersCommand),
+    /// Manage the subscriptions of handlers to Kafka topics.
+    #[command(subcommand)]
+    Subscriptions(subscriptions::SubscriptionsCommand),
     /// Read and edit the state of objects.
     #[command(subcommand)]
     State(state::StateCommand),
@@ -146,6 +155,9 @@ enum CliCommand {
     /// Check and reset the projections into Postgres.
     #[command(subcommand)]
     Projections(projections::ProjectionsCommand),
+    /// Move services and their data from Restate.
+    #[command(subcommand)]
+    Import(import::ImportCommand),
     /// Permanently erase a key or a key prefix, with its history and pending messages.
     Erase(erase::EraseArgs),
     /// Run a read-only SQL query over invocations, state and the cluster.
@@ -153,7 +165,7 @@ enum CliCommand {
     /// Manage one-way invocations that failed permanently.
     #[command(subcommand, visible_alias = "dl")]
     Deadletters(deadletters::LettersCommand),
-    /// Inspect cluster-wide limits, and release permits.
+    /// Inspect cluster-wide limits, release permits, and set the rules of scopes.
     #[command(subcommand)]
     Limits(limits::LimitsCommand),
     /// Create, list and revoke access tokens.
@@ -249,11 +261,14 @@ fn run(global: Global, command: CliCommand) -> Result<(), CliError> {
         CliCommand::Resume(args) => holds::resume(&context, args),
         CliCommand::Holds => holds::list(&context),
         CliCommand::Schedules(command) => schedules::run(&context, command),
+        CliCommand::KafkaClusters(command) => kafka_clusters::run(&context, command),
+        CliCommand::Subscriptions(command) => subscriptions::run(&context, command),
         CliCommand::Sql(command) => sql::run(&context, command),
         CliCommand::State(command) => state::run(&context, command),
         CliCommand::Indexes(command) => indexes::run(&context, command),
         CliCommand::Feeds(command) => feeds::run(&context, command),
         CliCommand::Projections(command) => projections::run(&context, command),
+        CliCommand::Import(command) => import::run(&context, command),
         CliCommand::Erase(args) => erase::run(&context, args),
         CliCommand::Deadletters(command) => deadletters::run(&context, command),
         CliCommand::Limits(command) => limits::run(&context, command),

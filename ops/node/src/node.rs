@@ -14,6 +14,7 @@ mod ports;
 mod runtimes;
 mod second_cluster;
 mod start;
+mod subscriptions;
 #[cfg(not(feature = "otlp"))]
 mod without_otlp;
 

@@ -16,6 +16,7 @@ mod letter;
 pub(crate) mod panel;
 mod restart;
 mod schedule;
+mod subscription;
 
 use axum::extract::RawForm;
 use axum::http::{HeaderMap, StatusCode, header};
@@ -81,7 +82,7 @@ async fn panel(visit: &Visit, draft: &Draft) -> Result<Panel, ApiError> {
     match permitted(visit, draft)? {
         Subject::Invocation => invocation::panel(visit, draft).await,
         Subject::Answer => Ok(invocation::answer_panel(draft)),
-        Subject::Batch => Err(invalid_form()),
+        Subject::Batch | Subject::Subscription => Err(invalid_form()),
         Subject::Handler => call::panel(visit, draft, None).await,
         Subject::Field => field::panel(visit, draft).await,
         Subject::Erasure => erasure::panel(draft),
@@ -103,6 +104,7 @@ async fn execute(visit: &Visit, draft: &Draft) -> Result<Reply, ApiError> {
         Subject::Erasure => erasure::execute(visit, draft).await,
         Subject::Hold => hold::execute(visit, draft).await,
         Subject::Schedule => schedule::execute(visit, draft).await,
+        Subject::Subscription => subscription::execute(visit, draft).await,
         Subject::Letter => letter::execute(visit, draft).await,
         Subject::Node => cluster::change_node(visit, draft).await,
         Subject::Leaders => cluster::move_leaders(visit, draft).await,

@@ -14,6 +14,7 @@ mod schedules;
 mod service;
 mod services;
 mod sql;
+mod subscriptions;
 
 use axum::http::StatusCode;
 use maud::{Markup, html};

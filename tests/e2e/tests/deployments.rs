@@ -1,8 +1,10 @@
 //! Runs the sample services with the published SDKs alongside native handlers.
 
 mod commits;
+mod import;
 mod lambda;
-mod restate_command;
+pub(crate) mod restate_command;
+mod rules;
 mod rust_client;
 mod traces;
 mod watches;
@@ -17,7 +19,7 @@ use serde_json::{Value, json};
 use crate::app;
 
 /// A running sample. Dropping it kills it.
-struct Service {
+pub(crate) struct Service {
     child: Child,
     uri: String,
 }
@@ -61,7 +63,7 @@ fn typescript(port: u16, inactivity_ms: u64) -> Option<Service> {
     Some(start(command, port))
 }
 
-fn rust(port: u16) -> Option<Service> {
+pub(crate) fn rust(port: u16) -> Option<Service> {
     let (_, program) = installed("rust", "target/debug/cashback")?;
     Some(start_on_loopback(Command::new(program), port))
 }
@@ -171,7 +173,7 @@ const IDENTITY: &str = "-----BEGIN PRIVATE KEY-----\n\
                         -----END PRIVATE KEY-----\n";
 
 /// Registers a service once it responds, and returns the deployment.
-async fn register(admin: &Http, service: &Service) -> Value {
+pub(crate) async fn register(admin: &Http, service: &Service) -> Value {
     wait::until("the service is registered", || async {
         let answer = admin.json("/deployments", json!({ "uri": service.uri })).expect().await;
         if matches!(answer.status, 200 | 201) { Ok(answer.json::<Value>()) } else { Err(answer.text()) }

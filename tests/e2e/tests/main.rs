@@ -47,6 +47,7 @@ mod flow_resume;
 mod full_disk;
 mod history;
 mod http;
+mod kafka;
 mod kill9_bank;
 mod limits;
 mod logs;

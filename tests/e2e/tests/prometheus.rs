@@ -193,8 +193,15 @@ async fn metrics_match_their_documentation() {
             assert_eq!(&found, labels, "{sample}");
         }
     }
-    // These metrics require peers, certificates, a snapshot location or a limit that is in use.
-    let elsewhere = ["abide_peer_", "abide_certificate_", "abide_snapshot", "abide_backup_", "abide_limit_permits_"];
+    // These metrics require peers, certificates, a snapshot location, a subscription or a limit that is in use.
+    let elsewhere = [
+        "abide_peer_",
+        "abide_subscription_",
+        "abide_certificate_",
+        "abide_snapshot",
+        "abide_backup_",
+        "abide_limit_permits_",
+    ];
     let is_elsewhere = |name: &String| elsewhere.iter().any(|prefix| name.starts_with(prefix));
     let missing: Vec<_> =
         documented.keys().filter(|name| !shown.contains_key(name.as_str()) && !is_elsewhere(name)).collect();
@@ -214,9 +221,9 @@ async fn counters_are_exported_before_first_event() {
     let is_there =
         |name: &str| page.lines().any(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(['{', ' '])));
     let counters = table().into_iter().filter(|row| row[1] == "counter");
-    // Peers are unknown at startup.
+    // Peers and subscriptions are unknown at startup.
     let missing: Vec<_> = counters
-        .filter(|row| !row[2].split(", ").any(|label| label == "peer"))
+        .filter(|row| !row[2].split(", ").any(|label| label == "peer" || label == "subscription"))
         .map(|row| row[0].trim_matches('`').to_owned())
         // This estimate has a series only for the handlers and activities that were sampled.
         .filter(|name| name != "abide_flow_seconds_total")

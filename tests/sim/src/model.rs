@@ -270,7 +270,7 @@ impl PartitionModel {
             Some(Body::Schedule(order)) => return self.schedule_order(*order),
             Some(Body::Erasure(order)) => self.order_erasure(*order),
             Some(Body::Index(order)) => self.unique.order(&order),
-            Some(Body::Meta(_) | Body::Feed(_)) | None => {}
+            Some(Body::Meta(_) | Body::Import(_) | Body::Feed(_) | Body::Ingest(_)) | None => {}
         }
         Ok(())
     }

@@ -76,6 +76,11 @@ const DECISIONS: &[(&str, Decision)] = &[
     ("FeedChanges", Stays("SHA-256 of an erased key")),
     ("FeedSubjects", Scanned),
     ("Holds", Follows(&["ActiveErasures"])),
+    ("ScopeRules", NoData),
+    ("ImportLinks", Stays("ids of erased invocations")),
+    ("AwayKeys", Scanned),
+    ("Subscriptions", NoData),
+    ("Sources", NoData),
 ];
 
 #[test]

@@ -69,9 +69,9 @@ fn production_builds_omit_test_features() {
 }
 
 #[test]
-fn samples_and_wide_tests_compile_no_postgres_driver() {
+fn samples_and_wide_tests_compile_no_postgres_or_kafka_client() {
     let mut crates = compiled(&selection("wide"));
     assert!(crates.iter().any(|it| it.package.starts_with("samples ")));
-    crates.retain(|it| it.package.contains("postgres") || it.package.contains("sqlx"));
+    crates.retain(|it| ["postgres", "sqlx", "kafka"].iter().any(|name| it.package.contains(name)));
     assert!(crates.is_empty(), "{crates:?}");
 }

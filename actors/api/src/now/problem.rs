@@ -95,6 +95,10 @@ pub enum ProblemKind {
     Duplicates,
     /// A deployment sends nothing for attempts or turns. Counts invocations.
     Silent,
+    /// A Kafka subscription is not read, or lags. Counts unread records.
+    Subscription,
+    /// An import from Restate has not finished. Counts invocations, up to 2,000 per partition.
+    Import,
     /// A kind of a later build.
     #[default]
     #[serde(other)]
@@ -118,9 +122,11 @@ impl ProblemKind {
             Self::DeadLetters => "ops/manual/src/guides/errors.md#redrive-a-dead-letter",
             Self::Silent => "ops/manual/src/reference/restate.md#requests-to-deployments",
             Self::Mailbox => "ops/manual/src/reference/limits.md#mailboxes",
+            Self::Import => "ops/manual/src/operate/import.md",
             Self::ClosedLimit => "ops/manual/src/guides/limits.md",
             Self::Index => "ops/manual/src/operate/indexes.md#problems",
             Self::Projection => "ops/manual/src/operate/feeds.md#check-a-projection",
+            Self::Subscription => "ops/manual/src/guides/kafka.md#watch-and-control-a-subscription",
             Self::Prepared => "ops/manual/src/operate/transactions.md#a-turn-stays-prepared",
             Self::Duplicates => "ops/manual/src/operate/transactions.md#duplicates-of-a-unique-field",
             Self::Erasure => "ops/manual/src/operate/erasure.md#unfinished-erasures",
@@ -136,8 +142,9 @@ impl ProblemKind {
     pub const fn unit(self) -> Option<&'static str> {
         match self {
             Self::Paused | Self::Version | Self::Failing | Self::Mailbox | Self::WorkWithoutCode => Some("invocation"),
-            Self::Deadlock | Self::Prepared | Self::Silent => Some("invocation"),
+            Self::Deadlock | Self::Prepared | Self::Silent | Self::Import => Some("invocation"),
             Self::Duplicates => Some("value"),
+            Self::Subscription => Some("unread record"),
             Self::ClosedLimit => Some("request"),
             Self::Erasure => Some("erasure"),
             Self::StateWithoutCode => Some("object"),

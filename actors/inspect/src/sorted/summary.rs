@@ -106,7 +106,7 @@ macro_rules! common {
             attempts: $row.attempt,
             purgeable: false,
             restartable: false,
-            source: invocation::source(links.repeats.is_some(), &$row.schedule, links.caller.is_some()),
+            source: invocation::source(links.repeats.is_some(), &$row.schedule, &$row.invoked_by),
             priority: target.class(),
             texts: PackedTexts::new(target, [key, &$row.schedule, $version, $error, $cause, &$row.caller]),
             links: (links != Links::default()).then(|| Box::new(links)),

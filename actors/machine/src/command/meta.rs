@@ -21,7 +21,9 @@ mod node_state;
 mod pin;
 mod place;
 mod quota;
+mod scope_rule;
 mod setting;
+mod subscriptions;
 
 use abide_model::command::{MetaAction, MetaOrder};
 use abide_model::effect::{Answer, Effect};
@@ -65,7 +67,9 @@ fn carry_out(txn: &mut Txn<'_>, action: MetaAction) -> Result<Answer, ReadError>
         (Some(_), MetaAction::Deploy(order)) => deploy::carry_out(txn, order),
         (Some(_), MetaAction::Undeploy(order)) => deploy::undo(txn, &order),
         (Some(_), MetaAction::Access(order)) => access::carry_out(txn, order),
+        (Some(_), MetaAction::ScopeRules(order)) => scope_rule::carry_out(txn, order),
         (Some(_), MetaAction::Hold(order)) => hold::carry_out(txn, *order),
+        (Some(_), MetaAction::Subscriptions(row)) => subscriptions::replace(txn, &row),
     }
 }
 

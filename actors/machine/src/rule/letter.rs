@@ -13,7 +13,7 @@
 //! |---|---|---|
 //! | drop | removed | not found |
 //! | redrive | invoked again one-way under the new id, letter removed | not found |
-//! | redrive of a workflow's run | 422, the letter stays | not found |
+//! | redrive of a workflow's run, or of a rejected Kafka record | 422, the letter stays | not found |
 //! | redrive under an unusable id | 400 if it is malformed or of another partition, 409 if it is known; the letter stays | not found |
 //! | redrive into a full mailbox | refused, the letter stays | not found |
 //!
@@ -245,6 +245,9 @@ fn redrive(txn: &mut Txn<'_>, letter: LetterRow, order: &LetterOrder) -> Result<
     if target.access() == Access::Workflow {
         let text = format!("{target} is the run of a workflow, which happens once per key: start another key");
         return Ok(refusal::unsupported(text));
+    }
+    if target.access() == Access::Exclusive && target.key.is_none() && txn.has_level(level::SUBSCRIPTIONS) {
+        return Ok(refusal::unsupported("this Kafka record cannot become an invocation: publish a corrected one"));
     }
     if let Some(refusal) = erasure::refuse_copy(txn, &target) {
         return Ok(refusal);

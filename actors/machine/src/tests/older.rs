@@ -37,7 +37,9 @@ fn without_tokens(mut body: Body) -> Body {
         | Body::OutboxAck(_)
         | Body::Meta(_)
         | Body::Erasure(_)
+        | Body::Import(_)
         | Body::Feed(_)
+        | Body::Ingest(_)
         | Body::Index(_) => {}
     }
     body

@@ -30,7 +30,9 @@ fn is_request(body: &Body) -> bool {
         | Body::Schedule(_)
         | Body::Meta(_)
         | Body::Erasure(_)
+        | Body::Import(_)
         | Body::Feed(_)
+        | Body::Ingest(_)
         | Body::Index(_) => true,
         Body::Turn(turn) => turn.accept.is_some(),
         Body::AttemptFailed(failed) => failed.accept.is_some(),

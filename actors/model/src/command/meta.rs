@@ -5,11 +5,13 @@ use prost::Message;
 use crate::access::AccessOrder;
 use crate::cluster::{DeploymentRow, NodeInfo, NodeState};
 use crate::hold::HoldOrder;
+use crate::scope_rule::ScopeRuleOrder;
+use crate::subscription::SubscriptionsRow;
 
 /// An order that changes the cluster's nodes, placements or settings.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct MetaOrder {
-    #[prost(oneof = "MetaAction", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13")]
+    #[prost(oneof = "MetaAction", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 18")]
     pub action: Option<MetaAction>,
 }
 
@@ -51,6 +53,12 @@ pub enum MetaAction {
     /// Needs [`crate::level::HOLDS`].
     #[prost(message, tag = "13")]
     Hold(Box<HoldOrder>),
+    /// Needs [`crate::level::SUBSCRIPTIONS`].
+    #[prost(message, tag = "14")]
+    Subscriptions(Box<SubscriptionsRow>),
+    /// Needs [`crate::level::SCOPE_RULES`].
+    #[prost(message, tag = "18")]
+    ScopeRules(ScopeRuleOrder),
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

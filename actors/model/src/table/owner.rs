@@ -47,7 +47,8 @@ impl RowOwner {
             Counts Deployments CrowdedMailboxes AccessPolicy AccessTokens AuditEntries AuditBounds Receipts Entries
             Limits LimitQueues Permits FeedDefinitions FeedChanges FeedSubjects RestoredLogs Erasures ActiveErasures
             HeldInvocations ErasedRequests UnauditedErasures IndexDefinitions IndexRows IndexCounts LaterParts Prepared
-            Claims Duplicates Holds NamedTimers ErasureSpreads TrackedServices ResultKeys TenantWords
+            Claims Duplicates Holds NamedTimers ErasureSpreads TrackedServices ResultKeys TenantWords Subscriptions
+            Sources ScopeRules ImportLinks AwayKeys
         }
     }
 

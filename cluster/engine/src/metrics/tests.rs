@@ -68,6 +68,7 @@ fn handles_and_inventory_agree() {
     set_deadlocks(1);
     set_overdue_turns(1);
     set_duplicates(1);
+    SubscriptionMetrics::new("sub_1").observe(&[]);
     started("replay", Duration::from_millis(120));
     let view = crate::cluster::Cluster::new(abide_model::id::NodeId(1));
     view.set_certificate_expiry("admin", abide_model::id::Millis(1_000));

@@ -102,7 +102,9 @@ impl Trace {
             Body::Schedule(_) => "schedule".to_owned(),
             Body::Erasure(_) => "erasure".to_owned(),
             Body::Index(_) => "index".to_owned(),
+            Body::Import(_) => "import".to_owned(),
             Body::Feed(_) => "feed".to_owned(),
+            Body::Ingest(_) => "ingest".to_owned(),
             Body::Meta(_) => "meta".to_owned(),
             Body::FireTimers(_) | Body::OutboxAck(_) => return None,
         };

@@ -60,7 +60,9 @@ use super::last_words::{RunningNode, Witness};
 use super::memory::StorageMemory;
 use super::ports::{ListenAddresses, Ports, bind};
 use super::runtimes::Runtimes;
-use super::{ABANDON_TIME, DRAIN_TIME, ExportThread, Exporter, Node, StartError, crashes, second_cluster};
+use super::{
+    ABANDON_TIME, DRAIN_TIME, ExportThread, Exporter, Node, StartError, crashes, second_cluster, subscriptions,
+};
 use crate::open_files::FileBudget;
 
 /// The supported versions of the peer protocol.
@@ -99,6 +101,7 @@ pub(super) fn start(
         reach: config.reach(),
         identity: identity(&config.deployments.identity)?,
         functions: function_invoker(config, &runtimes),
+        rules: Default::default(),
     };
     let deployments = DeploymentPublisher::new(registry.clone(), caller, config.deployment_defaults());
     let start = StartContext { config, registry, runtimes, health, driver, deployments, files, version, build };
@@ -419,6 +422,7 @@ fn serve(
         runtime.spawn(engine.quota_usage().clone().measure(stop.clone())),
         runtime.spawn(engine.overview().clone().log_stranded(stop.clone())),
         runtime.spawn(engine.overview().clone().watch_waits(stop.clone())),
+        runtime.spawn(subscriptions::run(&engine, config, &stop)),
         runtime.spawn(DataDisk::new(config).watch(cluster.clone(), stop.clone())),
         runtime.spawn(archive::export_ages(cluster.clone(), identity.partitions, stop.clone())),
     ];

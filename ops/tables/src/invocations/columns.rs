@@ -4,6 +4,7 @@ use abide_api::NATIVE_DEPLOYMENT;
 use abide_model::command::{Outcome, OutcomeKind, Target};
 use abide_model::id::InvocationId;
 use abide_model::protocol::{CODE_METADATA, Failure};
+use abide_model::subscription;
 use abide_model::table::{Awaiting, CompletionRow, InvocationRow, Status, StatusKind};
 use abide_sql::Cell;
 use abide_sql::ColumnType::{Duration, Text, Time, U32, U32List, U64};
@@ -51,7 +52,7 @@ const COMMON: &[ColumnSpec<InvocationRecord>] = &[
     ("invoked_by", Text, |it| it.invoked_by().into()),
     ("invoked_by_service_name", Text, |it| it.invoker.as_ref().map(|target| &target.service).into()),
     ("invoked_by_id", Text, |it| id_cell(&it.row.invoked_by)),
-    ("invoked_by_subscription_id", Text, |_| Cell::Null),
+    ("invoked_by_subscription_id", Text, |it| subscription::as_id(&it.row.invoked_by).into()),
     ("invoked_by_target", Text, |it| it.invoker.as_ref().map(Target::to_string).into()),
     ("restarted_from", Text, |it| id_cell(&it.row.restarted_from)),
     ("caller", Text, |it| non_empty(&it.row.caller)),
@@ -202,6 +203,7 @@ impl InvocationRecord {
         match &self.row {
             row if !row.restarted_from.is_empty() => "restart_as_new",
             row if !row.schedule.is_empty() => "schedule",
+            row if subscription::as_id(&row.invoked_by).is_some() => "subscription",
             row if !row.invoked_by.is_empty() => "service",
             _ => "ingress",
         }

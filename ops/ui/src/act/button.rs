@@ -22,10 +22,11 @@ pub(crate) enum Subject {
     Snapshot,
     Erasure,
     Hold,
+    Subscription,
 }
 
 /// Each subject in declaration order, with its name in forms and the API route that decides its role.
-const SUBJECTS: [(Subject, &str, (&str, &str)); 12] = [
+const SUBJECTS: [(Subject, &str, (&str, &str)); 13] = [
     (Subject::Invocation, "invocation", ("patch", "/invocations/{id}/{order}")),
     (Subject::Answer, "answer", ("post", "/invocations/{id}/awakeables/{number}")),
     (Subject::Batch, "invocations", ("post", "/internal/invocations_batch_operations/{order}")),
@@ -38,6 +39,7 @@ const SUBJECTS: [(Subject, &str, (&str, &str)); 12] = [
     (Subject::Snapshot, "snapshot", ("post", "/cluster/snapshots")),
     (Subject::Erasure, "erasure", ("post", "/erasures")),
     (Subject::Hold, "hold", ("post", "/holds/pause")),
+    (Subject::Subscription, "subscription", ("patch", "/subscriptions/{id}/pause")),
 ];
 
 impl Subject {

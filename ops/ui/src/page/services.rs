@@ -3,7 +3,7 @@
 use abide_api::{Deployment, Deployments, NATIVE_DEPLOYMENT, Now, ProblemRow, Service, Services};
 use maud::{Markup, html};
 
-use super::PageContent;
+use super::{PageContent, subscriptions};
 use crate::act::{Subject, call};
 use crate::address::Address;
 use crate::api::ApiError;
@@ -31,6 +31,7 @@ pub(super) async fn page(visit: &Visit) -> Result<PageContent, ApiError> {
             )
         });
     let now = visit.now().await.ok();
+    let subscriptions = subscriptions::card(visit).await;
     let may_call = visit.may(Subject::Handler.route());
     let row = |service: &Service| {
         html! {
@@ -53,6 +54,7 @@ pub(super) async fn page(visit: &Visit) -> Result<PageContent, ApiError> {
             @else { (widget::table(&[("Service", ""), ("Status", "w-l"), ("Unfinished", "w-s number"), (if may_call { "Call a handler" } else { "Handlers" }, "apart")], services.iter().map(row))) }
         }
         (widget::card("Deployments", "", deployments))
+        (subscriptions)
     };
     Ok(PageContent::new("Services", body))
 }

@@ -12,14 +12,14 @@ use serde_json::{Value, json};
 use super::{MODES, Sdk, installed, probe};
 use crate::app;
 
-pub(super) struct RestateCommand<'a> {
+pub(crate) struct RestateCommand<'a> {
     launcher: PathBuf,
     program: &'a Program,
     process: &'a Process,
 }
 
 impl<'a> RestateCommand<'a> {
-    pub(super) fn new(program: &'a Program, process: &'a Process) -> Option<Self> {
+    pub(crate) fn new(program: &'a Program, process: &'a Process) -> Option<Self> {
         installed("typescript", "node_modules/.bin/restate").map(|(_, launcher)| Self { launcher, program, process })
     }
 
@@ -36,7 +36,7 @@ impl<'a> RestateCommand<'a> {
     }
 
     /// Asserts that the command succeeds and prints every `expected` text. Returns its output.
-    pub(super) fn ok(&self, arguments: &str, expected: &[&str]) -> String {
+    pub(crate) fn ok(&self, arguments: &str, expected: &[&str]) -> String {
         let output = self.command(arguments).output().unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(output.status.success(), "restate {arguments}: {text}");

@@ -51,11 +51,13 @@ fn row(visit: &Visit, problem: &ProblemRow) -> Markup {
         ProblemKind::Deadlock => "Deadlock",
         ProblemKind::Paused => "Paused",
         ProblemKind::ClosedLimit => "Limit of 0",
+        ProblemKind::Import => "Import",
         ProblemKind::Erasure => "Erasing",
         ProblemKind::Index => "Index",
         ProblemKind::Prepared => "Prepared",
         ProblemKind::Duplicates => "Duplicates",
         ProblemKind::Projection => "Projection",
+        ProblemKind::Subscription => "Kafka",
         ProblemKind::Version | ProblemKind::StateWithoutCode | ProblemKind::WorkWithoutCode => "No code",
         ProblemKind::FailureRate => "Error rate",
         ProblemKind::Failing => "Failing",
@@ -138,7 +140,7 @@ fn destination(problem: &ProblemRow) -> Address {
             Address::objects(problem.service.as_deref().unwrap_or_default())
         }
         (ProblemKind::Projection, _) => Address::service(&problem.name),
-        (ProblemKind::StateWithoutCode, _) => Address::new("/ui/services"),
+        (ProblemKind::StateWithoutCode | ProblemKind::Subscription, _) => Address::new("/ui/services"),
         (ProblemKind::DeadLetters, _) => {
             Address::new("/ui/deadletters").with("service", problem.service.as_deref().unwrap_or_default())
         }

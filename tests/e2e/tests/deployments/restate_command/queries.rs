@@ -60,10 +60,11 @@ async fn restate_command_lists_describes_and_orders_invocations() {
     restate.ok("sql --jsonl SELECT\tid\tFROM\tsys_inbox", &[&json!({ "id": queued }).to_string()]);
     restate.ok("rules list", &[]);
     restate.ok("vqueues list", &[]);
-    for arguments in ["rules set a --concurrency 3", "subscriptions create kafka://c/t service://A/b"] {
-        let output = restate.command(arguments).output().unwrap();
-        assert!(String::from_utf8_lossy(&output.stderr).contains("Abide has no"), "{output:?}");
-    }
+    restate.ok("rules set a/* --concurrency 3 --description tenants", &[]);
+    restate.ok("rules disable a/*", &[]);
+    restate.ok("rules list --extra", &["a/*", "tenants"]);
+    restate.ok("rules delete a/*", &[]);
+    assert!(!restate.ok("rules list", &[]).contains("a/*"));
 
     for (order, status) in [("pause", "paused"), ("resume", "running"), ("cancel", "completed")] {
         restate.ok(&format!("invocations {order} {holder}"), &[]);

@@ -1,0 +1,143 @@
+//! Tracks the positions of a session's sources, and proposes their records.
+//!
+//! Each command names the position of its predecessor, so several can be in flight. After a lost one, the machine
+//! refuses the rest, and a new session continues at the stored position.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use abide_engine::clock;
+use abide_engine::metrics::SubscriptionMetrics;
+use abide_engine::request::EngineError;
+use abide_model::command::Invoke;
+use abide_model::effect::Answer;
+use abide_model::subscription::{Ingest, RejectedRecord, SourceId, SourceRow, SourceStatus};
+use futures_util::future::BoxFuture;
+use prost::Message as _;
+
+use crate::reader::{Plan, ReadInterruption, Reader};
+
+/// Commands in flight at which the reader waits.
+const IN_FLIGHT_MAX: usize = 16;
+/// Bytes in flight at which the reader waits.
+const IN_FLIGHT_BYTES_SOFT_MAX: usize = 16 << 20;
+
+pub(crate) struct SourceProgress {
+    pub(crate) id: SourceId,
+    /// The row with the records below.
+    pub(crate) row: SourceRow,
+    pub(crate) sends: Vec<Invoke>,
+    pub(crate) rejected: Vec<RejectedRecord>,
+    /// The row of the last command, or else the stored one.
+    proposed: Option<SourceRow>,
+}
+
+impl SourceProgress {
+    pub(crate) fn stop(&mut self, error: &str) {
+        self.row.halt(SourceStatus::Stopped, error, clock::now());
+    }
+}
+
+struct ProposedBatch {
+    answer: BoxFuture<'static, Result<Answer, EngineError>>,
+    records: usize,
+    bytes: usize,
+}
+
+pub(crate) struct SessionProgress<'a> {
+    /// By the partition of the topic. A stopped source leaves once its row is proposed.
+    pub(crate) sources: BTreeMap<u32, SourceProgress>,
+    pipeline: BatchPipeline<'a>,
+}
+
+impl<'a> SessionProgress<'a> {
+    pub(crate) fn load(reader: &'a Reader, plan: &Plan) -> Result<Self, ReadInterruption> {
+        let stored = reader.wait(reader.engine.sources().stored(plan.sources.keys()))?;
+        let mut sources = BTreeMap::new();
+        for (id, start) in &plan.sources {
+            let proposed = stored.get(id)?.cloned();
+            let row = start.current(proposed.as_ref());
+            let source = SourceProgress { id: id.clone(), row, sends: Vec::new(), rejected: Vec::new(), proposed };
+            sources.insert(id.partition, source);
+        }
+        sources.retain(|_, source| source.row.status() != SourceStatus::Stopped);
+        let metrics = SubscriptionMetrics::new(&reader.id);
+        Ok(Self { sources, pipeline: BatchPipeline { reader, in_flight: VecDeque::new(), metrics } })
+    }
+
+    pub(crate) fn partitions(&self) -> Vec<u32> {
+        self.sources.keys().copied().collect()
+    }
+
+    /// Stops the sources whose offsets belong to another topic of the same name, and drops their unproposed records.
+    pub(crate) fn check_topic(&mut self, id: &str) {
+        for source in self.sources.values_mut().filter(|source| !id.is_empty() && source.row.topic_id != id) {
+            if source.row.topic_id.is_empty() {
+                id.clone_into(&mut source.row.topic_id);
+                continue;
+            }
+            source.sends.clear();
+            source.rejected.clear();
+            if let Some(proposed) = source.proposed.as_ref().filter(|it| it.position.epoch == source.row.position.epoch)
+            {
+                source.row.position = proposed.position;
+            }
+            source.stop("the topic was deleted and created again, or the brokers are those of another cluster");
+        }
+    }
+
+    /// Proposes all changes.
+    pub(crate) fn propose(&mut self) -> Result<(), ReadInterruption> {
+        for source in self.sources.values_mut().filter(|source| source.proposed.as_ref() != Some(&source.row)) {
+            self.pipeline.push(Ingest {
+                source: source.id.clone(),
+                previous: source.proposed.replace(source.row.clone()).map(|row| row.position),
+                row: source.row.clone(),
+                sends: std::mem::take(&mut source.sends),
+                rejected: std::mem::take(&mut source.rejected),
+            })?;
+        }
+        self.sources.retain(|_, source| source.row.status() != SourceStatus::Stopped);
+        Ok(())
+    }
+
+    /// Proposes all changes, and waits for their commit.
+    pub(crate) fn commit(&mut self) -> Result<(), ReadInterruption> {
+        self.propose()?;
+        while !self.pipeline.in_flight.is_empty() {
+            self.pipeline.await_oldest()?;
+        }
+        Ok(())
+    }
+}
+
+struct BatchPipeline<'a> {
+    reader: &'a Reader,
+    in_flight: VecDeque<ProposedBatch>,
+    metrics: SubscriptionMetrics,
+}
+
+impl BatchPipeline<'_> {
+    fn push(&mut self, ingest: Ingest) -> Result<(), ReadInterruption> {
+        while self.in_flight.len() >= IN_FLIGHT_MAX
+            || self.in_flight.iter().map(|batch| batch.bytes).sum::<usize>() >= IN_FLIGHT_BYTES_SOFT_MAX
+        {
+            self.await_oldest()?;
+        }
+        let records = ingest.sends.len() + ingest.rejected.len();
+        let bytes = ingest.encoded_len();
+        self.in_flight.push_back(ProposedBatch { answer: self.reader.engine.sources().submit(ingest), records, bytes });
+        Ok(())
+    }
+
+    fn await_oldest(&mut self) -> Result<(), ReadInterruption> {
+        let Some(batch) = self.in_flight.pop_front() else { return Ok(()) };
+        match self.reader.wait(batch.answer)?? {
+            Answer::Refused(failure) if failure.code == 409 => Err(ReadInterruption::Overtaken),
+            Answer::Refused(failure) => Err(EngineError::Invalid { reason: failure.message }.into()),
+            _ => {
+                self.metrics.count_records(batch.records);
+                Ok(())
+            }
+        }
+    }
+}

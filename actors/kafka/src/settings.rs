@@ -1,0 +1,202 @@
+//! Checks the properties of a cluster and a subscription, and turns them into a configuration of librdkafka.
+//!
+//! Only listed properties pass, because others load libraries, run commands or log secrets.
+
+use abide_engine::engine::{BrokerError, SeekTarget};
+use abide_model::subscription::{ClientProperties, SECRET_PROPERTIES};
+use rdkafka::ClientConfig;
+use rdkafka::config::RDKafkaLogLevel;
+use rdkafka::error::KafkaError;
+
+/// Unfinished invocations of the handler in one partition at which reading waits.
+const BACKLOG_DEFAULT: u64 = 4_096;
+/// The highest value of `abide.backlog`. A driver may read that many rows at once.
+const BACKLOG_MAX: u64 = 100_000;
+/// KiB of records that a reader fetches ahead.
+const PREFETCH_KIB_MAX: &str = "16384";
+/// The start of the environment variables that a secret may name. The node's other variables must not reach a broker.
+const VARIABLE_PREFIX: &str = "KAFKA_";
+
+/// The properties that librdkafka receives, besides [`SECRET_PROPERTIES`].
+const PASSED: &str = "\
+    bootstrap.servers metadata.broker.list client.id client.rack client.dns.lookup broker.address.family \
+    broker.address.ttl security.protocol sasl.mechanism sasl.mechanisms ssl.ca.location ssl.ca.pem ssl.crl.location \
+    ssl.certificate.location ssl.certificate.pem ssl.key.location ssl.keystore.location ssl.cipher.suites \
+    ssl.endpoint.identification.algorithm enable.ssl.certificate.verification isolation.level check.crcs \
+    fetch.wait.max.ms fetch.min.bytes fetch.max.bytes fetch.message.max.bytes max.partition.fetch.bytes \
+    fetch.error.backoff.ms message.max.bytes receive.message.max.bytes metadata.max.age.ms \
+    topic.metadata.refresh.interval.ms socket.timeout.ms socket.keepalive.enable socket.nagle.disable \
+    socket.connection.setup.timeout.ms connections.max.idle.ms reconnect.backoff.ms reconnect.backoff.max.ms";
+
+/// Properties of a group's members. They have no effect, but configurations from Restate may have them.
+const IGNORED: &str = "\
+    enable.auto.commit enable.auto.offset.store auto.commit.interval.ms session.timeout.ms heartbeat.interval.ms \
+    max.poll.interval.ms partition.assignment.strategy group.instance.id group.protocol";
+
+/// The way in which a record names its object.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum KeyRule {
+    Utf8,
+    Base64,
+    /// A JSON pointer into the record's value.
+    Pointer(String),
+}
+
+pub(crate) struct ReaderSettings {
+    pub(crate) client: ClientConfig,
+    /// The bootstrap servers, as `host:port`.
+    pub(crate) servers: Vec<String>,
+    pub(crate) group: Option<String>,
+    /// The start of a partition for which the group has no offset.
+    pub(crate) reset: SeekTarget,
+    pub(crate) key: KeyRule,
+    pub(crate) backlog_max: u64,
+}
+
+impl ReaderSettings {
+    /// The errors name properties, and never their values.
+    pub(crate) fn parse(properties: &ClientProperties) -> Result<Self, BrokerError> {
+        let mut settings = Self {
+            client: base_config(),
+            servers: Vec::new(),
+            group: None,
+            reset: SeekTarget::Latest,
+            key: KeyRule::Utf8,
+            backlog_max: BACKLOG_DEFAULT,
+        };
+        for (name, value) in properties {
+            settings.set(name, value).map_err(|reason| BrokerError::Invalid(format!("`{name}` {reason}")))?;
+        }
+        if settings.servers.is_empty() {
+            return Err(BrokerError::Invalid("the properties need `bootstrap.servers`".to_owned()));
+        }
+        if settings.client.get("ssl.ca.location").or(settings.client.get("ssl.ca.pem")).is_none() {
+            // The built-in OpenSSL does not know where this system keeps its authorities.
+            settings.client.set("ssl.ca.location", "probe");
+        }
+        match settings.client.create_native_config() {
+            Ok(_) => Ok(settings),
+            Err(KafkaError::ClientConfig(_, _, name, _)) => {
+                Err(BrokerError::Invalid(format!("`{name}` has an invalid value")))
+            }
+            Err(_) => Err(BrokerError::Invalid("a property has an invalid value".to_owned())),
+        }
+    }
+
+    fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
+        let is_among = |list: &str| list.split(' ').any(|listed| listed == name);
+        match (name, value) {
+            _ if value.contains('\0') => return Err("must not contain NUL".to_owned()),
+            ("group.id", "") => return Err("must not be empty".to_owned()),
+            ("group.id", _) => self.group = Some(value.to_owned()),
+            ("auto.offset.reset", "earliest" | "smallest" | "beginning") => self.reset = SeekTarget::Earliest,
+            ("auto.offset.reset", "latest" | "largest" | "end") => self.reset = SeekTarget::Latest,
+            ("auto.offset.reset", _) => return Err("must be `earliest` or `latest`".to_owned()),
+            ("abide.key", "utf8") => self.key = KeyRule::Utf8,
+            ("abide.key", "base64") => self.key = KeyRule::Base64,
+            ("abide.key", _) if value.starts_with('/') => self.key = KeyRule::Pointer(value.to_owned()),
+            ("abide.key", _) => return Err("must be `utf8`, `base64` or a JSON pointer such as `/id`".to_owned()),
+            ("abide.backlog", _) => {
+                let limit = value.parse().ok().filter(|limit| (1..=BACKLOG_MAX).contains(limit));
+                self.backlog_max = limit.ok_or_else(|| format!("must be between 1 and {BACKLOG_MAX}"))?;
+            }
+            ("bootstrap.servers" | "metadata.broker.list", _) => {
+                self.servers = parse_servers(value)?;
+                self.client.set("bootstrap.servers", value);
+            }
+            _ if SECRET_PROPERTIES.contains(&name) => _ = self.client.set(name, resolve_secret(value)?),
+            _ if is_among(PASSED) => _ = self.client.set(name, value),
+            _ if is_among(IGNORED) => {}
+            _ => return Err("is not a supported property".to_owned()),
+        }
+        Ok(())
+    }
+}
+
+fn base_config() -> ClientConfig {
+    let mut config = ClientConfig::new();
+    config
+        .set("client.id", "abide")
+        .set("isolation.level", "read_committed")
+        .set("enable.auto.commit", "false")
+        .set("enable.auto.offset.store", "false")
+        .set("enable.metrics.push", "false")
+        // Any other value skips records.
+        .set("auto.offset.reset", "error")
+        .set("queued.max.messages.kbytes", PREFETCH_KIB_MAX)
+        // By default, a full queue stops the fetching for a second.
+        .set("fetch.queue.backoff.ms", "10")
+        // Bounds the time for which a closing client waits to report its offsets.
+        .set("session.timeout.ms", "6000")
+        // See `client::ClientObserver`.
+        .set("debug", "topic")
+        .set_log_level(RDKafkaLogLevel::Debug);
+    config
+}
+
+fn parse_servers(list: &str) -> Result<Vec<String>, String> {
+    let parse = |server: &str| {
+        let address = server.split_once("://").map_or(server, |(_, address)| address);
+        if !address.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte)) {
+            return Err("must be a list of HOST:PORT".to_owned());
+        }
+        let has_port = address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+        Ok(if has_port { address.to_owned() } else { format!("{address}:9092") })
+    };
+    list.split([',', ' ']).filter(|server| !server.is_empty()).map(parse).collect()
+}
+
+/// Replaces `${KAFKA_…}` with the value of that environment variable.
+fn resolve_secret(value: &str) -> Result<String, String> {
+    match value.strip_prefix("${").and_then(|rest| rest.strip_suffix('}')) {
+        None => Ok(value.to_owned()),
+        Some(variable) if variable.starts_with(VARIABLE_PREFIX) => {
+            std::env::var(variable).map_err(|_| format!("names the variable {variable}, which this node lacks"))
+        }
+        Some(_) => Err(format!("may name only a variable that starts with {VARIABLE_PREFIX}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(name: &str, value: &str) -> Result<ReaderSettings, BrokerError> {
+        let properties = [("bootstrap.servers", "127.0.0.1:1"), (name, value)];
+        ReaderSettings::parse(&properties.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect())
+    }
+
+    #[test]
+    fn listed_properties_are_known_to_librdkafka() {
+        let config = base_config().create_native_config().unwrap();
+        for name in PASSED.split(' ').chain(IGNORED.split(' ')).chain(SECRET_PROPERTIES) {
+            let mut probe = ClientConfig::new();
+            let is_unknown = |error: KafkaError| error.to_string().contains("No such configuration property");
+            let refused = probe.set(name, config.get(name).unwrap_or_default()).create_native_config().err();
+            assert!(!refused.is_some_and(is_unknown), "{name}");
+        }
+    }
+
+    #[test]
+    fn invalid_property_is_refused_without_its_value() {
+        for (name, value) in [
+            ("plugin.library.paths", "hunter2"),
+            ("debug", "hunter2"),
+            ("security.protocol", "hunter2"),
+            ("bootstrap.servers", "user:hunter2@127.0.0.1:1"),
+            ("sasl.password", "${hunter2}"),
+            ("sasl.password", "hunter2\0"),
+            ("abide.key", "hunter2"),
+            ("abide.backlog", "0"),
+        ] {
+            let error = parse(name, value).err().unwrap().to_string();
+            assert!(error.contains(name) && !error.contains("hunter2"), "{error}");
+        }
+    }
+
+    #[test]
+    fn servers_get_the_default_port_and_lose_their_scheme() {
+        let settings = parse("bootstrap.servers", "SSL://localhost:1, localhost,[::1]:2").unwrap();
+        assert_eq!(settings.servers, ["localhost:1", "localhost:9092", "[::1]:2"]);
+    }
+}

@@ -1,0 +1,110 @@
+//! Each record runs once and in order through failovers and restores.
+
+use std::time::{Duration, SystemTime};
+
+use abide_api::{Cluster as ClusterDocument, Millis};
+use e2e::cluster::Plan;
+use e2e::{Program, report, told, wait};
+use serde_json::json;
+
+use super::Subscriber;
+use super::broker::{NumberTopic, TestKafka};
+use crate::app;
+
+/// `ABIDE_E2E_KAFKA_KILLS=20` runs the full size of 100,000 records.
+#[tokio::test(flavor = "multi_thread")]
+async fn records_run_once_and_in_order_through_kills_of_leaders() {
+    const RECORDS_PER_KILL: u64 = 5_000;
+    let kills: u64 = told("ABIDE_E2E_KAFKA_KILLS").unwrap_or(3);
+    let records = kills * RECORDS_PER_KILL;
+    let Some(kafka) = TestKafka::start().await else { return };
+    let topic = NumberTopic { name: "kills", keys: records / 100 };
+    kafka.create_topic(topic.name, 6).await;
+    let producer = kafka.producer(&[]);
+    let mut cluster = Plan::new(app("register")).env("ABIDE_PARTITIONS", "4").start(3).await;
+    let node = |cluster: &e2e::Cluster| Subscriber::new(&cluster.node(0).admin, &cluster.node(0).ingress);
+    node(&cluster).add_cluster(&kafka);
+    let id = node(&cluster).subscribe(topic, "abide.backlog=500");
+
+    let mut unread_at_kills = Vec::new();
+    for kill in 0..kills {
+        let leader = cluster.leader_of(&format!("p{}", kill % 4)).await;
+        let first = kill * RECORDS_PER_KILL;
+        let end = first + RECORDS_PER_KILL;
+        topic.publish(&producer, first..end);
+        let read = wait::within(wait::PATIENCE, Duration::from_millis(5), "the new records are being read", || async {
+            let found = node(&cluster).until(&id, json!({})).await;
+            let read: u64 = found["partitions"].as_array().unwrap().iter().filter_map(|it| it["offset"].as_u64()).sum();
+            if read > first { Ok(read) } else { Err(found) }
+        })
+        .await;
+        cluster.kill(leader);
+        unread_at_kills.push(end - read);
+        cluster.restart(leader);
+        cluster.wait_healthy().await;
+    }
+    node(&cluster).until_received(topic, 0..records).await;
+    node(&cluster).until(&id, json!({ "status": "reading", "lag": 0 })).await;
+    // A repeated record could still have followed the first check.
+    node(&cluster).until_received(topic, 0..records).await;
+    report(&format!(
+        "kafka: {records} records, {kills} kills: 0 lost, 0 repeated, 0 reordered; unread at the kills: {unread_at_kills:?}"
+    ));
+    cluster.end();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restored_cluster_continues_at_its_own_offsets_and_a_copy_reads_nothing() {
+    let Some(kafka) = TestKafka::start().await else { return };
+    let topic = NumberTopic { name: "restored", keys: 16 };
+    kafka.create_topic(topic.name, 3).await;
+    let producer = kafka.producer(&[]);
+    let folder = tempfile::tempdir().unwrap();
+    let store = folder.path().display().to_string();
+    let program = Program::new(app("register")).env("ABIDE_PARTITIONS", "2").env("ABIDE_SNAPSHOT__TO", &store);
+    let program = program.env("ABIDE_SNAPSHOT__WINDOW", "1d").env("ABIDE_SNAPSHOT__KEY", "plain");
+    let process = program.start();
+    let original = Subscriber::new(&process.admin, &process.ingress);
+    original.add_cluster(&kafka);
+    let id = original.subscribe(topic, "abide.backlog=50");
+    until_restorable(&original).await;
+    topic.publish(&producer, 0..2_000);
+    original.cli().ok("snapshot create");
+    topic.publish(&producer, 2_000..4_000);
+    let under_load = now();
+    original.until_received(topic, 0..4_000).await;
+    until_restorable(&original).await;
+    process.kill();
+    topic.publish(&producer, 4_000..4_100);
+
+    let as_of = format!("--as-of {under_load}");
+    for (flags, partitions) in [("--without-log", 2), (as_of.as_str(), 2), (as_of.as_str(), 6), ("--copy", 2)] {
+        let program = Program::new(app("register")).env("ABIDE_PARTITIONS", partitions.to_string());
+        let places = format!("--from {store} --data {}", program.data().display());
+        original.cli().ok(&format!("cluster restore {places} {flags} --partitions {partitions}"));
+        let process = program.start();
+        let restored = Subscriber::new(&process.admin, &process.ingress);
+        if flags == "--copy" {
+            restored.cli().ok("resume *");
+            restored.until(&id, json!({ "status": "paused" })).await;
+            restored.until_received(topic, 0..4_000).await;
+            restored.cli().ok(&format!("subscriptions resume {id}"));
+        }
+        restored.until_received(topic, 0..4_100).await;
+        process.stop();
+    }
+}
+
+fn now() -> Millis {
+    Millis(Millis::of(SystemTime::UNIX_EPOCH.elapsed().unwrap()))
+}
+
+async fn until_restorable(node: &Subscriber) {
+    let moment = now();
+    wait::until("the log is uploaded", || async {
+        let continuous = node.admin.get("/cluster").ok::<ClusterDocument>().await.backups.unwrap().continuous;
+        let ranges = continuous.unwrap_or_default().ranges;
+        if ranges.last().is_some_and(|range| range.until.0 >= moment) { Ok(()) } else { Err(ranges) }
+    })
+    .await;
+}

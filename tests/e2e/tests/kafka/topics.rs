@@ -1,0 +1,200 @@
+//! The things that happen to topics and brokers.
+
+use std::time::Duration;
+
+use e2e::wait::{self, PATIENCE};
+use e2e::{Process, Program};
+use rdkafka::producer::{BaseRecord, Producer as _};
+use serde_json::{Value, json};
+
+use super::Subscriber;
+use super::broker::{NumberTopic, PASSWORD, TestKafka};
+use crate::app;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_run_once_or_the_subscription_reports_why_not() {
+    let Some(mut kafka) = TestKafka::start().await else { return };
+    let program = Program::new(app("register")).env("ABIDE_PARTITIONS", "4").env("KAFKA_PASSWORD", PASSWORD);
+    let process = program.start();
+    let node = Subscriber::new(&process.admin, &process.ingress);
+    node.add_cluster(&kafka);
+    all_codecs_and_only_committed_transactions_are_read(&kafka, &node).await;
+    bad_records_become_dead_letters(&kafka, &node).await;
+    added_partitions_are_found(&kafka, &node).await;
+    expired_records_stop_the_reading_until_a_seek(&kafka, &node, &process).await;
+    recreated_topic_stops_the_reading_until_a_seek(&kafka, &node, &process).await;
+    paused_handler_stops_the_reading(&kafka, &node).await;
+    scram_over_tls_needs_the_password_and_the_authority(&kafka, &node).await;
+    restarted_broker_is_reported_and_read_again(&mut kafka, &node).await;
+    for path in ["/kafka-clusters", "/subscriptions", "/audit", "/now", "/metrics", "/ui/services"] {
+        assert!(!node.admin.get(path).expect().await.text().contains(PASSWORD), "{path}");
+    }
+    assert!(node.admin.get("/ui/services").expect().await.text().contains("kafka://main/restarted"));
+    assert!(!process.said().contains(PASSWORD));
+    process.stop();
+}
+
+async fn all_codecs_and_only_committed_transactions_are_read(kafka: &TestKafka, node: &Subscriber) {
+    let topic = NumberTopic { name: "codecs", keys: 3 };
+    kafka.create_topic(topic.name, 2).await;
+    let id = node.subscribe(topic, "");
+    // librdkafka sends a batch uncompressed if that is smaller, so these are large.
+    for (first, codec) in (0..).step_by(200).zip(["gzip", "snappy", "lz4", "zstd"]) {
+        topic.publish(&kafka.producer(&[("compression.codec", codec), ("linger.ms", "100")]), first..first + 200);
+    }
+    let producer = kafka.producer(&[("transactional.id", "tests")]);
+    producer.init_transactions(PATIENCE).unwrap();
+    for first in [800, 810, 820] {
+        producer.begin_transaction().unwrap();
+        topic.publish(&producer, first..first + 10);
+        if first == 810 { producer.commit_transaction(PATIENCE) } else { producer.abort_transaction(PATIENCE) }
+            .unwrap();
+    }
+    // The offsets also count the aborted records and the ends of the transactions.
+    wait::until("the last transaction is passed", || async {
+        let found = node.until(&id, json!({ "lag": 0 })).await;
+        let read: u64 = found["partitions"].as_array().unwrap().iter().map(|it| it["offset"].as_u64().unwrap()).sum();
+        if read >= 833 { Ok(()) } else { Err(found) }
+    })
+    .await;
+    node.until_received(topic, (0..800).chain(810..820)).await;
+    node.cli().ok(&format!("subscriptions delete {id} --yes"));
+}
+
+async fn bad_records_become_dead_letters(kafka: &TestKafka, node: &Subscriber) {
+    let topic = NumberTopic { name: "bad", keys: 1 };
+    kafka.create_topic(topic.name, 1).await;
+    let producer = kafka.producer(&[]);
+    let long = [b'k'; 5_000];
+    for (key, value) in
+        [(None, "1"), (Some(&b"\xff"[..]), "1"), (Some(b""), "1"), (Some(&long), "1"), (Some(b"bad-0"), "{")]
+    {
+        producer.send(BaseRecord::<[u8], str> { key, ..BaseRecord::to(topic.name).payload(value) }).unwrap();
+    }
+    topic.publish(&producer, 0..3);
+    let id = node.subscribe(topic, "");
+    node.until_received(topic, 0..3).await;
+    let letters = node.cli().ok("deadletters list").to_string();
+    assert_eq!(letters.matches("\"failed_at\"").count(), 5, "{letters}");
+    assert!(letters.contains("the record has no key: offset 0 of partition 0 of `bad`"), "{letters}");
+    node.cli().ok(&format!("subscriptions delete {id} --yes"));
+}
+
+async fn added_partitions_are_found(kafka: &TestKafka, node: &Subscriber) {
+    let topic = NumberTopic { name: "growing", keys: 12 };
+    kafka.create_topic(topic.name, 1).await;
+    topic.publish(&kafka.producer(&[]), 0..24);
+    let id = node.subscribe(topic, "auto.offset.reset=latest");
+    kafka.grow_topic(topic.name, 4).await;
+    topic.publish(&kafka.producer(&[]), 24..100);
+    node.until_received(topic, 24..100).await;
+    assert_eq!(node.until(&id, json!({ "lag": 0 })).await["partitions"].as_array().unwrap().len(), 4);
+
+    node.cli().ok(&format!("subscriptions delete {id} --yes"));
+    topic.publish(&kafka.producer(&[]), 100..120);
+    assert_eq!(node.subscribe(topic, ""), id);
+    node.until_received(topic, 24..120).await;
+    node.cli().ok(&format!("subscriptions delete {id} --yes"));
+}
+
+async fn expired_records_stop_the_reading_until_a_seek(kafka: &TestKafka, node: &Subscriber, process: &Process) {
+    let topic = NumberTopic { name: "expiring", keys: 1 };
+    kafka.create_topic(topic.name, 1).await;
+    topic.publish(&kafka.producer(&[]), 0..5);
+    let id = node.subscribe(topic, "");
+    node.until_received(topic, 0..5).await;
+    process.signal("STOP");
+    // The broker answers the reader's last fetch at its timeout, and the first record here arrives later.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    topic.publish(&kafka.producer(&[]), 5..20);
+    kafka.expire(topic.name, 10).await;
+    process.signal("CONT");
+    node.until_halted(&id, "stopped", "deleted the offsets 5 to 9").await;
+    let gauge = format!("abide_subscription_halted_partitions{{subscription=\"{id}\"}} 1");
+    wait::until("the gauge shows the stop", || async {
+        node.admin.get("/metrics").expect().await.text().contains(&gauge).then_some(()).ok_or(())
+    })
+    .await;
+
+    node.cli().ok(&format!("subscriptions seek {id} earliest --yes"));
+    node.until_received(topic, (0..5).chain(10..20)).await;
+    node.cli().ok(&format!("subscriptions seek {id} 18 --partition 0 --yes"));
+    node.until_received(topic, (0..5).chain(10..20).chain(18..20)).await;
+    assert_eq!(node.cli().ok(&format!("subscriptions pause {id}"))["status"], "paused");
+    assert_eq!(node.cli().ok(&format!("subscriptions seek {id} 2000-01-01T00:00Z --yes"))["lag"], 10);
+    assert_eq!(node.cli().ok(&format!("subscriptions seek {id} latest --yes"))["lag"], 0);
+    topic.publish(&kafka.producer(&[]), 20..23);
+    node.until(&id, json!({ "status": "paused", "lag": 3 })).await;
+    node.cli().ok(&format!("subscriptions resume {id}"));
+    node.until_received(topic, (0..5).chain(10..20).chain(18..23)).await;
+    node.cli().ok(&format!("subscriptions delete {id} --yes"));
+}
+
+/// The new topic has more records than the old one when the reader sees it, so its offset is valid in both.
+async fn recreated_topic_stops_the_reading_until_a_seek(kafka: &TestKafka, node: &Subscriber, process: &Process) {
+    let topic = NumberTopic { name: "recreated", keys: 1 };
+    kafka.create_topic(topic.name, 1).await;
+    topic.publish(&kafka.producer(&[]), 0..5);
+    let id = node.subscribe(topic, "");
+    node.until_received(topic, 0..5).await;
+    process.signal("STOP");
+    kafka.delete_topic(topic.name).await;
+    kafka.create_topic(topic.name, 1).await;
+    topic.publish(&kafka.producer(&[]), 5..20);
+    process.signal("CONT");
+    node.until_halted(&id, "stopped", "created again").await;
+    node.cli().ok(&format!("subscriptions seek {id} earliest --yes"));
+    node.until_received(topic, 0..20).await;
+    node.cli().ok(&format!("subscriptions delete {id} --yes"));
+}
+
+async fn paused_handler_stops_the_reading(kafka: &TestKafka, node: &Subscriber) {
+    let topic = NumberTopic { name: "slow", keys: 4 };
+    kafka.create_topic(topic.name, 1).await;
+    topic.publish(&kafka.producer(&[]), 0..2_000);
+    node.cli().ok("pause Register/increment");
+    let id = node.subscribe(topic, "abide.backlog=50");
+    node.until_halted(&id, "waiting", "too many unfinished invocations").await;
+    let waiting = node.until(&id, json!({})).await;
+    assert!(waiting["lag"].as_u64().unwrap() >= 1_500, "{waiting}");
+    let listed: Value = node.admin.get("/invocations?limit=1&filter=status=pending").ok().await;
+    assert_eq!(listed["invocations"][0]["invoked_by"], "subscription", "{listed}");
+    node.cli().ok("resume Register/increment");
+    node.until_received(topic, 0..2_000).await;
+    node.cli().ok(&format!("subscriptions delete {id} --yes"));
+}
+
+async fn scram_over_tls_needs_the_password_and_the_authority(kafka: &TestKafka, node: &Subscriber) {
+    let topic = NumberTopic { name: "secure", keys: 1 };
+    kafka.create_topic(topic.name, 1).await;
+    let login =
+        format!("security.protocol=sasl_ssl sasl.mechanism=SCRAM-SHA-256 sasl.username=ada sasl.password={PASSWORD}");
+    node.cli().ok(&format!("kafka-clusters create secure bootstrap.servers={} {login}", kafka.secure));
+    let create = "subscriptions create kafka://secure/secure service://Register/increment auto.offset.reset=earliest";
+    let refused = node.cli().run(create);
+    assert!(refused.code == 1 && refused.stderr.contains("certificate"), "{refused:?}");
+    node.cli().ok(&format!("kafka-clusters update secure ssl.ca.location={}", kafka.path("ca.pem").display()));
+    let id = node.cli().ok(create)["id"].as_str().unwrap().to_owned();
+    topic.publish(&kafka.producer(&[]), 0..3);
+    node.until_received(topic, 0..3).await;
+
+    node.cli().ok(&format!("kafka-clusters update secure sasl.password=not-{PASSWORD}"));
+    node.until_halted(&id, "failing", "invalid credentials").await;
+    topic.publish(&kafka.producer(&[]), 3..6);
+    node.cli().ok("kafka-clusters update secure sasl.password=${KAFKA_PASSWORD}");
+    node.until_received(topic, 0..6).await;
+}
+
+async fn restarted_broker_is_reported_and_read_again(kafka: &mut TestKafka, node: &Subscriber) {
+    let topic = NumberTopic { name: "restarted", keys: 4 };
+    kafka.create_topic(topic.name, 2).await;
+    topic.publish(&kafka.producer(&[]), 0..20);
+    let id = node.subscribe(topic, "");
+    node.until_received(topic, 0..20).await;
+    kafka.stop();
+    node.until_halted(&id, "failing", "Kafka").await;
+    kafka.restart().await;
+    topic.publish(&kafka.producer(&[]), 20..40);
+    node.until_received(topic, 0..40).await;
+    node.until(&id, json!({ "status": "reading", "lag": 0 })).await;
+}
