@@ -30,9 +30,11 @@ if [ ! -x "$emulator" ]; then
     rm -r "$wheels"
 fi
 npm install --prefix typescript --silent --no-audit --no-fund --no-package-lock
-# The tests also use axe-core, the clients and the `restate` command. Its install script only reports telemetry, so scripts are off.
+# The tests also use axe-core, the clients, the `restate` command and Restate's server. Their install scripts only report
+# telemetry, so scripts are off.
 SCARF_ANALYTICS=false npm install --prefix typescript --silent --no-audit --no-fund --no-package-lock --no-save --ignore-scripts \
-    @restatedev/restate-sdk-clients@1.17.2 @restatedev/restate@1.7.12 axe-core@4.14.1 @durable-streams/client@0.2.7
+    @restatedev/restate-sdk-clients@1.17.2 @restatedev/restate@1.7.12 axe-core@4.14.1 @durable-streams/client@0.2.7 \
+    @restatedev/restate-server@1.8.1
 typescript/node_modules/.bin/node --version
 for package in rust ../../tests/e2e/services/rust; do
     CARGO_PROFILE_DEV_DEBUG=false cargo build --quiet --manifest-path "$package/Cargo.toml" --target-dir rust/target

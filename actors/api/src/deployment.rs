@@ -151,3 +151,33 @@ pub struct Deployments {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub identity: Option<String>,
 }
+
+/// A request to remove several deployments.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DeploymentRemoval {
+    /// Up to 1,000 ids. Repeated ones are ignored.
+    pub deployment_ids: Vec<String>,
+    /// Remove them even if invocations need them.
+    #[serde(default)]
+    pub force: bool,
+}
+
+/// The result of removing several deployments.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DeploymentsRemoved {
+    /// The ids of the removed deployments.
+    pub succeeded: Vec<String>,
+    /// The others.
+    pub failed: Vec<FailedRemoval>,
+}
+
+/// A deployment that was not removed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FailedRemoval {
+    /// Its id.
+    pub deployment_id: String,
+    /// `not_found` or `in_use`.
+    pub reason: String,
+    /// The cause as a sentence.
+    pub error: String,
+}

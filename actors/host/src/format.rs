@@ -16,9 +16,6 @@ use abide_sdk::__private::StateLevel;
 use crate::admission::{Inadmissible, check_against};
 use crate::peer_rules::{CallerRule, PeerRules};
 
-/// From this level, no node moves the evaluation of a watch into the log. See [`crate::watched`].
-const DEPLOYED_WATCHES: u8 = 14;
-
 /// The cluster's feature level, shared by all clones. It is the lowest level until the driver sets it.
 #[derive(Clone, Debug, Default)]
 pub struct LogFormat(Arc<RulesInForce>);
@@ -111,7 +108,7 @@ impl LogFormat {
     /// Returns whether every node evaluates the watches of deployments.
     #[must_use]
     pub fn has_deployed_watches(&self) -> bool {
-        self.0.level.load(Ordering::Relaxed) >= DEPLOYED_WATCHES
+        self.0.level.load(Ordering::Relaxed) >= level::DEPLOYED_WATCHES
     }
 
     /// Returns whether every node keeps the order of a turn's sends and cancellations.

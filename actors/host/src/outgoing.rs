@@ -10,6 +10,7 @@ use abide_model::id::{InvocationId, Millis};
 use abide_model::limits::REPEATED_ARGUMENT_BYTES_MAX;
 use abide_model::protocol::scope::{self, Scope};
 use abide_model::protocol::{Call, Code, Failure, OneWayCall, RawMessage, SetState};
+use abide_model::scope_rule;
 use abide_model::transaction;
 use abide_sdk::__private::needs_level_13;
 use abide_sdk::service::Kind;
@@ -28,26 +29,32 @@ struct Callee<'a> {
     service: &'a str,
     handler: &'a str,
     scope: Option<&'a str>,
+    /// Empty for none. It counts only in a scope.
+    limit_key: &'a str,
     /// Whether the argument comes from a typed client, so that it decodes. Flows can also make untyped calls.
     is_typed: bool,
 }
 
-/// The scope field of a Call, since version 7 of the service protocol.
+/// The scope and the limit key of a Call, since version 7 of the service protocol.
 #[derive(prost::Message)]
 struct CallScope {
     #[prost(string, optional, tag = "7")]
     scope: Option<String>,
+    #[prost(string, tag = "8")]
+    limit_key: String,
 }
 
-/// The scope field of a OneWayCall.
+/// The same fields of a OneWayCall.
 #[derive(prost::Message)]
 struct SendScope {
     #[prost(string, optional, tag = "8")]
     scope: Option<String>,
+    #[prost(string, tag = "9")]
+    limit_key: String,
 }
 
 pub(crate) fn send<P: Port>(env: &Env<P>, caller: InvocationId, send: OutgoingSend) -> Result<Invoke, Failure> {
-    let callee = Callee { service: &send.service, handler: &send.handler, scope: None, is_typed: true };
+    let callee = Callee { service: &send.service, handler: &send.handler, scope: None, limit_key: "", is_typed: true };
     let request = HandlerRequest {
         key: send.key,
         input: send.input,
@@ -74,11 +81,12 @@ pub(crate) fn message<P: Port>(
     let mut callee = match message.code {
         Code::CALL => {
             let call: Call = message.decode().map_err(malformed)?;
-            let CallScope { scope } = message.decode().map_err(malformed)?;
+            let CallScope { scope, limit_key } = message.decode().map_err(malformed)?;
             let callee = Callee {
                 service: &call.service_name,
                 handler: &call.handler_name,
                 scope: scope.as_deref(),
+                limit_key: &limit_key,
                 is_typed: false,
             };
             let request = HandlerRequest {
@@ -95,11 +103,12 @@ pub(crate) fn message<P: Port>(
         }
         Code::ONE_WAY_CALL => {
             let call: OneWayCall = message.decode().map_err(malformed)?;
-            let SendScope { scope } = message.decode().map_err(malformed)?;
+            let SendScope { scope, limit_key } = message.decode().map_err(malformed)?;
             let callee = Callee {
                 service: &call.service_name,
                 handler: &call.handler_name,
                 scope: scope.as_deref(),
+                limit_key: &limit_key,
                 is_typed: false,
             };
             let request = HandlerRequest {
@@ -204,12 +213,15 @@ fn enter_scope<'a>(callee: Callee<'a>, request: &mut HandlerRequest) -> Result<O
     if request.idempotency_key.as_ref().is_some_and(String::is_empty) {
         return Err(Failure::new(400, "an idempotency key may not be empty"));
     }
-    // A handler that forwards its own headers does not pass on its scope or its caller.
-    request.headers.retain(|header| header.key != scope::HEADER);
+    // A handler that forwards its own headers does not pass on its scope, its limit key or its caller.
+    request.headers.retain(|header| header.key != scope::HEADER && header.key != scope_rule::KEY_HEADER);
     abide_model::protocol::caller::remove(&mut request.headers);
     let Some(name) = callee.scope.filter(|name| !name.is_empty()) else { return Ok(None) };
     let scope = Scope::new(name).map_err(|error| Failure::new(400, error.to_string()))?;
     request.headers.push(scope.header());
+    request
+        .headers
+        .extend(scope_rule::key_header(callee.limit_key).map_err(|error| Failure::new(400, error.to_string()))?);
     Ok(Some(scope))
 }
 

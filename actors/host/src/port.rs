@@ -193,6 +193,7 @@ impl Refusal {
 fn code_of_check(failure: &Failure) -> Option<ErrorCode> {
     let codes = [
         error::HANDLER_HELD,
+        error::ON_SOURCE,
         error::NOT_AUTHORIZED,
         error::HANDLER_PANIC,
         error::STATE_MISMATCH,

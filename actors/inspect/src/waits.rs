@@ -6,6 +6,7 @@ use abide_api::{Cause, FailureHistory, Why, WhyLink};
 use abide_model::command::{Form, Priority, Target};
 use abide_model::error::NO_CODE;
 use abide_model::id::{InvocationId, ObjectId};
+use abide_model::import::Absence;
 use abide_model::permit::PermitClaim;
 use abide_model::protocol::{
     Call, Code, InvocationTarget, Notification, NotificationId, NotificationResult, PlainCommand, PromiseCommand, Sleep,
@@ -143,9 +144,13 @@ pub(crate) fn queue(
     row: &InvocationRow,
 ) -> Result<(Cause, Option<InvocationId>), ReadError> {
     let unknown = (Cause::Key { holder: None, ahead: 0 }, None);
-    // Only an erasure keeps a pending invocation out of the mailbox.
     if row.mailbox_seq.is_none() && matches!(row.status, Some(Status::Queued(_))) {
-        return Ok((Cause::Key { holder: Some("the erasure of its key".to_owned()), ahead: 1 }, None));
+        let holder = match row.absence() {
+            Absence::None => "the erasure of its key",
+            Absence::Held => "the import of its key from Restate",
+            Absence::Placeholder => "its end on Restate",
+        };
+        return Ok((Cause::Key { holder: Some(holder.to_owned()), ahead: 1 }, None));
     }
     let (Some(object), Some(seq)) = (of.exclusive_object(), row.mailbox_seq) else { return Ok(unknown) };
     let Some(queues) = view.get::<Objects>(&object)? else { return Ok(unknown) };

@@ -89,6 +89,8 @@ pub struct Machine {
     erasures: ErasureIndex,
     indexes: IndexCatalog,
     feeds: FeedCatalog,
+    /// Whether an import may have left keys on its source. `None` before the first command.
+    has_away_keys: Option<bool>,
 }
 
 impl Machine {
@@ -113,6 +115,7 @@ impl Machine {
             erasures: ErasureIndex::default(),
             indexes: IndexCatalog::default(),
             feeds: FeedCatalog::default(),
+            has_away_keys: None,
         }
     }
 
@@ -162,6 +165,12 @@ impl Machine {
     #[must_use]
     pub fn erasures(&self) -> &ErasureIndex {
         &self.erasures
+    }
+
+    /// Returns `false` if no key is [on the source of an import](abide_model::import::is_away).
+    #[must_use]
+    pub fn may_have_away_keys(&self) -> bool {
+        self.has_away_keys != Some(false)
     }
 
     /// Makes erasures treat the next deliveries as those of `sender`, because their markers use the saved numbers.
@@ -224,6 +233,9 @@ impl Machine {
         self.erasures.ensure_loaded(view)?;
         self.indexes.ensure_loaded(view)?;
         self.feeds.ensure_loaded(view)?;
+        if self.has_away_keys.is_none() {
+            self.has_away_keys = Some(rule::away::has_keys(view)?);
+        }
         let mut txn = Txn::new(view, self, transition);
         command::apply(&mut txn, command)?;
         rule::route::settle(&mut txn)?;

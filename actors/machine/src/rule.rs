@@ -1,6 +1,7 @@
 //! Rules that several commands share.
 
 pub(crate) mod accept;
+pub(crate) mod away;
 pub(crate) mod caller;
 pub(crate) mod claim;
 pub(crate) mod collection;

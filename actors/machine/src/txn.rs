@@ -53,6 +53,7 @@ pub(crate) struct Txn<'v> {
     pub(crate) erasures: &'v mut ErasureIndex,
     pub(crate) indexes: &'v mut IndexCatalog,
     pub(crate) feeds: &'v mut FeedCatalog,
+    pub(crate) has_away_keys: &'v mut Option<bool>,
     /// The invocation row last read from the view. It saves a second read when the index is updated.
     read: RefCell<Option<(RowKey, Bytes)>>,
     /// The same for the row of an object or its absence, if the partition has indexes or the object has a feed.
@@ -90,6 +91,7 @@ impl<'v> Txn<'v> {
             erasures: &mut machine.erasures,
             indexes: &mut machine.indexes,
             feeds: &mut machine.feeds,
+            has_away_keys: &mut machine.has_away_keys,
             read: RefCell::new(None),
             read_object: RefCell::new(None),
             writes: PendingWrites::in_buffer(std::mem::take(&mut transition.writes)),

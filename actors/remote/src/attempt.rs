@@ -14,6 +14,7 @@ use abide_sdk::__private::RemoteFailure;
 use abide_sdk::attempt::{Execution, Progress};
 
 use crate::frame::{self, ProtocolFrame};
+use crate::gate::{self, PermitGate};
 use crate::held::HeldMessages;
 use crate::inbox::{ExchangeEvent, InboxReceiver};
 use crate::message::{
@@ -44,6 +45,9 @@ pub(crate) struct RemoteAttempt {
     protocol: u32,
     /// Goes into the first command after the input.
     pub(crate) pin: Option<ProtocolPin>,
+    /// Present until the attempt has its permits.
+    pub(crate) gate: Option<Box<PermitGate>>,
+    is_cancelled: bool,
     /// Journal entries below this index are in the outbox.
     delivered: u32,
     rights: HandlerRights,
@@ -145,6 +149,8 @@ impl RemoteAttempt {
             uncommitted: VecDeque::new(),
             protocol,
             pin: None,
+            gate: None,
+            is_cancelled: false,
             delivered: 0,
             rights,
             steps: BTreeSet::new(),
@@ -164,6 +170,7 @@ impl RemoteAttempt {
     }
 
     fn note(&mut self, index: u32, entry: &RawMessage) {
+        self.is_cancelled |= gate::is_cancellation(entry);
         self.open.note(entry);
         if entry.code == Code::RUN
             && let Ok(run) = entry.decode::<PlainCommand>()
@@ -265,6 +272,20 @@ impl RemoteAttempt {
         Ok(())
     }
 
+    /// Returns whether the journal has a command after the input.
+    fn has_commands(&self) -> bool {
+        self.acks.commands > 1
+    }
+
+    #[cold]
+    fn poll_gate(&mut self) -> Progress {
+        if self.is_cancelled && !self.has_commands() {
+            return Progress::Done { messages: gate::cancelled() };
+        }
+        let request = self.gate.as_mut().and_then(|gate| gate.take_request());
+        Progress::Pending { messages: self.batch(request.into_iter().collect()), waiting: self.waiting() }
+    }
+
     fn send(&self, message: &RawMessage) {
         self.outbox.push(frame::encode(message), self.delivered);
     }
@@ -272,6 +293,9 @@ impl RemoteAttempt {
 
 impl Execution for RemoteAttempt {
     fn poll(&mut self, cx: &mut Context<'_>) -> Progress {
+        if self.gate.is_some() {
+            return self.poll_gate();
+        }
         // The host polls again after each batch and each commit, so neither limit needs a waker.
         let has_room = self.uncommitted.iter().sum::<usize>() < UNCOMMITTED_BYTES_SOFT_MAX;
         while has_room && !self.held.is_full() {
@@ -308,6 +332,10 @@ impl Execution for RemoteAttempt {
 
     fn notify(&mut self, index: u32, entry: JournalRow) {
         let message = entry.message();
+        if message.code == Code::STEP_PERMITTED {
+            self.gate = self.gate.take().and_then(|gate| gate.on_grant(&message));
+            return;
+        }
         self.note(index, &message);
         self.delivered = index.saturating_add(1);
         if message.code == Code::RUN_DONE
@@ -327,7 +355,7 @@ impl Execution for RemoteAttempt {
     }
 
     fn waiting(&self) -> Option<Awaiting> {
-        self.open.waiting()
+        if self.gate.is_some() { Some(gate::awaited(self.has_commands())) } else { self.open.waiting() }
     }
 
     fn has_begun(&self) -> bool {

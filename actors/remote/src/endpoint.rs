@@ -20,6 +20,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::connect::connect;
 use crate::function::{FunctionInvoker, FunctionLink, FunctionTarget};
+use crate::gate::KnownRules;
 use crate::http1::{Http1Lease, Http1Pool};
 use crate::http2::{Http2Link, PING_TIMEOUT_MIN};
 use crate::identity::SigningIdentity;
@@ -60,6 +61,7 @@ pub struct CallerSettings {
     pub identity: Option<Arc<SigningIdentity>>,
     /// The client for AWS Lambda, if the node has one.
     pub functions: Option<Arc<dyn FunctionInvoker>>,
+    pub rules: KnownRules,
 }
 
 pub(crate) enum Address {
@@ -127,6 +129,10 @@ pub(crate) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
 impl Endpoint {
+    pub(crate) fn rules(&self) -> &KnownRules {
+        &self.caller.rules
+    }
+
     /// Creates an endpoint that sends `headers` with every request.
     ///
     /// # Errors

@@ -4,15 +4,17 @@
 //! ends the request, which asks the deployment to suspend. A deployment that does not suspend is disconnected. After a
 //! suspension, the next attempt starts when an awaited result arrives.
 
+use std::collections::VecDeque;
 use std::error::Error;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use abide_model::causes::with_causes;
 use abide_model::command::Next;
 use abide_model::error::TOO_LARGE;
 use abide_model::id::InvocationId;
+use abide_model::permit::PermitRequest;
 use abide_model::protocol::{Code, Failure};
 use abide_sdk::__private::RemoteFailure;
 use bytes::Bytes;
@@ -27,7 +29,6 @@ use crate::frame::{Decoder, OversizedMessage, ProtocolFrame};
 use crate::function::FunctionLink;
 use crate::inbox::{ExchangeEvent, InboxSender};
 use crate::manifest::{AttemptSettings, Defaults};
-use crate::message::has_limit_key;
 use crate::outbox::RequestQueue;
 use crate::silent::SilentRequest;
 
@@ -47,7 +48,6 @@ pub(crate) struct HandlerRoute {
     pub(crate) handler: String,
     /// `/invoke/SERVICE/HANDLER`.
     pub(crate) path: String,
-    pub(crate) limit_key_warning: Once,
 }
 
 pub(crate) struct Exchange {
@@ -58,6 +58,8 @@ pub(crate) struct Exchange {
     pub(crate) headers: HeaderMap,
     pub(crate) outbox: RequestQueue,
     pub(crate) settings: AttemptSettings,
+    /// The permits that a flow needs before its request is sent.
+    pub(crate) permits: VecDeque<PermitRequest>,
 }
 
 /// The body of a successful response.
@@ -199,7 +201,6 @@ impl Exchange {
         loop {
             if let Some(frame) = decoder.next().map_err(too_large)? {
                 *hint = RUNNING_HINT;
-                self.warn_of_limit_key(&frame);
                 return Ok(frame);
             }
             let since = Instant::now();
@@ -262,13 +263,6 @@ impl Exchange {
             self.endpoint.ping_timeout(),
             with_causes(error)
         ))
-    }
-
-    fn warn_of_limit_key(&self, frame: &ProtocolFrame) {
-        let HandlerRoute { service, handler, limit_key_warning, .. } = &*self.route;
-        if has_limit_key(&frame.message) {
-            limit_key_warning.call_once(|| tracing::warn!(service, handler, "the limit key of a call has no effect"));
-        }
     }
 }
 

@@ -167,7 +167,11 @@ mod tests {
     async fn function_without_an_invoker_names_the_feature() {
         let target = FunctionTarget { arn: "arn:f".to_owned(), role: None, compresses: false };
         let reach = Reach { loopback: false, private: false };
-        let endpoint = Endpoint::function(target, &[], CallerSettings { reach, identity: None, functions: None });
+        let endpoint = Endpoint::function(
+            target,
+            &[],
+            CallerSettings { reach, identity: None, functions: None, rules: Default::default() },
+        );
         let error = discover(&endpoint.unwrap()).await.unwrap_err();
         assert!(error.to_string().contains("the feature `lambda`"), "{error}");
     }

@@ -16,6 +16,7 @@
 //! | [`discovery`] | fetches the manifest |
 //! | `service` | its services as executables |
 //! | `attempt` | one attempt, as the host polls it |
+//! | `gate` | the permits that the rules of its scope require |
 //! | `held` | messages that wait to share the commit of a later one |
 //! | `turn` | the request and the response of a turn |
 //! | `exchange` | the request and the response of an attempt |
@@ -34,6 +35,7 @@ mod endpoint;
 mod exchange;
 mod frame;
 pub mod function;
+mod gate;
 mod held;
 mod http1;
 mod http2;
@@ -55,6 +57,7 @@ mod trace;
 mod turn;
 
 pub use endpoint::{CallerSettings, ConnectError, Endpoint, InvalidUri};
+pub use gate::KnownRules;
 pub use identity::{InvalidKey, SigningIdentity};
 pub use manifest::{Defaults, Manifest, ManifestError, PROTOCOL_MAX, PROTOCOL_MIN, ProtocolMode};
 pub use service::services;

@@ -44,6 +44,9 @@ pub(crate) struct StartMessage {
     #[prost(string, optional, tag = "10")]
     pub(crate) scope: Option<String>,
     /// Since version 7.
+    #[prost(string, optional, tag = "11")]
+    pub(crate) limit_key: Option<String>,
+    /// Since version 7.
     #[prost(string, optional, tag = "12")]
     pub(crate) idempotency_key: Option<String>,
 }
@@ -252,26 +255,6 @@ pub(crate) fn with_target_id(command: RawMessage) -> RawMessage {
     let mut payload = InvocationTarget { invocation_id: id.to_string(), ..InvocationTarget::default() }.encode_to_vec();
     payload.extend_from_slice(&command.payload);
     RawMessage { payload: payload.into(), ..command }
-}
-
-#[derive(Message)]
-struct CallLimitKey {
-    #[prost(string, tag = "8")]
-    limit_key: String,
-}
-
-#[derive(Message)]
-struct SendLimitKey {
-    #[prost(string, tag = "9")]
-    limit_key: String,
-}
-
-pub(crate) fn has_limit_key(command: &RawMessage) -> bool {
-    match command.code {
-        Code::CALL => command.decode::<CallLimitKey>().is_ok_and(|call| !call.limit_key.is_empty()),
-        Code::ONE_WAY_CALL => command.decode::<SendLimitKey>().is_ok_and(|send| !send.limit_key.is_empty()),
-        _ => false,
-    }
 }
 
 #[cfg(test)]

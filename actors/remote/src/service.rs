@@ -1,6 +1,6 @@
 //! Services of a deployment as executables.
 
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 use std::time::Duration;
 
 use abide_model::command::Access;
@@ -8,6 +8,7 @@ use abide_model::id::InvocationId;
 use abide_model::protocol::scope::{self, Scope};
 use abide_model::protocol::{Code, Input, RawMessage};
 use abide_model::restart::RestartOrigin;
+use abide_model::scope_rule;
 use abide_model::table::JournalRow;
 use abide_model::trace::TraceParent;
 use abide_sdk::__private::TurnResponse;
@@ -21,6 +22,7 @@ use crate::attempt::{FUTURES, HandlerRights, RemoteAttempt};
 use crate::endpoint::Endpoint;
 use crate::exchange::{Exchange, HandlerRoute};
 use crate::function::COLD_START_TIME;
+use crate::gate::PermitGate;
 use crate::inbox::InboxSender;
 use crate::manifest::{AttemptSettings, Defaults, EagerState, Manifest, PROTOCOL_MAX, ProtocolMode};
 use crate::message::{START, StartMessage, StateEntry, for_protocol};
@@ -166,7 +168,7 @@ impl Remote for RemoteService {
                 );
             }
         }
-        self.launch(exchange, events);
+        self.launch(&mut attempt, exchange, events);
         Ok(Box::new(attempt))
     }
 
@@ -214,17 +216,23 @@ impl RemoteService {
             return pinned.begin_loaded(start, handler, span);
         }
         let end = JournalEnd::of(&start.journal);
-        let PreparedAttempt { attempt, exchange, events } = self.prepare(start, end, handler, span);
-        self.launch(exchange, events);
+        let PreparedAttempt { mut attempt, exchange, events } = self.prepare(start, end, handler, span);
+        self.launch(&mut attempt, exchange, events);
         Box::new(attempt)
     }
 
-    /// Sends the request of an exchange whose outbox has the whole journal.
-    fn launch(&self, exchange: Exchange, events: InboxSender) {
+    /// Sends the request of an exchange whose outbox has the whole journal, once the attempt has its permits.
+    fn launch(&self, attempt: &mut RemoteAttempt, mut exchange: Exchange, events: InboxSender) {
         if !self.is_open || exchange.settings.inactivity.is_zero() {
             exchange.outbox.close();
         }
-        tokio::spawn(exchange.run(events));
+        let permits = std::mem::take(&mut exchange.permits);
+        let send = move || drop(tokio::spawn(exchange.run(events)));
+        if permits.is_empty() {
+            send();
+        } else {
+            attempt.gate = Some(Box::new(PermitGate::new(permits, send)));
+        }
     }
 
     /// Creates an attempt and its exchange, with the loaded entries in the outbox.
@@ -267,10 +275,11 @@ impl RemoteService {
         let input = start.journal.first().map(JournalRow::message).filter(|first| first.code == Code::INPUT);
         let input: Input = input.and_then(|input| input.decode().ok()).unwrap_or_default();
         let scope = take_scope(start, &input);
+        let permits = scope.as_ref().map(|scope| self.endpoint.rules().requests(scope, limit_key(&input)));
         let outbox = RequestQueue::default();
         let mut headers = headers(start, &self.content_type);
         trace::forward(&input.headers, span, &mut headers);
-        write(start, end, &input.awakeable_token, scope, self.protocol, &settings.state, &outbox);
+        write(start, end, &input, scope, self.protocol, &settings.state, &outbox);
         let endpoint = Arc::clone(&self.endpoint);
         Exchange {
             endpoint,
@@ -280,6 +289,7 @@ impl RemoteService {
             headers,
             outbox,
             settings,
+            permits: permits.unwrap_or_default(),
         }
     }
 }
@@ -296,14 +306,13 @@ fn take_scope(start: &mut AttemptStart, input: &Input) -> Option<String> {
     from_key.or_else(|| Some(input.headers.iter().find(|header| header.key == scope::HEADER)?.value.clone()))
 }
 
+fn limit_key(input: &Input) -> Option<&str> {
+    input.headers.iter().find(|header| header.key == scope_rule::KEY_HEADER).map(|header| header.value.as_str())
+}
+
 fn route(service: &str, handler: &str) -> Arc<HandlerRoute> {
     let path = format!("/invoke/{}/{}", utf8_percent_encode(service, SEGMENT), utf8_percent_encode(handler, SEGMENT));
-    Arc::new(HandlerRoute {
-        service: service.to_owned(),
-        handler: handler.to_owned(),
-        path,
-        limit_key_warning: Once::new(),
-    })
+    Arc::new(HandlerRoute { service: service.to_owned(), handler: handler.to_owned(), path })
 }
 
 fn header_value(text: String) -> HeaderValue {
@@ -325,7 +334,7 @@ fn headers(start: &AttemptStart, content_type: &HeaderValue) -> HeaderMap {
 fn write(
     start: &AttemptStart,
     end: JournalEnd,
-    token: &[u8],
+    input: &Input,
     scope: Option<String>,
     protocol: u32,
     eager: &EagerState,
@@ -334,7 +343,7 @@ fn write(
     let bytes = start.id.to_bytes();
     let state = |(key, value): (&String, &Bytes)| StateEntry { key: key.clone().into(), value: value.clone() };
     let message = StartMessage {
-        id: [&bytes[..], token].concat().into(),
+        id: [&bytes[..], &input.awakeable_token[..]].concat().into(),
         debug_id: start.id.to_string(),
         known_entries: end.entries,
         state_map: match eager {
@@ -348,6 +357,7 @@ fn write(
         retry_count_since_last_stored_entry: start.failures,
         duration_since_last_stored_entry: start.clock.now().0.saturating_sub(end.appended_at),
         random_seed: flow_seed(start.id, start.journal.first()),
+        limit_key: scope.as_ref().filter(|_| protocol >= FUTURES).and_then(|_| limit_key(input)).map(str::to_owned),
         scope: scope.filter(|_| protocol >= FUTURES),
         idempotency_key: start.idempotency_key.clone().filter(|_| protocol >= FUTURES),
     };

@@ -118,8 +118,12 @@ impl MockDeployment {
         });
         let mut manifest = Manifest::parse(manifest.to_string().as_bytes()).unwrap();
         manifest.edition = Some(10);
-        let caller =
-            CallerSettings { reach: Reach { loopback: true, private: false }, identity: None, functions: None };
+        let caller = CallerSettings {
+            reach: Reach { loopback: true, private: false },
+            identity: None,
+            functions: None,
+            rules: Default::default(),
+        };
         let endpoint = Arc::new(Endpoint::new(&uri, protocol == MockProtocol::Http1, &[], caller).unwrap());
         let service = services("dp_1", &manifest, None, defaults, &endpoint).remove(0);
         Self { frozen, endpoint, service, requests, connections }

@@ -75,6 +75,7 @@ impl DeploymentPublisher {
     /// Updates the registry from `wanted`. If two deployments offer a service, the later registration is current. Flows
     /// that started on the earlier one finish there. Returns whether the registry has changed.
     pub(crate) fn publish(&self, wanted: &Wanted) -> bool {
+        self.0.caller.rules.set(&wanted.scope_rules);
         let mut known = self.0.known.lock().unwrap_or_else(PoisonError::into_inner);
         let features = wanted.cluster.features;
         let edition = |row: &DeploymentRow| Edition { revision: row.revision, changes: row.changes, features };

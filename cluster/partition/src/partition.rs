@@ -217,6 +217,13 @@ impl Partition {
         self.machine.erasures()
     }
 
+    /// Returns whether the key of `target` is still on the source of an import.
+    #[inline]
+    pub fn is_away(&self, target: Option<&abide_model::command::Target>) -> Result<bool, abide_model::view::ReadError> {
+        let target = target.filter(|_| self.machine.may_have_away_keys());
+        target.map_or(Ok(false), |target| abide_model::import::is_away(&self.overlay, target))
+    }
+
     /// Returns the tables merged with recently finished flows, for inspection.
     #[must_use]
     pub fn inspection_view(&self) -> impl RawView + '_ {

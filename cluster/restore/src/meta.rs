@@ -7,7 +7,7 @@ use abide_model::access::without_session_key;
 use abide_model::id::{Millis, PartitionId};
 use abide_model::table::{
     AccessPolicy, AccessTokens, AppliedRow, AuditBounds, AuditEntries, Cluster, Deployments, Holds, Nodes, Placements,
-    Settings, Table,
+    ScopeRules, Settings, Subscriptions, Table,
 };
 use abide_model::view::ReadError;
 use abide_snapshot::Repository;
@@ -44,6 +44,9 @@ const TABLES: &[(u8, TableDecision)] = &[
     (AuditBounds::TAG, TableDecision::Restore),
     // The partitions still have the work that was held.
     (Holds::TAG, TableDecision::Restore),
+    // The partitions have the offsets.
+    (Subscriptions::TAG, TableDecision::Restore),
+    (ScopeRules::TAG, TableDecision::Restore),
 ];
 
 /// A deployment in the snapshot of the meta group. Its headers are omitted, because they may be secret.

@@ -27,7 +27,7 @@ async fn list(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Result
     Ok(answer::json(&LimitUsages { limits: page.items, next: page.next }))
 }
 
-async fn describe(
+pub(super) async fn describe(
     State(engine): State<Engine>,
     Path(name): Path<String>,
     RawQuery(query): RawQuery,

@@ -2,6 +2,7 @@
 
 mod ignored;
 mod lambda;
+mod removal;
 mod removed;
 mod replaced;
 
@@ -18,16 +19,15 @@ use abide_model::table::DeploymentRow;
 use abide_remote::function::is_arn;
 use abide_remote::{Manifest, PROTOCOL_MAX, PROTOCOL_MIN, ProtocolMode};
 use axum::Router;
-use axum::extract::{OriginalUri, Path, RawQuery, State};
+use axum::extract::{OriginalUri, Path, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use axum::routing::{get, post};
 use bytes::Bytes;
 
 use super::answer::{self, AdminError};
-use super::bulk;
 use super::metadata::{self, ClientKind, ServiceDefaults};
-use super::request::{self, Parameters};
+use super::request;
 
 const CREDENTIALS_NOTICE: &str = "Handlers receive the `authorization` and `cookie` headers, which are stored with each request. \
                                   `abide deployments update ID --credentials false` removes them. With \
@@ -44,7 +44,8 @@ struct Registrar {
 pub(super) fn router(engine: Engine, defaults: ServiceDefaults) -> Router {
     Router::new()
         .route("/deployments", get(list).post(register))
-        .route("/deployments/{id}", get(describe).patch(change).delete(remove))
+        .route("/deployments/{id}", get(describe).patch(change).delete(removal::one))
+        .route("/deployments/bulk-delete", post(removal::many))
         .with_state(Registrar { started_at: engine.clock(), engine, defaults })
 }
 
@@ -156,37 +157,6 @@ async fn change(
     document.info.extend(ignored::notices(&row, &BTreeMap::new()));
     document.info.extend(lambda::notice(&row));
     Ok(answer::json(&document))
-}
-
-/// Removes a deployment. A deployment that is in use requires `force`.
-async fn remove(
-    State(admin): State<Registrar>,
-    client: ClientKind,
-    Path(id): Path<String>,
-    RawQuery(query): RawQuery,
-) -> Result<Response, AdminError> {
-    refuse_native(&id)?;
-    let engine = &admin.engine;
-    let found = engine.deployed().list().into_iter().find(|(known, _)| *known == id);
-    let (id, row) = found.ok_or_else(|| unknown(&id))?;
-    if Parameters(query).get("force").as_deref() != Some("true") {
-        let current = admin.document(&id, &row, client).services.into_iter();
-        let names: Vec<_> = current.filter(|it| it.current.as_deref() == Some(&id)).map(|it| it.service.name).collect();
-        if !names.is_empty() {
-            let text = format!(
-                "this deployment receives new invocations of {}: register a replacement, or pass `force=true`",
-                names.join(", ")
-            );
-            return Err(AdminError::conflict(text));
-        }
-        let started = request::filter(&format!("version={id}"))?.ordered(false);
-        if let Some(found) = bulk::find(engine, &started, 1, None).await?.0.first() {
-            let text = format!("{found} started on this deployment and has not ended: wait, or pass `force=true`");
-            return Err(AdminError::conflict(text));
-        }
-    }
-    engine.deployed().unregister(&id).await?;
-    Ok(StatusCode::ACCEPTED.into_response())
 }
 
 fn unknown(id: &str) -> AdminError {

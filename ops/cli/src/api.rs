@@ -246,6 +246,40 @@ impl HttpClient {
         Err(self.unreachable(self.bases().join(", "), &error))
     }
 
+    /// Sends a request with a binary body and returns that of the response. After a failure, the next request goes to
+    /// the next address.
+    ///
+    /// # Errors
+    /// Fails if the node does not respond, or the status is an error.
+    pub(crate) fn exchange_protobuf(&self, method: &Method, path: &Path, body: &[u8]) -> Result<Vec<u8>, CliError> {
+        let number = self.current.get().unwrap_or_default();
+        let NodeAddress { base, agent, token } = &self.nodes[number];
+        let mut request = Request::builder().method(method).uri(format!("{base}{}", path.0));
+        if let Some(token) = token {
+            request = request.header("authorization", format!("Bearer {token}"));
+        }
+        let exchange = || -> Result<_, ureq::Error> {
+            let mut response = if body.is_empty() {
+                agent.run(agent.configure_request(request.body(())?).timeout_global(self.timeout).build())?
+            } else {
+                let request = request.header("content-type", "application/x-protobuf").body(body)?;
+                agent.run(agent.configure_request(request).timeout_global(self.timeout).build())?
+            };
+            let body = response.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec()?;
+            Ok(response.map(|_| body))
+        };
+        let error = match exchange() {
+            Ok(response) if response.status().is_success() => return Ok(response.into_body()),
+            Ok(response) => {
+                let body = String::from_utf8_lossy(response.body()).into_owned();
+                HttpResponse { status: response.status().as_u16(), body, founded_at: None }.error()
+            }
+            Err(error) => self.unreachable(base.clone(), &error),
+        };
+        self.current.set(Some((number + 1) % self.nodes.len()));
+        Err(error)
+    }
+
     fn send_to(
         &self,
         NodeAddress { base, agent, token }: &NodeAddress,

@@ -1,5 +1,8 @@
 //! `abide limits`: the cluster-wide limits that handlers declare, with their holders and queues.
 
+mod rules;
+
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use abide_api::{LimitDetails, LimitReport, LimitUsage, LimitUsages, PermitHolder, PermitsReleased, span};
@@ -39,6 +42,23 @@ pub(crate) enum LimitsCommand {
         /// The id of the holder.
         invocation: String,
     },
+    /// List the rules that limit the flows of deployments by scope and limit key.
+    Rules,
+    /// Create or replace a rule.
+    Set {
+        /// SCOPE, SCOPE/KEY or SCOPE/KEY/SUBKEY. Any part may be `*`.
+        pattern: String,
+        /// The number of attempts that may run at a time on each matching path.
+        concurrency: NonZeroU32,
+        /// A note for operators.
+        #[arg(long, value_name = "TEXT")]
+        description: Option<String>,
+    },
+    /// Remove a rule.
+    Unset {
+        /// The pattern of the rule.
+        pattern: String,
+    },
 }
 
 #[derive(Args)]
@@ -52,6 +72,11 @@ pub(crate) struct LimitArgs {
 
 pub(crate) fn run(context: &CliContext, command: LimitsCommand) -> Result<(), CliError> {
     match command {
+        LimitsCommand::Rules => rules::list(context),
+        LimitsCommand::Set { pattern, concurrency, description } => {
+            rules::set(context, pattern, concurrency, description)
+        }
+        LimitsCommand::Unset { pattern } => rules::unset(context, &pattern),
         LimitsCommand::List { name, page } => {
             let fetch =
                 || context.admin.get::<LimitUsages>(&page.of(Path::of(["limits"]).with("name", name.as_deref())));

@@ -4,7 +4,7 @@ mod earlier;
 mod history;
 mod migrate;
 mod past;
-mod progress;
+pub(crate) mod progress;
 mod repair;
 mod source;
 

@@ -1,9 +1,10 @@
-//! The tables `sys_inbox` and `dead_letters`, and the empty tables of Restate's rules and virtual queues.
+//! The tables `sys_inbox`, `dead_letters` and `sys_rules`, and the empty tables of Restate's virtual queues.
 
 use std::sync::Arc;
 
 use abide_model::command::Target;
 use abide_model::id::{InvocationId, PartitionId};
+use abide_model::scope_rule::ScopeRule;
 use abide_model::table::{InvocationRow, Invocations, LetterRow, Letters, Status, Table as _};
 use abide_sql::ColumnType::{self, Binary, Bool, Text, Time, U32, U64};
 use abide_sql::{Scan, SqlColumn, Table};
@@ -46,8 +47,15 @@ const LETTERS: &[ColumnSpec<LetterRecord>] = &[
     ("transaction_parts", Text, |it| parts_cell(InvocationId::from_bytes(&it.row.invocation), &it.target)),
 ];
 
-const RULES: &[(ColumnType, &str)] =
-    &[(Text, "pattern description"), (U32, "concurrency version"), (Bool, "disabled"), (Time, "last_modified")];
+const RULES: &[ColumnSpec<ScopeRule>] = &[
+    ("pattern", Text, |it| (&it.pattern).into()),
+    ("description", Text, |it| it.description.as_ref().into()),
+    ("concurrency", U32, |it| it.concurrency.into()),
+    ("version", U32, |it| it.version.into()),
+    ("disabled", Bool, |it| it.disabled.into()),
+    ("last_modified", Time, |it| it.modified_at.into()),
+];
+
 const VQUEUE_META: &[(ColumnType, &str)] = &[
     (Text, "id service_name scope limit_key lock_name"),
     (Bool, "is_active queue_is_paused"),
@@ -66,7 +74,7 @@ pub(super) fn tables(source: &Arc<TableSource>) -> [Table; 5] {
     [
         source.table("sys_inbox", INBOX, &[], read_inbox),
         source.table("dead_letters", LETTERS, &["input_utf8", "input"], read_letters),
-        empty("sys_rules", RULES),
+        source.table("sys_rules", RULES, &[], read_rules),
         empty("sys_vqueue_meta", VQUEUE_META),
         empty("sys_vqueues", VQUEUES),
     ]
@@ -88,6 +96,13 @@ fn read_letters(source: &TableSource, scan: &mut Scan) -> ScanResult {
         })?;
     }
     Ok(())
+}
+
+fn read_rules(source: &TableSource, scan: &mut Scan) -> ScanResult {
+    // Without a quorum, the table shows this node's copy, like the other tables of the cluster.
+    let limits = source.engine.limits();
+    let row = source.runtime.block_on(limits.rules()).unwrap_or_else(|_| limits.known_rules());
+    row.rules.iter().try_for_each(|rule| push(scan, RULES, rule))
 }
 
 fn empty(name: &str, columns: &[(ColumnType, &str)]) -> Table {

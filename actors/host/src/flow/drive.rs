@@ -293,7 +293,7 @@ impl<P: Port> AttemptTask<P> {
             owner.note_effect();
         }
         self.count(&resolved);
-        self.is_pinned |= !resolved.is_empty();
+        self.is_pinned |= !resolved.is_empty() && !self.only_waits(slot, &resolved);
         if resolved.iter().any(|message| message.code().is_command()) {
             // A stored command is progress: the machine counts failures from there.
             self.failures = 0;
@@ -368,7 +368,19 @@ impl<P: Port> AttemptTask<P> {
     }
 
     fn order(&self, slot: &AttemptSlot, messages: Vec<FlowMessage>) -> HostRequest {
-        self.propose(Body::Append(self.append_of(messages, slot.seen())))
+        let only_waits = self.only_waits(slot, &messages);
+        let mut append = self.append_of(messages, slot.seen());
+        if only_waits {
+            append.version.clear();
+        }
+        self.propose(Body::Append(append))
+    }
+
+    /// Returns whether a deployment's attempt only waits for permits. Its flow may still start on a later deployment.
+    fn only_waits(&self, slot: &AttemptSlot, messages: &[FlowMessage]) -> bool {
+        self.is_remote
+            && matches!(messages, [message] if matches!(message.code(), Code::STEP_PERMIT | Code::SUSPENSION))
+            && slot.attempt.borrow().as_ref().is_some_and(|attempt| !attempt.has_begun())
     }
 
     fn append_of(&self, messages: Vec<FlowMessage>, seen: u32) -> Append {

@@ -3,6 +3,7 @@
 use abide_model::command::Control;
 use abide_model::effect::{Answer, Effect};
 use abide_model::level;
+use abide_model::permit::PermitAction;
 use abide_model::view::ReadError;
 
 use crate::rule;
@@ -10,8 +11,13 @@ use crate::txn::Txn;
 
 pub(super) fn apply(txn: &mut Txn<'_>, request: u64, control: &Control) -> Result<(), ReadError> {
     if let Some(permit) = control.release.as_ref().filter(|_| txn.has_level(level::PERMIT_RECOVERY)) {
-        // The holder keeps its claim, whose later release then has no effect.
-        rule::limit::release(txn, &permit.limit, &permit.claimant, rule::limit::PermitUse::Used)?;
+        // Nodes order an update only at level 14, so no older build applies one.
+        if permit.action() == PermitAction::Update {
+            rule::limit::resize(txn, &permit.limit)?;
+        } else {
+            // The holder keeps its claim, whose later release then has no effect.
+            rule::limit::release(txn, &permit.limit, &permit.claimant, rule::limit::PermitUse::Used)?;
+        }
         txn.emit(Effect::Answered { request, answer: Answer::Done });
         return Ok(());
     }

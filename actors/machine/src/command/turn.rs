@@ -31,7 +31,7 @@ use crate::rule::accept::{self, First};
 use crate::rule::complete::{EndCause, Record};
 use crate::rule::index::unique;
 use crate::rule::{
-    caller, collection, complete, erasure, mailbox, part, postpone, prepared, record, removal, state, state_size,
+    away, caller, collection, complete, erasure, mailbox, part, postpone, prepared, record, removal, state, state_size,
 };
 use crate::txn::Txn;
 
@@ -99,7 +99,11 @@ fn direct(txn: &mut Txn<'_>, request: u64, id: InvocationId, invoke: Invoke, tur
     // The host runs ahead of the log. Its result counts only if no other invocation holds the key or has changed the
     // state.
     let ran_in_order = state.as_ref().is_none_or(|state| state.is_idle() && turn.base == Some(state.version()));
-    if !(is_due_turn && ran_in_order) || erasure::is_active(txn, &target) || is_outdated_read(txn, &target, &turn)? {
+    if !(is_due_turn && ran_in_order)
+        || erasure::is_active(txn, &target)
+        || away::is_away(txn, &target)?
+        || is_outdated_read(txn, &target, &turn)?
+    {
         // Before the Enqueued effect, so that the host does not run it on the invalid state.
         reject(txn, object, &turn);
         return accept::accept(txn, request, invoke, First::Due);

@@ -13,6 +13,7 @@
 //! | a [`named_timer`] | replaces the earlier one of its name |
 //! | delayed | scheduled until a timer starts it |
 //! | its key is being erased | held until the erasure ends |
+//! | its key is on the source of an import | see [`away`] |
 //! | a state edit that need not queue | applied by [`super::edit`] |
 //! | exclusive | takes the last place of its class in the object's mailbox |
 //! | exclusive, with a full mailbox | refused, unless its sender has committed it |
@@ -33,7 +34,7 @@ use abide_model::view::ReadError;
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::{edit, erasure, letter, mailbox, named_timer, notify, part, start, trace};
+use super::{away, edit, erasure, letter, mailbox, named_timer, notify, part, start, trace};
 use crate::txn::Txn;
 
 /// The failure of a second call of a workflow's `run`.
@@ -81,6 +82,10 @@ fn accept_with(
     if answer_if_known(txn, request, id, &invoke)? {
         return Ok(());
     }
+    let is_away = away::is_away(txn, &target)?;
+    if is_away && request != 0 {
+        return refuse(txn, request, &invoke, abide_model::import::refusal("the key"));
+    }
     let due = Millis(invoke.execute_at);
     let is_delayed = due > txn.now();
     // A delayed invocation enters the mailbox only when it is due.
@@ -96,7 +101,7 @@ fn accept_with(
     }
     part::store_later(txn, id, &target, &invoke.parts);
     let is_flow = target.form() == Form::Flow && target.part.is_none();
-    if is_flow && !is_delayed && first == First::Due && !erasure::is_active(txn, &target) {
+    if is_flow && !is_delayed && first == First::Due && !is_away && !erasure::is_active(txn, &target) {
         return accept_flow(txn, id, invoke, target);
     }
     let mut row = record(txn, id, &invoke, target.clone());
@@ -113,6 +118,7 @@ fn accept_with(
     if first == First::Failed
         && work.target.exclusive_object().is_none()
         && work.target.form() != Form::Edit
+        && !is_away
         && !erasure::is_active(txn, &work.target)
     {
         // Count the attempt as started to keep the numbering consistent, but do not make the host run it again.
@@ -157,9 +163,9 @@ fn first_work(id: InvocationId, invoke: Invoke, target: Target, row: &Invocation
     }
 }
 
-/// Queues or starts an accepted invocation, or holds it for an erasure.
+/// Queues or starts an accepted invocation, or holds it for an erasure or an import.
 pub(crate) fn admit(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow, work: Work) -> Result<(), ReadError> {
-    if erasure::hold(txn, id, row)? { Ok(()) } else { queue_or_start(txn, id, row, work) }
+    if away::hold(txn, id, row)? || erasure::hold(txn, id, row)? { Ok(()) } else { queue_or_start(txn, id, row, work) }
 }
 
 pub(crate) fn queue_or_start(

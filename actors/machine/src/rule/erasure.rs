@@ -158,6 +158,7 @@ fn begin(txn: &mut Txn<'_>, erasure: Erasure, spread: Bytes) -> Result<Option<u6
     let number = txn.next_incarnation();
     let active = ActiveErasureRow { erasure, spread, ..ActiveErasureRow::default() };
     let keys = &active.erasure.keys;
+    super::away::erase(txn, keys)?;
     let mut record = ErasureRow { service: keys.service.clone(), ..ErasureRow::default() };
     if txn.has_level(level::COMPLETE_ERASURES) && may_have_keys(txn.partition(), txn.partitions(), keys) {
         record.facts = Some(facts(txn, id, keys));

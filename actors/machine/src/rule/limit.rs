@@ -189,6 +189,12 @@ pub(crate) fn update(txn: &mut Txn<'_>, spec: &LimitSpec, claimant: &Claimant) -
     follow(txn, spec, claimant, seat, open)
 }
 
+/// Sets the number of permits of a concurrency limit, if it is in use.
+pub(crate) fn resize(txn: &mut Txn<'_>, spec: &LimitSpec) -> Result<(), ReadError> {
+    let limit = spec.id();
+    load(txn, &limit)?.map_or(Ok(()), |row| grant(txn, &limit, LimitRow { max: spec.max, ..row }))
+}
+
 /// Gives the window for `spec` its numbers, and moves a waiting claimant there.
 fn follow(
     txn: &mut Txn<'_>,

@@ -29,7 +29,7 @@ use abide_model::view::ReadError;
 use subtle::ConstantTimeEq as _;
 
 use super::complete::{self, EndCause, Record};
-use super::{accept, control, named_timer, notify, prepared, refusal, retries, start};
+use super::{accept, away, control, named_timer, notify, prepared, refusal, retries, start};
 use crate::txn::Txn;
 
 /// Journal length at which external signals are refused, so that they cannot starve the flow.
@@ -68,6 +68,10 @@ fn deliver_with(txn: &mut Txn<'_>, signal: &Signal, may_refuse: bool) -> Result<
     let Some(mut row) = txn.get::<Invocations>(&id)? else {
         return Ok(if txn.get::<Completions>(&id)?.is_some() { Answer::AlreadyCompleted } else { Answer::NotFound });
     };
+    let on_source = away::refuse_order(id, &row);
+    if let Some(refusal) = on_source.clone().filter(|_| may_refuse) {
+        return Ok(refusal);
+    }
     // A wrong token looks like an unknown awakeable, so the answer does not confirm a guessed id.
     if matches!(signal.signal, Some(SignalId::Index(index)) if index >= AwakeableId::FIRST_SIGNAL)
         && let Some(given) = &signal.awakeable_token
@@ -101,7 +105,7 @@ fn deliver_with(txn: &mut Txn<'_>, signal: &Signal, may_refuse: bool) -> Result<
         let text = format!("the journal of {id} has {size}; it takes no further signals, and kill ends it");
         return Ok(Answer::Refused(Failure::new(u32::from(OVERLOADED.0), text)));
     }
-    if is_cancel {
+    if is_cancel && on_source.is_none() {
         return cancel(txn, id, row, &notification);
     }
     if needs_room {

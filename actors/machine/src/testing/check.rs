@@ -125,7 +125,7 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
         held.insert(row.incarnation);
     }
     for (id, row) in &invocations {
-        if held.contains(&row.incarnation) {
+        if held.contains(&row.incarnation) || row.absence != 0 {
             assert!(matches!(row.status, Some(Status::Queued(_))) && !placed.contains(id), "{id} is held and active");
             continue;
         }

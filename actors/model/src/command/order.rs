@@ -31,7 +31,7 @@ pub struct Control {
     #[prost(message, optional, boxed, tag = "20")]
     pub receipt: Option<Box<Receipt>>,
     /// A permit to release in its limit's partition, in an order without a target. Since
-    /// [`crate::level::PERMIT_RECOVERY`].
+    /// [`crate::level::PERMIT_RECOVERY`]. From [`crate::level::SCOPE_RULES`] on, an update resizes the limit instead.
     #[prost(message, optional, boxed, tag = "21")]
     pub release: Option<Box<PermitMessage>>,
     /// Binary id of the flow that passes its cancellation or kill on. The order applies only if that flow created the

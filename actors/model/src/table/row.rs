@@ -187,6 +187,9 @@ pub struct InvocationRow {
     /// [`crate::level::KEY_LIVES`].
     #[prost(fixed64, tag = "73")]
     pub signal_life: u64,
+    /// Since [`crate::level::IMPORTS`].
+    #[prost(enumeration = "crate::import::Absence", tag = "80")]
+    pub absence: i32,
 }
 
 impl InvocationRow {

@@ -91,6 +91,11 @@ impl Requests {
                 if erasing::holds(replica, &call) {
                     return self.repeat_after_erasure(call, &outcome, replicas);
                 }
+                if check_read(partition, replica.is_away(call.invoke.target.as_ref()))? {
+                    // The turn has run without the state. The machine refuses the request, or finds its first copy.
+                    let call = call.into_owned();
+                    return self.propose_call(partition, *call.invoke, call.responder, replicas);
+                }
                 let ticket = replica.ticket();
                 let round = replicas.next_round(partition);
                 let work = HeldWork::Answer { activation, is_speculative, outcome, call };
@@ -476,6 +481,10 @@ fn run_shared_turn(
         let _ = responder.send(Err(Refusal::NotLeader));
         return Ok(());
     };
+    if check_read(partition, replicas.partition(partition).is_away(invoke.target.as_ref()))? {
+        let _ = responder.send(Err(Refusal::Invalid(abide_model::import::refusal("the key"))));
+        return Ok(());
+    }
     let view = replicas.view(partition);
     if matches!(freshness, Freshness::Linear) && check_read(partition, load::holds_reads(view, &object))? {
         // The object's activation on the leader holds the read until the transaction has ended.

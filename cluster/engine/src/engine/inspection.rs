@@ -24,9 +24,11 @@ use abide_macros::boxed;
 use abide_model::command::Target;
 use abide_model::hold::Hold;
 use abide_model::id::{InvocationId, ObjectId, PartitionId, PartitionKey};
+use abide_model::import;
 use abide_model::permit::PermitClaim;
 use abide_model::table::Awaiting;
-use abide_model::view::{RawView, ReadError};
+use abide_model::table::AwayKeys;
+use abide_model::view::{RawView, ReadError, View as _};
 use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
 
@@ -296,9 +298,12 @@ impl Inspection {
     pub async fn state(&self, object: ObjectId) -> Result<ObjectState, EngineError> {
         let partition = self.router.partition_of(PartitionKey::of(&object.key));
         let id = object.clone();
-        self.reader
-            .inspect_state(partition, |other| *other == id, move |view| inspect::object_state(view, &object))
-            .await
+        let read = move |view: &dyn RawView| {
+            let is_away = view.get::<AwayKeys>(&(object.clone(), import::MARK))?.is_some();
+            (!is_away).then(|| inspect::object_state(view, &object)).transpose()
+        };
+        let state = self.reader.inspect_state(partition, |other| *other == id, read).await?;
+        state.ok_or_else(|| abide_host::Refusal::Invalid(import::refusal("the key")).into())
     }
 
     /// Returns up to `limit` entries of a map or log from the encoded key `from` on, or `None` unless `field` is a

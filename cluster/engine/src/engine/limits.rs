@@ -1,5 +1,7 @@
 //! Shows cluster-wide limits to operators, and releases permits for them and after a restore.
 
+mod rules;
+
 use std::collections::BTreeMap;
 
 use abide_api::{LimitDetails, LimitUsage};

@@ -6,6 +6,7 @@ mod erasures;
 mod failures;
 mod faulty;
 mod held;
+mod imports;
 mod indexes;
 mod prepared;
 mod projections;
@@ -124,7 +125,8 @@ impl Overview {
         let queues = tally.queues(usize::MAX);
         let partitions = (0..self.router.partitions()).map(PartitionId);
         let responsive: Vec<_> = partitions.filter(|partition| !silent.contains(&partition.to_string())).collect();
-        let (stuck, prepared, duplicates, ()) = join4(
+        let (import, stuck, prepared, duplicates, ()) = join5(
+            Box::pin(self.import_problem(&responsive)),
             self.stuck_waits(responsive.clone(), &queues),
             Box::pin(self.prepared_problems(&responsive)),
             Box::pin(self.duplicate_problems(&responsive)),
@@ -138,6 +140,7 @@ impl Overview {
             now.problems.extend(rows);
         }
 
+        now.problems.extend(import);
         mailboxes.sort_by_key(|mailbox| Reverse(mailbox.queued));
         now.mailboxes = truncated(&mut now, mailboxes, QUEUES_MAX);
         now.problems.extend(now.mailboxes.iter().map(mailbox_row));

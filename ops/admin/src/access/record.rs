@@ -15,7 +15,9 @@ use super::rule::AccessRule;
 /// The fields of request bodies that name the subject of a change, by path prefix. None holds a payload or a secret.
 const SUBJECTS: &[(&str, &[&str])] = &[
     ("/tokens", &["name", "role", "expires", "claims", "services", "key_prefixes"]),
-    ("/deployments", &["uri", "dry_run"]),
+    ("/deployments", &["uri", "dry_run", "force", "deployment_ids"]),
+    ("/kafka-clusters", &["name"]),
+    ("/subscriptions", &["source", "sink", "id", "to", "partition"]),
     ("/erasures", &["service"]),
     ("/holds/", &["service", "key", "handler", "invocation"]),
     ("/indexes/", &["fields", "counted", "public"]),

@@ -10,19 +10,19 @@ const BAR_COLUMNS: usize = 24;
 const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 const CLEAR_LINE: &str = "\r\u{1b}[K";
 
-pub(super) struct ProgressBar {
+pub(crate) struct ProgressBar {
     is_enabled: bool,
     /// `None` while the line is empty.
     drawn_at: Mutex<Option<Instant>>,
 }
 
 impl ProgressBar {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let is_dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
         Self { is_enabled: io::stderr().is_terminal() && !is_dumb, drawn_at: Mutex::new(None) }
     }
 
-    pub(super) fn show_replay(&self, progress: ReplayProgress) {
+    pub(crate) fn show_replay(&self, progress: ReplayProgress) {
         let label = match progress.stage {
             ReplayStage::Loading => "Loading rows",
             ReplayStage::Downloading => "Downloading segments",
@@ -31,7 +31,7 @@ impl ProgressBar {
         self.show(label, progress.done, progress.total);
     }
 
-    pub(super) fn show(&self, label: &str, done: u64, total: u64) {
+    pub(crate) fn show(&self, label: &str, done: u64, total: u64) {
         let mut drawn_at = self.drawn_at.lock().unwrap_or_else(PoisonError::into_inner);
         if self.is_enabled && drawn_at.is_none_or(|time| time.elapsed() >= REDRAW_INTERVAL) {
             *drawn_at = Some(Instant::now());
@@ -42,7 +42,7 @@ impl ProgressBar {
     }
 
     /// Empties the line, so that other output can use it.
-    pub(super) fn clear(&self) {
+    pub(crate) fn clear(&self) {
         if self.drawn_at.lock().unwrap_or_else(PoisonError::into_inner).take().is_some() {
             let _ = write!(io::stderr(), "{CLEAR_LINE}");
         }

@@ -17,7 +17,8 @@
 use abide_api::Identity;
 use abide_model::command::Priority;
 use abide_model::protocol::credentials::is_credential;
-use abide_model::protocol::{Header, caller};
+use abide_model::protocol::{Failure, Header, caller};
+use abide_model::scope_rule;
 use abide_sdk::service::CREDENTIALS;
 #[cfg(doc)]
 use abide_sdk::service::Options;
@@ -93,15 +94,11 @@ pub(super) fn warn_of_ignored_priority(head: &Parts, found: &PublicHandler, serv
     }
 }
 
-/// Warns once per process. Restate takes a limit key only in a scope, so other requests need no check.
-pub(super) fn warn_of_limit_key(head: &Parts) {
-    static WARNING: std::sync::Once = std::sync::Once::new();
-    let mut parameters = head.uri.query().unwrap_or_default().split('&');
-    if head.headers.contains_key("x-restate-limit-key") || parameters.any(|it| it.starts_with("limit-key=")) {
-        WARNING.call_once(|| {
-            tracing::warn!(target: "abide_node::ingress::headers", "the limit key of a request has no effect");
-        });
-    }
+/// Returns the platform's header for the limit key of a request in a scope.
+pub(super) fn limit_key(head: &Parts) -> Result<Option<Header>, Failure> {
+    let in_header = head.headers.get(scope_rule::KEY_HEADER).map(|value| String::from_utf8_lossy(value.as_bytes()));
+    let given = in_header.or_else(|| abide_engine::delay::parameter(head.uri.query()?, "limit-key"));
+    scope_rule::key_header(&given.unwrap_or_default()).map_err(|error| Failure::new(400, error.to_string()))
 }
 
 fn is_for(name: &HeaderName, handler: &PublicHandler) -> bool {

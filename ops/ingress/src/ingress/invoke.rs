@@ -127,7 +127,7 @@ impl IngressState {
         if let Some(scope) = path.scope {
             scope.qualify_request(invoke.key.as_mut(), invoke.idempotency_key.as_mut());
             invoke.headers.push(scope.header());
-            headers::warn_of_limit_key(head);
+            invoke.headers.extend(headers::limit_key(head)?);
         }
         Ok(AdmittedRequest { handler, invoke, mode })
     }

@@ -154,6 +154,7 @@ fn expected(part: &PartitionModel, id: InvocationId, inv: &InvocationModel) -> I
         caller: String::new(),
         trace: None,
         modified_at: 0,
+        absence: 0,
         journal_len: number(inv.journal.len()),
         sinks: inv.sinks.clone(),
         invoked_by: inv.terms.by.clone(),

@@ -11,13 +11,16 @@ use abide_model::view::ReadError;
 
 use super::has_started;
 use crate::rule::complete::{self, EndCause, Record};
-use crate::rule::{accept, prepared, route};
+use crate::rule::{accept, away, prepared, route};
 use crate::txn::Txn;
 
 /// The failure code of a killed invocation.
 const KILLED: u32 = 409;
 
 pub(super) fn kill(txn: &mut Txn<'_>, id: InvocationId, row: InvocationRow) -> Result<Answer, ReadError> {
+    if let Some(refusal) = away::refuse_order(id, &row) {
+        return Ok(refusal);
+    }
     if prepared::forward(txn, id, &row, Verb::Kill)? {
         return Ok(Answer::Appended);
     }

@@ -1,0 +1,112 @@
+//! Lists the unfinished work of an import.
+
+use std::ops::ControlFlow;
+
+use abide_model::command::Invoke;
+use abide_model::id::InvocationId;
+use abide_model::import::{
+    Absence, AwayKeyRow, ImportLinkRow, ImportPage, ImportedKey, LinkKind, ListedKey, ListedLink, MARK,
+};
+use abide_model::protocol::Input;
+use abide_model::table::{AwayKeys, Completions, ImportLinks, Invocations, Journals, Table};
+use abide_model::view::{RawView, ReadError, RowKey, View as _};
+use bytes::Bytes;
+use prost::Message as _;
+
+use crate::{Budget, QUERY_BYTES_SOFT_MAX, key_after, visit};
+
+/// The held calls of one key on a page.
+const CALLS_PER_KEY_MAX: usize = 100;
+
+/// Returns the links and then the keys after the encoded key `last`, and the last key if more may follow.
+///
+/// # Errors
+/// [`ReadError`] when the view cannot be read.
+pub fn import_page(view: &dyn RawView, last: Option<&[u8]>) -> Result<(ImportPage, Option<RowKey>), ReadError> {
+    let after = last.map(key_after).unwrap_or_default();
+    let mut page = ImportPage::default();
+    let mut budget = Budget::default();
+    let mut bytes = 0;
+    let mut count = |more: usize| {
+        bytes += more;
+        Ok(if bytes < QUERY_BYTES_SOFT_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+    };
+    let (from, to) = ImportLinks::whole();
+    if after < to {
+        let next = visit::<ImportLinks>(view, &from.max(after.clone()), &to, &mut budget, |id, row| {
+            let link = link(view, id, row)?;
+            let size = link.encoded_len();
+            page.links.push(link);
+            count(size)
+        })?;
+        if next.is_some() {
+            return Ok((page, next));
+        }
+    }
+    let (from, to) = AwayKeys::whole();
+    let mut calls_of_key = 0;
+    let next = visit::<AwayKeys>(view, &from.max(after), &to, &mut Budget::default(), |(object, position), row| {
+        if position == MARK {
+            calls_of_key = 0;
+            let object = ImportedKey { service: object.service, key: object.key };
+            page.keys.push(ListedKey { object, is_copied: row.is_copied });
+            return count(0);
+        }
+        if calls_of_key == CALLS_PER_KEY_MAX {
+            return count(0);
+        }
+        let call = held_call(view, &row)?;
+        calls_of_key += usize::from(call.is_some());
+        let size = call.as_ref().map_or(0, Invoke::encoded_len);
+        page.held_calls.extend(call);
+        count(size)
+    })?;
+    Ok((page, next))
+}
+
+fn link(view: &dyn RawView, id: InvocationId, row: ImportLinkRow) -> Result<ListedLink, ReadError> {
+    let kind = row.kind();
+    let mut link = ListedLink { id: Bytes::copy_from_slice(&id.to_bytes()), row, ..ListedLink::default() };
+    if kind == LinkKind::Detached {
+        return Ok(link);
+    }
+    let Some(invocation) = view.get::<Invocations>(&id)? else {
+        link.outcome = view.get::<Completions>(&id)?.and_then(|row| row.outcome);
+        return Ok(link);
+    };
+    link.is_unfinished = true;
+    if kind == LinkKind::Started {
+        for index in 1..invocation.journal_len {
+            if let Some(entry) = view.get::<Journals>(&(id, index))? {
+                link.signals.push(entry.message().decode()?);
+            }
+        }
+    }
+    Ok(link)
+}
+
+fn held_call(view: &dyn RawView, held: &AwayKeyRow) -> Result<Option<Invoke>, ReadError> {
+    let Some(id) = InvocationId::from_bytes(&held.invocation) else { return Ok(None) };
+    let row = view.get::<Invocations>(&id)?.filter(|row| row.absence() == Absence::Held);
+    let Some(target) = row.and_then(|row| row.target) else {
+        return Ok(None);
+    };
+    let Some(entry) = view.get::<Journals>(&(id, 0))? else { return Ok(None) };
+    let Input { headers, value, .. } = entry.message().decode()?;
+    let input = value.unwrap_or_default().content;
+    Ok(Some(Invoke { id: held.invocation.clone(), target: Some(target), input, headers, ..Invoke::default() }))
+}
+
+/// Counts the invocations and keys that an import has yet to move or settle, up to 2,000 of each.
+///
+/// # Errors
+/// [`ReadError`] when the view cannot be read.
+pub fn import_backlog(view: &dyn RawView) -> Result<u64, ReadError> {
+    fn rows<T: Table>(view: &dyn RawView) -> Result<u64, ReadError> {
+        let (from, to) = T::whole();
+        let mut budget = Budget::default();
+        visit::<T>(view, &from, &to, &mut budget, |_, _| Ok(ControlFlow::Continue(())))?;
+        Ok(budget.used() as u64)
+    }
+    Ok(rows::<ImportLinks>(view)?.max(rows::<AwayKeys>(view)?))
+}

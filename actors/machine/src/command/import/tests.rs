@@ -1,0 +1,108 @@
+use abide_model::command::{Body, Verb};
+use abide_model::erasure::{Erasure, ErasureId, ErasureOrder, KeySelection};
+use abide_model::import::{ImportItem, ImportedKey};
+use abide_model::protocol::SignalId;
+
+use super::*;
+use crate::testing::*;
+
+fn import(world: &mut World, action: ImportAction) -> Option<u32> {
+    let order = ImportOrder { items: vec![ImportItem { action: Some(action) }] };
+    refusal(&world.apply_request(1, Body::Import(order)))
+}
+
+fn key() -> ImportedKey {
+    ImportedKey { service: "S".into(), key: "k".into() }
+}
+
+fn fields(value: &str) -> ImportAction {
+    ImportAction::Fields(ImportedFields { object: key(), changes: vec![set("f", value)] })
+}
+
+fn moved(n: u128) -> Box<ImportedCall> {
+    Box::new(ImportedCall { invoke: keyed(n, flow_on("k")), source_id: "source".into() })
+}
+
+fn result(n: u128) -> ImportAction {
+    let outcome = failure(422, "no");
+    let target = Some(flow_on("k"));
+    let result = ImportedResult { id: bytes(id(n)), target, outcome, retention_ms: 5, ..ImportedResult::default() };
+    ImportAction::Result(Box::new(result))
+}
+
+#[test]
+fn away_key_refuses_clients_and_runs_held_messages_after_the_imported_queue() {
+    let mut world = World::new();
+    assert_eq!(import(&mut world, ImportAction::Started(moved(1))), None);
+    for request in [
+        invoked(invoke(2, flow_on("k"))),
+        invoked(invoke(2, reader())),
+        Body::Turn(direct(2, version(0, 0), vec![set("f", "lost")])),
+        signal(id(1), SignalId::Index(17)),
+        order(id(1), Verb::Cancel),
+        order(id(1), Verb::Kill),
+    ] {
+        assert_eq!(refusal(&world.apply_request(9, request)), Some(503));
+    }
+    assert!(world.apply_request(9, invoked(keyed(1, flow_on("k")))).contains(&known(9, id(1))));
+    let sender = world.start_flow(5, plain_flow());
+    world.append(sender, vec![one_way(invoke(3, flow_on("k")), 1)]);
+    assert_eq!(world.row(id(3)).absence(), Absence::Held);
+
+    for action in [fields("1"), result(1), ImportAction::Call(moved(4)), fields("late"), ImportAction::Open(key())] {
+        assert_eq!(import(&mut world, action), None);
+    }
+    assert_eq!(world.field("f"), Some("1".into()));
+    assert_eq!(world.completion(id(1)).outcome, Some(failure(422, "no")));
+    assert_eq!([4, 3].map(|n| world.row(id(n)).mailbox_seq), [Some(0), Some(1)]);
+    assert_eq!(refusal(&world.apply_request(9, invoked(invoke(2, flow_on("k"))))), None);
+}
+
+#[test]
+fn repeated_call_after_its_cancellation_does_not_run() {
+    let mut world = World::new();
+    let mut call = moved(1);
+    call.invoke.execute_at = u64::MAX / 2;
+    import(&mut world, ImportAction::Call(call.clone()));
+    assert_eq!(world.status(id(1)), "scheduled");
+    world.apply(order(id(1), Verb::Cancel));
+    import(&mut world, ImportAction::Call(call));
+    assert_eq!(world.rows.row::<Invocations>(&id(1)), None);
+}
+
+#[test]
+fn state_of_a_handler_is_never_overwritten() {
+    let mut world = World::new();
+    let flow = world.start_flow(1, flow_on("k"));
+    world.append(flow, vec![set_state("f", "own")]);
+    for action in [fields("1"), ImportAction::Started(moved(2)), result(1)] {
+        assert_eq!(import(&mut world, action), Some(409));
+    }
+    assert_eq!(world.field("f"), Some("own".into()));
+}
+
+#[test]
+fn placeholder_after_an_interrupted_copy_removes_the_copied_fields() {
+    let mut world = World::new();
+    import(&mut world, fields("1"));
+    assert_eq!(import(&mut world, ImportAction::Started(moved(1))), None);
+    assert_eq!(world.field("f"), None);
+}
+
+#[test]
+fn erased_placeholder_gets_no_result() {
+    let mut world = World::new();
+    import(&mut world, ImportAction::Started(moved(1)));
+    let erasure = Erasure {
+        id: ErasureId::new(Millis(1), 1).to_bytes(),
+        keys: KeySelection::prefix("S", "k"),
+        ..Erasure::default()
+    };
+    world.apply(Body::Erasure(Box::new(ErasureOrder { start: Some(erasure), ..ErasureOrder::default() })));
+    for _ in 0..10 {
+        world.apply(fire());
+    }
+    assert_eq!(world.rows.all::<AwayKeys>(), []);
+    import(&mut world, result(1));
+    assert_eq!(world.rows.all::<Completions>(), []);
+}

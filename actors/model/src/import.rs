@@ -1,0 +1,239 @@
+//! The data that `abide import` moves from a Restate server, the *source*. Since [`crate::level::IMPORTS`].
+//!
+//! An invocation that has started on the source finishes there. A *placeholder* keeps its id here, and its key is
+//! *away*: clients are refused, and the messages of handlers wait. A request can be repeated.
+
+use bytes::Bytes;
+use prost::Message;
+
+use crate::command::{FieldChange, Invoke, Outcome, Signal, Target};
+use crate::error::ON_SOURCE;
+use crate::id::{InvocationId, ObjectId, PartitionKey};
+use crate::protocol::{Failure, Notification, PromiseResult};
+use crate::table::AwayKeys;
+use crate::view::{RawView, ReadError, View as _};
+
+pub const ITEMS_PER_ORDER_MAX: usize = 1_000;
+/// The position in [`AwayKeys`] of the row that marks the key. Held invocations follow it.
+pub const MARK: u64 = 0;
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ImportOrder {
+    /// A refused item ends the order. Earlier items stay applied.
+    #[prost(message, repeated, tag = "1")]
+    pub items: Vec<ImportItem>,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ImportItem {
+    #[prost(oneof = "ImportAction", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
+    pub action: Option<ImportAction>,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Oneof)]
+pub enum ImportAction {
+    #[prost(message, tag = "1")]
+    Fields(ImportedFields),
+    #[prost(message, tag = "2")]
+    Promise(ImportedPromise),
+    /// Stores a result, and ends its placeholder.
+    #[prost(message, boxed, tag = "3")]
+    Result(Box<ImportedResult>),
+    /// Accepts a call that has not started on the source. It passes the mark of its key.
+    #[prost(message, boxed, tag = "4")]
+    Call(Box<ImportedCall>),
+    /// Creates a placeholder, and marks its key.
+    #[prost(message, boxed, tag = "5")]
+    Started(Box<ImportedCall>),
+    /// Releases a portion of the invocations that wait for a key, and removes its mark after the last one.
+    #[prost(message, tag = "6")]
+    Open(ImportedKey),
+    /// Removes the link of a call, by its binary id, once the source no longer has that call.
+    #[prost(bytes = "bytes", tag = "7")]
+    Settle(Bytes),
+    /// Changes the link of a call, by its binary id, to [`LinkKind::Detached`].
+    #[prost(bytes = "bytes", tag = "8")]
+    Detach(Bytes),
+    /// Delivers a signal like a handler.
+    #[prost(message, boxed, tag = "9")]
+    Signal(Box<Signal>),
+}
+
+impl ImportAction {
+    /// Returns `None` if the id is malformed, or does not belong to the partition of its key.
+    #[must_use]
+    pub fn partition_key(&self) -> Option<PartitionKey> {
+        let of = |id: &[u8], target: Option<&Target>| {
+            let found = InvocationId::from_bytes(id)?.partition_key;
+            let key = target.and_then(|target| target.key.as_deref());
+            key.is_none_or(|key| PartitionKey::of(key) == found).then_some(found)
+        };
+        match self {
+            Self::Fields(ImportedFields { object, .. })
+            | Self::Promise(ImportedPromise { object, .. })
+            | Self::Open(object) => Some(PartitionKey::of(&object.key)),
+            Self::Result(result) => of(&result.id, result.target.as_ref()),
+            Self::Call(call) | Self::Started(call) => of(&call.invoke.id, call.invoke.target.as_ref()),
+            Self::Settle(id) | Self::Detach(id) => of(id, None),
+            Self::Signal(signal) => of(&signal.target, None),
+        }
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Message)]
+pub struct ImportedKey {
+    #[prost(string, tag = "1")]
+    pub service: String,
+    #[prost(string, tag = "2")]
+    pub key: String,
+}
+
+impl From<ImportedKey> for ObjectId {
+    fn from(ImportedKey { service, key }: ImportedKey) -> Self {
+        Self { service, key }
+    }
+}
+
+/// Some fields of an object. Its other fields stay.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ImportedFields {
+    #[prost(message, required, tag = "1")]
+    pub object: ImportedKey,
+    #[prost(message, repeated, tag = "2")]
+    pub changes: Vec<FieldChange>,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ImportedPromise {
+    #[prost(message, required, tag = "1")]
+    pub object: ImportedKey,
+    #[prost(oneof = "PromiseResult", tags = "2, 3")]
+    pub result: Option<PromiseResult>,
+    #[prost(string, tag = "4")]
+    pub name: String,
+}
+
+/// Times are in ms since the Unix epoch.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ImportedResult {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub id: Bytes,
+    /// `None` keeps that of the placeholder.
+    #[prost(message, optional, tag = "2")]
+    pub target: Option<Target>,
+    #[prost(message, required, tag = "3")]
+    pub outcome: Outcome,
+    #[prost(string, optional, tag = "4")]
+    pub idempotency_key: Option<String>,
+    #[prost(uint64, tag = "5")]
+    pub created_at: u64,
+    #[prost(uint64, tag = "6")]
+    pub completed_at: u64,
+    /// 0 keeps nothing.
+    #[prost(uint64, tag = "7")]
+    pub retention_ms: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ImportedCall {
+    #[prost(message, required, tag = "1")]
+    pub invoke: Invoke,
+    /// The id on the source. It differs for invocations in a scope.
+    #[prost(string, tag = "2")]
+    pub source_id: String,
+}
+
+/// The reason why a pending invocation is in no mailbox.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum Absence {
+    None = 0,
+    /// Its key is away.
+    Held = 1,
+    /// It runs on the source.
+    Placeholder = 2,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum LinkKind {
+    /// It runs on the source, and has a placeholder here.
+    Started = 0,
+    /// It runs here. Its original on the source waits for the result, and can be cancelled there.
+    Copied = 1,
+    /// It runs here. The import removes its original.
+    Detached = 2,
+}
+
+/// An invocation that both servers know. The link outlasts a cancellation, so a repeated import cannot undo that.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ImportLinkRow {
+    #[prost(string, tag = "1")]
+    pub source_id: String,
+    #[prost(enumeration = "LinkKind", tag = "2")]
+    pub kind: i32,
+}
+
+/// The mark of a key, or an invocation that waits for it.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct AwayKeyRow {
+    /// In the mark: whether the state has arrived. Handlers may have changed it since.
+    #[prost(bool, tag = "1")]
+    pub is_copied: bool,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub invocation: Bytes,
+    #[prost(uint64, tag = "3")]
+    pub incarnation: u64,
+}
+
+/// Returns whether the key of `target` is still on the source.
+pub fn is_away(view: &dyn RawView, target: &Target) -> Result<bool, ReadError> {
+    let Some(object) = target.object() else { return Ok(false) };
+    Ok(view.get::<AwayKeys>(&(object, MARK))?.is_some())
+}
+
+/// Returns the refusal of a request for `subject`, a key or an invocation that is still on the source.
+#[must_use]
+pub fn refusal(subject: &str) -> Failure {
+    let text =
+        format!("{subject} is still on Restate; send the request there, or wait until `abide import` has moved it");
+    Failure::coded(503, ON_SOURCE, text)
+}
+
+/// A page of the import's unfinished work.
+#[derive(Clone, PartialEq, Message)]
+pub struct ImportPage {
+    #[prost(message, repeated, tag = "1")]
+    pub links: Vec<ListedLink>,
+    #[prost(message, repeated, tag = "2")]
+    pub keys: Vec<ListedKey>,
+    /// The first held calls of each key, in order. A started invocation may wait for one.
+    #[prost(message, repeated, tag = "3")]
+    pub held_calls: Vec<Invoke>,
+    #[prost(string, optional, tag = "4")]
+    pub next: Option<String>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct ListedLink {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub id: Bytes,
+    #[prost(message, required, tag = "2")]
+    pub row: ImportLinkRow,
+    /// This and the next fields are not set for [`LinkKind::Detached`].
+    #[prost(bool, tag = "3")]
+    pub is_unfinished: bool,
+    #[prost(message, optional, tag = "4")]
+    pub outcome: Option<Outcome>,
+    /// The signals that handlers have sent to a placeholder.
+    #[prost(message, repeated, tag = "5")]
+    pub signals: Vec<Notification>,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ListedKey {
+    #[prost(message, required, tag = "1")]
+    pub object: ImportedKey,
+    #[prost(bool, tag = "2")]
+    pub is_copied: bool,
+}

@@ -1,0 +1,75 @@
+//! Stores the data that `abide import` moves from Restate, and lists its unfinished work.
+
+use std::collections::BTreeMap;
+
+use abide_host::Refusal;
+use abide_inspect::{self as inspect, LimitCursor};
+use abide_macros::boxed;
+use abide_model::command::Body;
+use abide_model::effect::Answer;
+use abide_model::error::{BUILD_TOO_OLD, TOO_LARGE};
+use abide_model::id::PartitionId;
+use abide_model::import::{ITEMS_PER_ORDER_MAX, ImportAction, ImportOrder, ImportPage};
+use abide_model::level;
+use abide_model::protocol::Failure;
+use futures_util::future::join_all;
+
+use super::inspection::parse_cursor;
+use super::read::PartitionReader;
+use super::route::RequestRouter;
+use crate::request::EngineError;
+
+/// The node's side of `abide import`.
+#[doc(hidden)]
+pub struct Imports {
+    pub(super) router: RequestRouter,
+    pub(super) reader: PartitionReader,
+}
+
+impl Imports {
+    /// Applies the items of each partition in their order. After an error, some items may be applied.
+    #[boxed]
+    pub async fn apply(&self, order: ImportOrder) -> Result<(), EngineError> {
+        if self.router.cluster().wanted().cluster.features < u32::from(level::IMPORTS) {
+            let text = "some nodes run a build that cannot import: upgrade them first";
+            return Err(Refusal::Invalid(Failure::coded(503, BUILD_TOO_OLD, text)).into());
+        }
+        if order.items.len() > ITEMS_PER_ORDER_MAX {
+            let text = format!("a request has at most {ITEMS_PER_ORDER_MAX} items");
+            return Err(Refusal::Invalid(Failure::coded(413, TOO_LARGE, text)).into());
+        }
+        let mut orders: BTreeMap<PartitionId, ImportOrder> = BTreeMap::new();
+        for item in order.items {
+            let key = item.action.as_ref().and_then(ImportAction::partition_key);
+            let key = key.ok_or_else(|| EngineError::invalid("an item is empty, or its id does not match its key"))?;
+            orders.entry(self.router.partition_of(key)).or_default().items.push(item);
+        }
+        let answers = orders.into_iter().map(|(partition, order)| self.router.order_in(partition, Body::Import(order)));
+        for answer in join_all(answers).await {
+            if let Answer::Refused(failure) = answer? {
+                return Err(Refusal::Invalid(failure).into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the first page after the cursor that is not empty, or an empty last page.
+    #[boxed]
+    pub async fn list(&self, after: Option<&str>) -> Result<ImportPage, EngineError> {
+        let mut at = parse_cursor(after)?.unwrap_or(LimitCursor { partition: PartitionId(0), last: None });
+        self.reader.check_partition(at.partition)?;
+        loop {
+            let last = at.last.take();
+            let (page, next) =
+                self.reader.inspect(at.partition, move |view| inspect::import_page(view, last.as_deref())).await?;
+            match (next, self.reader.next_partition(at.partition, None)) {
+                (Some(last), _) => at.last = Some(last),
+                (None, Some(partition)) => at.partition = partition,
+                (None, None) => return Ok(page),
+            }
+            if page != ImportPage::default() {
+                return Ok(ImportPage { next: Some(at.to_string()), ..page });
+            }
+        }
+    }
+}

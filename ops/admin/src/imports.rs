@@ -1,0 +1,30 @@
+//! The routes of `abide import`. Their bodies are protobuf, because they carry binary payloads.
+
+use abide_engine::engine::Engine;
+use abide_model::import::ImportOrder;
+use axum::Router;
+use axum::body::Bytes;
+use axum::extract::{RawQuery, State};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::get;
+use prost::Message as _;
+
+use super::answer::AdminError;
+use super::request::Parameters;
+
+pub(super) fn routes() -> Router<Engine> {
+    Router::new().route("/imports", get(list).post(apply))
+}
+
+async fn list(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Result<Response, AdminError> {
+    let parameters = Parameters(query);
+    let page = engine.imports().list(parameters.get("after").as_deref()).await?;
+    Ok(([(header::CONTENT_TYPE, "application/x-protobuf")], page.encode_to_vec()).into_response())
+}
+
+async fn apply(State(engine): State<Engine>, body: Bytes) -> Result<StatusCode, AdminError> {
+    let order = ImportOrder::decode(body).map_err(|error| AdminError::invalid(error.to_string()))?;
+    engine.imports().apply(order).await?;
+    Ok(StatusCode::NO_CONTENT)
+}

@@ -1,0 +1,242 @@
+//! `abide import`: moves the services and the data of a Restate server into this cluster.
+//!
+//! A call must not run on both servers. The import therefore first registers a [`stand_in`] on Restate, which receives
+//! every new invocation and runs no code. Only the invocations that have started can then change anything there.
+//!
+//! | step | module |
+//! |---|---|
+//! | register the deployments here, pause them, and replace them on Restate | [`switch`] |
+//! | copy results, and the state of all keys without a started invocation | [`copy`] |
+//! | move each call and each remaining key as soon as that is safe | [`pass`] |
+//!
+//! The command keeps no state of its own, so it can stop at any moment.
+
+mod cluster;
+mod copy;
+mod pass;
+mod plan;
+mod relay;
+mod restate;
+mod row;
+mod signals;
+mod stand_in;
+mod switch;
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use abide_model::command::Outcome;
+use abide_model::import::{ImportAction, LinkKind};
+use abide_model::protocol::Failure;
+use clap::{Args, Subcommand};
+use serde::Serialize;
+
+use self::cluster::Destination;
+use self::copy::Copier;
+use self::pass::{Mover, Remainder};
+use self::restate::Restate;
+use self::stand_in::StandIn;
+use self::switch::Catalog;
+use crate::context::CliContext;
+use crate::error::{CliError, Exit};
+use crate::table::{self, TableCell, TableColumn};
+use crate::text::{Style, clean, count};
+
+/// The pause between two passes. It is longer if a pass takes longer, to spare Restate.
+const PASS_INTERVAL_MIN: Duration = Duration::from_millis(300);
+/// Passes without work that end a run. A message between Restate's partitions is invisible for a moment.
+const QUIET_PASSES: u32 = 3;
+const STARTED_SHOWN_MAX: usize = 100;
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+#[derive(Subcommand)]
+pub(crate) enum ImportCommand {
+    /// Move the deployments, state, calls and results of a Restate server here. Repeat it until nothing remains.
+    ///
+    /// After a confirmation, Restate starts no new invocation. RESTATE_AUTH_TOKEN may hold a token for Restate.
+    Restate(RestateArgs),
+    /// Give up the invocations and keys that are still on Restate. Their state and results do not move.
+    Abandon,
+}
+
+#[derive(Args)]
+pub(crate) struct RestateArgs {
+    /// The address of Restate's admin API.
+    #[arg(value_name = "URL")]
+    source: String,
+    /// The address of Restate's ingress. The default is the one that Restate reports.
+    #[arg(long, value_name = "URL")]
+    restate_ingress: Option<String>,
+    /// The address at which this command receives the new invocations of Restate.
+    #[arg(long, default_value = "127.0.0.1:9079", value_name = "IP:PORT")]
+    listen: SocketAddr,
+    /// The address by which Restate reaches --listen, if it differs. It must be the same in every run.
+    #[arg(long, value_name = "URL")]
+    advertise: Option<String>,
+    /// Show what would move, and change neither server.
+    #[arg(long)]
+    dry_run: bool,
+    /// Keep running until every started invocation has finished and moved.
+    #[arg(long, conflicts_with = "dry_run")]
+    wait: bool,
+}
+
+/// The items that one run has moved.
+#[derive(Clone, Copy, Default, Serialize)]
+struct MovedCounts {
+    fields: u64,
+    results: u64,
+    calls: u64,
+}
+
+#[derive(Serialize)]
+struct ImportReport {
+    moved: MovedCounts,
+    #[serde(flatten)]
+    remainder: Remainder,
+}
+
+pub(crate) fn run(context: &CliContext, command: ImportCommand) -> Result<(), CliError> {
+    match command {
+        ImportCommand::Restate(args) => import(context, &args),
+        ImportCommand::Abandon => abandon(context),
+    }
+}
+
+fn import(context: &CliContext, args: &RestateArgs) -> Result<(), CliError> {
+    let restate = Restate::connect(&args.source, args.restate_ingress.as_deref(), context)?;
+    let mut catalog = Catalog::read(&restate, context)?;
+    if args.dry_run || !catalog.is_switched() {
+        let plan = plan::read(&restate, &catalog, context)?;
+        if args.dry_run {
+            return context.output.result(&plan, |style| plan.render(style));
+        }
+        context.output.note(&plan.render(&context.output.style()));
+        context.output.confirm("Stop Restate from starting invocations, and move its services to Abide?")?;
+    }
+    let base = args.advertise.clone().unwrap_or_else(|| format!("http://{}", args.listen));
+    let stand_in = StandIn::start(args.listen, &catalog, base.trim_end_matches('/'))?;
+    if !catalog.is_copied() {
+        switch::begin(&restate, &mut catalog, &stand_in, context)?;
+    }
+    let mut copier = Copier::new(&restate, &catalog, context);
+    if !catalog.is_copied() {
+        copier.copy_all()?;
+        switch::mark_copied(&restate, &catalog, &stand_in)?;
+    }
+    let mut mover = Mover::new(copier, &stand_in);
+    // The queued calls arrive before clients can overtake them.
+    let first = mover.pass()?;
+    switch::resume_services(context)?;
+    let remainder = follow(&mut mover, first, args.wait, context)?;
+    let report = ImportReport { moved: mover.moved(), remainder };
+    context.output.result(&report, |style| render(&report, style))?;
+    if report.remainder.is_empty() {
+        return Ok(());
+    }
+    let message = "the import is not finished; run it again with --wait, because work on Restate needs it".to_owned();
+    Err(CliError::Shown { message, exit: Exit::Conflict })
+}
+
+/// Repeats passes until nothing remains or, without `waits`, until nothing can move now.
+fn follow(
+    mover: &mut Mover<'_>,
+    mut last: Remainder,
+    waits: bool,
+    context: &CliContext,
+) -> Result<Remainder, CliError> {
+    let mut quiet_passes = 0;
+    let mut interval = PASS_INTERVAL_MIN;
+    let mut shown_count = None;
+    loop {
+        quiet_passes = if last.is_changing { 0 } else { quiet_passes + 1 };
+        if quiet_passes >= QUIET_PASSES {
+            if !waits || last.is_empty() {
+                return Ok(last);
+            }
+            match shown_count.replace(last.started.len()) {
+                None => context.output.note(&format!("{}Waiting.", remainder_text(&last, &context.output.style()))),
+                Some(shown) if shown != last.started.len() => {
+                    context.output.note(&format!("Started on Restate: {}", last.started.len()));
+                }
+                Some(_) => {}
+            }
+        }
+        std::thread::sleep(interval);
+        let begun = Instant::now();
+        match mover.pass() {
+            Ok(remainder) => {
+                interval = if remainder.is_changing { Duration::ZERO } else { begun.elapsed() }.max(PASS_INTERVAL_MIN);
+                last = remainder;
+            }
+            Err(error) if waits && cluster::is_passing(&error) => {
+                context.output.note(&format!("{}; trying again", clean(&error.to_string())));
+                interval = RETRY_DELAY;
+                last.is_changing = true;
+            }
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+fn render(ImportReport { moved, remainder }: &ImportReport, style: &Style) -> String {
+    let fields = count(moved.fields, "state field");
+    let moved = format!("Moved {fields}, {} and {}.\n", count(moved.results, "result"), count(moved.calls, "call"));
+    let rest = if remainder.is_empty() { "Nothing remains on Restate.\n" } else { &remainder_text(remainder, style) };
+    moved + rest
+}
+
+fn remainder_text(remainder: &Remainder, style: &Style) -> String {
+    let others = match remainder.waiting {
+        0 => String::new(),
+        waiting => format!("Other calls that remain on Restate: {waiting}\n"),
+    };
+    started_table(&remainder.started, style) + &others
+}
+
+fn started_table(started: &[row::StartedInvocation], style: &Style) -> String {
+    if started.is_empty() {
+        return String::new();
+    }
+    let columns = [TableColumn::new("ID"), TableColumn::new("TARGET").shrinks(12), TableColumn::new("STATUS")];
+    let cells = |it: &row::StartedInvocation| -> Vec<TableCell> {
+        [&it.id, &it.target, &it.status].map(|text| clean(text).into()).into()
+    };
+    let rows: Vec<_> = started.iter().take(STARTED_SHOWN_MAX).map(cells).collect();
+    let rest = match started.len() - rows.len() {
+        0 => String::new(),
+        more => format!("… and {more} more; --json lists all\n"),
+    };
+    let heading = count(started.len() as u64, "started invocation");
+    format!("{heading} must finish on Restate:\n{}{rest}", table::render(&columns, &rows, style))
+}
+
+fn abandon(context: &CliContext) -> Result<(), CliError> {
+    if !switch::paused_services(context)?.is_empty() {
+        let text = "the first copy is incomplete; run the import again, or start over with an empty cluster";
+        return Err(CliError::Local(text.to_owned()));
+    }
+    let mut destination = Destination::new(context);
+    let mut listed = destination.list()?;
+    let started = listed.links.iter().filter(|link| link.row.kind() == LinkKind::Started).count() as u64;
+    let keys = listed.keys.len() as u64;
+    let subject = format!("{} and the state of {}", count(started, "started invocation"), count(keys, "key"));
+    context.output.confirm(&format!("Give up {subject}? Stop Restate first, or calls can run on both servers."))?;
+    while !listed.links.is_empty() || !listed.keys.is_empty() {
+        for link in listed.links {
+            let outcome = Outcome::failure(Failure::new(409, "the import from Restate was abandoned"));
+            let is_started = link.row.kind() == LinkKind::Started;
+            destination.push(if is_started {
+                copy::unknown_result(link.id, outcome)
+            } else {
+                ImportAction::Settle(link.id)
+            })?;
+        }
+        for key in listed.keys {
+            destination.push(ImportAction::Open(key.object))?;
+        }
+        destination.flush()?;
+        listed = destination.list()?;
+    }
+    context.output.result(&serde_json::json!({ "started": started, "keys": keys }), |_| format!("Gave up {subject}.\n"))
+}

@@ -1,0 +1,282 @@
+//! Copies state, promises, results and calls from Restate.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::{Mutex, PoisonError};
+use std::time::SystemTime;
+
+use abide_model::command::{FieldChange, Outcome};
+use abide_model::id::{InvocationId, Millis};
+use abide_model::import::{ImportAction, ImportedFields, ImportedKey, ImportedPromise, ImportedResult};
+use abide_model::protocol::scope::Scope;
+use abide_model::protocol::{Failure, Metadata, Output, OutputResult, PromiseResult, Value};
+use bytes::Bytes;
+use prost::Message;
+use serde::Deserialize;
+use ureq::http::Method;
+
+use super::cluster::Destination;
+use super::restate::{self, Restate, in_parallel, invalid, sql_list};
+use super::row::{self, HexBytes, SELECT_INVOCATIONS, SourceInvocation};
+use super::switch::Catalog;
+use super::{MovedCounts, pass};
+use crate::context::CliContext;
+use crate::error::CliError;
+use crate::state::progress::ProgressBar;
+
+/// The ids or keys in one query.
+pub(super) const LOOKUPS_PER_QUERY: usize = 500;
+/// Time for which the failure of an invocation stays whose real result is unknown, in ms.
+const UNKNOWN_RESULT_RETENTION_MS: u64 = 86_400_000;
+
+pub(super) struct Copier<'a> {
+    pub(super) restate: &'a Restate,
+    pub(super) catalog: &'a Catalog,
+    pub(super) context: &'a CliContext,
+    pub(super) destination: Destination<'a>,
+    pub(super) progress: ProgressBar,
+    pub(super) moved: MovedCounts,
+}
+
+/// Ends a placeholder with a result that is not Restate's.
+pub(super) fn unknown_result(id: Bytes, outcome: Outcome) -> ImportAction {
+    let now = Millis::from(SystemTime::now()).0;
+    ImportAction::Result(Box::new(ImportedResult {
+        id,
+        outcome,
+        created_at: now,
+        completed_at: now,
+        retention_ms: UNKNOWN_RESULT_RETENTION_MS,
+        ..ImportedResult::default()
+    }))
+}
+
+impl<'a> Copier<'a> {
+    pub(super) fn new(restate: &'a Restate, catalog: &'a Catalog, context: &'a CliContext) -> Self {
+        let destination = Destination::new(context);
+        Self { restate, catalog, context, destination, progress: ProgressBar::new(), moved: MovedCounts::default() }
+    }
+
+    /// Copies everything that can no longer change on Restate. The services must be paused on Abide.
+    pub(super) fn copy_all(&mut self) -> Result<(), CliError> {
+        let restate = self.restate;
+        let catalog = self.catalog;
+        for started in pass::unfinished(restate)?.iter().filter(|row| row.may_have_started(catalog)) {
+            self.add_placeholders(started)?;
+        }
+        self.destination.flush()?;
+        let listed = self.destination.list()?;
+        let away: HashSet<_> = listed.keys.into_iter().map(|key| key.object).collect();
+        let linked: HashSet<_> = listed.links.into_iter().map(|link| link.row.source_id).collect();
+
+        // The results go first, so no workflow's state arrives without the result that removes it later.
+        let total = restate.count("sys_invocation_status WHERE status = 'completed'")?;
+        let mut rows = Vec::new();
+        restate.for_each(&format!("{SELECT_INVOCATIONS} WHERE status = 'completed'"), |row: SourceInvocation| {
+            if !linked.contains(&row.id.to_string()) {
+                rows.push(row);
+            }
+            if rows.len() == LOOKUPS_PER_QUERY {
+                self.copy_results(&std::mem::take(&mut rows))?;
+                self.progress.show("Copying results", self.moved.results, total);
+            }
+            Ok(())
+        })?;
+        self.copy_results(&rows)?;
+        self.copy_state("true", restate.count("state")?, |object| !away.contains(object))?;
+        self.progress.clear();
+        self.destination.flush()
+    }
+
+    pub(super) fn add_placeholders(&mut self, row: &SourceInvocation) -> Result<(), CliError> {
+        row.placeholders(self.catalog).try_for_each(|call| self.destination.push(ImportAction::Started(Box::new(call))))
+    }
+
+    fn copy_results(&mut self, rows: &[SourceInvocation]) -> Result<(), CliError> {
+        let mut outcomes = self.outcomes(rows)?;
+        for row in rows {
+            if let Some(outcome) = outcomes.remove(&row.id) {
+                self.push_result(row, outcome)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn push_result(&mut self, row: &SourceInvocation, outcome: Outcome) -> Result<(), CliError> {
+        self.moved.results += 1;
+        self.destination.push(ImportAction::Result(Box::new(ImportedResult {
+            id: row::binary(row.abide_id(self.catalog)),
+            target: Some(row.target(self.catalog)),
+            outcome,
+            idempotency_key: row.stored_idempotency_key(),
+            created_at: row.created_at.unwrap_or_default(),
+            completed_at: row.completed_at.unwrap_or_default(),
+            retention_ms: row.retention_ms.unwrap_or_default(),
+        })))
+    }
+
+    /// Returns the outcomes of completed invocations, except those that have expired meanwhile.
+    pub(super) fn outcomes(&self, rows: &[SourceInvocation]) -> Result<HashMap<InvocationId, Outcome>, CliError> {
+        let mut outputs = self.entries::<Output>(rows.iter(), "Command: Output")?;
+        let mut outcomes = HashMap::new();
+        let mut without_journal = Vec::new();
+        for row in rows {
+            let is_success = row.completion_result.as_deref() == Some("success");
+            match outputs.remove(&row.id).and_then(|output| output.result) {
+                Some(OutputResult::Value(value)) if is_success => {
+                    outcomes.insert(row.id, Outcome::success(value.content));
+                }
+                Some(OutputResult::Failure(failure)) if !is_success => {
+                    outcomes.insert(row.id, Outcome::failure(failure));
+                }
+                _ => without_journal.push(row.id),
+            }
+        }
+        let outcomes = Mutex::new(outcomes);
+        let restate = self.restate;
+        in_parallel(&without_journal, |id| {
+            let found = fetch_outcome(restate, *id)?;
+            outcomes.lock().unwrap_or_else(PoisonError::into_inner).extend(found.map(|outcome| (*id, outcome)));
+            Ok(())
+        })?;
+        Ok(outcomes.into_inner().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Returns the journal entry of type `entry_type` of each invocation that has one.
+    fn entries<'r, M: Message + Default>(
+        &self,
+        rows: impl Iterator<Item = &'r SourceInvocation>,
+        entry_type: &str,
+    ) -> Result<HashMap<InvocationId, M>, CliError> {
+        #[derive(Deserialize)]
+        struct Entry {
+            id: String,
+            raw: HexBytes,
+        }
+        let ids: Vec<_> = rows.map(|row| row.id.to_string()).collect();
+        let mut entries = HashMap::new();
+        if !ids.is_empty() {
+            let ids = sql_list(ids.iter().map(String::as_str));
+            let sql = format!("SELECT id, raw FROM sys_journal WHERE id IN ({ids}) AND entry_type = '{entry_type}'");
+            self.restate.for_each(&sql, |Entry { id, raw }| {
+                entries.insert(id.parse().map_err(invalid)?, M::decode(raw.0).map_err(invalid)?);
+                Ok(())
+            })?;
+        }
+        Ok(entries)
+    }
+
+    /// Copies calls that have not started, in their order. Returns the ids of those that Restate still had.
+    pub(super) fn copy_calls(&mut self, rows: &[&SourceInvocation]) -> Result<HashSet<InvocationId>, CliError> {
+        let mut copied = HashSet::new();
+        for some in rows.chunks(LOOKUPS_PER_QUERY) {
+            self.progress.show("Moving calls", copied.len() as u64, rows.len() as u64);
+            let mut inputs = self.entries(some.iter().copied(), "Command: Input")?;
+            for row in some {
+                let Some(input) = inputs.remove(&row.id) else { continue };
+                self.destination.push(ImportAction::Call(Box::new(row.call(self.catalog, input))))?;
+                self.moved.calls += 1;
+                copied.insert(row.id);
+            }
+        }
+        self.progress.clear();
+        Ok(copied)
+    }
+
+    pub(super) fn copy_objects(&mut self, objects: &[&ImportedKey]) -> Result<(), CliError> {
+        for some in objects.chunks(LOOKUPS_PER_QUERY) {
+            // A key outside of any scope may look like a qualified one.
+            let plain = some.iter().filter_map(|object| Some(Scope::split(&object.key)?.1));
+            let keys = sql_list(some.iter().map(|object| object.key.as_str()).chain(plain));
+            let wanted: HashSet<_> = some.iter().copied().collect();
+            self.copy_state(&format!("service_key IN ({keys})"), 0, |object| wanted.contains(object))?;
+        }
+        Ok(())
+    }
+
+    /// Copies the fields and the completed promises of the objects that `condition` and `selects` both accept.
+    fn copy_state(
+        &mut self,
+        condition: &str,
+        total: u64,
+        selects: impl Fn(&ImportedKey) -> bool,
+    ) -> Result<(), CliError> {
+        #[derive(Deserialize)]
+        struct NamedValue {
+            scope: Option<String>,
+            service_name: String,
+            service_key: String,
+            key: String,
+            #[serde(default)]
+            value: HexBytes,
+            failure: Option<String>,
+        }
+        let restate = self.restate;
+        let object_of = |it: &NamedValue| row::object(it.scope.as_deref(), &it.service_name, &it.service_key);
+        let select = "SELECT scope, service_name, service_key, key";
+        restate.for_each(&format!("{select}, value FROM state WHERE {condition}"), |field: NamedValue| {
+            let object = object_of(&field);
+            if !selects(&object) {
+                return Ok(());
+            }
+            self.moved.fields += 1;
+            if total > 0 {
+                self.progress.show("Copying state", self.moved.fields, total);
+            }
+            let changes = vec![FieldChange { field: field.key, value: Some(field.value.0) }];
+            self.destination.push(ImportAction::Fields(ImportedFields { object, changes }))
+        })?;
+        let results = "completion_success_value AS value, completion_failure AS failure";
+        let sql = format!("{select}, {results} FROM sys_promise WHERE completed AND {condition}");
+        restate.for_each(&sql, |promise: NamedValue| {
+            let object = object_of(&promise);
+            if !selects(&object) {
+                return Ok(());
+            }
+            let result = match &promise.failure {
+                Some(text) => PromiseResult::Failure(parse_failure(text)),
+                None => PromiseResult::Value(Value { content: promise.value.0 }),
+            };
+            let promise = ImportedPromise { object, name: promise.key, result: Some(result) };
+            self.destination.push(ImportAction::Promise(promise))
+        })
+    }
+}
+
+/// Returns `None` if the result has expired.
+fn fetch_outcome(restate: &Restate, id: InvocationId) -> Result<Option<Outcome>, CliError> {
+    #[derive(Deserialize)]
+    struct SourceFailure {
+        code: u32,
+        message: String,
+        #[serde(default)]
+        metadata: BTreeMap<String, String>,
+    }
+    let response = restate.ingress(&Method::GET, &format!("/restate/output/{id}"), &[], &[])?;
+    if response.is_from_invocation {
+        let SourceFailure { code, message, metadata } = restate::parse(&response.body)?;
+        let metadata = metadata.into_iter().map(|(key, value)| Metadata { key, value }).collect();
+        return Ok(Some(Outcome::failure(Failure { code, message, metadata })));
+    }
+    if response.status == 404 { Ok(None) } else { Ok(Some(Outcome::success(response.success()?.body.into()))) }
+}
+
+/// Parses the text of a failure in SQL: `[422] no`, or `[500 Internal] no`.
+fn parse_failure(text: &str) -> Failure {
+    let parse = || {
+        let (code, message) = text.strip_prefix('[')?.split_once(']')?;
+        Some(Failure::new(code.split(' ').next()?.parse().ok()?, message.strip_prefix(' ').unwrap_or(message)))
+    };
+    parse().unwrap_or_else(|| Failure::new(500, text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failure_in_sql_keeps_its_code_and_message() {
+        assert_eq!(parse_failure("[422] a [b] c"), Failure::new(422, "a [b] c"));
+        assert_eq!(parse_failure("[500 Internal] no"), Failure::new(500, "no"));
+        assert_eq!(parse_failure("odd"), Failure::new(500, "odd"));
+    }
+}

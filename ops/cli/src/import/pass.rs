@@ -1,0 +1,337 @@
+//! Compares the unfinished invocations of both servers, and moves what is safe to move.
+//!
+//! A key is *busy* while an invocation with a placeholder is unfinished on it. Only a pass lets code start on Restate,
+//! and only on a busy key, so no other key changes while the pass reads it.
+//!
+//! | on Restate | action |
+//! |---|---|
+//! | a key that is no longer busy | copy its state, move its queue, and open it |
+//! | the end of an invocation with a placeholder | copy its result |
+//! | a parked invocation with a placeholder, or on a busy key | run it on Restate |
+//! | another call on a busy key; a delayed call whose sender has not finished and may cancel it | wait |
+//! | any other call | copy it |
+//! | the original of a call that has ended on Abide | give it the result, because its caller may wait there |
+//! | an original that has been cancelled | cancel its copy |
+//! | the original of a delayed call, once no started invocation can cancel or await it | kill it |
+
+use std::collections::{HashMap, HashSet};
+use std::time::Duration;
+
+use abide_model::command::{Access, Outcome};
+use abide_model::id::InvocationId;
+use abide_model::import::{ImportAction, ImportPage, ImportedKey, ImportedResult, LinkKind, ListedLink};
+use abide_model::protocol::{Failure, SIGNAL_CANCEL};
+use serde::{Deserialize, Serialize};
+
+use super::MovedCounts;
+use super::copy::{Copier, LOOKUPS_PER_QUERY, unknown_result};
+use super::relay::Relay;
+use super::restate::{Restate, in_parallel, invalid, sql_list};
+use super::row::{self, SELECT_INVOCATIONS, SourceInvocation, StartedInvocation};
+use super::signals::{self, WatchedJournal, WatchedJournals};
+use super::stand_in::{Decision, StandIn};
+use super::switch::Catalog;
+use crate::error::CliError;
+
+/// The command keeps about 1 KiB for each unfinished invocation.
+const UNFINISHED_MAX: usize = 2_000_000;
+/// The checks whether the stand-in has pinned an invocation. A later pass continues after the last one.
+const PIN_CHECKS: usize = 10;
+const PIN_CHECK_INTERVAL: Duration = Duration::from_millis(25);
+const KILLS_PER_REDRAW: usize = 1_000;
+
+/// The work that remains on Restate.
+#[derive(Serialize)]
+pub(super) struct Remainder {
+    pub(super) started: Vec<StartedInvocation>,
+    /// The number of other unfinished invocations.
+    pub(super) waiting: usize,
+    /// Whether the pass has done something, so that the next one may find more.
+    #[serde(skip)]
+    pub(super) is_changing: bool,
+}
+
+impl Remainder {
+    pub(super) fn is_empty(&self) -> bool {
+        self.started.is_empty() && self.waiting == 0
+    }
+}
+
+pub(super) fn unfinished(restate: &Restate) -> Result<Vec<SourceInvocation>, CliError> {
+    let mut rows = Vec::new();
+    restate.for_each(&format!("{SELECT_INVOCATIONS} WHERE status <> 'completed'"), |row: SourceInvocation| {
+        if row.lacks_due_time() {
+            return Err(invalid(format!("the delayed call {} has no due time", row.id)));
+        }
+        if rows.len() == UNFINISHED_MAX {
+            return Err(CliError::Local(format!("Restate has more than {UNFINISHED_MAX} unfinished invocations")));
+        }
+        rows.push(row);
+        Ok(())
+    })?;
+    Ok(rows)
+}
+
+/// The actions of one pass.
+#[derive(Default)]
+struct Actions<'r> {
+    calls: Vec<&'r SourceInvocation>,
+    /// The parked invocations that run on Restate.
+    handed_over: Vec<&'r SourceInvocation>,
+    killed: Vec<&'r SourceInvocation>,
+    resumed: Vec<InvocationId>,
+    decisions: HashMap<InvocationId, Decision>,
+}
+
+/// The work on both servers, by Restate's ids.
+struct Situation<'r> {
+    links: HashMap<InvocationId, &'r ListedLink>,
+    busy: HashSet<ImportedKey>,
+    has_started: bool,
+}
+
+impl<'r> Situation<'r> {
+    fn new(listed: &'r ImportPage, rows: &[SourceInvocation]) -> Result<Self, CliError> {
+        let mut situation = Self { links: HashMap::new(), busy: HashSet::new(), has_started: false };
+        for link in &listed.links {
+            situation.links.insert(source_id(link)?, link);
+        }
+        let away: HashSet<_> = listed.keys.iter().filter(|key| !key.is_copied).map(|key| &key.object).collect();
+        let held = rows.iter().filter(|row| situation.is_started(row.id)).filter_map(SourceInvocation::object);
+        situation.busy = held.filter(|object| away.contains(object)).collect();
+        situation.has_started = rows.iter().any(|row| situation.is_started(row.id));
+        Ok(situation)
+    }
+
+    fn is_started(&self, id: InvocationId) -> bool {
+        self.links.get(&id).is_some_and(|link| link.row.kind() == LinkKind::Started)
+    }
+
+    /// Returns the journals of the started invocations, and of the originals of calls. `copied` has no links yet.
+    fn journals(
+        &self,
+        rows: &[SourceInvocation],
+        copied: &HashSet<InvocationId>,
+        catalog: &Catalog,
+    ) -> WatchedJournals {
+        let started = self.links.keys().filter(|id| self.is_started(**id));
+        let mut journals: WatchedJournals =
+            started.map(|id| (*id, WatchedJournal { entries: None, copy: None })).collect();
+        for row in rows.iter().filter(|row| self.links.contains_key(&row.id) || copied.contains(&row.id)) {
+            let copy = (!self.is_started(row.id)).then(|| row::binary(row.abide_id(catalog)));
+            journals.insert(row.id, WatchedJournal { entries: Some(row.journal_size.unwrap_or(1)), copy });
+        }
+        journals
+    }
+
+    fn actions<'s>(&self, rows: &'s [SourceInvocation], catalog: &Catalog) -> Result<Actions<'s>, CliError> {
+        let unfinished: HashSet<_> = rows.iter().map(|row| row.id).collect();
+        let mut actions = Actions::default();
+        for row in rows {
+            let link = self.links.get(&row.id);
+            let is_busy = row.object().is_some_and(|object| self.busy.contains(&object));
+            let sender = row.invoked_by_id.as_deref().and_then(|id| id.parse().ok());
+            let has_started_sender = sender.is_some_and(|id| self.is_started(id) && unfinished.contains(&id));
+            match link.map(|link| (link.row.kind(), link)) {
+                Some((LinkKind::Started, _)) => actions.handed_over.extend(row.is_parked(catalog).then_some(row)),
+                _ if row.has_run_code(catalog) => {
+                    return Err(CliError::Local(format!(
+                        "{} has started on Restate since the switch, so its object may differ between the servers; \
+                         let it finish, compare the object, and import again",
+                        row.id
+                    )));
+                }
+                Some((LinkKind::Detached, _)) => actions.killed.push(row),
+                Some(_) if row.is_scheduled() && !self.has_started => actions.killed.push(row),
+                Some((LinkKind::Copied, link)) if link.is_unfinished => {}
+                Some((LinkKind::Copied, link)) => {
+                    let gone =
+                        || Outcome::failure(Failure::new(409, "the call was cancelled on Abide, or has expired"));
+                    actions.decisions.insert(row.id, Decision::Finished(link.outcome.clone().unwrap_or_else(gone)));
+                    actions.resumed.extend(row.is_parked(catalog).then_some(row.id));
+                }
+                None if is_busy => actions.handed_over.extend(row.is_parked(catalog).then_some(row)),
+                None if row.is_scheduled() && has_started_sender => {}
+                None => actions.calls.push(row),
+            }
+        }
+        Ok(actions)
+    }
+}
+
+fn source_id(link: &ListedLink) -> Result<InvocationId, CliError> {
+    link.row.source_id.parse().map_err(invalid)
+}
+
+pub(super) struct Mover<'a> {
+    copier: Copier<'a>,
+    stand_in: &'a StandIn,
+    relay: Relay<'a>,
+    /// The journals that the previous pass has searched for signals.
+    watched: WatchedJournals,
+}
+
+impl<'a> Mover<'a> {
+    pub(super) fn new(copier: Copier<'a>, stand_in: &'a StandIn) -> Self {
+        Self { relay: Relay::new(copier.restate, copier.context), copier, stand_in, watched: WatchedJournals::new() }
+    }
+
+    pub(super) fn moved(&self) -> MovedCounts {
+        self.copier.moved
+    }
+
+    pub(super) fn pass(&mut self) -> Result<Remainder, CliError> {
+        let Copier { restate, catalog, context, .. } = self.copier;
+        // The items of a failed pass are outdated.
+        self.copier.destination.take();
+        catalog.check_switched(restate)?;
+        let listed = self.copier.destination.list()?;
+        let rows = unfinished(restate)?;
+        let situation = Situation::new(&listed, &rows)?;
+        let mut actions = situation.actions(&rows, catalog)?;
+
+        let free: Vec<_> = listed.keys.iter().filter(|key| !situation.busy.contains(&key.object)).collect();
+        let uncopied: Vec<_> = free.iter().filter(|key| !key.is_copied).map(|key| &key.object).collect();
+        self.copier.copy_objects(&uncopied)?;
+        // A repeated request must not bring fields for a key that its first copy has opened.
+        self.copier.destination.flush()?;
+        let ended = self.end_links(&listed.links, &rows)?;
+        sort_by_queue(restate, &mut actions.calls)?;
+        let copied = self.copier.copy_calls(&actions.calls)?;
+        let watched = situation.journals(&rows, &copied, catalog);
+        for signal in signals::read(restate, &watched, &self.watched, context)? {
+            self.copier.destination.push(ImportAction::Signal(Box::new(signal)))?;
+        }
+        for row in &actions.killed {
+            self.copier.destination.push(ImportAction::Detach(row::binary(row.abide_id(catalog))))?;
+        }
+        for key in &free {
+            self.copier.destination.push(ImportAction::Open(key.object.clone()))?;
+        }
+        for row in &actions.handed_over {
+            self.copier.add_placeholders(row)?;
+            actions.decisions.insert(row.id, Decision::RunsOnRestate);
+        }
+        // Restate gets no order before Abide has stored its cause.
+        self.copier.destination.flush()?;
+        self.watched = watched;
+        let orders = actions.killed.len() + actions.resumed.len() + actions.handed_over.len();
+        self.send_orders(actions)?;
+        let is_holder =
+            |row: &&SourceInvocation| situation.is_started(row.id) && row.target(catalog).access() != Access::Shared;
+        let locked = rows.iter().filter(is_holder).filter_map(SourceInvocation::object).collect();
+        let relayed = self.relay.pass_on(&listed, &situation.busy, &locked)?;
+
+        let started = rows.iter().filter(|row| situation.is_started(row.id));
+        let started: Vec<_> = started.map(|row| row.summary(catalog)).collect();
+        let is_changing = free.len() + ended + copied.len() + orders + relayed > 0;
+        Ok(Remainder { waiting: rows.len() - started.len(), started, is_changing })
+    }
+
+    /// Ends the links of the invocations that have ended on Restate, and returns their number.
+    fn end_links(&mut self, links: &[ListedLink], rows: &[SourceInvocation]) -> Result<usize, CliError> {
+        let unfinished: HashSet<_> = rows.iter().map(|row| row.id).collect();
+        let mut placeholders = Vec::new();
+        let mut ended = 0;
+        for link in links {
+            if unfinished.contains(&source_id(link)?) {
+                continue;
+            }
+            ended += 1;
+            match link.row.kind() {
+                LinkKind::Started => {
+                    placeholders.push(link);
+                    continue;
+                }
+                LinkKind::Copied if link.is_unfinished => {
+                    let cancel = signals::numbered(link.id.clone(), SIGNAL_CANCEL, None);
+                    self.copier.destination.push(ImportAction::Signal(Box::new(cancel)))?;
+                }
+                LinkKind::Copied | LinkKind::Detached => {}
+            }
+            self.copier.destination.push(ImportAction::Settle(link.id.clone()))?;
+        }
+        placeholders.chunks(LOOKUPS_PER_QUERY).try_for_each(|some| self.end_placeholders(some))?;
+        Ok(ended)
+    }
+
+    fn end_placeholders(&mut self, links: &[&ListedLink]) -> Result<(), CliError> {
+        let ids = sql_list(links.iter().map(|link| link.row.source_id.as_str()));
+        let sql = format!("{SELECT_INVOCATIONS} WHERE id IN ({ids}) AND status = 'completed'");
+        let rows: Vec<SourceInvocation> = self.copier.restate.query(&sql)?;
+        let outcomes = self.copier.outcomes(&rows)?;
+        for link in links {
+            let source_id = source_id(link)?;
+            match rows.iter().find(|row| row.id == source_id).zip(outcomes.get(&source_id).cloned()) {
+                Some((row, outcome)) if row::binary(row.abide_id(self.copier.catalog)) == link.id => {
+                    self.copier.push_result(row, outcome)?;
+                }
+                Some((_, outcome)) => {
+                    let twin = ImportedResult { id: link.id.clone(), outcome, ..ImportedResult::default() };
+                    self.copier.destination.push(ImportAction::Result(Box::new(twin)))?;
+                }
+                None => {
+                    let failure = Failure::new(410, "the invocation has ended on Restate, which kept no result");
+                    self.copier.destination.push(unknown_result(link.id.clone(), Outcome::failure(failure)))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn send_orders(
+        &self,
+        Actions { handed_over, killed, resumed, decisions, .. }: Actions<'_>,
+    ) -> Result<(), CliError> {
+        let Copier { restate, catalog, .. } = self.copier;
+        self.stand_in.decide(decisions);
+        in_parallel(&resumed, |id| restate.order(&id.to_string(), "resume").map(drop))?;
+        in_parallel(&handed_over, |row| hand_over(restate, catalog, row))?;
+        for (number, some) in killed.chunks(KILLS_PER_REDRAW).enumerate() {
+            self.copier.progress.show("Removing moved timers", (number * KILLS_PER_REDRAW) as u64, killed.len() as u64);
+            in_parallel(some, |row| restate.order(&row.id.to_string(), "kill").map(drop))?;
+        }
+        self.copier.progress.clear();
+        Ok(())
+    }
+}
+
+/// Lets a parked invocation run on the deployment that has its code.
+fn hand_over(restate: &Restate, catalog: &Catalog, row: &SourceInvocation) -> Result<(), CliError> {
+    let Some(code) = catalog.code_of(&row.service) else { return Ok(()) };
+    let id = row.id.to_string();
+    if row.pinned.is_none() {
+        restate.order(&id, "resume")?;
+    }
+    for _ in 0..PIN_CHECKS {
+        std::thread::sleep(PIN_CHECK_INTERVAL);
+        if restate.order(&id, &format!("resume?deployment={code}"))? {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Puts calls into the order in which Restate would run them. The holder of a key comes first.
+fn sort_by_queue(restate: &Restate, calls: &mut [&SourceInvocation]) -> Result<(), CliError> {
+    #[derive(Deserialize)]
+    struct QueueEntry {
+        entry_id: String,
+        has_lock: bool,
+        due: Option<u64>,
+        sequence_number: u64,
+    }
+    if calls.len() < 2 {
+        return Ok(());
+    }
+    let sql = "SELECT entry_id, has_lock, CAST(run_at AS BIGINT) AS due, sequence_number FROM sys_vqueues \
+               WHERE stage <> 'finished'";
+    let mut places = HashMap::new();
+    restate.for_each(sql, |entry: QueueEntry| {
+        let place = (!entry.has_lock, entry.due, entry.sequence_number);
+        places.extend(entry.entry_id.parse::<InvocationId>().ok().map(|id| (id, place)));
+        Ok(())
+    })?;
+    calls.sort_by_key(|row| (places.get(&row.id).copied(), row.created_at));
+    Ok(())
+}

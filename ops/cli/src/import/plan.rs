@@ -1,0 +1,131 @@
+//! Describes what an import would move, and finds its obstacles before either server changes.
+
+use abide_api::{Invocations, Keys};
+use abide_model::limits::{BODY_BYTES_MAX, KEY_BYTES_MAX};
+use abide_model::protocol::scope::SCOPE_BYTES_MAX;
+use serde::{Deserialize, Serialize};
+
+use super::pass;
+use super::restate::Restate;
+use super::row::StartedInvocation;
+use super::switch::Catalog;
+use crate::api::Path;
+use crate::context::CliContext;
+use crate::error::CliError;
+use crate::text::{Style, clean, count};
+
+/// The bytes that a scope adds to a key at most, with its brackets.
+const QUALIFIER_BYTES_MAX: usize = SCOPE_BYTES_MAX + "⟦⟧".len();
+
+#[derive(Serialize)]
+pub(super) struct ImportPlan {
+    deployments: Vec<String>,
+    objects: u64,
+    results: u64,
+    delayed: u64,
+    queued: u64,
+    started: Vec<StartedInvocation>,
+    /// Kafka subscriptions, which do not move.
+    subscriptions: Vec<String>,
+}
+
+pub(super) fn read(restate: &Restate, catalog: &Catalog, context: &CliContext) -> Result<ImportPlan, CliError> {
+    #[derive(Deserialize)]
+    struct Subscriptions {
+        subscriptions: Vec<Subscription>,
+    }
+    #[derive(Deserialize)]
+    struct Subscription {
+        source: String,
+    }
+    if catalog.deployments.is_empty() {
+        return Err(CliError::Local("Restate has no services".to_owned()));
+    }
+    if !catalog.is_switched() {
+        check_sizes(restate)?;
+        for deployment in &catalog.deployments {
+            deployment.register(context, true)?;
+        }
+        catalog.services().try_for_each(|service| check_unused(&service.name, context))?;
+    }
+    let (started, waiting): (Vec<_>, Vec<_>) =
+        pass::unfinished(restate)?.into_iter().partition(|row| row.may_have_started(catalog));
+    let delayed = waiting.iter().filter(|row| row.is_scheduled()).count() as u64;
+    let subscriptions = restate.get::<Subscriptions>("/subscriptions")?.subscriptions;
+    Ok(ImportPlan {
+        deployments: catalog.deployments.iter().map(|deployment| deployment.address().to_owned()).collect(),
+        objects: restate.count("(SELECT DISTINCT scope, service_name, service_key FROM state)")?,
+        results: restate.count("sys_invocation_status WHERE status = 'completed'")?,
+        delayed,
+        queued: waiting.len() as u64 - delayed,
+        started: started.iter().map(|row| row.summary(catalog)).collect(),
+        subscriptions: subscriptions.into_iter().map(|subscription| subscription.source).collect(),
+    })
+}
+
+fn check_sizes(restate: &Restate) -> Result<(), CliError> {
+    let too_long = |key: &str| {
+        format!("octet_length({key}) + CASE WHEN scope IS NULL THEN 0 ELSE {QUALIFIER_BYTES_MAX} END > {KEY_BYTES_MAX}")
+    };
+    let fields = format!(
+        "state WHERE key IS NULL OR key_length > {KEY_BYTES_MAX} OR value_length > {BODY_BYTES_MAX} OR {}",
+        too_long("service_key")
+    );
+    let invocations =
+        format!("sys_invocation_status WHERE {} OR {}", too_long("target_service_key"), too_long("idempotency_key"));
+    for from in [fields, invocations] {
+        if restate.count(&from)? > 0 {
+            return Err(CliError::Local(format!(
+                "some names or values exceed Abide's limits; this query on Restate finds them: SELECT * FROM {from}"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// The import could not merge two histories of one key.
+fn check_unused(service: &str, context: &CliContext) -> Result<(), CliError> {
+    let mut is_used = match context.admin.get::<Keys>(&Path::of(["services", service, "keys"])) {
+        Err(CliError::Answered { status: 404, .. }) => return Ok(()),
+        // A service without keys has no such list.
+        Err(CliError::Answered { status: 400, .. }) => false,
+        keys => !keys?.keys.is_empty(),
+    };
+    let filter = format!("service={service}");
+    let mut after = None;
+    while !is_used {
+        let path = Path::of(["invocations"]).with("filter", Some(&filter)).with("after", after);
+        let page = context.admin.get::<Invocations>(&path)?.read();
+        is_used = !page.invocations.is_empty();
+        after = page.next;
+        if after.is_none() {
+            break;
+        }
+    }
+    if is_used {
+        let text = format!("Abide already has state or invocations of `{service}`; import into a cluster without them");
+        return Err(CliError::Local(clean(&text)));
+    }
+    Ok(())
+}
+
+impl ImportPlan {
+    pub(super) fn render(&self, style: &Style) -> String {
+        let mut text = "The import moves:\n".to_owned();
+        for address in &self.deployments {
+            text += &format!("  the deployment {}\n", clean(address));
+        }
+        for (number, noun) in [
+            (self.objects, "object"),
+            (self.results, "retained result"),
+            (self.delayed, "delayed call"),
+            (self.queued, "queued call"),
+        ] {
+            text += &format!("  {}\n", count(number, noun));
+        }
+        for source in &self.subscriptions {
+            text += &format!("The subscription of {} does not move: hand it over afterwards.\n", clean(source));
+        }
+        text + &super::started_table(&self.started, style)
+    }
+}

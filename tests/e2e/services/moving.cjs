@@ -1,0 +1,80 @@
+// Services for the tests of imports and of limit rules. Each effect appends a line to the file `LEDGER`.
+const fs = require("node:fs");
+const http2 = require("node:http2");
+const { setTimeout } = require("node:timers/promises");
+const restate = require("@restatedev/restate-sdk");
+
+const effect = (ctx, line) => ctx.run("effect", () => fs.appendFileSync(process.env.LEDGER, `${line}\n`));
+const notes = async (ctx) => (await ctx.get("notes")) ?? [];
+
+const book = restate.object({
+  name: "Book",
+  handlers: {
+    note: async (ctx, text) => {
+      await effect(ctx, text);
+      const all = [...(await notes(ctx)), text];
+      ctx.set("notes", all);
+      return all;
+    },
+    notes: restate.handlers.object.shared(notes),
+    lock: async (ctx) => {
+      const { id, promise } = ctx.awakeable();
+      ctx.set("awakeable", id);
+      const value = await promise;
+      ctx.clear("awakeable");
+      ctx.set("notes", [...(await notes(ctx)), value]);
+    },
+    awakeable: restate.handlers.object.shared(async (ctx) => await ctx.get("awakeable")),
+    resolve: restate.handlers.object.shared(async (ctx, id) => ctx.resolveAwakeable(id, "from Restate")),
+    refuse: async (ctx) => {
+      await effect(ctx, `refused ${ctx.key}`);
+      throw new restate.TerminalError("no", { errorCode: 422 });
+    },
+  },
+});
+
+const order = restate.workflow({
+  name: "Order",
+  handlers: {
+    run: async (ctx, bookKey) => {
+      await effect(ctx, `ordered ${ctx.key}`);
+      ctx.set("book", bookKey);
+      const payer = await ctx.promise("payer");
+      return await ctx.objectClient(book, bookKey).note(`${payer} paid ${ctx.key}`);
+    },
+    pay: async (ctx, payer) => await ctx.promise("payer").resolve(payer),
+    facts: async (ctx) => [await ctx.get("book"), await ctx.promise("payer").peek()],
+  },
+  // The import must then fetch the results from the ingress.
+  options: { journalRetention: 0 },
+});
+
+const clerk = restate.service({
+  name: "Clerk",
+  handlers: {
+    pay: async (ctx, key) => await ctx.workflowClient(order, key).pay("clerk"),
+    unlock: async (ctx, id) => ctx.resolveAwakeable(id, "unlocked"),
+  },
+});
+
+/** The jobs that are running now, by name. `finish` ends one. */
+const running = new Set();
+const job = restate.service({
+  name: "Job",
+  handlers: {
+    work: async (ctx, name) => {
+      await ctx.run("work", async () => {
+        running.add(name);
+        while (running.has(name)) await setTimeout(10);
+      });
+      return ctx.request().limitKey ?? null;
+    },
+    delegate: async (ctx, name) =>
+      await ctx.scope("s").serviceClient(job).work(name, restate.rpc.opts({ limitKey: "ada" })),
+    running: async () => [...running].sort(),
+    finish: async (_ctx, name) => running.delete(name),
+  },
+});
+
+const services = [book, order, clerk, job];
+http2.createServer(restate.createEndpointHandler({ services })).listen(Number(process.env.PORT), "127.0.0.1");

@@ -1,0 +1,229 @@
+//! Moves a real Restate server into a node. `IMPORT_OBJECTS` sets the number of objects.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use e2e::{Cli, told};
+use futures_util::StreamExt as _;
+use hyper::Method;
+
+use super::*;
+
+const ABIDE: &str = env!("CARGO_BIN_EXE_e2e-abide");
+
+pub(super) fn moving(ledger: &Path) -> Option<Service> {
+    let (folder, program) = installed("typescript", "node_modules/.bin/node")?;
+    let mut command = Command::new(program);
+    command.arg("moving.cjs").env("NODE_PATH", folder.join("node_modules")).env("LEDGER", ledger);
+    command.env("RESTATE_LOGGING", "ERROR").current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("services"));
+    Some(start_on_loopback(command, free_port()))
+}
+
+struct RestateServer {
+    _process: Service,
+    ingress: Http,
+    admin: Http,
+}
+
+fn restate_server(folder: &Path) -> Option<RestateServer> {
+    let platform = if cfg!(target_arch = "aarch64") { "arm64" } else { "x64" };
+    let package = format!("node_modules/@restatedev/restate-server-linux-{platform}/bin/restate-server");
+    let mut command = Command::new(installed("typescript", &package)?.1);
+    let [ingress, admin, peer] = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
+    command.env_clear().envs([("DO_NOT_TRACK", "1"), ("RESTATE_DISABLE_TELEMETRY", "true")]);
+    command.envs([("RESTATE_INGRESS__BIND_ADDRESS", &ingress), ("RESTATE_ADMIN__BIND_ADDRESS", &admin)]);
+    command.env("RESTATE_DEFAULT_NUM_PARTITIONS", "4").args(["--listen-mode=tcp", "--node-name=n", "--base-dir"]);
+    command.arg(folder).args([format!("--bind-address={peer}"), format!("--advertised-address=http://{peer}")]);
+    let [ingress, admin] = [ingress, admin].map(|address| Http::new(format!("http://{address}")));
+    Some(RestateServer { _process: start(command, 0), ingress, admin })
+}
+
+/// Returns the id of the accepted invocation.
+pub(super) async fn accepted(request: e2e::http::Sent) -> String {
+    let answer = request.expect().await;
+    assert_eq!(answer.status, 202, "{}", answer.text());
+    answer.field("invocationId").as_str().unwrap().to_owned()
+}
+
+async fn send(ingress: &Http, path: &str, argument: &str) -> String {
+    accepted(ingress.json(path, argument)).await
+}
+
+async fn until_equal(ingress: &Http, path: &str, expected: Value) {
+    wait::until(path, || async {
+        let answer = ingress.post(path).expect().await;
+        if answer.status == 200 && answer.json::<Value>() == expected { Ok(()) } else { Err(answer.text()) }
+    })
+    .await;
+}
+
+async fn awakeable(ingress: &Http, path: &str) -> String {
+    wait::until("the key is locked", || async { ingress.post(path).ok::<Option<String>>().await.ok_or(()) }).await
+}
+
+async fn for_each<F: Future<Output = ()>>(count: usize, request: impl Fn(usize) -> F) {
+    futures_util::stream::iter(0..count).for_each_concurrent(32, request).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn import_that_is_killed_once_has_every_effect_exactly_once() {
+    let objects: usize = told("IMPORT_OBJECTS").unwrap_or(300);
+    let some = objects / 100;
+    let program = Program::new(app("bank"));
+    let ledger = program.path("effects");
+    let (Some(service), Some(source)) = (moving(&ledger), restate_server(&program.path("restate"))) else { return };
+    let process = program.start();
+    let Process { ingress, admin, .. } = &process;
+    let old = &source.ingress;
+    wait::until("Restate has the service", || async {
+        let answer = source.admin.json("/deployments", json!({ "uri": service.uri })).answer().await;
+        let is_ready = old.post("/Job/running").answer().await.is_ok_and(|answer| answer.status == 200);
+        if is_ready { Ok(()) } else { Err(answer.map(|answer| answer.text())) }
+    })
+    .await;
+
+    for_each(objects, async |n| {
+        drop(old.json(&format!("/Book/{n}/note"), format!("first {n}")).key("k").ok::<Value>().await)
+    })
+    .await;
+    for_each(some, async |n| {
+        send(old, &format!("/Order/done{n}/run/send"), "sales").await;
+        old.json(&format!("/Order/done{n}/pay"), "ada").expect().await;
+        old.get(&format!("/restate/workflow/Order/done{n}/attach")).ok::<Value>().await;
+        send(old, &format!("/Order/open{n}/run/send"), &n.to_string()).await;
+        until_equal(old, &format!("/Order/open{n}/facts"), json!([n.to_string(), null])).await;
+    })
+    .await;
+    let mut timers = Vec::new();
+    for n in 0..some {
+        timers.push(send(old, "/Book/timers/note/send?delay=10h", &format!("timer {n}")).await);
+    }
+    let cancelled_timer = send(old, "/Book/timers/note/send?delay=10h", "cancelled").await;
+    old.json("/restate/scope/eu/call/Book/0/note", "scoped").key("k").ok::<Value>().await;
+    assert_eq!(old.post("/Book/0/refuse").key("r").expect().await.status, 422);
+    accepted(old.post("/Book/locked/lock/send")).await;
+    let lock = awakeable(old, "/Book/locked/awakeable").await;
+    accepted(old.post("/restate/scope/eu/send/Book/locked/lock")).await;
+    let scoped_lock = awakeable(old, "/restate/scope/eu/call/Book/locked/awakeable").await;
+    let mut queued = Vec::new();
+    for text in ["q1", "q2", "q3"] {
+        queued.push(send(old, "/Book/locked/note/send", text).await);
+    }
+    let private = source.admin.request(Method::PATCH, "/services/Job").header("content-type", "application/json");
+    private.body(r#"{"public":false}"#).ok::<Value>().await;
+    let rule = source.admin.request(Method::PUT, "/limits/rules").header("content-type", "application/json");
+    rule.body(r#"[{"pattern":"eu","limits":{"concurrency":7}}]"#).ok::<Value>().await;
+
+    let cli = Cli::new(ABIDE, &process);
+    let line = format!(
+        "import restate {} --restate-ingress {} --listen 127.0.0.1:{}",
+        source.admin.base(),
+        old.base(),
+        free_port()
+    );
+    let plan = cli.ok(&format!("{line} --dry-run"));
+    assert_eq!([&plan["delayed"], &plan["queued"]], [some + 1, 3], "{plan}");
+    assert_eq!(plan["started"].as_array().unwrap().len(), some + 2);
+    assert_eq!(cli.run(&line).code, 2, "it needs a confirmation");
+    assert_eq!(source.admin.get("/deployments").ok::<Value>().await["deployments"].as_array().unwrap().len(), 1);
+    assert_eq!(admin.get("/services/Book").expect().await.status, 404);
+
+    // This timer becomes due on Restate or on Abide, or between the two.
+    send(old, "/Book/soon/note/send?delay=2s", "soon").await;
+    let spawn = |flags: &str| {
+        let mut command = Command::new(ABIDE);
+        command.args(["--admin", admin.base()]).args(format!("{line} {flags}").split(' '));
+        Service { child: command.stdout(Stdio::null()).spawn().unwrap(), uri: String::new() }
+    };
+    let killed = spawn("--yes");
+    wait::until("the import has begun to copy", || async {
+        let found: Value = admin.get("/invocations?filter=status=pending&limit=1").ok().await;
+        if found["invocations"] == json!([]) { Err(found) } else { Ok(()) }
+    })
+    .await;
+    drop(killed);
+    let begun = Instant::now();
+    let run = cli.run(&format!("{line} --yes"));
+    report(&format!("import: {objects} objects in {:?}: {}", begun.elapsed(), run.document["moved"]));
+    assert_eq!((run.code, run.document["started"].as_array().map(Vec::len)), (4, Some(some + 2)), "{run:?}");
+
+    for_each(objects, async |n| {
+        let first = json!([format!("first {n}")]);
+        assert_eq!(ingress.json(&format!("/Book/{n}/note"), "again").key("k").ok::<Value>().await, first);
+        assert_eq!(ingress.post(&format!("/Book/{n}/notes")).ok::<Value>().await, first);
+    })
+    .await;
+    let scoped = ingress.json("/restate/scope/eu/call/Book/0/note", "again").key("k");
+    assert_eq!(scoped.ok::<Value>().await, json!(["scoped"]));
+    assert_eq!(ingress.post("/Book/0/refuse").key("r").expect().await.status, 422);
+    assert_eq!(ingress.json("/Order/done0/run", "sales").expect().await.status, 409);
+    assert_eq!(ingress.post("/Order/done0/facts").ok::<Value>().await, json!(["sales", "ada"]));
+    assert!(ingress.get("/restate/workflow/Order/done0/output").expect().await.text().contains("ada paid done0"));
+    assert_eq!(ingress.post("/Job/running").expect().await.status, 400, "it stays private");
+    assert_eq!(cli.ok("limits rules")["rules"][0]["limits"]["concurrency"], 7);
+    for path in ["/Order/open0/pay", "/Book/locked/note", &format!("/restate/awakeables/{lock}/resolve")] {
+        let refused = ingress.json(path, "lost").expect().await;
+        assert!(refused.status == 503 && refused.text().contains("AB0560"), "{path}: {}", refused.text());
+    }
+    assert!(admin.get("/now").expect().await.text().contains(r#""kind":"import""#));
+    assert_eq!(admin.get("/services/Book/state/locked").expect().await.status, 503);
+
+    // The workflows on Restate must see this change, and those of their callbacks that come from Abide.
+    ingress.json("/Book/0/note", "on Abide").ok::<Value>().await;
+    let mut waiting = spawn("--wait");
+    ingress.json("/Clerk/pay", "open0").expect().await;
+    let result: Value = ingress.get("/restate/workflow/Order/open0/attach").ok().await;
+    assert_eq!(result, json!(["first 0", "on Abide", "clerk paid open0"]));
+    for_each(some - 1, async |n| drop(send(old, &format!("/Order/open{}/pay/send", n + 1), "bob").await)).await;
+    assert_eq!(old.json("/Book/late/note", "late").ok::<Value>().await, json!(["late"]), "Restate forwards it");
+    let forwarded = accepted(old.post("/Book/cancelled/lock/send")).await;
+    awakeable(ingress, "/Book/cancelled/awakeable").await;
+    for id in [&forwarded, &cancelled_timer] {
+        source.admin.request(Method::PATCH, &format!("/invocations/{id}/cancel")).expect().await;
+        wait::until("the copy is cancelled", || async {
+            let status = ingress.get(&format!("/restate/invocation/{id}/output")).expect().await.status;
+            if matches!(status, 404 | 409) { Ok(()) } else { Err(status) }
+        })
+        .await;
+    }
+    accepted(ingress.post("/Book/new/lock/send")).await;
+    let new_lock = awakeable(ingress, "/Book/new/awakeable").await;
+    old.json("/Book/locked/resolve", &new_lock).expect().await;
+    until_equal(ingress, "/Book/new/notes", json!(["from Restate"])).await;
+    old.json(&format!("/restate/awakeables/{lock}/resolve"), "resolved").expect().await;
+    ingress.json("/Clerk/unlock", &scoped_lock).expect().await;
+    let deadline = Instant::now() + Duration::from_secs(600);
+    while waiting.child.try_wait().unwrap().is_none() {
+        assert!(Instant::now() < deadline, "the import does not end");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    assert!(waiting.child.wait().unwrap().success());
+
+    let last: Value = ingress.get(&format!("/restate/invocation/{}/attach", queued[2])).ok().await;
+    assert_eq!(last, json!(["resolved", "q1", "q2", "q3"]));
+    until_equal(ingress, "/Book/locked/awakeable", Value::Null).await;
+    until_equal(ingress, "/restate/scope/eu/call/Book/locked/notes", json!(["unlocked"])).await;
+    until_equal(ingress, "/Book/soon/notes", json!(["soon"])).await;
+    for id in &timers {
+        let moved = admin.request(Method::PATCH, &format!("/invocations/{id}/reschedule?delay=0s")).expect().await;
+        assert_eq!(moved.status, 200, "{id} is still scheduled: {}", moved.text());
+        ingress.get(&format!("/restate/invocation/{id}/attach")).ok::<Value>().await;
+    }
+    assert_eq!(cli.ok(&line)["moved"], json!({ "fields": 0, "results": 0, "calls": 0 }));
+    assert!(!admin.get("/now").expect().await.text().contains(r#""kind":"import""#));
+
+    let mut counts: BTreeMap<String, u32> = BTreeMap::new();
+    for line in std::fs::read_to_string(&ledger).unwrap().lines() {
+        *counts.entry(line.to_owned()).or_default() += 1;
+    }
+    let fixed = ["scoped", "refused 0", "q1", "q2", "q3", "soon", "on Abide", "late"].map(str::to_owned);
+    let of_orders = (0..some).flat_map(|n| {
+        let payer = if n == 0 { "clerk" } else { "bob" };
+        let done = [format!("ordered done{n}"), format!("ada paid done{n}"), format!("timer {n}")];
+        done.into_iter().chain([format!("ordered open{n}"), format!("{payer} paid open{n}")])
+    });
+    for expected in (0..objects).map(|n| format!("first {n}")).chain(of_orders).chain(fixed) {
+        assert_eq!(counts.remove(&expected), Some(1), "{expected}");
+    }
+    assert_eq!(counts, BTreeMap::new());
+}
