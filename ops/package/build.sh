@@ -38,7 +38,7 @@ shared_libraries() {
 
 install_program() {
     install -D "$out/abide" "$1/usr/bin/abide"
-    install -D -m 644 -t "$1/usr/share/doc/abide" "$repository"/LICENSE-*
+    install -D -m 644 -t "$1/usr/share/doc/abide" "${licences[@]}"
 }
 
 build_deb() {
@@ -83,7 +83,7 @@ build_npm() {
     libc=$(needed_libc "$out/abide")
     install -D "$out/abide" "$root/libexec/abide"
     install -D "$here/npm/launcher.sh" "$root/bin/abide"
-    install -m 644 -t "$root" "$repository"/LICENSE-*
+    install -m 644 -t "$root" "${licences[@]}"
     install -m 644 "$here/description.md" "$root/README.md"
     # A static binary runs with any C library, so its package names none.
     sed "s/@VERSION@/$version/; s/@CPU@/$(npm_cpu)/; s/@LIBC@/$libc/; /\[\"\"\]/d" \
@@ -106,7 +106,7 @@ build_wheel() {
     local information=$root/$name.dist-info
     platforms=$(wheel_platforms "$out/abide")
     install -D "$out/abide" "$root/$name.data/scripts/abide"
-    install -D -m 644 -t "$information/licenses" "$repository"/LICENSE-*
+    install -D -m 644 -t "$information/licenses" "${licences[@]}"
     sed "s/@VERSION@/$release/" "$here/wheel/METADATA.in" | cat - "$here/description.md" >"$information/METADATA"
     printf '%s\n' 'Wheel-Version: 1.0' 'Generator: abide' 'Root-Is-Purelib: false' >"$information/WHEEL"
     for platform in ${platforms//./ }; do
@@ -153,6 +153,7 @@ if [ ${#formats[@]} = 0 ]; then
 fi
 
 # Report missing tools before the long build.
+command -v jq >/dev/null || fail "the notices of libraries need jq"
 for format in "${formats[@]}"; do
     reason=$(obstacle "$format")
     [ -z "$reason" ] || fail "$reason"
@@ -163,6 +164,11 @@ stage=$(mktemp -d)
 trap 'rm -rf "$stage"' EXIT
 strip -o "$stage/abide" "$binary"
 install -D "$stage/abide" "$out/abide"
+if [ ! "$out/THIRD-PARTY-NOTICES" -nt "$repository/Cargo.lock" ]; then
+    bash "$here/notices.sh" >"$stage/notices"
+    mv "$stage/notices" "$out/THIRD-PARTY-NOTICES"
+fi
+licences=("$repository"/LICENSE-* "$out/THIRD-PARTY-NOTICES")
 version=$("$out/abide" --version | cut -d' ' -f2)
 for format in "${formats[@]}"; do
     case $format in

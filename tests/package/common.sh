@@ -43,6 +43,7 @@ eventually() {
 
 # Keeps npm and uv offline, and away from the user's settings and caches.
 isolate_installers() {
+    export CARGO_HOME=${CARGO_HOME:-$HOME/.cargo} RUSTUP_HOME=${RUSTUP_HOME:-$HOME/.rustup}
     export HOME=$work TMPDIR=$work npm_config_cache=$work/npm-cache npm_config_offline=true npm_config_update_notifier=false
     export UV_CACHE_DIR=$work/uv-cache UV_TOOL_DIR=$work/uv-tools UV_OFFLINE=1 UV_NO_CONFIG=1
 }

@@ -62,6 +62,9 @@ expect "installed command" "$(project/node_modules/.bin/abide --version)" "abide
 # Unpacking verifies the hashes.
 wheel unpack packages/*.whl >wheel.log
 ls abide_cli-1.2.3/*.dist-info/licenses/LICENSE-{APACHE,MIT} >/dev/null
+for notices in project/node_modules/@abide/cli abide_cli-1.2.3/*.dist-info/licenses; do
+    grep -q librdkafka "$notices/THIRD-PARTY-NOTICES"
+done
 
 cc -shared -fPIC recent.c -o libother.so
 pack other -Wl,--no-as-needed,-rpath,"$work" -L. -lother
