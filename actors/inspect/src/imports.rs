@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use abide_model::command::Invoke;
+use abide_model::command::{Access, Invoke, Target};
 use abide_model::id::InvocationId;
 use abide_model::import::{
     Absence, AwayKeyRow, ImportLinkRow, ImportPage, ImportedKey, LinkKind, ListedKey, ListedLink, MARK,
@@ -15,7 +15,7 @@ use prost::Message as _;
 
 use crate::{Budget, QUERY_BYTES_SOFT_MAX, key_after, visit};
 
-/// The held calls of one key on a page.
+/// The shared calls of one key on a page, and also the exclusive ones. Those must not hide a callback.
 const CALLS_PER_KEY_MAX: usize = 100;
 
 /// Returns the links and then the keys after the encoded key `last`, and the last key if more may follow.
@@ -44,19 +44,21 @@ pub fn import_page(view: &dyn RawView, last: Option<&[u8]>) -> Result<(ImportPag
         }
     }
     let (from, to) = AwayKeys::whole();
-    let mut calls_of_key = 0;
+    let mut shared_calls = 0;
+    let mut exclusive_calls = 0;
     let next = visit::<AwayKeys>(view, &from.max(after), &to, &mut Budget::default(), |(object, position), row| {
         if position == MARK {
-            calls_of_key = 0;
+            shared_calls = 0;
+            exclusive_calls = 0;
             let object = ImportedKey { service: object.service, key: object.key };
             page.keys.push(ListedKey { object, is_copied: row.is_copied });
             return count(0);
         }
-        if calls_of_key == CALLS_PER_KEY_MAX {
-            return count(0);
-        }
-        let call = held_call(view, &row)?;
-        calls_of_key += usize::from(call.is_some());
+        let call = held_call(view, &row, |target| {
+            let listed = if target.access() == Access::Shared { &mut shared_calls } else { &mut exclusive_calls };
+            *listed += 1;
+            *listed <= CALLS_PER_KEY_MAX
+        })?;
         let size = call.as_ref().map_or(0, Invoke::encoded_len);
         page.held_calls.extend(call);
         count(size)
@@ -85,10 +87,14 @@ fn link(view: &dyn RawView, id: InvocationId, row: ImportLinkRow) -> Result<List
     Ok(link)
 }
 
-fn held_call(view: &dyn RawView, held: &AwayKeyRow) -> Result<Option<Invoke>, ReadError> {
+fn held_call(
+    view: &dyn RawView,
+    held: &AwayKeyRow,
+    selects: impl FnOnce(&Target) -> bool,
+) -> Result<Option<Invoke>, ReadError> {
     let Some(id) = InvocationId::from_bytes(&held.invocation) else { return Ok(None) };
     let row = view.get::<Invocations>(&id)?.filter(|row| row.absence() == Absence::Held);
-    let Some(target) = row.and_then(|row| row.target) else {
+    let Some(target) = row.and_then(|row| row.target).filter(selects) else {
         return Ok(None);
     };
     let Some(entry) = view.get::<Journals>(&(id, 0))? else { return Ok(None) };

@@ -54,7 +54,7 @@ pub enum ImportAction {
     /// Changes the link of a call, by its binary id, to [`LinkKind::Detached`].
     #[prost(bytes = "bytes", tag = "8")]
     Detach(Bytes),
-    /// Delivers a signal like a handler.
+    /// Delivers a signal like a handler. A cancellation applies once for each link.
     #[prost(message, boxed, tag = "9")]
     Signal(Box<Signal>),
 }
@@ -172,6 +172,9 @@ pub struct ImportLinkRow {
     pub source_id: String,
     #[prost(enumeration = "LinkKind", tag = "2")]
     pub kind: i32,
+    /// Whether a cancellation of the original has arrived. A second one would abort the compensation.
+    #[prost(bool, tag = "3")]
+    pub is_cancelled: bool,
 }
 
 /// The mark of a key, or an invocation that waits for it.

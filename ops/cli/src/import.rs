@@ -46,7 +46,9 @@ use crate::text::{Style, clean, count};
 const PASS_INTERVAL_MIN: Duration = Duration::from_millis(300);
 /// Passes without work that end a run. A message between Restate's partitions is invisible for a moment.
 const QUIET_PASSES: u32 = 3;
-const STARTED_SHOWN_MAX: usize = 100;
+/// The passes of a run without `--wait`, if calls keep arriving on Restate.
+const PASSES_MAX: u32 = 20;
+const INVOCATIONS_SHOWN_MAX: usize = 100;
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 #[derive(Subcommand)]
@@ -128,6 +130,7 @@ fn import(context: &CliContext, args: &RestateArgs) -> Result<(), CliError> {
     // The queued calls arrive before clients can overtake them.
     let first = mover.pass()?;
     switch::resume_services(context)?;
+    context.output.note("Abide has the data, and accepts clients.");
     let remainder = follow(&mut mover, first, args.wait, context)?;
     let report = ImportReport { moved: mover.moved(), remainder };
     context.output.result(&report, |style| render(&report, style))?;
@@ -148,12 +151,15 @@ fn follow(
     let mut quiet_passes = 0;
     let mut interval = PASS_INTERVAL_MIN;
     let mut shown_count = None;
+    let mut passes: u32 = 0;
     loop {
+        passes = passes.saturating_add(1);
         quiet_passes = if last.is_changing { 0 } else { quiet_passes + 1 };
-        if quiet_passes >= QUIET_PASSES {
-            if !waits || last.is_empty() {
-                return Ok(last);
-            }
+        let is_settled = quiet_passes >= QUIET_PASSES;
+        if (is_settled && last.is_empty()) || (!waits && (is_settled || passes >= PASSES_MAX)) {
+            return Ok(last);
+        }
+        if waits && passes >= QUIET_PASSES && !last.is_empty() {
             match shown_count.replace(last.started.len()) {
                 None => context.output.note(&format!("{}Waiting.", remainder_text(&last, &context.output.style()))),
                 Some(shown) if shown != last.started.len() => {
@@ -191,24 +197,36 @@ fn remainder_text(remainder: &Remainder, style: &Style) -> String {
         0 => String::new(),
         waiting => format!("Other calls that remain on Restate: {waiting}\n"),
     };
-    started_table(&remainder.started, style) + &others
+    let forwarded = count(remainder.forwarded.len() as u64, "call");
+    let heading = format!("Restate waits for {forwarded} on Abide, and a cancellation on Restate reaches them:");
+    let forwarded = invocation_table(&heading, &remainder.forwarded, style);
+    started_table(&remainder.started, style) + &forwarded + &others + &subscription_lines(&remainder.subscriptions)
 }
 
-fn started_table(started: &[row::StartedInvocation], style: &Style) -> String {
-    if started.is_empty() {
+fn subscription_lines(sources: &[String]) -> String {
+    let line = |source: &String| format!("The subscription of {} does not move: hand it over.\n", clean(source));
+    sources.iter().map(line).collect()
+}
+
+fn started_table(started: &[row::InvocationSummary], style: &Style) -> String {
+    let heading = format!("{} must finish on Restate:", count(started.len() as u64, "started invocation"));
+    invocation_table(&heading, started, style)
+}
+
+fn invocation_table(heading: &str, invocations: &[row::InvocationSummary], style: &Style) -> String {
+    if invocations.is_empty() {
         return String::new();
     }
     let columns = [TableColumn::new("ID"), TableColumn::new("TARGET").shrinks(12), TableColumn::new("STATUS")];
-    let cells = |it: &row::StartedInvocation| -> Vec<TableCell> {
+    let cells = |it: &row::InvocationSummary| -> Vec<TableCell> {
         [&it.id, &it.target, &it.status].map(|text| clean(text).into()).into()
     };
-    let rows: Vec<_> = started.iter().take(STARTED_SHOWN_MAX).map(cells).collect();
-    let rest = match started.len() - rows.len() {
+    let rows: Vec<_> = invocations.iter().take(INVOCATIONS_SHOWN_MAX).map(cells).collect();
+    let rest = match invocations.len() - rows.len() {
         0 => String::new(),
         more => format!("… and {more} more; --json lists all\n"),
     };
-    let heading = count(started.len() as u64, "started invocation");
-    format!("{heading} must finish on Restate:\n{}{rest}", table::render(&columns, &rows, style))
+    format!("{heading}\n{}{rest}", table::render(&columns, &rows, style))
 }
 
 fn abandon(context: &CliContext) -> Result<(), CliError> {

@@ -44,11 +44,11 @@ pub(crate) enum LimitsCommand {
     },
     /// List the rules that limit the flows of deployments by scope and limit key.
     Rules,
-    /// Create or replace a rule.
+    /// Create a rule, or replace it with its description.
     Set {
         /// SCOPE, SCOPE/KEY or SCOPE/KEY/SUBKEY. Any part may be `*`.
         pattern: String,
-        /// The number of attempts that may run at a time on each matching path.
+        /// The number of attempts that may run at a time on each matching path, at least 1.
         concurrency: NonZeroU32,
         /// A note for operators.
         #[arg(long, value_name = "TEXT")]

@@ -9,13 +9,14 @@
 //! | a result | an invocation with its id that has no command in its journal | that invocation ends with the result |
 //! | a result | a stored result, or an erased placeholder | ignored |
 
-use abide_model::command::{Form, Invoke, StateVersion, Target};
+use abide_model::command::{Form, Invoke, Signal, StateVersion, Target};
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::{InvocationId, Millis, ObjectId};
 use abide_model::import::{
     Absence, AwayKeyRow, ImportAction, ImportLinkRow, ImportOrder, ImportedCall, ImportedFields, ImportedPromise,
     ImportedResult, LinkKind, MARK,
 };
+use abide_model::protocol::{SIGNAL_CANCEL, SignalId};
 use abide_model::table::{
     AwayKeys, CompletionRow, Completions, Empty, ErasedRequests, Expiry, ExpiryKey, ImportLinks, InvocationRow,
     Invocations, ObjectRow, Objects, Status, TimerKey,
@@ -55,7 +56,7 @@ fn carry_out(txn: &mut Txn<'_>, action: ImportAction) -> Result<Answer, ReadErro
         }
         ImportAction::Promise(_) => return Ok(refusal::invalid("the promise has no result")),
         ImportAction::Open(object) => away::open(txn, &object.into())?,
-        ImportAction::Signal(given) => signal::deliver_committed(txn, &given)?,
+        ImportAction::Signal(given) => deliver(txn, &given)?,
         ImportAction::Detach(id) => {
             if let Some(id) = InvocationId::from_bytes(&id)
                 && let Some(row) = txn.get::<ImportLinks>(&id)?.filter(|row| row.kind() == LinkKind::Copied)
@@ -70,6 +71,16 @@ fn carry_out(txn: &mut Txn<'_>, action: ImportAction) -> Result<Answer, ReadErro
         }
     }
     Ok(Answer::Done)
+}
+
+fn deliver(txn: &mut Txn<'_>, given: &Signal) -> Result<(), ReadError> {
+    if let Some(id) =
+        InvocationId::from_bytes(&given.target).filter(|_| given.signal == Some(SignalId::Index(SIGNAL_CANCEL)))
+    {
+        let Some(link) = txn.get::<ImportLinks>(&id)?.filter(|link| !link.is_cancelled) else { return Ok(()) };
+        txn.put::<ImportLinks>(&id, &ImportLinkRow { is_cancelled: true, ..link });
+    }
+    signal::deliver_committed(txn, given)
 }
 
 fn has_own_state(row: &ObjectRow) -> bool {
@@ -152,7 +163,7 @@ fn validate(txn: &Txn<'_>, invoke: &Invoke) -> Result<(InvocationId, Target), An
 }
 
 fn link(txn: &mut Txn<'_>, id: InvocationId, source_id: String, kind: LinkKind) {
-    txn.put::<ImportLinks>(&id, &ImportLinkRow { source_id, kind: kind.into() });
+    txn.put::<ImportLinks>(&id, &ImportLinkRow { source_id, kind: kind.into(), is_cancelled: false });
 }
 
 fn accept_call(txn: &mut Txn<'_>, ImportedCall { invoke, source_id }: ImportedCall) -> Result<Answer, ReadError> {
@@ -164,11 +175,16 @@ fn accept_call(txn: &mut Txn<'_>, ImportedCall { invoke, source_id }: ImportedCa
         return Ok(Answer::Done);
     }
     link(txn, id, source_id, LinkKind::Copied);
-    if is_known(txn, id)? {
-        return Ok(Answer::Done);
-    }
     if let Some(object) = target.object() {
         away::note_copied(txn, object)?;
+    }
+    // A held call that was passed to the source keeps its place in the queue there.
+    if let Some(mut held) = txn.get::<Invocations>(&id)?.filter(|row| row.absence() == Absence::Held) {
+        held.set_absence(Absence::None);
+        away::admit(txn, id, &mut held)?;
+    }
+    if is_known(txn, id)? {
+        return Ok(Answer::Done);
     }
     let mut row = accept::record(txn, id, &invoke, target);
     let due = Millis(invoke.execute_at);

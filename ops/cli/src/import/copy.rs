@@ -169,7 +169,9 @@ impl<'a> Copier<'a> {
     pub(super) fn copy_calls(&mut self, rows: &[&SourceInvocation]) -> Result<HashSet<InvocationId>, CliError> {
         let mut copied = HashSet::new();
         for some in rows.chunks(LOOKUPS_PER_QUERY) {
-            self.progress.show("Moving calls", copied.len() as u64, rows.len() as u64);
+            if rows.len() > LOOKUPS_PER_QUERY {
+                self.progress.show("Moving calls", copied.len() as u64, rows.len() as u64);
+            }
             let mut inputs = self.entries(some.iter().copied(), "Command: Input")?;
             for row in some {
                 let Some(input) = inputs.remove(&row.id) else { continue };

@@ -9,6 +9,7 @@
 //! | the end of an invocation with a placeholder | copy its result |
 //! | a parked invocation with a placeholder, or on a busy key | run it on Restate |
 //! | another call on a busy key; a delayed call whose sender has not finished and may cancel it | wait |
+//! | a call that was passed on from Abide, and cancelled there | kill it |
 //! | any other call | copy it |
 //! | the original of a call that has ended on Abide | give it the result, because its caller may wait there |
 //! | an original that has been cancelled | cancel its copy |
@@ -17,7 +18,7 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use abide_model::command::{Access, Outcome};
+use abide_model::command::{Access, Invoke, Outcome};
 use abide_model::id::InvocationId;
 use abide_model::import::{ImportAction, ImportPage, ImportedKey, ImportedResult, LinkKind, ListedLink};
 use abide_model::protocol::{Failure, SIGNAL_CANCEL};
@@ -27,7 +28,7 @@ use super::MovedCounts;
 use super::copy::{Copier, LOOKUPS_PER_QUERY, unknown_result};
 use super::relay::Relay;
 use super::restate::{Restate, in_parallel, invalid, sql_list};
-use super::row::{self, SELECT_INVOCATIONS, SourceInvocation, StartedInvocation};
+use super::row::{self, InvocationSummary, SELECT_INVOCATIONS, SourceInvocation};
 use super::signals::{self, WatchedJournal, WatchedJournals};
 use super::stand_in::{Decision, StandIn};
 use super::switch::Catalog;
@@ -43,9 +44,13 @@ const KILLS_PER_REDRAW: usize = 1_000;
 /// The work that remains on Restate.
 #[derive(Serialize)]
 pub(super) struct Remainder {
-    pub(super) started: Vec<StartedInvocation>,
+    pub(super) started: Vec<InvocationSummary>,
+    /// The originals of calls that run on Abide. Restate waits for their results.
+    pub(super) forwarded: Vec<InvocationSummary>,
     /// The number of other unfinished invocations.
     pub(super) waiting: usize,
+    /// The sources of Restate's Kafka subscriptions.
+    pub(super) subscriptions: Vec<String>,
     /// Whether the pass has done something, so that the next one may find more.
     #[serde(skip)]
     pub(super) is_changing: bool,
@@ -53,7 +58,7 @@ pub(super) struct Remainder {
 
 impl Remainder {
     pub(super) fn is_empty(&self) -> bool {
-        self.started.is_empty() && self.waiting == 0
+        self.started.is_empty() && self.forwarded.is_empty() && self.waiting == 0 && self.subscriptions.is_empty()
     }
 }
 
@@ -88,18 +93,23 @@ struct Situation<'r> {
     links: HashMap<InvocationId, &'r ListedLink>,
     busy: HashSet<ImportedKey>,
     has_started: bool,
+    /// Abide's ids of the first held calls, which include all that were passed to Restate.
+    held: HashSet<InvocationId>,
 }
 
 impl<'r> Situation<'r> {
     fn new(listed: &'r ImportPage, rows: &[SourceInvocation]) -> Result<Self, CliError> {
-        let mut situation = Self { links: HashMap::new(), busy: HashSet::new(), has_started: false };
+        let mut situation =
+            Self { links: HashMap::new(), busy: HashSet::new(), has_started: false, held: HashSet::new() };
         for link in &listed.links {
             situation.links.insert(source_id(link)?, link);
         }
         let away: HashSet<_> = listed.keys.iter().filter(|key| !key.is_copied).map(|key| &key.object).collect();
-        let held = rows.iter().filter(|row| situation.is_started(row.id)).filter_map(SourceInvocation::object);
-        situation.busy = held.filter(|object| away.contains(object)).collect();
-        situation.has_started = rows.iter().any(|row| situation.is_started(row.id));
+        let started = rows.iter().filter(|row| situation.is_started(row.id)).filter_map(SourceInvocation::object);
+        situation.busy = started.filter(|object| away.contains(object)).collect();
+        // The rows are no snapshot: they can show a timer from before the end of the invocation that cancelled it.
+        situation.has_started = situation.links.keys().any(|id| situation.is_started(*id));
+        situation.held = listed.held_calls.iter().filter_map(Invoke::id).collect();
         Ok(situation)
     }
 
@@ -150,8 +160,9 @@ impl<'r> Situation<'r> {
                     actions.decisions.insert(row.id, Decision::Finished(link.outcome.clone().unwrap_or_else(gone)));
                     actions.resumed.extend(row.is_parked(catalog).then_some(row.id));
                 }
+                None if row.relayed_id().is_some_and(|id| !self.held.contains(&id)) => actions.killed.push(row),
                 None if is_busy => actions.handed_over.extend(row.is_parked(catalog).then_some(row)),
-                None if row.is_scheduled() && has_started_sender => {}
+                None if row.is_due_later() && has_started_sender => {}
                 None => actions.calls.push(row),
             }
         }
@@ -195,13 +206,15 @@ impl<'a> Mover<'a> {
         self.copier.copy_objects(&uncopied)?;
         // A repeated request must not bring fields for a key that its first copy has opened.
         self.copier.destination.flush()?;
-        let ended = self.end_links(&listed.links, &rows)?;
         sort_by_queue(restate, &mut actions.calls)?;
         let copied = self.copier.copy_calls(&actions.calls)?;
         let watched = situation.journals(&rows, &copied, catalog);
         for signal in signals::read(restate, &watched, &self.watched, context)? {
             self.copier.destination.push(ImportAction::Signal(Box::new(signal)))?;
         }
+        // The journal of an ended invocation is searched only while its link exists.
+        self.copier.destination.flush()?;
+        let ended = self.end_links(&listed.links, &rows)?;
         for row in &actions.killed {
             self.copier.destination.push(ImportAction::Detach(row::binary(row.abide_id(catalog))))?;
         }
@@ -225,7 +238,13 @@ impl<'a> Mover<'a> {
         let started = rows.iter().filter(|row| situation.is_started(row.id));
         let started: Vec<_> = started.map(|row| row.summary(catalog)).collect();
         let is_changing = free.len() + ended + copied.len() + orders + relayed > 0;
-        Ok(Remainder { waiting: rows.len() - started.len(), started, is_changing })
+        let is_forwarded = |row: &&SourceInvocation| {
+            let link = situation.links.get(&row.id);
+            !row.is_scheduled() && link.is_some_and(|link| link.row.kind() == LinkKind::Copied)
+        };
+        let forwarded: Vec<_> = rows.iter().filter(is_forwarded).map(|row| row.summary(catalog)).collect();
+        let waiting = rows.len() - started.len() - forwarded.len();
+        Ok(Remainder { started, forwarded, waiting, subscriptions: restate.subscriptions()?, is_changing })
     }
 
     /// Ends the links of the invocations that have ended on Restate, and returns their number.

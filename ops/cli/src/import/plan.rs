@@ -3,11 +3,11 @@
 use abide_api::{Invocations, Keys};
 use abide_model::limits::{BODY_BYTES_MAX, KEY_BYTES_MAX};
 use abide_model::protocol::scope::SCOPE_BYTES_MAX;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use super::pass;
 use super::restate::Restate;
-use super::row::StartedInvocation;
+use super::row::InvocationSummary;
 use super::switch::Catalog;
 use crate::api::Path;
 use crate::context::CliContext;
@@ -24,20 +24,12 @@ pub(super) struct ImportPlan {
     results: u64,
     delayed: u64,
     queued: u64,
-    started: Vec<StartedInvocation>,
+    started: Vec<InvocationSummary>,
     /// Kafka subscriptions, which do not move.
     subscriptions: Vec<String>,
 }
 
 pub(super) fn read(restate: &Restate, catalog: &Catalog, context: &CliContext) -> Result<ImportPlan, CliError> {
-    #[derive(Deserialize)]
-    struct Subscriptions {
-        subscriptions: Vec<Subscription>,
-    }
-    #[derive(Deserialize)]
-    struct Subscription {
-        source: String,
-    }
     if catalog.deployments.is_empty() {
         return Err(CliError::Local("Restate has no services".to_owned()));
     }
@@ -51,7 +43,6 @@ pub(super) fn read(restate: &Restate, catalog: &Catalog, context: &CliContext) -
     let (started, waiting): (Vec<_>, Vec<_>) =
         pass::unfinished(restate)?.into_iter().partition(|row| row.may_have_started(catalog));
     let delayed = waiting.iter().filter(|row| row.is_scheduled()).count() as u64;
-    let subscriptions = restate.get::<Subscriptions>("/subscriptions")?.subscriptions;
     Ok(ImportPlan {
         deployments: catalog.deployments.iter().map(|deployment| deployment.address().to_owned()).collect(),
         objects: restate.count("(SELECT DISTINCT scope, service_name, service_key FROM state)")?,
@@ -59,7 +50,7 @@ pub(super) fn read(restate: &Restate, catalog: &Catalog, context: &CliContext) -
         delayed,
         queued: waiting.len() as u64 - delayed,
         started: started.iter().map(|row| row.summary(catalog)).collect(),
-        subscriptions: subscriptions.into_iter().map(|subscription| subscription.source).collect(),
+        subscriptions: restate.subscriptions()?,
     })
 }
 
@@ -123,9 +114,6 @@ impl ImportPlan {
         ] {
             text += &format!("  {}\n", count(number, noun));
         }
-        for source in &self.subscriptions {
-            text += &format!("The subscription of {} does not move: hand it over afterwards.\n", clean(source));
-        }
-        text + &super::started_table(&self.started, style)
+        text + &super::subscription_lines(&self.subscriptions) + &super::started_table(&self.started, style)
     }
 }

@@ -17,6 +17,7 @@ use ureq::http::Method;
 use super::cluster::is_passing;
 use super::restate::{Restate, invalid};
 use super::row::RELAYED_PREFIX;
+use super::signals;
 use crate::context::CliContext;
 use crate::error::CliError;
 use crate::text::clean;
@@ -30,7 +31,7 @@ type Deliveries = HashMap<(Bytes, usize), bool>;
 pub(super) struct Relay<'a> {
     restate: &'a Restate,
     context: &'a CliContext,
-    /// The callbacks that this run has tried and Abide still lists. Restate ignores the repetitions of a later run.
+    /// The callbacks that this run has tried and Abide still lists. A later run repeats them without an effect.
     tried: Deliveries,
 }
 
@@ -111,10 +112,18 @@ impl<'a> Relay<'a> {
         self.restate.ingress(&Method::POST, &path, &headers, &call.input)?.success().map(drop)
     }
 
+    /// A second cancellation would abort the compensation.
+    fn cancel_once(&self, id: &str) -> Result<(), CliError> {
+        if !signals::is_cancelled(self.restate, id)? {
+            self.restate.order(id, "cancel")?;
+        }
+        Ok(())
+    }
+
     fn send_signal(&self, id: &str, signal: &Notification) -> Result<(), CliError> {
         let invocation: InvocationId = id.parse().map_err(invalid)?;
         let awakeable = match signal.id {
-            Some(NotificationId::SignalIndex(SIGNAL_CANCEL)) => return self.restate.order(id, "cancel").map(drop),
+            Some(NotificationId::SignalIndex(SIGNAL_CANCEL)) => return self.cancel_once(id),
             Some(NotificationId::SignalIndex(signal)) => AwakeableId { invocation, token: None, signal },
             _ => return Err(CliError::Local("Restate has no route for a named signal".to_owned())),
         };

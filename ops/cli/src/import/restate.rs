@@ -81,11 +81,20 @@ impl Restate {
             token: std::env::var("RESTATE_AUTH_TOKEN").ok().filter(|token| !token.is_empty()),
             timeout: context.timeout,
         };
-        let Version { version, ingress_endpoint } = restate.get("/version")?;
+        let wrong_address = |cause: &str| {
+            let text = format!(
+                "{} is not the admin API of Restate 1.8 or later, usually on port 9070: {cause}",
+                restate.admin.base
+            );
+            CliError::Usage(clean(&text))
+        };
+        let response = restate.admin(&Method::GET, "/version", &[])?;
+        let response = if matches!(response.status, 400 | 404) { response } else { response.success()? };
+        let Version { version, ingress_endpoint } =
+            parse(&response.body).map_err(|_| wrong_address("it reports no version"))?;
         let numbers: Vec<u32> = version.split('.').map_while(|part| part.parse().ok()).collect();
         if numbers[..] < VERSION_MIN[..] {
-            let text = format!("the server has version {}, but the import needs Restate 1.8 or later", clean(&version));
-            return Err(CliError::Local(text));
+            return Err(wrong_address(&format!("it reports the version {version}")));
         }
         let missing = || CliError::Usage("Restate does not report its ingress: pass --restate-ingress".to_owned());
         restate.ingress = Listener::new(ingress.or(ingress_endpoint.as_deref()).ok_or_else(missing)?, context);
@@ -100,6 +109,19 @@ impl Restate {
     pub(super) fn post<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Result<T, CliError> {
         let body = serde_json::to_vec(body).expect("requests serialize to JSON");
         parse(&self.admin(&Method::POST, path, &body)?.success()?.body)
+    }
+
+    /// Returns the source of each Kafka subscription.
+    pub(super) fn subscriptions(&self) -> Result<Vec<String>, CliError> {
+        #[derive(Deserialize)]
+        struct Subscriptions {
+            subscriptions: Vec<Subscription>,
+        }
+        #[derive(Deserialize)]
+        struct Subscription {
+            source: String,
+        }
+        Ok(self.get::<Subscriptions>("/subscriptions")?.subscriptions.into_iter().map(|it| it.source).collect())
     }
 
     /// Sends an order, and returns whether it applied to the invocation's present status.

@@ -1,7 +1,9 @@
 //! The rows of Restate's tables, and their ids, keys and targets in Abide.
 
+use std::time::SystemTime;
+
 use abide_model::command::{Access, Form, Invoke, Target};
-use abide_model::id::{InvocationId, PartitionKey};
+use abide_model::id::{InvocationId, Millis, PartitionKey};
 use abide_model::import::{ImportedCall, ImportedKey};
 use abide_model::protocol::scope::Scope;
 use abide_model::protocol::{Input, caller};
@@ -80,7 +82,7 @@ pub(super) struct SourceInvocation {
 }
 
 #[derive(Serialize)]
-pub(super) struct StartedInvocation {
+pub(super) struct InvocationSummary {
     pub(super) id: String,
     pub(super) target: String,
     pub(super) status: String,
@@ -89,6 +91,11 @@ pub(super) struct StartedInvocation {
 impl SourceInvocation {
     pub(super) fn is_scheduled(&self) -> bool {
         self.status == "scheduled"
+    }
+
+    /// An overdue call keeps the status `scheduled` while its key is locked.
+    pub(super) fn is_due_later(&self) -> bool {
+        self.is_scheduled() && self.start_at > Some(Millis::from(SystemTime::now()).0)
     }
 
     /// Returns whether it would run too early on Abide.
@@ -135,13 +142,17 @@ impl SourceInvocation {
         Some(qualified(scope, self.idempotency_key.as_deref()?))
     }
 
+    /// Returns the id of the call on Abide, if the import has passed it to Restate.
+    pub(super) fn relayed_id(&self) -> Option<InvocationId> {
+        self.idempotency_key.as_deref()?.strip_prefix(RELAYED_PREFIX)?.parse().ok()
+    }
+
     /// Returns the id that Abide derives for the same request. Outside of a scope, it is Restate's id.
     pub(super) fn abide_id(&self, catalog: &Catalog) -> InvocationId {
         let target = self.target(catalog);
         let key = target.key.as_deref();
-        let relayed = self.idempotency_key.as_deref().and_then(|key| key.strip_prefix(RELAYED_PREFIX)?.parse().ok());
         let is_at_key = |id: &InvocationId| key.is_some_and(|key| PartitionKey::of(key) == id.partition_key);
-        if let Some(id) = relayed.filter(is_at_key) {
+        if let Some(id) = self.relayed_id().filter(is_at_key) {
             return id;
         }
         if let Some(run) = target.run_object() {
@@ -153,9 +164,9 @@ impl SourceInvocation {
         }
     }
 
-    pub(super) fn summary(&self, catalog: &Catalog) -> StartedInvocation {
+    pub(super) fn summary(&self, catalog: &Catalog) -> InvocationSummary {
         let target = self.target(catalog).to_string();
-        StartedInvocation { id: self.id.to_string(), target, status: self.status.clone() }
+        InvocationSummary { id: self.id.to_string(), target, status: self.status.clone() }
     }
 
     /// Returns its placeholders. Restate's id needs one too if it differs, because awakeable ids contain it.

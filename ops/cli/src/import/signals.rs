@@ -7,7 +7,8 @@ use std::collections::HashMap;
 use abide_model::command::Signal;
 use abide_model::id::{AwakeableId, InvocationId};
 use abide_model::protocol::{
-    AwakeableResult, CompleteAwakeable, Notification, NotificationId, NotificationResult, SignalId, SignalResult, Void,
+    AwakeableResult, CompleteAwakeable, Notification, NotificationId, NotificationResult, SIGNAL_CANCEL, SignalId,
+    SignalResult, Void,
 };
 use bytes::Bytes;
 use prost::Message as _;
@@ -84,6 +85,18 @@ pub(super) fn read(
         })?;
     }
     Ok(signals)
+}
+
+/// Returns whether the journal of an invocation on Restate has a cancellation.
+pub(super) fn is_cancelled(restate: &Restate, id: &str) -> Result<bool, CliError> {
+    #[derive(Deserialize)]
+    struct Entry {
+        raw: HexBytes,
+    }
+    let sql = format!("SELECT raw FROM sys_journal WHERE id IN ({}) AND entry_type = '{SIGNALLED}'", sql_list([id]));
+    let mut signals =
+        restate.query::<Entry>(&sql)?.into_iter().filter_map(|entry| Notification::decode(entry.raw.0).ok());
+    Ok(signals.any(|signal| signal.id == Some(NotificationId::SignalIndex(SIGNAL_CANCEL))))
 }
 
 pub(super) fn numbered(target: Bytes, index: u32, result: Option<NotificationResult>) -> Signal {

@@ -24,7 +24,7 @@ use crate::text::clean;
 const CLUSTER_METADATA: &str = "abide.cluster";
 const REPLACES_METADATA: &str = "abide.replaces";
 const COPIED_METADATA: &str = "abide.copied";
-const PAUSE_REASON: &str = "`abide import` is copying its data; do not resume it by hand";
+const PAUSE_REASON: &str = "`abide import restate` has not finished its first copy, and resumes the service itself";
 /// Time in which all nodes of Restate learn of a deployment.
 const SPREAD_TIME: Duration = Duration::from_secs(3);
 
@@ -92,7 +92,12 @@ impl Catalog {
         struct Deployments {
             deployments: Vec<SourceDeployment<IgnoredAny>>,
         }
-        let cluster_id = context.admin.get::<Cluster>(&Path::of(["cluster"]))?.read().cluster_id.unwrap_or_default();
+        let cluster_id = match context.admin.get::<Cluster>(&Path::of(["cluster"])) {
+            Err(CliError::Answered { status: 404, .. }) => {
+                return Err(CliError::Usage(format!("{} is not an Abide node; set --admin", context.admin.base())));
+            }
+            cluster => cluster?.read().cluster_id.unwrap_or_default(),
+        };
         let mut stand_ins = restate.get::<Deployments>("/deployments")?.deployments;
         stand_ins.retain(|deployment| deployment.metadata.contains_key(REPLACES_METADATA));
         if stand_ins.iter().any(|stand_in| stand_in.metadata.get(CLUSTER_METADATA) != Some(&cluster_id)) {
@@ -180,7 +185,9 @@ impl SourceDeployment {
             dry_run,
             ..DeploymentBody::default()
         };
-        let registered = context.admin.request_with::<Deployment>(&Method::POST, &Path::of(["deployments"]), &body)?;
+        let registered = context.admin.request_with::<Deployment>(&Method::POST, &Path::of(["deployments"]), &body);
+        let registered = registered
+            .map_err(|error| CliError::Local(format!("Abide cannot register {}: {error}", clean(self.address()))))?;
         let is_missing =
             |service: &&SourceService| registered.services.iter().all(|it| it.service.name != service.name);
         if let Some(service) = self.services.iter().find(is_missing) {

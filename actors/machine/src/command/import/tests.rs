@@ -106,3 +106,14 @@ fn erased_placeholder_gets_no_result() {
     import(&mut world, result(1));
     assert_eq!(world.rows.all::<Completions>(), []);
 }
+
+#[test]
+fn repeated_cancellation_reaches_a_copy_once() {
+    let mut world = World::new();
+    import(&mut world, ImportAction::Call(moved(1)));
+    let Body::Signal(cancel) = signal(id(1), SignalId::Index(SIGNAL_CANCEL)) else { panic!("a signal") };
+    for _ in 0..2 {
+        import(&mut world, ImportAction::Signal(Box::new(cancel.clone())));
+        assert_eq!(world.row(id(1)).journal_len, 2);
+    }
+}

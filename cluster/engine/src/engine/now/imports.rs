@@ -14,7 +14,8 @@ impl Overview {
             kind: ProblemKind::Import,
             severity: Severity::Warning,
             name: "import from Restate".to_owned(),
-            cause: "invocations are still on Restate, and their keys refuse clients".to_owned(),
+            cause: "Restate still has started invocations, whose keys refuse clients, or the originals of moved calls"
+                .to_owned(),
             count,
             action: Some("keep `abide import restate --wait` running until it ends".to_owned()),
             ..ProblemRow::default()
