@@ -20,6 +20,8 @@ use crate::reader::{Plan, ReadInterruption, Reader};
 const IN_FLIGHT_MAX: usize = 16;
 /// Bytes in flight at which the reader waits.
 const IN_FLIGHT_BYTES_SOFT_MAX: usize = 16 << 20;
+/// Consecutive checks without progress after which a source counts as stalled.
+const IDLE_CHECKS_MIN: u32 = 4;
 
 pub(crate) struct SourceProgress {
     pub(crate) id: SourceId,
@@ -29,9 +31,30 @@ pub(crate) struct SourceProgress {
     pub(crate) rejected: Vec<RejectedRecord>,
     /// The row of the last command, or else the stored one.
     proposed: Option<SourceRow>,
+    /// The offset at the last check for a stall.
+    checked_offset: u64,
+    idle_checks: u32,
 }
 
 impl SourceProgress {
+    /// Counts a check, and returns whether Kafka has withheld unread records during the last ones. `has_drained` says
+    /// whether the reader has run out of fetched records since the previous check.
+    pub(crate) fn check_stall(&mut self, has_drained: bool) -> bool {
+        let is_idle = has_drained && self.row.lag() > 0 && self.row.position.offset == self.checked_offset;
+        self.checked_offset = self.row.position.offset;
+        self.idle_checks = if is_idle { self.idle_checks.saturating_add(1) } else { 0 };
+        self.idle_checks >= IDLE_CHECKS_MIN
+    }
+
+    /// Returns to the last proposed offset. The consumer is then ahead, so it must not be used for this source again.
+    pub(crate) fn drop_unproposed(&mut self) {
+        self.sends.clear();
+        self.rejected.clear();
+        if let Some(proposed) = self.proposed.as_ref().filter(|it| it.position.epoch == self.row.position.epoch) {
+            self.row.position = proposed.position;
+        }
+    }
+
     pub(crate) fn stop(&mut self, error: &str) {
         self.row.halt(SourceStatus::Stopped, error, clock::now());
     }
@@ -56,7 +79,15 @@ impl<'a> SessionProgress<'a> {
         for (id, start) in &plan.sources {
             let proposed = stored.get(id)?.cloned();
             let row = start.current(proposed.as_ref());
-            let source = SourceProgress { id: id.clone(), row, sends: Vec::new(), rejected: Vec::new(), proposed };
+            let source = SourceProgress {
+                id: id.clone(),
+                checked_offset: row.position.offset,
+                idle_checks: 0,
+                row,
+                sends: Vec::new(),
+                rejected: Vec::new(),
+                proposed,
+            };
             sources.insert(id.partition, source);
         }
         sources.retain(|_, source| source.row.status() != SourceStatus::Stopped);
@@ -75,12 +106,7 @@ impl<'a> SessionProgress<'a> {
                 id.clone_into(&mut source.row.topic_id);
                 continue;
             }
-            source.sends.clear();
-            source.rejected.clear();
-            if let Some(proposed) = source.proposed.as_ref().filter(|it| it.position.epoch == source.row.position.epoch)
-            {
-                source.row.position = proposed.position;
-            }
+            source.drop_unproposed();
             source.stop("the topic was deleted and created again, or the brokers are those of another cluster");
         }
     }

@@ -50,6 +50,8 @@ impl Plan {
 pub(crate) enum ReadInterruption {
     #[error("the node is stopping")]
     Stopping,
+    #[error("the plan has changed")]
+    Replanned,
     /// An earlier reader has committed a batch, or one of this reader's batches was lost.
     #[error("the stored offset has changed")]
     Overtaken,
@@ -73,7 +75,7 @@ impl Reader {
     pub(crate) fn run(&self) {
         while let Some(plan) = Plan::of(&self.engine, &self.id).filter(|_| !self.stop.is_requested()) {
             match ReadSession::run(self, &plan) {
-                Ok(()) | Err(ReadInterruption::Stopping) => {}
+                Ok(()) | Err(ReadInterruption::Stopping | ReadInterruption::Replanned) => {}
                 Err(ReadInterruption::Overtaken) => std::thread::sleep(PLAN_INTERVAL),
                 Err(_) if !self.follows(&plan) => {}
                 Err(error) => {

@@ -14,7 +14,7 @@ use rdkafka::error::{KafkaResult, RDKafkaErrorCode};
 use rdkafka::{Message as _, Offset, TopicPartitionList};
 
 use crate::client::{self, KafkaClient};
-use crate::progress::SessionProgress;
+use crate::progress::{SessionProgress, SourceProgress};
 use crate::reader::{PLAN_INTERVAL, Plan, ReadInterruption, Reader};
 use crate::record::RecordConverter;
 use crate::room::HandlerRoom;
@@ -32,6 +32,7 @@ const REPORTED_WAIT_MIN: Duration = Duration::from_secs(3);
 /// The first and the longest time between two measurements of a full backlog.
 const ROOM_POLL_MIN: Duration = Duration::from_millis(5);
 const ROOM_POLL_MAX: Duration = Duration::from_millis(500);
+const STALL_REASON: &str = "Kafka does not return the unread records; a producer's transaction may be open";
 
 /// Errors that affect no record. librdkafka connects again, and the survey reports an outage.
 const HARMLESS: [RDKafkaErrorCode; 4] = [
@@ -56,6 +57,8 @@ pub(crate) struct ReadSession<'a> {
     /// It fetches exactly the sources of `progress`, from their positions on.
     consumer: Option<KafkaClient>,
     wait: Option<RoomWait>,
+    /// Whether the consumer has run out of records since the last update of the status.
+    has_drained: bool,
     /// The offsets that the consumer group has last received.
     reported: Option<TopicPartitionList>,
 }
@@ -67,23 +70,45 @@ impl<'a> ReadSession<'a> {
         let settings = ReaderSettings::parse(&plan.properties)?;
         let probe = TopicProbe::connect(&settings, &plan.subscription.topic, reader.reach)?;
         let room = HandlerRoom::new(reader, plan, settings.backlog_max);
-        let mut session =
-            Self { reader, plan, settings, probe, progress, room, consumer: None, wait: None, reported: None };
+        let mut session = Self {
+            reader,
+            plan,
+            settings,
+            probe,
+            progress,
+            room,
+            consumer: None,
+            wait: None,
+            has_drained: false,
+            reported: None,
+        };
         // This survey leaves the status alone, so a source that fails in each session stays failing.
         session.survey()?;
+        match session.follow_plan() {
+            Err(ReadInterruption::Replanned) => {
+                session.progress.sources.values_mut().for_each(SourceProgress::drop_unproposed);
+            }
+            other => other?,
+        }
+        session.progress.commit()?;
+        session.report_offsets();
+        Ok(())
+    }
+
+    fn follow_plan(&mut self) -> Result<(), ReadInterruption> {
         let mut surveyed_at = Instant::now();
-        while reader.follows(plan) {
+        while self.reader.follows(self.plan) {
             let begun = Instant::now();
             while begun.elapsed() < PLAN_INTERVAL {
-                session.step()?;
+                self.step()?;
             }
             if surveyed_at.elapsed() >= SURVEY_INTERVAL {
-                session.update_status();
-                session.survey()?;
+                self.update_status();
+                self.survey()?;
                 surveyed_at = Instant::now();
             }
         }
-        session.progress.commit()
+        Ok(())
     }
 
     fn step(&mut self) -> Result<(), ReadInterruption> {
@@ -122,7 +147,10 @@ impl<'a> ReadSession<'a> {
                         Some(error).filter(|it| it.rdkafka_error_code().is_none_or(|code| !HARMLESS.contains(&code)));
                     break;
                 }
-                None => break,
+                None => {
+                    self.has_drained = true;
+                    break;
+                }
             };
             records += 1;
             let Some(source) = self.progress.sources.get_mut(&record.partition().cast_unsigned()) else { continue };
@@ -150,6 +178,10 @@ impl<'a> ReadSession<'a> {
             return Err(consumer.context().explain(&error).into());
         }
         self.consumer = Some(consumer);
+        // These records may have been published after a pause or a deletion.
+        if records > 0 && !self.reader.follows(self.plan) {
+            return Err(ReadInterruption::Replanned);
+        }
         self.store(if records == 0 { SessionProgress::commit } else { SessionProgress::propose })
     }
 
@@ -184,9 +216,12 @@ impl<'a> ReadSession<'a> {
 
     fn update_status(&mut self) {
         let wait = self.wait.as_ref().filter(|wait| wait.since.elapsed() >= REPORTED_WAIT_MIN);
+        let has_drained = std::mem::take(&mut self.has_drained);
         for source in self.progress.sources.values_mut() {
+            let is_stalled = source.check_stall(has_drained);
             match wait {
                 Some(wait) => source.row.halt(SourceStatus::Waiting, &wait.reason, clock::now()),
+                None if is_stalled => source.row.halt(SourceStatus::Waiting, STALL_REASON, clock::now()),
                 None => source.row.set_status(SourceStatus::Reading),
             }
         }
@@ -199,6 +234,7 @@ impl<'a> ReadSession<'a> {
     /// Measures the lag, stops the sources that would skip records, and finds added partitions.
     fn survey(&mut self) -> Result<(), ReadInterruption> {
         if self.progress.sources.is_empty() {
+            self.probe.idle();
             return Ok(());
         }
         self.skip_markers();

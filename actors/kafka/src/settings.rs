@@ -2,6 +2,8 @@
 //!
 //! Only listed properties pass, because others load libraries, run commands or log secrets.
 
+use std::net::Ipv6Addr;
+
 use abide_engine::engine::{BrokerError, SeekTarget};
 use abide_model::subscription::{ClientProperties, SECRET_PROPERTIES};
 use rdkafka::ClientConfig;
@@ -16,6 +18,14 @@ const BACKLOG_MAX: u64 = 100_000;
 const PREFETCH_KIB_MAX: &str = "16384";
 /// The start of the environment variables that a secret may name. The node's other variables must not reach a broker.
 const VARIABLE_PREFIX: &str = "KAFKA_";
+const PORT_DEFAULT: u16 = 9092;
+
+/// Pairs of names for one property. An option would not reliably override the cluster's value under the other name.
+const SYNONYMS: [[&str; 2]; 3] = [
+    ["bootstrap.servers", "metadata.broker.list"],
+    ["sasl.mechanism", "sasl.mechanisms"],
+    ["fetch.message.max.bytes", "max.partition.fetch.bytes"],
+];
 
 /// The properties that librdkafka receives, besides [`SECRET_PROPERTIES`].
 const PASSED: &str = "\
@@ -67,6 +77,11 @@ impl ReaderSettings {
         for (name, value) in properties {
             settings.set(name, value).map_err(|reason| BrokerError::Invalid(format!("`{name}` {reason}")))?;
         }
+        for [name, synonym] in SYNONYMS {
+            if properties.get(name).zip(properties.get(synonym)).is_some_and(|(first, second)| first != second) {
+                return Err(BrokerError::Invalid(format!("`{name}` and `{synonym}` are one property; use one name")));
+            }
+        }
         if settings.servers.is_empty() {
             return Err(BrokerError::Invalid("the properties need `bootstrap.servers`".to_owned()));
         }
@@ -105,6 +120,10 @@ impl ReaderSettings {
                 self.client.set("bootstrap.servers", value);
             }
             _ if SECRET_PROPERTIES.contains(&name) => _ = self.client.set(name, resolve_secret(value)?),
+            // Responses show the other properties.
+            _ if value.contains("PRIVATE KEY-----") => {
+                return Err("must not contain a private key; put that into `ssl.key.pem`".to_owned());
+            }
             _ if is_among(PASSED) => _ = self.client.set(name, value),
             _ if is_among(IGNORED) => {}
             _ => return Err("is not a supported property".to_owned()),
@@ -135,15 +154,23 @@ fn base_config() -> ClientConfig {
 }
 
 fn parse_servers(list: &str) -> Result<Vec<String>, String> {
-    let parse = |server: &str| {
-        let address = server.split_once("://").map_or(server, |(_, address)| address);
-        if !address.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte)) {
-            return Err("must be a list of HOST:PORT".to_owned());
-        }
-        let has_port = address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
-        Ok(if has_port { address.to_owned() } else { format!("{address}:9092") })
+    let servers = list.split([',', ' ']).filter(|server| !server.is_empty());
+    servers.map(parse_server).collect::<Option<_>>().ok_or_else(|| "must be a list of HOST:PORT".to_owned())
+}
+
+/// Accepts only forms that the check of addresses and librdkafka read alike. For librdkafka, an empty host is
+/// `localhost`, and a port above 65535 wraps around.
+fn parse_server(server: &str) -> Option<String> {
+    let address = server.split_once("://").map_or(server, |(_, address)| address);
+    let (host, port) = match address.rsplit_once(':') {
+        Some((host, port)) if !address.ends_with(']') => (host, port.parse::<u16>().ok()?),
+        _ => (address, PORT_DEFAULT),
     };
-    list.split([',', ' ']).filter(|server| !server.is_empty()).map(parse).collect()
+    let is_valid = match host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+        Some(literal) => literal.parse::<Ipv6Addr>().is_ok(),
+        None => !host.is_empty() && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte)),
+    };
+    is_valid.then(|| format!("{host}:{port}"))
 }
 
 /// Replaces `${KAFKA_…}` with the value of that environment variable.
@@ -184,6 +211,11 @@ mod tests {
             ("debug", "hunter2"),
             ("security.protocol", "hunter2"),
             ("bootstrap.servers", "user:hunter2@127.0.0.1:1"),
+            ("bootstrap.servers", ":1"),
+            ("bootstrap.servers", "127.0.0.1:65537"),
+            ("bootstrap.servers", "::1"),
+            ("metadata.broker.list", "127.0.0.1:2"),
+            ("ssl.certificate.pem", "-----BEGIN PRIVATE KEY-----hunter2"),
             ("sasl.password", "${hunter2}"),
             ("sasl.password", "hunter2\0"),
             ("abide.key", "hunter2"),

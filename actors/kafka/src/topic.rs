@@ -38,6 +38,11 @@ impl TopicProbe {
         Ok(Self { client: client::create(&config)?, topic: topic.to_owned(), reach })
     }
 
+    /// Discards the client's queued log lines, which would otherwise grow while it gets no questions.
+    pub(crate) fn idle(&self) {
+        client::drain(&self.client);
+    }
+
     /// Also checks the addresses that the brokers advertise.
     pub(crate) fn facts(&self) -> Result<TopicFacts, BrokerError> {
         let metadata = explained(&self.client, self.client.fetch_metadata(Some(&self.topic), REQUEST_TIMEOUT))?;
@@ -70,6 +75,13 @@ impl TopicProbe {
     pub(crate) fn bounds(&self, partitions: &[u32], bound: Offset) -> Result<Vec<u64>, BrokerError> {
         let all: Option<_> = self.offsets_at(partitions, bound)?.into_iter().collect();
         all.ok_or_else(|| BrokerError::Failed("a partition of the topic has no offsets".to_owned()))
+    }
+
+    /// Returns the offset at which a reader of new records starts. It lies before any open transaction, whose records
+    /// would otherwise be skipped although they commit later.
+    fn readable_ends(&self, settings: &ReaderSettings, partitions: &[u32]) -> Result<Vec<Option<u64>>, BrokerError> {
+        let probe = Self { client: client::create(&settings.client)?, topic: self.topic.clone(), reach: self.reach };
+        Ok(probe.bounds(partitions, Offset::End)?.into_iter().map(Some).collect())
     }
 
     /// Returns the offsets that a group without members has committed.
@@ -153,7 +165,7 @@ impl Brokers for KafkaBrokers {
         let mut offsets = match place {
             SeekTarget::Earliest => probe.bounds(&partitions, Offset::Beginning)?.into_iter().map(Some).collect(),
             SeekTarget::Time(time) => probe.offsets_at(&partitions, Offset::Offset(time.0.cast_signed()))?,
-            SeekTarget::Latest | SeekTarget::Initial { .. } => vec![None; partitions.len()],
+            SeekTarget::Latest | SeekTarget::Initial { .. } => probe.readable_ends(&settings, &partitions)?,
         };
         if let Some(group) = group {
             for (offset, committed) in offsets.iter_mut().zip(probe.group_offsets(&settings, group, &partitions)?) {

@@ -3,13 +3,14 @@
 mod clusters;
 mod report;
 mod seek;
+mod start;
 
 use std::sync::Arc;
 
 use abide_api::{KafkaSubscriptions, SubscriptionBody};
 use abide_engine::engine::{BrokerError, Brokers, Engine, SeekTarget};
 use abide_model::error::{NO_BROKER, UNSUPPORTED};
-use abide_model::subscription::{self, SourceRow, SourceStart, StoredProperties, SubscriptionRow, SubscriptionsRow};
+use abide_model::subscription::{self, SourceRow, StoredProperties, SubscriptionRow, SubscriptionsRow};
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{Path, RawQuery, State};
@@ -55,8 +56,7 @@ async fn create(State(engine): State<Engine>, body: Bytes) -> Result<Response, A
         return respond(&engine, definitions, &existing, StatusCode::OK).await;
     }
     // Restate names the consumer group after the subscription, so a given id also takes over its offsets.
-    let rows = locate(&engine, &definitions, &row, SeekTarget::Initial { group: body.id }).await?;
-    row.starts = rows.into_iter().map(|row| SourceStart { row, replaces: None }).collect();
+    row.starts = start::starts(&engine, &definitions, &id, &row, body.id).await?;
     let insert = |definitions: &mut SubscriptionsRow| {
         if find_existing(definitions, &row, Some(&id))?.is_none() {
             definitions.subscriptions.insert(id.clone(), row.clone());

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use e2e::wait::{self, PATIENCE};
 use e2e::{Process, Program};
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _};
 use rdkafka::producer::{BaseRecord, Producer as _};
+use rdkafka::{Offset, TopicPartitionList};
 use serde_json::{Value, json};
 
 use super::Subscriber;
@@ -19,6 +21,8 @@ async fn records_run_once_or_the_subscription_reports_why_not() {
     let node = Subscriber::new(&process.admin, &process.ingress);
     node.add_cluster(&kafka);
     all_codecs_and_only_committed_transactions_are_read(&kafka, &node).await;
+    open_transaction_is_reported_and_read_whole(&kafka, &node).await;
+    group_ahead_of_a_deleted_subscription_is_refused(&kafka, &node).await;
     bad_records_become_dead_letters(&kafka, &node).await;
     added_partitions_are_found(&kafka, &node).await;
     expired_records_stop_the_reading_until_a_seek(&kafka, &node, &process).await;
@@ -61,6 +65,48 @@ async fn all_codecs_and_only_committed_transactions_are_read(kafka: &TestKafka, 
     node.cli().ok(&format!("subscriptions delete {id} --yes"));
 }
 
+async fn open_transaction_is_reported_and_read_whole(kafka: &TestKafka, node: &Subscriber) {
+    let topic = NumberTopic { name: "open", keys: 1 };
+    kafka.create_topic(topic.name, 1).await;
+    topic.publish(&kafka.producer(&[]), 0..2);
+    let producer = kafka.producer(&[("transactional.id", "open"), ("transaction.timeout.ms", "600000")]);
+    producer.init_transactions(PATIENCE).unwrap();
+    producer.begin_transaction().unwrap();
+    topic.publish(&producer, 2..4);
+    let id = node.subscribe(topic, "auto.offset.reset=latest");
+    topic.publish(&producer, 4..6);
+    node.until_halted(&id, "waiting", "transaction").await;
+    producer.commit_transaction(PATIENCE).unwrap();
+    node.until_received(topic, 2..6).await;
+    node.until(&id, json!({ "status": "reading" })).await;
+    node.cli().ok(&format!("subscriptions delete {id} --yes"));
+}
+
+/// A team returns to its old consumer for a while, and then hands the group over again.
+async fn group_ahead_of_a_deleted_subscription_is_refused(kafka: &TestKafka, node: &Subscriber) {
+    let topic = NumberTopic { name: "returned", keys: 1 };
+    kafka.create_topic(topic.name, 1).await;
+    topic.publish(&kafka.producer(&[]), 0..8);
+    let id = node.subscribe(topic, "auto.offset.reset=latest");
+    node.cli().ok(&format!("subscriptions pause {id}"));
+    node.cli().ok(&format!("subscriptions seek {id} 3 --partition 0 --yes"));
+    // The new lag shows that the offset is stored.
+    topic.publish(&kafka.producer(&[]), 8..9);
+    node.until(&id, json!({ "lag": 6 })).await;
+    node.cli().ok(&format!("subscriptions delete {id} --yes"));
+    let other: BaseConsumer = kafka.config().set("group.id", "other").create().unwrap();
+    let mut offsets = TopicPartitionList::new();
+    offsets.add_partition_offset(topic.name, 0, Offset::Offset(7)).unwrap();
+    wait::until("the group has its offset", || async { other.commit(&offsets, CommitMode::Sync) }).await;
+
+    let refused =
+        node.cli().run("subscriptions create kafka://main/returned service://Register/increment group.id=other");
+    assert!(refused.stderr.contains("is ahead of a deleted subscription"), "{refused:?}");
+    let id = node.subscribe(topic, "group.id=other --id sub_1returned0000000000000000");
+    node.until_received(topic, 7..9).await;
+    node.cli().ok(&format!("subscriptions delete {id} --yes"));
+}
+
 async fn bad_records_become_dead_letters(kafka: &TestKafka, node: &Subscriber) {
     let topic = NumberTopic { name: "bad", keys: 1 };
     kafka.create_topic(topic.name, 1).await;
@@ -91,8 +137,10 @@ async fn added_partitions_are_found(kafka: &TestKafka, node: &Subscriber) {
     assert_eq!(node.until(&id, json!({ "lag": 0 })).await["partitions"].as_array().unwrap().len(), 4);
 
     node.cli().ok(&format!("subscriptions delete {id} --yes"));
+    kafka.grow_topic(topic.name, 12).await;
     topic.publish(&kafka.producer(&[]), 100..120);
-    assert_eq!(node.subscribe(topic, ""), id);
+    // The keys move to other partitions, which is harmless because their earlier records have run.
+    assert_eq!(node.subscribe(topic, "auto.offset.reset=latest"), id);
     node.until_received(topic, 24..120).await;
     node.cli().ok(&format!("subscriptions delete {id} --yes"));
 }
