@@ -16,7 +16,9 @@ pub(super) async fn starts(
     subscription: &SubscriptionRow,
     default_group: Option<String>,
 ) -> Result<Vec<SourceStart>, AdminError> {
-    let group = definitions.properties_of(subscription).remove("group.id").or(default_group);
+    let mut properties = definitions.properties_of(subscription);
+    let names_start = properties.contains_key("group.id") || properties.contains_key("auto.offset.reset");
+    let group = properties.remove("group.id").or(default_group);
     let mut rows = locate(engine, definitions, subscription, SeekTarget::Initial { group: group.clone() }).await?;
     let earlier = earlier_offsets(engine, id, subscription, &rows).await?;
     if let Some(last_known) = earlier.iter().rposition(Option::is_some) {
@@ -27,6 +29,8 @@ pub(super) async fn starts(
         for row in rows.iter_mut().skip(last_known + 1) {
             row.position.offset = 0;
         }
+    } else if let Some(group) = group.filter(|_| !names_start) {
+        check_handover(engine, definitions, subscription, group, &rows).await?;
     }
     Ok(rows.into_iter().map(|row| SourceStart { row, replaces: None }).collect())
 }
@@ -58,10 +62,7 @@ async fn check_group(
     group: String,
     earlier: &[Option<u64>],
 ) -> Result<(), AdminError> {
-    // A partition for which the group has no offset then gives its first one.
-    let mut asking = subscription.clone();
-    asking.options.values.insert("auto.offset.reset".to_owned(), "earliest".to_owned());
-    let committed = locate(engine, definitions, &asking, SeekTarget::Initial { group: Some(group.clone()) }).await?;
+    let committed = committed_or_first(engine, definitions, subscription, &group).await?;
     let firsts = locate(engine, definitions, subscription, SeekTarget::Earliest).await?;
     for ((committed, first), earlier) in committed.iter().zip(&firsts).zip(earlier) {
         if earlier.is_some_and(|earlier| committed.position.offset > earlier.max(first.position.offset)) {
@@ -72,4 +73,36 @@ async fn check_group(
         }
     }
     Ok(())
+}
+
+/// Refuses an id whose group has no offsets. The id is probably mistyped, and the `starts` would skip records.
+async fn check_handover(
+    engine: &Engine,
+    definitions: &SubscriptionsRow,
+    subscription: &SubscriptionRow,
+    group: String,
+    starts: &[SourceRow],
+) -> Result<(), AdminError> {
+    let offsets = |rows: &[SourceRow]| rows.iter().map(|row| row.position.offset).collect::<Vec<_>>();
+    let committed = offsets(&committed_or_first(engine, definitions, subscription, &group).await?);
+    let firsts = offsets(&locate(engine, definitions, subscription, SeekTarget::Earliest).await?);
+    if committed == firsts && offsets(starts) != firsts {
+        return Err(AdminError::invalid(format!(
+            "the consumer group `{group}` has no offsets to take over; check the id, or choose the start with \
+             `auto.offset.reset=earliest` or `auto.offset.reset=latest`"
+        )));
+    }
+    Ok(())
+}
+
+/// Returns the offset of `group` in each partition, or the partition's first offset if the group has none.
+async fn committed_or_first(
+    engine: &Engine,
+    definitions: &SubscriptionsRow,
+    subscription: &SubscriptionRow,
+    group: &str,
+) -> Result<Vec<SourceRow>, AdminError> {
+    let mut asking = subscription.clone();
+    asking.options.values.insert("auto.offset.reset".to_owned(), "earliest".to_owned());
+    locate(engine, definitions, &asking, SeekTarget::Initial { group: Some(group.to_owned()) }).await
 }

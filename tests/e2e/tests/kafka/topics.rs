@@ -102,6 +102,10 @@ async fn group_ahead_of_a_deleted_subscription_is_refused(kafka: &TestKafka, nod
     let refused =
         node.cli().run("subscriptions create kafka://main/returned service://Register/increment group.id=other");
     assert!(refused.stderr.contains("is ahead of a deleted subscription"), "{refused:?}");
+    let mistyped = node.cli().run(
+        "subscriptions create kafka://main/returned service://Register/increment --id sub_1mistyped0000000000000000",
+    );
+    assert!(mistyped.stderr.contains("has no offsets to take over"), "{mistyped:?}");
     let id = node.subscribe(topic, "group.id=other --id sub_1returned0000000000000000");
     node.until_received(topic, 7..9).await;
     node.cli().ok(&format!("subscriptions delete {id} --yes"));
