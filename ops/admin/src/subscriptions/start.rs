@@ -8,6 +8,8 @@ use abide_model::subscription::{SourceId, SourceRow, SourceStart, SubscriptionRo
 use super::locate;
 use crate::answer::AdminError;
 
+const RESET: &str = "auto.offset.reset";
+
 /// Returns a start for each partition of the topic. `default_group` applies without the property `group.id`.
 pub(super) async fn starts(
     engine: &Engine,
@@ -16,21 +18,26 @@ pub(super) async fn starts(
     subscription: &SubscriptionRow,
     default_group: Option<String>,
 ) -> Result<Vec<SourceStart>, AdminError> {
-    let mut properties = definitions.properties_of(subscription);
-    let names_start = properties.contains_key("group.id") || properties.contains_key("auto.offset.reset");
-    let group = properties.remove("group.id").or(default_group);
+    let named_group = definitions.properties_of(subscription).remove("group.id");
+    let is_handover = named_group.is_none() && default_group.is_some();
+    let group = named_group.or(default_group);
     let mut rows = locate(engine, definitions, subscription, SeekTarget::Initial { group: group.clone() }).await?;
-    let earlier = earlier_offsets(engine, id, subscription, &rows).await?;
+    let mut earlier = earlier_offsets(engine, id, subscription, &rows).await?;
     if let Some(last_known) = earlier.iter().rposition(Option::is_some) {
-        if let Some(group) = group {
-            check_group(engine, definitions, subscription, group, &earlier).await?;
-        }
         // These partitions were added after the earlier subscription's last check, so all of their records are new.
-        for row in rows.iter_mut().skip(last_known + 1) {
+        for (row, earlier) in rows.iter_mut().zip(&mut earlier).skip(last_known + 1) {
             row.position.offset = 0;
+            *earlier = Some(0);
         }
-    } else if let Some(group) = group.filter(|_| !names_start) {
-        check_handover(engine, definitions, subscription, group, &rows).await?;
+        if let Some(group) = group {
+            check_group(engine, definitions, subscription, &group, &earlier).await?;
+        }
+    } else if let Some(group) = group.filter(|_| !subscription.options.values.contains_key(RESET)) {
+        let coverage = GroupCoverage::read(engine, definitions, subscription, &group).await?;
+        // A group without any offset is new, unless an id has named it.
+        if !coverage.missing.is_empty() && (is_handover || coverage.has_offsets) {
+            return Err(coverage.refusal(&group));
+        }
     }
     Ok(rows.into_iter().map(|row| SourceStart { row, replaces: None }).collect())
 }
@@ -59,10 +66,10 @@ async fn check_group(
     engine: &Engine,
     definitions: &SubscriptionsRow,
     subscription: &SubscriptionRow,
-    group: String,
+    group: &str,
     earlier: &[Option<u64>],
 ) -> Result<(), AdminError> {
-    let committed = committed_or_first(engine, definitions, subscription, &group).await?;
+    let committed = group_offsets_or("earliest", engine, definitions, subscription, group).await?;
     let firsts = locate(engine, definitions, subscription, SeekTarget::Earliest).await?;
     for ((committed, first), earlier) in committed.iter().zip(&firsts).zip(earlier) {
         if earlier.is_some_and(|earlier| committed.position.offset > earlier.max(first.position.offset)) {
@@ -75,34 +82,53 @@ async fn check_group(
     Ok(())
 }
 
-/// Refuses an id whose group has no offsets. The id is probably mistyped, and the `starts` would skip records.
-async fn check_handover(
-    engine: &Engine,
-    definitions: &SubscriptionsRow,
-    subscription: &SubscriptionRow,
-    group: String,
-    starts: &[SourceRow],
-) -> Result<(), AdminError> {
-    let offsets = |rows: &[SourceRow]| rows.iter().map(|row| row.position.offset).collect::<Vec<_>>();
-    let committed = offsets(&committed_or_first(engine, definitions, subscription, &group).await?);
-    let firsts = offsets(&locate(engine, definitions, subscription, SeekTarget::Earliest).await?);
-    if committed == firsts && offsets(starts) != firsts {
-        return Err(AdminError::invalid(format!(
-            "the consumer group `{group}` has no offsets to take over; check the id, or choose the start with \
-             `auto.offset.reset=earliest` or `auto.offset.reset=latest`"
-        )));
-    }
-    Ok(())
+/// The partitions for which a group has offsets. A consumer commits none for a partition from which it has read nothing.
+#[derive(Default)]
+struct GroupCoverage {
+    has_offsets: bool,
+    /// The partitions that have records but no offset. Any start there could skip or repeat records.
+    missing: Vec<usize>,
 }
 
-/// Returns the offset of `group` in each partition, or the partition's first offset if the group has none.
-async fn committed_or_first(
+impl GroupCoverage {
+    async fn read(
+        engine: &Engine,
+        definitions: &SubscriptionsRow,
+        subscription: &SubscriptionRow,
+        group: &str,
+    ) -> Result<Self, AdminError> {
+        let earliest = group_offsets_or("earliest", engine, definitions, subscription, group).await?;
+        let latest = group_offsets_or("latest", engine, definitions, subscription, group).await?;
+        let mut coverage = Self::default();
+        for (partition, (earliest, latest)) in earliest.iter().zip(&latest).enumerate() {
+            if earliest.position.offset == latest.position.offset {
+                coverage.has_offsets |= latest.end > 0;
+            } else {
+                coverage.missing.push(partition);
+            }
+        }
+        Ok(coverage)
+    }
+
+    fn refusal(&self, group: &str) -> AdminError {
+        let partitions: Vec<_> = self.missing.iter().map(usize::to_string).collect();
+        AdminError::invalid(format!(
+            "the consumer group `{group}` has no offsets to take over for the partitions {}; check the name, or choose \
+             their start with `{RESET}=earliest` or `{RESET}=latest`",
+            partitions.join(", ")
+        ))
+    }
+}
+
+/// Returns the offset of `group` in each partition, or the place `reset` if the group has none.
+async fn group_offsets_or(
+    reset: &str,
     engine: &Engine,
     definitions: &SubscriptionsRow,
     subscription: &SubscriptionRow,
     group: &str,
 ) -> Result<Vec<SourceRow>, AdminError> {
     let mut asking = subscription.clone();
-    asking.options.values.insert("auto.offset.reset".to_owned(), "earliest".to_owned());
+    asking.options.values.insert(RESET.to_owned(), reset.to_owned());
     locate(engine, definitions, &asking, SeekTarget::Initial { group: Some(group.to_owned()) }).await
 }

@@ -23,6 +23,7 @@ async fn records_run_once_or_the_subscription_reports_why_not() {
     all_codecs_and_only_committed_transactions_are_read(&kafka, &node).await;
     open_transaction_is_reported_and_read_whole(&kafka, &node).await;
     group_ahead_of_a_deleted_subscription_is_refused(&kafka, &node).await;
+    group_without_an_offset_for_a_partition_needs_a_chosen_start(&kafka, &node).await;
     bad_records_become_dead_letters(&kafka, &node).await;
     added_partitions_are_found(&kafka, &node).await;
     expired_records_stop_the_reading_until_a_seek(&kafka, &node, &process).await;
@@ -108,6 +109,27 @@ async fn group_ahead_of_a_deleted_subscription_is_refused(kafka: &TestKafka, nod
     assert!(mistyped.stderr.contains("has no offsets to take over"), "{mistyped:?}");
     let id = node.subscribe(topic, "group.id=other --id sub_1returned0000000000000000");
     node.until_received(topic, 7..9).await;
+    node.cli().ok(&format!("subscriptions delete {id} --yes"));
+}
+
+async fn group_without_an_offset_for_a_partition_needs_a_chosen_start(kafka: &TestKafka, node: &Subscriber) {
+    let topic = NumberTopic { name: "partial", keys: 1 };
+    kafka.create_topic(topic.name, 2).await;
+    let producer = kafka.producer(&[]);
+    for (partition, number) in [(0, "0"), (1, "1")] {
+        producer.send(BaseRecord::to(topic.name).partition(partition).key("partial-0").payload(number)).unwrap();
+    }
+    producer.flush(PATIENCE).unwrap();
+    let old: BaseConsumer = kafka.config().set("group.id", "half").create().unwrap();
+    let mut offsets = TopicPartitionList::new();
+    offsets.add_partition_offset(topic.name, 0, Offset::Offset(1)).unwrap();
+    wait::until("the group has its offset", || async { old.commit(&offsets, CommitMode::Sync) }).await;
+
+    let refused =
+        node.cli().run("subscriptions create kafka://main/partial service://Register/increment group.id=half");
+    assert!(refused.stderr.contains("no offsets to take over for the partitions 1;"), "{refused:?}");
+    let id = node.subscribe(topic, "group.id=half auto.offset.reset=earliest");
+    node.until_received(topic, 1..2).await;
     node.cli().ok(&format!("subscriptions delete {id} --yes"));
 }
 
