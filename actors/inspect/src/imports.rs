@@ -16,7 +16,9 @@ use prost::Message as _;
 use crate::{Budget, QUERY_BYTES_SOFT_MAX, key_after, visit};
 
 /// The shared calls of one key on a page, and also the exclusive ones. Those must not hide a callback.
-const CALLS_PER_KEY_MAX: usize = 100;
+///
+/// The count starts again on each page, so only this many calls of a key are sure to have no gap between them.
+pub const IMPORT_CALLS_PER_KEY_MAX: usize = 100;
 
 /// Returns the links and then the keys after the encoded key `last`, and the last key if more may follow.
 ///
@@ -57,7 +59,7 @@ pub fn import_page(view: &dyn RawView, last: Option<&[u8]>) -> Result<(ImportPag
         let call = held_call(view, &row, |target| {
             let listed = if target.access() == Access::Shared { &mut shared_calls } else { &mut exclusive_calls };
             *listed += 1;
-            *listed <= CALLS_PER_KEY_MAX
+            *listed <= IMPORT_CALLS_PER_KEY_MAX
         })?;
         let size = call.as_ref().map_or(0, Invoke::encoded_len);
         page.held_calls.extend(call);

@@ -47,7 +47,7 @@ pub use entries::{EntryPage, collection, entries, entry_range, unconverted_entri
 pub use erasures::{UnfinishedErasure, unfinished_erasures};
 pub use faults::{Fault, FaultPage, letter_faults, schedule_faults};
 pub use filter::{Filter, FilterError};
-pub use imports::{import_backlog, import_page};
+pub use imports::{IMPORT_CALLS_PER_KEY_MAX, import_backlog, import_page};
 pub use invocation::{active, completed, describe, outcome, target};
 pub use journal::{entry, page as journal, recording};
 pub use letters::{Letter, LetterAddress, LetterCursor, LetterPage, letter, letters};

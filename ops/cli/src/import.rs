@@ -154,7 +154,9 @@ fn follow(
     let mut passes: u32 = 0;
     loop {
         passes = passes.saturating_add(1);
-        quiet_passes = if last.is_changing { 0 } else { quiet_passes + 1 };
+        // A subscription can add calls after a pass has read them, until the moment of its deletion.
+        let is_quiet = !last.is_changing && last.subscriptions.is_empty();
+        quiet_passes = if is_quiet { quiet_passes + 1 } else { 0 };
         let is_settled = quiet_passes >= QUIET_PASSES;
         if (is_settled && last.is_empty()) || (!waits && (is_settled || passes >= PASSES_MAX)) {
             return Ok(last);
@@ -204,7 +206,8 @@ fn remainder_text(remainder: &Remainder, style: &Style) -> String {
 }
 
 fn subscription_lines(sources: &[String]) -> String {
-    let line = |source: &String| format!("The subscription of {} does not move: hand it over.\n", clean(source));
+    let advice = "delete it on Restate, and create it on Abide once its queued calls have moved";
+    let line = |source: &String| format!("The subscription of {} does not move: {advice}.\n", clean(source));
     sources.iter().map(line).collect()
 }
 

@@ -5,7 +5,8 @@
 
 use std::collections::{HashMap, HashSet};
 
-use abide_model::command::{Access, Invoke};
+use abide_inspect::IMPORT_CALLS_PER_KEY_MAX;
+use abide_model::command::{Access, Invoke, Target};
 use abide_model::id::{AwakeableId, InvocationId};
 use abide_model::import::{ImportPage, ImportedKey};
 use abide_model::protocol::scope::Scope;
@@ -49,9 +50,9 @@ impl<'a> Relay<'a> {
     ) -> Result<usize, CliError> {
         let mut tried = Deliveries::new();
         let mut blocked = locked.clone();
-        for call in &listed.held_calls {
+        for call in without_gaps(&listed.held_calls) {
             let target = call.target.clone().unwrap_or_default();
-            let object = ImportedKey { service: target.service.clone(), key: target.key.clone().unwrap_or_default() };
+            let object = object_of(&target);
             let is_exclusive = target.access() != Access::Shared;
             if !busy.contains(&object) || (is_exclusive && blocked.contains(&object)) {
                 continue;
@@ -134,5 +135,41 @@ impl<'a> Relay<'a> {
         };
         let path = format!("/restate/awakeables/{awakeable}/{verb}");
         self.restate.ingress(&Method::POST, &path, &[], body)?.success().map(drop)
+    }
+}
+
+fn object_of(target: &Target) -> ImportedKey {
+    ImportedKey { service: target.service.clone(), key: target.key.clone().unwrap_or_default() }
+}
+
+/// Leaves out the exclusive calls that could overtake others of their key which the list omits.
+fn without_gaps(calls: &[Invoke]) -> impl Iterator<Item = &Invoke> {
+    let mut counts = HashMap::<ImportedKey, usize>::new();
+    calls.iter().filter(move |call| {
+        let Some(target) = call.target.as_ref().filter(|target| target.access() != Access::Shared) else { return true };
+        let count = counts.entry(object_of(target)).or_default();
+        *count += 1;
+        *count <= IMPORT_CALLS_PER_KEY_MAX
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn key_on_two_pages_passes_on_only_its_first_exclusive_calls() {
+        let call = |key: &str, access: Access| {
+            let mut target = Target { service: "Book".into(), key: Some(key.into()), ..Target::default() };
+            target.set_access(access);
+            Invoke { target: Some(target), ..Invoke::default() }
+        };
+        let mut calls = vec![call("a", Access::Exclusive); IMPORT_CALLS_PER_KEY_MAX + 3];
+        calls.extend([call("a", Access::Shared), call("b", Access::Exclusive)]);
+
+        let passed: Vec<_> = without_gaps(&calls).cloned().collect();
+
+        calls.drain(..3);
+        assert_eq!(passed, calls);
     }
 }

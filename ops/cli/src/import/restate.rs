@@ -50,6 +50,16 @@ impl Listener {
     }
 }
 
+/// Shows the address without the credentials in it.
+impl fmt::Display for Listener {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.base.split_once("://"), self.base.rsplit_once('@')) {
+            (Some((scheme, _)), Some((_, rest))) => write!(formatter, "{scheme}://…@{rest}"),
+            _ => formatter.write_str(&self.base),
+        }
+    }
+}
+
 pub(super) struct RestateResponse {
     pub(super) status: u16,
     /// Whether an error is the result of an invocation.
@@ -84,7 +94,7 @@ impl Restate {
         let wrong_address = |cause: &str| {
             let text = format!(
                 "{} is not the admin API of Restate 1.8 or later, usually on port 9070: {cause}",
-                restate.admin.base
+                restate.admin
             );
             CliError::Usage(clean(&text))
         };
@@ -200,7 +210,7 @@ impl Restate {
         if let Some(token) = &self.token {
             request = request.header("authorization", format!("Bearer {token}"));
         }
-        let bad = |error| CliError::Usage(format!("cannot send a request to `{}`: {error}", listener.base));
+        let bad = |error| CliError::Usage(format!("cannot send a request to `{listener}`: {error}"));
         let agent = &listener.agent;
         let sent = if *method == Method::GET {
             agent.run(agent.configure_request(request.body(()).map_err(bad)?).timeout_global(Some(timeout)).build())
@@ -221,7 +231,7 @@ impl Restate {
 
     fn unreachable(&self, listener: &Listener, cause: &dyn fmt::Display) -> CliError {
         let hint = if std::ptr::eq(listener, &self.ingress) { "; --restate-ingress sets this address" } else { "" };
-        let message = format!("cannot reach Restate at {}: {cause}{hint}", listener.base);
+        let message = format!("cannot reach Restate at {listener}: {cause}{hint}");
         CliError::Answered { status: 502, message, code: None }
     }
 }
