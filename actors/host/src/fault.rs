@@ -41,7 +41,7 @@ impl AttemptFault {
         );
         let text = format!(
             "{NO_CODE}: no code of version `{version}` of {service} in this build, {there}: keep the old handlers \
-             beside the new ones, or move the invocation with `resume` to another version"
+             beside the new ones, register the old deployment again, or move the invocation with `resume` to another version"
         );
         // Reports recognise this wait by its number.
         Self { kind: FailureKind::NoCode, failure: Failure::coded(u32::from(NO_CODE.0), NO_CODE, truncated(text)) }

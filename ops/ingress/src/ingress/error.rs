@@ -30,7 +30,9 @@ pub(super) enum IngressError {
     BadPath(&'static str),
     #[error("bad path: a segment is not UTF-8 once percent-decoded")]
     PathEncoding,
-    #[error("service `{0}` not found; bind it when building the server, or check the spelling")]
+    #[error(
+        "service `{0}` not found; register its deployment, bind it when building the server, or check the spelling"
+    )]
     UnknownService(String),
     #[error("service `{service}` exists, but has no handler `{handler}`")]
     UnknownHandler { service: String, handler: String },

@@ -201,7 +201,7 @@ impl StrandedWork {
 }
 
 fn restore_type(service: &str) -> String {
-    format!("bind the type again, with `was = {service:?}` if it was renamed")
+    format!("register its deployment or bind the type again, with `was = {service:?}` if it was renamed")
 }
 
 /// Merges the objects of all partitions into one row for each service.
