@@ -12,6 +12,16 @@ use self::broker::{NumberTopic, TestKafka};
 
 const ABIDE: &str = env!("CARGO_BIN_EXE_e2e-abide");
 
+/// Subscribes `handler` to an empty topic. Returns the broker, which runs until it is dropped, or `None` without Kafka.
+pub(crate) async fn idle_subscription(admin: &Http, ingress: &Http, handler: &str) -> Option<impl Sized + use<>> {
+    let kafka = TestKafka::start().await?;
+    kafka.create_topic("idle", 1).await;
+    let node = Subscriber::new(admin, ingress);
+    node.add_cluster(&kafka);
+    node.cli().ok(&format!("subscriptions create kafka://main/idle service://{handler}"));
+    Some(kafka)
+}
+
 /// A node of the application `register`, whose objects list the numbers that they have received.
 struct Subscriber {
     admin: Http,

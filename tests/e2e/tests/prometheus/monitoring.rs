@@ -9,7 +9,7 @@ use e2e::cluster::Plan;
 use serde_json::Value;
 
 use super::{Prometheus, is_installed, ops};
-use crate::app;
+use crate::{app, kafka};
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
@@ -77,12 +77,14 @@ async fn dashboards_and_rules_on_three_busy_nodes_have_data() {
         cluster.node(0).ingress.post("/Steps/held/wait/send").expect().await;
     }
     prometheus.becomes_positive("sum(abide_ready) == 3").await;
+    let broker = kafka::idle_subscription(&cluster.node(0).admin, &cluster.node(0).ingress, "Counter/add").await;
     let load = tokio::spawn(load(cluster.doors()));
 
     let rules: Value = prometheus.http.get("/api/v1/rules").ok().await;
     let mut queries: Vec<_> =
         items(&rules["data"]["groups"]).flat_map(|group| items(&group["rules"])).map(rule_query).collect();
     assert!(queries.len() > 20, "{rules}");
+    queries.retain(|query| broker.is_some() || !query.contains("abide_subscription_"));
     for name in ["overview", "services", "cluster", "storage"] {
         let text = fs::read_to_string(ops(&format!("grafana/{name}.json"))).unwrap();
         let found = dashboard_queries(&serde_json::from_str(&text).unwrap());
