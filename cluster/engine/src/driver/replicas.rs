@@ -305,7 +305,9 @@ impl Replicas {
         self.retry_fetches(disk)?;
         for id in &written.partitions {
             if let Some(local) = self.open.get_mut(id).filter(|local| local.partition.is_writing()) {
-                local.stored_log_start = local.partition.log_start();
+                let log_start = local.partition.log_start();
+                self.metrics.trimmed(log_start.saturating_sub(local.stored_log_start));
+                local.stored_log_start = log_start;
             }
             self.handle(*id, Input::Persisted)?;
         }

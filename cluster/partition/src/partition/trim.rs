@@ -1,6 +1,7 @@
 //! Checkpoints, and the trimming of the log that they allow (rules P4, P6).
 
 use abide_storage::Checkpoint;
+use raft::StateRole;
 
 use super::Partition;
 
@@ -109,7 +110,9 @@ impl Partition {
         let tail = self.raft.raft.raft_log.last_index().saturating_sub(self.settings.tail_entries);
         let most = log.tail_of(self.settings.tail_bytes_max.saturating_add(self.retention.state_sent));
         let others = self.raft.raft.prs().iter().filter(|(replica, _)| **replica != self.settings.replica);
-        let active = others.filter(|(_, progress)| progress.recent_active);
+        // Only a leader updates the progress. Elsewhere, a replica that has joined stays active at index 0.
+        let is_leader = self.raft.raft.state == StateRole::Leader;
+        let active = others.filter(|(_, progress)| is_leader && progress.recent_active);
         let slowest = active.map(|(_, progress)| needed_by(progress, log.start().index)).min().unwrap_or(u64::MAX);
         let offered = log.offered().map_or(u64::MAX, |point| point.index);
         slowest.min(offered).max(most).min(tail)

@@ -240,9 +240,7 @@ impl Replicas {
         assert!(through <= local.partition.applied_index(), "P4: the checkpoint of {partition} is ahead of its tables");
         local.partition.end_checkpoint();
         local.durable = local.durable.max(through);
-        let trimmed = local.partition.log_start();
         let through = through.min(self.trim_limit(partition));
-        self.metrics.trimmed(through.saturating_sub(trimmed));
         self.handle(partition, Input::Trim { through })
     }
 }

@@ -523,6 +523,23 @@ fn replicas_join_one_after_the_other() {
     group.agree(&[1, 2, 3]);
 }
 
+#[test]
+fn follower_that_saw_a_replica_join_keeps_only_the_tail() {
+    let mut group = Group::of(&[1]).elected();
+    for (replica, learners) in [(2, vec![2]), (3, vec![2, 3])] {
+        group.join(replica);
+        group.handle(1, Input::ChangeMembers { voters: vec![1], learners, planned_at: None });
+        group.tick(10);
+    }
+    group.count(1, 20);
+    group.agree(&[1, 2, 3]);
+    for replica in [1, 2, 3] {
+        group.checkpoint(replica);
+        let Stats { first, applied, .. } = group.stats(replica);
+        assert_eq!(applied + 1 - first, settings(replica, &[1]).tail_entries, "replica {replica}");
+    }
+}
+
 /// Row B.8.
 #[test]
 fn leader_transfers_before_removal() {
