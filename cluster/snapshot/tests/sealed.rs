@@ -91,7 +91,7 @@ async fn snapshot_with_key_shows_no_marker() {
 #[tokio::test]
 async fn stored_form_of_another_implementation_opens() {
     const WRAPPED: &str =
-        "7eb0659078bad0ec9268c185676eaeb00fd7f52d2d8474519509c5abe9c2d8be156c0fbff931db909bf0719ee796b8fd";
+        "37d1006447d8ca01685c93d1d84cd160ca4f54731b299f2f937c6602cc94e01fc0069ceecc9c3b241c1dee1bf9c73e57";
     let stored = |salt: u8, hex: &str| {
         let body = (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap());
         b"\x02ABE".iter().copied().chain([salt; 32]).chain(body).collect::<Vec<_>>()
@@ -99,7 +99,7 @@ async fn stored_form_of_another_implementation_opens() {
     let message = [vec![18, 84], stored(1, WRAPPED)].concat();
     let memory = MemoryStore::new();
     memory.overwrite(REPOSITORY_KEY, [&[1][..], blake3::hash(&message).as_bytes(), &message].concat());
-    memory.overwrite("c1/a", stored(2, "31a1e4ffd534304f95040adeefb6c3dcfbf0480c4c4502"));
+    memory.overwrite("c1/a", stored(2, "fa6d718a103c1e34471eec09f18dac07472dc6b9a6b86d"));
     let store = open(&memory, Some(&TestKey::with(DIGITS))).await.unwrap();
     assert_eq!(store.get("c1/a", 7).await.unwrap().bytes, "content");
 }

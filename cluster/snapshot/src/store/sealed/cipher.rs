@@ -1,11 +1,11 @@
 //! The stored form of an encrypted object: [`MAGIC`], a random salt, the ciphertext and its tag.
 //!
-//! HKDF-SHA256 (RFC 5869) derives the object's key from a secret and the salt. ChaCha20-Poly1305 (RFC 8439) encrypts
-//! the content, with the object's name as associated data.
+//! HKDF-SHA256 (RFC 5869) derives the object's key from a secret and the salt. AES-256-GCM (NIST SP 800-38D)
+//! encrypts the content, with the object's name as associated data. Servers have instructions for that cipher.
 
 use bytes::Bytes;
 use ring::{
-    aead::{Aad, CHACHA20_POLY1305, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce},
+    aead::{AES_256_GCM, Aad, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce},
     hkdf::{HKDF_SHA256, Salt},
 };
 
@@ -42,7 +42,7 @@ impl SealingKey {
         let (body, tag) = stored[HEADER_BYTES..].split_at_mut(content.len());
         let nonce = Nonce::assume_unique_for_key(NONCE);
         let sealed = self.derive(&salt).seal_in_place_separate_tag(nonce, Aad::from(name), body);
-        tag.copy_from_slice(sealed.expect("objects are far below the cipher's limit of 256 GiB").as_ref());
+        tag.copy_from_slice(sealed.expect("objects are far below the cipher's limit of 64 GiB").as_ref());
         Ok(stored.into())
     }
 
@@ -57,7 +57,7 @@ impl SealingKey {
 
     fn derive(&self, salt: &[u8; SALT_BYTES]) -> LessSafeKey {
         let extracted = Salt::new(HKDF_SHA256, salt).extract(&self.0);
-        let derived = extracted.expand(&[MAGIC], &CHACHA20_POLY1305).expect("one key is within the limit of HKDF");
+        let derived = extracted.expand(&[MAGIC], &AES_256_GCM).expect("one key is within the limit of HKDF");
         LessSafeKey::new(derived.into())
     }
 }
