@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use prost::Message;
+use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128};
 
 use crate::base62;
 use crate::command::Invoke;
@@ -34,7 +35,7 @@ pub type ClientProperties = BTreeMap<String, String>;
 #[must_use]
 pub fn derive_id(source: &str, sink: &str) -> String {
     let mut id = "sub_1".to_owned();
-    base62::encode(xxhash_rust::xxh3::xxh3_128(format!("{source},{sink}").as_bytes()), ID_DIGITS, &mut id);
+    base62::encode(xxh3_128(format!("{source},{sink}").as_bytes()), ID_DIGITS, &mut id);
     id
 }
 
@@ -209,6 +210,27 @@ pub struct SourceRow {
     /// The start of that halt, in ms since the Unix epoch.
     #[prost(uint64, tag = "6")]
     pub error_at: u64,
+    /// The last record that was read since the start or a seek.
+    #[prost(message, optional, tag = "7")]
+    pub last_record: Option<RecordMark>,
+}
+
+/// Identifies a record. Kafka assigns its offset again if a broker that lacks it becomes the leader.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct RecordMark {
+    #[prost(uint64, tag = "1")]
+    pub offset: u64,
+    #[prost(fixed32, tag = "2")]
+    checksum: u32,
+}
+
+impl RecordMark {
+    /// `timestamp` is in ms. The checksum is short, so it reveals little about an erased record.
+    #[must_use]
+    pub fn new(offset: u64, timestamp: i64, key: &[u8], value: &[u8]) -> Self {
+        let of_key = xxh3_64_with_seed(key, timestamp.cast_unsigned());
+        Self { offset, checksum: xxh3_64_with_seed(value, of_key) as u32 }
+    }
 }
 
 impl SourceRow {
