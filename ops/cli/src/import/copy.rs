@@ -71,7 +71,8 @@ impl<'a> Copier<'a> {
         // The results go first, so no workflow's state arrives without the result that removes it later.
         let total = restate.count("sys_invocation_status WHERE status = 'completed'")?;
         let mut rows = Vec::new();
-        restate.for_each(&format!("{SELECT_INVOCATIONS} WHERE status = 'completed'"), |row: SourceInvocation| {
+        let completed = format!("{SELECT_INVOCATIONS} WHERE status = 'completed'");
+        restate.for_each_spooled(&completed, |row: SourceInvocation| {
             if !linked.contains(&row.id.to_string()) {
                 rows.push(row);
             }

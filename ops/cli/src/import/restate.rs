@@ -1,14 +1,15 @@
 //! A client for Restate's admin API, its SQL and its ingress.
 
 use std::fmt;
-use std::io::BufReader;
+use std::io::{self, BufReader, Read, Seek as _};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use serde::de::{DeserializeOwned, DeserializeSeed, Error as _, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use ureq::http::{Method, Request, Response};
-use ureq::{Agent, Body};
+use ureq::{Agent, Body, BodyReader};
 
 use crate::context::CliContext;
 use crate::error::CliError;
@@ -27,6 +28,8 @@ pub(super) struct Restate {
     ingress: Listener,
     token: Option<String>,
     timeout: Duration,
+    /// Held while a query is open.
+    query_turn: Mutex<()>,
 }
 
 struct Listener {
@@ -90,6 +93,7 @@ impl Restate {
             ingress: Listener::new(admin, context),
             token: std::env::var("RESTATE_AUTH_TOKEN").ok().filter(|token| !token.is_empty()),
             timeout: context.timeout,
+            query_turn: Mutex::new(()),
         };
         let wrong_address = |cause: &str| {
             let text = format!(
@@ -173,20 +177,52 @@ impl Restate {
     }
 
     /// Visits the rows as they arrive, so that a table need not fit into memory.
+    ///
+    /// # Panics
+    /// If `visit` sends a query. Restate would not answer it before the client has read the rows of this one.
     pub(super) fn for_each<T: DeserializeOwned>(
         &self,
         sql: &str,
-        mut visit: impl FnMut(T) -> Result<(), CliError>,
+        visit: impl FnMut(T) -> Result<(), CliError>,
     ) -> Result<(), CliError> {
+        self.read_query(sql, |body| self.visit_rows(body, visit))
+    }
+
+    /// Like [`Self::for_each`], but `visit` may send queries. The rows wait in a temporary file without a name.
+    pub(super) fn for_each_spooled<T: DeserializeOwned>(
+        &self,
+        sql: &str,
+        visit: impl FnMut(T) -> Result<(), CliError>,
+    ) -> Result<(), CliError> {
+        let failed = |error| CliError::Local(format!("cannot read Restate's rows into a temporary file: {error}"));
+        let mut spool = tempfile::tempfile().map_err(failed)?;
+        self.read_query(sql, |mut body| io::copy(&mut body, &mut spool).map(drop).map_err(failed))?;
+        spool.rewind().map_err(failed)?;
+        self.visit_rows(spool, visit)
+    }
+
+    fn read_query(
+        &self,
+        sql: &str,
+        read: impl FnOnce(BodyReader<'static>) -> Result<(), CliError>,
+    ) -> Result<(), CliError> {
+        let _only_query = self.query_turn.try_lock().expect("the import sends one query at a time");
         let body = serde_json::json!({ "query": sql }).to_string();
         let response = self.send(&self.admin, &Method::POST, "/query", JSON, body.as_bytes(), QUERY_TIME)?;
         if !response.status().is_success() {
             return self.read(&self.admin, response)?.success().map(drop);
         }
+        read(response.into_body().into_reader())
+    }
+
+    fn visit_rows<T: DeserializeOwned>(
+        &self,
+        body: impl Read,
+        mut visit: impl FnMut(T) -> Result<(), CliError>,
+    ) -> Result<(), CliError> {
         let mut stop = None;
         let mut visit = |row| visit(row).map_err(|error| stop = Some(error)).is_ok();
-        let mut json = serde_json::Deserializer::from_reader(BufReader::new(response.into_body().into_reader()));
-        let read = json.deserialize_map(RowVisitor(&mut visit));
+        let read = serde_json::Deserializer::from_reader(BufReader::new(body)).deserialize_map(RowVisitor(&mut visit));
         match (stop, read) {
             (Some(error), _) => Err(error),
             (None, Err(error)) if error.is_io() || error.is_eof() => Err(self.unreachable(&self.admin, &error)),

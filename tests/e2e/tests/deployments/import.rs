@@ -67,7 +67,8 @@ async fn for_each<F: Future<Output = ()>>(count: usize, request: impl Fn(usize) 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn import_that_is_killed_once_has_every_effect_exactly_once() {
-    let objects: usize = told("IMPORT_OBJECTS").unwrap_or(300);
+    // The results then need more than one batch.
+    let objects: usize = told("IMPORT_OBJECTS").unwrap_or(600);
     let some = objects / 100;
     let program = Program::new(app("bank"));
     let ledger = program.path("effects");
