@@ -10,7 +10,7 @@ use abide_engine::metrics::SubscriptionMetrics;
 use abide_engine::request::EngineError;
 use abide_model::command::Invoke;
 use abide_model::effect::Answer;
-use abide_model::subscription::{Ingest, RejectedRecord, SourceId, SourceRow, SourceStatus};
+use abide_model::subscription::{Ingest, RecordMark, RejectedRecord, SourceId, SourceRow, SourceStatus};
 use futures_util::future::BoxFuture;
 use prost::Message as _;
 
@@ -37,6 +37,22 @@ pub(crate) struct SourceProgress {
 }
 
 impl SourceProgress {
+    /// Moves past `record`, and returns whether it is new. Stops the source if it replaces the last record that was read.
+    pub(crate) fn advance(&mut self, record: RecordMark) -> bool {
+        if self.row.last_record.is_some_and(|last| last.offset == record.offset && last != record) {
+            self.stop(&format!(
+                "Kafka has replaced records up to the offset {} since they were read, as after an unclean election",
+                record.offset
+            ));
+        }
+        if self.row.status() == SourceStatus::Stopped || record.offset < self.row.position.offset {
+            return false;
+        }
+        self.row.position.offset = record.offset + 1;
+        self.row.last_record = Some(record);
+        true
+    }
+
     /// Counts a check, and returns whether Kafka has withheld unread records during the last ones. `has_drained` says
     /// whether the reader has run out of fetched records since the previous check.
     pub(crate) fn check_stall(&mut self, has_drained: bool) -> bool {
@@ -52,6 +68,7 @@ impl SourceProgress {
         self.rejected.clear();
         if let Some(proposed) = self.proposed.as_ref().filter(|it| it.position.epoch == self.row.position.epoch) {
             self.row.position = proposed.position;
+            self.row.last_record = proposed.last_record;
         }
     }
 

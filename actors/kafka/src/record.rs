@@ -8,7 +8,7 @@ use abide_model::command::{Access, Invoke, Target};
 use abide_model::id::InvocationId;
 use abide_model::limits::{BODY_BYTES_MAX, HEADER_BYTES_MAX, HEADERS_MAX};
 use abide_model::protocol::{Failure, Header};
-use abide_model::subscription::{RejectedRecord, SourceId};
+use abide_model::subscription::{RecordMark, RejectedRecord, SourceId};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
 use bytes::Bytes;
@@ -19,6 +19,12 @@ use crate::settings::KeyRule;
 
 const INVALID: u32 = 400;
 const TOO_LARGE: u32 = 413;
+
+pub(crate) fn mark(record: &impl Message) -> RecordMark {
+    let timestamp = record.timestamp().to_millis().unwrap_or_default();
+    let key = record.key().unwrap_or_default();
+    RecordMark::new(record.offset().cast_unsigned(), timestamp, key, record.payload().unwrap_or_default())
+}
 
 pub(crate) struct RecordConverter<'a> {
     pub(crate) handler: &'a RecordHandler,

@@ -16,7 +16,7 @@ use rdkafka::{Message as _, Offset, TopicPartitionList};
 use crate::client::{self, KafkaClient};
 use crate::progress::{SessionProgress, SourceProgress};
 use crate::reader::{PLAN_INTERVAL, Plan, ReadInterruption, Reader};
-use crate::record::RecordConverter;
+use crate::record::{self, RecordConverter};
 use crate::room::HandlerRoom;
 use crate::settings::ReaderSettings;
 use crate::topic::{self, TopicFacts, TopicProbe};
@@ -154,11 +154,9 @@ impl<'a> ReadSession<'a> {
             };
             records += 1;
             let Some(source) = self.progress.sources.get_mut(&record.partition().cast_unsigned()) else { continue };
-            let offset = record.offset().cast_unsigned();
-            if offset < source.row.position.offset {
+            if !source.advance(record::mark(&record)) {
                 continue;
             }
-            source.row.position.offset = offset + 1;
             match converter.convert(&source.id, &record) {
                 Ok(invoke) => {
                     bytes += invoke.encoded_len();
@@ -198,11 +196,18 @@ impl<'a> ReadSession<'a> {
         Ok(())
     }
 
+    /// Creates a consumer that starts at the last record of each source, so that [`SourceProgress::advance`] compares it.
+    /// While the consumer lives, librdkafka itself reports a truncated partition as an error.
     fn connect(&self) -> Result<KafkaClient, ReadInterruption> {
+        let firsts = self.probe.bounds(&self.progress.partitions(), Offset::Beginning)?;
+        let starts = self.progress.sources.iter().zip(firsts).map(|((number, source), first)| {
+            let last = source.row.last_record.map(|record| record.offset).filter(|offset| *offset >= first);
+            (*number, Offset::Offset(last.unwrap_or(source.row.position.offset).cast_signed()))
+        });
         let group = self.settings.group.as_ref().unwrap_or(&self.reader.id);
         let consumer = client::create(self.settings.client.clone().set("group.id", group))?;
-        self.offsets()
-            .and_then(|offsets| consumer.assign(&offsets))
+        topic::partition_list(&self.plan.subscription.topic, starts)
+            .and_then(|starts| consumer.assign(&starts))
             .map_err(|error| consumer.context().explain(&error))?;
         Ok(consumer)
     }

@@ -160,6 +160,15 @@ impl TestKafka {
         self.admin().delete_records(&offsets, &AdminOptions::new()).await.unwrap();
     }
 
+    /// Empties partition 0 of a stopped broker, like the election of a replica that has no records. The topic keeps its id.
+    pub(super) fn lose_records(&self, topic: &str) {
+        for entry in fs::read_dir(self.path(&format!("data/{topic}-0"))).unwrap().map(Result::unwrap) {
+            if entry.file_name() != "partition.metadata" {
+                fs::remove_file(entry.path()).unwrap();
+            }
+        }
+    }
+
     pub(super) fn producer(&self, settings: &[(&str, &str)]) -> BaseProducer {
         let mut config = self.config();
         // One request at a time keeps the order through retries.

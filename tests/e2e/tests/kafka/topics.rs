@@ -30,7 +30,7 @@ async fn records_run_once_or_the_subscription_reports_why_not() {
     recreated_topic_stops_the_reading_until_a_seek(&kafka, &node, &process).await;
     paused_handler_stops_the_reading(&kafka, &node).await;
     scram_over_tls_needs_the_password_and_the_authority(&kafka, &node).await;
-    restarted_broker_is_reported_and_read_again(&mut kafka, &node).await;
+    restarted_broker_is_read_again_unless_it_has_replaced_records(&mut kafka, &node, &process).await;
     for path in ["/kafka-clusters", "/subscriptions", "/audit", "/now", "/metrics", "/ui/services"] {
         assert!(!node.admin.get(path).expect().await.text().contains(PASSWORD), "{path}");
     }
@@ -259,16 +259,36 @@ async fn scram_over_tls_needs_the_password_and_the_authority(kafka: &TestKafka, 
     node.until_received(topic, 0..6).await;
 }
 
-async fn restarted_broker_is_reported_and_read_again(kafka: &mut TestKafka, node: &Subscriber) {
+async fn restarted_broker_is_read_again_unless_it_has_replaced_records(
+    kafka: &mut TestKafka,
+    node: &Subscriber,
+    process: &Process,
+) {
     let topic = NumberTopic { name: "restarted", keys: 4 };
     kafka.create_topic(topic.name, 2).await;
     topic.publish(&kafka.producer(&[]), 0..20);
     let id = node.subscribe(topic, "");
     node.until_received(topic, 0..20).await;
+    let replaced = NumberTopic { name: "replaced", keys: 1 };
+    kafka.create_topic(replaced.name, 1).await;
+    replaced.publish(&kafka.producer(&[]), 0..5);
+    let replaced_id = node.subscribe(replaced, "");
+    node.until_received(replaced, 0..5).await;
+
     kafka.stop();
     node.until_halted(&id, "failing", "Kafka").await;
+    node.until_halted(&replaced_id, "failing", "Kafka").await;
+    // The node must not see the partition while it is shorter than before.
+    process.signal("STOP");
+    kafka.lose_records(replaced.name);
     kafka.restart().await;
     topic.publish(&kafka.producer(&[]), 20..40);
+    replaced.publish(&kafka.producer(&[]), 5..20);
+    process.signal("CONT");
+
     node.until_received(topic, 0..40).await;
     node.until(&id, json!({ "status": "reading", "lag": 0 })).await;
+    node.until_halted(&replaced_id, "stopped", "replaced records up to the offset 4").await;
+    node.cli().ok(&format!("subscriptions seek {replaced_id} earliest --yes"));
+    node.until_received(replaced, 0..20).await;
 }
