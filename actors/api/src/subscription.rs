@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
 
 use crate::Time;
 
@@ -14,6 +16,7 @@ pub struct KafkaClusterBody {
     /// Its name in the sources of subscriptions.
     pub name: String,
     /// Properties of librdkafka, with `bootstrap.servers`.
+    #[serde(deserialize_with = "properties")]
     pub properties: BTreeMap<String, String>,
 }
 
@@ -22,6 +25,7 @@ pub struct KafkaClusterBody {
 #[serde(deny_unknown_fields)]
 pub struct KafkaClusterChange {
     /// They replace all stored ones. The value `***` keeps a stored secret.
+    #[serde(deserialize_with = "properties")]
     pub properties: BTreeMap<String, String>,
 }
 
@@ -55,7 +59,7 @@ pub struct SubscriptionBody {
     /// `service://SERVICE/HANDLER`.
     pub sink: String,
     /// Properties that override those of the cluster.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "optional_properties", skip_serializing_if = "Option::is_none")]
     pub options: Option<BTreeMap<String, String>>,
     /// The id, `sub_1…`. By default it derives from the source and the sink.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -150,5 +154,45 @@ pub enum SubscriptionStatus {
 impl std::fmt::Display for SubscriptionStatus {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.serialize(f)
+    }
+}
+
+/// Replaces serde's own errors, which would quote a password of the wrong type.
+fn properties<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, String>, D::Error> {
+    let Value::Object(properties) = Value::deserialize(deserializer)? else {
+        return Err(D::Error::custom("the properties must be an object"));
+    };
+    let text = |(name, value)| match value {
+        Value::String(text) => Ok((name, text)),
+        _ => Err(D::Error::custom(format!("`{name}` must be a string"))),
+    };
+    properties.into_iter().map(text).collect()
+}
+
+fn optional_properties<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<BTreeMap<String, String>>, D::Error> {
+    let given = Option::<Value>::deserialize(deserializer)?;
+    given.map(properties).transpose().map_err(D::Error::custom)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn password_of_the_wrong_type_is_refused_without_its_value() {
+        for given in [json!({ "sasl.password": 4711 }), json!("sasl.password=4711")] {
+            for error in [
+                from_value::<KafkaClusterBody>(json!({ "name": "a", "properties": given })).err(),
+                from_value::<KafkaClusterChange>(json!({ "properties": given })).err(),
+                from_value::<SubscriptionBody>(json!({ "source": "a", "sink": "b", "options": given })).err(),
+            ] {
+                let text = error.unwrap().to_string();
+                assert!(text.contains("must be") && !text.contains("4711"), "{text}");
+            }
+        }
     }
 }
