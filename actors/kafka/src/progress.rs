@@ -37,20 +37,22 @@ pub(crate) struct SourceProgress {
 }
 
 impl SourceProgress {
-    /// Moves past `record`, and returns whether it is new. Stops the source if it replaces the last record that was read.
+    /// Moves past `record`, and returns whether it is new. Stops the source if Kafka has replaced earlier records.
     pub(crate) fn advance(&mut self, record: RecordMark) -> bool {
-        if self.row.last_record.is_some_and(|last| last.offset == record.offset && last != record) {
+        let is_new = record.offset >= self.row.position.offset;
+        // The offsets between the last record and the position had no records.
+        if !is_new && self.row.last_record.is_some_and(|last| record.offset >= last.offset && record != last) {
             self.stop(&format!(
                 "Kafka has replaced records up to the offset {} since they were read, as after an unclean election",
                 record.offset
             ));
         }
-        if self.row.status() == SourceStatus::Stopped || record.offset < self.row.position.offset {
+        if self.row.status() == SourceStatus::Stopped {
             return false;
         }
-        self.row.position.offset = record.offset + 1;
+        self.row.position.offset = self.row.position.offset.max(record.offset + 1);
         self.row.last_record = Some(record);
-        true
+        is_new
     }
 
     /// Counts a check, and returns whether Kafka has withheld unread records during the last ones. `has_drained` says
@@ -181,6 +183,40 @@ impl BatchPipeline<'_> {
                 self.metrics.count_records(batch.records);
                 Ok(())
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use abide_model::subscription::SourcePosition;
+
+    use super::*;
+
+    #[test]
+    fn record_before_the_position_stops_the_source_unless_it_is_the_last_one() {
+        let mark = |offset, value: &str| RecordMark::new(offset, 1, b"key", value.as_bytes());
+        let source = |last_record| SourceProgress {
+            id: SourceId::default(),
+            row: SourceRow { position: SourcePosition { epoch: 0, offset: 8 }, last_record, ..SourceRow::default() },
+            sends: Vec::new(),
+            rejected: Vec::new(),
+            proposed: None,
+            checked_offset: 0,
+            idle_checks: 0,
+        };
+        let last = mark(5, "a");
+        for (known, fetched, is_sound) in [
+            (None, mark(7, "a"), true),
+            (Some(last), last, true),
+            (Some(last), mark(5, "b"), false),
+            (Some(last), mark(6, "a"), false),
+        ] {
+            let mut source = source(known);
+            assert!(!source.advance(fetched));
+            assert_eq!(source.row.last_record == Some(fetched), is_sound);
+            assert_eq!(source.advance(mark(8, "c")), is_sound);
+            assert_eq!(source.row.position.offset, if is_sound { 9 } else { 8 });
         }
     }
 }

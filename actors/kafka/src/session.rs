@@ -33,6 +33,8 @@ const REPORTED_WAIT_MIN: Duration = Duration::from_secs(3);
 const ROOM_POLL_MIN: Duration = Duration::from_millis(5);
 const ROOM_POLL_MAX: Duration = Duration::from_millis(500);
 const STALL_REASON: &str = "Kafka does not return the unread records; a producer's transaction may be open";
+const TRUNCATION_REASON: &str =
+    "Kafka has removed records that were read, in this partition or another one, as after an unclean election";
 
 /// Errors that affect no record. librdkafka connects again, and the survey reports an outage.
 const HARMLESS: [RDKafkaErrorCode; 4] = [
@@ -172,6 +174,10 @@ impl<'a> ReadSession<'a> {
         // librdkafka continues at the same offsets in a topic that was created again.
         self.progress.check_topic(&consumer.context().topic_id());
         if let Some(error) = failure {
+            // The error does not name the partition.
+            if error.rdkafka_error_code() == Some(RDKafkaErrorCode::LogTruncation) {
+                self.progress.sources.values_mut().for_each(|source| source.stop(TRUNCATION_REASON));
+            }
             self.progress.commit()?;
             return Err(consumer.context().explain(&error).into());
         }
@@ -196,13 +202,14 @@ impl<'a> ReadSession<'a> {
         Ok(())
     }
 
-    /// Creates a consumer that starts at the last record of each source, so that [`SourceProgress::advance`] compares it.
-    /// While the consumer lives, librdkafka itself reports a truncated partition as an error.
+    /// Creates a consumer that starts at the record before each position, so that [`SourceProgress::advance`] compares
+    /// it. From that record on, librdkafka itself reports a truncated partition.
     fn connect(&self) -> Result<KafkaClient, ReadInterruption> {
         let firsts = self.probe.bounds(&self.progress.partitions(), Offset::Beginning)?;
         let starts = self.progress.sources.iter().zip(firsts).map(|((number, source), first)| {
-            let last = source.row.last_record.map(|record| record.offset).filter(|offset| *offset >= first);
-            (*number, Offset::Offset(last.unwrap_or(source.row.position.offset).cast_signed()))
+            let next = source.row.position.offset;
+            let last = source.row.last_record.map_or(next.saturating_sub(1), |record| record.offset);
+            (*number, Offset::Offset(if last >= first { last } else { next }.cast_signed()))
         });
         let group = self.settings.group.as_ref().unwrap_or(&self.reader.id);
         let consumer = client::create(self.settings.client.clone().set("group.id", group))?;

@@ -3,7 +3,7 @@
 //! The offsets of a deleted subscription with the same id take precedence over these starts.
 
 use abide_engine::engine::{Engine, SeekTarget};
-use abide_model::subscription::{SourceId, SourceRow, SourceStart, SubscriptionRow, SubscriptionsRow};
+use abide_model::subscription::{self, SourceId, SourceRow, SourceStart, SubscriptionRow, SubscriptionsRow};
 
 use super::locate;
 use crate::answer::AdminError;
@@ -19,8 +19,10 @@ pub(super) async fn starts(
     default_group: Option<String>,
 ) -> Result<Vec<SourceStart>, AdminError> {
     let named_group = definitions.properties_of(subscription).remove("group.id");
-    let is_handover = named_group.is_none() && default_group.is_some();
     let group = named_group.or(default_group);
+    if let Some(group) = &group {
+        check_unshared(definitions, subscription, group)?;
+    }
     let mut rows = locate(engine, definitions, subscription, SeekTarget::Initial { group: group.clone() }).await?;
     let mut earlier = earlier_offsets(engine, id, subscription, &rows).await?;
     if let Some(last_known) = earlier.iter().rposition(Option::is_some) {
@@ -34,12 +36,25 @@ pub(super) async fn starts(
         }
     } else if let Some(group) = group.filter(|_| !subscription.options.values.contains_key(RESET)) {
         let coverage = GroupCoverage::read(engine, definitions, subscription, &group).await?;
-        // A group without any offset is new, unless an id has named it.
+        // A group without any offset is new, unless it has the name that Restate gives its own groups.
+        let is_handover = subscription::as_id(group.as_bytes()).is_some();
         if !coverage.missing.is_empty() && (is_handover || coverage.has_offsets) {
             return Err(coverage.refusal(&group));
         }
     }
     Ok(rows.into_iter().map(|row| SourceStart { row, replaces: None }).collect())
+}
+
+/// The offsets of a shared group would be those of the other handler.
+fn check_unshared(definitions: &SubscriptionsRow, new: &SubscriptionRow, group: &str) -> Result<(), AdminError> {
+    for (id, other) in definitions.subscriptions.iter().filter(|(_, other)| other.source_uri() == new.source_uri()) {
+        if definitions.properties_of(other).get("group.id").unwrap_or(id) == group {
+            return Err(AdminError::conflict(format!(
+                "{id} already reports its offsets of this topic to the consumer group `{group}`; give another `group.id`"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the offset that an earlier subscription has reached in each partition of the same topic.

@@ -128,7 +128,12 @@ async fn group_without_an_offset_for_a_partition_needs_a_chosen_start(kafka: &Te
     let refused =
         node.cli().run("subscriptions create kafka://main/partial service://Register/increment group.id=half");
     assert!(refused.stderr.contains("no offsets to take over for the partitions 1;"), "{refused:?}");
+    let create = "subscriptions create kafka://main/partial service://Register";
+    let mistyped = node.cli().run(&format!("{create}/increment group.id=sub_1mistyped0000000000000000"));
+    assert!(mistyped.stderr.contains("no offsets to take over for the partitions 0, 1;"), "{mistyped:?}");
     let id = node.subscribe(topic, "group.id=half auto.offset.reset=earliest");
+    let shared = node.cli().run(&format!("{create}/whole group.id=half"));
+    assert!(shared.stderr.contains("give another `group.id`"), "{shared:?}");
     node.until_received(topic, 1..2).await;
     node.cli().ok(&format!("subscriptions delete {id} --yes"));
 }
