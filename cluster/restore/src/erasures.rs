@@ -103,7 +103,8 @@ impl SavedErasures {
             ErasureScope::Own => Vec::new(),
             ErasureScope::WithRelatives => Relatives::of(repository).await?.clusters,
         };
-        let others = relatives.into_iter().map(|cluster| ErasureSource::other(cluster, founded_at));
+        let restored_at = restored_at(repository, founded_at).await?;
+        let others = relatives.into_iter().map(|cluster| ErasureSource::other(cluster, restored_at));
         let own = ErasureSource { cluster: repository.clone(), founded_at, since, moment: since, earliest: Millis(0) };
         for source in others.chain([own]) {
             let add = |id: ErasureId, keys: KeySelection, _: &StoredNames| {
@@ -271,15 +272,20 @@ struct ErasureSource {
 
 impl ErasureSource {
     /// The restored cluster never had the erasures of another, so their age does not matter. The restore that founded
-    /// it at `founded_at` has dealt with the earlier ones.
-    fn other(cluster: Repository, founded_at: u64) -> Self {
-        let since = Millis(founded_at);
+    /// it has dealt with those before `since`.
+    fn other(cluster: Repository, since: Millis) -> Self {
         Self { cluster, founded_at: 0, since, moment: since, earliest: since }
     }
 
     fn search<V>(&self, since: Millis, visit: V) -> TraceSearch<V> {
         TraceSearch { founded_at: self.founded_at, since, visit, damage: None }
     }
+}
+
+/// Returns the time of the restore behind the founding at `founded_at`. Its relatives kept erasing in between.
+async fn restored_at(repository: &Repository, founded_at: u64) -> Result<Millis, RestoreError> {
+    let recorded = repository.timeline().await?.map(|head| head.restored_at).filter(|time| *time > 0);
+    Ok(Millis(recorded.map_or(founded_at, |time| time.min(founded_at))))
 }
 
 /// The erasures that a restore has found so far.
@@ -449,15 +455,17 @@ pub(crate) async fn repeat(
     // The tables decide for a recent erasure, as in `may_follow`.
     let earliest = Millis(tables.log_time.plus(1).0.saturating_sub(ERASURE_SPREAD_MS));
     let mut sources = vec![ErasureSource { cluster: repository.clone(), founded_at, since, moment, earliest }];
+    let restored_at = restored_at(repository, founded_at).await?;
     let decisions = &order.replay.other_clusters;
     for (id, decision) in decisions {
         if *decision == ErasureDecision::Repeat && *id != repository.cluster().cluster_id {
-            sources.push(ErasureSource::other(Repository::open(Arc::clone(repository.store()), id).await?, founded_at));
+            sources
+                .push(ErasureSource::other(Repository::open(Arc::clone(repository.store()), id).await?, restored_at));
         }
     }
     let Relatives { clusters, damage } = Relatives::of(repository).await?;
     let undecided = clusters.into_iter().filter(|other| !decisions.contains_key(&other.cluster().cluster_id));
-    let undecided = Vec::from_iter(undecided.map(|other| ErasureSource::other(other, founded_at)));
+    let undecided = Vec::from_iter(undecided.map(|other| ErasureSource::other(other, restored_at)));
     let mut found = Repetition {
         order,
         tables,

@@ -42,6 +42,8 @@ pub struct ReplayOptions {
     pub other_clusters: BTreeMap<String, ErasureDecision>,
     /// Removes the keys of repeated erasures from the audit log. The admin API owns the format of its entries.
     pub redactor: Option<AuditRedactor>,
+    /// The time of day at which the restore began, or 0 if that is unknown. It may miss any erasure from then on.
+    pub began_at: Millis,
 }
 
 /// The fate of another cluster's erasures. The store cannot show whether that cluster served users or was a drill.

@@ -161,7 +161,12 @@ impl Relatives {
 /// Returns the timeline that a restore of `source` begins.
 pub(crate) async fn next_timeline(source: &Repository, order: &RestoreOrder) -> Result<Timeline, RestoreError> {
     let last = source.timeline().await?.unwrap_or_default();
-    let mut next = Timeline { owner: order.store_uuid.clone(), number: last.number + 1, ..last };
+    let mut next = Timeline {
+        owner: order.store_uuid.clone(),
+        number: last.number + 1,
+        restored_at: order.replay.began_at.0,
+        ..last
+    };
     if order.cluster_id != source.cluster().cluster_id {
         if next.origin.is_empty() {
             next.origin.clone_from(&source.cluster().cluster_id);

@@ -136,6 +136,7 @@ impl Args {
             undone_erasures: self.undone.erasures(),
             other_clusters: repeated.chain(ignored).collect(),
             redactor: Some(abide_admin::without_erased_key),
+            began_at: now(),
         }
     }
 }

@@ -11,8 +11,8 @@ use abide_model::id::{Millis, PartitionId};
 use abide_model::table::{AccessTokens, AuditEntries, Cluster, ClusterRow, Erasures};
 use abide_model::view::View as _;
 use abide_restore::{
-    CheckedPeriod, CopyOrder, ErasureDecision, ErasureScope, Report, RestoreOrder, SavedErasures, UndoneErasures, copy,
-    restore, verify,
+    CheckedPeriod, CopyOrder, ErasureDecision, ErasureScope, ReplayOptions, Report, RestoreOrder, SavedErasures,
+    UndoneErasures, copy, restore, verify,
 };
 use abide_snapshot::{
     Depth, ErasureBatch, LogGap, LogRun, MemoryStore, Repository, SavedEntry, Segment, SnapshotMeta, Timeline,
@@ -198,10 +198,15 @@ async fn saved_folder_is_spared_the_erasures_of_earlier_foundings() {
     assert_eq!(report(&saved, |_| {}).await.erasures.repeated, [later]);
 }
 
-/// Restores `parent` as `id`, and records that in the store as its first node would.
 async fn restore_as(parent: &Repository, id: &str) -> Repository {
+    restore_at(parent, id, Millis(0)).await
+}
+
+/// Restores `parent` as `id`, and records that in the store as its first node would.
+async fn restore_at(parent: &Repository, id: &str, began_at: Millis) -> Repository {
     let folder = tempfile::tempdir().unwrap();
-    restore(parent, &RestoreOrder { cluster_id: id.into(), ..order(folder.path()) }).await.unwrap();
+    let replay = ReplayOptions { began_at, ..ReplayOptions::default() };
+    restore(parent, &RestoreOrder { cluster_id: id.into(), replay, ..order(folder.path()) }).await.unwrap();
     let note = DataDir::restore_note(folder.path()).unwrap().unwrap();
     let child = Repository::open_or_create(Arc::clone(parent.store()), id, 2).await.unwrap();
     child.claim(&Timeline::from_stored(note.into()).unwrap()).await.unwrap();
@@ -253,13 +258,14 @@ async fn erasure_in_a_restored_cluster_needs_a_decision_whoever_has_saved_last()
 }
 
 #[tokio::test]
-async fn later_erasure_of_a_parent_hides_its_key_in_the_past_of_the_child() {
-    let old = logged(Vec::new()).await;
-    let child = restore_as(&old, "child").await;
-    let id = record_erasure(&old, FOUNDED_AT, 1, "ada").await;
+async fn erasure_of_a_parent_after_the_restore_hides_its_key_in_the_past_of_the_child() {
     let undone = UndoneErasures::default();
     let [tables, _] = partitions_at(ErasureStage::Before);
-    for (founded_at, expected) in [(NOW.0 - 1, Some(id)), (NOW.0 + 1, None)] {
+    let [before, after] = [NOW.0 - 1, NOW.0 + 1];
+    for (restored_at, founded_at, is_hidden) in [(before, before, true), (before, after, true), (after, after, false)] {
+        let old = logged(Vec::new()).await;
+        let child = restore_at(&old, "child", Millis(restored_at)).await;
+        let expected = Some(record_erasure(&old, FOUNDED_AT, 1, "ada").await).filter(|_| is_hidden);
         let scope = ErasureScope::WithRelatives;
         let saved = SavedErasures::read_selected(&child, scope, founded_at, NOW, &undone, |_| true).await.unwrap();
         assert_eq!(saved.covering("Account", "ada", tables.view(), Millis(0)).unwrap(), expected);
@@ -282,6 +288,10 @@ async fn record_before_all_own_snapshots_stays_while_a_relative_has_the_data() {
     let cuts = old.cuts().await.unwrap();
     old.collect_erasures(&cuts).await.unwrap();
     assert!(refusal(&child).await.contains(&format!("old ({id})")));
+
+    old.store().put("child/head", "damaged".into()).await.unwrap();
+    old.collect_erasures(&cuts).await.unwrap();
+    assert_eq!(old.store().list("old/erasures/", Depth::All, None).await.unwrap().objects.len(), 1);
 
     remove_folder(&old, "child/").await;
     old.collect_erasures(&cuts).await.unwrap();

@@ -107,13 +107,20 @@ impl Repository {
         }
     }
 
-    /// An unreadable cluster does not count, because credentials may cover only the folder of this one.
+    /// A damaged cluster counts. A forbidden one does not, because credentials may cover only the folder of this one.
     async fn has_relative(&self) -> Result<bool, SnapshotError> {
-        let Some(origin) = if_readable(self.origin().await)? else { return Ok(false) };
-        let clusters = if_readable(Self::clusters(&*self.store).await)?.unwrap_or_default();
+        match self.search_relative().await {
+            Err(error) if error.is_about_snapshot() => Ok(true),
+            found => found,
+        }
+    }
+
+    async fn search_relative(&self) -> Result<bool, SnapshotError> {
+        let Some(origin) = if_permitted(self.origin().await)? else { return Ok(false) };
+        let clusters = if_permitted(Self::clusters(&*self.store).await)?.unwrap_or_default();
         for (id, _) in clusters.into_iter().filter(|(id, _)| *id != self.cluster.cluster_id) {
-            let Some(other) = if_readable(Self::open(Arc::clone(&self.store), &id).await)? else { continue };
-            if if_readable(other.origin().await)?.as_ref() == Some(&origin) {
+            let Some(other) = if_permitted(Self::open(Arc::clone(&self.store), &id).await)? else { continue };
+            if if_permitted(other.origin().await)?.as_ref() == Some(&origin) {
                 return Ok(true);
             }
         }
@@ -140,9 +147,9 @@ impl Repository {
     }
 }
 
-fn if_readable<T>(result: Result<T, SnapshotError>) -> Result<Option<T>, SnapshotError> {
+fn if_permitted<T>(result: Result<T, SnapshotError>) -> Result<Option<T>, SnapshotError> {
     match result {
-        Err(error) if !error.is_retryable() => Ok(None),
+        Err(SnapshotError::Store(StoreError::Denied { .. })) => Ok(None),
         result => result.map(Some),
     }
 }

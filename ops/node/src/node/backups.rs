@@ -42,7 +42,11 @@ pub(super) fn restore_if_wanted(config: &Config, disk: &str, runtime: &Handle) -
         return Err(restore_failed(&RestoreError::WhichCluster { reason }));
     }
     tracing::info!("the data folder is empty; searching for a backup");
-    let replay = ReplayOptions { redactor: Some(abide_admin::without_erased_key), ..ReplayOptions::default() };
+    let replay = ReplayOptions {
+        redactor: Some(abide_admin::without_erased_key),
+        began_at: clock::wall(),
+        ..ReplayOptions::default()
+    };
     let restored = runtime.block_on(async { resume(location.store().await?, &config.data, disk, replay).await });
     match restored.map_err(|error| restore_failed(&error))? {
         Some(report) => {
