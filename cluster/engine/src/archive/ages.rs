@@ -86,8 +86,12 @@ impl LogCoverage {
             open.until = open.until.max(current_at.unwrap_or_default());
         }
         let since = reports.iter().filter_map(|report| report.window_since).min().map_or_else(clock::wall, Millis);
-        // After a restart, the listing may precede the first marks.
-        let current_at = current_at.or(ranges.last().map(|range| range.until));
+        // Uploaded entries count only once a cut precedes them.
+        let whole_cut_at = reports.iter().filter_map(|report| report.whole_cut_at).max();
+        let current_at = match ranges.last() {
+            Some(range) if range.is_open => Some(range.until),
+            closed => closed.map(|range| range.until).max(whole_cut_at),
+        };
         Some(Self { window, lag: age(current_at.map_or(since, Millis)), age: age(since), ranges })
     }
 
