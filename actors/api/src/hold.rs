@@ -138,6 +138,15 @@ impl HoldKind {
 }
 
 impl Hold {
+    /// The reason of the pauses of `abide import`.
+    pub const IMPORT_REASON: &str = "`abide import restate` has not finished its first copy";
+
+    /// Returns whether the hold keeps calls away from data that has not arrived yet.
+    #[must_use]
+    pub fn is_import(&self) -> bool {
+        self.reason == Self::IMPORT_REASON
+    }
+
     /// Names the held code. The key is not escaped.
     #[must_use]
     pub fn subject(&self) -> String {

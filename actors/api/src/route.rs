@@ -133,7 +133,10 @@ pub const ROUTES: &[Route] = &[
     get("/holds", View, "List paused, quarantined and stuck code, and the calls that block threads")
         .answers(of::<Holds>),
     post("/holds/pause", Operate, "Pause a service, a handler or a key").takes(of::<PauseBody>).answers(of::<Hold>),
-    post("/holds/resume", Operate, "End the holds within a scope").takes(of::<ResumeBody>).answers(of::<Resumed>),
+    post("/holds/resume", Operate, "End the holds within a scope")
+        .query(&[("force", "`true` also ends the pauses of an import, although data is missing")])
+        .takes(of::<ResumeBody>)
+        .answers(of::<Resumed>),
     // Deployments.
     get("/deployments", View, "List deployments, newest first").answers(of::<Deployments>),
     post("/deployments", Admin, "Register a deployment and route new invocations to it")

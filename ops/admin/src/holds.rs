@@ -7,12 +7,12 @@ use abide_engine::engine::{self, Engine};
 use abide_model::hold::{HoldCause, HoldScope};
 use axum::Router;
 use axum::body::Bytes;
-use axum::extract::State;
+use axum::extract::{RawQuery, State};
 use axum::response::Response;
 use axum::routing::{get, post};
 
 use super::answer::{self, AdminError};
-use super::request;
+use super::request::{self, Parameters};
 
 pub(super) fn routes() -> Router<Engine> {
     Router::new().route("/holds", get(list)).route("/holds/pause", post(pause)).route("/holds/resume", post(resume))
@@ -27,12 +27,18 @@ async fn list(State(engine): State<Engine>) -> Response {
 async fn pause(State(engine): State<Engine>, body: Bytes) -> Result<Response, AdminError> {
     let PauseBody { service, handler, key, reason } = request::json(&body)?;
     let scope = scope(ResumeBody { service, handler, key, invocation: None })?;
+    if reason.as_deref() != Some(Hold::IMPORT_REASON) {
+        refuse_import_pause(&engine, |paused| *paused == scope)?;
+    }
     let hold = engine.holds().pause(scope, reason.unwrap_or_default()).await?;
     Ok(answer::json(&Hold::from(&hold)))
 }
 
-async fn resume(State(engine): State<Engine>, body: Bytes) -> Result<Response, AdminError> {
+async fn resume(State(engine): State<Engine>, RawQuery(query): RawQuery, body: Bytes) -> Result<Response, AdminError> {
     let scope = scope(request::json(&body)?)?;
+    if Parameters(query).parse("force", str::parse::<bool>)? != Some(true) {
+        refuse_import_pause(&engine, |paused| scope.includes(paused))?;
+    }
     let ended = engine.holds().resume(scope.clone()).await?.iter().map(Hold::from).collect();
     // A hold can outlive its handler.
     let service = engine.registry().stored_name(&scope.service).to_owned();
@@ -42,6 +48,16 @@ async fn resume(State(engine): State<Engine>, body: Bytes) -> Result<Response, A
     remaining.retain(|hold| overlap(&hold.scope, &scope) && !(is_released && hold.cause() == HoldCause::Restored));
     let remaining = remaining.iter().map(Hold::from).collect();
     Ok(answer::json(&Resumed { ended, remaining }))
+}
+
+/// Without its pause, a service would answer from missing state, and run finished workflows again.
+fn refuse_import_pause(engine: &Engine, is_changed: impl Fn(&HoldScope) -> bool) -> Result<(), AdminError> {
+    match engine.holds().list().iter().filter(|hold| is_changed(&hold.scope)).map(Hold::from).find(Hold::is_import) {
+        Some(Hold { service, .. }) => Err(AdminError::conflict(format!(
+            "the data of `{service}` is incomplete; `abide import restate` resumes it, so run that again if it has stopped"
+        ))),
+        None => Ok(()),
+    }
 }
 
 fn scope(ResumeBody { service, handler, key, invocation }: ResumeBody) -> Result<HoldScope, AdminError> {

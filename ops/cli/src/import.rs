@@ -13,6 +13,7 @@
 
 mod cluster;
 mod copy;
+mod lookup;
 mod pass;
 mod plan;
 mod relay;

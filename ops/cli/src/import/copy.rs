@@ -1,24 +1,21 @@
 //! Copies state, promises, results and calls from Restate.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::{Mutex, PoisonError};
+use std::collections::{HashMap, HashSet};
 use std::time::SystemTime;
 
 use abide_model::command::{FieldChange, Outcome};
 use abide_model::id::{InvocationId, Millis};
 use abide_model::import::{ImportAction, ImportedFields, ImportedKey, ImportedPromise, ImportedResult};
 use abide_model::protocol::scope::Scope;
-use abide_model::protocol::{Failure, Metadata, Output, OutputResult, PromiseResult, Value};
+use abide_model::protocol::{Failure, PromiseResult, Value};
 use bytes::Bytes;
-use prost::Message;
 use serde::Deserialize;
-use ureq::http::Method;
 
 use super::cluster::Destination;
-use super::restate::{self, Restate, in_parallel, invalid, sql_list};
+use super::restate::{Restate, sql_list};
 use super::row::{self, HexBytes, SELECT_INVOCATIONS, SourceInvocation};
 use super::switch::Catalog;
-use super::{MovedCounts, pass};
+use super::{MovedCounts, lookup, pass};
 use crate::context::CliContext;
 use crate::error::CliError;
 use crate::state::progress::ProgressBar;
@@ -93,9 +90,9 @@ impl<'a> Copier<'a> {
     }
 
     fn copy_results(&mut self, rows: &[SourceInvocation]) -> Result<(), CliError> {
-        let mut outcomes = self.outcomes(rows)?;
+        let mut outcomes = lookup::outcomes(self.restate, rows)?;
         for row in rows {
-            if let Some(outcome) = outcomes.remove(&row.id) {
+            if let Some(outcome) = outcomes.take(row)? {
                 self.push_result(row, outcome)?;
             }
         }
@@ -115,68 +112,25 @@ impl<'a> Copier<'a> {
         })))
     }
 
-    /// Returns the outcomes of completed invocations, except those that have expired meanwhile.
-    pub(super) fn outcomes(&self, rows: &[SourceInvocation]) -> Result<HashMap<InvocationId, Outcome>, CliError> {
-        let mut outputs = self.entries::<Output>(rows.iter(), "Command: Output")?;
-        let mut outcomes = HashMap::new();
-        let mut without_journal = Vec::new();
-        for row in rows {
-            let is_success = row.completion_result.as_deref() == Some("success");
-            match outputs.remove(&row.id).and_then(|output| output.result) {
-                Some(OutputResult::Value(value)) if is_success => {
-                    outcomes.insert(row.id, Outcome::success(value.content));
-                }
-                Some(OutputResult::Failure(failure)) if !is_success => {
-                    outcomes.insert(row.id, Outcome::failure(failure));
-                }
-                _ => without_journal.push(row.id),
-            }
-        }
-        let outcomes = Mutex::new(outcomes);
-        let restate = self.restate;
-        in_parallel(&without_journal, |id| {
-            let found = fetch_outcome(restate, *id)?;
-            outcomes.lock().unwrap_or_else(PoisonError::into_inner).extend(found.map(|outcome| (*id, outcome)));
-            Ok(())
-        })?;
-        Ok(outcomes.into_inner().unwrap_or_else(PoisonError::into_inner))
-    }
-
-    /// Returns the journal entry of type `entry_type` of each invocation that has one.
-    fn entries<'r, M: Message + Default>(
-        &self,
-        rows: impl Iterator<Item = &'r SourceInvocation>,
-        entry_type: &str,
-    ) -> Result<HashMap<InvocationId, M>, CliError> {
-        #[derive(Deserialize)]
-        struct Entry {
-            id: String,
-            raw: HexBytes,
-        }
-        let ids: Vec<_> = rows.map(|row| row.id.to_string()).collect();
-        let mut entries = HashMap::new();
-        if !ids.is_empty() {
-            let ids = sql_list(ids.iter().map(String::as_str));
-            let sql = format!("SELECT id, raw FROM sys_journal WHERE id IN ({ids}) AND entry_type = '{entry_type}'");
-            self.restate.for_each(&sql, |Entry { id, raw }| {
-                entries.insert(id.parse().map_err(invalid)?, M::decode(raw.0).map_err(invalid)?);
-                Ok(())
-            })?;
-        }
-        Ok(entries)
-    }
-
     /// Copies calls that have not started, in their order. Returns the ids of those that Restate still had.
     pub(super) fn copy_calls(&mut self, rows: &[&SourceInvocation]) -> Result<HashSet<InvocationId>, CliError> {
         let mut copied = HashSet::new();
+        let mut last_due = HashMap::<ImportedKey, u64>::new();
         for some in rows.chunks(LOOKUPS_PER_QUERY) {
             if rows.len() > LOOKUPS_PER_QUERY {
                 self.progress.show("Moving calls", copied.len() as u64, rows.len() as u64);
             }
-            let mut inputs = self.entries(some.iter().copied(), "Command: Input")?;
+            let mut inputs = lookup::inputs(self.restate, some)?;
             for row in some {
-                let Some(input) = inputs.remove(&row.id) else { continue };
-                self.destination.push(ImportAction::Call(Box::new(row.call(self.catalog, input))))?;
+                let Some(input) = inputs.take(row)? else { continue };
+                let mut call = row.call(self.catalog, input);
+                // Abide does not keep the order of calls that are due in the same millisecond.
+                if let Some(object) = row.object().filter(|_| row.is_scheduled()) {
+                    let due = last_due.entry(object).or_default();
+                    *due = call.invoke.execute_at.max(*due + 1);
+                    call.invoke.execute_at = *due;
+                }
+                self.destination.push(ImportAction::Call(Box::new(call)))?;
                 self.moved.calls += 1;
                 copied.insert(row.id);
             }
@@ -243,24 +197,6 @@ impl<'a> Copier<'a> {
             self.destination.push(ImportAction::Promise(promise))
         })
     }
-}
-
-/// Returns `None` if the result has expired.
-fn fetch_outcome(restate: &Restate, id: InvocationId) -> Result<Option<Outcome>, CliError> {
-    #[derive(Deserialize)]
-    struct SourceFailure {
-        code: u32,
-        message: String,
-        #[serde(default)]
-        metadata: BTreeMap<String, String>,
-    }
-    let response = restate.ingress(&Method::GET, &format!("/restate/output/{id}"), &[], &[])?;
-    if response.is_from_invocation {
-        let SourceFailure { code, message, metadata } = restate::parse(&response.body)?;
-        let metadata = metadata.into_iter().map(|(key, value)| Metadata { key, value }).collect();
-        return Ok(Some(Outcome::failure(Failure { code, message, metadata })));
-    }
-    if response.status == 404 { Ok(None) } else { Ok(Some(Outcome::success(response.success()?.body.into()))) }
 }
 
 /// Parses the text of a failure in SQL: `[422] no`, or `[500 Internal] no`.

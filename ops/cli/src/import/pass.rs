@@ -24,7 +24,6 @@ use abide_model::import::{ImportAction, ImportPage, ImportedKey, ImportedResult,
 use abide_model::protocol::{Failure, SIGNAL_CANCEL};
 use serde::{Deserialize, Serialize};
 
-use super::MovedCounts;
 use super::copy::{Copier, LOOKUPS_PER_QUERY, unknown_result};
 use super::relay::Relay;
 use super::restate::{Restate, in_parallel, invalid, sql_list};
@@ -32,6 +31,7 @@ use super::row::{self, InvocationSummary, SELECT_INVOCATIONS, SourceInvocation};
 use super::signals::{self, WatchedJournal, WatchedJournals};
 use super::stand_in::{Decision, StandIn};
 use super::switch::Catalog;
+use super::{MovedCounts, lookup};
 use crate::error::CliError;
 
 /// The command keeps about 1 KiB for each unfinished invocation.
@@ -40,6 +40,8 @@ const UNFINISHED_MAX: usize = 2_000_000;
 const PIN_CHECKS: usize = 10;
 const PIN_CHECK_INTERVAL: Duration = Duration::from_millis(25);
 const KILLS_PER_REDRAW: usize = 1_000;
+/// Time after which a second query must confirm that an invocation has ended without a trace.
+const CONFIRMATION_DELAY: Duration = Duration::from_secs(3);
 
 /// The work that remains on Restate.
 #[derive(Serialize)]
@@ -75,6 +77,31 @@ pub(super) fn unfinished(restate: &Restate) -> Result<Vec<SourceInvocation>, Cli
         Ok(())
     })?;
     Ok(rows)
+}
+
+/// Fails with a passing error if `rows` wrongly lack an invocation whose end would open a key or cancel a call.
+///
+/// A restarting Restate answers queries before it has replayed its log.
+fn confirm_ends(restate: &Restate, links: &[ListedLink], rows: &[SourceInvocation]) -> Result<(), CliError> {
+    let unfinished: HashSet<_> = rows.iter().map(|row| row.id).collect();
+    let mut absent = Vec::new();
+    for link in links.iter().filter(|link| link.is_unfinished || link.row.kind() == LinkKind::Started) {
+        absent.extend((!unfinished.contains(&source_id(link)?)).then_some(link.row.source_id.as_str()));
+    }
+    let count = |condition: &str| -> Result<u64, CliError> {
+        let from =
+            |ids: &[&str]| format!("sys_invocation_status WHERE id IN ({}) AND {condition}", sql_list(ids.to_vec()));
+        absent.chunks(LOOKUPS_PER_QUERY).map(|ids| restate.count(&from(ids))).sum()
+    };
+    if count("status = 'completed'")? == absent.len() as u64 {
+        return Ok(());
+    }
+    std::thread::sleep(CONFIRMATION_DELAY);
+    if count("status <> 'completed'")? == 0 {
+        return Ok(());
+    }
+    let message = "Restate has answered with outdated rows, as it does during a restart".to_owned();
+    Err(CliError::Answered { status: 503, message, code: None })
 }
 
 /// The actions of one pass.
@@ -198,6 +225,7 @@ impl<'a> Mover<'a> {
         catalog.check_switched(restate)?;
         let listed = self.copier.destination.list()?;
         let rows = unfinished(restate)?;
+        confirm_ends(restate, &listed.links, &rows)?;
         let situation = Situation::new(&listed, &rows)?;
         let mut actions = situation.actions(&rows, catalog)?;
 
@@ -278,10 +306,11 @@ impl<'a> Mover<'a> {
         let ids = sql_list(links.iter().map(|link| link.row.source_id.as_str()));
         let sql = format!("{SELECT_INVOCATIONS} WHERE id IN ({ids}) AND status = 'completed'");
         let rows: Vec<SourceInvocation> = self.copier.restate.query(&sql)?;
-        let outcomes = self.copier.outcomes(&rows)?;
+        let mut outcomes = lookup::outcomes(self.copier.restate, &rows)?;
         for link in links {
             let source_id = source_id(link)?;
-            match rows.iter().find(|row| row.id == source_id).zip(outcomes.get(&source_id).cloned()) {
+            let row = rows.iter().find(|row| row.id == source_id);
+            match row.zip(row.map(|row| outcomes.take(row)).transpose()?.flatten()) {
                 Some((row, outcome)) if row::binary(row.abide_id(self.copier.catalog)) == link.id => {
                     self.copier.push_result(row, outcome)?;
                 }

@@ -1,8 +1,9 @@
 //! Describes what an import would move, and finds its obstacles before either server changes.
 
-use abide_api::{Invocations, Keys};
+use abide_api::{Invocations, Keys, Settings};
 use abide_model::limits::{BODY_BYTES_MAX, KEY_BYTES_MAX};
 use abide_model::protocol::scope::SCOPE_BYTES_MAX;
+use abide_model::setting::STATE_BYTES;
 use serde::Serialize;
 
 use super::pass;
@@ -35,6 +36,7 @@ pub(super) fn read(restate: &Restate, catalog: &Catalog, context: &CliContext) -
     }
     if !catalog.is_switched() {
         check_sizes(restate)?;
+        check_states(restate, context)?;
         for deployment in &catalog.deployments {
             deployment.register(context, true)?;
         }
@@ -70,6 +72,23 @@ fn check_sizes(restate: &Restate) -> Result<(), CliError> {
                 "some names or values exceed Abide's limits; this query on Restate finds them: SELECT * FROM {from}"
             )));
         }
+    }
+    Ok(())
+}
+
+/// An object above the limit would move, but could not grow.
+fn check_states(restate: &Restate, context: &CliContext) -> Result<(), CliError> {
+    let name = STATE_BYTES.name;
+    let settings = context.admin.get::<Settings>(&Path::of(["cluster", "settings"]))?.read().settings;
+    let limit = settings.into_iter().find(|setting| setting.name == name).and_then(|setting| setting.value);
+    let Some(limit) = limit.and_then(|text| text.parse::<u64>().ok()) else { return Ok(()) };
+    let object = "scope, service_name, service_key";
+    let sql = format!("SELECT {object} FROM state GROUP BY {object} HAVING sum(key_length + value_length) > {limit}");
+    if restate.count(&format!("({sql})"))? > 0 {
+        return Err(CliError::Local(format!(
+            "some objects exceed {limit} bytes; raise `{name}` with `abide cluster config set`; this query on Restate \
+             finds them: {sql}"
+        )));
     }
     Ok(())
 }

@@ -142,11 +142,14 @@ fn object_of(target: &Target) -> ImportedKey {
     ImportedKey { service: target.service.clone(), key: target.key.clone().unwrap_or_default() }
 }
 
-/// Leaves out the exclusive calls that could overtake others of their key which the list omits.
+/// Leaves out the calls that only a page's end has brought into the list. An exclusive one could overtake others, and
+/// any one would count as cancelled once that end moves.
 fn without_gaps(calls: &[Invoke]) -> impl Iterator<Item = &Invoke> {
-    let mut counts = HashMap::<ImportedKey, usize>::new();
+    let mut shared_counts = HashMap::<ImportedKey, usize>::new();
+    let mut exclusive_counts = shared_counts.clone();
     calls.iter().filter(move |call| {
-        let Some(target) = call.target.as_ref().filter(|target| target.access() != Access::Shared) else { return true };
+        let Some(target) = &call.target else { return true };
+        let counts = if target.access() == Access::Shared { &mut shared_counts } else { &mut exclusive_counts };
         let count = counts.entry(object_of(target)).or_default();
         *count += 1;
         *count <= IMPORT_CALLS_PER_KEY_MAX
@@ -158,18 +161,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn key_on_two_pages_passes_on_only_its_first_exclusive_calls() {
+    fn key_on_two_pages_passes_on_only_its_first_calls_of_each_kind() {
         let call = |key: &str, access: Access| {
             let mut target = Target { service: "Book".into(), key: Some(key.into()), ..Target::default() };
             target.set_access(access);
             Invoke { target: Some(target), ..Invoke::default() }
         };
         let mut calls = vec![call("a", Access::Exclusive); IMPORT_CALLS_PER_KEY_MAX + 3];
-        calls.extend([call("a", Access::Shared), call("b", Access::Exclusive)]);
+        calls.push(call("b", Access::Exclusive));
+        calls.extend(vec![call("a", Access::Shared); IMPORT_CALLS_PER_KEY_MAX + 1]);
 
         let passed: Vec<_> = without_gaps(&calls).cloned().collect();
 
         calls.drain(..3);
+        calls.pop();
         assert_eq!(passed, calls);
     }
 }

@@ -7,7 +7,7 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use abide_api::{
-    Cluster, Deployment, DeploymentBody, Holds, PauseBody, ResumeBody, RuleBody, RuleLimits, ServiceChange,
+    Cluster, Deployment, DeploymentBody, Hold, Holds, PauseBody, ResumeBody, RuleBody, RuleLimits, ServiceChange,
 };
 use abide_model::command::Access;
 use serde::Deserialize;
@@ -24,7 +24,6 @@ use crate::text::clean;
 const CLUSTER_METADATA: &str = "abide.cluster";
 const REPLACES_METADATA: &str = "abide.replaces";
 const COPIED_METADATA: &str = "abide.copied";
-const PAUSE_REASON: &str = "`abide import restate` has not finished its first copy, and resumes the service itself";
 /// Time in which all nodes of Restate learn of a deployment.
 const SPREAD_TIME: Duration = Duration::from_secs(3);
 
@@ -211,7 +210,7 @@ pub(super) fn begin(
                 service: service.name.clone(),
                 handler: None,
                 key: None,
-                reason: Some(PAUSE_REASON.to_owned()),
+                reason: Some(Hold::IMPORT_REASON.to_owned()),
             };
             context.admin.request_with::<IgnoredAny>(&Method::POST, &Path::of(["holds", "pause"]), &pause)?;
         }
@@ -303,13 +302,14 @@ fn register_stand_ins(
 /// Returns the services that [`begin`] has paused.
 pub(super) fn paused_services(context: &CliContext) -> Result<Vec<String>, CliError> {
     let holds = context.admin.get::<Holds>(&Path::of(["holds"]))?.read().holds;
-    Ok(holds.into_iter().filter(|hold| hold.reason == PAUSE_REASON).map(|hold| hold.service).collect())
+    Ok(holds.into_iter().filter(Hold::is_import).map(|hold| hold.service).collect())
 }
 
 pub(super) fn resume_services(context: &CliContext) -> Result<(), CliError> {
     for service in paused_services(context)? {
         let resume = ResumeBody { service, handler: None, key: None, invocation: None };
-        context.admin.request_with::<IgnoredAny>(&Method::POST, &Path::of(["holds", "resume"]), &resume)?;
+        let path = Path::of(["holds", "resume"]).with("force", Some(true));
+        context.admin.request_with::<IgnoredAny>(&Method::POST, &path, &resume)?;
     }
     Ok(())
 }

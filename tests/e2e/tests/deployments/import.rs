@@ -65,6 +65,22 @@ async fn for_each<F: Future<Output = ()>>(count: usize, request: impl Fn(usize) 
     futures_util::stream::iter(0..count).for_each_concurrent(32, request).await;
 }
 
+#[tokio::test]
+async fn pause_of_an_import_refuses_the_orders_of_an_operator() {
+    let program = Program::new(app("bank"));
+    let process = program.start();
+    let pause = json!({ "service": "Account", "reason": abide_api::Hold::IMPORT_REASON });
+    process.admin.json("/holds/pause", pause).ok::<Value>().await;
+
+    for order in ["resume Account", "resume *", "pause Account"] {
+        let refused = Cli::new(ABIDE, &process).run(order);
+        assert!(refused.stderr.contains("is incomplete"), "{order}: {refused:?}");
+    }
+    assert!(process.admin.get("/now").expect().await.text().contains("wait for the import"));
+    let forced: Value = process.admin.json("/holds/resume?force=true", json!({ "service": "Account" })).ok().await;
+    assert_eq!(forced["remaining"], json!([]));
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn import_that_is_killed_once_has_every_effect_exactly_once() {
     // The results then need more than one batch.
@@ -99,6 +115,10 @@ async fn import_that_is_killed_once_has_every_effect_exactly_once() {
     for n in 0..some {
         timers.push(send(old, "/Book/timers/note/send?delay=10h", &format!("timer {n}")).await);
     }
+    // The import reads large arguments and results one at a time.
+    let large = ["r", "a"].map(|letter| letter.repeat(100_000));
+    old.json("/Book/large/note", &large[0]).key("k").ok::<Value>().await;
+    timers.push(send(old, "/Book/large/note/send?delay=10h", &large[1]).await);
     let cancelled_timer = send(old, "/Book/timers/note/send?delay=10h", "cancelled").await;
     old.json("/restate/scope/eu/call/Book/0/note", "scoped").key("k").ok::<Value>().await;
     assert_eq!(old.post("/Book/0/refuse").key("r").expect().await.status, 422);
@@ -123,7 +143,7 @@ async fn import_that_is_killed_once_has_every_effect_exactly_once() {
         free_port()
     );
     let plan = cli.ok(&format!("{line} --dry-run"));
-    assert_eq!([&plan["delayed"], &plan["queued"]], [some + 1, 3], "{plan}");
+    assert_eq!([&plan["delayed"], &plan["queued"]], [some + 2, 3], "{plan}");
     assert_eq!(plan["started"].as_array().unwrap().len(), some + 2);
     assert_eq!(cli.run(&line).code, 2, "it needs a confirmation");
     assert_eq!(source.admin.get("/deployments").ok::<Value>().await["deployments"].as_array().unwrap().len(), 1);
@@ -154,6 +174,7 @@ async fn import_that_is_killed_once_has_every_effect_exactly_once() {
         assert_eq!(ingress.post(&format!("/Book/{n}/notes")).ok::<Value>().await, first);
     })
     .await;
+    assert_eq!(ingress.json("/Book/large/note", "again").key("k").ok::<Value>().await, json!([large[0]]));
     let scoped = ingress.json("/restate/scope/eu/call/Book/0/note", "again").key("k");
     assert_eq!(scoped.ok::<Value>().await, json!(["scoped"]));
     assert_eq!(ingress.post("/Book/0/refuse").key("r").expect().await.status, 422);
@@ -223,7 +244,7 @@ async fn import_that_is_killed_once_has_every_effect_exactly_once() {
         let done = [format!("ordered done{n}"), format!("ada paid done{n}"), format!("timer {n}")];
         done.into_iter().chain([format!("ordered open{n}"), format!("{payer} paid open{n}")])
     });
-    for expected in (0..objects).map(|n| format!("first {n}")).chain(of_orders).chain(fixed) {
+    for expected in (0..objects).map(|n| format!("first {n}")).chain(of_orders).chain(fixed).chain(large) {
         assert_eq!(counts.remove(&expected), Some(1), "{expected}");
     }
     assert_eq!(counts, BTreeMap::new());

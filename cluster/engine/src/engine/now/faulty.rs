@@ -53,6 +53,9 @@ fn hold_row(stored: &stored::Hold) -> ProblemRow {
         (HoldKind::Restored, _) => format!(
             "it can reach the original's customers, so it and all schedules wait for `abide resume SERVICE` or `{resume}`"
         ),
+        (HoldKind::Paused, _) if hold.is_import() => {
+            "wait for the import, or run it again if it has stopped".to_owned()
+        }
         (HoldKind::Paused | HoldKind::Unknown, _) => format!("stored work waits until you run `{resume}`"),
     };
     ProblemRow {
