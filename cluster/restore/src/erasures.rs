@@ -284,8 +284,8 @@ impl ErasureSource {
 
 /// Returns the time of the restore behind the founding at `founded_at`. Its relatives kept erasing in between.
 async fn restored_at(repository: &Repository, founded_at: u64) -> Result<Millis, RestoreError> {
-    let recorded = repository.timeline().await?.map(|head| head.restored_at).filter(|time| *time > 0);
-    Ok(Millis(recorded.map_or(founded_at, |time| time.min(founded_at))))
+    let times = repository.timeline().await?.unwrap_or_default().restored_at;
+    Ok(Millis(times.into_iter().rfind(|time| *time <= founded_at).unwrap_or(founded_at)))
 }
 
 /// The erasures that a restore has found so far.

@@ -158,15 +158,15 @@ impl Relatives {
     }
 }
 
+/// The restores whose times a head keeps.
+const RESTORE_TIMES_MAX: usize = 256;
+
 /// Returns the timeline that a restore of `source` begins.
 pub(crate) async fn next_timeline(source: &Repository, order: &RestoreOrder) -> Result<Timeline, RestoreError> {
     let last = source.timeline().await?.unwrap_or_default();
-    let mut next = Timeline {
-        owner: order.store_uuid.clone(),
-        number: last.number + 1,
-        restored_at: order.replay.began_at.0,
-        ..last
-    };
+    let mut next = Timeline { owner: order.store_uuid.clone(), number: last.number + 1, ..last };
+    next.restored_at.extend(Some(order.replay.began_at.0).filter(|time| *time > 0));
+    next.restored_at.drain(..next.restored_at.len().saturating_sub(RESTORE_TIMES_MAX));
     if order.cluster_id != source.cluster().cluster_id {
         if next.origin.is_empty() {
             next.origin.clone_from(&source.cluster().cluster_id);

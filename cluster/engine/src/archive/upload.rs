@@ -184,7 +184,7 @@ impl Archive {
         loop {
             self.0.meta_saved.notified().await;
             if let Err(error) = self.collect_log().await {
-                tracing::warn!(code = error.code(), %error, "the old log was not removed");
+                tracing::warn!(code = error.code(), %error, "old segments or records of erasures were not removed");
             }
         }
     }

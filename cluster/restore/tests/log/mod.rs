@@ -265,6 +265,10 @@ async fn erasure_of_a_parent_after_the_restore_hides_its_key_in_the_past_of_the_
     for (restored_at, founded_at, is_hidden) in [(before, before, true), (before, after, true), (after, after, false)] {
         let old = logged(Vec::new()).await;
         let child = restore_at(&old, "child", Millis(restored_at)).await;
+        let mut head = child.timeline().await.unwrap().unwrap();
+        head.number += 1;
+        head.restored_at.push(after + 1);
+        child.claim(&head).await.unwrap();
         let expected = Some(record_erasure(&old, FOUNDED_AT, 1, "ada").await).filter(|_| is_hidden);
         let scope = ErasureScope::WithRelatives;
         let saved = SavedErasures::read_selected(&child, scope, founded_at, NOW, &undone, |_| true).await.unwrap();
@@ -290,7 +294,7 @@ async fn record_before_all_own_snapshots_stays_while_a_relative_has_the_data() {
     assert!(refusal(&child).await.contains(&format!("old ({id})")));
 
     old.store().put("child/head", "damaged".into()).await.unwrap();
-    old.collect_erasures(&cuts).await.unwrap();
+    assert!(old.collect_erasures(&cuts).await.unwrap_err().to_string().contains("child/head"));
     assert_eq!(old.store().list("old/erasures/", Depth::All, None).await.unwrap().objects.len(), 1);
 
     remove_folder(&old, "child/").await;

@@ -43,7 +43,7 @@ async fn resume_follows_restores_unless_the_parent_kept_running() {
         parent_saved_at: 50_000,
         lacks_deployments: false,
         origin: "old".into(),
-        restored_at: 0,
+        restored_at: Vec::new(),
     };
     new.claim(&first).await.unwrap();
     assert!(start(&old).await.unwrap_err().contains("never saved"), "the parent would undo a rollback");

@@ -107,15 +107,9 @@ impl Repository {
         }
     }
 
-    /// A damaged cluster counts. A forbidden one does not, because credentials may cover only the folder of this one.
+    /// A damaged cluster is an error. A forbidden one does not count, because credentials may cover only the folder of
+    /// this one.
     async fn has_relative(&self) -> Result<bool, SnapshotError> {
-        match self.search_relative().await {
-            Err(error) if error.is_about_snapshot() => Ok(true),
-            found => found,
-        }
-    }
-
-    async fn search_relative(&self) -> Result<bool, SnapshotError> {
         let Some(origin) = if_permitted(self.origin().await)? else { return Ok(false) };
         let clusters = if_permitted(Self::clusters(&*self.store).await)?.unwrap_or_default();
         for (id, _) in clusters.into_iter().filter(|(id, _)| *id != self.cluster.cluster_id) {

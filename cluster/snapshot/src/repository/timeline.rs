@@ -29,9 +29,9 @@ pub struct Timeline {
     /// The id of the first ancestor. It links relatives even after their parents have left the store.
     #[prost(string, tag = "6")]
     pub origin: String,
-    /// The time of day at which the restore began, or 0. The cluster's first node may have started much later.
-    #[prost(uint64, tag = "7")]
-    pub restored_at: u64,
+    /// The times of day at which the last restores began, oldest first. A first node may have started much later.
+    #[prost(uint64, repeated, tag = "7")]
+    pub restored_at: Vec<u64>,
 }
 
 impl Timeline {

@@ -82,7 +82,8 @@ fn log_problems(view: &ClusterView) -> Vec<Problem> {
     if !view.wanted.settings.contains_key(SNAPSHOT_WINDOW.name) {
         report(&is_shorter, "`snapshot.window` is shorter than on other nodes", action);
     }
-    if coverage.lag > LOG_LAG_MAX {
+    // A new window starts with the age of the last cut.
+    if coverage.lag.min(coverage.age) > LOG_LAG_MAX {
         let cause = format!("the continuous backup lacks the last {}", span(coverage.lag));
         let action = "check that the nodes can write to the store at `snapshot.to` with their `snapshot.key`, and that \
                       every partition has a leader; see their logs and operate/continuous-backup.md";
