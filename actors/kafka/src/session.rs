@@ -174,12 +174,13 @@ impl<'a> ReadSession<'a> {
         // librdkafka continues at the same offsets in a topic that was created again.
         self.progress.check_topic(&consumer.context().topic_id());
         if let Some(error) = failure {
-            // The error does not name the partition.
-            if error.rdkafka_error_code() == Some(RDKafkaErrorCode::LogTruncation) {
+            let error = consumer.context().explain(&error);
+            // librdkafka uses the same code for expired offsets, and does not name the partition.
+            if error.to_string().contains("log truncation") {
                 self.progress.sources.values_mut().for_each(|source| source.stop(TRUNCATION_REASON));
             }
             self.progress.commit()?;
-            return Err(consumer.context().explain(&error).into());
+            return Err(error.into());
         }
         self.consumer = Some(consumer);
         // These records may have been published after a pause or a deletion.
@@ -208,8 +209,10 @@ impl<'a> ReadSession<'a> {
         let firsts = self.probe.bounds(&self.progress.partitions(), Offset::Beginning)?;
         let starts = self.progress.sources.iter().zip(firsts).map(|((number, source), first)| {
             let next = source.row.position.offset;
-            let last = source.row.last_record.map_or(next.saturating_sub(1), |record| record.offset);
-            (*number, Offset::Offset(if last >= first { last } else { next }.cast_signed()))
+            // A seek may have skipped the previous record because it is unreadable.
+            let previous = next.checked_sub(1).filter(|_| source.row.status() != SourceStatus::Failing);
+            let last = source.row.last_record.map(|record| record.offset).or(previous);
+            (*number, Offset::Offset(last.filter(|offset| *offset >= first).unwrap_or(next).cast_signed()))
         });
         let group = self.settings.group.as_ref().unwrap_or(&self.reader.id);
         let consumer = client::create(self.settings.client.clone().set("group.id", group))?;

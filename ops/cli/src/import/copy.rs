@@ -115,7 +115,7 @@ impl<'a> Copier<'a> {
     /// Copies calls that have not started, in their order. Returns the ids of those that Restate still had.
     pub(super) fn copy_calls(&mut self, rows: &[&SourceInvocation]) -> Result<HashSet<InvocationId>, CliError> {
         let mut copied = HashSet::new();
-        let mut last_due = HashMap::<ImportedKey, u64>::new();
+        let due_times = distinct_due_times(rows);
         for some in rows.chunks(LOOKUPS_PER_QUERY) {
             if rows.len() > LOOKUPS_PER_QUERY {
                 self.progress.show("Moving calls", copied.len() as u64, rows.len() as u64);
@@ -124,12 +124,7 @@ impl<'a> Copier<'a> {
             for row in some {
                 let Some(input) = inputs.take(row)? else { continue };
                 let mut call = row.call(self.catalog, input);
-                // Abide does not keep the order of calls that are due in the same millisecond.
-                if let Some(object) = row.object().filter(|_| row.is_scheduled()) {
-                    let due = last_due.entry(object).or_default();
-                    *due = call.invoke.execute_at.max(*due + 1);
-                    call.invoke.execute_at = *due;
-                }
+                call.invoke.execute_at = due_times.get(&row.id).copied().unwrap_or(call.invoke.execute_at);
                 self.destination.push(ImportAction::Call(Box::new(call)))?;
                 self.moved.calls += 1;
                 copied.insert(row.id);
@@ -199,6 +194,19 @@ impl<'a> Copier<'a> {
     }
 }
 
+/// Returns the due time of each delayed call of a key. Abide would run those of one millisecond in any order.
+fn distinct_due_times(rows: &[&SourceInvocation]) -> HashMap<InvocationId, u64> {
+    let mut delayed = Vec::from_iter(rows.iter().filter(|row| row.is_scheduled()));
+    delayed.sort_by_key(|row| row.start_at);
+    let mut last_times = HashMap::<ImportedKey, u64>::new();
+    let distinct = delayed.into_iter().filter_map(|row| {
+        let last = last_times.entry(row.object()?).or_default();
+        *last = row.start_at?.max(*last + 1);
+        Some((row.id, *last))
+    });
+    distinct.collect()
+}
+
 /// Parses the text of a failure in SQL: `[422] no`, or `[500 Internal] no`.
 fn parse_failure(text: &str) -> Failure {
     let parse = || {
@@ -210,7 +218,27 @@ fn parse_failure(text: &str) -> Failure {
 
 #[cfg(test)]
 mod tests {
+    use abide_model::id::PartitionKey;
+
     use super::*;
+
+    #[test]
+    fn delayed_calls_of_one_key_move_only_as_far_as_their_order_needs() {
+        let calls = [("a", 9_000), ("a", 100), ("b", 100), ("a", 101), ("a", 100)];
+        let row = |(number, (key, start_at)): (u128, (&str, u64))| -> SourceInvocation {
+            let id = InvocationId::fresh(PartitionKey::of(key), Millis(1), number).to_string();
+            let row = serde_json::json!({
+                "id": id, "status": "scheduled", "service": "Book", "key": key, "handler": "note",
+                "kind": "virtual_object", "start_at": start_at,
+            });
+            serde_json::from_value(row).unwrap()
+        };
+        let rows = Vec::from_iter((1..).zip(calls).map(row));
+
+        let times = distinct_due_times(&Vec::from_iter(&rows));
+
+        assert_eq!(Vec::from_iter(rows.iter().map(|row| times[&row.id])), [9_000, 100, 100, 102, 101]);
+    }
 
     #[test]
     fn failure_in_sql_keeps_its_code_and_message() {

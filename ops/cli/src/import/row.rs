@@ -76,7 +76,7 @@ pub(super) struct SourceInvocation {
     pub(super) completion_result: Option<String>,
     pub(super) created_at: Option<u64>,
     pub(super) completed_at: Option<u64>,
-    start_at: Option<u64>,
+    pub(super) start_at: Option<u64>,
     pub(super) retention_ms: Option<u64>,
     journal_retention_ms: Option<u64>,
 }
