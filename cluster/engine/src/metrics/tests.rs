@@ -143,9 +143,25 @@ fn handles_and_inventory_agree() {
     for name in kinds.keys().filter(|name| name.starts_with("abide_")) {
         assert!(documented.contains(name.as_str()), "{name} is not in the inventory");
     }
-    assert!(page.contains("abide_build_info{version=\"0.1.0\",commit=\"abc1234\"} 1"));
-    assert!(page.contains("abide_invocations{partition=\"p1\",status=\"paused\"} 2"));
-    assert!(page.contains("abide_ingress_requests_total{service=\"S\",handler=\"h\",class=\"4xx\"} 1"));
+}
+
+/// The engines of other tests write the same series of the global recorder.
+#[test]
+fn handles_record_their_values_under_their_labels() {
+    let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
+    metrics::with_local_recorder(&recorder, || {
+        set_version("0.1.0 (abc1234)", None);
+        DriverMetrics::new(2).set_invocations(PartitionId(1), &BTreeMap::from([(StatusKind::Paused, 2)]));
+        HandlerMetrics::new("S", "h").answered(404, Duration::from_millis(2));
+    });
+    let page = recorder.handle().render();
+    for sample in [
+        r#"abide_build_info{version="0.1.0",commit="abc1234"} 1"#,
+        r#"abide_invocations{partition="p1",status="paused"} 2"#,
+        r#"abide_ingress_requests_total{service="S",handler="h",class="4xx"} 1"#,
+    ] {
+        assert!(page.lines().any(|line| line == sample), "{sample}\n{page}");
+    }
 }
 
 /// An alert on a counter's increase misses the first increment unless the counter already exists.
