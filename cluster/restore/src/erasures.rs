@@ -16,9 +16,9 @@ use abide_snapshot::{ERASURE_SPREAD_MS, ErasureBatch, Repository};
 
 use crate::load::LoadedPartition;
 use crate::offline::OfflineTables;
-use crate::repository::Relatives;
+use crate::repository::{Relatives, restored_at};
 use crate::rewrite::{put, update};
-use crate::{ErasureDecision, FillOrder, RestoreError, error};
+use crate::{ErasureDecision, FillOrder, RestoreError, error, subscriptions};
 use traces::TraceSearch;
 
 /// Bytes of memory for the erasures that a command reads to hide their keys.
@@ -53,6 +53,8 @@ pub struct RepeatedErasures {
     pub unsupported: Vec<ErasureId>,
     /// The error of the first object that could not be searched for erasures.
     pub damage: Option<String>,
+    /// The subscriptions that wait for an operator, because the records that they read again may recreate erased keys.
+    pub paused_subscriptions: Vec<String>,
 }
 
 /// The clusters whose erasures count for a past state.
@@ -282,12 +284,6 @@ impl ErasureSource {
     }
 }
 
-/// Returns the time of the restore behind the founding at `founded_at`. Its relatives kept erasing in between.
-async fn restored_at(repository: &Repository, founded_at: u64) -> Result<Millis, RestoreError> {
-    let times = repository.timeline().await?.unwrap_or_default().restored_at;
-    Ok(Millis(times.into_iter().rfind(|time| *time <= founded_at).unwrap_or(founded_at)))
-}
-
 /// The erasures that a restore has found so far.
 struct Repetition<'a> {
     order: &'a FillOrder,
@@ -486,8 +482,11 @@ pub(crate) async fn repeat(
     found.refuse_undecided(&undecided).await?;
     found.begin_portion()?;
     let mut report =
-        RepeatedErasures { repeated: Vec::new(), unsupported: Vec::from_iter(found.keyless), damage: found.damage };
+        RepeatedErasures { unsupported: Vec::from_iter(found.keyless), damage: found.damage, ..Default::default() };
     if found.is_supported { &mut report.repeated } else { &mut report.unsupported }.extend(found.ids);
+    if !report.repeated.is_empty() {
+        report.paused_subscriptions = subscriptions::pause_all(tables.store)?;
+    }
     Ok(report)
 }
 

@@ -108,6 +108,14 @@ pub enum RestoreError {
 }
 
 impl RestoreError {
+    /// Returns whether an object is damaged, forbidden or too new, so that another try would fail too.
+    pub(crate) fn is_unreadable_backup(&self) -> bool {
+        match self {
+            Self::Snapshot(error) => !error.is_retryable(),
+            other => matches!(other, Self::NewerFeatures { .. } | Self::Rows { .. }),
+        }
+    }
+
     /// The stable code of the error, as used in logs, alerts and runbooks.
     #[must_use]
     pub fn code(&self) -> &'static str {

@@ -18,7 +18,10 @@ use crate::offline::OfflineTables;
 use crate::split::PartitionSplit;
 use crate::split::messages::OutboxDrain;
 use crate::transactions::{self, TransactionRisks};
-use crate::{FillOrder, Gap, LogUse, PassedOver, RestoreError, SavedDeployment, applied, error, logs, meta, schedules};
+use crate::{
+    AccessRestriction, FillOrder, Gap, LogUse, PassedOver, RestoreError, SavedDeployment, applied, error, logs, meta,
+    schedules,
+};
 
 /// The result of filling a store.
 #[derive(Clone, Debug)]
@@ -56,6 +59,9 @@ pub struct Report {
     pub deployments: Vec<SavedDeployment>,
     /// The names of the restored tokens.
     pub tokens: Vec<String>,
+    pub restrictions: Vec<AccessRestriction>,
+    /// The damage that may hide changes of the meta group, such as a revocation.
+    pub meta_damage: Option<String>,
     /// The time of the meta group's snapshot. Without one, the cluster has no settings, deployments or tokens.
     pub meta_created_at: Option<Millis>,
     /// Snapshots of the meta group that were passed over.
@@ -210,6 +216,8 @@ pub(crate) async fn fill_from(
         settings: carried.settings,
         deployments: carried.deployments,
         tokens: carried.tokens,
+        restrictions: carried.restrictions,
+        meta_damage: carried.damage,
         meta_created_at: carried.created_at,
         passed: carried.passed,
         replayed,

@@ -13,6 +13,7 @@
 //!
 //! Everything asynchronous needs a tokio runtime with its timer.
 
+mod access;
 mod applied;
 mod candidates;
 mod copy;
@@ -35,9 +36,11 @@ mod rewrite;
 mod schedules;
 mod split;
 mod staging;
+mod subscriptions;
 mod transactions;
 mod verify;
 
+pub use access::AccessRestriction;
 pub use copy::{Copied, CopiedFolder, CopyOrder, copy};
 pub use erasures::{ErasureScope, RepeatedErasures, SavedErasures, UndoneErasures};
 pub use error::{PassedOver, RestoreError};

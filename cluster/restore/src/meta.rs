@@ -1,6 +1,5 @@
 //! Restores the tables of the meta group that outlive a cluster.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use abide_model::access::without_session_key;
@@ -18,7 +17,8 @@ use futures_util::TryStreamExt as _;
 use crate::candidates::Candidates;
 use crate::load::blocking;
 use crate::moment::Moment;
-use crate::{FillOrder, PassedOver, RestoreError, applied, error};
+use crate::replay::LogHole;
+use crate::{AccessRestriction, FillOrder, PassedOver, RestoreError, access, applied, error};
 
 /// The restored rows count as the first entry of the meta log.
 pub(crate) const START: LogPosition = LogPosition { index: 1, term: 1 };
@@ -67,6 +67,8 @@ pub(crate) struct RestoredMeta {
     pub(crate) settings: usize,
     pub(crate) deployments: Vec<SavedDeployment>,
     pub(crate) tokens: Vec<String>,
+    pub(crate) restrictions: Vec<AccessRestriction>,
+    pub(crate) damage: Option<String>,
     /// Beginning of the meta group's log, if it does not begin empty.
     pub(crate) log: Option<LogWrite>,
     pub(crate) passed: Vec<PassedOver>,
@@ -82,18 +84,20 @@ pub(crate) async fn carry_over(
     store: &Arc<dyn StateStore>,
 ) -> Result<RestoredMeta, RestoreError> {
     let start = if keeps_id { start_after_snapshots(repository).await? } else { START };
-    let SavedMeta { mut rows, created_at, passed, .. } = match replayed {
-        Some(replayed) => replayed,
-        None => first_sound(repository, order.as_of).await?,
+    let mut past = match (replayed, order.as_of) {
+        (Some(replayed), _) => replayed,
+        (None, Some(as_of)) => first_sound(repository, Some(repository.cuts().await?.meta_time(as_of))).await?,
+        (None, None) => first_sound(repository, None).await?,
     };
-    // Going back in time must not revive a token whose revocation the store knows.
-    if rows.iter().any(|(key, _)| is_in::<AccessTokens>(key)) {
-        // The copy of a surviving folder may be ahead of the log, or behind it.
-        let saved = first_sound(repository, None).await?;
-        let newest = Moment::newest_meta(repository, order).await?.filter(|replayed| !saved.follows(replayed));
-        let newest = newest.unwrap_or(saved);
-        rows = without_revoked_tokens(rows, &newest.rows).map_err(error::rows(PartitionId::META))?;
+    let newest = newest(repository, order).await?;
+    let damage = past.hole.as_ref().map(ToString::to_string).or_else(|| newest.damage());
+    if past.created_at.is_none() {
+        past = SavedMeta { passed: past.passed, ..newest.clone() };
     }
+    let later = access::restrict(repository, order, &mut past, &newest).await?;
+    let restrictions = later.restrictions;
+    let damage = damage.or(later.damage);
+    let SavedMeta { mut rows, created_at, passed, .. } = past;
     let tokens = token_names(&rows).map_err(error::rows(PartitionId::META))?;
     // Earlier builds saved the key. The new cluster draws its own, so neither accepts the sessions of the other.
     for (key, value) in &mut rows {
@@ -104,7 +108,8 @@ pub(crate) async fn carry_over(
     if order.without_deployments {
         rows.retain(|(key, _)| !is_in::<Deployments>(key));
     }
-    let mut carried = RestoredMeta { created_at, settings, deployments, tokens, log: None, passed };
+    let mut carried =
+        RestoredMeta { created_at, settings, deployments, tokens, restrictions, damage, log: None, passed };
     if !rows.is_empty() || start != START {
         let store = Arc::clone(store);
         let store = blocking(move || load_rows(&*store, PartitionId::META.0, 0, rows).map(|()| store)).await?;
@@ -115,16 +120,24 @@ pub(crate) async fn carry_over(
 }
 
 /// The restorable rows of the meta group at one time, or none.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct SavedMeta {
     pub(crate) rows: Vec<(Bytes, Bytes)>,
     pub(crate) founded_at: u64,
     pub(crate) index: u64,
     pub(crate) created_at: Option<Millis>,
     pub(crate) passed: Vec<PassedOver>,
+    pub(crate) hole: Option<LogHole>,
 }
 
 impl SavedMeta {
+    /// Describes the damage that hides later changes.
+    pub(crate) fn damage(&self) -> Option<String> {
+        let later = self.passed.iter().find(|passed| passed.id.index > self.index);
+        let snapshot = later.map(|passed| format!("the snapshot {} is unusable ({})", passed.id, passed.reason));
+        self.hole.as_ref().map(ToString::to_string).or(snapshot)
+    }
+
     /// A restore reuses indexes, so the founding counts first.
     fn follows(&self, other: &Self) -> bool {
         self.founded_at.cmp(&other.founded_at).then(self.index.cmp(&other.index)).is_gt()
@@ -148,22 +161,20 @@ async fn first_sound(repository: &Repository, as_of: Option<Millis>) -> Result<S
     Ok(SavedMeta { passed: candidates.passed, ..SavedMeta::default() })
 }
 
-/// Removes the tokens that `newest` lacks. It compares hashes, because a new token can take a revoked one's name.
-fn without_revoked_tokens(
-    rows: Vec<(Bytes, Bytes)>,
-    newest: &[(Bytes, Bytes)],
-) -> Result<Vec<(Bytes, Bytes)>, ReadError> {
-    let mut valid = BTreeSet::new();
-    for (_, value) in newest.iter().filter(|(key, _)| is_in::<AccessTokens>(key)) {
-        valid.insert(AccessTokens::decode_value(value)?.hash);
-    }
-    let mut kept = Vec::new();
-    for (key, value) in rows {
-        if !is_in::<AccessTokens>(&key) || valid.contains(&AccessTokens::decode_value(&value)?.hash) {
-            kept.push((key, value));
+/// Returns the latest state of the meta group that the store has.
+pub(crate) async fn newest(repository: &Repository, order: &FillOrder) -> Result<SavedMeta, RestoreError> {
+    let saved = first_sound(repository, None).await?;
+    let replayed = match Moment::newest_meta(repository, order).await {
+        // A restore from snapshots must work beside a log that this build cannot read.
+        Err(error) if error.is_unreadable_backup() => {
+            let after = saved.created_at.unwrap_or_default();
+            let hole = LogHole { partition: PartitionId::META, after, damage: Some(error.to_string()) };
+            return Ok(SavedMeta { hole: Some(hole), ..saved });
         }
-    }
-    Ok(kept)
+        result => result?,
+    };
+    // The copy of a surviving folder may be ahead of the log, or behind it.
+    Ok(replayed.filter(|replayed| !saved.follows(replayed)).unwrap_or(saved))
 }
 
 fn token_names(rows: &[(Bytes, Bytes)]) -> Result<Vec<String>, ReadError> {

@@ -145,7 +145,8 @@ async fn open(
 fn meta_of(replay: &mut Replay, until: Millis) -> Result<SavedMeta, RestoreError> {
     let passed = replay.passed().iter().filter(|passed| passed.id.partition == PartitionId::META).cloned().collect();
     let reach = replay.reach_of(PartitionId::META).map(|reach| reach.min(until));
-    let mut meta = SavedMeta { passed, founded_at: replay.cut().founded_at, ..SavedMeta::default() };
+    let hole = replay.hole_of(PartitionId::META).cloned();
+    let mut meta = SavedMeta { passed, hole, founded_at: replay.cut().founded_at, ..SavedMeta::default() };
     if let Some(group) = replay.groups().get_mut(&PartitionId::META) {
         meta.index = group.replayer.applied().index;
         meta.created_at = reach.max(Some(group.base.meta.created_at));

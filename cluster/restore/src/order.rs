@@ -46,7 +46,8 @@ pub struct ReplayOptions {
     pub began_at: Millis,
 }
 
-/// The fate of another cluster's erasures. The store cannot show whether that cluster served users or was a drill.
+/// The fate of another cluster's erasures and revocations. The store cannot show whether that cluster served users or
+/// was a drill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErasureDecision {
     Repeat,

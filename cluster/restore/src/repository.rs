@@ -158,6 +158,12 @@ impl Relatives {
     }
 }
 
+/// Returns the time of the restore behind the founding at `founded_at`. Its relatives kept running in between.
+pub(crate) async fn restored_at(repository: &Repository, founded_at: u64) -> Result<Millis, RestoreError> {
+    let times = repository.timeline().await?.unwrap_or_default().restored_at;
+    Ok(Millis(times.into_iter().rfind(|time| *time <= founded_at).unwrap_or(founded_at)))
+}
+
 /// The restores whose times a head keeps.
 const RESTORE_TIMES_MAX: usize = 256;
 
@@ -181,7 +187,7 @@ pub(crate) async fn next_timeline(source: &Repository, order: &RestoreOrder) -> 
 /// Returns the time of the last segment, or of the newest snapshot of the first partition that has one. A cluster
 /// saves its partitions together. The copy of a folder counts only without other snapshots, because it does not show
 /// that its cluster was running.
-async fn last_saved(repository: &Repository) -> Result<Option<Millis>, RestoreError> {
+pub(crate) async fn last_saved(repository: &Repository) -> Result<Option<Millis>, RestoreError> {
     for partition in (0..repository.cluster().partitions).map(PartitionId) {
         let mut candidates = Candidates::of(repository, partition, None).await?;
         let mut saved_at = None;

@@ -95,8 +95,14 @@ async fn take_over(repository: &Repository, order: &RestoreOrder) -> Result<Repo
     if report.partitions.iter().any(fell_back) || !report.passed.is_empty() {
         return refuse("its newest backup is damaged");
     }
-    if report.replayed.as_ref().is_some_and(|replayed| replayed.hole.is_some()) {
+    if report.meta_damage.is_some() || report.replayed.as_ref().is_some_and(|replayed| replayed.hole.is_some()) {
         return refuse("a part of its log is missing or damaged");
+    }
+    if report.restrictions.iter().any(|restriction| restriction.cluster != report.from) {
+        return refuse("a related cluster has restricted its access, and may have been a drill");
+    }
+    if !report.erasures.paused_subscriptions.is_empty() {
+        return refuse("its subscriptions could create erased keys again");
     }
     if !report.gaps.is_empty() {
         return refuse("its snapshots disagree on messages");

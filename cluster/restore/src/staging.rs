@@ -5,13 +5,13 @@ use std::sync::Arc;
 use abide_model::hold::CopyMark;
 use abide_model::id::PartitionId;
 use abide_model::level;
-use abide_model::table::{AccessTokens, Applied, AppliedRow, Holds, Subscriptions, Table};
+use abide_model::table::{AccessTokens, Applied, AppliedRow, Holds, Table};
 use abide_model::view::{View as _, Write, WriteOp};
 use abide_storage::StateStore;
 
 use crate::offline::OfflineTables;
 use crate::rewrite::{checkpoint, put, update};
-use crate::{Filled, RestoreError, applied, error, meta};
+use crate::{Filled, RestoreError, applied, error, meta, subscriptions};
 
 /// Holds all stored work, pauses the subscriptions, and removes the tokens. The access policy stays, so a protected
 /// cluster remains closed.
@@ -32,10 +32,7 @@ pub(crate) fn mark_as_copy(store: &Arc<dyn StateStore>, filled: &mut Filled) -> 
     update::<AccessTokens>(store, PartitionId::META, |_, name, _| {
         Ok(vec![Write { key: AccessTokens::encode_key(&name), op: WriteOp::Delete }])
     })?;
-    update::<Subscriptions>(store, PartitionId::META, |_, (), mut row| {
-        row.subscriptions.values_mut().for_each(|subscription| subscription.paused = true);
-        Ok(vec![put::<Subscriptions>(&(), &row)])
-    })?;
+    subscriptions::pause_all(store)?;
     filled.report.tokens.clear();
     // A meta group without restored rows has no log yet.
     if filled.log.iter().all(|write| write.partition != PartitionId::META.0) {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use abide_model::codec;
-use abide_model::id::PartitionId;
+use abide_model::id::{Millis, PartitionId};
 use abide_partition::Replayer;
 use abide_snapshot::{Manifest, Repository, SnapshotMeta, WholeCut};
 use abide_storage::{Overlay, StateStore, drop_rows, load_rows};
@@ -43,7 +43,8 @@ pub(super) async fn load(
     for cut in cuts.all_whole().iter().rev().filter(|cut| cut.ended_at <= order.from) {
         let Some(mut groups) = loader.load_cut(cut, order.partitions).await? else { continue };
         if order.partitions.contains(&PartitionId::META) {
-            groups.extend(loader.load_meta(cut, order).await?.map(|meta| (PartitionId::META, meta)));
+            let meta = loader.load_meta(cut, cuts.meta_time(order.from)).await?;
+            groups.extend(meta.map(|meta| (PartitionId::META, meta)));
         }
         let passed = loader.passed;
         return Ok(LoadedCut { groups, cut: cut.clone(), passed, scratch });
@@ -85,12 +86,8 @@ impl CutLoader<'_> {
 
     /// The meta group exchanges no messages, so its snapshot need not belong to the cut. One without the cut's log is
     /// the last choice.
-    async fn load_meta(
-        &mut self,
-        cut: &WholeCut,
-        order: ReplayOrder<'_>,
-    ) -> Result<Option<ReplayedGroup>, RestoreError> {
-        let mut candidates = Candidates::of(self.repository, PartitionId::META, Some(order.from)).await?;
+    async fn load_meta(&mut self, cut: &WholeCut, as_of: Millis) -> Result<Option<ReplayedGroup>, RestoreError> {
+        let mut candidates = Candidates::of(self.repository, PartitionId::META, Some(as_of)).await?;
         let mut without_log = VecDeque::new();
         let mut group = None;
         while group.is_none() {

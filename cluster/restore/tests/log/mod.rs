@@ -1,5 +1,7 @@
 //! The continuous log beside saved folders, damage and erasures. Entry `n` of each group is from second `n`.
 
+mod meta;
+
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 

@@ -108,6 +108,15 @@ impl CutIndex {
         self.entries.iter().filter(|(id, _)| id.partition == partition).map(|(_, entry)| entry.created_at).min()
     }
 
+    /// Returns the time up to which snapshots of the meta group count for a restore of `moment`. That group saves its
+    /// share of a cut independently, so its only snapshot may be later than those of the partitions.
+    #[must_use]
+    pub fn meta_time(&self, moment: Millis) -> Millis {
+        let cut = self.whole.iter().rfind(|cut| cut.ended_at <= moment);
+        let end = cut.and_then(|cut| self.ends.get(&cut.number)).map(|end| end.created_at);
+        moment.max(end.max(self.oldest_time(PartitionId::META)).unwrap_or_default())
+    }
+
     /// Returns the snapshots of `partition` that stay because they are younger than `age`. The periods are aligned to
     /// the epoch, so all nodes keep the same cuts.
     pub(super) fn retained(
