@@ -185,6 +185,26 @@ async fn history_names_handlers_of_deployments_and_expiries() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn victim_whose_correct_change_was_undone_is_listed_with_a_later_time() {
+    let program = program("members");
+    let node = start(&program).await;
+    let cli = cli(&program, &node);
+    call(&node, "/Account/ada/deposit", json!(100)).await;
+    let released = moment().await;
+    for key in ["ada", "bob"] {
+        call(&node, &format!("/Account/{key}/deposit"), json!(50)).await;
+    }
+    moment().await;
+    call(&node, "/Account/ada/withdraw", json!(50)).await;
+    cli.ok("--yes state clear Account bob --all");
+    for (handler, victim) in [("withdraw", "ada"), ("abide:edit", "bob")] {
+        let report = cli.ok(&format!("state restore Account --changed-by {handler} --as-of {released} --dry-run"));
+        assert_eq!(report["plan"]["later_times"]["first"][0]["key"], victim, "{report}");
+    }
+    node.stop();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn erased_key_returns_only_if_its_erasure_is_undone() {
     let program = program("members");
     let node = start(&program).await;

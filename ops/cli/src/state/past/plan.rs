@@ -25,7 +25,7 @@ use super::change::{WrittenTables, changes};
 use super::crossing::{LinkRecord, ObjectLink, ObjectLinks};
 use super::difference::{StateComparison, StateDifferences};
 use super::spool::RecordSpool;
-use super::{ObjectSelection, PastTables, digest};
+use super::{KEYS_PER_PAGE, ObjectSelection, PastTables, digest};
 use crate::error::CliError;
 
 /// Objects that may have changed after the restored time. Each takes about 80 bytes of memory.
@@ -194,6 +194,8 @@ struct LaterChanges<'a> {
     order: &'a RepairOrder,
     /// By the hash of the key, because keys can be long.
     marks: BTreeMap<u128, ChangeMarks>,
+    /// The keys that `changed_by` has changed. Some may have state at neither end of the period.
+    victims: Option<RecordSpool<String>>,
     links: ObjectLinks,
     unknown: Vec<UnknownPeriod>,
 }
@@ -218,6 +220,7 @@ impl PastObserver for LaterChanges<'_> {
         steps(applied, selection)?.iter().try_for_each(|step| self.links.add(step))?;
         for change in changes(time, applied, selection, 1)? {
             let marks = self.marks_mut(&change.key)?;
+            let was_selected = marks.is_selected();
             for cause in &change.causes {
                 let is_selected = changed_by.as_ref().is_none_or(|name| *name == cause.handler)
                     && until.is_none_or(|end| time <= end);
@@ -240,6 +243,12 @@ impl PastObserver for LaterChanges<'_> {
                 } else if (is_selected && changed_by.is_some()) || cause.handler == ERASURE {
                     marks.repaired_to = 0;
                 }
+            }
+            if marks.is_selected()
+                && !was_selected
+                && let Some(victims) = &mut self.victims
+            {
+                victims.push(&change.key)?;
             }
         }
         Ok(())
@@ -281,7 +290,9 @@ impl<'a> RepairPlanner<'a> {
         now: Millis,
         progress: ProgressSink<'_>,
     ) -> Result<Self, CliError> {
-        let mut later = LaterChanges { order, marks: BTreeMap::new(), links: ObjectLinks::new()?, unknown: Vec::new() };
+        let victims = order.changed_by.is_some().then(RecordSpool::new).transpose()?;
+        let mut later =
+            LaterChanges { order, marks: BTreeMap::new(), victims, links: ObjectLinks::new()?, unknown: Vec::new() };
         let latest = log.walk(&order.selection, order.as_of, now.max(order.as_of), &mut later, progress).await?;
         let latest = latest.ok_or_else(|| CliError::Usage("the backup has no log after `--as-of`".to_owned()))?;
         if let Some(period) = later.unknown.iter().find(|period| period.until.0 >= now) {
@@ -312,16 +323,18 @@ impl<'a> RepairPlanner<'a> {
         let selection = &self.order.selection;
         let mut candidates = RecordSpool::new()?;
         let mut unchanged = 0;
-        selection.visit_keys(self.earlier, &self.latest, |mut keys| {
-            keys.retain(|key| self.order.changed_by.is_none() || self.later.marks(key).is_selected());
+        let victims = self.later.victims.take();
+        let mut compare = |keys: Vec<String>| -> Result<(), CliError> {
             let mut differing = Vec::new();
             let mut digests = Vec::new();
             for key in keys {
                 let object = selection.object(&key);
                 let earlier = digest(self.earlier.of(&key), &object)?;
                 let latest = digest(self.latest.of(&key), &object)?;
-                // The log reaches the start of the command, so it spares a request for each undamaged key of a prefix.
-                if earlier == latest && selection.is_prefix {
+                if earlier == latest && self.may_have_lost_work(&key)? {
+                    candidates.push(&RepairCandidate { key, version: None })?;
+                } else if earlier == latest && selection.is_prefix {
+                    // The log reaches the start of the command, so it spares a request for each undamaged key.
                     unchanged += 1;
                 } else {
                     differing.push(key);
@@ -337,9 +350,24 @@ impl<'a> RepairPlanner<'a> {
                 }
             }
             Ok(())
-        })?;
+        };
+        if let Some(victims) = victims {
+            let mut keys = victims.read()?.peekable();
+            while keys.peek().is_some() {
+                compare(keys.by_ref().take(KEYS_PER_PAGE).collect::<Result<_, _>>()?)?;
+            }
+        } else {
+            selection.visit_keys(self.earlier, &self.latest, compare)?;
+        }
         self.plan.unchanged = unchanged;
         Ok(candidates)
+    }
+
+    /// Returns whether an object may have its earlier state only because the selected handler has undone other changes.
+    fn may_have_lost_work(&self, key: &str) -> Result<bool, ReadError> {
+        let marks = self.later.marks(key);
+        let is_doubtful = self.order.changed_by.is_some() && !self.order.overwrites && marks.has_other_changes();
+        Ok(is_doubtful && marks.repaired_to != fingerprint(self.earlier.of(key), &self.order.selection.object(key))?)
     }
 
     /// Returns the plan and its objects. `erasures` must include all that the store recorded before the candidates were read.
