@@ -125,6 +125,17 @@ pub fn wall() -> Millis {
     virtual_time().unwrap_or_else(|| read(ProcessClock::wall))
 }
 
+/// Returns whether `time` is set, and was not read from a clock that is ahead of the time of day.
+pub(crate) fn has_passed(time: Millis) -> bool {
+    time.0 > 0 && time <= wall().plus(TOLERANCE_MS)
+}
+
+/// Returns the later of two times of day, but prefers one that has passed. A clock that was briefly ahead would otherwise
+/// hide all progress for that long.
+pub(crate) fn later_of(first: Millis, second: Millis) -> Millis {
+    std::cmp::max_by_key(first, second, |time| (has_passed(*time), *time))
+}
+
 /// Returns monotonic time in milliseconds, for rates. The origin is arbitrary.
 pub(crate) fn steady() -> Millis {
     virtual_time().unwrap_or_else(|| read(ProcessClock::steady))
@@ -292,6 +303,14 @@ mod tests {
 
     fn clock() -> ProcessClock {
         ProcessClock::new(Millis(START as u64))
+    }
+
+    #[test]
+    fn later_time_from_the_future_yields_to_any_other() {
+        let present = wall();
+        let future = present.plus(HOUR as u64);
+        assert_eq!([later_of(Millis(1), present), later_of(future, present), later_of(present, future)], [present; 3]);
+        assert_eq!(later_of(Millis(0), future), future);
     }
 
     #[test]

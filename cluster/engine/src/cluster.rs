@@ -308,7 +308,7 @@ impl Cluster {
     pub(crate) fn note_saved(&self, partition: PartitionId, saved: Saved) {
         let mut all = self.all_saved();
         let known = all.entry(partition).or_insert(saved);
-        if saved.created_at > known.created_at {
+        if crate::clock::later_of(known.created_at, saved.created_at) != known.created_at {
             *known = saved;
         }
     }

@@ -3,16 +3,18 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use abide_model::erasure::Erasure;
 use abide_model::id::{Millis, PartitionId};
 use abide_model::level;
 use abide_model::table::{Applied, Cluster};
 use abide_model::view::{ReadError, View as _};
 use abide_partition::{Input, Output, Partition, PartitionError, PartitionSettings};
-use abide_snapshot::{Created, ObjectStore, Repository, SnapshotId, SnapshotKind, SnapshotMeta};
+use abide_snapshot::{Created, ErasureBatch, ObjectStore, Repository, SnapshotId, SnapshotKind, SnapshotMeta};
 use abide_storage::{
     DataDir, Expected, Export, FjallLog, FjallLogSettings, FjallState, FjallStateSettings, Identity, LogStore as _,
     Overlay, RecoveredLog, paged_rows,
 };
+use bytes::Bytes;
 
 use crate::candidates::Candidates;
 use crate::{RestoreError, applied, error};
@@ -55,6 +57,8 @@ struct ReplicaState {
     missing: u64,
     /// The highest index that the node knew to be committed.
     committed: u64,
+    /// The erasures that began in the applied entries.
+    erasures: Vec<Erasure>,
 }
 
 /// Makes a snapshot of every partition that the folder of a stopped node holds, under the id of its cluster.
@@ -82,8 +86,9 @@ pub async fn copy(store: Arc<dyn ObjectStore>, order: &CopyOrder) -> Result<Copi
     // Only meta has the row of the cluster.
     let founded_at = found.iter().map(|replica| replica.meta.founded_at).max().unwrap_or_default();
     let repository = Repository::open_or_create(store, &identity.cluster_id, identity.partitions).await?;
+    record_erasures(&repository, order, &found, founded_at).await?;
     let mut copied = CopiedFolder::default();
-    for ReplicaState { meta, rows, missing, committed } in found {
+    for ReplicaState { meta, rows, missing, committed, .. } in found {
         let meta = SnapshotMeta { founded_at, ..meta };
         let replaced = deposed_copies(&repository, &meta).await?;
         let stored = newest_except(&repository, meta.partition, &replaced).await?;
@@ -96,6 +101,31 @@ pub async fn copy(store: Arc<dyn ObjectStore>, order: &CopyOrder) -> Result<Copi
         copied.snapshots.push(Copied { created, missing, replaced });
     }
     Ok(copied)
+}
+
+/// Uploads the records of erasures that the node may not have saved. They name the keys, so only a store with earlier
+/// snapshots gets them. Earlier releases would never remove them.
+async fn record_erasures(
+    repository: &Repository,
+    order: &CopyOrder,
+    replicas: &[ReplicaState],
+    founded_at: u64,
+) -> Result<(), RestoreError> {
+    let mut erasures = Vec::from_iter(replicas.iter().flat_map(|replica| replica.erasures.iter().cloned()));
+    if let Some(stored) = DataDir::unsaved_erasures(&order.data)? {
+        match ErasureBatch::from_stored("ERASED", stored.into()) {
+            Ok(unsaved) => erasures.extend(unsaved.erasures),
+            Err(_) if order.allow_incomplete => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    erasures.sort_by(|a, b| a.id.cmp(&b.id));
+    erasures.dedup_by(|a, b| a.id == b.id);
+    if founded_at == 0 || erasures.is_empty() || repository.cuts().await?.oldest_of_all().is_none() {
+        return Ok(());
+    }
+    let batch = ErasureBatch { founded_at, erasures, ..ErasureBatch::default() };
+    Ok(repository.put_erasures(&batch, order.now, 0).await?)
 }
 
 /// Returns the feature level of the folder's data, so that the release that wrote it can run on its restored copy.
@@ -157,7 +187,7 @@ fn read_replica(
         ..template
     };
     // The overlay is empty, so the export is always available.
-    Ok(tables.export()?.map(|rows| ReplicaState { meta, rows, missing, committed }))
+    Ok(tables.export()?.map(|rows| ReplicaState { meta, rows, missing, committed, erasures: Vec::new() }))
 }
 
 /// Applies all entries as a follower without peers. Nothing is written to the folder.
@@ -177,9 +207,12 @@ fn apply_log(
         ..PartitionSettings::single(partition, partitions)
     };
     let mut replica = Partition::open(settings, log, tables)?;
+    let mut erasures = Vec::new();
     while let Some(output) = replica.poll_output()? {
-        if matches!(output, Output::Persist { .. }) {
-            replica.handle(Input::Persisted, template.created_at)?;
+        match output {
+            Output::Persist { .. } => replica.handle(Input::Persisted, template.created_at)?,
+            Output::ErasureBegan(erasure) => erasures.push(Erasure { started_by: Bytes::new(), ..*erasure }),
+            _ => {}
         }
     }
     let Some(exported) = replica.export()?.filter(|exported| exported.point.index == last) else {
@@ -195,7 +228,7 @@ fn apply_log(
         founded_at: founded_at(replica.view()).unwrap_or(template.founded_at),
         ..template.clone()
     };
-    Ok(ReplicaState { meta, rows: exported.rows, missing: 0, committed })
+    Ok(ReplicaState { meta, rows: exported.rows, missing: 0, committed, erasures })
 }
 
 /// Returns the offline copies that would hide `copy` from a restore, although their last entry is from an earlier term.

@@ -142,7 +142,7 @@ pub(crate) async fn fill_from(
         Some(mut moment) => {
             replayed = Some(moment.summary.clone());
             replayed_meta = Some(moment.meta()?);
-            moment.load(repository, order, split, store).await?
+            with_passed(moment.load(repository, order, split, store).await?, cuts.passed)
         }
         None => load_all(repository, order, cuts, split, store).await?,
     };

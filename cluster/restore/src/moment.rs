@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use abide_model::id::{Millis, PartitionId};
-use abide_snapshot::{Repository, SnapshotMeta};
+use abide_snapshot::{Repository, SnapshotMeta, WholeCut};
 use abide_storage::{ExportedRows, StateStore, StorageError};
 use futures_util::stream;
 
@@ -47,7 +47,11 @@ impl Moment {
         groups.push(PartitionId::META);
         let wanted = order.as_of.unwrap_or(LATEST);
         let Some(mut replay) = open(repository, order, &groups, wanted).await? else { return Ok(None) };
-        if let (Some(as_of), Some(hole)) = (order.as_of, replay.hole()) {
+        let hole = match replay.hole() {
+            Some(hole) => Some(hole.clone()),
+            None => missing_end(repository, &replay, groups[0], wanted).await?,
+        };
+        if let (Some(as_of), Some(hole)) = (order.as_of, &hole) {
             let next = repository.cuts().await?.all_whole().iter().map(|cut| cut.ended_at).find(|time| *time > as_of);
             return Err(RestoreError::Hole { as_of, hole: hole.clone(), next });
         }
@@ -58,7 +62,7 @@ impl Moment {
         let summary = Replayed {
             until: complete_at,
             entries: replay.applied_entries(),
-            hole: replay.hole().cloned(),
+            hole,
             unused_until: furthest.map(|time| time.min(wanted)).filter(|time| *time > until),
         };
         Ok(Some(Self { replay, until, summary }))
@@ -121,6 +125,31 @@ impl Moment {
         }
         Ok(loaded)
     }
+}
+
+/// Returns a hole if the log ends before `wanted`, although the store shows that the cluster was neither idle nor down.
+async fn missing_end(
+    repository: &Repository,
+    replay: &Replay,
+    partition: PartitionId,
+    wanted: Millis,
+) -> Result<Option<LogHole>, RestoreError> {
+    let cut = replay.cut();
+    let after = replay.reach().max(cut.ended_at);
+    let hole = |damage| LogHole { partition, after, damage: Some(damage) };
+    if let Some(founded_at) =
+        repository.logs().await?.into_iter().find(|time| (cut.founded_at + 1..=wanted.0).contains(time))
+    {
+        return Ok(Some(hole(format!(
+            "the cluster was restored at {}, and its first cut is missing or unusable",
+            Millis(founded_at)
+        ))));
+    }
+    let cuts = repository.cuts().await?;
+    let is_later =
+        |other: &&WholeCut| other.founded_at == cut.founded_at && other.number > cut.number && other.ended_at > wanted;
+    let later = cuts.all_whole().iter().find(is_later).filter(|_| after < wanted);
+    Ok(later.map(|later| hole(format!("the cluster still ran at {}", later.ended_at))))
 }
 
 /// Returns `None` if the cut has no log, or if no cut is sound. A restore from snapshots alone then has more choices.

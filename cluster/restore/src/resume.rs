@@ -15,6 +15,7 @@ use futures_util::TryStreamExt as _;
 use futures_util::future::LocalBoxFuture;
 use tokio::time::sleep;
 
+use crate::candidates::Candidates;
 use crate::repository::{describe_some, unreplaced};
 use crate::{ReplayOptions, Report, RestoreError, RestoreOrder, Restored, error, folder, meta};
 
@@ -95,7 +96,8 @@ async fn take_over(repository: &Repository, order: &RestoreOrder) -> Result<Repo
     if report.partitions.iter().any(fell_back) || !report.passed.is_empty() {
         return refuse("its newest backup is damaged");
     }
-    if report.meta_damage.is_some() || report.replayed.as_ref().is_some_and(|replayed| replayed.hole.is_some()) {
+    let has_hole = report.replayed.as_ref().is_some_and(|replayed| replayed.hole.is_some());
+    if has_hole || report.meta_damage.is_some() || report.partitions.iter().any(|restored| restored.is_behind_log) {
         return refuse("a part of its log is missing or damaged");
     }
     if report.restrictions.iter().any(|restriction| restriction.cluster != report.from) {
@@ -107,8 +109,7 @@ async fn take_over(repository: &Repository, order: &RestoreOrder) -> Result<Repo
     if !report.gaps.is_empty() {
         return refuse("its snapshots disagree on messages");
     }
-    // An interrupted cut lacks a partition, so later states of all partitions come from a saved folder.
-    if report.partitions.iter().all(|restored| restored.has_newer) {
+    if has_later_states(repository, report).await? {
         return refuse("the store has later states than its last whole cut");
     }
     if newest_snapshots(repository).await? != before {
@@ -120,6 +121,22 @@ async fn take_over(repository: &Repository, order: &RestoreOrder) -> Result<Repo
     repository.claim(&folder.timeline).await?;
     repository.check_disk(&order.store_uuid).await?;
     folder.complete(order)
+}
+
+/// Returns whether the store has later states than the restored ones, other than those of an interrupted cut.
+async fn has_later_states(repository: &Repository, report: &Report) -> Result<bool, RestoreError> {
+    for restored in report.partitions.iter().filter(|restored| restored.has_newer) {
+        let founded_at = repository.manifest(restored.id).await?.meta.founded_at;
+        let mut candidates = Candidates::of(repository, restored.id.partition, None).await?;
+        while let Some((_, later)) = candidates.next().await?.filter(|(id, _)| id.index > restored.id.index) {
+            let is_saved_folder = later.meta.cut == 0;
+            if is_saved_folder || later.meta.founded_at > founded_at {
+                return Ok(true);
+            }
+        }
+    }
+    // An interrupted cut lacks a partition.
+    Ok(report.partitions.iter().all(|restored| restored.has_newer))
 }
 
 /// Watches the heartbeat until it changes or ends, or its node counts as dead.

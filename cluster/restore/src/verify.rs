@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use abide_model::id::{Millis, PartitionId};
-use abide_snapshot::{CutIndex, LogRange, Repository};
+use abide_snapshot::{CutIndex, LogRange, Repository, SnapshotError};
 
 use crate::RestoreError;
 use crate::replay::{Replay, ReplayOrder};
@@ -38,6 +38,10 @@ pub async fn verify(
     let partitions = Vec::from_iter((0..repository.cluster().partitions).map(PartitionId).chain([PartitionId::META]));
     // These times include the cut's snapshot of meta, so the first may be slightly after the start of the range.
     let mut times = cuts.times().filter(|time| *time >= range.from).peekable();
+    let record_fault = match repository.visit_erasures::<SnapshotError>(range.from, |_| Ok(())).await {
+        Err(error) if error.is_about_snapshot() => Some(format!("a record of erasures is unusable: {error}")),
+        result => result.map(|()| None)?,
+    };
     let mut periods = Vec::new();
     let mut from = range.from;
     let mut cut_at = times.next();
@@ -55,7 +59,7 @@ pub async fn verify(
         };
         let sound_until = fault.as_ref().map_or(until, |fault| fault.after.clamp(from, until));
         if fault.is_none() || sound_until > from {
-            push(&mut periods, CheckedPeriod { from, until: sound_until, fault: None });
+            push(&mut periods, CheckedPeriod { from, until: sound_until, fault: record_fault.clone() });
         }
         if let Some(fault) = fault {
             push(&mut periods, CheckedPeriod { from: sound_until, until, fault: Some(fault.reason) });

@@ -24,7 +24,7 @@
 
 use std::sync::Arc;
 
-use abide_model::id::PartitionId;
+use abide_model::id::{Millis, PartitionId};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
@@ -72,6 +72,8 @@ pub struct Repository {
     on_calling_thread: bool,
     damaged: check::DamagedParts,
     cut_cache: cuts::CutCache,
+    /// See [`Self::seen_at`].
+    latest_upload: Millis,
 }
 
 /// A listed snapshot, not yet verified.
@@ -90,6 +92,7 @@ impl Repository {
             on_calling_thread: false,
             damaged: check::DamagedParts::default(),
             cut_cache: Arc::default(),
+            latest_upload: Millis(u64::MAX),
         }
     }
 
@@ -110,7 +113,7 @@ impl Repository {
         let cluster = ClusterDescriptor { cluster_id: cluster_id.to_owned(), partitions, format: REPOSITORY_FORMAT };
         // Probe every time, because the store may have been replaced.
         probe_conditions(&*store, &format!("{cluster_id}/probe")).await?;
-        let repository = match Self::open(Arc::clone(&store), cluster_id).await {
+        let repository = match read_cluster(&*store, cluster_id).await {
             Err(SnapshotError::NoCluster { .. }) => {
                 match store.put_if_absent(&cluster_key(cluster_id), cluster.encode()).await {
                     Ok(_) => Self::new(store, cluster),
@@ -119,7 +122,7 @@ impl Repository {
                     Err(error) => return Err(error.into()),
                 }
             }
-            result => result?,
+            result => Self::new(store, result?),
         };
         same(&cluster_key(cluster_id), "number of partitions", &repository.cluster.partitions, &partitions)?;
         Ok(repository)
@@ -128,7 +131,7 @@ impl Repository {
     /// Opens an existing repository, or fails with [`SnapshotError::NoCluster`].
     pub async fn open(store: Arc<dyn ObjectStore>, cluster_id: &str) -> Result<Self, SnapshotError> {
         check_cluster_id(cluster_id)?;
-        let cluster = read_cluster(&*store, cluster_id).await?;
+        let cluster = find_cluster(&*store, cluster_id).await?;
         Ok(Self::new(store, cluster))
     }
 
@@ -139,7 +142,7 @@ impl Repository {
         let page = list_all(store, "", Depth::Children).await?;
         let mut found = Vec::new();
         for cluster_id in page.folders.into_iter().filter(|folder| is_segment(folder)) {
-            match read_cluster(store, &cluster_id).await {
+            match find_cluster(store, &cluster_id).await {
                 // An unrelated folder.
                 Err(SnapshotError::NoCluster { .. }) => {}
                 Err(error) if !error.is_about_snapshot() => return Err(error),
@@ -283,6 +286,25 @@ impl Repository {
     fn pointer_key(&self, partition: PartitionId) -> String {
         format!("{}/latest", self.folder(partition))
     }
+}
+
+/// Falls back to a manifest, because nodes write the descriptor only when they start. It may have been deleted since.
+async fn find_cluster(store: &dyn ObjectStore, cluster_id: &str) -> Result<ClusterDescriptor, SnapshotError> {
+    let absent = match read_cluster(store, cluster_id).await {
+        Err(error @ SnapshotError::NoCluster { .. }) => error,
+        result => return result,
+    };
+    for object in list_all(store, &format!("{cluster_id}/p0000/snapshots/"), Depth::Children).await?.objects {
+        let stored = store.get(&object.key, MANIFEST_BYTES_MAX).await.map_err(SnapshotError::from);
+        let manifest = match stored.and_then(|stored| Manifest::decode(&object.key, stored.bytes)) {
+            Err(error) if error.is_about_snapshot() => continue,
+            result => result?.0,
+        };
+        same(&object.key, "cluster", &manifest.cluster_id.as_str(), &cluster_id)?;
+        let Manifest { cluster_id, partitions, .. } = manifest;
+        return Ok(ClusterDescriptor { cluster_id, partitions, format: REPOSITORY_FORMAT });
+    }
+    Err(absent)
 }
 
 async fn read_cluster(store: &dyn ObjectStore, cluster_id: &str) -> Result<ClusterDescriptor, SnapshotError> {

@@ -134,3 +134,26 @@ async fn log_that_is_off_leaves_the_store_with_all_hours_and_marks() {
     backup.run(1, Duration::ZERO).await;
     assert_eq!(backup.count("/log/"), 0);
 }
+
+#[tokio::test]
+async fn thinning_keeps_the_cut_on_which_a_range_begins() {
+    let window = Duration::from_hours(7 * 24);
+    let mut backup = Backup::start().await;
+    backup.run(3, window).await;
+    backup.repository.put_gap(FOUNDED_AT, LogGap::lost(backup.now(), backup.now().plus(9))).await.unwrap();
+    backup.run(205, window).await;
+    assert_eq!(backup.ranges().await, [(1, 3), (4, 208)]);
+}
+
+#[tokio::test]
+async fn clock_that_was_ahead_moves_neither_the_end_of_the_range_nor_retention() {
+    let mut backup = Backup::start().await;
+    backup.run(3, Duration::from_hours(1)).await;
+    let ahead = backup.now() + Duration::from_hours(5);
+    backup.upload(ahead, ahead).await;
+    let meta = SnapshotMeta { partition: P0, cut: 4, created_at: ahead, founded_at: FOUNDED_AT, ..meta(4) };
+    backup.repository.create(meta, rows(1, 0).into_iter().map(Ok::<_, Infallible>)).await.unwrap();
+    assert_eq!(backup.repository.cuts().await.unwrap().confirmed_time(ahead), backup.now());
+    backup.repository = backup.repository.seen_at(backup.now());
+    assert_eq!(backup.ranges().await, [(1, 3)]);
+}

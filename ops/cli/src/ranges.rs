@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::context::CliContext;
 use crate::error::CliError;
-use crate::store::{location, open, wait_for};
+use crate::store::{location, now, open, wait_for};
 use crate::table::{self, TableCell, TableColumn};
 use crate::text::{Style, clean, date};
 
@@ -73,7 +73,7 @@ pub(crate) fn run(context: &CliContext, args: &Args) -> Result<(), CliError> {
 async fn check(repository: &Repository, args: &Args) -> Result<Vec<CheckedRange>, CliError> {
     let cuts = repository.cuts().await?;
     let mut ranges = Vec::new();
-    for range in repository.log_ranges(&cuts).await? {
+    for range in repository.seen_at(now()).log_ranges(&cuts).await? {
         let periods = match args.verify {
             true => verify(repository, &cuts, range, &std::env::temp_dir()).await?,
             false => vec![CheckedPeriod { from: range.from, until: range.until, fault: None }],

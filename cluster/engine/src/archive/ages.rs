@@ -77,13 +77,13 @@ impl LogCoverage {
         let window = Duration::from_millis(reports.iter().map(|report| report.window_ms).max()?);
         let current_at = |id: PartitionId| {
             let marks = reports.iter().filter_map(|report| report.log_marks.get(&id.0));
-            marks.map(|mark| mark.current_at).max().filter(|time| *time > 0)
+            marks.map(|mark| mark.current_at).filter(|time| clock::has_passed(Millis(*time))).max()
         };
         let current_at = groups(partitions).map(current_at).min().flatten();
         let mut ranges =
             reports.iter().max_by_key(|report| (report.whole_cut_at, report.log_ranges.len()))?.log_ranges.clone();
         if let Some(open) = ranges.last_mut().filter(|range| range.is_open) {
-            open.until = open.until.max(current_at.unwrap_or_default());
+            open.until = clock::later_of(Millis(open.until), Millis(current_at.unwrap_or(open.from))).0;
         }
         let since = reports.iter().filter_map(|report| report.window_since).min().map_or_else(clock::wall, Millis);
         // Uploaded entries count only once a cut precedes them.

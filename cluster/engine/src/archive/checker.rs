@@ -104,6 +104,7 @@ impl Checker<'_> {
     async fn list(&self) -> Result<(), SnapshotError> {
         let repository = self.archive.repository().await?;
         let cuts = repository.cuts().await?;
+        let repository = repository.seen_at(clock::wall());
         self.findings().whole = cuts.whole().cloned();
         let cluster = &self.archive.0.cluster;
         let ranges = if cluster.uploads_log() { repository.log_ranges(&cuts).await? } else { Vec::new() };

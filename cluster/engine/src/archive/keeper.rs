@@ -36,6 +36,8 @@ struct KeeperState {
     latest_cut: Option<(u64, Instant)>,
     /// The cut and the outcome of each partition's last save.
     outcomes: BTreeMap<PartitionId, (u64, SavedPartition)>,
+    /// Whether the cluster required no tokens at the last check.
+    was_open: bool,
     backoff: StoreBackoff,
 }
 
@@ -64,7 +66,7 @@ impl Archive {
     /// Saves the states of cuts and the log until the node stops.
     #[boxed]
     pub async fn keep(self, mut requests: SaveRequests, stop: Stop) {
-        let mut keeper = KeeperState::default();
+        let mut keeper = KeeperState { was_open: !self.0.cluster.wanted().access.required, ..KeeperState::default() };
         let work = async {
             loop {
                 tokio::select! {
@@ -158,7 +160,14 @@ impl Archive {
             let saved = self.0.cluster.saved(*id);
             !self.0.unsaved.has(*id) && rules.is_due(time, applied, saved)
         };
-        if !keeper.is_cutting(cut, now) && led.iter().any(is_due) {
+        if keeper.is_cutting(cut, now) {
+            return;
+        }
+        // Until the next cut, the snapshots would restore an open cluster.
+        let is_open = !self.0.cluster.wanted().access.required;
+        let has_closed = std::mem::replace(&mut keeper.was_open, is_open) && !is_open;
+        let saves_closing = has_closed && led.contains(&PartitionId::META) && !self.0.cluster.cut_interval().is_zero();
+        if saves_closing || led.iter().any(is_due) {
             self.begin_cut(cut + 1);
         }
     }

@@ -244,7 +244,8 @@ impl LogUploader<'_> {
         if unknown.is_empty() {
             return Ok(());
         }
-        let ends = repository.log_ends(founded_at, &unknown, Duration::MAX).await?.into_iter().map(|(id, end)| {
+        let ends = repository.seen_at(clock::wall()).log_ends(founded_at, &unknown, Duration::MAX).await?;
+        let ends = ends.into_iter().map(|(id, end)| {
             (id.0, LogMark { index: end.index, complete_at: end.complete_at.0, current_at: end.complete_at.0 })
         });
         cluster.note_log_marks(&ends.collect());

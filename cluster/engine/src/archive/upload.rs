@@ -195,7 +195,7 @@ impl Archive {
         // The records name erased keys, and a long log takes hours to remove.
         let erasures = repository.collect_erasures(&cuts).await;
         if self.0.cluster.log_name().is_some() {
-            repository.collect_log(&cuts, self.0.cluster.log_retention(), clock::wall()).await?;
+            repository.collect_log(&cuts, self.0.cluster.log_retention(), cuts.confirmed_time(clock::wall())).await?;
         }
         erasures
     }
@@ -207,7 +207,7 @@ impl Archive {
             age: Duration::from_millis(snapshot_retention_ms(&wanted.settings)),
             log_age: self.0.cluster.log_retention(),
         };
-        match repository.collect_with(cuts, partition, keep, GRACE, clock::wall().0).await {
+        match repository.collect_with(cuts, partition, keep, GRACE, cuts.confirmed_time(clock::wall()).0).await {
             Ok(collected) => {
                 self.0.metrics.removed(collected.removed.len());
                 if !collected.damaged.is_empty() {

@@ -126,6 +126,10 @@ impl RunChain {
     }
 
     fn add(&mut self, run: &LogRun, uploaded_at: Millis, file: &mut RunFile) -> io::Result<()> {
+        // Its time adds nothing to that of the snapshot, unless its clock was ahead.
+        if run.last < self.start {
+            return Ok(());
+        }
         // A run without new entries is never linked, so it needs no record.
         let has_news = run.last > self.end.max(run.after);
         let offset = if has_news { file.append(&run.to_stored())? } else { 0 };

@@ -1,18 +1,16 @@
 //! The access checks and subscriptions of a restored cluster.
 
-use std::sync::Arc;
-
 use abide_model::access::{AccessRow, REVOKED_MAX};
 use abide_model::codec;
 use abide_model::id::{Millis, PartitionId};
 use abide_model::subscription::{SubscriptionRow, SubscriptionsRow};
 use abide_model::table::{AccessPolicy, Subscriptions, Table};
 use abide_model::view::View as _;
-use abide_restore::{ErasureDecision, ReplayOptions, RestoreOrder, restore, resume};
+use abide_restore::{ErasureDecision, RestoreOrder, restore};
 use abide_snapshot::{LogGap, LogRun, Repository, Segment, SnapshotMeta};
 use bytes::Bytes;
 
-use super::{FOUNDED_AT, logged, record_erasure, report, restore_as, save_all, token, upload};
+use super::{FOUNDED_AT, logged, record_erasure, refusal_at_startup, report, restore_as, save_all, token, upload};
 use crate::{Found, P0, P1, order, repository, row, save_as, snapshot_meta};
 
 fn closed(revoked: &[&str]) -> (Bytes, Bytes) {
@@ -26,12 +24,6 @@ async fn restored<T: Table<Key = ()>>(repository: &Repository, change: impl FnOn
     change(&mut order);
     restore(repository, &order).await.unwrap();
     Found::open(folder.path()).view(PartitionId::META).get::<T>(&()).unwrap().expect("the row is restored")
-}
-
-async fn refusal_at_startup(repository: &Repository) -> String {
-    let folder = tempfile::tempdir().unwrap();
-    let outcome = resume(Arc::clone(repository.store()), folder.path(), "disk", ReplayOptions::default()).await;
-    outcome.map(drop).unwrap_err().to_string()
 }
 
 #[tokio::test]

@@ -14,7 +14,7 @@ use abide_model::table::{AccessTokens, AuditEntries, Cluster, ClusterRow, Erasur
 use abide_model::view::View as _;
 use abide_restore::{
     CheckedPeriod, CopyOrder, ErasureDecision, ErasureScope, ReplayOptions, Report, RestoreOrder, SavedErasures,
-    UndoneErasures, copy, restore, verify,
+    UndoneErasures, copy, restore, resume, verify,
 };
 use abide_snapshot::{
     Depth, ErasureBatch, LogGap, LogRun, MemoryStore, Repository, SavedEntry, Segment, SnapshotMeta, Timeline,
@@ -229,6 +229,12 @@ async fn refusal(repository: &Repository) -> String {
     error.to_string()
 }
 
+async fn refusal_at_startup(repository: &Repository) -> String {
+    let folder = tempfile::tempdir().unwrap();
+    let outcome = resume(Arc::clone(repository.store()), folder.path(), "disk", ReplayOptions::default()).await;
+    outcome.map(drop).unwrap_err().to_string()
+}
+
 async fn repeated_after(repository: &Repository, other: &str, decision: ErasureDecision) -> Vec<ErasureId> {
     report(repository, |order| order.replay.other_clusters = [(other.to_owned(), decision)].into())
         .await
@@ -422,4 +428,77 @@ async fn verify_reports_a_damaged_snapshot_of_meta() {
         }
     }
     assert!(checked(&repository).await[0].fault.is_some());
+}
+
+#[tokio::test]
+async fn verify_reports_a_damaged_record_of_erasures() {
+    let repository = logged(Vec::new()).await;
+    upload(&repository, 11..=12).await;
+    let key = "old/erasures/0000000011000-0";
+    repository.store().put(key, "junk".into()).await.unwrap();
+    assert!(checked(&repository).await[0].fault.as_ref().is_some_and(|fault| fault.contains(key)));
+}
+
+async fn code_at(repository: &Repository, second: u64) -> Option<&'static str> {
+    let folder = tempfile::tempdir().unwrap();
+    let order = RestoreOrder { as_of: Some(Millis(second * 1000)), ..order(folder.path()) };
+    restore(repository, &order).await.err().map(|error| error.code())
+}
+
+#[tokio::test]
+async fn later_founding_without_a_cut_is_a_hole() {
+    let repository = logged(Vec::new()).await;
+    upload(&repository, 11..=12).await;
+    repository.put_gap(20_000, LogGap::start(Millis(20_000))).await.unwrap();
+    assert_eq!([code_at(&repository, 19).await, code_at(&repository, 21).await], [None, Some("RS012")]);
+    assert!(refusal_at_startup(&repository).await.contains("missing or damaged"));
+}
+
+#[tokio::test]
+async fn log_that_ends_before_a_later_cut_has_a_hole() {
+    let repository = logged(Vec::new()).await;
+    upload(&repository, 11..=12).await;
+    save_all(&repository, 20, 2, Vec::new()).await;
+    assert_eq!([code_at(&repository, 12).await, code_at(&repository, 15).await], [None, Some("RS012")]);
+}
+
+#[tokio::test]
+async fn log_without_its_start_mark_is_refused_at_startup() {
+    let repository = logged(Vec::new()).await;
+    upload(&repository, 11..=12).await;
+    remove_folder(&repository, &format!("old/log/{FOUNDED_AT:013}/gaps/")).await;
+    assert!(refusal_at_startup(&repository).await.contains("missing or damaged"));
+}
+
+#[tokio::test]
+async fn earlier_segment_from_a_clock_that_was_ahead_extends_no_restore() {
+    let repository = logged(Vec::new()).await;
+    upload(&repository, 11..=12).await;
+    let mut segment = Segment::new(FOUNDED_AT);
+    segment.runs.extend(GROUPS.map(|id| LogRun::new(id, 9, Vec::new())));
+    segment.runs.iter_mut().for_each(|run| run.complete_at = 900_000);
+    repository.put_segment(&segment, Millis(900_000), 0).await.unwrap();
+    assert_eq!(report(&repository, |_| {}).await.replayed.unwrap().until, Millis(12_000));
+}
+
+#[tokio::test]
+async fn saved_folder_records_its_unsaved_erasures_beside_earlier_snapshots() {
+    let repository = logged(vec![token("any")]).await;
+    let folder = tempfile::tempdir().unwrap();
+    restore(&repository, &RestoreOrder { cluster_id: "old".into(), ..order(folder.path()) }).await.unwrap();
+    let found = Found::open(folder.path());
+    let cluster = ClusterRow { features: codec::features(), created_at: FOUNDED_AT, ..ClusterRow::default() };
+    load_rows(&*found.state, PartitionId::META.0, 0, [row::<Cluster>(&(), &cluster)]).unwrap();
+    found.state.sync().unwrap();
+    drop(found);
+    let id = ErasureId::new(NOW, 1);
+    let unsaved = ErasureBatch { erasures: vec![erasure_of(id)], ..ErasureBatch::default() };
+    DataDir::write_unsaved_erasures(folder.path(), Some(&unsaved.to_stored())).unwrap();
+    let saving = CopyOrder { data: folder.path().into(), allow_incomplete: false, now: NOW };
+    copy(Arc::clone(repository.store()), &saving).await.unwrap();
+    assert_eq!(report(&repository, |_| {}).await.erasures.repeated, [id]);
+
+    let empty = Arc::new(MemoryStore::default());
+    copy(empty.clone(), &saving).await.unwrap();
+    assert!(empty.keys().iter().all(|key| !key.contains("/erasures/")), "a record names the erased key");
 }

@@ -81,3 +81,21 @@ async fn resume_in_doubt_is_refused_without_a_claim() {
     assert!(start(&repository).await.unwrap_err().contains("damaged"));
     assert_eq!(repository.timeline().await.unwrap(), None);
 }
+
+#[tokio::test]
+async fn saved_folder_with_one_advanced_partition_is_refused_unlike_an_interrupted_cut() {
+    let repository = repository().await;
+    save_cut(&repository, 1, 1).await;
+    save_for(&repository, P0, 20, 2, codec::features(), vec![]).await;
+    assert_eq!(start(&repository).await, Ok(Some("old".into())));
+    save(&repository, P0, 30, codec::features(), vec![]).await;
+    assert!(start(&repository).await.unwrap_err().contains("later states"));
+}
+
+#[tokio::test]
+async fn cluster_without_its_descriptor_is_restored() {
+    let repository = repository().await;
+    save_cut(&repository, 1, 1).await;
+    repository.store().delete("old/cluster").await.unwrap();
+    assert_eq!(start(&repository).await, Ok(Some("old".into())));
+}

@@ -62,6 +62,8 @@ pub struct CutIndex {
     entries: BTreeMap<SnapshotId, CutEntry>,
     /// The last snapshot of each whole cut, by the cut's number.
     ends: BTreeMap<u64, CutEntry>,
+    /// The cuts on which a restorable range begins. Empty if there are too few snapshots to thin them out.
+    range_starts: BTreeSet<u64>,
 }
 
 impl CutIndex {
@@ -94,7 +96,7 @@ impl CutIndex {
         let mut ends: Vec<_> = entries.values().filter(|entry| cuts.get(&entry.cut).is_some_and(is_whole)).collect();
         ends.sort_by_key(|entry| entry.created_at);
         let ends = ends.into_iter().map(|entry| (entry.cut, *entry)).collect();
-        Self { partitions, whole, unneeded, entries, ends }
+        Self { partitions, whole, unneeded, entries, ends, range_starts: BTreeSet::new() }
     }
 
     /// Returns the time by which each whole cut was taken, oldest first.
@@ -129,7 +131,7 @@ impl CutIndex {
         let period_ms = (age_ms / RETENTION_PERIODS).max(1);
         let mut periods = BTreeSet::new();
         let firsts = self.ends.values().filter(|end| periods.insert(end.since_ms / period_ms));
-        let firsts: BTreeSet<_> = firsts.map(|end| end.cut).collect();
+        let firsts: BTreeSet<_> = firsts.map(|end| end.cut).chain(self.range_starts.iter().copied()).collect();
         let newest_first = self.entries.iter().rev().filter(|(id, _)| id.partition == partition);
         newest_first
             .filter(|(_, entry)| now_ms.saturating_sub(entry.since_ms) < age_ms)
@@ -151,8 +153,16 @@ impl CutIndex {
         &self.whole
     }
 
+    /// Returns the latest time up to `now` that the store's clock has confirmed. Retention counts from there, so that a
+    /// node whose clock is ahead removes nothing early.
+    #[must_use]
+    pub fn confirmed_time(&self, now: Millis) -> Millis {
+        now.min(Millis(self.entries.values().map(|entry| entry.since_ms).max().unwrap_or_default()))
+    }
+
     /// Returns the time of the oldest readable snapshot of any partition.
-    pub(super) fn oldest_of_all(&self) -> Option<Millis> {
+    #[must_use]
+    pub fn oldest_of_all(&self) -> Option<Millis> {
         self.entries.values().map(|entry| entry.created_at).min()
     }
 
@@ -171,7 +181,10 @@ impl Repository {
         let groups = (0..self.cluster.partitions).map(PartitionId).chain([PartitionId::META]);
         let lists = stream::iter(groups).map(|partition| self.cut_entries(partition));
         let listed = BTreeMap::from_iter(lists.buffered(REQUESTS_MAX).try_concat().await?);
-        let index = CutIndex::new(self.cluster.partitions, &listed);
+        let mut index = CutIndex::new(self.cluster.partitions, &listed);
+        if listed.len() > RECENT_SNAPSHOTS_MAX {
+            index.range_starts = self.range_starts(&index.whole).await?;
+        }
         self.cut_cache.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&index.entries);
         Ok(index)
     }

@@ -104,6 +104,13 @@ impl Repository {
         Ok(self.segments(founded_at, hour).await?.last().map(|name| name.time))
     }
 
+    /// Returns a clone whose [`Self::log_ends`] skips the segments that are dated after `now`. A clock that was ahead has
+    /// named those, so they would hide the real end.
+    #[must_use]
+    pub fn seen_at(&self, now: Millis) -> Self {
+        Self { latest_upload: now.plus(LOG_SKEW_MS), ..self.clone() }
+    }
+
     /// Reads the newest segments until it has found the ends of all `wanted` partitions, or has gone back by `depth`.
     /// It skips damaged segments, so their entries count as missing.
     pub async fn log_ends(
@@ -116,7 +123,9 @@ impl Repository {
         let mut found_at = None;
         let mut newest = None;
         for hour in self.log_hours(founded_at, Millis(0)).await?.into_iter().rev() {
-            for name in self.segments(founded_at, hour).await?.iter().rev() {
+            for name in
+                self.segments(founded_at, hour).await?.iter().rev().filter(|name| name.time <= self.latest_upload)
+            {
                 // The upload of a deposed leader may be slightly later than that of its successor.
                 if found_at.is_some_and(|found_at| name.time.plus(FAILOVER_MS) < found_at)
                     || name.time + depth < *newest.get_or_insert(name.time)

@@ -1,5 +1,6 @@
 //! The periods in which every moment can be restored.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use abide_model::id::{Millis, PartitionId};
@@ -47,6 +48,18 @@ impl Repository {
             all.extend(ranges);
         }
         Ok(all)
+    }
+
+    /// Returns the numbers of the cuts on which a range begins. No earlier cut can stand in for those.
+    pub(super) async fn range_starts(&self, whole: &[WholeCut]) -> Result<BTreeSet<u64>, SnapshotError> {
+        let mut starts = BTreeSet::new();
+        for founded_at in self.logs().await? {
+            let own = whole.iter().filter(|cut| cut.founded_at == founded_at);
+            let ranges = ranges(own.clone(), &self.gaps(founded_at).await?);
+            starts
+                .extend(own.filter(|cut| ranges.iter().any(|range| range.from == cut.ended_at)).map(|cut| cut.number));
+        }
+        Ok(starts)
     }
 
     /// Returns the time through which the log has all partitions, or `None` if one has not stated a time lately.

@@ -148,3 +148,21 @@ fn empty_disk_with_a_missing_backup_folder_founds_no_cluster() {
     fs::create_dir(place).unwrap();
     program.start().stop();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_that_begins_to_require_tokens_saves_a_cut_at_once() {
+    let folder = tempfile::tempdir().unwrap();
+    let place = folder.path().display().to_string();
+    let program = small_vault(&place, "if-empty");
+    program.start().stop();
+    let program = program.env("ABIDE_AUTH__REQUIRED", "true");
+    let process = program.start();
+    let cli = Cli::new(ABIDE, &process);
+    wait::within(wait::PATIENCE, Duration::from_secs(1), "a restore has the node's token", || async {
+        let data = tempfile::tempdir().unwrap();
+        let report = cli.ok(&format!("cluster restore --from {place} --data {}", data.path().display()));
+        if report["tokens"] == json!(["admin-n1"]) { Ok(()) } else { Err(report) }
+    })
+    .await;
+    process.kill();
+}

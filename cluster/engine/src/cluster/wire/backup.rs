@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use abide_model::id::Millis;
 use prost::Message;
+
+use crate::clock;
 
 /// A node's view of the snapshot store. Times are in ms since the Unix epoch.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -58,8 +61,8 @@ pub struct LogMark {
 impl LogMark {
     pub(crate) fn merge(&mut self, other: Self) {
         self.index = self.index.max(other.index);
-        self.complete_at = self.complete_at.max(other.complete_at);
-        self.current_at = self.current_at.max(other.current_at);
+        self.complete_at = clock::later_of(Millis(self.complete_at), Millis(other.complete_at)).0;
+        self.current_at = clock::later_of(Millis(self.current_at), Millis(other.current_at)).0;
     }
 }
 

@@ -13,6 +13,7 @@ use serde::Serialize;
 
 use super::{ObjectSelection, PastTables, digest};
 use crate::error::CliError;
+use crate::store::now;
 use crate::text::{clean, date};
 
 /// The uploads of a running cluster, as one of its nodes reports them.
@@ -105,7 +106,7 @@ impl ContinuousLog {
         clusters: &[String],
     ) -> Result<Self, CliError> {
         let cuts = repository.cuts().await?;
-        let ranges = repository.log_ranges(&cuts).await?;
+        let ranges = repository.seen_at(now()).log_ranges(&cuts).await?;
         if ranges.is_empty() {
             let message = "the store has no continuous backup of this cluster; set `snapshot.window` to start one";
             return Err(CliError::Offline { message: message.to_owned(), code: "RS002" });
@@ -122,9 +123,11 @@ impl ContinuousLog {
     /// # Errors
     /// Fails if this store lacks a reported upload, as a copy of the nodes' store may.
     pub(crate) async fn extend_to(&mut self, report: &UploadReport) -> Result<(), CliError> {
+        // This machine's clock may lag behind the cluster's.
+        let repository = self.repository.seen_at(report.cluster_time.max(now()));
         let range = &self.ranges[self.ranges.len() - 1];
         let partitions = Vec::from_iter((0..self.partition_count()).map(PartitionId));
-        let stored = self.repository.log_ends(range.founded_at, &partitions, LOG_SEARCH_DEPTH).await?;
+        let stored = repository.log_ends(range.founded_at, &partitions, LOG_SEARCH_DEPTH).await?;
         let is_stored = |(partition, uploaded): (&PartitionId, &UploadedLog)| match stored.get(partition) {
             // A restored cluster reuses the indexes of its earlier log, so the time counts too.
             Some(end) => end.index >= uploaded.index && end.complete_at >= uploaded.complete_at.0,
