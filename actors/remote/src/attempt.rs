@@ -282,6 +282,9 @@ impl RemoteAttempt {
         if self.is_cancelled && !self.has_commands() {
             return Progress::Done { messages: gate::cancelled() };
         }
+        if self.gate.as_ref().is_some_and(|gate| gate.is_outdated) {
+            return Progress::Done { messages: vec![gate::suspension(self.has_commands())] };
+        }
         let request = self.gate.as_mut().and_then(|gate| gate.take_request());
         Progress::Pending { messages: self.batch(request.into_iter().collect()), waiting: self.waiting() }
     }
@@ -356,6 +359,10 @@ impl Execution for RemoteAttempt {
 
     fn waiting(&self) -> Option<Awaiting> {
         if self.gate.is_some() { Some(gate::awaited(self.has_commands())) } else { self.open.waiting() }
+    }
+
+    fn runs_step(&self) -> bool {
+        self.gate.is_none()
     }
 
     fn has_begun(&self) -> bool {

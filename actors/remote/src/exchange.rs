@@ -4,7 +4,6 @@
 //! ends the request, which asks the deployment to suspend. A deployment that does not suspend is disconnected. After a
 //! suspension, the next attempt starts when an awaited result arrives.
 
-use std::collections::VecDeque;
 use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,7 +13,6 @@ use abide_model::causes::with_causes;
 use abide_model::command::Next;
 use abide_model::error::TOO_LARGE;
 use abide_model::id::InvocationId;
-use abide_model::permit::PermitRequest;
 use abide_model::protocol::{Code, Failure};
 use abide_sdk::__private::RemoteFailure;
 use bytes::Bytes;
@@ -27,6 +25,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use crate::endpoint::{Address, Endpoint, HttpAddress, RequestChannel};
 use crate::frame::{Decoder, OversizedMessage, ProtocolFrame};
 use crate::function::FunctionLink;
+use crate::gate::PermitNeeds;
 use crate::inbox::{ExchangeEvent, InboxSender};
 use crate::manifest::{AttemptSettings, Defaults};
 use crate::outbox::RequestQueue;
@@ -59,7 +58,7 @@ pub(crate) struct Exchange {
     pub(crate) outbox: RequestQueue,
     pub(crate) settings: AttemptSettings,
     /// The permits that a flow needs before its request is sent.
-    pub(crate) permits: VecDeque<PermitRequest>,
+    pub(crate) permits: Option<Box<PermitNeeds>>,
 }
 
 /// The body of a successful response.

@@ -226,12 +226,11 @@ impl RemoteService {
         if !self.is_open || exchange.settings.inactivity.is_zero() {
             exchange.outbox.close();
         }
-        let permits = std::mem::take(&mut exchange.permits);
+        let permits = exchange.permits.take();
         let send = move || drop(tokio::spawn(exchange.run(events)));
-        if permits.is_empty() {
-            send();
-        } else {
-            attempt.gate = Some(Box::new(PermitGate::new(permits, send)));
+        match permits {
+            Some(needs) => attempt.gate = Some(Box::new(PermitGate::new(*needs, send))),
+            None => send(),
         }
     }
 
@@ -275,7 +274,7 @@ impl RemoteService {
         let input = start.journal.first().map(JournalRow::message).filter(|first| first.code == Code::INPUT);
         let input: Input = input.and_then(|input| input.decode().ok()).unwrap_or_default();
         let scope = take_scope(start, &input);
-        let permits = scope.as_ref().map(|scope| self.endpoint.rules().requests(scope, limit_key(&input)));
+        let permits = scope.as_ref().and_then(|scope| self.endpoint.rules().needs(scope, limit_key(&input)));
         let outbox = RequestQueue::default();
         let mut headers = headers(start, &self.content_type);
         trace::forward(&input.headers, span, &mut headers);
@@ -289,7 +288,7 @@ impl RemoteService {
             headers,
             outbox,
             settings,
-            permits: permits.unwrap_or_default(),
+            permits,
         }
     }
 }

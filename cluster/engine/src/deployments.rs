@@ -98,6 +98,7 @@ impl DeploymentPublisher {
         let (current, older): (Vec<_>, Vec<_>) =
             services.partition(|service| names.insert(service.descriptor().name.clone()));
         self.0.registry.deploy(current, older);
+        self.0.caller.rules.count_deploy();
         true
     }
 

@@ -282,7 +282,7 @@ impl Driver {
     /// Releases the work that waited for the entries applied so far, and sends the queued events to the handlers.
     fn dispatch(&mut self) -> Result<(), Fatal> {
         self.requests.release_held(&mut self.replicas, &mut self.host)?;
-        self.attempts.start_due(&self.replicas, &mut self.host)?;
+        self.attempts.start_due(&mut self.replicas, &mut self.host)?;
         self.host.flush();
         self.replicas.report_changes();
         Ok(())
@@ -697,7 +697,7 @@ impl Driver {
     /// Prepares a driver whose caller runs the passes.
     pub(crate) fn lead(&mut self) -> Result<(), Fatal> {
         self.replay()?;
-        self.attempts.start_due(&self.replicas, &mut self.host)?;
+        self.attempts.start_due(&mut self.replicas, &mut self.host)?;
         self.host.flush();
         Ok(())
     }

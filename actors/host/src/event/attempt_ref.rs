@@ -1,7 +1,7 @@
 //! Ends an attempt that has done nothing wrong, so that the next one can start elsewhere or later.
 
 use abide_model::command::{AttemptFailed, Body, Next};
-use abide_model::hold::Hold;
+use abide_model::hold::{Hold, HoldCause};
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::protocol::Failure;
 use abide_model::table::InvocationRow;
@@ -41,7 +41,11 @@ impl AttemptRef {
 
     /// Returns the request that starts the next attempt after `delay_ms`. It does not count for the retry policy.
     pub(crate) fn restart(&self, reason: &str, delay_ms: u64) -> HostRequest {
-        let body = Body::AttemptFailed(AttemptFailed {
+        self.request(self.failure(reason, delay_ms))
+    }
+
+    fn failure(&self, reason: &str, delay_ms: u64) -> Body {
+        Body::AttemptFailed(AttemptFailed {
             id: Bytes::copy_from_slice(&self.id.to_bytes()),
             term: self.term,
             attempt: self.attempt,
@@ -50,13 +54,22 @@ impl AttemptRef {
             next: Some(Next::RetryAfter(delay_ms)),
             uncounted: true,
             ..AttemptFailed::default()
-        });
+        })
+    }
+
+    fn request(&self, body: Body) -> HostRequest {
         HostRequest { partition: self.partition, leadership: self.term, job: Job::Propose { body, waiter: None } }
     }
 
     /// Returns the request that passes the invocation back to its driver, which keeps it until the hold ends.
     pub(crate) fn defer(&self, hold: &Hold) -> HostRequest {
-        self.restart(&format!("stopped, because its handler or key was {}", hold.cause().word()), HELD_DELAY_MS)
+        self.request(self.deferral(hold.cause()))
+    }
+
+    /// Returns the command that ends a held attempt.
+    #[must_use]
+    pub fn deferral(&self, cause: HoldCause) -> Body {
+        self.failure(&format!("stopped, because its handler or key was {}", cause.word()), HELD_DELAY_MS)
     }
 }
 

@@ -10,6 +10,7 @@
 //! | a new leader starts another attempt | end if one of them is granted | stay |
 //! | the code declares other numbers | stay, and update the limit | the same, unless granted |
 //! | the code names another limit | end from that limit on | move to its queue, unless granted |
+//! | the step waits for an earlier limit | end after that limit | – |
 //! | the code has dropped the limit | end with the attempt | end |
 //! | the invocation ends | end | end |
 //!
@@ -67,7 +68,12 @@ pub(crate) fn claim(
 /// Makes the claims of a step follow `request`, which the code of a later attempt has made.
 pub(crate) fn follow_step(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow, request: &PermitRequest) {
     let is_of_step = |claim: &PermitClaim| claim.for_step && claim.request.completion == request.completion;
-    let claim = row.permits.iter_mut().find(|claim| is_of_step(claim) && claim.request.index == request.index);
+    let is_requested = |claim: &PermitClaim| is_of_step(claim) && claim.request.index == request.index;
+    // A step that waits while it holds a later limit deadlocks with the steps that take both in order.
+    if txn.has_level(level::SCOPE_RULES) && !row.permits.iter().any(|claim| is_requested(claim) && claim.granted) {
+        release_steps(txn, id, row, |claim| is_of_step(claim) && claim.request.index > request.index);
+    }
+    let claim = row.permits.iter_mut().find(|claim| is_requested(claim));
     let Some(claim) = claim.filter(|claim| is_replaced_by(claim, &request.limit)) else { return };
     if claim.request.limit.id() == request.limit.id() {
         claim.request.limit = request.limit.clone();

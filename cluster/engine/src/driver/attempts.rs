@@ -16,8 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use abide_host::{AttemptRef, HostEvent};
-use abide_model::command::{Access, Target};
-use abide_model::hold::CodeSite;
+use abide_model::command::{Access, Command, Target};
+use abide_model::hold::{CodeSite, HoldCause};
 use abide_model::id::{InvocationId, ObjectId, PartitionId};
 use abide_model::quota::FLOW_MEMORY;
 use abide_model::table::{InvocationRow, Invocations, Status};
@@ -47,7 +47,14 @@ const STARTS_PER_PASS_MAX: usize = 256;
 enum Admission {
     Granted,
     Queued,
-    Held { service: String },
+    Held {
+        service: String,
+    },
+    /// A held attempt whose steps claim permits. It ends first, because other services may need those.
+    Claiming {
+        attempt: AttemptRef,
+        cause: HoldCause,
+    },
 }
 
 pub(super) struct Attempts {
@@ -124,7 +131,7 @@ impl Attempts {
 
     /// Starts the due attempts. Call it after a whole batch is applied, so that each attempt has its complete journal
     /// and those that ended within the batch never start.
-    pub(super) fn start_due(&mut self, replicas: &Replicas, host: &mut HostQueue) -> Result<(), Fatal> {
+    pub(super) fn start_due(&mut self, replicas: &mut Replicas, host: &mut HostQueue) -> Result<(), Fatal> {
         while let Some(invocation) = self.poll_budgets(replicas) {
             self.start(invocation, replicas, host)?;
         }
@@ -141,12 +148,21 @@ impl Attempts {
     }
 
     /// Starts an attempt unless it is held or must wait for a slot.
-    fn admit(&mut self, invocation: InvocationId, replicas: &Replicas, host: &mut HostQueue) -> Result<(), Fatal> {
+    fn admit(&mut self, invocation: InvocationId, replicas: &mut Replicas, host: &mut HostQueue) -> Result<(), Fatal> {
         let partition = replicas.partition_of(invocation.partition_key);
         let containment = host.handle().containment();
         let decide = |target: &Target, row: &InvocationRow| {
             let site = CodeSite::new(target, invocation);
             if containment.holds().stops_stored(|| site, || row.incarnation) {
+                let cause = containment.holds().find(|| site).map_or(HoldCause::Restored, |hold| hold.cause());
+                // The start of a node must not cost its flows their places in the queues.
+                if cause != HoldCause::Unconfirmed
+                    && row.permits.iter().any(|claim| claim.for_step)
+                    && let Some(term) = replicas.leadership(partition)
+                {
+                    let attempt = AttemptRef::of_row(partition, term, invocation, row);
+                    return Admission::Claiming { attempt, cause };
+                }
                 return Admission::Held { service: target.service.clone() };
             }
             let has_slot =
@@ -163,6 +179,10 @@ impl Attempts {
             Some(Admission::Held { service }) => {
                 self.end(invocation);
                 self.held.push(invocation, service);
+            }
+            Some(Admission::Claiming { attempt, cause }) => {
+                self.end(invocation);
+                replicas.propose(partition, Command::new(attempt.deferral(cause)))?;
             }
             None => self.end(invocation),
         }

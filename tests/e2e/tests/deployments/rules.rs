@@ -16,15 +16,111 @@ async fn until_running(ingress: &Http, names: &[&str]) {
 
 /// Sends a job, and waits until it is suspended in the queue of the limit for `path`.
 async fn send_waiting(ingress: &Http, admin: &Http, name: &str, key: &str, path: &str) -> String {
-    let sent = ingress.json("/restate/scope/s/send/Job/work", name).header("x-restate-limit-key", key);
-    let id = accepted(sent).await;
+    let id = send(ingress, "Job/work", name, key).await;
+    until_waiting(admin, &id, "suspended", path).await;
+    id
+}
+
+async fn send(ingress: &Http, target: &str, name: &str, key: &str) -> String {
+    accepted(ingress.json(&format!("/restate/scope/s/send/{target}"), name).header("x-restate-limit-key", key)).await
+}
+
+async fn until_waiting(admin: &Http, id: &str, status: &str, path: &str) {
     wait::until("the job waits", || async {
         let found: Value = admin.get(&format!("/invocations/{id}")).ok().await;
-        let waits = found["status"] == "suspended" && found["why"]["links"][0]["limit"]["tenant"] == path;
+        let waits = found["status"] == status && found["why"]["links"][0]["limit"]["tenant"] == path;
         if waits { Ok(()) } else { Err(found) }
     })
     .await;
-    id
+}
+
+async fn until_succeeded(ingress: &Http, id: &str) {
+    ingress.get(&format!("/restate/invocation/{id}/attach")).ok::<Value>().await;
+}
+
+/// A node on which the job `first` holds the only permit of the scope `s`.
+struct FullScope {
+    process: Process,
+    cli: Cli,
+    deployment: String,
+    holder: String,
+    service: Service,
+    program: Program,
+}
+
+impl FullScope {
+    async fn start(suspend_after: &str) -> Option<Self> {
+        let program = Program::new(app("bank")).env("ABIDE_HANDLERS__SUSPEND_AFTER", suspend_after);
+        let service = moving(&program.ledger())?;
+        let process = program.start();
+        let deployment = register(&process.admin, &service).await["id"].as_str().unwrap().to_owned();
+        let cli = Cli::new(env!("CARGO_BIN_EXE_e2e-abide"), &process);
+        cli.ok("limits set s 1");
+        let holder = send(&process.ingress, "Job/work", "first", "ada").await;
+        until_running(&process.ingress, &["first"]).await;
+        Some(Self { process, cli, deployment, holder, service, program })
+    }
+
+    async fn kill_holder(&self) {
+        self.process.admin.request(Method::PATCH, &format!("/invocations/{}/kill", self.holder)).expect().await;
+    }
+}
+
+#[tokio::test]
+async fn narrower_rule_added_while_flows_wait_lets_all_of_them_run() {
+    let Some(scope) = FullScope::start("50ms").await else { return };
+    let Process { ingress, admin, .. } = &scope.process;
+    let early = send(ingress, "Book/early/note", "x", "bob").await;
+    until_waiting(admin, &early, "suspended", "s").await;
+    scope.cli.ok("limits set s/* 1");
+    let late = send(ingress, "Book/late/note", "x", "bob").await;
+    until_waiting(admin, &late, "suspended", "s").await;
+    scope.kill_holder().await;
+    until_succeeded(ingress, &early).await;
+    until_succeeded(ingress, &late).await;
+}
+
+#[tokio::test]
+async fn waiter_of_a_paused_service_leaves_its_permit_to_others() {
+    for (suspend_after, status) in [("50ms", "suspended"), ("1h", "running")] {
+        let Some(scope) = FullScope::start(suspend_after).await else { return };
+        let Process { ingress, admin, .. } = &scope.process;
+        let paused = send(ingress, "Book/paused/note", "x", "bob").await;
+        until_waiting(admin, &paused, status, "s").await;
+        scope.cli.ok("pause Book");
+        scope.kill_holder().await;
+        until_succeeded(ingress, &send(ingress, "Job/finish", "first", "cy").await).await;
+        scope.cli.ok("resume Book");
+        until_succeeded(ingress, &paused).await;
+    }
+}
+
+#[tokio::test]
+async fn waiter_that_has_not_suspended_follows_changed_deployments_and_rules() {
+    let Some(scope) = FullScope::start("1h").await else { return };
+    let Process { ingress, admin, .. } = &scope.process;
+    let moved = send(ingress, "Job/work", "moved", "bob").await;
+    until_waiting(admin, &moved, "running", "s").await;
+    let replacement = moving(&scope.program.ledger()).unwrap();
+    register(admin, &replacement).await;
+    scope.kill_holder().await;
+    // Only the replacement answers this call.
+    until_running(ingress, &["moved"]).await;
+    scope.cli.ok(&format!("deployments remove {} --yes", scope.deployment));
+    drop(scope.service);
+
+    for name in ["c1", "c2"] {
+        let id = send(ingress, "Job/work", name, "cy").await;
+        until_waiting(admin, &id, "running", "s").await;
+    }
+    scope.cli.ok("limits set s/cy 1");
+    scope.cli.ok("limits set s 3");
+    wait::until("one of the waiters runs, and the new rule holds the other", || async {
+        let limits: Value = admin.get("/limits").ok().await;
+        let is_full = |limit: &Value| limit["tenant"] == "s/cy" && limit["waiting"] == 1;
+        if limits["limits"].as_array().unwrap().iter().any(is_full) { Ok(()) } else { Err(limits) }
+    })
+    .await;
 }
 
 #[tokio::test]

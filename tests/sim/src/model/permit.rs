@@ -42,6 +42,10 @@ impl PartitionModel {
 
     pub(super) fn claim(&mut self, id: InvocationId, request: PermitRequest, for_step: bool) {
         let is_of_step = |claim: &PermitClaim| claim.for_step && claim.request.completion == request.completion;
+        let is_held = |it: &PermitClaim| is_of_step(it) && it.request.index == request.index && it.granted;
+        if for_step && self.invocations.get(&id).is_some_and(|inv| !inv.claims.iter().any(is_held)) {
+            self.release(id, |claim| is_of_step(claim) && claim.request.index > request.index);
+        }
         if for_step && self.follow(id, &request.limit, |it| is_of_step(it) && it.request.index == request.index) {
             self.release(id, |claim| is_of_step(claim) && claim.request.index >= request.index);
         }
