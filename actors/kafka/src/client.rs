@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use abide_engine::engine::BrokerError;
 use parking_lot::Mutex;
-use rdkafka::config::RDKafkaLogLevel;
+use rdkafka::config::{FromClientConfigAndContext, RDKafkaLogLevel};
 use rdkafka::consumer::{BaseConsumer, Consumer as _, ConsumerContext};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::{ClientConfig, ClientContext};
@@ -61,7 +61,7 @@ impl ClientContext for ClientObserver {
 
 impl ConsumerContext for ClientObserver {}
 
-pub(crate) fn create(config: &ClientConfig) -> Result<KafkaClient, BrokerError> {
+pub(crate) fn create<C: FromClientConfigAndContext<ClientObserver>>(config: &ClientConfig) -> Result<C, BrokerError> {
     config.create_with_context(ClientObserver::default()).map_err(|error| match error {
         KafkaError::ClientCreation(reason) => BrokerError::Invalid(reason),
         // The other errors contain the value of a property.

@@ -29,6 +29,8 @@ pub(crate) struct SourceProgress {
     pub(crate) row: SourceRow,
     pub(crate) sends: Vec<Invoke>,
     pub(crate) rejected: Vec<RejectedRecord>,
+    /// The offset of the last record, until a new consumer has returned it again.
+    pub(crate) expected: Option<u64>,
     /// The row of the last command, or else the stored one.
     proposed: Option<SourceRow>,
     /// The offset at the last check for a stall.
@@ -42,10 +44,7 @@ impl SourceProgress {
         let is_new = record.offset >= self.row.position.offset;
         // The offsets between the last record and the position had no records.
         if !is_new && self.row.last_record.is_some_and(|last| record.offset >= last.offset && record != last) {
-            self.stop(&format!(
-                "Kafka has replaced records up to the offset {} since they were read, as after an unclean election",
-                record.offset
-            ));
+            self.stop_replaced(record.offset);
         }
         if self.row.status() == SourceStatus::Stopped {
             return false;
@@ -72,6 +71,12 @@ impl SourceProgress {
             self.row.position = proposed.position;
             self.row.last_record = proposed.last_record;
         }
+    }
+
+    pub(crate) fn stop_replaced(&mut self, offset: u64) {
+        self.stop(&format!(
+            "Kafka has replaced records up to the offset {offset} since they were read, as after an unclean election"
+        ));
     }
 
     pub(crate) fn stop(&mut self, error: &str) {
@@ -105,6 +110,7 @@ impl<'a> SessionProgress<'a> {
                 row,
                 sends: Vec::new(),
                 rejected: Vec::new(),
+                expected: None,
                 proposed,
             };
             sources.insert(id.partition, source);
@@ -201,6 +207,7 @@ mod tests {
             row: SourceRow { position: SourcePosition { epoch: 0, offset: 8 }, last_record, ..SourceRow::default() },
             sends: Vec::new(),
             rejected: Vec::new(),
+            expected: None,
             proposed: None,
             checked_offset: 0,
             idle_checks: 0,

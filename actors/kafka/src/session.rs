@@ -33,6 +33,8 @@ const REPORTED_WAIT_MIN: Duration = Duration::from_secs(3);
 const ROOM_POLL_MIN: Duration = Duration::from_millis(5);
 const ROOM_POLL_MAX: Duration = Duration::from_millis(500);
 const STALL_REASON: &str = "Kafka does not return the unread records; a producer's transaction may be open";
+/// A part of librdkafka's description of a truncation, which it appends to the error of a fetch.
+const TRUNCATION_TEXT: &str = "log truncation";
 const TRUNCATION_REASON: &str =
     "Kafka has removed records that were read, in this partition or another one, as after an unclean election";
 
@@ -156,6 +158,11 @@ impl<'a> ReadSession<'a> {
             };
             records += 1;
             let Some(source) = self.progress.sources.get_mut(&record.partition().cast_unsigned()) else { continue };
+            if let Some(missing) = source.expected.take().filter(|offset| *offset < record.offset().cast_unsigned())
+                && self.reader.wait(self.probe.keeps_all_records(&self.settings))??
+            {
+                source.stop_replaced(missing);
+            }
             if !source.advance(record::mark(&record)) {
                 continue;
             }
@@ -176,7 +183,7 @@ impl<'a> ReadSession<'a> {
         if let Some(error) = failure {
             let error = consumer.context().explain(&error);
             // librdkafka uses the same code for expired offsets, and does not name the partition.
-            if error.to_string().contains("log truncation") {
+            if error.to_string().contains(TRUNCATION_TEXT) {
                 self.progress.sources.values_mut().for_each(|source| source.stop(TRUNCATION_REASON));
             }
             self.progress.commit()?;
@@ -205,17 +212,18 @@ impl<'a> ReadSession<'a> {
 
     /// Creates a consumer that starts at the record before each position, so that [`SourceProgress::advance`] compares
     /// it. From that record on, librdkafka itself reports a truncated partition.
-    fn connect(&self) -> Result<KafkaClient, ReadInterruption> {
+    fn connect(&mut self) -> Result<KafkaClient, ReadInterruption> {
         let firsts = self.probe.bounds(&self.progress.partitions(), Offset::Beginning)?;
-        let starts = self.progress.sources.iter().zip(firsts).map(|((number, source), first)| {
+        let starts = self.progress.sources.iter_mut().zip(firsts).map(|((number, source), first)| {
             let next = source.row.position.offset;
             // A seek may have skipped the previous record because it is unreadable.
             let previous = next.checked_sub(1).filter(|_| source.row.status() != SourceStatus::Failing);
-            let last = source.row.last_record.map(|record| record.offset).or(previous);
-            (*number, Offset::Offset(last.filter(|offset| *offset >= first).unwrap_or(next).cast_signed()))
+            let last = source.row.last_record.map(|record| record.offset);
+            source.expected = last.filter(|offset| *offset >= first);
+            (*number, Offset::Offset(last.or(previous).filter(|offset| *offset >= first).unwrap_or(next).cast_signed()))
         });
         let group = self.settings.group.as_ref().unwrap_or(&self.reader.id);
-        let consumer = client::create(self.settings.client.clone().set("group.id", group))?;
+        let consumer: KafkaClient = client::create(self.settings.client.clone().set("group.id", group))?;
         topic::partition_list(&self.plan.subscription.topic, starts)
             .and_then(|starts| consumer.assign(&starts))
             .map_err(|error| consumer.context().explain(&error))?;
@@ -252,7 +260,7 @@ impl<'a> ReadSession<'a> {
             self.probe.idle();
             return Ok(());
         }
-        self.skip_markers();
+        self.skip_markers()?;
         let facts = self.probe.facts()?;
         self.progress.check_topic(&facts.id);
         for (_, source) in self.progress.sources.range_mut(facts.partitions..) {
@@ -269,14 +277,20 @@ impl<'a> ReadSession<'a> {
     }
 
     /// Advances over the ends of transactions and aborted records, which the consumer passes without returning them.
-    fn skip_markers(&mut self) {
-        let Some(consumer) = &self.consumer else { return };
+    fn skip_markers(&mut self) -> Result<(), ReadInterruption> {
+        let Some(consumer) = &self.consumer else { return Ok(()) };
         let partitions = self.progress.partitions();
         let passed =
             consumer.position().and_then(|all| topic::offsets_in(&all, &self.plan.subscription.topic, &partitions));
         for (source, passed) in self.progress.sources.values_mut().zip(passed.unwrap_or_default()) {
+            if let Some(missing) = source.expected.take_if(|offset| Some(*offset) < passed)
+                && self.reader.wait(self.probe.keeps_all_records(&self.settings))??
+            {
+                source.stop_replaced(missing);
+            }
             source.row.position.offset = source.row.position.offset.max(passed.unwrap_or_default());
         }
+        Ok(())
     }
 
     fn check_offsets(&mut self) -> Result<(), ReadInterruption> {
@@ -323,5 +337,15 @@ impl<'a> ReadSession<'a> {
             let _ = consumer.commit(&offsets, CommitMode::Async);
             self.reported = Some(offsets);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn truncation_in_the_linked_librdkafka_has_the_expected_text() {
+        assert!(RDKafkaErrorCode::LogTruncation.to_string().contains(TRUNCATION_TEXT));
     }
 }

@@ -6,11 +6,12 @@ use std::time::Duration;
 use abide_engine::engine::{BrokerError, Brokers, SeekTarget};
 use abide_model::subscription::{ClientProperties, SourcePosition, SourceRow};
 use abide_remote::reach::Reach;
+use rdkafka::admin::{AdminClient, AdminOptions, ResourceSpecifier};
 use rdkafka::consumer::Consumer as _;
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::{Offset, TopicPartitionList};
 
-use crate::client::{self, KafkaClient};
+use crate::client::{self, ClientObserver, KafkaClient};
 use crate::settings::ReaderSettings;
 
 /// Time that Kafka has to answer a question.
@@ -21,6 +22,7 @@ pub(crate) struct TopicProbe {
     client: KafkaClient,
     topic: String,
     reach: Reach,
+    keeps_all: Option<bool>,
 }
 
 pub(crate) struct TopicFacts {
@@ -35,7 +37,7 @@ impl TopicProbe {
         let mut config = settings.client.clone();
         // The end of a partition then includes open transactions, so no valid offset lies beyond it.
         config.set("isolation.level", "read_uncommitted");
-        Ok(Self { client: client::create(&config)?, topic: topic.to_owned(), reach })
+        Ok(Self { client: client::create(&config)?, topic: topic.to_owned(), reach, keeps_all: None })
     }
 
     /// Discards the client's queued log lines, which would otherwise grow while it gets no questions.
@@ -63,6 +65,21 @@ impl TopicProbe {
         Ok(TopicFacts { id: self.client.context().topic_id(), partitions })
     }
 
+    /// Returns whether the topic is known not to be compacted. Kafka lists no settings without `DescribeConfigs`.
+    pub(crate) async fn keeps_all_records(&mut self, settings: &ReaderSettings) -> Result<bool, BrokerError> {
+        if let Some(known) = self.keeps_all {
+            return Ok(known);
+        }
+        let admin: AdminClient<ClientObserver> = client::create(&settings.client)?;
+        let options = AdminOptions::new().request_timeout(Some(REQUEST_TIMEOUT));
+        let topics = match admin.describe_configs([&ResourceSpecifier::Topic(&self.topic)], &options).await {
+            Err(KafkaError::AdminOp(RDKafkaErrorCode::UnsupportedFeature)) => Vec::new(),
+            other => other.map_err(|error| admin.inner().context().explain(&error))?,
+        };
+        let policy = topics.iter().flatten().find_map(|topic| topic.get("cleanup.policy")?.value.as_ref());
+        Ok(*self.keeps_all.insert(policy.is_some_and(|policy| !policy.contains("compact"))))
+    }
+
     /// Returns the offset of `place` in each of `partitions`. An [`Offset::Offset`] is a time in ms, and gives `None`
     /// for a partition without a later record.
     fn offsets_at(&self, partitions: &[u32], place: Offset) -> Result<Vec<Option<u64>>, BrokerError> {
@@ -80,7 +97,7 @@ impl TopicProbe {
     /// Returns the offset at which a reader of new records starts. It lies before any open transaction, whose records
     /// would otherwise be skipped although they commit later.
     fn readable_ends(&self, settings: &ReaderSettings, partitions: &[u32]) -> Result<Vec<Option<u64>>, BrokerError> {
-        let probe = Self { client: client::create(&settings.client)?, topic: self.topic.clone(), reach: self.reach };
+        let probe = Self { client: client::create(&settings.client)?, topic: self.topic.clone(), ..*self };
         Ok(probe.bounds(partitions, Offset::End)?.into_iter().map(Some).collect())
     }
 
@@ -91,7 +108,7 @@ impl TopicProbe {
         group: &str,
         partitions: &[u32],
     ) -> Result<Vec<Option<u64>>, BrokerError> {
-        let client = client::create(settings.client.clone().set("group.id", group))?;
+        let client: KafkaClient = client::create(settings.client.clone().set("group.id", group))?;
         let groups = explained(&client, client.fetch_group_list(Some(group), REQUEST_TIMEOUT))?;
         if groups.groups().iter().any(|group| !matches!(group.state(), "Empty" | "Dead" | "")) {
             return Err(BrokerError::GroupInUse(group.to_owned()));

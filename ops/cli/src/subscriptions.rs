@@ -50,7 +50,7 @@ pub(crate) enum SubscriptionsCommand {
     Seek {
         /// The subscription.
         id: String,
-        /// `earliest`, `latest`, a time such as `2030-01-31T06:00Z`, or an offset. An offset needs --partition.
+        /// `earliest`, `latest`, a past time such as `2026-01-31T06:00Z`, or an offset. An offset needs --partition.
         to: String,
         /// Move only this partition of the topic.
         #[arg(long)]

@@ -3,7 +3,7 @@
 //! | failure | dead letter |
 //! |---|---|
 //! | cancelled or killed; an operator's edit of a state | no |
-//! | an error of a workflow's `run`, whose result is retained | no |
+//! | an error of a workflow's `run`, whose result is retained | only for a Kafka record, which has no sender to read it |
 //! | one-way | yes |
 //! | one-way and not accepted by its target, because it is malformed or too large | yes |
 //! | its attempts are exhausted, and no invocation or schedule waits for it | yes |
@@ -27,6 +27,7 @@ use abide_model::id::{InvocationId, Millis};
 use abide_model::level;
 use abide_model::limits::{LETTER_RETENTION_MS, LETTERS_MAX};
 use abide_model::protocol::{Code, Failure, Header, Input, Notification, NotificationId, RawMessage, SIGNAL_CANCEL};
+use abide_model::subscription;
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{InvocationRow, Journals, LetterBounds, LetterBoundsRow, LetterRow, Letters, Table};
 use abide_model::view::ReadError;
@@ -53,6 +54,7 @@ pub(crate) fn leave(
     let is_edit = row.target.as_ref().is_some_and(|target| target.form() == Form::Edit);
     let is_kept = cause == EndCause::Flow
         && txn.has_level(level::FAILED_RUNS_KEPT)
+        && subscription::as_id(&row.invoked_by).is_none()
         && row.target.as_ref().is_some_and(|it| it.run_object().is_some());
     if !has_no_recipient || is_edit || is_kept || cause == EndCause::Order || was_cancelled(txn, id, row, failure)? {
         return Ok(());

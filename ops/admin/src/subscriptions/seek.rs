@@ -65,6 +65,9 @@ async fn targets(
             AdminError::invalid(format!("`to` must be `earliest`, `latest`, an offset or a time: {error}"))
         })?),
     };
+    if matches!(target, SeekTarget::Time(time) if time > engine.clock()) {
+        return Err(AdminError::invalid("the time is in the future; `latest` skips all unread records"));
+    }
     let mut rows = locate(engine, definitions, subscription, target).await?;
     if let Some(partition) = partition {
         let SourceRow { position, end, .. } = rows.get_mut(*partition as usize).ok_or_else(no_partition)?;

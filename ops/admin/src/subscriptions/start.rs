@@ -3,7 +3,7 @@
 //! The offsets of a deleted subscription with the same id take precedence over these starts.
 
 use abide_engine::engine::{Engine, SeekTarget};
-use abide_model::subscription::{self, SourceId, SourceRow, SourceStart, SubscriptionRow, SubscriptionsRow};
+use abide_model::subscription::{SourceId, SourceRow, SourceStart, SubscriptionRow, SubscriptionsRow};
 
 use super::locate;
 use crate::answer::AdminError;
@@ -35,12 +35,7 @@ pub(super) async fn starts(
             check_group(engine, definitions, subscription, &group, &earlier).await?;
         }
     } else if let Some(group) = group.filter(|_| !subscription.options.values.contains_key(RESET)) {
-        let coverage = GroupCoverage::read(engine, definitions, subscription, &group).await?;
-        // A group without any offset is new, unless it has the name that Restate gives its own groups.
-        let is_handover = subscription::as_id(group.as_bytes()).is_some();
-        if !coverage.missing.is_empty() && (is_handover || coverage.has_offsets) {
-            return Err(coverage.refusal(&group));
-        }
+        check_coverage(engine, definitions, subscription, &group).await?;
     }
     Ok(rows.into_iter().map(|row| SourceStart { row, replaces: None }).collect())
 }
@@ -97,42 +92,28 @@ async fn check_group(
     Ok(())
 }
 
-/// The partitions for which a group has offsets. A consumer commits none for a partition from which it has read nothing.
-#[derive(Default)]
-struct GroupCoverage {
-    has_offsets: bool,
-    /// The partitions that have records but no offset. Any start there could skip or repeat records.
-    missing: Vec<usize>,
-}
-
-impl GroupCoverage {
-    async fn read(
-        engine: &Engine,
-        definitions: &SubscriptionsRow,
-        subscription: &SubscriptionRow,
-        group: &str,
-    ) -> Result<Self, AdminError> {
-        let earliest = group_offsets_or("earliest", engine, definitions, subscription, group).await?;
-        let latest = group_offsets_or("latest", engine, definitions, subscription, group).await?;
-        let mut coverage = Self::default();
-        for (partition, (earliest, latest)) in earliest.iter().zip(&latest).enumerate() {
-            if earliest.position.offset == latest.position.offset {
-                coverage.has_offsets |= latest.end > 0;
-            } else {
-                coverage.missing.push(partition);
-            }
-        }
-        Ok(coverage)
+/// Refuses a group that lacks the offset of a partition with records. Any start there could skip or repeat records,
+/// and a mistyped name looks like a new group.
+async fn check_coverage(
+    engine: &Engine,
+    definitions: &SubscriptionsRow,
+    subscription: &SubscriptionRow,
+    group: &str,
+) -> Result<(), AdminError> {
+    let earliest = group_offsets_or("earliest", engine, definitions, subscription, group).await?;
+    let latest = group_offsets_or("latest", engine, definitions, subscription, group).await?;
+    let mut missing = Vec::new();
+    for (partition, (earliest, latest)) in earliest.iter().zip(&latest).enumerate() {
+        missing.extend((earliest.position != latest.position).then(|| partition.to_string()));
     }
-
-    fn refusal(&self, group: &str) -> AdminError {
-        let partitions: Vec<_> = self.missing.iter().map(usize::to_string).collect();
-        AdminError::invalid(format!(
-            "the consumer group `{group}` has no offsets to take over for the partitions {}; check the name, or choose \
-             their start with `{RESET}=earliest` or `{RESET}=latest`",
-            partitions.join(", ")
-        ))
+    if missing.is_empty() {
+        return Ok(());
     }
+    Err(AdminError::invalid(format!(
+        "the consumer group `{group}` has no offsets to take over for the partitions {}; check the name, or choose \
+         their start with the subscription's option `{RESET}=earliest` or `{RESET}=latest`",
+        missing.join(", ")
+    )))
 }
 
 /// Returns the offset of `group` in each partition, or the place `reset` if the group has none.

@@ -131,6 +131,7 @@ async fn seek_moves_only_to_existing_offsets_and_ends_a_failure() {
     assert!(api.page("services").await.contains("no client"));
 
     let seek = format!("{path}/seek");
+    send(&api, Method::PATCH, &seek, &json!({ "to": "2200-01-01T00:00Z" }), 400).await;
     for body in [
         json!({ "to": "15" }),
         json!({ "to": "21", "partition": 0 }),

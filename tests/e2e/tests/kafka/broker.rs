@@ -131,7 +131,11 @@ impl TestKafka {
     }
 
     pub(super) async fn create_topic(&self, topic: &str, partitions: i32) {
-        let new = NewTopic::new(topic, partitions, TopicReplication::Fixed(1));
+        self.create_topic_with_cleanup(topic, partitions, "delete").await;
+    }
+
+    pub(super) async fn create_topic_with_cleanup(&self, topic: &str, partitions: i32, policy: &str) {
+        let new = NewTopic::new(topic, partitions, TopicReplication::Fixed(1)).set("cleanup.policy", policy);
         self.admin().create_topics([&new], &AdminOptions::new()).await.unwrap().remove(0).unwrap();
         self.await_partition(topic, partitions - 1).await;
     }

@@ -66,7 +66,7 @@ async fn restate_command_hands_a_consumer_group_over_to_a_deployment() {
     let unknown = node.cli().run("subscriptions create kafka://main/nothing service://Cashback/spend group.id=new");
     assert!(unknown.code == 2 && unknown.stderr.contains("no topic"), "{unknown:?}");
     node.cli().ok("pause Cashback/spend");
-    let flows = node.cli().ok("subscriptions create kafka://main/points service://Cashback/spend group.id=new");
+    let flows = node.cli().ok("subscriptions create kafka://main/points service://Cashback/spend");
     topic.publish(&kafka.producer(&[]), 10..11);
     let query =
         "SELECT id, invoked_by, invoked_by_subscription_id FROM sys_invocation WHERE target_handler_name = 'spend'";

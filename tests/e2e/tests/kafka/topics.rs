@@ -129,7 +129,7 @@ async fn group_without_an_offset_for_a_partition_needs_a_chosen_start(kafka: &Te
         node.cli().run("subscriptions create kafka://main/partial service://Register/increment group.id=half");
     assert!(refused.stderr.contains("no offsets to take over for the partitions 1;"), "{refused:?}");
     let create = "subscriptions create kafka://main/partial service://Register";
-    let mistyped = node.cli().run(&format!("{create}/increment group.id=sub_1mistyped0000000000000000"));
+    let mistyped = node.cli().run(&format!("{create}/increment group.id=hlaf"));
     assert!(mistyped.stderr.contains("no offsets to take over for the partitions 0, 1;"), "{mistyped:?}");
     let id = node.subscribe(topic, "group.id=half auto.offset.reset=earliest");
     let shared = node.cli().run(&format!("{create}/whole group.id=half"));
@@ -279,14 +279,34 @@ async fn restarted_broker_is_read_again_unless_it_has_replaced_records(
     replaced.publish(&kafka.producer(&[]), 0..5);
     let replaced_id = node.subscribe(replaced, "");
     node.until_received(replaced, 0..5).await;
+    // The end of a transaction will take the offset of the last record. Compaction leaves the same gap.
+    let [marked, compacted] = ["marked", "compacted"].map(|name| NumberTopic { name, keys: 1 });
+    let mut gap_ids = Vec::new();
+    for (topic, policy) in [(marked, "delete"), (compacted, "compact")] {
+        kafka.create_topic_with_cleanup(topic.name, 1, policy).await;
+        topic.publish(&kafka.producer(&[]), 0..2);
+        gap_ids.push(node.subscribe(topic, ""));
+        node.until_received(topic, 0..2).await;
+    }
 
     kafka.stop();
-    node.until_halted(&id, "failing", "Kafka").await;
-    node.until_halted(&replaced_id, "failing", "Kafka").await;
+    for id in gap_ids.iter().chain([&id, &replaced_id]) {
+        node.until_halted(id, "failing", "Kafka").await;
+    }
     // The node must not see the partition while it is shorter than before.
     process.signal("STOP");
-    kafka.lose_records(replaced.name);
+    for topic in [replaced, marked, compacted] {
+        kafka.lose_records(topic.name);
+    }
     kafka.restart().await;
+    let producer = kafka.producer(&[("transactional.id", "gaps")]);
+    producer.init_transactions(PATIENCE).unwrap();
+    for numbers in [1..2, 2..3] {
+        producer.begin_transaction().unwrap();
+        marked.publish(&producer, numbers.clone());
+        compacted.publish(&producer, numbers);
+        producer.commit_transaction(PATIENCE).unwrap();
+    }
     topic.publish(&kafka.producer(&[]), 20..40);
     replaced.publish(&kafka.producer(&[]), 5..20);
     process.signal("CONT");
@@ -296,4 +316,6 @@ async fn restarted_broker_is_read_again_unless_it_has_replaced_records(
     node.until_halted(&replaced_id, "stopped", "replaced records up to the offset 4").await;
     node.cli().ok(&format!("subscriptions seek {replaced_id} earliest --yes"));
     node.until_received(replaced, 0..20).await;
+    node.until_received(compacted, 0..3).await;
+    node.until_halted(&gap_ids[0], "stopped", "replaced records up to the offset 1").await;
 }
