@@ -26,7 +26,7 @@ pub struct ImportOrder {
 
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ImportItem {
-    #[prost(oneof = "ImportAction", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "ImportAction", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
     pub action: Option<ImportAction>,
 }
 
@@ -57,6 +57,9 @@ pub enum ImportAction {
     /// Delivers a signal like a handler. A cancellation applies once for each link.
     #[prost(message, boxed, tag = "9")]
     Signal(Box<Signal>),
+    /// Holds a call that waits on the source, until [`Self::Call`] or [`Self::Started`] decides where it runs.
+    #[prost(message, boxed, tag = "10")]
+    Waiting(Box<ImportedCall>),
 }
 
 impl ImportAction {
@@ -73,7 +76,9 @@ impl ImportAction {
             | Self::Promise(ImportedPromise { object, .. })
             | Self::Open(object) => Some(PartitionKey::of(&object.key)),
             Self::Result(result) => of(&result.id, result.target.as_ref()),
-            Self::Call(call) | Self::Started(call) => of(&call.invoke.id, call.invoke.target.as_ref()),
+            Self::Call(call) | Self::Started(call) | Self::Waiting(call) => {
+                of(&call.invoke.id, call.invoke.target.as_ref())
+            }
             Self::Settle(id) | Self::Detach(id) => of(id, None),
             Self::Signal(signal) => of(&signal.target, None),
         }
@@ -148,7 +153,7 @@ pub struct ImportedCall {
 #[repr(i32)]
 pub enum Absence {
     None = 0,
-    /// Its key is away.
+    /// Its key is away, or it waits on the source.
     Held = 1,
     /// It runs on the source.
     Placeholder = 2,
@@ -163,6 +168,8 @@ pub enum LinkKind {
     Copied = 1,
     /// It runs here. The import removes its original.
     Detached = 2,
+    /// It waits on both servers. A cancellation on either one ends it, and so does an erasure here.
+    Waiting = 3,
 }
 
 /// An invocation that both servers know. The link outlasts a cancellation, so a repeated import cannot undo that.

@@ -79,6 +79,9 @@ pub(crate) struct RestateArgs {
     /// Show what would move, and change neither server.
     #[arg(long)]
     dry_run: bool,
+    /// Move the queued and delayed calls in scopes, although their stored ids can no longer cancel them.
+    #[arg(long)]
+    allow_new_ids: bool,
     /// Keep running until every started invocation has finished and moved.
     #[arg(long, conflicts_with = "dry_run")]
     wait: bool,
@@ -115,6 +118,10 @@ fn import(context: &CliContext, args: &RestateArgs) -> Result<(), CliError> {
             return context.output.result(&plan, |style| plan.render(style));
         }
         context.output.note(&plan.render(&context.output.style()));
+        if !plan.with_new_id.is_empty() && !args.allow_new_ids {
+            let text = "some calls would get other ids; let them run first, or pass --allow-new-ids";
+            return Err(CliError::Usage(text.to_owned()));
+        }
         context.output.confirm("Stop Restate from starting invocations, and move its services to Abide?")?;
     }
     let base = args.advertise.clone().unwrap_or_else(|| format!("http://{}", args.listen));
@@ -190,7 +197,8 @@ fn follow(
 
 fn render(ImportReport { moved, remainder }: &ImportReport, style: &Style) -> String {
     let fields = count(moved.fields, "state field");
-    let moved = format!("Moved {fields}, {} and {}.\n", count(moved.results, "result"), count(moved.calls, "call"));
+    let moved =
+        format!("This run moved {fields}, {} and {}.\n", count(moved.results, "result"), count(moved.calls, "call"));
     let rest = if remainder.is_empty() { "Nothing remains on Restate.\n" } else { &remainder_text(remainder, style) };
     moved + rest
 }
@@ -198,7 +206,7 @@ fn render(ImportReport { moved, remainder }: &ImportReport, style: &Style) -> St
 fn remainder_text(remainder: &Remainder, style: &Style) -> String {
     let others = match remainder.waiting {
         0 => String::new(),
-        waiting => format!("Other calls that remain on Restate: {waiting}\n"),
+        waiting => format!("Waiting calls and originals of moved timers on Restate: {waiting}\n"),
     };
     let forwarded = count(remainder.forwarded.len() as u64, "call");
     let heading = format!("Restate waits for {forwarded} on Abide, and a cancellation on Restate reaches them:");
@@ -247,12 +255,10 @@ fn abandon(context: &CliContext) -> Result<(), CliError> {
     while !listed.links.is_empty() || !listed.keys.is_empty() {
         for link in listed.links {
             let outcome = Outcome::failure(Failure::new(409, "the import from Restate was abandoned"));
-            let is_started = link.row.kind() == LinkKind::Started;
-            destination.push(if is_started {
-                copy::unknown_result(link.id, outcome)
-            } else {
-                ImportAction::Settle(link.id)
-            })?;
+            if link.is_unfinished && matches!(link.row.kind(), LinkKind::Started | LinkKind::Waiting) {
+                destination.push(copy::unknown_result(link.id.clone(), outcome))?;
+            }
+            destination.push(ImportAction::Settle(link.id))?;
         }
         for key in listed.keys {
             destination.push(ImportAction::Open(key.object))?;

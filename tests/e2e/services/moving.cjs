@@ -53,6 +53,7 @@ const clerk = restate.service({
   name: "Clerk",
   handlers: {
     pay: async (ctx, key) => await ctx.workflowClient(order, key).pay("clerk"),
+    cancel: async (ctx, id) => ctx.cancel(id),
     unlock: async (ctx, id) => ctx.resolveAwakeable(id, "unlocked"),
   },
 });

@@ -6,6 +6,7 @@
 //! | fields | a key whose queued calls have arrived | ignored |
 //! | a placeholder | work for its id or its key that is not held | refused with 409 |
 //! | a call | a link, an invocation or a result with its id | only the link is stored |
+//! | a call or a placeholder | a waiting call that was cancelled or erased | ignored |
 //! | a result | an invocation with its id that has no command in its journal | that invocation ends with the result |
 //! | a result | a stored result, or an erased placeholder | ignored |
 
@@ -49,6 +50,7 @@ fn carry_out(txn: &mut Txn<'_>, action: ImportAction) -> Result<Answer, ReadErro
         ImportAction::Fields(fields) => return write_fields(txn, fields),
         ImportAction::Result(result) => return store_result(txn, *result),
         ImportAction::Call(call) => return accept_call(txn, *call),
+        ImportAction::Waiting(call) => return hold_call(txn, *call),
         ImportAction::Started(call) => return add_placeholder(txn, *call),
         ImportAction::Promise(ImportedPromise { object, name, result: Some(result) }) => {
             let run = InvocationId::workflow(&object.service, &object.key);
@@ -166,35 +168,47 @@ fn link(txn: &mut Txn<'_>, id: InvocationId, source_id: String, kind: LinkKind) 
     txn.put::<ImportLinks>(&id, &ImportLinkRow { source_id, kind: kind.into(), is_cancelled: false });
 }
 
+fn hold_call(txn: &mut Txn<'_>, ImportedCall { invoke, source_id }: ImportedCall) -> Result<Answer, ReadError> {
+    let (id, target) = match validate(txn, &invoke) {
+        Ok(valid) => valid,
+        Err(refusal) => return Ok(refusal),
+    };
+    if txn.get::<ImportLinks>(&id)?.is_none() && !is_known(txn, id)? {
+        let row = accept::record(txn, id, &invoke, target);
+        let status = Some(Status::Queued(Empty {}));
+        txn.insert::<Invocations>(&id, &InvocationRow { status, absence: Absence::Held.into(), ..row });
+        link(txn, id, source_id, LinkKind::Waiting);
+    }
+    Ok(Answer::Done)
+}
+
 fn accept_call(txn: &mut Txn<'_>, ImportedCall { invoke, source_id }: ImportedCall) -> Result<Answer, ReadError> {
     let (id, target) = match validate(txn, &invoke) {
         Ok(valid) => valid,
         Err(refusal) => return Ok(refusal),
     };
-    if txn.get::<ImportLinks>(&id)?.is_some() {
+    let stored = txn.get::<Invocations>(&id)?;
+    if txn.get::<ImportLinks>(&id)?.is_some_and(|link| link.kind() != LinkKind::Waiting || stored.is_none()) {
         return Ok(Answer::Done);
     }
     link(txn, id, source_id, LinkKind::Copied);
     if let Some(object) = target.object() {
         away::note_copied(txn, object)?;
     }
-    // A held call that was passed to the source keeps its place in the queue there.
-    if let Some(mut held) = txn.get::<Invocations>(&id)?.filter(|row| row.absence() == Absence::Held) {
-        held.set_absence(Absence::None);
-        away::admit(txn, id, &mut held)?;
-    }
-    if is_known(txn, id)? {
-        return Ok(Answer::Done);
-    }
-    let mut row = accept::record(txn, id, &invoke, target);
+    // A held call takes the place that it has in the queue of the source.
+    let mut row = match stored.filter(|row| row.absence() == Absence::Held) {
+        Some(held) => InvocationRow { absence: Absence::None.into(), ..held },
+        None if is_known(txn, id)? => return Ok(Answer::Done),
+        None => accept::record(txn, id, &invoke, target),
+    };
     let due = Millis(invoke.execute_at);
     if due > txn.now() {
         row.status = Some(Status::Scheduled(due.0));
         row.execute_at = due.0;
-        txn.insert::<Invocations>(&id, &row);
+        txn.put::<Invocations>(&id, &row);
         start::set_timer(txn, TimerKey::start(due, id));
     } else {
-        txn.insert::<Invocations>(&id, &row);
+        txn.put::<Invocations>(&id, &row);
         away::admit(txn, id, &mut row)?;
     }
     Ok(Answer::Done)
@@ -205,10 +219,11 @@ fn add_placeholder(txn: &mut Txn<'_>, ImportedCall { invoke, source_id }: Import
         Ok(valid) => valid,
         Err(refusal) => return Ok(refusal),
     };
-    if txn.get::<ImportLinks>(&id)?.is_some_and(|link| link.kind() == LinkKind::Started) {
+    let held = txn.get::<Invocations>(&id)?.filter(|row| row.absence() == Absence::Held);
+    let kind = txn.get::<ImportLinks>(&id)?.map(|link| link.kind());
+    if kind == Some(LinkKind::Started) || (kind == Some(LinkKind::Waiting) && held.is_none()) {
         return Ok(Answer::Done);
     }
-    let held = txn.get::<Invocations>(&id)?.filter(|row| row.absence() == Absence::Held);
     if held.is_none() && is_known(txn, id)? {
         return Ok(in_use(id));
     }

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use abide_model::command::{FieldChange, Outcome};
 use abide_model::id::{InvocationId, Millis};
-use abide_model::import::{ImportAction, ImportedFields, ImportedKey, ImportedPromise, ImportedResult};
+use abide_model::import::{ImportAction, ImportedCall, ImportedFields, ImportedKey, ImportedPromise, ImportedResult};
 use abide_model::protocol::scope::Scope;
 use abide_model::protocol::{Failure, PromiseResult, Value};
 use bytes::Bytes;
@@ -113,7 +113,11 @@ impl<'a> Copier<'a> {
     }
 
     /// Copies calls that have not started, in their order. Returns the ids of those that Restate still had.
-    pub(super) fn copy_calls(&mut self, rows: &[&SourceInvocation]) -> Result<HashSet<InvocationId>, CliError> {
+    pub(super) fn copy_calls(
+        &mut self,
+        rows: &[&SourceInvocation],
+        action: fn(Box<ImportedCall>) -> ImportAction,
+    ) -> Result<HashSet<InvocationId>, CliError> {
         let mut copied = HashSet::new();
         let due_times = distinct_due_times(rows);
         for some in rows.chunks(LOOKUPS_PER_QUERY) {
@@ -125,8 +129,7 @@ impl<'a> Copier<'a> {
                 let Some(input) = inputs.take(row)? else { continue };
                 let mut call = row.call(self.catalog, input);
                 call.invoke.execute_at = due_times.get(&row.id).copied().unwrap_or(call.invoke.execute_at);
-                self.destination.push(ImportAction::Call(Box::new(call)))?;
-                self.moved.calls += 1;
+                self.destination.push(action(Box::new(call)))?;
                 copied.insert(row.id);
             }
         }

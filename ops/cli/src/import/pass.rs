@@ -8,8 +8,8 @@
 //! | a key that is no longer busy | copy its state, move its queue, and open it |
 //! | the end of an invocation with a placeholder | copy its result |
 //! | a parked invocation with a placeholder, or on a busy key | run it on Restate |
-//! | another call on a busy key; a delayed call whose sender has not finished and may cancel it | wait |
-//! | a call that was passed on from Abide, and cancelled there | kill it |
+//! | another call on a busy key; a delayed call whose sender has not finished and may cancel it | hold a copy, so that its id is known |
+//! | a held call that was cancelled or erased on Abide | kill it |
 //! | any other call | copy it |
 //! | the original of a call that has ended on Abide | give it the result, because its caller may wait there |
 //! | an original that has been cancelled | cancel its copy |
@@ -93,10 +93,19 @@ fn confirm_ends(restate: &Restate, links: &[ListedLink], rows: &[SourceInvocatio
             |ids: &[&str]| format!("sys_invocation_status WHERE id IN ({}) AND {condition}", sql_list(ids.to_vec()));
         absent.chunks(LOOKUPS_PER_QUERY).map(|ids| restate.count(&from(ids))).sum()
     };
-    if count("status = 'completed'")? == absent.len() as u64 {
+    confirm_absence(absent.len() as u64, CONFIRMATION_DELAY, count)
+}
+
+/// `count` returns how many of the `absent` invocations have a row with a condition.
+fn confirm_absence(
+    absent: u64,
+    delay: Duration,
+    count: impl Fn(&str) -> Result<u64, CliError>,
+) -> Result<(), CliError> {
+    if count("status = 'completed'")? == absent {
         return Ok(());
     }
-    std::thread::sleep(CONFIRMATION_DELAY);
+    std::thread::sleep(delay);
     if count("status <> 'completed'")? == 0 {
         return Ok(());
     }
@@ -108,6 +117,10 @@ fn confirm_ends(restate: &Restate, links: &[ListedLink], rows: &[SourceInvocatio
 #[derive(Default)]
 struct Actions<'r> {
     calls: Vec<&'r SourceInvocation>,
+    /// The calls that stay on Restate for now, and have no row on Abide.
+    waiting: Vec<&'r SourceInvocation>,
+    /// The held calls that get a placeholder. The next pass hands them over, unless a cancellation came first.
+    claimed: Vec<&'r SourceInvocation>,
     /// The parked invocations that run on Restate.
     handed_over: Vec<&'r SourceInvocation>,
     killed: Vec<&'r SourceInvocation>,
@@ -129,7 +142,11 @@ impl<'r> Situation<'r> {
         let mut situation =
             Self { links: HashMap::new(), busy: HashSet::new(), has_started: false, held: HashSet::new() };
         for link in &listed.links {
-            situation.links.insert(source_id(link)?, link);
+            let known = situation.links.entry(source_id(link)?).or_insert(link);
+            // An invocation in a scope has two placeholders, and counts as started only with both.
+            if link.row.kind() == LinkKind::Waiting {
+                *known = link;
+            }
         }
         let away: HashSet<_> = listed.keys.iter().filter(|key| !key.is_copied).map(|key| &key.object).collect();
         let started = rows.iter().filter(|row| situation.is_started(row.id)).filter_map(SourceInvocation::object);
@@ -179,7 +196,7 @@ impl<'r> Situation<'r> {
                     )));
                 }
                 Some((LinkKind::Detached, _)) => actions.killed.push(row),
-                Some(_) if row.is_scheduled() && !self.has_started => actions.killed.push(row),
+                Some((LinkKind::Copied, _)) if row.is_scheduled() && !self.has_started => actions.killed.push(row),
                 Some((LinkKind::Copied, link)) if link.is_unfinished => {}
                 Some((LinkKind::Copied, link)) => {
                     let gone =
@@ -188,9 +205,13 @@ impl<'r> Situation<'r> {
                     actions.resumed.extend(row.is_parked(catalog).then_some(row.id));
                 }
                 None if row.relayed_id().is_some_and(|id| !self.held.contains(&id)) => actions.killed.push(row),
-                None if is_busy => actions.handed_over.extend(row.is_parked(catalog).then_some(row)),
-                None if row.is_due_later() && has_started_sender => {}
-                None => actions.calls.push(row),
+                Some((LinkKind::Waiting, link)) if !link.is_unfinished => actions.killed.push(row),
+                None if is_busy && row.is_parked(catalog) => actions.handed_over.push(row),
+                Some(_) if is_busy && row.is_parked(catalog) => actions.claimed.push(row),
+                _ if is_busy || (row.is_due_later() && has_started_sender) => {
+                    actions.waiting.extend((link.is_none() && row.relayed_id().is_none()).then_some(row));
+                }
+                _ => actions.calls.push(row),
             }
         }
         Ok(actions)
@@ -235,7 +256,9 @@ impl<'a> Mover<'a> {
         // A repeated request must not bring fields for a key that its first copy has opened.
         self.copier.destination.flush()?;
         sort_by_queue(restate, &mut actions.calls)?;
-        let copied = self.copier.copy_calls(&actions.calls)?;
+        let copied = self.copier.copy_calls(&actions.calls, ImportAction::Call)?;
+        self.copier.moved.calls += copied.len() as u64;
+        self.copier.copy_calls(&actions.waiting, ImportAction::Waiting)?;
         let watched = situation.journals(&rows, &copied, catalog);
         for signal in signals::read(restate, &watched, &self.watched, context)? {
             self.copier.destination.push(ImportAction::Signal(Box::new(signal)))?;
@@ -249,6 +272,7 @@ impl<'a> Mover<'a> {
         for key in &free {
             self.copier.destination.push(ImportAction::Open(key.object.clone()))?;
         }
+        actions.claimed.iter().try_for_each(|row| self.copier.add_placeholders(row))?;
         for row in &actions.handed_over {
             self.copier.add_placeholders(row)?;
             actions.decisions.insert(row.id, Decision::RunsOnRestate);
@@ -256,7 +280,7 @@ impl<'a> Mover<'a> {
         // Restate gets no order before Abide has stored its cause.
         self.copier.destination.flush()?;
         self.watched = watched;
-        let orders = actions.killed.len() + actions.resumed.len() + actions.handed_over.len();
+        let orders = actions.killed.len() + actions.resumed.len() + actions.handed_over.len() + actions.claimed.len();
         self.send_orders(actions)?;
         let is_holder =
             |row: &&SourceInvocation| situation.is_started(row.id) && row.target(catalog).access() != Access::Shared;
@@ -290,11 +314,11 @@ impl<'a> Mover<'a> {
                     placeholders.push(link);
                     continue;
                 }
-                LinkKind::Copied if link.is_unfinished => {
+                LinkKind::Copied | LinkKind::Waiting if link.is_unfinished => {
                     let cancel = signals::numbered(link.id.clone(), SIGNAL_CANCEL, None);
                     self.copier.destination.push(ImportAction::Signal(Box::new(cancel)))?;
                 }
-                LinkKind::Copied | LinkKind::Detached => {}
+                LinkKind::Copied | LinkKind::Waiting | LinkKind::Detached => {}
             }
             self.copier.destination.push(ImportAction::Settle(link.id.clone()))?;
         }
@@ -382,4 +406,19 @@ fn sort_by_queue(restate: &Restate, calls: &mut [&SourceInvocation]) -> Result<(
     })?;
     calls.sort_by_key(|row| (places.get(&row.id).copied(), row.created_at));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::import::cluster::is_passing;
+
+    #[test]
+    fn absent_invocation_that_appears_again_repeats_the_pass() {
+        let confirm = |unfinished| {
+            confirm_absence(2, Duration::ZERO, |condition| Ok(if condition.contains("<>") { unfinished } else { 1 }))
+        };
+        assert!(confirm(0).is_ok());
+        assert!(confirm(1).is_err_and(|error| is_passing(&error)));
+    }
 }

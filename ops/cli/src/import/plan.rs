@@ -17,6 +17,10 @@ use crate::text::{Style, clean, count};
 
 /// The bytes that a scope adds to a key at most, with its brackets.
 const QUALIFIER_BYTES_MAX: usize = SCOPE_BYTES_MAX + "⟦⟧".len();
+const WITHOUT_JOURNAL: &str = "Warning: these retain no journal. If one completes an awakeable of a moved key just \
+                               before its end, that completion is lost. Let such invocations finish first:";
+const WITH_NEW_ID: &str = "Warning: these are in a scope, and get other ids. A cancellation by a stored id will \
+                           miss them, so the import needs --allow-new-ids:";
 
 #[derive(Serialize)]
 pub(super) struct ImportPlan {
@@ -26,6 +30,10 @@ pub(super) struct ImportPlan {
     delayed: u64,
     queued: u64,
     started: Vec<InvocationSummary>,
+    /// The started invocations whose journals end with them.
+    without_journal: Vec<InvocationSummary>,
+    /// The queued and delayed calls in scopes.
+    pub(super) with_new_id: Vec<InvocationSummary>,
     /// Kafka subscriptions, which do not move.
     subscriptions: Vec<String>,
 }
@@ -45,7 +53,11 @@ pub(super) fn read(restate: &Restate, catalog: &Catalog, context: &CliContext) -
     let (started, waiting): (Vec<_>, Vec<_>) =
         pass::unfinished(restate)?.into_iter().partition(|row| row.may_have_started(catalog));
     let delayed = waiting.iter().filter(|row| row.is_scheduled()).count() as u64;
+    let without_journal = started.iter().filter(|row| row.journal_retention_ms.unwrap_or_default() == 0);
+    let with_new_id = waiting.iter().filter(|row| row.abide_id(catalog) != row.id);
     Ok(ImportPlan {
+        without_journal: without_journal.map(|row| row.summary(catalog)).collect(),
+        with_new_id: with_new_id.map(|row| row.summary(catalog)).collect(),
         deployments: catalog.deployments.iter().map(|deployment| deployment.address().to_owned()).collect(),
         objects: restate.count("(SELECT DISTINCT scope, service_name, service_key FROM state)")?,
         results: restate.count("sys_invocation_status WHERE status = 'completed'")?,
@@ -133,6 +145,9 @@ impl ImportPlan {
         ] {
             text += &format!("  {}\n", count(number, noun));
         }
-        text + &super::subscription_lines(&self.subscriptions) + &super::started_table(&self.started, style)
+        text += &super::subscription_lines(&self.subscriptions);
+        text += &super::started_table(&self.started, style);
+        text += &super::invocation_table(WITHOUT_JOURNAL, &self.without_journal, style);
+        text + &super::invocation_table(WITH_NEW_ID, &self.with_new_id, style)
     }
 }

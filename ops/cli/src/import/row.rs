@@ -78,7 +78,7 @@ pub(super) struct SourceInvocation {
     pub(super) completed_at: Option<u64>,
     pub(super) start_at: Option<u64>,
     pub(super) retention_ms: Option<u64>,
-    journal_retention_ms: Option<u64>,
+    pub(super) journal_retention_ms: Option<u64>,
 }
 
 #[derive(Serialize)]

@@ -4,11 +4,12 @@
 
 use std::collections::HashMap;
 
+use abide_api::{Invocation, Status};
 use abide_model::command::Signal;
 use abide_model::id::{AwakeableId, InvocationId};
 use abide_model::protocol::{
-    AwakeableResult, CompleteAwakeable, Notification, NotificationId, NotificationResult, SIGNAL_CANCEL, SignalId,
-    SignalResult, Void,
+    AwakeableResult, CompleteAwakeable, Notification, NotificationId, NotificationResult, SIGNAL_CANCEL, SendSignal,
+    SignalId, SignalResult, Void,
 };
 use bytes::Bytes;
 use prost::Message as _;
@@ -17,10 +18,12 @@ use serde::Deserialize;
 use super::copy::LOOKUPS_PER_QUERY;
 use super::restate::{Restate, invalid, sql_list};
 use super::row::HexBytes;
+use crate::api::Path;
 use crate::context::CliContext;
 use crate::error::CliError;
 
 const COMPLETES_AWAKEABLE: &str = "Command: CompleteAwakeable";
+const SENDS_SIGNAL: &str = "Command: SendSignal";
 const SIGNALLED: &str = "Notification: Signal";
 
 /// The journal of an invocation on Restate.
@@ -55,7 +58,7 @@ pub(super) fn read(
     for some in ids.chunks(LOOKUPS_PER_QUERY) {
         let sql = format!(
             "SELECT id, index, entry_type, raw FROM sys_journal WHERE id IN ({}) \
-             AND entry_type IN ('{COMPLETES_AWAKEABLE}', '{SIGNALLED}')",
+             AND entry_type IN ('{COMPLETES_AWAKEABLE}', '{SENDS_SIGNAL}', '{SIGNALLED}')",
             sql_list(some.iter().map(String::as_str))
         );
         restate.for_each(&sql, |Entry { id, index, entry_type, raw }| {
@@ -73,6 +76,11 @@ pub(super) fn read(
                     AwakeableResult::Failure(failure) => SignalResult::Failure(failure),
                 });
                 signals.extend(awakeable.map(|awakeable| Signal::completing(awakeable, result)));
+            } else if entry_type == SENDS_SIGNAL {
+                let target = SendSignal::decode(raw.0).map_err(invalid)?.target_invocation_id.parse().ok();
+                if let Some(target) = target.filter(|it| !journals.contains_key(it) && !before.contains_key(it)) {
+                    report_signal(id, target, context)?;
+                }
             } else if let Some(copy) = &journal.copy {
                 match Notification::decode(raw.0).map_err(invalid)? {
                     Notification { id: Some(NotificationId::SignalIndex(index)), result } => {
@@ -85,6 +93,19 @@ pub(super) fn read(
         })?;
     }
     Ok(signals)
+}
+
+/// Reports a signal for an invocation that only Abide has. Without a link, each run would deliver it again.
+fn report_signal(sender: InvocationId, target: InvocationId, context: &CliContext) -> Result<(), CliError> {
+    let is_unfinished = match context.admin.get::<Invocation>(&Path::of(["invocations", &target.to_string()])) {
+        Err(CliError::Answered { status: 404, .. }) => false,
+        found => found?.status != Status::Completed,
+    };
+    if is_unfinished {
+        let text = format!("Cannot pass a cancellation or a signal of {sender} on to {target}: send it to Abide");
+        context.output.note(&text);
+    }
+    Ok(())
 }
 
 /// Returns whether the journal of an invocation on Restate has a cancellation.

@@ -67,6 +67,8 @@ pub(super) struct SourceOptions {
     pub(super) idempotency_retention: Option<String>,
     pub(super) workflow_completion_retention: Option<String>,
     pub(super) journal_retention: Option<String>,
+    inactivity_timeout: Option<String>,
+    abort_timeout: Option<String>,
 }
 
 /// The deployments of Restate.
@@ -241,6 +243,9 @@ fn copy_options(service: &SourceService, context: &CliContext) -> Result<(), Cli
             &here.workflow_completion_retention,
             &there.workflow_completion_retention,
         ),
+        journal_retention: if_different(&here.journal_retention, &there.journal_retention),
+        inactivity_timeout: if_different(&here.inactivity_timeout, &there.inactivity_timeout),
+        abort_timeout: if_different(&here.abort_timeout, &there.abort_timeout),
         ..ServiceChange::default()
     };
     if change != ServiceChange::default() {

@@ -130,8 +130,11 @@ async fn import_that_is_killed_once_has_every_effect_exactly_once() {
     for text in ["q1", "q2", "q3"] {
         queued.push(send(old, "/Book/locked/note/send", text).await);
     }
+    let withdrawn = send(old, "/Book/locked/note/send", "withdrawn").await;
+    timers.push(send(old, "/Book/locked/note/send?delay=10h", "kept").await);
+    send(old, "/restate/scope/eu/send/Book/locked/note", "renamed").await;
     let private = source.admin.request(Method::PATCH, "/services/Job").header("content-type", "application/json");
-    private.body(r#"{"public":false}"#).ok::<Value>().await;
+    private.body(r#"{"public":false,"abort_timeout":"45m"}"#).ok::<Value>().await;
     let rule = source.admin.request(Method::PUT, "/limits/rules").header("content-type", "application/json");
     rule.body(r#"[{"pattern":"eu","limits":{"concurrency":7}}]"#).ok::<Value>().await;
 
@@ -142,9 +145,15 @@ async fn import_that_is_killed_once_has_every_effect_exactly_once() {
         old.base(),
         free_port()
     );
+    cli.ok("cluster config set state_bytes_max 50000");
+    let refused = cli.run(&format!("{line} --dry-run"));
+    assert!(refused.stderr.contains("some objects exceed 50000 bytes"), "{refused:?}");
+    cli.ok("cluster config unset state_bytes_max");
     let plan = cli.ok(&format!("{line} --dry-run"));
-    assert_eq!([&plan["delayed"], &plan["queued"]], [some + 2, 3], "{plan}");
+    assert_eq!([&plan["delayed"], &plan["queued"]], [some + 3, 5], "{plan}");
     assert_eq!(plan["started"].as_array().unwrap().len(), some + 2);
+    assert!(cli.run(&format!("{line} --yes")).stderr.contains("would get other ids"));
+    let line = format!("{line} --allow-new-ids");
     assert_eq!(cli.run(&line).code, 2, "it needs a confirmation");
     assert_eq!(source.admin.get("/deployments").ok::<Value>().await["deployments"].as_array().unwrap().len(), 1);
     assert_eq!(admin.get("/services/Book").expect().await.status, 404);
@@ -190,6 +199,8 @@ async fn import_that_is_killed_once_has_every_effect_exactly_once() {
     assert!(admin.get("/now").expect().await.text().contains(r#""kind":"import""#));
     assert_eq!(admin.get("/services/Book/state/locked").expect().await.status, 503);
 
+    ingress.json("/Clerk/cancel", &withdrawn).expect().await;
+
     // The workflows on Restate must see this change, and those of their callbacks that come from Abide.
     ingress.json("/Book/0/note", "on Abide").ok::<Value>().await;
     let mut waiting = spawn("--wait");
@@ -224,7 +235,7 @@ async fn import_that_is_killed_once_has_every_effect_exactly_once() {
     let last: Value = ingress.get(&format!("/restate/invocation/{}/attach", queued[2])).ok().await;
     assert_eq!(last, json!(["resolved", "q1", "q2", "q3"]));
     until_equal(ingress, "/Book/locked/awakeable", Value::Null).await;
-    until_equal(ingress, "/restate/scope/eu/call/Book/locked/notes", json!(["unlocked"])).await;
+    until_equal(ingress, "/restate/scope/eu/call/Book/locked/notes", json!(["unlocked", "renamed"])).await;
     until_equal(ingress, "/Book/soon/notes", json!(["soon"])).await;
     for id in &timers {
         let moved = admin.request(Method::PATCH, &format!("/invocations/{id}/reschedule?delay=0s")).expect().await;
@@ -233,12 +244,15 @@ async fn import_that_is_killed_once_has_every_effect_exactly_once() {
     }
     assert_eq!(cli.ok(&line)["moved"], json!({ "fields": 0, "results": 0, "calls": 0 }));
     assert!(!admin.get("/now").expect().await.text().contains(r#""kind":"import""#));
+    assert_eq!(admin.get("/services/Job").ok::<Value>().await["abort_timeout"], "45m");
+    assert_eq!(plan["without_journal"].as_array().unwrap().len(), some);
 
     let mut counts: BTreeMap<String, u32> = BTreeMap::new();
     for line in std::fs::read_to_string(&ledger).unwrap().lines() {
         *counts.entry(line.to_owned()).or_default() += 1;
     }
-    let fixed = ["scoped", "refused 0", "q1", "q2", "q3", "soon", "on Abide", "late"].map(str::to_owned);
+    let fixed =
+        ["scoped", "refused 0", "q1", "q2", "q3", "kept", "renamed", "soon", "on Abide", "late"].map(str::to_owned);
     let of_orders = (0..some).flat_map(|n| {
         let payer = if n == 0 { "clerk" } else { "bob" };
         let done = [format!("ordered done{n}"), format!("ada paid done{n}"), format!("timer {n}")];

@@ -90,9 +90,10 @@ fn placeholder_after_an_interrupted_copy_removes_the_copied_fields() {
 }
 
 #[test]
-fn erased_placeholder_gets_no_result() {
+fn erased_key_gets_neither_the_result_nor_the_waiting_calls_of_the_source() {
     let mut world = World::new();
     import(&mut world, ImportAction::Started(moved(1)));
+    import(&mut world, ImportAction::Waiting(moved(2)));
     let erasure = Erasure {
         id: ErasureId::new(Millis(1), 1).to_bytes(),
         keys: KeySelection::prefix("S", "k"),
@@ -103,7 +104,10 @@ fn erased_placeholder_gets_no_result() {
         world.apply(fire());
     }
     assert_eq!(world.rows.all::<AwayKeys>(), []);
-    import(&mut world, result(1));
+    for action in [result(1), ImportAction::Started(moved(2)), ImportAction::Call(moved(2))] {
+        assert_eq!(import(&mut world, action), None);
+    }
+    assert_eq!(world.rows.all::<Invocations>(), []);
     assert_eq!(world.rows.all::<Completions>(), []);
 }
 
