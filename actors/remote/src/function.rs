@@ -146,7 +146,8 @@ fn oversized_request(pieces: &[Bytes]) -> RemoteFailure {
     let journal: usize = entries.iter().sum();
     let (index, largest) = entries.into_iter().enumerate().max_by_key(|(_, bytes)| *bytes).unwrap_or_default();
     paused(format!(
-        "{}: the state has {state} bytes, and the journal at least {journal}, of which entry {index} has {largest}",
+        "{}: the state has {state} bytes, and the journal at least {journal}, of which entry {index} has {largest}; \
+         the SDK's lazy state leaves the state out",
         InvokeError::RequestTooLarge
     ))
 }

@@ -15,7 +15,8 @@ use super::rule::AccessRule;
 /// The fields of request bodies that name the subject of a change, by path prefix. None holds a payload or a secret.
 const SUBJECTS: &[(&str, &[&str])] = &[
     ("/tokens", &["name", "role", "expires", "claims", "services", "key_prefixes"]),
-    ("/deployments", &["uri", "dry_run", "force", "deployment_ids"]),
+    ("/deployments", &["uri", "arn", "assume_role_arn", "dry_run", "force", "deployment_ids"]),
+    ("/limits/rules", &["pattern", "limits", "disabled"]),
     ("/kafka-clusters", &["name"]),
     ("/subscriptions", &["source", "sink", "id", "to", "partition"]),
     ("/erasures", &["service"]),
@@ -145,9 +146,11 @@ impl Drop for RequestRecord<'_> {
 
 fn subject(path: &str, body: &[u8]) -> Option<String> {
     let (_, names) = SUBJECTS.iter().find(|(prefix, _)| path.starts_with(prefix))?;
-    let fields: std::collections::BTreeMap<String, &RawValue> =
-        serde_json::from_slice(input::json_body(body).ok()?).ok()?;
-    let given = names.iter().filter_map(|name| {
+    let body = input::json_body(body).ok()?;
+    let items: Vec<std::collections::BTreeMap<String, &RawValue>> =
+        serde_json::from_slice(body).map(|one| vec![one]).or_else(|_| serde_json::from_slice(body)).ok()?;
+    let places = items.iter().flat_map(|fields| names.iter().map(move |name| (fields, name)));
+    let given = places.filter_map(|(fields, name)| {
         let value = fields.get(*name)?.get();
         // A URI may carry a password or a key.
         let value = if *name == "uri" && value.contains(['@', '?']) { "*****" } else { value };
