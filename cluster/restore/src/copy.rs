@@ -116,7 +116,7 @@ async fn record_erasures(
         match ErasureBatch::from_stored("ERASED", stored.into()) {
             Ok(unsaved) => erasures.extend(unsaved.erasures),
             Err(_) if order.allow_incomplete => {}
-            Err(error) => return Err(error.into()),
+            Err(error) => return Err(RestoreError::UnsavedErasures(error)),
         }
     }
     erasures.sort_by(|a, b| a.id.cmp(&b.id));

@@ -1,5 +1,6 @@
 //! Groups snapshots by cut. The snapshots of one cut are mutually consistent.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use abide_model::id::{Millis, PartitionId};
@@ -28,6 +29,7 @@ impl StoredCuts {
     /// partitions that are left out do not count for a whole cut.
     pub(crate) async fn of(repository: &Repository, order: &FillOrder) -> Result<Self, RestoreError> {
         let mut all = Vec::new();
+        let mut times = BTreeMap::new();
         let mut newest = 0;
         let mut passed = BTreeMap::new();
         let reads = stream::iter(0..repository.cluster().partitions).map(|partition| async move {
@@ -43,11 +45,17 @@ impl StoredCuts {
             newest = saved.iter().map(|meta| meta.cut).fold(newest, u64::max);
             saved.retain(|meta| order.as_of.is_none_or(|as_of| meta.created_at <= as_of));
             if !order.without.contains(&partition) {
+                times.extend(saved.iter().map(|meta| (meta.cut, meta.created_at)));
                 all.push(saved.iter().map(|meta| meta.cut).collect());
             }
             passed.insert(partition, unreadable);
         }
-        Ok(Self { whole: in_common(&all), newest, passed })
+        let mut whole = in_common(&all);
+        // As in `CutIndex::taken_by`, which knows nothing of partitions that are left out.
+        if order.as_of.is_some() {
+            whole.sort_by_key(|cut| Reverse(times.get(cut)));
+        }
+        Ok(Self { whole, newest, passed })
     }
 }
 

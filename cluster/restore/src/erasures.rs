@@ -55,6 +55,8 @@ pub struct RepeatedErasures {
     pub damage: Option<String>,
     /// The subscriptions that wait for an operator, because the records that they read again may recreate erased keys.
     pub paused_subscriptions: Vec<String>,
+    /// The keys of `repeated`, which that operator must erase again. Empty without subscriptions.
+    pub keys: Vec<KeySelection>,
 }
 
 /// The clusters whose erasures count for a past state.
@@ -297,6 +299,10 @@ struct Repetition<'a> {
     /// Erasures that all partitions have. Each snapshot names them again, and a check reads every partition.
     begun: BTreeSet<ErasureId>,
     stored_names: StoredNames,
+    paused_subscriptions: Vec<String>,
+    /// See [`RepeatedErasures::keys`].
+    keys: Vec<KeySelection>,
+    key_bytes: usize,
     damage: Option<String>,
 }
 
@@ -406,6 +412,14 @@ impl Repetition<'_> {
                 Ok(Vec::from_iter(redact(&entry, &is_erased).map(|redacted| put::<AuditEntries>(&place, &redacted))))
             })?;
         }
+        self.paused_subscriptions = subscriptions::pause_all(self.tables.store)?;
+        if !self.paused_subscriptions.is_empty() {
+            self.keys.extend(portion.by_id.values().cloned());
+            self.key_bytes += portion.bytes;
+        }
+        if self.key_bytes > SAVED_BYTES_MAX {
+            return Err(RestoreError::TooManyErasures);
+        }
         begin(portion, self.tables)
     }
 
@@ -471,6 +485,9 @@ pub(crate) async fn repeat(
         keyless: BTreeSet::new(),
         begun: BTreeSet::new(),
         stored_names: StoredNames::new(),
+        paused_subscriptions: Vec::new(),
+        keys: Vec::new(),
+        key_bytes: 0,
         damage,
     };
     found.add_all(&sources).await?;
@@ -481,12 +498,14 @@ pub(crate) async fn repeat(
     }
     found.refuse_undecided(&undecided).await?;
     found.begin_portion()?;
-    let mut report =
-        RepeatedErasures { unsupported: Vec::from_iter(found.keyless), damage: found.damage, ..Default::default() };
+    let mut report = RepeatedErasures {
+        unsupported: Vec::from_iter(found.keyless),
+        damage: found.damage,
+        repeated: Vec::new(),
+        paused_subscriptions: found.paused_subscriptions,
+        keys: found.keys,
+    };
     if found.is_supported { &mut report.repeated } else { &mut report.unsupported }.extend(found.ids);
-    if !report.repeated.is_empty() {
-        report.paused_subscriptions = subscriptions::pause_all(tables.store)?;
-    }
     Ok(report)
 }
 

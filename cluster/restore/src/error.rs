@@ -82,6 +82,8 @@ pub enum RestoreError {
          `--allow-incomplete` copies the tables without them"
     )]
     Incomplete { partition: PartitionId, entries: u64, source: Box<PartitionError> },
+    #[error("the folder's list of erasures is unusable: {0}. `--allow-incomplete` copies the tables without it")]
+    UnsavedErasures(#[source] SnapshotError),
     #[error("`{}` is not the data folder of a node", path.display())]
     NoNode { path: PathBuf },
     /// A partition to leave out does not exist, or none would remain.
@@ -125,7 +127,7 @@ impl RestoreError {
             Self::WhichCluster { .. } => "RS003",
             Self::NewerFeatures { .. } => "RS004",
             Self::Rows { .. } => "RS005",
-            Self::Incomplete { .. } => "RS006",
+            Self::Incomplete { .. } | Self::UnsavedErasures(_) => "RS006",
             Self::NoNode { .. } => "RS007",
             Self::InvalidLeftOut { .. } => "RS008",
             Self::InvalidPartitionCount { .. } | Self::SplitConflict { .. } => "RS009",

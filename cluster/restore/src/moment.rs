@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use abide_model::id::{Millis, PartitionId};
-use abide_snapshot::{Repository, SnapshotMeta, WholeCut};
+use abide_snapshot::{LATEST, Repository, SnapshotMeta, WholeCut};
 use abide_storage::{ExportedRows, StateStore, StorageError};
 use futures_util::stream;
 
@@ -16,7 +16,6 @@ use crate::{FillOrder, LogUse, RestoreError};
 
 /// Bytes of rows that move to the new store at once.
 const PAGE_BYTES: usize = 2 << 20;
-const LATEST: Millis = Millis(u64::MAX);
 
 /// The part of a restore that came from the continuous log.
 #[derive(Clone, Debug)]
@@ -52,18 +51,21 @@ impl Moment {
             None => missing_end(repository, &replay, groups[0], wanted).await?,
         };
         if let (Some(as_of), Some(hole)) = (order.as_of, &hole) {
-            let next = repository.cuts().await?.all_whole().iter().map(|cut| cut.ended_at).find(|time| *time > as_of);
+            let next = repository.cuts().await?.next_time(as_of);
             return Err(RestoreError::Hole { as_of, hole: hole.clone(), next });
         }
         let complete_at = wanted.min(replay.reach());
         let until = if order.replay.log == LogUse::Everything { wanted } else { complete_at };
         replay.advance(until, &mut ())?;
         let furthest = groups.iter().filter_map(|partition| replay.reach_of(*partition)).max();
+        let furthest = furthest.map(|time| time.min(wanted));
+        // The uploads of a node without a quorum have entries, but no later time.
+        let has_unused = until < wanted && replay.remaining_entries() > 0;
         let summary = Replayed {
             until: complete_at,
             entries: replay.applied_entries(),
             hole,
-            unused_until: furthest.map(|time| time.min(wanted)).filter(|time| *time > until),
+            unused_until: furthest.filter(|_| has_unused),
         };
         Ok(Some(Self { replay, until, summary }))
     }
@@ -160,7 +162,7 @@ async fn open(
     time: Millis,
 ) -> Result<Option<Replay>, RestoreError> {
     let cuts = repository.cuts().await?;
-    let Some(cut) = cuts.all_whole().iter().rev().find(|cut| cut.ended_at <= time) else { return Ok(None) };
+    let Some(cut) = cuts.taken_by(time).next() else { return Ok(None) };
     if !cut.is_logged(&repository.gaps(cut.founded_at).await?) {
         return Ok(None);
     }

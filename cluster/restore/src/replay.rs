@@ -198,6 +198,11 @@ impl Replay {
         self.applied_entries
     }
 
+    /// Returns the number of downloaded entries that are not applied.
+    pub(crate) fn remaining_entries(&self) -> u64 {
+        self.spool.entries() - self.applied_entries
+    }
+
     /// Returns the missing or damaged part of the log of `partition`, even if that does not end the reach.
     pub(crate) fn hole_of(&self, partition: PartitionId) -> Option<&LogHole> {
         self.spool.hole_of(partition)

@@ -97,8 +97,8 @@ async fn take_over(repository: &Repository, order: &RestoreOrder) -> Result<Repo
         return refuse("its newest backup is damaged");
     }
     let has_hole = report.replayed.as_ref().is_some_and(|replayed| replayed.hole.is_some());
-    if has_hole || report.meta_damage.is_some() || report.partitions.iter().any(|restored| restored.is_behind_log) {
-        return refuse("a part of its log is missing or damaged");
+    if has_hole || report.meta_damage.is_some() || has_unmarked_log(repository, report).await? {
+        return refuse("a part of its log, or the cut on which that begins, is missing or damaged");
     }
     if report.restrictions.iter().any(|restriction| restriction.cluster != report.from) {
         return refuse("a related cluster has restricted its access, and may have been a drill");
@@ -121,6 +121,13 @@ async fn take_over(repository: &Repository, order: &RestoreOrder) -> Result<Repo
     repository.claim(&folder.timeline).await?;
     repository.check_disk(&order.store_uuid).await?;
     folder.complete(order)
+}
+
+/// Returns whether the restore has ignored a log because the mark of its start is missing.
+async fn has_unmarked_log(repository: &Repository, report: &Report) -> Result<bool, RestoreError> {
+    let Some(behind) = report.partitions.iter().find(|restored| restored.is_behind_log) else { return Ok(false) };
+    let founded_at = repository.manifest(behind.id).await?.meta.founded_at;
+    Ok(repository.gaps(founded_at).await?.is_empty())
 }
 
 /// Returns whether the store has later states than the restored ones, other than those of an interrupted cut.

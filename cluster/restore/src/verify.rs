@@ -3,12 +3,10 @@
 use std::path::Path;
 
 use abide_model::id::{Millis, PartitionId};
-use abide_snapshot::{CutIndex, LogRange, Repository, SnapshotError};
+use abide_snapshot::{CutIndex, LATEST, LogRange, Repository, SnapshotError};
 
 use crate::RestoreError;
 use crate::replay::{Replay, ReplayOrder};
-
-const LATEST: Millis = Millis(u64::MAX);
 
 /// A part of a range that is sound throughout, or has one fault.
 #[derive(Clone, Debug, PartialEq, Eq)]

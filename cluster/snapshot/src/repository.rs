@@ -50,7 +50,7 @@ mod timeline;
 
 pub use collect::{Collected, SnapshotRetention};
 pub use create::{Created, PointerMove, REUSE_AGE};
-pub use cuts::{CutIndex, WholeCut};
+pub use cuts::{CutIndex, LATEST, WholeCut};
 pub use erasures::{ERASURE_SPREAD_MS, ErasureBatch};
 pub use heartbeat::Heartbeat;
 pub use log::{LOG_SEARCH_DEPTH, LOG_SKEW_MS, LogEnd, LogGap, SegmentName};
@@ -92,7 +92,7 @@ impl Repository {
             on_calling_thread: false,
             damaged: check::DamagedParts::default(),
             cut_cache: Arc::default(),
-            latest_upload: Millis(u64::MAX),
+            latest_upload: LATEST,
         }
     }
 

@@ -57,7 +57,12 @@ impl Credentials {
             (Some(token), ..) => Some(parse_token(&token, "--token")),
             (_, Some(path), _) => Some(from_file(&path)),
             (.., Some(token)) => Some(parse_token(&token, "ABIDE_TOKEN")),
-            _ => variable("ABIDE_TOKEN_FILE").map(|path| from_file(path.as_ref())),
+            _ => variable("ABIDE_TOKEN_FILE").map(|path| {
+                from_file(path.as_ref()).map_err(|error| match error {
+                    CliError::Usage(cause) => CliError::Usage(format!("{cause}; correct or unset ABIDE_TOKEN_FILE")),
+                    other => other,
+                })
+            }),
         };
         let ca = args.ca.or_else(|| variable("ABIDE_CA").map(PathBuf::from)).map(|path| read_ca(&path));
         Ok(Self { token: token.transpose()?, ca: ca.transpose()?, logins: LoginStore::load()? })

@@ -28,7 +28,7 @@ const _: () = assert!(GRACE.as_secs() > 8 * abide_snapshot::REUSE_AGE.as_secs())
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NotSaved {
-    #[error("this node does not lead the partition")]
+    #[error("its leader has changed; try again")]
     NotHere,
     #[error("timed out waiting for the partition's state")]
     NoState,

@@ -84,7 +84,8 @@ impl Snapshots {
     pub(super) async fn serve_save(&self, save: &Save) -> SavedAll {
         let ids = save.partitions.iter().copied().map(PartitionId);
         let (led, others): (Vec<_>, Vec<_>) = ids.partition(|id| self.router.cluster().route(*id) == Route::Here);
-        let mut partitions: Vec<_> = others.into_iter().map(|id| failed(id, "its leader has changed")).collect();
+        let mut partitions: Vec<_> =
+            others.into_iter().map(|id| failed(id, "its leader has changed; try again")).collect();
         partitions.extend(self.save_here(led, save.cut).await);
         SavedAll { partitions }
     }

@@ -40,7 +40,7 @@ pub(super) async fn load(
     let scratch = ScratchStore::create(order.folder)?;
     let progress = ReplayProgress { stage: ReplayStage::Loading, done: 0, total: 0 };
     let mut loader = CutLoader { repository, store: &scratch.store, observer, progress, passed: Vec::new() };
-    for cut in cuts.all_whole().iter().rev().filter(|cut| cut.ended_at <= order.from) {
+    for cut in cuts.taken_by(order.from) {
         let Some(mut groups) = loader.load_cut(cut, order.partitions).await? else { continue };
         if order.partitions.contains(&PartitionId::META) {
             let meta = loader.load_meta(cut, cuts.meta_time(order.from)).await?;
@@ -49,7 +49,7 @@ pub(super) async fn load(
         let passed = loader.passed;
         return Ok(LoadedCut { groups, cut: cut.clone(), passed, scratch });
     }
-    let earliest = cuts.all_whole().iter().map(|cut| cut.ended_at).find(|time| *time > order.from);
+    let earliest = cuts.next_time(order.from);
     Err(RestoreError::NoCut { earliest, passed: loader.passed })
 }
 

@@ -91,6 +91,8 @@ struct RunChain {
     start: u64,
     /// The last index without a missing one before it.
     end: u64,
+    /// The time at which `end` was saved. A run without that entry claims a later time only if its clock was ahead.
+    end_saved_at: Millis,
     complete_at: Millis,
     /// The offsets of two records in the chain's list, which begins with an empty one.
     last_taken: u64,
@@ -117,6 +119,7 @@ impl RunChain {
         Ok(Self {
             start: index,
             end: index,
+            end_saved_at: complete_at,
             complete_at,
             last_taken: head,
             last_linked: head,
@@ -126,10 +129,6 @@ impl RunChain {
     }
 
     fn add(&mut self, run: &LogRun, uploaded_at: Millis, file: &mut RunFile) -> io::Result<()> {
-        // Its time adds nothing to that of the snapshot, unless its clock was ahead.
-        if run.last < self.start {
-            return Ok(());
-        }
         // A run without new entries is never linked, so it needs no record.
         let has_news = run.last > self.end.max(run.after);
         let offset = if has_news { file.append(&run.to_stored())? } else { 0 };
@@ -138,9 +137,12 @@ impl RunChain {
         self.unlinked.insert(place, SpooledRun { after: run.after, last: run.last, complete_at, uploaded_at, offset });
         let mut count = 0;
         while let Some(run) = self.unlinked.get(count).filter(|run| run.after <= self.end) {
-            self.complete_at = self.complete_at.max(run.complete_at);
+            let complete_at =
+                if run.last < self.end { run.complete_at.min(self.end_saved_at) } else { run.complete_at };
+            self.complete_at = self.complete_at.max(complete_at);
             if run.last > self.end {
                 self.end = run.last;
+                self.end_saved_at = run.uploaded_at;
                 file.link(self.last_linked, run.offset)?;
                 self.last_linked = run.offset;
             }

@@ -91,5 +91,6 @@ async fn repeated_erasure_pauses_the_subscriptions_and_is_refused_at_startup() {
     assert!(!restored::<Subscriptions>(&repository, |_| {}).await.subscriptions["sub_1"].paused);
     record_erasure(&repository, FOUNDED_AT, 1, "ada").await;
     assert!(restored::<Subscriptions>(&repository, |_| {}).await.subscriptions["sub_1"].paused);
+    assert_eq!(report(&repository, |_| {}).await.erasures.keys[0].key, "ada");
     assert!(refusal_at_startup(&repository).await.contains("erased keys"));
 }

@@ -13,8 +13,8 @@ use abide_model::id::{Millis, PartitionId};
 use abide_model::table::{AccessTokens, AuditEntries, Cluster, ClusterRow, Erasures};
 use abide_model::view::View as _;
 use abide_restore::{
-    CheckedPeriod, CopyOrder, ErasureDecision, ErasureScope, ReplayOptions, Report, RestoreOrder, SavedErasures,
-    UndoneErasures, copy, restore, resume, verify,
+    CheckedPeriod, CopyOrder, ErasureDecision, ErasureScope, LogUse, ReplayOptions, Report, RestoreOrder,
+    SavedErasures, UndoneErasures, copy, restore, resume, verify,
 };
 use abide_snapshot::{
     Depth, ErasureBatch, LogGap, LogRun, MemoryStore, Repository, SavedEntry, Segment, SnapshotMeta, Timeline,
@@ -475,7 +475,7 @@ async fn earlier_segment_from_a_clock_that_was_ahead_extends_no_restore() {
     let repository = logged(Vec::new()).await;
     upload(&repository, 11..=12).await;
     let mut segment = Segment::new(FOUNDED_AT);
-    segment.runs.extend(GROUPS.map(|id| LogRun::new(id, 9, Vec::new())));
+    segment.runs.extend(GROUPS.map(|id| LogRun::new(id, 10, Vec::new())));
     segment.runs.iter_mut().for_each(|run| run.complete_at = 900_000);
     repository.put_segment(&segment, Millis(900_000), 0).await.unwrap();
     assert_eq!(report(&repository, |_| {}).await.replayed.unwrap().until, Millis(12_000));
@@ -501,4 +501,47 @@ async fn saved_folder_records_its_unsaved_erasures_beside_earlier_snapshots() {
     let empty = Arc::new(MemoryStore::default());
     copy(empty.clone(), &saving).await.unwrap();
     assert!(empty.keys().iter().all(|key| !key.contains("/erasures/")), "a record names the erased key");
+}
+
+#[tokio::test]
+async fn cut_from_a_clock_that_was_behind_serves_no_earlier_moment() {
+    let repository = logged(Vec::new()).await;
+    upload(&repository, 11..=15).await;
+    for id in GROUPS {
+        let meta = snapshot_meta(id, 20, 2, codec::features());
+        save_as(&repository, SnapshotMeta { founded_at: FOUNDED_AT, created_at: Millis(2_000), ..meta }, vec![]).await;
+    }
+    for log in [LogUse::Horizon, LogUse::Ignore] {
+        let earlier = report(&repository, |order| {
+            order.as_of = Some(Millis(12_000));
+            order.replay.log = log;
+        });
+        assert_eq!(earlier.await.cut, Some(1));
+    }
+    assert_eq!(report(&repository, |_| {}).await.cut, Some(2));
+}
+
+#[tokio::test]
+async fn log_that_began_after_the_last_cut_allows_a_restore_at_startup() {
+    let repository = logged(Vec::new()).await;
+    repository.put_gap(FOUNDED_AT, LogGap::start(Millis(12_000))).await.unwrap();
+    upload(&repository, 12..=12).await;
+    let folder = tempfile::tempdir().unwrap();
+    let outcome = resume(Arc::clone(repository.store()), folder.path(), "disk", ReplayOptions::default()).await;
+    assert_eq!(outcome.unwrap().unwrap().cut, Some(1));
+}
+
+#[tokio::test]
+async fn entry_beyond_the_horizon_is_reported_until_it_is_used() {
+    let repository = logged(Vec::new()).await;
+    upload(&repository, 11..=12).await;
+    let entry = Entry { proposed_at: 12_500, ..Entry::default() };
+    let mut segment = Segment::new(FOUNDED_AT);
+    segment.runs.push(LogRun::new(P1, 12, vec![SavedEntry { term: 4, data: codec::encode(&entry) }]));
+    segment.runs[0].read_at = 13_000;
+    repository.put_segment(&segment, Millis(13_000), 0).await.unwrap();
+    for (log, expected) in [(LogUse::Horizon, Some(Millis(12_000))), (LogUse::Everything, None)] {
+        let replayed = report(&repository, |order| order.replay.log = log).await.replayed.unwrap();
+        assert_eq!(replayed.unused_until, expected);
+    }
 }

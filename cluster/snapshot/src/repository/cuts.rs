@@ -13,6 +13,8 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use super::{REQUESTS_MAX, Repository};
 use crate::{SnapshotError, SnapshotId};
 
+/// The moment that stands for the newest state.
+pub const LATEST: Millis = Millis(u64::MAX);
 /// Most incomplete cuts that are kept for a slow partition: 21 hours at the default interval.
 const PENDING_CUTS_MAX: usize = 128;
 /// Most snapshots of a partition that are kept for their age alone. A day at the default interval has 144.
@@ -110,11 +112,27 @@ impl CutIndex {
         self.entries.iter().filter(|(id, _)| id.partition == partition).map(|(_, entry)| entry.created_at).min()
     }
 
+    /// Returns the whole cuts that were taken by `moment`, the closest first. After a wrong clock, the times of cuts have
+    /// another order than their numbers. Only [`LATEST`] goes by the numbers.
+    pub fn taken_by(&self, moment: Millis) -> impl Iterator<Item = &WholeCut> {
+        let mut cuts = Vec::from_iter(self.whole.iter().filter(|cut| cut.ended_at <= moment));
+        if moment != LATEST {
+            cuts.sort_by_key(|cut| cut.ended_at);
+        }
+        cuts.into_iter().rev()
+    }
+
+    /// Returns the time of the first whole cut after `moment`.
+    #[must_use]
+    pub fn next_time(&self, moment: Millis) -> Option<Millis> {
+        self.whole.iter().map(|cut| cut.ended_at).filter(|time| *time > moment).min()
+    }
+
     /// Returns the time up to which snapshots of the meta group count for a restore of `moment`. That group saves its
     /// share of a cut independently, so its only snapshot may be later than those of the partitions.
     #[must_use]
     pub fn meta_time(&self, moment: Millis) -> Millis {
-        let cut = self.whole.iter().rfind(|cut| cut.ended_at <= moment);
+        let cut = self.taken_by(moment).next();
         let end = cut.and_then(|cut| self.ends.get(&cut.number)).map(|end| end.created_at);
         moment.max(end.max(self.oldest_time(PartitionId::META)).unwrap_or_default())
     }

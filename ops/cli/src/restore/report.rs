@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use abide_api::{Time, span};
-use abide_model::erasure::ErasureId;
+use abide_model::erasure::{ErasureId, KeySelection};
 use abide_model::hold::is_copy_id;
 use abide_model::id::Millis;
 use abide_restore::{
@@ -18,8 +18,8 @@ use crate::transaction::{risk_warnings, risks_document};
 
 /// Snapshots further apart than this are reported as taken at different times.
 const APART: Duration = Duration::from_secs(5);
-/// A smaller lead of some partitions' logs is the normal distance between the uploads of two nodes.
-const UNUSED_LOG_MIN: Duration = Duration::from_secs(10);
+/// A smaller distance between meta and the partitions is normal, because nodes upload independently.
+const META_DISTANCE_MIN: Duration = Duration::from_secs(10);
 const ERASURES_NAMED_MAX: usize = 10;
 /// The default time for which `abide_steps.results` keeps the rows of an ended flow.
 const POSTGRES_STEPS_KEPT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
@@ -58,6 +58,7 @@ pub(super) fn render(report: &Report, now: Millis) -> Value {
             "restored": deployment.is_restored,
         })
     };
+    let keys = |keys: &KeySelection| json!({ "service": keys.service, "key": keys.key, "prefix": keys.is_prefix });
     let restriction = |restriction: &AccessRestriction| {
         json!({
             "cluster_id": restriction.cluster,
@@ -104,6 +105,7 @@ pub(super) fn render(report: &Report, now: Millis) -> Value {
             "unsupported": names(&report.erasures.unsupported),
             "damage": report.erasures.damage,
             "paused_subscriptions": report.erasures.paused_subscriptions,
+            "keys": report.erasures.keys.iter().map(keys).collect::<Vec<_>>(),
         },
     })
 }
@@ -121,9 +123,10 @@ fn describe_replay(replayed: &Replayed, as_of: Option<Millis>, style: &Style) ->
         let text = format!("The log ends before {as_of}: the cluster was idle or down since, or could not upload.");
         lines.push(style.paint(Tone::Warning, &text));
     }
-    if let Some(unused) = replayed.unused_until.filter(|unused| replayed.until + UNUSED_LOG_MIN < *unused) {
+    if let Some(unused) = replayed.unused_until {
         let text = format!(
-            "The log of some partitions reaches {}. To use it, empty the folder and add --everything.",
+            "Some partitions have later changes, and their log reaches {} or further. To use them, empty the folder \
+             and add --everything.",
             date(Time(unused))
         );
         lines.push(style.paint(Tone::Warning, &text));
@@ -145,10 +148,15 @@ fn describe_erasures(erasures: &RepeatedErasures, undone: &UndoneErasures, style
     if !erasures.paused_subscriptions.is_empty() {
         let text = format!(
             "These subscriptions are paused, because their records may create erased keys again: {}. Run \
-             `abide subscriptions resume ID`, and erase the keys again once the handlers have caught up.",
+             `abide subscriptions resume ID`, and erase these keys again once the handlers have caught up:",
             erasures.paused_subscriptions.join(", ")
         );
         lines.push(style.paint(Tone::Bad, &clean(&text)));
+        for KeySelection { service, key, is_prefix } in erasures.keys.iter().take(ERASURES_NAMED_MAX) {
+            let kind = if *is_prefix { "prefix" } else { "key" };
+            lines.push(clean(&format!("  {service}, {kind} `{key}`")));
+        }
+        lines.extend((erasures.keys.len() > ERASURES_NAMED_MAX).then(|| "  and more in `--json`".to_owned()));
     }
     if let Some(damage) = &erasures.damage {
         let text = format!("A part of the store is unreadable, so the restore may have missed an erasure: {damage}.");
@@ -194,7 +202,7 @@ fn describe_meta(report: &Report, style: &Style) -> Vec<String> {
     if let Some(saved) = report.meta_created_at {
         lines.push(format!("{} cluster settings were restored.", report.settings));
         let (first, last) = report.span();
-        if saved + UNUSED_LOG_MIN < first || last + UNUSED_LOG_MIN < saved {
+        if saved + META_DISTANCE_MIN < first || last + META_DISTANCE_MIN < saved {
             warnings.push(format!("The settings, deployments and tokens are as of {}.", date(Time(saved))));
         }
     } else {
@@ -261,11 +269,18 @@ pub(super) fn describe(report: &Report, args: &Args, now: Millis, style: &Style)
     line(String::new());
     report.replayed.iter().flat_map(|replayed| describe_replay(replayed, args.as_of, style)).for_each(&mut line);
     let (first, last) = report.span();
-    line(format!("Changes after {} ({} ago) are lost.", date(Time(first)), age(first)));
+    let loss = if args.everything { "may be lost" } else { "are lost" };
+    line(format!("Changes after {} ({} ago) {loss}.", date(Time(first)), age(first)));
     if first.plus(Millis::of(POSTGRES_STEPS_KEPT)) < now {
         let text = "Restored flows may repeat steps of `cx.transact`, because Postgres keeps their results for 7 days \
                     by default.";
         line(style.paint(Tone::Warning, text));
+    }
+    let log_time = report.partitions.iter().map(|restored| restored.log_time).max().unwrap_or_default();
+    if args.as_of.is_some_and(|as_of| as_of + APART < log_time) {
+        let text =
+            format!("A clock of the cluster was wrong, so this state may have changes up to {}.", date(Time(log_time)));
+        line(style.paint(Tone::Bad, &text));
     }
     for partition in &report.left_out {
         let text = format!("{partition} starts empty: its objects, invocations and schedules are lost.");
@@ -407,7 +422,11 @@ mod tests {
             }],
             meta_damage: Some("a hole".into()),
             replayed: None,
-            erasures: RepeatedErasures { paused_subscriptions: vec!["sub_1".into()], ..RepeatedErasures::default() },
+            erasures: RepeatedErasures {
+                paused_subscriptions: vec!["sub_1".into()],
+                keys: vec![KeySelection::prefix("User", "eu-")],
+                ..RepeatedErasures::default()
+            },
             passed: Vec::new(),
         }
     }
@@ -419,7 +438,7 @@ mod tests {
             from: "x".parse().unwrap(),
             data: "d".into(),
             cluster: None,
-            as_of: None,
+            as_of: Some(Millis(1_700_000_000_000)),
             newest_of_each: false,
             everything: false,
             without_log: false,
@@ -448,6 +467,8 @@ mod tests {
             "--ignore-erasures-of c3",
             "may be lost, because a hole.",
             "erased keys again: sub_1.",
+            "User, prefix `eu-`",
+            "may have changes up to 2023-11-14T22:14:19.990Z",
             "p2 starts empty",
             "These erasures are undone",
             "`abide projections reset SERVICE`",

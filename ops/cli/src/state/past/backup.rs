@@ -281,7 +281,7 @@ impl ContinuousLog {
     }
 
     fn cut_after(&self, time: Millis) -> Option<Millis> {
-        self.cut_times.iter().copied().find(|cut| *cut > time)
+        self.cut_times.iter().copied().filter(|cut| *cut > time).min()
     }
 
     fn unknown(&self, from: Millis, until: Millis, fault: Option<String>) -> UnknownPeriod {
