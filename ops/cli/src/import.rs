@@ -250,7 +250,9 @@ fn abandon(context: &CliContext) -> Result<(), CliError> {
     let mut listed = destination.list()?;
     let started = listed.links.iter().filter(|link| link.row.kind() == LinkKind::Started).count() as u64;
     let keys = listed.keys.len() as u64;
-    let subject = format!("{} and the state of {}", count(started, "started invocation"), count(keys, "key"));
+    let waiting = listed.links.iter().filter(|link| link.row.kind() == LinkKind::Waiting).count() as u64;
+    let calls = format!("{}, {}", count(started, "started invocation"), count(waiting, "waiting call"));
+    let subject = format!("{calls} and the state of {}", count(keys, "key"));
     context.output.confirm(&format!("Give up {subject}? Stop Restate first, or calls can run on both servers."))?;
     while !listed.links.is_empty() || !listed.keys.is_empty() {
         for link in listed.links {
@@ -266,5 +268,6 @@ fn abandon(context: &CliContext) -> Result<(), CliError> {
         destination.flush()?;
         listed = destination.list()?;
     }
-    context.output.result(&serde_json::json!({ "started": started, "keys": keys }), |_| format!("Gave up {subject}.\n"))
+    let counts = serde_json::json!({ "started": started, "waiting": waiting, "keys": keys });
+    context.output.result(&counts, |_| format!("Gave up {subject}.\n"))
 }

@@ -253,12 +253,13 @@ impl<'a> Mover<'a> {
         let free: Vec<_> = listed.keys.iter().filter(|key| !situation.busy.contains(&key.object)).collect();
         let uncopied: Vec<_> = free.iter().filter(|key| !key.is_copied).map(|key| &key.object).collect();
         self.copier.copy_objects(&uncopied)?;
+        // These come first, because a call that runs may cancel one.
+        self.copier.copy_calls(&actions.waiting, ImportAction::Waiting)?;
         // A repeated request must not bring fields for a key that its first copy has opened.
         self.copier.destination.flush()?;
         sort_by_queue(restate, &mut actions.calls)?;
         let copied = self.copier.copy_calls(&actions.calls, ImportAction::Call)?;
         self.copier.moved.calls += copied.len() as u64;
-        self.copier.copy_calls(&actions.waiting, ImportAction::Waiting)?;
         let watched = situation.journals(&rows, &copied, catalog);
         for signal in signals::read(restate, &watched, &self.watched, context)? {
             self.copier.destination.push(ImportAction::Signal(Box::new(signal)))?;

@@ -265,7 +265,6 @@ fn turn_that_broke_a_limit_leaves_a_letter_when_it_is_one_way() {
     }
 }
 
-/// Callers can fetch the retained result, so no operator is needed.
 #[test]
 fn workflow_error_for_a_kafka_record_leaves_a_letter() {
     let invoked_by = abide_model::subscription::derive_id("source", "sink").into();
@@ -275,6 +274,7 @@ fn workflow_error_for_a_kafka_record_leaves_a_letter() {
     assert_eq!(letters(&world).len(), 1);
 }
 
+/// Callers can fetch the retained result, so no operator is needed.
 #[test]
 fn workflow_error_leaves_no_letter() {
     let run = |key| Invoke { one_way: true, ..run_call(key) };
