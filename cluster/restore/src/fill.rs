@@ -49,6 +49,8 @@ pub struct Report {
     pub left_out: Vec<PartitionId>,
     /// The cut that all restored snapshots share, if any.
     pub cut: Option<u64>,
+    /// Whether a later cut than the one for `as_of` has an earlier date, so that one of their clocks was wrong.
+    pub has_doubtful_date: bool,
     /// See [`crate::exchange`].
     pub gaps: Vec<Gap>,
     /// Present if there are gaps, or if partitions are left out.
@@ -136,6 +138,7 @@ pub(crate) async fn fill_from(
     let split = PartitionSplit::of(repository, order)?;
     let cuts = StoredCuts::of(repository, order).await?;
     let newest_cut = cuts.newest;
+    let has_doubtful_date = cuts.whole.first() != cuts.whole.iter().max();
     let mut replayed = None;
     let mut replayed_meta = None;
     let mut loaded = match moment {
@@ -206,6 +209,7 @@ pub(crate) async fn fill_from(
     }
     let report = Report {
         cut: cut.filter(|cut| loaded.iter().all(|one| one.manifest.meta.cut == *cut)),
+        has_doubtful_date,
         from: repository.cluster().cluster_id.clone(),
         cluster_id: order.cluster_id.clone(),
         partitions,

@@ -84,15 +84,16 @@ impl CutLoader<'_> {
         Ok(Some(groups))
     }
 
-    /// The meta group exchanges no messages, so its snapshot need not belong to the cut. One without the cut's log is
-    /// the last choice.
+    /// The meta group exchanges no messages, so its snapshot need not belong to the cut. One without the cut's log, or
+    /// from a clock that was behind, is the last choice.
     async fn load_meta(&mut self, cut: &WholeCut, as_of: Millis) -> Result<Option<ReplayedGroup>, RestoreError> {
         let mut candidates = Candidates::of(self.repository, PartitionId::META, Some(as_of)).await?;
+        let is_backdated = |meta: &SnapshotMeta| meta.cut > cut.number && meta.created_at < cut.created_at;
         let mut without_log = VecDeque::new();
         let mut group = None;
         while group.is_none() {
             let manifest = match candidates.next().await? {
-                Some((_, manifest)) if !shares_log(&manifest.meta, cut) => {
+                Some((_, manifest)) if !shares_log(&manifest.meta, cut) || is_backdated(&manifest.meta) => {
                     without_log.push_back(manifest);
                     continue;
                 }

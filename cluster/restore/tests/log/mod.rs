@@ -516,7 +516,9 @@ async fn cut_from_a_clock_that_was_behind_serves_no_earlier_moment() {
             order.as_of = Some(Millis(12_000));
             order.replay.log = log;
         });
-        assert_eq!(earlier.await.cut, Some(1));
+        let earlier = earlier.await;
+        assert!(earlier.cut == Some(1) && earlier.has_doubtful_date, "{earlier:?}");
+        assert!(log == LogUse::Ignore || earlier.meta_created_at == Some(Millis(12_000)), "{earlier:?}");
     }
     assert_eq!(report(&repository, |_| {}).await.cut, Some(2));
 }

@@ -78,6 +78,7 @@ pub(super) fn render(report: &Report, now: Millis) -> Value {
         "newest": date(Time(last)),
         "span_ms": last.0 - first.0,
         "cut": report.cut,
+        "doubtful_date": report.has_doubtful_date,
         "loss_window_ms": now.0.saturating_sub(first.0),
         "messages": {
             "lost": report.lost(),
@@ -282,6 +283,11 @@ pub(super) fn describe(report: &Report, args: &Args, now: Millis, style: &Style)
             format!("A clock of the cluster was wrong, so this state may have changes up to {}.", date(Time(log_time)));
         line(style.paint(Tone::Bad, &text));
     }
+    if report.has_doubtful_date {
+        let text =
+            "A clock of the cluster was wrong: a later cut has an earlier date. This state may be older than stated.";
+        line(style.paint(Tone::Bad, text));
+    }
     for partition in &report.left_out {
         let text = format!("{partition} starts empty: its objects, invocations and schedules are lost.");
         line(style.paint(Tone::Bad, &text));
@@ -398,6 +404,7 @@ mod tests {
             from: "c1".into(),
             cluster_id: "c2".into(),
             cut: None,
+            has_doubtful_date: true,
             partitions: vec![restored(0, 1_700_000_000_000), restored(1, 1_700_000_060_000)],
             partition_count: 3,
             left_out: vec![PartitionId(2)],
@@ -469,6 +476,7 @@ mod tests {
             "erased keys again: sub_1.",
             "User, prefix `eu-`",
             "may have changes up to 2023-11-14T22:14:19.990Z",
+            "may be older than stated",
             "p2 starts empty",
             "These erasures are undone",
             "`abide projections reset SERVICE`",

@@ -51,6 +51,9 @@ pub(super) fn restore_if_wanted(config: &Config, disk: &str, runtime: &Handle) -
     match restored.map_err(|error| restore_failed(&error))? {
         Some(report) => {
             tracing::warn!(cluster = report.from, as_of = %report.span().0, "restored the newest backup");
+            if report.partitions.iter().any(|restored| restored.is_behind_log) {
+                tracing::warn!("later changes may be lost, because the continuous backup had no whole cut yet");
+            }
             for erasure in &report.erasures.unsupported {
                 tracing::error!(%erasure, "the data of an erasure has returned with the backup; erase it again");
             }
