@@ -214,6 +214,11 @@ impl<'r> Situation<'r> {
                 _ => actions.calls.push(row),
             }
         }
+        // Timers move last, so they need a held copy while an earlier call of this pass may cancel them.
+        if actions.calls.iter().any(|row| !row.is_due_later()) {
+            let timers = actions.calls.iter().filter(|row| row.is_due_later() && !self.links.contains_key(&row.id));
+            actions.waiting.extend(timers);
+        }
         Ok(actions)
     }
 }
@@ -413,6 +418,24 @@ fn sort_by_queue(restate: &Restate, calls: &mut [&SourceInvocation]) -> Result<(
 mod tests {
     use super::*;
     use crate::import::cluster::is_passing;
+
+    #[test]
+    fn timer_beside_a_call_that_can_run_gets_a_held_copy_first() {
+        let row = |unique, status: &str| -> SourceInvocation {
+            let id = InvocationId { partition_key: abide_model::id::PartitionKey(1), unique };
+            let row = serde_json::json!({
+                "id": id.to_string(), "status": status, "start_at": u64::MAX, "created_at": 1,
+                "service": "Mail", "handler": "send", "kind": "service", "retention_ms": 0, "journal_retention_ms": 0,
+            });
+            serde_json::from_value(row).unwrap()
+        };
+        let situation = Situation { links: [].into(), busy: [].into(), has_started: false, held: [].into() };
+        let rows = [row(1, "scheduled"), row(2, "pending")];
+        let actions = situation.actions(&rows, &Catalog::default()).unwrap();
+        assert_eq!(Vec::from_iter(actions.waiting.iter().map(|row| row.id)), [rows[0].id]);
+        assert_eq!(actions.calls.len(), 2);
+        assert!(situation.actions(&rows[..1], &Catalog::default()).unwrap().waiting.is_empty());
+    }
 
     #[test]
     fn absent_invocation_that_appears_again_repeats_the_pass() {

@@ -72,6 +72,7 @@ pub(super) struct SourceOptions {
 }
 
 /// The deployments of Restate.
+#[cfg_attr(test, derive(Default))]
 pub(super) struct Catalog {
     cluster_id: String,
     /// The deployments that received new invocations before the switch, oldest first, with only those services.
