@@ -1,4 +1,4 @@
-//! Restores a single node at its start. No operator reads the report, so every doubtful case is refused.
+//! Restores a single node at its start. No operator reads the report, so cases that need a decision are refused.
 //!
 //! The cluster keeps its id, so its snapshots keep sharing parts, and retention still removes the earlier ones.
 

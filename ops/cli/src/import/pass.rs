@@ -117,7 +117,7 @@ fn confirm_absence(
 #[derive(Default)]
 struct Actions<'r> {
     calls: Vec<&'r SourceInvocation>,
-    /// The calls that stay on Restate for now, and have no row on Abide.
+    /// The calls that need a held copy on Abide, because they move later.
     waiting: Vec<&'r SourceInvocation>,
     /// The held calls that get a placeholder. The next pass hands them over, unless a cancellation came first.
     claimed: Vec<&'r SourceInvocation>,
