@@ -171,7 +171,7 @@ async fn damaged_segment_refuses_later_moments_until_the_next_cut() {
     assert!(balance == 1 && report["log"]["hole"].as_str().unwrap().contains("checksum"), "{report}");
     assert_eq!(balance_after_restore(&place, &["--as-of", &later, "--without-log"], "ada").await.1, 0);
     let ended = logging_vault(&place).env("ABIDE_SNAPSHOT__RESTORE", "if-empty").run();
-    assert!(ended.stderr.contains("a part of its log is missing or damaged"), "{ended:?}");
+    assert!(ended.stderr.contains("a part of its log, or the cut on which that begins, is missing"), "{ended:?}");
     assert_ne!(offline(&["snapshot", "ranges", "--from", &place, "--verify"]).0, 0);
 }
 
