@@ -71,7 +71,7 @@ pub fn import_page(view: &dyn RawView, last: Option<&[u8]>) -> Result<(ImportPag
 fn link(view: &dyn RawView, id: InvocationId, row: ImportLinkRow) -> Result<ListedLink, ReadError> {
     let kind = row.kind();
     let mut link = ListedLink { id: Bytes::copy_from_slice(&id.to_bytes()), row, ..ListedLink::default() };
-    if kind == LinkKind::Detached {
+    if matches!(kind, LinkKind::Detached | LinkKind::Receipt) {
         return Ok(link);
     }
     let Some(invocation) = view.get::<Invocations>(&id)? else {

@@ -558,7 +558,7 @@ impl fmt::Display for ObjectId {
     }
 }
 
-fn sha_128(text: &str) -> u128 {
+pub(crate) fn sha_128(text: &str) -> u128 {
     let digest = Sha256::digest(text.as_bytes());
     let mut bytes = [0; 16];
     bytes.copy_from_slice(&digest[..16]);

@@ -8,9 +8,9 @@ use prost::Message;
 
 use crate::command::{FieldChange, Invoke, Outcome, Signal, Target};
 use crate::error::ON_SOURCE;
-use crate::id::{InvocationId, ObjectId, PartitionKey};
+use crate::id::{InvocationId, ObjectId, PartitionKey, sha_128};
 use crate::protocol::{Failure, Notification, PromiseResult};
-use crate::table::AwayKeys;
+use crate::table::{AwayKeys, ImportAliases};
 use crate::view::{RawView, ReadError, View as _};
 
 pub const ITEMS_PER_ORDER_MAX: usize = 1_000;
@@ -26,7 +26,7 @@ pub struct ImportOrder {
 
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ImportItem {
-    #[prost(oneof = "ImportAction", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "ImportAction", tags = "1, 2, 3, 4, 5, 6, 7, 8, 10, 11, 12, 13")]
     pub action: Option<ImportAction>,
 }
 
@@ -54,12 +54,16 @@ pub enum ImportAction {
     /// Changes the link of a call, by its binary id, to [`LinkKind::Detached`].
     #[prost(bytes = "bytes", tag = "8")]
     Detach(Bytes),
-    /// Delivers a signal like a handler. A cancellation applies once for each link.
-    #[prost(message, boxed, tag = "9")]
-    Signal(Box<Signal>),
     /// Holds a call that waits on the source, until [`Self::Call`] or [`Self::Started`] decides where it runs.
     #[prost(message, boxed, tag = "10")]
     Waiting(Box<ImportedCall>),
+    /// Cancels a call, by its binary id, because the source has cancelled its original. It applies once for each link.
+    #[prost(bytes = "bytes", tag = "11")]
+    Cancel(Bytes),
+    #[prost(message, boxed, tag = "12")]
+    Signal(Box<ImportedSignal>),
+    #[prost(message, tag = "13")]
+    Alias(ImportedAlias),
 }
 
 impl ImportAction {
@@ -79,8 +83,9 @@ impl ImportAction {
             Self::Call(call) | Self::Started(call) | Self::Waiting(call) => {
                 of(&call.invoke.id, call.invoke.target.as_ref())
             }
-            Self::Settle(id) | Self::Detach(id) => of(id, None),
-            Self::Signal(signal) => of(&signal.target, None),
+            Self::Settle(id) | Self::Detach(id) | Self::Cancel(id) => of(id, None),
+            Self::Signal(imported) => of(&imported.signal.target, None),
+            Self::Alias(alias) => of(&alias.source, None),
         }
     }
 }
@@ -148,6 +153,47 @@ pub struct ImportedCall {
     pub source_id: String,
 }
 
+/// An entry of a journal on the source that signals an invocation here. It is delivered once.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ImportedSignal {
+    #[prost(message, required, tag = "1")]
+    pub signal: Signal,
+    /// The id on the source of the invocation that has the entry.
+    #[prost(string, tag = "2")]
+    pub source_id: String,
+    #[prost(uint32, tag = "3")]
+    pub entry_index: u32,
+    /// Whether the source has delivered the signal to an original, so that only the receipt is needed.
+    #[prost(bool, tag = "4")]
+    pub is_delivered: bool,
+}
+
+impl ImportedSignal {
+    /// Returns the id of its [`LinkKind::Receipt`], which lies in the partition of its target.
+    #[must_use]
+    pub fn receipt(&self) -> Option<InvocationId> {
+        let partition_key = InvocationId::from_bytes(&self.signal.target)?.partition_key;
+        Some(InvocationId { partition_key, unique: sha_128(&format!("entry,{},{}", self.source_id, self.entry_index)) })
+    }
+}
+
+/// Keeps an id of the source valid for an invocation that has another id here. Both ids are binary.
+///
+/// The source partitions a scope as a whole, so the ids in a scope do not belong to the partitions of their keys.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ImportedAlias {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub source: Bytes,
+    #[prost(message, required, tag = "2")]
+    pub row: ImportAliasRow,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ImportAliasRow {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub invocation: Bytes,
+}
+
 /// The reason why a pending invocation is in no mailbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
@@ -170,6 +216,8 @@ pub enum LinkKind {
     Detached = 2,
     /// It waits on both servers. A cancellation on either one ends it, and so does an erasure here.
     Waiting = 3,
+    /// No invocation has this id. It records an [`ImportedSignal`] for as long as the sender has a link.
+    Receipt = 4,
 }
 
 /// An invocation that both servers know. The link outlasts a cancellation, so a repeated import cannot undo that.
@@ -202,6 +250,11 @@ pub fn is_away(view: &dyn RawView, target: &Target) -> Result<bool, ReadError> {
     Ok(view.get::<AwayKeys>(&(object, MARK))?.is_some())
 }
 
+/// Returns the id under which the invocation with the source's `id` is stored.
+pub fn stored_id(view: &dyn RawView, id: InvocationId) -> Result<InvocationId, ReadError> {
+    Ok(view.get::<ImportAliases>(&id)?.and_then(|row| InvocationId::from_bytes(&row.invocation)).unwrap_or(id))
+}
+
 /// Returns the refusal of a request for `subject`, a key or an invocation that is still on the source.
 #[must_use]
 pub fn refusal(subject: &str) -> Failure {
@@ -230,7 +283,7 @@ pub struct ListedLink {
     pub id: Bytes,
     #[prost(message, required, tag = "2")]
     pub row: ImportLinkRow,
-    /// This and the next fields are not set for [`LinkKind::Detached`].
+    /// This and the next fields are not set for [`LinkKind::Detached`] and [`LinkKind::Receipt`].
     #[prost(bool, tag = "3")]
     pub is_unfinished: bool,
     #[prost(message, optional, tag = "4")]

@@ -107,6 +107,15 @@ pub const FLOW_MEMORY: Setting = Setting {
     what: "bytes of arguments, state and journals that one node loads for running flows; further large flows wait",
 };
 
+/// Makes requests by id look for an [`crate::import::ImportedAlias`] first, which costs them a read.
+pub const IMPORTED_IDS: Setting = Setting {
+    name: "imported_ids",
+    default: "off",
+    kind: Kind::Word(&["off", ON]),
+    what: "whether clients can use Restate's ids of calls that an import has given other ids; the import sets it",
+};
+pub const ON: &str = "on";
+
 pub const SETTINGS: &[Setting] = &[
     REPLICATION_FACTOR,
     SNAPSHOT_INTERVAL,
@@ -119,6 +128,7 @@ pub const SETTINGS: &[Setting] = &[
     STATE_BYTES,
     JOURNAL_BYTES,
     FLOW_MEMORY,
+    IMPORTED_IDS,
 ];
 
 const MONTH_MS: u64 = 30 * 24 * 60 * 60 * 1000;

@@ -69,6 +69,7 @@
 //! | 44 | [`ScopeRules`] | – | the concurrency rules of scopes; in [`PartitionId::META`] only |
 //! | 45 | [`ImportLinks`] | invocation | its counterpart on the source of an import |
 //! | 46 | [`AwayKeys`] | service, key, position u64 | the mark of a key that is still there, or an invocation that waits for it |
+//! | 4A | [`ImportAliases`] | an id on that source | the id of the same invocation here |
 
 mod encoding;
 mod fields;
@@ -97,7 +98,7 @@ use crate::erasure::{
 use crate::feed::{FeedChangeRow, FeedRow, FeedSubjectRow};
 use crate::hold::HoldsRow;
 use crate::id::{InvocationId, Millis, NodeId, ObjectId, PartitionId, ScheduleId};
-use crate::import::{AwayKeyRow, ImportLinkRow};
+use crate::import::{AwayKeyRow, ImportAliasRow, ImportLinkRow};
 use crate::index::claim::{ClaimRow, UniqueValue};
 use crate::index::{IndexDefinitionRow, IndexId, IndexRow};
 use crate::permit::{Claimant, LimitId, LimitRow, PermitKey, PermitRow};
@@ -690,7 +691,7 @@ table! {
 }
 
 table! {
-    /// This table and the next exist since [`crate::level::IMPORTS`].
+    /// This table and the next two exist since [`crate::level::IMPORTS`].
     ImportLinks, 0x45, "import links", InvocationId => ImportLinkRow,
     |key, out| { out.invocation(*key); }, |parts| { parts.invocation() },
     |key, _value| RowOwner::invocation(*key)
@@ -699,6 +700,12 @@ table! {
     AwayKeys, 0x46, "away keys", (ObjectId, u64) => AwayKeyRow,
     |key, out| { Mailboxes::write_key(key, out); }, |parts| { Mailboxes::read_key(parts) },
     |key, _value| RowOwner::object(&key.0)
+}
+table! {
+    /// The rows stay, because clients and state may keep an id for any time.
+    ImportAliases, 0x4A, "import aliases", InvocationId => ImportAliasRow,
+    |key, out| { out.invocation(*key); }, |parts| { parts.invocation() },
+    |key, _value| RowOwner::invocation(*key)
 }
 
 fn read_collection(parts: &mut key::KeyReader<'_>) -> Option<(ObjectId, CollectionId)> {

@@ -47,6 +47,10 @@ impl LocalTransport {
             .map_err(|refusal| TransportError::Rejected { code: 403, message: refusal.0 })
     }
 
+    async fn stored_id(&self, id: InvocationId) -> Result<InvocationId, TransportError> {
+        self.engine.imports().stored_id(id).await.map_err(|error| refused(Some(id), error))
+    }
+
     /// Returns the target of an invocation and the caller to check against it, or `None` for a trusted client.
     async fn checked_target(&self, id: InvocationId) -> Result<Option<(Target, Requester)>, EngineError> {
         let Some(caller) = &self.caller else { return Ok(None) };
@@ -130,6 +134,7 @@ impl Transport for LocalTransport {
 
     fn attach(&self, id: InvocationId) -> BoxFuture<'_, Result<Bytes, TransportError>> {
         Box::pin(async move {
+            let id = self.stored_id(id).await?;
             let refuse = |error| refused(Some(id), error);
             let completion = match self.checked_target(id).await.map_err(refuse)? {
                 Some((target, requester)) => self.engine.authorizer().attach(id, &target, &requester).await,
@@ -141,6 +146,7 @@ impl Transport for LocalTransport {
 
     fn output(&self, id: InvocationId) -> BoxFuture<'_, Result<Option<Bytes>, TransportError>> {
         Box::pin(async move {
+            let id = self.stored_id(id).await?;
             let refuse = |error| refused(Some(id), error);
             let completion = match self.checked_target(id).await.map_err(refuse)? {
                 Some((target, requester)) => self.engine.authorizer().output(id, &target, &requester).await,
@@ -157,6 +163,7 @@ impl Transport for LocalTransport {
         result: SignalResult,
     ) -> BoxFuture<'_, Result<(), TransportError>> {
         Box::pin(async move {
+            let target = self.stored_id(target).await?;
             self.authorize(target, AccessOperation::Signal).await?;
             ordered(target, self.engine.signal(target, name, result).await)
         })
@@ -164,7 +171,8 @@ impl Transport for LocalTransport {
 
     fn complete(&self, awakeable: AwakeableId, result: SignalResult) -> BoxFuture<'_, Result<(), TransportError>> {
         Box::pin(async move {
-            let id = awakeable.invocation;
+            let id = self.stored_id(awakeable.invocation).await?;
+            let awakeable = AwakeableId { invocation: id, ..awakeable };
             let completed = async {
                 if let Some((target, requester)) = self.checked_target(id).await? {
                     self.engine
@@ -188,6 +196,7 @@ impl Transport for LocalTransport {
             Stop::Kill => Order::Kill,
         };
         Box::pin(async move {
+            let target = self.stored_id(target).await?;
             self.authorize(target, AccessOperation::Cancel).await?;
             ordered(target, self.engine.control(target, order).await)
         })

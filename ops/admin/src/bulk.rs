@@ -168,7 +168,10 @@ async fn apply_all(
     order: &Order,
     key: &IdempotencyKey,
 ) -> (Vec<Succeeded>, Vec<Failed>) {
-    let orders = ids.into_iter().map(|id| async move { (id, orders::apply(engine, id, order.clone(), key).await) });
+    let orders = ids.into_iter().map(|id| async move {
+        let effect = async { orders::apply(engine, engine.imports().stored_id(id).await?, order.clone(), key).await };
+        (id, effect.await)
+    });
     let mut answers = futures_util::stream::iter(orders).buffered(CONCURRENT);
     let mut succeeded = Vec::new();
     let mut failed = Vec::new();

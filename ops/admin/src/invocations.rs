@@ -50,7 +50,7 @@ async fn list(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Result
 
 /// Describes an invocation, with its reason for waiting and its time breakdown.
 async fn describe(State(engine): State<Engine>, Path(id): Path<String>) -> Result<Response, AdminError> {
-    let id = request::id(&id)?;
+    let id = request::stored_id(&engine, &id).await?;
     let mut found =
         engine.search().describe_with_recent(id).await?.ok_or_else(|| AdminError::unknown_invocation(id))?;
     complete(&engine, &mut found.summary);
@@ -76,7 +76,7 @@ async fn journal(
     Path(id): Path<String>,
     RawQuery(query): RawQuery,
 ) -> Result<Response, AdminError> {
-    let id = request::id(&id)?;
+    let id = request::stored_id(&engine, &id).await?;
     let parameters = Parameters(query);
     let from = parameters.number("from")?;
     let last = parameters.number("last")?;
@@ -99,7 +99,7 @@ async fn journal(
 }
 
 async fn record(State(engine): State<Engine>, Path(id): Path<String>) -> Result<Response, AdminError> {
-    let id = request::id(&id)?;
+    let id = request::stored_id(&engine, &id).await?;
     match engine.inspection().recording(id).await? {
         Some(recording) => Ok(answer::json(&recording)),
         None => Err(AdminError::not_found(format!("there is no unfinished flow with the id '{id}'"))),

@@ -146,7 +146,7 @@ async fn send(
 }
 
 async fn signal(State(engine): State<Engine>, id: &str, signal: SignalId, body: &Body) -> Result<Response, AdminError> {
-    let id = request::id(id)?;
+    let id = request::stored_id(&engine, id).await?;
     let AnswerBody { value, failure } = if body.is_empty() { AnswerBody::default() } else { request::json(body)? };
     let result = match (value, failure) {
         (None, None) => SignalResult::Void(Void {}),

@@ -78,7 +78,7 @@ async fn control(
     body: Bytes,
 ) -> Result<Response, AdminError> {
     let order = parse(&name, &Parameters(query), engine.clock())?;
-    let id = request::id(&id)?;
+    let id = request::stored_id(&engine, &id).await?;
     // Generated clients send an empty document in place of no body.
     let has_input = !matches!(body.trim_ascii(), b"" | b"{}" | b"null");
     let effect = match order {
@@ -104,7 +104,7 @@ async fn resolve(
     Path(id): Path<String>,
     RawQuery(query): RawQuery,
 ) -> Result<StatusCode, AdminError> {
-    let id = request::id(&id)?;
+    let id = request::stored_id(&engine, &id).await?;
     let decision = Parameters(query).get("decision").unwrap_or_default().parse::<abide_api::PreparedDecision>();
     let decision = decision.map_err(|error| AdminError::invalid(error.to_string()))?;
     effect_of(id, engine.resolve(id, decision).await?).map(|_| StatusCode::OK)
@@ -166,7 +166,7 @@ async fn end(
     Path(id): Path<String>,
     RawQuery(query): RawQuery,
 ) -> Result<Response, AdminError> {
-    let id = request::id(&id)?;
+    let id = request::stored_id(&engine, &id).await?;
     let parameters = Parameters(query);
     let mode = parameters.get("mode").unwrap_or(InvocationOrder::Cancel.word().into());
     let order = match mode.parse() {

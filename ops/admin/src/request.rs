@@ -81,6 +81,11 @@ pub(super) fn id(text: &str) -> Result<InvocationId, AdminError> {
     })
 }
 
+/// Like [`id`], but replaces an id from Restate with the one that the import has given to its invocation.
+pub(super) async fn stored_id(engine: &Engine, text: &str) -> Result<InvocationId, AdminError> {
+    Ok(engine.imports().stored_id(id(text)?).await?)
+}
+
 pub(super) fn filter(text: &str) -> Result<Filter, AdminError> {
     Filter::parse(text).map_err(|error: FilterError| AdminError::invalid(error.to_string()))
 }

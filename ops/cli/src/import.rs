@@ -13,6 +13,8 @@
 
 mod cluster;
 mod copy;
+mod courier;
+mod frame;
 mod lookup;
 mod pass;
 mod plan;
@@ -79,9 +81,9 @@ pub(crate) struct RestateArgs {
     /// Show what would move, and change neither server.
     #[arg(long)]
     dry_run: bool,
-    /// Move the queued and delayed calls in scopes, although their stored ids can no longer cancel them.
+    /// Start although some invocations on Restate retain no journal, so that their last signals to Abide can be lost.
     #[arg(long)]
-    allow_new_ids: bool,
+    allow_missing_journals: bool,
     /// Keep running until every started invocation has finished and moved.
     #[arg(long, conflicts_with = "dry_run")]
     wait: bool,
@@ -118,8 +120,9 @@ fn import(context: &CliContext, args: &RestateArgs) -> Result<(), CliError> {
             return context.output.result(&plan, |style| plan.render(style));
         }
         context.output.note(&plan.render(&context.output.style()));
-        if !plan.with_new_id.is_empty() && !args.allow_new_ids {
-            let text = "some calls would get other ids; let them run first, or pass --allow-new-ids";
+        if !plan.without_journal.is_empty() && !args.allow_missing_journals {
+            let text = "some invocations retain no journal; raise their service's journal retention on Restate and let \
+                        them finish, or pass --allow-missing-journals if they send no signals";
             return Err(CliError::Usage(text.to_owned()));
         }
         context.output.confirm("Stop Restate from starting invocations, and move its services to Abide?")?;

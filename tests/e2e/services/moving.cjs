@@ -6,6 +6,7 @@ const restate = require("@restatedev/restate-sdk");
 
 const effect = (ctx, line) => ctx.run("effect", () => fs.appendFileSync(process.env.LEDGER, `${line}\n`));
 const notes = async (ctx) => (await ctx.get("notes")) ?? [];
+const signal = async (ctx, [id, value]) => ctx.invocation(id).signal("note").resolve(value);
 
 const book = restate.object({
   name: "Book",
@@ -26,6 +27,14 @@ const book = restate.object({
     },
     awakeable: restate.handlers.object.shared(async (ctx) => await ctx.get("awakeable")),
     resolve: restate.handlers.object.shared(async (ctx, id) => ctx.resolveAwakeable(id, "from Restate")),
+    listen: async (ctx) => {
+      for (let count = 0; count < 2; count++) {
+        const value = await ctx.signal("note");
+        ctx.set("notes", [...(await notes(ctx)), value]);
+      }
+    },
+    signal: restate.handlers.object.shared(signal),
+    cancel: restate.handlers.object.shared(async (ctx, id) => ctx.cancel(id)),
     refuse: async (ctx) => {
       await effect(ctx, `refused ${ctx.key}`);
       throw new restate.TerminalError("no", { errorCode: 422 });
@@ -43,6 +52,9 @@ const order = restate.workflow({
       return await ctx.objectClient(book, bookKey).note(`${payer} paid ${ctx.key}`);
     },
     pay: async (ctx, payer) => await ctx.promise("payer").resolve(payer),
+    waive: restate.handlers.workflow.shared({ ingressPrivate: true }, async (ctx) => {
+      await ctx.promise("payer").resolve("nobody");
+    }),
     facts: async (ctx) => [await ctx.get("book"), await ctx.promise("payer").peek()],
   },
   // The import must then fetch the results from the ingress.
@@ -54,6 +66,9 @@ const clerk = restate.service({
   handlers: {
     pay: async (ctx, key) => await ctx.workflowClient(order, key).pay("clerk"),
     cancel: async (ctx, id) => ctx.cancel(id),
+    signal,
+    attach: async (ctx, id) => await ctx.attach(id),
+    waive: async (ctx, key) => await ctx.workflowClient(order, key).waive(),
     unlock: async (ctx, id) => ctx.resolveAwakeable(id, "unlocked"),
   },
 });

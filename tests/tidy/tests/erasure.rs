@@ -78,8 +78,9 @@ const DECISIONS: &[(&str, Decision)] = &[
     ("Holds", Follows(&["ActiveErasures"])),
     ("ScopeRules", NoData),
     ("ImportLinks", Stays("ids of erased invocations")),
+    ("ImportAliases", Stays("ids of erased invocations")),
     ("AwayKeys", Scanned),
-    ("Subscriptions", NoData),
+    ("Subscriptions", Stays("the hash with which a subscription")),
     ("Sources", NoData),
 ];
 

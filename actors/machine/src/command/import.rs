@@ -9,23 +9,25 @@
 //! | a call or a placeholder | a waiting call that was cancelled or erased | ignored |
 //! | a result | an invocation with its id that has no command in its journal | that invocation ends with the result |
 //! | a result | a stored result, or an erased placeholder | ignored |
+//! | a signal | its receipt | ignored |
 
-use abide_model::command::{Form, Invoke, Signal, StateVersion, Target};
+use abide_model::command::{Form, Invoke, OutboxBody, OutboxMessage, Signal, StateVersion, Target};
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::{InvocationId, Millis, ObjectId};
 use abide_model::import::{
-    Absence, AwayKeyRow, ImportAction, ImportLinkRow, ImportOrder, ImportedCall, ImportedFields, ImportedPromise,
-    ImportedResult, LinkKind, MARK,
+    Absence, AwayKeyRow, ImportAction, ImportLinkRow, ImportOrder, ImportedAlias, ImportedCall, ImportedFields,
+    ImportedPromise, ImportedResult, ImportedSignal, LinkKind, MARK,
 };
 use abide_model::protocol::{SIGNAL_CANCEL, SignalId};
 use abide_model::table::{
-    AwayKeys, CompletionRow, Completions, Empty, ErasedRequests, Expiry, ExpiryKey, ImportLinks, InvocationRow,
-    Invocations, ObjectRow, Objects, Status, TimerKey,
+    AwayKeys, CompletionRow, Completions, Empty, ErasedRequests, Expiry, ExpiryKey, ImportAliases, ImportLinks,
+    InvocationRow, Invocations, ObjectRow, Objects, Status, TimerKey,
 };
 use abide_model::view::ReadError;
+use bytes::Bytes;
 
 use crate::rule::complete::{self, EndCause, Record};
-use crate::rule::{accept, away, erasure, expiry, promise, refusal, signal, start, state};
+use crate::rule::{accept, away, erasure, expiry, promise, refusal, route, signal, start, state};
 use crate::txn::Txn;
 
 /// The [`StateVersion::writer`] of imported state. No activation has it, because terms start at 1.
@@ -52,13 +54,15 @@ fn carry_out(txn: &mut Txn<'_>, action: ImportAction) -> Result<Answer, ReadErro
         ImportAction::Call(call) => return accept_call(txn, *call),
         ImportAction::Waiting(call) => return hold_call(txn, *call),
         ImportAction::Started(call) => return add_placeholder(txn, *call),
+        ImportAction::Alias(alias) => return add_alias(txn, alias),
         ImportAction::Promise(ImportedPromise { object, name, result: Some(result) }) => {
             let run = InvocationId::workflow(&object.service, &object.key);
             promise::complete(txn, &(object.into(), name), run, result)?;
         }
         ImportAction::Promise(_) => return Ok(refusal::invalid("the promise has no result")),
         ImportAction::Open(object) => away::open(txn, &object.into())?,
-        ImportAction::Signal(given) => deliver(txn, &given)?,
+        ImportAction::Signal(imported) => deliver(txn, *imported)?,
+        ImportAction::Cancel(id) => cancel(txn, id)?,
         ImportAction::Detach(id) => {
             if let Some(id) = InvocationId::from_bytes(&id)
                 && let Some(row) = txn.get::<ImportLinks>(&id)?.filter(|row| row.kind() == LinkKind::Copied)
@@ -75,14 +79,37 @@ fn carry_out(txn: &mut Txn<'_>, action: ImportAction) -> Result<Answer, ReadErro
     Ok(Answer::Done)
 }
 
-fn deliver(txn: &mut Txn<'_>, given: &Signal) -> Result<(), ReadError> {
-    if let Some(id) =
-        InvocationId::from_bytes(&given.target).filter(|_| given.signal == Some(SignalId::Index(SIGNAL_CANCEL)))
-    {
-        let Some(link) = txn.get::<ImportLinks>(&id)?.filter(|link| !link.is_cancelled) else { return Ok(()) };
-        txn.put::<ImportLinks>(&id, &ImportLinkRow { is_cancelled: true, ..link });
+fn cancel(txn: &mut Txn<'_>, target: Bytes) -> Result<(), ReadError> {
+    let Some(id) = InvocationId::from_bytes(&target) else { return Ok(()) };
+    let Some(link) = txn.get::<ImportLinks>(&id)?.filter(|link| !link.is_cancelled) else { return Ok(()) };
+    txn.put::<ImportLinks>(&id, &ImportLinkRow { is_cancelled: true, ..link });
+    let cancellation = Signal { target, signal: Some(SignalId::Index(SIGNAL_CANCEL)), ..Signal::default() };
+    signal::deliver_committed(txn, &cancellation)
+}
+
+fn deliver(txn: &mut Txn<'_>, imported: ImportedSignal) -> Result<(), ReadError> {
+    let Some(receipt) = imported.receipt() else { return Ok(()) };
+    if txn.get::<ImportLinks>(&receipt)?.is_some() {
+        return Ok(());
     }
-    signal::deliver_committed(txn, given)
+    link(txn, receipt, imported.source_id, LinkKind::Receipt);
+    if imported.is_delivered {
+        return Ok(());
+    }
+    route::take(txn, OutboxMessage::new(OutboxBody::Signal(imported.signal)))
+}
+
+fn add_alias(txn: &mut Txn<'_>, ImportedAlias { source, row }: ImportedAlias) -> Result<Answer, ReadError> {
+    let (Some(source), Some(id)) = (InvocationId::from_bytes(&source), InvocationId::from_bytes(&row.invocation))
+    else {
+        return Ok(refusal::invalid("the id is malformed"));
+    };
+    // A message would never leave a cycle of aliases.
+    if source == id || txn.get::<ImportAliases>(&id)?.is_some() {
+        return Ok(refusal::invalid("an alias must not name another alias"));
+    }
+    txn.put::<ImportAliases>(&source, &row);
+    Ok(Answer::Done)
 }
 
 fn has_own_state(row: &ObjectRow) -> bool {

@@ -2,9 +2,9 @@
 
 use abide_model::command::{OutboxBody, OutboxMessage, Verb};
 use abide_model::effect::Effect;
-use abide_model::id::PartitionId;
+use abide_model::id::{InvocationId, PartitionId};
 use abide_model::level;
-use abide_model::table::{Direction, Outbox, SequenceRow, Sequences};
+use abide_model::table::{Direction, ImportAliases, Outbox, SequenceRow, Sequences};
 use abide_model::view::ReadError;
 
 use super::{claim, control, cycle, erasure, notify, permit, signal};
@@ -48,7 +48,12 @@ fn store(txn: &mut Txn<'_>, to: PartitionId, message: OutboxMessage) -> Result<(
 }
 
 /// Applies a message from this or another partition.
-pub(crate) fn take(txn: &mut Txn<'_>, message: OutboxMessage) -> Result<(), ReadError> {
+pub(crate) fn take(txn: &mut Txn<'_>, mut message: OutboxMessage) -> Result<(), ReadError> {
+    if let Some(body) = &mut message.body
+        && follow_alias(txn, body)?
+    {
+        return send(txn, body.clone());
+    }
     match message.body {
         Some(OutboxBody::Invoke(invoke)) => cycle::accept_unless_cyclic(txn, invoke),
         Some(OutboxBody::Response(response)) => notify::respond_here(txn, response),
@@ -70,6 +75,20 @@ pub(crate) fn take(txn: &mut Txn<'_>, message: OutboxMessage) -> Result<(), Read
         // A newer replica would apply the message, so skipping it would make the replicas diverge.
         None => Err(ReadError("a message between partitions is of a kind this build does not know".into())),
     }
+}
+
+/// Replaces an id from the source of an import with the stored one. Returns whether the target has changed.
+fn follow_alias(txn: &Txn<'_>, body: &mut OutboxBody) -> Result<bool, ReadError> {
+    let target = match body {
+        OutboxBody::Signal(signal) => &mut signal.target,
+        OutboxBody::Control(control) => &mut control.target,
+        OutboxBody::Attach(attach) | OutboxBody::Peek(attach) => &mut attach.target,
+        _ => return Ok(false),
+    };
+    let Some(id) = InvocationId::from_bytes(target) else { return Ok(false) };
+    let Some(alias) = txn.get::<ImportAliases>(&id)? else { return Ok(false) };
+    *target = alias.invocation;
+    Ok(true)
 }
 
 /// Handles the messages that this command sent to its own partition, and those that they caused.

@@ -8,10 +8,11 @@ use abide_macros::boxed;
 use abide_model::command::Body;
 use abide_model::effect::Answer;
 use abide_model::error::{BUILD_TOO_OLD, TOO_LARGE};
-use abide_model::id::PartitionId;
-use abide_model::import::{ITEMS_PER_ORDER_MAX, ImportAction, ImportOrder, ImportPage};
+use abide_model::id::{InvocationId, PartitionId};
+use abide_model::import::{self, ITEMS_PER_ORDER_MAX, ImportAction, ImportOrder, ImportPage};
 use abide_model::level;
 use abide_model::protocol::Failure;
+use abide_model::setting::{IMPORTED_IDS, ON};
 use futures_util::future::join_all;
 
 use super::inspection::parse_cursor;
@@ -51,6 +52,16 @@ impl Imports {
             }
         }
         Ok(())
+    }
+
+    /// Returns the id under which an invocation is stored. It differs from `id` only if that is Restate's id.
+    ///
+    /// Call it before any check of access, so that the check and the request concern the same invocation.
+    pub async fn stored_id(&self, id: InvocationId) -> Result<InvocationId, EngineError> {
+        if self.router.cluster().wanted().settings.get(IMPORTED_IDS.name).is_none_or(|value| value != ON) {
+            return Ok(id);
+        }
+        self.reader.inspect(self.router.partition(id), move |view| import::stored_id(view, id)).await
     }
 
     /// Returns the first page after the cursor that is not empty, or an empty last page.

@@ -2,9 +2,12 @@
 
 use std::time::{Duration, Instant};
 
+use abide_api::SettingBody;
 use abide_model::import::{ITEMS_PER_ORDER_MAX, ImportAction, ImportItem, ImportOrder, ImportPage};
+use abide_model::setting::{IMPORTED_IDS, ON};
 use bytes::Bytes;
 use prost::Message as _;
+use serde::de::IgnoredAny;
 use ureq::http::Method;
 
 use crate::api::Path;
@@ -21,11 +24,12 @@ pub(super) struct Destination<'a> {
     context: &'a CliContext,
     batch: ImportOrder,
     batch_bytes: usize,
+    has_enabled_aliases: bool,
 }
 
 impl<'a> Destination<'a> {
     pub(super) fn new(context: &'a CliContext) -> Self {
-        Self { context, batch: ImportOrder::default(), batch_bytes: 0 }
+        Self { context, batch: ImportOrder::default(), batch_bytes: 0, has_enabled_aliases: false }
     }
 
     /// Items for one key take effect in the order of these calls.
@@ -42,9 +46,16 @@ impl<'a> Destination<'a> {
 
     /// Returns once all earlier items are committed. After an error, they are dropped.
     pub(super) fn flush(&mut self) -> Result<(), CliError> {
-        let order = self.take();
-        if !order.items.is_empty() {
-            self.exchange(&Method::POST, &Path::of(["imports"]), &order.encode_to_vec())?;
+        let is_alias = |item: &ImportItem| matches!(item.action, Some(ImportAction::Alias(_)));
+        let (aliases, others): (Vec<_>, Vec<_>) = self.take().items.into_iter().partition(is_alias);
+        if !aliases.is_empty() && !self.has_enabled_aliases {
+            let path = Path::of(["cluster", "settings", IMPORTED_IDS.name]);
+            self.context.admin.request_with::<IgnoredAny>(&Method::PUT, &path, &SettingBody { value: ON.into() })?;
+            self.has_enabled_aliases = true;
+        }
+        // An alias lies in another partition than its call, and a later run does not copy that call again.
+        for items in [aliases, others].into_iter().filter(|items| !items.is_empty()) {
+            self.exchange(&Method::POST, &Path::of(["imports"]), &ImportOrder { items }.encode_to_vec())?;
         }
         Ok(())
     }

@@ -58,7 +58,7 @@ impl<'a> Copier<'a> {
         let restate = self.restate;
         let catalog = self.catalog;
         for started in pass::unfinished(restate)?.iter().filter(|row| row.may_have_started(catalog)) {
-            self.add_placeholders(started)?;
+            self.add_placeholder(started)?;
         }
         self.destination.flush()?;
         let listed = self.destination.list()?;
@@ -85,8 +85,15 @@ impl<'a> Copier<'a> {
         self.destination.flush()
     }
 
-    pub(super) fn add_placeholders(&mut self, row: &SourceInvocation) -> Result<(), CliError> {
-        row.placeholders(self.catalog).try_for_each(|call| self.destination.push(ImportAction::Started(Box::new(call))))
+    pub(super) fn add_placeholder(&mut self, row: &SourceInvocation) -> Result<(), CliError> {
+        self.push_with_alias(row, ImportAction::Started(Box::new(row.placeholder(self.catalog))))
+    }
+
+    fn push_with_alias(&mut self, row: &SourceInvocation, action: ImportAction) -> Result<(), CliError> {
+        if let Some(alias) = row.alias(self.catalog) {
+            self.destination.push(ImportAction::Alias(alias))?;
+        }
+        self.destination.push(action)
     }
 
     fn copy_results(&mut self, rows: &[SourceInvocation]) -> Result<(), CliError> {
@@ -101,7 +108,7 @@ impl<'a> Copier<'a> {
 
     pub(super) fn push_result(&mut self, row: &SourceInvocation, outcome: Outcome) -> Result<(), CliError> {
         self.moved.results += 1;
-        self.destination.push(ImportAction::Result(Box::new(ImportedResult {
+        let result = ImportedResult {
             id: row::binary(row.abide_id(self.catalog)),
             target: Some(row.target(self.catalog)),
             outcome,
@@ -109,7 +116,8 @@ impl<'a> Copier<'a> {
             created_at: row.created_at.unwrap_or_default(),
             completed_at: row.completed_at.unwrap_or_default(),
             retention_ms: row.retention_ms.unwrap_or_default(),
-        })))
+        };
+        self.push_with_alias(row, ImportAction::Result(Box::new(result)))
     }
 
     /// Copies calls that have not started, in their order. Returns the ids of those that Restate still had.
@@ -129,7 +137,7 @@ impl<'a> Copier<'a> {
                 let Some(input) = inputs.take(row)? else { continue };
                 let mut call = row.call(self.catalog, input);
                 call.invoke.execute_at = due_times.get(&row.id).copied().unwrap_or(call.invoke.execute_at);
-                self.destination.push(action(Box::new(call)))?;
+                self.push_with_alias(row, action(Box::new(call)))?;
                 copied.insert(row.id);
             }
         }

@@ -20,8 +20,8 @@ use std::time::Duration;
 
 use abide_model::command::{Access, Invoke, Outcome};
 use abide_model::id::InvocationId;
-use abide_model::import::{ImportAction, ImportPage, ImportedKey, ImportedResult, LinkKind, ListedLink};
-use abide_model::protocol::{Failure, SIGNAL_CANCEL};
+use abide_model::import::{ImportAction, ImportPage, ImportedKey, LinkKind, ListedLink};
+use abide_model::protocol::Failure;
 use serde::{Deserialize, Serialize};
 
 use super::copy::{Copier, LOOKUPS_PER_QUERY, unknown_result};
@@ -31,7 +31,7 @@ use super::row::{self, InvocationSummary, SELECT_INVOCATIONS, SourceInvocation};
 use super::signals::{self, WatchedJournal, WatchedJournals};
 use super::stand_in::{Decision, StandIn};
 use super::switch::Catalog;
-use super::{MovedCounts, lookup};
+use super::{MovedCounts, courier, lookup};
 use crate::error::CliError;
 
 /// The command keeps about 1 KiB for each unfinished invocation.
@@ -141,12 +141,8 @@ impl<'r> Situation<'r> {
     fn new(listed: &'r ImportPage, rows: &[SourceInvocation]) -> Result<Self, CliError> {
         let mut situation =
             Self { links: HashMap::new(), busy: HashSet::new(), has_started: false, held: HashSet::new() };
-        for link in &listed.links {
-            let known = situation.links.entry(source_id(link)?).or_insert(link);
-            // An invocation in a scope has two placeholders, and counts as started only with both.
-            if link.row.kind() == LinkKind::Waiting {
-                *known = link;
-            }
+        for link in listed.links.iter().filter(|link| link.row.kind() != LinkKind::Receipt) {
+            situation.links.insert(source_id(link)?, link);
         }
         let away: HashSet<_> = listed.keys.iter().filter(|key| !key.is_copied).map(|key| &key.object).collect();
         let started = rows.iter().filter(|row| situation.is_started(row.id)).filter_map(SourceInvocation::object);
@@ -237,7 +233,7 @@ pub(super) struct Mover<'a> {
 
 impl<'a> Mover<'a> {
     pub(super) fn new(copier: Copier<'a>, stand_in: &'a StandIn) -> Self {
-        Self { relay: Relay::new(copier.restate, copier.context), copier, stand_in, watched: WatchedJournals::new() }
+        Self { relay: Relay::new(&copier, stand_in), copier, stand_in, watched: WatchedJournals::new() }
     }
 
     pub(super) fn moved(&self) -> MovedCounts {
@@ -245,15 +241,21 @@ impl<'a> Mover<'a> {
     }
 
     pub(super) fn pass(&mut self) -> Result<Remainder, CliError> {
-        let Copier { restate, catalog, context, .. } = self.copier;
+        let Copier { restate, catalog, .. } = self.copier;
         // The items of a failed pass are outdated.
         self.copier.destination.take();
         catalog.check_switched(restate)?;
         let listed = self.copier.destination.list()?;
-        let rows = unfinished(restate)?;
+        let (couriers, rows): (Vec<_>, Vec<_>) =
+            unfinished(restate)?.into_iter().partition(|row| row.service == courier::SERVICE);
         confirm_ends(restate, &listed.links, &rows)?;
         let situation = Situation::new(&listed, &rows)?;
         let mut actions = situation.actions(&rows, catalog)?;
+        if situation.has_started {
+            self.relay.resume_couriers(&couriers)?;
+        } else {
+            in_parallel(&couriers, |row| restate.order(&row.id.to_string(), "kill").map(drop))?;
+        }
 
         let free: Vec<_> = listed.keys.iter().filter(|key| !situation.busy.contains(&key.object)).collect();
         let uncopied: Vec<_> = free.iter().filter(|key| !key.is_copied).map(|key| &key.object).collect();
@@ -266,21 +268,22 @@ impl<'a> Mover<'a> {
         let copied = self.copier.copy_calls(&actions.calls, ImportAction::Call)?;
         self.copier.moved.calls += copied.len() as u64;
         let watched = situation.journals(&rows, &copied, catalog);
-        for signal in signals::read(restate, &watched, &self.watched, context)? {
-            self.copier.destination.push(ImportAction::Signal(Box::new(signal)))?;
+        let is_on_restate = |id: &InvocationId| watched.contains_key(id) || situation.links.contains_key(id);
+        for action in signals::read(restate, &watched, &self.watched, is_on_restate)? {
+            self.copier.destination.push(action)?;
         }
         // The journal of an ended invocation is searched only while its link exists.
         self.copier.destination.flush()?;
-        let ended = self.end_links(&listed.links, &rows)?;
+        let ended = self.end_links(&listed.links, &situation, &rows)?;
         for row in &actions.killed {
             self.copier.destination.push(ImportAction::Detach(row::binary(row.abide_id(catalog))))?;
         }
         for key in &free {
             self.copier.destination.push(ImportAction::Open(key.object.clone()))?;
         }
-        actions.claimed.iter().try_for_each(|row| self.copier.add_placeholders(row))?;
+        actions.claimed.iter().try_for_each(|row| self.copier.add_placeholder(row))?;
         for row in &actions.handed_over {
-            self.copier.add_placeholders(row)?;
+            self.copier.add_placeholder(row)?;
             actions.decisions.insert(row.id, Decision::RunsOnRestate);
         }
         // Restate gets no order before Abide has stored its cause.
@@ -295,7 +298,7 @@ impl<'a> Mover<'a> {
 
         let started = rows.iter().filter(|row| situation.is_started(row.id));
         let started: Vec<_> = started.map(|row| row.summary(catalog)).collect();
-        let is_changing = free.len() + ended + copied.len() + orders + relayed > 0;
+        let is_changing = free.len() + ended + copied.len() + orders + relayed + couriers.len() > 0;
         let is_forwarded = |row: &&SourceInvocation| {
             let link = situation.links.get(&row.id);
             !row.is_scheduled() && link.is_some_and(|link| link.row.kind() == LinkKind::Copied)
@@ -306,12 +309,20 @@ impl<'a> Mover<'a> {
     }
 
     /// Ends the links of the invocations that have ended on Restate, and returns their number.
-    fn end_links(&mut self, links: &[ListedLink], rows: &[SourceInvocation]) -> Result<usize, CliError> {
+    fn end_links(
+        &mut self,
+        links: &[ListedLink],
+        situation: &Situation<'_>,
+        rows: &[SourceInvocation],
+    ) -> Result<usize, CliError> {
         let unfinished: HashSet<_> = rows.iter().map(|row| row.id).collect();
         let mut placeholders = Vec::new();
         let mut ended = 0;
         for link in links {
-            if unfinished.contains(&source_id(link)?) {
+            let source_id = source_id(link)?;
+            // A later run reads a journal again until the link of its invocation has ended.
+            let is_needed = link.row.kind() == LinkKind::Receipt && situation.links.contains_key(&source_id);
+            if is_needed || unfinished.contains(&source_id) {
                 continue;
             }
             ended += 1;
@@ -321,10 +332,9 @@ impl<'a> Mover<'a> {
                     continue;
                 }
                 LinkKind::Copied | LinkKind::Waiting if link.is_unfinished => {
-                    let cancel = signals::numbered(link.id.clone(), SIGNAL_CANCEL, None);
-                    self.copier.destination.push(ImportAction::Signal(Box::new(cancel)))?;
+                    self.copier.destination.push(ImportAction::Cancel(link.id.clone()))?;
                 }
-                LinkKind::Copied | LinkKind::Waiting | LinkKind::Detached => {}
+                LinkKind::Copied | LinkKind::Waiting | LinkKind::Detached | LinkKind::Receipt => {}
             }
             self.copier.destination.push(ImportAction::Settle(link.id.clone()))?;
         }
@@ -340,14 +350,14 @@ impl<'a> Mover<'a> {
         for link in links {
             let source_id = source_id(link)?;
             let row = rows.iter().find(|row| row.id == source_id);
+            if row.is_none_or(|row| row.journal_size.unwrap_or_default() == 0) {
+                self.copier.context.output.note(&format!(
+                    "Warning: {source_id} has ended without a journal. If its last steps signalled or cancelled an \
+                     invocation on Abide, or completed an awakeable there, repeat that on Abide."
+                ));
+            }
             match row.zip(row.map(|row| outcomes.take(row)).transpose()?.flatten()) {
-                Some((row, outcome)) if row::binary(row.abide_id(self.copier.catalog)) == link.id => {
-                    self.copier.push_result(row, outcome)?;
-                }
-                Some((_, outcome)) => {
-                    let twin = ImportedResult { id: link.id.clone(), outcome, ..ImportedResult::default() };
-                    self.copier.destination.push(ImportAction::Result(Box::new(twin)))?;
-                }
+                Some((row, outcome)) => self.copier.push_result(row, outcome)?,
                 None => {
                     let failure = Failure::new(410, "the invocation has ended on Restate, which kept no result");
                     self.copier.destination.push(unknown_result(link.id.clone(), Outcome::failure(failure)))?;

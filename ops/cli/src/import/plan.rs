@@ -1,5 +1,7 @@
 //! Describes what an import would move, and finds its obstacles before either server changes.
 
+use std::collections::HashSet;
+
 use abide_api::{Invocations, Keys, Settings};
 use abide_model::limits::{BODY_BYTES_MAX, KEY_BYTES_MAX};
 use abide_model::protocol::scope::SCOPE_BYTES_MAX;
@@ -8,7 +10,8 @@ use serde::Serialize;
 
 use super::pass;
 use super::restate::Restate;
-use super::row::InvocationSummary;
+use super::row::{InvocationSummary, SourceInvocation};
+use super::signals::JOURNAL_RETENTION_MS_MIN;
 use super::switch::Catalog;
 use crate::api::Path;
 use crate::context::CliContext;
@@ -17,10 +20,8 @@ use crate::text::{Style, clean, count};
 
 /// The bytes that a scope adds to a key at most, with its brackets.
 const QUALIFIER_BYTES_MAX: usize = SCOPE_BYTES_MAX + "⟦⟧".len();
-const WITHOUT_JOURNAL: &str = "Warning: these retain no journal. If one completes an awakeable of a moved key just \
-                               before its end, that completion is lost. Let such invocations finish first:";
-const WITH_NEW_ID: &str = "Warning: these are in a scope, and get other ids. A cancellation by a stored id will \
-                           miss them, so the import needs --allow-new-ids:";
+const WITHOUT_JOURNAL: &str = "These retain their journals for less than an hour, so the import could miss a signal, a \
+                               cancellation or the result of an awakeable that they send to Abide:";
 
 #[derive(Serialize)]
 pub(super) struct ImportPlan {
@@ -30,10 +31,8 @@ pub(super) struct ImportPlan {
     delayed: u64,
     queued: u64,
     started: Vec<InvocationSummary>,
-    /// The started invocations whose journals end with them.
-    without_journal: Vec<InvocationSummary>,
-    /// The queued and delayed calls in scopes.
-    pub(super) with_new_id: Vec<InvocationSummary>,
+    /// The invocations that may run on Restate, and whose journals end too soon after them.
+    pub(super) without_journal: Vec<InvocationSummary>,
     /// Kafka subscriptions, which do not move.
     subscriptions: Vec<String>,
 }
@@ -53,11 +52,12 @@ pub(super) fn read(restate: &Restate, catalog: &Catalog, context: &CliContext) -
     let (started, waiting): (Vec<_>, Vec<_>) =
         pass::unfinished(restate)?.into_iter().partition(|row| row.may_have_started(catalog));
     let delayed = waiting.iter().filter(|row| row.is_scheduled()).count() as u64;
-    let without_journal = started.iter().filter(|row| row.journal_retention_ms.unwrap_or_default() == 0);
-    let with_new_id = waiting.iter().filter(|row| row.abide_id(catalog) != row.id);
+    let busy: HashSet<_> = started.iter().filter_map(SourceInvocation::object).collect();
+    let on_busy_keys = waiting.iter().filter(|row| row.object().is_some_and(|object| busy.contains(&object)));
+    let without_journal = (started.iter().chain(on_busy_keys))
+        .filter(|row| row.journal_retention_ms.unwrap_or_default() < JOURNAL_RETENTION_MS_MIN);
     Ok(ImportPlan {
         without_journal: without_journal.map(|row| row.summary(catalog)).collect(),
-        with_new_id: with_new_id.map(|row| row.summary(catalog)).collect(),
         deployments: catalog.deployments.iter().map(|deployment| deployment.address().to_owned()).collect(),
         objects: restate.count("(SELECT DISTINCT scope, service_name, service_key FROM state)")?,
         results: restate.count("sys_invocation_status WHERE status = 'completed'")?,
@@ -147,7 +147,6 @@ impl ImportPlan {
         }
         text += &super::subscription_lines(&self.subscriptions);
         text += &super::started_table(&self.started, style);
-        text += &super::invocation_table(WITHOUT_JOURNAL, &self.without_journal, style);
-        text + &super::invocation_table(WITH_NEW_ID, &self.with_new_id, style)
+        text + &super::invocation_table(WITHOUT_JOURNAL, &self.without_journal, style)
     }
 }

@@ -7,38 +7,65 @@ use std::collections::{HashMap, HashSet};
 
 use abide_inspect::IMPORT_CALLS_PER_KEY_MAX;
 use abide_model::command::{Access, Invoke, Target};
-use abide_model::id::{AwakeableId, InvocationId};
+use abide_model::id::InvocationId;
 use abide_model::import::{ImportPage, ImportedKey};
 use abide_model::protocol::scope::Scope;
-use abide_model::protocol::{Notification, NotificationId, NotificationResult, SIGNAL_CANCEL};
+use abide_model::protocol::{Code, Notification, OneWayCall, RawMessage, SendSignal};
 use bytes::Bytes;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use ureq::http::Method;
 
 use super::cluster::is_passing;
-use super::restate::{Restate, invalid};
-use super::row::RELAYED_PREFIX;
-use super::signals;
+use super::copy::Copier;
+use super::restate::Restate;
+use super::row::{RELAYED_PREFIX, SourceInvocation};
+use super::stand_in::StandIn;
+use super::switch::Catalog;
+use super::{courier, frame, signals};
 use crate::context::CliContext;
 use crate::error::CliError;
 use crate::text::clean;
 
 /// The headers that describe one request, and those that the platform sets.
 const DROPPED_HEADERS: [&str; 5] = ["content-length", "transfer-encoding", "host", "x-abide-", "x-restate-"];
+/// The resumption of a courier at which its failure counts as lasting.
+const REPORTED_RESUMPTION: u32 = 5;
 
 /// Whether Restate has accepted each callback, by its invocation and its position there.
 type Deliveries = HashMap<(Bytes, usize), bool>;
 
 pub(super) struct Relay<'a> {
     restate: &'a Restate,
+    catalog: &'a Catalog,
+    stand_in: &'a StandIn,
     context: &'a CliContext,
     /// The callbacks that this run has tried and Abide still lists. A later run repeats them without an effect.
     tried: Deliveries,
+    /// How often this run has resumed each unfinished courier.
+    resumptions: HashMap<InvocationId, u32>,
 }
 
 impl<'a> Relay<'a> {
-    pub(super) fn new(restate: &'a Restate, context: &'a CliContext) -> Self {
-        Self { restate, context, tried: Deliveries::new() }
+    pub(super) fn new(&Copier { restate, catalog, context, .. }: &Copier<'a>, stand_in: &'a StandIn) -> Self {
+        Self { restate, catalog, stand_in, context, tried: Deliveries::new(), resumptions: HashMap::new() }
+    }
+
+    /// Resumes the couriers that have paused, as they do while the command is off.
+    pub(super) fn resume_couriers(&mut self, couriers: &[SourceInvocation]) -> Result<(), CliError> {
+        let mut resumptions = HashMap::new();
+        for courier in couriers {
+            let mut count = self.resumptions.get(&courier.id).copied().unwrap_or_default();
+            if courier.status == "paused" {
+                self.restate.order(&courier.id.to_string(), "resume")?;
+                count = count.saturating_add(1);
+                if count == REPORTED_RESUMPTION {
+                    self.context.output.note(&format!("Cannot pass a callback on: {} fails on Restate", courier.id));
+                }
+            }
+            resumptions.insert(courier.id, count);
+        }
+        self.resumptions = resumptions;
+        Ok(())
     }
 
     /// Returns the number of new callbacks. An exclusive call for a `locked` key stays, because it would wait there too.
@@ -64,7 +91,7 @@ impl<'a> Relay<'a> {
         for link in &listed.links {
             let id = &link.row.source_id;
             for (position, signal) in (1..).zip(&link.signals) {
-                self.once(&mut tried, (link.id.clone(), position), id, || self.send_signal(id, signal))?;
+                self.once(&mut tried, (link.id.clone(), position), id, || self.send_signal(id, position, signal))?;
             }
         }
         let new = tried.keys().filter(|callback| !self.tried.contains_key(callback)).count();
@@ -94,47 +121,58 @@ impl<'a> Relay<'a> {
     /// The call parks on Restate. A pass then recognises it by its idempotency key.
     fn send_call(&self, call: &Invoke, object: &ImportedKey) -> Result<(), CliError> {
         let (Some(id), Some(target)) = (call.id(), &call.target) else { return Ok(()) };
-        let (scope, key) = match Scope::split(&object.key) {
-            Some((scope, key)) => (format!("/scope/{}", scope.name()), key),
-            None => (String::new(), object.key.as_str()),
-        };
-        let [service, key, handler] =
-            [&*target.service, key, &*target.handler].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
-        let idempotency_key = format!("{RELAYED_PREFIX}{id}");
-        // The run of a workflow has the same id on both servers.
-        let mut headers =
-            Vec::from_iter(target.run_object().is_none().then_some(["idempotency-key", &idempotency_key]));
+        if self.catalog.access(&target.service, &target.handler).is_none() {
+            return Err(CliError::Local("Restate does not have this handler".to_owned()));
+        }
         let is_kept = |name: &str| DROPPED_HEADERS.iter().all(|dropped| !name.to_lowercase().starts_with(dropped));
-        headers.extend(call.headers.iter().filter(|it| is_kept(&it.key)).map(|it| [&*it.key, &*it.value]));
-        if !call.input.is_empty() && headers.iter().all(|[name, _]| !name.eq_ignore_ascii_case("content-type")) {
+        let mut command = OneWayCall {
+            service_name: target.service.clone(),
+            handler_name: target.handler.clone(),
+            key: object.key.clone(),
+            parameter: call.input.clone(),
+            headers: call.headers.iter().filter(|header| is_kept(&header.key)).cloned().collect(),
+            // The run of a workflow has the same id on both servers.
+            idempotency_key: target.run_object().is_none().then(|| format!("{RELAYED_PREFIX}{id}")),
+            invocation_id_notification_idx: 1,
+            ..OneWayCall::default()
+        };
+        match Scope::split(&object.key) {
+            Some((scope, key)) => {
+                key.clone_into(&mut command.key);
+                self.send_in_scope(scope, &command)
+            }
+            None => {
+                let receiver = format!("{}/{}", object.service, object.key);
+                self.send_command(&receiver, &id.to_string(), RawMessage::new(Code::ONE_WAY_CALL, &command))
+            }
+        }
+    }
+
+    /// Uses the ingress, because Restate may not have enabled the protocol in which a command has a scope.
+    fn send_in_scope(&self, scope: Scope<'_>, call: &OneWayCall) -> Result<(), CliError> {
+        let [service, key, handler] =
+            [&call.service_name, &call.key, &call.handler_name].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
+        let mut headers = Vec::from_iter(call.idempotency_key.as_deref().map(|key| ["idempotency-key", key]));
+        headers.extend(call.headers.iter().map(|it| [&*it.key, &*it.value]));
+        if !call.parameter.is_empty() && headers.iter().all(|[name, _]| !name.eq_ignore_ascii_case("content-type")) {
             headers.push(["content-type", "application/json"]);
         }
-        let path = format!("/restate{scope}/send/{service}/{key}/{handler}");
-        self.restate.ingress(&Method::POST, &path, &headers, &call.input)?.success().map(drop)
+        let path = format!("/restate/scope/{}/send/{service}/{key}/{handler}", scope.name());
+        self.restate.ingress(&Method::POST, &path, &headers, &call.parameter)?.success().map(drop)
     }
 
-    /// A second cancellation would abort the compensation.
-    fn cancel_once(&self, id: &str) -> Result<(), CliError> {
-        if !signals::is_cancelled(self.restate, id)? {
-            self.restate.order(id, "cancel")?;
-        }
-        Ok(())
+    /// `position` counts the signals of the placeholder.
+    fn send_signal(&self, id: &str, position: usize, signal: &Notification) -> Result<(), CliError> {
+        let Some(command) = signals::command_of(signal.clone()) else { return Ok(()) };
+        let command = SendSignal { target_invocation_id: id.to_owned(), ..command };
+        self.send_command(id, &format!("{id}-{position}"), RawMessage::new(Code::SEND_SIGNAL, &command))
     }
 
-    fn send_signal(&self, id: &str, signal: &Notification) -> Result<(), CliError> {
-        let invocation: InvocationId = id.parse().map_err(invalid)?;
-        let awakeable = match signal.id {
-            Some(NotificationId::SignalIndex(SIGNAL_CANCEL)) => return self.cancel_once(id),
-            Some(NotificationId::SignalIndex(signal)) => AwakeableId { invocation, token: None, signal },
-            _ => return Err(CliError::Local("Restate has no route for a named signal".to_owned())),
-        };
-        let (verb, body): (_, &[u8]) = match &signal.result {
-            Some(NotificationResult::Failure(failure)) => ("reject", failure.message.as_bytes()),
-            Some(NotificationResult::Value(value)) => ("resolve", &value.content),
-            _ => ("resolve", &[]),
-        };
-        let path = format!("/restate/awakeables/{awakeable}/{verb}");
-        self.restate.ingress(&Method::POST, &path, &[], body)?.success().map(drop)
+    fn send_command(&self, receiver: &str, idempotency_key: &str, command: RawMessage) -> Result<(), CliError> {
+        let key = self.stand_in.courier_key(receiver);
+        let path = format!("/restate/send/{}/{key}/{}", courier::SERVICE, courier::HANDLER);
+        let headers = [["idempotency-key", idempotency_key], ["content-type", "application/octet-stream"]];
+        self.restate.ingress(&Method::POST, &path, &headers, &frame::join([command]))?.success().map(drop)
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use abide_model::command::{Access, Form, Invoke, Target};
 use abide_model::id::{InvocationId, Millis, PartitionKey};
-use abide_model::import::{ImportedCall, ImportedKey};
+use abide_model::import::{ImportAliasRow, ImportedAlias, ImportedCall, ImportedKey};
 use abide_model::protocol::scope::Scope;
 use abide_model::protocol::{Input, caller};
 use abide_model::scope_rule;
@@ -169,18 +169,21 @@ impl SourceInvocation {
         InvocationSummary { id: self.id.to_string(), target, status: self.status.clone() }
     }
 
-    /// Returns its placeholders. Restate's id needs one too if it differs, because awakeable ids contain it.
-    pub(super) fn placeholders(&self, catalog: &Catalog) -> impl Iterator<Item = ImportedCall> {
+    /// Returns the alias that keeps Restate's id valid, if Abide's differs.
+    pub(super) fn alias(&self, catalog: &Catalog) -> Option<ImportedAlias> {
         let id = self.abide_id(catalog);
-        let target = self.target(catalog);
-        let twin = (id != self.id).then(|| {
-            let target = Target { key: None, access: Access::Shared.into(), workflow: false, ..target.clone() };
-            Invoke { id: binary(self.id), target: Some(target), ..Invoke::default() }
-        });
-        let idempotency_key = self.stored_idempotency_key();
-        let own = Invoke { id: binary(id), target: Some(target), idempotency_key, ..Invoke::default() };
-        let source_id = self.id.to_string();
-        twin.into_iter().chain([own]).map(move |invoke| ImportedCall { invoke, source_id: source_id.clone() })
+        (id != self.id)
+            .then(|| ImportedAlias { source: binary(self.id), row: ImportAliasRow { invocation: binary(id) } })
+    }
+
+    pub(super) fn placeholder(&self, catalog: &Catalog) -> ImportedCall {
+        let invoke = Invoke {
+            id: binary(self.abide_id(catalog)),
+            target: Some(self.target(catalog)),
+            idempotency_key: self.stored_idempotency_key(),
+            ..Invoke::default()
+        };
+        ImportedCall { invoke, source_id: self.id.to_string() }
     }
 
     pub(super) fn call(&self, catalog: &Catalog, Input { mut headers, value, .. }: Input) -> ImportedCall {
@@ -197,6 +200,8 @@ impl SourceInvocation {
             0 if execute_at == 0 => AWAITED_RETENTION_MS,
             retention_ms => retention_ms,
         };
+        // The stand-in retains a journal also for handlers that want none.
+        let own_retention_ms = catalog.journal_retention_ms(&self.service, &self.handler).unwrap_or(u64::MAX);
         let invoked_by = self.invoked_by_id.as_deref().and_then(|id| id.parse().ok());
         let invoke = Invoke {
             id: binary(self.abide_id(catalog)),
@@ -205,7 +210,7 @@ impl SourceInvocation {
             headers,
             execute_at,
             retention_ms,
-            journal_retention_ms: self.journal_retention_ms.unwrap_or_default().min(retention_ms),
+            journal_retention_ms: self.journal_retention_ms.unwrap_or_default().min(own_retention_ms).min(retention_ms),
             idempotency_key: self.stored_idempotency_key(),
             invoked_by: invoked_by.map(binary).unwrap_or_default(),
             one_way: execute_at > 0,

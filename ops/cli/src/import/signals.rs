@@ -1,12 +1,12 @@
 //! Passes the signals that Restate has received or sent for invocations on Abide.
 //!
-//! Only a cancellation and the result of an awakeable are passed, because a later run repeats them.
+//! A later run reads the same journal entries again, so Abide keeps a receipt for each one.
 
 use std::collections::HashMap;
 
-use abide_api::{Invocation, Status};
 use abide_model::command::Signal;
 use abide_model::id::{AwakeableId, InvocationId};
+use abide_model::import::{ImportAction, ImportedSignal};
 use abide_model::protocol::{
     AwakeableResult, CompleteAwakeable, Notification, NotificationId, NotificationResult, SIGNAL_CANCEL, SendSignal,
     SignalId, SignalResult, Void,
@@ -17,11 +17,11 @@ use serde::Deserialize;
 
 use super::copy::LOOKUPS_PER_QUERY;
 use super::restate::{Restate, invalid, sql_list};
-use super::row::HexBytes;
-use crate::api::Path;
-use crate::context::CliContext;
+use super::row::{self, HexBytes};
 use crate::error::CliError;
 
+/// The shortest journal retention that leaves the import time to read the last entries, in ms.
+pub(super) const JOURNAL_RETENTION_MS_MIN: u64 = 3_600_000;
 const COMPLETES_AWAKEABLE: &str = "Command: CompleteAwakeable";
 const SENDS_SIGNAL: &str = "Command: SendSignal";
 const SIGNALLED: &str = "Notification: Signal";
@@ -36,95 +36,103 @@ pub(super) struct WatchedJournal {
 
 pub(super) type WatchedJournals = HashMap<InvocationId, WatchedJournal>;
 
-/// Returns the signals in the entries of `journals` that `before` did not have.
+#[derive(Deserialize)]
+struct SourceEntry {
+    id: String,
+    index: u32,
+    entry_type: String,
+    raw: HexBytes,
+}
+
+/// Returns the actions for the entries of `journals` that `before` did not have, in the order of each journal.
+///
+/// `is_on_restate` returns whether Restate has an invocation, so that it delivers the signals of its handlers itself.
 pub(super) fn read(
     restate: &Restate,
     journals: &WatchedJournals,
     before: &WatchedJournals,
-    context: &CliContext,
-) -> Result<Vec<Signal>, CliError> {
-    #[derive(Deserialize)]
-    struct Entry {
-        id: String,
-        index: u32,
-        entry_type: String,
-        raw: HexBytes,
-    }
+    is_on_restate: impl Fn(&InvocationId) -> bool,
+) -> Result<Vec<ImportAction>, CliError> {
     // The first entry is the input.
     let seen = |id: &InvocationId| before.get(id).and_then(|journal| journal.entries).unwrap_or(1);
     let grown = journals.iter().filter(|(id, journal)| journal.entries.is_none_or(|entries| entries > seen(id)));
     let ids: Vec<_> = grown.map(|(id, _)| id.to_string()).collect();
-    let mut signals = Vec::new();
+    let mut actions = Vec::new();
     for some in ids.chunks(LOOKUPS_PER_QUERY) {
         let sql = format!(
             "SELECT id, index, entry_type, raw FROM sys_journal WHERE id IN ({}) \
-             AND entry_type IN ('{COMPLETES_AWAKEABLE}', '{SENDS_SIGNAL}', '{SIGNALLED}')",
+             AND entry_type IN ('{COMPLETES_AWAKEABLE}', '{SENDS_SIGNAL}', '{SIGNALLED}') ORDER BY index",
             sql_list(some.iter().map(String::as_str))
         );
-        restate.for_each(&sql, |Entry { id, index, entry_type, raw }| {
-            let id: InvocationId = id.parse().map_err(invalid)?;
-            let is_new =
-                |journal: &&WatchedJournal| index >= seen(&id) && journal.entries.is_none_or(|end| index < end);
-            let Some(journal) = journals.get(&id).filter(is_new) else { return Ok(()) };
-            if entry_type == COMPLETES_AWAKEABLE {
-                let completion = CompleteAwakeable::decode(raw.0).map_err(invalid)?;
-                // Restate itself delivers to the invocations that it has.
-                let awakeable = completion.awakeable_id.parse::<AwakeableId>().ok();
-                let awakeable = awakeable.filter(|it| !journals.contains_key(&it.invocation));
-                let result = completion.result.map(|result| match result {
-                    AwakeableResult::Value(value) => SignalResult::Value(value),
-                    AwakeableResult::Failure(failure) => SignalResult::Failure(failure),
-                });
-                signals.extend(awakeable.map(|awakeable| Signal::completing(awakeable, result)));
-            } else if entry_type == SENDS_SIGNAL {
-                let target = SendSignal::decode(raw.0).map_err(invalid)?.target_invocation_id.parse().ok();
-                if let Some(target) = target.filter(|it| !journals.contains_key(it) && !before.contains_key(it)) {
-                    report_signal(id, target, context)?;
-                }
-            } else if let Some(copy) = &journal.copy {
-                match Notification::decode(raw.0).map_err(invalid)? {
-                    Notification { id: Some(NotificationId::SignalIndex(index)), result } => {
-                        signals.push(numbered(copy.clone(), index, result));
-                    }
-                    _ => context.output.note(&format!("Cannot pass a named signal on to {id}: send it to Abide")),
-                }
+        restate.for_each(&sql, |entry: SourceEntry| {
+            let id: InvocationId = entry.id.parse().map_err(invalid)?;
+            let is_new = |journal: &&WatchedJournal| {
+                entry.index >= seen(&id) && journal.entries.is_none_or(|end| entry.index < end)
+            };
+            if let Some(journal) = journals.get(&id).filter(is_new) {
+                actions.extend(entry.into_action(journal, &is_on_restate)?);
             }
             Ok(())
         })?;
     }
-    Ok(signals)
+    Ok(actions)
 }
 
-/// Reports a signal for an invocation that only Abide has. Without a link, each run would deliver it again.
-fn report_signal(sender: InvocationId, target: InvocationId, context: &CliContext) -> Result<(), CliError> {
-    let is_unfinished = match context.admin.get::<Invocation>(&Path::of(["invocations", &target.to_string()])) {
-        Err(CliError::Answered { status: 404, .. }) => false,
-        found => found?.status != Status::Completed,
+impl SourceEntry {
+    fn into_action(
+        self,
+        journal: &WatchedJournal,
+        is_on_restate: impl Fn(&InvocationId) -> bool,
+    ) -> Result<Option<ImportAction>, CliError> {
+        let signal = match (self.entry_type.as_str(), &journal.copy) {
+            (COMPLETES_AWAKEABLE, _) => completion(CompleteAwakeable::decode(self.raw.0).map_err(invalid)?),
+            (SENDS_SIGNAL, _) => sent(SendSignal::decode(self.raw.0).map_err(invalid)?),
+            (_, Some(copy)) => received(copy, Notification::decode(self.raw.0).map_err(invalid)?),
+            (_, None) => None,
+        };
+        let Some(signal) = signal else { return Ok(None) };
+        let is_received = self.entry_type == SIGNALLED;
+        if is_received && signal.signal == Some(SignalId::Index(SIGNAL_CANCEL)) {
+            // The end of the original also counts as a cancellation, and a second one would abort the compensation.
+            return Ok(Some(ImportAction::Cancel(signal.target)));
+        }
+        let is_delivered =
+            !is_received && InvocationId::from_bytes(&signal.target).is_some_and(|id| is_on_restate(&id));
+        let imported = ImportedSignal { signal, source_id: self.id, entry_index: self.index, is_delivered };
+        Ok(Some(ImportAction::Signal(Box::new(imported))))
+    }
+}
+
+fn completion(command: CompleteAwakeable) -> Option<Signal> {
+    let awakeable: AwakeableId = command.awakeable_id.parse().ok()?;
+    let result = command.result.map(|result| match result {
+        AwakeableResult::Value(value) => SignalResult::Value(value),
+        AwakeableResult::Failure(failure) => SignalResult::Failure(failure),
+    });
+    Some(Signal::completing(awakeable, result))
+}
+
+fn sent(command: SendSignal) -> Option<Signal> {
+    let target = row::binary(command.target_invocation_id.parse().ok()?);
+    Some(Signal { target, signal: command.signal_id, result: command.result, awakeable_token: Some(Bytes::new()) })
+}
+
+fn received(copy: &Bytes, notification: Notification) -> Option<Signal> {
+    let SendSignal { signal_id, result, .. } = command_of(notification)?;
+    Some(Signal { target: copy.clone(), signal: signal_id, result, awakeable_token: Some(Bytes::new()) })
+}
+
+/// Returns the command that causes a signal's notification, without its target.
+pub(super) fn command_of(notification: Notification) -> Option<SendSignal> {
+    let signal_id = match notification.id? {
+        NotificationId::SignalIndex(index) => SignalId::Index(index),
+        NotificationId::SignalName(name) => SignalId::Name(name),
+        NotificationId::Completion(_) => return None,
     };
-    if is_unfinished {
-        let text = format!("Cannot pass a cancellation or a signal of {sender} on to {target}: send it to Abide");
-        context.output.note(&text);
-    }
-    Ok(())
-}
-
-/// Returns whether the journal of an invocation on Restate has a cancellation.
-pub(super) fn is_cancelled(restate: &Restate, id: &str) -> Result<bool, CliError> {
-    #[derive(Deserialize)]
-    struct Entry {
-        raw: HexBytes,
-    }
-    let sql = format!("SELECT raw FROM sys_journal WHERE id IN ({}) AND entry_type = '{SIGNALLED}'", sql_list([id]));
-    let mut signals =
-        restate.query::<Entry>(&sql)?.into_iter().filter_map(|entry| Notification::decode(entry.raw.0).ok());
-    Ok(signals.any(|signal| signal.id == Some(NotificationId::SignalIndex(SIGNAL_CANCEL))))
-}
-
-pub(super) fn numbered(target: Bytes, index: u32, result: Option<NotificationResult>) -> Signal {
-    let result = match result {
+    let result = match notification.result {
         Some(NotificationResult::Value(value)) => SignalResult::Value(value),
         Some(NotificationResult::Failure(failure)) => SignalResult::Failure(failure),
         _ => SignalResult::Void(Void {}),
     };
-    Signal { target, signal: Some(SignalId::Index(index)), result: Some(result), awakeable_token: Some(Bytes::new()) }
+    Some(SendSignal { signal_id: Some(signal_id), result: Some(result), ..SendSignal::default() })
 }

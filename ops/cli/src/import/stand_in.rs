@@ -16,7 +16,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use abide_model::command::{Outcome, OutcomeKind};
-use abide_model::id::InvocationId;
+use abide_model::id::{InvocationId, PartitionKey};
 use abide_model::protocol::{
     Code, End, Failure, Output, OutputResult, ProposeRunCompletion, RawMessage, RunResult, Value,
 };
@@ -28,7 +28,9 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use serde_json::json;
 
-use super::switch::{Catalog, SourceDeployment, SourceHandler, SourceOptions, SourceService};
+use super::signals::JOURNAL_RETENTION_MS_MIN;
+use super::switch::{Catalog, SourceDeployment, SourceHandler, SourceOptions, SourceService, millis};
+use super::{courier, frame};
 use crate::error::CliError;
 use crate::text::clean;
 
@@ -44,6 +46,7 @@ pub(super) enum Decision {
 }
 
 struct StandInState {
+    secret: String,
     /// By the id of the replaced deployment.
     manifests: HashMap<String, String>,
     decisions: Mutex<HashMap<InvocationId, Decision>>,
@@ -59,11 +62,16 @@ impl StandIn {
     /// Serves until the process ends.
     pub(super) fn start(listen: SocketAddr, catalog: &Catalog, advertised: &str) -> Result<Self, CliError> {
         let secret = secret(catalog, advertised)?;
-        let manifests = catalog.deployments.iter().map(|it| (it.id.clone(), manifest(it).to_string())).collect();
-        let state = Arc::new(StandInState { manifests, decisions: Mutex::default() });
+        let manifests = catalog.deployments.iter().map(|it| (it.id.clone(), manifest(it).to_string()));
+        let manifests = manifests.chain([(courier::SERVICE.to_owned(), courier::manifest().to_string())]).collect();
+        let state = Arc::new(StandInState { secret: secret.clone(), manifests, decisions: Mutex::default() });
         let router = Router::new()
             .route(&format!("/{secret}/{{deployment}}/discover"), get(discover))
             .route(&format!("/{secret}/{{deployment}}/invoke/{{*handler}}"), post(invoke))
+            .route(
+                &format!("/{secret}/{{deployment}}/invoke/{}/{}", courier::SERVICE, courier::HANDLER),
+                post(invoke_courier),
+            )
             .layer(DefaultBodyLimit::max(REQUEST_BYTES_MAX))
             .with_state(Arc::clone(&state));
         let serve = || -> std::io::Result<()> {
@@ -81,6 +89,11 @@ impl StandIn {
 
     pub(super) fn uri(&self, replaced: &str) -> String {
         format!("{}/{replaced}", self.base)
+    }
+
+    /// Returns the key of the courier that sends the commands for `receiver` in their order.
+    pub(super) fn courier_key(&self, receiver: &str) -> String {
+        format!("{}-{:x}", self.state.secret, PartitionKey::of(receiver).0)
     }
 
     /// Replaces all earlier decisions.
@@ -114,17 +127,17 @@ fn secret(catalog: &Catalog, advertised: &str) -> Result<String, CliError> {
     }
 }
 
-/// Private handlers stay private, and results keep their retention.
+/// Private handlers stay private, and results keep their retention. Journals stay long enough for a pass.
 fn manifest(deployment: &SourceDeployment) -> serde_json::Value {
-    let ms = |text: &Option<String>| Some(humantime::parse_duration(text.as_deref()?).ok()?.as_millis() as u64);
+    let journal_ms = |options: &SourceOptions| Some(millis(&options.journal_retention)?.max(JOURNAL_RETENTION_MS_MIN));
     let entry = |name: &str, ty: Option<&str>, options: &SourceOptions, workflow: &Option<String>| {
         let fields = [
             ("name", json!(name)),
             ("ty", json!(ty.map(|ty| ty.replace("VirtualObject", "Virtual_Object").to_uppercase()))),
             ("ingressPrivate", json!(!options.public)),
-            ("idempotencyRetention", json!(ms(&options.idempotency_retention))),
-            ("journalRetention", json!(ms(&options.journal_retention))),
-            ("workflowCompletionRetention", json!(ms(workflow))),
+            ("idempotencyRetention", json!(millis(&options.idempotency_retention))),
+            ("journalRetention", json!(journal_ms(options))),
+            ("workflowCompletionRetention", json!(millis(workflow))),
         ];
         let present = fields.into_iter().filter(|(_, value)| !value.is_null());
         present.map(|(name, value)| (name.to_owned(), value)).collect::<serde_json::Value>()
@@ -137,6 +150,7 @@ fn manifest(deployment: &SourceDeployment) -> serde_json::Value {
         };
         let mut service = entry(name, Some(ty.as_str()), options, &None);
         service["handlers"] = handlers.iter().map(handler).collect();
+        service["journalRetention"] = journal_ms(options).unwrap_or(JOURNAL_RETENTION_MS_MIN).into();
         service["enableLazyState"] = true.into();
         service["retryPolicyMaxAttempts"] = 1.into();
         service["retryPolicyOnMaxAttempts"] = "PAUSE".into();
@@ -184,10 +198,11 @@ async fn invoke(State(state): State<Arc<StandInState>>, headers: HeaderMap, _jou
             vec![RawMessage::new(Code::OUTPUT, &output), RawMessage::new(Code::END, &End {})]
         }
     };
-    let mut body = Vec::new();
-    for RawMessage { code, payload } in messages {
-        body.extend(((u64::from(code.0) << 48) | payload.len() as u64).to_be_bytes());
-        body.extend(payload);
-    }
+    ([(header::CONTENT_TYPE, content_type.clone())], frame::join(messages)).into_response()
+}
+
+async fn invoke_courier(State(state): State<Arc<StandInState>>, headers: HeaderMap, journal: Bytes) -> Response {
+    let Some(content_type) = headers.get(header::CONTENT_TYPE) else { return StatusCode::BAD_REQUEST.into_response() };
+    let body = frame::join(courier::respond(journal, &state.secret));
     ([(header::CONTENT_TYPE, content_type.clone())], body).into_response()
 }

@@ -10,10 +10,12 @@ use abide_api::{
     Cluster, Deployment, DeploymentBody, Hold, Holds, PauseBody, ResumeBody, RuleBody, RuleLimits, ServiceChange,
 };
 use abide_model::command::Access;
+use abide_model::id::Millis;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use ureq::http::Method;
 
+use super::courier;
 use super::restate::Restate;
 use super::stand_in::StandIn;
 use crate::api::Path;
@@ -80,12 +82,20 @@ pub(super) struct Catalog {
     stand_ins: Vec<SourceDeployment<IgnoredAny>>,
 }
 
+/// Parses a duration of Restate's admin API.
+pub(super) fn millis(text: &Option<String>) -> Option<u64> {
+    Some(Millis::of(humantime::parse_duration(text.as_deref()?).ok()?))
+}
+
+/// Returns the user's services.
 fn current_services(restate: &Restate) -> Result<Vec<SourceService>, CliError> {
     #[derive(Deserialize)]
     struct Services {
         services: Vec<SourceService>,
     }
-    Ok(restate.get::<Services>("/services")?.services)
+    let mut services = restate.get::<Services>("/services")?.services;
+    services.retain(|service| service.name != courier::SERVICE);
+    Ok(services)
 }
 
 impl Catalog {
@@ -148,8 +158,18 @@ impl Catalog {
         self.deployments.iter().find(has_service).map(|deployment| deployment.id.as_str())
     }
 
+    fn handler(&self, service: &str, handler: &str) -> Option<(&SourceService, &SourceHandler)> {
+        let service = self.services().find(|it| it.name == service)?;
+        Some((service, service.handlers.iter().find(|it| it.name == handler)?))
+    }
+
+    pub(super) fn journal_retention_ms(&self, service: &str, handler: &str) -> Option<u64> {
+        let (service, handler) = self.handler(service, handler)?;
+        millis(&handler.options.journal_retention).or_else(|| millis(&service.options.journal_retention))
+    }
+
     pub(super) fn access(&self, service: &str, handler: &str) -> Option<Access> {
-        let found = self.services().find(|it| it.name == service)?.handlers.iter().find(|it| it.name == handler)?;
+        let (_, found) = self.handler(service, handler)?;
         Some(match found.ty.as_deref() {
             Some("Exclusive") => Access::Exclusive,
             Some("Workflow") => Access::Workflow,
@@ -233,10 +253,8 @@ fn copy_options(service: &SourceService, context: &CliContext) -> Result<(), Cli
     let path = Path::of(["services", &service.name]);
     let here = context.admin.get::<SourceService>(&path)?.read().options;
     let there = &service.options;
-    let if_different = |here: &Option<String>, there: &Option<String>| {
-        let span = |text: &Option<String>| humantime::parse_duration(text.as_deref()?).ok();
-        there.clone().filter(|_| span(here) != span(there))
-    };
+    let if_different =
+        |here: &Option<String>, there: &Option<String>| there.clone().filter(|_| millis(here) != millis(there));
     let change = ServiceChange {
         public: (here.public != there.public).then_some(there.public),
         idempotency_retention: if_different(&here.idempotency_retention, &there.idempotency_retention),
@@ -288,7 +306,8 @@ fn register_stand_ins(
     stand_in: &StandIn,
     mark: Option<&str>,
 ) -> Result<(), CliError> {
-    for SourceDeployment { id, .. } in &catalog.deployments {
+    let replaced = catalog.deployments.iter().map(|deployment| deployment.id.as_str());
+    for id in replaced.chain(mark.is_none().then_some(courier::SERVICE)) {
         let metadata = [(CLUSTER_METADATA, catalog.cluster_id.as_str()), (REPLACES_METADATA, id)];
         let metadata = metadata.into_iter().chain(mark.map(|name| (name, "true")));
         let body = DeploymentBody {

@@ -62,6 +62,7 @@ impl IngressState {
     ) -> Result<BufferedResponse, IngressError> {
         let RoutedRequest { directory, caller, .. } = routed;
         let (id, named) = caller.resolve(of, directory)?;
+        let id = if matches!(of, ResultTarget::Id(_)) { self.engine.imports().stored_id(id).await? } else { id };
         // A handler given by name is public, or its name would not have resolved to an id.
         let found = match named.zip(target::named(of)) {
             Some(found) => Some(found),

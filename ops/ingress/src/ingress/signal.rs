@@ -33,6 +33,7 @@ impl IngressState {
             // Lower numbers are built-in signals: 1 would cancel the invocation.
             return Err(IngressError::AwakeableId(format!("signal {} is reserved", id.signal)));
         }
+        let id = AwakeableId { invocation: self.engine.imports().stored_id(id.invocation).await?, ..id };
         let may_exist = self.authorize_awakeable(directory, caller, id.invocation).await?;
         let content = self.read(head, body).await?;
         let result = match verb {
@@ -74,6 +75,7 @@ impl IngressState {
         if name.len() > limits::NAME_BYTES_MAX {
             return Err(IngressError::SignalName);
         }
+        let id = self.engine.imports().stored_id(id).await?;
         let handler = self.public_handler(directory, caller, id).await?;
         let content = self.read_json(head, body).await?;
         let result = if content.is_empty() {

@@ -38,6 +38,45 @@ fn restate_server(folder: &Path) -> Option<RestateServer> {
     Some(RestateServer { _process: start(command, 0), ingress, admin })
 }
 
+impl RestateServer {
+    async fn register(&self, service: &Service) {
+        wait::until("Restate has the service", || async {
+            let answer = self.admin.json("/deployments", json!({ "uri": service.uri })).answer().await;
+            let is_ready = self.ingress.post("/Job/running").answer().await.is_ok_and(|answer| answer.status == 200);
+            if is_ready { Ok(()) } else { Err(answer.map(|answer| answer.text())) }
+        })
+        .await;
+    }
+
+    fn import_command(&self) -> String {
+        let [admin, ingress] = [&self.admin, &self.ingress].map(Http::base);
+        format!("import restate {admin} --restate-ingress {ingress} --listen 127.0.0.1:{}", free_port())
+    }
+}
+
+fn spawn_command(admin: &Http, line: &str) -> Service {
+    let mut command = Command::new(ABIDE);
+    command.args(["--admin", admin.base()]).args(line.split(' '));
+    Service { child: command.stdout(Stdio::null()).spawn().unwrap(), uri: String::new() }
+}
+
+async fn until_finished(mut import: Service) {
+    let deadline = Instant::now() + Duration::from_secs(600);
+    while import.child.try_wait().unwrap().is_none() {
+        assert!(Instant::now() < deadline, "the import does not end");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    assert!(import.child.wait().unwrap().success());
+}
+
+async fn until_cancelled(ingress: &Http, id: &str) {
+    wait::until("the call is cancelled", || async {
+        let status = ingress.get(&format!("/restate/invocation/{id}/output")).expect().await.status;
+        if matches!(status, 404 | 409) { Ok(()) } else { Err(status) }
+    })
+    .await;
+}
+
 /// Returns the id of the accepted invocation.
 pub(super) async fn accepted(request: e2e::http::Sent) -> String {
     let answer = request.expect().await;
@@ -92,12 +131,7 @@ async fn import_that_is_killed_once_has_every_effect_exactly_once() {
     let process = program.start();
     let Process { ingress, admin, .. } = &process;
     let old = &source.ingress;
-    wait::until("Restate has the service", || async {
-        let answer = source.admin.json("/deployments", json!({ "uri": service.uri })).answer().await;
-        let is_ready = old.post("/Job/running").answer().await.is_ok_and(|answer| answer.status == 200);
-        if is_ready { Ok(()) } else { Err(answer.map(|answer| answer.text())) }
-    })
-    .await;
+    source.register(&service).await;
 
     for_each(objects, async |n| {
         drop(old.json(&format!("/Book/{n}/note"), format!("first {n}")).key("k").ok::<Value>().await)
@@ -139,12 +173,7 @@ async fn import_that_is_killed_once_has_every_effect_exactly_once() {
     rule.body(r#"[{"pattern":"eu","limits":{"concurrency":7}}]"#).ok::<Value>().await;
 
     let cli = Cli::new(ABIDE, &process);
-    let line = format!(
-        "import restate {} --restate-ingress {} --listen 127.0.0.1:{}",
-        source.admin.base(),
-        old.base(),
-        free_port()
-    );
+    let line = source.import_command();
     cli.ok("cluster config set state_bytes_max 50000");
     let refused = cli.run(&format!("{line} --dry-run"));
     assert!(refused.stderr.contains("some objects exceed 50000 bytes"), "{refused:?}");
@@ -152,19 +181,15 @@ async fn import_that_is_killed_once_has_every_effect_exactly_once() {
     let plan = cli.ok(&format!("{line} --dry-run"));
     assert_eq!([&plan["delayed"], &plan["queued"]], [some + 3, 5], "{plan}");
     assert_eq!(plan["started"].as_array().unwrap().len(), some + 2);
-    assert!(cli.run(&format!("{line} --yes")).stderr.contains("would get other ids"));
-    let line = format!("{line} --allow-new-ids");
+    assert!(cli.run(&format!("{line} --yes")).stderr.contains("retain no journal"));
+    let line = format!("{line} --allow-missing-journals");
     assert_eq!(cli.run(&line).code, 2, "it needs a confirmation");
     assert_eq!(source.admin.get("/deployments").ok::<Value>().await["deployments"].as_array().unwrap().len(), 1);
     assert_eq!(admin.get("/services/Book").expect().await.status, 404);
 
     // This timer becomes due on Restate or on Abide, or between the two.
     send(old, "/Book/soon/note/send?delay=2s", "soon").await;
-    let spawn = |flags: &str| {
-        let mut command = Command::new(ABIDE);
-        command.args(["--admin", admin.base()]).args(format!("{line} {flags}").split(' '));
-        Service { child: command.stdout(Stdio::null()).spawn().unwrap(), uri: String::new() }
-    };
+    let spawn = |flags: &str| spawn_command(admin, &format!("{line} {flags}"));
     let killed = spawn("--yes");
     wait::until("the import has begun to copy", || async {
         let found: Value = admin.get("/invocations?filter=status=pending&limit=1").ok().await;
@@ -203,7 +228,7 @@ async fn import_that_is_killed_once_has_every_effect_exactly_once() {
 
     // The workflows on Restate must see this change, and those of their callbacks that come from Abide.
     ingress.json("/Book/0/note", "on Abide").ok::<Value>().await;
-    let mut waiting = spawn("--wait");
+    let waiting = spawn("--wait");
     ingress.json("/Clerk/pay", "open0").expect().await;
     let result: Value = ingress.get("/restate/workflow/Order/open0/attach").ok().await;
     assert_eq!(result, json!(["first 0", "on Abide", "clerk paid open0"]));
@@ -213,11 +238,7 @@ async fn import_that_is_killed_once_has_every_effect_exactly_once() {
     awakeable(ingress, "/Book/cancelled/awakeable").await;
     for id in [&forwarded, &cancelled_timer] {
         source.admin.request(Method::PATCH, &format!("/invocations/{id}/cancel")).expect().await;
-        wait::until("the copy is cancelled", || async {
-            let status = ingress.get(&format!("/restate/invocation/{id}/output")).expect().await.status;
-            if matches!(status, 404 | 409) { Ok(()) } else { Err(status) }
-        })
-        .await;
+        until_cancelled(ingress, id).await;
     }
     accepted(ingress.post("/Book/new/lock/send")).await;
     let new_lock = awakeable(ingress, "/Book/new/awakeable").await;
@@ -225,12 +246,7 @@ async fn import_that_is_killed_once_has_every_effect_exactly_once() {
     until_equal(ingress, "/Book/new/notes", json!(["from Restate"])).await;
     old.json(&format!("/restate/awakeables/{lock}/resolve"), "resolved").expect().await;
     ingress.json("/Clerk/unlock", &scoped_lock).expect().await;
-    let deadline = Instant::now() + Duration::from_secs(600);
-    while waiting.child.try_wait().unwrap().is_none() {
-        assert!(Instant::now() < deadline, "the import does not end");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    assert!(waiting.child.wait().unwrap().success());
+    until_finished(waiting).await;
 
     let last: Value = ingress.get(&format!("/restate/invocation/{}/attach", queued[2])).ok().await;
     assert_eq!(last, json!(["resolved", "q1", "q2", "q3"]));
@@ -262,4 +278,69 @@ async fn import_that_is_killed_once_has_every_effect_exactly_once() {
         assert_eq!(counts.remove(&expected), Some(1), "{expected}");
     }
     assert_eq!(counts, BTreeMap::new());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn signals_between_the_servers_arrive_once_and_ids_in_scopes_stay_valid() {
+    let program = Program::new(app("bank"));
+    let (Some(service), Some(source)) = (moving(&program.path("effects")), restate_server(&program.path("restate")))
+    else {
+        return;
+    };
+    let process = program.start();
+    let Process { ingress, admin, .. } = &process;
+    let old = &source.ingress;
+    source.register(&service).await;
+    let on_restate = accepted(old.post("/Book/old/listen/send")).await;
+    old.json("/Clerk/signal", [&on_restate, "before"]).expect().await;
+    until_equal(old, "/Book/old/notes", json!(["before"])).await;
+    let second = accepted(old.post("/Book/second/listen/send")).await;
+    let locked = accepted(old.post("/Book/locked/lock/send")).await;
+    awakeable(old, "/Book/locked/awakeable").await;
+    send(old, "/Order/open/run/send", "sales").await;
+    until_equal(old, "/Order/open/facts", json!(["sales", null])).await;
+    let mut timers = Vec::new();
+    for text in ["by handler", "by operator", "by Restate", "kept"] {
+        timers.push(send(old, "/restate/scope/eu/send/Book/timers/note?delay=10h", text).await);
+    }
+    let finished = accepted(old.json("/restate/scope/eu/send/Book/done/note", "done").key("k")).await;
+    old.get(&format!("/restate/invocation/{finished}/attach")).ok::<Value>().await;
+
+    let line = format!("{} --yes --allow-missing-journals", source.import_command());
+    assert_eq!(Cli::new(ABIDE, &process).run(&line).code, 4);
+    let import = || spawn_command(admin, &format!("{line} --wait"));
+    let on_abide = accepted(ingress.post("/Book/new/listen/send")).await;
+    let new_timer = send(ingress, "/Book/new/note/send?delay=10h", "never").await;
+    let first_run = import();
+    old.json("/Book/old/signal", [&on_abide, "a"]).expect().await;
+    ingress.json("/Clerk/signal", [&second, "c"]).expect().await;
+    until_equal(ingress, "/Book/new/notes", json!(["a"])).await;
+    until_equal(old, "/Book/second/notes", json!(["c"])).await;
+    drop(first_run);
+    let second_run = import();
+    for id in [&new_timer, &timers[2]] {
+        old.json("/Book/old/cancel", id).expect().await;
+        until_cancelled(ingress, id).await;
+    }
+    old.json("/Book/old/signal", [&on_abide, "b"]).expect().await;
+    ingress.json("/Clerk/signal", [&second, "d"]).expect().await;
+    until_equal(ingress, "/Book/new/notes", json!(["a", "b"])).await;
+    until_equal(ingress, "/Book/second/notes", json!(["c", "d"])).await;
+    ingress.json("/Clerk/waive", "open").expect().await;
+    until_equal(ingress, "/Book/sales/notes", json!(["nobody paid open"])).await;
+    ingress.json("/Clerk/cancel", &locked).expect().await;
+    ingress.json("/Clerk/signal", [&on_restate, "after"]).expect().await;
+    until_finished(second_run).await;
+    until_equal(ingress, "/Book/old/notes", json!(["before", "after"])).await;
+
+    for id in [&timers[0], &timers[1]] {
+        assert_eq!(ingress.get(&format!("/restate/invocation/{id}/output")).expect().await.status, 470);
+    }
+    ingress.json("/Clerk/cancel", &timers[0]).expect().await;
+    admin.request(Method::PATCH, &format!("/invocations/{}/cancel", timers[1])).expect().await;
+    until_cancelled(ingress, &timers[0]).await;
+    until_cancelled(ingress, &timers[1]).await;
+    admin.request(Method::PATCH, &format!("/invocations/{}/reschedule?delay=0s", timers[3])).expect().await;
+    assert_eq!(ingress.json("/Clerk/attach", &timers[3]).ok::<Value>().await, json!(["kept"]));
+    assert_eq!(ingress.get(&format!("/restate/invocation/{finished}/attach")).ok::<Value>().await, json!(["done"]));
 }

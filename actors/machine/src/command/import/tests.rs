@@ -1,6 +1,6 @@
 use abide_model::command::{Body, Verb};
 use abide_model::erasure::{Erasure, ErasureId, ErasureOrder, KeySelection};
-use abide_model::import::{ImportItem, ImportedKey};
+use abide_model::import::{ImportAliasRow, ImportItem, ImportedKey};
 use abide_model::protocol::SignalId;
 
 use super::*;
@@ -115,9 +115,50 @@ fn erased_key_gets_neither_the_result_nor_the_waiting_calls_of_the_source() {
 fn repeated_cancellation_reaches_a_copy_once() {
     let mut world = World::new();
     import(&mut world, ImportAction::Call(moved(1)));
-    let Body::Signal(cancel) = signal(id(1), SignalId::Index(SIGNAL_CANCEL)) else { panic!("a signal") };
     for _ in 0..2 {
-        import(&mut world, ImportAction::Signal(Box::new(cancel.clone())));
+        import(&mut world, ImportAction::Cancel(bytes(id(1))));
         assert_eq!(world.row(id(1)).journal_len, 2);
     }
+}
+
+fn journal_entry(target: u128, entry_index: u32, signal_id: SignalId) -> ImportedSignal {
+    let Body::Signal(signal) = signal(id(target), signal_id) else { panic!("a signal") };
+    ImportedSignal { signal, source_id: "source".into(), entry_index, is_delivered: false }
+}
+
+fn alias(source: u128, stored: u128) -> ImportAction {
+    let row = ImportAliasRow { invocation: bytes(id(stored)) };
+    ImportAction::Alias(ImportedAlias { source: bytes(id(source)), row })
+}
+
+#[test]
+fn repeated_entries_of_a_source_journal_signal_once_each() {
+    let mut world = World::new();
+    world.start_flow(1, plain_flow());
+    let entry = |index| journal_entry(1, index, SignalId::Name("go".into()));
+    let by_source = ImportedSignal { is_delivered: true, ..entry(9) };
+    for imported in [entry(7), entry(7), entry(8), by_source, entry(9), entry(7)] {
+        import(&mut world, ImportAction::Signal(Box::new(imported)));
+    }
+    assert_eq!(world.row(id(1)).journal_len, 3);
+}
+
+#[test]
+fn cancellation_by_an_alias_ends_the_delayed_call() {
+    let mut world = World::new();
+    let mut call = moved(1);
+    call.invoke.execute_at = u64::MAX / 2;
+    for action in [alias(2, 1), ImportAction::Call(call), ImportAction::Settle(bytes(id(1)))] {
+        assert_eq!(import(&mut world, action), None);
+    }
+    import(&mut world, ImportAction::Signal(Box::new(journal_entry(2, 1, SignalId::Index(SIGNAL_CANCEL)))));
+    assert_eq!(world.rows.row::<Invocations>(&id(1)), None);
+}
+
+#[test]
+fn alias_that_closes_a_cycle_is_refused() {
+    let mut world = World::new();
+    assert_eq!(import(&mut world, alias(2, 1)), None);
+    assert_eq!(import(&mut world, alias(1, 2)), Some(400));
+    assert_eq!(import(&mut world, alias(3, 3)), Some(400));
 }
