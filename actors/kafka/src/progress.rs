@@ -22,6 +22,8 @@ const IN_FLIGHT_MAX: usize = 16;
 const IN_FLIGHT_BYTES_SOFT_MAX: usize = 16 << 20;
 /// Consecutive checks without progress after which a source counts as stalled.
 const IDLE_CHECKS_MIN: u32 = 4;
+const UNCHECKED_REASON: &str =
+    "Kafka has elected a leader while no record could be compared; an unclean election may have skipped records";
 
 pub(crate) struct SourceProgress {
     pub(crate) id: SourceId,
@@ -40,18 +42,63 @@ pub(crate) struct SourceProgress {
 
 impl SourceProgress {
     /// Moves past `record`, and returns whether it is new. Stops the source if Kafka has replaced earlier records.
-    pub(crate) fn advance(&mut self, record: RecordMark) -> bool {
+    pub(crate) fn advance(&mut self, record: RecordMark, leader_epoch: Option<u32>) -> bool {
+        self.pass(record.offset, leader_epoch);
         let is_new = record.offset >= self.row.position.offset;
         // The offsets between the last record and the position had no records.
         if !is_new && self.row.last_record.is_some_and(|last| record.offset >= last.offset && record != last) {
-            self.stop_replaced(record.offset);
+            let offset = record.offset;
+            self.stop(&format!(
+                "Kafka has replaced records up to the offset {offset} since they were read, \
+                 as after an unclean election"
+            ));
         }
         if self.row.status() == SourceStatus::Stopped {
             return false;
         }
         self.row.position.offset = self.row.position.offset.max(record.offset + 1);
         self.row.last_record = Some(record);
+        self.row.leader_epoch = leader_epoch;
+        self.expected = None;
         is_new
+    }
+
+    /// Notes that the consumer has no further record before `offset`.
+    pub(crate) fn pass(&mut self, offset: u64, leader_epoch: Option<u32>) {
+        if self.expected.take_if(|expected| *expected < offset).is_some() {
+            self.check_missing(leader_epoch);
+        }
+    }
+
+    /// Handles a source that has no record to compare, given the partition's oldest offset. `is_fetched` says whether
+    /// a consumer is running, which reports a truncation itself.
+    pub(crate) fn check_first(&mut self, first: u64, leader_epoch: Option<u32>, is_fetched: bool) {
+        match self.row.last_record {
+            Some(last) if last.offset >= first => {}
+            Some(_) if is_fetched => self.row.last_record = None,
+            Some(_) => self.check_missing(leader_epoch),
+            None => {
+                let known = std::mem::replace(&mut self.row.leader_epoch, leader_epoch);
+                // A stop would affect each idle partition after each restart of a broker, so this only leaves an error.
+                if known.is_some() && known != leader_epoch && first < self.row.position.offset {
+                    tracing::warn!(source = ?self.id, "{UNCHECKED_REASON}");
+                    self.row.halt(SourceStatus::Waiting, UNCHECKED_REASON, clock::now());
+                }
+            }
+        }
+    }
+
+    /// Stops the source whose last record is gone, unless its leader is the same. Only an election replaces records.
+    fn check_missing(&mut self, leader_epoch: Option<u32>) {
+        if leader_epoch.is_some() && leader_epoch == self.row.leader_epoch {
+            self.row.last_record = None;
+            return;
+        }
+        let offset = self.row.position.offset;
+        self.stop(&format!(
+            "the last record that was read is gone, and Kafka may have replaced records in an unclean election; \
+             if it had none, seek to the offset {offset}"
+        ));
     }
 
     /// Counts a check, and returns whether Kafka has withheld unread records during the last ones. `has_drained` says
@@ -70,13 +117,8 @@ impl SourceProgress {
         if let Some(proposed) = self.proposed.as_ref().filter(|it| it.position.epoch == self.row.position.epoch) {
             self.row.position = proposed.position;
             self.row.last_record = proposed.last_record;
+            self.row.leader_epoch = proposed.leader_epoch;
         }
-    }
-
-    pub(crate) fn stop_replaced(&mut self, offset: u64) {
-        self.stop(&format!(
-            "Kafka has replaced records up to the offset {offset} since they were read, as after an unclean election"
-        ));
     }
 
     pub(crate) fn stop(&mut self, error: &str) {
@@ -220,9 +262,9 @@ mod tests {
             (Some(last), mark(6, "a"), false),
         ] {
             let mut source = source(known);
-            assert!(!source.advance(fetched));
+            assert!(!source.advance(fetched, None));
             assert_eq!(source.row.last_record == Some(fetched), is_sound);
-            assert_eq!(source.advance(mark(8, "c")), is_sound);
+            assert_eq!(source.advance(mark(8, "c"), None), is_sound);
             assert_eq!(source.row.position.offset, if is_sound { 9 } else { 8 });
         }
     }

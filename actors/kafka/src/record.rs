@@ -5,10 +5,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use abide_engine::engine::RecordHandler;
 use abide_engine::{clock, random};
 use abide_model::command::{Access, Invoke, Target};
-use abide_model::id::InvocationId;
+use abide_model::id::{InvocationId, Millis};
 use abide_model::limits::{BODY_BYTES_MAX, HEADER_BYTES_MAX, HEADERS_MAX};
 use abide_model::protocol::{Failure, Header};
-use abide_model::subscription::{RecordMark, RejectedRecord, SourceId};
+use abide_model::subscription::{ErasedKeys, RecordMark, RejectedRecord, SourceId};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
 use bytes::Bytes;
@@ -32,6 +32,12 @@ pub(crate) struct RecordConverter<'a> {
 }
 
 impl RecordConverter<'_> {
+    /// Returns whether `record` precedes an erasure of its key. A record without a time counts as earlier.
+    pub(crate) fn is_erased(&self, erased: &ErasedKeys, record: &impl Message) -> bool {
+        let published_at = Millis(record.timestamp().to_millis().unwrap_or_default().try_into().unwrap_or_default());
+        key_of(self.key, record).is_ok_and(|key| erased.covers(&key, published_at))
+    }
+
     pub(crate) fn convert(&self, source: &SourceId, record: &impl Message) -> Result<Invoke, Box<RejectedRecord>> {
         let value = record.payload().unwrap_or_default();
         let key = self.handler.is_keyed().then(|| key_of(self.key, record)).transpose().map_err(|reason| {

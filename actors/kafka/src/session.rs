@@ -7,7 +7,7 @@ use abide_engine::clock;
 use abide_engine::engine::RecordHandler;
 use abide_engine::request::EngineError;
 use abide_model::limits::DELIVERY_MESSAGES_MAX;
-use abide_model::subscription::{SourcePosition, SourceRow, SourceStart, SourceStatus, SubscriptionsRow};
+use abide_model::subscription::{ErasedKeys, SourcePosition, SourceRow, SourceStart, SourceStatus, SubscriptionsRow};
 use prost::Message as _;
 use rdkafka::consumer::{CommitMode, Consumer as _};
 use rdkafka::error::{KafkaResult, RDKafkaErrorCode};
@@ -58,6 +58,8 @@ pub(crate) struct ReadSession<'a> {
     probe: TopicProbe,
     progress: SessionProgress<'a>,
     room: HandlerRoom<'a>,
+    /// Only a restore adds keys, so they need not be part of the plan.
+    erased: Option<ErasedKeys>,
     /// It fetches exactly the sources of `progress`, from their positions on.
     consumer: Option<KafkaClient>,
     wait: Option<RoomWait>,
@@ -81,6 +83,7 @@ impl<'a> ReadSession<'a> {
             probe,
             progress,
             room,
+            erased: reader.engine.cluster().wanted().subscriptions.erased.get(&reader.id).cloned(),
             consumer: None,
             wait: None,
             has_drained: false,
@@ -157,13 +160,10 @@ impl<'a> ReadSession<'a> {
                 }
             };
             records += 1;
-            let Some(source) = self.progress.sources.get_mut(&record.partition().cast_unsigned()) else { continue };
-            if let Some(missing) = source.expected.take().filter(|offset| *offset < record.offset().cast_unsigned())
-                && self.reader.wait(self.probe.keeps_all_records(&self.settings))??
-            {
-                source.stop_replaced(missing);
-            }
-            if !source.advance(record::mark(&record)) {
+            let partition = record.partition().cast_unsigned();
+            let Some(source) = self.progress.sources.get_mut(&partition) else { continue };
+            let is_new = source.advance(record::mark(&record), consumer.context().leader_epoch(partition));
+            if !is_new || self.erased.as_ref().is_some_and(|erased| converter.is_erased(erased, &record)) {
                 continue;
             }
             match converter.convert(&source.id, &record) {
@@ -260,7 +260,7 @@ impl<'a> ReadSession<'a> {
             self.probe.idle();
             return Ok(());
         }
-        self.skip_markers()?;
+        self.skip_markers();
         let facts = self.probe.facts()?;
         self.progress.check_topic(&facts.id);
         for (_, source) in self.progress.sources.range_mut(facts.partitions..) {
@@ -270,6 +270,7 @@ impl<'a> ReadSession<'a> {
         if !self.progress.sources.is_empty() {
             self.check_offsets()?;
             self.add_partitions(&facts)?;
+            self.forget_erased(&facts)?;
         }
         self.store(SessionProgress::commit)?;
         self.report_offsets();
@@ -277,20 +278,18 @@ impl<'a> ReadSession<'a> {
     }
 
     /// Advances over the ends of transactions and aborted records, which the consumer passes without returning them.
-    fn skip_markers(&mut self) -> Result<(), ReadInterruption> {
-        let Some(consumer) = &self.consumer else { return Ok(()) };
+    fn skip_markers(&mut self) {
+        let Some(consumer) = &self.consumer else { return };
         let partitions = self.progress.partitions();
         let passed =
             consumer.position().and_then(|all| topic::offsets_in(&all, &self.plan.subscription.topic, &partitions));
         for (source, passed) in self.progress.sources.values_mut().zip(passed.unwrap_or_default()) {
-            if let Some(missing) = source.expected.take_if(|offset| Some(*offset) < passed)
-                && self.reader.wait(self.probe.keeps_all_records(&self.settings))??
-            {
-                source.stop_replaced(missing);
+            let passed = passed.unwrap_or_default();
+            source.pass(passed, consumer.context().leader_epoch(source.id.partition));
+            if source.row.status() != SourceStatus::Stopped {
+                source.row.position.offset = source.row.position.offset.max(passed);
             }
-            source.row.position.offset = source.row.position.offset.max(passed.unwrap_or_default());
         }
-        Ok(())
     }
 
     fn check_offsets(&mut self) -> Result<(), ReadInterruption> {
@@ -305,7 +304,26 @@ impl<'a> ReadSession<'a> {
             } else if offset > end {
                 source.stop(&format!("the partition ends at the offset {end}, but was read up to {offset}"));
             }
+            source.check_first(first, self.probe.leader_epoch(source.id.partition), self.consumer.is_some());
         }
+        Ok(())
+    }
+
+    /// Removes the erased keys once Kafka has deleted their records. Until then, a seek or a restore may read them.
+    fn forget_erased(&mut self, facts: &TopicFacts) -> Result<(), ReadInterruption> {
+        let Some(erased) = &self.erased else { return Ok(()) };
+        // The own partitions come first, so that an outage of another one rarely delays the reading.
+        for partitions in [self.progress.partitions(), (0..facts.partitions).collect()] {
+            if self.probe.begins_after(&partitions, erased.until) != Ok(true) {
+                return Ok(());
+            }
+        }
+        let remove = |all: &mut SubscriptionsRow| {
+            all.erased.remove(&self.reader.id);
+            Ok::<_, EngineError>(())
+        };
+        self.reader.wait(self.reader.engine.sources().change(remove))??;
+        self.erased = None;
         Ok(())
     }
 

@@ -6,12 +6,11 @@ use std::time::Duration;
 use abide_engine::engine::{BrokerError, Brokers, SeekTarget};
 use abide_model::subscription::{ClientProperties, SourcePosition, SourceRow};
 use abide_remote::reach::Reach;
-use rdkafka::admin::{AdminClient, AdminOptions, ResourceSpecifier};
 use rdkafka::consumer::Consumer as _;
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::{Offset, TopicPartitionList};
 
-use crate::client::{self, ClientObserver, KafkaClient};
+use crate::client::{self, KafkaClient};
 use crate::settings::ReaderSettings;
 
 /// Time that Kafka has to answer a question.
@@ -22,7 +21,6 @@ pub(crate) struct TopicProbe {
     client: KafkaClient,
     topic: String,
     reach: Reach,
-    keeps_all: Option<bool>,
 }
 
 pub(crate) struct TopicFacts {
@@ -37,7 +35,7 @@ impl TopicProbe {
         let mut config = settings.client.clone();
         // The end of a partition then includes open transactions, so no valid offset lies beyond it.
         config.set("isolation.level", "read_uncommitted");
-        Ok(Self { client: client::create(&config)?, topic: topic.to_owned(), reach, keeps_all: None })
+        Ok(Self { client: client::create(&config)?, topic: topic.to_owned(), reach })
     }
 
     /// Discards the client's queued log lines, which would otherwise grow while it gets no questions.
@@ -65,19 +63,16 @@ impl TopicProbe {
         Ok(TopicFacts { id: self.client.context().topic_id(), partitions })
     }
 
-    /// Returns whether the topic is known not to be compacted. Kafka lists no settings without `DescribeConfigs`.
-    pub(crate) async fn keeps_all_records(&mut self, settings: &ReaderSettings) -> Result<bool, BrokerError> {
-        if let Some(known) = self.keeps_all {
-            return Ok(known);
-        }
-        let admin: AdminClient<ClientObserver> = client::create(&settings.client)?;
-        let options = AdminOptions::new().request_timeout(Some(REQUEST_TIMEOUT));
-        let topics = match admin.describe_configs([&ResourceSpecifier::Topic(&self.topic)], &options).await {
-            Err(KafkaError::AdminOp(RDKafkaErrorCode::UnsupportedFeature)) => Vec::new(),
-            other => other.map_err(|error| admin.inner().context().explain(&error))?,
-        };
-        let policy = topics.iter().flatten().find_map(|topic| topic.get("cleanup.policy")?.value.as_ref());
-        Ok(*self.keeps_all.insert(policy.is_some_and(|policy| !policy.contains("compact"))))
+    pub(crate) fn leader_epoch(&self, partition: u32) -> Option<u32> {
+        self.client.context().leader_epoch(partition)
+    }
+
+    /// Returns whether each of `partitions` is empty, or begins with a record that is later than `time` in ms.
+    pub(crate) fn begins_after(&self, partitions: &[u32], time: u64) -> Result<bool, BrokerError> {
+        let firsts = self.bounds(partitions, Offset::Beginning)?;
+        let ends = self.bounds(partitions, Offset::End)?;
+        let later = self.offsets_at(partitions, Offset::Offset(time.cast_signed() + 1))?;
+        Ok(later.into_iter().zip(ends).map(|(later, end)| later.unwrap_or(end)).eq(firsts))
     }
 
     /// Returns the offset of `place` in each of `partitions`. An [`Offset::Offset`] is a time in ms, and gives `None`

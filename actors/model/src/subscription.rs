@@ -11,6 +11,8 @@ use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128};
 
 use crate::base62;
 use crate::command::Invoke;
+use crate::erasure::KeySelection;
+use crate::feed::key_digest;
 use crate::id::{InvocationId, Millis, PartitionKey};
 use crate::protocol::Failure;
 
@@ -59,6 +61,9 @@ pub struct SubscriptionsRow {
     /// By id.
     #[prost(btree_map = "string, message", tag = "3")]
     pub subscriptions: BTreeMap<String, SubscriptionRow>,
+    /// By the id of the subscription. An entry outlives its subscription, as the offsets do.
+    #[prost(btree_map = "string, message", tag = "4")]
+    pub erased: BTreeMap<String, ErasedKeys>,
 }
 
 impl SubscriptionsRow {
@@ -68,6 +73,48 @@ impl SubscriptionsRow {
         let shared = self.clusters.get(&subscription.cluster).map(|cluster| &cluster.properties.values);
         let all = shared.into_iter().flatten().chain(&subscription.options.values);
         all.map(|(name, value)| (name.clone(), value.clone())).collect()
+    }
+}
+
+/// The keys whose erasures a restore has repeated. Kafka still has their earlier records, which must not run again.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ErasedKeys {
+    /// The start of the latest erasure in ms since the Unix epoch, by the digest of its key or prefix.
+    #[prost(btree_map = "fixed64, uint64", tag = "1")]
+    times: BTreeMap<u64, u64>,
+    /// In bytes.
+    #[prost(uint64, repeated, tag = "2")]
+    prefix_lengths: Vec<u64>,
+    /// The latest of `times`.
+    #[prost(uint64, tag = "3")]
+    pub until: u64,
+}
+
+impl ErasedKeys {
+    pub fn insert(&mut self, keys: &KeySelection, erased_at: Millis) {
+        let time = self.times.entry(Self::digest(keys.is_prefix, &keys.key)).or_default();
+        *time = erased_at.0.max(*time);
+        self.until = erased_at.0.max(self.until);
+        let length = keys.key.len() as u64;
+        if keys.is_prefix && !self.prefix_lengths.contains(&length) {
+            self.prefix_lengths.push(length);
+        }
+    }
+
+    /// Returns whether an erasure of `key` began at `published_at` or later.
+    #[must_use]
+    pub fn covers(&self, key: &str, published_at: Millis) -> bool {
+        if published_at.0 > self.until {
+            return false;
+        }
+        let prefixes = self.prefix_lengths.iter().filter_map(|length| key.get(..usize::try_from(*length).ok()?));
+        let mut digests = prefixes.map(|prefix| Self::digest(true, prefix)).chain([Self::digest(false, key)]);
+        digests.any(|digest| self.times.get(&digest).is_some_and(|erased_at| published_at.0 <= *erased_at))
+    }
+
+    fn digest(is_prefix: bool, key: &str) -> u64 {
+        let digest = key_digest(&format!("{is_prefix} {key}"));
+        u64::from_be_bytes(std::array::from_fn(|index| digest[index]))
     }
 }
 
@@ -210,9 +257,12 @@ pub struct SourceRow {
     /// The start of that halt, in ms since the Unix epoch.
     #[prost(uint64, tag = "6")]
     pub error_at: u64,
-    /// The last record that was read since the start or a seek.
+    /// The last record that was read since the start or a seek, while Kafka has it.
     #[prost(message, optional, tag = "7")]
     pub last_record: Option<RecordMark>,
+    /// Kafka's number of the leader that returned `last_record`, or else of the leader at the last check.
+    #[prost(uint32, optional, tag = "8")]
+    pub leader_epoch: Option<u32>,
 }
 
 /// Identifies a record. Kafka assigns its offset again if a broker that lacks it becomes the leader.

@@ -53,10 +53,8 @@ pub struct RepeatedErasures {
     pub unsupported: Vec<ErasureId>,
     /// The error of the first object that could not be searched for erasures.
     pub damage: Option<String>,
-    /// The subscriptions that wait for an operator, because the records that they read again may recreate erased keys.
-    pub paused_subscriptions: Vec<String>,
-    /// The keys of `repeated`, which that operator must erase again. Empty without subscriptions.
-    pub keys: Vec<KeySelection>,
+    /// The subscriptions that wait for an operator, because they have too many erased keys to drop their records.
+    pub paused_subscriptions: BTreeSet<String>,
 }
 
 /// The clusters whose erasures count for a past state.
@@ -299,10 +297,7 @@ struct Repetition<'a> {
     /// Erasures that all partitions have. Each snapshot names them again, and a check reads every partition.
     begun: BTreeSet<ErasureId>,
     stored_names: StoredNames,
-    paused_subscriptions: Vec<String>,
-    /// See [`RepeatedErasures::keys`].
-    keys: Vec<KeySelection>,
-    key_bytes: usize,
+    paused_subscriptions: BTreeSet<String>,
     damage: Option<String>,
 }
 
@@ -397,7 +392,7 @@ impl Repetition<'_> {
         if self.portion.bytes >= PORTION_BYTES_SOFT_MAX { self.begin_portion() } else { Ok(()) }
     }
 
-    /// Removes the keys of the portion from the audit log, and begins its erasures.
+    /// Removes the keys of the portion from the audit log and the subscriptions, and begins its erasures.
     fn begin_portion(&mut self) -> Result<(), RestoreError> {
         let portion = std::mem::take(&mut self.portion);
         if portion.by_id.is_empty() {
@@ -412,14 +407,7 @@ impl Repetition<'_> {
                 Ok(Vec::from_iter(redact(&entry, &is_erased).map(|redacted| put::<AuditEntries>(&place, &redacted))))
             })?;
         }
-        self.paused_subscriptions = subscriptions::pause_all(self.tables.store)?;
-        if !self.paused_subscriptions.is_empty() {
-            self.keys.extend(portion.by_id.values().cloned());
-            self.key_bytes += portion.bytes;
-        }
-        if self.key_bytes > SAVED_BYTES_MAX {
-            return Err(RestoreError::TooManyErasures);
-        }
+        self.paused_subscriptions.extend(subscriptions::exclude_erased(self.tables.store, &portion.by_id)?);
         begin(portion, self.tables)
     }
 
@@ -485,9 +473,7 @@ pub(crate) async fn repeat(
         keyless: BTreeSet::new(),
         begun: BTreeSet::new(),
         stored_names: StoredNames::new(),
-        paused_subscriptions: Vec::new(),
-        keys: Vec::new(),
-        key_bytes: 0,
+        paused_subscriptions: BTreeSet::new(),
         damage,
     };
     found.add_all(&sources).await?;
@@ -503,7 +489,6 @@ pub(crate) async fn repeat(
         damage: found.damage,
         repeated: Vec::new(),
         paused_subscriptions: found.paused_subscriptions,
-        keys: found.keys,
     };
     if found.is_supported { &mut report.repeated } else { &mut report.unsupported }.extend(found.ids);
     Ok(report)

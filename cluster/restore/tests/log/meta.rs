@@ -3,7 +3,7 @@
 use abide_model::access::{AccessRow, REVOKED_MAX};
 use abide_model::codec;
 use abide_model::id::{Millis, PartitionId};
-use abide_model::subscription::{SubscriptionRow, SubscriptionsRow};
+use abide_model::subscription::{DEFINITION_BYTES_MAX, KafkaClusterRow, SubscriptionRow, SubscriptionsRow};
 use abide_model::table::{AccessPolicy, Subscriptions, Table};
 use abide_model::view::View as _;
 use abide_restore::{ErasureDecision, RestoreOrder, restore};
@@ -84,13 +84,23 @@ async fn restrictions_of_a_child_hold_for_its_parent_unless_it_was_a_drill() {
 }
 
 #[tokio::test]
-async fn repeated_erasure_pauses_the_subscriptions_and_is_refused_at_startup() {
-    let subscriptions = [("sub_1".to_owned(), SubscriptionRow::default())].into();
-    let definitions = SubscriptionsRow { subscriptions, ..SubscriptionsRow::default() };
+async fn repeated_erasures_pause_only_a_subscription_without_room_for_their_keys() {
+    let subscription = |service: &str| SubscriptionRow { service: service.into(), ..SubscriptionRow::default() };
+    let subscriptions = ["Account", "Other"].map(|service| (service.to_owned(), subscription(service))).into();
+    let mut definitions = SubscriptionsRow { subscriptions, ..SubscriptionsRow::default() };
     let repository = logged(vec![row::<Subscriptions>(&(), &definitions)]).await;
-    assert!(!restored::<Subscriptions>(&repository, |_| {}).await.subscriptions["sub_1"].paused);
+    let erased_at = record_erasure(&repository, FOUNDED_AT, 1, "ada").await.started_at();
+    let found = restored::<Subscriptions>(&repository, |_| {}).await;
+    assert_eq!(found.subscriptions, definitions.subscriptions);
+    assert_eq!(Vec::from_iter(found.erased.keys()), ["Account"]);
+    let erased = &found.erased["Account"];
+    assert!(erased.covers("ada", erased_at));
+    assert!(!erased.covers("ada", erased_at.plus(1)) && !erased.covers("adam", erased_at));
+
+    definitions.clusters.insert("c".repeat(DEFINITION_BYTES_MAX / 2), KafkaClusterRow::default());
+    let repository = logged(vec![row::<Subscriptions>(&(), &definitions)]).await;
     record_erasure(&repository, FOUNDED_AT, 1, "ada").await;
-    assert!(restored::<Subscriptions>(&repository, |_| {}).await.subscriptions["sub_1"].paused);
-    assert_eq!(report(&repository, |_| {}).await.erasures.keys[0].key, "ada");
+    let found = restored::<Subscriptions>(&repository, |_| {}).await.subscriptions;
+    assert!(found["Account"].paused && !found["Other"].paused);
     assert!(refusal_at_startup(&repository).await.contains("erased keys"));
 }

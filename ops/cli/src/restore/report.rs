@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use abide_api::{Time, span};
-use abide_model::erasure::{ErasureId, KeySelection};
+use abide_model::erasure::ErasureId;
 use abide_model::hold::is_copy_id;
 use abide_model::id::Millis;
 use abide_restore::{
@@ -58,7 +58,6 @@ pub(super) fn render(report: &Report, now: Millis) -> Value {
             "restored": deployment.is_restored,
         })
     };
-    let keys = |keys: &KeySelection| json!({ "service": keys.service, "key": keys.key, "prefix": keys.is_prefix });
     let restriction = |restriction: &AccessRestriction| {
         json!({
             "cluster_id": restriction.cluster,
@@ -106,7 +105,6 @@ pub(super) fn render(report: &Report, now: Millis) -> Value {
             "unsupported": names(&report.erasures.unsupported),
             "damage": report.erasures.damage,
             "paused_subscriptions": report.erasures.paused_subscriptions,
-            "keys": report.erasures.keys.iter().map(keys).collect::<Vec<_>>(),
         },
     })
 }
@@ -148,16 +146,11 @@ fn describe_erasures(erasures: &RepeatedErasures, undone: &UndoneErasures, style
     }
     if !erasures.paused_subscriptions.is_empty() {
         let text = format!(
-            "These subscriptions are paused, because their records may create erased keys again: {}. Run \
-             `abide subscriptions resume ID`, and erase these keys again once the handlers have caught up:",
-            erasures.paused_subscriptions.join(", ")
+            "These subscriptions are paused, because they have too many erased keys to drop their records: {}. Seek \
+             past the last erasure, or erase the keys again once the handlers have caught up.",
+            Vec::from_iter(erasures.paused_subscriptions.iter().cloned()).join(", ")
         );
         lines.push(style.paint(Tone::Bad, &clean(&text)));
-        for KeySelection { service, key, is_prefix } in erasures.keys.iter().take(ERASURES_NAMED_MAX) {
-            let kind = if *is_prefix { "prefix" } else { "key" };
-            lines.push(clean(&format!("  {service}, {kind} `{key}`")));
-        }
-        lines.extend((erasures.keys.len() > ERASURES_NAMED_MAX).then(|| "  and more in `--json`".to_owned()));
     }
     if let Some(damage) = &erasures.damage {
         let text = format!("A part of the store is unreadable, so the restore may have missed an erasure: {damage}.");
@@ -429,11 +422,7 @@ mod tests {
             }],
             meta_damage: Some("a hole".into()),
             replayed: None,
-            erasures: RepeatedErasures {
-                paused_subscriptions: vec!["sub_1".into()],
-                keys: vec![KeySelection::prefix("User", "eu-")],
-                ..RepeatedErasures::default()
-            },
+            erasures: RepeatedErasures { paused_subscriptions: ["sub_1".into()].into(), ..RepeatedErasures::default() },
             passed: Vec::new(),
         }
     }
@@ -473,8 +462,7 @@ mod tests {
             "Tokens are required, as they later were in c3.",
             "--ignore-erasures-of c3",
             "may be lost, because a hole.",
-            "erased keys again: sub_1.",
-            "User, prefix `eu-`",
+            "drop their records: sub_1.",
             "may have changes up to 2023-11-14T22:14:19.990Z",
             "may be older than stated",
             "p2 starts empty",

@@ -76,7 +76,8 @@ impl TestKafka {
              offsets.topic.replication.factor=1\noffsets.topic.num.partitions=1\ngroup.initial.rebalance.delay.ms=0\n\
              transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n\
              transaction.state.log.num.partitions=1\nauto.create.topics.enable=false\n\
-             log.cleaner.dedupe.buffer.size=2000000\nnum.network.threads=1\nnum.io.threads=2\n"
+             log.cleaner.backoff.ms=500\nlog.cleaner.dedupe.buffer.size=2000000\n\
+             num.network.threads=1\nnum.io.threads=2\n"
         );
         fs::write(self.path("server.properties"), settings).unwrap();
     }
@@ -131,11 +132,12 @@ impl TestKafka {
     }
 
     pub(super) async fn create_topic(&self, topic: &str, partitions: i32) {
-        self.create_topic_with_cleanup(topic, partitions, "delete").await;
+        self.create_topic_with(topic, partitions, &[]).await;
     }
 
-    pub(super) async fn create_topic_with_cleanup(&self, topic: &str, partitions: i32, policy: &str) {
-        let new = NewTopic::new(topic, partitions, TopicReplication::Fixed(1)).set("cleanup.policy", policy);
+    pub(super) async fn create_topic_with(&self, topic: &str, partitions: i32, settings: &[(&str, &str)]) {
+        let new =
+            NewTopic { config: settings.to_vec(), ..NewTopic::new(topic, partitions, TopicReplication::Fixed(1)) };
         self.admin().create_topics([&new], &AdminOptions::new()).await.unwrap().remove(0).unwrap();
         self.await_partition(topic, partitions - 1).await;
     }

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 use abide_api::{Cluster as ClusterDocument, Millis};
 use e2e::cluster::Plan;
 use e2e::{Program, report, told, wait};
+use rdkafka::producer::{BaseRecord, Producer as _};
 use serde_json::json;
 
 use super::Subscriber;
@@ -34,7 +35,9 @@ async fn records_run_once_and_in_order_through_kills_of_leaders() {
         topic.publish(&producer, first..end);
         let read = wait::within(wait::PATIENCE, Duration::from_millis(5), "the new records are being read", || async {
             let found = node(&cluster).until(&id, json!({})).await;
-            let read: u64 = found["partitions"].as_array().unwrap().iter().filter_map(|it| it["offset"].as_u64()).sum();
+            // A node responds with an error while the meta group has no leader.
+            let partitions = found["partitions"].as_array().into_iter().flatten();
+            let read: u64 = partitions.filter_map(|it| it["offset"].as_u64()).sum();
             if read > first { Ok(read) } else { Err(found) }
         })
         .await;
@@ -93,6 +96,67 @@ async fn restored_cluster_continues_at_its_own_offsets_and_a_copy_reads_nothing(
         restored.until_received(topic, 0..4_100).await;
         process.stop();
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_before_a_repeated_erasure_are_dropped_while_kafka_has_them() {
+    let Some(kafka) = TestKafka::start().await else { return };
+    let topic = NumberTopic { name: "erased", keys: 12 };
+    kafka.create_topic(topic.name, 1).await;
+    let producer = kafka.producer(&[]);
+    let folders = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let stores = folders.each_ref().map(|folder| folder.path().display().to_string());
+    let [first, second, third] = stores.each_ref().map(|store| {
+        let program = Program::new(app("register")).env("ABIDE_PARTITIONS", "2").env("ABIDE_SNAPSHOT__TO", store);
+        program.env("ABIDE_SNAPSHOT__WINDOW", "1d").env("ABIDE_SNAPSHOT__KEY", "plain")
+    });
+    let process = first.start();
+    let node = Subscriber::new(&process.admin, &process.ingress);
+    node.add_cluster(&kafka);
+    let id = node.subscribe(topic, "");
+    topic.publish(&producer, 0..24);
+    node.until_received(topic, 0..24).await;
+    // The pause keeps the records unread until after the second restore.
+    node.cli().ok(&format!("subscriptions pause {id}"));
+    until_restorable(&node).await;
+    let moment = now();
+    until_restorable(&node).await;
+    node.cli().ok(&format!("subscriptions resume {id}"));
+    producer.send(BaseRecord::to(topic.name).key("erased-0").payload("{secret")).unwrap();
+    topic.publish(&producer, 24..48);
+    node.until_received(topic, 0..48).await;
+    node.cli().ok("erase Register erased-0 --yes");
+    node.cli().ok("erase Register --prefix erased-1 --yes");
+    topic.publish(&producer, 48..72);
+    until_restorable(&node).await;
+    process.kill();
+
+    let places = format!("--from {} --data {}", stores[0], second.data().display());
+    node.cli().ok(&format!("cluster restore {places} --as-of {moment}"));
+    let process = second.start();
+    let node = Subscriber::new(&process.admin, &process.ingress);
+    node.cli().ok("snapshot create");
+    process.stop();
+    node.cli().ok(&format!("cluster restore --from {} --data {}", stores[1], third.data().display()));
+    let process = third.start();
+    let node = Subscriber::new(&process.admin, &process.ingress);
+    // An operator changes the options in this way.
+    node.cli().ok(&format!("subscriptions delete {id} --yes"));
+    node.subscribe(topic, "");
+    let is_kept = |number: &u64| *number >= 48 || !matches!(number % topic.keys, 0 | 1 | 10 | 11);
+    node.until_received(topic, (0..72).filter(is_kept)).await;
+    let letters = node.cli().ok("deadletters list").to_string();
+    assert!(!letters.contains("failed_at"), "{letters}");
+
+    kafka.expire(topic.name, 49).await;
+    wait::within(wait::PATIENCE, Duration::from_millis(200), "the erased keys are forgotten", || async {
+        producer.send(BaseRecord::to(topic.name).key("erased-0").payload("99").timestamp(1)).unwrap();
+        producer.flush(wait::PATIENCE).unwrap();
+        let received = node.received("erased-0").await;
+        if received.contains(&99) { Ok(()) } else { Err(received) }
+    })
+    .await;
+    process.stop();
 }
 
 fn now() -> Millis {

@@ -6,7 +6,7 @@ use e2e::wait::{self, PATIENCE};
 use e2e::{Process, Program};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _};
 use rdkafka::producer::{BaseRecord, Producer as _};
-use rdkafka::{Offset, TopicPartitionList};
+use rdkafka::{Message as _, Offset, TopicPartitionList};
 use serde_json::{Value, json};
 
 use super::Subscriber;
@@ -279,34 +279,15 @@ async fn restarted_broker_is_read_again_unless_it_has_replaced_records(
     replaced.publish(&kafka.producer(&[]), 0..5);
     let replaced_id = node.subscribe(replaced, "");
     node.until_received(replaced, 0..5).await;
-    // The end of a transaction will take the offset of the last record. Compaction leaves the same gap.
-    let [marked, compacted] = ["marked", "compacted"].map(|name| NumberTopic { name, keys: 1 });
-    let mut gap_ids = Vec::new();
-    for (topic, policy) in [(marked, "delete"), (compacted, "compact")] {
-        kafka.create_topic_with_cleanup(topic.name, 1, policy).await;
-        topic.publish(&kafka.producer(&[]), 0..2);
-        gap_ids.push(node.subscribe(topic, ""));
-        node.until_received(topic, 0..2).await;
-    }
 
     kafka.stop();
-    for id in gap_ids.iter().chain([&id, &replaced_id]) {
+    for id in [&id, &replaced_id] {
         node.until_halted(id, "failing", "Kafka").await;
     }
     // The node must not see the partition while it is shorter than before.
     process.signal("STOP");
-    for topic in [replaced, marked, compacted] {
-        kafka.lose_records(topic.name);
-    }
+    kafka.lose_records(replaced.name);
     kafka.restart().await;
-    let producer = kafka.producer(&[("transactional.id", "gaps")]);
-    producer.init_transactions(PATIENCE).unwrap();
-    for numbers in [1..2, 2..3] {
-        producer.begin_transaction().unwrap();
-        marked.publish(&producer, numbers.clone());
-        compacted.publish(&producer, numbers);
-        producer.commit_transaction(PATIENCE).unwrap();
-    }
     topic.publish(&kafka.producer(&[]), 20..40);
     replaced.publish(&kafka.producer(&[]), 5..20);
     process.signal("CONT");
@@ -316,6 +297,98 @@ async fn restarted_broker_is_read_again_unless_it_has_replaced_records(
     node.until_halted(&replaced_id, "stopped", "replaced records up to the offset 4").await;
     node.cli().ok(&format!("subscriptions seek {replaced_id} earliest --yes"));
     node.until_received(replaced, 0..20).await;
-    node.until_received(compacted, 0..3).await;
-    node.until_halted(&gap_ids[0], "stopped", "replaced records up to the offset 1").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn missing_last_record_is_reported_only_after_an_election() {
+    let Some(mut kafka) = TestKafka::start().await else { return };
+    let program = Program::new(app("register")).env("ABIDE_PARTITIONS", "2");
+    let process = program.start();
+    let node = Subscriber::new(&process.admin, &process.ingress);
+    node.add_cluster(&kafka);
+    let topics = ["marked", "compacted", "expired", "unread", "idle"].map(|name| NumberTopic { name, keys: 1 });
+    let [marked, compacted, expired, unread, idle] = topics;
+    let mut ids = Vec::new();
+    for topic in topics {
+        let policy = if topic.name == compacted.name { "compact" } else { "delete" };
+        kafka.create_topic_with(topic.name, 1, &[("cleanup.policy", policy)]).await;
+        topic.publish(&kafka.producer(&[]), 0..2);
+        let id = node.subscribe(topic, "");
+        node.until_received(topic, 0..2).await;
+        node.cli().ok(&format!("subscriptions pause {id}"));
+        ids.push(id);
+    }
+    node.cli().ok(&format!("subscriptions seek {} latest --yes", ids[3]));
+    kafka.expire(idle.name, 2).await;
+    // The new lag shows that the node has seen both changes.
+    for (topic, id) in [(unread, &ids[3]), (idle, &ids[4])] {
+        topic.publish(&kafka.producer(&[]), 2..3);
+        node.until(id, json!({ "lag": 1 })).await;
+    }
+
+    process.signal("STOP");
+    kafka.stop();
+    for topic in [marked, compacted, expired, unread] {
+        kafka.lose_records(topic.name);
+    }
+    kafka.restart().await;
+    // The end of a transaction takes the offset of the last record. Compaction leaves the same gap.
+    let producer = kafka.producer(&[("transactional.id", "gaps")]);
+    producer.init_transactions(PATIENCE).unwrap();
+    for numbers in [10..11, 11..12] {
+        producer.begin_transaction().unwrap();
+        marked.publish(&producer, numbers.clone());
+        compacted.publish(&producer, numbers);
+        producer.commit_transaction(PATIENCE).unwrap();
+    }
+    expired.publish(&kafka.producer(&[]), 10..14);
+    unread.publish(&kafka.producer(&[]), 10..14);
+    kafka.expire(expired.name, 2).await;
+    process.signal("CONT");
+
+    let mut outcomes = Vec::new();
+    for id in &ids {
+        node.cli().ok(&format!("subscriptions resume {id}"));
+        let found = wait::until("the subscription stops or reads on", || async {
+            let found = node.until(id, json!({})).await;
+            let has_read_on = found["status"] == "reading" && found["partitions"][0]["offset"].as_u64() > Some(2);
+            if has_read_on || found["status"] == "stopped" { Ok(found) } else { Err(found) }
+        })
+        .await;
+        let is_reported = found["last_error"].as_str().is_some_and(|error| error.contains("unclean election"));
+        outcomes.push(format!("{}{}", found["status"].as_str().unwrap(), if is_reported { ", reported" } else { "" }));
+    }
+    let stopped = "stopped, reported";
+    assert_eq!(outcomes, [stopped, stopped, stopped, "reading, reported", "reading"]);
+    node.cli().ok(&format!("subscriptions seek {} 2 --partition 0 --yes", ids[2]));
+    node.until_received(expired, (0..2).chain(12..14)).await;
+    compaction_without_an_election_stops_nothing(&kafka, &node).await;
+    process.stop();
+}
+
+async fn compaction_without_an_election_stops_nothing(kafka: &TestKafka, node: &Subscriber) {
+    let topic = NumberTopic { name: "cleaned", keys: 1 };
+    let settings = [("cleanup.policy", "compact"), ("segment.ms", "1"), ("min.cleanable.dirty.ratio", "0")];
+    kafka.create_topic_with(topic.name, 1, &settings).await;
+    let producer = kafka.producer(&[]);
+    topic.publish(&producer, 0..1);
+    let id = node.subscribe(topic, "");
+    node.until_received(topic, 0..1).await;
+    node.cli().ok(&format!("subscriptions pause {id}"));
+    let consumer: BaseConsumer = kafka.config().set("group.id", "cleaned").create().unwrap();
+    wait::within(PATIENCE, Duration::from_millis(200), "the first record is compacted", || async {
+        topic.publish(&producer, 1..2);
+        let mut start = TopicPartitionList::new();
+        start.add_partition_offset(topic.name, 0, Offset::Beginning).unwrap();
+        consumer.assign(&start).unwrap();
+        let first = consumer.poll(PATIENCE).and_then(Result::ok).map(|record| record.offset());
+        if first > Some(0) { Ok(()) } else { Err(first) }
+    })
+    .await;
+    node.cli().ok(&format!("subscriptions resume {id}"));
+    wait::until("a later record has run", || async {
+        let received = node.received("cleaned-0").await;
+        if received.contains(&1) { Ok(()) } else { Err(received) }
+    })
+    .await;
 }
