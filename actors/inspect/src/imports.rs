@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use abide_model::command::{Access, Invoke, Target};
 use abide_model::id::InvocationId;
 use abide_model::import::{
-    Absence, AwayKeyRow, ImportLinkRow, ImportPage, ImportedKey, LinkKind, ListedKey, ListedLink, MARK,
+    Absence, AwayKeyRow, HeldCall, ImportLinkRow, ImportPage, ImportedKey, LinkKind, ListedKey, ListedLink, MARK,
 };
 use abide_model::protocol::Input;
 use abide_model::table::{AwayKeys, Completions, ImportLinks, Invocations, Journals, Table};
@@ -61,7 +61,7 @@ pub fn import_page(view: &dyn RawView, last: Option<&[u8]>) -> Result<(ImportPag
             *listed += 1;
             *listed <= IMPORT_CALLS_PER_KEY_MAX
         })?;
-        let size = call.as_ref().map_or(0, Invoke::encoded_len);
+        let size = call.as_ref().map_or(0, HeldCall::encoded_len);
         page.held_calls.extend(call);
         count(size)
     })?;
@@ -79,8 +79,10 @@ fn link(view: &dyn RawView, id: InvocationId, row: ImportLinkRow) -> Result<List
         return Ok(link);
     };
     link.is_unfinished = true;
+    link.incarnation = invocation.incarnation;
     if kind == LinkKind::Started {
-        for index in 1..invocation.journal_len {
+        for index in (1..invocation.journal_len).filter(|index| link.row.imported_entries.binary_search(index).is_err())
+        {
             if let Some(entry) = view.get::<Journals>(&(id, index))? {
                 link.signals.push(entry.message().decode()?);
             }
@@ -93,7 +95,7 @@ fn held_call(
     view: &dyn RawView,
     held: &AwayKeyRow,
     selects: impl FnOnce(&Target) -> bool,
-) -> Result<Option<Invoke>, ReadError> {
+) -> Result<Option<HeldCall>, ReadError> {
     let Some(id) = InvocationId::from_bytes(&held.invocation) else { return Ok(None) };
     let row = view.get::<Invocations>(&id)?.filter(|row| row.absence() == Absence::Held);
     let Some(target) = row.and_then(|row| row.target).filter(selects) else {
@@ -102,7 +104,8 @@ fn held_call(
     let Some(entry) = view.get::<Journals>(&(id, 0))? else { return Ok(None) };
     let Input { headers, value, .. } = entry.message().decode()?;
     let input = value.unwrap_or_default().content;
-    Ok(Some(Invoke { id: held.invocation.clone(), target: Some(target), input, headers, ..Invoke::default() }))
+    let invoke = Invoke { id: held.invocation.clone(), target: Some(target), input, headers, ..Invoke::default() };
+    Ok(Some(HeldCall { invoke, incarnation: held.incarnation }))
 }
 
 /// Counts the invocations and keys that an import has yet to move or settle, up to 2,000 of each.
@@ -110,11 +113,15 @@ fn held_call(
 /// # Errors
 /// [`ReadError`] when the view cannot be read.
 pub fn import_backlog(view: &dyn RawView) -> Result<u64, ReadError> {
-    fn rows<T: Table>(view: &dyn RawView) -> Result<u64, ReadError> {
+    fn rows<T: Table>(view: &dyn RawView, counts: fn(&T::Value) -> bool) -> Result<u64, ReadError> {
         let (from, to) = T::whole();
-        let mut budget = Budget::default();
-        visit::<T>(view, &from, &to, &mut budget, |_, _| Ok(ControlFlow::Continue(())))?;
-        Ok(budget.used() as u64)
+        let mut count = 0;
+        visit::<T>(view, &from, &to, &mut Budget::default(), |_, row| {
+            count += u64::from(counts(&row));
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(count)
     }
-    Ok(rows::<ImportLinks>(view)?.max(rows::<AwayKeys>(view)?))
+    let links = rows::<ImportLinks>(view, |link| link.kind() != LinkKind::Receipt)?;
+    Ok(links.max(rows::<AwayKeys>(view, |_| true)?))
 }

@@ -147,7 +147,7 @@ pub(crate) fn queue(
     if row.mailbox_seq.is_none() && matches!(row.status, Some(Status::Queued(_))) {
         let holder = match row.absence() {
             Absence::None => "the erasure of its key",
-            Absence::Held => "the import of its key from Restate",
+            Absence::Held => "the import from Restate, where its key or its sender still runs",
             Absence::Placeholder => "its end on Restate",
         };
         return Ok((Cause::Key { holder: Some(holder.to_owned()), ahead: 1 }, None));

@@ -9,13 +9,14 @@ use prost::Message;
 use crate::command::{FieldChange, Invoke, Outcome, Signal, Target};
 use crate::error::ON_SOURCE;
 use crate::id::{InvocationId, ObjectId, PartitionKey, sha_128};
-use crate::protocol::{Failure, Notification, PromiseResult};
+use crate::protocol::{Failure, Header, Notification, PromiseResult};
 use crate::table::{AwayKeys, ImportAliases};
 use crate::view::{RawView, ReadError, View as _};
 
 pub const ITEMS_PER_ORDER_MAX: usize = 1_000;
 /// The position in [`AwayKeys`] of the row that marks the key. Held invocations follow it.
 pub const MARK: u64 = 0;
+const ID_HEADER: &str = "x-abide-restate-id";
 
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ImportOrder {
@@ -151,6 +152,9 @@ pub struct ImportedCall {
     /// The id on the source. It differs for invocations in a scope.
     #[prost(string, tag = "2")]
     pub source_id: String,
+    /// See [`ImportLinkRow::source_created_at`].
+    #[prost(uint64, tag = "3")]
+    pub source_created_at: u64,
 }
 
 /// An entry of a journal on the source that signals an invocation here. It is delivered once.
@@ -163,9 +167,12 @@ pub struct ImportedSignal {
     pub source_id: String,
     #[prost(uint32, tag = "3")]
     pub entry_index: u32,
-    /// Whether the source has delivered the signal to an original, so that only the receipt is needed.
+    /// Whether the source has delivered the signal itself, so that only the receipt is needed.
     #[prost(bool, tag = "4")]
     pub is_delivered: bool,
+    /// The time of the entry, in ms since the Unix epoch. It distinguishes senders that have had the same id.
+    #[prost(uint64, tag = "5")]
+    pub appended_at: u64,
 }
 
 impl ImportedSignal {
@@ -173,7 +180,8 @@ impl ImportedSignal {
     #[must_use]
     pub fn receipt(&self) -> Option<InvocationId> {
         let partition_key = InvocationId::from_bytes(&self.signal.target)?.partition_key;
-        Some(InvocationId { partition_key, unique: sha_128(&format!("entry,{},{}", self.source_id, self.entry_index)) })
+        let unique = sha_128(&format!("entry,{},{},{}", self.source_id, self.entry_index, self.appended_at));
+        Some(InvocationId { partition_key, unique })
     }
 }
 
@@ -230,6 +238,15 @@ pub struct ImportLinkRow {
     /// Whether a cancellation of the original has arrived. A second one would abort the compensation.
     #[prost(bool, tag = "3")]
     pub is_cancelled: bool,
+    /// The creation of the original, in ms since the Unix epoch. An original with another time has reused the id.
+    #[prost(uint64, tag = "4")]
+    pub source_created_at: u64,
+    /// The journal entries of a held call that are signals from the source. They do not return there.
+    #[prost(uint32, repeated, tag = "5")]
+    pub imported_entries: Vec<u32>,
+    /// Whether the kill of a caller has reached the placeholder.
+    #[prost(bool, tag = "6")]
+    pub is_killed: bool,
 }
 
 /// The mark of a key, or an invocation that waits for it.
@@ -255,6 +272,24 @@ pub fn stored_id(view: &dyn RawView, id: InvocationId) -> Result<InvocationId, R
     Ok(view.get::<ImportAliases>(&id)?.and_then(|row| InvocationId::from_bytes(&row.invocation)).unwrap_or(id))
 }
 
+/// Returns the header that makes the invocation `id` show the id `source` to its handler.
+#[must_use]
+pub fn id_header(id: InvocationId, source: InvocationId) -> Header {
+    Header { key: ID_HEADER.to_owned(), value: format!("{source} as {id}") }
+}
+
+/// Returns the id that the handler of the invocation `id` receives, which it may compare with a stored one.
+///
+/// A restart copies the headers, and a handler may pass them on. The header therefore counts only for its own invocation.
+#[must_use]
+pub fn handler_id(id: InvocationId, headers: &[Header]) -> InvocationId {
+    let source = || {
+        let (source, own) = headers.iter().find(|header| header.key == ID_HEADER)?.value.split_once(" as ")?;
+        source.parse().ok().filter(|_| own.parse() == Ok(id))
+    };
+    source().unwrap_or(id)
+}
+
 /// Returns the refusal of a request for `subject`, a key or an invocation that is still on the source.
 #[must_use]
 pub fn refusal(subject: &str) -> Failure {
@@ -272,9 +307,17 @@ pub struct ImportPage {
     pub keys: Vec<ListedKey>,
     /// The first held calls of each key, in order. A started invocation may wait for one.
     #[prost(message, repeated, tag = "3")]
-    pub held_calls: Vec<Invoke>,
+    pub held_calls: Vec<HeldCall>,
     #[prost(string, optional, tag = "4")]
     pub next: Option<String>,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct HeldCall {
+    #[prost(message, required, tag = "1")]
+    pub invoke: Invoke,
+    #[prost(uint64, tag = "2")]
+    pub incarnation: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -291,6 +334,8 @@ pub struct ListedLink {
     /// The signals that handlers have sent to a placeholder.
     #[prost(message, repeated, tag = "5")]
     pub signals: Vec<Notification>,
+    #[prost(uint64, tag = "6")]
+    pub incarnation: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

@@ -47,7 +47,7 @@ async fn release(
     Path((name, id)): Path<(String, String)>,
     RawQuery(query): RawQuery,
 ) -> Result<Response, AdminError> {
-    let id = request::id(&id)?;
+    let id = request::stored_id(&engine, &id).await?;
     let parameters = Parameters(query);
     let tenant = parameters.get("tenant").unwrap_or_default();
     if !engine.limits().can_release_permits() {

@@ -22,6 +22,7 @@ mod relay;
 mod restate;
 mod row;
 mod signals;
+mod situation;
 mod stand_in;
 mod switch;
 
@@ -176,7 +177,10 @@ fn follow(
             match shown_count.replace(last.started.len()) {
                 None => context.output.note(&format!("{}Waiting.", remainder_text(&last, &context.output.style()))),
                 Some(shown) if shown != last.started.len() => {
-                    context.output.note(&format!("Started on Restate: {}", last.started.len()));
+                    context.output.note(&format!(
+                        "Restate still has {}.",
+                        count(last.started.len() as u64, "started invocation")
+                    ));
                 }
                 Some(_) => {}
             }
@@ -209,10 +213,10 @@ fn render(ImportReport { moved, remainder }: &ImportReport, style: &Style) -> St
 fn remainder_text(remainder: &Remainder, style: &Style) -> String {
     let others = match remainder.waiting {
         0 => String::new(),
-        waiting => format!("Waiting calls and originals of moved timers on Restate: {waiting}\n"),
+        waiting => format!("Calls that the command moves or removes after the started ones: {waiting}\n"),
     };
     let forwarded = count(remainder.forwarded.len() as u64, "call");
-    let heading = format!("Restate waits for {forwarded} on Abide, and a cancellation on Restate reaches them:");
+    let heading = format!("Restate waits for {forwarded} on Abide. Send their callbacks to Abide:");
     let forwarded = invocation_table(&heading, &remainder.forwarded, style);
     started_table(&remainder.started, style) + &forwarded + &others + &subscription_lines(&remainder.subscriptions)
 }

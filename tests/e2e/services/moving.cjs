@@ -35,6 +35,24 @@ const book = restate.object({
     },
     signal: restate.handlers.object.shared(signal),
     cancel: restate.handlers.object.shared(async (ctx, id) => ctx.cancel(id)),
+    ownId: async (ctx) => ctx.request().id,
+    // Acts on Restate while the command is off. The ledger's last awakeable receives the next order.
+    agent: async (ctx) => {
+      const orders = {
+        remind: (key, text, delay) =>
+          ctx.objectSendClient(book, key).note(text, restate.rpc.sendOpts({ delay, idempotencyKey: "k" })),
+        cancel: (id) => ctx.cancel(id),
+        resolve: (id, value) => ctx.resolveAwakeable(id, value),
+      };
+      for (;;) {
+        const { id, promise } = ctx.awakeable();
+        await effect(ctx, id);
+        const [name, ...values] = await promise;
+        if (name === "stop") return;
+        orders[name](...values);
+      }
+    },
+    idle: restate.handlers.object.shared(async (ctx) => await ctx.signal("note")),
     refuse: async (ctx) => {
       await effect(ctx, `refused ${ctx.key}`);
       throw new restate.TerminalError("no", { errorCode: 422 });
@@ -67,6 +85,7 @@ const clerk = restate.service({
     pay: async (ctx, key) => await ctx.workflowClient(order, key).pay("clerk"),
     cancel: async (ctx, id) => ctx.cancel(id),
     signal,
+    idle: async (ctx, key) => await ctx.objectClient(book, key).idle(),
     attach: async (ctx, id) => await ctx.attach(id),
     waive: async (ctx, key) => await ctx.workflowClient(order, key).waive(),
     unlock: async (ctx, id) => ctx.resolveAwakeable(id, "unlocked"),

@@ -78,7 +78,7 @@ const DECISIONS: &[(&str, Decision)] = &[
     ("Holds", Follows(&["ActiveErasures"])),
     ("ScopeRules", NoData),
     ("ImportLinks", Stays("ids of erased invocations")),
-    ("ImportAliases", Stays("ids of erased invocations")),
+    ("ImportAliases", Stays("the aliases of an")),
     ("AwayKeys", Scanned),
     ("Subscriptions", Stays("the hash with which a subscription")),
     ("Sources", NoData),

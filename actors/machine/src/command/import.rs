@@ -51,9 +51,9 @@ fn carry_out(txn: &mut Txn<'_>, action: ImportAction) -> Result<Answer, ReadErro
     match action {
         ImportAction::Fields(fields) => return write_fields(txn, fields),
         ImportAction::Result(result) => return store_result(txn, *result),
-        ImportAction::Call(call) => return accept_call(txn, *call),
-        ImportAction::Waiting(call) => return hold_call(txn, *call),
-        ImportAction::Started(call) => return add_placeholder(txn, *call),
+        ImportAction::Call(call) => return accept_call(txn, &call),
+        ImportAction::Waiting(call) => return hold_call(txn, &call),
+        ImportAction::Started(call) => return add_placeholder(txn, &call),
         ImportAction::Alias(alias) => return add_alias(txn, alias),
         ImportAction::Promise(ImportedPromise { object, name, result: Some(result) }) => {
             let run = InvocationId::workflow(&object.service, &object.key);
@@ -67,7 +67,7 @@ fn carry_out(txn: &mut Txn<'_>, action: ImportAction) -> Result<Answer, ReadErro
             if let Some(id) = InvocationId::from_bytes(&id)
                 && let Some(row) = txn.get::<ImportLinks>(&id)?.filter(|row| row.kind() == LinkKind::Copied)
             {
-                link(txn, id, row.source_id, LinkKind::Detached);
+                link(txn, id, row, LinkKind::Detached);
             }
         }
         ImportAction::Settle(id) => {
@@ -92,11 +92,19 @@ fn deliver(txn: &mut Txn<'_>, imported: ImportedSignal) -> Result<(), ReadError>
     if txn.get::<ImportLinks>(&receipt)?.is_some() {
         return Ok(());
     }
-    link(txn, receipt, imported.source_id, LinkKind::Receipt);
-    if imported.is_delivered {
+    link(txn, receipt, ImportLinkRow { source_id: imported.source_id, ..ImportLinkRow::default() }, LinkKind::Receipt);
+    let Some(id) = InvocationId::from_bytes(&imported.signal.target).filter(|_| !imported.is_delivered) else {
         return Ok(());
+    };
+    let next_entry = txn.get::<Invocations>(&id)?.map_or(0, |row| row.journal_len);
+    route::take(txn, OutboxMessage::new(OutboxBody::Signal(imported.signal)))?;
+    if let Some(mut link) = txn.get::<ImportLinks>(&id)?.filter(|link| link.kind() == LinkKind::Waiting)
+        && txn.get::<Invocations>(&id)?.is_some_and(|row| row.journal_len > next_entry)
+    {
+        link.imported_entries.push(next_entry);
+        txn.put::<ImportLinks>(&id, &link);
     }
-    route::take(txn, OutboxMessage::new(OutboxBody::Signal(imported.signal)))
+    Ok(())
 }
 
 fn add_alias(txn: &mut Txn<'_>, ImportedAlias { source, row }: ImportedAlias) -> Result<Answer, ReadError> {
@@ -191,26 +199,36 @@ fn validate(txn: &Txn<'_>, invoke: &Invoke) -> Result<(InvocationId, Target), An
     if is_flow { Ok((id, target)) } else { Err(refusal::invalid("an imported call must be a flow")) }
 }
 
-fn link(txn: &mut Txn<'_>, id: InvocationId, source_id: String, kind: LinkKind) {
-    txn.put::<ImportLinks>(&id, &ImportLinkRow { source_id, kind: kind.into(), is_cancelled: false });
+fn link(txn: &mut Txn<'_>, id: InvocationId, row: ImportLinkRow, kind: LinkKind) {
+    txn.put::<ImportLinks>(&id, &ImportLinkRow { kind: kind.into(), ..row });
 }
 
-fn hold_call(txn: &mut Txn<'_>, ImportedCall { invoke, source_id }: ImportedCall) -> Result<Answer, ReadError> {
-    let (id, target) = match validate(txn, &invoke) {
+fn new_link(call: &ImportedCall) -> ImportLinkRow {
+    ImportLinkRow {
+        source_id: call.source_id.clone(),
+        source_created_at: call.source_created_at,
+        ..ImportLinkRow::default()
+    }
+}
+
+fn hold_call(txn: &mut Txn<'_>, call: &ImportedCall) -> Result<Answer, ReadError> {
+    let invoke = &call.invoke;
+    let (id, target) = match validate(txn, invoke) {
         Ok(valid) => valid,
         Err(refusal) => return Ok(refusal),
     };
     if txn.get::<ImportLinks>(&id)?.is_none() && !is_known(txn, id)? {
-        let row = accept::record(txn, id, &invoke, target);
+        let row = accept::record(txn, id, invoke, target);
         let status = Some(Status::Queued(Empty {}));
         txn.insert::<Invocations>(&id, &InvocationRow { status, absence: Absence::Held.into(), ..row });
-        link(txn, id, source_id, LinkKind::Waiting);
+        link(txn, id, new_link(call), LinkKind::Waiting);
     }
     Ok(Answer::Done)
 }
 
-fn accept_call(txn: &mut Txn<'_>, ImportedCall { invoke, source_id }: ImportedCall) -> Result<Answer, ReadError> {
-    let (id, target) = match validate(txn, &invoke) {
+fn accept_call(txn: &mut Txn<'_>, call: &ImportedCall) -> Result<Answer, ReadError> {
+    let invoke = &call.invoke;
+    let (id, target) = match validate(txn, invoke) {
         Ok(valid) => valid,
         Err(refusal) => return Ok(refusal),
     };
@@ -218,7 +236,7 @@ fn accept_call(txn: &mut Txn<'_>, ImportedCall { invoke, source_id }: ImportedCa
     if txn.get::<ImportLinks>(&id)?.is_some_and(|link| link.kind() != LinkKind::Waiting || stored.is_none()) {
         return Ok(Answer::Done);
     }
-    link(txn, id, source_id, LinkKind::Copied);
+    link(txn, id, new_link(call), LinkKind::Copied);
     if let Some(object) = target.object() {
         away::note_copied(txn, object)?;
     }
@@ -226,7 +244,7 @@ fn accept_call(txn: &mut Txn<'_>, ImportedCall { invoke, source_id }: ImportedCa
     let mut row = match stored.filter(|row| row.absence() == Absence::Held) {
         Some(held) => InvocationRow { absence: Absence::None.into(), ..held },
         None if is_known(txn, id)? => return Ok(Answer::Done),
-        None => accept::record(txn, id, &invoke, target),
+        None => accept::record(txn, id, invoke, target),
     };
     let due = Millis(invoke.execute_at);
     if due > txn.now() {
@@ -241,13 +259,16 @@ fn accept_call(txn: &mut Txn<'_>, ImportedCall { invoke, source_id }: ImportedCa
     Ok(Answer::Done)
 }
 
-fn add_placeholder(txn: &mut Txn<'_>, ImportedCall { invoke, source_id }: ImportedCall) -> Result<Answer, ReadError> {
-    let (id, target) = match validate(txn, &invoke) {
+fn add_placeholder(txn: &mut Txn<'_>, call: &ImportedCall) -> Result<Answer, ReadError> {
+    let invoke = &call.invoke;
+    let (id, target) = match validate(txn, invoke) {
         Ok(valid) => valid,
         Err(refusal) => return Ok(refusal),
     };
     let held = txn.get::<Invocations>(&id)?.filter(|row| row.absence() == Absence::Held);
-    let kind = txn.get::<ImportLinks>(&id)?.map(|link| link.kind());
+    let known = txn.get::<ImportLinks>(&id)?;
+    let kind = known.as_ref().map(ImportLinkRow::kind);
+    let imported_entries = known.map(|link| link.imported_entries).unwrap_or_default();
     if kind == Some(LinkKind::Started) || (kind == Some(LinkKind::Waiting) && held.is_none()) {
         return Ok(Answer::Done);
     }
@@ -272,11 +293,11 @@ fn add_placeholder(txn: &mut Txn<'_>, ImportedCall { invoke, source_id }: Import
     }
     let row = match held {
         Some(row) => InvocationRow { target: Some(target), ..row },
-        None => accept::record(txn, id, &invoke, target),
+        None => accept::record(txn, id, invoke, target),
     };
     let status = Some(Status::Queued(Empty {}));
     txn.put::<Invocations>(&id, &InvocationRow { status, absence: Absence::Placeholder.into(), ..row });
-    link(txn, id, source_id, LinkKind::Started);
+    link(txn, id, ImportLinkRow { imported_entries, ..new_link(call) }, LinkKind::Started);
     Ok(Answer::Done)
 }
 

@@ -6,14 +6,15 @@
 //! | a handler's message for the key, or a delayed one that becomes due | pending, outside of the mailbox |
 //! | a client's signal for a placeholder, or an order to end it | refused with 503 |
 //! | a handler's signal or cancellation for a placeholder | stored in its journal, for the import to pass on |
+//! | the kill of a placeholder's caller | stored in its link, likewise |
 //! | an erasure of the key | removes the mark, so the import does not copy the key |
 
 use abide_model::command::Target;
 use abide_model::effect::{Answer, Effect};
 use abide_model::erasure::KeySelection;
 use abide_model::id::{InvocationId, ObjectId};
-use abide_model::import::{self, Absence, AwayKeyRow, MARK};
-use abide_model::table::{AwayKeys, Empty, InvocationRow, Invocations, Status, Table as _};
+use abide_model::import::{self, Absence, AwayKeyRow, ImportLinkRow, LinkKind, MARK};
+use abide_model::table::{AwayKeys, Empty, ImportLinks, InvocationRow, Invocations, Status, Table as _};
 use abide_model::view::{RawView, ReadError};
 use bytes::Bytes;
 
@@ -47,8 +48,22 @@ pub(crate) fn is_away(txn: &Txn<'_>, target: &Target) -> Result<bool, ReadError>
 }
 
 /// Returns the refusal of a client's signal or order, if the invocation runs on the source.
-pub(crate) fn refuse_order(id: InvocationId, row: &InvocationRow) -> Option<Answer> {
-    (row.absence() == Absence::Placeholder).then(|| Answer::Refused(import::refusal(&format!("invocation {id}"))))
+pub(crate) fn refuse_order(txn: &Txn<'_>, id: InvocationId, row: &InvocationRow) -> Result<Option<Answer>, ReadError> {
+    if row.absence() != Absence::Placeholder {
+        return Ok(None);
+    }
+    let source_id = txn.get::<ImportLinks>(&id)?.map_or_else(|| id.to_string(), |link| link.source_id);
+    Ok(Some(Answer::Refused(import::refusal(&format!("invocation {source_id}")))))
+}
+
+/// Records a caller's kill if it concerns a placeholder, for the import to pass on.
+pub(crate) fn note_kill(txn: &mut Txn<'_>, target: &[u8]) -> Result<(), ReadError> {
+    if let Some(id) = InvocationId::from_bytes(target)
+        && let Some(link) = txn.get::<ImportLinks>(&id)?.filter(|link| link.kind() == LinkKind::Started)
+    {
+        txn.put::<ImportLinks>(&id, &ImportLinkRow { is_killed: true, ..link });
+    }
+    Ok(())
 }
 
 /// Holds a due invocation back if its key is away, and writes its row. Returns whether it did.

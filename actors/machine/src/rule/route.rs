@@ -1,13 +1,13 @@
 //! Routes messages to other invocations: directly within this partition, otherwise through the outbox.
 
 use abide_model::command::{OutboxBody, OutboxMessage, Verb};
-use abide_model::effect::Effect;
+use abide_model::effect::{Answer, Effect};
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::level;
 use abide_model::table::{Direction, ImportAliases, Outbox, SequenceRow, Sequences};
 use abide_model::view::ReadError;
 
-use super::{claim, control, cycle, erasure, notify, permit, signal};
+use super::{away, claim, control, cycle, erasure, notify, permit, signal};
 use crate::txn::Txn;
 
 /// Journal entries of killed invocations after which a command postpones further kills.
@@ -66,7 +66,10 @@ pub(crate) fn take(txn: &mut Txn<'_>, mut message: OutboxMessage) -> Result<(), 
         {
             send_later(txn, OutboxBody::Control(it))
         }
-        Some(OutboxBody::Control(it)) => control::carry_out(txn, &it).map(drop),
+        Some(OutboxBody::Control(it)) => match control::carry_out(txn, &it)? {
+            Answer::Refused(_) if it.verb() == Verb::Kill => away::note_kill(txn, &it.target),
+            _ => Ok(()),
+        },
         Some(OutboxBody::Attach(it)) => notify::attach(txn, it),
         Some(OutboxBody::Peek(it)) => notify::peek(txn, it),
         Some(OutboxBody::Permit(it)) => permit::take(txn, it),

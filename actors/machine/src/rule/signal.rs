@@ -68,7 +68,7 @@ fn deliver_with(txn: &mut Txn<'_>, signal: &Signal, may_refuse: bool) -> Result<
     let Some(mut row) = txn.get::<Invocations>(&id)? else {
         return Ok(if txn.get::<Completions>(&id)?.is_some() { Answer::AlreadyCompleted } else { Answer::NotFound });
     };
-    let on_source = away::refuse_order(id, &row);
+    let on_source = away::refuse_order(txn, id, &row)?;
     if let Some(refusal) = on_source.clone().filter(|_| may_refuse) {
         return Ok(refusal);
     }

@@ -1,26 +1,19 @@
 //! Compares the unfinished invocations of both servers, and moves what is safe to move.
 //!
-//! A key is *busy* while an invocation with a placeholder is unfinished on it. Only a pass lets code start on Restate,
-//! and only on a busy key, so no other key changes while the pass reads it.
+//! [`super::situation`] decides the actions. A pass commits them in this order, because each step may need the earlier ones:
 //!
-//! | on Restate | action |
-//! |---|---|
-//! | a key that is no longer busy | copy its state, move its queue, and open it |
-//! | the end of an invocation with a placeholder | copy its result |
-//! | a parked invocation with a placeholder, or on a busy key | run it on Restate |
-//! | another call on a busy key; a delayed call whose sender has not finished and may cancel it | hold a copy, so that its id is known |
-//! | a held call that was cancelled or erased on Abide | kill it |
-//! | any other call | copy it |
-//! | the original of a call that has ended on Abide | give it the result, because its caller may wait there |
-//! | an original that has been cancelled | cancel its copy |
-//! | the original of a delayed call, once no started invocation can cancel or await it | kill it |
+//! 1. the cancellations that started invocations have sent, which concern only the invocations that Abide already has;
+//! 2. state, held calls and placeholders, because a call that runs may signal or cancel one;
+//! 3. the calls that run on Abide, and then the signals for them;
+//! 4. the ends of links, and the keys that open;
+//! 5. the orders to Restate.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use abide_model::command::{Access, Invoke, Outcome};
+use abide_model::command::{Access, Outcome};
 use abide_model::id::InvocationId;
-use abide_model::import::{ImportAction, ImportPage, ImportedKey, LinkKind, ListedLink};
+use abide_model::import::{ImportAction, ImportPage, LinkKind, ListedLink};
 use abide_model::protocol::Failure;
 use serde::{Deserialize, Serialize};
 
@@ -28,7 +21,8 @@ use super::copy::{Copier, LOOKUPS_PER_QUERY, unknown_result};
 use super::relay::Relay;
 use super::restate::{Restate, in_parallel, invalid, sql_list};
 use super::row::{self, InvocationSummary, SELECT_INVOCATIONS, SourceInvocation};
-use super::signals::{self, WatchedJournal, WatchedJournals};
+use super::signals::{self, SentSignal, WatchedJournals};
+use super::situation::{Actions, Situation, source_id};
 use super::stand_in::{Decision, StandIn};
 use super::switch::Catalog;
 use super::{MovedCounts, courier, lookup};
@@ -42,6 +36,8 @@ const PIN_CHECK_INTERVAL: Duration = Duration::from_millis(25);
 const KILLS_PER_REDRAW: usize = 1_000;
 /// Time after which a second query must confirm that an invocation has ended without a trace.
 const CONFIRMATION_DELAY: Duration = Duration::from_secs(3);
+/// Time in which a call reaches its partition of Restate.
+const ARRIVAL_TIME: Duration = Duration::from_millis(300);
 
 /// The work that remains on Restate.
 #[derive(Serialize)]
@@ -113,127 +109,33 @@ fn confirm_absence(
     Err(CliError::Answered { status: 503, message, code: None })
 }
 
-/// The actions of one pass.
-#[derive(Default)]
-struct Actions<'r> {
-    calls: Vec<&'r SourceInvocation>,
-    /// The calls that need a held copy on Abide, because they move later.
-    waiting: Vec<&'r SourceInvocation>,
-    /// The held calls that get a placeholder. The next pass hands them over, unless a cancellation came first.
-    claimed: Vec<&'r SourceInvocation>,
-    /// The parked invocations that run on Restate.
-    handed_over: Vec<&'r SourceInvocation>,
-    killed: Vec<&'r SourceInvocation>,
-    resumed: Vec<InvocationId>,
-    decisions: HashMap<InvocationId, Decision>,
-}
-
-/// The work on both servers, by Restate's ids.
-struct Situation<'r> {
-    links: HashMap<InvocationId, &'r ListedLink>,
-    busy: HashSet<ImportedKey>,
-    has_started: bool,
-    /// Abide's ids of the first held calls, which include all that were passed to Restate.
-    held: HashSet<InvocationId>,
-}
-
-impl<'r> Situation<'r> {
-    fn new(listed: &'r ImportPage, rows: &[SourceInvocation]) -> Result<Self, CliError> {
-        let mut situation =
-            Self { links: HashMap::new(), busy: HashSet::new(), has_started: false, held: HashSet::new() };
-        for link in listed.links.iter().filter(|link| link.row.kind() != LinkKind::Receipt) {
-            situation.links.insert(source_id(link)?, link);
-        }
-        let away: HashSet<_> = listed.keys.iter().filter(|key| !key.is_copied).map(|key| &key.object).collect();
-        let started = rows.iter().filter(|row| situation.is_started(row.id)).filter_map(SourceInvocation::object);
-        situation.busy = started.filter(|object| away.contains(object)).collect();
-        // The rows are no snapshot: they can show a timer from before the end of the invocation that cancelled it.
-        situation.has_started = situation.links.keys().any(|id| situation.is_started(*id));
-        situation.held = listed.held_calls.iter().filter_map(Invoke::id).collect();
-        Ok(situation)
-    }
-
-    fn is_started(&self, id: InvocationId) -> bool {
-        self.links.get(&id).is_some_and(|link| link.row.kind() == LinkKind::Started)
-    }
-
-    /// Returns the journals of the started invocations, and of the originals of calls. `copied` has no links yet.
-    fn journals(
-        &self,
-        rows: &[SourceInvocation],
-        copied: &HashSet<InvocationId>,
-        catalog: &Catalog,
-    ) -> WatchedJournals {
-        let started = self.links.keys().filter(|id| self.is_started(**id));
-        let mut journals: WatchedJournals =
-            started.map(|id| (*id, WatchedJournal { entries: None, copy: None })).collect();
-        for row in rows.iter().filter(|row| self.links.contains_key(&row.id) || copied.contains(&row.id)) {
-            let copy = (!self.is_started(row.id)).then(|| row::binary(row.abide_id(catalog)));
-            journals.insert(row.id, WatchedJournal { entries: Some(row.journal_size.unwrap_or(1)), copy });
-        }
-        journals
-    }
-
-    fn actions<'s>(&self, rows: &'s [SourceInvocation], catalog: &Catalog) -> Result<Actions<'s>, CliError> {
-        let unfinished: HashSet<_> = rows.iter().map(|row| row.id).collect();
-        let mut actions = Actions::default();
-        for row in rows {
-            let link = self.links.get(&row.id);
-            let is_busy = row.object().is_some_and(|object| self.busy.contains(&object));
-            let sender = row.invoked_by_id.as_deref().and_then(|id| id.parse().ok());
-            let has_started_sender = sender.is_some_and(|id| self.is_started(id) && unfinished.contains(&id));
-            match link.map(|link| (link.row.kind(), link)) {
-                Some((LinkKind::Started, _)) => actions.handed_over.extend(row.is_parked(catalog).then_some(row)),
-                _ if row.has_run_code(catalog) => {
-                    return Err(CliError::Local(format!(
-                        "{} has started on Restate since the switch, so its object may differ between the servers; \
-                         let it finish, compare the object, and import again",
-                        row.id
-                    )));
-                }
-                Some((LinkKind::Detached, _)) => actions.killed.push(row),
-                Some((LinkKind::Copied, _)) if row.is_scheduled() && !self.has_started => actions.killed.push(row),
-                Some((LinkKind::Copied, link)) if link.is_unfinished => {}
-                Some((LinkKind::Copied, link)) => {
-                    let gone =
-                        || Outcome::failure(Failure::new(409, "the call was cancelled on Abide, or has expired"));
-                    actions.decisions.insert(row.id, Decision::Finished(link.outcome.clone().unwrap_or_else(gone)));
-                    actions.resumed.extend(row.is_parked(catalog).then_some(row.id));
-                }
-                None if row.relayed_id().is_some_and(|id| !self.held.contains(&id)) => actions.killed.push(row),
-                Some((LinkKind::Waiting, link)) if !link.is_unfinished => actions.killed.push(row),
-                None if is_busy && row.is_parked(catalog) => actions.handed_over.push(row),
-                Some(_) if is_busy && row.is_parked(catalog) => actions.claimed.push(row),
-                _ if is_busy || (row.is_due_later() && has_started_sender) => {
-                    actions.waiting.extend((link.is_none() && row.relayed_id().is_none()).then_some(row));
-                }
-                _ => actions.calls.push(row),
-            }
-        }
-        // Timers move last, so they need a held copy while an earlier call of this pass may cancel them.
-        if actions.calls.iter().any(|row| !row.is_due_later()) {
-            let timers = actions.calls.iter().filter(|row| row.is_due_later() && !self.links.contains_key(&row.id));
-            actions.waiting.extend(timers);
-        }
-        Ok(actions)
-    }
-}
-
-fn source_id(link: &ListedLink) -> Result<InvocationId, CliError> {
-    link.row.source_id.parse().map_err(invalid)
-}
-
 pub(super) struct Mover<'a> {
     copier: Copier<'a>,
     stand_in: &'a StandIn,
     relay: Relay<'a>,
     /// The journals that the previous pass has searched for signals.
-    watched: WatchedJournals,
+    senders: WatchedJournals,
+    originals: WatchedJournals,
+}
+
+/// Restate's part of a pass.
+struct SourceWork {
+    rows: Vec<SourceInvocation>,
+    couriers: Vec<SourceInvocation>,
+    /// The journals of the started invocations, as far as `sent` covers them.
+    senders: WatchedJournals,
+    sent: Vec<SentSignal>,
 }
 
 impl<'a> Mover<'a> {
     pub(super) fn new(copier: Copier<'a>, stand_in: &'a StandIn) -> Self {
-        Self { relay: Relay::new(&copier, stand_in), copier, stand_in, watched: WatchedJournals::new() }
+        Self {
+            relay: Relay::new(&copier, stand_in),
+            copier,
+            stand_in,
+            senders: WatchedJournals::new(),
+            originals: WatchedJournals::new(),
+        }
     }
 
     pub(super) fn moved(&self) -> MovedCounts {
@@ -246,10 +148,18 @@ impl<'a> Mover<'a> {
         self.copier.destination.take();
         catalog.check_switched(restate)?;
         let listed = self.copier.destination.list()?;
-        let (couriers, rows): (Vec<_>, Vec<_>) =
-            unfinished(restate)?.into_iter().partition(|row| row.service == courier::SERVICE);
-        confirm_ends(restate, &listed.links, &rows)?;
-        let situation = Situation::new(&listed, &rows)?;
+        let SourceWork { rows, couriers, senders, sent } = self.read_source(&listed)?;
+        let mut situation = Situation::new(&listed, &rows)?;
+        let (cancellations, sent): (Vec<_>, Vec<_>) = sent.into_iter().partition(SentSignal::is_cancellation);
+        for SentSignal { target, mut imported } in cancellations {
+            imported.is_delivered = situation.links.contains_key(&target);
+            self.copier.destination.push(ImportAction::Signal(Box::new(imported)))?;
+        }
+        // A cancellation by an alias goes through another partition than the call that may replace its target.
+        self.copier.destination.flush()?;
+        for link in situation.take_replaced(&rows) {
+            self.end_link(link)?;
+        }
         let mut actions = situation.actions(&rows, catalog)?;
         if situation.has_started {
             self.relay.resume_couriers(&couriers)?;
@@ -260,35 +170,30 @@ impl<'a> Mover<'a> {
         let free: Vec<_> = listed.keys.iter().filter(|key| !situation.busy.contains(&key.object)).collect();
         let uncopied: Vec<_> = free.iter().filter(|key| !key.is_copied).map(|key| &key.object).collect();
         self.copier.copy_objects(&uncopied)?;
-        // These come first, because a call that runs may cancel one.
         self.copier.copy_calls(&actions.waiting, ImportAction::Waiting)?;
+        for row in actions.claimed.iter().chain(&actions.handed_over) {
+            self.copier.add_placeholder(row)?;
+        }
         // A repeated request must not bring fields for a key that its first copy has opened.
         self.copier.destination.flush()?;
         sort_by_queue(restate, &mut actions.calls)?;
         let copied = self.copier.copy_calls(&actions.calls, ImportAction::Call)?;
         self.copier.moved.calls += copied.len() as u64;
-        let watched = situation.journals(&rows, &copied, catalog);
-        let is_on_restate = |id: &InvocationId| watched.contains_key(id) || situation.links.contains_key(id);
-        for action in signals::read(restate, &watched, &self.watched, is_on_restate)? {
-            self.copier.destination.push(action)?;
-        }
+        let originals = self.pass_signals(sent, &situation, &actions, &rows)?;
         // The journal of an ended invocation is searched only while its link exists.
         self.copier.destination.flush()?;
-        let ended = self.end_links(&listed.links, &situation, &rows)?;
+        let ended = self.end_links(&listed.links, &situation, &rows, &senders)?;
         for row in &actions.killed {
             self.copier.destination.push(ImportAction::Detach(row::binary(row.abide_id(catalog))))?;
         }
         for key in &free {
             self.copier.destination.push(ImportAction::Open(key.object.clone()))?;
         }
-        actions.claimed.iter().try_for_each(|row| self.copier.add_placeholder(row))?;
-        for row in &actions.handed_over {
-            self.copier.add_placeholder(row)?;
-            actions.decisions.insert(row.id, Decision::RunsOnRestate);
-        }
+        actions.decisions.extend(actions.handed_over.iter().map(|row| (row.id, Decision::RunsOnRestate)));
         // Restate gets no order before Abide has stored its cause.
         self.copier.destination.flush()?;
-        self.watched = watched;
+        self.senders = senders;
+        self.originals = originals;
         let orders = actions.killed.len() + actions.resumed.len() + actions.handed_over.len() + actions.claimed.len();
         self.send_orders(actions)?;
         let is_holder =
@@ -308,38 +213,81 @@ impl<'a> Mover<'a> {
         Ok(Remainder { started, forwarded, waiting, subscriptions: restate.subscriptions()?, is_changing })
     }
 
+    fn read_source(&self, listed: &ImportPage) -> Result<SourceWork, CliError> {
+        let Copier { restate, catalog, .. } = self.copier;
+        let mut rows = unfinished(restate)?;
+        let situation = Situation::new(listed, &rows)?;
+        let senders = situation.started_journals(&rows);
+        let sent = signals::sent(restate, &senders, &self.senders, catalog.switched_at()?)?;
+        // A handler may signal a call right after it has sent it. Abide would drop the signal without the call.
+        if sent.iter().any(|signal| !signal.is_cancellation() && !situation.links.contains_key(&signal.target)) {
+            std::thread::sleep(ARRIVAL_TIME);
+            rows = unfinished(restate)?;
+        }
+        confirm_ends(restate, &listed.links, &rows)?;
+        let (couriers, rows) = rows.into_iter().partition(|row| row.service == courier::SERVICE);
+        Ok(SourceWork { rows, couriers, senders, sent })
+    }
+
+    /// Passes on `sent`, and the signals that originals have received. Returns the journals of the originals.
+    fn pass_signals(
+        &mut self,
+        sent: Vec<SentSignal>,
+        situation: &Situation<'_>,
+        actions: &Actions<'_>,
+        rows: &[SourceInvocation],
+    ) -> Result<WatchedJournals, CliError> {
+        let Copier { restate, catalog, .. } = self.copier;
+        let placed: HashSet<_> = actions.claimed.iter().chain(&actions.handed_over).map(|row| row.id).collect();
+        let runs_on_restate = |id: InvocationId| situation.is_started(id) || placed.contains(&id);
+        let originals = rows.iter().filter(|row| !runs_on_restate(row.id));
+        let copies: HashMap<_, _> = originals.clone().map(|row| (row.id, row.abide_id(catalog))).collect();
+        for SentSignal { target, mut imported } in sent {
+            imported.is_delivered = runs_on_restate(target);
+            imported.signal.target = row::binary(copies.get(&target).copied().unwrap_or(target));
+            self.copier.destination.push(ImportAction::Signal(Box::new(imported)))?;
+        }
+        let journals = originals.map(|row| (row.id, Some(row.journal()))).collect();
+        for action in signals::received(restate, &journals, &self.originals, &copies)? {
+            self.copier.destination.push(action)?;
+        }
+        Ok(journals)
+    }
+
     /// Ends the links of the invocations that have ended on Restate, and returns their number.
     fn end_links(
         &mut self,
         links: &[ListedLink],
         situation: &Situation<'_>,
         rows: &[SourceInvocation],
+        senders: &WatchedJournals,
     ) -> Result<usize, CliError> {
         let unfinished: HashSet<_> = rows.iter().map(|row| row.id).collect();
         let mut placeholders = Vec::new();
         let mut ended = 0;
         for link in links {
             let source_id = source_id(link)?;
-            // A later run reads a journal again until the link of its invocation has ended.
-            let is_needed = link.row.kind() == LinkKind::Receipt && situation.links.contains_key(&source_id);
-            if is_needed || unfinished.contains(&source_id) {
-                continue;
+            match link.row.kind() {
+                _ if unfinished.contains(&source_id) => continue,
+                // A later run reads a journal again until the link of its invocation has ended.
+                LinkKind::Receipt if situation.links.contains_key(&source_id) => continue,
+                // It has ended after the pass read its journal.
+                LinkKind::Started if senders.get(&source_id).is_some_and(Option::is_some) => {}
+                LinkKind::Started => placeholders.push(link),
+                _ => self.end_link(link)?,
             }
             ended += 1;
-            match link.row.kind() {
-                LinkKind::Started => {
-                    placeholders.push(link);
-                    continue;
-                }
-                LinkKind::Copied | LinkKind::Waiting if link.is_unfinished => {
-                    self.copier.destination.push(ImportAction::Cancel(link.id.clone()))?;
-                }
-                LinkKind::Copied | LinkKind::Waiting | LinkKind::Detached | LinkKind::Receipt => {}
-            }
-            self.copier.destination.push(ImportAction::Settle(link.id.clone()))?;
         }
         placeholders.chunks(LOOKUPS_PER_QUERY).try_for_each(|some| self.end_placeholders(some))?;
         Ok(ended)
+    }
+
+    /// Removes a link whose original has ended. Without the result of its copy, only a cancellation can have ended it.
+    fn end_link(&mut self, link: &ListedLink) -> Result<(), CliError> {
+        if link.is_unfinished {
+            self.copier.destination.push(ImportAction::Cancel(link.id.clone()))?;
+        }
+        self.copier.destination.push(ImportAction::Settle(link.id.clone()))
     }
 
     fn end_placeholders(&mut self, links: &[&ListedLink]) -> Result<(), CliError> {
@@ -428,24 +376,6 @@ fn sort_by_queue(restate: &Restate, calls: &mut [&SourceInvocation]) -> Result<(
 mod tests {
     use super::*;
     use crate::import::cluster::is_passing;
-
-    #[test]
-    fn timer_beside_a_call_that_can_run_gets_a_held_copy_first() {
-        let row = |unique, status: &str| -> SourceInvocation {
-            let id = InvocationId { partition_key: abide_model::id::PartitionKey(1), unique };
-            let row = serde_json::json!({
-                "id": id.to_string(), "status": status, "start_at": u64::MAX, "created_at": 1,
-                "service": "Mail", "handler": "send", "kind": "service", "retention_ms": 0, "journal_retention_ms": 0,
-            });
-            serde_json::from_value(row).unwrap()
-        };
-        let situation = Situation { links: [].into(), busy: [].into(), has_started: false, held: [].into() };
-        let rows = [row(1, "scheduled"), row(2, "pending")];
-        let actions = situation.actions(&rows, &Catalog::default()).unwrap();
-        assert_eq!(Vec::from_iter(actions.waiting.iter().map(|row| row.id)), [rows[0].id]);
-        assert_eq!(actions.calls.len(), 2);
-        assert!(situation.actions(&rows[..1], &Catalog::default()).unwrap().waiting.is_empty());
-    }
 
     #[test]
     fn absent_invocation_that_appears_again_repeats_the_pass() {

@@ -21,10 +21,12 @@ use crate::text::{Style, clean, count};
 /// The bytes that a scope adds to a key at most, with its brackets.
 const QUALIFIER_BYTES_MAX: usize = SCOPE_BYTES_MAX + "⟦⟧".len();
 const WITHOUT_JOURNAL: &str = "These retain their journals for less than an hour, so the import could miss a signal, a \
-                               cancellation or the result of an awakeable that they send to Abide:";
+                               cancellation or the result of an awakeable that they send to Abide. \
+                               The import refuses them without --allow-missing-journals:";
 
 #[derive(Serialize)]
 pub(super) struct ImportPlan {
+    has_begun: bool,
     deployments: Vec<String>,
     objects: u64,
     results: u64,
@@ -57,6 +59,7 @@ pub(super) fn read(restate: &Restate, catalog: &Catalog, context: &CliContext) -
     let without_journal = (started.iter().chain(on_busy_keys))
         .filter(|row| row.journal_retention_ms.unwrap_or_default() < JOURNAL_RETENTION_MS_MIN);
     Ok(ImportPlan {
+        has_begun: catalog.is_switched(),
         without_journal: without_journal.map(|row| row.summary(catalog)).collect(),
         deployments: catalog.deployments.iter().map(|deployment| deployment.address().to_owned()).collect(),
         objects: restate.count("(SELECT DISTINCT scope, service_name, service_key FROM state)")?,
@@ -133,7 +136,12 @@ fn check_unused(service: &str, context: &CliContext) -> Result<(), CliError> {
 
 impl ImportPlan {
     pub(super) fn render(&self, style: &Style) -> String {
-        let mut text = "The import moves:\n".to_owned();
+        let heading = if self.has_begun {
+            "The import has begun. With the data that has moved, it covers"
+        } else {
+            "The import moves"
+        };
+        let mut text = format!("{heading}:\n");
         for address in &self.deployments {
             text += &format!("  the deployment {}\n", clean(address));
         }

@@ -8,10 +8,9 @@ use std::collections::{HashMap, HashSet};
 use abide_inspect::IMPORT_CALLS_PER_KEY_MAX;
 use abide_model::command::{Access, Invoke, Target};
 use abide_model::id::InvocationId;
-use abide_model::import::{ImportPage, ImportedKey};
+use abide_model::import::{HeldCall, ImportPage, ImportedKey};
 use abide_model::protocol::scope::Scope;
 use abide_model::protocol::{Code, Notification, OneWayCall, RawMessage, SendSignal};
-use bytes::Bytes;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use ureq::http::Method;
 
@@ -31,8 +30,8 @@ const DROPPED_HEADERS: [&str; 5] = ["content-length", "transfer-encoding", "host
 /// The resumption of a courier at which its failure counts as lasting.
 const REPORTED_RESUMPTION: u32 = 5;
 
-/// Whether Restate has accepted each callback, by its invocation and its position there.
-type Deliveries = HashMap<(Bytes, usize), bool>;
+/// Whether Restate has accepted each callback, by its idempotency key.
+type Deliveries = HashMap<String, bool>;
 
 pub(super) struct Relay<'a> {
     restate: &'a Restate,
@@ -77,24 +76,32 @@ impl<'a> Relay<'a> {
     ) -> Result<usize, CliError> {
         let mut tried = Deliveries::new();
         let mut blocked = locked.clone();
-        for call in without_gaps(&listed.held_calls) {
+        for HeldCall { invoke: call, incarnation } in without_gaps(&listed.held_calls) {
+            let Some(id) = call.id() else { continue };
             let target = call.target.clone().unwrap_or_default();
             let object = object_of(&target);
             let is_exclusive = target.access() != Access::Shared;
             if !busy.contains(&object) || (is_exclusive && blocked.contains(&object)) {
                 continue;
             }
-            let is_accepted = self.once(&mut tried, (call.id.clone(), 0), &target, || self.send_call(call, &object))?;
+            let key = format!("{RELAYED_PREFIX}{id}:{incarnation}");
+            let subject = format_args!("a call of {target}, so it runs once its key has moved");
+            let is_accepted = self.once(&mut tried, &key, &subject, || self.send_call(call, &object, &key))?;
             // Later calls must not overtake a refused one.
             blocked.extend((is_exclusive && !is_accepted).then_some(object));
         }
         for link in &listed.links {
             let id = &link.row.source_id;
             for (position, signal) in (1..).zip(&link.signals) {
-                self.once(&mut tried, (link.id.clone(), position), id, || self.send_signal(id, position, signal))?;
+                let key = format!("{id}:{}:{position}", link.incarnation);
+                self.once(&mut tried, &key, &format_args!("a signal for {id}"), || self.send_signal(id, signal, &key))?;
+            }
+            if link.row.is_killed {
+                let kill = || self.restate.order(id, "kill").map(drop);
+                self.once(&mut tried, id, &format_args!("the kill of {id}"), kill)?;
             }
         }
-        let new = tried.keys().filter(|callback| !self.tried.contains_key(callback)).count();
+        let new = tried.keys().filter(|callback| !self.tried.contains_key(*callback)).count();
         self.tried = tried;
         Ok(new)
     }
@@ -102,25 +109,25 @@ impl<'a> Relay<'a> {
     fn once(
         &self,
         tried: &mut Deliveries,
-        callback: (Bytes, usize),
-        receiver: &dyn std::fmt::Display,
+        callback: &str,
+        subject: &dyn std::fmt::Display,
         send: impl FnOnce() -> Result<(), CliError>,
     ) -> Result<bool, CliError> {
-        let is_accepted = match self.tried.get(&callback).map_or_else(|| send().map(|()| true), |known| Ok(*known)) {
+        let is_accepted = match self.tried.get(callback).map_or_else(|| send().map(|()| true), |known| Ok(*known)) {
             Err(error) if is_passing(&error) => return Err(error),
             Err(error) => {
-                self.context.output.note(&clean(&format!("Cannot pass a callback on to {receiver}: {error}")));
+                self.context.output.note(&clean(&format!("Restate does not accept {subject}: {error}")));
                 false
             }
             Ok(is_accepted) => is_accepted,
         };
-        tried.insert(callback, is_accepted);
+        tried.insert(callback.to_owned(), is_accepted);
         Ok(is_accepted)
     }
 
     /// The call parks on Restate. A pass then recognises it by its idempotency key.
-    fn send_call(&self, call: &Invoke, object: &ImportedKey) -> Result<(), CliError> {
-        let (Some(id), Some(target)) = (call.id(), &call.target) else { return Ok(()) };
+    fn send_call(&self, call: &Invoke, object: &ImportedKey, idempotency_key: &str) -> Result<(), CliError> {
+        let Some(target) = &call.target else { return Ok(()) };
         if self.catalog.access(&target.service, &target.handler).is_none() {
             return Err(CliError::Local("Restate does not have this handler".to_owned()));
         }
@@ -132,7 +139,7 @@ impl<'a> Relay<'a> {
             parameter: call.input.clone(),
             headers: call.headers.iter().filter(|header| is_kept(&header.key)).cloned().collect(),
             // The run of a workflow has the same id on both servers.
-            idempotency_key: target.run_object().is_none().then(|| format!("{RELAYED_PREFIX}{id}")),
+            idempotency_key: target.run_object().is_none().then(|| idempotency_key.to_owned()),
             invocation_id_notification_idx: 1,
             ..OneWayCall::default()
         };
@@ -143,7 +150,7 @@ impl<'a> Relay<'a> {
             }
             None => {
                 let receiver = format!("{}/{}", object.service, object.key);
-                self.send_command(&receiver, &id.to_string(), RawMessage::new(Code::ONE_WAY_CALL, &command))
+                self.send_command(&receiver, idempotency_key, RawMessage::new(Code::ONE_WAY_CALL, &command))
             }
         }
     }
@@ -161,11 +168,10 @@ impl<'a> Relay<'a> {
         self.restate.ingress(&Method::POST, &path, &headers, &call.parameter)?.success().map(drop)
     }
 
-    /// `position` counts the signals of the placeholder.
-    fn send_signal(&self, id: &str, position: usize, signal: &Notification) -> Result<(), CliError> {
+    fn send_signal(&self, id: &str, signal: &Notification, idempotency_key: &str) -> Result<(), CliError> {
         let Some(command) = signals::command_of(signal.clone()) else { return Ok(()) };
         let command = SendSignal { target_invocation_id: id.to_owned(), ..command };
-        self.send_command(id, &format!("{id}-{position}"), RawMessage::new(Code::SEND_SIGNAL, &command))
+        self.send_command(id, idempotency_key, RawMessage::new(Code::SEND_SIGNAL, &command))
     }
 
     fn send_command(&self, receiver: &str, idempotency_key: &str, command: RawMessage) -> Result<(), CliError> {
@@ -182,11 +188,11 @@ fn object_of(target: &Target) -> ImportedKey {
 
 /// Leaves out the calls that only a page's end has brought into the list. An exclusive one could overtake others, and
 /// any one would count as cancelled once that end moves.
-fn without_gaps(calls: &[Invoke]) -> impl Iterator<Item = &Invoke> {
+fn without_gaps(calls: &[HeldCall]) -> impl Iterator<Item = &HeldCall> {
     let mut shared_counts = HashMap::<ImportedKey, usize>::new();
     let mut exclusive_counts = shared_counts.clone();
     calls.iter().filter(move |call| {
-        let Some(target) = &call.target else { return true };
+        let Some(target) = &call.invoke.target else { return true };
         let counts = if target.access() == Access::Shared { &mut shared_counts } else { &mut exclusive_counts };
         let count = counts.entry(object_of(target)).or_default();
         *count += 1;
@@ -203,7 +209,7 @@ mod tests {
         let call = |key: &str, access: Access| {
             let mut target = Target { service: "Book".into(), key: Some(key.into()), ..Target::default() };
             target.set_access(access);
-            Invoke { target: Some(target), ..Invoke::default() }
+            HeldCall { invoke: Invoke { target: Some(target), ..Invoke::default() }, incarnation: 1 }
         };
         let mut calls = vec![call("a", Access::Exclusive); IMPORT_CALLS_PER_KEY_MAX + 3];
         calls.push(call("b", Access::Exclusive));

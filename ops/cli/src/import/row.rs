@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use abide_model::command::{Access, Form, Invoke, Target};
 use abide_model::id::{InvocationId, Millis, PartitionKey};
-use abide_model::import::{ImportAliasRow, ImportedAlias, ImportedCall, ImportedKey};
+use abide_model::import::{self, ImportAliasRow, ImportedAlias, ImportedCall, ImportedKey};
 use abide_model::protocol::scope::Scope;
 use abide_model::protocol::{Input, caller};
 use abide_model::scope_rule;
@@ -12,16 +12,18 @@ use bytes::Bytes;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
+use super::signals::JournalExtent;
 use super::switch::Catalog;
 
-/// Begins the idempotency key of a call that the import has passed from Abide to Restate. Abide's id follows.
+/// Begins the idempotency key of a call that the import has passed from Abide to Restate. Abide's id follows, then
+/// a colon and its incarnation.
 pub(super) const RELAYED_PREFIX: &str = "abide-import:";
 
 /// Restate leaves `scheduled_start_at` empty unless the query also selects `scheduled_at`.
 pub(super) const SELECT_INVOCATIONS: &str = "SELECT id, status, scheduled_at, journal_size, \
     scope, limit_key, idempotency_key, invoked_by_id, \
     target_service_name AS service, target_service_key AS key, target_handler_name AS handler, \
-    target_service_ty AS kind, pinned_deployment_id AS pinned, journal_commands_size AS commands, completion_result, \
+    target_service_ty AS kind, pinned_deployment_id AS pinned, completion_result, \
     CAST(created_at AS BIGINT) AS created_at, CAST(completed_at AS BIGINT) AS completed_at, \
     CAST(scheduled_start_at AS BIGINT) AS start_at, CAST(completion_retention AS BIGINT) AS retention_ms, \
     CAST(journal_retention AS BIGINT) AS journal_retention_ms FROM sys_invocation_status";
@@ -71,7 +73,6 @@ pub(super) struct SourceInvocation {
     handler: String,
     kind: String,
     pub(super) pinned: Option<String>,
-    commands: Option<u32>,
     pub(super) journal_size: Option<u32>,
     pub(super) completion_result: Option<String>,
     pub(super) created_at: Option<u64>,
@@ -108,10 +109,10 @@ impl SourceInvocation {
         self.pinned.as_deref().is_some_and(|pinned| !catalog.is_stand_in(pinned))
     }
 
-    /// Returns whether it may have run code. An attempt is pinned only with its first command.
+    /// Returns whether it may have run code, or has received a signal. An attempt is pinned only with its first command.
     pub(super) fn may_have_started(&self, catalog: &Catalog) -> bool {
         let is_waiting = matches!(self.status.as_str(), "scheduled" | "inboxed" | "pending" | "paused");
-        self.has_run_code(catalog) || !is_waiting || self.commands.is_some_and(|commands| commands > 1)
+        self.has_run_code(catalog) || !is_waiting || self.journal().entries > 1
     }
 
     /// Returns whether it has met the stand-in, and waits for the import's decision.
@@ -144,7 +145,7 @@ impl SourceInvocation {
 
     /// Returns the id of the call on Abide, if the import has passed it to Restate.
     pub(super) fn relayed_id(&self) -> Option<InvocationId> {
-        self.idempotency_key.as_deref()?.strip_prefix(RELAYED_PREFIX)?.parse().ok()
+        self.idempotency_key.as_deref()?.strip_prefix(RELAYED_PREFIX)?.split(':').next()?.parse().ok()
     }
 
     /// Returns the id that Abide derives for the same request. Outside of a scope, it is Restate's id.
@@ -176,6 +177,14 @@ impl SourceInvocation {
             .then(|| ImportedAlias { source: binary(self.id), row: ImportAliasRow { invocation: binary(id) } })
     }
 
+    fn imported(&self, invoke: Invoke) -> ImportedCall {
+        ImportedCall { invoke, source_id: self.id.to_string(), source_created_at: self.created_at.unwrap_or_default() }
+    }
+
+    pub(super) fn journal(&self) -> JournalExtent {
+        JournalExtent { entries: self.journal_size.unwrap_or(1), created_at: self.created_at.unwrap_or_default() }
+    }
+
     pub(super) fn placeholder(&self, catalog: &Catalog) -> ImportedCall {
         let invoke = Invoke {
             id: binary(self.abide_id(catalog)),
@@ -183,7 +192,7 @@ impl SourceInvocation {
             idempotency_key: self.stored_idempotency_key(),
             ..Invoke::default()
         };
-        ImportedCall { invoke, source_id: self.id.to_string() }
+        self.imported(invoke)
     }
 
     pub(super) fn call(&self, catalog: &Catalog, Input { mut headers, value, .. }: Input) -> ImportedCall {
@@ -195,6 +204,8 @@ impl SourceInvocation {
         headers.retain(|header| header.key == caller::INGRESS_PATH_HEADER || !is_reserved(&header.key.to_lowercase()));
         headers.extend(self.scope.as_deref().and_then(|name| Scope::new(name).ok()).map(Scope::header));
         headers.extend(self.limit_key.as_deref().and_then(|key| scope_rule::key_header(key).ok()?));
+        let id = self.abide_id(catalog);
+        headers.extend((id != self.id && self.relayed_id().is_none()).then(|| import::id_header(id, self.id)));
         let execute_at = self.start_at.filter(|_| self.is_scheduled()).unwrap_or_default();
         let retention_ms = match self.retention_ms.unwrap_or_default() {
             0 if execute_at == 0 => AWAITED_RETENTION_MS,
@@ -204,7 +215,7 @@ impl SourceInvocation {
         let own_retention_ms = catalog.journal_retention_ms(&self.service, &self.handler).unwrap_or(u64::MAX);
         let invoked_by = self.invoked_by_id.as_deref().and_then(|id| id.parse().ok());
         let invoke = Invoke {
-            id: binary(self.abide_id(catalog)),
+            id: binary(id),
             target: Some(self.target(catalog)),
             input: value.unwrap_or_default().content,
             headers,
@@ -216,6 +227,6 @@ impl SourceInvocation {
             one_way: execute_at > 0,
             ..Invoke::default()
         };
-        ImportedCall { invoke, source_id: self.id.to_string() }
+        self.imported(invoke)
     }
 }

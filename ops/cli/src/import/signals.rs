@@ -1,6 +1,13 @@
-//! Passes the signals that Restate has received or sent for invocations on Abide.
+//! Passes the signals of Restate's handlers and clients to invocations on Abide.
 //!
-//! A later run reads the same journal entries again, so Abide keeps a receipt for each one.
+//! | entry on Restate | action |
+//! |---|---|
+//! | a started invocation cancels one that Restate does not have | deliver it |
+//! | it signals one that does not run on Restate | deliver it, because Restate drops the signals of a queued original |
+//! | an original has received a cancellation | cancel its copy |
+//! | an original has received the result of an awakeable | deliver it; a flow ignores a second result |
+//!
+//! A later run reads the same entries again, so Abide keeps a receipt for each one.
 
 use std::collections::HashMap;
 
@@ -26,81 +33,130 @@ const COMPLETES_AWAKEABLE: &str = "Command: CompleteAwakeable";
 const SENDS_SIGNAL: &str = "Command: SendSignal";
 const SIGNALLED: &str = "Notification: Signal";
 
-/// The journal of an invocation on Restate.
-pub(super) struct WatchedJournal {
-    /// `None` once the invocation has ended.
-    pub(super) entries: Option<u32>,
-    /// The binary id of its copy, or `None` if it runs on Restate.
-    pub(super) copy: Option<Bytes>,
+/// The journal of an unfinished invocation on Restate.
+#[derive(Clone, Copy)]
+pub(super) struct JournalExtent {
+    pub(super) entries: u32,
+    /// Distinguishes the invocations that have had the same id.
+    pub(super) created_at: u64,
 }
 
-pub(super) type WatchedJournals = HashMap<InvocationId, WatchedJournal>;
+/// `None` stands for an invocation that has ended.
+pub(super) type WatchedJournals = HashMap<InvocationId, Option<JournalExtent>>;
+
+/// A signal in the journal of a started invocation.
+pub(super) struct SentSignal {
+    /// The id that the sender has used.
+    pub(super) target: InvocationId,
+    pub(super) imported: ImportedSignal,
+}
+
+impl SentSignal {
+    pub(super) fn is_cancellation(&self) -> bool {
+        self.imported.signal.signal == Some(SignalId::Index(SIGNAL_CANCEL))
+    }
+}
 
 #[derive(Deserialize)]
 struct SourceEntry {
     id: String,
     index: u32,
+    appended_at: u64,
     entry_type: String,
     raw: HexBytes,
 }
 
-/// Returns the actions for the entries of `journals` that `before` did not have, in the order of each journal.
+impl SourceEntry {
+    fn imported(self, signal: Signal) -> ImportedSignal {
+        let Self { id: source_id, index: entry_index, appended_at, .. } = self;
+        ImportedSignal { signal, source_id, entry_index, appended_at, is_delivered: false }
+    }
+}
+
+/// Returns the signals that `journals` have sent since `before`, and since the time `switched_at` in ms.
 ///
-/// `is_on_restate` returns whether Restate has an invocation, so that it delivers the signals of its handlers itself.
-pub(super) fn read(
+/// An older entry concerned an invocation on Restate, whose id may have been used again.
+pub(super) fn sent(
     restate: &Restate,
     journals: &WatchedJournals,
     before: &WatchedJournals,
-    is_on_restate: impl Fn(&InvocationId) -> bool,
+    switched_at: u64,
+) -> Result<Vec<SentSignal>, CliError> {
+    let mut signals = Vec::new();
+    visit_new_entries(restate, journals, before, &[COMPLETES_AWAKEABLE, SENDS_SIGNAL], |_, entry| {
+        let raw = entry.raw.0.clone();
+        let signal = match entry.entry_type.as_str() {
+            _ if entry.appended_at < switched_at => None,
+            SENDS_SIGNAL => signal_of(SendSignal::decode(raw).map_err(invalid)?),
+            _ => completion(CompleteAwakeable::decode(raw).map_err(invalid)?),
+        };
+        if let Some(signal) = signal
+            && let Some(target) = InvocationId::from_bytes(&signal.target)
+        {
+            signals.push(SentSignal { target, imported: entry.imported(signal) });
+        }
+        Ok(())
+    })?;
+    Ok(signals)
+}
+
+/// Returns the actions for the signals that the originals in `journals` have received since `before`.
+pub(super) fn received(
+    restate: &Restate,
+    journals: &WatchedJournals,
+    before: &WatchedJournals,
+    copies: &HashMap<InvocationId, InvocationId>,
 ) -> Result<Vec<ImportAction>, CliError> {
-    // The first entry is the input.
-    let seen = |id: &InvocationId| before.get(id).and_then(|journal| journal.entries).unwrap_or(1);
-    let grown = journals.iter().filter(|(id, journal)| journal.entries.is_none_or(|entries| entries > seen(id)));
-    let ids: Vec<_> = grown.map(|(id, _)| id.to_string()).collect();
     let mut actions = Vec::new();
-    for some in ids.chunks(LOOKUPS_PER_QUERY) {
-        let sql = format!(
-            "SELECT id, index, entry_type, raw FROM sys_journal WHERE id IN ({}) \
-             AND entry_type IN ('{COMPLETES_AWAKEABLE}', '{SENDS_SIGNAL}', '{SIGNALLED}') ORDER BY index",
-            sql_list(some.iter().map(String::as_str))
-        );
-        restate.for_each(&sql, |entry: SourceEntry| {
-            let id: InvocationId = entry.id.parse().map_err(invalid)?;
-            let is_new = |journal: &&WatchedJournal| {
-                entry.index >= seen(&id) && journal.entries.is_none_or(|end| entry.index < end)
-            };
-            if let Some(journal) = journals.get(&id).filter(is_new) {
-                actions.extend(entry.into_action(journal, &is_on_restate)?);
+    visit_new_entries(restate, journals, before, &[SIGNALLED], |id, entry| {
+        let command = command_of(Notification::decode(entry.raw.0.clone()).map_err(invalid)?);
+        let (Some(copy), Some(SendSignal { signal_id, result, .. })) = (copies.get(&id), command) else {
+            return Ok(());
+        };
+        let target = row::binary(*copy);
+        match signal_id {
+            // The end of the original also counts as a cancellation, and a second one would abort the compensation.
+            Some(SignalId::Index(SIGNAL_CANCEL)) => actions.push(ImportAction::Cancel(target)),
+            Some(SignalId::Index(_)) => {
+                let signal = Signal { target, signal: signal_id, result, awakeable_token: Some(Bytes::new()) };
+                actions.push(ImportAction::Signal(Box::new(entry.imported(signal))));
             }
-            Ok(())
-        })?;
-    }
+            // Only a handler can send a named signal, so it is in the journal of a started invocation.
+            Some(SignalId::Name(_)) | None => {}
+        }
+        Ok(())
+    })?;
     Ok(actions)
 }
 
-impl SourceEntry {
-    fn into_action(
-        self,
-        journal: &WatchedJournal,
-        is_on_restate: impl Fn(&InvocationId) -> bool,
-    ) -> Result<Option<ImportAction>, CliError> {
-        let signal = match (self.entry_type.as_str(), &journal.copy) {
-            (COMPLETES_AWAKEABLE, _) => completion(CompleteAwakeable::decode(self.raw.0).map_err(invalid)?),
-            (SENDS_SIGNAL, _) => sent(SendSignal::decode(self.raw.0).map_err(invalid)?),
-            (_, Some(copy)) => received(copy, Notification::decode(self.raw.0).map_err(invalid)?),
-            (_, None) => None,
-        };
-        let Some(signal) = signal else { return Ok(None) };
-        let is_received = self.entry_type == SIGNALLED;
-        if is_received && signal.signal == Some(SignalId::Index(SIGNAL_CANCEL)) {
-            // The end of the original also counts as a cancellation, and a second one would abort the compensation.
-            return Ok(Some(ImportAction::Cancel(signal.target)));
-        }
-        let is_delivered =
-            !is_received && InvocationId::from_bytes(&signal.target).is_some_and(|id| is_on_restate(&id));
-        let imported = ImportedSignal { signal, source_id: self.id, entry_index: self.index, is_delivered };
-        Ok(Some(ImportAction::Signal(Box::new(imported))))
+/// Visits the entries of `journals` that `before` did not have, in the order of each journal.
+fn visit_new_entries(
+    restate: &Restate,
+    journals: &WatchedJournals,
+    before: &WatchedJournals,
+    entry_types: &[&str],
+    mut visit: impl FnMut(InvocationId, SourceEntry) -> Result<(), CliError>,
+) -> Result<(), CliError> {
+    let new_indexes = |id: &InvocationId| match (journals.get(id), before.get(id)) {
+        (Some(Some(now)), Some(Some(seen))) if now.created_at == seen.created_at => seen.entries..now.entries,
+        // The first entry is the input.
+        (Some(now), _) => 1..now.map_or(u32::MAX, |now| now.entries),
+        (None, _) => 0..0,
+    };
+    let ids: Vec<_> = journals.keys().filter(|id| !new_indexes(id).is_empty()).map(ToString::to_string).collect();
+    for some in ids.chunks(LOOKUPS_PER_QUERY) {
+        let sql = format!(
+            "SELECT id, index, CAST(appended_at AS BIGINT) AS appended_at, entry_type, raw FROM sys_journal \
+             WHERE id IN ({}) AND entry_type IN ({}) ORDER BY index",
+            sql_list(some.iter().map(String::as_str)),
+            sql_list(entry_types.iter().copied())
+        );
+        restate.for_each(&sql, |entry: SourceEntry| {
+            let id: InvocationId = entry.id.parse().map_err(invalid)?;
+            if new_indexes(&id).contains(&entry.index) { visit(id, entry) } else { Ok(()) }
+        })?;
     }
+    Ok(())
 }
 
 fn completion(command: CompleteAwakeable) -> Option<Signal> {
@@ -112,14 +168,9 @@ fn completion(command: CompleteAwakeable) -> Option<Signal> {
     Some(Signal::completing(awakeable, result))
 }
 
-fn sent(command: SendSignal) -> Option<Signal> {
+fn signal_of(command: SendSignal) -> Option<Signal> {
     let target = row::binary(command.target_invocation_id.parse().ok()?);
     Some(Signal { target, signal: command.signal_id, result: command.result, awakeable_token: Some(Bytes::new()) })
-}
-
-fn received(copy: &Bytes, notification: Notification) -> Option<Signal> {
-    let SendSignal { signal_id, result, .. } = command_of(notification)?;
-    Some(Signal { target: copy.clone(), signal: signal_id, result, awakeable_token: Some(Bytes::new()) })
 }
 
 /// Returns the command that causes a signal's notification, without its target.

@@ -16,7 +16,7 @@ use serde::de::IgnoredAny;
 use ureq::http::Method;
 
 use super::courier;
-use super::restate::Restate;
+use super::restate::{Restate, invalid};
 use super::stand_in::StandIn;
 use crate::api::Path;
 use crate::context::CliContext;
@@ -87,15 +87,12 @@ pub(super) fn millis(text: &Option<String>) -> Option<u64> {
     Some(Millis::of(humantime::parse_duration(text.as_deref()?).ok()?))
 }
 
-/// Returns the user's services.
 fn current_services(restate: &Restate) -> Result<Vec<SourceService>, CliError> {
     #[derive(Deserialize)]
     struct Services {
         services: Vec<SourceService>,
     }
-    let mut services = restate.get::<Services>("/services")?.services;
-    services.retain(|service| service.name != courier::SERVICE);
-    Ok(services)
+    Ok(restate.get::<Services>("/services")?.services)
 }
 
 impl Catalog {
@@ -119,7 +116,11 @@ impl Catalog {
         for SourceService { name, deployment_id, .. } in current_services(restate)? {
             let stand_in = stand_ins.iter().find(|stand_in| stand_in.id == deployment_id);
             let original = stand_in.map_or(&deployment_id, |stand_in| &stand_in.metadata[REPLACES_METADATA]);
-            names.entry(original.clone()).or_default().push(name);
+            if name != courier::SERVICE {
+                names.entry(original.clone()).or_default().push(name);
+            } else if stand_in.is_none() {
+                return Err(CliError::Local(format!("the import needs the name `{name}`; rename that service")));
+            }
         }
         let mut deployments = Vec::new();
         for (id, names) in names {
@@ -138,6 +139,13 @@ impl Catalog {
     /// Returns whether the first copy is complete, so that Abide may have changed the data.
     pub(super) fn is_copied(&self) -> bool {
         self.stand_ins.iter().any(|stand_in| stand_in.metadata.contains_key(COPIED_METADATA))
+    }
+
+    /// Returns the time of Restate, in ms, at which the last deployment had its stand-in.
+    pub(super) fn switched_at(&self) -> Result<u64, CliError> {
+        let courier = self.stand_ins.iter().find(|stand_in| stand_in.metadata[REPLACES_METADATA] == courier::SERVICE);
+        let created_at = &courier.ok_or_else(|| invalid("the courier's deployment is missing"))?.created_at;
+        Ok(Millis::from(humantime::parse_rfc3339_weak(created_at).map_err(invalid)?).0)
     }
 
     pub(super) fn is_stand_in(&self, deployment: &str) -> bool {

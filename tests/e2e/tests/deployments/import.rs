@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use abide_model::id::InvocationId;
 use e2e::{Cli, told};
 use futures_util::StreamExt as _;
 use hyper::Method;
@@ -303,6 +304,7 @@ async fn signals_between_the_servers_arrive_once_and_ids_in_scopes_stay_valid() 
     for text in ["by handler", "by operator", "by Restate", "kept"] {
         timers.push(send(old, "/restate/scope/eu/send/Book/timers/note?delay=10h", text).await);
     }
+    let introspective = accepted(old.post("/restate/scope/eu/send/Book/timers/ownId?delay=10h")).await;
     let finished = accepted(old.json("/restate/scope/eu/send/Book/done/note", "done").key("k")).await;
     old.get(&format!("/restate/invocation/{finished}/attach")).ok::<Value>().await;
 
@@ -343,4 +345,73 @@ async fn signals_between_the_servers_arrive_once_and_ids_in_scopes_stay_valid() 
     admin.request(Method::PATCH, &format!("/invocations/{}/reschedule?delay=0s", timers[3])).expect().await;
     assert_eq!(ingress.json("/Clerk/attach", &timers[3]).ok::<Value>().await, json!(["kept"]));
     assert_eq!(ingress.get(&format!("/restate/invocation/{finished}/attach")).ok::<Value>().await, json!(["done"]));
+    admin.request(Method::PATCH, &format!("/invocations/{introspective}/reschedule?delay=0s")).expect().await;
+    assert_eq!(ingress.get(&format!("/restate/invocation/{introspective}/attach")).ok::<String>().await, introspective);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn reused_ids_and_queued_originals_lose_no_call_or_signal() {
+    let program = Program::new(app("bank"));
+    let ledger = program.path("effects");
+    let (Some(service), Some(source)) = (moving(&ledger), restate_server(&program.path("restate"))) else { return };
+    let process = program.start();
+    let Process { ingress, admin, .. } = &process;
+    let old = &source.ingress;
+    source.register(&service).await;
+    accepted(old.post("/Book/agent/agent/send")).await;
+    let next_awakeable = async |used: &str| {
+        wait::until("the agent waits", || async {
+            let lines = std::fs::read_to_string(&ledger).unwrap_or_default();
+            lines.lines().rfind(|line| line.starts_with("sign_")).filter(|id| *id != used).map(str::to_owned).ok_or(())
+        })
+        .await
+    };
+    let order = async |order: Value| {
+        let id = next_awakeable("").await;
+        old.json(&format!("/restate/awakeables/{id}/resolve"), &order).expect().await;
+        if order[0] != "stop" {
+            next_awakeable(&id).await;
+        }
+    };
+    let reminder = |key| InvocationId::idempotent("Book", Some(key), "note", "k").to_string();
+    let replace = async |key, delay_ms: u32| {
+        order(json!(["cancel", reminder(key)])).await;
+        order(json!(["remind", key, "new", delay_ms])).await;
+    };
+    for key in ["before", "during"] {
+        order(json!(["remind", key, "old", 36_000_000])).await;
+    }
+    replace("before", 36_000_000).await;
+    let line = format!("{} --yes", source.import_command());
+    let cli = Cli::new(ABIDE, &process);
+    assert_eq!(cli.run(&line).code, 4);
+
+    // The second call runs on Abide while its original still waits in Restate's queue.
+    for _ in 0..2 {
+        accepted(old.post("/Book/queue/lock/send")).await;
+    }
+    assert_eq!(cli.run(&line).code, 4);
+    let first = awakeable(ingress, "/Book/queue/awakeable").await;
+    ingress.json(&format!("/restate/awakeables/{first}/resolve"), "first").expect().await;
+    until_equal(ingress, "/Book/queue/notes", json!(["first"])).await;
+    order(json!(["resolve", awakeable(ingress, "/Book/queue/awakeable").await, "second"])).await;
+    replace("during", 1).await;
+    let import = spawn_command(admin, &format!("{line} --wait"));
+    until_equal(ingress, "/Book/queue/notes", json!(["first", "second"])).await;
+    until_equal(ingress, "/Book/during/notes", json!(["new"])).await;
+
+    let caller = send(ingress, "/Clerk/idle/send", "agent").await;
+    wait::until("the callee runs on Restate", || async {
+        let listed: Value = admin.get("/invocations?filter=service=Book+handler=idle").ok().await;
+        let id = listed["invocations"][0]["id"].as_str().unwrap_or("none");
+        let why = admin.get(&format!("/invocations/{id}")).expect().await.text();
+        if why.contains("its end on Restate") { Ok(()) } else { Err(why) }
+    })
+    .await;
+    admin.request(Method::PATCH, &format!("/invocations/{caller}/kill")).expect().await;
+    order(json!(["stop"])).await;
+    until_finished(import).await;
+
+    admin.request(Method::PATCH, &format!("/invocations/{}/reschedule?delay=0s", reminder("before"))).expect().await;
+    until_equal(ingress, "/Book/before/notes", json!(["new"])).await;
 }

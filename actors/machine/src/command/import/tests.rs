@@ -20,7 +20,7 @@ fn fields(value: &str) -> ImportAction {
 }
 
 fn moved(n: u128) -> Box<ImportedCall> {
-    Box::new(ImportedCall { invoke: keyed(n, flow_on("k")), source_id: "source".into() })
+    Box::new(ImportedCall { invoke: keyed(n, flow_on("k")), source_id: "source".into(), source_created_at: 1 })
 }
 
 fn result(n: u128) -> ImportAction {
@@ -123,7 +123,7 @@ fn repeated_cancellation_reaches_a_copy_once() {
 
 fn journal_entry(target: u128, entry_index: u32, signal_id: SignalId) -> ImportedSignal {
     let Body::Signal(signal) = signal(id(target), signal_id) else { panic!("a signal") };
-    ImportedSignal { signal, source_id: "source".into(), entry_index, is_delivered: false }
+    ImportedSignal { signal, source_id: "source".into(), entry_index, appended_at: 1, is_delivered: false }
 }
 
 fn alias(source: u128, stored: u128) -> ImportAction {
@@ -161,4 +161,16 @@ fn alias_that_closes_a_cycle_is_refused() {
     assert_eq!(import(&mut world, alias(2, 1)), None);
     assert_eq!(import(&mut world, alias(1, 2)), Some(400));
     assert_eq!(import(&mut world, alias(3, 3)), Some(400));
+}
+
+#[test]
+fn placeholder_of_a_held_call_remembers_the_signals_from_the_source() {
+    let mut world = World::new();
+    let signal = journal_entry(1, 7, SignalId::Name("go".into()));
+    for action in
+        [ImportAction::Waiting(moved(1)), ImportAction::Signal(Box::new(signal)), ImportAction::Started(moved(1))]
+    {
+        assert_eq!(import(&mut world, action), None);
+    }
+    assert_eq!(world.rows.row::<ImportLinks>(&id(1)).unwrap().imported_entries, [1]);
 }

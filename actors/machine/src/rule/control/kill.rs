@@ -18,7 +18,7 @@ use crate::txn::Txn;
 const KILLED: u32 = 409;
 
 pub(super) fn kill(txn: &mut Txn<'_>, id: InvocationId, row: InvocationRow) -> Result<Answer, ReadError> {
-    if let Some(refusal) = away::refuse_order(id, &row) {
+    if let Some(refusal) = away::refuse_order(txn, id, &row)? {
         return Ok(refusal);
     }
     if prepared::forward(txn, id, &row, Verb::Kill)? {
