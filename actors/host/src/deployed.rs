@@ -175,7 +175,7 @@ impl<P: Port> DeployedTurn<P> {
         Ok(ended?.map_err(|failure| turn::bounded(failure, self.env.settings.format.sizes().result)))
     }
 
-    /// Sends one request, and another each time the handler awaits the id of a message that it has sent.
+    /// Sends one request, and another each time the handler awaits a lazy read or the id of a send.
     async fn exchange(
         &self,
         request: &TurnRequest<'_>,
@@ -210,7 +210,7 @@ impl<P: Port> DeployedTurn<P> {
                 }
                 journal.push(message);
             }
-            journal.extend(draft.take_sent_ids()?);
+            journal.extend(draft.take_results()?);
         }
     }
 }

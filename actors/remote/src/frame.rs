@@ -29,6 +29,12 @@ pub(crate) fn sizes(mut encoded: &[u8]) -> impl Iterator<Item = usize> {
     })
 }
 
+/// Returns the payload of the first message in `encoded`, and the messages after it.
+pub(crate) fn split_first(encoded: &Bytes) -> Option<(Bytes, Bytes)> {
+    let end = HEAD + sizes(encoded).next()?;
+    Some((encoded.slice(HEAD..end), encoded.slice(end..)))
+}
+
 /// A message that is larger than [`MESSAGE_BYTES_MAX`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(

@@ -7,15 +7,17 @@ use std::time::Duration;
 
 use abide_model::command::Next;
 use abide_model::error::TOO_LARGE;
-use abide_model::protocol::Failure;
+use abide_model::protocol::{Failure, RawMessage};
 use abide_sdk::__private::RemoteFailure;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, Method, Response};
 use http_body_util::BodyExt as _;
+use prost::Message as _;
 
 use crate::exchange::{Exchange, failed};
 use crate::frame;
+use crate::message::{START, StartMessage};
 use crate::throttle::Throttle;
 
 /// Maximum size of a request or a response before compression, in bytes.
@@ -102,7 +104,7 @@ impl FunctionLink {
 
     /// Sends the request of `exchange`, whose outbox is closed. A throttled request is repeated within the attempt.
     pub(crate) async fn exchange(&self, exchange: &Exchange) -> Result<Response<Bytes>, RemoteFailure> {
-        let body = read_request(exchange).await?;
+        let mut body = read_request(exchange).await?;
         loop {
             let slot = self.throttle.admit().await;
             // The request identity expires, so each repetition is signed again.
@@ -115,7 +117,7 @@ impl FunctionLink {
                     return Ok(response);
                 }
                 Err(InvokeError::Throttled { retry_after }) => slot.throttled(&self.target.arn, retry_after),
-                Err(InvokeError::RequestTooLarge) => return Err(oversized_request(&body)),
+                Err(InvokeError::RequestTooLarge) => omit_state(&mut body)?,
                 Err(error @ InvokeError::ResponseTooLarge) => return Err(paused(error.to_string())),
                 Err(error) => return Err(failed(error.to_string())),
             }
@@ -132,22 +134,32 @@ async fn read_request(exchange: &Exchange) -> Result<Vec<Bytes>, RemoteFailure> 
         let piece = frame.into_data().unwrap_or_default();
         bytes += piece.len();
         pieces.push(piece);
-        if bytes > BODY_BYTES_MAX {
-            return Err(oversized_request(&pieces));
+        while bytes > BODY_BYTES_MAX {
+            omit_state(&mut pieces)?;
+            bytes = pieces.iter().map(Bytes::len).sum();
         }
     }
     Ok(pieces)
 }
 
+/// Removes the state from an oversized request, so that the SDK reads it lazily. Fails if the request has no state.
+fn omit_state(pieces: &mut [Bytes]) -> Result<(), RemoteFailure> {
+    let without_state = |first: &Bytes| {
+        let (start, journal) = frame::split_first(first)?;
+        let start = StartMessage::decode(start).ok().filter(|start| !start.state_map.is_empty())?;
+        let lazy = StartMessage { state_map: Vec::new(), partial_state: true, ..start };
+        Some([frame::encode(&RawMessage::new(START, &lazy)), journal].concat())
+    };
+    pieces[0] = pieces.first().and_then(without_state).ok_or_else(|| oversized_request(pieces))?.into();
+    Ok(())
+}
+
 fn oversized_request(pieces: &[Bytes]) -> RemoteFailure {
-    let mut sizes = pieces.iter().flat_map(|piece| frame::sizes(piece));
-    let state = sizes.next().unwrap_or_default();
-    let entries: Vec<usize> = sizes.collect();
+    let entries: Vec<usize> = pieces.iter().flat_map(|piece| frame::sizes(piece)).skip(1).collect();
     let journal: usize = entries.iter().sum();
     let (index, largest) = entries.into_iter().enumerate().max_by_key(|(_, bytes)| *bytes).unwrap_or_default();
     paused(format!(
-        "{}: the state has {state} bytes, and the journal at least {journal}, of which entry {index} has {largest}; \
-         the SDK's lazy state leaves the state out",
+        "{}: the journal has at least {journal} bytes, of which entry {index} has {largest}",
         InvokeError::RequestTooLarge
     ))
 }

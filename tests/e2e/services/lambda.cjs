@@ -1,5 +1,5 @@
 // Serves the SDK's Lambda handler over the runtime API. AWS's own runtime client for Node.js needs a long native build.
-const { randomBytes } = require("node:crypto");
+const { createHash, randomBytes } = require("node:crypto");
 const { setTimeout } = require("node:timers/promises");
 const restate = require("@restatedev/restate-sdk/lambda");
 
@@ -9,6 +9,19 @@ const edge = restate.object({
     echo: async (_ctx, text) => text,
     noise: async (_ctx, bytes) => randomBytes(bytes).toString("base64"),
     steps: async (ctx) => (await ctx.run(() => 1)) + (await ctx.run(() => 2)) + (await ctx.run(() => 3)),
+    // Adds over half of the largest request, even when compressed, and returns the previous name.
+    grow: async (ctx, name) => {
+      const previous = await ctx.get("last");
+      ctx.set(name, createHash("shake256", { outputLength: 2400 << 10 }).update(name).digest("base64"));
+      await ctx.run(() => 1);
+      ctx.set("last", name);
+      return previous;
+    },
+    shrinkTurn: restate.handlers.object.exclusive({ metadata: { "abide.turn": "true" } }, async (ctx) => {
+      const keys = (await ctx.stateKeys()).sort();
+      ctx.clear(await ctx.get("last"));
+      return [keys, await ctx.get("absent")];
+    }),
     crash: async () => process.exit(1),
     slowTurn: restate.handlers.object.exclusive({ metadata: { "abide.turn": "true" } }, (_ctx, ms) => setTimeout(ms, "late")),
   },

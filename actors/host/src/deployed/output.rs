@@ -6,10 +6,10 @@ use std::fmt::Display;
 use abide_model::command::{Access, Invoke, Next};
 use abide_model::error::NOT_A_TURN;
 use abide_model::id::InvocationId;
-use abide_model::limits::REPEATED_ARGUMENT_BYTES_MAX;
+use abide_model::limits::{REPEATED_ARGUMENT_BYTES_MAX, TURN_BYTES_MAX};
 use abide_model::protocol::{
     Code, Failure, Notification, NotificationId, NotificationResult, OneWayCall, Output, OutputResult, RawMessage,
-    SIGNAL_CANCEL, SendSignal, SetState, SignalId, StateKeyCommand, TURN_METADATA,
+    SIGNAL_CANCEL, SendSignal, SetState, SignalId, StateKeyCommand, StateKeys, TURN_METADATA, Value, Void,
 };
 use abide_sdk::__private::RemoteFailure;
 use bytes::Bytes;
@@ -29,15 +29,17 @@ pub(super) struct TurnDraft<'a, P> {
     request: &'a TurnRequest<'a>,
     fields: Cow<'a, Fields>,
     messages: Messages,
-    /// Notifications with the ids of sends, which the deployment has not received.
-    sent_ids: Vec<RawMessage>,
+    /// Notifications with the ids of sends and the values of lazy reads, which the deployment has not received.
+    results: Vec<RawMessage>,
+    /// The memory of all lazy reads, in bytes.
+    read_bytes: usize,
     result: Option<OutputResult>,
 }
 
 impl<'a, P: Port> TurnDraft<'a, P> {
     pub(super) fn new(turn: &'a DeployedTurn<P>, request: &'a TurnRequest<'a>) -> Self {
         let fields = Cow::Borrowed(&turn.fields);
-        Self { turn, request, fields, messages: Messages::default(), sent_ids: Vec::new(), result: None }
+        Self { turn, request, fields, messages: Messages::default(), results: Vec::new(), read_bytes: 0, result: None }
     }
 
     pub(super) fn fields(&self) -> &Fields {
@@ -52,6 +54,7 @@ impl<'a, P: Port> TurnDraft<'a, P> {
         let code = message.code;
         match code {
             Code::GET_EAGER_STATE | Code::GET_EAGER_STATE_KEYS => Ok(()),
+            Code::GET_LAZY_STATE | Code::GET_LAZY_STATE_KEYS if self.turn.service.is_keyed() => self.read(message),
             Code::OUTPUT => {
                 self.resolve(message)?;
                 self.result = message.decode::<Output>().map_err(violation)?.result;
@@ -73,11 +76,11 @@ impl<'a, P: Port> TurnDraft<'a, P> {
     }
 
     /// Returns the only results that a suspended turn can receive. Fails if there are none.
-    pub(super) fn take_sent_ids(&mut self) -> Result<Vec<RawMessage>, RemoteFailure> {
-        if self.sent_ids.is_empty() {
+    pub(super) fn take_results(&mut self) -> Result<Vec<RawMessage>, RemoteFailure> {
+        if self.results.is_empty() {
             return Err(self.refusal("await an awakeable or a signal"));
         }
-        Ok(std::mem::take(&mut self.sent_ids))
+        Ok(std::mem::take(&mut self.results))
     }
 
     pub(super) fn finish(self) -> TurnResult {
@@ -91,6 +94,27 @@ impl<'a, P: Port> TurnDraft<'a, P> {
         let changes = turn::changes(before, &self.fields);
         let output = TurnOutput { value, fields: self.fields.into_owned(), changes, collections: Vec::new(), messages };
         turn::check_whole(env, request, &output).map(|()| output)
+    }
+
+    /// Answers a lazy read, which follows a request that was too large for its state.
+    fn read(&mut self, message: &RawMessage) -> Result<(), RemoteFailure> {
+        let StateKeyCommand { key, result_completion_id, .. } = message.decode().map_err(violation)?;
+        let (code, result) = if message.code == Code::GET_LAZY_STATE {
+            let value = self.fields.get(str::from_utf8(&key).map_err(violation)?).cloned();
+            let found = value.map(|content| NotificationResult::Value(Value { content }));
+            (Code::GET_LAZY_STATE_DONE, found.unwrap_or(NotificationResult::Void(Void {})))
+        } else {
+            let keys = self.fields.keys().cloned().map(Bytes::from).collect();
+            (Code::GET_LAZY_STATE_KEYS_DONE, NotificationResult::StateKeys(StateKeys { keys }))
+        };
+        let id = Some(NotificationId::Completion(result_completion_id));
+        let notification = RawMessage::new(code, &Notification { id, result: Some(result) });
+        self.read_bytes += size_of::<RawMessage>() + message.payload.len() + notification.payload.len();
+        if self.read_bytes > TURN_BYTES_MAX {
+            return Err(self.refusal(format_args!("read more than {TURN_BYTES_MAX} bytes lazily")));
+        }
+        self.results.push(notification);
+        Ok(())
     }
 
     fn write(&mut self, message: &RawMessage) -> Result<(), RemoteFailure> {
@@ -126,7 +150,7 @@ impl<'a, P: Port> TurnDraft<'a, P> {
             id: Some(NotificationId::Completion(call.invocation_id_notification_idx)),
             result: callee.id().map(|id| NotificationResult::InvocationId(id.to_string())),
         };
-        self.sent_ids.push(RawMessage::new(Code::CALL_INVOCATION_ID, &notification));
+        self.results.push(RawMessage::new(Code::CALL_INVOCATION_ID, &notification));
         if self.turn.env.settings.format.has_ordered_cancels() {
             callee.earlier_cancels = u32::try_from(self.messages.cancels.len()).unwrap_or(u32::MAX);
         }
