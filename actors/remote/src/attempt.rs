@@ -13,6 +13,7 @@ use abide_model::table::{Awaiting, JournalRow};
 use abide_sdk::__private::RemoteFailure;
 use abide_sdk::attempt::{Execution, Progress};
 
+use crate::endpoint::LaunchedAttempt;
 use crate::frame::{self, ProtocolFrame};
 use crate::gate::{self, PermitGate};
 use crate::held::HeldMessages;
@@ -47,6 +48,7 @@ pub(crate) struct RemoteAttempt {
     pub(crate) pin: Option<ProtocolPin>,
     /// Present until the attempt has its permits.
     pub(crate) gate: Option<Box<PermitGate>>,
+    pub(crate) launched: Option<LaunchedAttempt>,
     is_cancelled: bool,
     /// Journal entries below this index are in the outbox.
     delivered: u32,
@@ -150,6 +152,7 @@ impl RemoteAttempt {
             protocol,
             pin: None,
             gate: None,
+            launched: None,
             is_cancelled: false,
             delivered: 0,
             rights,
@@ -336,7 +339,9 @@ impl Execution for RemoteAttempt {
     fn notify(&mut self, index: u32, entry: JournalRow) {
         let message = entry.message();
         if message.code == Code::STEP_PERMITTED {
-            self.gate = self.gate.take().and_then(|gate| gate.on_grant(&message));
+            if let Some(gate) = self.gate.take_if(|gate| gate.on_grant(&message)) {
+                self.launched = Some((gate.launch)());
+            }
             return;
         }
         self.note(index, &message);

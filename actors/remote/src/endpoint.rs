@@ -2,7 +2,7 @@
 //!
 //! Attempts share HTTP/2 connections through the [`Pool`]. An HTTP/1.1 connection serves one attempt at a time.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -95,6 +95,24 @@ pub struct Endpoint {
     pub(crate) seems_frozen: AtomicBool,
     /// Whether the last connection used HTTP/2. Otherwise attempts do not wait for a shared handshake.
     expects_http2: AtomicBool,
+    /// The number of [`LaunchedAttempt`]s.
+    launched: AtomicUsize,
+}
+
+/// Marks an endpoint as in use, from the request of a flow's attempt until the attempt is dropped.
+pub(crate) struct LaunchedAttempt(Arc<Endpoint>);
+
+impl LaunchedAttempt {
+    pub(crate) fn new(endpoint: &Arc<Endpoint>) -> Self {
+        endpoint.launched.fetch_add(1, Ordering::AcqRel);
+        Self(Arc::clone(endpoint))
+    }
+}
+
+impl Drop for LaunchedAttempt {
+    fn drop(&mut self) {
+        self.0.launched.fetch_sub(1, Ordering::AcqRel);
+    }
 }
 
 /// A connection that is ready for one request.
@@ -187,7 +205,14 @@ impl Endpoint {
             silent: SilentRequests::default(),
             seems_frozen: AtomicBool::new(false),
             expects_http2: AtomicBool::new(expects_http2),
+            launched: AtomicUsize::new(0),
         })
+    }
+
+    /// Returns whether the attempt of a flow runs on this endpoint. One that waits for permits does not count.
+    #[must_use]
+    pub fn runs_attempts(&self) -> bool {
+        self.launched.load(Ordering::Acquire) > 0
     }
 
     /// Returns the handlers with requests that have been silent for longer than their inactivity timeout.

@@ -15,6 +15,8 @@ use abide_model::protocol::{
 use abide_model::scope_rule::{self, ScopeRulesRow};
 use abide_model::table::Awaiting;
 
+use crate::endpoint::LaunchedAttempt;
+
 /// The completion id of the claims. SDKs count theirs from 1.
 const COMPLETION: u32 = u32::MAX;
 
@@ -90,11 +92,11 @@ pub(crate) struct PermitGate {
     is_requested: bool,
     pub(crate) is_outdated: bool,
     /// Sends the request to the deployment.
-    launch: Box<dyn FnOnce()>,
+    pub(crate) launch: Box<dyn FnOnce() -> LaunchedAttempt>,
 }
 
 impl PermitGate {
-    pub(crate) fn new(needs: PermitNeeds, launch: impl FnOnce() + 'static) -> Self {
+    pub(crate) fn new(needs: PermitNeeds, launch: impl FnOnce() -> LaunchedAttempt + 'static) -> Self {
         Self { needs, granted: 0, is_requested: false, is_outdated: false, launch: Box::new(launch) }
     }
 
@@ -108,19 +110,15 @@ impl PermitGate {
         self.missing().filter(|_| is_new).map(|request| RawMessage::new(Code::STEP_PERMIT, request))
     }
 
-    /// Counts a grant. Returns `None` after the last one, which sends the request.
-    pub(crate) fn on_grant(mut self: Box<Self>, grant: &RawMessage) -> Option<Box<Self>> {
+    /// Counts a grant. Returns whether the request may be sent.
+    pub(crate) fn on_grant(&mut self, grant: &RawMessage) -> bool {
         let index = grant.decode::<PermitRequest>().ok().map(|granted| granted.index);
         if self.missing().map(|request| request.index) == index {
             self.granted += 1;
             self.is_requested = false;
             self.is_outdated |= self.needs.is_outdated();
         }
-        if self.is_outdated || self.missing().is_some() {
-            return Some(self);
-        }
-        (self.launch)();
-        None
+        !self.is_outdated && self.missing().is_none()
     }
 }
 

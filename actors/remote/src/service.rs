@@ -19,7 +19,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, header};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::attempt::{FUTURES, HandlerRights, RemoteAttempt};
-use crate::endpoint::Endpoint;
+use crate::endpoint::{Endpoint, LaunchedAttempt};
 use crate::exchange::{Exchange, HandlerRoute};
 use crate::function::COLD_START_TIME;
 use crate::gate::PermitGate;
@@ -173,7 +173,7 @@ impl Remote for RemoteService {
     }
 
     fn turn(&self, mut start: AttemptStart, handler: usize, span: Option<TraceParent>) -> TurnResponse {
-        // A turn cannot request state later.
+        // Each lazy read would cost a turn another request.
         let settings = AttemptSettings { state: EagerState::All, ..self.attempt_settings[handler] };
         let end = JournalEnd::of(&start.journal);
         Box::pin(turn::run(self.exchange(&mut start, end, handler, span, settings)))
@@ -227,10 +227,14 @@ impl RemoteService {
             exchange.outbox.close();
         }
         let permits = exchange.permits.take();
-        let send = move || drop(tokio::spawn(exchange.run(events)));
+        let send = move || {
+            let launched = LaunchedAttempt::new(&exchange.endpoint);
+            tokio::spawn(exchange.run(events));
+            launched
+        };
         match permits {
             Some(needs) => attempt.gate = Some(Box::new(PermitGate::new(*needs, send))),
-            None => send(),
+            None => attempt.launched = Some(send()),
         }
     }
 
@@ -339,11 +343,12 @@ fn write(
     eager: &EagerState,
     outbox: &RequestQueue,
 ) {
-    let bytes = start.id.to_bytes();
+    let id = abide_model::import::handler_id(start.id, &input.headers);
+    let bytes = id.to_bytes();
     let state = |(key, value): (&String, &Bytes)| StateEntry { key: key.clone().into(), value: value.clone() };
     let message = StartMessage {
         id: [&bytes[..], &input.awakeable_token[..]].concat().into(),
-        debug_id: start.id.to_string(),
+        debug_id: id.to_string(),
         known_entries: end.entries,
         state_map: match eager {
             EagerState::All => start.fields.iter().map(state).collect(),

@@ -23,7 +23,13 @@ struct PublisherInner {
     /// Published deployments by id.
     known: Mutex<BTreeMap<String, PublishedDeployment>>,
     /// Includes the endpoints of replaced deployments, for as long as attempts use them.
-    endpoints: Mutex<Vec<Weak<Endpoint>>>,
+    endpoints: Mutex<Vec<PublishedEndpoint>>,
+}
+
+#[derive(Clone)]
+struct PublishedEndpoint {
+    deployment: String,
+    endpoint: Weak<Endpoint>,
 }
 
 struct PublishedDeployment {
@@ -69,7 +75,15 @@ impl DeploymentPublisher {
 
     pub(crate) fn silent_handlers(&self) -> Vec<SilentHandler> {
         let endpoints = self.0.endpoints.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        SilentHandler::merge_all(endpoints.iter().filter_map(Weak::upgrade).flat_map(|it| it.silent_handlers()))
+        let endpoints = endpoints.iter().filter_map(|published| published.endpoint.upgrade());
+        SilentHandler::merge_all(endpoints.flat_map(|endpoint| endpoint.silent_handlers()))
+    }
+
+    /// Returns the ids of the deployments on which this node runs attempts.
+    pub(crate) fn busy_deployments(&self) -> Vec<String> {
+        let endpoints = self.0.endpoints.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let is_busy = |published: &PublishedEndpoint| published.endpoint.upgrade().is_some_and(|it| it.runs_attempts());
+        endpoints.into_iter().filter(is_busy).map(|published| published.deployment).collect()
     }
 
     /// Updates the registry from `wanted`. If two deployments offer a service, the later registration is current. Flows
@@ -83,7 +97,7 @@ impl DeploymentPublisher {
         if known.iter().map(|(id, known)| (id, known.edition)).eq(now) {
             return false;
         }
-        self.0.endpoints.lock().unwrap_or_else(PoisonError::into_inner).retain(|it| it.strong_count() > 0);
+        self.0.endpoints.lock().unwrap_or_else(PoisonError::into_inner).retain(|it| it.endpoint.strong_count() > 0);
         known.retain(|id, known| wanted.deployments.get(id).is_some_and(|row| edition(row) == known.edition));
         for (id, row) in &wanted.deployments {
             known.entry(id.clone()).or_insert_with(|| PublishedDeployment {
@@ -113,7 +127,8 @@ impl DeploymentPublisher {
             }
             let endpoint = self.endpoint(row, Some(&manifest));
             let endpoint = Arc::new(endpoint.map_err(|error| error.to_string())?);
-            self.0.endpoints.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::downgrade(&endpoint));
+            let published = PublishedEndpoint { deployment: id.to_owned(), endpoint: Arc::downgrade(&endpoint) };
+            self.0.endpoints.lock().unwrap_or_else(PoisonError::into_inner).push(published);
             let credentials = row.credentials_choice();
             let defaults = self.0.defaults;
             Ok::<_, String>(abide_remote::services(id, &manifest, credentials, defaults, &endpoint))

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use abide_api::{DeployedService, Deployment, DeploymentBody, DeploymentChange, Deployments, Invocations, Status};
 use clap::{Args, Subcommand};
-use ureq::http::Method;
+use ureq::http::{Method, StatusCode};
 
 use crate::api::Path;
 use crate::context::CliContext;
@@ -171,12 +171,34 @@ pub(crate) fn run(context: &CliContext, command: DeploymentsCommand) -> Result<(
         DeploymentsCommand::Remove { id, force, wait } => {
             context.output.confirm(&format!("Remove the deployment {}?", clean(&id)))?;
             if wait {
-                drain(context, &id)?;
+                remove_when_unused(context, &id)?;
+            } else {
+                let path = Path::of(["deployments", &id]).with("force", force.then_some(true));
+                context.admin.send(&Method::DELETE, &path)?.success()?;
             }
-            let path = Path::of(["deployments", &id]).with("force", force.then_some(true));
-            context.admin.send(&Method::DELETE, &path)?.success()?;
             context.output.result(&serde_json::json!({ "removed": id }), |_| "removed\n".to_owned())
         }
+    }
+}
+
+/// Repeats a refused removal, because only the nodes know of a flow whose first request is unanswered.
+fn remove_when_unused(context: &CliContext, id: &str) -> Result<(), CliError> {
+    let path = Path::of(["deployments", id]);
+    let is_current = || -> Result<bool, CliError> {
+        let services = context.admin.get::<Deployment>(&path)?.read().services;
+        Ok(services.iter().any(|service| service.current.as_deref() == Some(id)))
+    };
+    let mut is_noted = false;
+    loop {
+        drain(context, id)?;
+        let answer = context.admin.send(&Method::DELETE, &path)?;
+        if answer.status != StatusCode::CONFLICT.as_u16() || is_current()? {
+            return answer.success().map(drop);
+        }
+        if !std::mem::replace(&mut is_noted, true) {
+            context.output.note("waiting for requests to this deployment that are in flight");
+        }
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 

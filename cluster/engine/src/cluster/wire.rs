@@ -511,6 +511,9 @@ pub(crate) struct Activities {
     pub(crate) handlers: Vec<HandlerActivity>,
     #[prost(message, repeated, tag = "2")]
     pub(crate) silent: Vec<abide_remote::SilentHandler>,
+    /// The ids of the deployments on which the node runs attempts.
+    #[prost(string, repeated, tag = "3")]
+    pub(crate) busy_deployments: Vec<String>,
 }
 
 /// The response to a successful [`Join`].

@@ -142,6 +142,10 @@ impl Deployments {
         self.publisher.get().map(DeploymentPublisher::silent_handlers).unwrap_or_default()
     }
 
+    pub(super) fn busy_deployments(&self) -> Vec<String> {
+        self.publisher.get().map(DeploymentPublisher::busy_deployments).unwrap_or_default()
+    }
+
     /// Returns the public key with which deployments verify requests.
     #[must_use]
     pub fn identity(&self) -> Option<String> {

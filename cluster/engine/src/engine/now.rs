@@ -21,11 +21,12 @@ use abide_api::input::quote;
 use abide_api::{CrowdedMailbox, HandlerNow, Now, ProblemKind, ProblemRow, Severity, Time, Trouble, TroubleKind};
 use abide_inspect::{self as inspect, Affected, Fault, Tally, UnfinishedErasure};
 use abide_macros::boxed;
+use abide_model::command::{Body, Control};
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::quota;
 use abide_model::view::{RawView, ReadError, RowKey};
 use abide_sdk::Registry;
-use futures_util::future::{join_all, join4, join5};
+use futures_util::future::{join_all, join4, join5, try_join_all};
 use tokio::time::{Instant, timeout};
 
 use super::read::PartitionReader;
@@ -34,6 +35,7 @@ use super::{ClusterLimits, Holds, Indexes, Inspection, Projections, Schedules};
 use crate::activity::HandlerActivity;
 use crate::clock;
 use crate::cluster::wire::{Activities, PeerRequest, PeerResponse};
+use crate::request::EngineError;
 
 /// Maximum number of problems of each kind.
 const ROWS_MAX: usize = 50;
@@ -235,24 +237,47 @@ impl Overview {
 
     /// Collects recent handler statistics from this node and the peers that respond.
     async fn activity(&self) -> Vec<(NodeId, Activities)> {
+        let reports = self.request_activity(ACTIVITY_TIMEOUT).await;
+        reports.into_iter().filter_map(|(node, report)| Some((node, report?))).collect()
+    }
+
+    /// Returns a live node that runs an attempt on `deployment`, or that does not respond.
+    ///
+    /// A flow is pinned only after its first answer, so the tables do not list such an attempt. If there is no such node,
+    /// they show the pins of all earlier attempts.
+    #[boxed]
+    pub async fn find_attempt_on(&self, deployment: &str) -> Result<Option<NodeId>, EngineError> {
+        for (node, report) in self.request_activity(READ_TIMEOUT).await {
+            if report.is_none_or(|report| report.busy_deployments.iter().any(|busy| busy == deployment)) {
+                return Ok(Some(node));
+            }
+        }
+        // An attempt ends before its last command commits. An order without a target changes nothing, and commits later.
+        let flush = |partition| self.router.order_in(PartitionId(partition), Body::Control(Control::default()));
+        try_join_all((0..self.router.partitions()).map(flush)).await?;
+        Ok(None)
+    }
+
+    /// Returns the report of each live node, or `None` if the node does not respond within `time`.
+    async fn request_activity(&self, time: Duration) -> Vec<(NodeId, Option<Activities>)> {
         let own = self.router.cluster().node();
         let now = Instant::now();
         let alive =
             self.router.cluster().statuses().into_iter().filter(|(node, report)| *node != own && report.is_alive(now));
         let requests = alive.map(|(node, _)| async move {
-            match self.router.request(node, PeerRequest::Activity(true), ACTIVITY_TIMEOUT).await {
-                Ok(PeerResponse::Activity(report)) => (node, report),
-                // Older builds do not support this request.
-                Ok(_) | Err(_) => (node, Activities::default()),
+            match self.router.request(node, PeerRequest::Activity(true), time).await {
+                Ok(PeerResponse::Activity(report)) => (node, Some(report)),
+                Ok(_) | Err(_) => (node, None),
             }
         });
-        join_all(requests).await.into_iter().chain([(own, self.own_activity())]).collect()
+        join_all(requests).await.into_iter().chain([(own, Some(self.own_activity()))]).collect()
     }
 
     pub(super) fn own_activity(&self) -> Activities {
         Activities {
             handlers: self.router.driver().activity().report(),
             silent: self.inspection.deployments.silent_handlers(),
+            busy_deployments: self.inspection.deployments.busy_deployments(),
         }
     }
 

@@ -64,9 +64,15 @@ async fn remove(Registrar { engine, .. }: &Registrar, id: &str, is_forced: bool)
             );
             return Err(AdminError::conflict(text));
         }
+        // The nodes come first, because an attempt can pin its flow and end between the two checks.
+        let busy_node = engine.overview().find_attempt_on(id).await?;
         let started = request::filter(&format!("version={id}"))?.ordered(false);
         if let Some(found) = bulk::find(engine, &started, 1, None).await?.0.first() {
             let text = format!("{found} started on this deployment and has not ended: wait, or pass `force=true`");
+            return Err(AdminError::conflict(text));
+        }
+        if let Some(node) = busy_node {
+            let text = format!("{node} may have a request to this deployment in flight: wait, or pass `force=true`");
             return Err(AdminError::conflict(text));
         }
     }

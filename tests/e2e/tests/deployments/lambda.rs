@@ -3,8 +3,9 @@
 mod aws;
 
 use axum::http::StatusCode;
-use e2e::{Cli, Process, wait};
+use e2e::{Cli, Http, Process, wait};
 use serde_json::{Value, json};
+use tokio::sync::oneshot;
 
 use self::aws::{CREDENTIALS, LocalAws, NODE_KEY, ROLE_KEY};
 use super::restate_command::RestateCommand;
@@ -17,6 +18,16 @@ async fn register(process: &Process, body: Value) -> Value {
     let answer = process.admin.json("/deployments", body).expect().await;
     assert_eq!(answer.status, 201, "{}", answer.text());
     answer.json()
+}
+
+/// Waits until the audit log has an entry whose fields have the `expected` values.
+async fn until_audited(admin: &Http, expected: Value) {
+    let is_expected = |entry: &Value| expected.as_object().unwrap().iter().all(|(name, value)| entry[name] == *value);
+    wait::until("the audit log has the entry", || async {
+        let audit: Value = admin.get("/audit").ok().await;
+        if audit["entries"].as_array().unwrap().iter().any(is_expected) { Ok(()) } else { Err(audit) }
+    })
+    .await;
 }
 
 /// Sends a call, and waits until an attempt has failed with `text`. Returns the invocation.
@@ -73,6 +84,8 @@ async fn role_is_assumed_once_and_credentials_stay_secret() {
     let deployment = cli.ok(&format!("deployments register {FUNCTION}:live --assume-role-arn {ROLE} -y"));
     assert_eq!([&deployment["assume_role_arn"], &deployment["compression"]], [ROLE, "Zstd"]);
     assert!(deployment["info"].to_string().contains("`live` can move"), "{deployment}");
+    let detail = format!(r#"uri="{FUNCTION}:live" assume_role_arn="{ROLE}" dry_run=false force=false"#);
+    until_audited(&process.admin, json!({ "path": "/deployments", "status": 201, "detail": detail })).await;
     assert_eq!(process.ingress.post("/Edge/k/steps").ok::<u32>().await, 6);
     assert!(aws.traffic().invocations.iter().all(|header| header.contains(ROLE_KEY)));
     let assumed = aws.traffic().assumed.clone();
@@ -103,6 +116,7 @@ async fn limits_of_lambda_cause_no_needless_invocation() {
     let process = program.start();
     let ingress = &process.ingress;
     register(&process, json!({ "arn": format!("{FUNCTION}:1") })).await;
+    until_audited(&process.admin, json!({ "status": 201, "detail": format!(r#"arn="{FUNCTION}:1""#) })).await;
     let take_count = || std::mem::take(&mut aws.traffic().invocations).len();
     take_count();
     assert_eq!((ingress.post("/Edge/k/steps").ok::<u32>().await, take_count()), (6, 4));
@@ -124,6 +138,54 @@ async fn limits_of_lambda_cause_no_needless_invocation() {
     assert_eq!((&paused["status"], take_count()), (&"paused".into(), 0));
 
     failed(&process, "/Edge/crash/crash", Value::Null, "the function failed: Runtime.ExitError").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn state_above_the_limit_of_lambda_is_read_lazily() {
+    let aws = LocalAws::start().await;
+    let Some(_) = aws.deploy(Sdk::TypeScript, &MODES[0], "").await else { return };
+    let program = aws.program();
+    let process = program.start();
+    register(&process, json!({ "arn": format!("{FUNCTION}:1") })).await;
+    // Each flow exceeds the limit after an eager read. The turn falls below it after lazy reads.
+    assert_eq!(process.ingress.json("/Edge/k/grow", "a").ok::<Value>().await, Value::Null);
+    assert_eq!(process.ingress.json("/Edge/k/grow", "b").ok::<Value>().await, "a");
+    let shrunk: Value = process.ingress.post("/Edge/k/shrinkTurn").ok().await;
+    assert_eq!(shrunk, json!([["a", "b", "last"], null]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn removal_with_an_unanswered_first_request_waits_for_the_flow() {
+    let aws = LocalAws::start().await;
+    let Some(_) = aws.deploy(Sdk::TypeScript, &MODES[0], "").await else { return };
+    let cluster = aws.plan().env("ABIDE_PARTITIONS", "2").start(3).await;
+    let node = cluster.node(0);
+    let register = async |version: u32| {
+        let answer = node.admin.json("/deployments", json!({ "arn": format!("{FUNCTION}:{version}") })).expect().await;
+        answer.field("id").as_str().unwrap().to_owned()
+    };
+    let old = register(1).await;
+    let (delay, delayed) = oneshot::channel();
+    aws.traffic().delay = Some(delayed);
+    let flow = node.ingress.post("/Edge/k/steps/send").expect().await.invocation();
+    wait::until("the request arrives", || async { aws.traffic().delay.is_none().then_some(()).ok_or(()) }).await;
+    let current = register(2).await;
+
+    // Only one of the nodes runs the attempt.
+    for place in 0..cluster.len() {
+        let removal = cluster.node(place).admin.json("/deployments/bulk-delete", json!({ "deployment_ids": [old] }));
+        let report: Value = removal.ok().await;
+        assert_eq!(report["failed"][0]["reason"], "in_use", "{report}");
+    }
+    let cli = Cli::at(env!("CARGO_BIN_EXE_e2e-abide"), &node.admin, &node.ingress);
+    let refused = cli.run(&format!("deployments remove {current} --wait --yes"));
+    assert!(refused.code != 0 && format!("{refused:?}").contains("receives new invocations"), "{refused:?}");
+    let expected = json!({ "path": format!("/deployments/{old}"), "status": 409 });
+    let removal = tokio::task::spawn_blocking(move || cli.ok(&format!("deployments remove {old} --wait --yes")));
+    until_audited(&node.admin, expected).await;
+    drop(delay);
+    removal.await.unwrap();
+    assert_eq!(node.ingress.get(&format!("/restate/invocation/{flow}/output")).ok::<u32>().await, 6);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

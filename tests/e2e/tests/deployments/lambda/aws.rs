@@ -11,8 +11,10 @@ use axum::extract::{DefaultBodyLimit, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
+use e2e::cluster::Plan;
 use e2e::{Http, Program, free_port, wait};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::oneshot;
 
 use crate::app;
 use crate::deployments::{Mode, Sdk, Service, installed, start};
@@ -32,6 +34,8 @@ pub(super) struct Traffic {
     pub(super) assumed: Vec<String>,
     /// The statuses for the next requests to Lambda.
     pub(super) refusals: VecDeque<StatusCode>,
+    /// Delays the next request to Lambda until the sender is dropped.
+    pub(super) delay: Option<oneshot::Receiver<()>>,
 }
 
 #[derive(Default)]
@@ -64,19 +68,30 @@ impl LocalAws {
         self.gateway.traffic.lock().unwrap()
     }
 
-    /// Returns a node that knows only this stand-in, whatever the developer's own AWS settings are.
+    /// Returns the variables with which a node knows only this stand-in, whatever the developer's own AWS settings are.
+    fn environment(&self) -> [(&str, &str); 10] {
+        [
+            ("AWS_ACCESS_KEY_ID", NODE_KEY),
+            ("AWS_SECRET_ACCESS_KEY", NODE_SECRET),
+            ("AWS_SESSION_TOKEN", ""),
+            ("AWS_ENDPOINT_URL", &self.url),
+            ("AWS_ENDPOINT_URL_LAMBDA", &self.url),
+            ("AWS_ENDPOINT_URL_STS", &self.url),
+            ("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS", "false"),
+            ("AWS_CONFIG_FILE", "/dev/null"),
+            ("AWS_SHARED_CREDENTIALS_FILE", "/dev/null"),
+            ("AWS_EC2_METADATA_DISABLED", "true"),
+        ]
+    }
+
     pub(super) fn program(&self) -> Program {
-        Program::new(app("bank"))
-            .env("AWS_ACCESS_KEY_ID", NODE_KEY)
-            .env("AWS_SECRET_ACCESS_KEY", NODE_SECRET)
-            .env("AWS_SESSION_TOKEN", "")
-            .env("AWS_ENDPOINT_URL", &self.url)
-            .env("AWS_ENDPOINT_URL_LAMBDA", &self.url)
-            .env("AWS_ENDPOINT_URL_STS", &self.url)
-            .env("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS", "false")
-            .env("AWS_CONFIG_FILE", "/dev/null")
-            .env("AWS_SHARED_CREDENTIALS_FILE", "/dev/null")
-            .env("AWS_EC2_METADATA_DISABLED", "true")
+        self.environment()
+            .into_iter()
+            .fold(Program::new(app("bank")), |program, (name, value)| program.env(name, value))
+    }
+
+    pub(super) fn plan(&self) -> Plan {
+        self.environment().into_iter().fold(Plan::new(app("bank")), |plan, (name, value)| plan.env(name, value))
     }
 
     /// Replaces the code of all functions by the probe of `sdk`. Returns the name of its service.
@@ -116,6 +131,10 @@ async fn invoke(State(gateway): State<Arc<Gateway>>, headers: HeaderMap, event: 
         // AWS repeats the session token in an error about a signature.
         let body = format!(r#"{{"message": "refused {ROLE_KEY} with {ROLE_TOKEN}"}}"#);
         return (status, [("retry-after", "1"), ("x-amzn-errortype", "SomeException")], body).into_response();
+    }
+    let delay = gateway.traffic.lock().unwrap().delay.take();
+    if let Some(delay) = delay {
+        let _ = delay.await;
     }
     // A function runs to its end, even if the node disconnects.
     let run = tokio::spawn(async move {
