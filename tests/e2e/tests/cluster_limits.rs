@@ -163,6 +163,36 @@ async fn killed_invocation_returns_its_permit() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn permit_acquired_by_a_paused_key_is_listed_and_can_be_released() {
+    let cluster = start().await;
+    let mut provider = Provider::start();
+    let cli = Cli::at(env!("CARGO_BIN_EXE_e2e-abide"), &cluster.node(0).admin, &cluster.node(0).ingress);
+    let jobs = jobs(&provider, "", 3, 1);
+    let mut ids = BTreeMap::new();
+    for (waiting, job) in jobs.chunks(1).enumerate() {
+        ids.extend(submit(&cluster, "acquire_and_call", job).await);
+        wait::until("the flow has its place", || async {
+            let report = cli.run("limits describe provider").document;
+            if report["limits"][0]["waiting"] == waiting { Ok(()) } else { Err(report) }
+        })
+        .await;
+    }
+    fill(&mut provider, &jobs).await;
+    cli.ok("pause Caller/1/*");
+    provider.respond("0", 200);
+    let holder = wait::until("the paused flow holds the permit", || async {
+        let holder = cli.run("limits describe provider").document["limits"][0]["holders"][0].clone();
+        if holder["invocation_id"] == ids["1"] { Ok(holder) } else { Err(holder) }
+    });
+    assert_eq!(provider.during(holder).await["target"], "Caller/1/acquire_and_call");
+    let blocked: serde_json::Value = cluster.node(0).admin.get(&format!("/invocations/{}", ids["2"])).ok().await;
+    assert!(blocked["why"]["text"].as_str().unwrap().contains("Caller/1/acquire_and_call holds"), "{blocked}");
+
+    cli.ok(&format!("limits release provider {} --yes", ids["1"]));
+    provider.until("the next flow runs", |provider| provider.open().any(|call| call.job == "2")).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rate_limit_on_three_nodes_holds_in_every_interval() {
     const COUNT: usize = 4;
     const PER: Duration = Duration::from_millis(500);
