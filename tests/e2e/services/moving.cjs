@@ -43,13 +43,29 @@ const book = restate.object({
           ctx.objectSendClient(book, key).note(text, restate.rpc.sendOpts({ delay, idempotencyKey: "k" })),
         cancel: (id) => ctx.cancel(id),
         resolve: (id, value) => ctx.resolveAwakeable(id, value),
+        withdraw: async (key) => {
+          const options = restate.rpc.sendOpts({ idempotencyKey: "k" });
+          const id = await ctx.objectSendClient(book, key).compensate(options).invocationId;
+          await signal(ctx, [id, "paid"]);
+          ctx.cancel(id);
+        },
       };
       for (;;) {
         const { id, promise } = ctx.awakeable();
         await effect(ctx, id);
         const [name, ...values] = await promise;
         if (name === "stop") return;
-        orders[name](...values);
+        await orders[name](...values);
+      }
+    },
+    compensate: async (ctx) => {
+      const seen = [];
+      try {
+        for (;;) seen.push(await ctx.signal("note"));
+      } catch {
+        // A second cancellation would end this sleep.
+        await ctx.sleep(2000);
+        ctx.set("notes", [...seen, "compensated"]);
       }
     },
     idle: restate.handlers.object.shared(async (ctx) => await ctx.signal("note")),

@@ -40,7 +40,13 @@ impl Imports {
             return Err(Refusal::Invalid(Failure::coded(413, TOO_LARGE, text)).into());
         }
         let mut orders: BTreeMap<PartitionId, ImportOrder> = BTreeMap::new();
-        for item in order.items {
+        for mut item in order.items {
+            // The receipt of a signal must lie in the partition that delivers it.
+            if let Some(ImportAction::Signal(imported)) = &mut item.action
+                && let Some(target) = InvocationId::from_bytes(&imported.signal.target)
+            {
+                imported.signal.target = self.follow_alias(target).await?.to_bytes().to_vec().into();
+            }
             let key = item.action.as_ref().and_then(ImportAction::partition_key);
             let key = key.ok_or_else(|| EngineError::invalid("an item is empty, or its id does not match its key"))?;
             orders.entry(self.router.partition_of(key)).or_default().items.push(item);
@@ -61,6 +67,10 @@ impl Imports {
         if self.router.cluster().wanted().settings.get(IMPORTED_IDS.name).is_none_or(|value| value != ON) {
             return Ok(id);
         }
+        self.follow_alias(id).await
+    }
+
+    async fn follow_alias(&self, id: InvocationId) -> Result<InvocationId, EngineError> {
         self.reader.inspect(self.router.partition(id), move |view| import::stored_id(view, id)).await
     }
 

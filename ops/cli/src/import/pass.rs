@@ -2,7 +2,8 @@
 //!
 //! [`super::situation`] decides the actions. A pass commits them in this order, because each step may need the earlier ones:
 //!
-//! 1. the cancellations that started invocations have sent, which concern only the invocations that Abide already has;
+//! 1. the cancellations of invocations that Restate does not have, after their earlier signals, because a new call may
+//!    reuse such an id;
 //! 2. state, held calls and placeholders, because a call that runs may signal or cancel one;
 //! 3. the calls that run on Abide, and then the signals for them;
 //! 4. the ends of links, and the keys that open;
@@ -21,7 +22,7 @@ use super::copy::{Copier, LOOKUPS_PER_QUERY, unknown_result};
 use super::relay::Relay;
 use super::restate::{Restate, in_parallel, invalid, sql_list};
 use super::row::{self, InvocationSummary, SELECT_INVOCATIONS, SourceInvocation};
-use super::signals::{self, SentSignal, WatchedJournals};
+use super::signals::{self, ReceivedSignal, SentSignal, WatchedJournals};
 use super::situation::{Actions, Situation, source_id};
 use super::stand_in::{Decision, StandIn};
 use super::switch::Catalog;
@@ -148,18 +149,14 @@ impl<'a> Mover<'a> {
         self.copier.destination.take();
         catalog.check_switched(restate)?;
         let listed = self.copier.destination.list()?;
-        let SourceWork { rows, couriers, senders, sent } = self.read_source(&listed)?;
+        let SourceWork { rows, couriers, senders, mut sent } = self.read_source(&listed)?;
         let mut situation = Situation::new(&listed, &rows)?;
-        let (cancellations, sent): (Vec<_>, Vec<_>) = sent.into_iter().partition(SentSignal::is_cancellation);
-        for SentSignal { target, mut imported } in cancellations {
-            imported.is_delivered = situation.links.contains_key(&target);
-            self.copier.destination.push(ImportAction::Signal(Box::new(imported)))?;
-        }
-        // A cancellation by an alias goes through another partition than the call that may replace its target.
-        self.copier.destination.flush()?;
-        for link in situation.take_replaced(&rows) {
-            self.end_link(link)?;
-        }
+        let unstarted = rows.iter().filter(|row| !situation.is_started(row.id));
+        let copies = unstarted.clone().map(|row| (row.id, row.abide_id(catalog))).collect();
+        let originals = unstarted.map(|row| (row.id, Some(row.journal()))).collect();
+        let received = signals::received(restate, &originals, &self.originals, &copies)?;
+        let replaced = situation.take_replaced(&rows);
+        self.end_cancelled(&mut sent, &received, &replaced, &situation)?;
         let mut actions = situation.actions(&rows, catalog)?;
         if situation.has_started {
             self.relay.resume_couriers(&couriers)?;
@@ -179,7 +176,7 @@ impl<'a> Mover<'a> {
         sort_by_queue(restate, &mut actions.calls)?;
         let copied = self.copier.copy_calls(&actions.calls, ImportAction::Call)?;
         self.copier.moved.calls += copied.len() as u64;
-        let originals = self.pass_signals(sent, &situation, &actions, &rows)?;
+        self.pass_signals(sent, received, &situation, &actions)?;
         // The journal of an ended invocation is searched only while its link exists.
         self.copier.destination.flush()?;
         let ended = self.end_links(&listed.links, &situation, &rows, &senders)?;
@@ -220,7 +217,7 @@ impl<'a> Mover<'a> {
         let senders = situation.started_journals(&rows);
         let sent = signals::sent(restate, &senders, &self.senders, catalog.switched_at()?)?;
         // A handler may signal a call right after it has sent it. Abide would drop the signal without the call.
-        if sent.iter().any(|signal| !signal.is_cancellation() && !situation.links.contains_key(&signal.target)) {
+        if sent.iter().any(|signal| !situation.links.contains_key(&signal.target)) {
             std::thread::sleep(ARRIVAL_TIME);
             rows = unfinished(restate)?;
         }
@@ -229,29 +226,42 @@ impl<'a> Mover<'a> {
         Ok(SourceWork { rows, couriers, senders, sent })
     }
 
-    /// Passes on `sent`, and the signals that originals have received. Returns the journals of the originals.
+    /// Delivers the cancellations in `sent` that no original on Restate will report, and ends the `replaced` links.
+    fn end_cancelled(
+        &mut self,
+        sent: &mut Vec<SentSignal>,
+        received: &[ReceivedSignal],
+        replaced: &[&ListedLink],
+        situation: &Situation<'_>,
+    ) -> Result<(), CliError> {
+        let is_cancellation = |signal: &&ReceivedSignal| matches!(signal.action, ImportAction::Cancel(_));
+        let cancelled: HashSet<_> = received.iter().filter(is_cancellation).map(|signal| signal.original).collect();
+        let replaced_ids = replaced.iter().map(|link| source_id(link)).collect::<Result<HashSet<_>, _>>()?;
+        let has_original = |id| situation.links.contains_key(&id) || cancelled.contains(&id);
+        for signal in signals::take_until_cancelled(sent, |id| !has_original(id)) {
+            let is_delivered = signal.is_cancellation() && replaced_ids.contains(&signal.target);
+            self.copier.destination.push(signal.into_action(is_delivered))?;
+        }
+        replaced.iter().try_for_each(|link| self.end_link(link))?;
+        // The alias of a new call would otherwise arrive first.
+        self.copier.destination.flush()
+    }
+
     fn pass_signals(
         &mut self,
         sent: Vec<SentSignal>,
+        received: Vec<ReceivedSignal>,
         situation: &Situation<'_>,
         actions: &Actions<'_>,
-        rows: &[SourceInvocation],
-    ) -> Result<WatchedJournals, CliError> {
-        let Copier { restate, catalog, .. } = self.copier;
+    ) -> Result<(), CliError> {
         let placed: HashSet<_> = actions.claimed.iter().chain(&actions.handed_over).map(|row| row.id).collect();
         let runs_on_restate = |id: InvocationId| situation.is_started(id) || placed.contains(&id);
-        let originals = rows.iter().filter(|row| !runs_on_restate(row.id));
-        let copies: HashMap<_, _> = originals.clone().map(|row| (row.id, row.abide_id(catalog))).collect();
-        for SentSignal { target, mut imported } in sent {
-            imported.is_delivered = runs_on_restate(target);
-            imported.signal.target = row::binary(copies.get(&target).copied().unwrap_or(target));
-            self.copier.destination.push(ImportAction::Signal(Box::new(imported)))?;
+        for signal in sent {
+            let is_delivered = signal.is_cancellation() || runs_on_restate(signal.target);
+            self.copier.destination.push(signal.into_action(is_delivered))?;
         }
-        let journals = originals.map(|row| (row.id, Some(row.journal()))).collect();
-        for action in signals::received(restate, &journals, &self.originals, &copies)? {
-            self.copier.destination.push(action)?;
-        }
-        Ok(journals)
+        let mut for_copies = received.into_iter().filter(|signal| !runs_on_restate(signal.original));
+        for_copies.try_for_each(|signal| self.copier.destination.push(signal.action))
     }
 
     /// Ends the links of the invocations that have ended on Restate, and returns their number.

@@ -17,7 +17,7 @@ use ureq::http::Method;
 use super::cluster::is_passing;
 use super::copy::Copier;
 use super::restate::Restate;
-use super::row::{RELAYED_PREFIX, SourceInvocation};
+use super::row::{self, SourceInvocation};
 use super::stand_in::StandIn;
 use super::switch::Catalog;
 use super::{courier, frame, signals};
@@ -76,15 +76,15 @@ impl<'a> Relay<'a> {
     ) -> Result<usize, CliError> {
         let mut tried = Deliveries::new();
         let mut blocked = locked.clone();
-        for HeldCall { invoke: call, incarnation } in without_gaps(&listed.held_calls) {
-            let Some(id) = call.id() else { continue };
+        for held in without_gaps(&listed.held_calls) {
+            let Some(key) = row::relay_key(held) else { continue };
+            let call = &held.invoke;
             let target = call.target.clone().unwrap_or_default();
             let object = object_of(&target);
             let is_exclusive = target.access() != Access::Shared;
             if !busy.contains(&object) || (is_exclusive && blocked.contains(&object)) {
                 continue;
             }
-            let key = format!("{RELAYED_PREFIX}{id}:{incarnation}");
             let subject = format_args!("a call of {target}, so it runs once its key has moved");
             let is_accepted = self.once(&mut tried, &key, &subject, || self.send_call(call, &object, &key))?;
             // Later calls must not overtake a refused one.

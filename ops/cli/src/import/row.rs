@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use abide_model::command::{Access, Form, Invoke, Target};
 use abide_model::id::{InvocationId, Millis, PartitionKey};
-use abide_model::import::{self, ImportAliasRow, ImportedAlias, ImportedCall, ImportedKey};
+use abide_model::import::{self, HeldCall, ImportAliasRow, ImportedAlias, ImportedCall, ImportedKey};
 use abide_model::protocol::scope::Scope;
 use abide_model::protocol::{Input, caller};
 use abide_model::scope_rule;
@@ -17,7 +17,7 @@ use super::switch::Catalog;
 
 /// Begins the idempotency key of a call that the import has passed from Abide to Restate. Abide's id follows, then
 /// a colon and its incarnation.
-pub(super) const RELAYED_PREFIX: &str = "abide-import:";
+const RELAYED_PREFIX: &str = "abide-import:";
 
 /// Restate leaves `scheduled_start_at` empty unless the query also selects `scheduled_at`.
 pub(super) const SELECT_INVOCATIONS: &str = "SELECT id, status, scheduled_at, journal_size, \
@@ -50,6 +50,11 @@ fn qualified(scope: Option<&str>, text: &str) -> String {
     scope.and_then(|name| Scope::new(name).ok()).map_or_else(|| text.to_owned(), |scope| scope.qualify(text))
 }
 
+/// Returns the idempotency key with which the import passes a held call to Restate.
+pub(super) fn relay_key(call: &HeldCall) -> Option<String> {
+    Some(format!("{RELAYED_PREFIX}{}:{}", call.invoke.id()?, call.incarnation))
+}
+
 pub(super) fn binary(id: InvocationId) -> Bytes {
     Bytes::copy_from_slice(&id.to_bytes())
 }
@@ -66,7 +71,7 @@ pub(super) struct SourceInvocation {
     pub(super) status: String,
     scope: Option<String>,
     limit_key: Option<String>,
-    idempotency_key: Option<String>,
+    pub(super) idempotency_key: Option<String>,
     pub(super) invoked_by_id: Option<String>,
     pub(super) service: String,
     key: Option<String>,

@@ -46,12 +46,18 @@ pub(super) type WatchedJournals = HashMap<InvocationId, Option<JournalExtent>>;
 
 /// A signal in the journal of a started invocation.
 pub(super) struct SentSignal {
+    /// The time in ms that orders the signals of all senders. It never falls within one journal.
+    sent_at: u64,
     /// The id that the sender has used.
     pub(super) target: InvocationId,
-    pub(super) imported: ImportedSignal,
+    imported: ImportedSignal,
 }
 
 impl SentSignal {
+    pub(super) fn into_action(self, is_delivered: bool) -> ImportAction {
+        ImportAction::Signal(Box::new(ImportedSignal { is_delivered, ..self.imported }))
+    }
+
     pub(super) fn is_cancellation(&self) -> bool {
         self.imported.signal.signal == Some(SignalId::Index(SIGNAL_CANCEL))
     }
@@ -83,7 +89,10 @@ pub(super) fn sent(
     switched_at: u64,
 ) -> Result<Vec<SentSignal>, CliError> {
     let mut signals = Vec::new();
-    visit_new_entries(restate, journals, before, &[COMPLETES_AWAKEABLE, SENDS_SIGNAL], |_, entry| {
+    let mut last_times = HashMap::<InvocationId, u64>::new();
+    visit_new_entries(restate, journals, before, &[COMPLETES_AWAKEABLE, SENDS_SIGNAL], |sender, entry| {
+        let sent_at = last_times.entry(sender).or_default();
+        *sent_at = entry.appended_at.max(*sent_at);
         let raw = entry.raw.0.clone();
         let signal = match entry.entry_type.as_str() {
             _ if entry.appended_at < switched_at => None,
@@ -93,40 +102,64 @@ pub(super) fn sent(
         if let Some(signal) = signal
             && let Some(target) = InvocationId::from_bytes(&signal.target)
         {
-            signals.push(SentSignal { target, imported: entry.imported(signal) });
+            signals.push(SentSignal { sent_at: *sent_at, target, imported: entry.imported(signal) });
         }
         Ok(())
     })?;
+    signals.sort_by_key(|signal| signal.sent_at);
     Ok(signals)
 }
 
-/// Returns the actions for the signals that the originals in `journals` have received since `before`.
+/// Removes the signals for the invocations that `selects` accepts, up to the last cancellation of each, and returns them.
+pub(super) fn take_until_cancelled(
+    sent: &mut Vec<SentSignal>,
+    selects: impl Fn(InvocationId) -> bool,
+) -> Vec<SentSignal> {
+    let cancellations =
+        sent.iter().enumerate().filter(|(_, signal)| signal.is_cancellation() && selects(signal.target));
+    let last_positions: HashMap<_, _> = cancellations.map(|(position, signal)| (signal.target, position)).collect();
+    let mut taken = Vec::new();
+    for (position, signal) in std::mem::take(sent).into_iter().enumerate() {
+        let is_taken = last_positions.get(&signal.target).is_some_and(|last| position <= *last);
+        if is_taken { &mut taken } else { &mut *sent }.push(signal);
+    }
+    taken
+}
+
+/// A signal in the journal of an original.
+pub(super) struct ReceivedSignal {
+    pub(super) original: InvocationId,
+    pub(super) action: ImportAction,
+}
+
+/// Returns the signals that the originals in `journals` have received since `before`.
 pub(super) fn received(
     restate: &Restate,
     journals: &WatchedJournals,
     before: &WatchedJournals,
     copies: &HashMap<InvocationId, InvocationId>,
-) -> Result<Vec<ImportAction>, CliError> {
-    let mut actions = Vec::new();
+) -> Result<Vec<ReceivedSignal>, CliError> {
+    let mut signals = Vec::new();
     visit_new_entries(restate, journals, before, &[SIGNALLED], |id, entry| {
         let command = command_of(Notification::decode(entry.raw.0.clone()).map_err(invalid)?);
         let (Some(copy), Some(SendSignal { signal_id, result, .. })) = (copies.get(&id), command) else {
             return Ok(());
         };
         let target = row::binary(*copy);
-        match signal_id {
+        let action = match signal_id {
             // The end of the original also counts as a cancellation, and a second one would abort the compensation.
-            Some(SignalId::Index(SIGNAL_CANCEL)) => actions.push(ImportAction::Cancel(target)),
+            Some(SignalId::Index(SIGNAL_CANCEL)) => ImportAction::Cancel(target),
             Some(SignalId::Index(_)) => {
                 let signal = Signal { target, signal: signal_id, result, awakeable_token: Some(Bytes::new()) };
-                actions.push(ImportAction::Signal(Box::new(entry.imported(signal))));
+                ImportAction::Signal(Box::new(entry.imported(signal)))
             }
             // Only a handler can send a named signal, so it is in the journal of a started invocation.
-            Some(SignalId::Name(_)) | None => {}
-        }
+            Some(SignalId::Name(_)) | None => return Ok(()),
+        };
+        signals.push(ReceivedSignal { original: id, action });
         Ok(())
     })?;
-    Ok(actions)
+    Ok(signals)
 }
 
 /// Visits the entries of `journals` that `before` did not have, in the order of each journal.
@@ -186,4 +219,28 @@ pub(super) fn command_of(notification: Notification) -> Option<SendSignal> {
         _ => SignalResult::Void(Void {}),
     };
     Some(SendSignal { signal_id: Some(signal_id), result: Some(result), ..SendSignal::default() })
+}
+
+#[cfg(test)]
+mod tests {
+    use abide_model::id::PartitionKey;
+
+    use super::*;
+
+    #[test]
+    fn cancellation_takes_only_the_earlier_signals_of_its_target() {
+        let id = |unique| InvocationId { partition_key: PartitionKey(1), unique };
+        let signal = |(sent_at, (target, index)): (u64, (u128, u32))| {
+            let signal = Signal { signal: Some(SignalId::Index(index)), ..Signal::default() };
+            SentSignal { sent_at, target: id(target), imported: ImportedSignal { signal, ..ImportedSignal::default() } }
+        };
+        let entries = [(1, 17), (2, 17), (3, 17), (1, SIGNAL_CANCEL), (3, SIGNAL_CANCEL), (1, 18)];
+        let mut sent = Vec::from_iter((0..).zip(entries).map(signal));
+
+        let taken = take_until_cancelled(&mut sent, |target| target != id(3));
+
+        let times = |signals: &[SentSignal]| Vec::from_iter(signals.iter().map(|signal| signal.sent_at));
+        assert_eq!(times(&taken), [0, 3]);
+        assert_eq!(times(&sent), [1, 2, 4, 5]);
+    }
 }

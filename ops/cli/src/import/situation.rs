@@ -23,7 +23,7 @@ use abide_model::import::{ImportPage, ImportedKey, LinkKind, ListedLink};
 use abide_model::protocol::Failure;
 
 use super::restate::invalid;
-use super::row::SourceInvocation;
+use super::row::{self, SourceInvocation};
 use super::signals::WatchedJournals;
 use super::stand_in::Decision;
 use super::switch::Catalog;
@@ -49,8 +49,8 @@ pub(super) struct Situation<'r> {
     pub(super) links: HashMap<InvocationId, &'r ListedLink>,
     pub(super) busy: HashSet<ImportedKey>,
     pub(super) has_started: bool,
-    /// Abide's ids of the first held calls, which include all that were passed to Restate.
-    held: HashSet<InvocationId>,
+    /// The relay keys of the first held calls, which include all that were passed to Restate.
+    held: HashSet<String>,
 }
 
 impl<'r> Situation<'r> {
@@ -65,7 +65,7 @@ impl<'r> Situation<'r> {
         situation.busy = started.filter(|object| away.contains(object)).collect();
         // The rows are no snapshot: they can show a timer from before the end of the invocation that cancelled it.
         situation.has_started = situation.links.keys().any(|id| situation.is_started(*id));
-        situation.held = listed.held_calls.iter().filter_map(|call| call.invoke.id()).collect();
+        situation.held = listed.held_calls.iter().filter_map(row::relay_key).collect();
         Ok(situation)
     }
 
@@ -97,6 +97,7 @@ impl<'r> Situation<'r> {
         for row in rows {
             let link = self.links.get(&row.id);
             let is_busy = row.object().is_some_and(|object| self.busy.contains(&object));
+            let is_held = row.idempotency_key.as_ref().is_some_and(|key| self.held.contains(key));
             let sender = row.invoked_by_id.as_deref().and_then(|id| id.parse().ok());
             let has_started_sender = sender.is_some_and(|id| self.is_started(id) && unfinished.contains(&id));
             match link.map(|link| (link.row.kind(), link)) {
@@ -117,7 +118,7 @@ impl<'r> Situation<'r> {
                     actions.decisions.insert(row.id, Decision::Finished(link.outcome.clone().unwrap_or_else(gone)));
                     actions.resumed.extend(row.is_parked(catalog).then_some(row.id));
                 }
-                None if row.relayed_id().is_some_and(|id| !self.held.contains(&id)) => actions.killed.push(row),
+                None if row.relayed_id().is_some() && !is_held => actions.killed.push(row),
                 Some((LinkKind::Waiting, link)) if !link.is_unfinished => actions.killed.push(row),
                 None if is_busy && row.is_parked(catalog) => actions.handed_over.push(row),
                 Some(_) if is_busy && row.is_parked(catalog) => actions.claimed.push(row),

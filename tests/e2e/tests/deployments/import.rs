@@ -396,9 +396,16 @@ async fn reused_ids_and_queued_originals_lose_no_call_or_signal() {
     until_equal(ingress, "/Book/queue/notes", json!(["first"])).await;
     order(json!(["resolve", awakeable(ingress, "/Book/queue/awakeable").await, "second"])).await;
     replace("during", 1).await;
+    accepted(ingress.post("/Book/withdrawn/compensate/send").key("k")).await;
+    order(json!(["withdraw", "withdrawn"])).await;
     let import = spawn_command(admin, &format!("{line} --wait"));
     until_equal(ingress, "/Book/queue/notes", json!(["first", "second"])).await;
     until_equal(ingress, "/Book/during/notes", json!(["new"])).await;
+    wait::until("the compensation has ended", || async {
+        let notes: Vec<String> = ingress.post("/Book/withdrawn/notes").ok().await;
+        if notes.last().is_some_and(|note| note == "compensated") { Ok(()) } else { Err(notes) }
+    })
+    .await;
 
     let caller = send(ingress, "/Clerk/idle/send", "agent").await;
     wait::until("the callee runs on Restate", || async {
