@@ -312,18 +312,38 @@ impl<'a> ReadSession<'a> {
     /// Removes the erased keys once Kafka has deleted their records. Until then, a seek or a restore may read them.
     fn forget_erased(&mut self, facts: &TopicFacts) -> Result<(), ReadInterruption> {
         let Some(erased) = &self.erased else { return Ok(()) };
-        // The own partitions come first, so that an outage of another one rarely delays the reading.
-        for partitions in [self.progress.partitions(), (0..facts.partitions).collect()] {
-            if self.probe.begins_after(&partitions, erased.until) != Ok(true) {
+        let all = Vec::from_iter(0..facts.partitions);
+        // Producers choose the timestamps, so only offsets show that the records are gone.
+        let replacement = if erased.ends.is_empty() {
+            let Ok(ends) = self.probe.bounds(&all, Offset::End) else { return Ok(()) };
+            let mut measured = erased.clone();
+            measured.ends = ends;
+            Some(measured)
+        } else {
+            let has_deleted = |partitions: &[u32]| {
+                let is_past = |(partition, first): (&u32, u64)| {
+                    erased.ends.get(*partition as usize).is_none_or(|end| first >= *end)
+                };
+                self.probe
+                    .bounds(partitions, Offset::Beginning)
+                    .is_ok_and(|firsts| partitions.iter().zip(firsts).all(is_past))
+            };
+            // The own partitions come first, so that an outage of another one rarely delays the reading.
+            if !has_deleted(&self.progress.partitions()) || !has_deleted(&all) {
                 return Ok(());
             }
-        }
-        let remove = |all: &mut SubscriptionsRow| {
-            all.erased.remove(&self.reader.id);
+            None
+        };
+        let id = &self.reader.id;
+        // Another reader of the subscription may have come first.
+        let replace = |row: &mut SubscriptionsRow| {
+            if row.erased.get(id) == Some(erased) {
+                row.erased.remove(id);
+                row.erased.extend(replacement.clone().map(|keys| (id.clone(), keys)));
+            }
             Ok::<_, EngineError>(())
         };
-        self.reader.wait(self.reader.engine.sources().change(remove))??;
-        self.erased = None;
+        self.erased = self.reader.wait(self.reader.engine.sources().change(replace))??.erased.remove(id);
         Ok(())
     }
 

@@ -67,14 +67,6 @@ impl TopicProbe {
         self.client.context().leader_epoch(partition)
     }
 
-    /// Returns whether each of `partitions` is empty, or begins with a record that is later than `time` in ms.
-    pub(crate) fn begins_after(&self, partitions: &[u32], time: u64) -> Result<bool, BrokerError> {
-        let firsts = self.bounds(partitions, Offset::Beginning)?;
-        let ends = self.bounds(partitions, Offset::End)?;
-        let later = self.offsets_at(partitions, Offset::Offset(time.cast_signed() + 1))?;
-        Ok(later.into_iter().zip(ends).map(|(later, end)| later.unwrap_or(end)).eq(firsts))
-    }
-
     /// Returns the offset of `place` in each of `partitions`. An [`Offset::Offset`] is a time in ms, and gives `None`
     /// for a partition without a later record.
     fn offsets_at(&self, partitions: &[u32], place: Offset) -> Result<Vec<Option<u64>>, BrokerError> {

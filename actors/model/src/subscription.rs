@@ -87,7 +87,10 @@ pub struct ErasedKeys {
     prefix_lengths: Vec<u64>,
     /// The latest of `times`.
     #[prost(uint64, tag = "3")]
-    pub until: u64,
+    until: u64,
+    /// The end of each partition of the topic at some time after the restore. Empty until a reader has measured it.
+    #[prost(uint64, repeated, tag = "4")]
+    pub ends: Vec<u64>,
 }
 
 impl ErasedKeys {
@@ -95,6 +98,7 @@ impl ErasedKeys {
         let time = self.times.entry(Self::digest(keys.is_prefix, &keys.key)).or_default();
         *time = erased_at.0.max(*time);
         self.until = erased_at.0.max(self.until);
+        self.ends.clear();
         let length = keys.key.len() as u64;
         if keys.is_prefix && !self.prefix_lengths.contains(&length) {
             self.prefix_lengths.push(length);

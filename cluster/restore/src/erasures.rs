@@ -18,6 +18,7 @@ use crate::load::LoadedPartition;
 use crate::offline::OfflineTables;
 use crate::repository::{Relatives, restored_at};
 use crate::rewrite::{put, update};
+use crate::subscriptions::KafkaExposure;
 use crate::{ErasureDecision, FillOrder, RestoreError, error, subscriptions};
 use traces::TraceSearch;
 
@@ -53,8 +54,10 @@ pub struct RepeatedErasures {
     pub unsupported: Vec<ErasureId>,
     /// The error of the first object that could not be searched for erasures.
     pub damage: Option<String>,
-    /// The subscriptions that wait for an operator, because they have too many erased keys to drop their records.
+    /// The subscriptions that wait for an operator, because the records that they read again may recreate erased keys.
     pub paused_subscriptions: BTreeSet<String>,
+    /// The keys of `repeated`, which that operator must erase again. Empty in a cluster without Kafka.
+    pub keys: Vec<KeySelection>,
 }
 
 /// The clusters whose erasures count for a past state.
@@ -297,7 +300,10 @@ struct Repetition<'a> {
     /// Erasures that all partitions have. Each snapshot names them again, and a check reads every partition.
     begun: BTreeSet<ErasureId>,
     stored_names: StoredNames,
-    paused_subscriptions: BTreeSet<String>,
+    kafka: KafkaExposure,
+    /// See [`RepeatedErasures::keys`].
+    keys: Vec<KeySelection>,
+    key_bytes: usize,
     damage: Option<String>,
 }
 
@@ -407,7 +413,14 @@ impl Repetition<'_> {
                 Ok(Vec::from_iter(redact(&entry, &is_erased).map(|redacted| put::<AuditEntries>(&place, &redacted))))
             })?;
         }
-        self.paused_subscriptions.extend(subscriptions::exclude_erased(self.tables.store, &portion.by_id)?);
+        subscriptions::exclude_erased(self.tables.store, &portion.by_id, &mut self.kafka)?;
+        if self.kafka.has_clusters {
+            self.keys.extend(portion.by_id.values().cloned());
+            self.key_bytes += portion.bytes;
+        }
+        if self.key_bytes > SAVED_BYTES_MAX {
+            return Err(RestoreError::TooManyErasures);
+        }
         begin(portion, self.tables)
     }
 
@@ -473,7 +486,9 @@ pub(crate) async fn repeat(
         keyless: BTreeSet::new(),
         begun: BTreeSet::new(),
         stored_names: StoredNames::new(),
-        paused_subscriptions: BTreeSet::new(),
+        kafka: KafkaExposure::default(),
+        keys: Vec::new(),
+        key_bytes: 0,
         damage,
     };
     found.add_all(&sources).await?;
@@ -488,7 +503,8 @@ pub(crate) async fn repeat(
         unsupported: Vec::from_iter(found.keyless),
         damage: found.damage,
         repeated: Vec::new(),
-        paused_subscriptions: found.paused_subscriptions,
+        paused_subscriptions: found.kafka.paused,
+        keys: found.keys,
     };
     if found.is_supported { &mut report.repeated } else { &mut report.unsupported }.extend(found.ids);
     Ok(report)

@@ -22,27 +22,38 @@ pub(crate) fn pause_all(store: &Arc<dyn StateStore>) -> Result<(), RestoreError>
     })
 }
 
-/// Makes each subscription drop the records that precede `erasures`. Pauses those whose keys do not fit, and returns
-/// their ids.
+/// The ways in which Kafka's records can still create erased keys again.
+#[derive(Debug, Default)]
+pub(crate) struct KafkaExposure {
+    /// Whether the cluster knows Kafka, so that an operator may create a subscription of the lost period again.
+    pub(crate) has_clusters: bool,
+    pub(crate) paused: BTreeSet<String>,
+}
+
+/// Makes each subscription drop the records that precede `erasures` of its service.
+///
+/// Pauses a subscription whose keys do not fit. Also pauses it for an erasure of another service, which its handler may call.
 pub(crate) fn exclude_erased(
     store: &Arc<dyn StateStore>,
     erasures: &BTreeMap<ErasureId, KeySelection>,
-) -> Result<BTreeSet<String>, RestoreError> {
-    let mut paused = BTreeSet::new();
+    exposure: &mut KafkaExposure,
+) -> Result<(), RestoreError> {
     update::<Subscriptions>(store, PartitionId::META, |_, (), mut row| {
+        exposure.has_clusters = !row.clusters.is_empty();
         for (id, subscription) in row.subscriptions.clone() {
             let mut extended = row.clone();
             for (erasure, keys) in erasures.iter().filter(|(_, keys)| keys.service == subscription.service) {
                 extended.erased.entry(id.clone()).or_default().insert(keys, erasure.started_at());
             }
-            if extended == row || Subscriptions::encode_value(&extended).len() <= FILLED_BYTES_MAX {
+            let fits = extended == row || Subscriptions::encode_value(&extended).len() <= FILLED_BYTES_MAX;
+            if fits {
                 row = extended;
-            } else {
+            }
+            if !fits || erasures.values().any(|keys| keys.service != subscription.service) {
                 row.subscriptions.entry(id.clone()).and_modify(|subscription| subscription.paused = true);
-                paused.insert(id);
+                exposure.paused.insert(id);
             }
         }
         Ok(vec![put::<Subscriptions>(&(), &row)])
-    })?;
-    Ok(paused)
+    })
 }

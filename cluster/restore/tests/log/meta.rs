@@ -84,14 +84,14 @@ async fn restrictions_of_a_child_hold_for_its_parent_unless_it_was_a_drill() {
 }
 
 #[tokio::test]
-async fn repeated_erasures_pause_only_a_subscription_without_room_for_their_keys() {
+async fn repeated_erasure_pauses_the_subscriptions_that_cannot_drop_its_records() {
     let subscription = |service: &str| SubscriptionRow { service: service.into(), ..SubscriptionRow::default() };
     let subscriptions = ["Account", "Other"].map(|service| (service.to_owned(), subscription(service))).into();
     let mut definitions = SubscriptionsRow { subscriptions, ..SubscriptionsRow::default() };
     let repository = logged(vec![row::<Subscriptions>(&(), &definitions)]).await;
     let erased_at = record_erasure(&repository, FOUNDED_AT, 1, "ada").await.started_at();
     let found = restored::<Subscriptions>(&repository, |_| {}).await;
-    assert_eq!(found.subscriptions, definitions.subscriptions);
+    assert!(!found.subscriptions["Account"].paused && found.subscriptions["Other"].paused);
     assert_eq!(Vec::from_iter(found.erased.keys()), ["Account"]);
     let erased = &found.erased["Account"];
     assert!(erased.covers("ada", erased_at));
@@ -101,6 +101,7 @@ async fn repeated_erasures_pause_only_a_subscription_without_room_for_their_keys
     let repository = logged(vec![row::<Subscriptions>(&(), &definitions)]).await;
     record_erasure(&repository, FOUNDED_AT, 1, "ada").await;
     let found = restored::<Subscriptions>(&repository, |_| {}).await.subscriptions;
-    assert!(found["Account"].paused && !found["Other"].paused);
+    assert!(found["Account"].paused);
+    assert_eq!(report(&repository, |_| {}).await.erasures.keys[0].key, "ada");
     assert!(refusal_at_startup(&repository).await.contains("erased keys"));
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use abide_api::{Time, span};
-use abide_model::erasure::ErasureId;
+use abide_model::erasure::{ErasureId, KeySelection};
 use abide_model::hold::is_copy_id;
 use abide_model::id::Millis;
 use abide_restore::{
@@ -58,6 +58,7 @@ pub(super) fn render(report: &Report, now: Millis) -> Value {
             "restored": deployment.is_restored,
         })
     };
+    let keys = |keys: &KeySelection| json!({ "service": keys.service, "key": keys.key, "prefix": keys.is_prefix });
     let restriction = |restriction: &AccessRestriction| {
         json!({
             "cluster_id": restriction.cluster,
@@ -105,6 +106,7 @@ pub(super) fn render(report: &Report, now: Millis) -> Value {
             "unsupported": names(&report.erasures.unsupported),
             "damage": report.erasures.damage,
             "paused_subscriptions": report.erasures.paused_subscriptions,
+            "keys": report.erasures.keys.iter().map(keys).collect::<Vec<_>>(),
         },
     })
 }
@@ -146,11 +148,21 @@ fn describe_erasures(erasures: &RepeatedErasures, undone: &UndoneErasures, style
     }
     if !erasures.paused_subscriptions.is_empty() {
         let text = format!(
-            "These subscriptions are paused, because they have too many erased keys to drop their records: {}. Seek \
-             past the last erasure, or erase the keys again once the handlers have caught up.",
+            "These subscriptions are paused, because their records may create erased keys again: {}. Run \
+             `abide subscriptions resume ID`.",
             Vec::from_iter(erasures.paused_subscriptions.iter().cloned()).join(", ")
         );
         lines.push(style.paint(Tone::Bad, &clean(&text)));
+    }
+    if !erasures.keys.is_empty() {
+        let text = "After you resume a paused Kafka subscription, or create one that the restored cluster lacks, let \
+                    its handler catch up. Then erase these keys again:";
+        lines.push(text.to_owned());
+        for KeySelection { service, key, is_prefix } in erasures.keys.iter().take(ERASURES_NAMED_MAX) {
+            let kind = if *is_prefix { "prefix" } else { "key" };
+            lines.push(clean(&format!("  {service}, {kind} `{key}`")));
+        }
+        lines.extend((erasures.keys.len() > ERASURES_NAMED_MAX).then(|| "  and more in `--json`".to_owned()));
     }
     if let Some(damage) = &erasures.damage {
         let text = format!("A part of the store is unreadable, so the restore may have missed an erasure: {damage}.");
@@ -422,7 +434,11 @@ mod tests {
             }],
             meta_damage: Some("a hole".into()),
             replayed: None,
-            erasures: RepeatedErasures { paused_subscriptions: ["sub_1".into()].into(), ..RepeatedErasures::default() },
+            erasures: RepeatedErasures {
+                paused_subscriptions: ["sub_1".into()].into(),
+                keys: vec![KeySelection::prefix("User", "eu-")],
+                ..RepeatedErasures::default()
+            },
             passed: Vec::new(),
         }
     }
@@ -462,7 +478,8 @@ mod tests {
             "Tokens are required, as they later were in c3.",
             "--ignore-erasures-of c3",
             "may be lost, because a hole.",
-            "drop their records: sub_1.",
+            "erased keys again: sub_1.",
+            "User, prefix `eu-`",
             "may have changes up to 2023-11-14T22:14:19.990Z",
             "may be older than stated",
             "p2 starts empty",

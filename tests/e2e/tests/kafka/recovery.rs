@@ -114,6 +114,9 @@ async fn records_before_a_repeated_erasure_are_dropped_while_kafka_has_them() {
     let node = Subscriber::new(&process.admin, &process.ingress);
     node.add_cluster(&kafka);
     let id = node.subscribe(topic, "");
+    // Its date must not pass for the end of the earlier records.
+    let ahead = now().plus(1_800_000).0.cast_signed();
+    producer.send(BaseRecord::to(topic.name).key("ahead").payload("1").timestamp(ahead)).unwrap();
     topic.publish(&producer, 0..24);
     node.until_received(topic, 0..24).await;
     // The pause keeps the records unread until after the second restore.
@@ -148,7 +151,7 @@ async fn records_before_a_repeated_erasure_are_dropped_while_kafka_has_them() {
     let letters = node.cli().ok("deadletters list").to_string();
     assert!(!letters.contains("failed_at"), "{letters}");
 
-    kafka.expire(topic.name, 49).await;
+    kafka.expire(topic.name, 74).await;
     wait::within(wait::PATIENCE, Duration::from_millis(200), "the erased keys are forgotten", || async {
         producer.send(BaseRecord::to(topic.name).key("erased-0").payload("99").timestamp(1)).unwrap();
         producer.flush(wait::PATIENCE).unwrap();
