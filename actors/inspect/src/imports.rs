@@ -8,7 +8,7 @@ use abide_model::import::{
     Absence, AwayKeyRow, HeldCall, ImportLinkRow, ImportPage, ImportedKey, LinkKind, ListedKey, ListedLink, MARK,
 };
 use abide_model::protocol::Input;
-use abide_model::table::{AwayKeys, Completions, ImportLinks, Invocations, Journals, Table};
+use abide_model::table::{AwayKeys, Completions, ImportLinks, InvocationRow, Invocations, Journals, Table};
 use abide_model::view::{RawView, ReadError, RowKey, View as _};
 use bytes::Bytes;
 use prost::Message as _;
@@ -97,7 +97,9 @@ fn held_call(
     selects: impl FnOnce(&Target) -> bool,
 ) -> Result<Option<HeldCall>, ReadError> {
     let Some(id) = InvocationId::from_bytes(&held.invocation) else { return Ok(None) };
-    let row = view.get::<Invocations>(&id)?.filter(|row| row.absence() == Absence::Held);
+    // A cancelled call leaves its place behind, and a later call may have its id.
+    let is_held = |row: &InvocationRow| row.incarnation == held.incarnation && row.absence() == Absence::Held;
+    let row = view.get::<Invocations>(&id)?.filter(is_held);
     let Some(target) = row.and_then(|row| row.target).filter(selects) else {
         return Ok(None);
     };
