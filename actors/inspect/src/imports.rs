@@ -127,3 +127,32 @@ pub fn import_backlog(view: &dyn RawView) -> Result<u64, ReadError> {
     let links = rows::<ImportLinks>(view, |link| link.kind() != LinkKind::Receipt)?;
     Ok(links.max(rows::<AwayKeys>(view, |_| true)?))
 }
+
+#[cfg(test)]
+mod tests {
+    use abide_model::id::{ObjectId, PartitionKey};
+    use abide_model::protocol::Code;
+    use abide_model::table::JournalRow;
+    use abide_model::testing::MemoryView;
+
+    use super::*;
+
+    #[test]
+    fn call_that_reuses_a_cancelled_id_is_listed_only_at_its_own_place() {
+        let id = InvocationId { partition_key: PartitionKey(1), unique: 1 };
+        let object = ObjectId { service: "Book".into(), key: "a".into() };
+        let mut view = MemoryView::default();
+        for incarnation in [1, 2] {
+            let place = AwayKeyRow { invocation: id.to_bytes().to_vec().into(), incarnation, is_copied: false };
+            view.put::<AwayKeys>(&(object.clone(), incarnation), &place);
+        }
+        let mut row = InvocationRow { target: Some(Target::default()), incarnation: 2, ..InvocationRow::default() };
+        row.set_absence(Absence::Held);
+        view.put::<Invocations>(&id, &row);
+        view.put::<Journals>(&(id, 0), &JournalRow { code: Code::INPUT.0.into(), ..JournalRow::default() });
+
+        let (page, _) = import_page(&view, None).unwrap();
+
+        assert_eq!(Vec::from_iter(page.held_calls.iter().map(|call| call.incarnation)), [2]);
+    }
+}
