@@ -215,11 +215,12 @@ impl<'a> Mover<'a> {
         let mut rows = unfinished(restate)?;
         let situation = Situation::new(listed, &rows)?;
         let senders = situation.started_journals(&rows);
-        let sent = signals::sent(restate, &senders, &self.senders, catalog.switched_at()?)?;
+        let mut sent = signals::sent(restate, &senders, &self.senders, catalog.switched_at()?)?;
+        signals::remove_delivered(&mut sent, &listed.links);
         // A handler may signal a call right after it has sent it. Abide would drop the signal without the call.
         if sent.iter().any(|signal| !situation.links.contains_key(&signal.target)) {
             std::thread::sleep(ARRIVAL_TIME);
-            rows = unfinished(restate)?;
+            rows = situation.with_arrivals(rows, unfinished(restate)?);
         }
         confirm_ends(restate, &listed.links, &rows)?;
         let (couriers, rows) = rows.into_iter().partition(|row| row.service == courier::SERVICE);
@@ -234,8 +235,8 @@ impl<'a> Mover<'a> {
         replaced: &[&ListedLink],
         situation: &Situation<'_>,
     ) -> Result<(), CliError> {
-        let is_cancellation = |signal: &&ReceivedSignal| matches!(signal.action, ImportAction::Cancel(_));
-        let cancelled: HashSet<_> = received.iter().filter(is_cancellation).map(|signal| signal.original).collect();
+        let cancellations = received.iter().filter(|signal| signal.is_cancellation());
+        let cancelled: HashSet<_> = cancellations.map(|signal| signal.original).collect();
         let replaced_ids = replaced.iter().map(|link| source_id(link)).collect::<Result<HashSet<_>, _>>()?;
         let has_original = |id| situation.links.contains_key(&id) || cancelled.contains(&id);
         for signal in signals::take_until_cancelled(sent, |id| !has_original(id)) {
@@ -256,12 +257,18 @@ impl<'a> Mover<'a> {
     ) -> Result<(), CliError> {
         let placed: HashSet<_> = actions.claimed.iter().chain(&actions.handed_over).map(|row| row.id).collect();
         let runs_on_restate = |id: InvocationId| situation.is_started(id) || placed.contains(&id);
+        let for_copies: Vec<_> = received.into_iter().filter(|signal| !runs_on_restate(signal.original)).collect();
+        let cancellations = for_copies.iter().filter(|signal| signal.is_cancellation());
+        let cancellations: HashMap<_, _> = cancellations.map(|signal| (signal.original, &signal.action)).collect();
         for signal in sent {
+            // The sender's later signals may be meant for the compensation. The link absorbs the repeat below.
+            if let Some(cancel) = cancellations.get(&signal.target).filter(|_| signal.is_cancellation()) {
+                self.copier.destination.push(ImportAction::clone(cancel))?;
+            }
             let is_delivered = signal.is_cancellation() || runs_on_restate(signal.target);
             self.copier.destination.push(signal.into_action(is_delivered))?;
         }
-        let mut for_copies = received.into_iter().filter(|signal| !runs_on_restate(signal.original));
-        for_copies.try_for_each(|signal| self.copier.destination.push(signal.action))
+        for_copies.into_iter().try_for_each(|signal| self.copier.destination.push(signal.action))
     }
 
     /// Ends the links of the invocations that have ended on Restate, and returns their number.

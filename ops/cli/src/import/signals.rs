@@ -9,11 +9,11 @@
 //!
 //! A later run reads the same entries again, so Abide keeps a receipt for each one.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use abide_model::command::Signal;
 use abide_model::id::{AwakeableId, InvocationId};
-use abide_model::import::{ImportAction, ImportedSignal};
+use abide_model::import::{ImportAction, ImportedSignal, LinkKind, ListedLink};
 use abide_model::protocol::{
     AwakeableResult, CompleteAwakeable, Notification, NotificationId, NotificationResult, SIGNAL_CANCEL, SendSignal,
     SignalId, SignalResult, Void,
@@ -110,6 +110,13 @@ pub(super) fn sent(
     Ok(signals)
 }
 
+/// Removes the signals that have a receipt among `links`. Abide alone would miss one whose target has since got an alias.
+pub(super) fn remove_delivered(sent: &mut Vec<SentSignal>, links: &[ListedLink]) {
+    let receipts = links.iter().filter(|link| link.row.kind() == LinkKind::Receipt);
+    let receipts: HashSet<_> = receipts.filter_map(|link| Some(InvocationId::from_bytes(&link.id)?.unique)).collect();
+    sent.retain(|signal| signal.imported.receipt().is_none_or(|receipt| !receipts.contains(&receipt.unique)));
+}
+
 /// Removes the signals for the invocations that `selects` accepts, up to the last cancellation of each, and returns them.
 pub(super) fn take_until_cancelled(
     sent: &mut Vec<SentSignal>,
@@ -130,6 +137,12 @@ pub(super) fn take_until_cancelled(
 pub(super) struct ReceivedSignal {
     pub(super) original: InvocationId,
     pub(super) action: ImportAction,
+}
+
+impl ReceivedSignal {
+    pub(super) fn is_cancellation(&self) -> bool {
+        matches!(self.action, ImportAction::Cancel(_))
+    }
 }
 
 /// Returns the signals that the originals in `journals` have received since `before`.

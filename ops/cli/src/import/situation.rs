@@ -81,6 +81,24 @@ impl<'r> Situation<'r> {
         journals
     }
 
+    /// Returns the `later` rows, but the originals of copied calls as they were `earlier`.
+    ///
+    /// Their cancellations would otherwise overtake the signals that started invocations have sent in between.
+    pub(super) fn with_arrivals(
+        &self,
+        earlier: Vec<SourceInvocation>,
+        later: Vec<SourceInvocation>,
+    ) -> Vec<SourceInvocation> {
+        let is_original = |row: &SourceInvocation| self.links.contains_key(&row.id) && !self.is_started(row.id);
+        let mut originals: HashMap<_, _> = earlier.into_iter().filter(is_original).map(|row| (row.id, row)).collect();
+        let choose = |row: SourceInvocation| {
+            originals.remove(&row.id).filter(|old| old.created_at == row.created_at).unwrap_or(row)
+        };
+        let mut rows: Vec<_> = later.into_iter().map(choose).collect();
+        rows.extend(originals.into_values());
+        rows
+    }
+
     /// Removes the links of the calls whose originals have been replaced by others with the same ids, and returns them.
     pub(super) fn take_replaced(&mut self, rows: &[SourceInvocation]) -> Vec<&'r ListedLink> {
         let take = |row: &SourceInvocation| {
