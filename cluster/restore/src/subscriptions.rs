@@ -30,9 +30,9 @@ pub(crate) struct KafkaExposure {
     pub(crate) paused: BTreeSet<String>,
 }
 
-/// Makes each subscription drop the records that precede `erasures` of its service.
+/// Makes each subscription drop the records that precede `erasures` of its service, if their keys fit.
 ///
-/// Pauses a subscription whose keys do not fit. Also pauses it for an erasure of another service, which its handler may call.
+/// Also pauses it, because its handler may pass the record of another key on to an erased one.
 pub(crate) fn exclude_erased(
     store: &Arc<dyn StateStore>,
     erasures: &BTreeMap<ErasureId, KeySelection>,
@@ -45,14 +45,11 @@ pub(crate) fn exclude_erased(
             for (erasure, keys) in erasures.iter().filter(|(_, keys)| keys.service == subscription.service) {
                 extended.erased.entry(id.clone()).or_default().insert(keys, erasure.started_at());
             }
-            let fits = extended == row || Subscriptions::encode_value(&extended).len() <= FILLED_BYTES_MAX;
-            if fits {
+            if Subscriptions::encode_value(&extended).len() <= FILLED_BYTES_MAX {
                 row = extended;
             }
-            if !fits || erasures.values().any(|keys| keys.service != subscription.service) {
-                row.subscriptions.entry(id.clone()).and_modify(|subscription| subscription.paused = true);
-                exposure.paused.insert(id);
-            }
+            row.subscriptions.entry(id.clone()).and_modify(|subscription| subscription.paused = true);
+            exposure.paused.insert(id);
         }
         Ok(vec![put::<Subscriptions>(&(), &row)])
     })

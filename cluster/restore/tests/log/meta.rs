@@ -84,14 +84,15 @@ async fn restrictions_of_a_child_hold_for_its_parent_unless_it_was_a_drill() {
 }
 
 #[tokio::test]
-async fn repeated_erasure_pauses_the_subscriptions_that_cannot_drop_its_records() {
+async fn repeated_erasure_pauses_the_subscriptions_and_gives_them_the_keys_that_fit() {
     let subscription = |service: &str| SubscriptionRow { service: service.into(), ..SubscriptionRow::default() };
     let subscriptions = ["Account", "Other"].map(|service| (service.to_owned(), subscription(service))).into();
     let mut definitions = SubscriptionsRow { subscriptions, ..SubscriptionsRow::default() };
     let repository = logged(vec![row::<Subscriptions>(&(), &definitions)]).await;
+    assert!(!restored::<Subscriptions>(&repository, |_| {}).await.subscriptions["Account"].paused);
     let erased_at = record_erasure(&repository, FOUNDED_AT, 1, "ada").await.started_at();
     let found = restored::<Subscriptions>(&repository, |_| {}).await;
-    assert!(!found.subscriptions["Account"].paused && found.subscriptions["Other"].paused);
+    assert!(found.subscriptions.values().all(|subscription| subscription.paused));
     assert_eq!(Vec::from_iter(found.erased.keys()), ["Account"]);
     let erased = &found.erased["Account"];
     assert!(erased.covers("ada", erased_at));
@@ -100,8 +101,8 @@ async fn repeated_erasure_pauses_the_subscriptions_that_cannot_drop_its_records(
     definitions.clusters.insert("c".repeat(DEFINITION_BYTES_MAX / 2), KafkaClusterRow::default());
     let repository = logged(vec![row::<Subscriptions>(&(), &definitions)]).await;
     record_erasure(&repository, FOUNDED_AT, 1, "ada").await;
-    let found = restored::<Subscriptions>(&repository, |_| {}).await.subscriptions;
-    assert!(found["Account"].paused);
+    let found = restored::<Subscriptions>(&repository, |_| {}).await;
+    assert!(found.subscriptions["Account"].paused && found.erased.is_empty());
     assert_eq!(report(&repository, |_| {}).await.erasures.keys[0].key, "ada");
     assert!(refusal_at_startup(&repository).await.contains("erased keys"));
 }

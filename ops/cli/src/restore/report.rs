@@ -155,14 +155,13 @@ fn describe_erasures(erasures: &RepeatedErasures, undone: &UndoneErasures, style
         lines.push(style.paint(Tone::Bad, &clean(&text)));
     }
     if !erasures.keys.is_empty() {
-        let text = "After you resume a paused Kafka subscription, or create one that the restored cluster lacks, let \
-                    its handler catch up. Then erase these keys again:";
+        let text = "Kafka's records may create these keys again when you resume or create a subscription. If so, \
+                    erase them again once it has caught up, which also removes any new use of them:";
         lines.push(text.to_owned());
-        for KeySelection { service, key, is_prefix } in erasures.keys.iter().take(ERASURES_NAMED_MAX) {
+        for KeySelection { service, key, is_prefix } in &erasures.keys {
             let kind = if *is_prefix { "prefix" } else { "key" };
             lines.push(clean(&format!("  {service}, {kind} `{key}`")));
         }
-        lines.extend((erasures.keys.len() > ERASURES_NAMED_MAX).then(|| "  and more in `--json`".to_owned()));
     }
     if let Some(damage) = &erasures.damage {
         let text = format!("A part of the store is unreadable, so the restore may have missed an erasure: {damage}.");
