@@ -9,7 +9,7 @@
 //! 4. the ends of links, and the keys that open;
 //! 5. the orders to Restate.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
 use abide_model::command::{Access, Outcome};
@@ -257,18 +257,21 @@ impl<'a> Mover<'a> {
     ) -> Result<(), CliError> {
         let placed: HashSet<_> = actions.claimed.iter().chain(&actions.handed_over).map(|row| row.id).collect();
         let runs_on_restate = |id: InvocationId| situation.is_started(id) || placed.contains(&id);
-        let for_copies: Vec<_> = received.into_iter().filter(|signal| !runs_on_restate(signal.original)).collect();
-        let cancellations = for_copies.iter().filter(|signal| signal.is_cancellation());
-        let cancellations: HashMap<_, _> = cancellations.map(|signal| (signal.original, &signal.action)).collect();
+        let mut for_copies = BTreeMap::<InvocationId, Vec<ReceivedSignal>>::new();
+        for signal in received.into_iter().filter(|signal| !runs_on_restate(signal.original)) {
+            for_copies.entry(signal.original).or_default().push(signal);
+        }
         for signal in sent {
-            // The sender's later signals may be meant for the compensation. The link absorbs the repeat below.
-            if let Some(cancel) = cancellations.get(&signal.target).filter(|_| signal.is_cancellation()) {
-                self.copier.destination.push(ImportAction::clone(cancel))?;
+            // The sender's later signals may be meant for the compensation, so they follow the cancellation.
+            if let Some(entries) = for_copies.get_mut(&signal.target).filter(|_| signal.is_cancellation())
+                && let Some(position) = entries.iter().position(ReceivedSignal::is_cancellation)
+            {
+                entries.drain(..=position).try_for_each(|entry| self.copier.destination.push(entry.action))?;
             }
             let is_delivered = signal.is_cancellation() || runs_on_restate(signal.target);
             self.copier.destination.push(signal.into_action(is_delivered))?;
         }
-        for_copies.into_iter().try_for_each(|signal| self.copier.destination.push(signal.action))
+        for_copies.into_values().flatten().try_for_each(|signal| self.copier.destination.push(signal.action))
     }
 
     /// Ends the links of the invocations that have ended on Restate, and returns their number.
