@@ -21,7 +21,8 @@ use crate::text::{Style, clean, count};
 /// The bytes that a scope adds to a key at most, with its brackets.
 const QUALIFIER_BYTES_MAX: usize = SCOPE_BYTES_MAX + "⟦⟧".len();
 const WITHOUT_JOURNAL: &str = "These invocations retain their journals for less than an hour. The import could miss \
-                               their signals and awakeable results, so it needs --allow-missing-journals:";
+                               the signals, cancellations and awakeable results that they send, so it needs \
+                               --allow-missing-journals:";
 
 #[derive(Serialize)]
 pub(super) struct ImportPlan {
