@@ -139,6 +139,13 @@ impl ObjectInbox {
     }
 }
 
+impl Drop for ObjectInbox {
+    fn drop(&mut self) {
+        // A pending `Wake` weighs an evicted object again.
+        self.weigh(0);
+    }
+}
+
 /// Stops when the shard drops its address.
 pub(crate) struct ObjectActor<P> {
     activation: Activation<P>,
@@ -250,5 +257,19 @@ impl<P: Port> Handler<Wake> for ObjectActor<P> {
 
     fn handle(&mut self, _wake: Wake, cx: &mut Context<Self>) {
         self.run(cx);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn inbox_dropped_releases_its_last_weight() {
+        let memory = Rc::new(Cell::new(5));
+        let inbox = ObjectInbox::new(Instant::now(), Rc::clone(&memory), AwayObjects::default());
+        inbox.weigh(100);
+        drop(inbox);
+        assert_eq!(memory.get(), 5);
     }
 }

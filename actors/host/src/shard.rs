@@ -6,10 +6,11 @@
 mod delayed;
 mod estate;
 mod loads;
+mod residents;
 pub(crate) mod thread;
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -44,12 +45,15 @@ use crate::{authorize, service};
 use delayed::DelayedCalls;
 pub(crate) use estate::ShardEstate;
 use loads::{LoadPermit, StoredLoads};
+use residents::{Resident, Residents};
 
 /// Maximum inputs to handle before yielding to objects and flows.
 const BATCH: usize = 256;
 
-/// Pause between eviction scans while nearly all objects are busy.
-const CROWDED_TIME: Duration = Duration::from_millis(100);
+/// Idle objects that leave memory together. Freeing them takes about a millisecond.
+const PASSIVATED_OBJECTS_MAX: usize = 128;
+/// Pause between two such portions, in which the thread serves calls.
+const PASSIVATION_PAUSE: Duration = Duration::from_millis(1);
 
 /// A message to a handler thread.
 pub(crate) enum Inbound {
@@ -66,13 +70,11 @@ pub(crate) struct Shard<P: Port> {
     calls: CallPark,
     /// The calls that the previous thread left.
     inherited: Vec<DirectCall>,
-    /// By service, then by key.
-    objects: BTreeMap<String, HashMap<String, ActiveObject<P>>>,
-    live: usize,
-    /// Searching for objects to evict is pointless before this time.
-    crowded_until: Option<Instant>,
+    objects: Residents<ActiveObject<P>>,
     /// Whether a sweep is scheduled. A shard without objects schedules none.
     sweeping: bool,
+    /// Whether a further portion of idle objects is scheduled to leave.
+    passivating: bool,
     flows: FlowPool<P>,
     deployed: DeployedAttempts,
     turns: Rc<TurnQueue>,
@@ -116,10 +118,9 @@ impl<P: Port> Shard<P> {
             estate,
             calls,
             inherited,
-            objects: BTreeMap::new(),
-            live: 0,
-            crowded_until: None,
+            objects: Residents::new(),
             sweeping: false,
+            passivating: false,
             flows,
             deployed: DeployedAttempts::default(),
             turns: Rc::default(),
@@ -280,7 +281,7 @@ impl<P: Port> Shard<P> {
             HostEvent::NotLeading { object } => self.send_active(&object, ActivationInput::Lost),
             HostEvent::Drain => {
                 self.env.draining.set(true);
-                for object in self.objects.values().flat_map(HashMap::values) {
+                for object in self.objects.iter() {
                     object.send(ActivationInput::Tick);
                 }
             }
@@ -308,13 +309,9 @@ impl<P: Port> Shard<P> {
         self.send_all(partition, || ActivationInput::Lost);
     }
 
-    /// Sends an input to all active objects of a partition. They are sorted by name to keep simulations deterministic.
+    /// Sends an input to all active objects of a partition.
     fn send_all(&self, partition: PartitionId, input: impl Fn() -> ActivationInput) {
-        let all =
-            self.objects.iter().flat_map(|(service, objects)| objects.iter().map(move |(key, it)| (key, service, it)));
-        let mut objects: Vec<_> = all.filter(|(key, ..)| self.env.partition_of(key) == partition).collect();
-        objects.sort_unstable_by_key(|(key, service, _)| (*key, *service));
-        for (_, _, object) in objects {
+        for object in self.objects.sorted(|key| self.env.partition_of(key) == partition) {
             object.send(input());
         }
     }
@@ -413,7 +410,7 @@ impl<P: Port> Shard<P> {
     }
 
     fn find(&self, service: &str, key: &str) -> Option<&ActiveObject<P>> {
-        self.objects.get(service)?.get(key)
+        self.objects.get(service, key)
     }
 
     /// Sends an input to an object if it is active.
@@ -432,44 +429,21 @@ impl<P: Port> Shard<P> {
     }
 
     fn activate(&mut self, id: ObjectId, service: &Rc<BoundService>) -> &ActiveObject<P> {
-        self.evict();
-        let inbox =
-            Rc::new(ObjectInbox::new(Instant::now(), Rc::clone(&self.env.memory), Arc::clone(&self.estate.away)));
+        let now = Instant::now();
+        self.evict(now);
+        let inbox = Rc::new(ObjectInbox::new(now, Rc::clone(&self.env.memory), Arc::clone(&self.estate.away)));
         let leadership = self.leadership(self.env.partition_of(&id.key));
         let activation = Activation::new(Rc::clone(&self.env), id.clone(), Rc::clone(service), leadership);
         let addr = ObjectActor::new(activation, Rc::clone(&inbox)).start();
         let object = ActiveObject { addr, inbox, service: Rc::clone(service), permit: Cell::default() };
-        self.live += 1;
-        self.objects.entry(id.service).or_default().entry(id.key).insert_entry(object).into_mut()
+        self.objects.insert(&id.service, &id.key, object, now)
     }
 
-    /// Evicts idle objects at the memory limits. It removes a quarter of them at once to amortize
-    /// the scan.
-    fn evict(&mut self) {
-        let settings = &self.env.settings;
-        if self.live < settings.objects && self.env.memory.get() < settings.object_bytes {
-            return;
-        }
-        let now = Instant::now();
-        if self.crowded_until.is_some_and(|until| now < until) {
-            return;
-        }
-        let all = self.objects.values().flat_map(HashMap::values);
-        let mut idle: Vec<_> = all.filter_map(|object| object.inbox.idle_since()).collect();
-        if idle.len() < self.live / 8 {
-            self.crowded_until = Some(now + CROWDED_TIME);
-        }
-        if idle.is_empty() {
-            return;
-        }
-        let quarter = idle.len() / 4;
-        let limit = *idle.select_nth_unstable(quarter).1;
-        let before = self.live;
-        for objects in self.objects.values_mut() {
-            objects.retain(|_, object| object.inbox.idle_since().is_none_or(|since| since > limit));
-        }
-        self.live = self.objects.values().map(HashMap::len).sum();
-        self.env.metrics.evicted.increment((before - self.live) as u64);
+    /// Evicts idle objects until the memory limits leave room for one more.
+    fn evict(&mut self, now: Instant) {
+        let Env { settings, memory, metrics, .. } = &*self.env;
+        let evicted = self.objects.evict(now, |len| len >= settings.objects || memory.get() >= settings.object_bytes);
+        metrics.evicted.increment(evicted as u64);
     }
 
     /// Sends events to the workers, and plans the next check while they have attempts or other work waits.
@@ -487,49 +461,51 @@ impl<P: Port> Shard<P> {
     }
 
     fn plan_sweep(&mut self, cx: &mut Context<Self>) {
-        if self.live == 0 || self.sweeping {
+        if self.objects.len() == 0 || self.sweeping {
             return;
         }
         self.sweeping = true;
         let every = (self.env.settings.idle / 4).clamp(Duration::from_millis(10), Duration::from_secs(5));
         cx.run_later(every, |shard, cx| {
             shard.sweeping = false;
-            shard.route(cx, |shard, _| shard.sweep());
+            shard.route(cx, Self::sweep);
         });
     }
 
     /// Evicts idle objects. Lets loading ones check their timeout, and others release their view of the store.
-    fn sweep(&mut self) {
-        let now = Instant::now();
-        let idle = self.env.settings.idle;
-        let mut waiting = 0;
-        let mut gone = 0;
-        for objects in self.objects.values_mut() {
-            objects.retain(|_, object| {
-                if object.inbox.is_loading() {
-                    waiting += object.inbox.waiting();
-                    object.send(ActivationInput::Tick);
-                }
-                let stays = object.inbox.idle_since().is_none_or(|since| now.duration_since(since) < idle);
-                if stays && (object.inbox.pins_rows() || object.inbox.is_away()) {
-                    object.send(ActivationInput::Tick);
-                }
-                gone += usize::from(!stays);
-                stays
-            });
+    fn sweep(&mut self, cx: &mut Context<Self>) {
+        if !self.passivating {
+            self.passivate(cx);
         }
-        self.live -= gone;
-        self.env.metrics.passivated.increment(gone as u64);
+        let mut waiting = 0;
+        for object in self.objects.iter() {
+            if object.inbox.is_loading() {
+                waiting += object.inbox.waiting();
+                object.send(ActivationInput::Tick);
+            }
+            if object.inbox.pins_rows() || object.inbox.is_away() {
+                object.send(ActivationInput::Tick);
+            }
+        }
         set(&self.env.metrics.local_queue_depth, waiting);
-        set(&self.env.metrics.activations, self.live);
+    }
+
+    /// Evicts a portion of the objects that have been idle for too long, and plans the next one.
+    fn passivate(&mut self, cx: &mut Context<Self>) {
+        let gone = self.objects.passivate(Instant::now(), self.env.settings.idle, PASSIVATED_OBJECTS_MAX);
+        self.env.metrics.passivated.increment(gone as u64);
+        set(&self.env.metrics.activations, self.objects.len());
+        self.passivating = gone == PASSIVATED_OBJECTS_MAX;
+        if self.passivating {
+            cx.run_later(PASSIVATION_PAUSE, |shard, cx| shard.route(cx, Self::passivate));
+        }
     }
 
     fn stop(&mut self, cx: &mut Context<Self>) {
         self.env.draining.set(true);
         self.flows.stop();
         self.loads.retain(|_| false);
-        self.objects.clear();
-        self.live = 0;
+        self.objects = Residents::new();
         set(&self.env.metrics.activations, 0);
         cx.stop();
     }
@@ -542,6 +518,12 @@ impl<P: Port> ActiveObject<P> {
             self.permit.take();
         }
         !self.inbox.push(input) || self.addr.try_send(Wake).is_ok()
+    }
+}
+
+impl<P: Port> Resident for ActiveObject<P> {
+    fn idle_since(&self) -> Option<Instant> {
+        self.inbox.idle_since()
     }
 }
 

@@ -139,6 +139,18 @@ fn object_limit_evicts_the_oldest() {
 }
 
 #[test]
+fn object_limit_exceeded_by_one_evicts_one() {
+    let bench = Bench::new(HostSettings { objects: 40, ..HostSettings::default() });
+    for number in 0..=40 {
+        assert_eq!(bench.add(&format!("k{number}"), 1), value("1"));
+    }
+    for number in 1..=40 {
+        assert_eq!(bench.add(&format!("k{number}"), 2), value("2"));
+    }
+    assert_eq!(bench.applied("activate"), 41);
+}
+
+#[test]
 fn byte_limit_evicts_objects() {
     let bench = Bench::new(HostSettings { object_bytes: 16, ..HostSettings::default() });
     for number in 1..=40 {
