@@ -1,6 +1,7 @@
 //! Checkpoints: a thread writes and syncs the frozen overlays. The log may be trimmed only afterwards (rule P6).
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -19,6 +20,10 @@ use crate::driver::settings::Writers;
 /// Commands applied between two checkpoints, across a driver's partitions. After a crash each driver replays at most
 /// twice this number: the commands of the checkpoint in flight and those since it began.
 const REPLAY_COMMANDS_SOFT_MAX: usize = 32_768;
+
+/// Bytes of checkpoints from which no further one shares their sync. A sync of the log waits while the disk writes
+/// them, and the driver frees their memory in one pass.
+const SYNC_BYTES_SOFT_MAX: usize = 1 << 20;
 
 /// Time for the checkpoint thread to report an error after the store has begun to refuse reads.
 const REPORT_TIME: Duration = Duration::from_millis(100);
@@ -135,8 +140,14 @@ impl Checkpoints {
 /// Writes queued jobs and reports them once they are durable, until the driver disconnects.
 fn run_worker(queue: &mpsc::Receiver<CheckpointJob>, report: &Sender<CheckpointReport>, write: &WriteOut) {
     while let Ok(first) = queue.recv() {
+        let mut bytes = first.checkpoint.bytes();
         let mut jobs = vec![first];
-        jobs.extend(queue.try_iter());
+        while bytes < SYNC_BYTES_SOFT_MAX
+            && let Ok(job) = queue.try_recv()
+        {
+            bytes += job.checkpoint.bytes();
+            jobs.push(job);
+        }
         if write_jobs(jobs, report, write) != JobsOutcome::Durable {
             return;
         }
@@ -167,13 +178,43 @@ fn write_jobs(jobs: Vec<CheckpointJob>, report: &Sender<CheckpointReport>, write
     outcome
 }
 
+#[derive(Clone, Copy)]
+struct OverlaySize {
+    partition: PartitionId,
+    bytes: usize,
+}
+
+/// Returns the largest overlays if all together exceed `limit`. Writing all at once would delay requests for longer.
+///
+/// The others leave an eighth of `limit` free, so that the checkpoints of small partitions still share a sync.
+fn largest_overlays(sizes: impl Iterator<Item = OverlaySize> + Clone, limit: usize) -> BTreeSet<PartitionId> {
+    let mut largest = BTreeSet::new();
+    let mut remaining: usize = sizes.clone().map(|size| size.bytes).sum();
+    if remaining <= limit {
+        return largest;
+    }
+    let mut sizes: Vec<_> = sizes.collect();
+    sizes.sort_by_key(|size| Reverse(size.bytes));
+    for size in sizes {
+        if remaining <= limit - limit / 8 {
+            break;
+        }
+        remaining -= size.bytes;
+        largest.insert(size.partition);
+    }
+    largest
+}
+
 impl Replicas {
     /// Begins the checkpoints that are due by size, length or age, or that an export or a compaction waits for.
     pub(crate) fn begin_checkpoints(&mut self) -> Result<(), Fatal> {
-        let bytes: usize = self.open.values().map(|local| local.partition.view().active_bytes()).sum();
+        let sizes = self
+            .open
+            .iter()
+            .map(|(&partition, local)| OverlaySize { partition, bytes: local.partition.view().active_bytes() });
+        let largest = largest_overlays(sizes, self.settings.overlay_bytes);
         let commands: usize = self.open.values().map(|local| local.commands).sum();
-        // The limits apply to the sums, so all partitions write together and can share one sync.
-        let is_large = bytes > self.settings.overlay_bytes || commands > REPLAY_COMMANDS_SOFT_MAX;
+        let is_long = commands > REPLAY_COMMANDS_SOFT_MAX;
         let now = Instant::now();
         let old_before = now.checked_sub(self.settings.checkpoint_interval);
         for (&id, local) in &mut self.open {
@@ -181,7 +222,7 @@ impl Replicas {
             let view = local.partition.view();
             let is_wanted =
                 local.durable < local.checkpoint_goal && local.checkpoint_goal <= local.partition.applied_index();
-            let is_due = is_large || is_old || is_wanted || view.is_sealed();
+            let is_due = largest.contains(&id) || is_long || is_old || is_wanted || view.is_sealed();
             // An overlay has one frozen layer, which the previous checkpoint holds until it is durable.
             if !is_due || view.is_frozen() {
                 continue;
@@ -247,8 +288,44 @@ impl Replicas {
 
 #[cfg(test)]
 mod tests {
+    use abide_model::view::{Write, WriteOp};
+    use abide_storage::{MemState, Overlay};
+
     use super::*;
     use crate::driver::tests::idle_driver;
+
+    #[test]
+    fn overlays_above_the_limit_free_an_eighth_from_the_largest() {
+        let selected = |sizes: &[usize]| {
+            let sizes = (0..).zip(sizes).map(|(id, &bytes)| OverlaySize { partition: PartitionId(id), bytes });
+            Vec::from_iter(largest_overlays(sizes, 80).into_iter().map(|partition| partition.0))
+        };
+        assert!(selected(&[20, 40, 20]).is_empty());
+        assert_eq!(selected(&[20, 41, 20]), [1]);
+        assert_eq!(selected(&[90, 1, 80]), [0, 2]);
+        assert_eq!(selected(&[1; 81]).len(), 11);
+    }
+
+    #[test]
+    fn queued_checkpoints_share_a_sync_up_to_the_limit() {
+        let (jobs, queue) = mpsc::channel();
+        for (id, bytes) in (0..).zip([1, 1, SYNC_BYTES_SOFT_MAX, SYNC_BYTES_SOFT_MAX, 1, 1]) {
+            let mut overlay = Overlay::new(id, Arc::new(MemState::new()));
+            overlay.apply([Write { key: [u8::MAX][..].into(), op: WriteOp::Put(vec![1; bytes].into()) }]);
+            let checkpoint = overlay.freeze().unwrap();
+            jobs.send(CheckpointJob { partition: PartitionId(id), generation: 0, through: 1, checkpoint }).unwrap();
+        }
+        drop(jobs);
+        let (synced, syncs) = mpsc::channel();
+        let write: WriteOut = Arc::new(move |checkpoints| {
+            synced.send(checkpoints.len()).unwrap();
+            Ok(())
+        });
+        let (report, done) = crossbeam_channel::unbounded();
+        run_worker(&queue, &report, &write);
+        assert_eq!(Vec::from_iter(syncs.try_iter()), [3, 1, 2]);
+        assert_eq!(done.len(), 6);
+    }
 
     /// The number of commands bounds the replay after a crash, however small they are.
     #[test]
