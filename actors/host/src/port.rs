@@ -12,7 +12,8 @@ use crate::parking::CallResponder;
 
 /// The host's access to the partitions' logs. The node's driver implements it.
 ///
-/// Requests from one thread to one partition take effect in submission order.
+/// The requests of one activation or one attempt take effect in submission order. Others may pass them while the driver
+/// reads their object from a cold disk.
 pub trait Port: Clone + Send + 'static {
     /// Queues a request without waiting.
     ///

@@ -50,9 +50,7 @@ use residents::{Resident, Residents};
 /// Maximum inputs to handle before yielding to objects and flows.
 const BATCH: usize = 256;
 
-/// Idle objects that leave memory together. Freeing them takes about a millisecond.
-const PASSIVATED_OBJECTS_MAX: usize = 128;
-/// Pause between two such portions, in which the thread serves calls.
+/// Pause between two portions of a sweep, in which the thread serves calls.
 const PASSIVATION_PAUSE: Duration = Duration::from_millis(1);
 
 /// A message to a handler thread.
@@ -490,12 +488,17 @@ impl<P: Port> Shard<P> {
         set(&self.env.metrics.local_queue_depth, waiting);
     }
 
-    /// Evicts a portion of the objects that have been idle for too long, and plans the next one.
+    /// Evicts a portion of the objects that are idle for too long or exceed the memory limit, and plans the next one.
     fn passivate(&mut self, cx: &mut Context<Self>) {
-        let gone = self.objects.passivate(Instant::now(), self.env.settings.idle, PASSIVATED_OBJECTS_MAX);
-        self.env.metrics.passivated.increment(gone as u64);
-        set(&self.env.metrics.activations, self.objects.len());
-        self.passivating = gone == PASSIVATED_OBJECTS_MAX;
+        let Env { settings, memory, metrics, .. } = &*self.env;
+        let now = Instant::now();
+        let unused = self.objects.sweep(now, |idle| idle >= settings.idle);
+        metrics.passivated.increment(unused.dropped as u64);
+        // Objects also grow without any activation.
+        let excess = self.objects.sweep(now, |_| memory.get() > settings.object_bytes);
+        metrics.evicted.increment(excess.dropped as u64);
+        set(&metrics.activations, self.objects.len());
+        self.passivating = unused.has_more || excess.has_more;
         if self.passivating {
             cx.run_later(PASSIVATION_PAUSE, |shard, cx| shard.route(cx, Self::passivate));
         }

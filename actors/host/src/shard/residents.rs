@@ -1,7 +1,9 @@
 //! The objects in a shard's memory, by name and by their last use.
 //!
-//! Freeing thousands of objects at once would stall the thread for tens of milliseconds, so they leave one at a time. A
-//! use does not touch the order. An object moves to its right place only when it reaches the front.
+//! Freeing thousands of objects at once would stall the thread for tens of milliseconds. An activation therefore evicts
+//! only as many as it must, and a sweep works in portions.
+//!
+//! A use does not touch the order. An object moves to its right place only when it reaches the front.
 
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
@@ -11,6 +13,8 @@ use tokio::time::Instant;
 
 /// Pause between searches for an idle object while nearly all are busy.
 const CROWDED_TIME: Duration = Duration::from_millis(100);
+/// Objects that one portion of a sweep visits. Freeing them takes about a millisecond.
+const PORTION_VISITS_MAX: usize = 128;
 
 pub(super) trait Resident {
     /// Returns the time of last use, if the object may leave memory.
@@ -36,6 +40,12 @@ struct UsePosition {
 struct ResidentName {
     service: Rc<str>,
     key: Rc<str>,
+}
+
+pub(super) struct SweptPortion {
+    pub(super) dropped: usize,
+    /// Whether a further portion may drop more.
+    pub(super) has_more: bool,
 }
 
 impl<T: Resident> Residents<T> {
@@ -81,23 +91,30 @@ impl<T: Resident> Residents<T> {
         if self.crowded_until.is_some_and(|until| now < until) {
             return 0;
         }
-        self.drop_oldest(now, |len, _| is_full(len))
+        self.drop_oldest(now, usize::MAX, |len, _| is_full(len)).dropped
     }
 
-    /// Drops up to `limit` objects that have not been used for `idle`. Returns how many.
-    pub(super) fn passivate(&mut self, now: Instant, idle: Duration, limit: usize) -> usize {
-        let kept = self.len().saturating_sub(limit);
-        self.drop_oldest(now, |len, used_at| len > kept && now.duration_since(used_at) >= idle)
+    /// Drops a portion of the idle objects, oldest first, while `is_due` holds for the time since their last use.
+    pub(super) fn sweep(&mut self, now: Instant, is_due: impl Fn(Duration) -> bool) -> SweptPortion {
+        self.drop_oldest(now, PORTION_VISITS_MAX, |_, used_at| is_due(now.duration_since(used_at)))
     }
 
     /// Drops idle objects while `proceeds` holds for the number of objects and the oldest use.
-    fn drop_oldest(&mut self, now: Instant, proceeds: impl Fn(usize, Instant) -> bool) -> usize {
+    fn drop_oldest(
+        &mut self,
+        now: Instant,
+        visits_max: usize,
+        proceeds: impl Fn(usize, Instant) -> bool,
+    ) -> SweptPortion {
+        let mut visits = 0;
         let before = self.len();
         let mut dropped = 0;
         let mut busy = Vec::new();
-        while let Some(oldest) = self.by_use.first_entry()
+        while visits < visits_max
+            && let Some(oldest) = self.by_use.first_entry()
             && proceeds(before - dropped, oldest.key().used_at)
         {
+            visits += 1;
             let (position, name) = oldest.remove_entry();
             let objects = self.by_name.get_mut(&name.service).expect("both maps have the same objects");
             match objects[&name.key].idle_since() {
@@ -112,10 +129,11 @@ impl<T: Resident> Residents<T> {
         if before - busy.len() < before / 8 {
             self.crowded_until = Some(now + CROWDED_TIME);
         }
+        let has_more = visits == visits_max && busy.len() < visits;
         for name in busy {
             self.place(name, now);
         }
-        dropped
+        SweptPortion { dropped, has_more }
     }
 
     fn place(&mut self, name: ResidentName, used_at: Instant) {
@@ -198,12 +216,21 @@ mod tests {
     }
 
     #[test]
-    fn passivation_in_portions_keeps_recent_objects() {
+    fn sweep_in_portions_keeps_reused_objects() {
         let start = Instant::now();
-        let mut residents = filled(start, 6);
-        let now = start + 10 * SECOND;
-        residents.get("Order", "0").unwrap().idle_since.set(Some(now));
-        assert_eq!([(); 3].map(|()| residents.passivate(now, 7 * SECOND, 2)), [2, 1, 0]);
-        assert_eq!(numbers(&residents), [0, 4, 5]);
+        let mut residents = filled(start, 300);
+        let now = start + 400 * SECOND;
+        residents.iter().filter(|object| object.number < 200).for_each(|object| object.idle_since.set(Some(now)));
+        let portions = [(); 3].map(|()| residents.sweep(now, |idle| idle >= SECOND));
+        assert_eq!(portions.map(|portion| (portion.dropped, portion.has_more)), [(0, true), (56, true), (44, false)]);
+        assert_eq!(numbers(&residents).into_iter().max(), Some(199));
+    }
+
+    #[test]
+    fn sweep_among_busy_objects_ends() {
+        let start = Instant::now();
+        let mut residents = filled(start, 300);
+        residents.iter().for_each(|object| object.idle_since.set(None));
+        assert!(!residents.sweep(start + 400 * SECOND, |_| true).has_more);
     }
 }

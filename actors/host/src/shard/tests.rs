@@ -161,6 +161,18 @@ fn byte_limit_evicts_objects() {
 }
 
 #[test]
+fn byte_limit_exceeded_without_an_activation_evicts() {
+    let idle = Duration::from_secs(4);
+    let bench = Bench::new(HostSettings { object_bytes: 1, idle, ..HostSettings::default() });
+    assert_eq!(bench.add("a", 1), value("1"));
+    // The reads keep the object in use.
+    eventually("the object is loaded again", || {
+        assert_eq!(bench.call(id("a", 99), COUNTER, Some("a"), "get", "").wait(), value("1"));
+        bench.applied("activate") > 1
+    });
+}
+
+#[test]
 fn pinned_flow_runs_its_old_code() {
     let bench = Bench::new(HostSettings::default());
     let flow = id("s", 1);

@@ -6,7 +6,8 @@
 //! | input while the store is cold | result |
 //! |---|---|
 //! | a request that needs a stored object | waits for its reader |
-//! | any request for a key with waiting requests | waits after them |
+//! | a request of a caller or an activation, for a key with waiting requests | waits after them |
+//! | an append of a running flow | passes, because the machine has already ordered its invocation |
 //! | a new log entry | its rows are read while it commits |
 
 mod readers;

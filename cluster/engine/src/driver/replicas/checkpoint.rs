@@ -21,8 +21,8 @@ use crate::driver::settings::Writers;
 /// twice this number: the commands of the checkpoint in flight and those since it began.
 const REPLAY_COMMANDS_SOFT_MAX: usize = 32_768;
 
-/// Bytes of checkpoints from which no further one shares their sync. A sync of the log waits while the disk writes
-/// them, and the driver frees their memory in one pass.
+/// Bytes at which a batch of checkpoints ends. A sync of the log waits while the disk writes a batch, and the driver
+/// frees a batch's memory in one pass.
 const SYNC_BYTES_SOFT_MAX: usize = 1 << 20;
 
 /// Time for the checkpoint thread to report an error after the store has begun to refuse reads.
@@ -49,6 +49,7 @@ struct CheckpointJob {
     generation: u8,
     through: u64,
     checkpoint: Checkpoint,
+    started: Instant,
 }
 
 pub(crate) struct CheckpointReport {
@@ -164,10 +165,9 @@ enum JobsOutcome {
 
 /// Writes `jobs` with one sync, and reports each of them.
 fn write_jobs(jobs: Vec<CheckpointJob>, report: &Sender<CheckpointReport>, write: &WriteOut) -> JobsOutcome {
-    let started = Instant::now();
     let mut result = write(&jobs.iter().map(|job| &job.checkpoint).collect::<Vec<_>>());
     let outcome = if result.is_ok() { JobsOutcome::Durable } else { JobsOutcome::Failed };
-    for CheckpointJob { partition, generation, through, .. } in jobs {
+    for CheckpointJob { partition, generation, through, started, .. } in jobs {
         // An error is reported once; it ends the driver.
         let result = std::mem::replace(&mut result, Ok(()));
         let done = CheckpointReport { partition, generation, through, elapsed: started.elapsed(), result };
@@ -232,7 +232,13 @@ impl Replicas {
             let generation = local.partition.generation();
             if let Some((checkpoint, through)) = local.partition.begin_checkpoint() {
                 self.checkpointing.push((id, generation));
-                self.checkpoints.submit(CheckpointJob { partition: id, generation, through, checkpoint })?;
+                self.checkpoints.submit(CheckpointJob {
+                    partition: id,
+                    generation,
+                    through,
+                    checkpoint,
+                    started: now,
+                })?;
             }
         }
         Ok(())
@@ -313,7 +319,14 @@ mod tests {
             let mut overlay = Overlay::new(id, Arc::new(MemState::new()));
             overlay.apply([Write { key: [u8::MAX][..].into(), op: WriteOp::Put(vec![1; bytes].into()) }]);
             let checkpoint = overlay.freeze().unwrap();
-            jobs.send(CheckpointJob { partition: PartitionId(id), generation: 0, through: 1, checkpoint }).unwrap();
+            jobs.send(CheckpointJob {
+                partition: PartitionId(id),
+                generation: 0,
+                through: 1,
+                checkpoint,
+                started: Instant::now(),
+            })
+            .unwrap();
         }
         drop(jobs);
         let (synced, syncs) = mpsc::channel();
@@ -350,7 +363,13 @@ mod tests {
             Arc::new(|_| Err(StorageError::Indeterminate { store: "state", reason: "No space left".into() }));
         let (report, done) = crossbeam_channel::unbounded();
         write_jobs(
-            vec![CheckpointJob { partition: PartitionId(0), generation: 0, through, checkpoint }],
+            vec![CheckpointJob {
+                partition: PartitionId(0),
+                generation: 0,
+                through,
+                checkpoint,
+                started: Instant::now(),
+            }],
             &report,
             &full,
         );
