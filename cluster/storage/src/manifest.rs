@@ -6,6 +6,7 @@
 
 use std::{fs, path::Path};
 
+use rustix::fs::{Access, access};
 use serde::{Deserialize, Serialize};
 
 use crate::{StorageError, files};
@@ -46,7 +47,9 @@ impl JournalManifest {
     ///
     /// This checks the files, because fjall's own count blocks while it deletes a journal, which can take 100 ms.
     pub(crate) fn is_outdated(&self, engine: &Path) -> bool {
-        let exists = |id: u64| engine.join(format!("{id}.jnl")).exists();
+        // `Path::exists` would read the journal's timestamps. Linux then updates them at the next write, which can add
+        // a write of the inode to every sync.
+        let exists = |id: u64| access(engine.join(format!("{id}.jnl")), Access::EXISTS).is_ok();
         exists(self.highest + 1) || !exists(self.lowest)
     }
 
