@@ -6,7 +6,7 @@
 //!
 //! | phase | direct call | mailbox entry |
 //! |---|---|---|
-//! | unloaded | waits, and starts a load | starts a load, which includes the mailbox |
+//! | unloaded | waits, and starts a load | a turn starts a load, which includes the mailbox |
 //! | loading | waits | ignored: the load includes it |
 //! | ready, nothing ahead | runs at once | turns run in order until an invocation holds the key |
 //! | ready, work ahead | enters the mailbox | waits |
@@ -28,7 +28,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use abide_model::collection::StoredCollections;
-use abide_model::command::{Access, StateVersion};
+use abide_model::command::{Access, Form, StateVersion};
 use abide_model::effect::Work;
 use abide_model::id::{ActivationId, InvocationId, ObjectId, PartitionId};
 use tokio::time::Instant;
@@ -292,6 +292,7 @@ impl<P: Port> Activation<P> {
         // The machine rejects direct turns while the mailbox has entries.
         self.log_direct_calls(now);
         match &mut self.phase {
+            ActivationPhase::Unloaded if work.target.form() == Form::Flow => {}
             ActivationPhase::Unloaded => self.load(now),
             ActivationPhase::Loading { .. } => {}
             ActivationPhase::Ready(ready) => {
@@ -345,7 +346,11 @@ impl<P: Port> Activation<P> {
     /// or this activation may have run it and built on a result that the driver discards.
     fn ended(&mut self, id: InvocationId, now: Instant) {
         self.due.take_if(|due| due.id == id);
-        if matches!(self.phase, ActivationPhase::Ready(_)) {
+        let ActivationPhase::Ready(ready) = &self.phase else { return };
+        if ready.queue.has_only_flows_from(id) && self.is_idle() {
+            // Each flow loads the state itself. As after an eviction, the next turn or read causes the load.
+            self.phase = ActivationPhase::Unloaded;
+        } else {
             self.load(now);
         }
     }

@@ -139,6 +139,14 @@ impl MailboxMirror {
         }
     }
 
+    /// Returns whether the mailbox begins with the flow `first`, and neither has nor expects a turn.
+    pub(crate) fn has_only_flows_from(&self, first: InvocationId) -> bool {
+        self.head().is_some_and(|head| head.work.id == first)
+            && self.items.iter().all(|item| item.hold == Hold::Flow)
+            && !self.more
+            && self.placing.is_empty()
+    }
+
     pub(crate) fn head(&self) -> Option<&MirrorEntry> {
         self.items.front()
     }

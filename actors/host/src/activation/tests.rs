@@ -323,6 +323,29 @@ fn exclusive_flow_blocks_turns_but_not_reads() {
 }
 
 #[test]
+fn flows_without_turns_cause_no_load() {
+    let mut bench = Bench::ready();
+    let before = bench.applied("activate");
+    for stored in ["10", "20", "30"] {
+        let flow = bench.enqueue_elsewhere("trip", "");
+        bench.apply();
+        bench.port.world().change(&object("a"), "n", stored);
+        bench.port.world().kill(flow);
+        bench.apply();
+    }
+    let flow = bench.enqueue_elsewhere("trip", "");
+    bench.apply();
+    assert_eq!(bench.applied("activate"), before);
+
+    let mut behind = bench.call("add", "1");
+    bench.apply();
+    assert_eq!(behind.try_reply(), Reply::Nothing);
+    bench.port.world().kill(flow);
+    bench.apply();
+    assert_eq!(behind.try_reply(), value("31"));
+}
+
+#[test]
 fn mixed_priorities_after_a_flow_cause_one_load() {
     let mut bench = Bench::ready();
     let flow = bench.enqueue_elsewhere("trip", "");
