@@ -23,6 +23,8 @@ use bytes::Bytes;
 const QUEUE_MAX: usize = 256;
 /// Maximum bytes of their inputs. The first entry is loaded regardless of its size.
 const QUEUE_BYTES_MAX: usize = 1 << 20;
+/// Size above which a field fills most of its block, so that a copy would free little memory.
+const COPIED_FIELD_BYTES_MAX: usize = 64 << 10;
 
 /// Loads an object's applied state and the head of its mailbox.
 pub(super) fn object(
@@ -243,10 +245,12 @@ fn collections(
     Ok(Some(StoredCollections::new(object.clone(), row.collections, entries)))
 }
 
-/// Copies an object's fields. A stored value is a slice of a whole block, which an active object would otherwise pin.
+/// Copies an object's small fields. A stored value is a slice of a whole block, which an active object would otherwise pin.
 fn fields(view: &dyn RawView, object: &ObjectId, row: &ObjectRow) -> Result<Fields, ReadError> {
     let mut fields = table::fields(view, object, row)?;
-    fields.values_mut().for_each(|value| *value = Bytes::copy_from_slice(value));
+    for value in fields.values_mut().filter(|value| value.len() <= COPIED_FIELD_BYTES_MAX) {
+        *value = Bytes::copy_from_slice(value);
+    }
     Ok(fields)
 }
 

@@ -67,7 +67,7 @@ impl ReadAhead {
 
     /// Lets a store without reads become warm.
     pub(super) fn tick(&self) {
-        self.store.record_read(Duration::ZERO);
+        self.store.record_read(Duration::ZERO, 0);
     }
 
     /// Keeps `event` until its rows are read, or returns it if it need not wait.

@@ -22,6 +22,8 @@ const TAG_OFFSET: usize = 2;
 
 /// Time from which a read has probably waited for the disk.
 pub(super) const SLOW_READ: Duration = Duration::from_micros(200);
+/// Time that a read from memory may take to verify and decompress each byte of its row.
+const NANOS_PER_BYTE: u64 = 2;
 /// The points that a slow read adds. A fast read or a tick removes one.
 const SLOW_READ_POINTS: u32 = 32;
 /// The points above which the store is cold. One or two slow reads may only have lost their processor.
@@ -56,9 +58,10 @@ impl DriverStore {
         self.points.load(Ordering::Relaxed) > WARM_POINTS_MAX
     }
 
-    pub(super) fn record_read(&self, elapsed: Duration) {
+    pub(super) fn record_read(&self, elapsed: Duration, row_bytes: usize) {
+        let waited = elapsed.saturating_sub(Duration::from_nanos(row_bytes as u64 * NANOS_PER_BYTE));
         let update = |points: u32| {
-            if elapsed < SLOW_READ { points.checked_sub(1) } else { Some(POINTS_MAX.min(points + SLOW_READ_POINTS)) }
+            if waited < SLOW_READ { points.checked_sub(1) } else { Some(POINTS_MAX.min(points + SLOW_READ_POINTS)) }
         };
         let _ = self.points.try_update(Ordering::Relaxed, Ordering::Relaxed, update);
     }
@@ -71,7 +74,7 @@ impl DriverStore {
         }
         let started = Instant::now();
         let value = self.store.get(key)?;
-        self.record_read(started.elapsed());
+        self.record_read(started.elapsed(), value.as_ref().map_or(0, Bytes::len));
         if let Some(value) = value.as_ref().filter(|it| (COMPRESSED_BYTES_MIN..=KEPT_ROW_BYTES_MAX).contains(&it.len()))
         {
             *slot.lock() = Some(KeptRow { key: key.into(), value: value.clone(), writes });
@@ -98,7 +101,7 @@ impl StateStore for DriverStore {
         let mut started = Some(Instant::now());
         self.store.scan(from, to, &mut |key, value| {
             if let Some(started) = started.take() {
-                self.record_read(started.elapsed());
+                self.record_read(started.elapsed(), value.len());
             }
             visit(key, value)
         })
@@ -134,7 +137,16 @@ mod tests {
     fn store_is_cold_only_while_slow_reads_are_frequent() {
         let store = DriverStore::new(Arc::new(MemState::new()));
         for (period, is_cold) in [(100, false), (10, true), (100, false)] {
-            (1..=1_000).for_each(|n| store.record_read(if n % period == 0 { SLOW_READ } else { Duration::ZERO }));
+            (1..=1_000).for_each(|n| store.record_read(if n % period == 0 { SLOW_READ } else { Duration::ZERO }, 0));
+            assert_eq!(store.is_cold(), is_cold);
+        }
+    }
+
+    #[test]
+    fn store_that_only_decompresses_large_rows_stays_warm() {
+        let store = DriverStore::new(Arc::new(MemState::new()));
+        for (elapsed, is_cold) in [(2 * SLOW_READ, false), (5 * SLOW_READ, true)] {
+            (0..100).for_each(|_| store.record_read(elapsed, 200_000));
             assert_eq!(store.is_cold(), is_cold);
         }
     }
