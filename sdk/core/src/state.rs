@@ -186,6 +186,13 @@ mod tests {
     }
 
     #[test]
+    fn field_with_invalid_utf8_fails_only_if_it_is_read() {
+        let stored = |name: &str| Fields::from([(name.to_owned(), bytes::Bytes::from_static(b"\"\xff\""))]);
+        assert_eq!(decode_fields::<Account>(&stored("retired")).unwrap(), Account::default());
+        assert_eq!(decode_fields::<Account>(&stored("note")).unwrap_err().field.as_deref(), Some("note"));
+    }
+
+    #[test]
     fn flattened_maps_and_unit_structs() {
         let flat = Flat { id: 1, rest: [("a".to_owned(), 2)].into() };
         let encoded = encode_fields(&flat).unwrap();

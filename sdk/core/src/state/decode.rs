@@ -8,6 +8,7 @@ use abide_model::collection::CollectionId;
 use bytes::Bytes;
 use serde::de::{DeserializeSeed, Deserializer, IntoDeserializer, MapAccess, Visitor};
 use serde::forward_to_deserialize_any;
+use serde_json::de::{Read, SliceRead, StrRead};
 
 use super::FieldError;
 use super::nan::NullAsNan;
@@ -60,13 +61,25 @@ impl<'de> MapAccess<'de> for Entries<'de> {
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, FieldError> {
         let (name, value) = self.current.take().ok_or_else(|| FieldError::plain("a value without a key"))?;
-        let mut json = serde_json::Deserializer::from_slice(value);
         OPENED_COLLECTION.set(None);
-        match seed.deserialize(NullAsNan(&mut json)).and_then(|read| json.end().map(|()| read)) {
+        // One check of the whole field is much faster than one for each of its strings.
+        let decoded = match str::from_utf8(value) {
+            Ok(text) => decode(seed, StrRead::new(text)),
+            // Ignored strings and byte strings need not be UTF-8.
+            Err(_) => decode(seed, SliceRead::new(value)),
+        };
+        match decoded {
             Ok(read) => check_reference(name, value, type_name::<V::Value>()).map(|()| read),
             Err(error) => Err(unfit(name, value, error.to_string())),
         }
     }
+}
+
+fn decode<'de, V: DeserializeSeed<'de>>(seed: V, source: impl Read<'de>) -> serde_json::Result<V::Value> {
+    let mut json = serde_json::Deserializer::new(source);
+    let value = seed.deserialize(NullAsNan(&mut json))?;
+    json.end()?;
+    Ok(value)
 }
 
 /// Fails if a type such as `serde_json::Value` took a reference for content. Its first change would delete the entries.
