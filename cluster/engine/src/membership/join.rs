@@ -297,7 +297,7 @@ pub(crate) async fn meta(engine: &Engine, action: MetaAction) -> Result<Answer, 
     engine.order_in(PartitionId::META, Body::Meta(MetaOrder::new(action))).await
 }
 
-/// Records a new cluster in its meta group. Repeating the call has no effect.
+/// Records a new cluster in its meta group, and waits until this node sees it. Repeating the call has no effect.
 #[boxed]
 pub async fn found(
     engine: &Engine,
@@ -309,6 +309,11 @@ pub async fn found(
     let order = FoundCluster { cluster_id: cluster_id.to_owned(), partitions, node: 1, info: Some(info) };
     let answer = meta(engine, MetaAction::Found(order)).await?;
     tracing::info!(?answer, "the cluster is founded");
+    if answer == Answer::Done {
+        // The driver answers before it publishes the tables.
+        let mut changes = engine.cluster().changes();
+        while engine.cluster().wanted().nodes.is_empty() && changes.changed().await.is_ok() {}
+    }
     let name = REPLICATION_FACTOR.name;
     let value = replication_factor.to_string();
     // A node that was killed between the two orders finds its cluster without the setting.
@@ -364,6 +369,29 @@ mod tests {
         assert_eq!(obstacle("new", "b:1"), None);
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn founder_after_its_answer_waits_for_the_tables() {
+        let registry = Registry::builder().build();
+        let (driver, events) = DriverHandle::new(16);
+        let host = Host::start(registry.clone(), driver.clone(), HostSettings::default()).unwrap();
+        let retention = Retention { completed_ms: 0, journal_ms: 0, workflow_ms: 0 };
+        let cluster = Cluster::new(NodeId(1));
+        cluster.leads(PartitionId::META, 1, Some(NodeId(1)));
+        let engine = Engine::new(registry, driver, host.handle(), 1, retention, cluster.clone(), None);
+        let founding = tokio::spawn(async move { found(&engine, "c", 1, NodeInfo::default(), 3).await });
+        let until_idle = || tokio::time::sleep(Duration::from_millis(1));
+
+        until_idle().await;
+        let Ok(Event::Query(query)) = events.events[0].try_recv() else { panic!("no query") };
+        let Query::Control { responder, .. } = *query else { panic!("no order") };
+        responder.send(Ok(Answer::Done)).unwrap();
+        until_idle().await;
+        assert!(!founding.is_finished());
+
+        cluster.set_wanted(Wanted { nodes: [(NodeId(1), NodeRow::default())].into(), ..Wanted::default() });
+        founding.await.unwrap().unwrap();
+    }
+
     /// A founder may be killed between founding the cluster and storing the setting.
     #[tokio::test]
     async fn founder_sets_replication_factor_if_missing() {
@@ -392,6 +420,9 @@ mod tests {
                 let Query::Control { body: Body::Meta(order), responder, .. } = *query else { panic!("no order") };
                 orders.extend(order.action);
                 responder.send(Ok(Answer::Done)).unwrap();
+                if cluster.wanted().nodes.is_empty() {
+                    cluster.set_wanted(Wanted { nodes: nodes(), ..Wanted::default() });
+                }
             }
             founding.await.unwrap().unwrap();
             let set = orders.iter().find_map(|order| match order {

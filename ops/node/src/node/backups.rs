@@ -198,11 +198,16 @@ impl BackupDuties {
 
     /// Runs without `if-empty` too, because the setting of the empty node decides. Larger clusters are never replaced.
     async fn renew_heartbeat(self, interval: Duration) {
+        let mut changes = self.engine.cluster().changes();
         loop {
+            // A node that has just become the only member would look dead for the rest of an interval.
+            while !self.is_only_member() {
+                if changes.changed().await.is_err() {
+                    return;
+                }
+            }
             // The archive reports a store that is down.
-            if self.is_only_member()
-                && let Ok(repository) = self.archive.repository().await
-            {
+            if let Ok(repository) = self.archive.repository().await {
                 let nonce = random::u128() as u64;
                 let heartbeat = Heartbeat { disk: self.disk.clone(), interval_ms: Millis::of(interval), nonce };
                 let _ = repository.renew_heartbeat(&heartbeat).await;

@@ -127,7 +127,8 @@ async fn rollback_of_an_erasure_survives_the_next_restore() {
 async fn empty_disk_replaces_a_dead_node_but_not_a_running_one() {
     let folder = tempfile::tempdir().unwrap();
     let place = folder.path().display().to_string();
-    let process = small_vault(&place, "never").env("ABIDE_SNAPSHOT__HEARTBEAT", "1s").start();
+    // The empty node starts within the first interval, and three intervals outlast the stalls of a busy disk.
+    let process = small_vault(&place, "never").env("ABIDE_SNAPSHOT__HEARTBEAT", "5s").start();
     deposit(&process, 100).await;
     Cli::new(ABIDE, &process).ok("snapshot create");
 
