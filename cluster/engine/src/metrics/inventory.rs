@@ -100,7 +100,7 @@ pub const INVENTORY: &[MetricDoc] = &[
     doc("abide_apply_lag_entries", Gauge, PARTITION, "entries", "Committed log entries that are not applied yet."),
     doc("abide_overlay_bytes", Gauge, PARTITION, "bytes", "Applied changes in memory that are not checkpointed."),
     doc("abide_checkpoints_total", Counter, &[], "checkpoints", "Checkpoints written."),
-    doc("abide_checkpoint_seconds", Histogram, &[], "seconds", "Time of one checkpoint."),
+    doc("abide_checkpoint_seconds", Histogram, &[], "seconds", "Time of one checkpoint, with its wait for earlier ones."),
     doc("abide_log_entries_trimmed_total", Counter, &[], "entries", "Log entries removed after a checkpoint, or skipped by a copy of the leader's tables."),
     doc("abide_timers_due", Gauge, PARTITION, "timers", "Timers that are due and have not fired."),
     doc("abide_timers_fired_total", Counter, &[], "timers", "Timers that fired."),
