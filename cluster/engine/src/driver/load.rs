@@ -23,7 +23,7 @@ use bytes::Bytes;
 const QUEUE_MAX: usize = 256;
 /// Maximum bytes of their inputs. The first entry is loaded regardless of its size.
 const QUEUE_BYTES_MAX: usize = 1 << 20;
-/// Size above which a field fills most of its block, so that a copy would free little memory.
+/// Size above which a field fills most of its buffer, even in an older store without blobs.
 const COPIED_FIELD_BYTES_MAX: usize = 64 << 10;
 
 /// Loads an object's applied state and the head of its mailbox.
@@ -245,7 +245,7 @@ fn collections(
     Ok(Some(StoredCollections::new(object.clone(), row.collections, entries)))
 }
 
-/// Copies an object's small fields. A stored value is a slice of a whole block, which an active object would otherwise pin.
+/// Copies an object's small fields. Each may be a slice of a whole block, which an active object would otherwise pin.
 fn fields(view: &dyn RawView, object: &ObjectId, row: &ObjectRow) -> Result<Fields, ReadError> {
     let mut fields = table::fields(view, object, row)?;
     for value in fields.values_mut().filter(|value| value.len() <= COPIED_FIELD_BYTES_MAX) {
