@@ -109,11 +109,16 @@ async fn reschedule(process: &Process, browser: &Browser) {
     browser.click("\"lamp\"", "Reschedule").await;
     browser.write("", "delay", "1m").await;
     browser.click("", "Reschedule call").await;
-    browser.sees_no("(in 1h").await;
+    // The other times on the page depend on the calendar.
+    let shown = wait::until("the row of the call shows a start within a minute", || async {
+        let shown = browser.run("return document.querySelector('[id^=inv_] time')?.dateTime").await;
+        let start = shown.as_str().map(|text| text.parse::<Time>().unwrap());
+        if start.is_some_and(|start| start.0.0 <= Time::now().0.0 + 60_000) { Ok(shown) } else { Err(shown) }
+    })
+    .await;
     let cli = Cli::new(env!("CARGO_BIN_EXE_e2e-abide"), process);
-    let start = cli.ok(&path.replace("/invocations/", "invocations describe "))["scheduled_start_at"].clone();
-    assert!(start.as_str().unwrap().parse::<Time>().unwrap().0.0 <= Time::now().0.0 + 60_000, "{start}");
-    assert_eq!(browser.run("return document.querySelector('[id^=inv_] time').dateTime").await, start);
+    let described = cli.ok(&path.replace("/invocations/", "invocations describe "));
+    assert_eq!(described["scheduled_start_at"], shown);
 }
 
 async fn edit_field(process: &Process, browser: &Browser) {
