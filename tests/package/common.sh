@@ -12,16 +12,20 @@ cd "$work"
 ip link set lo up
 export no_proxy='*' AWS_EC2_METADATA_DISABLED=true
 
+# The reason for a failure follows the logs, because the summary of CI keeps only the last lines.
 finish() {
-    local status=$?
-    [ "$status" = 0 ] || tail -n 30 ./*.log >&2 || true
+    local status=$? command=$BASH_COMMAND
+    if [ "$status" != 0 ]; then
+        tail -n 30 ./*.log >&2 || true
+        echo "FAILED: $(basename "$0"): ${reason:-status $status of $command}" >&2
+    fi
     rm -rf --one-file-system "$work" 2>/dev/null || true
     exit "$status"
 }
 trap finish EXIT
 
 fail() {
-    echo "FAILED: $1" >&2
+    reason=${1//$'\n'/ }
     exit 1
 }
 
@@ -36,7 +40,7 @@ request() {
 eventually() {
     local deadline=$((SECONDS + 90))
     until "$@" >eventually.log 2>&1; do
-        [ "$SECONDS" -lt "$deadline" ] || fail "timed out: $*"
+        [ "$SECONDS" -lt "$deadline" ] || fail "timed out: $*: $(tail -n 1 eventually.log)"
         sleep 0.1
     done
 }

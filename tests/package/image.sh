@@ -20,20 +20,24 @@ start() {
 # Adds items without retries until the health check fails, as a load balancer would.
 client() {
     while request 127.0.0.1:8080/restate/health >/dev/null 2>&1; do
-        request -w '\n' 127.0.0.1:8080/Basket/b/add --json '"x"' >>answers
+        request -w '\n' 127.0.0.1:8080/Basket/b/add --json '"x"'
     done
 }
+
+count_answers() { cat answers-* | wc -l; }
+has_answers() { [ "$(count_answers)" -ge "$1" ]; }
 
 start
 node=$(pgrep --exact abide)
 expect user "$(stat -c %u volume/IDENTITY)" 65532
 deploy_sample 127.0.0.1:9080 127.0.0.1:9070
 clients=()
-for _ in 1 2 3 4; do
-    client &
+for number in 1 2 3 4; do
+    # Curl writes a body and its line end separately, so the lines of a shared file would mix.
+    client >"answers-$number" &
     clients+=($!)
 done
-eventually grep -x 40 answers
+eventually has_answers 40
 signalled=$(date +%s%3N)
 kill -TERM "$node"
 wait "$runtime" || fail "the node did not stop cleanly"
@@ -43,5 +47,6 @@ for pid in "${clients[@]}"; do
 done
 
 start
-expect "stored items" "$(request -X POST 127.0.0.1:8080/Basket/b/items | jq length)" "$(wc -l <answers)"
-echo "image: $(wc -l <answers) answers, stopped in $elapsed ms"
+stored=$(request -X POST 127.0.0.1:8080/Basket/b/items | jq length)
+expect answers "$(sort --numeric-sort answers-*)" "$(seq "$stored")"
+echo "image: $(count_answers) answers, stopped in $elapsed ms"

@@ -14,10 +14,11 @@ chmod 440 certs/node/*
 
 mount -t tmpfs tmpfs /run
 echo 'hosts: files' >nsswitch.conf
-touch hosts
+touch /run/hosts
 mount --bind nsswitch.conf /etc/nsswitch.conf
-mount --bind hosts /etc/hosts
-ip link add br0 up type bridge
+mount --bind /run/hosts /etc/hosts
+# A bridge without an address of its own changes it with its ports, which outdates the ARP caches of the pods.
+ip link add br0 address 02:00:00:00:00:01 up type bridge
 ip addr add 10.77.0.254/24 dev br0
 
 created=0 addresses=() pids=() namespaces=()
@@ -36,12 +37,12 @@ create_pod() {
     pids[$1]=$!
 }
 
-# Updates the names and the load balancer's list.
+# Updates the names and the load balancer's list. Both are in memory, because a busy disk could outlast the shutdown delay.
 publish() {
     local pod
-    for pod in "${!addresses[@]}"; do echo "${addresses[$pod]} abide-$pod.abide-peers"; done >hosts
-    printf '%s\n' "${addresses[@]}" >endpoints.new
-    mv endpoints.new endpoints
+    for pod in "${!addresses[@]}"; do echo "${addresses[$pod]} abide-$pod.abide-peers"; done >/run/hosts
+    printf '%s\n' "${addresses[@]}" >/run/endpoints.new
+    mv /run/endpoints.new /run/endpoints
 }
 
 settled() {
@@ -51,7 +52,7 @@ settled() {
 
 client() {
     until [ -e stop ]; do
-        request -w '\n' "$(shuf -n 1 endpoints):8080/Basket/b$1/add" --json '"x"' >>"answers-$1.log"
+        request -w '\n' "$(shuf -n 1 /run/endpoints):8080/Basket/b$1/add" --json '"x"' >>"answers-$1.log"
         sleep 0.05
     done
 }
