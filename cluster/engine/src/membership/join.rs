@@ -331,19 +331,33 @@ mod tests {
     use abide_sdk::Registry;
 
     use super::*;
-    use crate::driver::{DriverHandle, Event, Query};
+    use crate::driver::{DriverHandle, Event, Events, Query};
     use crate::request::Retention;
+
+    /// The engine of a node that leads meta. The test plays its driver.
+    struct Founder {
+        engine: Engine,
+        events: Events,
+        host: Host,
+    }
+
+    impl Founder {
+        fn new() -> Self {
+            let registry = Registry::builder().build();
+            let (driver, events) = DriverHandle::new(16);
+            let host = Host::start(registry.clone(), driver.clone(), HostSettings::default()).unwrap();
+            let retention = Retention { completed_ms: 0, journal_ms: 0, workflow_ms: 0 };
+            let cluster = Cluster::new(NodeId(1));
+            cluster.leads(PartitionId::META, 1, Some(NodeId(1)));
+            let engine = Engine::new(registry, driver, host.handle(), 1, retention, cluster, None);
+            Self { engine, events, host }
+        }
+    }
 
     /// The refusal must be retryable, because a final one would stop the joining node.
     #[tokio::test]
     async fn join_before_founding_gets_retryable_refusal() {
-        let registry = Registry::builder().build();
-        let (driver, events) = DriverHandle::new(16);
-        let host = Host::start(registry.clone(), driver.clone(), HostSettings::default()).unwrap();
-        let retention = Retention { completed_ms: 0, journal_ms: 0, workflow_ms: 0 };
-        let cluster = Cluster::new(NodeId(1));
-        cluster.leads(PartitionId::META, 1, Some(NodeId(1)));
-        let engine = Engine::new(registry, driver, host.handle(), 1, retention, cluster, None);
+        let Founder { engine, events, host: _host } = Founder::new();
         assert_eq!(admit_node(&engine, Join::default()).await.unwrap_err(), Refusal::NotLeader);
         assert!(events.events[0].try_recv().is_err(), "the request must not reach the driver");
     }
@@ -371,13 +385,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn founder_after_its_answer_waits_for_the_tables() {
-        let registry = Registry::builder().build();
-        let (driver, events) = DriverHandle::new(16);
-        let host = Host::start(registry.clone(), driver.clone(), HostSettings::default()).unwrap();
-        let retention = Retention { completed_ms: 0, journal_ms: 0, workflow_ms: 0 };
-        let cluster = Cluster::new(NodeId(1));
-        cluster.leads(PartitionId::META, 1, Some(NodeId(1)));
-        let engine = Engine::new(registry, driver, host.handle(), 1, retention, cluster.clone(), None);
+        let Founder { engine, events, host: _host } = Founder::new();
+        let cluster = engine.cluster().clone();
         let founding = tokio::spawn(async move { found(&engine, "c", 1, NodeInfo::default(), 3).await });
         let until_idle = || tokio::time::sleep(Duration::from_millis(1));
 
@@ -395,13 +404,8 @@ mod tests {
     /// A founder may be killed between founding the cluster and storing the setting.
     #[tokio::test]
     async fn founder_sets_replication_factor_if_missing() {
-        let registry = Registry::builder().build();
-        let (driver, events) = DriverHandle::new(16);
-        let host = Host::start(registry.clone(), driver.clone(), HostSettings::default()).unwrap();
-        let retention = Retention { completed_ms: 0, journal_ms: 0, workflow_ms: 0 };
-        let cluster = Cluster::new(NodeId(1));
-        cluster.leads(PartitionId::META, 1, Some(NodeId(1)));
-        let engine = Engine::new(registry, driver, host.handle(), 1, retention, cluster.clone(), None);
+        let Founder { engine, events, host: _host } = Founder::new();
+        let cluster = engine.cluster().clone();
         let nodes = || [(NodeId(1), NodeRow::default())].into();
         let settings = |value: &str| [(REPLICATION_FACTOR.name.to_owned(), value.to_owned())].into();
         for (wanted, requested, expected) in [

@@ -80,6 +80,23 @@ async fn last_node_of_a_larger_cluster_saves_a_last_cut() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn last_node_of_a_larger_cluster_starts_its_heartbeat() {
+    let folder = tempfile::tempdir().unwrap();
+    let place = folder.path().display().to_string();
+    let founder = small_vault(&place, "never").env("ABIDE_SNAPSHOT__HEARTBEAT", "0s");
+    let first = founder.start();
+    let joiner = small_vault(&place, "never").env("ABIDE_JOIN", first.peer.clone());
+    let second = joiner.start();
+    let has_heartbeat = || fs::read_dir(&place).unwrap().any(|entry| entry.unwrap().path().join("heartbeat").exists());
+    let cli = Cli::new(ABIDE, &second);
+    cli.ok("cluster nodes drain n1 --wait");
+    assert!(!has_heartbeat());
+
+    cli.ok("cluster nodes remove n1 -y");
+    wait::until("the store has a heartbeat", || async { has_heartbeat().then_some(()).ok_or(()) }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn rollback_of_an_erasure_survives_the_next_restore() {
     let folder = tempfile::tempdir().unwrap();
     let place = folder.path().display().to_string();
