@@ -4,9 +4,11 @@ The test fails unless memory, folders, open files and p99 reach a plateau, and e
 """
 
 import argparse
+import json
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from math import inf
 from pathlib import Path
 from shutil import copy
 from threading import Event
@@ -22,6 +24,9 @@ NODES = 3
 # Simultaneous calls share their commits, so the same CPU time moves more data.
 BURST_CALLS = 64
 SNAPSHOT_SECONDS = 60
+# Covers the last timers of the load and the retention of their results.
+EXPIRY_SECONDS = 180
+EXPIRING_LISTS = {"keys": "/services/Receipt/keys?limit=1", "invocations": "/invocations?limit=1"}
 SETTINGS = [
     "--retention.completed=1m",
     "--retention.journal=1m",
@@ -47,6 +52,8 @@ def parse_arguments() -> argparse.Namespace:
     arguments = parser.parse_args()
     if arguments.seconds < plateau.WINDOWS_MIN * arguments.window or arguments.seconds % arguments.window:
         parser.error(f"--seconds is a multiple of --window, and at least {plateau.WINDOWS_MIN} windows")
+    if arguments.rate * arguments.window < BURST_CALLS:
+        parser.error(f"--rate times --window is at least {BURST_CALLS}, so that each window has a burst")
     return arguments
 
 
@@ -90,11 +97,21 @@ def check_metrics(metrics: str) -> list[str]:
         if not any(gauges(metrics, name)):
             faults.append(f"{name} is 0")
     for name in ("abide_snapshot_failures_total", "abide_dead_letters"):
-        if any(gauges(metrics, name)):
-            faults.append(f"{name} is above 0")
-    if max(gauges(metrics, "abide_snapshot_cut_age_seconds"), default=0) > 3 * SNAPSHOT_SECONDS:
+        if set(gauges(metrics, name)) != {0}:
+            faults.append(f"{name} is missing or above 0")
+    if max(gauges(metrics, "abide_snapshot_cut_age_seconds"), default=inf) > 3 * SNAPSHOT_SECONDS:
         faults.append("the snapshots have stopped")
     return faults
+
+
+def check_expiry(node: ClusterNode) -> list[str]:
+    """Waits until the load's receipts and results are gone. They are too small to show in the curves."""
+    deadline = time.monotonic() + EXPIRY_SECONDS
+    while True:
+        remaining = [path for name, path in EXPIRING_LISTS.items() if json.loads(node.request(node.admin + path))[name]]
+        if not remaining or time.monotonic() > deadline:
+            return [f"{path} is not empty {EXPIRY_SECONDS} s after the load" for path in remaining]
+        time.sleep(1)
 
 
 def soak(run: Run, scratch: str, out: Path) -> list[str]:
@@ -112,12 +129,13 @@ def soak(run: Run, scratch: str, out: Path) -> list[str]:
         with ThreadPoolExecutor() as pool:
             visits = pool.submit(visit_until, stop, [node.ingress for node in nodes], last_third)
             try:
-                run.apply(nodes, daemons, out / "soak.jsonl")
+                run.apply(nodes, daemons, out / "soak.jsonl", companion=visits)
             finally:
                 stop.set()
         metrics = "\n".join(node.request(f"{node.admin}/metrics") for node in nodes)
+        faults = check_expiry(nodes[0])
     (out / "metrics.txt").write_text(metrics)
-    faults = check_curves(run.windows) + check_metrics(metrics)
+    faults += check_curves(run.windows) + check_metrics(metrics)
     print(f"\n{run.total.calls:,} calls. In the last third:")
     # A cluster whose background work has stopped may have flat curves too.
     for name, count in visits.result().items():

@@ -45,7 +45,9 @@ def count_changes(ingress: str, path: str) -> int:
             if not line or line.startswith((b"event: error", b"event: failure")):
                 raise ComparisonError(f"the watch of {path} has failed")
             results += line.startswith(b"data: ")
-    return max(0, results - 1)
+    if results == 0:
+        raise ComparisonError(f"the watch of {path} has sent no result in {WATCH_SECONDS} s")
+    return results - 1
 
 
 def visit(ingress: str) -> dict[str, int]:
@@ -62,12 +64,13 @@ def visit(ingress: str) -> dict[str, int]:
 
 
 def visit_until(stop: Event, ingresses: list[str], counted_from: float) -> Counter[str]:
-    """Returns the sums of the visits that end after the monotonic time `counted_from`."""
+    """Returns the sums, by node, of the visits that end after the monotonic time `counted_from`."""
     sums: Counter[str] = Counter()
     in_turn = cycle(ingresses)
     while True:
+        ingress = next(in_turn)
         try:
-            counts = visit(next(in_turn))
+            counts = {f"{name} at {ingress}": count for name, count in visit(ingress).items()}
         except (OSError, HTTPException) as error:
             raise ComparisonError(f"a reader has failed: {error!r}") from error
         sums.update(counts if time.monotonic() > counted_from else dict.fromkeys(counts, 0))

@@ -7,8 +7,10 @@ import re
 import shlex
 import subprocess
 import sys
+from concurrent.futures import Future
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
+from typing import Any
 
 from hosts import ComparisonError, Daemon
 from servers import ClusterNode
@@ -142,8 +144,8 @@ class Run:
     windows: list[Window] = field(default_factory=list)
     total: Period = field(init=False)
 
-    def apply(self, nodes: list[ClusterNode], daemons: list[Daemon], log: Path) -> None:
-        """Also writes each window to `log`, as a line of JSON."""
+    def apply(self, nodes: list[ClusterNode], daemons: list[Daemon], log: Path, companion: Future[Any] | None = None) -> None:
+        """Also writes each window to `log`, as a line of JSON. An error of `companion` ends the load."""
         with (
             log.open("w", buffering=1) as file,
             subprocess.Popen(self.load.command(nodes), stdout=subprocess.PIPE, text=True) as generator,
@@ -165,6 +167,8 @@ class Run:
                     print(window, file=sys.stderr)
                     print(json.dumps(asdict(window)), file=file)
                     before = window.after
+                    if companion and companion.done():
+                        companion.result()
                 self.total = Period(**json.loads(next_line()))
             finally:
                 generator.kill()
