@@ -151,7 +151,10 @@ fn schedule_operations_change_its_status() {
     let world = Headless::default();
     let engine = world.engine.clone();
     runtime().block_on(async {
-        let hourly = Schedule::cron("hourly", "@hourly").call("Counter", "add").key("a").input(&3);
+        // A run during the test would change the counts.
+        let distant_minute = (clock::now().0 / MINUTE + 30) % 60;
+        let pattern = format!("{distant_minute} * * * *");
+        let hourly = Schedule::cron("hourly", &pattern).call("Counter", "add").key("a").input(&3);
         assert_eq!(engine.schedules().declare(hourly.clone()).await, Ok(Declared::Created));
         assert_eq!(engine.schedules().declare(hourly.clone()).await, Ok(Declared::Unchanged));
         let past = Schedule::at("launch", "2020-01-01T00:00:00Z").call("Counter", "add").key("a").input(&3);
