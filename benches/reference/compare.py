@@ -12,7 +12,7 @@ import sys
 from contextlib import ExitStack
 from dataclasses import dataclass
 
-from hosts import TARGET, ComparisonError, Host, run_script
+from hosts import TARGET, ComparisonError, Host, exit_if_only_checking, run_script
 from loads import Figures, Workload, fill, workloads
 from servers import ABIDE, RESTATE, ClusterNode, Server
 
@@ -85,6 +85,7 @@ def report(comparisons: list[Comparison]) -> None:
 
 def main() -> None:
     arguments = parse_arguments()
+    exit_if_only_checking()
     hosts = [Host(name) for name in arguments.hosts] or [Host(None)]
     folder = arguments.scratch or ("." if arguments.hosts else str(TARGET))
     comparisons = []

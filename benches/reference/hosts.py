@@ -24,9 +24,24 @@ class ComparisonError(Exception):
     """The comparison cannot continue."""
 
 
+def exit_if_only_checking() -> None:
+    """Ends the run of arguments.sh, which comes before the programs and libraries are installed."""
+    if status := os.environ.get("VALID_ARGUMENTS_STATUS"):
+        sys.exit(int(status))
+
+
+def hang_up(_number: int, _frame: object) -> None:
+    # Both the shell and the kernel send the signal, and the second one must not end the cleanup.
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    raise KeyboardInterrupt
+
+
 def run_script(main: Callable[[], None]) -> None:
     """Runs `main` so that it cleans up after a signal, and prints its error without a traceback."""
     signal.signal(signal.SIGTERM, signal.default_int_handler)
+    # A run under nohup continues without its terminal.
+    if signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:
+        signal.signal(signal.SIGHUP, hang_up)
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     try:

@@ -17,7 +17,14 @@ from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from hosts import PROGRAMS, TARGET, ComparisonError, Host, run_script
+from hosts import (
+    PROGRAMS,
+    TARGET,
+    ComparisonError,
+    Host,
+    exit_if_only_checking,
+    run_script,
+)
 from measures import MINUTE, last_rate, plot, table
 from memory_cap import MemoryCap
 from servers import ABIDE, RESTATE, ClusterNode, Server, native
@@ -65,7 +72,7 @@ def parse_arguments(contest: Contest, words: list[str]) -> argparse.Namespace:
         parser.add_argument("--emulate-cap", action="store_true", help="evict cached files instead of using systemd")
     arguments = parser.parse_args(words)
     if arguments.seconds % arguments.window or MINUTE % arguments.window:
-        parser.error("--window must divide both --seconds and 60")
+        parser.error(f"--window ({arguments.window}) must divide both --seconds ({arguments.seconds}) and {MINUTE}")
     if "open" in arguments.loads and "closed" not in arguments.loads and arguments.rate is None:
         parser.error("`open` needs `closed` or --rate")
     return arguments
@@ -95,6 +102,9 @@ class Series:
         """Applies a load to each server. Writes files whose names begin with `stem`, and returns a table."""
         load = self.load(name)
         title = f"{load}, cluster of {len(self.nodes)}" + (f", {cap}" if cap else "")
+        # An interrupted run must not leave its samples beside the results of an earlier one.
+        for suffix in (".md", ".svg", "-abide.jsonl", "-baseline.jsonl", "-restate.jsonl"):
+            Path(f"{stem}{suffix}").unlink(missing_ok=True)
         runs = self.runs[name] = {}
         for server in self.contest.servers:
             print(f"{server.name}: {title}", file=sys.stderr)
@@ -116,6 +126,7 @@ def main() -> None:
     kind, *words = sys.argv[1:]
     contest = contest_of(kind)
     arguments = parse_arguments(contest, words)
+    exit_if_only_checking()
     arguments.out.mkdir(parents=True, exist_ok=True)
     host = Host(None, contest.programs)
     caps = {"large": MemoryCap(arguments.cap_mib, arguments.emulate_cap)} if "large" in arguments.loads else {}

@@ -3,9 +3,6 @@
 from dataclasses import dataclass
 from pathlib import Path
 
-# The lints run without Matplotlib.
-from matplotlib import figure, rcParams  # type: ignore[import-not-found, unused-ignore]
-
 LINE_STYLES = ("solid", "dashed", "dotted")
 SECONDS_AXIS_MAX = 180
 
@@ -19,6 +16,9 @@ class Curve:
 
 def draw(path: Path, title: str, panels: dict[str, list[Curve]]) -> None:
     """Writes an SVG file with the `panels` below each other. Each key labels an axis."""
+    # The lints and the check of arguments run without Matplotlib.
+    from matplotlib import figure, rcParams  # type: ignore[import-not-found, unused-ignore]
+
     # Text stays text, and equal figures give equal files.
     rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "abide"})
     end = max(curve.seconds[-1] for curves in panels.values() for curve in curves)

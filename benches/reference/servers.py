@@ -126,7 +126,7 @@ class Server:
             servers = []
             for node in nodes:
                 stack.callback(node.host.run, f"rm -rf {shlex.quote(node.data)}")
-                started = node.host.started(f"{self.name}-{node.number}", [*prefix, *self.command(node, nodes)])
+                started = node.host.started(f"{self.name}-{node.number + 1}", [*prefix, *self.command(node, nodes)])
                 servers.append(stack.enter_context(started))
             # A program whose port is taken ends at once. The load must not reach the port's owner.
             time.sleep(2)

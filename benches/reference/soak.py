@@ -14,7 +14,7 @@ from shutil import copy
 from threading import Event
 
 import plateau
-from hosts import TARGET, ComparisonError, Host, run_script
+from hosts import TARGET, ComparisonError, Host, exit_if_only_checking, run_script
 from plots import Curve, draw
 from servers import ClusterNode, gauges, native
 from visitors import visit_until
@@ -51,9 +51,9 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--out", type=Path, default=TARGET / "soak", help="for the results (default: target/soak)")
     arguments = parser.parse_args()
     if arguments.seconds < plateau.WINDOWS_MIN * arguments.window or arguments.seconds % arguments.window:
-        parser.error(f"--seconds is a multiple of --window, and at least {plateau.WINDOWS_MIN} windows")
+        parser.error(f"--seconds must be {plateau.WINDOWS_MIN} or more whole windows; --window is {arguments.window}")
     if arguments.rate * arguments.window < BURST_CALLS:
-        parser.error(f"--rate times --window is at least {BURST_CALLS}, so that each window has a burst")
+        parser.error(f"--rate ({arguments.rate}) times --window must be at least one burst of {BURST_CALLS} calls")
     return arguments
 
 
@@ -106,6 +106,7 @@ def check_metrics(metrics: str) -> list[str]:
 
 def check_expiry(node: ClusterNode) -> list[str]:
     """Waits until the load's receipts and results are gone. They are too small to show in the curves."""
+    print(f"The test waits up to {EXPIRY_SECONDS} s for results and objects to expire.", flush=True)
     deadline = time.monotonic() + EXPIRY_SECONDS
     while True:
         remaining = [path for name, path in EXPIRING_LISTS.items() if json.loads(node.request(node.admin + path))[name]]
@@ -149,7 +150,11 @@ def soak(run: Run, scratch: str, out: Path) -> list[str]:
 
 def main() -> None:
     arguments = parse_arguments()
+    exit_if_only_checking()
     arguments.out.mkdir(parents=True, exist_ok=True)
+    # An interrupted run must not leave its samples beside the results of an earlier one.
+    for name in ("soak.jsonl", "soak.svg", "metrics.txt"):
+        (arguments.out / name).unlink(missing_ok=True)
     run = Run(Load(arguments.orders, arguments.seconds, arguments.window, rate=arguments.rate, burst=BURST_CALLS))
     try:
         faults = soak(run, arguments.scratch, arguments.out)
@@ -159,6 +164,7 @@ def main() -> None:
             print(f"\nCurves, samples and logs are in {arguments.out}", flush=True)
     if faults:
         raise ComparisonError("the soak test has failed:\n" + "\n".join(faults))
+    print("The soak test has passed.")
 
 
 if __name__ == "__main__":

@@ -14,8 +14,14 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-from confluent_kafka import Producer  # type: ignore[import-not-found, unused-ignore]
-from hosts import LOOPBACK, TARGET, ComparisonError, Host, run_script
+from hosts import (
+    LOOPBACK,
+    TARGET,
+    ComparisonError,
+    Host,
+    exit_if_only_checking,
+    run_script,
+)
 from servers import ABIDE, READY_SECONDS_MAX, RESTATE, SERVICE_PORT, ClusterNode, Server
 
 LIBRARIES = Path(__file__).resolve().parents[2] / "tests/e2e/services/kafka/target/dependency"
@@ -63,6 +69,9 @@ def broker(host: Host) -> Iterator[None]:
 
 def fill(records: int, keys: int) -> None:
     settings = {"bootstrap.servers": BROKER, "queue.buffering.max.messages": records, "log_level": 0}
+    # The lints and the check of arguments run without this library.
+    from confluent_kafka import Producer  # type: ignore[import-not-found, unused-ignore]
+
     producer = Producer({**settings, "enable.idempotence": True})
     for number in range(records):
         producer.produce(TOPIC, key=f"k{number % keys}", value="1")
@@ -104,6 +113,7 @@ def measure(server: Server, nodes: list[ClusterNode], records: int, keys: int) -
 
 def main() -> None:
     arguments = parse_arguments()
+    exit_if_only_checking()
     host = Host(None)
     with host.prepared(arguments.scratch), broker(host):
         fill(arguments.records, arguments.keys)

@@ -23,8 +23,8 @@ TICK_US = 10_000
 
 
 def positive(text: str) -> int:
-    if int(text) < 1:
-        raise argparse.ArgumentTypeError("must be at least 1")
+    if not text.replace("_", "").isdecimal() or int(text) < 1:
+        raise argparse.ArgumentTypeError("must be a positive integer")
     return int(text)
 
 
