@@ -5,6 +5,6 @@ valid_status=100
 # Exits if the Python script $1 prints its help or refuses the other arguments, so that neither waits for a build.
 check_arguments() {
     local status=0
-    VALID_ARGUMENTS_STATUS=$valid_status "${PYTHON:-python3}" -B "$@" || status=$?
+    VALID_ARGUMENTS_STATUS=$valid_status python3 -B "$@" || status=$?
     [ "$status" -eq "$valid_status" ] || exit "$status"
 }

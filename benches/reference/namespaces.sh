@@ -3,6 +3,9 @@
 # takes DELAY_US (500) µs in each direction. Needs root, iproute2, ping and sshd. Arguments go to reference.sh.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
+# shellcheck source=benches/reference/arguments.sh
+source "$here/arguments.sh"
+check_arguments "$here/compare.py" "$@"
 # shellcheck source=benches/reference/programs.sh
 source "$here/programs.sh"
 if [ "$$" != 1 ] || [ -z "${REFERENCE_ISOLATED:-}" ]; then

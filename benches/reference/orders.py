@@ -15,6 +15,7 @@ import os
 import sys
 from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
+from itertools import product
 from pathlib import Path
 
 from hosts import (
@@ -33,6 +34,7 @@ from windows import Load, Run, positive
 LARGE_FACTOR = 10
 FLOW_ORDERS = 100
 FLOW_LINES = 2_000
+RESULT_SUFFIXES = (".md", ".svg", "-abide.jsonl", "-baseline.jsonl", "-restate.jsonl")
 
 
 @dataclass(frozen=True)
@@ -102,9 +104,6 @@ class Series:
         """Applies a load to each server. Writes files whose names begin with `stem`, and returns a table."""
         load = self.load(name)
         title = f"{load}, cluster of {len(self.nodes)}" + (f", {cap}" if cap else "")
-        # An interrupted run must not leave its samples beside the results of an earlier one.
-        for suffix in (".md", ".svg", "-abide.jsonl", "-baseline.jsonl", "-restate.jsonl"):
-            Path(f"{stem}{suffix}").unlink(missing_ok=True)
         runs = self.runs[name] = {}
         for server in self.contest.servers:
             print(f"{server.name}: {title}", file=sys.stderr)
@@ -132,9 +131,13 @@ def main() -> None:
     caps = {"large": MemoryCap(arguments.cap_mib, arguments.emulate_cap)} if "large" in arguments.loads else {}
     for cap in caps.values():
         cap.check(host)
+    sizes = [arguments.nodes] if arguments.nodes else [1, 3]
+    # An interrupted run must not leave its samples beside the results of an earlier one.
+    for name, size, suffix in product(arguments.loads, sizes, RESULT_SUFFIXES):
+        (arguments.out / f"{kind}-{name}-{size}{suffix}").unlink(missing_ok=True)
     faults = []
     with host.prepared(arguments.scratch):
-        for size in [arguments.nodes] if arguments.nodes else [1, 3]:
+        for size in sizes:
             series = Series(contest, arguments, [ClusterNode(host, number) for number in range(size)])
             for name in sorted(set(arguments.loads), key=contest.loads.index):
                 stem = arguments.out / f"{kind}-{name}-{size}"

@@ -28,7 +28,7 @@ class ClusterNode:
     def __init__(self, host: Host, number: int) -> None:
         self.host = host
         self.number = number
-        self.data = f"{host.folder}/data-{number}"
+        self.data = f"{host.folder}/data-{number + 1}"
         self.ingress = f"{host.address}:{INGRESS_PORT + number}"
         self.peer = f"{host.address}:{PEER_PORT + number}"
         self.admin = f"{LOOPBACK}:{ADMIN_PORT + number}"
@@ -55,7 +55,7 @@ def restate_command(node: ClusterNode, nodes: list[ClusterNode]) -> list[str]:
         f"RESTATE_ADMIN__BIND_ADDRESS={node.admin}",
         *node.host.programs["RESTATE"],
         "--listen-mode=tcp",
-        f"--node-name=n{node.number}",
+        f"--node-name=n{node.number + 1}",
         f"--base-dir={node.data}",
         f"--bind-address={node.peer}",
         f"--advertised-address=http://{node.peer}",

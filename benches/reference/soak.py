@@ -50,10 +50,12 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--scratch", default=str(TARGET), help="parent of the data (default: target)")
     parser.add_argument("--out", type=Path, default=TARGET / "soak", help="for the results (default: target/soak)")
     arguments = parser.parse_args()
-    if arguments.seconds < plateau.WINDOWS_MIN * arguments.window or arguments.seconds % arguments.window:
-        parser.error(f"--seconds must be {plateau.WINDOWS_MIN} or more whole windows; --window is {arguments.window}")
+    seconds_min = plateau.WINDOWS_MIN * arguments.window
+    if arguments.seconds < seconds_min or arguments.seconds % arguments.window:
+        parser.error(f"--seconds must be a multiple of --window ({arguments.window}), and at least {seconds_min}")
+    # Each window needs a burst.
     if arguments.rate * arguments.window < BURST_CALLS:
-        parser.error(f"--rate ({arguments.rate}) times --window must be at least one burst of {BURST_CALLS} calls")
+        parser.error(f"--rate ({arguments.rate}) times --window ({arguments.window}) must be at least {BURST_CALLS}")
     return arguments
 
 
@@ -153,8 +155,9 @@ def main() -> None:
     exit_if_only_checking()
     arguments.out.mkdir(parents=True, exist_ok=True)
     # An interrupted run must not leave its samples beside the results of an earlier one.
-    for name in ("soak.jsonl", "soak.svg", "metrics.txt"):
-        (arguments.out / name).unlink(missing_ok=True)
+    for pattern in ("soak.jsonl", "soak.svg", "metrics.txt", "node-?.log"):
+        for path in arguments.out.glob(pattern):
+            path.unlink()
     run = Run(Load(arguments.orders, arguments.seconds, arguments.window, rate=arguments.rate, burst=BURST_CALLS))
     try:
         faults = soak(run, arguments.scratch, arguments.out)

@@ -23,7 +23,7 @@ TICK_US = 10_000
 
 
 def positive(text: str) -> int:
-    if not text.replace("_", "").isdecimal() or int(text) < 1:
+    if not re.fullmatch(r"\d+(_\d+)*", text) or int(text) < 1:
         raise argparse.ArgumentTypeError("must be a positive integer")
     return int(text)
 
