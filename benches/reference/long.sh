@@ -19,3 +19,5 @@ if [ -z "${PYTHON:-}" ]; then
     [ -x "$repository/target/plots/bin/pip" ] || python3 -m venv "$repository/target/plots"
     "$PYTHON" -m pip install --quiet --disable-pip-version-check matplotlib==3.11.2
 fi
+# The scripts import it only after their load, which may take hours.
+"$PYTHON" -c "import matplotlib"

@@ -132,11 +132,11 @@ def main() -> None:
     for cap in caps.values():
         cap.check(host)
     sizes = [arguments.nodes] if arguments.nodes else [1, 3]
-    # An interrupted run must not leave its samples beside the results of an earlier one.
-    for name, size, suffix in product(arguments.loads, sizes, RESULT_SUFFIXES):
-        (arguments.out / f"{kind}-{name}-{size}{suffix}").unlink(missing_ok=True)
     faults = []
     with host.prepared(arguments.scratch):
+        # An interrupted run must not leave its samples beside the results of an earlier one.
+        for name, size, suffix in product(arguments.loads, sizes, RESULT_SUFFIXES):
+            (arguments.out / f"{kind}-{name}-{size}{suffix}").unlink(missing_ok=True)
         for size in sizes:
             series = Series(contest, arguments, [ClusterNode(host, number) for number in range(size)])
             for name in sorted(set(arguments.loads), key=contest.loads.index):

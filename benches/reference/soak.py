@@ -121,6 +121,10 @@ def soak(run: Run, scratch: str, out: Path) -> list[str]:
     """Applies the load, and returns the faults."""
     host = Host(None, ["SOAK"])
     with host.prepared(scratch), ExitStack() as stack:
+        # An interrupted run must not leave its samples beside the results of an earlier one.
+        for pattern in ("soak.jsonl", "soak.svg", "metrics.txt", "node-?.log"):
+            for path in out.glob(pattern):
+                path.unlink()
         stack.callback(lambda: [copy(log, out) for log in Path(host.folder).glob("*.log")])
         host.programs["SOAK"] += [*SETTINGS, f"--snapshot.to={host.folder}/snapshots"]
         nodes = [ClusterNode(host, number) for number in range(NODES)]
@@ -154,10 +158,6 @@ def main() -> None:
     arguments = parse_arguments()
     exit_if_only_checking()
     arguments.out.mkdir(parents=True, exist_ok=True)
-    # An interrupted run must not leave its samples beside the results of an earlier one.
-    for pattern in ("soak.jsonl", "soak.svg", "metrics.txt", "node-?.log"):
-        for path in arguments.out.glob(pattern):
-            path.unlink()
     run = Run(Load(arguments.orders, arguments.seconds, arguments.window, rate=arguments.rate, burst=BURST_CALLS))
     try:
         faults = soak(run, arguments.scratch, arguments.out)
