@@ -15,9 +15,9 @@ import os
 import sys
 from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
-from itertools import product
 from pathlib import Path
 
+import results
 from hosts import (
     PROGRAMS,
     TARGET,
@@ -34,7 +34,6 @@ from windows import Load, Run, positive
 LARGE_FACTOR = 10
 FLOW_ORDERS = 100
 FLOW_LINES = 2_000
-RESULT_SUFFIXES = (".md", ".svg", "-abide.jsonl", "-baseline.jsonl", "-restate.jsonl")
 
 
 @dataclass(frozen=True)
@@ -68,7 +67,7 @@ def parse_arguments(contest: Contest, words: list[str]) -> argparse.Namespace:
     parser.add_argument("--no-fill", action="store_true", help="create each order at its first call, during the load")
     parser.add_argument("--rate", type=positive, help="calls per second of `open`")
     parser.add_argument("--scratch", default=str(TARGET), help="parent of the data (default: target)")
-    parser.add_argument("--out", type=Path, default=TARGET / "orders", help="for the results (default: target/orders)")
+    parser.add_argument("--out", type=Path, default=TARGET / "orders", help="parent of the results (default: target/orders)")
     if "large" in contest.loads:
         parser.add_argument("--cap-mib", type=positive, default=1_024, help="per node in `large` (default: 1024)")
         parser.add_argument("--emulate-cap", action="store_true", help="evict cached files instead of using systemd")
@@ -126,7 +125,6 @@ def main() -> None:
     contest = contest_of(kind)
     arguments = parse_arguments(contest, words)
     exit_if_only_checking()
-    arguments.out.mkdir(parents=True, exist_ok=True)
     host = Host(None, contest.programs)
     caps = {"large": MemoryCap(arguments.cap_mib, arguments.emulate_cap)} if "large" in arguments.loads else {}
     for cap in caps.values():
@@ -134,18 +132,16 @@ def main() -> None:
     sizes = [arguments.nodes] if arguments.nodes else [1, 3]
     faults = []
     with host.prepared(arguments.scratch):
-        # An interrupted run must not leave its samples beside the results of an earlier one.
-        for name, size, suffix in product(arguments.loads, sizes, RESULT_SUFFIXES):
-            (arguments.out / f"{kind}-{name}-{size}{suffix}").unlink(missing_ok=True)
+        out = results.create_folder(arguments.out)
         for size in sizes:
             series = Series(contest, arguments, [ClusterNode(host, number) for number in range(size)])
             for name in sorted(set(arguments.loads), key=contest.loads.index):
-                stem = arguments.out / f"{kind}-{name}-{size}"
+                stem = out / f"{kind}-{name}-{size}"
                 text = series.measure(name, caps.get(name), stem)
                 stem.with_suffix(".md").write_text(text)
                 print(text, flush=True)
                 faults += [f"{stem.name}: {server}" for server, run in series.runs[name].items() if run.total.errors]
-    print(f"Tables, plots and samples are in {arguments.out}", flush=True)
+    print(f"Tables, plots and samples are in {out}", flush=True)
     if faults:
         raise ComparisonError("calls failed, or the server could not keep the rate, in:\n" + "\n".join(faults))
 

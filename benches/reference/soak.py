@@ -14,6 +14,7 @@ from shutil import copy
 from threading import Event
 
 import plateau
+import results
 from hosts import TARGET, ComparisonError, Host, exit_if_only_checking, run_script
 from plots import Curve, draw
 from servers import ClusterNode, gauges, native
@@ -48,7 +49,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--rate", type=positive, default=32, help="calls per second (default: 32)")
     parser.add_argument("--orders", type=positive, default=2_000, help="objects of 2 KB (default: 2000)")
     parser.add_argument("--scratch", default=str(TARGET), help="parent of the data (default: target)")
-    parser.add_argument("--out", type=Path, default=TARGET / "soak", help="for the results (default: target/soak)")
+    parser.add_argument("--out", type=Path, default=TARGET / "soak", help="parent of the results (default: target/soak)")
     arguments = parser.parse_args()
     seconds_min = plateau.WINDOWS_MIN * arguments.window
     if arguments.seconds < seconds_min or arguments.seconds % arguments.window:
@@ -121,10 +122,6 @@ def soak(run: Run, scratch: str, out: Path) -> list[str]:
     """Applies the load, and returns the faults."""
     host = Host(None, ["SOAK"])
     with host.prepared(scratch), ExitStack() as stack:
-        # An interrupted run must not leave its samples beside the results of an earlier one.
-        for pattern in ("soak.jsonl", "soak.svg", "metrics.txt", "node-?.log"):
-            for path in out.glob(pattern):
-                path.unlink()
         stack.callback(lambda: [copy(log, out) for log in Path(host.folder).glob("*.log")])
         host.programs["SOAK"] += [*SETTINGS, f"--snapshot.to={host.folder}/snapshots"]
         nodes = [ClusterNode(host, number) for number in range(NODES)]
@@ -157,14 +154,14 @@ def soak(run: Run, scratch: str, out: Path) -> list[str]:
 def main() -> None:
     arguments = parse_arguments()
     exit_if_only_checking()
-    arguments.out.mkdir(parents=True, exist_ok=True)
+    out = results.create_folder(arguments.out)
     run = Run(Load(arguments.orders, arguments.seconds, arguments.window, rate=arguments.rate, burst=BURST_CALLS))
     try:
-        faults = soak(run, arguments.scratch, arguments.out)
+        faults = soak(run, arguments.scratch, out)
     finally:
         if run.windows:
-            draw(arguments.out / "soak.svg", f"Three nodes at {arguments.rate:,} calls a second", panels(run.windows))
-            print(f"\nCurves, samples and logs are in {arguments.out}", flush=True)
+            draw(out / "soak.svg", f"Three nodes at {arguments.rate:,} calls a second", panels(run.windows))
+            print(f"\nCurves, samples and logs are in {out}", flush=True)
     if faults:
         raise ComparisonError("the soak test has failed:\n" + "\n".join(faults))
     print("The soak test has passed.")
