@@ -225,6 +225,14 @@ impl<'v> Txn<'v> {
         }
     }
 
+    /// Returns whether a row exists, without decoding it.
+    pub(crate) fn contains(&self, key: &RowKey) -> Result<bool, ReadError> {
+        match self.writes.get(key) {
+            Some(op) => Ok(!matches!(op, WriteOp::Delete)),
+            None => Ok(self.view.get_raw(key)?.is_some()),
+        }
+    }
+
     /// Returns a row as it was before this command.
     pub(crate) fn get_before<T: Table>(&self, key: &T::Key) -> Result<Option<T::Value>, ReadError> {
         self.view.get::<T>(key)

@@ -135,7 +135,12 @@ fn lane_of(
         ids.extend(InvocationId::from_bytes(&slot.invocation));
         if ids.len() > QUEUE_MAX { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     };
-    if class == Priority::Normal {
+    if class == Priority::Normal && lane.tail == lane.head + 1 {
+        // A new row is usually in memory, whereas a scan always searches the store.
+        let slot = view.get::<Mailboxes>(&(object.clone(), lane.head))?;
+        ids.extend(slot.and_then(|slot| InvocationId::from_bytes(&slot.invocation)));
+        Ok(())
+    } else if class == Priority::Normal {
         let key = |seq| Mailboxes::encode_key(&(object.clone(), seq));
         view.scan_bytes::<Mailboxes>(&key(lane.head), &key(lane.tail), &mut |_, slot| add(slot))
     } else {

@@ -42,3 +42,16 @@ fn acknowledged_messages_are_removed() {
     world.apply(ack(1, 5));
     assert_eq!(numbers(&world), [0_u64; 0]);
 }
+
+#[test]
+fn acknowledgement_around_the_lookup_limit_removes_exactly_its_messages() {
+    for count in super::LOOKUPS_MAX - 1..=super::LOOKUPS_MAX + 1 {
+        let mut world = World::of(0, 2);
+        for n in 1..=count + 2 {
+            send(&mut world, n.into());
+        }
+        world.apply(ack(1, 1));
+        world.apply(ack(1, 1 + count));
+        assert_eq!(numbers(&world), [count + 2]);
+    }
+}
