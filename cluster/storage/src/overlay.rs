@@ -18,8 +18,10 @@ mod tables;
 
 use std::mem;
 use std::ops::{Bound, ControlFlow};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
+use abide_model::table::{Prepared, Table as _};
 use abide_model::view::{RawView, ReadError, RowKey, Write, WriteOp};
 use bytes::Bytes;
 
@@ -47,6 +49,8 @@ pub struct Overlay {
     frozen: Option<Arc<Layer>>,
     base: Arc<dyn StateStore>,
     gaps: Arc<Mutex<GapTracker>>,
+    /// Whether a scan found no prepared turn, and none was written since.
+    has_no_prepared_turns: AtomicBool,
 }
 
 impl Overlay {
@@ -69,6 +73,7 @@ impl Overlay {
             frozen: None,
             base,
             gaps: Arc::default(),
+            has_no_prepared_turns: AtomicBool::new(false),
         }
     }
 
@@ -120,6 +125,9 @@ impl Overlay {
             if self.recent.absorb(&mut write) {
                 continue;
             }
+            if write.key.first() == Some(&Prepared::TAG) {
+                *self.has_no_prepared_turns.get_mut() = false;
+            }
             if indexes::is_index_key(&write.key) {
                 if write.op != WriteOp::Delete {
                     self.note_index_row(&write.key);
@@ -146,6 +154,27 @@ impl Overlay {
     #[must_use]
     pub fn is_buffered(&self, key: &RowKey) -> bool {
         self.recent.get(key).is_some() || self.layers().into_iter().flatten().any(|layer| layer.slots.contains_key(key))
+    }
+
+    /// Returns whether any turn is prepared.
+    ///
+    /// Every linear index query asks this, so a `false` is remembered until [`Overlay::apply`] writes a turn. Call it
+    /// only on the overlay that receives the partition's writes, and never on [`Overlay::stored`].
+    ///
+    /// # Errors
+    /// [`ReadError`] when the store has failed.
+    pub fn has_prepared_turns(&self) -> Result<bool, ReadError> {
+        if self.has_no_prepared_turns.load(Ordering::Relaxed) {
+            return Ok(false);
+        }
+        let (from, to) = Prepared::whole();
+        let mut is_found = false;
+        self.scan_raw(&from, &to, &mut |_, _| {
+            is_found = true;
+            ControlFlow::Break(())
+        })?;
+        self.has_no_prepared_turns.store(!is_found, Ordering::Relaxed);
+        Ok(is_found)
     }
 
     #[must_use]

@@ -231,13 +231,14 @@ impl Requests {
                 Ok(())
             }
             Query::Indexes { partition, freshness, responder } => {
-                let rows = check_read(partition, replicas.view(partition).indexes())?;
+                let view = replicas.view(partition);
+                let rows = check_read(partition, view.indexes())?;
                 let erased = replicas.partition(partition).erasures().hidden_prefixes();
                 let unapplied = match freshness {
-                    Freshness::Linear => {
-                        check_read(partition, abide_inspect::unapplied_parts(replicas.view(partition)))?
+                    Freshness::Linear if check_read(partition, view.has_prepared_turns())? => {
+                        check_read(partition, abide_inspect::unapplied_parts(view))?
                     }
-                    Freshness::Stale | Freshness::Bounded(_) => Vec::new(),
+                    Freshness::Linear | Freshness::Stale | Freshness::Bounded(_) => Vec::new(),
                 };
                 let _ = responder.send(Ok(IndexView { rows, erased, unapplied }));
                 Ok(())

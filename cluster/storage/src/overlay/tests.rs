@@ -161,7 +161,7 @@ impl StateStore for Tombstones {
         })?;
         let removed =
             self.removed.lock().unwrap().range::<[u8], _>((Bound::Included(from), Bound::Excluded(&*last))).count();
-        self.passed.fetch_add(removed, std::sync::atomic::Ordering::Relaxed);
+        self.passed.fetch_add(removed, Ordering::Relaxed);
         Ok(())
     }
 
@@ -190,6 +190,29 @@ fn sweep_resumes_after_its_tombstones() {
     assert_eq!(generations(&store.rows).unwrap(), []);
     assert_eq!(store.removed.lock().unwrap().len(), 2 * SWEEP_ROWS + 1);
     assert_eq!(store.passed.into_inner(), 0, "tombstones were scanned again");
+}
+
+#[test]
+fn prepared_turns_once_absent_need_no_scan_until_one_appears() {
+    let store = Arc::new(Tombstones { rows: MemState::new(), removed: Mutex::default(), passed: AtomicUsize::new(0) });
+    let key = [Prepared::TAG, 1];
+    let mut overlay = Overlay::new(0, store.clone());
+    assert!(!overlay.has_prepared_turns().unwrap());
+    for op in [WriteOp::Insert(Bytes::new()), WriteOp::Delete] {
+        let is_prepared = op != WriteOp::Delete;
+        overlay.apply([Write { key: key[..].into(), op }]);
+        store.write(overlay.freeze().unwrap().writes()).unwrap();
+        overlay.checkpointed();
+        for _ in 0..3 {
+            assert_eq!(overlay.has_prepared_turns().unwrap(), is_prepared);
+            overlay.apply([put("other table")]);
+        }
+    }
+    assert_eq!(store.passed.load(Ordering::Relaxed), 1);
+
+    load_rows(&*store, 0, 1, [(Bytes::copy_from_slice(&key), Bytes::new())]).unwrap();
+    overlay.reopen(0, 1);
+    assert!(overlay.has_prepared_turns().unwrap());
 }
 
 #[test]
