@@ -122,11 +122,11 @@ impl Overlay {
             self.recent.move_into(&mut self.active);
         }
         for mut write in writes {
-            if self.recent.absorb(&mut write) {
-                continue;
-            }
             if write.key.first() == Some(&Prepared::TAG) {
                 *self.has_no_prepared_turns.get_mut() = false;
+            }
+            if self.recent.absorb(&mut write) {
+                continue;
             }
             if indexes::is_index_key(&write.key) {
                 if write.op != WriteOp::Delete {
@@ -158,8 +158,8 @@ impl Overlay {
 
     /// Returns whether any turn is prepared.
     ///
-    /// Every linear index query asks this, so a `false` is remembered until [`Overlay::apply`] writes a turn. Call it
-    /// only on the overlay that receives the partition's writes, and never on [`Overlay::stored`].
+    /// The overlay caches `false`, because every linear index query calls this method. Any write to [`Prepared`] clears
+    /// the cache. Never call this method on [`Overlay::stored`], because that view receives no writes.
     ///
     /// # Errors
     /// [`ReadError`] when the store has failed.

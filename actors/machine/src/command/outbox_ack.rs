@@ -9,7 +9,9 @@ use abide_model::view::ReadError;
 
 use crate::txn::Txn;
 
-/// Messages that are looked up one by one. New rows are usually in memory, whereas a scan always searches the store.
+/// Maximum number of messages that an acknowledgement looks up by key.
+///
+/// A lookup usually finds a new row in memory. A scan always searches the store.
 const LOOKUPS_MAX: u64 = 64;
 
 pub(super) fn apply(txn: &mut Txn<'_>, ack: OutboxAck) -> Result<(), ReadError> {

@@ -135,8 +135,8 @@ fn lane_of(
         ids.extend(InvocationId::from_bytes(&slot.invocation));
         if ids.len() > QUEUE_MAX { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     };
-    if class == Priority::Normal && lane.tail == lane.head + 1 {
-        // A new row is usually in memory, whereas a scan always searches the store.
+    if class == Priority::Normal && lane.len() == 1 {
+        // A lookup usually finds a new row in memory. A scan always searches the store.
         let slot = view.get::<Mailboxes>(&(object.clone(), lane.head))?;
         ids.extend(slot.and_then(|slot| InvocationId::from_bytes(&slot.invocation)));
         Ok(())
