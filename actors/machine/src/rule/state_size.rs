@@ -10,11 +10,15 @@ use abide_model::error::TOO_LARGE;
 use abide_model::id::ObjectId;
 use abide_model::protocol::Failure;
 use abide_model::quota::STATE_BYTES;
-use abide_model::table::{FIELDS_HERE_BYTES_MAX, FieldsPlace, ObjectRow, States, fields_apart};
+use abide_model::table::{FieldsPlace, ObjectRow, States, fields_apart};
 use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use crate::txn::Txn;
+
+/// The bytes that [`has_room`] counts at least for inline state. This number decides how some invalid writes fail, so a
+/// change needs a feature level.
+const INLINE_MARGIN_BYTES: usize = 512;
 
 /// Returns the bytes that a field counts; 0 without a value.
 pub(crate) fn of_field(field: &str, value: Option<&Bytes>) -> u64 {
@@ -38,7 +42,11 @@ pub(crate) fn apart(txn: &Txn<'_>, object: &ObjectId, row: &ObjectRow) -> Result
 /// Returns whether `added` more bytes certainly fit. Reads nothing, and decides nearly all writes.
 pub(crate) fn has_room(txn: &Txn<'_>, row: &ObjectRow, added: u64) -> bool {
     let is_known = matches!(row.fields, Some(FieldsPlace::Here(_))) || row.state_bytes > 0 || row.is_stateless();
-    !txn.has_quotas() || is_known && row.state_bytes + FIELDS_HERE_BYTES_MAX as u64 + added <= txn.quotas.state_bytes
+    let inline_bytes = match &row.fields {
+        Some(FieldsPlace::Here(fields)) => fields.len().max(INLINE_MARGIN_BYTES),
+        _ => INLINE_MARGIN_BYTES,
+    };
+    !txn.has_quotas() || is_known && row.state_bytes + inline_bytes as u64 + added <= txn.quotas.state_bytes
 }
 
 /// Returns the failure for `changes` if they grow the state past its limit. With `replace`, all other fields are

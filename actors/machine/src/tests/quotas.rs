@@ -7,7 +7,7 @@ use abide_model::command::{
 };
 use abide_model::effect::Effect;
 use abide_model::limits::{LETTER_RETENTION_MS, LETTERS_MAX};
-use abide_model::protocol::{Code, Failure, Output, OutputResult, SignalId};
+use abide_model::protocol::{Code, Failure, Output, OutputResult, SetState, SignalId, Value};
 use abide_model::quota::Quotas;
 use abide_model::table::{CrowdedMailboxes, Letters};
 use bytes::Bytes;
@@ -185,6 +185,17 @@ fn flow_from_before_the_upgrade_may_exceed_state_limit() {
     world.machine.set_version(LEVEL_9);
     world.append(flow, vec![set_state("a", &text(5_000))]);
     assert_eq!(world.fields(&object("k")).into_keys().collect::<Vec<_>>(), ["a"]);
+}
+
+/// The exact count takes three bytes for each invalid one, so the margin of `has_room` decides the result.
+#[test]
+fn invalid_name_near_state_limit_pauses_the_flow_as_in_earlier_releases() {
+    let mut world = world();
+    world.machine.set_version(LEVEL_13);
+    let flow = world.start_flow(1, flow_on("k"));
+    let write = SetState { key: vec![0xff; 900].into(), value: Some(Value::default()), name: String::new() };
+    world.append(flow, vec![message(Code::SET_STATE, &write)]);
+    assert_eq!(world.status(flow), "paused");
 }
 
 #[test]

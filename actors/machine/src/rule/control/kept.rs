@@ -60,7 +60,7 @@ pub(super) fn refusal(txn: &Txn<'_>, target: &Target, entries: &[JournalRow]) ->
     };
     let mut known = KnownState::default();
     for (index, entry) in (0..).zip(entries) {
-        known.read(index, &entry.message());
+        known.read(txn, index, &entry.message());
     }
     known.conflict(txn, &object)
 }
@@ -78,7 +78,7 @@ pub(crate) fn failure_at_key(
     let mut known = KnownState::default();
     for index in 1..row.journal_len {
         if let Some(entry) = txn.get::<Journals>(&(id, index))? {
-            known.read(index, &entry.message());
+            known.read(txn, index, &entry.message());
         }
     }
     known.conflict(txn, object)
@@ -171,11 +171,11 @@ struct KnownNames {
 
 impl KnownState {
     /// Adds entry `index`. An entry that does not decode is skipped, because it fails the replay.
-    fn read(&mut self, index: u32, message: &RawMessage) {
+    fn read(&mut self, txn: &Txn<'_>, index: u32, message: &RawMessage) {
         match message.code {
             Code::SET_STATE => {
                 let Ok(SetState { key, value, name: entry_name }) = message.decode() else { return };
-                if entry_name != DEFAULT_ENTRY {
+                if entry_name != DEFAULT_ENTRY || !txn.has_level(level::STATE_READERS) {
                     self.set(index, name(&key), Some(value.unwrap_or_default().content));
                 }
             }

@@ -193,7 +193,7 @@ impl Portion {
                         self.removed.results += 1;
                     }
                 }
-                tracked_or(txn, keys, after_results)?
+                tracked_or(txn, keys, ErasurePhase::Letters)?
             }
             ErasurePhase::Tracking => {
                 self.track(txn, &keys.service)?;

@@ -8,7 +8,7 @@ use abide_model::command::{
     ScheduleDefinition, ScheduleOrder, Sink, Turn, Verb,
 };
 use abide_model::effect::Effect;
-use abide_model::erasure::{RECORD_RETENTION_MS, Removal};
+use abide_model::erasure::{ErasurePhase, RECORD_RETENTION_MS, Removal};
 use abide_model::id::{Millis, PartitionKey, ScheduleId};
 use abide_model::index::{IndexDefinition, IndexField, IndexOrder, IndexOrigin, ValueKind};
 use abide_model::permit::{LimitRow, LimitSpec, PermitRequest};
@@ -535,6 +535,26 @@ fn erasure_ends_after_a_restore_that_lost_its_markers() {
     deliver_last(&other, &mut origin);
     finish(&mut origin);
     finish(&mut other);
+}
+
+/// Earlier releases count the work of this search, which decides where a portion ends.
+#[test]
+fn erasure_restored_into_another_partition_still_searches_letters() {
+    let mut world = World::new();
+    world.machine.set_version(abide_model::codec::LEVEL_13);
+    fill(&mut world, ADA);
+    world.apply(erase_ada());
+    while world.rows.all::<ActiveErasures>()[0].1.phase() != ErasurePhase::Results {
+        world.apply(fire());
+    }
+    world.machine.partitions = 2;
+    world.machine.partition = PartitionId(1 - PartitionId::of(PartitionKey::of(ADA), 2).0);
+    // A real restore would move this letter. Here it shows the search.
+    assert_eq!(world.rows.all::<Letters>().len(), 1);
+    for _ in 0..2 {
+        apply_unchecked(&mut world, fire());
+    }
+    assert!(world.rows.all::<Letters>().is_empty());
 }
 
 /// Applies a command without the check of all tables, which is slow for many rows.

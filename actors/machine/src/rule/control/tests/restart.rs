@@ -1,10 +1,13 @@
 //! The cases of [`crate::rule::control::restart`].
 
-use abide_model::codec::{LEVEL_12, LEVEL_13};
+use abide_model::codec::{LEVEL_12, LEVEL_13, LEVEL_14};
 use abide_model::command::{Access, Body, Control, FlowMessage, Form, Invoke, Next, Target, Verb};
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::InvocationId;
-use abide_model::protocol::{Code, Failure, Notification, NotificationId, PlainCommand, SignalId, StateKeyCommand};
+use abide_model::protocol::{
+    Code, Failure, Notification, NotificationId, PlainCommand, SetState, SignalId, StateKeyCommand,
+};
+use abide_model::restart::DEFAULT_ENTRY;
 use abide_model::table::{CompletionRow, Completions, Journals, Letters, Mailboxes, Table};
 use bytes::Bytes;
 
@@ -254,6 +257,18 @@ fn prefix_that_knows_outdated_state_is_refused() {
         }
         world.apply(Body::Control(restart(if cause.is_some() { 3 } else { 9 })));
         assert_eq!(world.status(id(50)), "running");
+    }
+}
+
+#[test]
+fn prefix_with_an_outdated_default_is_accepted_only_from_level_14() {
+    for (level, status) in [(LEVEL_13, "unknown"), (LEVEL_14, "running")] {
+        let default = SetState { name: DEFAULT_ENTRY.into(), ..set_state("m", "1").raw().decode().unwrap() };
+        let mut world = ended(vec![message(Code::SET_STATE, &default)]);
+        change_state(&mut world, set_state("m", "2"));
+        world.machine.set_version(level);
+        world.apply(Body::Control(restart(9)));
+        assert_eq!(world.status(id(50)), status);
     }
 }
 
