@@ -24,6 +24,8 @@ pub(crate) struct Encoded {
     pub(crate) bytes: Bytes,
     /// The reason why decoding `bytes` would not return the value.
     pub(crate) loss: Option<String>,
+    /// Whether the value contains NaN or an infinity.
+    pub(crate) has_lost_number: bool,
     /// The hash sets in the value; collected during replay only.
     pub(crate) sets: Option<Sets>,
 }
@@ -33,7 +35,7 @@ impl Encoded {
     pub(crate) fn new<T: Serialize>(value: &T) -> Result<Self, String> {
         let Encoding { json, scan } = encoding(value, None)?;
         let loss = scan.lost_number().or_else(|| excess_depth(&json));
-        Ok(Self { bytes: json.into(), loss, sets: scan.sets })
+        Ok(Self { bytes: json.into(), loss, has_lost_number: scan.non_finite.count > 0, sets: scan.sets })
     }
 
     /// Like [`Encoded::new`], and checks that the bytes load as `value`.
@@ -55,7 +57,7 @@ impl Encoded {
         if loss.is_none() && !TypeProof::of::<T>().covers(&scan.composition) {
             loss = find_loss(value, &json);
         }
-        Ok(Self { bytes: json.into(), loss, sets: scan.sets })
+        Ok(Self { bytes: json.into(), loss, has_lost_number: scan.non_finite.count > 0, sets: scan.sets })
     }
 
     /// Returns the bytes, unless they lose a part of the value.
@@ -87,12 +89,15 @@ fn to_json<T: Serialize>(value: &T) -> Result<String, String> {
 /// `recode` is present if `T` can be decoded.
 fn encoding<T: Serialize>(value: &T, recode: Option<Recode>) -> Result<Encoding, String> {
     let is_replaying = scope::is_replaying();
-    let encoding = Encoding::of(value, is_replaying).map_err(|error| error.to_string())?;
+    let json = to_json(value)?;
+    // A `Serialize` that consumes an iterator may panic in a second pass.
+    let needs_scan = recode.is_some() || is_replaying || json.contains("null");
+    let scan = if needs_scan { Scan::of(value, is_replaying) } else { Scan::default() };
     if is_replaying {
         let encode_only = || ValueType::EncodeOnly(Scan::structs_of(value));
-        scope::encoded(&encoding.json, recode.map_or_else(encode_only, ValueType::Decodable));
+        scope::encoded(&json, recode.map_or_else(encode_only, ValueType::Decodable));
     }
-    Ok(encoding)
+    Ok(Encoding { json, scan })
 }
 
 /// Returns the JSON of `value`.
@@ -160,6 +165,19 @@ mod tests {
             value = serde_json::json!([value]);
             assert_eq!(encode(&value).is_ok(), parse::<serde_json::Value>(value.to_string().as_bytes()).is_ok());
         }
+    }
+
+    #[test]
+    fn value_that_consumes_an_iterator_encodes() {
+        struct Numbers(std::cell::Cell<Option<std::ops::Range<u8>>>);
+
+        impl Serialize for Numbers {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.collect_seq(self.0.take().unwrap())
+            }
+        }
+
+        assert_eq!(encode(&Numbers(Some(1..3).into())).unwrap(), "[1,2]");
     }
 
     #[test]

@@ -2,14 +2,15 @@
 
 use std::cmp::Reverse;
 
-use abide::__private::StateRules;
+use abide::__private::{StateLevel, StateRules};
 use abide::prelude::*;
 use abide::{Limit, Map};
-use abide_model::protocol::{Code, NotificationId, NotificationResult, Void};
+use abide_model::command::Next;
+use abide_model::protocol::{Code, NotificationId, NotificationResult, Value, Void};
 
 use crate::machine::{Ended, World, json};
 
-fn run(world: &mut World, rules: StateRules) -> Ended {
+fn run(world: &mut World, rules: impl Into<StateLevel>) -> Ended {
     let mut attempt = world.start().with_state_rules(rules);
     world.drive(&mut attempt, u32::MAX)
 }
@@ -69,5 +70,112 @@ fn grant_of_another_limit_counts_for_a_limit_of_zero_only_from_level_13() {
         world.deploy::<Desk>("best");
         assert_eq!(run(&mut world, StateRules::Level13), Ended::Done);
         assert_eq!(world.outcome, Some(Ok(is_premium.to_owned())));
+    }
+}
+
+#[object]
+struct Gauge {
+    mean: f64,
+    samples: Map<u8, f64>,
+    #[serde(skip_serializing_if = "is_small")]
+    errors: u8,
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+fn is_small(count: &u8) -> bool {
+    *count < 2
+}
+
+#[handlers]
+impl Gauge {
+    async fn correct_field(&mut self, cx: &mut Flow) -> bool {
+        self.mean = f64::NAN;
+        let is_refused = cx.save().await.is_err();
+        self.mean = 1.0;
+        is_refused
+    }
+
+    async fn skip_entry(&mut self, cx: &mut Flow) -> bool {
+        self.samples.insert(1, f64::NAN);
+        cx.save().await.is_err()
+    }
+
+    async fn send_nan(&mut self, cx: &mut Flow) -> bool {
+        let (id, _value) = cx.awakeable::<f64>();
+        cx.resolve_awakeable(id, &f64::NAN).is_err()
+    }
+
+    async fn send_deep_values(&mut self, cx: &mut Flow) -> Result<Vec<bool>, Terminal> {
+        let deep = (0..128).fold(serde_json::Value::Null, |inner, _| serde_json::json!([inner]));
+        let mut refusals = Vec::new();
+        for name in ["first", "second"] {
+            let (id, _value) = cx.awakeable::<()>();
+            refusals.push(cx.resolve_awakeable(id, &deep).is_err());
+            cx.signal::<()>(name).await?;
+        }
+        Ok(refusals)
+    }
+
+    async fn count_errors(&mut self, cx: &mut Flow, count: u8) -> Result<u8, Terminal> {
+        self.errors += count;
+        cx.sleep(Duration::from_secs(1)).await?;
+        cx.signal::<()>("more").await?;
+        self.mean = 1.0;
+        cx.signal::<()>("end").await?;
+        Ok(self.errors)
+    }
+}
+
+fn signal(world: &mut World, name: &str) {
+    let value = NotificationResult::Value(Value { content: json(()) });
+    world.notify(Code::SIGNAL, NotificationId::SignalName(name.to_owned()), value);
+}
+
+#[test]
+fn refused_save_lets_the_flow_continue_only_from_level_14() {
+    for handler in ["correct_field", "skip_entry"] {
+        let mut world = World::new::<Gauge>(handler, json(()));
+        assert!(matches!(run(&mut world, StateLevel::Level13), Ended::Failed(_, Some(Next::Fail(true)))));
+        assert!(!world.entries().contains(&Code::RUN.name()));
+
+        let mut world = World::new::<Gauge>(handler, json(()));
+        run(&mut world, StateLevel::Level14);
+        assert_eq!(world.outcome, Some(Ok("true".to_owned())));
+    }
+}
+
+#[test]
+fn sent_nan_at_level_13_is_refused() {
+    let mut world = World::new::<Gauge>("send_nan", json(()));
+    run(&mut world, StateLevel::Level13);
+    assert_eq!(world.outcome, Some(Ok("true".to_owned())));
+}
+
+#[test]
+fn sent_deep_value_is_refused_from_level_14_and_replays_at_both_levels() {
+    for replay_level in [StateLevel::Level13, StateLevel::Level14] {
+        let mut world = World::new::<Gauge>("send_deep_values", json(()));
+        for (level, name) in [(StateLevel::Level13, "first"), (StateLevel::Level14, "second")] {
+            assert!(matches!(run(&mut world, level), Ended::Waiting(_)));
+            signal(&mut world, name);
+        }
+        assert_eq!(run(&mut world, replay_level), Ended::Done);
+        assert_eq!(world.outcome, Some(Ok("[false,true]".to_owned())));
+    }
+}
+
+#[test]
+fn journal_without_a_write_replays_only_if_both_values_are_omitted() {
+    for (count, outcome) in [(1, Some(Ok("1".to_owned()))), (2, None)] {
+        let mut world = World::new::<Gauge>("count_errors", json(count));
+        assert!(matches!(run(&mut world, StateLevel::Level13), Ended::Waiting(_)));
+        world.journal.retain(|row| ![Code::GET_EAGER_STATE, Code::SET_STATE].contains(&row.message().code));
+        world.state.clear();
+        for name in ["more", "end"] {
+            signal(&mut world, name);
+            run(&mut world, StateLevel::Level14);
+        }
+        assert_eq!(world.state.get("errors"), outcome.as_ref().map(|_| json(1)).as_ref());
+        assert_eq!(world.outcome, outcome);
     }
 }

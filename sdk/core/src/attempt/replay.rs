@@ -19,6 +19,7 @@ mod permits;
 #[cfg(feature = "sqlx")]
 mod postgres;
 mod reads;
+mod refusals;
 mod removed;
 mod restart;
 mod results;
@@ -65,6 +66,7 @@ pub(crate) use operations::{OpId, OpResult};
 use operations::{OpKind, Operations};
 use outgoing::Outgoing;
 use permits::StepPermits;
+use refusals::LossCounter;
 use restart::Repetition;
 use results::{PendingResults, ResultEvent};
 pub use retries::RetryReport;
@@ -118,6 +120,7 @@ pub(crate) struct Replay {
     state: StateTracker,
     entries: FlowEntries,
     steps: StepStarts,
+    losses: LossCounter,
     occurrences: StepOccurrences,
     current_step: Option<StepExecution>,
     mistakes: FlowMistakes,
@@ -174,6 +177,7 @@ impl Replay {
             state: StateTracker::new(start.fields),
             entries: FlowEntries::default(),
             steps: StepStarts::default(),
+            losses: LossCounter::default(),
             occurrences: StepOccurrences::default(),
             current_step: None,
             mistakes: FlowMistakes::default(),

@@ -42,6 +42,11 @@ impl StateLevel {
             Self::BeforeLevel13
         }
     }
+
+    /// Returns whether a build without level 14 may take a flow over.
+    pub(crate) fn is_before_level_14(self) -> bool {
+        matches!(self, Self::BeforeLevel13 | Self::Level13)
+    }
 }
 
 impl From<StateRules> for StateLevel {

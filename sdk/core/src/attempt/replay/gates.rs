@@ -99,7 +99,7 @@ impl Replay {
 
     /// See [`STORED_BOUNDS_GATE`]. The gate opens only once no earlier build can take the flow over.
     pub(crate) fn follows_stored_bounds(&mut self) -> bool {
-        let may_open = self.state_rules() != StateLevel::Level13 && self.state_rules() != StateLevel::BeforeLevel13;
+        let may_open = !self.state_rules().is_before_level_14();
         (may_open || self.gates.recorded.contains(STORED_BOUNDS_GATE)) && self.pass_gate(STORED_BOUNDS_GATE)
     }
 

@@ -126,6 +126,12 @@ impl StateTracker {
         (initial == self.seen || loads_alike()).then_some(initial)
     }
 
+    /// See [`ReplayedState::load`].
+    fn reencode(&self, stored: &Fields) -> Option<Fields> {
+        let code = self.code.as_ref()?;
+        code.layout.load_and_save(code.service.as_ref(), stored).ok()
+    }
+
     /// Removes the refusals that this write does not cause.
     fn excuse(&self, fields: &Fields, report: &mut StateReport) {
         if let Some(code) = &self.code {
@@ -249,9 +255,9 @@ impl Replay {
             warn_of_size(code.service.as_ref(), &fields, &report);
         }
         self.journal.add_sets(report.sets.take());
-        self.state.seen_report = report;
+        let previous = std::mem::replace(&mut self.state.seen_report, report);
         let is_stored = match replaying {
-            true => self.replay_writes(&fields),
+            true => self.replay_writes(&mut fields, &previous),
             false => fields == self.state.seen && !self.state.is_upgrade_due(),
         };
         if !is_stored {
@@ -265,7 +271,7 @@ impl Replay {
     }
 
     /// Passes the recorded writes that lead to `fields`. Returns `false` if the journal lacks a change of the code.
-    fn replay_writes(&mut self, fields: &Fields) -> bool {
+    fn replay_writes(&mut self, fields: &mut Fields, previous: &StateReport) -> bool {
         let mut changed = changed_fields(&self.state.seen, fields, Some(self.journal.sets()));
         if !changed.is_empty() {
             self.drop_passed_acquires();
@@ -282,6 +288,14 @@ impl Replay {
             if self.drop_final_upgrades(&writes, &changed) {
                 writes = writes::upcoming(&self.journal);
             }
+            for field in self.unrecorded_changes(&writes, fields, &changed, previous) {
+                // The first await after the replay sees this change again, and stores it.
+                changed.remove(field);
+                match self.state.seen.get(field) {
+                    Some(value) => fields.insert(field.to_owned(), value.clone()),
+                    None => fields.remove(field),
+                };
+            }
             let passed = match self.match_writes(&writes, fields, &changed) {
                 Some(0) => return true,
                 Some(count) => &writes[..count],
@@ -294,6 +308,26 @@ impl Replay {
             self.journal.drop_next(passed.last().map_or(0, |write| write.end));
             changed.clear();
         }
+    }
+
+    /// Returns the fields that changed between two values that `skip_serializing_if` omits, unless `writes` match with
+    /// those changes. Earlier releases recorded none of them.
+    fn unrecorded_changes(
+        &self,
+        writes: &[RecordedWrite],
+        fields: &Fields,
+        changed: &BTreeSet<String>,
+        previous: &StateReport,
+    ) -> Vec<&'static str> {
+        let omitted = &self.state.seen_report.omitted;
+        let was_omitted =
+            |field: &'static str| previous.omitted.contains(&field) || !self.state.seen.contains_key(field);
+        let unrecorded: Vec<_> =
+            omitted.iter().copied().filter(|field| changed.contains(*field) && was_omitted(field)).collect();
+        let load = |stored: &Fields| self.state.reencode(stored);
+        let sets = self.journal.sets();
+        let state = ReplayedState { stored: &self.state.stored, fields, changed, omitted, sets, load: &load };
+        if unrecorded.is_empty() || state.matching(writes).is_some() { Vec::new() } else { unrecorded }
     }
 
     /// Drops the commands that change nothing, if the journal ends among `writes`. Returns whether it does.
@@ -320,8 +354,7 @@ impl Replay {
 
     /// Returns the number of `writes` that match. Fails the attempt if they give a changed field another value.
     fn match_writes(&mut self, writes: &[RecordedWrite], fields: &Fields, changed: &BTreeSet<String>) -> Option<usize> {
-        let code = self.state.code.as_ref();
-        let load = |stored: &Fields| code.and_then(|it| it.layout.load_and_save(it.service.as_ref(), stored).ok());
+        let load = |stored: &Fields| self.state.reencode(stored);
         let sets = self.journal.sets();
         let omitted = &self.state.seen_report.omitted;
         let state = ReplayedState { stored: &self.state.stored, fields, changed, omitted, sets, load: &load };

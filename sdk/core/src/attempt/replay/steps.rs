@@ -9,10 +9,6 @@ use bytes::Bytes;
 use super::results::LocalStep;
 use super::{OpId, OpKind, Replay, ResultEvent, StartCondition};
 use crate::service::ServiceDescriptor;
-use crate::wire::Encoded;
-
-/// Name of the step that records that a value was refused.
-const REFUSAL: &str = "refused value";
 
 /// Decides in which poll steps start, and counts the running ones.
 #[derive(Default)]
@@ -189,28 +185,13 @@ impl Replay {
         value
     }
 
-    /// Returns the bytes of a value that the flow is about to send, or the reason for refusing it.
-    ///
-    /// Earlier releases sent values that cannot be read back. A refusal is journaled, so replay can distinguish it from
-    /// their commands.
-    pub(crate) fn admit(&mut self, value: Encoded) -> Result<Bytes, String> {
-        self.journal.add_sets(value.sets);
-        let Some(loss) = value.loss else { return Ok(value.bytes) };
-        let refusal = run_message(self.ops.next_completion(), REFUSAL);
-        if self.is_replaying() && self.journal.commands().all(|recorded| *recorded != refusal) {
-            return Ok(value.bytes);
-        }
-        let recorded = self.instant_step(REFUSAL, |_| serde_json::Value::from(loss.as_str()).to_string().into());
-        Err(serde_json::from_slice(&recorded).unwrap_or(loss))
-    }
-
     pub(super) fn has_known_result(&self, id: OpId) -> bool {
         let Some(on) = self.ops.notification_of(id) else { return false };
         self.results.find_local(|step| step.op == id).is_some() || self.results.find(|event| event.on == *on).is_some()
     }
 }
 
-fn run_message(completion: u32, name: &str) -> RawMessage {
+pub(super) fn run_message(completion: u32, name: &str) -> RawMessage {
     RawMessage::new(Code::RUN, &PlainCommand { result_completion_id: completion, name: name.to_owned() })
 }
 

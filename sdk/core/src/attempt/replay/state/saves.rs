@@ -142,6 +142,10 @@ impl Replay {
 
     fn take_refusal(&mut self, fields: &Fields, report: &mut StateReport) -> Option<Failure> {
         self.state.excuse(fields, report);
+        // Earlier builds cannot replay a flow that continues after such a refusal.
+        if self.state.rules.is_before_level_14() && !self.is_replaying() {
+            return None;
+        }
         let of_entries: Vec<_> = report.collections.iter().filter_map(|it| it.lock().take_refusal()).collect();
         of_entries.into_iter().next().or_else(|| {
             let failure = report.refusal(|field| self.allowed_non_finite(field, fields))?;
