@@ -18,6 +18,20 @@ pub trait View: RawView {
         self.get_raw(&T::encode_key(key))?.map(|bytes| T::decode_value(&bytes)).transpose()
     }
 
+    /// Returns whether table `T` has any row.
+    ///
+    /// # Errors
+    /// [`ReadError`] when the store fails.
+    fn has_rows<T: Table>(&self) -> Result<bool, ReadError> {
+        let (from, to) = T::whole();
+        let mut is_found = false;
+        self.scan_raw(&from, &to, &mut |_, _| {
+            is_found = true;
+            ControlFlow::Break(())
+        })?;
+        Ok(is_found)
+    }
+
     /// Visits the rows of table `T` with `from <= key < to`, in key order, until `visit` breaks.
     ///
     /// # Errors

@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use abide_model::table::{Prepared, Table as _};
-use abide_model::view::{RawView, ReadError, RowKey, Write, WriteOp};
+use abide_model::view::{RawView, ReadError, RowKey, View as _, Write, WriteOp};
 use bytes::Bytes;
 
 use crate::{StateStore, StateWrite, StorageError};
@@ -167,12 +167,7 @@ impl Overlay {
         if self.has_no_prepared_turns.load(Ordering::Relaxed) {
             return Ok(false);
         }
-        let (from, to) = Prepared::whole();
-        let mut is_found = false;
-        self.scan_raw(&from, &to, &mut |_, _| {
-            is_found = true;
-            ControlFlow::Break(())
-        })?;
+        let is_found = self.has_rows::<Prepared>()?;
         self.has_no_prepared_turns.store(!is_found, Ordering::Relaxed);
         Ok(is_found)
     }

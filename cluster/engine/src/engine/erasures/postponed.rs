@@ -61,7 +61,7 @@ impl Erasures {
 /// Of the ids in [`ResultKeys`], only postponed transactions have a row in [`Failures`].
 fn read_page(view: &dyn RawView, from: &[u8], to: &[u8]) -> Result<PostponedPage, ReadError> {
     let mut page = PostponedPage::default();
-    if !has_failures(view)? {
+    if !view.has_rows::<Failures>()? {
         return Ok(page);
     }
     let mut listed = Vec::new();
@@ -79,14 +79,4 @@ fn read_page(view: &dyn RawView, from: &[u8], to: &[u8]) -> Result<PostponedPage
         }
     }
     Ok(page)
-}
-
-fn has_failures(view: &dyn RawView) -> Result<bool, ReadError> {
-    let (from, to) = Failures::whole();
-    let mut is_found = false;
-    view.scan_raw(&from, &to, &mut |_, _| {
-        is_found = true;
-        ControlFlow::Break(())
-    })?;
-    Ok(is_found)
 }
