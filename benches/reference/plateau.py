@@ -44,3 +44,5 @@ MEMORY = Tolerance(high_level, share=0.05)
 FOLDER = Tolerance(mean, share=0.1)
 OPEN_FILES = Tolerance(mean, share=0.05, amount=5)
 P99 = Tolerance(median, share=0.25, amount=1)
+# The median misses a collapse in the last sixth of a run.
+P99_TOPS = Tolerance(high_level, share=1, amount=10)

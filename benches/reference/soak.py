@@ -39,6 +39,7 @@ TOLERANCES = {
     "folder, MiB": plateau.FOLDER,
     "open files": plateau.OPEN_FILES,
     "p99, ms": plateau.P99,
+    "tops of p99, ms": plateau.P99_TOPS,
 }
 
 
@@ -83,6 +84,7 @@ def check_curves(windows: list[Window]) -> list[str]:
     """Prints the verdicts, and returns the faults."""
     faults = []
     curves = panels(windows)
+    curves["tops of p99, ms"] = curves["p99, ms"]
     print("\n| measure | of | middle third | last third | limit | plateau |\n" + "|---" * 6 + "|")
     for label, tolerance in TOLERANCES.items():
         for curve in curves[label]:

@@ -3,7 +3,7 @@
 import unittest
 from collections.abc import Callable
 
-from plateau import FOLDER, MEMORY, OPEN_FILES, P99, WINDOWS_MIN, Tolerance
+from plateau import FOLDER, MEMORY, OPEN_FILES, P99, P99_TOPS, WINDOWS_MIN, Tolerance
 
 
 def passes(tolerance: Tolerance, value_at_minute: Callable[[float], float]) -> bool:
@@ -26,6 +26,10 @@ class PlateauTest(unittest.TestCase):
 
     def test_memory_with_late_leak_fails(self) -> None:
         self.assertFalse(passes(MEMORY, lambda minute: 300 + 5 * max(0, minute - 110)))
+
+    def test_latency_with_late_collapse_fails(self) -> None:
+        self.assertTrue(passes(P99_TOPS, lambda minute: 9_000 if minute > 119 else 5))
+        self.assertFalse(passes(P99_TOPS, lambda minute: 9_000 if minute > 110 else 5))
 
     def test_folder_with_rotating_journals_passes(self) -> None:
         self.assertTrue(passes(FOLDER, folder_mib))

@@ -86,6 +86,8 @@ async fn last_node_of_a_larger_cluster_starts_its_heartbeat() {
     let founder = small_vault(&place, "never").env("ABIDE_SNAPSHOT__HEARTBEAT", "0s");
     let first = founder.start();
     let joiner = small_vault(&place, "never").env("ABIDE_JOIN", first.peer.clone());
+    // The first heartbeat must not wait for the interval.
+    let joiner = joiner.env("ABIDE_SNAPSHOT__HEARTBEAT", "5m");
     let second = joiner.start();
     let has_heartbeat = || fs::read_dir(&place).unwrap().any(|entry| entry.unwrap().path().join("heartbeat").exists());
     let cli = Cli::new(ABIDE, &second);
