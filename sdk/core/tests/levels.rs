@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use abide::__private::{StateLevel, StateRules};
 use abide::prelude::*;
-use abide::{Limit, Map};
+use abide::{Limit, Log, Map};
 use abide_model::command::Next;
 use abide_model::protocol::{Code, NotificationId, NotificationResult, Value, Void};
 
@@ -75,7 +75,9 @@ fn grant_of_another_limit_counts_for_a_limit_of_zero_only_from_level_13() {
 
 #[object]
 struct Gauge {
+    calls: u8,
     mean: f64,
+    lines: Log<u8>,
     samples: Map<u8, f64>,
     #[serde(skip_serializing_if = "is_small")]
     errors: u8,
@@ -116,6 +118,20 @@ impl Gauge {
         Ok(refusals)
     }
 
+    async fn count_and_fail(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
+        self.calls += 1;
+        self.errors += 1;
+        cx.sleep(Duration::from_secs(1)).await?;
+        Err(Terminal::new(400, "failed"))
+    }
+
+    async fn stream_and_fail(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
+        self.errors += 1;
+        cx.run_streaming("write", &mut self.lines, |_| 0, |_| async { Ok(()) }).await?;
+        self.mean = 1.0;
+        Err(Terminal::new(400, "failed"))
+    }
+
     async fn count_errors(&mut self, cx: &mut Flow, count: u8) -> Result<u8, Terminal> {
         self.errors += count;
         cx.sleep(Duration::from_secs(1)).await?;
@@ -124,6 +140,12 @@ impl Gauge {
         cx.signal::<()>("end").await?;
         Ok(self.errors)
     }
+}
+
+/// Removes the write of `errors`, which earlier releases did not record.
+fn forget_errors(world: &mut World) {
+    world.journal.retain(|row| !row.message().payload.windows(6).any(|name| name == b"errors"));
+    world.state.remove("errors");
 }
 
 fn signal(world: &mut World, name: &str) {
@@ -169,8 +191,7 @@ fn journal_without_a_write_replays_only_if_both_values_are_omitted() {
     for (count, outcome) in [(1, Some(Ok("1".to_owned()))), (2, None)] {
         let mut world = World::new::<Gauge>("count_errors", json(count));
         assert!(matches!(run(&mut world, StateLevel::Level13), Ended::Waiting(_)));
-        world.journal.retain(|row| ![Code::GET_EAGER_STATE, Code::SET_STATE].contains(&row.message().code));
-        world.state.clear();
+        forget_errors(&mut world);
         for name in ["more", "end"] {
             signal(&mut world, name);
             run(&mut world, StateLevel::Level14);
@@ -178,4 +199,27 @@ fn journal_without_a_write_replays_only_if_both_values_are_omitted() {
         assert_eq!(world.state.get("errors"), outcome.as_ref().map(|_| json(1)).as_ref());
         assert_eq!(world.outcome, outcome);
     }
+}
+
+/// Runs a flow that fails, and replays its journal up to the first entry `end`.
+fn replay_without_errors(handler: &str, end: Code) -> World {
+    let mut world = World::new::<Gauge>(handler, json(()));
+    run(&mut world, StateLevel::Level13);
+    forget_errors(&mut world);
+    let kept = world.journal.iter().position(|row| row.message().code == end).unwrap();
+    world.journal.truncate(kept);
+    assert_eq!(run(&mut world, StateLevel::Level13), Ended::Done);
+    world
+}
+
+#[test]
+fn omitted_change_at_the_end_of_a_journal_is_stored_at_the_same_await() {
+    let world = replay_without_errors("count_and_fail", Code::SLEEP);
+    assert_eq!([&world.state["calls"], &world.state["errors"]], ["1", "1"]);
+}
+
+#[test]
+fn omitted_change_before_a_streaming_step_lets_an_error_undo_later_changes() {
+    let world = replay_without_errors("stream_and_fail", Code::OUTPUT);
+    assert_eq!(world.state.get("mean"), None);
 }

@@ -43,6 +43,8 @@ pub(crate) struct StateReport {
     pub(super) scans: BTreeMap<String, Scan>,
     /// The fields that are stored although `skip_serializing_if` omits them.
     pub(crate) omitted: Vec<&'static str>,
+    /// The new values of omitted fields, if the replayed journal lacks their writes.
+    pub(crate) unrecorded: Fields,
     /// The hash sets, if requested.
     pub(crate) sets: Option<Sets>,
     pub(super) refused: Vec<RefusedField>,

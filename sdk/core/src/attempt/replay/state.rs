@@ -256,10 +256,18 @@ impl Replay {
         }
         self.journal.add_sets(report.sets.take());
         let previous = std::mem::replace(&mut self.state.seen_report, report);
-        let is_stored = match replaying {
+        let mut is_stored = match replaying {
             true => self.replay_writes(&mut fields, &previous),
             false => fields == self.state.seen && !self.state.is_upgrade_due(),
         };
+        let is_writing = !is_stored || !self.is_replaying();
+        if is_writing && !self.state.seen_report.unrecorded.is_empty() {
+            if is_stored {
+                self.state.seen = fields.clone();
+            }
+            fields.append(&mut self.state.seen_report.unrecorded);
+            is_stored = false;
+        }
         if !is_stored {
             // During a replay these commands differ from the journal, unless it ends among them.
             match self.state.write(&fields) {
@@ -289,12 +297,12 @@ impl Replay {
                 writes = writes::upcoming(&self.journal);
             }
             for field in self.unrecorded_changes(&writes, fields, &changed, previous) {
-                // The first await after the replay sees this change again, and stores it.
+                // Each later await sees this change again, until the journal ends.
                 changed.remove(field);
-                match self.state.seen.get(field) {
-                    Some(value) => fields.insert(field.to_owned(), value.clone()),
-                    None => fields.remove(field),
-                };
+                self.state.seen_report.unrecorded.extend(fields.remove_entry(field));
+                if let Some(value) = self.state.seen.get(field) {
+                    fields.insert(field.to_owned(), value.clone());
+                }
             }
             let passed = match self.match_writes(&writes, fields, &changed) {
                 Some(0) => return true,
@@ -410,7 +418,9 @@ impl Replay {
 
     /// Returns whether the struct had these `fields` when it was last seen.
     pub(in crate::attempt) fn has_seen(&self, fields: &Fields) -> bool {
-        self.state.seen == *fields
+        let mut seen = self.state.seen.clone();
+        seen.extend(self.state.seen_report.unrecorded.clone());
+        seen == *fields
     }
 
     /// Records that `seen` is the state as of the latest operation.
