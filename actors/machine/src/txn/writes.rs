@@ -41,7 +41,8 @@ impl PendingWrites {
     }
 
     /// Adds a write. Returns the row if the write deletes one that this command has inserted.
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "a call would copy the key and the value once more")]
     pub(super) fn add(&mut self, key: RowKey, op: WriteOp) -> Option<(RowKey, Bytes)> {
         self.tables |= key.first().copied().map_or(0, bit);
         let is_last = self.few.last().map_or(self.many.is_empty(), |last| last.key < key);

@@ -117,7 +117,8 @@ impl fmt::Debug for RowKey {
 }
 
 impl Ord for RowKey {
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "most keys differ in their first word, which costs less than a call")]
     fn cmp(&self, other: &Self) -> Ordering {
         let (KeyRepr::Short(own_len, own), KeyRepr::Short(len, short)) = (&self.0, &other.0) else {
             return (**self).cmp(other);
@@ -136,6 +137,7 @@ impl Ord for RowKey {
 }
 
 impl PartialOrd for RowKey {
+    #[inline]
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }

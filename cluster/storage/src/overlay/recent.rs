@@ -74,7 +74,8 @@ impl RecentInvocations {
     }
 
     /// Applies a write and takes its contents. Returns `false` and leaves it intact if it belongs to the layer below.
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "its only caller runs it for every write")]
     pub(super) fn absorb(&mut self, Write { key, op }: &mut Write) -> bool {
         let key_len = key.len();
         let Some((&id, place)) = locate(key) else { return false };
