@@ -76,6 +76,8 @@ def parse_arguments(contest: Contest, words: list[str]) -> argparse.Namespace:
         parser.error(f"--window ({arguments.window}) must divide both --seconds ({arguments.seconds}) and {MINUTE}")
     if "open" in arguments.loads and "closed" not in arguments.loads and arguments.rate is None:
         parser.error("`open` needs `closed` or --rate")
+    if arguments.rate and "open" not in arguments.loads:
+        parser.error("--rate needs the load `open`")
     return arguments
 
 
@@ -103,6 +105,8 @@ class Series:
         """Applies a load to each server. Writes files whose names begin with `stem`, and returns a table."""
         load = self.load(name)
         title = f"{load}, cluster of {len(self.nodes)}" + (f", {cap}" if cap else "")
+        if name == "flow":
+            title = f"Flows on {title}"
         runs = self.runs[name] = {}
         for server in self.contest.servers:
             print(f"{server.name}: {title}", file=sys.stderr)

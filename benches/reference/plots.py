@@ -29,7 +29,8 @@ def draw(path: Path, title: str, panels: dict[str, list[Curve]]) -> None:
     for axes, (label, curves) in zip(rows, panels.items(), strict=True):
         for curve, style in zip(curves, LINE_STYLES, strict=False):
             times = [second / unit_seconds for second in curve.seconds]
-            axes.plot(times, curve.values, label=curve.name, linestyle=style)
+            marker = "o" if len(times) == 1 else ""
+            axes.plot(times, curve.values, label=curve.name, linestyle=style, marker=marker, clip_on=False)
         top = 1.1 * max(max(curve.values) for curve in curves)
         axes.set(ylabel=label, xlim=(0, end / unit_seconds), ylim=(0, top or 1))
         axes.spines[["top", "right"]].set_visible(False)

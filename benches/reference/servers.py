@@ -12,7 +12,10 @@ from dataclasses import dataclass
 from hosts import LOOPBACK, ComparisonError, Daemon, Host
 
 # The variable selects ten consecutive ports, so that several runs can share a machine.
-FIRST_PORT = int(os.environ.get("FIRST_PORT", "0"))
+try:
+    FIRST_PORT = int(os.environ.get("FIRST_PORT", "0"))
+except ValueError:
+    raise SystemExit(f"FIRST_PORT: {os.environ['FIRST_PORT']!r} is not a port") from None
 INGRESS_PORT = FIRST_PORT or 18080
 ADMIN_PORT = FIRST_PORT + 3 if FIRST_PORT else 19070
 PEER_PORT = FIRST_PORT + 6 if FIRST_PORT else 15122

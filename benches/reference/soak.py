@@ -54,7 +54,7 @@ def parse_arguments() -> argparse.Namespace:
     arguments = parser.parse_args()
     seconds_min = plateau.WINDOWS_MIN * arguments.window
     if arguments.seconds < seconds_min or arguments.seconds % arguments.window:
-        parser.error(f"--seconds must be a multiple of --window ({arguments.window}), and at least {seconds_min}")
+        parser.error(f"--seconds must be {plateau.WINDOWS_MIN} or more whole windows, and --window is {arguments.window}")
     # Each window needs a burst.
     if arguments.rate * arguments.window < BURST_CALLS:
         parser.error(f"--rate ({arguments.rate}) times --window ({arguments.window}) must be at least {BURST_CALLS}")
