@@ -15,7 +15,7 @@ use abide_model::erasure::KeySelection;
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::import::{self, Absence, AwayKeyRow, ImportLinkRow, LinkKind, MARK};
 use abide_model::table::{AwayKeys, Empty, ImportLinks, InvocationRow, Invocations, Status, Table as _};
-use abide_model::view::{RawView, ReadError};
+use abide_model::view::{RawView, ReadError, View as _};
 use bytes::Bytes;
 
 use super::{accept, erasure, start};
@@ -26,13 +26,7 @@ const RELEASED_MAX: usize = 2_000;
 
 /// Returns whether the table has rows. Other partitions then spare a lookup for each invocation.
 pub(crate) fn has_keys(view: &dyn RawView) -> Result<bool, ReadError> {
-    let (from, to) = AwayKeys::whole();
-    let mut found = false;
-    view.scan_raw(&from, &to, &mut |_, _| {
-        found = true;
-        std::ops::ControlFlow::Break(())
-    })?;
-    Ok(found)
+    view.has_rows::<AwayKeys>()
 }
 
 pub(crate) fn mark(txn: &Txn<'_>, object: &ObjectId) -> Result<Option<AwayKeyRow>, ReadError> {
