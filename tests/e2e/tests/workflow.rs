@@ -30,8 +30,12 @@ async fn workflow_runs_once_and_is_readable_throughout() {
     let lookup = json!({ "target": "workflow", "workflowName": "Approval", "workflowKey": "w" });
     let found: Value = http.json("/restate/lookup", &lookup).ok().await;
     assert_eq!(found["invocationId"], id.as_str());
-    // During the run, across a kill.
-    lines(&program, "w", 1).await;
+    // During the run, across a kill. The first step must be committed by then, or it runs again.
+    wait::until("it waits for the decision", || async {
+        let status: String = http.get("/Approval/w/status").ok().await;
+        if status == "waiting" { Ok(()) } else { Err(status) }
+    })
+    .await;
     assert_eq!(http.json("/Approval/w/run", "letter").expect().await.status, 409);
     let keyed = http.json("/Approval/other/run", "letter").key("idempotent").expect().await;
     assert_eq!(keyed.status, 400, "{}", keyed.text());
@@ -39,11 +43,7 @@ async fn workflow_runs_once_and_is_readable_throughout() {
     process.kill();
     let process = program.start();
     let http = &process.ingress;
-    wait::until("it waits for the decision", || async {
-        let status: String = http.get("/Approval/w/status").ok().await;
-        if status == "waiting" { Ok(()) } else { Err(status) }
-    })
-    .await;
+    assert_eq!(http.get("/Approval/w/status").ok::<String>().await, "waiting");
     assert_eq!(output(http).await, 470);
     let attached = tokio::spawn(http.get("/restate/workflow/Approval/w/attach").ok::<String>());
     http.json("/Approval/w/decide", "granted").ok::<()>().await;
