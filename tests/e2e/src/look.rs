@@ -17,6 +17,17 @@ pub async fn becomes(process: &Process, id: &str, status: &str) -> Value {
     .await
 }
 
+/// Waits until the results of this many steps are in the journal. A step's ledger line precedes its commit.
+pub async fn committed(admin: &Http, id: &str, steps: usize) {
+    wait::until("the step is committed", || async {
+        let invocation: Value = admin.get(&format!("/invocations/{id}")).ok().await;
+        let journal = invocation["journal"].as_array().unwrap();
+        let results = journal.iter().filter(|entry| entry["type"] == "RunCompletion").count();
+        if results >= steps { Ok(()) } else { Err(invocation) }
+    })
+    .await;
+}
+
 /// Waits for `count` ledger lines with `prefix` and returns them without it.
 pub async fn lines(program: &Program, prefix: &str, count: usize) -> Vec<String> {
     wait::until(&format!("there are {count} lines about {prefix}"), || async {

@@ -1,7 +1,8 @@
 //! A killed flow resumes after its last committed step.
 
-use e2e::{Http, Process, Program, ledger, wait};
-use serde_json::{Value, json};
+use e2e::look::committed;
+use e2e::{Process, Program, ledger, wait};
+use serde_json::json;
 
 use crate::app;
 
@@ -18,17 +19,6 @@ async fn ran(program: &Program, key: &str, step: u64) {
     wait::until("the step runs", || async {
         let lines = ledger::read(&program.ledger(), key);
         if lines.contains(&step.to_string()) { Ok(()) } else { Err(lines) }
-    })
-    .await;
-}
-
-/// Waits until the results of this many steps are in the journal.
-async fn committed(admin: &Http, id: &str, steps: usize) {
-    wait::until("the step is committed", || async {
-        let invocation: Value = admin.get(&format!("/invocations/{id}")).ok().await;
-        let journal = invocation["journal"].as_array().unwrap();
-        let results = journal.iter().filter(|entry| entry["type"] == "RunCompletion").count();
-        if results >= steps { Ok(()) } else { Err(invocation) }
     })
     .await;
 }

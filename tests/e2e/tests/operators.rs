@@ -1,6 +1,6 @@
 //! Panics, pauses, cancel, kill and resume through the admin API.
 
-use e2e::look::{becomes, lines};
+use e2e::look::{becomes, committed, lines};
 use e2e::{Cli, Process, Program, ledger, wait};
 use hyper::Method;
 use serde_json::Value;
@@ -97,7 +97,8 @@ async fn cancel_allows_cleanup_and_kill_does_not() {
     let (program, process) = actors();
     for (key, verb, cleaned) in [("c", "cancel", true), ("k", "kill", false)] {
         let id = process.ingress.post(&format!("/Steps/{key}/wait/send")).expect().await.invocation();
-        lines(&program, key, 1).await;
+        // A cancellation during the first step would end the flow before its cleanup.
+        committed(&process.admin, &id, 1).await;
         assert!(matches!(order(&process, &id, verb).await, 200 | 202));
         let result = process.ingress.get(&format!("/restate/invocation/{id}/attach")).expect().await;
         assert_eq!((result.status, result.header("x-restate-error-source")), (409, "invocation"), "{}", result.text());

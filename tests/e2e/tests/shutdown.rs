@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use abide_model::id::InvocationId;
 use e2e::ledger::LedgerGate;
+use e2e::look::committed;
 use e2e::{Answer, Lost, Program, ledger, wait};
 use serde_json::json;
 use tokio::io::AsyncReadExt;
@@ -89,6 +91,9 @@ async fn drain_timeout_closes_connection_and_keeps_flow() {
     let waiting = tokio::spawn(process.ingress.post("/Steps/z/wait").key("once").within(wait::PATIENCE).answer());
     let awakeable =
         wait::until("the flow waits", || async { ledger::read(&program.ledger(), "z").pop().ok_or("no line") }).await;
+    // The step would run again if its commit outlasted the drain.
+    let id = InvocationId::idempotent("Steps", Some("z"), "wait", "once").to_string();
+    committed(&process.admin, &id, 1).await;
     process.stop();
     assert!(waiting.await.unwrap().is_err(), "there was no result yet");
     let process = program.start();
