@@ -23,8 +23,12 @@ async fn ran(program: &Program, key: &str, step: u64) {
     .await;
 }
 
-/// Restarts the program and checks the result and the ledger. Only step `twice` may have run again.
-async fn resumes(program: &Program, key: &str, id: &str, twice: Option<u64>) {
+/// Restarts the program and checks the result and the ledger. Only the last step before the kill may run again, unless
+/// it is among the first `committed`. On a slow machine, that step is later than the one that the test has seen.
+async fn resumes(program: &Program, key: &str, id: &str, committed: u64) {
+    let begun = ledger::read(&program.ledger(), key).len() as u64;
+    assert!(begun >= committed, "{begun} lines");
+    let twice = (begun > committed).then(|| begun - 1);
     let process = program.start();
     let result: u64 = process.ingress.get(&format!("/restate/invocation/{id}/attach")).ok().await;
     assert_eq!(result, SUM);
@@ -51,7 +55,7 @@ async fn kill_within_step_repeats_at_most_this_step() {
         let id = begin(&process, &key, 40, 0).await;
         ran(&program, &key, step).await;
         process.kill();
-        resumes(&program, &key, &id, Some(step)).await;
+        resumes(&program, &key, &id, step).await;
     }
 }
 
@@ -65,7 +69,7 @@ async fn kill_at_end_of_step_repeats_at_most_this_step() {
         let id = begin(&process, &key, 0, 15).await;
         ran(&program, &key, step).await;
         process.kill();
-        resumes(&program, &key, &id, Some(step)).await;
+        resumes(&program, &key, &id, step).await;
     }
 }
 
@@ -77,12 +81,8 @@ async fn kill_after_commit_of_step_repeats_nothing() {
         let process = program.start();
         let id = begin(&process, &key, 0, 1_000).await;
         committed(&process.admin, &id, usize::try_from(step).unwrap() + 1).await;
-        let before = ledger::read(&program.ledger(), &key).len() as u64;
-        assert!(before > step, "{before} lines");
         process.kill();
-        // On a slow machine the next step may have started. Only that step may run again.
-        let twice = (before > step + 1).then(|| before - 1);
-        resumes(&program, &key, &id, twice).await;
+        resumes(&program, &key, &id, step + 1).await;
     }
 }
 
