@@ -1,7 +1,7 @@
 //! Encodes arguments and results as JSON. `()` is an empty body.
 
 use std::any::{TypeId, type_name};
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use crate::attempt::scope;
 use crate::json::losses::recode_losses;
 use crate::json::proof::TypeProof;
-use crate::json::{Encoding, Recode, Scan, Sets, ValueType, ignored_members, is_normalised, read_back, recode};
+use crate::json::{Recode, Scan, Sets, ValueType, decoding_loss, ignored_members, is_normalised, read_back, recode};
 use crate::outline::{record_losses, undecoded};
 use crate::warned::WarnedSubjects;
 
@@ -33,7 +33,10 @@ pub(crate) struct Encoded {
 impl Encoded {
     /// Encodes `value` and checks its numbers and its depth.
     pub(crate) fn new<T: Serialize>(value: &T) -> Result<Self, String> {
-        let Encoding { json, scan } = encoding(value, None)?;
+        let json = to_json(value)?;
+        // A `Serialize` that consumes an iterator may panic in a second pass.
+        let needs_scan = scope::is_replaying() || json.contains("null");
+        let scan = if needs_scan { scan(value, &json, None) } else { Scan::default() };
         let loss = scan.lost_number().or_else(|| excess_depth(&json));
         Ok(Self { bytes: json.into(), loss, has_lost_number: scan.non_finite.count > 0, sets: scan.sets })
     }
@@ -52,10 +55,18 @@ impl Encoded {
         value: &T,
         find_loss: fn(&T, &str) -> Option<String>,
     ) -> Result<Self, String> {
-        let Encoding { json, scan } = encoding(value, Some(recode::<T>))?;
+        let json = to_json(value)?;
+        // A `Serialize` that consumes its value may panic in a second pass, which leaves nothing to compare.
+        let decode_only = || serde_json::from_str::<T>(&json).err().as_ref().map(decoding_loss);
+        let scan = match catch_unwind(AssertUnwindSafe(|| scan(value, &json, Some(recode::<T>)))) {
+            Ok(scan) => scan,
+            // Only the scan shows whether a `null` stands for NaN.
+            Err(panic) if json.contains("null") => resume_unwind(panic),
+            Err(_) => return Ok(Self { loss: decode_only(), bytes: json.into(), ..Self::default() }),
+        };
         let mut loss = scan.lost_number();
         if loss.is_none() && !TypeProof::of::<T>().covers(&scan.composition) {
-            loss = find_loss(value, &json);
+            loss = catch_unwind(AssertUnwindSafe(|| find_loss(value, &json))).unwrap_or_else(|_| decode_only());
         }
         Ok(Self { bytes: json.into(), loss, has_lost_number: scan.non_finite.count > 0, sets: scan.sets })
     }
@@ -86,18 +97,14 @@ fn to_json<T: Serialize>(value: &T) -> Result<String, String> {
     serde_json::to_string(value).map_err(|error| error.to_string())
 }
 
-/// `recode` is present if `T` can be decoded.
-fn encoding<T: Serialize>(value: &T, recode: Option<Recode>) -> Result<Encoding, String> {
+/// Serializes `value` again. `recode` is present if `T` can be decoded.
+fn scan<T: Serialize>(value: &T, json: &str, recode: Option<Recode>) -> Scan {
     let is_replaying = scope::is_replaying();
-    let json = to_json(value)?;
-    // A `Serialize` that consumes an iterator may panic in a second pass.
-    let needs_scan = recode.is_some() || is_replaying || json.contains("null");
-    let scan = if needs_scan { Scan::of(value, is_replaying) } else { Scan::default() };
     if is_replaying {
         let encode_only = || ValueType::EncodeOnly(Scan::structs_of(value));
-        scope::encoded(&json, recode.map_or_else(encode_only, ValueType::Decodable));
+        scope::encoded(json, recode.map_or_else(encode_only, ValueType::Decodable));
     }
-    Ok(Encoding { json, scan })
+    Scan::of(value, is_replaying)
 }
 
 /// Returns the JSON of `value`.
@@ -167,17 +174,41 @@ mod tests {
         }
     }
 
+    /// Panics in a second pass.
+    #[derive(serde::Deserialize)]
+    struct Consumed<T>(std::cell::RefCell<Option<T>>);
+
+    impl<T: Serialize> Serialize for Consumed<T> {
+        fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+            self.0.take().unwrap().serialize(serializer)
+        }
+    }
+
+    /// Is empty in a second pass.
+    #[derive(serde::Deserialize)]
+    struct Drained(std::cell::RefCell<Vec<u8>>);
+
+    impl Serialize for Drained {
+        fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+            serializer.collect_seq(self.0.take())
+        }
+    }
+
     #[test]
     fn value_that_consumes_an_iterator_encodes() {
-        struct Numbers(std::cell::Cell<Option<std::ops::Range<u8>>>);
-
-        impl Serialize for Numbers {
-            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                serializer.collect_seq(self.0.take().unwrap())
-            }
+        for encode in [Encoded::new, Encoded::verified, Encoded::argument] {
+            assert_eq!(encode(&Consumed(Some([1, 2]).into())).unwrap().lossless().unwrap(), "[1,2]");
         }
+        for encode in [Encoded::new, Encoded::verified, Encoded::argument] {
+            assert_eq!(encode(&Drained(vec![1, 2].into())).unwrap().lossless().unwrap(), "[1,2]");
+        }
+    }
 
-        assert_eq!(encode(&Numbers(Some(1..3).into())).unwrap(), "[1,2]");
+    #[test]
+    fn consumed_value_with_a_loss_is_not_accepted() {
+        let deep = (0..=DEPTH_MAX).fold(serde_json::json!(1), |inner, _| serde_json::json!([inner]));
+        assert!(Encoded::verified(&Consumed(Some(deep).into())).unwrap().loss.is_some());
+        assert!(catch_unwind(|| Encoded::verified(&Consumed(Some(f64::NAN).into()))).is_err());
     }
 
     #[test]

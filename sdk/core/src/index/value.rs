@@ -115,7 +115,7 @@ impl ValueOrder {
 /// Returns the JSON of a value. Refuses NaN and infinities, because JSON would turn them into null.
 pub(super) fn to_json<T: Serialize>(value: &T) -> Result<String, UnfitValue> {
     let json = serde_json::to_string(value).map_err(|error| UnfitValue::Encoding(error.to_string()))?;
-    let loss = Scan::of(value, false).lost_number();
+    let loss = if json.contains("null") { Scan::of(value, false).lost_number() } else { None };
     loss.map_or(Ok(json), |reason| Err(UnfitValue::Encoding(reason)))
 }
 

@@ -45,11 +45,15 @@ impl Encoding {
 pub(crate) fn read_back<T: Serialize + DeserializeOwned>(value: &T, json: &str) -> Option<String> {
     let read = match serde_json::from_str::<T>(json).and_then(|read| Encoding::with_variant(&read)) {
         Ok(read) => read,
-        Err(error) => return Some(format!("the value cannot be read back: {}", without_value(&error.to_string()))),
+        Err(error) => return Some(decoding_loss(&error)),
     };
     let written = Encoding::with_variant(value).ok()?;
     // An encoding with a random part, such as an encrypted one, cannot be compared.
     written.difference(&read).filter(|_| is_same(json, &written.json))
+}
+
+pub(crate) fn decoding_loss(error: &serde_json::Error) -> String {
+    format!("the value cannot be read back: {}", without_value(&error.to_string()))
 }
 
 /// Returns whether `json`, the encoding of `value`, loads as that value except for the case and white space of texts.
