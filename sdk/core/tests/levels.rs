@@ -6,7 +6,10 @@ use abide::__private::{StateLevel, StateRules};
 use abide::prelude::*;
 use abide::{Limit, Log, Map};
 use abide_model::command::Next;
-use abide_model::protocol::{Code, NotificationId, NotificationResult, Value, Void};
+use abide_model::protocol::{
+    Code, NotificationId, NotificationResult, RawMessage, SetState, StateKeyCommand, Value, Void,
+};
+use abide_model::table::JournalRow;
 
 use crate::machine::{Ended, World, json};
 
@@ -48,6 +51,16 @@ struct Desk;
 #[handlers]
 impl Desk {
     async fn standard(&self, cx: &mut Flow) -> Result<(), Terminal> {
+        cx.acquire(STANDARD).await
+    }
+
+    async fn send_in_step_and_acquire(&self, cx: &mut Flow) -> Result<(), Terminal> {
+        let flow = &*cx;
+        let send = || async move {
+            flow.object::<Tally>("other").count().send();
+            Ok(())
+        };
+        flow.run("send", send).await?;
         cx.acquire(STANDARD).await
     }
 
@@ -107,15 +120,31 @@ impl Gauge {
         cx.resolve_awakeable(id, &f64::NAN).is_err()
     }
 
+    async fn count_and_send_nan(&mut self, cx: &mut Flow) -> bool {
+        self.calls += 1;
+        let (id, _value) = cx.awakeable::<f64>();
+        cx.resolve_awakeable(id, &1.0).unwrap();
+        let (id, _value) = cx.awakeable::<f64>();
+        cx.resolve_awakeable(id, &f64::NAN).is_err()
+    }
+
+    async fn store_nan(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
+        self.mean = f64::NAN;
+        cx.signal::<()>("end").await
+    }
+
+    async fn acquire(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
+        cx.acquire(STANDARD).await
+    }
+
     async fn send_deep_values(&mut self, cx: &mut Flow) -> Result<Vec<bool>, Terminal> {
-        let deep = (0..128).fold(serde_json::Value::Null, |inner, _| serde_json::json!([inner]));
-        let mut refusals = Vec::new();
-        for name in ["first", "second"] {
-            let (id, _value) = cx.awakeable::<()>();
-            refusals.push(cx.resolve_awakeable(id, &deep).is_err());
-            cx.signal::<()>(name).await?;
-        }
-        Ok(refusals)
+        Ok(vec![send_deep_value(cx, "first").await?, send_deep_value(cx, "second").await?])
+    }
+
+    async fn send_deep_values_with_permit(&mut self, cx: &mut Flow) -> Result<Vec<bool>, Terminal> {
+        let first = send_deep_value(cx, "first").await?;
+        cx.acquire(STANDARD).await?;
+        Ok(vec![first, send_deep_value(cx, "second").await?])
     }
 
     async fn count_and_fail(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
@@ -222,4 +251,141 @@ fn omitted_change_at_the_end_of_a_journal_is_stored_at_the_same_await() {
 fn omitted_change_before_a_streaming_step_lets_an_error_undo_later_changes() {
     let world = replay_without_errors("stream_and_fail", Code::OUTPUT);
     assert_eq!(world.state.get("mean"), None);
+}
+
+#[object]
+struct Tally {
+    calls: u8,
+    #[serde(skip_serializing_if = "is_small")]
+    errors: u8,
+    hits: u8,
+    misses: u8,
+    #[serde(skip_serializing_if = "is_small")]
+    warnings: u8,
+}
+
+#[handlers]
+impl Tally {
+    async fn count(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
+        *self = Self { calls: 1, errors: 1, hits: 1, misses: 1, warnings: 1 };
+        cx.sleep(Duration::from_secs(1)).await?;
+        cx.signal::<()>("end").await
+    }
+}
+
+/// Keeps the first entries of the journal and their writes.
+fn keep_prefix(world: &mut World, entries: usize) {
+    world.journal.truncate(entries);
+    world.state.clear();
+    for message in world.journal.iter().map(|row| row.message()).filter(|it| it.code == Code::SET_STATE) {
+        let write: SetState = message.decode().unwrap();
+        world.state.insert(String::from_utf8(write.key.into()).unwrap(), write.value.unwrap().content);
+    }
+}
+
+#[test]
+fn restart_among_the_writes_of_an_await_stores_all_changes() {
+    for level in [StateLevel::Level13, StateLevel::Level14] {
+        for lacks_errors in [false, true] {
+            for kept in 1.. {
+                let mut world = World::new::<Tally>("count", json(()));
+                run(&mut world, if lacks_errors { StateLevel::Level13 } else { level });
+                if lacks_errors {
+                    forget_errors(&mut world);
+                }
+                if world.journal[kept - 1].message().code == Code::SLEEP {
+                    break;
+                }
+                keep_prefix(&mut world, kept);
+                let case = format!("{level:?}, {lacks_errors}, {kept}");
+                assert!(matches!(run(&mut world, level), Ended::Waiting(_)), "{case}");
+                assert_eq!(Vec::from_iter(world.state.values()), ["1"; 5], "{case}");
+                signal(&mut world, "end");
+                assert_eq!(run(&mut world, level), Ended::Done, "{case}");
+            }
+        }
+    }
+}
+
+/// Returns whether the flow refuses to send a deep value, once the signal `name` has come.
+async fn send_deep_value(cx: &mut Flow, name: &str) -> Result<bool, Terminal> {
+    let deep = (0..128).fold(serde_json::Value::Null, |inner, _| serde_json::json!([inner]));
+    let (id, _value) = cx.awakeable::<()>();
+    let is_refused = cx.resolve_awakeable(id, &deep).is_err();
+    cx.signal::<()>(name).await?;
+    Ok(is_refused)
+}
+
+#[test]
+fn refusal_after_a_permit_replays_with_and_without_the_limit() {
+    for handler in ["send_deep_values_with_permit", "send_deep_values"] {
+        let mut world = World::new::<Gauge>("send_deep_values_with_permit", json(()));
+        run(&mut world, StateLevel::Level13);
+        signal(&mut world, "first");
+        run(&mut world, StateLevel::Level13);
+        world.notify(Code::ACQUIRED, NotificationId::Completion(1), NotificationResult::Void(Void {}));
+        run(&mut world, StateLevel::Level14);
+        signal(&mut world, "second");
+        world.deploy::<Gauge>(handler);
+        assert_eq!(run(&mut world, StateLevel::Level14), Ended::Done);
+        assert_eq!(world.outcome, Some(Ok("[false,true]".to_owned())));
+    }
+}
+
+#[test]
+fn nan_after_a_removed_limit_is_refused() {
+    let deployed = |handler| {
+        let mut world = World::new::<Gauge>("acquire", json(()));
+        run(&mut world, StateLevel::Level14);
+        world.deploy::<Gauge>(handler);
+        world
+    };
+    for handler in ["send_nan", "correct_field"] {
+        let mut world = deployed(handler);
+        run(&mut world, StateLevel::Level14);
+        assert_eq!(world.outcome, Some(Ok("true".to_owned())), "{handler}");
+    }
+    let ended = run(&mut deployed("store_nan"), StateLevel::Level14);
+    assert!(matches!(ended, Ended::Failed(_, Some(Next::Fail(true)))), "{ended:?}");
+}
+
+#[test]
+fn nan_after_a_restart_before_its_refusal_is_refused() {
+    for kept in 1.. {
+        let mut world = World::new::<Gauge>("count_and_send_nan", json(()));
+        run(&mut world, StateLevel::Level13);
+        if world.journal[kept - 1].message().code == Code::RUN {
+            break;
+        }
+        keep_prefix(&mut world, kept);
+        assert_eq!(run(&mut world, StateLevel::Level13), Ended::Done, "{kept}");
+        assert_eq!(world.outcome, Some(Ok("true".to_owned())), "{kept}");
+    }
+}
+
+#[test]
+fn permit_after_a_send_in_a_step_keeps_its_completion_id() {
+    let mut world = World::new::<Desk>("send_in_step_and_acquire", json(()));
+    world.journal[0].set_step_random();
+    assert!(matches!(run(&mut world, StateLevel::Level14), Ended::Waiting(_)));
+    world.notify(Code::ACQUIRED, NotificationId::Completion(3), NotificationResult::Void(Void {}));
+    assert_eq!(run(&mut world, StateLevel::Level14), Ended::Done);
+}
+
+/// Earlier releases cleared a field that `skip_serializing_if` omits.
+#[test]
+fn restart_after_a_cleared_field_stores_the_other_changes() {
+    for level in [StateLevel::Level13, StateLevel::Level14] {
+        let mut world = World::new::<Tally>("count", json(()));
+        world.state.insert("errors".to_owned(), json(2));
+        run(&mut world, StateLevel::Level13);
+        // The input, the read and the write of `calls`, and the read of `errors`.
+        keep_prefix(&mut world, 4);
+        let clear = StateKeyCommand { key: "errors".into(), ..StateKeyCommand::default() };
+        world.journal.push(JournalRow::new(RawMessage::new(Code::CLEAR_STATE, &clear), abide_model::id::Millis(0)));
+        assert!(matches!(run(&mut world, level), Ended::Waiting(_)), "{level:?}");
+        signal(&mut world, "end");
+        assert_eq!(run(&mut world, level), Ended::Done, "{level:?}");
+        assert_eq!(world.state["hits"], "1");
+    }
 }

@@ -66,7 +66,6 @@ pub(crate) use operations::{OpId, OpResult};
 use operations::{OpKind, Operations};
 use outgoing::Outgoing;
 use permits::StepPermits;
-use refusals::LossCounter;
 use restart::Repetition;
 use results::{PendingResults, ResultEvent};
 pub use retries::RetryReport;
@@ -120,7 +119,9 @@ pub(crate) struct Replay {
     state: StateTracker,
     entries: FlowEntries,
     steps: StepStarts,
-    losses: LossCounter,
+    /// The values with a loss since [`Replay::allocate_completion`]. The count tells them apart, because accepted
+    /// entries and signals have no completion id.
+    losses: u32,
     occurrences: StepOccurrences,
     current_step: Option<StepExecution>,
     mistakes: FlowMistakes,
@@ -177,7 +178,7 @@ impl Replay {
             state: StateTracker::new(start.fields),
             entries: FlowEntries::default(),
             steps: StepStarts::default(),
-            losses: LossCounter::default(),
+            losses: 0,
             occurrences: StepOccurrences::default(),
             current_step: None,
             mistakes: FlowMistakes::default(),
@@ -284,6 +285,7 @@ impl Replay {
     }
 
     pub(crate) fn allocate_completion(&mut self) -> u32 {
+        self.losses = 0;
         loop {
             let completion = self.ops.allocate_completion();
             // The id of a journaled request for a permit stays taken even if the code has dropped the request. Later

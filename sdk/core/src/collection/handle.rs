@@ -205,7 +205,7 @@ impl CollectionHandle {
 /// A flow journals a refusal, because earlier releases accepted such entries. They refused numbers without a step.
 fn admit(entry: Encoded) -> Result<Bytes, String> {
     match entry.loss.as_ref().filter(|_| !entry.has_lost_number).and_then(|_| scope::journaling()) {
-        Some(replay) => replay.borrow_mut().admit(entry),
+        Some(replay) => replay.borrow_mut().admit_stored(entry),
         None => entry.lossless(),
     }
 }

@@ -41,6 +41,7 @@ impl Replay {
 
     /// Requests a permit, or returns the reason why the limit is invalid.
     pub(crate) fn begin_acquire(&mut self, limit: LimitSpec) -> Result<OpId, Failure> {
+        self.skip_inner_completions();
         // Earlier releases refused a limit of 0 without a journal entry.
         let was_refused =
             self.is_replaying() && self.permits.acquires.may_have_refused(self.ops.next_completion(), &limit);
@@ -57,6 +58,7 @@ impl Replay {
             if !(is_left_out && self.skip_acquire(completion)) {
                 break completion;
             }
+            self.skip_inner_completions();
         };
         let request = match self.permits.acquires.0.remove(&completion).flatten() {
             Some(recorded) => {
@@ -79,10 +81,11 @@ impl Replay {
         Ok(op)
     }
 
-    /// Returns the ids that the next operation may get. It skips those of the requests that the code leaves out.
+    /// Returns the ids that the next operation may get. It skips those of the commands that the replay leaves out.
     pub(super) fn upcoming_completions(&self) -> RangeInclusive<u32> {
         let first = self.ops.next_completion();
-        first..=(first..u32::MAX).find(|id| !self.permits.acquires.0.contains_key(id)).unwrap_or(first)
+        let is_free = |id: &u32| !self.permits.acquires.0.contains_key(id) && !self.is_inner_completion(*id);
+        first..=(first..u32::MAX).find(is_free).unwrap_or(first)
     }
 
     /// Drops the journaled request with the id `completion`, which the code wanted for another operation. Returns

@@ -78,9 +78,20 @@ impl Replay {
         }
     }
 
+    pub(super) fn is_inner_completion(&self, completion: u32) -> bool {
+        self.inner.as_ref().is_some_and(|inner| inner.dropped.contains(&completion))
+    }
+
     #[inline]
     pub(super) fn skip_inner_completion(&mut self, completion: u32) -> bool {
         self.inner.as_mut().is_some_and(|inner| inner.dropped.remove(&completion))
+    }
+
+    /// Passes the next completion ids while they belong to dropped commands.
+    pub(super) fn skip_inner_completions(&mut self) {
+        while self.skip_inner_completion(self.ops.next_completion()) {
+            self.ops.allocate_completion();
+        }
     }
 
     /// Adds to a journal mismatch the mistake of a step that the replay has reached and could not skip.

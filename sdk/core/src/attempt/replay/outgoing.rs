@@ -46,6 +46,10 @@ impl Outgoing {
         self.staged_count
     }
 
+    pub(super) fn staged(&self) -> &[RawMessage] {
+        &self.staged
+    }
+
     pub(super) fn take_staged(&mut self) -> Vec<RawMessage> {
         std::mem::take(&mut self.staged)
     }

@@ -240,7 +240,8 @@ impl Replay {
         };
         self.state.excuse(&fields, &mut report);
         let replaying = self.is_replaying();
-        if !replaying && let Some(failure) = report.refusal(|field| self.allowed_non_finite(field, &fields)) {
+        let mut refusal = report.refusal(|field| self.allowed_non_finite(field, &fields));
+        if !replaying && let Some(failure) = refusal.take() {
             // A retry would compute the same state, and hold the key meanwhile.
             return self.fail(failure, Some(Next::Fail(true)));
         }
@@ -260,6 +261,10 @@ impl Replay {
             true => self.replay_writes(&mut fields, &previous),
             false => fields == self.state.seen && !self.state.is_upgrade_due(),
         };
+        // The journal has ended before this change.
+        if let Some(failure) = refusal.filter(|_| !is_stored && !self.is_replaying()) {
+            return self.fail(failure, Some(Next::Fail(true)));
+        }
         let is_writing = !is_stored || !self.is_replaying();
         if is_writing && !self.state.seen_report.unrecorded.is_empty() {
             if is_stored {
@@ -296,6 +301,17 @@ impl Replay {
             if self.drop_final_upgrades(&writes, &changed) {
                 writes = writes::upcoming(&self.journal);
             }
+            if self.is_part_of_changes(&writes, fields, &changed) {
+                for RecordedWrite { field, .. } in &writes {
+                    changed.remove(field);
+                    match fields.get(field) {
+                        Some(value) => self.state.seen.insert(field.clone(), value.clone()),
+                        None => self.state.seen.remove(field),
+                    };
+                }
+                self.pass_writes(&writes);
+                continue;
+            }
             for field in self.unrecorded_changes(&writes, fields, &changed, previous) {
                 // Each later await sees this change again, until the journal ends.
                 changed.remove(field);
@@ -304,18 +320,36 @@ impl Replay {
                     fields.insert(field.to_owned(), value.clone());
                 }
             }
-            let passed = match self.match_writes(&writes, fields, &changed) {
+            match self.match_writes(&writes, fields, &changed) {
                 Some(0) => return true,
-                Some(count) => &writes[..count],
+                Some(count) => self.pass_writes(&writes[..count]),
                 None => return self.has_failed(),
-            };
-            for write in passed {
-                write.apply(&mut self.state.stored);
-                self.state.recorded.insert(write.field.clone());
             }
-            self.journal.drop_next(passed.last().map_or(0, |write| write.end));
             changed.clear();
         }
+    }
+
+    fn pass_writes(&mut self, writes: &[RecordedWrite]) {
+        for write in writes {
+            write.apply(&mut self.state.stored);
+            self.state.recorded.insert(write.field.clone());
+        }
+        self.journal.drop_next(writes.last().map_or(0, |write| write.end));
+    }
+
+    /// Returns whether `writes` store only some of the changes, and nothing but another write follows them.
+    ///
+    /// A restart can keep such a part. Another build may have written it, in its own order and form.
+    fn is_part_of_changes(&self, writes: &[RecordedWrite], fields: &Fields, changed: &BTreeSet<String>) -> bool {
+        let Some(last) = writes.last() else { return false };
+        let next = self.journal.code_at(writes::skip_reads(&self.journal, last.end));
+        let load = |stored: &Fields| self.state.reencode(stored);
+        let sets = self.journal.sets();
+        let omitted = &self.state.seen_report.omitted;
+        let state = ReplayedState { stored: &self.state.stored, fields, changed, omitted, sets, load: &load };
+        matches!(next, None | Some(Code::SET_STATE | Code::CLEAR_STATE))
+            && state.literal(writes).count() == writes.len()
+            && state.matching(writes).is_none()
     }
 
     /// Returns the fields that changed between two values that `skip_serializing_if` omits, unless `writes` match with
@@ -344,13 +378,12 @@ impl Replay {
     /// migrated values between them, which are stored by now.
     fn drop_final_upgrades(&mut self, writes: &[RecordedWrite], changed: &BTreeSet<String>) -> bool {
         let end = writes.last().map_or(0, |write| write.end);
-        if let Some(field) = writes::final_read(&self.journal, end) {
-            self.state.recorded.insert(field);
-            self.journal.remove(end..end + 1);
-        }
-        if self.journal.code_at(end).is_some() {
+        let reads = end..writes::skip_reads(&self.journal, end);
+        if self.journal.code_at(reads.end).is_some() {
             return false;
         }
+        self.state.recorded.extend(reads.clone().filter_map(|place| writes::read_field(&self.journal, place)));
+        self.journal.remove(reads);
         for write in writes.iter().rev() {
             if !changed.contains(&write.field) && self.state.stored.get(&write.field) == write.value.as_ref() {
                 self.state.recorded.insert(write.field.clone());

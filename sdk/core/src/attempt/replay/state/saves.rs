@@ -150,7 +150,7 @@ impl Replay {
         of_entries.into_iter().next().or_else(|| {
             let failure = report.refusal(|field| self.allowed_non_finite(field, fields))?;
             let refused = Encoded { loss: Some(failure.message.clone()), ..Encoded::default() };
-            self.admit(refused).is_err().then_some(failure)
+            self.admit_stored(refused).is_err().then_some(failure)
         })
     }
 }

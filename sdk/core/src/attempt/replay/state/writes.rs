@@ -44,7 +44,7 @@ pub(super) fn upcoming(journal: &JournalCursor) -> Vec<RecordedWrite> {
     let mut writes = Vec::<RecordedWrite>::new();
     loop {
         let start = writes.last().map_or(0, |write| write.end);
-        let place = start + usize::from(journal.code_at(start) == Some(Code::GET_EAGER_STATE));
+        let place = skip_reads(journal, start);
         if !matches!(journal.code_at(place), Some(Code::SET_STATE | Code::CLEAR_STATE)) {
             return writes;
         }
@@ -60,11 +60,14 @@ pub(super) fn upcoming(journal: &JournalCursor) -> Vec<RecordedWrite> {
     }
 }
 
-/// Returns the field of the command at `place`, if that is the last one and reads an initial value.
-pub(super) fn final_read(journal: &JournalCursor, place: usize) -> Option<String> {
-    if journal.code_at(place) != Some(Code::GET_EAGER_STATE) || journal.code_at(place + 1).is_some() {
-        return None;
-    }
+/// Returns the place of the first command from `start` on that does not read an initial value. A restart can keep a read
+/// without its write, so there may be several.
+pub(super) fn skip_reads(journal: &JournalCursor, start: usize) -> usize {
+    (start..usize::MAX).find(|place| journal.code_at(*place) != Some(Code::GET_EAGER_STATE)).unwrap_or(start)
+}
+
+/// Returns the field whose initial value the command at `place` reads.
+pub(super) fn read_field(journal: &JournalCursor, place: usize) -> Option<String> {
     let read: GetEagerState = journal.peek(place)?.ok()?.message.decode().ok()?;
     Some(String::from_utf8_lossy(&read.key).into_owned())
 }
@@ -87,8 +90,7 @@ pub(super) struct ReplayedState<'a> {
 impl ReplayedState<'_> {
     /// Returns the largest number of `writes` that lead to this state, or `None` if no number does.
     pub(super) fn matching(&self, writes: &[RecordedWrite]) -> Option<usize> {
-        let is_literal = |write: &&RecordedWrite| self.has(&write.field, write.value.as_ref());
-        let literal = writes.iter().take_while(is_literal).count();
+        let literal = self.literal(writes).count();
         let covers = self.changed.iter().all(|field| writes[..literal].iter().any(|write| write.field == *field));
         if covers && literal == writes.len() {
             return Some(literal);
@@ -100,6 +102,11 @@ impl ReplayedState<'_> {
         };
         let shortest = if covers { literal + 1 } else { 1 };
         (shortest..=writes.len()).rev().find(is_match).or(covers.then_some(literal))
+    }
+
+    /// Returns the leading `writes` that store a field as the struct encodes it now.
+    pub(super) fn literal<'w>(&self, writes: &'w [RecordedWrite]) -> impl Iterator<Item = &'w RecordedWrite> {
+        writes.iter().take_while(|write| self.has(&write.field, write.value.as_ref()))
     }
 
     /// Returns the state after `writes`, as the struct encodes it.
