@@ -367,7 +367,9 @@ fn nan_after_a_restart_before_its_refusal_is_refused() {
 fn permit_after_a_send_in_a_step_keeps_its_completion_id() {
     let mut world = World::new::<Desk>("send_in_step_and_acquire", json(()));
     world.journal[0].set_step_random();
-    assert!(matches!(run(&mut world, StateLevel::Level14), Ended::Waiting(_)));
+    for _ in 0..2 {
+        assert!(matches!(run(&mut world, StateLevel::Level14), Ended::Waiting(_)));
+    }
     world.notify(Code::ACQUIRED, NotificationId::Completion(3), NotificationResult::Void(Void {}));
     assert_eq!(run(&mut world, StateLevel::Level14), Ended::Done);
 }
