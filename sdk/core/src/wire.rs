@@ -34,9 +34,8 @@ impl Encoded {
     /// Encodes `value` and checks its numbers and its depth.
     pub(crate) fn new<T: Serialize>(value: &T) -> Result<Self, String> {
         let json = to_json(value)?;
-        // A `Serialize` that consumes an iterator may panic in a second pass.
         let needs_scan = scope::is_replaying() || json.contains("null");
-        let scan = if needs_scan { scan(value, &json, None) } else { Scan::default() };
+        let scan = if needs_scan { scan(value, &json, None).unwrap_or_default() } else { Scan::default() };
         let loss = scan.lost_number().or_else(|| excess_depth(&json));
         Ok(Self { bytes: json.into(), loss, has_lost_number: scan.non_finite.count > 0, sets: scan.sets })
     }
@@ -58,11 +57,8 @@ impl Encoded {
         let json = to_json(value)?;
         // A `Serialize` that consumes its value may panic in a second pass, which leaves nothing to compare.
         let decode_only = || serde_json::from_str::<T>(&json).err().as_ref().map(decoding_loss);
-        let scan = match catch_unwind(AssertUnwindSafe(|| scan(value, &json, Some(recode::<T>)))) {
-            Ok(scan) => scan,
-            // Only the scan shows whether a `null` stands for NaN.
-            Err(panic) if json.contains("null") => resume_unwind(panic),
-            Err(_) => return Ok(Self { loss: decode_only(), bytes: json.into(), ..Self::default() }),
+        let Some(scan) = scan(value, &json, Some(recode::<T>)) else {
+            return Ok(Self { loss: decode_only(), bytes: json.into(), ..Self::default() });
         };
         let mut loss = scan.lost_number();
         if loss.is_none() && !TypeProof::of::<T>().covers(&scan.composition) {
@@ -97,14 +93,22 @@ fn to_json<T: Serialize>(value: &T) -> Result<String, String> {
     serde_json::to_string(value).map_err(|error| error.to_string())
 }
 
-/// Serializes `value` again. `recode` is present if `T` can be decoded.
-fn scan<T: Serialize>(value: &T, json: &str, recode: Option<Recode>) -> Scan {
+/// Serializes `value` again, or returns `None` if the first pass has consumed it. `recode` is present if `T` can be
+/// decoded.
+fn scan<T: Serialize>(value: &T, json: &str, recode: Option<Recode>) -> Option<Scan> {
     let is_replaying = scope::is_replaying();
-    if is_replaying {
-        let encode_only = || ValueType::EncodeOnly(Scan::structs_of(value));
-        scope::encoded(json, recode.map_or_else(encode_only, ValueType::Decodable));
+    let second_pass = || {
+        if is_replaying {
+            let encode_only = || ValueType::EncodeOnly(Scan::structs_of(value));
+            scope::encoded(json, recode.map_or_else(encode_only, ValueType::Decodable));
+        }
+        Scan::of(value, is_replaying)
+    };
+    match catch_unwind(AssertUnwindSafe(second_pass)) {
+        // Only the scan shows whether a `null` stands for NaN.
+        Err(panic) if json.contains("null") => resume_unwind(panic),
+        scanned => scanned.ok(),
     }
-    Scan::of(value, is_replaying)
 }
 
 /// Returns the JSON of `value`.

@@ -133,6 +133,11 @@ impl Gauge {
         cx.signal::<()>("end").await
     }
 
+    async fn store_entry_and_nan(&mut self, _cx: &mut Flow) {
+        self.samples.insert(1, 1.0);
+        self.mean = f64::NAN;
+    }
+
     async fn acquire(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
         cx.acquire(STANDARD).await
     }
@@ -253,7 +258,11 @@ fn omitted_change_before_a_streaming_step_lets_an_error_undo_later_changes() {
     assert_eq!(world.state.get("mean"), None);
 }
 
-#[object]
+fn drop_legacy(fields: &mut abide::service::Fields) {
+    fields.remove("amount");
+}
+
+#[object(migrate = drop_legacy)]
 struct Tally {
     calls: u8,
     #[serde(skip_serializing_if = "is_small")]
@@ -299,7 +308,7 @@ fn restart_among_the_writes_of_an_await_stores_all_changes() {
                 keep_prefix(&mut world, kept);
                 let case = format!("{level:?}, {lacks_errors}, {kept}");
                 assert!(matches!(run(&mut world, level), Ended::Waiting(_)), "{case}");
-                assert_eq!(Vec::from_iter(world.state.values()), ["1"; 5], "{case}");
+                assert_eq!(world.state.values().filter(|json| **json == "1").count(), 5, "{case}");
                 signal(&mut world, "end");
                 assert_eq!(run(&mut world, level), Ended::Done, "{case}");
             }
@@ -345,8 +354,12 @@ fn nan_after_a_removed_limit_is_refused() {
         run(&mut world, StateLevel::Level14);
         assert_eq!(world.outcome, Some(Ok("true".to_owned())), "{handler}");
     }
-    let ended = run(&mut deployed("store_nan"), StateLevel::Level14);
-    assert!(matches!(ended, Ended::Failed(_, Some(Next::Fail(true)))), "{ended:?}");
+    for handler in ["store_nan", "store_entry_and_nan"] {
+        let mut world = deployed(handler);
+        let ended = run(&mut world, StateLevel::Level14);
+        assert!(matches!(ended, Ended::Failed(_, Some(Next::Fail(true)))), "{ended:?}");
+        assert!(!world.entries().contains(&Code::WRITE_ENTRIES.name()));
+    }
 }
 
 #[test]
@@ -383,6 +396,7 @@ fn restart_after_a_cleared_field_stores_the_other_changes() {
         run(&mut world, StateLevel::Level13);
         // The input, the read and the write of `calls`, and the read of `errors`.
         keep_prefix(&mut world, 4);
+        world.state.insert("amount".to_owned(), json(1));
         let clear = StateKeyCommand { key: "errors".into(), ..StateKeyCommand::default() };
         world.journal.push(JournalRow::new(RawMessage::new(Code::CLEAR_STATE, &clear), abide_model::id::Millis(0)));
         assert!(matches!(run(&mut world, level), Ended::Waiting(_)), "{level:?}");

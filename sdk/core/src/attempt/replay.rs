@@ -119,7 +119,7 @@ pub(crate) struct Replay {
     state: StateTracker,
     entries: FlowEntries,
     steps: StepStarts,
-    /// The values with a loss since [`Replay::allocate_completion`]. The count tells them apart, because accepted
+    /// The number of values with a loss since [`Replay::allocate_completion`]. It tells them apart, because accepted
     /// entries and signals have no completion id.
     losses: u32,
     occurrences: StepOccurrences,

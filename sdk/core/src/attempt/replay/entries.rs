@@ -205,9 +205,6 @@ impl Replay {
     /// Emits or replays the changes of `collections`, and updates their values in `fields`. They precede the changes of
     /// the fields.
     pub(super) fn write_entries(&mut self, collections: &[CollectionHandle], fields: &mut Fields) {
-        if self.is_replaying() && collections.iter().any(|collection| collection.lock().is_due()) {
-            self.drop_passed_acquires();
-        }
         self.follow_conversions(collections);
         let mut source = self.entries.source.clone();
         let create = || self.read_entries(EntryQuery::default()).id.unwrap_or_default();

@@ -239,6 +239,9 @@ impl Replay {
             Err(error) => return self.fail(Failure::new(u32::from(STATE_MISMATCH.0), error.to_string()), None),
         };
         self.state.excuse(&fields, &mut report);
+        if self.is_replaying() && report.collections.iter().any(|collection| collection.lock().is_due()) {
+            self.drop_passed_acquires();
+        }
         let replaying = self.is_replaying();
         let mut refusal = report.refusal(|field| self.allowed_non_finite(field, &fields));
         if !replaying && let Some(failure) = refusal.take() {
@@ -301,15 +304,16 @@ impl Replay {
             if self.drop_final_upgrades(&writes, &changed) {
                 writes = writes::upcoming(&self.journal);
             }
-            if self.is_part_of_changes(&writes, fields, &changed) {
-                for RecordedWrite { field, .. } in &writes {
+            let kept = &writes[..self.partial_writes(&writes, fields, &changed)];
+            if !kept.is_empty() {
+                for RecordedWrite { field, .. } in kept {
                     changed.remove(field);
                     match fields.get(field) {
                         Some(value) => self.state.seen.insert(field.clone(), value.clone()),
                         None => self.state.seen.remove(field),
                     };
                 }
-                self.pass_writes(&writes);
+                self.pass_writes(kept);
                 continue;
             }
             for field in self.unrecorded_changes(&writes, fields, &changed, previous) {
@@ -337,19 +341,23 @@ impl Replay {
         self.journal.drop_next(writes.last().map_or(0, |write| write.end));
     }
 
-    /// Returns whether `writes` store only some of the changes, and nothing but another write follows them.
+    /// Returns the number of leading `writes` that store only some of the changes, or 0 if an operation follows.
     ///
     /// A restart can keep such a part. Another build may have written it, in its own order and form.
-    fn is_part_of_changes(&self, writes: &[RecordedWrite], fields: &Fields, changed: &BTreeSet<String>) -> bool {
-        let Some(last) = writes.last() else { return false };
+    fn partial_writes(&self, writes: &[RecordedWrite], fields: &Fields, changed: &BTreeSet<String>) -> usize {
+        let Some(last) = writes.last() else { return 0 };
         let next = self.journal.code_at(writes::skip_reads(&self.journal, last.end));
         let load = |stored: &Fields| self.state.reencode(stored);
         let sets = self.journal.sets();
         let omitted = &self.state.seen_report.omitted;
         let state = ReplayedState { stored: &self.state.stored, fields, changed, omitted, sets, load: &load };
-        matches!(next, None | Some(Code::SET_STATE | Code::CLEAR_STATE))
-            && state.literal(writes).count() == writes.len()
-            && state.matching(writes).is_none()
+        let count = match next {
+            // The restart has written a kept field again.
+            Some(Code::SET_STATE | Code::CLEAR_STATE) => state.literal(writes).count(),
+            None if state.literal(writes).count() == writes.len() => writes.len(),
+            _ => 0,
+        };
+        if count > 0 && state.matching(writes).is_none() { count } else { 0 }
     }
 
     /// Returns the fields that changed between two values that `skip_serializing_if` omits, unless `writes` match with
