@@ -383,6 +383,8 @@ fn permit_after_a_send_in_a_step_keeps_its_completion_id() {
     for _ in 0..2 {
         assert!(matches!(run(&mut world, StateLevel::Level14), Ended::Waiting(_)));
     }
+    // A partition does not journal the report of the current limit.
+    world.journal.retain(|row| row.message().code != Code::STEP_RELEASE);
     world.notify(Code::ACQUIRED, NotificationId::Completion(3), NotificationResult::Void(Void {}));
     assert_eq!(run(&mut world, StateLevel::Level14), Ended::Done);
 }
