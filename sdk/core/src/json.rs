@@ -18,5 +18,5 @@ pub(crate) use composition::{Composition, digest};
 pub(crate) use difference::{Difference, Recode, ValueType, ValueTypes, is_blank, recode};
 pub(crate) use ignored::ignored_members;
 pub(crate) use matcher::encodes_as;
-pub(crate) use read_back::{Encoding, decoding_loss, is_normalised, read_back};
+pub(crate) use read_back::{Encoding, decoding_loss, is_normalised, may_serialize_again, read_back};
 pub(crate) use scan::Scan;

@@ -68,6 +68,10 @@
 
 #![warn(missing_docs)]
 
+// The macros name this crate `abide`.
+#[cfg(test)]
+extern crate self as abide;
+
 pub mod attempt;
 pub mod client;
 #[doc(hidden)]
@@ -86,6 +90,7 @@ mod error;
 mod flow;
 mod index;
 mod json;
+mod panics;
 mod payload;
 mod random;
 mod redact;

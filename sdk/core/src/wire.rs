@@ -11,8 +11,12 @@ use serde::de::DeserializeOwned;
 use crate::attempt::scope;
 use crate::json::losses::recode_losses;
 use crate::json::proof::TypeProof;
-use crate::json::{Recode, Scan, Sets, ValueType, decoding_loss, ignored_members, is_normalised, read_back, recode};
+use crate::json::{
+    Recode, Scan, Sets, ValueType, decoding_loss, ignored_members, is_normalised, may_serialize_again, read_back,
+    recode,
+};
 use crate::outline::{record_losses, undecoded};
+use crate::panics;
 use crate::warned::WarnedSubjects;
 
 /// Most levels of lists and objects that `serde_json` decodes.
@@ -94,7 +98,7 @@ fn to_json<T: Serialize>(value: &T) -> Result<String, String> {
 }
 
 /// Serializes `value` again, or returns `None` if the first pass has consumed it. `recode` is present if `T` can be
-/// decoded.
+/// decoded. In a build that aborts, the scan is empty unless `json` may contain NaN, or a set that a replay compares.
 fn scan<T: Serialize>(value: &T, json: &str, recode: Option<Recode>) -> Option<Scan> {
     let is_replaying = scope::is_replaying();
     let second_pass = || {
@@ -102,7 +106,8 @@ fn scan<T: Serialize>(value: &T, json: &str, recode: Option<Recode>) -> Option<S
             let encode_only = || ValueType::EncodeOnly(Scan::structs_of(value));
             scope::encoded(json, recode.map_or_else(encode_only, ValueType::Decodable));
         }
-        Scan::of(value, is_replaying)
+        let may_have_set = is_replaying && json.contains('[');
+        if may_serialize_again(json) || may_have_set { Scan::of(value, is_replaying) } else { Scan::default() }
     };
     match catch_unwind(AssertUnwindSafe(second_pass)) {
         // Only the scan shows whether a `null` stands for NaN.
@@ -126,7 +131,7 @@ pub(crate) fn encode_result<T: Serialize + 'static>(handler: &str, value: &T) ->
         return Ok(Bytes::new());
     }
     let json = to_json(value)?;
-    if json.contains("null") {
+    if panics::can_be_caught() && json.contains("null") {
         warn_of_lost_number(handler, type_name::<T>(), &|| Scan::of(value, false));
     }
     Ok(json.into())
@@ -167,6 +172,8 @@ pub(crate) fn millis(duration: Duration) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use super::*;
 
     #[test]
@@ -213,6 +220,64 @@ mod tests {
         let deep = (0..=DEPTH_MAX).fold(serde_json::json!(1), |inner, _| serde_json::json!([inner]));
         assert!(Encoded::verified(&Consumed(Some(deep).into())).unwrap().loss.is_some());
         assert!(catch_unwind(|| Encoded::verified(&Consumed(Some(f64::NAN).into()))).is_err());
+    }
+
+    #[test]
+    fn aborting_build_serializes_no_value_twice() {
+        thread_local!(static REPEATS: Cell<u32> = const { Cell::new(0) });
+
+        #[derive(serde::Deserialize)]
+        #[serde(from = "String")]
+        struct Name(String, Cell<bool>);
+
+        impl From<String> for Name {
+            fn from(text: String) -> Self {
+                Self(text.trim().to_lowercase().chars().take(4).collect(), Cell::new(false))
+            }
+        }
+
+        impl Serialize for Name {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                REPEATS.set(REPEATS.get() + u32::from(self.1.replace(true)));
+                self.0.serialize(serializer)
+            }
+        }
+
+        panics::ABORTS.set(true);
+        for (text, is_stored, is_sent) in [("ada", true, true), (" Null", false, true), ("adams", false, false)] {
+            let name = || Name(text.to_owned(), Cell::new(false));
+            assert_eq!(Encoded::verified(&name()).unwrap().loss.is_none(), is_stored);
+            assert_eq!(Encoded::argument(&name()).unwrap().loss.is_none(), is_sent);
+            encode_result("get", &(name(), ())).unwrap();
+        }
+        assert_eq!(REPEATS.get(), 0);
+    }
+
+    #[test]
+    fn aborting_build_finds_what_null_stands_for() {
+        panics::ABORTS.set(true);
+        assert!(Encoded::verified(&Some(f64::NAN)).unwrap().has_lost_number);
+        assert!(Encoded::verified(&[Some(None::<u8>)]).unwrap().loss.is_some());
+    }
+
+    #[test]
+    fn encoding_with_a_changing_part_is_accepted() {
+        thread_local!(static NONCE: Cell<u32> = const { Cell::new(0) });
+
+        #[derive(serde::Deserialize)]
+        struct Salted(u32);
+
+        impl Serialize for Salted {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                NONCE.set(NONCE.get() + 1);
+                serializer.serialize_u32(self.0 + NONCE.get())
+            }
+        }
+
+        for aborts in [true, false] {
+            panics::ABORTS.set(aborts);
+            assert_eq!(Encoded::verified(&Salted(1)).unwrap().loss, None);
+        }
     }
 
     #[test]

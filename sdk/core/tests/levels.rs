@@ -1,5 +1,6 @@
 //! Flows whose journal an earlier release has written, or may still replay.
 
+use std::cell::Cell;
 use std::cmp::Reverse;
 
 use abide::__private::{StateLevel, StateRules};
@@ -45,6 +46,15 @@ fn range_in_a_flow_is_sorted_and_journals_its_gate_only_from_level_13() {
 
 const STANDARD: Limit = Limit::concurrency("standard", 1);
 
+/// Panics in a second pass.
+struct Consumed(Cell<Option<[u8; 2]>>);
+
+impl serde::Serialize for Consumed {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.0.take().unwrap())
+    }
+}
+
 #[service]
 struct Desk;
 
@@ -62,6 +72,12 @@ impl Desk {
         };
         flow.run("send", send).await?;
         cx.acquire(STANDARD).await
+    }
+
+    async fn send_consumed(&self, cx: &mut Flow) -> Result<(), Terminal> {
+        let (id, _value) = cx.awakeable::<Vec<u8>>();
+        cx.resolve_awakeable(id, &Consumed(Some([1, 2]).into()))?;
+        cx.signal::<()>("end").await
     }
 
     /// Returns whether it has got a premium permit.
@@ -387,6 +403,17 @@ fn permit_after_a_send_in_a_step_keeps_its_completion_id() {
     world.journal.retain(|row| row.message().code != Code::STEP_RELEASE);
     world.notify(Code::ACQUIRED, NotificationId::Completion(3), NotificationResult::Void(Void {}));
     assert_eq!(run(&mut world, StateLevel::Level14), Ended::Done);
+}
+
+#[test]
+fn consumed_value_without_a_type_replays() {
+    for level in [StateLevel::Level13, StateLevel::Level14] {
+        let mut world = World::new::<Desk>("send_consumed", json(()));
+        assert!(matches!(run(&mut world, level), Ended::Waiting(_)), "{level:?}");
+        signal(&mut world, "end");
+        assert_eq!(run(&mut world, level), Ended::Done, "{level:?}");
+        assert_eq!(world.outcome, Some(Ok(String::new())));
+    }
 }
 
 /// Earlier releases cleared a field that `skip_serializing_if` omits.

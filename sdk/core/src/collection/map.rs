@@ -19,6 +19,7 @@ use super::range::MapRange;
 use super::stored_order::{StoredOrder, encode_bound};
 use crate::attempt::scope;
 use crate::json::dropped::{RecodedValue, count_dropped_values};
+use crate::json::proof::TypeProof;
 use crate::json::{ValueType, is_same, recode};
 use crate::outline::shape_of;
 use crate::state::merge::merge_entry;
@@ -185,8 +186,14 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
         };
         drop(state);
         let replaced: V = decode_replaced(&old)?;
+        // A handwritten `Serialize` may consume its value, which the caller is about to receive.
+        let encode = || {
+            let copy = if TypeProof::of::<V>().is_plain { None } else { Some(nan::from_slice::<V>(&old).ok()?) };
+            serde_json::to_string(copy.as_ref().unwrap_or(&replaced)).ok()
+        };
         if old.contains(&b'{')
-            && let (Ok(stored), Ok(loaded)) = (str::from_utf8(&old), serde_json::to_string(&replaced))
+            && let Ok(stored) = str::from_utf8(&old)
+            && let Some(loaded) = encode()
             && let unknown @ 1.. = count_dropped_values(stored, &loaded)
         {
             let old = RecodedValue { stored, loaded: &loaded, recode: &recode::<V> };
@@ -321,5 +328,29 @@ impl<'de, K: Serialize + DeserializeOwned, V: DeserializeOwned> Visitor<'de> for
             entries.insert(key, Some(Bytes::copy_from_slice(value.get().as_bytes())));
         }
         Ok(entries)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+
+    #[derive(Serialize, Deserialize)]
+    struct Batch {
+        #[serde(serialize_with = "drain")]
+        rows: RefCell<Vec<u8>>,
+    }
+
+    fn drain<S: serde::Serializer>(rows: &RefCell<Vec<u8>>, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(rows.take())
+    }
+
+    #[test]
+    fn removed_entry_is_not_consumed() {
+        let mut batches = Map::<u8, Batch>::default();
+        batches.insert(1, Batch { rows: vec![7].into() });
+        assert_eq!(batches.remove(&1).unwrap().rows.take(), [7]);
     }
 }

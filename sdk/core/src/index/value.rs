@@ -161,3 +161,23 @@ impl<T: IndexValue> IndexValue for Option<T> {
         Ok(ValueOrder { is_required: false, ..T::__order()? })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use serde::{Serialize, Serializer};
+
+    #[test]
+    fn value_that_panics_in_a_second_pass_encodes() {
+        struct Consumed(Cell<Option<u8>>);
+
+        impl Serialize for Consumed {
+            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                self.0.take().unwrap().serialize(serializer)
+            }
+        }
+
+        assert_eq!(super::to_json(&Consumed(Some(7).into())).unwrap(), "7");
+    }
+}

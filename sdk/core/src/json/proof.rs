@@ -16,6 +16,7 @@ use super::members::{member_text, object_text};
 use super::{Composition, Encoding, is_same};
 use crate::attempt::scope;
 use crate::outline::{Member, Shape, derived_shape, sample_text};
+use crate::panics;
 
 thread_local! {
     /// The proofs by the address of their function. Not every type is `'static`, so `TypeId` cannot identify it.
@@ -49,7 +50,7 @@ impl TypeProof {
         // A `Default` may encode the same type again.
         PROOFS.with_borrow_mut(|proofs| proofs.insert(key, Rc::default()));
         // User code may panic on a sample, which must not end the process.
-        let proved = cfg!(panic = "unwind").then(|| scope::outside(|| catch_unwind(AssertUnwindSafe(prove)).ok()));
+        let proved = panics::can_be_caught().then(|| scope::outside(|| catch_unwind(AssertUnwindSafe(prove)).ok()));
         let proof = Rc::new(proved.flatten().unwrap_or_default());
         PROOFS.with_borrow_mut(|proofs| proofs.insert(key, Rc::clone(&proof)));
         proof

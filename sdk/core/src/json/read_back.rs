@@ -4,8 +4,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::{Difference, Scan, Sets, is_same};
+use super::{Difference, Scan, Sets, is_same, recode};
 use crate::outline::is_checking;
+use crate::panics;
 use crate::redact::without_value;
 
 /// Everything that serde shows of one value.
@@ -19,10 +20,19 @@ impl Encoding {
         Ok(Self { json: serde_json::to_string(value)?, scan: Scan::of(value, with_sets) })
     }
 
-    fn with_variant<T: Serialize>(value: &T) -> serde_json::Result<Self> {
-        let mut encoding = Self::of(value, false)?;
-        encoding.scan.composition.add_discriminant(value);
-        Ok(encoding)
+    /// `json` is the encoding of `value`. The `written` JSON decides on the scan for both sides of a comparison.
+    fn with_variant<T: Serialize>(value: &T, json: String, written: &str) -> Self {
+        if !may_serialize_again(written) {
+            return Self { json, scan: Scan::default() };
+        }
+        let mut scan = Scan::of(value, false);
+        scan.composition.add_discriminant(value);
+        Self { json, scan }
+    }
+
+    fn of_decoded<T: Serialize + DeserializeOwned>(json: &str) -> serde_json::Result<Self> {
+        let value: T = serde_json::from_str(json)?;
+        Ok(Self::with_variant(&value, serde_json::to_string(&value)?, json))
     }
 
     /// Describes the first difference of `read` from this value.
@@ -41,15 +51,26 @@ impl Encoding {
     }
 }
 
+/// Returns whether a check may serialize the value of `json` again. Only that shows whether a `null` stands for NaN.
+#[inline]
+pub(crate) fn may_serialize_again(json: &str) -> bool {
+    panics::can_be_caught() || json.contains("null")
+}
+
 /// Returns the reason why `json`, the encoding of `value`, would not load as that value.
 pub(crate) fn read_back<T: Serialize + DeserializeOwned>(value: &T, json: &str) -> Option<String> {
-    let read = match serde_json::from_str::<T>(json).and_then(|read| Encoding::with_variant(&read)) {
+    let read = match Encoding::of_decoded::<T>(json) {
         Ok(read) => read,
         Err(error) => return Some(decoding_loss(&error)),
     };
-    let written = Encoding::with_variant(value).ok()?;
+    let difference = Encoding::with_variant(value, json.to_owned(), json).difference(&read)?;
     // An encoding with a random part, such as an encrypted one, cannot be compared.
-    written.difference(&read).filter(|_| is_same(json, &written.json))
+    let is_repeatable = if may_serialize_again(json) {
+        is_same(json, serde_json::to_string(value).ok()?)
+    } else {
+        is_same(&read.json, recode::<T>(json)?)
+    };
+    is_repeatable.then_some(difference)
 }
 
 pub(crate) fn decoding_loss(error: &serde_json::Error) -> String {
@@ -58,8 +79,8 @@ pub(crate) fn decoding_loss(error: &serde_json::Error) -> String {
 
 /// Returns whether `json`, the encoding of `value`, loads as that value except for the case and white space of texts.
 pub(crate) fn is_normalised<T: Serialize + DeserializeOwned>(value: &T, json: &str) -> bool {
-    let Ok(written) = Encoding::with_variant(value) else { return false };
-    let Ok(read) = serde_json::from_str::<T>(json).and_then(|read| Encoding::with_variant(&read)) else { return false };
+    let written = Encoding::with_variant(value, json.to_owned(), json);
+    let Ok(read) = Encoding::of_decoded::<T>(json) else { return false };
     let [Ok(sent), Ok(received)] = [json, &read.json].map(serde_json::from_str::<Value>) else { return false };
     written.scan.composition.digest == read.scan.composition.digest && folded(&sent) == folded(&received)
 }

@@ -5,6 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::read_back::RefusedField;
 use crate::json::digest;
+use crate::panics;
 use crate::warned::WarnedSubjects;
 
 /// A field as it is written and as it loads. Method resolution selects [`OpaquePair`] last.
@@ -61,7 +62,7 @@ pub struct UnequalFields {
 impl UnequalFields {
     /// Runs `compare`. User code may panic on the read-back, which lacks its `skip` members, and the write must stand.
     pub(super) fn collect(&mut self, compare: &dyn Fn(&mut Self)) {
-        if cfg!(panic = "unwind") {
+        if panics::can_be_caught() {
             _ = catch_unwind(AssertUnwindSafe(|| compare(self)));
         }
     }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::StateError;
 use super::assumed::AssumedDefaults;
 use super::layout::{Defaults, StateLayout, StateView};
+use crate::panics;
 use crate::service::Fields;
 
 /// The stored field that holds the record, as a JSON object.
@@ -155,5 +156,5 @@ fn is_input(layout: &StateLayout, view: &StateView, name: &str) -> bool {
 fn replaces_retired(layout: &StateLayout, view: &StateView, retired: &Names, name: &str) -> bool {
     let mut kept = view.unmigrated.clone();
     kept.retain(|name, _| !retired.contains(name));
-    layout.try_migrate(kept).is_some_and(|fields| !fields.contains_key(name))
+    panics::can_be_caught() && layout.try_migrate(kept).is_some_and(|fields| !fields.contains_key(name))
 }

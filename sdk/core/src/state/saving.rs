@@ -13,6 +13,7 @@ use super::{State, StateError, encode_fields, nan};
 use crate::collection::handle::CollectionHandle;
 use crate::json::Composition;
 use crate::json::proof::TypeProof;
+use crate::panics;
 use crate::service::Fields;
 use crate::{Entity, Log, Map};
 
@@ -63,6 +64,9 @@ fn is_migrated_away(layout: &StateLayout, name: &'static str, json: &str) -> boo
         static KNOWN: RefCell<BTreeMap<(usize, &'static str), bool>> = const { RefCell::new(BTreeMap::new()) };
     }
     let Some(migrate) = layout.migrate else { return false };
+    if !panics::can_be_caught() {
+        return true;
+    }
     let key = (migrate as usize, name);
     KNOWN.with_borrow(|known| known.get(&key).copied()).unwrap_or_else(|| {
         let field = Fields::from([(name.to_owned(), json.to_owned().into())]);

@@ -1,0 +1,88 @@
+//! Decides whether an optional check may risk a panic of user code.
+//!
+//! Correct code may panic on an invented input, or when it serializes a value that it has consumed. A build with
+//! `panic = "abort"` would end the process, so it omits such calls. It keeps those that classify stored members, because
+//! a guess in their place can lose data.
+
+#[cfg(test)]
+thread_local! {
+    /// Makes a test's thread behave like a build that aborts. Cargo builds tests only with unwinding.
+    pub(crate) static ABORTS: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+}
+
+#[inline]
+pub(crate) fn can_be_caught() -> bool {
+    #[cfg(test)]
+    if ABORTS.get() {
+        return false;
+    }
+    cfg!(panic = "unwind")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use abide_model::id::PartitionKey;
+    use serde_json::{Value, json};
+
+    use crate::__private::{Baseline, StateLevel, is_record};
+    use crate::prelude::*;
+    use crate::service::{Executable, Fields};
+    use crate::{Executor, Handlers, TurnStart};
+
+    thread_local! {
+        /// The calls in which code that relies on its input would have panicked.
+        static SURPRISES: Cell<u32> = const { Cell::new(0) };
+    }
+
+    fn rely_on(fact: bool) {
+        SURPRISES.set(SURPRISES.get() + u32::from(!fact));
+    }
+
+    /// Runs the first handler like a build that aborts, and returns the state.
+    fn after_turn<T: Handlers>(stored: &Value) -> Value {
+        super::ABORTS.set(true);
+        let stored: Fields =
+            stored.as_object().unwrap().iter().map(|(name, value)| (name.clone(), value.to_string().into())).collect();
+        let service = Executor::<T>::new();
+        let mut instance = service.instantiate(&stored).unwrap();
+        let mut baseline = Baseline::default();
+        baseline.take(&service, &*instance, &stored, StateLevel::Level14).unwrap();
+        let id = InvocationId { partition_key: PartitionKey(0), unique: 0 };
+        let mut cx = Turn::new(TurnStart { id, key: None, headers: vec![], now: Millis(0), seed: 0 });
+        instance.turn(0, &mut cx, bytes::Bytes::new()).unwrap();
+        let saved = baseline.save(&service, &*instance, &stored, &mut None, Default::default).unwrap().unwrap();
+        assert_eq!(SURPRISES.get(), 0);
+        let fields = saved.fields.into_iter().filter(|(name, _)| !is_record(name));
+        fields.map(|(name, json)| (name, serde_json::from_slice::<Value>(&json).unwrap())).collect()
+    }
+
+    fn to_cents(fields: &mut Fields) {
+        if !fields.is_empty() && !fields.contains_key("cents") {
+            let euros = fields.remove("euros");
+            rely_on(euros.is_some());
+            fields.insert("cents".to_owned(), [&euros.unwrap_or_default()[..], b"00"].concat().into());
+        }
+    }
+
+    #[object(migrate = to_cents)]
+    struct Purse {
+        owner: String,
+        cents: u32,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        note: Option<String>,
+    }
+
+    #[handlers]
+    impl Purse {
+        fn add(&mut self, _cx: &mut Turn) {
+            self.cents += 1;
+        }
+    }
+
+    #[test]
+    fn migrate_in_an_aborting_build_gets_only_real_fields() {
+        assert_eq!(after_turn::<Purse>(&json!({"owner": "a", "euros": 2})), json!({"owner": "a", "cents": 201}));
+    }
+}
