@@ -6,7 +6,7 @@ program in the variable BASELINE if that is set. Each load gets a new cluster.
 loads:
   closed  each caller calls again after its response
   open    a fixed rate: 80 % of Restate's in `closed`, or half of the native program's
-  flow    native: three steps that change an integer beside 200 KB, for at most a minute
+  flow    native: three steps that change an integer beside 200 KB
   large   native: like `closed`, with ten times the orders and a memory cap
 """
 
@@ -98,7 +98,7 @@ class Series:
             rate = given.rate or self.contest.open_share * last_rate(self.runs["closed"][self.contest.pacemaker.name])
             return replace(closed, rate=max(1, round(rate)))
         if name == "flow":
-            return Load(FLOW_ORDERS, min(given.seconds, MINUTE), given.window, "ship", FLOW_LINES)
+            return Load(FLOW_ORDERS, given.seconds, given.window, "ship", FLOW_LINES)
         return replace(closed, orders=LARGE_FACTOR * given.orders) if name == "large" else closed
 
     def measure(self, name: str, cap: MemoryCap | None, stem: Path) -> str:
