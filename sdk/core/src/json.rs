@@ -12,6 +12,7 @@ pub(crate) mod members;
 pub(crate) mod proof;
 mod read_back;
 mod scan;
+mod structure;
 
 pub(crate) use compare::{Sets, equivalent, is_same};
 pub(crate) use composition::{Composition, digest};
@@ -20,3 +21,4 @@ pub(crate) use ignored::ignored_members;
 pub(crate) use matcher::encodes_as;
 pub(crate) use read_back::{Encoding, decoding_loss, is_normalised, may_serialize_again, read_back};
 pub(crate) use scan::Scan;
+pub(crate) use structure::Structure;

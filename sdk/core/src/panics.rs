@@ -85,4 +85,34 @@ mod tests {
     fn migrate_in_an_aborting_build_gets_only_real_fields() {
         assert_eq!(after_turn::<Purse>(&json!({"owner": "a", "euros": 2})), json!({"owner": "a", "cents": 201}));
     }
+
+    fn address<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+        let text: Result<String, _> = serde::Deserialize::deserialize(deserializer);
+        rely_on(text.as_ref().is_ok_and(|text| text.contains('@')));
+        text
+    }
+
+    #[derive(Default, serde::Serialize, serde::Deserialize)]
+    struct Mailbox {
+        #[serde(deserialize_with = "address")]
+        address: String,
+    }
+
+    #[object]
+    struct Tenant {
+        mailbox: Mailbox,
+    }
+
+    #[handlers]
+    impl Tenant {
+        fn relocate(&mut self, _cx: &mut Turn) {
+            self.mailbox.address = "a@new".to_owned();
+        }
+    }
+
+    #[test]
+    fn decoder_beside_an_unknown_member_in_an_aborting_build_gets_only_real_values() {
+        let state = |address| json!({"mailbox": {"address": address, "quota": 7}});
+        assert_eq!(after_turn::<Tenant>(&state("a@old")), state("a@new"));
+    }
 }

@@ -20,7 +20,7 @@ use super::stored_order::{StoredOrder, encode_bound};
 use crate::attempt::scope;
 use crate::json::dropped::{RecodedValue, count_dropped_values};
 use crate::json::proof::TypeProof;
-use crate::json::{ValueType, is_same, recode};
+use crate::json::{Structure, ValueType, is_same, recode};
 use crate::outline::shape_of;
 use crate::state::merge::merge_entry;
 use crate::state::nan;
@@ -208,7 +208,9 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
     /// Adds the unknown members in the unchanged parts of `old` to the entry that has replaced it. Returns their number.
     fn keep_members(&mut self, key: Bytes, old: RecodedValue<'_>, value: &Bytes) -> Option<usize> {
         let changed = str::from_utf8(value).ok()?;
-        let merged = merge_entry(old, &scope::outside(shape_of::<V>), changed);
+        let structure =
+            |json: &str| nan::from_slice::<V>(json.as_bytes()).map(|copy| Structure::of(&copy)).unwrap_or_default();
+        let merged = merge_entry(old, changed, || scope::outside(shape_of::<V>), structure);
         let entry = Bytes::from(merged.clone());
         // The elements of a set have another order after a load, so the merge can pair the wrong ones.
         if !is_same(recode::<V>(&merged)?, changed) || entry_excess(&key, Some(&entry)).is_some() {

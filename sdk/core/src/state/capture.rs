@@ -21,7 +21,7 @@ use crate::Entity;
 use crate::collection::handle::{CollectionHandle, take_changes};
 use crate::collection::source::EntrySource;
 use crate::json::proof::TypeProof;
-use crate::json::{Composition, Scan, Sets, is_same};
+use crate::json::{Composition, Scan, Sets, Structure, is_same};
 use crate::service::{Executable, Fields, Instance};
 
 thread_local! {
@@ -47,6 +47,8 @@ pub(crate) struct StateReport {
     pub(crate) unrecorded: Fields,
     /// The hash sets, if requested.
     pub(crate) sets: Option<Sets>,
+    /// The structure of one field, if requested.
+    pub(super) examined: Option<Box<ExaminedField>>,
     pub(super) refused: Vec<RefusedField>,
     /// The fields that would be refused if an earlier release had not stored them.
     tolerated: Vec<RefusedField>,
@@ -54,6 +56,11 @@ pub(crate) struct StateReport {
     pub(crate) collections: Vec<CollectionHandle>,
     /// The number of `collections` whose field is known.
     placed: usize,
+}
+
+pub(super) struct ExaminedField {
+    pub(super) name: String,
+    pub(super) structure: Structure,
 }
 
 impl StateReport {
@@ -199,7 +206,15 @@ pub(super) fn record<T: Serialize + ?Sized>(field: &str, value: &T, json: &[u8])
         }
         report => Ok(report.as_ref().is_some_and(|report| report.sets.is_some())),
     })?;
+    examine(field, &|| Structure::of(value));
     add_scan(field, &mut Scan::of(value, with_sets))
+}
+
+fn examine(field: &str, structure: &dyn Fn() -> Structure) {
+    if let Some(mut examined) = with_report(|report| report.examined.take_if(|it| it.name == field)).flatten() {
+        examined.structure = structure();
+        with_report(|report| report.examined = Some(examined));
+    }
 }
 
 fn add_scan(field: &str, scan: &mut Scan) -> Result<(), String> {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::StateError;
 use super::capture::capture;
-use super::merge::is_struct;
+use super::owner::is_struct;
 use super::read_back::is_same_state;
 use super::upgrade::{LoadedStruct, text};
 use crate::json::losses::{Loss, LossKind, losses};

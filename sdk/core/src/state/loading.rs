@@ -2,11 +2,12 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use super::capture::{StateReport, capture};
+use super::capture::{ExaminedField, StateReport, capture, with_report};
 use super::layout::StateLayout;
 use super::{State, StateError, decode_fields};
 use crate::Entity;
 use crate::attempt::scope;
+use crate::json::Structure;
 use crate::outline::Shape;
 use crate::service::{Executable, Fields};
 
@@ -67,6 +68,24 @@ impl StateLayout {
         }
     }
 
+    /// Returns the structure of the field `name` after `json` has taken its place in `fields`. It is empty after an error.
+    pub(super) fn structure_of_field(
+        &self,
+        service: &dyn Executable,
+        fields: &Fields,
+        name: &str,
+        json: &str,
+    ) -> Structure {
+        let mut fields = fields.clone();
+        fields.insert(name.to_owned(), json.to_owned().into());
+        let request = Box::new(ExaminedField { name: name.to_owned(), structure: Structure::default() });
+        let saved = guarded(service, || {
+            with_report(|report| report.examined = Some(request));
+            self.recode(service, &fields)
+        });
+        saved.ok().and_then(|(_, report)| report.examined).map(|field| field.structure).unwrap_or_default()
+    }
+
     /// Returns the encoding of the field `name` after `json` has taken its place in `fields`.
     pub(super) fn recode_field(
         &self,
@@ -93,9 +112,13 @@ impl StateLayout {
         service: &dyn Executable,
         fields: &Fields,
     ) -> Result<(Fields, StateReport), StateError> {
+        guarded(service, || self.recode(service, fields))
+    }
+
+    fn recode(&self, service: &dyn Executable, fields: &Fields) -> Result<Fields, StateError> {
         match self.reload {
-            Some(reload) => guarded(service, || reload(fields)),
-            None => reload(service, fields),
+            Some(reload) => reload(fields),
+            None => service.instantiate(fields)?.fields(),
         }
     }
 }

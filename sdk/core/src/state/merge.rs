@@ -5,6 +5,10 @@
 //! structs that every object has at that path. A changed element of a list, a map or an `Option` loses its unknown
 //! members.
 
+use std::cell::LazyCell;
+
+use super::owner::{Owner, TypeFacts};
+use crate::json::Structure;
 use crate::json::dropped::RecodedValue;
 use crate::json::members::{Members, member_text, object_text, paired_elements, parse_elements};
 use crate::outline::Shape;
@@ -15,66 +19,52 @@ pub(super) struct StoredValue<'a> {
     pub(super) stored: &'a str,
     /// The encoding of `stored` after the struct has read it.
     pub(super) loaded: &'a str,
-    pub(super) shape: &'a Shape,
-    /// Whether only structs lie between the object and this value.
-    pub(super) is_fixed: bool,
-    /// Returns whether the type accepts any string in place of a part of `loaded`, which is then no tag.
-    pub(super) is_free_text: &'a dyn Fn(&str) -> bool,
 }
 
 /// Returns the `changed` value of a map's entry with the unknown members of its unchanged parts.
-pub(crate) fn merge_entry(old: RecodedValue<'_>, shape: &Shape, changed: &str) -> String {
-    let stored = &old.renew().json;
-    StoredValue { stored, loaded: old.loaded, shape, is_fixed: false, is_free_text: &|_| false }.merge(changed)
-}
-
-/// Returns whether every value of `shape` is the same struct.
-pub(super) fn is_struct(shape: &Shape) -> bool {
-    let Shape::Struct { members, .. } = shape else { return false };
-    // An adjacently tagged enum presents itself as such a struct.
-    !matches!(&members[..], [tag, content] if matches!(tag.shape, Shape::Enum(_)) && content.shape == Shape::Opaque)
-}
-
-/// Returns whether a string in a value of `shape` may select a variant.
-fn may_have_tag(shape: &Shape) -> bool {
-    match shape {
-        Shape::Option(inner) => may_have_tag(inner),
-        Shape::Map(..) | Shape::Enum(_) => false,
-        _ => !is_struct(shape),
-    }
+pub(crate) fn merge_entry(
+    old: RecodedValue<'_>,
+    changed: &str,
+    shape: fn() -> Shape,
+    structure: fn(&str) -> Structure,
+) -> String {
+    let facts = TypeFacts {
+        shape: &LazyCell::new(shape),
+        loaded: &LazyCell::new(|| structure(old.stored)),
+        changed: &LazyCell::new(|| structure(changed)),
+        default: &&None,
+        is_free_text: &|_| false,
+    };
+    StoredValue { stored: &old.renew().json, loaded: old.loaded }
+        .merge(changed, Owner { facts, path: &[], is_fixed: false })
 }
 
 impl StoredValue<'_> {
     /// Returns `changed` with the unknown members of `stored`.
-    pub(super) fn merge(self, changed: &str) -> String {
+    pub(super) fn merge(self, changed: &str, owner: Owner<'_>) -> String {
         if changed == self.loaded {
             return self.stored.to_owned();
         }
-        let merge_parts = || self.merge_object(changed).or_else(|| self.merge_list(changed));
+        let merge_parts = || self.merge_object(changed, owner).or_else(|| self.merge_list(changed));
         (self.stored != self.loaded).then(merge_parts).flatten().unwrap_or_else(|| changed.to_owned())
     }
 
     fn merge_list(self, changed: &str) -> Option<String> {
         let pairs = paired_elements(self.stored, self.loaded)?;
-        let elements: Vec<_> = pairs.into_iter().map(|(stored, loaded)| Self { stored, loaded, ..self }).collect();
+        let elements: Vec<_> = pairs.into_iter().map(|(stored, loaded)| Self { stored, loaded }).collect();
         Some(merge_elements(&elements, parse_elements(changed)?))
     }
 
-    fn merge_object(self, changed: &str) -> Option<String> {
+    fn merge_object(self, changed: &str, owner: Owner<'_>) -> Option<String> {
         let stored = Members::parse(self.stored)?;
         let loaded = Members::parse(self.loaded)?;
         let changed = Members::parse(changed)?;
-        // Each probe decodes the field, so the values of a map get none.
-        let may_be_tag = |value: &str| value.starts_with('"') && !(self.is_fixed && (self.is_free_text)(value));
-        let is_changed_tag = |(name, value): &(String, &str)| changed.get(name) != Some(value) && may_be_tag(value);
-        // Serde writes a tag first, unless the enum is flattened.
-        if may_have_tag(self.shape) && loaded.ordered.first().is_some_and(is_changed_tag) {
+        if owner.may_be_replaced(&loaded, &changed) {
             return None;
         }
-        let is_same_variant = || loaded.names().eq(changed.names()) && !loaded.ordered.iter().any(is_changed_tag);
-        let is_fixed = self.is_fixed && is_struct(self.shape);
+        let keeps_unknown = owner.keeps_unknown_members(&loaded, &changed);
         let mut unknown = Vec::new();
-        if is_fixed || self.is_fixed && *self.shape == Shape::Opaque && is_same_variant() {
+        if keeps_unknown {
             let is_unknown = |name: &str| loaded.get(name).is_none() && changed.get(name).is_none();
             unknown.extend(stored.ordered.iter().filter(|(name, _)| is_unknown(name)));
         }
@@ -82,8 +72,11 @@ impl StoredValue<'_> {
         for (name, value) in &changed.ordered {
             match (stored.get(name), loaded.get(name)) {
                 (Some(stored), Some(loaded)) => {
-                    let member = Self { stored, loaded, shape: self.shape.member(name), is_fixed, ..self };
-                    members.push(member_text(name, &member.merge(value)));
+                    let path = &[owner.path, &[name.as_str()]].concat();
+                    let needs_merge = stored != loaded && *value != loaded && value.starts_with('{');
+                    let is_fixed = keeps_unknown && needs_merge && owner.has_fixed_member(path);
+                    let merged = Self { stored, loaded }.merge(value, Owner { facts: owner.facts, path, is_fixed });
+                    members.push(member_text(name, &merged));
                 }
                 // An unknown member may be this one under a new name. A default beside it would be a duplicate.
                 (None, default) if !unknown.is_empty() && default == Some(value) => {}
@@ -154,8 +147,11 @@ mod tests {
                 "opaque" => Shape::Opaque,
                 _ => Shape::Option(Box::new(Shape::Opaque)),
             };
-            let value = StoredValue { stored, loaded, shape, is_fixed: true, is_free_text: &|_| false };
-            assert_eq!(value.merge(changed), merged, "{case}");
+            let hidden = &&Structure::default();
+            let facts =
+                TypeFacts { shape: &shape, loaded: hidden, changed: hidden, default: &&None, is_free_text: &|_| false };
+            let owner = Owner { facts, path: &[], is_fixed: true };
+            assert_eq!(StoredValue { stored, loaded }.merge(changed, owner), merged, "{case}");
         }
     }
 }

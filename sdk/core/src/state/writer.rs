@@ -3,12 +3,14 @@
 //! Builds with different structs share one state during a deploy. Beyond the [`StateUpgrade`], a write therefore
 //! changes only the fields that the handler changed.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
 use super::layout::StateLayout;
 use super::merge::StoredValue;
+use super::owner::{Owner, TypeFacts};
 use super::read_back::is_same_state;
 use super::readers::{READERS, ReaderRecord};
 use super::upgrade::{StateUpgrade, text};
@@ -98,14 +100,22 @@ impl StateWriter {
         if dropped_members(stored, loaded).is_empty() {
             return None;
         }
-        let shape = self.shapes.entry(name.to_owned()).or_insert_with(|| self.layout.shape_of_field(service, name));
         let changed = text(after.get(name)?)?;
         let layout = self.layout;
         let is_free_text = &|part: &str| {
             let probe = replace_parts(loaded, &[part], r#""?""#);
             layout.recode_field(service, after, name, &probe).is_some_and(|read| is_same(read, &probe))
         };
-        let merged = StoredValue { stored, loaded, shape, is_fixed: true, is_free_text }.merge(changed);
+        let shape = self.shapes.entry(name.to_owned());
+        let default = || text(layout.load_and_save(service, &Fields::new()).ok()?.get(name)?).map(str::to_owned);
+        let facts = TypeFacts {
+            shape: &LazyCell::new(|| shape.or_insert_with(|| layout.shape_of_field(service, name)).clone()),
+            loaded: &LazyCell::new(|| layout.structure_of_field(service, after, name, loaded)),
+            changed: &LazyCell::new(|| layout.structure_of_field(service, after, name, changed)),
+            default: &LazyCell::new(default),
+            is_free_text,
+        };
+        let merged = StoredValue { stored, loaded }.merge(changed, Owner { facts, path: &[], is_fixed: true });
         // The elements of a set have another order after a load, so the merge can pair the wrong ones.
         let read = self.layout.recode_field(service, after, name, &merged);
         let merged = read.is_some_and(|read| is_same(read, changed)).then_some(merged);

@@ -1,0 +1,110 @@
+//! Decides whether a changed JSON object still stands for the value that owned its unknown members.
+
+use std::ops::Deref;
+
+use crate::json::Structure;
+use crate::json::members::Members;
+use crate::outline::Shape;
+use crate::panics;
+
+/// The facts about the type of a changed field or entry. Each runs user code, so it is computed on its first use.
+#[derive(Clone, Copy)]
+pub(super) struct TypeFacts<'a> {
+    pub(super) shape: &'a dyn Deref<Target = Shape>,
+    pub(super) loaded: &'a dyn Deref<Target = Structure>,
+    pub(super) changed: &'a dyn Deref<Target = Structure>,
+    /// The JSON of the field in a new object.
+    pub(super) default: &'a dyn Deref<Target = Option<String>>,
+    /// Returns whether the type accepts any string in place of a part of the loaded JSON, which is then no tag.
+    pub(super) is_free_text: &'a dyn Fn(&str) -> bool,
+}
+
+/// The place of a JSON object in a field or entry.
+#[derive(Clone, Copy)]
+pub(super) struct Owner<'a> {
+    pub(super) facts: TypeFacts<'a>,
+    pub(super) path: &'a [&'a str],
+    /// Whether every object has a value at this place.
+    pub(super) is_fixed: bool,
+}
+
+impl Owner<'_> {
+    /// Returns whether the change may have selected another variant, to which not even equal members belong.
+    pub(super) fn may_be_replaced(&self, loaded: &Members<'_>, changed: &Members<'_>) -> bool {
+        // Serde writes a tag first, unless the enum is flattened.
+        loaded.ordered.first().is_some_and(|(name, value)| {
+            is_changed_text(name, value, changed)
+                && !self.is_struct_or(|| self.encodes_as_same_struct())
+                && may_have_tag(self.shape())
+                && !self.is_free_text(value)
+        })
+    }
+
+    pub(super) fn keeps_unknown_members(&self, loaded: &Members<'_>, changed: &Members<'_>) -> bool {
+        let may_be_changed_tag =
+            |(name, value): &(String, &str)| is_changed_text(name, value, changed) && !self.is_free_text(value);
+        // Handwritten code may show its structure in neither direction.
+        let looks_alike = || {
+            *self.shape() == Shape::Opaque
+                && loaded.names().eq(changed.names())
+                && !loaded.ordered.iter().any(may_be_changed_tag)
+        };
+        let is_same_struct = || self.encodes_as_same_struct() && !self.is_optional(self.path);
+        self.is_fixed && (self.is_struct_or(is_same_struct) || looks_alike())
+    }
+
+    /// Returns whether the member at `path` is fixed, given that this owner keeps its unknown members.
+    pub(super) fn has_fixed_member(&self, path: &[&str]) -> bool {
+        self.is_struct_or(|| !self.is_optional(path) && self.default_at(path).is_some_and(|json| json.starts_with('{')))
+    }
+
+    /// The order does not change the result. The shape is cheaper, but comes from invented values.
+    fn is_struct_or(&self, test: impl Fn() -> bool) -> bool {
+        let is_declared = || is_struct(self.shape());
+        let tests: [&dyn Fn() -> bool; 2] =
+            if panics::can_be_caught() { [&is_declared, &test] } else { [&test, &is_declared] };
+        tests.iter().any(|test| test())
+    }
+
+    fn shape(&self) -> &Shape {
+        self.path.iter().fold(&**self.facts.shape, |shape, name| shape.member(name))
+    }
+
+    fn default_at(&self, path: &[&str]) -> Option<&str> {
+        path.iter().try_fold(self.facts.default.as_deref()?, |json, name| Members::parse(json)?.get(name))
+    }
+
+    fn encodes_as_same_struct(&self) -> bool {
+        let both = self.facts.loaded.at(self.path).zip(self.facts.changed.at(self.path));
+        both.is_some_and(|(loaded, changed)| loaded.is_same_struct(changed))
+    }
+
+    fn is_optional(&self, path: &[&str]) -> bool {
+        self.facts.loaded.at(path).is_some_and(|value| value.is_optional)
+    }
+
+    /// Each probe decodes the field, so the values of a map get none.
+    fn is_free_text(&self, value: &str) -> bool {
+        self.is_fixed && (self.facts.is_free_text)(value)
+    }
+}
+
+fn is_changed_text(name: &str, value: &str, changed: &Members<'_>) -> bool {
+    value.starts_with('"') && changed.get(name) != Some(value)
+}
+
+/// Returns whether every value of `shape` is the same struct.
+pub(super) fn is_struct(shape: &Shape) -> bool {
+    let Shape::Struct { members, .. } = shape else { return false };
+    // An adjacently tagged enum presents itself as such a struct.
+    !matches!(&members[..], [tag, content] if matches!(tag.shape, Shape::Enum(_)) && content.shape == Shape::Opaque)
+}
+
+/// Returns whether a string in a value of `shape` may select a variant.
+fn may_have_tag(shape: &Shape) -> bool {
+    match shape {
+        Shape::Option(inner) => may_have_tag(inner),
+        Shape::Map(..) | Shape::Enum(_) => false,
+        _ => !is_struct(shape),
+    }
+}

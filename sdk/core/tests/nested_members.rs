@@ -1,0 +1,195 @@
+//! Writes beside nested members of another build. No type here knows the member `u`.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use abide::__private::{Baseline, StateLevel};
+use abide::prelude::*;
+use abide::service::{Executable, Fields};
+use abide::{Executor, TurnStart};
+use abide_model::id::PartitionKey;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+#[derive(Default, Serialize, Deserialize)]
+struct Count {
+    n: u8,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+enum Status {
+    #[default]
+    Up,
+    Down,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Host {
+    ip: Option<Ipv4Addr>,
+    status: Status,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    note: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
+    load: Count,
+    lease: Option<Count>,
+    #[serde(flatten)]
+    count: Count,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(tag = "kind")]
+enum Route {
+    #[default]
+    Closed,
+    Direct {
+        ip: Ipv4Addr,
+        load: Count,
+    },
+    Relayed {
+        ip: Ipv4Addr,
+        load: Count,
+    },
+}
+
+#[derive(Serialize, Deserialize)]
+enum Settings {
+    Usual(Count),
+    Borrowed(Count),
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self::Usual(Count::default())
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum Contact {
+    Phone { phone: u8 },
+    Desk { desk: u8 },
+}
+
+impl Default for Contact {
+    fn default() -> Self {
+        Self::Desk { desk: 0 }
+    }
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Named<T> {
+    name: String,
+    #[serde(flatten)]
+    rest: T,
+}
+
+/// Its decoder resembles that of an adjacently tagged enum.
+#[derive(Default, Serialize, Deserialize)]
+struct Link {
+    status: Status,
+    route: Route,
+}
+
+#[object]
+struct Network {
+    host: Host,
+    hosts: BTreeMap<String, Host>,
+    route: Route,
+    settings: Settings,
+    contact: Contact,
+    link: Link,
+    named_route: Named<Route>,
+    named_contact: Named<Contact>,
+    seats: Named<BTreeMap<String, Count>>,
+}
+
+#[handlers]
+impl Network {
+    fn replace(&mut self, _cx: &mut Turn, fields: Value) {
+        *self = serde_json::from_value(fields).unwrap();
+    }
+}
+
+/// Assigns `changed` to a field, and expects to find it stored. The struct ignores each `u`, so only a merge stores it.
+#[track_caller]
+fn assert_stores(field: &str, stored: &Value, changed: &Value) {
+    let stored = Fields::from([(field.to_owned(), stored.to_string().into())]);
+    let service = Executor::<Network>::new();
+    let mut instance = service.instantiate(&stored).unwrap();
+    let mut baseline = Baseline::default();
+    baseline.take(&service, &*instance, &stored, StateLevel::Level14).unwrap();
+    let id = InvocationId { partition_key: PartitionKey(0), unique: 0 };
+    let mut cx = Turn::new(TurnStart { id, key: None, headers: vec![], now: Millis(0), seed: 0 });
+    instance.turn(0, &mut cx, json!({field: changed}).to_string().into()).unwrap();
+    let saved = baseline.save(&service, &*instance, &stored, &mut None, Default::default).unwrap().unwrap();
+    assert_eq!(serde_json::from_slice::<Value>(&saved.fields[field]).unwrap(), *changed);
+}
+
+fn host() -> Value {
+    json!({"ip": "127.0.0.1", "status": "Up", "load": {"n": 1, "u": 8}, "lease": {"n": 1, "u": 9}, "n": 1, "u": 7})
+}
+
+fn with(mut object: Value, name: &str, value: Value) -> Value {
+    object[name] = value;
+    object
+}
+
+#[test]
+fn flattened_struct_with_a_changed_string_keeps_unknown_members() {
+    assert_stores("host", &host(), &with(host(), "ip", json!("127.0.0.2")));
+    assert_stores("host", &host(), &with(host(), "status", json!("Down")));
+}
+
+#[test]
+fn flattened_struct_with_other_skipped_members_keeps_unknown_members() {
+    let noted = with(host(), "note", json!("new"));
+    assert_stores("host", &host(), &noted);
+    assert_stores("host", &noted, &with(host(), "error", json!("lost")));
+}
+
+#[test]
+fn changed_struct_inside_a_flattened_one_keeps_unknown_members() {
+    assert_stores("host", &host(), &with(host(), "load", json!({"n": 2, "u": 8})));
+}
+
+#[test]
+fn changed_option_or_map_value_inside_a_flattened_struct_drops_unknown_members() {
+    assert_stores("host", &host(), &with(host(), "lease", json!({"n": 2})));
+    assert_stores("seats", &json!({"name": "", "a": {"n": 1, "u": 7}}), &json!({"name": "", "a": {"n": 2}}));
+}
+
+#[test]
+fn map_value_with_a_changed_string_keeps_its_unchanged_parts() {
+    let mut changed = with(host(), "ip", json!("127.0.0.2"));
+    changed.as_object_mut().unwrap().remove("u");
+    assert_stores("hosts", &json!({"a": host()}), &json!({"a": changed}));
+}
+
+#[test]
+fn tagged_enum_in_the_same_variant_keeps_unknown_members() {
+    let route = json!({"kind": "Direct", "ip": "127.0.0.1", "load": {"n": 1, "u": 8}, "u": 7});
+    assert_stores("route", &route, &with(route.clone(), "ip", json!("127.0.0.2")));
+}
+
+#[test]
+fn enum_in_another_variant_drops_unknown_members() {
+    let direct = json!({"kind": "Direct", "ip": "127.0.0.1", "load": {"n": 1}, "u": 7});
+    let relayed = json!({"kind": "Relayed", "ip": "127.0.0.1", "load": {"n": 1}});
+    assert_stores("route", &direct, &relayed);
+    assert_stores("named_route", &with(direct, "name", json!("")), &with(relayed, "name", json!("")));
+    assert_stores("contact", &json!({"phone": 1, "u": 7}), &json!({"desk": 1}));
+    assert_stores("named_contact", &json!({"name": "", "phone": 1, "u": 7}), &json!({"name": "", "desk": 1}));
+}
+
+#[test]
+fn changed_content_of_a_variant_keeps_unknown_members_only_in_the_default() {
+    assert_stores("settings", &json!({"Usual": {"n": 1, "u": 7}}), &json!({"Usual": {"n": 2, "u": 7}}));
+    assert_stores("settings", &json!({"Borrowed": {"n": 1, "u": 7}}), &json!({"Borrowed": {"n": 2}}));
+}
+
+#[test]
+fn struct_of_two_enums_keeps_unknown_members() {
+    let link = json!({"status": "Up", "route": {"kind": "Closed"}, "u": 7});
+    assert_stores("link", &link, &with(link.clone(), "status", json!("Down")));
+}
