@@ -96,6 +96,13 @@ mod tests {
     struct Mailbox {
         #[serde(deserialize_with = "address")]
         address: String,
+        #[serde(flatten)]
+        options: MailOptions,
+    }
+
+    #[derive(Default, serde::Serialize, serde::Deserialize)]
+    struct MailOptions {
+        is_muted: bool,
     }
 
     #[object]
@@ -112,7 +119,7 @@ mod tests {
 
     #[test]
     fn decoder_beside_an_unknown_member_in_an_aborting_build_gets_only_real_values() {
-        let state = |address| json!({"mailbox": {"address": address, "quota": 7}});
+        let state = |address| json!({"mailbox": {"address": address, "is_muted": true, "quota": 7}});
         assert_eq!(after_turn::<Tenant>(&state("a@old")), state("a@new"));
     }
 }

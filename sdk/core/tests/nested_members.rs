@@ -91,8 +91,21 @@ struct Link {
     route: Route,
 }
 
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Queue {
+    #[serde(flatten)]
+    route: Option<Route>,
+    total: Count,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pending: Vec<Count>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    done: Vec<Count>,
+}
+
 #[object]
 struct Network {
+    queue: Queue,
     host: Host,
     hosts: BTreeMap<String, Host>,
     route: Route,
@@ -146,6 +159,22 @@ fn flattened_struct_with_other_skipped_members_keeps_unknown_members() {
     let noted = with(host(), "note", json!("new"));
     assert_stores("host", &host(), &noted);
     assert_stores("host", &noted, &with(host(), "error", json!("lost")));
+    let queue = |list: &str| json!({"total": {"n": 1}, list: [{"n": 1}], "u": 7});
+    assert_stores("queue", &queue("pending"), &queue("done"));
+}
+
+#[test]
+fn flattened_option_that_gains_a_variant_keeps_unknown_members() {
+    let queue = json!({"total": {"n": 1}, "u": 7});
+    assert_stores("queue", &queue, &with(queue.clone(), "kind", json!("Closed")));
+}
+
+#[test]
+fn flattened_enum_in_another_variant_keeps_the_unknown_members_of_its_neighbours() {
+    let done = json!([{"n": 1, "u": 9}]);
+    let direct =
+        json!({"kind": "Direct", "ip": "127.0.0.1", "load": {"n": 1}, "total": {"n": 1, "u": 8}, "done": done});
+    assert_stores("queue", &direct, &json!({"kind": "Closed", "total": {"n": 2, "u": 8}, "done": done}));
 }
 
 #[test]
@@ -176,7 +205,7 @@ fn tagged_enum_in_the_same_variant_keeps_unknown_members() {
 fn enum_in_another_variant_drops_unknown_members() {
     let direct = json!({"kind": "Direct", "ip": "127.0.0.1", "load": {"n": 1}, "u": 7});
     let relayed = json!({"kind": "Relayed", "ip": "127.0.0.1", "load": {"n": 1}});
-    assert_stores("route", &direct, &relayed);
+    assert_stores("route", &with(direct.clone(), "load", json!({"n": 1, "u": 8})), &relayed);
     assert_stores("named_route", &with(direct, "name", json!("")), &with(relayed, "name", json!("")));
     assert_stores("contact", &json!({"phone": 1, "u": 7}), &json!({"desk": 1}));
     assert_stores("named_contact", &json!({"name": "", "phone": 1, "u": 7}), &json!({"name": "", "desk": 1}));

@@ -50,15 +50,22 @@ impl Structure {
         let has_same_type = |(name, member): (&String, &Self)| {
             other.members.get(name).is_none_or(|other| other.rust_type == member.rust_type)
         };
-        // Nothing else shows that a flattened enum without a tag has another variant.
-        let has_swapped_members =
-            self.opening == Opening::Flattened && self.requires_more_than(other) && other.requires_more_than(self);
+        // A flattened `Option` gains the tag of its enum, and replaces no variant.
+        let has_same_tags = self.tags == other.tags || self.is_flattened() && other.tags.starts_with(&self.tags);
         self.opening != Opening::Other
             && self.opening == other.opening
             && self.declared == other.declared
-            && self.tags == other.tags
+            && has_same_tags
             && self.members.iter().all(has_same_type)
-            && !has_swapped_members
+    }
+
+    pub(crate) fn is_flattened(&self) -> bool {
+        self.opening == Opening::Flattened
+    }
+
+    /// Returns whether each value has a member that the other lacks, and that is not optional.
+    pub(crate) fn swaps_members_with(&self, other: &Self) -> bool {
+        self.requires_more_than(other) && other.requires_more_than(self)
     }
 
     fn requires_more_than(&self, other: &Self) -> bool {

@@ -34,7 +34,7 @@ impl Owner<'_> {
         // Serde writes a tag first, unless the enum is flattened.
         loaded.ordered.first().is_some_and(|(name, value)| {
             is_changed_text(name, value, changed)
-                && !self.is_struct_or(|| self.encodes_as_same_struct())
+                && !self.is_struct_or(|| self.is_flattened() || self.structures_fulfil(Structure::is_same_struct))
                 && may_have_tag(self.shape())
                 && !self.is_free_text(value)
         })
@@ -49,34 +49,62 @@ impl Owner<'_> {
                 && loaded.names().eq(changed.names())
                 && !loaded.ordered.iter().any(may_be_changed_tag)
         };
-        let is_same_struct = || self.encodes_as_same_struct() && !self.is_optional(self.path);
+        let is_same_struct = || {
+            self.structures_fulfil(Structure::is_same_struct)
+                && !self.is_optional(self.path)
+                && !self.has_other_untagged_variant()
+        };
         self.is_fixed && (self.is_struct_or(is_same_struct) || looks_alike())
     }
 
-    /// Returns whether the member at `path` is fixed, given that this owner keeps its unknown members.
-    pub(super) fn has_fixed_member(&self, path: &[&str]) -> bool {
-        self.is_struct_or(|| !self.is_optional(path) && self.default_at(path).is_some_and(|json| json.starts_with('{')))
+    /// Returns whether this is a fixed struct with `flatten`. Its own members outlast the variant of a flattened enum.
+    pub(super) fn outlasts_variants(&self) -> bool {
+        self.is_fixed && self.is_struct_or(|| self.is_flattened() && !self.is_optional(self.path))
     }
 
-    /// The order does not change the result. The shape is cheaper, but comes from invented values.
+    /// Returns whether the member at `path` is fixed, given that this owner has not been replaced.
+    pub(super) fn has_fixed_member(&self, path: &[&str]) -> bool {
+        self.is_struct_or(|| !self.is_optional(path) && self.default_at(path).is_some())
+    }
+
+    /// The shape is cheaper than `test`. It comes from invented values, so a build that aborts asks for it last.
     fn is_struct_or(&self, test: impl Fn() -> bool) -> bool {
-        let is_declared = || is_struct(self.shape());
-        let tests: [&dyn Fn() -> bool; 2] =
-            if panics::can_be_caught() { [&is_declared, &test] } else { [&test, &is_declared] };
-        tests.iter().any(|test| test())
+        if !panics::can_be_caught() {
+            return test() || is_struct(self.shape());
+        }
+        match self.shape() {
+            Shape::Map(..) => false,
+            shape => is_struct(shape) || test(),
+        }
     }
 
     fn shape(&self) -> &Shape {
         self.path.iter().fold(&**self.facts.shape, |shape, name| shape.member(name))
     }
 
-    fn default_at(&self, path: &[&str]) -> Option<&str> {
-        path.iter().try_fold(self.facts.default.as_deref()?, |json, name| Members::parse(json)?.get(name))
+    fn default_at(&self, path: &[&str]) -> Option<Members<'_>> {
+        let field = Members::parse(self.facts.default.as_deref()?)?;
+        path.iter().try_fold(field, |members, name| Members::parse(members.get(name)?))
     }
 
-    fn encodes_as_same_struct(&self) -> bool {
+    fn structures_fulfil(&self, test: impl Fn(&Structure, &Structure) -> bool) -> bool {
         let both = self.facts.loaded.at(self.path).zip(self.facts.changed.at(self.path));
-        both.is_some_and(|(loaded, changed)| loaded.is_same_struct(changed))
+        both.is_some_and(|(loaded, changed)| test(loaded, changed))
+    }
+
+    fn is_flattened(&self) -> bool {
+        self.structures_fulfil(|loaded, changed| loaded.is_flattened() && changed.is_flattened())
+    }
+
+    /// Only its members show the variant of a flattened enum without a tag. Skipped members come and go too, but a
+    /// default rarely has them.
+    fn has_other_untagged_variant(&self) -> bool {
+        self.structures_fulfil(|loaded, changed| {
+            let is_in_both = |name: &str| loaded.at(&[name]).and(changed.at(&[name])).is_some();
+            loaded.is_flattened()
+                && loaded.swaps_members_with(changed)
+                && !self.default_at(self.path).is_some_and(|default| default.names().all(is_in_both))
+        })
     }
 
     fn is_optional(&self, path: &[&str]) -> bool {
