@@ -86,6 +86,40 @@ mod tests {
         assert_eq!(after_turn::<Purse>(&json!({"owner": "a", "euros": 2})), json!({"owner": "a", "cents": 201}));
     }
 
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Limit(u32);
+
+    impl Default for Limit {
+        fn default() -> Self {
+            Self(100)
+        }
+    }
+
+    impl Limit {
+        fn is_lifted(&self) -> bool {
+            self.0 == 0
+        }
+    }
+
+    #[object(migrate = to_cents)]
+    struct Card {
+        cents: u32,
+        #[serde(skip_serializing_if = "Limit::is_lifted")]
+        limit: Limit,
+    }
+
+    #[handlers]
+    impl Card {
+        fn add(&mut self, _cx: &mut Turn) {
+            self.cents += 1;
+        }
+    }
+
+    #[test]
+    fn omitted_field_with_another_default_in_an_aborting_build_stays_stored() {
+        assert_eq!(after_turn::<Card>(&json!({"cents": 1, "limit": 0})), json!({"cents": 2, "limit": 0}));
+    }
+
     fn address<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
         let text: Result<String, _> = serde::Deserialize::deserialize(deserializer);
         rely_on(text.as_ref().is_ok_and(|text| text.contains('@')));

@@ -103,8 +103,44 @@ struct Queue {
     done: Vec<Count>,
 }
 
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "kind", content = "data")]
+enum Port {
+    Free { price: u8 },
+    Leased(Count),
+}
+
+impl Default for Port {
+    fn default() -> Self {
+        Self::Free { price: 0 }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Retry {
+    n: u8,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    limit: Option<u8>,
+}
+
+impl Default for Retry {
+    fn default() -> Self {
+        Self { n: 0, limit: Some(3) }
+    }
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Job {
+    retry: Retry,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    inputs: Vec<u8>,
+}
+
 #[object]
 struct Network {
+    job: Named<Job>,
+    port: Port,
+    named_lease: Named<Option<Count>>,
     queue: Queue,
     host: Host,
     hosts: BTreeMap<String, Host>,
@@ -161,6 +197,8 @@ fn flattened_struct_with_other_skipped_members_keeps_unknown_members() {
     assert_stores("host", &noted, &with(host(), "error", json!("lost")));
     let queue = |list: &str| json!({"total": {"n": 1}, list: [{"n": 1}], "u": 7});
     assert_stores("queue", &queue("pending"), &queue("done"));
+    let open = json!({"name": "open", "retry": {"n": 1, "u": 8}, "inputs": [1], "u": 7});
+    assert_stores("job", &open, &json!({"name": "done", "retry": {"n": 2, "u": 8}, "u": 7}));
 }
 
 #[test]
@@ -212,9 +250,16 @@ fn enum_in_another_variant_drops_unknown_members() {
 }
 
 #[test]
-fn changed_content_of_a_variant_keeps_unknown_members_only_in_the_default() {
+fn changed_content_of_a_variant_keeps_unknown_members_if_it_resembles_the_default() {
     assert_stores("settings", &json!({"Usual": {"n": 1, "u": 7}}), &json!({"Usual": {"n": 2, "u": 7}}));
     assert_stores("settings", &json!({"Borrowed": {"n": 1, "u": 7}}), &json!({"Borrowed": {"n": 2}}));
+    let leased = |data| json!({"kind": "Leased", "data": data});
+    assert_stores("port", &leased(json!({"n": 1, "u": 7})), &leased(json!({"n": 2})));
+}
+
+#[test]
+fn flattened_option_that_ends_with_its_status_drops_unknown_members() {
+    assert_stores("named_lease", &json!({"name": "leased", "n": 1, "u": 7}), &json!({"name": "free"}));
 }
 
 #[test]

@@ -10,12 +10,13 @@ use serde::Serialize;
 use serde::ser::{self, Error as _, Impossible, Serializer};
 use serde_json::{Error, Result, Value};
 
-/// The call with which a value starts its JSON object.
+/// The call with which a value starts its JSON.
 #[derive(Default, PartialEq, Eq)]
 enum Opening {
-    /// A map, or no object.
+    /// A map, or a value without parts.
     #[default]
     Other,
+    Array,
     /// A struct or variant with this name.
     Named(&'static str),
     /// A struct with `flatten`.
@@ -38,7 +39,8 @@ pub(crate) struct Structure {
 
 impl Structure {
     pub(crate) fn of<T: Serialize + ?Sized>(value: &T) -> Self {
-        Self { rust_type: type_name::<T>(), ..value.serialize(StructureSerializer).unwrap_or_default() }
+        let array = |_| Self { opening: Opening::Array, ..Self::default() };
+        Self { rust_type: type_name::<T>(), ..value.serialize(StructureSerializer).unwrap_or_else(array) }
     }
 
     pub(crate) fn at(&self, path: &[&str]) -> Option<&Self> {
@@ -52,7 +54,7 @@ impl Structure {
         };
         // A flattened `Option` gains the tag of its enum, and replaces no variant.
         let has_same_tags = self.tags == other.tags || self.is_flattened() && other.tags.starts_with(&self.tags);
-        self.opening != Opening::Other
+        matches!(self.opening, Opening::Named(_) | Opening::Flattened)
             && self.opening == other.opening
             && self.declared == other.declared
             && has_same_tags
@@ -63,13 +65,18 @@ impl Structure {
         self.opening == Opening::Flattened
     }
 
-    /// Returns whether each value has a member that the other lacks, and that is not optional.
-    pub(crate) fn swaps_members_with(&self, other: &Self) -> bool {
-        self.requires_more_than(other) && other.requires_more_than(self)
+    pub(crate) fn is_array(&self) -> bool {
+        self.opening == Opening::Array
     }
 
-    fn requires_more_than(&self, other: &Self) -> bool {
-        self.members.iter().any(|(name, member)| !member.is_optional && !other.members.contains_key(name))
+    pub(crate) fn has_tag(&self) -> bool {
+        !self.tags.is_empty()
+    }
+
+    /// Returns the members that `other` lacks, except for optional ones.
+    pub(crate) fn members_missing_in(&self, other: &Self) -> Vec<&Self> {
+        let missing = self.members.iter().filter(|(name, _)| !other.members.contains_key(*name));
+        missing.map(|(_, member)| member).filter(|member| !member.is_optional).collect()
     }
 
     fn variant(name: &'static str, content: Self) -> Self {
@@ -92,7 +99,7 @@ macro_rules! leaves {
     )*};
 }
 
-/// The error spares the visit of the elements. [`Structure::of`] ignores it.
+/// The error spares the visit of the elements. [`Structure::of`] catches it.
 macro_rules! arrays {
     ($($kind:ident $method:ident($($type:ty),*))*) => {$(
         type $kind = Impossible<Structure, Error>;

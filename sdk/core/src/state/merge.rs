@@ -74,8 +74,9 @@ impl StoredValue<'_> {
                 (Some(stored), Some(loaded)) => {
                     let path = &[owner.path, &[name.as_str()]].concat();
                     let needs_merge = stored != loaded && *value != loaded && value.starts_with('{');
-                    let is_fixed =
-                        needs_merge && (keeps_unknown || owner.outlasts_variants()) && owner.has_fixed_member(path);
+                    let is_fixed = needs_merge
+                        && (keeps_unknown || owner.outlasts_variants())
+                        && owner.has_fixed_member(path, loaded);
                     let merged = Self { stored, loaded }.merge(value, Owner { facts: owner.facts, path, is_fixed });
                     members.push(member_text(name, &merged));
                 }

@@ -49,10 +49,12 @@ impl Owner<'_> {
                 && loaded.names().eq(changed.names())
                 && !loaded.ordered.iter().any(may_be_changed_tag)
         };
+        let has_other_status =
+            loaded.ordered.first().is_some_and(|(name, value)| is_changed_text(name, value, changed));
         let is_same_struct = || {
             self.structures_fulfil(Structure::is_same_struct)
                 && !self.is_optional(self.path)
-                && !self.has_other_untagged_variant()
+                && !self.may_have_lost_part(has_other_status)
         };
         self.is_fixed && (self.is_struct_or(is_same_struct) || looks_alike())
     }
@@ -63,8 +65,13 @@ impl Owner<'_> {
     }
 
     /// Returns whether the member at `path` is fixed, given that this owner has not been replaced.
-    pub(super) fn has_fixed_member(&self, path: &[&str]) -> bool {
-        self.is_struct_or(|| !self.is_optional(path) && self.default_at(path).is_some())
+    pub(super) fn has_fixed_member(&self, path: &[&str], loaded: &str) -> bool {
+        // The variants of an enum can share a path.
+        let is_like = |default: Members<'_>| {
+            self.structures_fulfil(|owner, _| !owner.has_tag())
+                || Members::parse(loaded).is_some_and(|loaded| default.names().all(|name| loaded.get(name).is_some()))
+        };
+        self.is_struct_or(|| !self.is_optional(path) && self.default_at(path).is_some_and(is_like))
     }
 
     /// The shape is cheaper than `test`. It comes from invented values, so a build that aborts asks for it last.
@@ -96,14 +103,17 @@ impl Owner<'_> {
         self.structures_fulfil(|loaded, changed| loaded.is_flattened() && changed.is_flattened())
     }
 
-    /// Only its members show the variant of a flattened enum without a tag. Skipped members come and go too, but a
-    /// default rarely has them.
-    fn has_other_untagged_variant(&self) -> bool {
+    /// Returns whether a flattened `Option` or untagged variant may be gone. Its members then vanish, as skipped ones
+    /// do, so this needs a second sign.
+    fn may_have_lost_part(&self, has_other_status: bool) -> bool {
         self.structures_fulfil(|loaded, changed| {
             let is_in_both = |name: &str| loaded.at(&[name]).and(changed.at(&[name])).is_some();
-            loaded.is_flattened()
-                && loaded.swaps_members_with(changed)
-                && !self.default_at(self.path).is_some_and(|default| default.names().all(is_in_both))
+            let resembles_default = || self.default_at(self.path).is_some_and(|it| it.names().all(is_in_both));
+            let lost = loaded.members_missing_in(changed);
+            // Structs often skip an empty list.
+            let ends_with_status = has_other_status && lost.iter().any(|member| !member.is_array());
+            let is_swapped = !lost.is_empty() && !changed.members_missing_in(loaded).is_empty();
+            loaded.is_flattened() && (ends_with_status || is_swapped && !resembles_default())
         })
     }
 

@@ -36,12 +36,16 @@ fn attach_proof(prove: fn() -> TypeProof) {
 /// Returns whether omitted fields are stored. A struct that omits everything, as its default does, has no state.
 #[must_use]
 pub fn stores_omitted<T: State>(fields: &Fields) -> bool {
-    let has_empty_default = || capture(false, || encode_fields(&T::default())).is_ok_and(|(it, _)| it.is_empty());
+    let has_empty_default = || encoded_default::<T>().is_some_and(|default| default.is_empty());
     with_report(|_| ()).is_some() && !(fields.is_empty() && has_empty_default())
 }
 
+fn encoded_default<T: State>() -> Option<Fields> {
+    capture(false, || encode_fields(&T::default())).ok().map(|(fields, _)| fields)
+}
+
 /// Stores a field that `skip_serializing_if` has omitted, because a missing field would load as the struct's default.
-pub fn store_omitted<T: Entity, F: Serialize + DeserializeOwned>(
+pub fn store_omitted<T: Entity + State, F: Serialize + DeserializeOwned>(
     fields: &mut Fields,
     name: &'static str,
     value: &F,
@@ -51,7 +55,7 @@ pub fn store_omitted<T: Entity, F: Serialize + DeserializeOwned>(
     if !fields.contains_key(name)
         && let Ok(json) = serde_json::to_string(value)
         && serde_json::from_str(&json).is_ok_and(|read| is_omitted(&read))
-        && !is_migrated_away(&T::__LAYOUT, name, &json)
+        && !is_migrated_away(&T::__LAYOUT, name, &json, encoded_default::<T>)
     {
         fields.insert(name.to_owned(), json.into());
         with_report(|report| report.omitted.push(name));
@@ -59,13 +63,14 @@ pub fn store_omitted<T: Entity, F: Serialize + DeserializeOwned>(
 }
 
 /// Returns whether `migrate` takes the absent value of a field for old data. It may panic on it, so it runs once.
-fn is_migrated_away(layout: &StateLayout, name: &'static str, json: &str) -> bool {
+fn is_migrated_away(layout: &StateLayout, name: &'static str, json: &str, default: fn() -> Option<Fields>) -> bool {
     thread_local! {
         static KNOWN: RefCell<BTreeMap<(usize, &'static str), bool>> = const { RefCell::new(BTreeMap::new()) };
     }
     let Some(migrate) = layout.migrate else { return false };
     if !panics::can_be_caught() {
-        return true;
+        // Without a test, the field is left out wherever its default restores it.
+        return default().is_some_and(|default| !default.contains_key(name));
     }
     let key = (migrate as usize, name);
     KNOWN.with_borrow(|known| known.get(&key).copied()).unwrap_or_else(|| {
