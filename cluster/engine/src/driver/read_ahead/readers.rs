@@ -1,8 +1,10 @@
 //! The threads that read rows into the caches.
 
+use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
 use abide_model::command::{Body, Invoke, OutboxBody};
 use abide_model::id::{InvocationId, ObjectId, PartitionKey};
@@ -11,6 +13,7 @@ use abide_model::view::{RawView as _, ReadError, View as _};
 use abide_storage::Overlay;
 use bytes::Bytes;
 use crossbeam_channel::{Receiver, Sender};
+use parking_lot::Mutex;
 
 /// The threads of each driver, and so its reads in flight.
 const READERS: usize = 8;
@@ -18,6 +21,31 @@ const READERS: usize = 8;
 const ENTRY_BACKLOG_MAX: usize = 64;
 /// Bytes above which an entry is skipped, because its job keeps it in memory.
 const QUEUED_ENTRY_BYTES_MAX: usize = 256 << 10;
+/// Objects that the readers of one driver remember.
+const RECENT_OBJECTS_MAX: usize = 1024;
+/// Time for which the fields of an object are expected to stay in the caches.
+const RECENT_PERIOD: Duration = Duration::from_secs(5);
+
+/// The large objects that entries have named lately.
+///
+/// Without it, every replica would decompress a busy object for each call. On busy processors those reads look slow, so
+/// they would also keep the store cold.
+#[derive(Default)]
+struct RecentObjects {
+    objects: BTreeSet<ObjectId>,
+    since: Option<Instant>,
+}
+
+impl RecentObjects {
+    /// Returns whether `object` is new.
+    fn insert(&mut self, object: &ObjectId) -> bool {
+        if self.objects.len() >= RECENT_OBJECTS_MAX || self.since.is_none_or(|since| since.elapsed() > RECENT_PERIOD) {
+            self.objects.clear();
+            self.since = Some(Instant::now());
+        }
+        self.objects.insert(object.clone())
+    }
+}
 
 pub(super) struct WantedRows {
     pub(super) object: ObjectId,
@@ -29,8 +57,11 @@ impl WantedRows {
         Some(Self { object: invoke.target.as_ref()?.object()?, invocation: invoke.id() })
     }
 
-    fn read(&self, tables: &Overlay) -> Result<(), ReadError> {
-        if let Some(row) = tables.get::<Objects>(&self.object)? {
+    fn read(&self, tables: &Overlay, needs_large_fields: impl FnOnce() -> bool) -> Result<(), ReadError> {
+        if let Some(row) = tables.get::<Objects>(&self.object)?
+            && row.fields_here()?.is_none()
+            && needs_large_fields()
+        {
             table::fields(tables, &self.object, &row)?;
         }
         if let Some(id) = &self.invocation {
@@ -47,9 +78,9 @@ pub(super) enum ReadJob {
 }
 
 impl ReadJob {
-    fn run(&self, tables: &Overlay) -> Result<(), ReadError> {
+    fn run(&self, tables: &Overlay, recent: &Mutex<RecentObjects>) -> Result<(), ReadError> {
         let entry = match self {
-            Self::Request { rows, .. } => return rows.read(tables),
+            Self::Request { rows, .. } => return rows.read(tables, || true),
             Self::Entry(data) => abide_partition::decode_entry(data)?,
         };
         let mut wanted = Vec::new();
@@ -66,7 +97,7 @@ impl ReadJob {
                 _ => {}
             }
         }
-        wanted.iter().try_for_each(|rows| rows.read(tables))
+        wanted.iter().try_for_each(|rows| rows.read(tables, || recent.lock().insert(&rows.object)))
     }
 }
 
@@ -75,19 +106,20 @@ enum ReaderInput {
     Stop,
 }
 
-/// The ends of the channels that the readers use.
+/// The parts that all readers share.
 #[derive(Clone)]
 struct RowReader {
     inputs: Receiver<ReaderInput>,
     finished: Sender<PartitionKey>,
     wake: Arc<dyn Fn() + Send + Sync>,
+    recent: Arc<Mutex<RecentObjects>>,
 }
 
 impl RowReader {
     fn run(&self) {
         while let Ok(ReaderInput::Read { tables, job }) = self.inputs.recv() {
             // The driver repeats the read, and reports its error or panic.
-            let _ = catch_unwind(AssertUnwindSafe(|| job.run(&tables)));
+            let _ = catch_unwind(AssertUnwindSafe(|| job.run(&tables, &self.recent)));
             if let ReadJob::Request { key, .. } = job
                 && self.finished.send(key).is_ok()
             {
@@ -109,7 +141,8 @@ impl ReaderPool {
         // The limits on waiting events and on entries bound both queues.
         let (inputs, queue) = crossbeam_channel::unbounded();
         let (report, finished) = crossbeam_channel::unbounded();
-        Self { inputs, finished, reader: RowReader { inputs: queue, finished: report, wake }, threads: Vec::new() }
+        let reader = RowReader { inputs: queue, finished: report, wake, recent: Arc::default() };
+        Self { inputs, finished, reader, threads: Vec::new() }
     }
 
     /// Queues a read of the rows below `view`. Returns whether a reader will run it.

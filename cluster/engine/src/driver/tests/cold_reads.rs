@@ -106,11 +106,15 @@ impl SlowNode {
     /// Returns a node that has noticed its slow store.
     fn cold(state: &Arc<SlowState>) -> Self {
         let mut node = Self::new(state);
-        for key in 0..8 {
-            node.finish(node.call(&key.to_string(), "grow", 1));
-        }
-        node.driver.inputs.read_ahead.enable();
+        node.notice_slow_store();
         node
+    }
+
+    fn notice_slow_store(&mut self) {
+        for key in 0..8 {
+            self.finish(self.call(&key.to_string(), "grow", 1));
+        }
+        self.driver.inputs.read_ahead.enable();
     }
 
     fn call(&self, key: &str, handler: &str, bytes: usize) -> ResultReceiver {
@@ -184,17 +188,35 @@ fn blocked_read_stalls_only_its_key_and_keeps_the_order() {
     }
 }
 
-#[test]
-fn object_of_a_new_entry_is_read_before_its_commit() {
-    let state = Arc::<SlowState>::default();
-    let mut node = SlowNode::cold(&state);
-    let target = Target { service: "Notebook".into(), key: Some(COLD_KEY.into()), ..Target::default() };
-    let invoke = Invoke { target: Some(target), one_way: true, ..Invoke::default() };
-    node.driver.replicas.propose(P0, Command::new(Body::Invoke(Box::new(invoke)))).unwrap();
+/// Proposes one entry that calls `keys` and then [`COLD_KEY`]. Returns when a reader has reached its end.
+fn read_entry_ahead(node: &mut SlowNode, state: &SlowState, keys: &[&str]) {
+    for key in keys.iter().copied().chain([COLD_KEY]) {
+        let target = Target { service: "Notebook".into(), key: Some(key.into()), ..Target::default() };
+        let invoke = Invoke { target: Some(target), one_way: true, ..Invoke::default() };
+        node.driver.replicas.propose(P0, Command::new(Body::Invoke(Box::new(invoke)))).unwrap();
+    }
     node.driver.collect_writes().unwrap();
     let deadline = Instant::now() + TIMEOUT;
     while *state.cold_reads.lock() == 0 {
         assert!(Instant::now() < deadline, "no reader has begun");
         std::thread::yield_now();
     }
+}
+
+#[test]
+fn object_of_a_new_entry_is_read_before_its_commit() {
+    let state = Arc::<SlowState>::default();
+    read_entry_ahead(&mut SlowNode::cold(&state), &state, &[]);
+}
+
+#[test]
+fn large_object_with_several_calls_is_read_ahead_once() {
+    let state = Arc::<SlowState>::default();
+    let mut node = SlowNode::new(&state);
+    node.finish(node.call("large", "grow", 200_000));
+    node.notice_slow_store();
+    node.evict("large");
+    state.scans.lock().clear();
+    read_entry_ahead(&mut node, &state, &["large"; 3]);
+    assert_eq!(state.scans.lock().iter().filter(|tag| **tag == States::TAG).count(), 1);
 }
