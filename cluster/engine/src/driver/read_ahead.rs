@@ -8,7 +8,7 @@
 //! | a request that needs a stored object | waits for its reader |
 //! | a request of a caller or an activation, for a key with waiting requests | waits after them |
 //! | an append of a running flow | passes, because the machine has already ordered its invocation |
-//! | a new log entry | its rows are read while it commits |
+//! | a new log entry | its rows are read while it commits, except for large fields that a recent entry has needed |
 
 mod readers;
 

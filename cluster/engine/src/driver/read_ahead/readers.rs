@@ -60,6 +60,7 @@ impl WantedRows {
     fn read(&self, tables: &Overlay, needs_large_fields: impl FnOnce() -> bool) -> Result<(), ReadError> {
         if let Some(row) = tables.get::<Objects>(&self.object)?
             && row.fields_here()?.is_none()
+            && !row.is_stateless()
             && needs_large_fields()
         {
             table::fields(tables, &self.object, &row)?;
