@@ -136,8 +136,15 @@ struct Job {
     inputs: Vec<u8>,
 }
 
+#[derive(Default, Serialize, Deserialize)]
+#[serde(tag = "kind")]
+struct Policy {
+    retry: Retry,
+}
+
 #[object]
 struct Network {
+    policy: Named<Policy>,
     job: Named<Job>,
     port: Port,
     named_lease: Named<Option<Count>>,
@@ -218,6 +225,8 @@ fn flattened_enum_in_another_variant_keeps_the_unknown_members_of_its_neighbours
 #[test]
 fn changed_struct_inside_a_flattened_one_keeps_unknown_members() {
     assert_stores("host", &host(), &with(host(), "load", json!({"n": 2, "u": 8})));
+    let policy = |n| json!({"name": "", "kind": "Policy", "retry": {"n": n, "u": 8}});
+    assert_stores("policy", &policy(1), &policy(2));
 }
 
 #[test]

@@ -69,6 +69,10 @@ impl Structure {
         self.opening == Opening::Array
     }
 
+    pub(crate) fn declares(&self, name: &str) -> bool {
+        self.declared.contains(&name)
+    }
+
     pub(crate) fn has_tag(&self) -> bool {
         !self.tags.is_empty()
     }

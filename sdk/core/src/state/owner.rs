@@ -66,10 +66,12 @@ impl Owner<'_> {
 
     /// Returns whether the member at `path` is fixed, given that this owner has not been replaced.
     pub(super) fn has_fixed_member(&self, path: &[&str], loaded: &str) -> bool {
+        let is_declared = |name: &str| self.facts.loaded.at(path).is_some_and(|member| member.declares(name));
         // The variants of an enum can share a path.
         let is_like = |default: Members<'_>| {
             self.structures_fulfil(|owner, _| !owner.has_tag())
-                || Members::parse(loaded).is_some_and(|loaded| default.names().all(|name| loaded.get(name).is_some()))
+                || Members::parse(loaded)
+                    .is_some_and(|loaded| default.names().all(|name| loaded.get(name).is_some() || is_declared(name)))
         };
         self.is_struct_or(|| !self.is_optional(path) && self.default_at(path).is_some_and(is_like))
     }

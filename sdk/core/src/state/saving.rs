@@ -69,7 +69,7 @@ fn is_migrated_away(layout: &StateLayout, name: &'static str, json: &str, defaul
     }
     let Some(migrate) = layout.migrate else { return false };
     if !panics::can_be_caught() {
-        // Without a test, the field is left out wherever its default restores it.
+        // `migrate` cannot be tried, so the field is left out wherever its default restores it.
         return default().is_some_and(|default| !default.contains_key(name));
     }
     let key = (migrate as usize, name);
