@@ -1,8 +1,7 @@
 //! Decides whether an optional check may risk a panic of user code.
 //!
 //! Correct code may panic on an invented input, or when it serializes a value that it has consumed. A build with
-//! `panic = "abort"` would end the process, so it omits such calls. It keeps those that classify stored members, because
-//! a guess in their place can lose data.
+//! `panic = "abort"` would end the process, so it omits such calls, and classifies stored members with real values.
 
 #[cfg(test)]
 thread_local! {
@@ -20,10 +19,11 @@ pub(crate) fn can_be_caught() -> bool {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use std::cell::Cell;
 
     use abide_model::id::PartitionKey;
+    use bytes::Bytes;
     use serde_json::{Value, json};
 
     use crate::__private::{Baseline, StateLevel, is_record};
@@ -36,8 +36,22 @@ mod tests {
         static SURPRISES: Cell<u32> = const { Cell::new(0) };
     }
 
-    fn rely_on(fact: bool) {
-        SURPRISES.set(SURPRISES.get() + u32::from(!fact));
+    pub(crate) fn rely_on(fact: bool) {
+        SURPRISES.set(SURPRISES.get() + u32::from(!fact && super::ABORTS.get()));
+    }
+
+    /// Runs the first handler, and returns the fields to store.
+    pub(crate) fn run_turn<T: Handlers>(stored: &Fields, argument: Bytes) -> Fields {
+        let service = Executor::<T>::new();
+        let mut instance = service.instantiate(stored).unwrap();
+        let mut baseline = Baseline::default();
+        baseline.take(&service, &*instance, stored, StateLevel::Level14).unwrap();
+        let id = InvocationId { partition_key: PartitionKey(0), unique: 0 };
+        let mut cx = Turn::new(TurnStart { id, key: None, headers: vec![], now: Millis(0), seed: 0 });
+        instance.turn(0, &mut cx, argument).unwrap();
+        let saved = baseline.save(&service, &*instance, stored, &mut None, Default::default).unwrap().unwrap();
+        assert_eq!(SURPRISES.get(), 0, "a build that aborts would have ended");
+        saved.fields
     }
 
     /// Runs the first handler like a build that aborts, and returns the state.
@@ -45,16 +59,7 @@ mod tests {
         super::ABORTS.set(true);
         let stored: Fields =
             stored.as_object().unwrap().iter().map(|(name, value)| (name.clone(), value.to_string().into())).collect();
-        let service = Executor::<T>::new();
-        let mut instance = service.instantiate(&stored).unwrap();
-        let mut baseline = Baseline::default();
-        baseline.take(&service, &*instance, &stored, StateLevel::Level14).unwrap();
-        let id = InvocationId { partition_key: PartitionKey(0), unique: 0 };
-        let mut cx = Turn::new(TurnStart { id, key: None, headers: vec![], now: Millis(0), seed: 0 });
-        instance.turn(0, &mut cx, bytes::Bytes::new()).unwrap();
-        let saved = baseline.save(&service, &*instance, &stored, &mut None, Default::default).unwrap().unwrap();
-        assert_eq!(SURPRISES.get(), 0);
-        let fields = saved.fields.into_iter().filter(|(name, _)| !is_record(name));
+        let fields = run_turn::<T>(&stored, Bytes::new()).into_iter().filter(|(name, _)| !is_record(name));
         fields.map(|(name, json)| (name, serde_json::from_slice::<Value>(&json).unwrap())).collect()
     }
 
@@ -155,5 +160,70 @@ mod tests {
     fn decoder_beside_an_unknown_member_in_an_aborting_build_gets_only_real_values() {
         let state = |address| json!({"mailbox": {"address": address, "is_muted": true, "quota": 7}});
         assert_eq!(after_turn::<Tenant>(&state("a@old")), state("a@new"));
+    }
+
+    #[derive(Default, serde::Serialize, serde::Deserialize)]
+    struct Sender {
+        #[serde(default, alias = "account", deserialize_with = "address")]
+        address: String,
+    }
+
+    #[object]
+    struct Newsletter {
+        issues: u32,
+        #[serde(flatten)]
+        sender: Sender,
+    }
+
+    #[handlers]
+    impl Newsletter {
+        fn publish(&mut self, _cx: &mut Turn) {
+            self.issues += 1;
+        }
+    }
+
+    #[test]
+    fn flattened_alias_in_an_aborting_build_gets_only_real_values() {
+        let stored = json!({"issues": 1, "account": "a@b", "quota": 7});
+        assert_eq!(after_turn::<Newsletter>(&stored), json!({"issues": 2, "address": "a@b", "quota": 7}));
+    }
+
+    #[derive(Default, serde::Serialize, serde::Deserialize)]
+    #[serde(from = "StoredName")]
+    struct Name {
+        full: String,
+    }
+
+    #[derive(serde::Deserialize)]
+    struct StoredName {
+        first: Option<String>,
+        last: Option<String>,
+        full: Option<String>,
+    }
+
+    impl From<StoredName> for Name {
+        fn from(stored: StoredName) -> Self {
+            let joined = stored.first.zip(stored.last).map(|(first, last)| format!("{first} {last}"));
+            Self { full: joined.or(stored.full).unwrap_or_default() }
+        }
+    }
+
+    #[object]
+    struct Person {
+        #[serde(flatten)]
+        name: Name,
+    }
+
+    #[handlers]
+    impl Person {
+        fn marry(&mut self, _cx: &mut Turn) {
+            self.name.full = "Ann New".to_owned();
+        }
+    }
+
+    #[test]
+    fn conversion_of_two_fields_in_an_aborting_build_does_not_undo_a_write() {
+        let state = after_turn::<Person>(&json!({"first": "Ann", "last": "Old"}));
+        assert_eq!(serde_json::from_value::<Name>(state).unwrap().full, "Ann New");
     }
 }

@@ -13,6 +13,7 @@ pub(crate) mod loading;
 pub(crate) mod merge;
 mod migration;
 pub(crate) mod nan;
+mod observed;
 mod owner;
 pub(crate) mod read_back;
 pub(crate) mod readers;

@@ -14,7 +14,6 @@ mod handlers;
 mod http;
 mod levels;
 mod machine;
-mod nested_members;
 mod random;
 mod stored;
 mod versions;

@@ -21,8 +21,7 @@ use crate::attempt::scope;
 use crate::json::dropped::{RecodedValue, count_dropped_values};
 use crate::json::proof::TypeProof;
 use crate::json::{Structure, ValueType, is_same, recode};
-use crate::outline::shape_of;
-use crate::state::merge::merge_entry;
+use crate::state::merge::{entry_shape, merge_entry};
 use crate::state::nan;
 use crate::warned::WarnedSubjects;
 
@@ -210,7 +209,7 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
         let changed = str::from_utf8(value).ok()?;
         let structure =
             |json: &str| nan::from_slice::<V>(json.as_bytes()).map(|copy| Structure::of(&copy)).unwrap_or_default();
-        let merged = merge_entry(old, changed, || scope::outside(shape_of::<V>), structure);
+        let merged = merge_entry(old, changed, entry_shape::<V>, structure);
         let entry = Bytes::from(merged.clone());
         // The elements of a set have another order after a load, so the merge can pair the wrong ones.
         if !is_same(recode::<V>(&merged)?, changed) || entry_excess(&key, Some(&entry)).is_some() {

@@ -3,10 +3,11 @@
 //! A member that the type ignores belongs to another build. One that it reads is an alias, or has `skip_serializing` or
 //! `skip_serializing_if`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::is_same;
-use super::members::{Members, member_text, object_text, paired_elements, replace_parts};
+use super::members::{Members, map_parts, member_text, paired_elements, replace_parts};
+use crate::panics;
 
 /// Most places of one value that are tested. Each test decodes the value up to twice.
 const PLACES_MAX: usize = 256;
@@ -78,6 +79,15 @@ impl RecodedValue<'_> {
         FOREIGN_VALUES.iter().all(|foreign| self.loads_alike(&replace_parts(self.stored, parts, foreign)))
     }
 
+    /// Returns whether the type reads the members `name`, whose values are `parts` of the stored text.
+    fn reads(self, name: &str, parts: &[&str]) -> bool {
+        if panics::can_be_caught() {
+            return !self.ignores(parts);
+        }
+        // A derived struct refuses a member that it has already read. Other code may not, and its member then stays.
+        !self.loads_alike(&map_parts(self.stored, parts, |value| format!("{value},{}", member_text(name, value))))
+    }
+
     fn loads_alike(self, json: &str) -> bool {
         // A random default differs after each load.
         let is_unstable = || (self.recode)(self.stored).is_some_and(|again| !is_same(again, self.loaded));
@@ -90,8 +100,8 @@ impl RecodedValue<'_> {
         for member in dropped_members(self.stored, self.loaded) {
             by_place.entry(member.place).or_default().push(member.value);
         }
-        let read = by_place.into_iter().take(PLACES_MAX).filter(|(_, parts)| !self.ignores(parts));
-        let read: Vec<_> = read.map(|(place, _)| place).collect();
+        let read = by_place.into_iter().take(PLACES_MAX).filter(|(place, parts)| self.reads(&place.name, parts));
+        let read: BTreeSet<_> = read.map(|(place, _)| place).collect();
         let drops_members = !read.is_empty();
         let json = match renew_part(self.stored, self.loaded, 0, &read) {
             json if is_same(&json, self.stored) => self.stored.to_owned(),
@@ -104,7 +114,27 @@ impl RecodedValue<'_> {
     }
 }
 
-fn renew_part(stored: &str, loaded: &str, depth: usize, read: &[MemberPlace]) -> String {
+/// Returns `merged` without the kept members that stop it from loading as `changed`, such as an alias that only
+/// handwritten code reads. Returns `None` if the cause lies elsewhere: a merge can pair the wrong elements of a set.
+pub(crate) fn without_conflicts(merged: String, changed: &str, recode: Recoder<'_>) -> Option<String> {
+    let is_faithful = |json: &String| recode(json).is_some_and(|read| is_same(read, changed));
+    if is_faithful(&merged) {
+        return Some(merged);
+    }
+    let without = |places: &BTreeSet<_>| Some(renew_part(&merged, changed, 0, places)).filter(is_faithful);
+    let mut removed: BTreeSet<_> = dropped_members(&merged, changed).into_iter().map(|member| member.place).collect();
+    let mut best = without(&removed)?;
+    for place in removed.clone().into_iter().take(PLACES_MAX) {
+        removed.remove(&place);
+        match without(&removed) {
+            Some(json) => best = json,
+            None => _ = removed.insert(place),
+        }
+    }
+    Some(best)
+}
+
+fn renew_part(stored: &str, loaded: &str, depth: usize, read: &BTreeSet<MemberPlace>) -> String {
     if is_same(stored, loaded) {
         return stored.to_owned();
     }
@@ -114,18 +144,17 @@ fn renew_part(stored: &str, loaded: &str, depth: usize, read: &[MemberPlace]) ->
         return format!("[{}]", elements.join(","));
     }
     let (Some(old), Some(new)) = (Members::parse(stored), Members::parse(loaded)) else { return stored.to_owned() };
-    let dropped = old.ordered.iter().filter(|(name, _)| new.get(name).is_none());
-    let (replaced, unknown): (Vec<_>, Vec<_>) =
-        dropped.partition(|(name, _)| read.iter().any(|place| place.depth == depth && place.name == *name));
+    let dropped = old.names().filter(|name| new.get(name).is_none());
+    let (replaced, unknown): (BTreeSet<_>, BTreeSet<_>) =
+        dropped.partition(|name| read.contains(&MemberPlace { depth, name: (*name).to_owned() }));
     let mut members = Vec::new();
     for (name, value) in &new.ordered {
         match old.get(name) {
-            Some(stored) => members.push(member_text(name, &renew_part(stored, value, depth + 1, read))),
+            Some(stored) => members.push((name.as_str(), renew_part(stored, value, depth + 1, read))),
             // An unknown member may be this one under a new name. A default beside it would be a duplicate.
             None if replaced.is_empty() && !unknown.is_empty() => {}
-            None => members.push(member_text(name, value)),
+            None => members.push((name.as_str(), (*value).to_owned())),
         }
     }
-    members.extend(unknown.iter().map(|(name, value)| member_text(name, value)));
-    object_text(&members)
+    old.rewritten(&members, &unknown)
 }

@@ -1,6 +1,6 @@
 //! Takes JSON apart without decoding its values, so that numbers keep all their digits.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
@@ -16,11 +16,16 @@ pub(crate) fn object_text(members: &[String]) -> String {
 
 /// Replaces `parts`, which must be separate slices of `whole` in their order.
 pub(crate) fn replace_parts(whole: &str, parts: &[&str], replacement: &str) -> String {
+    map_parts(whole, parts, |_| replacement.to_owned())
+}
+
+/// Like [`replace_parts`], with a replacement for each part.
+pub(crate) fn map_parts(whole: &str, parts: &[&str], replace: impl Fn(&str) -> String) -> String {
     let mut replaced = String::new();
     let mut copied = 0;
     for part in parts {
         let start = part.as_ptr().addr() - whole.as_ptr().addr();
-        replaced.extend([&whole[copied..start], replacement]);
+        replaced.extend([&whole[copied..start], &replace(part)]);
         copied = start + part.len();
     }
     replaced + &whole[copied..]
@@ -56,6 +61,29 @@ impl<'a> Members<'a> {
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
         self.ordered.iter().map(|(name, _)| name.as_str())
+    }
+
+    /// Returns an object with the names and values of `members`, and with the `kept` members of this one. Each of those
+    /// stays behind its predecessor, because its place shows whether it belongs to a flattened enum.
+    pub(crate) fn rewritten(&self, members: &[(&str, String)], kept: &BTreeSet<&str>) -> String {
+        let mut followers: BTreeMap<_, _> = members.iter().map(|(name, _)| (Some(*name), Vec::new())).collect();
+        let shared = members.iter().map(|(name, _)| *name).filter(|name| self.get(name).is_some());
+        // A place means nothing once an editor has sorted the members, so the kept ones then go to the end.
+        let is_in_order = self.names().filter(|name| followers.contains_key(&Some(*name))).eq(shared);
+        let mut predecessor = members.last().map(|(name, _)| *name).filter(|_| !is_in_order);
+        for (name, value) in &self.ordered {
+            if kept.contains(name.as_str()) {
+                followers.entry(predecessor).or_default().push(member_text(name, value));
+            } else if is_in_order && followers.contains_key(&Some(name.as_str())) {
+                predecessor = Some(name.as_str());
+            }
+        }
+        let mut texts = followers.remove(&None).unwrap_or_default();
+        for (name, value) in members {
+            texts.push(member_text(name, value));
+            texts.extend(followers.remove(&Some(*name)).unwrap_or_default());
+        }
+        object_text(&texts)
     }
 }
 

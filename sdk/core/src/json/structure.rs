@@ -23,6 +23,12 @@ enum Opening {
     Flattened,
 }
 
+#[derive(PartialEq, Eq)]
+struct Tag {
+    name: String,
+    json: String,
+}
+
 /// The types in one value. It omits the elements of arrays.
 #[derive(Default)]
 pub(crate) struct Structure {
@@ -32,8 +38,8 @@ pub(crate) struct Structure {
     pub(crate) is_optional: bool,
     /// The members of a struct without `flatten`, including the skipped ones.
     declared: Vec<&'static str>,
-    /// The JSON of the members that may name a variant.
-    tags: Vec<String>,
+    /// The members that may name a variant.
+    tags: Vec<Tag>,
     members: BTreeMap<String, Structure>,
 }
 
@@ -49,16 +55,17 @@ impl Structure {
 
     /// Returns whether both values are the same struct, or the same variant of an enum.
     pub(crate) fn is_same_struct(&self, other: &Self) -> bool {
-        let has_same_type = |(name, member): (&String, &Self)| {
-            other.members.get(name).is_none_or(|other| other.rust_type == member.rust_type)
-        };
         // A flattened `Option` gains the tag of its enum, and replaces no variant.
         let has_same_tags = self.tags == other.tags || self.is_flattened() && other.tags.starts_with(&self.tags);
         matches!(self.opening, Opening::Named(_) | Opening::Flattened)
             && self.opening == other.opening
             && self.declared == other.declared
             && has_same_tags
-            && self.members.iter().all(has_same_type)
+            && !self.has_retyped_member(other)
+    }
+
+    pub(crate) fn has_retyped_member(&self, other: &Self) -> bool {
+        self.members.iter().any(|(name, own)| other.members.get(name).is_some_and(|it| it.rust_type != own.rust_type))
     }
 
     pub(crate) fn is_flattened(&self) -> bool {
@@ -73,8 +80,22 @@ impl Structure {
         self.declared.contains(&name)
     }
 
+    pub(crate) fn is_tag(&self, name: &str) -> bool {
+        self.tags.iter().any(|tag| tag.name == name)
+    }
+
     pub(crate) fn has_tag(&self) -> bool {
         !self.tags.is_empty()
+    }
+
+    /// Returns the name of the first tag that `other` lacks or has changed.
+    pub(crate) fn first_replaced_tag(&self, other: &Self) -> Option<&str> {
+        self.tags.iter().find(|tag| !other.tags.contains(tag)).map(|tag| tag.name.as_str())
+    }
+
+    /// Returns whether `other` lacks the member `name`, and it is of no kind that structs often skip.
+    pub(crate) fn loses_required(&self, name: &str, other: &Self) -> bool {
+        !other.members.contains_key(name) && self.members.get(name).is_some_and(|it| !it.is_optional && !it.is_array())
     }
 
     /// Returns the members that `other` lacks, except for optional ones.
@@ -190,7 +211,7 @@ impl OpenObject {
 
     fn add<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
         if is_name(type_name::<T>()) {
-            self.structure.tags.push(serde_json::to_string(value)?);
+            self.structure.tags.push(Tag { name: self.key.clone(), json: serde_json::to_string(value)? });
         }
         self.insert(Structure::of(value));
         Ok(())

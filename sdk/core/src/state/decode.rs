@@ -12,6 +12,7 @@ use serde_json::de::{Read, SliceRead, StrRead};
 
 use super::FieldError;
 use super::nan::NullAsNan;
+use super::observed::{self, OpenPart};
 use crate::collection::source::EntrySource;
 use crate::service::Fields;
 
@@ -62,6 +63,8 @@ impl<'de> MapAccess<'de> for Entries<'de> {
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, FieldError> {
         let (name, value) = self.current.take().ok_or_else(|| FieldError::plain("a value without a key"))?;
         OPENED_COLLECTION.set(None);
+        let _field = OpenPart::new();
+        observed::note_field(name, value);
         // One check of the whole field is much faster than one for each of its strings.
         let decoded = match str::from_utf8(value) {
             Ok(text) => decode(seed, StrRead::new(text)),

@@ -6,12 +6,19 @@
 //! members.
 
 use std::cell::LazyCell;
+use std::collections::BTreeSet;
 
+use serde::de::DeserializeOwned;
+
+use super::nan::NullAsNan;
+use super::observed::observe;
 use super::owner::{Owner, TypeFacts};
+use crate::attempt::scope;
 use crate::json::Structure;
 use crate::json::dropped::RecodedValue;
-use crate::json::members::{Members, member_text, object_text, paired_elements, parse_elements};
-use crate::outline::Shape;
+use crate::json::members::{Members, paired_elements, parse_elements};
+use crate::outline::{Shape, shape_of};
+use crate::panics;
 
 /// One value in its stored form, and as the struct encodes it.
 #[derive(Clone, Copy)]
@@ -21,15 +28,20 @@ pub(super) struct StoredValue<'a> {
     pub(super) loaded: &'a str,
 }
 
+pub(crate) fn entry_shape<V: DeserializeOwned>(json: &str) -> Shape {
+    let decode = || _ = V::deserialize(NullAsNan(&mut serde_json::Deserializer::from_slice(json.as_bytes())));
+    scope::outside(|| if panics::can_be_caught() { shape_of::<V>() } else { observe(decode).shape(json) })
+}
+
 /// Returns the `changed` value of a map's entry with the unknown members of its unchanged parts.
 pub(crate) fn merge_entry(
     old: RecodedValue<'_>,
     changed: &str,
-    shape: fn() -> Shape,
+    shape: fn(&str) -> Shape,
     structure: fn(&str) -> Structure,
 ) -> String {
     let facts = TypeFacts {
-        shape: &LazyCell::new(shape),
+        shape: &LazyCell::new(|| shape(old.loaded)),
         loaded: &LazyCell::new(|| structure(old.stored)),
         changed: &LazyCell::new(|| structure(changed)),
         default: &&None,
@@ -63,11 +75,9 @@ impl StoredValue<'_> {
             return None;
         }
         let keeps_unknown = owner.keeps_unknown_members(&loaded, &changed);
-        let mut unknown = Vec::new();
-        if keeps_unknown {
-            let is_unknown = |name: &str| loaded.get(name).is_none() && changed.get(name).is_none();
-            unknown.extend(stored.ordered.iter().filter(|(name, _)| is_unknown(name)));
-        }
+        let lasting = if keeps_unknown { stored.ordered.len() } else { owner.members_before_variant(&stored, &loaded) };
+        let is_unknown = |name: &&str| loaded.get(name).is_none() && changed.get(name).is_none();
+        let unknown: BTreeSet<_> = stored.names().take(lasting).filter(is_unknown).collect();
         let mut members = Vec::new();
         for (name, value) in &changed.ordered {
             match (stored.get(name), loaded.get(name)) {
@@ -78,15 +88,14 @@ impl StoredValue<'_> {
                         && (keeps_unknown || owner.outlasts_variants())
                         && owner.has_fixed_member(path, loaded);
                     let merged = Self { stored, loaded }.merge(value, Owner { facts: owner.facts, path, is_fixed });
-                    members.push(member_text(name, &merged));
+                    members.push((name.as_str(), merged));
                 }
                 // An unknown member may be this one under a new name. A default beside it would be a duplicate.
                 (None, default) if !unknown.is_empty() && default == Some(value) => {}
-                _ => members.push(member_text(name, value)),
+                _ => members.push((name.as_str(), (*value).to_owned())),
             }
         }
-        members.extend(unknown.iter().map(|(name, value)| member_text(name, value)));
-        Some(object_text(&members))
+        Some(stored.rewritten(&members, &unknown))
     }
 }
 

@@ -2,12 +2,17 @@
 //!
 //! Earlier releases stored NaN and infinities as `null`. Without this adapter every handler of such an object fails. It
 //! does not reach values that serde buffers: flattened structs, and untagged or internally tagged enums.
+//!
+//! The adapter also reports to [`observed`], because a second one would compile each decoder again.
 
+use std::any::type_name;
 use std::fmt;
 
 use serde::de::{
     Deserialize, DeserializeSeed, Deserializer, EnumAccess, Error, MapAccess, SeqAccess, VariantAccess, Visitor,
 };
+
+use super::observed::{self, OpenPart, Request};
 
 /// Decodes `json`, with NaN for each `null` that stands for a float.
 pub(crate) fn from_slice<T: serde::de::DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
@@ -20,8 +25,9 @@ pub(crate) fn from_slice<T: serde::de::DeserializeOwned>(json: &[u8]) -> serde_j
 pub(super) struct NullAsNan<T>(pub(super) T);
 
 macro_rules! forward {
-    ($wrap:path => $($method:ident($($name:ident: $type:ty),*))*) => {$(
+    ($wrap:path => $($method:ident($($name:ident: $type:ty),*) $($note:block)?)*) => {$(
         fn $method<V: Visitor<'de>>(self, $($name: $type,)* visitor: V) -> Result<V::Value, Self::Error> {
+            $($note)?
             self.0.$method($($name,)* $wrap(visitor))
         }
     )*};
@@ -47,11 +53,13 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for NullAsNan<D> {
     }
 
     forward! { NullAsNan =>
-        deserialize_option() deserialize_seq() deserialize_map() deserialize_tuple(len: usize)
+        deserialize_seq() deserialize_tuple(len: usize)
         deserialize_newtype_struct(name: &'static str)
         deserialize_tuple_struct(name: &'static str, len: usize)
-        deserialize_struct(name: &'static str, fields: &'static [&'static str])
-        deserialize_enum(name: &'static str, variants: &'static [&'static str])
+        deserialize_option() { observed::note_option(); }
+        deserialize_map() { observed::note_map(type_name::<V>()); }
+        deserialize_struct(name: &'static str, fields: &'static [&'static str]) { observed::note(Request::Struct); }
+        deserialize_enum(name: &'static str, variants: &'static [&'static str]) { observed::note(Request::Enum); }
     }
 }
 
@@ -84,6 +92,8 @@ impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for NullAsNan<S> {
     type Value = S::Value;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<S::Value, D::Error> {
+        observed::note_seed(type_name::<S>());
+        let _part = OpenPart::new();
         self.0.deserialize(NullAsNan(deserializer))
     }
 }
@@ -128,5 +138,18 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for NullAsNan<A> {
         self.0.newtype_variant_seed(NullAsNan(seed))
     }
 
-    forward! { NullAsNan => tuple_variant(len: usize) struct_variant(fields: &'static [&'static str]) }
+    fn struct_variant<V: Visitor<'de>>(
+        self,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, A::Error> {
+        let _content = OpenPart::new();
+        observed::note(Request::Struct);
+        self.0.struct_variant(fields, NullAsNan(visitor))
+    }
+
+    fn tuple_variant<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, A::Error> {
+        let _content = OpenPart::new();
+        self.0.tuple_variant(len, NullAsNan(visitor))
+    }
 }

@@ -36,13 +36,14 @@ impl Owner<'_> {
             is_changed_text(name, value, changed)
                 && !self.is_struct_or(|| self.is_flattened() || self.structures_fulfil(Structure::is_same_struct))
                 && may_have_tag(self.shape())
-                && !self.is_free_text(value)
+                && !self.is_free_text(name, loaded, changed)
         })
     }
 
     pub(super) fn keeps_unknown_members(&self, loaded: &Members<'_>, changed: &Members<'_>) -> bool {
-        let may_be_changed_tag =
-            |(name, value): &(String, &str)| is_changed_text(name, value, changed) && !self.is_free_text(value);
+        let may_be_changed_tag = |(name, value): &(String, &str)| {
+            is_changed_text(name, value, changed) && !self.is_free_text(name, loaded, changed)
+        };
         // Handwritten code may show its structure in neither direction.
         let looks_alike = || {
             *self.shape() == Shape::Opaque
@@ -64,6 +65,21 @@ impl Owner<'_> {
         self.is_fixed && self.is_struct_or(|| self.is_flattened() && !self.is_optional(self.path))
     }
 
+    /// Counts the stored members before the replaced variant of a flattened enum. Serde writes its tag first, so they
+    /// cannot belong to it.
+    pub(super) fn members_before_variant(&self, stored: &Members<'_>, loaded: &Members<'_>) -> usize {
+        let Some(tag) = self.outlasts_variants().then(|| self.replaced_tag()).flatten() else { return 0 };
+        let before_tag = |name: &&str| *name != tag;
+        let known = || stored.names().take_while(before_tag).filter(|name| loaded.get(name).is_some());
+        // An editor may have sorted the members.
+        let is_in_order = known().eq(loaded.names().take_while(before_tag).filter(|name| stored.get(name).is_some()));
+        let has_ended = |name| self.structures_fulfil(|loaded, changed| loaded.loses_required(name, changed));
+        if !is_in_order || known().next().is_none() || known().any(has_ended) {
+            return 0;
+        }
+        stored.names().position(|name| name == tag).unwrap_or(0)
+    }
+
     /// Returns whether the member at `path` is fixed, given that this owner has not been replaced.
     pub(super) fn has_fixed_member(&self, path: &[&str], loaded: &str) -> bool {
         let is_declared = |name: &str| self.facts.loaded.at(path).is_some_and(|member| member.declares(name));
@@ -76,15 +92,9 @@ impl Owner<'_> {
         self.is_struct_or(|| !self.is_optional(path) && self.default_at(path).is_some_and(is_like))
     }
 
-    /// The shape is cheaper than `test`. It comes from invented values, so a build that aborts asks for it last.
+    /// The shape is cheaper than `test`.
     fn is_struct_or(&self, test: impl Fn() -> bool) -> bool {
-        if !panics::can_be_caught() {
-            return test() || is_struct(self.shape());
-        }
-        match self.shape() {
-            Shape::Map(..) => false,
-            shape => is_struct(shape) || test(),
-        }
+        is_struct(self.shape()) || test()
     }
 
     fn shape(&self) -> &Shape {
@@ -99,6 +109,10 @@ impl Owner<'_> {
     fn structures_fulfil(&self, test: impl Fn(&Structure, &Structure) -> bool) -> bool {
         let both = self.facts.loaded.at(self.path).zip(self.facts.changed.at(self.path));
         both.is_some_and(|(loaded, changed)| test(loaded, changed))
+    }
+
+    fn replaced_tag(&self) -> Option<&str> {
+        self.facts.loaded.at(self.path)?.first_replaced_tag(self.facts.changed.at(self.path)?)
     }
 
     fn is_flattened(&self) -> bool {
@@ -123,9 +137,16 @@ impl Owner<'_> {
         self.facts.loaded.at(path).is_some_and(|value| value.is_optional)
     }
 
-    /// Each probe decodes the field, so the values of a map get none.
-    fn is_free_text(&self, value: &str) -> bool {
-        self.is_fixed && (self.facts.is_free_text)(value)
+    /// Each probe decodes the field, so the values of a map get none. A build that aborts probes only the members that
+    /// look like derived tags, because those reach no handwritten decoder.
+    fn is_free_text(&self, name: &str, loaded: &Members<'_>, changed: &Members<'_>) -> bool {
+        if !self.is_fixed {
+            return false;
+        }
+        if panics::can_be_caught() || self.structures_fulfil(|loaded, _| loaded.is_tag(name)) {
+            return loaded.get(name).is_some_and(self.facts.is_free_text);
+        }
+        loaded.names().eq(changed.names()) && !self.structures_fulfil(Structure::has_retyped_member)
     }
 }
 
@@ -148,3 +169,6 @@ fn may_have_tag(shape: &Shape) -> bool {
         _ => !is_struct(shape),
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -11,6 +11,7 @@ use super::readers::{READERS, ReaderRecord};
 use super::rules::StateLevel;
 use crate::json::dropped::{FOREIGN_VALUES, RecodedValue};
 use crate::json::is_same;
+use crate::panics;
 use crate::service::{Executable, Fields};
 
 /// A struct that was loaded from `stored` and encodes as `seen`.
@@ -61,7 +62,7 @@ impl LoadedStruct<'_> {
         for (name, value) in &view.fields {
             if seen.contains_key(name) {
                 self.renew_field(name, value, &mut upgrade);
-            } else if self.reads(name) {
+            } else if self.reads_stored(name, value) {
                 upgrade.unwritten.insert(name.clone(), value.clone());
             } else if !(is_outdated && level == StateLevel::Standalone) {
                 upgrade.fields.insert(name.clone(), value.clone());
@@ -137,6 +138,15 @@ impl LoadedStruct<'_> {
 
     /// Returns whether the struct reads a stored field that it does not write.
     pub(super) fn reads(self, name: &str) -> bool {
+        self.reads_any(name, &FOREIGN_VALUES.map(Bytes::from))
+    }
+
+    /// Like [`Self::reads`], but a build that aborts tries only the stored value. A field without an effect then stays.
+    fn reads_stored(self, name: &str, value: &Bytes) -> bool {
+        if panics::can_be_caught() { self.reads(name) } else { self.reads_any(name, std::slice::from_ref(value)) }
+    }
+
+    fn reads_any(self, name: &str, values: &[Bytes]) -> bool {
         let is_declared = self.layout.field(name).is_some();
         if is_declared || self.layout.is_complete {
             return is_declared;
@@ -144,12 +154,12 @@ impl LoadedStruct<'_> {
         let load = |fields: &Fields| self.layout.load_and_save(self.service, fields);
         let Ok(expected) = load(self.seen) else { return false };
         let loads_alike = |fields: &Fields| load(fields).is_ok_and(|read| is_same_state(&read, &expected));
-        let has_effect = |foreign: &&'static str| {
+        let has_effect = |value: &Bytes| {
             let mut fields = self.seen.clone();
-            fields.insert(name.to_owned(), Bytes::from(*foreign));
+            fields.insert(name.to_owned(), value.clone());
             !loads_alike(&fields)
         };
-        FOREIGN_VALUES.iter().any(has_effect) && loads_alike(self.seen)
+        values.iter().any(has_effect) && loads_alike(self.seen)
     }
 }
 

@@ -10,14 +10,16 @@ use bytes::Bytes;
 
 use super::layout::StateLayout;
 use super::merge::StoredValue;
+use super::observed::observe;
 use super::owner::{Owner, TypeFacts};
 use super::read_back::is_same_state;
 use super::readers::{READERS, ReaderRecord};
 use super::upgrade::{StateUpgrade, text};
-use crate::json::dropped::{count_dropped_values, dropped_members};
+use crate::json::dropped::{count_dropped_values, dropped_members, without_conflicts};
 use crate::json::is_same;
 use crate::json::members::replace_parts;
 use crate::outline::Shape;
+use crate::panics;
 use crate::service::{Executable, Fields};
 use crate::warned::WarnedSubjects;
 
@@ -106,19 +108,24 @@ impl StateWriter {
             let probe = replace_parts(loaded, &[part], r#""?""#);
             layout.recode_field(service, after, name, &probe).is_some_and(|read| is_same(read, &probe))
         };
-        let shape = self.shapes.entry(name.to_owned());
+        let traced = self.shapes.entry(name.to_owned());
+        let shape = || {
+            if panics::can_be_caught() {
+                traced.or_insert_with(|| layout.shape_of_field(service, name)).clone()
+            } else {
+                observe(|| _ = layout.recode_field(service, after, name, loaded)).shape_of_field(name)
+            }
+        };
         let default = || text(layout.load_and_save(service, &Fields::new()).ok()?.get(name)?).map(str::to_owned);
         let facts = TypeFacts {
-            shape: &LazyCell::new(|| shape.or_insert_with(|| layout.shape_of_field(service, name)).clone()),
+            shape: &LazyCell::new(shape),
             loaded: &LazyCell::new(|| layout.structure_of_field(service, after, name, loaded)),
             changed: &LazyCell::new(|| layout.structure_of_field(service, after, name, changed)),
             default: &LazyCell::new(default),
             is_free_text,
         };
         let merged = StoredValue { stored, loaded }.merge(changed, Owner { facts, path: &[], is_fixed: true });
-        // The elements of a set have another order after a load, so the merge can pair the wrong ones.
-        let read = self.layout.recode_field(service, after, name, &merged);
-        let merged = read.is_some_and(|read| is_same(read, changed)).then_some(merged);
+        let merged = without_conflicts(merged, changed, &|json| layout.recode_field(service, after, name, json));
         let kept = merged.as_ref().map_or(0, |merged| count_dropped_values(merged, changed));
         if kept < count_dropped_values(stored, loaded) {
             warn_of_dropped_members(&service.descriptor().name, name);
@@ -175,7 +182,14 @@ impl StateWriter {
         if is_ignored(&self.unknown) || !is_ignored(&[]) {
             return;
         }
-        let superseded: Vec<_> = self.unknown.extract_if(.., |name| !is_ignored(std::slice::from_ref(name))).collect();
+        // A conversion may need several fields, none of which has an effect alone.
+        let mut superseded = Vec::new();
+        for name in std::mem::take(&mut self.unknown) {
+            self.unknown.push(name);
+            if !is_ignored(&self.unknown) {
+                superseded.extend(self.unknown.pop());
+            }
+        }
         next.retain(|name, _| !superseded.contains(name));
         ReaderRecord::retire(next, superseded);
     }

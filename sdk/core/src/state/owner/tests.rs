@@ -3,16 +3,24 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use abide::__private::{Baseline, StateLevel};
-use abide::prelude::*;
-use abide::service::{Executable, Fields};
-use abide::{Executor, TurnStart};
-use abide_model::id::PartitionKey;
-use serde::{Deserialize, Serialize};
+use serde::ser::SerializeStruct;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Value, json};
+
+use crate::panics::ABORTS;
+use crate::panics::tests::{rely_on, run_turn};
+use crate::prelude::*;
+use crate::service::Fields;
+
+fn unwrapped<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<T, D::Error> {
+    let value = T::deserialize(deserializer);
+    rely_on(value.is_ok());
+    value
+}
 
 #[derive(Default, Serialize, Deserialize)]
 struct Count {
+    #[serde(alias = "number", deserialize_with = "unwrapped")]
     n: u8,
 }
 
@@ -142,8 +150,68 @@ struct Policy {
     retry: Retry,
 }
 
+/// Its encoder resembles that of an internally tagged enum.
+#[derive(Default, Deserialize)]
+struct Site {
+    name: String,
+}
+
+impl Serialize for Site {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut members = serializer.serialize_struct("Site", 1)?;
+        members.serialize_field("name", self.name.as_str())?;
+        members.end()
+    }
+}
+
+/// Its decoder resembles that of a map.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(from = "BTreeMap<String, Value>")]
+struct Rack {
+    n: u64,
+}
+
+impl From<BTreeMap<String, Value>> for Rack {
+    fn from(members: BTreeMap<String, Value>) -> Self {
+        Self { n: members.get("n").and_then(Value::as_u64).unwrap_or_default() }
+    }
+}
+
+/// Its decoder accepts a repeated member.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(try_from = "Value")]
+struct Buffered(Count);
+
+impl TryFrom<Value> for Buffered {
+    type Error = serde_json::Error;
+
+    fn try_from(json: Value) -> serde_json::Result<Self> {
+        serde_json::from_value(json).map(Self)
+    }
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Outer<T> {
+    inner: T,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Room {
+    Free,
+    Closed(String),
+    Taken(Count),
+    Divided(BTreeMap<String, Room>),
+}
+
 #[object]
 struct Network {
+    buffered: Outer<Buffered>,
+    named_site: Named<Outer<Site>>,
+    rooms: BTreeMap<String, Room>,
+    count: Count,
+    lease: Option<Count>,
+    site: Site,
+    rack: Rack,
     policy: Named<Policy>,
     job: Named<Job>,
     port: Port,
@@ -167,19 +235,23 @@ impl Network {
     }
 }
 
-/// Assigns `changed` to a field, and expects to find it stored. The struct ignores each `u`, so only a merge stores it.
+/// Assigns `changed` to a field, and returns its stored JSON, which must not depend on the panic strategy.
 #[track_caller]
-fn assert_stores(field: &str, stored: &Value, changed: &Value) {
-    let stored = Fields::from([(field.to_owned(), stored.to_string().into())]);
-    let service = Executor::<Network>::new();
-    let mut instance = service.instantiate(&stored).unwrap();
-    let mut baseline = Baseline::default();
-    baseline.take(&service, &*instance, &stored, StateLevel::Level14).unwrap();
-    let id = InvocationId { partition_key: PartitionKey(0), unique: 0 };
-    let mut cx = Turn::new(TurnStart { id, key: None, headers: vec![], now: Millis(0), seed: 0 });
-    instance.turn(0, &mut cx, json!({field: changed}).to_string().into()).unwrap();
-    let saved = baseline.save(&service, &*instance, &stored, &mut None, Default::default).unwrap().unwrap();
-    assert_eq!(serde_json::from_slice::<Value>(&saved.fields[field]).unwrap(), *changed);
+fn store(field: &str, stored: &str, changed: &Value) -> String {
+    let stored = Fields::from([(field.to_owned(), stored.to_owned().into())]);
+    let [unwinding, aborting] = [false, true].map(|aborts| {
+        ABORTS.set(aborts);
+        let saved = run_turn::<Network>(&stored, json!({field: changed}).to_string().into());
+        String::from_utf8(saved[field].to_vec()).unwrap()
+    });
+    assert_eq!(unwinding, aborting);
+    unwinding
+}
+
+/// Expects to find `changed` stored. The struct ignores each `u`, so only a merge stores it.
+#[track_caller]
+fn assert_stores(field: &str, stored: &(impl ToString + ?Sized), changed: &Value) {
+    assert_eq!(serde_json::from_str::<Value>(&store(field, &stored.to_string(), changed)).unwrap(), *changed);
 }
 
 fn host() -> Value {
@@ -275,4 +347,51 @@ fn flattened_option_that_ends_with_its_status_drops_unknown_members() {
 fn struct_of_two_enums_keeps_unknown_members() {
     let link = json!({"status": "Up", "route": {"kind": "Closed"}, "u": 7});
     assert_stores("link", &link, &with(link.clone(), "status", json!("Down")));
+}
+
+#[test]
+fn struct_with_a_handwritten_encoder_or_decoder_keeps_unknown_members() {
+    assert_stores("site", &json!({"name": "a", "u": 7}), &json!({"name": "b", "u": 7}));
+    let site = |name| json!({"name": "", "inner": {"name": name, "u": 7}});
+    assert_stores("named_site", &site("a"), &site("b"));
+    assert_stores("buffered", &json!({"inner": {"number": 1}, "u": 7}), &json!({"inner": {"n": 2}, "u": 7}));
+    assert_stores("rack", &json!({"n": 1, "u": 7}), &json!({"n": 2, "u": 7}));
+}
+
+#[test]
+fn changed_option_drops_unknown_members() {
+    assert_stores("lease", &json!({"n": 1, "u": 7}), &json!({"n": 2}));
+}
+
+#[test]
+fn alias_beside_an_unknown_member_is_renamed() {
+    for n in [1, 2] {
+        assert_stores("count", &json!({"number": 1, "u": 7}), &json!({"n": n, "u": 7}));
+        assert_stores("named_lease", &json!({"name": "", "number": 1, "u": 7}), &json!({"name": "", "n": n, "u": 7}));
+    }
+}
+
+#[test]
+fn member_before_a_flattened_enum_outlasts_its_variants() {
+    let route = |kind, name| json!({"name": name, "kind": kind, "ip": "127.0.0.1", "load": {"n": 1}, "u": 7});
+    let mut stored = r#"{"name":"a","u":7,"kind":"Direct","ip":"127.0.0.1","load":{"number":1},"v":8}"#.to_owned();
+    for changed in [route("Direct", "b"), route("Relayed", "b"), json!({"name": "c", "kind": "Closed"})] {
+        stored = store("named_route", &stored, &changed);
+    }
+    assert_eq!(stored, r#"{"name":"c","u":7,"kind":"Closed"}"#);
+}
+
+#[test]
+fn member_that_an_editor_has_sorted_before_its_tag_ends_with_its_variant() {
+    let sorted = r#"{"a":7,"ip":"127.0.0.1","kind":"Direct","load":{"n":1},"name":""}"#;
+    assert_stores("named_route", sorted, &json!({"name": "", "kind": "Closed"}));
+    let renamed = store("named_route", sorted, &with(sorted.parse().unwrap(), "name", json!("b")));
+    assert_stores("named_route", &renamed, &json!({"name": "", "kind": "Closed"}));
+}
+
+#[test]
+fn map_with_values_of_several_variants_keeps_its_unchanged_parts() {
+    let taken = json!({"Taken": {"n": 1, "u": 7}});
+    let rooms = |first| json!({"a": {"Closed": "x".repeat(99)}, "b": {"Divided": {"a": first, "b": taken}}});
+    assert_stores("rooms", &rooms(json!("Free")), &rooms(json!({"Taken": {"n": 2}})));
 }
