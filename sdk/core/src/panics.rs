@@ -41,11 +41,11 @@ pub(crate) mod tests {
     }
 
     /// Runs the first handler, and returns the fields to store.
-    pub(crate) fn run_turn<T: Handlers>(stored: &Fields, argument: Bytes) -> Fields {
+    pub(crate) fn run_turn<T: Handlers>(stored: &Fields, level: StateLevel, argument: Bytes) -> Fields {
         let service = Executor::<T>::new();
         let mut instance = service.instantiate(stored).unwrap();
         let mut baseline = Baseline::default();
-        baseline.take(&service, &*instance, stored, StateLevel::Level14).unwrap();
+        baseline.take(&service, &*instance, stored, level).unwrap();
         let id = InvocationId { partition_key: PartitionKey(0), unique: 0 };
         let mut cx = Turn::new(TurnStart { id, key: None, headers: vec![], now: Millis(0), seed: 0 });
         instance.turn(0, &mut cx, argument).unwrap();
@@ -56,10 +56,14 @@ pub(crate) mod tests {
 
     /// Runs the first handler like a build that aborts, and returns the state.
     fn after_turn<T: Handlers>(stored: &Value) -> Value {
+        after_turn_at::<T>(stored, StateLevel::Level14)
+    }
+
+    fn after_turn_at<T: Handlers>(stored: &Value, level: StateLevel) -> Value {
         super::ABORTS.set(true);
         let stored: Fields =
             stored.as_object().unwrap().iter().map(|(name, value)| (name.clone(), value.to_string().into())).collect();
-        let fields = run_turn::<T>(&stored, Bytes::new()).into_iter().filter(|(name, _)| !is_record(name));
+        let fields = run_turn::<T>(&stored, level, Bytes::new()).into_iter().filter(|(name, _)| !is_record(name));
         fields.map(|(name, json)| (name, serde_json::from_slice::<Value>(&json).unwrap())).collect()
     }
 
@@ -192,6 +196,7 @@ pub(crate) mod tests {
     #[serde(from = "StoredName")]
     struct Name {
         full: String,
+        born: String,
     }
 
     #[derive(serde::Deserialize)]
@@ -199,12 +204,14 @@ pub(crate) mod tests {
         first: Option<String>,
         last: Option<String>,
         full: Option<String>,
+        born: Option<String>,
     }
 
     impl From<StoredName> for Name {
         fn from(stored: StoredName) -> Self {
             let joined = stored.first.zip(stored.last).map(|(first, last)| format!("{first} {last}"));
-            Self { full: joined.or(stored.full).unwrap_or_default() }
+            let born = stored.born.or(joined.clone()).unwrap_or_default();
+            Self { full: joined.or(stored.full).unwrap_or_default(), born }
         }
     }
 
@@ -222,8 +229,11 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn conversion_of_two_fields_in_an_aborting_build_does_not_undo_a_write() {
-        let state = after_turn::<Person>(&json!({"first": "Ann", "last": "Old"}));
-        assert_eq!(serde_json::from_value::<Name>(state).unwrap().full, "Ann New");
+    fn conversion_of_two_fields_in_an_aborting_build_keeps_the_write_and_its_other_results() {
+        for level in [StateLevel::Level13, StateLevel::Level14] {
+            let state = after_turn_at::<Person>(&json!({"first": "Ann", "last": "Old"}), level);
+            let name: Name = serde_json::from_value(state).unwrap();
+            assert_eq!([name.full, name.born], ["Ann New", "Ann Old"]);
+        }
     }
 }

@@ -5,28 +5,68 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::compare::hash;
 use super::is_same;
 use super::members::{Members, map_parts, member_text, paired_elements, replace_parts};
 use crate::panics;
 
 /// Most places of one value that are tested. Each test decodes the value up to twice.
 const PLACES_MAX: usize = 256;
+/// Most members of one place that are tested one by one.
+const SINGLE_TESTS_MAX: usize = 16;
 /// Values that no type accepts both of, unless it accepts any JSON.
 pub(crate) const FOREIGN_VALUES: [&str; 2] = ["true", r#"["?"]"#];
 
 /// Decodes a text in today's type and encodes it again.
 pub(crate) type Recoder<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// Identifies a member in all elements of a list or map.
+/// Identifies a member in all elements of a list or map. Members of different structs can share a place.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct MemberPlace {
-    pub(crate) depth: usize,
-    pub(crate) name: String,
+struct MemberPlace {
+    depth: usize,
+    name: String,
 }
 
 pub(crate) struct DroppedMember<'a> {
-    pub(crate) place: MemberPlace,
+    place: MemberPlace,
+    /// The hash of the names that its struct writes.
+    neighbours: u64,
     value: &'a str,
+}
+
+/// Members of one name that are tested together.
+struct MemberGroup<'a>(Vec<DroppedMember<'a>>);
+
+impl<'a> MemberGroup<'a> {
+    fn by<K: Ord>(members: Vec<DroppedMember<'a>>, key: impl Fn(&DroppedMember<'a>) -> K) -> Vec<Self> {
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for member in members {
+            groups.entry(key(&member)).or_default().push(member);
+        }
+        groups.into_values().map(Self).collect()
+    }
+
+    fn by_place(stored: &'a str, loaded: &str) -> Vec<Self> {
+        Self::by(dropped_members(stored, loaded), |member| member.place.clone())
+    }
+
+    /// Separates the members of different structs.
+    fn split(self) -> Vec<Self> {
+        if self.0.len() <= SINGLE_TESTS_MAX {
+            Self::by(self.0, |member| address(member.value))
+        } else {
+            Self::by(self.0, |member| member.neighbours)
+        }
+    }
+
+    fn addresses(&self) -> impl Iterator<Item = usize> {
+        self.0.iter().map(|member| address(member.value))
+    }
+}
+
+/// Identifies a value within the text of which it is a slice.
+fn address(value: &str) -> usize {
+    value.as_ptr().addr()
 }
 
 /// Returns the members of `stored` that `loaded` lacks, in their order.
@@ -46,10 +86,11 @@ fn find_dropped<'a>(stored: &'a str, loaded: &str, depth: usize, found: &mut Vec
         return;
     }
     if let (Some(stored), Some(loaded)) = (Members::parse(stored), Members::parse(loaded)) {
+        let neighbours = hash(&loaded.names().collect::<Vec<_>>().join(","));
         for (name, value) in stored.ordered {
             match loaded.get(&name) {
                 Some(loaded) => find_dropped(value, loaded, depth + 1, found),
-                None => found.push(DroppedMember { place: MemberPlace { depth, name }, value }),
+                None => found.push(DroppedMember { place: MemberPlace { depth, name }, neighbours, value }),
             }
         }
     }
@@ -79,11 +120,13 @@ impl RecodedValue<'_> {
         FOREIGN_VALUES.iter().all(|foreign| self.loads_alike(&replace_parts(self.stored, parts, foreign)))
     }
 
-    /// Returns whether the type reads the members `name`, whose values are `parts` of the stored text.
-    fn reads(self, name: &str, parts: &[&str]) -> bool {
+    /// Returns whether the type reads any member of `group`.
+    fn reads(self, group: &MemberGroup<'_>) -> bool {
+        let parts: &Vec<_> = &group.0.iter().map(|member| member.value).collect();
         if panics::can_be_caught() {
             return !self.ignores(parts);
         }
+        let name = &group.0[0].place.name;
         // A derived struct refuses a member that it has already read. Other code may not, and its member then stays.
         !self.loads_alike(&map_parts(self.stored, parts, |value| format!("{value},{}", member_text(name, value))))
     }
@@ -96,14 +139,15 @@ impl RecodedValue<'_> {
 
     /// Adds the defaults of missing members, and removes the members that the type reads but does not write.
     pub(crate) fn renew(self) -> RenewedValue {
-        let mut by_place = BTreeMap::<_, Vec<_>>::new();
-        for member in dropped_members(self.stored, self.loaded) {
-            by_place.entry(member.place).or_default().push(member.value);
+        let places = MemberGroup::by_place(self.stored, self.loaded).into_iter().take(PLACES_MAX);
+        let mut read = BTreeSet::new();
+        let mut tests = 0..PLACES_MAX;
+        for groups in places.filter(|place| self.reads(place)).map(MemberGroup::split) {
+            let is_read = |group: &&MemberGroup<'_>| groups.len() == 1 || tests.next().is_none() || self.reads(group);
+            read.extend(groups.iter().filter(is_read).flat_map(MemberGroup::addresses));
         }
-        let read = by_place.into_iter().take(PLACES_MAX).filter(|(place, parts)| self.reads(&place.name, parts));
-        let read: BTreeSet<_> = read.map(|(place, _)| place).collect();
         let drops_members = !read.is_empty();
-        let json = match renew_part(self.stored, self.loaded, 0, &read) {
+        let json = match renew_part(self.stored, self.loaded, &read) {
             json if is_same(&json, self.stored) => self.stored.to_owned(),
             json if self.loads_alike(&json) => json,
             // The elements of a set have another order after a load, so they cannot be paired.
@@ -121,36 +165,37 @@ pub(crate) fn without_conflicts(merged: String, changed: &str, recode: Recoder<'
     if is_faithful(&merged) {
         return Some(merged);
     }
-    let without = |places: &BTreeSet<_>| Some(renew_part(&merged, changed, 0, places)).filter(is_faithful);
-    let mut removed: BTreeSet<_> = dropped_members(&merged, changed).into_iter().map(|member| member.place).collect();
+    let without = |removed: &BTreeSet<_>| Some(renew_part(&merged, changed, removed)).filter(is_faithful);
+    let groups: Vec<_> = MemberGroup::by_place(&merged, changed).into_iter().flat_map(MemberGroup::split).collect();
+    let mut removed: BTreeSet<_> = groups.iter().flat_map(MemberGroup::addresses).collect();
     let mut best = without(&removed)?;
-    for place in removed.clone().into_iter().take(PLACES_MAX) {
-        removed.remove(&place);
-        match without(&removed) {
-            Some(json) => best = json,
-            None => _ = removed.insert(place),
+    for group in groups.iter().take(PLACES_MAX) {
+        let others = &removed - &group.addresses().collect();
+        if let Some(json) = without(&others) {
+            best = json;
+            removed = others;
         }
     }
     Some(best)
 }
 
-fn renew_part(stored: &str, loaded: &str, depth: usize, read: &BTreeSet<MemberPlace>) -> String {
+/// `read` holds the addresses of the values whose members are removed.
+fn renew_part(stored: &str, loaded: &str, read: &BTreeSet<usize>) -> String {
     if is_same(stored, loaded) {
         return stored.to_owned();
     }
     if let Some(pairs) = paired_elements(stored, loaded) {
-        let elements: Vec<_> =
-            pairs.iter().map(|(stored, loaded)| renew_part(stored, loaded, depth + 1, read)).collect();
+        let elements: Vec<_> = pairs.iter().map(|(stored, loaded)| renew_part(stored, loaded, read)).collect();
         return format!("[{}]", elements.join(","));
     }
     let (Some(old), Some(new)) = (Members::parse(stored), Members::parse(loaded)) else { return stored.to_owned() };
     let dropped = old.names().filter(|name| new.get(name).is_none());
     let (replaced, unknown): (BTreeSet<_>, BTreeSet<_>) =
-        dropped.partition(|name| read.contains(&MemberPlace { depth, name: (*name).to_owned() }));
+        dropped.partition(|name| old.get(name).is_some_and(|value| read.contains(&address(value))));
     let mut members = Vec::new();
     for (name, value) in &new.ordered {
         match old.get(name) {
-            Some(stored) => members.push((name.as_str(), renew_part(stored, value, depth + 1, read))),
+            Some(stored) => members.push((name.as_str(), renew_part(stored, value, read))),
             // An unknown member may be this one under a new name. A default beside it would be a duplicate.
             None if replaced.is_empty() && !unknown.is_empty() => {}
             None => members.push((name.as_str(), (*value).to_owned())),

@@ -138,7 +138,7 @@ impl Owner<'_> {
     }
 
     /// Each probe decodes the field, so the values of a map get none. A build that aborts probes only the members that
-    /// look like derived tags, because those reach no handwritten decoder.
+    /// look like derived tags, because a guess there would lose data.
     fn is_free_text(&self, name: &str, loaded: &Members<'_>, changed: &Members<'_>) -> bool {
         if !self.is_fixed {
             return false;

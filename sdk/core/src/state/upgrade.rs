@@ -62,7 +62,7 @@ impl LoadedStruct<'_> {
         for (name, value) in &view.fields {
             if seen.contains_key(name) {
                 self.renew_field(name, value, &mut upgrade);
-            } else if self.reads_stored(name, value) {
+            } else if self.reads_stored(name, &view.fields) {
                 upgrade.unwritten.insert(name.clone(), value.clone());
             } else if !(is_outdated && level == StateLevel::Standalone) {
                 upgrade.fields.insert(name.clone(), value.clone());
@@ -138,28 +138,33 @@ impl LoadedStruct<'_> {
 
     /// Returns whether the struct reads a stored field that it does not write.
     pub(super) fn reads(self, name: &str) -> bool {
-        self.reads_any(name, &FOREIGN_VALUES.map(Bytes::from))
+        let has_effect = |foreign| self.is_affected_by(Fields::from([(name.to_owned(), Bytes::from_static(foreign))]));
+        self.layout.field(name).is_some() || FOREIGN_VALUES.map(str::as_bytes).into_iter().any(has_effect)
     }
 
-    /// Like [`Self::reads`], but a build that aborts tries only the stored value. A field without an effect then stays.
-    fn reads_stored(self, name: &str, value: &Bytes) -> bool {
-        if panics::can_be_caught() { self.reads(name) } else { self.reads_any(name, std::slice::from_ref(value)) }
+    /// Like [`Self::reads`], but a build that aborts tries only the values of `view`. A field without an effect then
+    /// stays.
+    fn reads_stored(self, name: &str, view: &Fields) -> bool {
+        if panics::can_be_caught() || self.layout.field(name).is_some() {
+            return self.reads(name);
+        }
+        let mut others = view.clone();
+        others.retain(|name, _| !self.seen.contains_key(name) && self.layout.field(name).is_none());
+        // A conversion may rely on all of its inputs, so they are tried together first.
+        self.is_affected_by(others) && self.is_affected_by(Fields::from([(name.to_owned(), view[name].clone())]))
     }
 
-    fn reads_any(self, name: &str, values: &[Bytes]) -> bool {
-        let is_declared = self.layout.field(name).is_some();
-        if is_declared || self.layout.is_complete {
-            return is_declared;
+    /// Returns whether the struct loads differently beside `undeclared` fields.
+    fn is_affected_by(self, undeclared: Fields) -> bool {
+        if self.layout.is_complete {
+            return false;
         }
         let load = |fields: &Fields| self.layout.load_and_save(self.service, fields);
         let Ok(expected) = load(self.seen) else { return false };
         let loads_alike = |fields: &Fields| load(fields).is_ok_and(|read| is_same_state(&read, &expected));
-        let has_effect = |value: &Bytes| {
-            let mut fields = self.seen.clone();
-            fields.insert(name.to_owned(), value.clone());
-            !loads_alike(&fields)
-        };
-        values.iter().any(has_effect) && loads_alike(self.seen)
+        let mut fields = self.seen.clone();
+        fields.extend(undeclared);
+        !loads_alike(&fields) && loads_alike(self.seen)
     }
 }
 

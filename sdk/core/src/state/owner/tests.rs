@@ -7,6 +7,7 @@ use serde::ser::SerializeStruct;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Value, json};
 
+use crate::__private::StateLevel;
 use crate::panics::ABORTS;
 use crate::panics::tests::{rely_on, run_turn};
 use crate::prelude::*;
@@ -203,8 +204,15 @@ enum Room {
     Divided(BTreeMap<String, Room>),
 }
 
+#[derive(Serialize, Deserialize)]
+enum Asset {
+    Count(Count),
+    Site(Site),
+}
+
 #[object]
 struct Network {
+    assets: Vec<Asset>,
     buffered: Outer<Buffered>,
     named_site: Named<Outer<Site>>,
     rooms: BTreeMap<String, Room>,
@@ -241,7 +249,7 @@ fn store(field: &str, stored: &str, changed: &Value) -> String {
     let stored = Fields::from([(field.to_owned(), stored.to_owned().into())]);
     let [unwinding, aborting] = [false, true].map(|aborts| {
         ABORTS.set(aborts);
-        let saved = run_turn::<Network>(&stored, json!({field: changed}).to_string().into());
+        let saved = run_turn::<Network>(&stored, StateLevel::Level14, json!({field: changed}).to_string().into());
         String::from_utf8(saved[field].to_vec()).unwrap()
     });
     assert_eq!(unwinding, aborting);
@@ -394,4 +402,13 @@ fn map_with_values_of_several_variants_keeps_its_unchanged_parts() {
     let taken = json!({"Taken": {"n": 1, "u": 7}});
     let rooms = |first| json!({"a": {"Closed": "x".repeat(99)}, "b": {"Divided": {"a": first, "b": taken}}});
     assert_stores("rooms", &rooms(json!("Free")), &rooms(json!({"Taken": {"n": 2}})));
+}
+
+#[test]
+fn unknown_member_with_the_name_of_another_structs_alias_is_kept() {
+    for pairs in [1, 20] {
+        let pair = |name: &str| [json!({"Count": {name: 1}}), json!({"Site": {"name": "", "number": 7}})];
+        let assets = |name| (0..pairs).flat_map(|_| pair(name)).collect::<Value>();
+        assert_stores("assets", &assets("number"), &assets("n"));
+    }
 }
