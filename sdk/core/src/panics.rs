@@ -236,4 +236,12 @@ pub(crate) mod tests {
             assert_eq!([name.full, name.born], ["Ann New", "Ann Old"]);
         }
     }
+
+    #[test]
+    fn result_of_a_conversion_in_an_aborting_build_is_not_recorded_as_a_default() {
+        super::ABORTS.set(true);
+        let stored = Fields::from(["first", "last"].map(|name| (name.to_owned(), r#""Ann""#.into())));
+        let saved = run_turn::<Person>(&stored, StateLevel::Level14, Bytes::new());
+        assert!(!saved.keys().any(|name| is_record(name)), "{saved:?}");
+    }
 }

@@ -13,7 +13,7 @@ use crate::panics;
 /// Most places of one value that are tested. Each test decodes the value up to twice.
 const PLACES_MAX: usize = 256;
 /// Most members of one place that are tested one by one.
-const SINGLE_TESTS_MAX: usize = 16;
+const SINGLE_TESTS_MAX: usize = 4;
 /// Values that no type accepts both of, unless it accepts any JSON.
 pub(crate) const FOREIGN_VALUES: [&str; 2] = ["true", r#"["?"]"#];
 
@@ -29,7 +29,7 @@ struct MemberPlace {
 
 pub(crate) struct DroppedMember<'a> {
     place: MemberPlace,
-    /// The hash of the names that its struct writes.
+    /// The hash of the names that its struct has stored and writes.
     neighbours: u64,
     value: &'a str,
 }
@@ -86,7 +86,7 @@ fn find_dropped<'a>(stored: &'a str, loaded: &str, depth: usize, found: &mut Vec
         return;
     }
     if let (Some(stored), Some(loaded)) = (Members::parse(stored), Members::parse(loaded)) {
-        let neighbours = hash(&loaded.names().collect::<Vec<_>>().join(","));
+        let neighbours = hash(&loaded.names().chain(stored.names()).collect::<Vec<_>>().join(","));
         for (name, value) in stored.ordered {
             match loaded.get(&name) {
                 Some(loaded) => find_dropped(value, loaded, depth + 1, found),
@@ -143,7 +143,7 @@ impl RecodedValue<'_> {
         let mut read = BTreeSet::new();
         let mut tests = 0..PLACES_MAX;
         for groups in places.filter(|place| self.reads(place)).map(MemberGroup::split) {
-            let is_read = |group: &&MemberGroup<'_>| groups.len() == 1 || tests.next().is_none() || self.reads(group);
+            let is_read = |group: &&MemberGroup<'_>| groups.len() == 1 || tests.next().is_some() && self.reads(group);
             read.extend(groups.iter().filter(is_read).flat_map(MemberGroup::addresses));
         }
         let drops_members = !read.is_empty();
@@ -166,15 +166,20 @@ pub(crate) fn without_conflicts(merged: String, changed: &str, recode: Recoder<'
         return Some(merged);
     }
     let without = |removed: &BTreeSet<_>| Some(renew_part(&merged, changed, removed)).filter(is_faithful);
-    let groups: Vec<_> = MemberGroup::by_place(&merged, changed).into_iter().flat_map(MemberGroup::split).collect();
-    let mut removed: BTreeSet<_> = groups.iter().flat_map(MemberGroup::addresses).collect();
+    let mut places = MemberGroup::by_place(&merged, changed);
+    let mut removed: BTreeSet<_> = places.iter().flat_map(MemberGroup::addresses).collect();
     let mut best = without(&removed)?;
-    for group in groups.iter().take(PLACES_MAX) {
+    let mut restore = |group: &MemberGroup<'_>| {
         let others = &removed - &group.addresses().collect();
-        if let Some(json) = without(&others) {
-            best = json;
-            removed = others;
-        }
+        let Some(json) = without(&others) else { return false };
+        best = json;
+        removed = others;
+        true
+    };
+    places.truncate(PLACES_MAX);
+    places.retain(|place| !restore(place));
+    for group in places.into_iter().flat_map(MemberGroup::split).take(PLACES_MAX) {
+        restore(&group);
     }
     Some(best)
 }

@@ -68,10 +68,10 @@ impl<'a> Members<'a> {
     pub(crate) fn rewritten(&self, members: &[(&str, String)], kept: &BTreeSet<&str>) -> String {
         let mut followers: BTreeMap<_, _> = members.iter().map(|(name, _)| (Some(*name), Vec::new())).collect();
         let shared = members.iter().map(|(name, _)| *name).filter(|name| self.get(name).is_some());
-        // A place means nothing once an editor has sorted the members, so the kept ones then go to the end. So do
-        // those without a predecessor.
+        // A place means nothing once an editor has sorted the members, so the kept ones then go to the end.
         let is_in_order = self.names().filter(|name| followers.contains_key(&Some(*name))).eq(shared);
-        let mut predecessor = members.last().map(|(name, _)| *name);
+        let has_same_start = is_in_order && members.first().is_some_and(|(name, _)| self.get(name).is_some());
+        let mut predecessor = members.last().map(|(name, _)| *name).filter(|_| !has_same_start);
         for (name, value) in &self.ordered {
             if kept.contains(name.as_str()) {
                 followers.entry(predecessor).or_default().push(member_text(name, value));

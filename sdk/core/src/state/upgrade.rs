@@ -59,10 +59,11 @@ impl LoadedStruct<'_> {
         upgrade.converted.extend(view.migrated.iter().chain(view.renamed.iter().map(|(_, new)| new)).cloned());
         let is_outdated =
             !upgrade.converted.is_empty() || view.removed.iter().any(|it| !layout.removed.contains(&&**it));
+        let unwritten = self.unwritten_fields(&view.fields);
         for (name, value) in &view.fields {
             if seen.contains_key(name) {
                 self.renew_field(name, value, &mut upgrade);
-            } else if self.reads_stored(name, &view.fields) {
+            } else if unwritten.contains_key(name) {
                 upgrade.unwritten.insert(name.clone(), value.clone());
             } else if !(is_outdated && level == StateLevel::Standalone) {
                 upgrade.fields.insert(name.clone(), value.clone());
@@ -101,7 +102,10 @@ impl LoadedStruct<'_> {
         let mut assumed = Fields::new();
         if !missing.is_empty() && !upgrade.unknown.is_empty() {
             // A random default is data: no build can compute it again.
-            let again = self.layout.load_and_save(self.service, self.stored)?;
+            // So is the result of a conversion, whose inputs a build that aborts can take for unknown fields.
+            let may_be_converted = !panics::can_be_caught() && !self.layout.is_complete;
+            let source = if may_be_converted { &Fields::new() } else { self.stored };
+            let again = self.layout.load_and_save(self.service, source)?;
             assumed.extend(missing.extract_if(.., |name, default| again.get(name) == Some(default)));
         }
         if level < StateLevel::Level14 {
@@ -142,16 +146,21 @@ impl LoadedStruct<'_> {
         self.layout.field(name).is_some() || FOREIGN_VALUES.map(str::as_bytes).into_iter().any(has_effect)
     }
 
-    /// Like [`Self::reads`], but a build that aborts tries only the values of `view`. A field without an effect then
-    /// stays.
-    fn reads_stored(self, name: &str, view: &Fields) -> bool {
-        if panics::can_be_caught() || self.layout.field(name).is_some() {
-            return self.reads(name);
-        }
+    /// Returns the fields of `view` that the struct reads but does not write. A build that aborts tries only their real
+    /// values, so it misses a field without an effect.
+    fn unwritten_fields(self, view: &Fields) -> Fields {
         let mut others = view.clone();
-        others.retain(|name, _| !self.seen.contains_key(name) && self.layout.field(name).is_none());
+        others.retain(|name, _| !self.seen.contains_key(name));
+        if panics::can_be_caught() {
+            others.retain(|name, _| self.reads(name));
+            return others;
+        }
+        let mut read: Fields = others.extract_if(.., |name, _| self.layout.field(name).is_some()).collect();
         // A conversion may rely on all of its inputs, so they are tried together first.
-        self.is_affected_by(others) && self.is_affected_by(Fields::from([(name.to_owned(), view[name].clone())]))
+        if !others.is_empty() && self.is_affected_by(others.clone()) {
+            read.extend(others.into_iter().filter(|field| self.is_affected_by(Fields::from([field.clone()]))));
+        }
+        read
     }
 
     /// Returns whether the struct loads differently beside `undeclared` fields.

@@ -207,7 +207,7 @@ enum Room {
 #[derive(Serialize, Deserialize)]
 enum Asset {
     Count(Count),
-    Site(Site),
+    Retry(Retry),
 }
 
 #[object]
@@ -382,11 +382,12 @@ fn alias_beside_an_unknown_member_is_renamed() {
 #[test]
 fn member_before_a_flattened_enum_outlasts_its_variants() {
     let route = |kind, name| json!({"name": name, "kind": kind, "ip": "127.0.0.1", "load": {"n": 1}, "u": 7});
-    let mut stored = r#"{"name":"a","u":7,"kind":"Direct","ip":"127.0.0.1","load":{"number":1},"v":8}"#.to_owned();
+    let mut stored =
+        r#"{"t":6,"name":"a","u":7,"kind":"Direct","ip":"127.0.0.1","load":{"number":1},"v":8}"#.to_owned();
     for changed in [route("Direct", "b"), route("Relayed", "b"), json!({"name": "c", "kind": "Closed"})] {
         stored = store("named_route", &stored, &changed);
     }
-    assert_eq!(stored, r#"{"name":"c","u":7,"kind":"Closed"}"#);
+    assert_eq!(stored, r#"{"t":6,"name":"c","u":7,"kind":"Closed"}"#);
 }
 
 #[test]
@@ -407,7 +408,7 @@ fn map_with_values_of_several_variants_keeps_its_unchanged_parts() {
 #[test]
 fn unknown_member_with_the_name_of_another_structs_alias_is_kept() {
     for pairs in [1, 20] {
-        let pair = |name: &str| [json!({"Count": {name: 1}}), json!({"Site": {"name": "", "number": 7}})];
+        let pair = |name: &str| [json!({"Count": {name: 1}}), json!({"Retry": {"n": 1, "number": 7}})];
         let assets = |name| (0..pairs).flat_map(|_| pair(name)).collect::<Value>();
         assert_stores("assets", &assets("number"), &assets("n"));
     }
