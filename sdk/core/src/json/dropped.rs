@@ -13,7 +13,7 @@ use crate::panics;
 /// Most places of one value that are tested. Each test decodes the value up to twice.
 const PLACES_MAX: usize = 256;
 /// Most members of one place that are tested one by one.
-const SINGLE_TESTS_MAX: usize = 4;
+const SINGLE_TESTS_MAX: usize = 16;
 /// Values that no type accepts both of, unless it accepts any JSON.
 pub(crate) const FOREIGN_VALUES: [&str; 2] = ["true", r#"["?"]"#];
 
@@ -143,7 +143,7 @@ impl RecodedValue<'_> {
         let mut read = BTreeSet::new();
         let mut tests = 0..PLACES_MAX;
         for groups in places.filter(|place| self.reads(place)).map(MemberGroup::split) {
-            let is_read = |group: &&MemberGroup<'_>| groups.len() == 1 || tests.next().is_some() && self.reads(group);
+            let is_read = |group: &&MemberGroup<'_>| groups.len() == 1 || tests.next().is_none() || self.reads(group);
             read.extend(groups.iter().filter(is_read).flat_map(MemberGroup::addresses));
         }
         let drops_members = !read.is_empty();

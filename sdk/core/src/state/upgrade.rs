@@ -102,13 +102,12 @@ impl LoadedStruct<'_> {
         let mut assumed = Fields::new();
         if !missing.is_empty() && !upgrade.unknown.is_empty() {
             // A random default is data: no build can compute it again.
-            // So is the result of a conversion, whose inputs a build that aborts can take for unknown fields.
-            let may_be_converted = !panics::can_be_caught() && !self.layout.is_complete;
-            let source = if may_be_converted { &Fields::new() } else { self.stored };
-            let again = self.layout.load_and_save(self.service, source)?;
+            let again = self.layout.load_and_save(self.service, self.stored)?;
             assumed.extend(missing.extract_if(.., |name, default| again.get(name) == Some(default)));
         }
-        if level < StateLevel::Level14 {
+        // A build that aborts can take the inputs of a conversion for unknown fields, and so its results for defaults.
+        let may_be_converted = !panics::can_be_caught() && !self.layout.is_complete;
+        if level < StateLevel::Level14 || may_be_converted {
             assumed.clear();
         }
         upgrade.fields.extend(missing.into_iter().chain(assumed.clone()));
