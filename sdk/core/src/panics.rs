@@ -244,4 +244,49 @@ pub(crate) mod tests {
         let saved = run_turn::<Person>(&stored, StateLevel::Level14, Bytes::new());
         assert!(!saved.keys().any(|name| is_record(name)), "{saved:?}");
     }
+
+    #[derive(Default, serde::Serialize, serde::Deserialize)]
+    struct Plan {
+        version: Option<u32>,
+    }
+
+    #[derive(serde::Deserialize)]
+    struct StoredTerms {
+        plan: Plan,
+        credit: Option<u32>,
+    }
+
+    #[derive(Default, serde::Serialize, serde::Deserialize)]
+    #[serde(from = "StoredTerms")]
+    struct Terms {
+        plan: Plan,
+        credit: u32,
+    }
+
+    impl From<StoredTerms> for Terms {
+        fn from(stored: StoredTerms) -> Self {
+            let bonus = if stored.plan.version.is_none() { 100 } else { 0 };
+            Self { plan: Plan { version: Some(2) }, credit: stored.credit.unwrap_or(bonus) }
+        }
+    }
+
+    #[object]
+    struct Customer {
+        visits: u32,
+        #[serde(flatten)]
+        terms: Terms,
+    }
+
+    #[handlers]
+    impl Customer {
+        fn visit(&mut self, _cx: &mut Turn) {
+            self.visits += 1;
+        }
+    }
+
+    #[test]
+    fn result_of_a_conversion_whose_input_is_renewed_is_stored() {
+        let state = after_turn::<Customer>(&json!({"plan": {}, "visits": 0, "extra": 1}));
+        assert_eq!(state, json!({"plan": {"version": 2}, "credit": 100, "visits": 1, "extra": 1}));
+    }
 }

@@ -143,7 +143,8 @@ impl RecodedValue<'_> {
         let mut read = BTreeSet::new();
         let mut tests = 0..PLACES_MAX;
         for groups in places.filter(|place| self.reads(place)).map(MemberGroup::split) {
-            let is_read = |group: &&MemberGroup<'_>| groups.len() == 1 || tests.next().is_none() || self.reads(group);
+            let mut may_test = || groups.len() <= SINGLE_TESTS_MAX || tests.next().is_some();
+            let is_read = |group: &&MemberGroup<'_>| groups.len() == 1 || !may_test() || self.reads(group);
             read.extend(groups.iter().filter(is_read).flat_map(MemberGroup::addresses));
         }
         let drops_members = !read.is_empty();

@@ -74,8 +74,13 @@ impl LoadedStruct<'_> {
         if form == WriterForm::Turn || level >= StateLevel::Level14 || is_outdated || !upgrade.unwritten.is_empty() {
             assumed = self.add_defaults(&mut upgrade, level)?;
         }
+        let is_renewed = |(name, old): (&String, &Bytes)| upgrade.fields.get(name).is_some_and(|new| new != old);
         if !upgrade.unwritten.is_empty() {
-            self.store_derived(&mut upgrade.fields);
+            upgrade.fields.extend(self.derived_fields(&upgrade.fields));
+        } else if !layout.is_complete && view.fields.iter().any(is_renewed) {
+            for (name, value) in self.derived_fields(&upgrade.fields) {
+                upgrade.fields.entry(name).or_insert(value);
+            }
         }
         for (name, stored_name) in &view.redirects {
             for fields in [&mut upgrade.fields, &mut upgrade.unwritten] {
@@ -114,14 +119,12 @@ impl LoadedStruct<'_> {
         Ok(assumed)
     }
 
-    /// Stores the values that the struct has computed from dropped fields, for example with `#[serde(from)]`.
-    fn store_derived(self, fields: &mut Fields) {
+    /// Returns the values that the struct has computed from data that `fields` lack, for example with `#[serde(from)]`.
+    fn derived_fields(self, fields: &Fields) -> Fields {
         let read = self.layout.load_and_save(self.service, fields).unwrap_or_default();
-        for (name, value) in self.seen {
-            if !read.get(name).is_some_and(|read| is_same(read, value)) {
-                fields.insert(name.clone(), value.clone());
-            }
-        }
+        let mut derived = self.seen.clone();
+        derived.retain(|name, value| !read.get(name).is_some_and(|read| is_same(read, &*value)));
+        derived
     }
 
     fn renew_field(self, name: &str, value: &Bytes, upgrade: &mut StateUpgrade) {
