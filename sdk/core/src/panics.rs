@@ -285,8 +285,8 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn result_of_a_conversion_whose_input_is_renewed_is_stored() {
+    fn withheld_result_of_a_conversion_loads_again_after_a_write() {
         let state = after_turn::<Customer>(&json!({"plan": {}, "visits": 0, "extra": 1}));
-        assert_eq!(state, json!({"plan": {"version": 2}, "credit": 100, "visits": 1, "extra": 1}));
+        assert_eq!(serde_json::from_value::<Terms>(state).unwrap().credit, 100);
     }
 }

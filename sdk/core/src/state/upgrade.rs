@@ -74,13 +74,11 @@ impl LoadedStruct<'_> {
         if form == WriterForm::Turn || level >= StateLevel::Level14 || is_outdated || !upgrade.unwritten.is_empty() {
             assumed = self.add_defaults(&mut upgrade, level)?;
         }
-        let is_renewed = |(name, old): (&String, &Bytes)| upgrade.fields.get(name).is_some_and(|new| new != old);
         if !upgrade.unwritten.is_empty() {
-            upgrade.fields.extend(self.derived_fields(&upgrade.fields));
-        } else if !layout.is_complete && view.fields.iter().any(is_renewed) {
-            for (name, value) in self.derived_fields(&upgrade.fields) {
-                upgrade.fields.entry(name).or_insert(value);
-            }
+            self.store_derived(&mut upgrade.fields);
+        } else if !layout.is_complete && seen.keys().any(|name| !upgrade.fields.contains_key(name)) {
+            // A conversion may compute a withheld field from the old form of another one, so that form must stay.
+            upgrade.fields.extend(view.fields.clone().into_iter().filter(|(name, _)| seen.contains_key(name)));
         }
         for (name, stored_name) in &view.redirects {
             for fields in [&mut upgrade.fields, &mut upgrade.unwritten] {
@@ -119,12 +117,14 @@ impl LoadedStruct<'_> {
         Ok(assumed)
     }
 
-    /// Returns the values that the struct has computed from data that `fields` lack, for example with `#[serde(from)]`.
-    fn derived_fields(self, fields: &Fields) -> Fields {
+    /// Stores the values that the struct has computed from dropped fields, for example with `#[serde(from)]`.
+    fn store_derived(self, fields: &mut Fields) {
         let read = self.layout.load_and_save(self.service, fields).unwrap_or_default();
-        let mut derived = self.seen.clone();
-        derived.retain(|name, value| !read.get(name).is_some_and(|read| is_same(read, &*value)));
-        derived
+        for (name, value) in self.seen {
+            if !read.get(name).is_some_and(|read| is_same(read, value)) {
+                fields.insert(name.clone(), value.clone());
+            }
+        }
     }
 
     fn renew_field(self, name: &str, value: &Bytes, upgrade: &mut StateUpgrade) {
