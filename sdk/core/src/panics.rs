@@ -266,7 +266,7 @@ pub(crate) mod tests {
     impl From<StoredTerms> for Terms {
         fn from(stored: StoredTerms) -> Self {
             let bonus = if stored.plan.version.is_none() { 100 } else { 0 };
-            Self { plan: Plan { version: Some(2) }, credit: stored.credit.unwrap_or(bonus) }
+            Self { plan: Plan { version: stored.plan.version.or(Some(2)) }, credit: stored.credit.unwrap_or(bonus) }
         }
     }
 
@@ -281,12 +281,24 @@ pub(crate) mod tests {
     impl Customer {
         fn visit(&mut self, _cx: &mut Turn) {
             self.visits += 1;
+            if self.visits == 10 {
+                self.terms.plan.version = Some(3);
+            }
         }
     }
 
     #[test]
     fn withheld_result_of_a_conversion_loads_again_after_a_write() {
-        let state = after_turn::<Customer>(&json!({"plan": {}, "visits": 0, "extra": 1}));
-        assert_eq!(serde_json::from_value::<Terms>(state).unwrap().credit, 100);
+        for visits in [0, 9] {
+            let state = after_turn::<Customer>(&json!({"plan": {}, "visits": visits, "extra": 1}));
+            assert_eq!(serde_json::from_value::<Terms>(state).unwrap().credit, 100);
+        }
+    }
+
+    #[test]
+    fn withheld_result_of_a_conversion_is_stored_by_a_migration() {
+        let stored = Fields::from([("plan".to_owned(), "{}".into()), ("extra".to_owned(), "1".into())]);
+        let changes = StateLevel::Level13.migration(&Executor::<Customer>::new(), &stored).unwrap();
+        assert!(changes.iter().any(|change| change.field == "credit" && change.value == Some("100".into())));
     }
 }

@@ -69,7 +69,8 @@ impl StateLevel {
             let instance = service.instantiate(stored)?;
             let (loaded, report) = capture(false, || instance.fields())?;
             let object = LoadedStruct { service, layout: instance.layout(), stored, seen: &loaded };
-            let mut next = object.upgrade(WriterForm::Flow, self)?.fields;
+            let upgrade = object.upgrade(WriterForm::Flow, self)?;
+            let mut next = upgrade.fields;
             next.retain(|name, _| stored.contains_key(name) || report.non_finite(name) == 0);
             let StateComparison { fit, mut losses, .. } = compare_state(service, stored)?;
             losses.retain(|loss| !matches!(loss.kind, LossKind::Renamed | LossKind::Changed));
@@ -94,6 +95,7 @@ impl StateLevel {
                     current.clone_from(value);
                 }
             }
+            object.store_withheld(&mut next, &upgrade.redirects);
             let removed = stored.keys().filter(|name| !next.contains_key(*name));
             changes.extend(removed.map(|name| FieldChange { field: name.clone(), value: None }));
             let set = next.iter().filter(|(name, value)| stored.get(*name) != Some(value));

@@ -1,5 +1,6 @@
 //! Brings stored fields into the form of the struct that has loaded them. No handler has a part in it.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -125,6 +126,24 @@ impl LoadedStruct<'_> {
                 fields.insert(name.clone(), value.clone());
             }
         }
+    }
+
+    /// Stores the withheld fields that load from `stored`, but would no longer load from `next`. A conversion has
+    /// computed them from a field that changes.
+    pub(super) fn store_withheld(self, next: &mut Fields, redirects: &BTreeMap<String, String>) {
+        if !self.layout.may_read_others() {
+            return;
+        }
+        let stored_name = |name: &String| redirects.get(name).unwrap_or(name).clone();
+        let load = |fields: &Fields| self.layout.load_and_save(self.service, fields).unwrap_or_default();
+        let before = LazyCell::new(|| load(self.stored));
+        let after = LazyCell::new(|| load(next));
+        let mut lost = self.seen.clone();
+        lost.retain(|name, value| {
+            let is_in = |fields: &Fields| fields.get(name).is_some_and(|read| is_same(read, &*value));
+            !next.contains_key(&stored_name(name)) && !is_in(&after) && is_in(&before)
+        });
+        next.extend(lost.into_iter().map(|(name, value)| (stored_name(&name), value)));
     }
 
     fn renew_field(self, name: &str, value: &Bytes, upgrade: &mut StateUpgrade) {

@@ -14,7 +14,7 @@ use super::observed::observe;
 use super::owner::{Owner, TypeFacts};
 use super::read_back::is_same_state;
 use super::readers::{READERS, ReaderRecord};
-use super::upgrade::{StateUpgrade, text};
+use super::upgrade::{LoadedStruct, StateUpgrade, text};
 use crate::json::dropped::{count_dropped_values, dropped_members, without_conflicts};
 use crate::json::is_same;
 use crate::json::members::replace_parts;
@@ -66,6 +66,7 @@ impl StateWriter {
             self.drop_superseded(service, &mut next, &after);
         }
         self.replace_stale(service, &mut next, &after);
+        LoadedStruct { service, layout: self.layout, stored, seen: &after }.store_withheld(&mut next, &self.redirects);
         if next.len() == 1 {
             // A struct that omits everything has no state to protect.
             next.remove(READERS);
@@ -192,13 +193,6 @@ impl StateWriter {
         }
         next.retain(|name, _| !superseded.contains(name));
         ReaderRecord::retire(next, superseded);
-        // The fields that were read from them may not be stored yet.
-        let read = layout.load_and_save(service, next).unwrap_or_default();
-        for (name, value) in after {
-            if !read.get(name).is_some_and(|read| is_same(read, value)) {
-                next.entry(self.stored_name(name).to_owned()).or_insert_with(|| value.clone());
-            }
-        }
     }
 }
 
