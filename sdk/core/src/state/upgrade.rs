@@ -143,7 +143,17 @@ impl LoadedStruct<'_> {
             let is_in = |fields: &Fields| fields.get(name).is_some_and(|read| is_same(read, &*value));
             !next.contains_key(&stored_name(name)) && !is_in(&after) && is_in(&before)
         });
-        next.extend(lost.into_iter().map(|(name, value)| (stored_name(&name), value)));
+        if lost.is_empty() {
+            return;
+        }
+        let mut completed = next.clone();
+        completed.extend(lost.into_iter().map(|(name, value)| (stored_name(&name), value)));
+        // An infinite number has no JSON that loads.
+        if self.layout.load_and_save(self.service, &completed).is_ok() {
+            *next = completed;
+            // Another withheld field may depend on the absence of these.
+            self.store_withheld(next, redirects);
+        }
     }
 
     fn renew_field(self, name: &str, value: &Bytes, upgrade: &mut StateUpgrade) {

@@ -193,6 +193,13 @@ impl StateWriter {
         }
         next.retain(|name, _| !superseded.contains(name));
         ReaderRecord::retire(next, superseded);
+        // The fields that were read from them may not be stored yet, and may depend on the time of that load.
+        let read = layout.load_and_save(service, next).unwrap_or_default();
+        for (name, value) in after {
+            if !read.get(name).is_some_and(|read| is_same(read, value)) {
+                next.entry(self.stored_name(name).to_owned()).or_insert_with(|| value.clone());
+            }
+        }
     }
 }
 
