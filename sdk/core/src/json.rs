@@ -20,5 +20,5 @@ pub(crate) use difference::{Difference, Recode, ValueType, ValueTypes, is_blank,
 pub(crate) use ignored::ignored_members;
 pub(crate) use matcher::encodes_as;
 pub(crate) use read_back::{Encoding, decoding_loss, is_normalised, may_serialize_again, read_back};
-pub(crate) use scan::Scan;
+pub(crate) use scan::{NonFiniteCounts, Scan};
 pub(crate) use structure::Structure;

@@ -55,11 +55,11 @@ pub(crate) mod tests {
     }
 
     /// Runs the first handler like a build that aborts, and returns the state.
-    fn after_turn<T: Handlers>(stored: &Value) -> Value {
+    pub(crate) fn after_turn<T: Handlers>(stored: &Value) -> Value {
         after_turn_at::<T>(stored, StateLevel::Level14)
     }
 
-    fn after_turn_at<T: Handlers>(stored: &Value, level: StateLevel) -> Value {
+    pub(crate) fn after_turn_at<T: Handlers>(stored: &Value, level: StateLevel) -> Value {
         super::ABORTS.set(true);
         let stored: Fields =
             stored.as_object().unwrap().iter().map(|(name, value)| (name.clone(), value.to_string().into())).collect();
@@ -190,115 +190,5 @@ pub(crate) mod tests {
     fn flattened_alias_in_an_aborting_build_gets_only_real_values() {
         let stored = json!({"issues": 1, "account": "a@b", "quota": 7});
         assert_eq!(after_turn::<Newsletter>(&stored), json!({"issues": 2, "address": "a@b", "quota": 7}));
-    }
-
-    #[derive(Default, serde::Serialize, serde::Deserialize)]
-    #[serde(from = "StoredName")]
-    struct Name {
-        full: String,
-        born: String,
-    }
-
-    #[derive(serde::Deserialize)]
-    struct StoredName {
-        first: Option<String>,
-        last: Option<String>,
-        full: Option<String>,
-        born: Option<String>,
-    }
-
-    impl From<StoredName> for Name {
-        fn from(stored: StoredName) -> Self {
-            let joined = stored.first.zip(stored.last).map(|(first, last)| format!("{first} {last}"));
-            let born = stored.born.or(joined.clone()).unwrap_or_default();
-            Self { full: joined.or(stored.full).unwrap_or_default(), born }
-        }
-    }
-
-    #[object]
-    struct Person {
-        #[serde(flatten)]
-        name: Name,
-    }
-
-    #[handlers]
-    impl Person {
-        fn marry(&mut self, _cx: &mut Turn) {
-            self.name.full = "Ann New".to_owned();
-        }
-    }
-
-    #[test]
-    fn conversion_of_two_fields_in_an_aborting_build_keeps_the_write_and_its_other_results() {
-        for level in [StateLevel::Level13, StateLevel::Level14] {
-            let state = after_turn_at::<Person>(&json!({"first": "Ann", "last": "Old"}), level);
-            let name: Name = serde_json::from_value(state).unwrap();
-            assert_eq!([name.full, name.born], ["Ann New", "Ann Old"]);
-        }
-    }
-
-    #[test]
-    fn result_of_a_conversion_in_an_aborting_build_is_not_recorded_as_a_default() {
-        super::ABORTS.set(true);
-        let stored = Fields::from(["first", "last"].map(|name| (name.to_owned(), r#""Ann""#.into())));
-        let saved = run_turn::<Person>(&stored, StateLevel::Level14, Bytes::new());
-        assert!(!saved.keys().any(|name| is_record(name)), "{saved:?}");
-    }
-
-    #[derive(Default, serde::Serialize, serde::Deserialize)]
-    struct Plan {
-        version: Option<u32>,
-    }
-
-    #[derive(serde::Deserialize)]
-    struct StoredTerms {
-        plan: Plan,
-        credit: Option<u32>,
-    }
-
-    #[derive(Default, serde::Serialize, serde::Deserialize)]
-    #[serde(from = "StoredTerms")]
-    struct Terms {
-        plan: Plan,
-        credit: u32,
-    }
-
-    impl From<StoredTerms> for Terms {
-        fn from(stored: StoredTerms) -> Self {
-            let bonus = if stored.plan.version.is_none() { 100 } else { 0 };
-            Self { plan: Plan { version: stored.plan.version.or(Some(2)) }, credit: stored.credit.unwrap_or(bonus) }
-        }
-    }
-
-    #[object]
-    struct Customer {
-        visits: u32,
-        #[serde(flatten)]
-        terms: Terms,
-    }
-
-    #[handlers]
-    impl Customer {
-        fn visit(&mut self, _cx: &mut Turn) {
-            self.visits += 1;
-            if self.visits == 10 {
-                self.terms.plan.version = Some(3);
-            }
-        }
-    }
-
-    #[test]
-    fn withheld_result_of_a_conversion_loads_again_after_a_write() {
-        for visits in [0, 9] {
-            let state = after_turn::<Customer>(&json!({"plan": {}, "visits": visits, "extra": 1}));
-            assert_eq!(serde_json::from_value::<Terms>(state).unwrap().credit, 100);
-        }
-    }
-
-    #[test]
-    fn withheld_result_of_a_conversion_is_stored_by_a_migration() {
-        let stored = Fields::from([("plan".to_owned(), "{}".into()), ("extra".to_owned(), "1".into())]);
-        let changes = StateLevel::Level13.migration(&Executor::<Customer>::new(), &stored).unwrap();
-        assert!(changes.iter().any(|change| change.field == "credit" && change.value == Some("100".into())));
     }
 }

@@ -3,6 +3,7 @@
 mod assumed;
 pub(crate) mod baseline;
 pub(crate) mod capture;
+mod computed;
 pub(crate) mod decode;
 pub(crate) mod edit;
 mod encode;
@@ -13,6 +14,7 @@ pub(crate) mod loading;
 pub(crate) mod merge;
 mod migration;
 pub(crate) mod nan;
+pub(crate) mod non_finite;
 mod observed;
 mod owner;
 pub(crate) mod read_back;

@@ -4,6 +4,7 @@
 extern crate abide_sdk as abide;
 
 mod chaos;
+mod conversions;
 mod diagnostics;
 mod eager;
 mod encodings;
@@ -14,6 +15,7 @@ mod handlers;
 mod http;
 mod levels;
 mod machine;
+mod non_finite;
 mod random;
 mod stored;
 mod versions;

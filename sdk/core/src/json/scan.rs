@@ -11,6 +11,27 @@ use super::composition::{Composition, digest};
 use super::conversions::{ConversionSearch, search_conversions};
 use super::difference::Structs;
 
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct NonFiniteCounts {
+    nan: usize,
+    positive: usize,
+    negative: usize,
+}
+
+impl NonFiniteCounts {
+    fn add(&mut self, value: f64) {
+        match value {
+            f64::INFINITY => self.positive += 1,
+            f64::NEG_INFINITY => self.negative += 1,
+            _ => self.nan += 1,
+        }
+    }
+
+    pub(crate) fn has_infinity(self) -> bool {
+        self.positive + self.negative > 0
+    }
+}
+
 /// The occurrences of one kind of value.
 #[derive(Default)]
 pub(crate) struct Occurrences {
@@ -34,6 +55,7 @@ pub(crate) struct Scan {
     pub(crate) composition: Composition,
     /// NaN and infinities, which `serde_json` writes as `null`.
     pub(crate) non_finite: Occurrences,
+    pub(crate) non_finite_kinds: NonFiniteCounts,
     /// `Some(None)` and other `Some` values that are written as `null`.
     null_somes: Occurrences,
     /// The hash sets, if requested.
@@ -205,7 +227,10 @@ impl<'a> Serializer for &'a mut Scan {
     }
 
     fn serialize_f64(self, value: f64) -> Result<bool> {
-        self.non_finite.count += usize::from(!value.is_finite());
+        if !value.is_finite() {
+            self.non_finite.count += 1;
+            self.non_finite_kinds.add(value);
+        }
         Ok(false)
     }
 

@@ -4,7 +4,9 @@ use abide_model::collection::CollectionId;
 use abide_model::protocol::Failure;
 
 use super::StateError;
-use super::capture::{SavedState, admit_turn, capture, capture_write};
+use super::capture::{SavedState, admit_turn, capture, capture_write, refused_write};
+use super::non_finite::LOSS_REASON;
+use super::read_back::RefusedField;
 use super::reuse::{JsonOffer, large_fields, warn_of_size};
 use super::rules::StateLevel;
 use super::upgrade::{LoadedStruct, WriterForm};
@@ -51,10 +53,10 @@ impl Baseline {
         }
         let offer = JsonOffer::new(stored);
         self.reuse_tries = if offer.is_some() { REUSE_TRIES } else { 0 };
-        let (seen, _) = capture(false, || instance.fields())?;
+        let (seen, report) = capture(false, || instance.fields())?;
         if seen != *stored || has_records {
-            let upgrade =
-                LoadedStruct { service, layout, stored, seen: &seen }.upgrade(WriterForm::Turn, level.into())?;
+            let object = LoadedStruct { service, layout, stored, seen: &seen };
+            let upgrade = object.upgrade(WriterForm::Turn, level.into(), &report.non_finite_fields())?;
             self.needs_reload = !upgrade.unwritten.is_empty();
             self.writer = Some(Box::new(StateWriter::new(layout, seen, upgrade)));
         }
@@ -85,7 +87,16 @@ impl Baseline {
         }
         self.needs_reload |= report.may_hide_data();
         let saved = admit_turn(service, fields, &mut report, stored, source, create)?;
-        Ok(saved.map(|saved| SavedState { fields: self.write(service, stored, saved.fields), ..saved }))
+        if self.writer.is_none() {
+            return Ok(saved);
+        }
+        Ok(saved.and_then(|saved| {
+            let fields = self.write(service, stored, saved.fields);
+            match instance.layout().lost_non_finite(service, stored, &fields, &report.non_finite_fields()) {
+                Some(field) => Err(refused_write(&RefusedField::new(&field, LOSS_REASON).reason)),
+                None => Ok(SavedState { fields, ..saved }),
+            }
+        }))
     }
 
     /// Returns whether the struct may hold more than is stored, for example with `skip_serializing`. The next

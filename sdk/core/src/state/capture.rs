@@ -15,6 +15,7 @@ use serde::Serialize;
 use super::StateError;
 use super::equality::UnequalFields;
 use super::loading::reload;
+use super::non_finite::NonFiniteFields;
 use super::read_back::{ComparingReload, RefusedField, read_back};
 use super::reuse::REUSED_BYTES_MIN;
 use crate::Entity;
@@ -92,6 +93,15 @@ impl StateReport {
         self.scans.get(field).map_or(0, |scan| scan.non_finite.count)
     }
 
+    pub(crate) fn non_finite_fields(&self) -> NonFiniteFields {
+        let found = self.scans.iter().filter(|(_, scan)| scan.non_finite.count > 0);
+        found.map(|(field, scan)| (field.clone(), scan.non_finite_kinds)).collect()
+    }
+
+    pub(crate) fn refuse(&mut self, field: &str, reason: &str) {
+        self.refused.push(RefusedField::new(field, reason));
+    }
+
     /// Accepts the fields whose values the function of `bind_prepared` restores. The read-back does not call it.
     #[inline]
     pub(crate) fn accept_prepared(&mut self, service: &dyn Executable, fields: &Fields) {
@@ -127,8 +137,12 @@ impl StateReport {
             Some(format!("field `{field}`: {reason}"))
         });
         let reason = number.or_else(|| Some(self.refused.first()?.reason.clone()))?;
-        Some(Failure::coded(500, STATE_MISMATCH, format!("the state was not stored: {reason}")))
+        Some(refused_write(&reason))
     }
+}
+
+pub(super) fn refused_write(reason: &str) -> Failure {
+    Failure::coded(500, STATE_MISMATCH, format!("the state was not stored: {reason}"))
 }
 
 /// Restores the outer report, also when user code panics.

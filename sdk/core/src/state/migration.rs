@@ -5,11 +5,13 @@ use abide_model::command::FieldChange;
 
 use super::StateError;
 use super::capture::capture;
+use super::computed::VaryingValue;
 use super::fit::{StateComparison, compare_state};
 use super::layout::StateLayout;
 use super::loading::guarded;
+use super::non_finite::LOSS_REASON;
 use super::rules::{StateLevel, StateRules};
-use super::upgrade::{LoadedStruct, WriterForm};
+use super::upgrade::{LoadedStruct, UpgradeExtent, WriterForm};
 use crate::json::is_same;
 use crate::json::losses::LossKind;
 use crate::service::{Executable, Fields};
@@ -62,28 +64,24 @@ impl StateLevel {
     ///
     /// # Errors
     /// [`StateError`] when the struct cannot read the state, its code panics, `migrate` does not leave its own result
-    /// unchanged, or a stored value has `skip_serializing`.
+    /// unchanged, a stored value has `skip_serializing`, or NaN or an infinity would change.
     pub fn migration(self, service: &dyn Executable, stored: &Fields) -> Result<Vec<FieldChange>, StateError> {
         let mut changes = Vec::new();
+        let refusal = |field: &str, reason: &str| StateError {
+            object: service.descriptor().name.clone(),
+            field: Some(field.to_owned()),
+            found: None,
+            reason: reason.to_owned(),
+        };
         guarded(service, || {
             let instance = service.instantiate(stored)?;
             let (loaded, report) = capture(false, || instance.fields())?;
             let object = LoadedStruct { service, layout: instance.layout(), stored, seen: &loaded };
-            let upgrade = object.upgrade(WriterForm::Flow, self)?;
+            let non_finite = report.non_finite_fields();
+            let upgrade = object.upgrade_to(UpgradeExtent::Full, WriterForm::Flow, self, &non_finite)?;
             let mut next = upgrade.fields;
-            next.retain(|name, _| stored.contains_key(name) || report.non_finite(name) == 0);
             let StateComparison { fit, mut losses, .. } = compare_state(service, stored)?;
             losses.retain(|loss| !matches!(loss.kind, LossKind::Renamed | LossKind::Changed));
-            if let Some(loss) = losses.iter().find(|loss| loss.kind == LossKind::Unwritten) {
-                let reason = "it has `skip_serializing`, so a rewrite would delete its value".to_owned();
-                let object = service.descriptor().name.clone();
-                return Err(StateError { object, field: Some(loss.path.clone()), found: None, reason });
-            }
-            if let Some(field) = fit.unstable.into_iter().next() {
-                let reason = "`migrate` changes its own result, so each write would change the value again".to_owned();
-                let object = service.descriptor().name.clone();
-                return Err(StateError { object, field: Some(field), found: None, reason });
-            }
             for (name, value) in &loaded {
                 let is_inside = |path: &str| {
                     path.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
@@ -95,7 +93,19 @@ impl StateLevel {
                     current.clone_from(value);
                 }
             }
-            object.store_withheld(&mut next, &upgrade.redirects);
+            if next != *stored {
+                object.store_computed(&mut next, &upgrade.redirects, VaryingValue::Store);
+            }
+            if let Some(field) = object.layout.lost_non_finite(service, stored, &next, &non_finite) {
+                return Err(refusal(&field, LOSS_REASON));
+            }
+            if let Some(loss) = losses.iter().find(|loss| loss.kind == LossKind::Unwritten) {
+                return Err(refusal(&loss.path, "it has `skip_serializing`, so a rewrite would delete its value"));
+            }
+            if let Some(field) = fit.unstable.first() {
+                let reason = "`migrate` changes its own result, so each write would change the value again";
+                return Err(refusal(field, reason));
+            }
             let removed = stored.keys().filter(|name| !next.contains_key(*name));
             changes.extend(removed.map(|name| FieldChange { field: name.clone(), value: None }));
             let set = next.iter().filter(|(name, value)| stored.get(*name) != Some(value));

@@ -1,12 +1,12 @@
 //! Brings stored fields into the form of the struct that has loaded them. No handler has a part in it.
 
-use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
 use super::StateError;
 use super::layout::{MOVES, StateLayout};
+use super::non_finite::NonFiniteFields;
 use super::read_back::is_same_state;
 use super::readers::{READERS, ReaderRecord};
 use super::rules::StateLevel;
@@ -32,6 +32,13 @@ pub(crate) enum WriterForm {
     Flow,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum UpgradeExtent {
+    Full,
+    /// Keeps the old forms of fields, and everything that a conversion may read.
+    Minimal,
+}
+
 /// The stored fields after renames, `migrate` and `removed`, with all defaults and records.
 #[derive(Default)]
 pub(crate) struct StateUpgrade {
@@ -49,7 +56,27 @@ pub(crate) struct StateUpgrade {
 }
 
 impl LoadedStruct<'_> {
-    pub(crate) fn upgrade(self, form: WriterForm, level: StateLevel) -> Result<StateUpgrade, StateError> {
+    /// Returns the largest upgrade after which the struct loads with its `non_finite` numbers.
+    pub(crate) fn upgrade(
+        self,
+        form: WriterForm,
+        level: StateLevel,
+        non_finite: &NonFiniteFields,
+    ) -> Result<StateUpgrade, StateError> {
+        let full = self.upgrade_to(UpgradeExtent::Full, form, level, non_finite)?;
+        match self.layout.lost_non_finite(self.service, self.stored, &full.fields, non_finite) {
+            Some(_) => self.upgrade_to(UpgradeExtent::Minimal, form, level, non_finite),
+            None => Ok(full),
+        }
+    }
+
+    pub(super) fn upgrade_to(
+        self,
+        extent: UpgradeExtent,
+        form: WriterForm,
+        level: StateLevel,
+        non_finite: &NonFiniteFields,
+    ) -> Result<StateUpgrade, StateError> {
         let Self { service, layout, stored, seen } = self;
         if layout.reads_directly(stored) && stored == seen {
             return Ok(StateUpgrade { fields: stored.clone(), ..StateUpgrade::default() });
@@ -60,10 +87,14 @@ impl LoadedStruct<'_> {
         upgrade.converted.extend(view.migrated.iter().chain(view.renamed.iter().map(|(_, new)| new)).cloned());
         let is_outdated =
             !upgrade.converted.is_empty() || view.removed.iter().any(|it| !layout.removed.contains(&&**it));
-        let unwritten = self.unwritten_fields(&view.fields);
+        let mut unwritten = self.unwritten_fields(&view.fields);
+        unwritten.retain(|name, _| extent == UpgradeExtent::Full || layout.field(name).is_some());
         for (name, value) in &view.fields {
             if seen.contains_key(name) {
-                self.renew_field(name, value, &mut upgrade);
+                match extent {
+                    UpgradeExtent::Full => self.renew_field(name, value, &mut upgrade),
+                    UpgradeExtent::Minimal => _ = upgrade.fields.insert(name.clone(), value.clone()),
+                }
             } else if unwritten.contains_key(name) {
                 upgrade.unwritten.insert(name.clone(), value.clone());
             } else if !(is_outdated && level == StateLevel::Standalone) {
@@ -72,11 +103,16 @@ impl LoadedStruct<'_> {
             }
         }
         let mut assumed = Fields::new();
-        if form == WriterForm::Turn || level >= StateLevel::Level14 || is_outdated || !upgrade.unwritten.is_empty() {
+        let is_due = level >= StateLevel::Level14 || is_outdated || !upgrade.unwritten.is_empty();
+        if form == WriterForm::Turn || is_due && (extent == UpgradeExtent::Full || layout.is_complete) {
             assumed = self.add_defaults(&mut upgrade, level)?;
         }
+        if form == WriterForm::Flow {
+            // A turn must replace such a default, but a flow may leave it missing.
+            upgrade.fields.retain(|name, _| view.fields.contains_key(name) || !non_finite.contains_key(name));
+        }
         if !upgrade.unwritten.is_empty() {
-            self.store_derived(&mut upgrade.fields);
+            upgrade.fields.extend(self.lost_fields(&upgrade.fields));
         } else if !layout.is_complete && seen.keys().any(|name| !upgrade.fields.contains_key(name)) {
             // A conversion may compute a withheld field from the old form of another one, so that form must stay.
             upgrade.fields.extend(view.fields.clone().into_iter().filter(|(name, _)| seen.contains_key(name)));
@@ -116,44 +152,6 @@ impl LoadedStruct<'_> {
         }
         upgrade.fields.extend(missing.into_iter().chain(assumed.clone()));
         Ok(assumed)
-    }
-
-    /// Stores the values that the struct has computed from dropped fields, for example with `#[serde(from)]`.
-    fn store_derived(self, fields: &mut Fields) {
-        let read = self.layout.load_and_save(self.service, fields).unwrap_or_default();
-        for (name, value) in self.seen {
-            if !read.get(name).is_some_and(|read| is_same(read, value)) {
-                fields.insert(name.clone(), value.clone());
-            }
-        }
-    }
-
-    /// Stores the withheld fields that load from `stored`, but would no longer load from `next`. A conversion has
-    /// computed them from a field that changes.
-    pub(super) fn store_withheld(self, next: &mut Fields, redirects: &BTreeMap<String, String>) {
-        if !self.layout.may_read_others() {
-            return;
-        }
-        let stored_name = |name: &String| redirects.get(name).unwrap_or(name).clone();
-        let load = |fields: &Fields| self.layout.load_and_save(self.service, fields).unwrap_or_default();
-        let before = LazyCell::new(|| load(self.stored));
-        let after = LazyCell::new(|| load(next));
-        let mut lost = self.seen.clone();
-        lost.retain(|name, value| {
-            let is_in = |fields: &Fields| fields.get(name).is_some_and(|read| is_same(read, &*value));
-            !next.contains_key(&stored_name(name)) && !is_in(&after) && is_in(&before)
-        });
-        if lost.is_empty() {
-            return;
-        }
-        let mut completed = next.clone();
-        completed.extend(lost.into_iter().map(|(name, value)| (stored_name(&name), value)));
-        // An infinite number has no JSON that loads.
-        if self.layout.load_and_save(self.service, &completed).is_ok() {
-            *next = completed;
-            // Another withheld field may depend on the absence of these.
-            self.store_withheld(next, redirects);
-        }
     }
 
     fn renew_field(self, name: &str, value: &Bytes, upgrade: &mut StateUpgrade) {

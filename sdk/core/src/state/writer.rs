@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::computed::{VaryingValue, stored_name};
 use super::layout::StateLayout;
 use super::merge::StoredValue;
 use super::observed::observe;
@@ -62,11 +63,12 @@ impl StateWriter {
         }
         self.converted.retain(|name| self.seen.get(name) == after.get(name));
         self.unknown.retain(|name| !after.contains_key(name));
+        let object = LoadedStruct { service, layout: self.layout, stored, seen: &after };
         if !self.unknown.is_empty() && self.layout.may_read_others() {
-            self.drop_superseded(service, &mut next, &after);
+            self.drop_superseded(object, &mut next);
         }
         self.replace_stale(service, &mut next, &after);
-        LoadedStruct { service, layout: self.layout, stored, seen: &after }.store_withheld(&mut next, &self.redirects);
+        object.store_computed(&mut next, &self.redirects, VaryingValue::Skip);
         if next.len() == 1 {
             // A struct that omits everything has no state to protect.
             next.remove(READERS);
@@ -86,7 +88,7 @@ impl StateWriter {
     }
 
     fn stored_name<'a>(&'a self, name: &'a str) -> &'a str {
-        self.redirects.get(name).map_or(name, String::as_str)
+        stored_name(name, &self.redirects)
     }
 
     /// Returns the new value of a field with the members of `stored` that the struct does not know, if there are any.
@@ -171,8 +173,8 @@ impl StateWriter {
 
     /// Removes the unknown fields that would override `after` at the next load, such as the inputs that a migration
     /// reads without removing them.
-    fn drop_superseded(&mut self, service: &dyn Executable, next: &mut Fields, after: &Fields) {
-        let layout = self.layout;
+    fn drop_superseded(&mut self, object: LoadedStruct<'_>, next: &mut Fields) {
+        let LoadedStruct { service, layout, seen: after, .. } = object;
         let Ok(expected) = layout.load_and_save(service, after) else { return };
         let is_ignored = |names: &[String]| {
             let mut fields = after.clone();
@@ -194,12 +196,7 @@ impl StateWriter {
         next.retain(|name, _| !superseded.contains(name));
         ReaderRecord::retire(next, superseded);
         // The fields that were read from them may not be stored yet, and may depend on the time of that load.
-        let read = layout.load_and_save(service, next).unwrap_or_default();
-        for (name, value) in after {
-            if !read.get(name).is_some_and(|read| is_same(read, value)) {
-                next.entry(self.stored_name(name).to_owned()).or_insert_with(|| value.clone());
-            }
-        }
+        object.store_computed(next, &self.redirects, VaryingValue::Store);
     }
 }
 

@@ -22,6 +22,7 @@ use crate::collection::handle::CollectionHandle;
 use crate::service::{Executable, Fields, Instance, Kind, StateError};
 use crate::state::capture::{StateReport, capture};
 use crate::state::layout::StateLayout;
+use crate::state::non_finite::{LOSS_REASON, NonFiniteFields};
 use crate::state::read_back::is_same_state;
 use crate::state::reuse::{JsonOffer, warn_of_size};
 use crate::state::rules::StateLevel;
@@ -53,8 +54,8 @@ pub(super) struct StateTracker {
     introduced: bool,
     /// Whether a key without state gets its defaults although the flow has changed nothing.
     creates_object: bool,
-    /// The missing fields whose defaults JSON cannot hold.
-    unstorable: Vec<String>,
+    /// The NaN and infinities in the struct as it was loaded.
+    non_finite: NonFiniteFields,
     save: SavePhase,
     bytes_max: Option<u64>,
 }
@@ -80,8 +81,7 @@ impl StateTracker {
             Some(writer) => writer,
             None => {
                 let object = LoadedStruct { service, layout: *layout, stored: &self.stored, seen: &self.seen };
-                let mut upgrade = object.upgrade(WriterForm::Flow, self.rules)?;
-                upgrade.fields.retain(|field, _| self.stored.contains_key(field) || !self.unstorable.contains(field));
+                let upgrade = object.upgrade(WriterForm::Flow, self.rules, &self.non_finite)?;
                 initial = self.initial_after(object, &upgrade);
                 StateWriter::new(*layout, self.seen.clone(), upgrade)
             }
@@ -132,12 +132,25 @@ impl StateTracker {
         code.layout.load_and_save(code.service.as_ref(), stored).ok()
     }
 
-    /// Removes the refusals that this write does not cause.
-    fn excuse(&self, fields: &Fields, report: &mut StateReport) {
+    /// Leaves exactly those refusals in `report` that this write causes.
+    fn judge_write(&self, fields: &Fields, report: &mut StateReport) {
         if let Some(code) = &self.code {
             report.accept_prepared(code.service.as_ref(), fields);
         }
         report.tolerate_stored(&self.seen_report, |field| self.seen.get(field) == fields.get(field));
+        if let Some(field) = self.lost_non_finite(fields, report) {
+            report.refuse(&field, LOSS_REASON);
+        }
+    }
+
+    fn lost_non_finite(&self, fields: &Fields, report: &StateReport) -> Option<String> {
+        if self.non_finite.is_empty() || *fields == self.seen && !self.is_upgrade_due() {
+            return None;
+        }
+        let StateCode { service, layout } = self.code.as_ref()?;
+        let mut trial = self.copy_for_write();
+        trial.write(fields).ok()?;
+        layout.lost_non_finite(service.as_ref(), &self.stored, &trial.stored, &report.non_finite_fields())
     }
 
     /// Returns whether the stored fields may lack a default, a migration or a record.
@@ -182,8 +195,7 @@ impl Replay {
         let layout = instance.layout();
         self.state.code = Some(StateCode { service: Arc::clone(service), layout });
         self.state.creates_object = service.descriptor().kind == Kind::Workflow;
-        let unstorable = self.state.seen.keys().filter(|field| self.state.seen_report.non_finite(field) > 0);
-        self.state.unstorable = unstorable.cloned().collect();
+        self.state.non_finite = self.state.seen_report.non_finite_fields();
         if self.entries.has_writes() {
             let read_ids = |stored: &Fields| {
                 let (_, report) = layout.load_and_report(service.as_ref(), stored).ok()?;
@@ -238,7 +250,7 @@ impl Replay {
             Ok(state) => state,
             Err(error) => return self.fail(Failure::new(u32::from(STATE_MISMATCH.0), error.to_string()), None),
         };
-        self.state.excuse(&fields, &mut report);
+        self.state.judge_write(&fields, &mut report);
         if self.is_replaying() && report.collections.iter().any(|collection| collection.lock().is_due()) {
             self.drop_passed_acquires();
         }

@@ -71,7 +71,7 @@ impl StateTracker {
         })
     }
 
-    fn copy_for_write(&self) -> Self {
+    pub(super) fn copy_for_write(&self) -> Self {
         Self {
             stored: self.stored.clone(),
             seen: self.seen.clone(),
@@ -79,7 +79,7 @@ impl StateTracker {
             rules: self.rules,
             writer: self.writer.clone(),
             recorded: self.recorded.clone(),
-            unstorable: self.unstorable.clone(),
+            non_finite: self.non_finite.clone(),
             ..Self::default()
         }
     }
@@ -141,7 +141,7 @@ impl Replay {
     }
 
     fn take_refusal(&mut self, fields: &Fields, report: &mut StateReport) -> Option<Failure> {
-        self.state.excuse(fields, report);
+        self.state.judge_write(fields, report);
         // Earlier builds cannot replay a flow that continues after such a refusal.
         if self.state.rules.is_before_level_14() && !self.is_replaying() {
             return None;

@@ -1,0 +1,183 @@
+//! Keeps the values that a conversion, such as `#[serde(from)]`, has computed from other stored fields.
+//!
+//! A write does not store every field of the struct. An unstored value is lost when its input changes.
+
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
+
+use super::upgrade::LoadedStruct;
+use crate::json::is_same;
+use crate::service::Fields;
+
+/// The treatment of an unstored value that differs at each load, such as a time.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum VaryingValue {
+    Store,
+    /// The replay of a flow would compute another one.
+    Skip,
+}
+
+/// See [`super::layout::StateView::redirects`].
+type Redirects = BTreeMap<String, String>;
+
+impl LoadedStruct<'_> {
+    /// Returns the struct's fields that would not load from `next` with the same values.
+    pub(super) fn lost_fields(self, next: &Fields) -> Fields {
+        let read = self.layout.load_and_save(self.service, next).unwrap_or_default();
+        let mut lost = self.seen.clone();
+        lost.retain(|name, _| !self.agrees_with(&read, name));
+        lost
+    }
+
+    /// Adds the unstored fields that would no longer load from `next`, unless their JSON does not load.
+    pub(super) fn store_computed(self, next: &mut Fields, redirects: &Redirects, varying: VaryingValue) {
+        let before = LazyCell::new(|| self.layout.load_and_save(self.service, self.stored).unwrap_or_default());
+        let is_storable = |name: &String| varying == VaryingValue::Store || self.agrees_with(&before, name);
+        // A further field may depend on the absence of those that one round stores.
+        loop {
+            let unstored = self.unstored(next, redirects);
+            if unstored.is_empty() {
+                return;
+            }
+            let mut lost = self.lost_fields(next);
+            lost.retain(|name, _| unstored.contains(name) && is_storable(name));
+            let mut completed = next.clone();
+            completed.extend(lost.into_iter().map(|(name, value)| (stored_name(&name, redirects).to_owned(), value)));
+            if completed.len() == next.len() || self.layout.load_and_save(self.service, &completed).is_err() {
+                return;
+            }
+            *next = completed;
+        }
+    }
+
+    /// Returns the fields that `next` lacks, if the struct may compute them from others.
+    fn unstored(self, next: &Fields, redirects: &Redirects) -> Vec<String> {
+        if !self.layout.may_read_others() {
+            return Vec::new();
+        }
+        self.seen.keys().filter(|name| !next.contains_key(stored_name(name, redirects))).cloned().collect()
+    }
+
+    fn agrees_with(self, read: &Fields, name: &str) -> bool {
+        read.get(name).zip(self.seen.get(name)).is_some_and(|(read, seen)| is_same(read, seen))
+    }
+}
+
+pub(super) fn stored_name<'a>(name: &'a str, redirects: &'a Redirects) -> &'a str {
+    redirects.get(name).map_or(name, String::as_str)
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use serde_json::json;
+
+    use crate::__private::{StateLevel, is_record};
+    use crate::panics::ABORTS;
+    use crate::panics::tests::{after_turn, after_turn_at, run_turn};
+    use crate::prelude::*;
+    use crate::service::Fields;
+
+    #[derive(Default, serde::Serialize, serde::Deserialize)]
+    #[serde(from = "StoredName")]
+    struct Name {
+        full: String,
+        born: String,
+    }
+
+    #[derive(serde::Deserialize)]
+    struct StoredName {
+        first: Option<String>,
+        last: Option<String>,
+        full: Option<String>,
+        born: Option<String>,
+    }
+
+    impl From<StoredName> for Name {
+        fn from(stored: StoredName) -> Self {
+            let joined = stored.first.zip(stored.last).map(|(first, last)| format!("{first} {last}"));
+            let born = stored.born.or(joined.clone()).unwrap_or_default();
+            Self { full: joined.or(stored.full).unwrap_or_default(), born }
+        }
+    }
+
+    #[object]
+    struct Person {
+        #[serde(flatten)]
+        name: Name,
+    }
+
+    #[handlers]
+    impl Person {
+        fn marry(&mut self, _cx: &mut Turn) {
+            self.name.full = "Ann New".to_owned();
+        }
+    }
+
+    #[test]
+    fn conversion_of_two_fields_in_an_aborting_build_keeps_the_write_and_its_other_results() {
+        for level in [StateLevel::Level13, StateLevel::Level14] {
+            let state = after_turn_at::<Person>(&json!({"first": "Ann", "last": "Old"}), level);
+            let name: Name = serde_json::from_value(state).unwrap();
+            assert_eq!([name.full, name.born], ["Ann New", "Ann Old"]);
+        }
+    }
+
+    #[test]
+    fn result_of_a_conversion_in_an_aborting_build_is_not_recorded_as_a_default() {
+        ABORTS.set(true);
+        let stored = Fields::from(["first", "last"].map(|name| (name.to_owned(), r#""Ann""#.into())));
+        let saved = run_turn::<Person>(&stored, StateLevel::Level14, Bytes::new());
+        assert!(!saved.keys().any(|name| is_record(name)), "{saved:?}");
+    }
+
+    #[derive(Default, serde::Serialize, serde::Deserialize)]
+    struct Plan {
+        version: Option<u32>,
+    }
+
+    #[derive(serde::Deserialize)]
+    struct StoredTerms {
+        plan: Plan,
+        credit: Option<u32>,
+    }
+
+    #[derive(Default, serde::Serialize, serde::Deserialize)]
+    #[serde(from = "StoredTerms")]
+    struct Terms {
+        plan: Plan,
+        credit: u32,
+    }
+
+    impl From<StoredTerms> for Terms {
+        fn from(stored: StoredTerms) -> Self {
+            let bonus = if stored.plan.version.is_none() { 100 } else { 0 };
+            Self { plan: Plan { version: stored.plan.version.or(Some(2)) }, credit: stored.credit.unwrap_or(bonus) }
+        }
+    }
+
+    #[object]
+    struct Customer {
+        visits: u32,
+        #[serde(flatten)]
+        terms: Terms,
+    }
+
+    #[handlers]
+    impl Customer {
+        fn visit(&mut self, _cx: &mut Turn) {
+            self.visits += 1;
+            if self.visits == 10 {
+                self.terms.plan.version = Some(3);
+            }
+        }
+    }
+
+    #[test]
+    fn withheld_result_of_a_conversion_loads_again_after_a_write() {
+        for visits in [0, 9] {
+            let state = after_turn::<Customer>(&json!({"plan": {}, "visits": visits, "extra": 1}));
+            assert_eq!(serde_json::from_value::<Terms>(state).unwrap().credit, 100);
+        }
+    }
+}
