@@ -1,6 +1,7 @@
 //! Writes to structs that load with NaN or an infinity. Each write must store the struct, or be refused.
 
 use std::fmt::Debug;
+use std::hash::{BuildHasher, RandomState};
 
 use abide::__private::{Baseline, StateLevel};
 use abide::prelude::*;
@@ -174,6 +175,7 @@ struct OldFields {
     tier: Option<String>,
     label: Option<String>,
     limit: f64,
+    version: u32,
 }
 
 #[object]
@@ -209,7 +211,7 @@ struct Member {
 
 impl From<OldFields> for Member {
     fn from(old: OldFields) -> Self {
-        let limit = if old.tier.is_some() || old.label.is_none() { f64::INFINITY } else { old.limit };
+        let limit = if old.tier.is_some() { f64::INFINITY } else { old.limit };
         Self { visits: old.visits, label: old.tier.or(old.label).unwrap_or_default(), limit }
     }
 }
@@ -217,12 +219,66 @@ impl From<OldFields> for Member {
 subject!(Member, |member| member.label.push('+'));
 
 #[test]
-fn infinity_from_an_old_or_a_missing_field_survives_unrelated_flows() {
+fn infinity_from_an_old_field_survives_unrelated_flows() {
     let refused = turns_and(&[Write::Flow(Change::Related), Write::Migration]);
     assert_stored_unless_refused::<Member>(&[("tier", r#""gold""#)], &refused);
-    for level in LEVELS {
-        let stored = Fields::from([("visits".to_owned(), json(1))]);
-        let written = after_flow::<Member>(&stored, Change::Unrelated, level).unwrap();
-        assert!(Member::load(&written).unwrap().limit.is_infinite());
+}
+
+#[object]
+#[derive(Debug)]
+#[serde(from = "OldFields")]
+struct Contract {
+    visits: u32,
+    version: u32,
+    limit: f64,
+}
+
+impl From<OldFields> for Contract {
+    fn from(old: OldFields) -> Self {
+        Self { visits: old.visits, version: 2, limit: if old.version == 0 { f64::INFINITY } else { old.limit } }
     }
+}
+
+subject!(Contract, |contract| contract.limit = 5.0);
+
+#[test]
+fn infinity_from_a_missing_field_stays_until_it_is_replaced() {
+    let stored = Fields::from([("visits".to_owned(), json(1))]);
+    for level in LEVELS {
+        for (change, limit) in [(Change::Unrelated, "inf"), (Change::Related, "5")] {
+            let written = after_flow::<Contract>(&stored, change, level).unwrap();
+            assert_eq!(Contract::load(&written).unwrap().limit.to_string(), limit, "{level:?}");
+        }
+    }
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(default)]
+struct Identity {
+    serial: u64,
+}
+
+impl Default for Identity {
+    fn default() -> Self {
+        Self { serial: RandomState::new().hash_one(()) }
+    }
+}
+
+#[object]
+#[derive(Debug)]
+struct Station {
+    visits: u32,
+    statistics: Statistics,
+    #[serde(flatten)]
+    identity: Identity,
+}
+
+subject!(Station, |station| station.statistics.count += 1);
+
+#[test]
+fn random_default_beside_an_infinite_one_is_stored() {
+    let stored = Fields::from([("statistics".to_owned(), "{}".into())]);
+    let written = after_flow::<Station>(&stored, Change::Unrelated, StateLevel::Level14).unwrap();
+    assert!(written.contains_key("serial"), "{written:?}");
+    assert!(Station::load(&written).unwrap().statistics.min.is_infinite());
 }

@@ -14,21 +14,21 @@ use super::difference::Structs;
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct NonFiniteCounts {
     nan: usize,
-    positive: usize,
-    negative: usize,
+    positive_infinity: usize,
+    negative_infinity: usize,
 }
 
 impl NonFiniteCounts {
     fn add(&mut self, value: f64) {
         match value {
-            f64::INFINITY => self.positive += 1,
-            f64::NEG_INFINITY => self.negative += 1,
+            f64::INFINITY => self.positive_infinity += 1,
+            f64::NEG_INFINITY => self.negative_infinity += 1,
             _ => self.nan += 1,
         }
     }
 
     pub(crate) fn has_infinity(self) -> bool {
-        self.positive + self.negative > 0
+        self.positive_infinity + self.negative_infinity > 0
     }
 }
 

@@ -29,7 +29,7 @@ impl LoadedStruct<'_> {
         lost
     }
 
-    /// Adds the unstored fields that would no longer load from `next`, unless their JSON does not load.
+    /// Adds the unstored fields without which the struct would not load from `next`, unless their JSON does not load.
     pub(super) fn store_computed(self, next: &mut Fields, redirects: &Redirects, varying: VaryingValue) {
         let before = LazyCell::new(|| self.layout.load_and_save(self.service, self.stored).unwrap_or_default());
         let is_storable = |name: &String| varying == VaryingValue::Store || self.agrees_with(&before, name);
@@ -39,13 +39,20 @@ impl LoadedStruct<'_> {
             if unstored.is_empty() {
                 return;
             }
-            let mut lost = self.lost_fields(next);
-            lost.retain(|name, _| unstored.contains(name) && is_storable(name));
-            let mut completed = next.clone();
-            completed.extend(lost.into_iter().map(|(name, value)| (stored_name(&name, redirects).to_owned(), value)));
-            if completed.len() == next.len() || self.layout.load_and_save(self.service, &completed).is_err() {
-                return;
-            }
+            let lost = self.lost_fields(next);
+            let with_fields = |is_wanted: &dyn Fn(&String) -> bool| {
+                let added = unstored.iter().filter(|name| is_wanted(name) && is_storable(name));
+                let mut completed = next.clone();
+                completed.extend(added.map(|name| (stored_name(name, redirects).to_owned(), self.seen[name].clone())));
+                (completed.len() > next.len()).then_some(completed)
+            };
+            let completed = match with_fields(&|name| lost.contains_key(name)) {
+                Some(fields) => self.layout.load_and_save(self.service, &fields).is_ok().then_some(fields),
+                None if lost.keys().all(|name| unstored.contains(name)) => None,
+                // A conversion may override a stored field as long as another one, such as a version, is missing.
+                None => with_fields(&|_| true).filter(|fields| self.lost_fields(fields).len() < lost.len()),
+            };
+            let Some(completed) = completed else { return };
             *next = completed;
         }
     }

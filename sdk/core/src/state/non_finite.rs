@@ -8,7 +8,8 @@ use super::layout::StateLayout;
 use crate::json::NonFiniteCounts;
 use crate::service::{Executable, Fields};
 
-pub(crate) const LOSS_REASON: &str = "the write would change its NaN or infinity, which JSON cannot store";
+pub(crate) const LOSS_REASON: &str =
+    "its default or conversion gives it NaN or an infinity, which JSON cannot store; use a finite number there";
 
 /// The fields of a struct that hold such numbers.
 pub(crate) type NonFiniteFields = BTreeMap<String, NonFiniteCounts>;
@@ -33,7 +34,8 @@ impl StateLayout {
             return None;
         }
         load(stored).into_iter().find_map(|(name, before)| {
-            // Earlier releases stored a handler's infinity as NaN, and those objects have to stay usable.
+            // Otherwise a handler has replaced a stored NaN, perhaps with an infinity. Earlier releases stored that as
+            // NaN too, and their objects have to stay usable.
             let comes_from_load = expected.get(&name) == Some(&before) || before.has_infinity();
             (comes_from_load && after.get(&name) != expected.get(&name)).then_some(name)
         })

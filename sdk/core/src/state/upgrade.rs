@@ -36,6 +36,8 @@ pub(crate) enum WriterForm {
 pub(super) enum UpgradeExtent {
     Full,
     /// Keeps the old forms of fields, and everything that a conversion may read.
+    Defaults,
+    /// A flow also adds no defaults, because a conversion may rely on the absence of a field.
     Minimal,
 }
 
@@ -56,18 +58,20 @@ pub(crate) struct StateUpgrade {
 }
 
 impl LoadedStruct<'_> {
-    /// Returns the largest upgrade after which the struct loads with its `non_finite` numbers.
+    /// Returns the largest upgrade after which the struct loads with its `non_finite` numbers, or else the minimal one.
     pub(crate) fn upgrade(
         self,
         form: WriterForm,
         level: StateLevel,
         non_finite: &NonFiniteFields,
     ) -> Result<StateUpgrade, StateError> {
-        let full = self.upgrade_to(UpgradeExtent::Full, form, level, non_finite)?;
-        match self.layout.lost_non_finite(self.service, self.stored, &full.fields, non_finite) {
-            Some(_) => self.upgrade_to(UpgradeExtent::Minimal, form, level, non_finite),
-            None => Ok(full),
+        for extent in [UpgradeExtent::Full, UpgradeExtent::Defaults] {
+            let upgrade = self.upgrade_to(extent, form, level, non_finite)?;
+            if self.layout.lost_non_finite(self.service, self.stored, &upgrade.fields, non_finite).is_none() {
+                return Ok(upgrade);
+            }
         }
+        self.upgrade_to(UpgradeExtent::Minimal, form, level, non_finite)
     }
 
     pub(super) fn upgrade_to(
@@ -93,7 +97,9 @@ impl LoadedStruct<'_> {
             if seen.contains_key(name) {
                 match extent {
                     UpgradeExtent::Full => self.renew_field(name, value, &mut upgrade),
-                    UpgradeExtent::Minimal => _ = upgrade.fields.insert(name.clone(), value.clone()),
+                    UpgradeExtent::Defaults | UpgradeExtent::Minimal => {
+                        _ = upgrade.fields.insert(name.clone(), value.clone())
+                    }
                 }
             } else if unwritten.contains_key(name) {
                 upgrade.unwritten.insert(name.clone(), value.clone());
@@ -104,7 +110,7 @@ impl LoadedStruct<'_> {
         }
         let mut assumed = Fields::new();
         let is_due = level >= StateLevel::Level14 || is_outdated || !upgrade.unwritten.is_empty();
-        if form == WriterForm::Turn || is_due && (extent == UpgradeExtent::Full || layout.is_complete) {
+        if form == WriterForm::Turn || is_due && extent != UpgradeExtent::Minimal {
             assumed = self.add_defaults(&mut upgrade, level)?;
         }
         if form == WriterForm::Flow {
