@@ -46,11 +46,15 @@ impl LoadedStruct<'_> {
                 completed.extend(added.map(|name| (stored_name(name, redirects).to_owned(), self.seen[name].clone())));
                 (completed.len() > next.len()).then_some(completed)
             };
+            let loses_less = |fields: &Fields| {
+                let rest = self.lost_fields(fields);
+                rest.len() < lost.len() && rest.keys().all(|name| lost.contains_key(name))
+            };
             let completed = match with_fields(&|name| lost.contains_key(name)) {
                 Some(fields) => self.layout.load_and_save(self.service, &fields).is_ok().then_some(fields),
                 None if lost.keys().all(|name| unstored.contains(name)) => None,
                 // A conversion may override a stored field as long as another one, such as a version, is missing.
-                None => with_fields(&|_| true).filter(|fields| self.lost_fields(fields).len() < lost.len()),
+                None => with_fields(&|_| true).filter(loses_less),
             };
             let Some(completed) = completed else { return };
             *next = completed;
@@ -186,5 +190,45 @@ mod tests {
             let state = after_turn::<Customer>(&json!({"plan": {}, "visits": visits, "extra": 1}));
             assert_eq!(serde_json::from_value::<Terms>(state).unwrap().credit, 100);
         }
+    }
+
+    #[derive(Default, serde::Deserialize)]
+    #[serde(default)]
+    struct StoredWallet {
+        version: u32,
+        euros: u32,
+        cents: u32,
+    }
+
+    #[object]
+    #[serde(from = "StoredWallet")]
+    struct Wallet {
+        version: u32,
+        cents: u32,
+    }
+
+    impl From<StoredWallet> for Wallet {
+        fn from(stored: StoredWallet) -> Self {
+            Self { version: 2, cents: if stored.version < 2 { stored.euros * 100 } else { stored.cents } }
+        }
+    }
+
+    #[handlers]
+    impl Wallet {
+        fn add(&mut self, _cx: &mut Turn) {
+            self.cents += 1;
+        }
+    }
+
+    #[test]
+    fn migration_in_an_aborting_build_converts_an_input_that_a_version_guards() {
+        ABORTS.set(true);
+        let stored = Fields::from([("euros".to_owned(), "7".into()), ("extra".to_owned(), "1".into())]);
+        let changes = StateLevel::Level14.migration(&crate::Executor::<Wallet>::new(), &stored).unwrap();
+        let change = |field| changes.iter().find(|change| change.field == field).map(|change| change.value.clone());
+        assert_eq!(
+            ["cents", "version", "euros", "extra"].map(change),
+            [Some(Some("700".into())), Some(Some("2".into())), Some(None), None]
+        );
     }
 }

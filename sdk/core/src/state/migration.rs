@@ -78,7 +78,7 @@ impl StateLevel {
             let (loaded, report) = capture(false, || instance.fields())?;
             let object = LoadedStruct { service, layout: instance.layout(), stored, seen: &loaded };
             let non_finite = report.non_finite_fields();
-            let upgrade = object.upgrade_to(UpgradeExtent::Full, WriterForm::Flow, self, &non_finite)?;
+            let upgrade = object.upgrade_to(UpgradeExtent::Full, WriterForm::Migration, self, &non_finite)?;
             let mut next = upgrade.fields;
             let StateComparison { fit, mut losses, .. } = compare_state(service, stored)?;
             losses.retain(|loss| !matches!(loss.kind, LossKind::Renamed | LossKind::Changed));
@@ -100,7 +100,9 @@ impl StateLevel {
                 return Err(refusal(&field, LOSS_REASON));
             }
             if let Some(loss) = losses.iter().find(|loss| loss.kind == LossKind::Unwritten) {
-                return Err(refusal(&loss.path, "it has `skip_serializing`, so a rewrite would delete its value"));
+                let reason =
+                    "it has `skip_serializing` or only a conversion reads it, so a rewrite would delete its value";
+                return Err(refusal(&loss.path, reason));
             }
             if let Some(field) = fit.unstable.first() {
                 let reason = "`migrate` changes its own result, so each write would change the value again";

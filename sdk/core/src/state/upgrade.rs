@@ -24,12 +24,14 @@ pub(crate) struct LoadedStruct<'a> {
     pub(crate) seen: &'a Fields,
 }
 
-/// The form of the handler that writes.
+/// The kind of code that writes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WriterForm {
     Turn,
     /// Before level 14, a flow stores defaults only with a migration.
     Flow,
+    /// Like a flow, but it must find all inputs of a conversion, so it invents values even in a build that aborts.
+    Migration,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -91,7 +93,7 @@ impl LoadedStruct<'_> {
         upgrade.converted.extend(view.migrated.iter().chain(view.renamed.iter().map(|(_, new)| new)).cloned());
         let is_outdated =
             !upgrade.converted.is_empty() || view.removed.iter().any(|it| !layout.removed.contains(&&**it));
-        let mut unwritten = self.unwritten_fields(&view.fields);
+        let mut unwritten = self.unwritten_fields(&view.fields, form);
         unwritten.retain(|name, _| extent == UpgradeExtent::Full || layout.field(name).is_some());
         for (name, value) in &view.fields {
             if seen.contains_key(name) {
@@ -113,7 +115,7 @@ impl LoadedStruct<'_> {
         if form == WriterForm::Turn || is_due && extent != UpgradeExtent::Minimal {
             assumed = self.add_defaults(&mut upgrade, level)?;
         }
-        if form == WriterForm::Flow {
+        if form != WriterForm::Turn {
             // A turn must replace such a default, but a flow may leave it missing.
             upgrade.fields.retain(|name, _| view.fields.contains_key(name) || !non_finite.contains_key(name));
         }
@@ -181,12 +183,12 @@ impl LoadedStruct<'_> {
         self.layout.field(name).is_some() || FOREIGN_VALUES.map(str::as_bytes).into_iter().any(has_effect)
     }
 
-    /// Returns the fields of `view` that the struct reads but does not write. A build that aborts tries only their real
-    /// values, so it misses a field without an effect.
-    fn unwritten_fields(self, view: &Fields) -> Fields {
+    /// Returns the fields of `view` that the struct reads but does not write. If the build aborts, a handler tries only
+    /// their real values, so it misses a field without an effect.
+    fn unwritten_fields(self, view: &Fields, form: WriterForm) -> Fields {
         let mut others = view.clone();
         others.retain(|name, _| !self.seen.contains_key(name));
-        if panics::can_be_caught() {
+        if panics::can_be_caught() || form == WriterForm::Migration {
             others.retain(|name, _| self.reads(name));
             return others;
         }
