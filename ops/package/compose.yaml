@@ -2,7 +2,7 @@
 name: abide
 
 x-node: &node
-  image: abide:0.1.0
+  image: abide:0.1.15
   pull_policy: never
   restart: unless-stopped
   read_only: true
